@@ -13,7 +13,7 @@ mod tests {
     use balsa::batch::{self, BatchBuilder, RecordRef};
     use balsa::common::results::CommandResult;
     use balsa::group::effects::Answer;
-    use balsa::group::machine::{Place, StateMachine};
+    use balsa::group::machine::{EntryStamp, StateMachine};
     use balsa::group::options::ReplicaOptions;
     use balsa::group::replica::Replica;
     use balsa::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ProducerId, ReplicaId, Term, TimestampMs};
@@ -250,7 +250,7 @@ mod tests {
                 let mut batch = BatchBuilder::new();
                 batch.producer(ProducerId(id), 0, 0);
                 batch.push(RecordRef::default()).expect("a sound record");
-                let place = Place { index: LogIndex(id + 1), term: Term(1), timestamp: TimestampMs(id) };
+                let place = EntryStamp { index: LogIndex(id + 1), term: Term(1), timestamp: TimestampMs(id) };
                 let applied = partition.apply(place, &PartitionCommand::Produce { batch: batch.build() }.encode());
                 assert!(matches!(applied.result, CommandResult::Appended { .. }), "{applied:?}");
             }

@@ -4,7 +4,7 @@
 use super::kept::{digest_of, EntryMark};
 use super::plans::Plans;
 use balsa::group::entry;
-use balsa::group::machine::{Place, StateMachine};
+use balsa::group::machine::{EntryStamp, StateMachine};
 use balsa::ids::{Digest, LogIndex, ReplicaId, Term, TimestampMs};
 use balsa::state::catalog::Catalog;
 use balsa::state::Machine;
@@ -180,7 +180,7 @@ impl Agreed {
                 let (Some(machine), Some(payload)) = (&mut self.reference, entry::decode(&frame.data)) else { return };
                 self.timestamp = self.timestamp.max(payload.timestamp);
                 let place =
-                    Place { index: LogIndex(frame.index.0), term: Term(frame.term.0), timestamp: self.timestamp };
+                    EntryStamp { index: LogIndex(frame.index.0), term: Term(frame.term.0), timestamp: self.timestamp };
                 for command in payload.commands {
                     let before = catalog_of(machine);
                     machine.apply(place, &command.bytes);

@@ -71,7 +71,7 @@ pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Fail
         Verb::List => list(common, &mut out, &client).await?,
         Verb::Describe { group } => describe(common, &mut out, &client, &group).await?,
         Verb::Reset { group, topic, to, partition } => {
-            let to = place::Place::parse("--to", &to)?;
+            let to = place::OffsetArgument::parse("--to", &to)?;
             let members = client.consumer_group(&group).await?.map_or(0, |known| known.members.len());
             if members > 0 {
                 return Err(Failure::failed(format!(
@@ -122,7 +122,7 @@ pub(super) async fn offset_at(
 }
 
 /// A partition that a group reads, or has a position in.
-struct Place {
+struct PartitionLag {
     topic: String,
     partition: u32,
     /// Of the next record to be read; `None` if nothing was committed yet.
@@ -131,7 +131,7 @@ struct Place {
     ends: Option<Tail>,
 }
 
-impl Place {
+impl PartitionLag {
     /// The records that are there and were not read.
     fn behind(&self) -> Option<u64> {
         let Tail { start, tail, .. } = self.ends.as_ref()?;
@@ -139,7 +139,7 @@ impl Place {
     }
 }
 
-async fn places(client: &Client, group: &ConsumerGroup) -> Vec<Place> {
+async fn places(client: &Client, group: &ConsumerGroup) -> Vec<PartitionLag> {
     let read = group.members.iter().flat_map(|member| &member.partitions);
     let mut places: BTreeMap<(&String, u32), Option<Offset>> =
         read.map(|(topic, partition)| ((topic, *partition), None)).collect();
@@ -148,7 +148,7 @@ async fn places(client: &Client, group: &ConsumerGroup) -> Vec<Place> {
     let ends = join_all(ends).await.into_iter().map(Result::ok);
     let found = places.into_iter().zip(ends).map(|(((topic, partition), position), ends)| {
         let topic = String::clone(topic);
-        Place { topic, partition, position, ends }
+        PartitionLag { topic, partition, position, ends }
     });
     found.collect()
 }
@@ -162,7 +162,7 @@ async fn list(common: &Common, out: &mut Out, client: &Client) -> Result<(), Fai
     let mut table = Table::new(&["GROUP", "STATE", "MEMBERS", "PARTITIONS", "BEHIND"]);
     for group in &groups {
         let places = places(client, group).await;
-        let lags: Option<u64> = places.iter().map(Place::behind).sum();
+        let lags: Option<u64> = places.iter().map(PartitionLag::behind).sum();
         let (members, partitions) = (group.members.len(), places.len());
         if common.output == Format::Json {
             out.json(&json!({
@@ -184,7 +184,7 @@ async fn describe(common: &Common, out: &mut Out, client: &Client, name: &str) -
     let missing = || Failure::not_found(format!("there is no group {name}; `balsa consumers list` shows all"));
     let group = group.ok_or_else(missing)?;
     let places = places(client, &group).await;
-    let reader = |place: &Place| {
+    let reader = |place: &PartitionLag| {
         let reads = |one: &(String, u32)| one.0 == place.topic && one.1 == place.partition;
         group.members.iter().find(|member| member.partitions.iter().any(reads))
     };

@@ -8,17 +8,17 @@ use crate::common::ids::{Offset, TimestampMs};
 
 /// A place, and how it was asked for.
 #[derive(Clone, Debug)]
-pub(super) struct Place {
+pub(super) struct OffsetArgument {
     option: &'static str,
     pub(super) at: ReadFrom,
 }
 
-impl Place {
+impl OffsetArgument {
     /// Reads the value of `option`.
     ///
     /// # Errors
     /// If it is no place: a usage error that shows what is one.
-    pub(super) fn parse(option: &'static str, text: &str) -> Result<Place, Failure> {
+    pub(super) fn parse(option: &'static str, text: &str) -> Result<OffsetArgument, Failure> {
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let at = match text {
             "earliest" => ReadFrom::Earliest,
@@ -32,7 +32,7 @@ impl Place {
                 Failure::usage(format!("{option} takes earliest, latest, an offset or a time: {error}"))
             })?),
         };
-        Ok(Place { option, at })
+        Ok(OffsetArgument { option, at })
     }
 
     /// The partitions of a topic in which the place has a meaning: the one asked for, or all.
@@ -86,8 +86,9 @@ mod tests {
 
     #[test]
     fn offsets_times_and_ends_are_told_apart() {
-        let at =
-            |text| Place::parse("--from", text).map(|place| place.at).map_err(|failure| failure.message().to_string());
+        let at = |text| {
+            OffsetArgument::parse("--from", text).map(|place| place.at).map_err(|failure| failure.message().to_string())
+        };
         assert_eq!(at("earliest"), Ok(ReadFrom::Earliest));
         assert_eq!(at("latest"), Ok(ReadFrom::Latest));
         assert_eq!(at("1797881743"), Ok(ReadFrom::Offset(Offset(1_797_881_743))));

@@ -4,7 +4,7 @@ use super::exit::Failure;
 use super::json_record::JsonRecord;
 use super::newest::{ends, newest};
 use super::output::{reader_gone, Format, Out};
-use super::place::Place;
+use super::place::OffsetArgument;
 use super::progress::Progress;
 use super::{signals, Common};
 use crate::client::{Chunk, Client, ClientError, ReadFrom, Reason, Subscription, SubscriptionOptions};
@@ -70,7 +70,7 @@ pub(super) struct ReadArgs {
 type Records = BoxStream<'static, Result<Chunk, ClientError>>;
 
 pub(super) async fn run(common: &Common, args: ReadArgs) -> Result<(), Failure> {
-    let from = Place::parse("--from", &args.from)?;
+    let from = OffsetArgument::parse("--from", &args.from)?;
     let client = common.client()?;
     let partitions = from.partitions(&client, &args.topic, args.partition).await?;
     let mut progress = match &args.group {
@@ -93,7 +93,7 @@ async fn read(
     common: &Common,
     client: &Client,
     args: &ReadArgs,
-    (from, partitions): (&Place, Vec<u32>),
+    (from, partitions): (&OffsetArgument, Vec<u32>),
     progress: &mut Option<Progress>,
 ) -> Result<(), Failure> {
     let mut records = match (args.last, &progress) {

@@ -8,8 +8,8 @@ use crate::common::clock::Clock;
 use crate::common::level::Level;
 use crate::common::limits::PARTITIONS_MAX;
 use crate::common::telemetry;
+use crate::node::config::shell_path_advice;
 use crate::node::config::NodeConfig;
-use crate::node::shell_path;
 use crate::node::{Sizes, World};
 use crate::server::tls::{TlsMode, TlsOptions};
 use crate::storage::disk::file_system::{caution, Caution};
@@ -158,7 +158,7 @@ fn tls_of(
 pub(super) fn read_config(file: &Path) -> Result<NodeConfig, Failure> {
     let text = std::fs::read_to_string(file).map_err(|error| {
         let hint =
-            shell_path::way_out(file).map(|way_out| format!("\n  the shell left the path as it stands; {way_out}"));
+            shell_path_advice(file).map(|way_out| format!("\n  the shell left the path as it stands; {way_out}"));
         let hint = hint.unwrap_or_default();
         Failure::usage(format!("cannot read the configuration {}: {error}{hint}", file.display()))
     })?;

@@ -256,7 +256,7 @@ async fn describe(common: &Common, out: &mut Out, client: &Client, name: &str) -
         let term = leader.map_or("-".to_string(), |leader| leader.term.to_string());
         table.row(vec![partition.partition.to_string(), node, term, replicas_text(partition), start, tail]);
     }
-    let kept = kept_text(client.retention(name).await?);
+    let kept = retention_text(client.retention(name).await?);
     out.line(&format!("topic {}, id {}, batches up to {} bytes{kept}", topic.name, topic.id, topic.batch_bytes_max))?;
     table.print(out)?;
     out.flush()?;
@@ -264,7 +264,7 @@ async fn describe(common: &Common, out: &mut Out, client: &Client, name: &str) -
 }
 
 /// What is said of a topic that does not keep everything.
-fn kept_text(retention: Retention) -> String {
+fn retention_text(retention: Retention) -> String {
     let age = retention.age_ms.map(|age| format!(", kept for {}", duration_text(age)));
     let bytes = retention.bytes.map(|bytes| format!(", {bytes} bytes of each partition kept"));
     [age, bytes].into_iter().flatten().collect()

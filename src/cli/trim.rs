@@ -2,7 +2,7 @@
 
 use super::exit::Failure;
 use super::output::{counted, Format, Out};
-use super::place::Place;
+use super::place::OffsetArgument;
 use super::Common;
 use crate::client::{Client, ReadFrom};
 use crate::common::ids::Offset;
@@ -35,7 +35,7 @@ pub(super) struct TrimArgs {
 }
 
 pub(super) async fn run(common: &Common, out: &mut Out, client: &Client, args: &TrimArgs) -> Result<(), Failure> {
-    let before = Place::parse("--before", &args.before)?;
+    let before = OffsetArgument::parse("--before", &args.before)?;
     for partition in before.partitions(client, &args.topic, args.partition).await? {
         let (from, start) = trim(client, args, &before, partition).await?;
         let place = format!("{}/{partition}", args.topic);
@@ -53,7 +53,12 @@ pub(super) async fn run(common: &Common, out: &mut Out, client: &Client, args: &
 }
 
 /// Where the partition started, and where it starts now, or would.
-async fn trim(client: &Client, args: &TrimArgs, before: &Place, partition: u32) -> Result<(Offset, Offset), Failure> {
+async fn trim(
+    client: &Client,
+    args: &TrimArgs,
+    before: &OffsetArgument,
+    partition: u32,
+) -> Result<(Offset, Offset), Failure> {
     let topic = &args.topic;
     let point = client.tail(topic, partition, false).await?;
     let keep = match before.at {

@@ -89,7 +89,7 @@ impl Connections {
         Ok(Connections { known: Mutex::new(Known { servers, ..Known::default() }), connect_timeout, tls })
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
+    fn lock(&self) -> MutexGuard<'_, Known> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -101,7 +101,7 @@ impl Connections {
             Err(attempt) => attempt,
         };
         let connected = attempt.clone().await;
-        let mut known = self.known();
+        let mut known = self.lock();
         // The first one back tells the others; what is there of a later attempt is not ours.
         if known.attempts.get(address).is_some_and(|known| known.ptr_eq(&attempt)) {
             known.attempts.remove(address);
@@ -118,7 +118,7 @@ impl Connections {
 
     /// The channel to `address`, or else the attempt to open it that is under way, from now on if there was none.
     fn attempt(&self, address: &str) -> Result<Result<Channel, Attempt>, ClientError> {
-        let mut known = self.known();
+        let mut known = self.lock();
         if let Some(channel) = known.channels.get(address) {
             return Ok(Ok(channel.clone()));
         }
@@ -137,7 +137,7 @@ impl Connections {
 
     /// Whether some server may yet say its first word.
     pub(super) fn are_under_way(&self) -> bool {
-        self.known().attempts.values().any(|attempt| attempt.peek().is_none())
+        self.lock().attempts.values().any(|attempt| attempt.peek().is_none())
     }
 
     fn endpoint(&self, address: &str) -> Result<Endpoint, ClientError> {
@@ -148,21 +148,21 @@ impl Connections {
 
     /// Forgets the channel to a server that failed, and passes over it for a moment.
     pub(super) fn shun(&self, address: &str) {
-        self.known().shun(address);
+        self.lock().shun(address);
     }
 
     pub(super) fn is_shunned(&self, address: &str) -> bool {
-        self.known().shunned(address)
+        self.lock().shunned(address)
     }
 
     /// Every server known, those given by the user first.
     pub(super) fn servers(&self) -> Vec<String> {
-        self.known().servers.clone()
+        self.lock().servers.clone()
     }
 
     /// A server told of by an answer; tried when the others fail.
     pub(super) fn learn_server(&self, address: &str) {
-        let mut known = self.known();
+        let mut known = self.lock();
         if check_address(address).is_ok() && !known.servers.iter().any(|server| server == address) {
             known.servers.push(address.to_string());
         }
@@ -170,7 +170,7 @@ impl Connections {
 
     /// The first server that is not passed over, in the user's order; starts further down after each failure.
     pub(super) fn any_server(&self, avoid: Option<&str>) -> String {
-        let known = self.known();
+        let known = self.lock();
         let count = known.servers.len();
         let in_turn = (0..count).map(|step| &known.servers[(known.turn + step) % count]);
         let usable = in_turn.clone().find(|server| !known.shunned(server) && Some(server.as_str()) != avoid);
@@ -180,7 +180,7 @@ impl Connections {
 
     /// The server that just failed is not the first choice any more.
     pub(super) fn next_turn(&self, failed: &str) {
-        let mut known = self.known();
+        let mut known = self.lock();
         let count = known.servers.len();
         if known.servers[known.turn % count] == failed {
             known.turn = (known.turn + 1) % count;
@@ -189,7 +189,7 @@ impl Connections {
 
     /// Who leads a partition, unless we know nobody or could not reach that node a moment ago.
     pub(super) fn leader_of(&self, topic: &str, partition: u32) -> Option<String> {
-        let known = self.known();
+        let known = self.lock();
         let route = known.routes.get(topic)?.get(&partition)?;
         (!known.shunned(&route.address)).then(|| route.address.clone())
     }
@@ -198,7 +198,7 @@ impl Connections {
         if check_address(&leader.address).is_err() {
             return;
         }
-        let mut known = self.known();
+        let mut known = self.lock();
         let routes = match known.routes.get_mut(topic) {
             Some(routes) => routes,
             None => known.routes.entry(topic.to_string()).or_default(),
@@ -225,7 +225,7 @@ impl Connections {
 
     /// Whether nobody asked who leads this topic's partitions for so long: then the caller does.
     pub(super) fn takes_turn_to_ask(&self, topic: &str, every: Duration) -> bool {
-        let (mut known, now) = (self.known(), Instant::now());
+        let (mut known, now) = (self.lock(), Instant::now());
         let is_due = known.asked_at.get(topic).is_none_or(|at| now >= *at + every);
         if is_due {
             known.asked_at.insert(topic.to_string(), now);
@@ -235,7 +235,7 @@ impl Connections {
 
     /// The topic is gone, or another one now bears its name.
     pub(super) fn forget_topic(&self, topic: &str) {
-        let mut known = self.known();
+        let mut known = self.lock();
         known.routes.remove(topic);
         known.asked_at.remove(topic);
     }
@@ -314,7 +314,7 @@ mod tests {
         let channels = futures::future::join_all((0..1_000).map(|_| connections.channel(&address))).await;
         assert!(channels.iter().all(Result::is_ok) && connections.channel(&address).await.is_ok());
         assert_eq!(accepted.await.unwrap(), 1);
-        assert!(connections.known().attempts.is_empty());
+        assert!(connections.lock().attempts.is_empty());
     }
 
     #[tokio::test]
@@ -325,7 +325,7 @@ mod tests {
         let connections = connections(&[&address]);
         let channels = futures::future::join_all((0..10).map(|_| connections.channel(&address))).await;
         assert!(channels.iter().all(|channel| matches!(channel, Err(ClientError::Unreachable { .. }))));
-        assert!(connections.known().attempts.is_empty() && connections.is_shunned(&address));
+        assert!(connections.lock().attempts.is_empty() && connections.is_shunned(&address));
         assert!(connections.channel(&address).await.is_err());
     }
 

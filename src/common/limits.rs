@@ -169,7 +169,7 @@ pub const CONSUMERS_BYTES_MAX: usize = bound((16 << 20) - (64 << 10), 8 << 10);
 /// Longest name of a group of consumers, and of a member, in bytes.
 pub const CONSUMER_NAME_BYTES_MAX: usize = 512;
 /// Longest text that a consumer may leave with a position, in bytes.
-pub const POSITION_TEXT_BYTES_MAX: usize = 4_096;
+pub const OFFSET_METADATA_BYTES_MAX: usize = 4_096;
 /// How long, in the log's time, the positions of a group without members are kept in any case, in milliseconds: after
 /// that they go if there is no room for others.
 pub const CONSUMERS_KEPT_MS: u64 = NAMED_SESSION_EXPIRY_MS;

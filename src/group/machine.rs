@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 /// Where in the log a command lies.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Place {
+pub struct EntryStamp {
     /// Index of the entry that holds the command.
     pub index: LogIndex,
     /// The entry's term.
@@ -69,7 +69,7 @@ pub trait StateMachine: Clone + Sized + Send + 'static {
 
     /// Applies one command of a kind that is known. Never panics, whatever the bytes: what can't be decoded is refused
     /// as `Malformed`.
-    fn apply(&mut self, place: Place, command: &Bytes) -> Applied;
+    fn apply(&mut self, place: EntryStamp, command: &Bytes) -> Applied;
 
     /// Since which level there is such a form of snapshot.
     fn level_of_snapshot(snapshot: &Bytes) -> Level;

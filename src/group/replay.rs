@@ -4,7 +4,7 @@
 //! beside the entries, and are held against those of now: where they differ, nothing is built on the result.
 
 use super::entry;
-use super::machine::{Place, StateMachine};
+use super::machine::{EntryStamp, StateMachine};
 use super::membership;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::{EntryKind, Frame};
@@ -39,7 +39,7 @@ impl<S: StateMachine> Replay<S> {
             EntryKind::Commands => {}
         }
         let Frame { index, term, timestamp, .. } = *frame;
-        let place = Place { index, term, timestamp };
+        let place = EntryStamp { index, term, timestamp };
         let commands = entry::decode(&frame.data).map(|payload| payload.commands).unwrap_or_default();
         let results = commands.iter().map(|command| self.machine.apply(place, &command.bytes).result);
         match results.eq(frame.items.iter().map(|item| item.result)) {

@@ -120,7 +120,8 @@ impl<S: StateMachine> Replica<S> {
         let RecoveredGroup { base, mut hard_state, entries, .. } = recovered;
         check_level::<S>(&base.state, options.level)?;
         let machine = S::restore(&base.state).map_err(|reason| ReplicaError::State { index: base.index, reason })?;
-        let terms = TermRuns::kept(&kept_terms, base.index).ok_or(ReplicaError::Unusable("terms of kept entries"))?;
+        let terms =
+            TermRuns::from_runs(&kept_terms, base.index).ok_or(ReplicaError::Unusable("terms of kept entries"))?;
         if terms.term_of(base.index) != Some(base.term) || base.index == LogIndex::ZERO {
             return Err(ReplicaError::Unusable("base"));
         }

@@ -6,7 +6,7 @@
 
 use super::effects::Effects;
 use super::log_view::LogView;
-use super::machine::{Place, StateMachine};
+use super::machine::{EntryStamp, StateMachine};
 use super::membership::MemberChange;
 use super::replica::Replica;
 use crate::common::ids::Term;
@@ -111,7 +111,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Where a command lies, as the state machine is told.
-    pub(super) fn seen_by_machine(&self, mut place: Place) -> Place {
+    pub(super) fn seen_by_machine(&self, mut place: EntryStamp) -> EntryStamp {
         if planted!("session-expiry-by-local-clock") {
             place.timestamp = self.time.local();
         }

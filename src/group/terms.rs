@@ -26,7 +26,7 @@ impl TermRuns {
     /// The terms of a log that is kept from the entry after `runs`' first index through `last`. Each run is its first
     /// index and its term; the first one starts right before the first kept entry. `None` if that is not so.
     #[must_use]
-    pub fn kept(runs: &[(LogIndex, Term)], last: LogIndex) -> Option<TermRuns> {
+    pub fn from_runs(runs: &[(LogIndex, Term)], last: LogIndex) -> Option<TermRuns> {
         let (&(before, term), rest) = runs.split_first()?;
         let ascend = runs.windows(2).all(|pair| pair[0].0 < pair[1].0 && pair[0].1 <= pair[1].1);
         let end = runs.last()?.0;
@@ -145,11 +145,11 @@ mod tests {
     #[test]
     fn runs_as_the_segments_keep_them_give_the_same_terms() {
         let whole = [(LogIndex(2), Term(1)), (LogIndex(3), Term(2)), (LogIndex(6), Term(5))];
-        assert_eq!(TermRuns::kept(&whole, LogIndex(7)), Some(sample()));
-        assert_eq!(TermRuns::kept(&whole[..1], LogIndex(2)), Some(TermRuns::empty(LogIndex(2), Term(1))));
-        assert_eq!(TermRuns::kept(&whole, LogIndex(5)), None, "a run beyond the end");
-        assert_eq!(TermRuns::kept(&[whole[1], whole[0]], LogIndex(7)), None, "runs that descend");
-        assert_eq!(TermRuns::kept(&[], LogIndex(7)), None);
+        assert_eq!(TermRuns::from_runs(&whole, LogIndex(7)), Some(sample()));
+        assert_eq!(TermRuns::from_runs(&whole[..1], LogIndex(2)), Some(TermRuns::empty(LogIndex(2), Term(1))));
+        assert_eq!(TermRuns::from_runs(&whole, LogIndex(5)), None, "a run beyond the end");
+        assert_eq!(TermRuns::from_runs(&[whole[1], whole[0]], LogIndex(7)), None, "runs that descend");
+        assert_eq!(TermRuns::from_runs(&[], LogIndex(7)), None);
     }
 
     #[test]

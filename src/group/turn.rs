@@ -7,7 +7,7 @@
 
 use super::effects::{Answer, Effects, ProposeError, Token, UnknownCommand};
 use super::entry;
-use super::machine::{Command, Place, StateMachine};
+use super::machine::{Command, EntryStamp, StateMachine};
 use super::membership::{self, ChangeRejection, MemberChange, Situation};
 use super::proposals::{AppliedEntry, Batch, TokenWaiter};
 use super::replica::{Incoming, Replica};
@@ -399,7 +399,7 @@ impl<S: StateMachine> Replica<S> {
             return Ok(Vec::new());
         };
         self.applied.timestamp = self.applied.timestamp.max(payload.timestamp);
-        let place = self.seen_by_machine(Place { index, term, timestamp: self.applied.timestamp });
+        let place = self.seen_by_machine(EntryStamp { index, term, timestamp: self.applied.timestamp });
         let mut items = Vec::with_capacity(payload.commands.len());
         for command in payload.commands {
             if let Some(kind) = self.unknown_kind(&command.bytes) {

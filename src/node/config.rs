@@ -6,7 +6,6 @@
 
 mod tls;
 
-use super::shell_path;
 use crate::common::ids::NodeId;
 use crate::common::level::Level;
 use crate::common::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEGMENT_BYTES, TOPIC_PARTITIONS_MAX};
@@ -180,7 +179,7 @@ impl NodeConfig {
         if raw.data_dir.get_ref().as_os_str().is_empty() {
             return Err(checker.refuse("data_dir", &raw.data_dir, "is empty", "name a folder for this node alone"));
         }
-        if let Some(way_out) = shell_path::way_out(raw.data_dir.get_ref()) {
+        if let Some(way_out) = shell_path_advice(raw.data_dir.get_ref()) {
             return Err(checker.refuse("data_dir", &raw.data_dir, "is a path that only a shell understands", &way_out));
         }
         let folder = file.parent().unwrap_or_else(|| Path::new(""));
@@ -506,6 +505,18 @@ fn loopback_addresses(id: u32, port: u16) -> (String, String) {
     (format!("127.0.0.1:{client}"), format!("127.0.0.1:{}", client + 1))
 }
 
+/// What to write instead of a path that only a shell understands, such as `~/balsa` or `$HOME/balsa`. Taken literally, it
+/// would make a folder named `~`. `None` for other paths, and for all that begin with `./`.
+#[must_use]
+pub fn shell_path_advice(path: &Path) -> Option<String> {
+    let text = path.to_str().filter(|text| !text.starts_with("./"))?;
+    let is_name = |rest: &str| rest.trim_start_matches('{').starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
+    (text.starts_with('~') || text.split('$').skip(1).any(is_name)).then(|| match path.is_absolute() {
+        true => "write the path in full".to_owned(),
+        false => format!("write the path in full, or \"./{text}\" if the folder's name is really that"),
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -618,5 +629,15 @@ peer = "127.0.0.1:7401"
         let text = GOOD.replacen("127.0.0.1:7410", "0.0.0.0:7410", 1);
         let text = format!("insecure_beyond_loopback = true\n{text}");
         assert!(NodeConfig::from_toml(&text, Path::new("node.toml")).is_ok());
+    }
+
+    #[test]
+    fn only_paths_that_need_a_shell_are_refused() {
+        for path in ["~", "~bob/balsa", "$HOME/balsa", "${HOME}/balsa", "/data/$HOST/x"] {
+            assert!(shell_path_advice(Path::new(path)).is_some(), "{path}");
+        }
+        for path in ["/var/lib/balsa", "a/~/b", "./~/balsa", "./$HOME", "a$-b", "$1", "${}", "100$/x"] {
+            assert_eq!(shell_path_advice(Path::new(path)), None, "{path}");
+        }
     }
 }

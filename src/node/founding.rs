@@ -219,7 +219,9 @@ impl Founding {
                 }
             }
             if missing.is_empty() {
-                founders.extend(self.me.founders.get(&self.me.node).and_then(known).map(|me| (self.me.node, me)));
+                founders.extend(
+                    self.me.founders.get(&self.me.node).and_then(to_founding_node).map(|me| (self.me.node, me)),
+                );
                 return Ok(Genesis::new(founders));
             }
             if Instant::now() >= next_progress {
@@ -242,10 +244,10 @@ impl Founding {
             return Err(FoundingError::FoundersDiffer { node, theirs, ours });
         }
         let Some(cluster) = said.cluster_id else {
-            return Ok(said.founders.get(&node).and_then(known).map_or(Heard::Nothing, Heard::Founder));
+            return Ok(said.founders.get(&node).and_then(to_founding_node).map_or(Heard::Nothing, Heard::Founder));
         };
         let founders: BTreeMap<_, _> =
-            said.founders.iter().filter_map(|(node, founder)| Some((*node, known(founder)?))).collect();
+            said.founders.iter().filter_map(|(node, founder)| Some((*node, to_founding_node(founder)?))).collect();
         let genesis = Genesis::new(founders);
         if genesis.cluster_id != cluster {
             return Err(FoundingError::Forged { witness: node, cluster });
@@ -266,7 +268,7 @@ impl Founding {
 }
 
 /// A founder that is known in full.
-fn known(founder: &Founder) -> Option<FoundingNode> {
+fn to_founding_node(founder: &Founder) -> Option<FoundingNode> {
     let Founder { incarnation, client_address, peer_address } = founder.clone();
     Some(FoundingNode { incarnation: incarnation?, client_address, peer_address })
 }

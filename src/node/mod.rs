@@ -7,16 +7,10 @@
 
 mod anew;
 pub mod config;
+mod duties;
 pub mod founding;
 pub mod identity;
 pub mod joining;
-mod leaders;
-mod leases;
-mod leftovers;
-mod moves;
-mod reconciler;
-mod retention;
-pub mod shell_path;
 mod tombstones;
 #[cfg(not(madsim))]
 pub mod verify;
@@ -31,7 +25,7 @@ use crate::common::limits::{
 use crate::common::metrics::Metrics;
 use crate::common::tls::Connector;
 use crate::common::{telemetry, watch};
-use crate::group::driver::{self, Connections, DriverError, DriverHandle, LoopConnections};
+use crate::group::driver::{self, Connections, DriverError, DriverHandle, Ended, Led, LoopConnections};
 use crate::group::host::HostOptions;
 use crate::group::observe::Observer;
 use crate::group::replica::ReplicaOptions;
@@ -45,23 +39,19 @@ use crate::server::tls::{Tls, TlsError};
 use crate::state::catalog::{Bootstrap, NodeRegistration, TopicDefaults};
 use crate::state::Machine;
 use crate::storage::disk::Disk;
-use crate::storage::journal::{self, Journal, JournalError, JournalIdentity, JournalOptions, Recovered};
+use crate::storage::journal::{self, Journal, JournalError, JournalHandle, JournalIdentity, JournalOptions, Recovered};
 use crate::storage::segments::{Segments, SegmentsOptions};
 use config::NodeConfig;
+use duties::{first_base, Duties, Leftovers, Reconciler};
 use founding::{found, introduction, FoundingError, FoundingOptions};
 use identity::{DataDir, Genesis, IdentityError};
 use joining::{join, JoinError, JoinOptions};
-use leaders::Leaders;
-use leases::Leases;
-use leftovers::Leftovers;
-use moves::Moves;
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
-use reconciler::{first_base, Reconciler};
-use retention::Retention;
 use slog::{info, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, Mutex};
@@ -182,16 +172,78 @@ pub async fn run(
     log: Logger,
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
-    let mut random = StdRng::from_seed(world.seed);
     tokio::pin!(shutdown);
-    let fresh = Incarnation(random_bytes(&mut random));
+    let Some(mut node) = start(config, world, log, shutdown.as_mut()).await? else { return Ok(()) };
+    node.serve(shutdown).await?;
+    node.stop().await
+}
+
+/// The parts of a node that serves.
+struct Node {
+    clients: Listener,
+    duties: Duties,
+    driver: DriverHandle<Machine>,
+    failed: Ended,
+    peers: Peers,
+    journal: JournalHandle,
+    /// Ends the streams of clients.
+    stopping: watch::Sender<bool>,
+    log: Logger,
+    /// Holds the directory's lock until the node has ended.
+    _dir: Arc<Mutex<DataDir>>,
+}
+
+impl Node {
+    /// Returns when the node has failed or is to stop. Its duties end then.
+    async fn serve(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
+        let ended = tokio::select! {
+            biased;
+            failure = &mut self.failed => Err(failure.into()),
+            failure = self.clients.failed() => Err(failure.into()),
+            () = self.peers.left() => {
+                info!(self.log, "the cluster has removed this node: it ends, and its directory can go");
+                Ok(())
+            }
+            () = shutdown => Ok(()),
+        };
+        self.duties.end();
+        ended
+    }
+
+    async fn stop(mut self) -> Result<(), NodeError> {
+        info!(self.log, "stopping: handing over leadership");
+        self.clients.announce_stop().await;
+        tokio::select! {
+            biased;
+            failure = &mut self.failed => return Err(failure.into()),
+            _ = self.driver.hand_over() => {}
+        }
+        self.stopping.send_replace(true);
+        self.clients.stop().await;
+        self.peers.shutdown().await;
+        // A disk that hangs must not hold up the stop: nothing that is not synced was promised.
+        let _ = tokio::time::timeout(JOURNAL_CLOSE_TIMEOUT, self.journal.close()).await;
+        info!(self.log, "stopped");
+        Ok(())
+    }
+}
+
+/// Brings the parts up in order. `None` if `shutdown` completes while the node waits for others.
+async fn start(
+    config: NodeConfig,
+    world: World,
+    log: Logger,
+    mut shutdown: Pin<&mut impl Future<Output = ()>>,
+) -> Result<Option<Node>, NodeError> {
+    let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
+    let fresh = Incarnation(random_bytes(&mut starting.random));
     let mut dir = DataDir::open(world.disk.clone(), &config.data_dir, config.node_id, fresh, world.level).await?;
     // Addresses first: one that is in use must be reported before anything is founded.
     let metrics = Arc::new(Metrics::default());
     let tls = config.tls.clone().map(|options| Tls::new(options, &config.me.client, metrics.clone(), &log));
     let tls = tls.transpose()?;
     let connector = tls.as_ref().map(Tls::connector);
-    let mut clients = Listener::start(listener_options(&config, &dir, tls), metrics.clone(), &log).await?;
+    let clients = Listener::start(listener_options(&config, &dir, tls), metrics.clone(), &log).await?;
     let peer_server = PeerServer::bind(config.listen.peer, log.clone()).await?;
     info!(log, "node starts"; "node" => %dir.node(), "clients" => %clients.address(),
         "peers" => %peer_server.local_address(), "dir" => %config.data_dir.display());
@@ -200,92 +252,29 @@ pub async fn run(
         warn!(log, "the reserve of disk space is small: a journal that has to grow on a full disk ends the node";
             "reserve_bytes" => config.reserve_bytes, "advised" => 4 * JOURNAL_FILE_BYTES);
     }
-    let mut told = String::new();
-    let (genesis, Stored { journal, recovered, options, segments, begun }) = loop {
-        let genesis = tokio::select! {
-            biased;
-            placed = take_place(&peer_server, &mut dir, &config, &connector, world.level, random.next_u64(), &log) => placed?,
-            () = &mut shutdown => return Ok(()),
-        };
-        match open_stored(&mut dir, &config, &world, &mut random, &log).await {
-            Err(error) if error.is_corruption() && dir.can_begin_anew() && dir.asks_first() => {
-                let options = join_options(&dir, &config, &connector, world.level, random.next_u64());
-                let (fresh, damage) = (Incarnation(random_bytes(&mut random)), telemetry::chain(&error));
-                tokio::select! {
-                    biased;
-                    asked = anew::ask(&mut dir, &options, fresh, &damage, &mut told, &log) => asked?,
-                    () = &mut shutdown => return Ok(()),
-                }
-            }
-            Err(error) if error.is_corruption() && dir.can_begin_anew() => {
-                reached!("node begins anew behind damage");
-                warn!(log, "what this node has stored is damaged, and does not tell any more what it promised: it begins anew, and \
-                    learns from the others what it held"; "damage" => telemetry::chain(&error), "kept" => %dir.journal_path().display());
-                dir.begin_anew(Incarnation(random_bytes(&mut random))).await?;
-            }
-            opened => {
-                let opened = opened?;
-                let options = join_options(&dir, &config, &connector, world.level, random.next_u64());
-                if anew::is_still_ours(&mut dir, &options, &log).await? {
-                    break (genesis, opened);
-                }
-            }
-        }
-    };
-    let (node, joined) = (dir.node(), dir.joined());
+    let recovering = starting.recover(&peer_server, &mut dir, &connector, shutdown.as_mut());
+    let Some((genesis, stored)) = recovering.await? else { return Ok(None) };
+    let (node, joined, incarnation) = (dir.node(), dir.joined(), dir.incarnation());
 
-    let me = PeerIdentity {
-        cluster_id: genesis.cluster_id,
-        node_id: node,
-        incarnation: dir.incarnation(),
-        boot: options.replica.boot,
-        joined: joined.map_or(Revision::ZERO, |joined| joined.revision),
-        level: world.level,
-    };
-    let (events, peer_events): (Vec<_>, Vec<_>) =
-        (0..world.loops.max(1)).map(|_| mpsc::channel(PEER_EVENTS_QUEUED_MAX)).unzip();
-    let events = Events::new(events, driver::loop_of);
-    let (address, peers) = (config.me.peer.clone(), founders(&genesis, &config));
-    let known = PeersOptions { me, address, peers, seed: random.next_u64(), log: log.clone() };
-    let peers = Peers::start(peer_server, known, events);
-    let loops: Vec<LoopConnections> =
-        journal::spawn(journal, peer_events.len(), world.sizes.unsynced_bytes_max / 4, metrics.clone(), log.clone())
-            .into_iter()
-            .zip(peer_events)
-            .map(|((journal, reports), peer_events)| LoopConnections { peer_events, journal, reports })
-            .collect();
-    let closing = loops[0].journal.clone();
-    let (led, leads) = mpsc::unbounded_channel();
-    let hosts_catalog = recovered.groups.contains_key(&GroupId::CATALOG);
-    let connections = Connections {
-        disk: world.disk.clone(),
-        clock: world.clock.clone(),
-        peers: peers.clone(),
-        loops,
-        metrics: metrics.clone(),
-        led,
-        observer: world.observer.clone(),
-    };
-    let left = Leftovers::of(&world, &options, &recovered, &log).await;
-    let count = recovered.groups.len();
-    let (driver, mut failed) = driver::start::<Machine>(options, connections, recovered, segments, log.clone()).await?;
-    info!(log, "groups are up"; "ms" => begun.elapsed().as_millis() as u64, "groups" => count);
+    let hosts_catalog = stored.recovered.groups.contains_key(&GroupId::CATALOG);
+    let Groups { driver, mut failed, peers, journal, elected, left } =
+        starting.start_groups(peer_server, &dir, &genesis, stored, &metrics).await?;
 
     let catalog_replica = joined.map_or(ReplicaId::founding(node), |joined| joined.replica);
     let catalog_view = tokio::select! {
         biased;
         failure = &mut failed => return Err(failure.into()),
         view = host_catalog(&driver, catalog_replica, &genesis, hosts_catalog) => view,
-        () = &mut shutdown => return Ok(()),
+        () = shutdown => return Ok(None),
     };
     let timeout = Duration::from_millis(2 * config.election_timeout_ms());
     let router = Router::new(node, driver.clone(), peers.clone(), connector.clone(), catalog_view, timeout);
-    let dir = Arc::new(Mutex::new(dir)); // its lock is held until this node has ended
+    let dir = Arc::new(Mutex::new(dir));
     let reconciler = Reconciler {
         router: router.clone(),
         left,
         leaving: BTreeMap::new(),
-        me: registration(&config, node, me.incarnation),
+        me: registration(&config, node, incarnation),
         dir: dir.clone(),
         level: world.level,
         level_max: config.level_max,
@@ -294,50 +283,130 @@ pub async fn run(
         bootstrap: bootstrap(&genesis),
         log: log.clone(),
     };
-    let reconciler = tokio::spawn(reconciler.run(leads));
-    let moves = tokio::spawn(Moves::new(router.clone(), log.clone()).run());
-    let leaders = tokio::spawn(Leaders { router: router.clone(), log: log.clone() }.run());
-    let leases = tokio::spawn(Leases { router: router.clone(), log: log.clone() }.run());
-    let retention = Retention { router: router.clone(), clock: world.clock.clone(), log: log.clone() };
-    let retention = tokio::spawn(retention.run());
     let (stopping, stopping_seen) = watch::channel(false);
-    let service = Service::new(router, stopping_seen, random.next_u64(), world.clock.clone(), metrics);
-    let consumers = tokio::spawn(service.clone().coordinate(log.clone()));
+    let service = Service::new(router, stopping_seen, starting.random.next_u64(), world.clock.clone(), metrics);
+    let duties = Duties::start(reconciler, elected, &service, world.clock.clone());
     let kafka = KafkaOptions { defaults: config.topic_defaults, one_address: config.one_address };
     clients.open(service, kafka).await;
 
-    let ended = tokio::select! {
-        biased;
-        failure = &mut failed => Err(failure.into()),
-        failure = clients.failed() => Err(failure.into()),
-        () = peers.left() => {
-            info!(log, "the cluster has removed this node: it ends, and its directory can go");
-            Ok(())
+    Ok(Some(Node { clients, duties, driver, failed, peers, journal, stopping, log: log.clone(), _dir: dir }))
+}
+
+/// What each step of a start needs.
+struct Starting<'a> {
+    config: &'a NodeConfig,
+    world: &'a World,
+    log: &'a Logger,
+    random: StdRng,
+}
+
+/// The Raft groups of a node, running.
+struct Groups {
+    driver: DriverHandle<Machine>,
+    failed: Ended,
+    peers: Peers,
+    journal: JournalHandle,
+    elected: mpsc::UnboundedReceiver<Led>,
+    left: Leftovers,
+}
+
+impl Starting<'_> {
+    /// Takes the node's place in its cluster and opens what it has stored. A damaged directory begins anew.
+    async fn recover(
+        &mut self,
+        peer_server: &PeerServer,
+        dir: &mut DataDir,
+        connector: &Option<Connector>,
+        mut shutdown: Pin<&mut impl Future<Output = ()>>,
+    ) -> Result<Option<(Genesis, Stored)>, NodeError> {
+        let Starting { config, world, log, ref mut random } = *self;
+        let mut logged = String::new();
+        loop {
+            let genesis = tokio::select! {
+                biased;
+                placed = take_place(peer_server, dir, config, connector, world.level, random.next_u64(), log) => placed?,
+                () = &mut shutdown => return Ok(None),
+            };
+            match open_stored(dir, config, world, random, log).await {
+                Err(error) if error.is_corruption() && dir.can_begin_anew() && dir.asks_first() => {
+                    let options = join_options(dir, config, connector, world.level, random.next_u64());
+                    let (fresh, damage) = (Incarnation(random_bytes(random)), telemetry::chain(&error));
+                    tokio::select! {
+                        biased;
+                        asked = anew::ask(dir, &options, fresh, &damage, &mut logged, log) => asked?,
+                        () = &mut shutdown => return Ok(None),
+                    }
+                }
+                Err(error) if error.is_corruption() && dir.can_begin_anew() => {
+                    reached!("node begins anew behind damage");
+                    warn!(log, "what this node has stored is damaged, and does not tell any more what it promised: it begins anew, and \
+                        learns from the others what it held"; "damage" => telemetry::chain(&error), "kept" => %dir.journal_path().display());
+                    dir.begin_anew(Incarnation(random_bytes(random))).await?;
+                }
+                opened => {
+                    let opened = opened?;
+                    let options = join_options(dir, config, connector, world.level, random.next_u64());
+                    if anew::is_still_ours(dir, &options, log).await? {
+                        return Ok(Some((genesis, opened)));
+                    }
+                }
+            }
         }
-        () = &mut shutdown => Ok(()),
-    };
-    reconciler.abort();
-    moves.abort();
-    leaders.abort();
-    leases.abort();
-    consumers.abort();
-    retention.abort();
-    if ended.is_ok() {
-        info!(log, "stopping: handing over leadership");
-        clients.announce_stop().await;
-        tokio::select! {
-            biased;
-            failure = &mut failed => return Err(failure.into()),
-            _ = driver.hand_over() => {}
-        }
-        stopping.send_replace(true);
-        clients.stop().await;
-        peers.shutdown().await;
-        // A disk that hangs must not hold up the stop: nothing that is not synced was promised.
-        let _ = tokio::time::timeout(JOURNAL_CLOSE_TIMEOUT, closing.close()).await;
-        info!(log, "stopped");
     }
-    ended
+
+    /// Starts the links to other nodes, the journal's task and the driver.
+    async fn start_groups(
+        &mut self,
+        peer_server: PeerServer,
+        dir: &DataDir,
+        genesis: &Genesis,
+        stored: Stored,
+        metrics: &Arc<Metrics>,
+    ) -> Result<Groups, NodeError> {
+        let Starting { config, world, log, ref mut random } = *self;
+        let Stored { journal, recovered, options, segments, begun } = stored;
+        let me = PeerIdentity {
+            cluster_id: genesis.cluster_id,
+            node_id: dir.node(),
+            incarnation: dir.incarnation(),
+            boot: options.replica.boot,
+            joined: dir.joined().map_or(Revision::ZERO, |joined| joined.revision),
+            level: world.level,
+        };
+        let (events, peer_events): (Vec<_>, Vec<_>) =
+            (0..world.loops.max(1)).map(|_| mpsc::channel(PEER_EVENTS_QUEUED_MAX)).unzip();
+        let events = Events::new(events, driver::loop_of);
+        let (address, peers) = (config.me.peer.clone(), founders(genesis, config));
+        let known = PeersOptions { me, address, peers, seed: random.next_u64(), log: log.clone() };
+        let peers = Peers::start(peer_server, known, events);
+        let loops: Vec<LoopConnections> = journal::spawn(
+            journal,
+            peer_events.len(),
+            world.sizes.unsynced_bytes_max / 4,
+            metrics.clone(),
+            log.clone(),
+        )
+        .into_iter()
+        .zip(peer_events)
+        .map(|((journal, reports), peer_events)| LoopConnections { peer_events, journal, reports })
+        .collect();
+        let journal = loops[0].journal.clone();
+        let (led, elected) = mpsc::unbounded_channel();
+        let connections = Connections {
+            disk: world.disk.clone(),
+            clock: world.clock.clone(),
+            peers: peers.clone(),
+            loops,
+            metrics: metrics.clone(),
+            led,
+            observer: world.observer.clone(),
+        };
+        let left = Leftovers::of(world, &options, &recovered, log).await;
+        let count = recovered.groups.len();
+        let (driver, failed) = driver::start::<Machine>(options, connections, recovered, segments, log.clone()).await?;
+        info!(log, "groups are up"; "ms" => begun.elapsed().as_millis() as u64, "groups" => count);
+        Ok(Groups { driver, failed, peers, journal, elected, left })
+    }
 }
 
 /// Finds out which cluster this node belongs to, and has its directory keep that: it founds one together with others,

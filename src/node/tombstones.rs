@@ -31,7 +31,7 @@ pub(super) fn forget(journal: &mut Journal, recovered: &mut Recovered) {
 mod tests {
     use super::*;
     use crate::common::ids::{ClusterId, Incarnation, LogIndex, NodeId, Term, TimestampMs, TopicId};
-    use crate::group::machine::Place;
+    use crate::group::machine::EntryStamp;
     use crate::state::catalog::{Bootstrap, CatalogCommand, NodeRegistration, TopicSettings};
     use crate::storage::disk::sim::SimDisk;
     use crate::storage::journal::base::Base;
@@ -46,7 +46,7 @@ mod tests {
         let mut index = 1;
         let mut apply = |command: CatalogCommand| {
             index += 1;
-            let place = Place { index: LogIndex(index), term: Term(1), timestamp: TimestampMs(5) };
+            let place = EntryStamp { index: LogIndex(index), term: Term(1), timestamp: TimestampMs(5) };
             machine.apply(place, &command.encode());
             machine.view().catalog().cloned().expect("it is one")
         };

@@ -5,7 +5,7 @@
 use crate::common::ids::{LogIndex, Term, TimestampMs};
 use crate::common::limits::SNAPSHOT_BYTES_MAX;
 use crate::common::results::CommandResult;
-use crate::group::machine::{Applied, Place, StateMachine};
+use crate::group::machine::{Applied, EntryStamp, StateMachine};
 use bytes::Bytes;
 use rand::{rngs::StdRng, Rng, SeedableRng};
 
@@ -47,16 +47,16 @@ pub(super) struct Step<'a, M> {
 /// The log of a history.
 struct Log {
     rng: StdRng,
-    place: Place,
+    place: EntryStamp,
 }
 
 impl Log {
     fn new(seed: u64) -> Log {
-        let place = Place { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1_000) };
+        let place = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1_000) };
         Log { rng: StdRng::seed_from_u64(seed), place }
     }
 
-    fn next<H: History>(&mut self, history: &mut H, machine: &H::Machine) -> (Place, Bytes) {
+    fn next<H: History>(&mut self, history: &mut H, machine: &H::Machine) -> (EntryStamp, Bytes) {
         let pauses = if self.rng.gen_bool(0.01) { 40 } else { 1 };
         self.place.timestamp = self.place.timestamp.plus(self.rng.gen_range(0..H::PAUSE_MS) * pauses);
         self.place.term = Term(self.place.term.0 + u64::from(self.rng.gen_bool(0.01)));

@@ -10,7 +10,7 @@ use super::partition::{PartitionCommand, PartitionMachine, PartitionSettings, Pa
 use super::stepped::SteppedSnapshot;
 use crate::common::ids::{GroupId, Offset, TimestampMs};
 use crate::common::level::Level;
-use crate::group::machine::{Applied, Command, Place, StateMachine};
+use crate::group::machine::{Applied, Command, EntryStamp, StateMachine};
 use crate::planted;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
@@ -123,7 +123,7 @@ impl StateMachine for Machine {
     type Command = Machine;
     type View = MachineView;
 
-    fn apply(&mut self, place: Place, command: &Bytes) -> Applied {
+    fn apply(&mut self, place: EntryStamp, command: &Bytes) -> Applied {
         match self {
             Machine::Partition(partition) => partition.apply(place, command),
             Machine::Catalog(catalog) => catalog.apply(place, command),

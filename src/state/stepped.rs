@@ -9,7 +9,7 @@ use super::codec::DecodeError;
 use crate::common::ids::Offset;
 use crate::common::level::Level;
 use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{Applied, Command, Place, StateMachine};
+use crate::group::machine::{Applied, Command, EntryStamp, StateMachine};
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ pub trait SteppedState: SteppedSnapshot + Clone + Default + Send + Sync + 'stati
     fn decode_command(command: &Bytes) -> Result<Self::Command, DecodeError>;
 
     /// Takes note of the log's time and term. These count even if the command is refused.
-    fn advance(&mut self, place: Place);
+    fn advance(&mut self, place: EntryStamp);
 
     /// Whether [`SteppedState::decide`] may refuse this command of so many bytes after it has changed something.
     fn may_end_half_way(&self, _command: &Self::Command, _bytes: usize) -> bool {
@@ -61,7 +61,7 @@ pub trait SteppedState: SteppedSnapshot + Clone + Default + Send + Sync + 'stati
     ///
     /// # Errors
     /// If it is refused.
-    fn decide(&mut self, place: Place, command: Self::Command) -> Decided;
+    fn decide(&mut self, place: EntryStamp, command: Self::Command) -> Decided;
 
     /// A command was refused, and what it changed is undone.
     fn refused(&mut self, _rejection: Rejection) {}
@@ -85,7 +85,7 @@ impl<S: SteppedState> StateMachine for SteppedMachine<S> {
     type Command = S::Command;
     type View = Arc<S>;
 
-    fn apply(&mut self, place: Place, command: &Bytes) -> Applied {
+    fn apply(&mut self, place: EntryStamp, command: &Bytes) -> Applied {
         let state = Arc::make_mut(&mut self.0);
         state.advance(place);
         let bytes = command.len();

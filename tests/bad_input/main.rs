@@ -392,13 +392,13 @@ fn a_path_that_only_a_shell_understands_makes_no_folder() {
     fs::write(&file, config_text(1, Path::new("~/balsa"), &[(free_address(), free_address())])).expect("a file");
     let balsa = |arguments: &[&str]| {
         let mut command = Command::new(BALSA);
-        command.args(arguments).current_dir(&scratch.0).env("HOME", "/home/ada").output().expect("the command runs")
+        command.args(arguments).current_dir(&scratch.0).output().expect("the command runs")
     };
-    let parts = ["node1.toml", "line 2", "only a shell understands", "write \"/home/ada/balsa\"", "\"./~/balsa\""];
+    let parts = ["node1.toml", "line 2", "only a shell understands", "write the path in full", "\"./~/balsa\""];
     expect(&balsa(&["start", "--config", "node1.toml"]), 2, &parts);
-    expect(&balsa(&["up", "--dir=~/balsa"]), 2, &["--dir", "write \"/home/ada/balsa\""]);
-    expect(&balsa(&["up", "--dir", "$HOME/balsa"]), 2, &["--dir", "write \"/home/ada/balsa\""]);
-    expect(&balsa(&["start", "--config=~/node1.toml"]), 2, &["write \"/home/ada/node1.toml\""]);
+    expect(&balsa(&["up", "--dir=~/balsa"]), 2, &["--dir", "write the path in full"]);
+    expect(&balsa(&["up", "--dir", "$HOME/balsa"]), 2, &["--dir", "write the path in full"]);
+    expect(&balsa(&["start", "--config=~/node1.toml"]), 2, &["write the path in full"]);
     assert_eq!(fs::read_dir(&scratch.0).expect("it is there").count(), 1, "nothing but the configuration");
 }
 

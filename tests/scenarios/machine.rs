@@ -3,7 +3,7 @@
 
 use balsa::common::level::Level;
 use balsa::common::results::{CommandResult, Rejection};
-use balsa::group::machine::{Applied, Command, Place, StateMachine};
+use balsa::group::machine::{Applied, Command, EntryStamp, StateMachine};
 use balsa::ids::{Offset, TimestampMs};
 use bytes::Bytes;
 
@@ -29,7 +29,7 @@ impl StateMachine for Records {
     type Command = Records;
     type View = usize;
 
-    fn apply(&mut self, _: Place, command: &Bytes) -> Applied {
+    fn apply(&mut self, _: EntryStamp, command: &Bytes) -> Applied {
         let text = String::from_utf8_lossy(command).into_owned();
         let result = if text.starts_with("bad") {
             CommandResult::Rejected(Rejection::Malformed)

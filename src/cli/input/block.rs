@@ -11,7 +11,7 @@ pub(in crate::cli) type Header = (String, Option<Vec<u8>>);
 #[derive(Debug, Default)]
 pub(in crate::cli) struct Block {
     pub(super) bytes: Bytes,
-    pub(super) places: Vec<Place>,
+    pub(super) places: Vec<RecordSpans>,
     /// What a record in JSON has besides key and value, one for each record; lines have none.
     pub(super) extras: Vec<Extra>,
     /// Blank lines that were left out.
@@ -22,7 +22,7 @@ pub(in crate::cli) struct Block {
 
 /// Where a record lies among its block's bytes. `None` is a null, which is not the same as an empty one.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct RecordSpans {
     pub(super) line: u64,
     pub(super) key: Option<Span>,
     pub(super) value: Option<Span>,
@@ -79,7 +79,7 @@ impl Block {
 
     /// The memory that it takes, about.
     pub(super) fn weight(&self) -> usize {
-        self.bytes.len() + self.places.len() * size_of::<Place>() + self.extras.len() * size_of::<Extra>()
+        self.bytes.len() + self.places.len() * size_of::<RecordSpans>() + self.extras.len() * size_of::<Extra>()
     }
 }
 

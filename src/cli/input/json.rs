@@ -3,7 +3,7 @@
 //! It finds where each record ends without holding more than one, so that a list in a single line is as good as lines.
 //! Errors name line and column.
 
-use super::block::{Block, Extra, Header, Place, Span};
+use super::block::{Block, Extra, Header, RecordSpans, Span};
 use super::head::BYTE_ORDER_MARK;
 use super::{elsewhere, InputError};
 use crate::cli::json_record::{bytes_of, Encoding, JsonRecord};
@@ -180,7 +180,7 @@ impl Json {
         });
         let headers: Result<Vec<Header>, String> = headers.collect();
         let headers = headers.map_err(|problem| wrong(at, problem))?;
-        block.places.push(Place { line: at.line, key, value });
+        block.places.push(RecordSpans { line: at.line, key, value });
         block.extras.push(Extra { partition_kept, timestamp: record.timestamp.map(TimestampMs), headers });
         Ok(())
     }

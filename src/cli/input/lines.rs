@@ -3,7 +3,7 @@
 //! A value keeps every byte of its line unless the rules say otherwise. What another system left in the text (a
 //! byte-order mark, `\r` before line ends) is invisible, so the user is told of it; it never becomes part of a key.
 
-use super::block::{Block, Place, Span};
+use super::block::{Block, RecordSpans, Span};
 use super::head::BYTE_ORDER_MARK;
 use super::InputError;
 use crate::common::limits::{BATCH_BYTES_MAX, RECORD_KEY_BYTES_MAX};
@@ -171,7 +171,7 @@ impl Lines {
                 beginning(key)
             ));
         }
-        block.places.push(Place { line: self.line, key: key.map(Span::from), value: Some(value.into()) });
+        block.places.push(RecordSpans { line: self.line, key: key.map(Span::from), value: Some(value.into()) });
         Ok(())
     }
 

@@ -85,7 +85,7 @@ impl InputError {
         }
     }
 
-    fn told(&self, name: &str, form: &Form) -> Failure {
+    fn to_failure(&self, name: &str, form: &Form) -> Failure {
         let mut text = format!("{name}: {self}");
         if let Some(way_out) = self.way_out() {
             text.push_str(&format!("\n  {way_out}"));
@@ -140,7 +140,7 @@ impl Input {
                 eprintln!("balsa: {} {warning}", self.name);
             }
         }
-        Some(block.map_err(|error| error.told(&self.name, &self.form)))
+        Some(block.map_err(|error| error.to_failure(&self.name, &self.form)))
     }
 
     /// Takes in what a pipe gives at once. If any of it is wrong, nothing of it is appended.

@@ -33,14 +33,14 @@ struct Taken {
 
 /// What becomes of an input: its records, the blank lines left out, and the warnings.
 #[derive(Debug, Default, PartialEq)]
-struct Outcome {
+struct Parsed {
     taken: Vec<Taken>,
     blank: u64,
     warnings: Vec<String>,
 }
 
-fn read(form: &Form, input: &[u8], piece: usize) -> Result<Outcome, InputError> {
-    let (mut reader, mut pieces, mut outcome) = (Reader::new(form), Pieces(input, piece), Outcome::default());
+fn read(form: &Form, input: &[u8], piece: usize) -> Result<Parsed, InputError> {
+    let (mut reader, mut pieces, mut outcome) = (Reader::new(form), Pieces(input, piece), Parsed::default());
     let owned = |part: Option<&[u8]>| part.map(<[u8]>::to_vec);
     while let Some(block) = reader.next(&mut pieces)? {
         outcome.blank += block.blank;

@@ -11,9 +11,9 @@ pub(super) use nodes::Nodes;
 use super::exit::Failure;
 use super::start::read_config;
 use crate::common::limits::NODES_MAX;
+use crate::node::config::shell_path_advice;
 use crate::node::config::{ConfigFile, NodeConfig};
 use crate::node::identity::LOCK;
-use crate::node::shell_path;
 use crate::server::tls::TlsOptions;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use std::fs::{self, File, TryLockError};
@@ -26,7 +26,7 @@ pub(super) const PORT_DEFAULT: u16 = 7400;
 
 /// Reads the name of a folder that may have to be made.
 pub(in crate::cli) fn folder() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().try_map(|path| match shell_path::way_out(&path) {
+    PathBufValueParser::new().try_map(|path| match shell_path_advice(&path) {
         Some(way_out) => Err(format!("the shell left it as it stands; {way_out}")),
         None => Ok(path),
     })

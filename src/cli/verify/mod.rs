@@ -54,7 +54,7 @@ pub(super) async fn run(common: &Common, args: VerifyArgs) -> Result<(), Failure
 
 async fn verify(common: &Common, topic: Option<&str>) -> Result<(), Failure> {
     let mut verification = common.client()?.verify(topic).await?;
-    let (mut out, mut outcome, mut shown) = (Out::new(), Outcome::default(), None);
+    let (mut out, mut outcome, mut shown) = (Out::new(), Totals::default(), None);
     while let Some(step) = verification.next().await {
         match step {
             VerifyStep::Progress(progress) => {
@@ -77,7 +77,7 @@ async fn verify(common: &Common, topic: Option<&str>) -> Result<(), Failure> {
 
 /// What came of all partitions.
 #[derive(Default)]
-struct Outcome {
+struct Totals {
     partitions: u64,
     bytes: u64,
     /// Partitions with a finding, and the first finding in words.
@@ -88,7 +88,7 @@ struct Outcome {
     why: String,
 }
 
-impl Outcome {
+impl Totals {
     fn add(&mut self, partition: &VerifiedPartition) {
         self.partitions += 1;
         let findings: Vec<String> = findings(partition).collect();
@@ -106,7 +106,7 @@ impl Outcome {
     }
 
     fn conclude(self) -> Result<(), Failure> {
-        let Outcome { partitions, bytes, bad, first, partly, why } = self;
+        let Totals { partitions, bytes, bad, first, partly, why } = self;
         let of = format!("of {}", counted(partitions, "partition"));
         if bad > 0 {
             return Err(Failure::corruption(format!("{bad} {of} not whole and equal on all replicas; {first}")));

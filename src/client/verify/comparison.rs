@@ -24,7 +24,7 @@ pub(super) struct Stretch {
 
 /// What a log amounts to behind some entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub(super) struct Place {
+pub(super) struct ChainPoint {
     pub tail: Offset,
     pub chain: Digest,
 }
@@ -36,7 +36,7 @@ pub(super) struct Sum {
     pub through: LogIndex,
     /// The tail before it.
     pub from: Offset,
-    pub end: Place,
+    pub end: ChainPoint,
     pub results: Digest,
     /// A number for the contents of each record, if the stretch is a single entry.
     pub records: Vec<u64>,
@@ -61,7 +61,7 @@ struct Side {
     /// The entry before the first one that it can show.
     begins: LogIndex,
     /// What its log amounts to where it was verified last. What follows must go on with that.
-    place: Option<Place>,
+    place: Option<ChainPoint>,
     /// Those of the same number hold the same, as far as they were compared.
     class: usize,
 }
@@ -117,7 +117,7 @@ fn before(index: LogIndex) -> LogIndex {
 
 impl Comparison {
     /// Asks the replicas on these nodes what they keep. All that they have by then will be compared.
-    pub async fn begin<F>(nodes: &[NodeId], ask: &impl Fn(NodeId, Stretch, Option<Place>) -> F) -> Comparison
+    pub async fn begin<F>(nodes: &[NodeId], ask: &impl Fn(NodeId, Stretch, Option<ChainPoint>) -> F) -> Comparison
     where
         F: Future<Output = Result<Answer, String>>,
     {
@@ -162,7 +162,7 @@ impl Comparison {
     }
 
     /// Compares the next stretch. False once nothing is left.
-    pub async fn step<F>(&mut self, ask: &impl Fn(NodeId, Stretch, Option<Place>) -> F) -> bool
+    pub async fn step<F>(&mut self, ask: &impl Fn(NodeId, Stretch, Option<ChainPoint>) -> F) -> bool
     where
         F: Future<Output = Result<Answer, String>>,
     {
@@ -281,11 +281,11 @@ mod tests {
             self.records.len() as u64 + 1
         }
 
-        fn place(&self, index: u64) -> Place {
+        fn place(&self, index: u64) -> ChainPoint {
             let held = &self.records[..index as usize - 1];
             let mut chain = Digest::default();
             held.iter().enumerate().for_each(|(at, record)| chain.0[at % 32] ^= *record as u8 + 1);
-            Place { tail: Offset(held.len() as u64), chain }
+            ChainPoint { tail: Offset(held.len() as u64), chain }
         }
 
         /// Verifies seven entries at a time.

@@ -6,7 +6,7 @@ use super::{Client, ClientError};
 use crate::common::ids::{Digest, LogIndex, NodeId, Offset};
 use crate::common::wire::{self, cluster_client::ClusterClient};
 use bytes::Bytes;
-use comparison::{Answer, Comparison, Place, Stretch, Sum};
+use comparison::{Answer, ChainPoint, Comparison, Stretch, Sum};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::ops::Range;
@@ -193,7 +193,13 @@ impl Verification {
     }
 
     /// Asks one replica for a stretch. What fails is told in words.
-    async fn ask(&self, of: &Waiting, node: NodeId, stretch: Stretch, known: Option<Place>) -> Result<Answer, String> {
+    async fn ask(
+        &self,
+        of: &Waiting,
+        node: NodeId,
+        stretch: Stretch,
+        known: Option<ChainPoint>,
+    ) -> Result<Answer, String> {
         let lost = || self.lost.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         if let Some((_, reason)) = lost().get(&node).filter(|(at, _)| at.elapsed() < LOST_FOR) {
             return Err(reason.clone());
@@ -239,7 +245,7 @@ fn answer_of(answer: wire::VerifyResponse) -> Option<Answer> {
         sum: Sum {
             through: LogIndex(answer.through_index),
             from: Offset(answer.from_offset),
-            end: Place { tail: Offset(answer.tail), chain: Digest::from_slice(&answer.hash)? },
+            end: ChainPoint { tail: Offset(answer.tail), chain: Digest::from_slice(&answer.hash)? },
             results: Digest::from_slice(&answer.results)?,
             records: answer.records,
         },

@@ -1,6 +1,6 @@
 //! Outcomes of commands that another node passed on, in the words of the wire between nodes.
 
-use super::handle::{Committed, Outcome};
+use super::handle::{CommitResult, Committed};
 use super::CommandError;
 use crate::common::ids::Offset;
 use crate::common::results::CommandResult;
@@ -26,7 +26,7 @@ enum FailureCode {
 }
 
 /// Answers a command that another node passed on.
-pub(super) fn answer(responder: Responder, outcome: Outcome) {
+pub(super) fn answer(responder: Responder, outcome: CommitResult) {
     let outcome = match outcome {
         Err(CommandError::Propose(ProposeError::LostLeadership { index, term, .. }))
             if planted!("forwarded-append-acknowledged-by-deposed") =>

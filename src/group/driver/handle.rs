@@ -44,7 +44,7 @@ pub struct Committed {
 }
 
 /// How a command ended, or several that were handed over together.
-pub type Outcome = Result<Committed, CommandError>;
+pub type CommitResult = Result<Committed, CommandError>;
 
 /// The outcome of batches that were handed over in one request.
 pub struct Settled {
@@ -55,15 +55,15 @@ pub struct Settled {
     /// And how many: several are appended one behind the other, and have the first one's offset and the records of all.
     pub batches: u32,
     /// What became of them.
-    pub outcome: Outcome,
+    pub outcome: CommitResult,
 }
 
 /// Where the outcome of a command goes. Whoever hands over many shares one channel and tells them apart by number.
 pub enum Waiter {
     /// One answer.
-    Once(oneshot::Sender<Outcome>),
+    Once(oneshot::Sender<CommitResult>),
     /// One answer to whoever took room for the command, which is free again then.
-    Roomed(oneshot::Sender<Outcome>, OwnedSemaphorePermit),
+    Roomed(oneshot::Sender<CommitResult>, OwnedSemaphorePermit),
     /// One of many requests; the receiver bounds how many it has under way. The only one who may wait for several
     /// commands.
     Numbered {
@@ -80,7 +80,7 @@ pub enum Waiter {
 
 impl Waiter {
     /// Hands over the outcome of all `commands` that are left; a receiver that is gone is fine.
-    pub fn answer(self, commands: u32, outcome: Outcome) {
+    pub fn answer(self, commands: u32, outcome: CommitResult) {
         match self {
             Waiter::Once(to) | Waiter::Roomed(to, _) => drop(to.send(outcome)),
             Waiter::Numbered { number, first, to } => {
@@ -91,7 +91,7 @@ impl Waiter {
     }
 
     /// Hands over the outcome of the next `commands`, of more.
-    pub(super) fn answer_part(&mut self, commands: u32, outcome: Outcome) {
+    pub(super) fn answer_part(&mut self, commands: u32, outcome: CommitResult) {
         if let Waiter::Numbered { number, first, to } = self {
             let _ = to.send(Settled { number: *number, first: *first, batches: commands, outcome });
             *first += commands;
@@ -143,7 +143,7 @@ pub enum ReadOutcome {
         tail: Offset,
     },
     /// The file went while it was about to be read: ask again.
-    Moved,
+    Moved(SegmentsError),
     /// The segment is damaged or the disk failed.
     Failed(SegmentsError),
 }
@@ -312,7 +312,7 @@ pub enum DriverRequest {
         /// What changes together.
         changes: Vec<MemberChange>,
         /// Who waits.
-        reply: oneshot::Sender<Outcome>,
+        reply: oneshot::Sender<CommitResult>,
     },
     /// How far the followers of this node's leaders are, and which nodes' disks are full.
     Status {
@@ -413,7 +413,7 @@ impl<S: StateMachine> DriverHandle<S> {
     ///
     /// # Errors
     /// See [`CommandError`], which says whether the command may have happened.
-    pub async fn propose(&self, group: GroupId, command: Bytes) -> Outcome {
+    pub async fn propose(&self, group: GroupId, command: Bytes) -> CommitResult {
         let place = self.of(group).appends.reserve().await;
         let place = place.map_err(|_| CommandError::ShuttingDown { handed_over: false })?;
         let (reply, outcome) = oneshot::channel();
@@ -589,7 +589,7 @@ impl<S: StateMachine> DriverHandle<S> {
     ///
     /// # Errors
     /// See [`CommandError`]; a change that is not allowed now did not happen.
-    pub async fn change_members(&self, group: GroupId, term: Term, changes: Vec<MemberChange>) -> Outcome {
+    pub async fn change_members(&self, group: GroupId, term: Term, changes: Vec<MemberChange>) -> CommitResult {
         self.of(group).ask(|reply| DriverRequest::ChangeMembers { group, term, changes, reply }).await?
     }
 
@@ -626,7 +626,7 @@ impl<S: StateMachine> DriverHandle<S> {
 }
 
 /// What an answer of the replica means to whoever proposed.
-pub(super) fn outcome_of(answer: Answer) -> Outcome {
+pub(super) fn outcome_of(answer: Answer) -> CommitResult {
     match answer {
         Answer::Applied { index, term, timestamp, result, chain, answer, .. } => {
             Ok(Committed { index, term, timestamp, result, chain, answer })

@@ -22,8 +22,8 @@ mod standstill;
 pub use super::host::CommandError;
 pub use error::DriverError;
 pub use handle::{
-    loop_of, Append, Committed, Directory, DiskSpace, DriverHandle, DriverRequest, DriverStatus, GroupView, Led,
-    Outcome, ReadOutcome, Settled, TailPoint, Waiter,
+    loop_of, Append, CommitResult, Committed, Directory, DiskSpace, DriverHandle, DriverRequest, DriverStatus,
+    GroupView, Led, ReadOutcome, Settled, TailPoint, Waiter,
 };
 pub use opening::{lacking, open, open_segments};
 

@@ -34,9 +34,9 @@ pub(super) fn read<S: StateMachine>(
                 let outcome = match read.run().await {
                     Ok(batches) => ReadOutcome::Batches(batches),
                     Err(error) if error.is_unreadable() && damage.is_mended(group, error.file()).await => {
-                        ReadOutcome::Moved
+                        ReadOutcome::Moved(error)
                     }
-                    Err(SegmentsError::Removed { .. }) => ReadOutcome::Moved,
+                    Err(error @ SegmentsError::Removed { .. }) => ReadOutcome::Moved(error),
                     Err(error) => ReadOutcome::Failed(error),
                 };
                 let _ = reply.send(Ok(outcome));

@@ -12,7 +12,7 @@ use crate::common::level::Level;
 use crate::common::telemetry::chain;
 use crate::group::entry;
 use crate::group::host::{dir_name, replica_of_dir};
-use crate::group::machine::{Place, StateMachine};
+use crate::group::machine::{EntryStamp, StateMachine};
 use crate::state::catalog::Catalog;
 use crate::state::{Machine, MachineView};
 use crate::storage::disk::Disk;
@@ -147,7 +147,7 @@ fn newest_state(group: &RecoveredGroup) -> Option<Machine> {
     for committed in committed.filter(|entry| entry.entry_type() == EntryType::EntryNormal) {
         let Some(payload) = entry::decode(&committed.data) else { continue };
         let (index, term) = (LogIndex(committed.index), Term(committed.term));
-        let place = Place { index, term, timestamp: payload.timestamp.max(group.base.timestamp) };
+        let place = EntryStamp { index, term, timestamp: payload.timestamp.max(group.base.timestamp) };
         for command in payload.commands {
             machine.apply(place, &command.bytes);
         }

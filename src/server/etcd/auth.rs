@@ -95,6 +95,6 @@ impl Auth for EtcdService {
 impl EtcdService {
     async fn auth_header(&self) -> Result<Option<ResponseHeader>, Status> {
         let keys = self.keys().await?;
-        Ok(header(&keys, None, keys.known().revision()))
+        Ok(header(&keys, None, keys.local().revision()))
     }
 }

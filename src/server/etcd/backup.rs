@@ -41,7 +41,7 @@ pub(super) fn stream(keys: &KeysHere, known: &Keys) -> BoxStream<'static, Result
 fn database(keys: &Keys) -> bytes::BytesMut {
     let mut places: BTreeMap<i64, i64> = BTreeMap::new();
     let mut versions: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
-    for version in keys.kept() {
+    for version in keys.all_versions() {
         let place = places.entry(version.mod_revision).or_default();
         let mut key = revision(version.mod_revision, *place);
         *place += 1;

@@ -1,6 +1,6 @@
 //! Elections that the server waits for: who stands first in a queue leads, and says something to all.
 
-use super::errors::{told, STOPPED};
+use super::errors::{to_status, STOPPED};
 use super::queue::{created_at, Queue};
 use super::{header, EtcdService};
 use crate::common::wire::etcd::etcdserverpb::{
@@ -50,7 +50,7 @@ impl Election for EtcdService {
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
         let queue = Queue::new(&request.into_inner().name);
         let keys = self.keys().await?;
-        let newest = keys.newest().await.map_err(told)?;
+        let newest = keys.newest().await.map_err(to_status)?;
         let first = queue.first(&newest, None).ok_or_else(|| refused("no leader"))?;
         Ok(Response::new(LeaderResponse { header: header(&keys, None, newest.revision()), kv: Some(first) }))
     }
@@ -60,7 +60,7 @@ impl Election for EtcdService {
     async fn observe(&self, request: Request<LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
         let queue = Queue::new(&request.into_inner().name);
         let keys = self.keys().await?;
-        let newest = keys.newest().await.map_err(told)?;
+        let newest = keys.newest().await.map_err(to_status)?;
         let last = queue.first(&newest, None);
         let due = last.iter().map(|first| (newest.revision(), first.clone())).collect();
         let observing = Observing { queue, seen: newest.revision(), last, due, keys };
@@ -77,7 +77,7 @@ impl Election for EtcdService {
         let compare = vec![created_at(&key, rev)];
         let delete = Operation::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() });
         let success = vec![RequestOp { request: Some(delete) }];
-        let answer = keys.transact(TxnRequest { compare, success, failure: Vec::new() }).await.map_err(told)?;
+        let answer = keys.transact(TxnRequest { compare, success, failure: Vec::new() }).await.map_err(to_status)?;
         Ok(Response::new(ResignResponse { header: header(&keys, answer.header, 0) }))
     }
 }
@@ -87,7 +87,7 @@ async fn proclaim(keys: &KeysHere, leader: &LeaderKey, value: bytes::Bytes) -> R
     let put = PutRequest { key: leader.key.clone(), value, lease: leader.lease, ..PutRequest::default() };
     let success = vec![RequestOp { request: Some(Operation::RequestPut(put)) }];
     let compare = vec![created_at(&leader.key, leader.rev)];
-    let answer = keys.transact(TxnRequest { compare, success, failure: Vec::new() }).await.map_err(told)?;
+    let answer = keys.transact(TxnRequest { compare, success, failure: Vec::new() }).await.map_err(to_status)?;
     if answer.succeeded {
         Ok(answer)
     } else {
@@ -126,7 +126,7 @@ impl Observing {
 
     /// Goes through what has changed, revision by revision.
     fn look(&mut self) {
-        let keys = self.keys.known();
+        let keys = self.keys.local();
         if self.seen + 1 < keys.compacted() {
             // Some of it is forgotten: how it stood at the first revision that is kept has to do.
             let first = self.queue.first(&keys, Some(keys.compacted()));

@@ -4,7 +4,7 @@
 //! A node that starts passes on as well. It takes connections already, and etcd's clients deal their calls out to all
 //! servers that do; a write that is refused they never send again.
 
-use super::errors::{told, EtcdError, NO_LEADER};
+use super::errors::{to_status, EtcdError, NO_LEADER};
 use super::EtcdService;
 use crate::reached;
 use crate::server::hop::{self, Hop, Hops};
@@ -61,7 +61,7 @@ where
             reached!("request for keys passed on");
             Ok(pass_on(&hop, request).await)
         }
-        Err(error) => Ok(told(error).into_http()),
+        Err(error) => Ok(to_status(error).into_http()),
     }
 }
 

@@ -51,7 +51,7 @@ impl EtcdError {
 }
 
 /// The same of an error of the service.
-pub(super) fn told(error: ServiceError) -> Status {
+pub(super) fn to_status(error: ServiceError) -> Status {
     let known = match &error.cause {
         Cause::Rejected { rejection: Rejection::Keys(rejection), .. } => match rejection {
             KeysRejection::KeyNotFound => KEY_NOT_FOUND,

@@ -68,7 +68,7 @@ impl Feed {
         let mut present = present.lock().unwrap_or_else(PoisonError::into_inner);
         let feed = present.upgrade().filter(|feed| feed.replica == keys.replica()).unwrap_or_else(|| {
             let feed = Arc::new(Feed { replica: keys.replica(), watched: Mutex::default() });
-            feed.watched().keys = keys.known();
+            feed.watched().keys = keys.local();
             *present = Arc::downgrade(&feed);
             tokio::spawn(follow(Arc::downgrade(&feed), keys.clone()));
             feed
@@ -86,7 +86,7 @@ async fn follow(feed: Weak<Feed>, keys: KeysHere) {
     let mut view = keys.follow();
     while view.changed().await.is_ok() {
         let Some(feed) = feed.upgrade() else { return };
-        feed.watched().go_on(&keys.known());
+        feed.watched().go_on(&keys.local());
     }
     if let Some(feed) = feed.upgrade() {
         let mut watched = feed.watched();
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
     use crate::common::ids::{LogIndex, NodeId, Term, TimestampMs};
     use crate::common::wire::etcd::etcdserverpb::{request_op::Request, PutRequest, RequestOp, TxnRequest};
-    use crate::group::machine::{Place, StateMachine};
+    use crate::group::machine::{EntryStamp, StateMachine};
     use crate::state::keys::{KeysCommand, KeysMachine};
 
     fn feed() -> Arc<Feed> {
@@ -216,7 +216,7 @@ mod tests {
         let put = PutRequest { key: key.to_owned().into(), ..PutRequest::default() };
         let success = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
         let command = KeysCommand::Transact(TxnRequest { success, ..TxnRequest::default() });
-        machine.apply(Place { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) }, &command.encode());
+        machine.apply(EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) }, &command.encode());
         machine.view()
     }
 

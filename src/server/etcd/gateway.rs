@@ -209,7 +209,7 @@ async fn call(mut services: Routes, method: &MethodDescriptor, body: HttpBody) -
         match answers.next().await {
             Ok(Some(object)) => Some((line("result", &object), Some(answers))),
             Ok(None) => None,
-            Err(status) => Some((line("error", &told(&status).to_string()), None)),
+            Err(status) => Some((line("error", &to_json(&status).to_string()), None)),
         }
     });
     let lines = HttpBody::from_stream(lines.map(Ok::<_, Infallible>));
@@ -295,7 +295,7 @@ fn failure(headers: &HeaderMap) -> Option<Status> {
     Status::from_header_map(headers).filter(|status| status.code() != Code::Ok)
 }
 
-fn told(status: &Status) -> serde_json::Value {
+fn to_json(status: &Status) -> serde_json::Value {
     json!({"code": status.code() as i32, "message": status.message()})
 }
 
@@ -313,5 +313,5 @@ fn failed(status: &Status) -> Response {
         Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
         Code::Cancelled | Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
     };
-    (code, axum::Json(told(status))).into_response()
+    (code, axum::Json(to_json(status))).into_response()
 }

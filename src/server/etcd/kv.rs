@@ -1,6 +1,6 @@
 //! Keys: read, put, deleted, and all of it in transactions.
 
-use super::errors::told;
+use super::errors::to_status;
 use super::{checks, header, EtcdService};
 use crate::common::limits::READ_RESPONSE_BYTES_MAX;
 use crate::common::wire::etcd::etcdserverpb::{
@@ -23,7 +23,7 @@ impl Kv for EtcdService {
         let request = request.into_inner();
         checks::range(&request)?;
         let keys = self.keys().await?;
-        let mut answer = keys.range(&request).await.map_err(told)?;
+        let mut answer = keys.range(&request).await.map_err(to_status)?;
         answer.header = header(&keys, answer.header, 0);
         Ok(Response::new(answer))
     }
@@ -43,7 +43,7 @@ impl Kv for EtcdService {
             return Err(Status::unimplemented("RangeStream does not support revision filters"));
         }
         let keys = self.keys().await?;
-        let mut answer = keys.range(&request).await.map_err(told)?;
+        let mut answer = keys.range(&request).await.map_err(to_status)?;
         answer.header = header(&keys, answer.header, 0);
         Ok(Response::new(stream::iter(in_parts(answer)).map(Ok).boxed()))
     }
@@ -79,13 +79,13 @@ impl Kv for EtcdService {
         let request = request.into_inner();
         checks::transaction(&request)?;
         let keys = self.keys().await?;
-        let answer = keys.transact(request).await.map_err(told)?;
+        let answer = keys.transact(request).await.map_err(to_status)?;
         Ok(Response::new(TxnResponse { header: header(&keys, answer.header, 0), ..answer }))
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
         let keys = self.keys().await?;
-        let revision = keys.compact(request.into_inner().revision).await.map_err(told)?;
+        let revision = keys.compact(request.into_inner().revision).await.map_err(to_status)?;
         Ok(Response::new(CompactionResponse { header: header(&keys, None, revision) }))
     }
 }
@@ -95,7 +95,7 @@ impl EtcdService {
     async fn alone(&self, keys: &KeysHere, operation: Operation) -> Result<Option<Done>, Status> {
         let request = TxnRequest { success: vec![RequestOp { request: Some(operation) }], ..TxnRequest::default() };
         checks::transaction(&request)?;
-        let mut answer = keys.transact(request).await.map_err(told)?;
+        let mut answer = keys.transact(request).await.map_err(to_status)?;
         Ok(answer.responses.pop().and_then(|answer| answer.response))
     }
 }

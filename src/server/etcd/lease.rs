@@ -1,6 +1,6 @@
 //! Leases.
 
-use super::errors::{is_lease_not_found, told, LEASE_TOO_LONG, STOPPED};
+use super::errors::{is_lease_not_found, to_status, LEASE_TOO_LONG, STOPPED};
 use super::{header, EtcdService};
 use crate::common::wire::etcd::etcdserverpb::{
     lease_server::Lease, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
@@ -27,7 +27,7 @@ impl Lease for EtcdService {
         }
         let keys = self.keys().await?;
         let (ttl, id) = (ttl.max(SECONDS_MIN), if id == 0 { self.service.new_lease_id() } else { id });
-        let revision = keys.grant(id, ttl).await.map_err(told)?;
+        let revision = keys.grant(id, ttl).await.map_err(to_status)?;
         let header = header(&keys, None, revision);
         Ok(Response::new(LeaseGrantResponse { header, id, ttl, error: String::new() }))
     }
@@ -37,7 +37,7 @@ impl Lease for EtcdService {
         request: Request<LeaseRevokeRequest>,
     ) -> Result<Response<LeaseRevokeResponse>, Status> {
         let keys = self.keys().await?;
-        let revision = keys.revoke(request.into_inner().id).await.map_err(told)?;
+        let revision = keys.revoke(request.into_inner().id).await.map_err(to_status)?;
         Ok(Response::new(LeaseRevokeResponse { header: header(&keys, None, revision) }))
     }
 
@@ -72,7 +72,7 @@ impl Lease for EtcdService {
         let left_ms = match keys.left_of(id).await {
             Ok(left_ms) => left_ms,
             Err(error) if is_lease_not_found(&error) => {
-                let header = header(&keys, None, keys.known().revision());
+                let header = header(&keys, None, keys.local().revision());
                 return Ok(Response::new(LeaseTimeToLiveResponse {
                     header,
                     id,
@@ -80,9 +80,9 @@ impl Lease for EtcdService {
                     ..LeaseTimeToLiveResponse::default()
                 }));
             }
-            Err(error) => return Err(told(error)),
+            Err(error) => return Err(to_status(error)),
         };
-        let known = keys.newest().await.map_err(told)?;
+        let known = keys.newest().await.map_err(to_status)?;
         let leased = if with_keys { known.keys_of(id).cloned().collect() } else { Vec::new() };
         Ok(Response::new(LeaseTimeToLiveResponse {
             header: header(&keys, None, known.revision()),
@@ -96,7 +96,7 @@ impl Lease for EtcdService {
 
     async fn lease_leases(&self, _: Request<LeaseLeasesRequest>) -> Result<Response<LeaseLeasesResponse>, Status> {
         let keys = self.keys().await?;
-        let known = keys.newest().await.map_err(told)?;
+        let known = keys.newest().await.map_err(to_status)?;
         let mut leases: Vec<(i64, &Held)> = known.leases().collect();
         leases.sort_by_key(|(_, lease)| (lease.renewed.0 + lease.seconds as u64 * 1_000, lease.renewal));
         let leases = leases.into_iter().map(|(id, _)| LeaseStatus { id }).collect();
@@ -108,11 +108,11 @@ impl EtcdService {
     async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         let keys = self.keys().await?;
         // From before the renewal: whoever is told of a revision knows that the lease was there then.
-        let header = header(&keys, None, keys.known().revision());
+        let header = header(&keys, None, keys.local().revision());
         match keys.renew(id).await {
             Ok(ttl) => Ok(LeaseKeepAliveResponse { header, id, ttl }),
             Err(error) if is_lease_not_found(&error) => Ok(LeaseKeepAliveResponse { header, id, ttl: 0 }),
-            Err(error) => Err(told(error)),
+            Err(error) => Err(to_status(error)),
         }
     }
 }

@@ -16,7 +16,7 @@ impl Lock for EtcdService {
         let (keys, queue) = (self.keys().await?, Queue::new(&name));
         let place = queue.enter(&keys, lease, &Bytes::new()).await?;
         queue.wait(&keys, &place).await?;
-        let header = header(&keys, None, keys.known().revision());
+        let header = header(&keys, None, keys.local().revision());
         Ok(Response::new(LockResponse { header, key: place.key }))
     }
 

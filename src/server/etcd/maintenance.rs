@@ -1,6 +1,6 @@
 //! What operators and monitoring ask of an etcd server.
 
-use super::errors::{told, BAD_TRANSFEREE, NOT_LEADER, NO_LEADER};
+use super::errors::{to_status, BAD_TRANSFEREE, NOT_LEADER, NO_LEADER};
 use super::{header, EtcdService, VERSION};
 use crate::common::ids::NodeId;
 use crate::common::limits::KEYS_BYTES_MAX;
@@ -27,14 +27,14 @@ impl Maintenance for EtcdService {
     /// An alarm is there as long as what it tells of; nobody has to disarm it.
     async fn alarm(&self, _: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
         let keys = self.keys().await?;
-        let known = keys.known();
+        let known = keys.local();
         let alarms = alarms(&keys, &known);
         Ok(Response::new(AlarmResponse { header: header(&keys, None, known.revision()), alarms }))
     }
 
     /// Each node speaks for itself. One without the keys is a learner, as far as they go that have them.
     async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
-        let status = match self.service.keys(is_passed_on(&request)).await.map_err(told)? {
+        let status = match self.service.keys(is_passed_on(&request)).await.map_err(to_status)? {
             KeysAt::Here(keys) => status_of(&keys).await,
             KeysAt::There(hop) => self.status_as_learner(&hop).await,
         };
@@ -49,7 +49,7 @@ impl Maintenance for EtcdService {
 
     async fn hash(&self, _: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
         let keys = self.keys().await?;
-        let newest = keys.newest().await.map_err(told)?;
+        let newest = keys.newest().await.map_err(to_status)?;
         let hash = newest.checksum(0).unwrap_or_default();
         Ok(Response::new(HashResponse { header: header(&keys, None, newest.revision()), hash }))
     }
@@ -57,8 +57,8 @@ impl Maintenance for EtcdService {
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
         let revision = request.into_inner().revision;
         let keys = self.keys().await?;
-        let newest = keys.newest().await.map_err(told)?;
-        let hash = newest.checksum(revision).map_err(|rejection| told(rejection.into()))?;
+        let newest = keys.newest().await.map_err(to_status)?;
+        let hash = newest.checksum(revision).map_err(|rejection| to_status(rejection.into()))?;
         Ok(Response::new(HashKvResponse {
             header: header(&keys, None, newest.revision()),
             hash,
@@ -71,7 +71,7 @@ impl Maintenance for EtcdService {
 
     async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
         let keys = self.keys().await?;
-        let newest = keys.newest().await.map_err(told)?;
+        let newest = keys.newest().await.map_err(to_status)?;
         Ok(Response::new(super::backup::stream(&keys, &newest)))
     }
 
@@ -111,7 +111,7 @@ impl EtcdService {
 
 async fn status_of(keys: &KeysHere) -> StatusResponse {
     let has_leader = keys.has_leader().await;
-    let (known, leader, applied) = (keys.known(), keys.leader(), keys.applied().0);
+    let (known, leader, applied) = (keys.local(), keys.leader(), keys.applied().0);
     let mut errors: Vec<String> = Vec::new();
     errors.extend((!has_leader).then(|| Status::from(NO_LEADER).message().to_owned()));
     let told = |alarm: &AlarmMember| format!("memberID:{} alarm:NOSPACE ", alarm.member_id);

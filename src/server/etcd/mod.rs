@@ -30,7 +30,7 @@ pub(super) use gateway::Gateway;
 
 use crate::common::wire::etcd::etcdserverpb::ResponseHeader;
 use crate::server::service::{KeysAt, KeysHere, Service};
-use errors::{told, NO_LEADER};
+use errors::{to_status, NO_LEADER};
 use feed::Feed;
 use std::sync::{Arc, Mutex, Weak};
 use tonic::Status;
@@ -53,7 +53,7 @@ impl EtcdService {
 
     /// The replica of the keys that is here. Where there is none the request was passed on before it came so far.
     async fn keys(&self) -> Result<KeysHere, Status> {
-        match self.service.keys(true).await.map_err(told)? {
+        match self.service.keys(true).await.map_err(to_status)? {
             KeysAt::Here(keys) => Ok(keys),
             KeysAt::There(..) => Err(NO_LEADER.into()),
         }

@@ -3,7 +3,7 @@
 //! Each who waits has a key below the queue's name, under a lease, so that whoever dies gives way. The order is that of
 //! their create revisions. etcd's own clients do the same by themselves, and stand in the same queues.
 
-use super::errors::{is_lease_not_found, told, EtcdError, LEASE_NOT_FOUND, NO_LEADER, STOPPED};
+use super::errors::{is_lease_not_found, to_status, EtcdError, LEASE_NOT_FOUND, NO_LEADER, STOPPED};
 use super::watch::LEADERLESS;
 use crate::common::wire::etcd::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
@@ -30,7 +30,7 @@ pub(super) struct Queue {
 }
 
 /// A place in a queue.
-pub(super) struct Place {
+pub(super) struct Ticket {
     pub key: Bytes,
     pub lease: i64,
     /// The key's create revision: the holder's token.
@@ -53,11 +53,11 @@ impl Queue {
     }
 
     /// Takes a place, or the one that this lease has already.
-    pub async fn enter(&self, keys: &KeysHere, lease: i64, value: &Bytes) -> Result<Place, Status> {
+    pub async fn enter(&self, keys: &KeysHere, lease: i64, value: &Bytes) -> Result<Ticket, Status> {
         let lease = match lease {
             0 => {
                 let id = keys.service().new_lease_id();
-                keys.grant(id, SECONDS).await.map_err(told)?;
+                keys.grant(id, SECONDS).await.map_err(to_status)?;
                 id
             }
             lease => lease,
@@ -75,7 +75,7 @@ impl Queue {
         let answer = keys.transact(request).await.map_err(|error| match is_lease_not_found(&error) {
             // etcd asks itself here, and passes the words on without their code.
             true => in_other_words(&error, Code::Unknown, Status::from(LEASE_NOT_FOUND).message().to_owned()),
-            false => told(error),
+            false => to_status(error),
         })?;
         let present = answer.responses.first().and_then(|done| match &done.response {
             Some(Response::ResponseRange(range)) => range.kvs.first(),
@@ -83,17 +83,17 @@ impl Queue {
         });
         let taken = answer.header.as_ref().map_or(0, |header| header.revision);
         let revision = present.map_or(taken, |present| present.create_revision);
-        Ok(Place { key, lease, revision, taken, answer })
+        Ok(Ticket { key, lease, revision, taken, answer })
     }
 
     /// Completes once nobody stands before this place. Whoever stops waiting gives it up, but not whom this node can't
     /// serve any longer.
-    pub async fn wait(&self, keys: &KeysHere, place: &Place) -> Result<(), Status> {
+    pub async fn wait(&self, keys: &KeysHere, place: &Ticket) -> Result<(), Status> {
         let mut waiting = Waiting { keys: keys.clone(), place: Some((place.key.clone(), place.taken)) };
         let mut view = keys.follow();
         let mut leaderless_since: Option<Instant> = None;
         loop {
-            let known = keys.known();
+            let known = keys.local();
             if known.get(&place.key).is_none_or(|own| own.create_revision != place.revision) {
                 waiting.place = None;
                 return Err(LOST.into());
@@ -166,7 +166,7 @@ pub(super) fn created_at(key: &Bytes, revision: i64) -> Compare {
 pub(super) async fn delete(keys: &KeysHere, key: Bytes) -> Result<TxnResponse, Status> {
     let delete = Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() });
     let request = TxnRequest { success: vec![RequestOp { request: Some(delete) }], ..TxnRequest::default() };
-    keys.transact(request).await.map_err(told)
+    keys.transact(request).await.map_err(to_status)
 }
 
 /// The first key behind all that begin so.

@@ -159,7 +159,7 @@ impl Watching {
             Some(RequestUnion::CreateRequest(create)) => self.create(create).await,
             Some(RequestUnion::CancelRequest(WatchCancelRequest { watch_id })) => match self.forget(watch_id) {
                 Some(_) => {
-                    let about = self.about(watch_id, &self.keys.known());
+                    let about = self.about(watch_id, &self.keys.local());
                     self.send(WatchResponse { canceled: true, ..about }).await
                 }
                 None => Ok(()),
@@ -195,7 +195,7 @@ impl Watching {
             _ => None,
         };
         if let Some(cancel_reason) = refused {
-            let about = self.about(NONE, &self.keys.known());
+            let about = self.about(NONE, &self.keys.local());
             return self.send(WatchResponse { created: true, canceled: true, cancel_reason, ..about }).await;
         }
         let id = match request.watch_id {
@@ -208,7 +208,7 @@ impl Watching {
             }
             id => id,
         };
-        let keys = self.feed.watch(id, &range, &self.keys.known());
+        let keys = self.feed.watch(id, &range, &self.keys.local());
         let filters = |filter: FilterType| request.filters.contains(&(filter as i32));
         let watcher = Watcher {
             range,
@@ -249,7 +249,7 @@ impl Watching {
 
     /// Tells every watch all that this node knows. Returns the keys of which that is so.
     async fn tell_all(&mut self) -> Result<Arc<Keys>, Ended> {
-        let mut keys = self.feed.go_on(&self.keys.known());
+        let mut keys = self.feed.go_on(&self.keys.local());
         loop {
             match self.feed.news.try_recv() {
                 Ok(news) => {

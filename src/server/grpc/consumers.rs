@@ -4,7 +4,7 @@ use super::GrpcService;
 use crate::common::ids::Offset;
 use crate::common::wire::{self, consumers_client::ConsumersClient};
 use crate::server::hop::{is_passed_on, Hop};
-use crate::server::service::consumers::{assigned, check_name, ConsumerPosition, GroupError, GroupStanding};
+use crate::server::service::consumers::{assigned, check_name, GroupDescription, GroupError, PartitionOffset};
 use crate::server::service::ServiceError;
 use tonic::{Request, Response, Status};
 
@@ -38,8 +38,8 @@ impl wire::consumers_server::Consumers for GrpcService {
         }
         let mut groups = Vec::new();
         for group in self.service.consumer_groups().await.map_err(refused)? {
-            let positions = self.service.positions(&group.name).await.map_err(refused)?;
-            groups.push(told(group, positions));
+            let positions = self.service.committed_offsets(&group.name).await.map_err(refused)?;
+            groups.push(to_wire(group, positions));
         }
         Ok(Response::new(wire::ListGroupsResponse { groups }))
     }
@@ -59,7 +59,7 @@ impl wire::consumers_server::Consumers for GrpcService {
         }
         let name = request.into_inner().name;
         let group = match self.service.consumer_group(&name).await.map_err(refused)? {
-            Some(group) => Some(told(group, self.service.positions(&name).await.map_err(refused)?)),
+            Some(group) => Some(to_wire(group, self.service.committed_offsets(&name).await.map_err(refused)?)),
             None => None,
         };
         Ok(Response::new(wire::DescribeGroupResponse { group }))
@@ -81,14 +81,14 @@ impl wire::consumers_server::Consumers for GrpcService {
                 .await?;
         }
         let wire::SetPositionsRequest { name, positions } = request.into_inner();
-        let position = |position: wire::GroupPosition| ConsumerPosition {
+        let position = |position: wire::GroupPosition| PartitionOffset {
             topic: position.topic,
             partition: position.partition,
             offset: Some(Offset(position.offset)),
             epoch: -1,
             text: "".into(),
         };
-        self.service.set_positions(&name, positions.into_iter().map(position).collect()).await.map_err(refused)?;
+        self.service.set_offsets(&name, positions.into_iter().map(position).collect()).await.map_err(refused)?;
         Ok(Response::new(wire::SetPositionsResponse {}))
     }
 
@@ -109,7 +109,7 @@ impl wire::consumers_server::Consumers for GrpcService {
     }
 }
 
-fn told(group: GroupStanding, positions: Vec<ConsumerPosition>) -> wire::ConsumerGroup {
+fn to_wire(group: GroupDescription, positions: Vec<PartitionOffset>) -> wire::ConsumerGroup {
     let members = group.generation.members.iter().map(|member| wire::GroupMember {
         id: member.id.to_string(),
         client: member.client.to_string(),
@@ -119,7 +119,7 @@ fn told(group: GroupStanding, positions: Vec<ConsumerPosition>) -> wire::Consume
             .map(|(topic, partition)| wire::GroupPosition { topic, partition, offset: 0 })
             .collect(),
     });
-    let position = |one: ConsumerPosition| {
+    let position = |one: PartitionOffset| {
         let (topic, partition, offset) = (one.topic, one.partition, one.offset?.0);
         Some(wire::GroupPosition { topic, partition, offset })
     };

@@ -43,7 +43,7 @@ pub(super) fn of(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// The same answer, unless it has not come to its end by the timeout.
-pub(super) fn kept(
+pub(super) fn enforce(
     answer: BoxFuture<Response<Body>, Infallible>,
     timeout: Duration,
 ) -> BoxFuture<Response<Body>, Infallible> {

@@ -231,7 +231,7 @@ mod transport {
             _ => service.call(request.map(request_size::bounded)),
         };
         match timeout {
-            Some(timeout) => deadline::kept(answer, timeout),
+            Some(timeout) => deadline::enforce(answer, timeout),
             None => answer,
         }
     }

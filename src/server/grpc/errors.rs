@@ -38,7 +38,7 @@ pub(super) enum CallError {
 }
 
 /// What the wire is told of an error.
-struct Told {
+struct WireError {
     code: Code,
     reason: Reason,
     outcome: Outcome,
@@ -46,7 +46,7 @@ struct Told {
     limit: u64,
 }
 
-impl Told {
+impl WireError {
     fn detail(&self, leader: Option<&Leader>) -> wire::ErrorDetail {
         wire::ErrorDetail {
             outcome: self.outcome as i32,
@@ -69,7 +69,7 @@ impl Told {
 
 impl From<ServiceError> for Status {
     fn from(error: ServiceError) -> Status {
-        told(&error).status(text(&error), error.leader.as_deref())
+        to_wire(&error).status(text(&error), error.leader.as_deref())
     }
 }
 
@@ -85,7 +85,7 @@ impl From<CallError> for Status {
         };
         let is_unknown = code == Code::DeadlineExceeded;
         let outcome = if is_unknown { Outcome::MayHaveHappened } else { Outcome::DidNotHappen };
-        Told { code, reason, outcome, wanted, limit }.status(text(&error), None)
+        WireError { code, reason, outcome, wanted, limit }.status(text(&error), None)
     }
 }
 
@@ -97,14 +97,14 @@ impl From<Lost> for Status {
 
 /// The same error in another protocol's code and words, with the same details for clients that read them.
 pub(in crate::server) fn in_other_words(error: &ServiceError, code: Code, message: String) -> Status {
-    Told { code, ..told(error) }.status(message, error.leader.as_deref())
+    WireError { code, ..to_wire(error) }.status(message, error.leader.as_deref())
 }
 
 /// An error of one append of a stream, which goes on.
 pub(super) fn stream_failure(error: &ServiceError) -> wire::StreamFailure {
-    let told = told(error);
-    let detail = Some(told.detail(error.leader.as_deref()));
-    wire::StreamFailure { code: told.code as i32, message: text(error), detail }
+    let on_wire = to_wire(error);
+    let detail = Some(on_wire.detail(error.leader.as_deref()));
+    wire::StreamFailure { code: on_wire.code as i32, message: text(error), detail }
 }
 
 /// What an error says, within a bound, whatever it quotes: it travels in headers, twice.
@@ -118,7 +118,7 @@ fn text(error: &impl ToString) -> String {
 }
 
 /// The table.
-fn told(error: &ServiceError) -> Told {
+fn to_wire(error: &ServiceError) -> WireError {
     let (code, reason, wanted, limit) = match &error.cause {
         Cause::TooLarge { actual, limit, .. } => (Code::InvalidArgument, Reason::TooLarge, *actual, *limit),
         Cause::Batch(error) | Cause::Packed(PackedError::Batch(error)) => {
@@ -136,7 +136,6 @@ fn told(error: &ServiceError) -> Told {
         Cause::Rejected { rejection, .. } => of_rejection(rejection),
         Cause::Trimmed { wanted, start, .. } => (Code::OutOfRange, Reason::OffsetTrimmed, wanted.0, start.0),
         Cause::PastTail { wanted, tail, .. } => (Code::OutOfRange, Reason::OffsetPastTail, wanted.0, tail.0),
-        Cause::Gone { offset, .. } => (Code::DataLoss, Reason::Corruption, offset.0, 0),
         Cause::Compacted { wanted, oldest } => (Code::OutOfRange, Reason::RevisionCompacted, *wanted, *oldest),
         Cause::Invalid(_)
         | Cause::NoLeader { .. }
@@ -148,7 +147,7 @@ fn told(error: &ServiceError) -> Told {
         | Cause::ShuttingDown => of_failure(error.failure()),
     };
     let outcome = if error.may_have_happened() { Outcome::MayHaveHappened } else { Outcome::DidNotHappen };
-    Told { code, reason, outcome, wanted, limit }
+    WireError { code, reason, outcome, wanted, limit }
 }
 
 fn batch_reason(error: &BatchError) -> Reason {

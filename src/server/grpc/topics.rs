@@ -11,7 +11,7 @@ fn chosen(number: u32) -> Option<u32> {
     (number > 0).then_some(number)
 }
 
-fn kept(retention: Option<wire::Retention>) -> SettingsChange {
+fn to_settings_change(retention: Option<wire::Retention>) -> SettingsChange {
     match retention {
         None => SettingsChange::default(),
         Some(wire::Retention { age_ms, bytes }) => {
@@ -21,7 +21,7 @@ fn kept(retention: Option<wire::Retention>) -> SettingsChange {
 }
 
 impl GrpcService {
-    fn told(&self, topic: Topic) -> wire::Topic {
+    fn to_wire(&self, topic: Topic) -> wire::Topic {
         let settings = self.service.settings_of(&topic.name).unwrap_or_default();
         let retention = wire::Retention { age_ms: settings.retention_ms, bytes: settings.retention_bytes };
         wire::Topic { retention: Some(retention), ..encode::topic(topic) }
@@ -37,16 +37,16 @@ impl wire::topics_server::Topics for GrpcService {
             replication: chosen(asked.replication),
             batch_bytes_max: chosen(asked.batch_bytes_max),
         };
-        let settings = TopicSettings::default().with(kept(asked.retention));
+        let settings = TopicSettings::default().with(to_settings_change(asked.retention));
         let created = self.service.set_up_topic(&asked.name, &new, settings).await?;
-        Ok(Response::new(self.told(created)))
+        Ok(Response::new(self.to_wire(created)))
     }
 
     async fn list_topics(
         &self,
         _: Request<wire::ListTopicsRequest>,
     ) -> Result<Response<wire::ListTopicsResponse>, Status> {
-        let topics = self.service.topics().await?.into_iter().map(|topic| self.told(topic)).collect();
+        let topics = self.service.topics().await?.into_iter().map(|topic| self.to_wire(topic)).collect();
         Ok(Response::new(wire::ListTopicsResponse { topics }))
     }
 
@@ -55,19 +55,19 @@ impl wire::topics_server::Topics for GrpcService {
         request: Request<wire::DescribeTopicRequest>,
     ) -> Result<Response<wire::Topic>, Status> {
         let described = self.service.topic(&request.into_inner().name).await?;
-        Ok(Response::new(self.told(described)))
+        Ok(Response::new(self.to_wire(described)))
     }
 
     async fn alter_topic(&self, request: Request<wire::AlterTopicRequest>) -> Result<Response<wire::Topic>, Status> {
         let wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention } = request.into_inner();
         if retention.is_some() {
-            self.service.set_topic(&name, kept(retention)).await?;
+            self.service.set_topic(&name, to_settings_change(retention)).await?;
             if partitions.or(batch_bytes_max).is_none() {
-                return Ok(Response::new(self.told(self.service.topic(&name).await?)));
+                return Ok(Response::new(self.to_wire(self.service.topic(&name).await?)));
             }
         }
         let altered = self.service.alter_topic(&name, partitions, batch_bytes_max).await?;
-        Ok(Response::new(self.told(altered)))
+        Ok(Response::new(self.to_wire(altered)))
     }
 
     async fn delete_topic(

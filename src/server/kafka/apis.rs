@@ -122,7 +122,7 @@ impl Api {
         version >= self.flexible_from
     }
 
-    pub fn told(&self) -> ApiVersion {
+    pub fn to_wire(&self) -> ApiVersion {
         let (min_version, max_version) = (*self.versions.start(), *self.versions.end());
         ApiVersion { api_key: self.key, min_version, max_version }
     }

@@ -14,7 +14,7 @@ const KEY_IS_GROUP: i8 = 0;
 
 impl Handlers {
     pub(super) async fn api_versions(&self, _: &Header, _: ApiVersionsRequest) -> ApiVersionsResponse {
-        let api_keys = SERVED.iter().map(|api| api.told()).collect();
+        let api_keys = SERVED.iter().map(|api| api.to_wire()).collect();
         ApiVersionsResponse { api_keys, ..ApiVersionsResponse::default() }
     }
 
@@ -37,7 +37,7 @@ impl Handlers {
             // Without a majority: those that this node knows. A client takes a topic that is missing for gone.
             (true, _) | (_, None) => {
                 let topics = self.service.topics().await.unwrap_or_else(|_| self.service.topics_known());
-                topics.into_iter().map(|topic| self.described(topic)).collect()
+                topics.into_iter().map(|topic| self.to_metadata(topic)).collect()
             }
             (false, Some(topics)) => {
                 let mut told = Vec::new();
@@ -71,7 +71,7 @@ impl Handlers {
             found => found,
         };
         match found {
-            Ok(topic) => self.described(topic),
+            Ok(topic) => self.to_metadata(topic),
             Err(error) => {
                 let error_code = match &error.cause {
                     Cause::Invalid(_) => errors::INVALID_TOPIC,
@@ -84,7 +84,7 @@ impl Handlers {
         }
     }
 
-    fn described(&self, topic: Topic) -> MetadataTopic {
+    fn to_metadata(&self, topic: Topic) -> MetadataTopic {
         let up = self.service.up();
         let partition = |partition: Partition| {
             let (mut leader, mut replicas) = (partition.leader, partition.replicas);

@@ -229,7 +229,7 @@ impl Handlers {
             let mut change = Change::to_defaults();
             let read = configs.iter().try_for_each(|one| change_of(&one.name, one.value.as_deref(), &mut change));
             let altered = self.alter((resource_type, &resource_name), read.map(|()| change), request.validate_only);
-            responses.push(told(altered.await, resource_type, resource_name));
+            responses.push(to_response(altered.await, resource_type, resource_name));
         }
         AlterConfigsResponse { responses, throttle_time_ms: 0 }
     }
@@ -248,7 +248,7 @@ impl Handlers {
                 _ => Err((errors::INVALID_CONFIG, format!("{} is no list that could be added to", one.name))),
             });
             let altered = self.alter((resource_type, &resource_name), read.map(|()| change), request.validate_only);
-            responses.push(told(altered.await, resource_type, resource_name));
+            responses.push(to_response(altered.await, resource_type, resource_name));
         }
         AlterConfigsResponse { responses, throttle_time_ms: 0 }
     }
@@ -276,7 +276,7 @@ impl Handlers {
     }
 }
 
-fn told(altered: Result<(), Refusal>, resource_type: i8, resource_name: String) -> AlteredConfigs {
+fn to_response(altered: Result<(), Refusal>, resource_type: i8, resource_name: String) -> AlteredConfigs {
     let (error_code, error_message) = match altered {
         Ok(()) => (NONE, None),
         Err((code, text)) => (code, Some(text)),

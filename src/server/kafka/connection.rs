@@ -245,7 +245,7 @@ impl Header {
         Asked { api: self.api, version: self.version, correlation: self.correlation, client: &self.client }
     }
 
-    pub fn known(&self) -> MutexGuard<'_, BTreeMap<GroupId, Term>> {
+    pub fn leader_terms(&self) -> MutexGuard<'_, BTreeMap<GroupId, Term>> {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -290,7 +290,7 @@ impl Handlers {
             Ok(header) => header,
             Err(NotServed { key: apis::API_VERSIONS, correlation, .. }) => {
                 let api = Api::of(apis::API_VERSIONS).expect("it is served");
-                let api_keys = vec![api.told()];
+                let api_keys = vec![api.to_wire()];
                 let refused = ApiVersionsResponse { error_code: UNSUPPORTED_VERSION, api_keys, throttle_time_ms: 0 };
                 let mut into = Writer::new(0, false);
                 correlation.write(&mut into);

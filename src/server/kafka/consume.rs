@@ -25,7 +25,7 @@ impl Handlers {
             let mut of_topic = Vec::new();
             for partition in partitions {
                 let place = self.target(&topic, partition.partition).await.map(|target| {
-                    let is_known = header.known().get(&target.group()).copied();
+                    let is_known = header.leader_terms().get(&target.group()).copied();
                     positions.push(Position {
                         target,
                         is_known,
@@ -45,7 +45,7 @@ impl Handlers {
         let (mut found, mut rooms): (Vec<_>, _) = (found.into_iter().map(Some).collect(), Vec::new());
         for (position, found) in positions.iter().zip(&mut found) {
             if let Some(Ok(found)) = found {
-                header.known().insert(position.target.group(), found.term);
+                header.leader_terms().insert(position.target.group(), found.term);
                 rooms.extend(found.room.take());
             }
         }

@@ -1,12 +1,12 @@
-//! Groups of consumers, and their positions.
+//! Groups of consumers, and their committed offsets.
 
 use super::connection::Header;
-use super::errors::{self, code_of_commit, code_of_group, code_of_positions, NONE};
+use super::errors::{self, code_of_commit, code_of_group, code_of_offset_fetch, NONE};
 use super::messages::*;
 use super::Handlers;
 use crate::common::ids::Offset;
 use crate::server::service::consumers::{
-    assigned, Claim, Committed, ConsumerPosition, GroupError, GroupStanding, JoinRequest, Joined,
+    assigned, Claim, Committed, GroupDescription, GroupError, JoinRequest, Joined, PartitionOffset,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,7 +44,7 @@ impl Handlers {
             can_lead_on: header.version >= 9,
         };
         match self.service.join_group(&request.group_id, wanted).await {
-            Ok(joined) => told_joined(joined),
+            Ok(joined) => to_join_response(joined),
             Err(error) => {
                 let member_id = match &error {
                     GroupError::NeedsId(id) => id.to_string(),
@@ -93,9 +93,9 @@ impl Handlers {
     }
 
     pub(super) async fn offset_commit(&self, _: &Header, request: OffsetCommitRequest) -> OffsetCommitResponse {
-        let mut positions = Vec::new();
+        let mut offsets = Vec::new();
         for OffsetCommitTopic { name, partitions } in &request.topics {
-            positions.extend(partitions.iter().map(|partition| ConsumerPosition {
+            offsets.extend(partitions.iter().map(|partition| PartitionOffset {
                 topic: name.clone(),
                 partition: self::partition(partition.partition_index),
                 offset: u64::try_from(partition.committed_offset).ok().map(Offset),
@@ -107,7 +107,7 @@ impl Handlers {
         let is_nobody =
             claim.generation == Claim::NO_GENERATION && claim.member.is_empty() && claim.instance.is_empty();
         let claim = Some(claim).filter(|_| !is_nobody);
-        let committed = self.service.commit_positions(&request.group_id, claim, positions).await;
+        let committed = self.service.commit_offsets(&request.group_id, claim, offsets).await;
         let mut codes = match committed {
             Ok(committed) => committed.into_iter().map(|one| match one {
                 Committed::Yes => NONE,
@@ -140,23 +140,23 @@ impl Handlers {
 
     pub(super) async fn offset_fetch(&self, header: &Header, request: OffsetFetchRequest) -> OffsetFetchResponse {
         if header.version < 8 {
-            let (topics, error_code) = self.positions_of(&request.group_id, request.topics).await;
+            let (topics, error_code) = self.offsets_of(&request.group_id, request.topics).await;
             return OffsetFetchResponse { topics, error_code, ..OffsetFetchResponse::default() };
         }
         let mut groups = Vec::new();
         for OffsetFetchGroup { group_id, topics } in request.groups {
-            let (topics, error_code) = self.positions_of(&group_id, topics).await;
+            let (topics, error_code) = self.offsets_of(&group_id, topics).await;
             groups.push(OffsetFetchedGroup { group_id, topics, error_code });
         }
         OffsetFetchResponse { groups, ..OffsetFetchResponse::default() }
     }
 
-    /// The positions in these topics, or in all where there is one.
-    async fn positions_of(&self, group: &str, topics: Option<Vec<OffsetFetchTopic>>) -> (Vec<OffsetFetchedTopic>, i16) {
-        let positions = match self.service.positions(group).await {
-            Ok(positions) => positions,
+    /// The offsets in these topics, or in all where there is one.
+    async fn offsets_of(&self, group: &str, topics: Option<Vec<OffsetFetchTopic>>) -> (Vec<OffsetFetchedTopic>, i16) {
+        let offsets = match self.service.committed_offsets(group).await {
+            Ok(offsets) => offsets,
             Err(error) => {
-                let error_code = code_of_positions(&error);
+                let error_code = code_of_offset_fetch(&error);
                 let none = |topic: OffsetFetchTopic| OffsetFetchedTopic {
                     name: topic.name,
                     partitions: topic
@@ -173,7 +173,7 @@ impl Handlers {
             }
         };
         let mut by_topic: BTreeMap<String, BTreeMap<i32, OffsetFetchedPartition>> = BTreeMap::new();
-        for ConsumerPosition { topic, partition, offset, epoch, text } in positions {
+        for PartitionOffset { topic, partition, offset, epoch, text } in offsets {
             let partition_index = partition as i32;
             let told = OffsetFetchedPartition {
                 partition_index,
@@ -197,9 +197,9 @@ impl Handlers {
                         partition_index,
                         ..OffsetFetchedPartition::default()
                     };
-                    let position = |index: i32| known.and_then(|known| known.get(&index).cloned());
+                    let entry = |index: i32| known.and_then(|known| known.get(&index).cloned());
                     let partitions =
-                        partition_indexes.into_iter().map(|index| position(index).unwrap_or_else(|| none(index)));
+                        partition_indexes.into_iter().map(|index| entry(index).unwrap_or_else(|| none(index)));
                     OffsetFetchedTopic { partitions: partitions.collect(), name }
                 })
                 .collect(),
@@ -215,7 +215,7 @@ impl Handlers {
         let mut groups = Vec::new();
         for group_id in request.groups {
             groups.push(match self.service.consumer_group(&group_id).await {
-                Ok(Some(group)) => described(group),
+                Ok(Some(group)) => to_description(group),
                 // Until version 5 a group that nobody ever was in is dead, which is no error.
                 Ok(None) => DescribedGroup {
                     error_code: if header.version >= 6 { errors::GROUP_ID_NOT_FOUND } else { NONE },
@@ -276,7 +276,7 @@ impl Handlers {
         let partitions: Vec<(String, u32)> = unread
             .flat_map(|topic| topic.partitions.iter().map(|one| (topic.name.clone(), partition(one.partition_index))))
             .collect();
-        let error_code = match self.service.delete_positions(&request.group_id, &partitions).await {
+        let error_code = match self.service.delete_offsets(&request.group_id, &partitions).await {
             Ok(()) => NONE,
             Err(GroupError::UnknownMember) => errors::GROUP_ID_NOT_FOUND,
             Err(error) => code_of_group(&error),
@@ -294,7 +294,7 @@ impl Handlers {
     }
 }
 
-fn told_joined(joined: Joined) -> JoinGroupResponse {
+fn to_join_response(joined: Joined) -> JoinGroupResponse {
     let members = joined.members.into_iter().map(|member| JoinMember {
         member_id: member.id.to_string(),
         group_instance_id: Some(member.instance.to_string()).filter(|instance| !instance.is_empty()),
@@ -312,8 +312,8 @@ fn told_joined(joined: Joined) -> JoinGroupResponse {
     }
 }
 
-fn described(group: GroupStanding) -> DescribedGroup {
-    let GroupStanding { name, state, generation } = group;
+fn to_description(group: GroupDescription) -> DescribedGroup {
+    let GroupDescription { name, state, generation } = group;
     let members = generation.members.into_iter().map(|member| DescribedMember {
         member_id: member.id.to_string(),
         group_instance_id: Some(member.instance.to_string()).filter(|instance| !instance.is_empty()),

@@ -76,7 +76,7 @@ pub fn code_of(error: &ServiceError) -> i16 {
             CommandError::DiskFull { .. } => KAFKA_STORAGE_ERROR,
             CommandError::JournalFull | CommandError::Propose(_) => NOT_ENOUGH_REPLICAS,
         },
-        Cause::Storage { .. } | Cause::Gone { .. } => KAFKA_STORAGE_ERROR,
+        Cause::Storage { .. } => KAFKA_STORAGE_ERROR,
     }
 }
 
@@ -145,7 +145,7 @@ pub fn code_of_group(error: &GroupError) -> i16 {
     }
 }
 
-/// What is told to whoever commits positions.
+/// What is told to whoever commits offsets.
 pub fn code_of_commit(error: &GroupError) -> i16 {
     match error {
         GroupError::TooLarge | GroupError::Full => INVALID_COMMIT_OFFSET_SIZE,
@@ -153,8 +153,8 @@ pub fn code_of_commit(error: &GroupError) -> i16 {
     }
 }
 
-/// What is told to whoever asks for positions. Java's consumers before 3.9 end with `COORDINATOR_NOT_AVAILABLE` here.
-pub fn code_of_positions(error: &GroupError) -> i16 {
+/// What is told to whoever asks for offsets. Java's consumers before 3.9 end with `COORDINATOR_NOT_AVAILABLE` here.
+pub fn code_of_offset_fetch(error: &GroupError) -> i16 {
     match code_of_group(error) {
         COORDINATOR_NOT_AVAILABLE => NOT_COORDINATOR,
         code => code,

@@ -12,7 +12,7 @@ use std::future::{ready, Future};
 /// The client wants no answer.
 pub(super) const NO_ACKS: i16 = 0;
 
-type Outcome = BoxFuture<'static, ProducedPartition>;
+type PendingPartition = BoxFuture<'static, ProducedPartition>;
 
 impl Handlers {
     /// Hands over the batches of a request, in order. The returned future has the answer.
@@ -27,7 +27,7 @@ impl Handlers {
         };
         let mut outcomes = Vec::new();
         for ProduceTopic { name, partitions } in request.topics {
-            let mut of_topic: Vec<Outcome> = Vec::new();
+            let mut of_topic: Vec<PendingPartition> = Vec::new();
             for ProducePartition { index, records } in partitions {
                 of_topic.push(match refused {
                     Some((code, text)) => Box::pin(ready(failed(index, code, text.to_owned()))),
@@ -48,7 +48,7 @@ impl Handlers {
         }
     }
 
-    async fn hand_over(&self, topic: &str, index: i32, batch: Bytes) -> Result<Outcome, ServiceError> {
+    async fn hand_over(&self, topic: &str, index: i32, batch: Bytes) -> Result<PendingPartition, ServiceError> {
         let target = self.target(topic, index).await?;
         let (service, outcome) = (self.service.clone(), self.service.produce(&target, batch).await?);
         Ok(Box::pin(async move {

@@ -35,7 +35,7 @@ mod real {
     }
 
     /// Everything that is served at the clients' address, and nothing else.
-    fn described() -> Builder<'static> {
+    fn with_descriptors() -> Builder<'static> {
         Builder::configure()
             .register_encoded_file_descriptor_set(DESCRIPTORS)
             .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
@@ -44,13 +44,13 @@ mod real {
     }
 
     pub fn reflection_v1() -> v1::ServerReflectionServer<impl v1::ServerReflection> {
-        let service = described().build_v1().expect("the descriptors come out of builds");
+        let service = with_descriptors().build_v1().expect("the descriptors come out of builds");
         service.max_decoding_message_size(QUESTION_BYTES_MAX)
     }
 
     /// The same in the version that older tools ask for, among them gRPC's own for Python.
     pub fn reflection_v1alpha() -> v1alpha::ServerReflectionServer<impl v1alpha::ServerReflection> {
-        let service = described().build_v1alpha().expect("the descriptors come out of builds");
+        let service = with_descriptors().build_v1alpha().expect("the descriptors come out of builds");
         service.max_decoding_message_size(QUESTION_BYTES_MAX)
     }
 }

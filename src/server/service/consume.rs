@@ -42,7 +42,7 @@ pub struct Found {
     pub room: Option<Room>,
 }
 
-type Outcome = Result<Found, ServiceError>;
+type FetchResult = Result<Found, ServiceError>;
 
 impl Service {
     /// Reads at all these positions. If there are fewer than `bytes_min` bytes it waits for more, for so long at most; an
@@ -53,7 +53,7 @@ impl Service {
         bytes_min: usize,
         bytes_max: usize,
         wait: Duration,
-    ) -> Vec<Outcome> {
+    ) -> Vec<FetchResult> {
         let until = Instant::now() + wait;
         let most = bytes_max.clamp(1, ANSWER_BYTES_MAX);
         let bytes_min = bytes_min.min(most);
@@ -82,7 +82,7 @@ impl Service {
         }
     }
 
-    fn count_found(&self, outcomes: &[Outcome]) {
+    fn count_found(&self, outcomes: &[FetchResult]) {
         self.metrics.reads.requests.add(1);
         for outcome in outcomes {
             match outcome {
@@ -129,12 +129,12 @@ impl Service {
             ReadOutcome::Trimmed { start } => Err(Cause::Trimmed { what: what(), wanted: position.offset, start }),
             ReadOutcome::Failed(source) => Err(Cause::Storage { what: what(), source }),
             // A file that moved is there at the next try.
-            ReadOutcome::Moved | ReadOutcome::AtTail(_) | ReadOutcome::PastTail { .. } => Ok(nothing),
+            ReadOutcome::Moved(_) | ReadOutcome::AtTail(_) | ReadOutcome::PastTail { .. } => Ok(nothing),
         }
     }
 
     /// Waits until there is more at one of the positions than was found; false once the time is over, or the node stops.
-    async fn more_at(&self, positions: &[Position], outcomes: &[Outcome], until: Instant) -> bool {
+    async fn more_at(&self, positions: &[Position], outcomes: &[FetchResult], until: Instant) -> bool {
         let driver = self.router.driver();
         let seen = positions.iter().zip(outcomes).map(|(position, outcome)| match outcome {
             Ok(found) if !found.batches.is_empty() => (position, found.tail),

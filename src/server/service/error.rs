@@ -61,7 +61,6 @@ impl ServiceError {
             | Cause::NoQuorum { .. }
             | Cause::Overloaded(_)
             | Cause::Storage { .. }
-            | Cause::Gone { .. }
             | Cause::Compacted { .. }
             | Cause::ShuttingDown => false,
         }
@@ -90,7 +89,7 @@ impl ServiceError {
             Cause::NoQuorum { .. } => Failure::NoQuorum,
             Cause::Unknown { .. } => Failure::TimedOut,
             Cause::Overloaded(_) => Failure::Overloaded,
-            Cause::Storage { .. } | Cause::Gone { .. } => Failure::Corruption,
+            Cause::Storage { .. } => Failure::Corruption,
             Cause::ShuttingDown => Failure::ShuttingDown,
             Cause::Command { source, .. } => match source {
                 error if error.may_have_happened() => Failure::TimedOut,
@@ -245,14 +244,6 @@ pub enum Cause {
         what: String,
         /// What is wrong.
         source: SegmentsError,
-    },
-    /// A file that must be there is not.
-    #[error("{what}: the file that holds offset {offset} is gone from this node's disk")]
-    Gone {
-        /// The partition.
-        what: String,
-        /// The first offset that can't be read.
-        offset: Offset,
     },
     /// A watcher is too far behind.
     #[error("changes after revision {wanted} are no longer kept (the oldest is {oldest}); watch again from 0")]

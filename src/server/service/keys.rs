@@ -68,7 +68,7 @@ impl Service {
     /// # Errors
     /// If their topic can't be made now, or no node that has them can be reached.
     pub async fn keys(&self, passed_on: bool) -> Result<KeysAt, ServiceError> {
-        let partition = Box::pin(self.provide(TopicKind::Keys, KEYS)).await?;
+        let partition = Box::pin(self.ensure_internal(TopicKind::Keys, KEYS)).await?;
         let (group, me) = (partition.group, self.node());
         if partition.members.voters.iter().any(|voter| voter.node() == me) {
             let hosted = tokio::time::timeout(HERE_TIMEOUT, self.router.driver().view_once_hosted(group)).await;
@@ -83,7 +83,7 @@ impl Service {
     }
 
     fn keys_partition(&self) -> Option<Arc<CatalogPartition>> {
-        self.provided(TopicKind::Keys)
+        self.internal_partition(TopicKind::Keys)
     }
 
     /// The cluster's number and nodes, for clients that ask for members.
@@ -121,7 +121,7 @@ impl Service {
 impl KeysHere {
     /// As this node knows them.
     #[must_use]
-    pub fn known(&self) -> Arc<Keys> {
+    pub fn local(&self) -> Arc<Keys> {
         keys_in(&self.view.borrow())
     }
 
@@ -131,7 +131,7 @@ impl KeysHere {
     /// If no majority answers.
     pub async fn newest(&self) -> Result<Arc<Keys>, ServiceError> {
         if planted!("keys-read-as-known-here") {
-            return Ok(self.known());
+            return Ok(self.local());
         }
         let point = self.service.router.driver().tail(self.group).await;
         let point = point.map_err(|error| self.failed(RouteError::Here(error)))?;
@@ -143,7 +143,7 @@ impl KeysHere {
     pub async fn recent(&self) -> Arc<Keys> {
         let (replica, caught_up) = (self.view.borrow().id.0, &self.service.keys_caught_up.0);
         if caught_up.load(Ordering::Relaxed) == replica {
-            return self.known();
+            return self.local();
         }
         reached!("keys waited for by who is content with old ones");
         let newest = async {
@@ -153,7 +153,7 @@ impl KeysHere {
         };
         let _ = tokio::time::timeout(CATCH_UP_TIMEOUT, newest).await;
         caught_up.store(replica, Ordering::Relaxed);
-        self.known()
+        self.local()
     }
 
     /// Once this node's replica has come so far.

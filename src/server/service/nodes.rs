@@ -1,7 +1,7 @@
 //! Nodes join, drain, leave and are replaced; partitions move between them.
 //!
 //! Here is decided what an operator may ask for, and told what follows from it. The catalog keeps it, and the nodes
-//! carry it out (`node::moves`).
+//! carry it out (`node::duties::moves`).
 
 use super::{Cause, Service, ServiceError, Target};
 use crate::client::{self, JoinAnswer, JoinRequest, Layout, NodeEntry, NodeState, PlannedMove, PlannedMoves};
@@ -119,7 +119,7 @@ impl Service {
                     address: node.client_address.to_string(),
                     peer_address: node.peer_address.to_string(),
                     state,
-                    mark: told(node.mark),
+                    mark: to_client_mark(node.mark),
                     replicas: 0,
                     leads: 0,
                     coming: 0,
@@ -170,7 +170,7 @@ impl Service {
         dry_run: bool,
         force: bool,
     ) -> Result<PlannedMoves, ServiceError> {
-        let mark = kept(mark);
+        let mark = to_catalog_mark(mark);
         let catalog = self.newest_catalog().await?;
         let known = catalog.node(node).ok_or_else(|| unknown_node(&catalog, node))?;
         let is_over = |of: Incarnation| known.incarnation != of && known.incarnation != shut_as(of);
@@ -427,7 +427,7 @@ fn unknown_node(catalog: &Catalog, node: NodeId) -> ServiceError {
     Cause::Invalid(format!("there is no node {node}; the cluster has nodes {known}")).into()
 }
 
-fn told(mark: NodeMark) -> client::NodeMark {
+fn to_client_mark(mark: NodeMark) -> client::NodeMark {
     match mark {
         NodeMark::None => client::NodeMark::None,
         NodeMark::Draining => client::NodeMark::Draining,
@@ -441,7 +441,7 @@ fn shut_as(incarnation: Incarnation) -> Incarnation {
     Incarnation(incarnation.0.map(|byte| !byte))
 }
 
-fn kept(mark: client::NodeMark) -> NodeMark {
+fn to_catalog_mark(mark: client::NodeMark) -> NodeMark {
     match mark {
         client::NodeMark::None => NodeMark::None,
         client::NodeMark::Draining => NodeMark::Draining,

@@ -91,7 +91,7 @@ impl Service {
         &self,
         target: &Target,
         batch: Bytes,
-    ) -> Result<oneshot::Receiver<crate::group::driver::Outcome>, Cause> {
+    ) -> Result<oneshot::Receiver<crate::group::driver::CommitResult>, Cause> {
         batch::validate_packed(&batch, target.topic.batch_bytes_max as usize)?;
         if !self.router.leader(target.group()).is_here() {
             return Err(self.no_leader(target.to_string(), target.group()));

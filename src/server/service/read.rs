@@ -4,7 +4,7 @@
 //! by a linearizable tail unless the caller asked for a stale one by name. What answers may take of the node's memory
 //! stands in `room`.
 //!
-//! All of it reads the replica of this node; [`Service::host_of`] says whether there is one.
+//! All of it reads the replica of this node.
 
 use super::consume::unpacked;
 use super::room::Room;
@@ -60,22 +60,6 @@ pub struct ReadAnswer {
     _room: Option<Room>,
 }
 
-/// Tells a file that moved from one that is gone.
-#[derive(Default)]
-struct Moves {
-    at: Offset,
-    count: u32,
-}
-
-impl Moves {
-    /// The file that holds `at` went. True if that happened too often in a row to be anything but a loss.
-    fn is_lost(&mut self, at: Offset) -> bool {
-        self.count = if self.at == at { self.count + 1 } else { 1 };
-        self.at = at;
-        self.count >= MOVES_MAX
-    }
-}
-
 /// Where a read on this node stands: finds what comes next, and waits for more.
 struct Cursor {
     service: Service,
@@ -88,7 +72,6 @@ struct Cursor {
     /// it yet. From then on it would skip records in silence.
     may_start_later: bool,
     bytes_max: usize,
-    moves: Moves,
     /// Since when the first answer is awaited.
     asked: Option<Instant>,
 }
@@ -187,8 +170,8 @@ impl Service {
             0 => READ_RESPONSE_BYTES_MAX,
             wanted => wanted.min(READ_RESPONSE_BYTES_MAX),
         };
-        let (service, tail, moves) = (self.clone(), point.tail, Moves::default());
-        Ok(Cursor { service, target, next, tail, may_start_later, bytes_max, moves, asked })
+        let (service, tail) = (self.clone(), point.tail);
+        Ok(Cursor { service, target, next, tail, may_start_later, bytes_max, asked })
     }
 
     /// Counts what goes to a reader.
@@ -275,7 +258,7 @@ impl Service {
 }
 
 impl Cursor {
-    /// The batches from `next` on, which the caller moves, and room for them; `None` at the tail.
+    /// The batches from `next` on, which the caller and room for them; `None` at the tail.
     async fn batches(&mut self) -> Result<Option<(Vec<ReadBatch>, Room)>, ServiceError> {
         let asked = self.asked.take().unwrap_or_else(Instant::now);
         let found = self.found().await;
@@ -287,6 +270,7 @@ impl Cursor {
 
     async fn found(&mut self) -> Result<Option<(Vec<ReadBatch>, Room)>, Cause> {
         let what = || self.target.to_string();
+        let mut tries = 0..MOVES_MAX;
         loop {
             // A batch is returned whole even where it exceeds what was asked for.
             let room = self.service.read_room.take(self.bytes_max + BATCH_BYTES_MAX).await?;
@@ -294,15 +278,14 @@ impl Cursor {
             match outcome.map_err(|source| Cause::Command { what: what(), source })? {
                 ReadOutcome::Batches(batches) => return Ok(Some((self.plain(batches), room))),
                 ReadOutcome::AtTail(_) | ReadOutcome::PastTail { .. } => return Ok(None),
-                ReadOutcome::Moved if self.moves.is_lost(self.next) => {
-                    return Err(Cause::Gone { what: what(), offset: self.next })
-                }
-                ReadOutcome::Moved => reached!("file went under a reader, located again"),
+                ReadOutcome::Moved(_) if tries.next().is_some() => reached!("file went under a reader, located again"),
                 ReadOutcome::Trimmed { start } if self.may_start_later => self.next = start,
                 ReadOutcome::Trimmed { start } => {
                     return Err(Cause::Trimmed { what: what(), wanted: self.next, start })
                 }
-                ReadOutcome::Failed(source) => return Err(Cause::Storage { what: what(), source }),
+                ReadOutcome::Moved(source) | ReadOutcome::Failed(source) => {
+                    return Err(Cause::Storage { what: what(), source })
+                }
             }
         }
     }
@@ -415,18 +398,5 @@ impl Reader {
         self.cursor.service.count_answer(&batches);
         let answer = ReadAnswer { from, batches, tail: self.cursor.tail, leader, _room: room };
         self.answers.send(Ok(answer)).await.is_ok()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_file_that_goes_again_and_again_under_the_same_offset_is_lost() {
-        let mut moves = Moves::default();
-        assert!(!moves.is_lost(Offset(0)) && !moves.is_lost(Offset(0)));
-        assert!(!moves.is_lost(Offset(7)), "another offset starts anew");
-        assert!(!moves.is_lost(Offset(7)) && moves.is_lost(Offset(7)));
     }
 }

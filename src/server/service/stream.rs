@@ -58,11 +58,11 @@ pub struct ClientGone;
 
 /// Answers that go to the transport together.
 type Answered = Vec<NumberedOutcome>;
-type OverTheHop = Pin<Box<dyn Future<Output = (Place, Result<Committed, RouteError>)> + Send>>;
+type OverTheHop = Pin<Box<dyn Future<Output = (BatchRange, Result<Committed, RouteError>)> + Send>>;
 
 /// Some batches of one request.
 #[derive(Clone, Copy)]
-struct Place {
+struct BatchRange {
     number: u64,
     /// The first of them, counted from 0.
     first: u32,
@@ -169,7 +169,7 @@ impl AppendStream {
                 biased;
                 _ = outcomes.recv_many(&mut settled, TOGETHER_MAX) => {
                     for Settled { number, first, batches, outcome } in settled.drain(..) {
-                        self.settle(Place { number, first, batches }, outcome.map_err(RouteError::from));
+                        self.settle(BatchRange { number, first, batches }, outcome.map_err(RouteError::from));
                     }
                 }
                 Some((place, outcome)) = self.passed_on.next() => self.settle(place, outcome),
@@ -207,7 +207,7 @@ impl AppendStream {
         }
         let batches = append.as_ref().map_or(1, |append| batch::split(&append.batch).count() as u32);
         if let Err(error) = self.hand_over(number, append, batches).await {
-            self.answer(Place { number, first: 0, batches }, Err(error));
+            self.answer(BatchRange { number, first: 0, batches }, Err(error));
         }
     }
 
@@ -218,7 +218,7 @@ impl AppendStream {
         }
         for append in std::mem::take(&mut self.ready) {
             let Waiter::Numbered { number, first, .. } = append.waiter else { continue };
-            let place = Place { number, first, batches: append.commands.count() };
+            let place = BatchRange { number, first, batches: append.commands.count() };
             if let Some((target, _)) = self.ended(place) {
                 self.fail(place, &target, Cause::ShuttingDown);
             }
@@ -244,20 +244,20 @@ impl AppendStream {
             let began = self.now();
             self.under_way.insert(number, UnderWay { target: target.clone(), began, left, _held: held });
             self.batches_under_way += left as usize;
-            let place = Place { number, first: 0, batches: left };
+            let place = BatchRange { number, first: 0, batches: left };
             if let Err(cause) = self.propose(place, &target, entries).await {
                 self.ended(place);
                 self.fail(place, &target, cause);
             }
         }
         if let Err(cause) = checked {
-            self.fail(Place { number, first: left, batches: batches - left }, &target, cause);
+            self.fail(BatchRange { number, first: left, batches: batches - left }, &target, cause);
         }
         Ok(())
     }
 
-    async fn propose(&mut self, place: Place, target: &Target, entries: Vec<Commands>) -> Result<(), Cause> {
-        let (group, Place { number, mut first, .. }) = (target.group(), place);
+    async fn propose(&mut self, place: BatchRange, target: &Target, entries: Vec<Commands>) -> Result<(), Cause> {
+        let (group, BatchRange { number, mut first, .. }) = (target.group(), place);
         let leader = self.leader(group);
         if leader.is_here() {
             for commands in entries {
@@ -274,13 +274,13 @@ impl AppendStream {
         };
         for (command, first) in entries.iter().flat_map(Commands::iter).zip(first..) {
             let outcome = self.service.router.propose_at(node, group, command);
-            self.passed_on.push(Box::pin(async move { (Place { number, first, batches: 1 }, outcome.await) }));
+            self.passed_on.push(Box::pin(async move { (BatchRange { number, first, batches: 1 }, outcome.await) }));
         }
         Ok(())
     }
 
     /// So many batches of a request have their outcome. Whose they were and since when, unless nobody waits for them.
-    fn ended(&mut self, place: Place) -> Option<(Target, Instant)> {
+    fn ended(&mut self, place: BatchRange) -> Option<(Target, Instant)> {
         let under_way = self.under_way.get_mut(&place.number)?;
         under_way.left -= place.batches;
         self.batches_under_way -= place.batches as usize;
@@ -319,7 +319,7 @@ impl AppendStream {
     }
 
     /// Answers batches of one request that have the same outcome.
-    fn settle(&mut self, place: Place, outcome: Result<Committed, RouteError>) {
+    fn settle(&mut self, place: BatchRange, outcome: Result<Committed, RouteError>) {
         let Some((target, began)) = self.ended(place) else { return };
         let receipt = outcome
             .map_err(|error| self.service.route_failed(target.to_string(), target.group(), error))
@@ -336,12 +336,12 @@ impl AppendStream {
         }
     }
 
-    fn fail(&mut self, place: Place, target: &Target, cause: Cause) {
+    fn fail(&mut self, place: BatchRange, target: &Target, cause: Cause) {
         self.answer(place, Err(self.service.error_at(target, cause)));
     }
 
-    fn answer(&mut self, place: Place, outcome: Result<Acknowledgement, ServiceError>) {
-        let Place { number, first, batches } = place;
+    fn answer(&mut self, place: BatchRange, outcome: Result<Acknowledgement, ServiceError>) {
+        let BatchRange { number, first, batches } = place;
         self.service.count_outcome(&outcome, batches);
         self.answers.queued.push(NumberedOutcome { number, first, batches, outcome });
     }

@@ -71,14 +71,14 @@ impl Service {
     /// If no majority of the catalog's group answers.
     pub async fn topics(&self) -> Result<Vec<Topic>, ServiceError> {
         let catalog = self.newest_catalog().await?;
-        Ok(catalog.topics().map(|topic| self.described(&catalog, topic)).collect())
+        Ok(catalog.topics().map(|topic| self.to_client_topic(&catalog, topic)).collect())
     }
 
     /// All topics that this node knows, by name. It may lag behind.
     #[must_use]
     pub fn topics_known(&self) -> Vec<Topic> {
         let catalog = self.router.catalog();
-        let topics = catalog.topics().map(|topic| self.described(&catalog, topic)).collect();
+        let topics = catalog.topics().map(|topic| self.to_client_topic(&catalog, topic)).collect();
         topics
     }
 
@@ -261,11 +261,11 @@ impl Service {
     fn known_topic(&self, name: &str) -> Result<Topic, Cause> {
         let catalog = self.router.catalog();
         let topic = catalog.topic(name).ok_or_else(|| Cause::UnknownTopic(name.to_owned()))?;
-        Ok(self.described(&catalog, topic))
+        Ok(self.to_client_topic(&catalog, topic))
     }
 
     /// A topic of the catalog, with the leaders that this node knows of.
-    pub(super) fn described(&self, catalog: &Catalog, topic: &catalog::Topic) -> Topic {
+    pub(super) fn to_client_topic(&self, catalog: &Catalog, topic: &catalog::Topic) -> Topic {
         let partitions = catalog.partitions_of(topic).map(|partition| Partition {
             partition: partition.number,
             group: partition.group,

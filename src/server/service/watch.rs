@@ -72,7 +72,8 @@ impl Watcher {
             return true;
         }
         let nodes = catalog.nodes().map(|node| node_set(node));
-        let topics = catalog.topics().map(|topic| CatalogChange::TopicSet(self.service.described(catalog, topic)));
+        let topics =
+            catalog.topics().map(|topic| CatalogChange::TopicSet(self.service.to_client_topic(catalog, topic)));
         let changes: Vec<CatalogChange> = nodes.chain(topics).chain([CatalogChange::Synced]).collect();
         for change in changes {
             if !self.send(revision, change).await {
@@ -87,7 +88,7 @@ impl Watcher {
         let skipped = usize::from(planted!("watch-skips-a-revision") && events.len() > 1);
         for changed in events.into_iter().skip(skipped) {
             self.after = changed.revision;
-            let Some(change) = self.told(catalog, changed.change) else { continue };
+            let Some(change) = self.to_client_change(catalog, changed.change) else { continue };
             if !self.send(changed.revision, change).await {
                 return false;
             }
@@ -96,11 +97,11 @@ impl Watcher {
     }
 
     /// A change as clients are told of it; `None` if what it is about is gone by now, which a later one tells.
-    fn told(&self, catalog: &Catalog, change: Change) -> Option<CatalogChange> {
+    fn to_client_change(&self, catalog: &Catalog, change: Change) -> Option<CatalogChange> {
         Some(match change {
             Change::CatalogGroupSet => return None,
             Change::TopicSet { name, .. } => {
-                CatalogChange::TopicSet(self.service.described(catalog, catalog.topic(&name)?))
+                CatalogChange::TopicSet(self.service.to_client_topic(catalog, catalog.topic(&name)?))
             }
             Change::TopicDeleted { name, .. } => CatalogChange::TopicDeleted(name.to_string()),
             Change::LeaderChanged { topic, .. } if TopicKind::of(&topic) != TopicKind::Records => return None,

@@ -70,10 +70,14 @@ mod tests {
     use crate::group::machine::StateMachine;
 
     fn make_keys(story: &mut Story, is_counted: bool) -> u16 {
-        let make =
-            CatalogCommand::ProvideTopic { topic: topic_id(1), kind: TopicKind::Keys, replication: 1, is_counted };
+        let make = CatalogCommand::CreateInternalTopic {
+            topic: topic_id(1),
+            kind: TopicKind::Keys,
+            replication: 1,
+            is_counted,
+        };
         story.apply(&make.encode());
-        assert!(story.machine.catalog().provided(TopicKind::Keys).is_some());
+        assert!(story.machine.catalog().internal_topic(TopicKind::Keys).is_some());
         story.machine.catalog().keys_made_again()
     }
 

@@ -316,7 +316,7 @@ mod tests {
     use super::*;
     use crate::common::ids::{ClusterId, Incarnation, LogIndex, Term, TimestampMs, TopicId};
     use crate::common::results::CommandResult;
-    use crate::group::machine::{Place, StateMachine};
+    use crate::group::machine::{EntryStamp, StateMachine};
 
     /// A cluster that carries out whatever is proposed, at once.
     struct Cluster {
@@ -350,7 +350,7 @@ mod tests {
 
         fn apply(&mut self, command: CatalogCommand) {
             self.index += 1;
-            let place = Place { index: LogIndex(self.index), term: Term(1), timestamp: TimestampMs(5) };
+            let place = EntryStamp { index: LogIndex(self.index), term: Term(1), timestamp: TimestampMs(5) };
             let result = self.machine.apply(place, &command.encode()).result;
             assert!(matches!(result, CommandResult::Done { .. }), "{command:?}: {result:?}");
         }

@@ -14,7 +14,7 @@
 //! remove node     74 | node id u32
 //! place replicas  75 | group u64 | voters u32 x node id u32 | learners u32 x node id u32
 //! set replication 76 | name | replication u32
-//! provide topic   77 | topic id [16] | kind u8 | replication u32
+//! internal topic  77 | topic id [16] | kind u8 | replication u32
 //! set up topic    78 | topic id [16] | name | partitions u32 | replication u32 | batch bytes max u32 | settings
 //! set topic       79 | name | changed u8 | settings
 //! give producers  80 | count u32
@@ -24,7 +24,7 @@
 //! begin anew      83 | node | former incarnation [16], zeros if it was given up
 //! give up node    84 | node id u32 | incarnation [16], zeros: any | forced u8
 //! set defaults    85 | node id u32 | defaults, see `defaults`
-//! provide counted 86 | as provide topic
+//! internal, count 86 | as internal topic
 //!
 //! settings        flags u8 | retention ms u64 | retention bytes u64
 //! node            node id u32 | incarnation [16] | client address | peer address | version
@@ -63,7 +63,7 @@ const KIND_MARK_NODE: u8 = 73;
 const KIND_REMOVE_NODE: u8 = 74;
 const KIND_PLACE_REPLICAS: u8 = 75;
 const KIND_SET_REPLICATION: u8 = 76;
-const KIND_PROVIDE_TOPIC: u8 = 77;
+const KIND_INTERNAL_TOPIC: u8 = 77;
 const KIND_SET_UP_TOPIC: u8 = 78;
 const KIND_SET_TOPIC: u8 = 79;
 const KIND_GIVE_PRODUCERS: u8 = 80;
@@ -72,7 +72,7 @@ const KIND_REPORT_AS_OF: u8 = 82;
 const KIND_BEGIN_ANEW: u8 = 83;
 const KIND_GIVE_UP_NODE: u8 = 84;
 const KIND_SET_DEFAULTS: u8 = defaults::KIND;
-const KIND_PROVIDE_COUNTED: u8 = super::again::KIND;
+const KIND_INTERNAL_COUNTED: u8 = super::again::KIND;
 
 /// Longest topic name that a command of the first level may hold.
 pub(super) const TOPIC_NAME_BYTES_FIRST: usize = 200;
@@ -204,7 +204,7 @@ pub enum CatalogCommand {
     SetReplication { name: Arc<str>, replication: u32 },
     /// Creates the one topic of a kind that is not a user's, of one partition; `extra` is its group. If it is there, all is
     /// well.
-    ProvideTopic {
+    CreateInternalTopic {
         /// Drawn by the service.
         topic: TopicId,
         kind: TopicKind,
@@ -253,14 +253,15 @@ impl Command for CatalogCommand {
             &super::kept::KIND => Some(super::kept::LEVEL_OF_KEPT),
             KIND_BOOTSTRAP..=KIND_REPORT_MEMBERS => Some(Level::FIRST),
             KIND_JOIN..=KIND_GIVE_PRODUCERS => Some(Level(2)),
-            KIND_PLACE_AS_OF..=KIND_PROVIDE_COUNTED => Some(Level(3)),
+            KIND_PLACE_AS_OF..=KIND_INTERNAL_COUNTED => Some(Level(3)),
             _ => None,
         }
     }
 
     /// What needs room elsewhere than in the catalog.
     fn adds_data(command: &Bytes) -> bool {
-        let adding = [KIND_CREATE_TOPIC, KIND_ALTER_TOPIC, KIND_PROVIDE_TOPIC, KIND_SET_UP_TOPIC, KIND_PROVIDE_COUNTED];
+        let adding =
+            [KIND_CREATE_TOPIC, KIND_ALTER_TOPIC, KIND_INTERNAL_TOPIC, KIND_SET_UP_TOPIC, KIND_INTERNAL_COUNTED];
         command.first().is_some_and(|kind| adding.contains(kind))
     }
 
@@ -370,8 +371,8 @@ impl CatalogCommand {
                 put_text(&mut into, name);
                 into.put_u32_le(*replication);
             }
-            CatalogCommand::ProvideTopic { topic, kind, replication, is_counted } => {
-                into.put_u8(if *is_counted { KIND_PROVIDE_COUNTED } else { KIND_PROVIDE_TOPIC });
+            CatalogCommand::CreateInternalTopic { topic, kind, replication, is_counted } => {
+                into.put_u8(if *is_counted { KIND_INTERNAL_COUNTED } else { KIND_INTERNAL_TOPIC });
                 into.put_slice(&topic.0);
                 into.put_u8(*kind as u8);
                 into.put_u32_le(*replication);
@@ -470,15 +471,15 @@ impl CatalogCommand {
                 name: reader.text("topic name", TOPIC_NAME_BYTES_MAX)?,
                 replication: reader.u32("replication")?,
             },
-            provide @ (KIND_PROVIDE_TOPIC | KIND_PROVIDE_COUNTED) => {
+            create @ (KIND_INTERNAL_TOPIC | KIND_INTERNAL_COUNTED) => {
                 let (topic, code) = (TopicId(reader.array("topic id")?), reader.u8("kind of topic")?);
                 let forbidden = DecodeError::Forbidden { field: "kind of topic", value: code.into() };
                 let kind = TopicKind::from_code(code).ok_or(forbidden)?;
-                CatalogCommand::ProvideTopic {
+                CatalogCommand::CreateInternalTopic {
                     topic,
                     kind,
                     replication: reader.u32("replication")?,
-                    is_counted: provide == KIND_PROVIDE_COUNTED,
+                    is_counted: create == KIND_INTERNAL_COUNTED,
                 }
             }
             KIND_SET_TOPIC => CatalogCommand::SetTopic {

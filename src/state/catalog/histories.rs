@@ -88,7 +88,7 @@ fn any_command(rng: &mut StdRng) -> Bytes {
         }
         24 if rng.gen_bool(0.3) => {
             let (topic, replication) = (TopicId([rng.gen_range(1..9); 16]), rng.gen_range(0..4));
-            CatalogCommand::ProvideTopic { topic, kind: TopicKind::Keys, replication, is_counted: rng.gen() }
+            CatalogCommand::CreateInternalTopic { topic, kind: TopicKind::Keys, replication, is_counted: rng.gen() }
         }
         24 if rng.gen_bool(0.3) => CatalogCommand::SetTopic { name: name(rng), change: settings(rng) },
         24 if rng.gen_bool(0.3) => CatalogCommand::GiveProducers { count: rng.gen_range(0..20_000) },

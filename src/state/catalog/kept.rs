@@ -198,7 +198,7 @@ mod tests {
     use super::*;
     use crate::common::ids::{LogIndex, Term, TimestampMs};
     use crate::common::results::CommandResult;
-    use crate::group::machine::{Place, StateMachine};
+    use crate::group::machine::{EntryStamp, StateMachine};
 
     fn configure(name: &str, kept: &[(&str, Option<&str>)]) -> ConfigureTopic {
         let change = SettingsChange { retention_ms: Some(Some(7)), ..SettingsChange::default() };
@@ -207,7 +207,7 @@ mod tests {
     }
 
     fn run(machine: &mut CatalogMachine, command: &Bytes) -> CommandResult {
-        let place = Place { index: LogIndex(9), term: Term(1), timestamp: TimestampMs(1) };
+        let place = EntryStamp { index: LogIndex(9), term: Term(1), timestamp: TimestampMs(1) };
         machine.apply(place, command).result
     }
 

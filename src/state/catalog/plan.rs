@@ -1,7 +1,7 @@
 //! The replicas that a group is to have, beside the members that it has.
 //!
 //! A replica's id is given here, and nowhere else, so that none is ever given twice: whatever a damaged or restored
-//! disk says, what it voted as does not come back. Who carries a plan out is the group's leader (`node::moves`); it may
+//! disk says, what it voted as does not come back. Who carries a plan out is the group's leader (`node::duties::moves`); it may
 //! be changed at any time, also half way.
 //!
 //! From level 3 on the group's leader names the revision of the catalog that its reports were made from. So the catalog

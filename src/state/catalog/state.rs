@@ -18,7 +18,7 @@ use crate::common::limits::{
     BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, NODES_MAX, PARTITIONS_MAX, REPLICAS_MAX, TOPICS_MAX, TOPIC_PARTITIONS_MAX,
 };
 use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{Applied, Place, StateMachine};
+use crate::group::machine::{Applied, EntryStamp, StateMachine};
 use crate::{planted, reached};
 use bytes::Bytes;
 use std::fmt;
@@ -122,7 +122,7 @@ impl StateMachine for CatalogMachine {
     type Command = CatalogCommand;
     type View = Arc<Catalog>;
 
-    fn apply(&mut self, place: Place, command: &Bytes) -> Applied {
+    fn apply(&mut self, place: EntryStamp, command: &Bytes) -> Applied {
         let catalog = Arc::make_mut(&mut self.catalog);
         catalog.timestamp = catalog.timestamp.max(place.timestamp);
         #[cfg(planted)]
@@ -219,8 +219,8 @@ impl Catalog {
                 self.place_replicas(group, &voters, &learners, as_of)
             }
             CatalogCommand::SetReplication { name, replication } => self.set_replication(&name, replication),
-            CatalogCommand::ProvideTopic { topic, kind, replication, is_counted } => {
-                self.provide_topic(topic, kind, replication, is_counted)
+            CatalogCommand::CreateInternalTopic { topic, kind, replication, is_counted } => {
+                self.create_internal_topic(topic, kind, replication, is_counted)
             }
             CatalogCommand::SetTopic { name, change } => {
                 let topic = self.topic(&name).ok_or(Rejection::NotFound)?;
@@ -313,8 +313,14 @@ impl Catalog {
     }
 
     /// The one topic of a kind that is not a user's.
-    fn provide_topic(&mut self, id: TopicId, kind: TopicKind, replication: u32, count: bool) -> Result<u64, Rejection> {
-        if let Some(topic) = self.provided(kind) {
+    fn create_internal_topic(
+        &mut self,
+        id: TopicId,
+        kind: TopicKind,
+        replication: u32,
+        count: bool,
+    ) -> Result<u64, Rejection> {
+        if let Some(topic) = self.internal_topic(kind) {
             return Ok(first_group(topic));
         }
         if replication == 0 {

@@ -11,7 +11,7 @@ use crate::common::ids::{
 use crate::common::level::Level;
 use crate::common::limits::{BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, NODES_MAX, PARTITIONS_MAX, TOPIC_PARTITIONS_MAX};
 use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{Place, StateMachine};
+use crate::group::machine::{EntryStamp, StateMachine};
 use bytes::Bytes;
 use raft::eraftpb::ConfState;
 use std::sync::Arc;
@@ -98,7 +98,7 @@ impl Story {
     pub(super) fn apply(&mut self, command: &Bytes) -> CommandResult {
         self.index += 1;
         let timestamp = TimestampMs(1_000 + self.index);
-        self.machine.apply(Place { index: LogIndex(self.index), term: Term(1), timestamp }, command).result
+        self.machine.apply(EntryStamp { index: LogIndex(self.index), term: Term(1), timestamp }, command).result
     }
 
     /// Applies a command that must be done, and returns the result's extra.

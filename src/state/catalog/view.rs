@@ -357,7 +357,7 @@ impl Catalog {
 
     /// The topic of a kind that is not a user's, once it is there.
     #[must_use]
-    pub fn provided(&self, kind: TopicKind) -> Option<&Arc<Topic>> {
+    pub fn internal_topic(&self, kind: TopicKind) -> Option<&Arc<Topic>> {
         self.topics.get(kind.name())
     }
 

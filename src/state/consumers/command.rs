@@ -3,10 +3,10 @@
 //! ```text
 //! set generation    193 | group | number u32 | kind | protocol | leader | topics below u64
 //!                       | members u32 x { id | instance | client | host | session ms u32 | rebalance ms u32 | assignment }
-//! commit positions  194 | group | number u32 (the highest: of no member) | member
-//!                       | positions u32 x { topic id [16] | partition u32 | offset u64 | epoch i32 | text }
+//! commit offsets    194 | group | number u32 (the highest: of no member) | member
+//!                       | offsets u32 x { topic id [16] | partition u32 | offset u64 | epoch i32 | text }
 //! delete group      195 | group
-//! delete positions  196 | group, empty: of all | positions u32 x { topic id [16] | partition u32 (the highest: all) }
+//! delete offsets    196 | group, empty: of all | offsets u32 x { topic id [16] | partition u32 (the highest: all) }
 //! begin generation  197 | as 193, and behind each member what it brought                        from level 3 on
 //! delete unused     198 | group                                                                 from level 3 on
 //! ```
@@ -16,7 +16,7 @@
 
 use crate::common::ids::{GroupId, Offset, TopicId};
 use crate::common::level::Level;
-use crate::common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, POSITION_TEXT_BYTES_MAX};
+use crate::common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use crate::group::machine::Command;
 use crate::state::codec::{put_bytes, put_text, text_len, DecodeError, Reader};
 use crate::state::proposal::Proposal;
@@ -26,14 +26,14 @@ use std::sync::Arc;
 const KIND_SET_GENERATION: u8 = 193;
 const KIND_COMMIT: u8 = 194;
 const KIND_DELETE_GROUP: u8 = 195;
-const KIND_DELETE_POSITIONS: u8 = 196;
+const KIND_DELETE_OFFSETS: u8 = 196;
 const KIND_BEGIN_GENERATION: u8 = 197;
 const KIND_DELETE_UNUSED: u8 = 198;
 
 /// Since when it is agreed on what members brought, and groups that hold nothing can be deleted.
 pub const LEVEL_OF_BROUGHT: Level = Level(3);
 
-/// The position of a consumer that has read nothing yet, and says so.
+/// The offset of a consumer that has read nothing yet, and says so.
 pub const NO_OFFSET: Offset = Offset(u64::MAX);
 
 /// Stands for no generation, and for all partitions.
@@ -74,9 +74,9 @@ pub struct Member {
     pub brought: Bytes,
 }
 
-/// A position to be committed.
+/// An offset to be committed.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NewPosition {
+pub struct OffsetCommit {
     pub topic: TopicId,
     pub partition: u32,
     /// Of the next record to be read, or [`NO_OFFSET`].
@@ -93,18 +93,18 @@ pub struct NewPosition {
 pub enum ConsumersCommand {
     /// Begins a generation. `Conflict` if a later one began before.
     SetGeneration { group: Arc<str>, generation: Generation },
-    /// Commits positions. `Conflict` if the generation is not the present one, `NotFound` if it has no such member. Who
+    /// Commits offsets. `Conflict` if the generation is not the present one, `NotFound` if it has no such member. Who
     /// is in no group may commit as long as the group has no members.
-    Commit { group: Arc<str>, generation: Option<u32>, member: Arc<str>, positions: Vec<NewPosition> },
-    /// Forgets a group with its positions. `Conflict` if it has members.
+    Commit { group: Arc<str>, generation: Option<u32>, member: Arc<str>, offsets: Vec<OffsetCommit> },
+    /// Forgets a group with its committed offsets. `Conflict` if it has members.
     DeleteGroup { group: Arc<str> },
-    /// Forgets a group that holds nothing. `Conflict` if it has members or positions.
+    /// Forgets a group that holds nothing. `Conflict` if it has members or offsets.
     DeleteUnused { group: Arc<str> },
-    /// Forgets positions, of one group or of all.
-    DeletePositions {
+    /// Forgets offsets, of one group or of all.
+    DeleteOffsets {
         group: Option<Arc<str>>,
         /// Without a partition: all of the topic.
-        positions: Vec<(TopicId, Option<u32>)>,
+        offsets: Vec<(TopicId, Option<u32>)>,
     },
 }
 
@@ -164,7 +164,7 @@ impl Generation {
     }
 }
 
-impl NewPosition {
+impl OffsetCommit {
     pub(super) const LEN_MIN: usize = 16 + 4 + 8 + 4 + text_len(0);
 
     pub(super) fn encode(&self, into: &mut BytesMut) {
@@ -175,13 +175,13 @@ impl NewPosition {
         put_text(into, &self.text);
     }
 
-    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<NewPosition, DecodeError> {
-        Ok(NewPosition {
+    pub(super) fn decode(reader: &mut Reader<'_>) -> Result<OffsetCommit, DecodeError> {
+        Ok(OffsetCommit {
             topic: TopicId(reader.array("topic id")?),
             partition: reader.u32("partition")?,
             offset: Offset(reader.u64("offset")?),
             epoch: reader.u32("epoch")? as i32,
-            text: reader.text("text of a position", POSITION_TEXT_BYTES_MAX)?,
+            text: reader.text("text of a position", OFFSET_METADATA_BYTES_MAX)?,
         })
     }
 }
@@ -214,13 +214,13 @@ impl ConsumersCommand {
                 put_text(&mut into, group);
                 generation.encode(has_brought, &mut into);
             }
-            ConsumersCommand::Commit { group, generation, member, positions } => {
+            ConsumersCommand::Commit { group, generation, member, offsets } => {
                 into.put_u8(KIND_COMMIT);
                 put_text(&mut into, group);
                 into.put_u32_le(generation.unwrap_or(NONE));
                 put_text(&mut into, member);
-                into.put_u32_le(positions.len() as u32);
-                positions.iter().for_each(|position| position.encode(&mut into));
+                into.put_u32_le(offsets.len() as u32);
+                offsets.iter().for_each(|entry| entry.encode(&mut into));
             }
             ConsumersCommand::DeleteGroup { group } => {
                 into.put_u8(KIND_DELETE_GROUP);
@@ -230,11 +230,11 @@ impl ConsumersCommand {
                 into.put_u8(KIND_DELETE_UNUSED);
                 put_text(&mut into, group);
             }
-            ConsumersCommand::DeletePositions { group, positions } => {
-                into.put_u8(KIND_DELETE_POSITIONS);
+            ConsumersCommand::DeleteOffsets { group, offsets } => {
+                into.put_u8(KIND_DELETE_OFFSETS);
                 put_text(&mut into, group.as_deref().unwrap_or(""));
-                into.put_u32_le(positions.len() as u32);
-                for (topic, partition) in positions {
+                into.put_u32_le(offsets.len() as u32);
+                for (topic, partition) in offsets {
                     into.put_slice(&topic.0);
                     into.put_u32_le(partition.unwrap_or(NONE));
                 }
@@ -251,7 +251,7 @@ impl ConsumersCommand {
         let mut reader = Reader::new(command);
         let kind = reader.u8("kind")?;
         let group = reader.text("group", CONSUMER_NAME_BYTES_MAX)?;
-        if group.is_empty() && kind != KIND_DELETE_POSITIONS {
+        if group.is_empty() && kind != KIND_DELETE_OFFSETS {
             return Err(DecodeError::Forbidden { field: "length of a name", value: 0 });
         }
         let decoded = match kind {
@@ -263,19 +263,19 @@ impl ConsumersCommand {
             KIND_COMMIT => {
                 let generation = Some(reader.u32("generation")?).filter(|number| *number != NONE);
                 let member = reader.text("member", CONSUMER_NAME_BYTES_MAX)?;
-                let count = reader.count("positions", COMMAND_BYTES_MAX, NewPosition::LEN_MIN)?;
-                let positions = (0..count).map(|_| NewPosition::decode(&mut reader)).collect::<Result<Vec<_>, _>>()?;
-                ConsumersCommand::Commit { group, generation, member, positions }
+                let count = reader.count("positions", COMMAND_BYTES_MAX, OffsetCommit::LEN_MIN)?;
+                let offsets = (0..count).map(|_| OffsetCommit::decode(&mut reader)).collect::<Result<Vec<_>, _>>()?;
+                ConsumersCommand::Commit { group, generation, member, offsets }
             }
             KIND_DELETE_GROUP => ConsumersCommand::DeleteGroup { group },
-            KIND_DELETE_POSITIONS => {
-                let position = |reader: &mut Reader<'_>| {
+            KIND_DELETE_OFFSETS => {
+                let entry = |reader: &mut Reader<'_>| {
                     let topic = TopicId(reader.array("topic id")?);
                     Ok((topic, Some(reader.u32("partition")?).filter(|partition| *partition != NONE)))
                 };
                 let count = reader.count("positions", COMMAND_BYTES_MAX, 16 + 4)?;
-                let positions = (0..count).map(|_| position(&mut reader)).collect::<Result<Vec<_>, DecodeError>>()?;
-                ConsumersCommand::DeletePositions { group: Some(group).filter(|group| !group.is_empty()), positions }
+                let offsets = (0..count).map(|_| entry(&mut reader)).collect::<Result<Vec<_>, DecodeError>>()?;
+                ConsumersCommand::DeleteOffsets { group: Some(group).filter(|group| !group.is_empty()), offsets }
             }
             kind => {
                 return Err(DecodeError::Forbidden { field: "kind of a command to the consumers", value: kind.into() })
@@ -289,13 +289,13 @@ impl ConsumersCommand {
 impl Command for ConsumersCommand {
     fn level_of(command: &Bytes) -> Option<Level> {
         match command.first() {
-            Some(KIND_SET_GENERATION..=KIND_DELETE_POSITIONS) => Some(Level(2)),
+            Some(KIND_SET_GENERATION..=KIND_DELETE_OFFSETS) => Some(Level(2)),
             Some(KIND_BEGIN_GENERATION..=KIND_DELETE_UNUSED) => Some(LEVEL_OF_BROUGHT),
             _ => None,
         }
     }
 
-    /// Positions take the place of older ones: they go on where a disk is full.
+    /// Offsets take the place of older ones: they go on where a disk is full.
     fn adds_data(_: &Bytes) -> bool {
         false
     }

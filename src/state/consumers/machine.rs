@@ -2,12 +2,12 @@
 //!
 //! A [`Consumers`] is an immutable snapshot for whoever holds it; clones share all but what changes between them.
 
-use super::command::{ConsumersCommand, Generation, Member, NewPosition};
+use super::command::{ConsumersCommand, Generation, Member, OffsetCommit};
 use crate::common::ids::{Offset, TimestampMs, TopicId};
 use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMERS_KEPT_MS, CONSUMERS_UNUSED_MS};
 use crate::common::results::Rejection;
 use crate::common::shared_map::SharedMap;
-use crate::group::machine::Place;
+use crate::group::machine::EntryStamp;
 use crate::state::codec::{text_len, DecodeError};
 use crate::state::stepped::{Decided, SteppedMachine, SteppedState};
 use crate::{planted, reached};
@@ -16,10 +16,10 @@ use std::sync::Arc;
 
 /// How far a group has come in a partition.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Position {
+pub struct CommittedOffset {
     /// Of the next record to be read.
     pub offset: Offset,
-    /// See [`NewPosition::epoch`].
+    /// See [`OffsetCommit::epoch`].
     pub epoch: i32,
     pub text: Arc<str>,
     /// When it was committed, by the log's time.
@@ -27,46 +27,46 @@ pub struct Position {
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Group {
+pub struct ConsumerGroup {
     pub generation: Arc<Generation>,
-    pub(super) positions: PositionsByPartition,
+    pub(super) offsets: OffsetsByPartition,
     /// When it last began a generation or committed, by the log's time.
     pub used: TimestampMs,
 }
 
 /// Compares as what it holds.
 #[derive(Clone, Debug, Default)]
-pub(super) struct PositionsByPartition(pub SharedMap<(TopicId, u32), Arc<Position>>);
+pub(super) struct OffsetsByPartition(pub SharedMap<(TopicId, u32), Arc<CommittedOffset>>);
 
-impl PartialEq for PositionsByPartition {
+impl PartialEq for OffsetsByPartition {
     fn eq(&self, other: &Self) -> bool {
         self.0.iter().eq(other.0.iter())
     }
 }
 
-impl Eq for PositionsByPartition {}
+impl Eq for OffsetsByPartition {}
 
 /// All groups.
 #[derive(Clone, Debug, Default)]
 pub struct Consumers {
     pub(super) steps: u64,
     pub(super) timestamp: TimestampMs,
-    pub(super) groups: SharedMap<Arc<str>, Arc<Group>>,
+    pub(super) groups: SharedMap<Arc<str>, Arc<ConsumerGroup>>,
     /// What all groups take in a snapshot.
     pub(super) bytes: usize,
 }
 
 pub type ConsumersMachine = SteppedMachine<Consumers>;
 
-impl Group {
-    /// The positions, by topic and partition.
-    pub fn positions(&self) -> impl Iterator<Item = (&(TopicId, u32), &Arc<Position>)> + Clone {
-        self.positions.0.iter()
+impl ConsumerGroup {
+    /// The offsets, by topic and partition.
+    pub fn offsets(&self) -> impl Iterator<Item = (&(TopicId, u32), &Arc<CommittedOffset>)> + Clone {
+        self.offsets.0.iter()
     }
 
     #[must_use]
-    pub fn position(&self, topic: TopicId, partition: u32) -> Option<&Arc<Position>> {
-        self.positions.0.get(&(topic, partition))
+    pub fn committed_offset(&self, topic: TopicId, partition: u32) -> Option<&Arc<CommittedOffset>> {
+        self.offsets.0.get(&(topic, partition))
     }
 
     /// The member of that id in the present generation.
@@ -86,8 +86,8 @@ impl Group {
         let Generation { kind, protocol, leader, members, .. } = &*self.generation;
         let fixed = text_len(name.len()) + 8 + 4 + 3 * text_len(0) + 8 + 4 + 4;
         let texts = kind.len() + protocol.len() + leader.len();
-        let positions = self.positions.0.values().map(|position| NewPosition::LEN_MIN + 8 + position.text.len());
-        fixed + texts + members.iter().map(member).sum::<usize>() + positions.sum::<usize>()
+        let offsets = self.offsets.0.values().map(|entry| OffsetCommit::LEN_MIN + 8 + entry.text.len());
+        fixed + texts + members.iter().map(member).sum::<usize>() + offsets.sum::<usize>()
     }
 
     fn is_empty(&self) -> bool {
@@ -95,7 +95,7 @@ impl Group {
     }
 
     fn holds_nothing(&self) -> bool {
-        self.is_empty() && self.positions().next().is_none()
+        self.is_empty() && self.offsets().next().is_none()
     }
 }
 
@@ -106,15 +106,15 @@ impl SteppedState for Consumers {
         ConsumersCommand::decode(command)
     }
 
-    fn advance(&mut self, place: Place) {
+    fn advance(&mut self, place: EntryStamp) {
         self.timestamp = self.timestamp.max(place.timestamp);
     }
 
     /// Everything that can refuse is asked before anything changes.
-    fn decide(&mut self, _: Place, command: ConsumersCommand) -> Decided {
+    fn decide(&mut self, _: EntryStamp, command: ConsumersCommand) -> Decided {
         match command {
             ConsumersCommand::SetGeneration { group, generation } => {
-                let mut changed = self.groups.get(&group).map(|group| Group::clone(group)).unwrap_or_default();
+                let mut changed = self.groups.get(&group).map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
                 let present = changed.generation.number;
                 // The same number: a member came back under its name, and has another id.
                 if generation.number < present {
@@ -124,11 +124,11 @@ impl SteppedState for Consumers {
                 changed.generation = Arc::new(generation);
                 self.put(group, changed)?;
             }
-            ConsumersCommand::Commit { group, generation, member, positions } => {
+            ConsumersCommand::Commit { group, generation, member, offsets } => {
                 let known = self.groups.get(&group);
                 let present = known.map_or(0, |group| group.generation.number);
                 match generation {
-                    // As long as nobody shares the group, anybody may use its positions.
+                    // As long as nobody shares the group, anybody may use its committed offsets.
                     None if known.is_some_and(|group| !group.is_empty()) => return Err(Rejection::NotFound),
                     None => {}
                     Some(_) if planted!("replaced-member-commits") => {}
@@ -141,10 +141,10 @@ impl SteppedState for Consumers {
                     }
                     Some(_) => {}
                 }
-                let mut changed = known.map(|group| Group::clone(group)).unwrap_or_default();
-                for NewPosition { topic, partition, offset, epoch, text } in positions {
-                    let position = Position { offset, epoch, text, committed: self.timestamp };
-                    changed.positions.0.insert((topic, partition), Arc::new(position));
+                let mut changed = known.map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
+                for OffsetCommit { topic, partition, offset, epoch, text } in offsets {
+                    let entry = CommittedOffset { offset, epoch, text, committed: self.timestamp };
+                    changed.offsets.0.insert((topic, partition), Arc::new(entry));
                 }
                 self.put(group, changed)?;
             }
@@ -159,17 +159,17 @@ impl SteppedState for Consumers {
             ConsumersCommand::DeleteUnused { group } => {
                 let known = self.groups.get(&group).ok_or(Rejection::NotFound)?;
                 if !known.holds_nothing() {
-                    let held = known.generation.members.len() + known.positions().count();
+                    let held = known.generation.members.len() + known.offsets().count();
                     return Err(Rejection::Conflict { wanted: 0, actual: held as u64 });
                 }
                 self.remove(&group);
             }
-            ConsumersCommand::DeletePositions { group, positions } => {
+            ConsumersCommand::DeleteOffsets { group, offsets } => {
                 let names: Vec<Arc<str>> = match group {
                     Some(group) => vec![self.groups.get(&group).map(|_| group).ok_or(Rejection::NotFound)?],
                     None => self.groups.iter().map(|(name, _)| name.clone()).collect(),
                 };
-                names.into_iter().for_each(|name| self.forget_positions(name, &positions));
+                names.into_iter().for_each(|name| self.forget_offsets(name, &offsets));
             }
         }
         Ok((0, Bytes::new()))
@@ -186,12 +186,12 @@ impl SteppedState for Consumers {
 
 impl Consumers {
     /// All groups, by name.
-    pub fn groups(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Group>)> + Clone {
+    pub fn groups(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ConsumerGroup>)> + Clone {
         self.groups.iter()
     }
 
     #[must_use]
-    pub fn group(&self, name: &str) -> Option<&Arc<Group>> {
+    pub fn group(&self, name: &str) -> Option<&Arc<ConsumerGroup>> {
         self.groups.get(name)
     }
 
@@ -207,21 +207,21 @@ impl Consumers {
     #[must_use]
     pub fn unused(&self, now: TimestampMs) -> Vec<Arc<str>> {
         let is_unused =
-            |group: &Group| group.holds_nothing() && now.0.saturating_sub(group.used.0) >= CONSUMERS_UNUSED_MS;
+            |group: &ConsumerGroup| group.holds_nothing() && now.0.saturating_sub(group.used.0) >= CONSUMERS_UNUSED_MS;
         self.groups.iter().filter(|(_, group)| is_unused(group)).map(|(name, _)| name.clone()).collect()
     }
 
-    fn forget_positions(&mut self, name: Arc<str>, positions: &[(TopicId, Option<u32>)]) {
+    fn forget_offsets(&mut self, name: Arc<str>, offsets: &[(TopicId, Option<u32>)]) {
         let Some(group) = self.groups.get(&name) else { return };
         let goes = |(topic, partition): &(TopicId, u32)| {
-            positions.iter().any(|(its, one)| its == topic && one.is_none_or(|one| one == *partition))
+            offsets.iter().any(|(its, one)| its == topic && one.is_none_or(|one| one == *partition))
         };
-        let gone: Vec<(TopicId, u32)> = group.positions.0.iter().map(|(at, _)| *at).filter(goes).collect();
+        let gone: Vec<(TopicId, u32)> = group.offsets.0.iter().map(|(at, _)| *at).filter(goes).collect();
         if gone.is_empty() {
             return;
         }
-        let mut changed = Group::clone(group);
-        gone.iter().for_each(|at| drop(changed.positions.0.remove(at)));
+        let mut changed = ConsumerGroup::clone(group);
+        gone.iter().for_each(|at| drop(changed.offsets.0.remove(at)));
         self.bytes -= group.bytes(&name);
         self.bytes += changed.bytes(&name);
         self.groups.insert(name, Arc::new(changed));
@@ -229,8 +229,8 @@ impl Consumers {
 
     /// Puts a group that was used now. If there is no room, the ones without members go that were unused longest, though
     /// none within a week.
-    fn put(&mut self, name: Arc<str>, group: Group) -> Result<(), Rejection> {
-        let group = Group { used: self.timestamp, ..group };
+    fn put(&mut self, name: Arc<str>, group: ConsumerGroup) -> Result<(), Rejection> {
+        let group = ConsumerGroup { used: self.timestamp, ..group };
         let before = self.groups.get(&name).map_or(0, |group| group.bytes(&name));
         let wanted = self.bytes - before + group.bytes(&name);
         if wanted > CONSUMERS_BYTES_MAX {
@@ -242,8 +242,8 @@ impl Consumers {
     }
 
     /// The groups that go if there is no room for others.
-    fn can_go(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Group>)> {
-        let is_old = |group: &Group| self.timestamp.0.saturating_sub(group.used.0) >= CONSUMERS_KEPT_MS;
+    fn can_go(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ConsumerGroup>)> {
+        let is_old = |group: &ConsumerGroup| self.timestamp.0.saturating_sub(group.used.0) >= CONSUMERS_KEPT_MS;
         self.groups.iter().filter(move |(_, group)| group.is_empty() && is_old(group))
     }
 

@@ -2,10 +2,10 @@
 //!
 //! A group is a name under which any number of consumers share partitions. They meet at the leader of this machine's
 //! group, which decides who reads what; what it decided, a *generation*, is agreed on here, so that the next leader
-//! goes on with it. Positions are agreed on as well, and belong to the topic, not to its name: one created again under
+//! goes on with it. Offsets are agreed on as well, and belong to the topic, not to its name: one created again under
 //! the same name is read from its beginning.
 //!
-//! All of it stays in memory and within `CONSUMERS_BYTES_MAX`. Positions stay as long as there is room. If there is
+//! All of it stays in memory and within `CONSUMERS_BYTES_MAX`. Offsets stay as long as there is room. If there is
 //! none, those of the group that was unused longest go, though not before a week.
 //!
 //! - [`command`]: what can be asked of it.
@@ -19,5 +19,5 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use command::{ConsumersCommand, Generation, Member, NewPosition, LEVEL_OF_BROUGHT, NO_OFFSET};
-pub use machine::{Consumers, ConsumersMachine, Group, Position};
+pub use command::{ConsumersCommand, Generation, Member, OffsetCommit, LEVEL_OF_BROUGHT, NO_OFFSET};
+pub use machine::{CommittedOffset, ConsumerGroup, Consumers, ConsumersMachine};

@@ -3,13 +3,13 @@
 //! ```text
 //! version u8 = 1, or 2 if a member brought something | steps u64 | log time u64
 //! groups u32 x { name | used u64 | generation, as in the commands: of the newer kind in version 2   ascending by name
-//!                positions u32 x { position, as in the commands | committed u64 } }               ascending
+//!                offsets u32 x { offset, as in the commands | committed u64 } }               ascending
 //! ```
 //!
 //! Reading checks order and bounds, and says what does not hold.
 
-use super::command::{Generation, NewPosition, LEVEL_OF_BROUGHT};
-use super::machine::{Consumers, Group, Position};
+use super::command::{Generation, OffsetCommit, LEVEL_OF_BROUGHT};
+use super::machine::{CommittedOffset, ConsumerGroup, Consumers};
 use crate::common::ids::TimestampMs;
 use crate::common::level::Level;
 use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, SNAPSHOT_BYTES_MAX};
@@ -39,11 +39,11 @@ impl SteppedSnapshot for Consumers {
             put_text(into, name);
             into.put_u64_le(group.used.0);
             group.generation.encode(has_brought, into);
-            into.put_u32_le(group.positions.0.len() as u32);
-            for ((topic, partition), position) in group.positions.0.iter() {
-                let Position { offset, epoch, text, committed } = &**position;
+            into.put_u32_le(group.offsets.0.len() as u32);
+            for ((topic, partition), entry) in group.offsets.0.iter() {
+                let CommittedOffset { offset, epoch, text, committed } = &**entry;
                 let (topic, partition, offset) = (*topic, *partition, *offset);
-                NewPosition { topic, partition, offset, epoch: *epoch, text: text.clone() }.encode(into);
+                OffsetCommit { topic, partition, offset, epoch: *epoch, text: text.clone() }.encode(into);
                 into.put_u64_le(committed.0);
             }
         }
@@ -89,16 +89,20 @@ impl SteppedSnapshot for Consumers {
     }
 }
 
-fn decode_group(now: TimestampMs, has_brought: bool, reader: &mut Reader<'_>) -> Result<Group, DecodeError> {
+fn decode_group(now: TimestampMs, has_brought: bool, reader: &mut Reader<'_>) -> Result<ConsumerGroup, DecodeError> {
     let used = TimestampMs(reader.u64("last use")?);
     ensure(used <= now, || "a group was used after the log's time".into())?;
-    let mut group = Group { used, generation: Arc::new(Generation::decode(has_brought, reader)?), ..Group::default() };
-    for _ in 0..reader.count("positions", CONSUMERS_BYTES_MAX, NewPosition::LEN_MIN + 8)? {
-        let NewPosition { topic, partition, offset, epoch, text } = NewPosition::decode(reader)?;
+    let mut group = ConsumerGroup {
+        used,
+        generation: Arc::new(Generation::decode(has_brought, reader)?),
+        ..ConsumerGroup::default()
+    };
+    for _ in 0..reader.count("positions", CONSUMERS_BYTES_MAX, OffsetCommit::LEN_MIN + 8)? {
+        let OffsetCommit { topic, partition, offset, epoch, text } = OffsetCommit::decode(reader)?;
         let committed = TimestampMs(reader.u64("time of a position")?);
-        let last = group.positions.0.last().map(|(last, _)| *last);
+        let last = group.offsets.0.last().map(|(last, _)| *last);
         ensure(last < Some((topic, partition)), || format!("the position in {topic}/{partition} is out of order"))?;
-        group.positions.0.insert((topic, partition), Arc::new(Position { offset, epoch, text, committed }));
+        group.offsets.0.insert((topic, partition), Arc::new(CommittedOffset { offset, epoch, text, committed }));
     }
     Ok(group)
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs, TopicId};
 use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMERS_KEPT_MS, CONSUMERS_UNUSED_MS};
 use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{Place, StateMachine};
+use crate::group::machine::{EntryStamp, StateMachine};
 use crate::state::histories::{self, History, Step};
 use bytes::Bytes;
 use rand::{rngs::StdRng, Rng};
@@ -20,7 +20,7 @@ impl Story {
     }
 
     fn run(&mut self, command: &ConsumersCommand) -> Result<(), Rejection> {
-        let place = Place { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(self.now) };
+        let place = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(self.now) };
         match self.machine.apply(place, &command.encode()).result {
             CommandResult::Stepped { .. } => Ok(()),
             CommandResult::Rejected(rejection) => Err(rejection),
@@ -40,23 +40,23 @@ impl Story {
             group: "readers".into(),
             generation,
             member: member.into(),
-            positions: vec![position(7, 0, offset)],
+            offsets: vec![entry(7, 0, offset)],
         })
     }
 
     fn offset(&self) -> Option<u64> {
         let consumers = self.machine.view();
-        let position = consumers.group("readers")?.position(TopicId([7; 16]), 0)?;
-        Some(position.offset.0)
+        let entry = consumers.group("readers")?.committed_offset(TopicId([7; 16]), 0)?;
+        Some(entry.offset.0)
     }
 }
 
-fn position(topic: u8, partition: u32, offset: u64) -> NewPosition {
-    NewPosition { topic: TopicId([topic; 16]), partition, offset: Offset(offset), epoch: 3, text: "here".into() }
+fn entry(topic: u8, partition: u32, offset: u64) -> OffsetCommit {
+    OffsetCommit { topic: TopicId([topic; 16]), partition, offset: Offset(offset), epoch: 3, text: "here".into() }
 }
 
 #[test]
-fn positions_are_those_of_the_present_generations_members() {
+fn offsets_are_those_of_the_present_generations_members() {
     let mut story = Story::new();
     assert_eq!(story.commit(None, "", 5), Ok(()), "nobody shares the group");
     assert_eq!(story.begin(1, &["a", "b"]), Ok(()));
@@ -76,24 +76,24 @@ fn positions_are_those_of_the_present_generations_members() {
 }
 
 #[test]
-fn positions_go_with_their_topic_or_one_by_one() {
+fn offsets_go_with_their_topic_or_one_by_one() {
     let mut story = Story::new();
-    let positions = vec![position(7, 0, 1), position(7, 1, 2), position(8, 0, 3)];
+    let offsets = vec![entry(7, 0, 1), entry(7, 1, 2), entry(8, 0, 3)];
     for group in ["a", "b"] {
         let (group, member) = (group.into(), "".into());
-        let commit = ConsumersCommand::Commit { group, generation: None, member, positions: positions.clone() };
+        let commit = ConsumersCommand::Commit { group, generation: None, member, offsets: offsets.clone() };
         story.run(&commit).expect("there is room");
     }
-    let delete = |group: Option<&str>, topic: u8, partition| ConsumersCommand::DeletePositions {
+    let delete = |group: Option<&str>, topic: u8, partition| ConsumersCommand::DeleteOffsets {
         group: group.map(Into::into),
-        positions: vec![(TopicId([topic; 16]), partition)],
+        offsets: vec![(TopicId([topic; 16]), partition)],
     };
     story.run(&delete(Some("a"), 7, Some(1))).expect("it is there");
     story.run(&delete(None, 8, None)).expect("it is there");
     let left = |group: &str| {
         let consumers = story.machine.view();
         let group = consumers.group(group).expect("it stays").clone();
-        group.positions().map(|((topic, partition), _)| (topic.0[0], *partition)).collect::<Vec<_>>()
+        group.offsets().map(|((topic, partition), _)| (topic.0[0], *partition)).collect::<Vec<_>>()
     };
     assert_eq!((left("a"), left("b")), (vec![(7, 0)], vec![(7, 0), (7, 1)]));
     assert_eq!(story.run(&delete(Some("c"), 8, None)), Err(Rejection::NotFound));
@@ -104,9 +104,9 @@ fn when_there_is_no_room_the_group_goes_that_was_unused_longest_and_none_within_
     let mut story = Story::new();
     let text = "x".repeat(4_000);
     let put = |story: &mut Story, number: usize| {
-        let positions = vec![NewPosition { text: text.as_str().into(), ..position(7, 0, 1) }];
+        let offsets = vec![OffsetCommit { text: text.as_str().into(), ..entry(7, 0, 1) }];
         let (group, member) = (format!("{number:08}").into(), "".into());
-        story.run(&ConsumersCommand::Commit { group, generation: None, member, positions })
+        story.run(&ConsumersCommand::Commit { group, generation: None, member, offsets })
     };
     let mut count = 0;
     while put(&mut story, count).is_ok() {
@@ -132,8 +132,8 @@ fn groups_that_hold_nothing_go_and_no_others() {
     assert_eq!(story.commit(None, "", 5), Ok(()));
     assert_eq!(unused(&story, 9 * CONSUMERS_UNUSED_MS), 0);
     assert_eq!(story.run(&delete), Err(Rejection::Conflict { wanted: 0, actual: 1 }));
-    let positions = vec![(TopicId([7; 16]), None)];
-    assert_eq!(story.run(&ConsumersCommand::DeletePositions { group: None, positions }), Ok(()));
+    let offsets = vec![(TopicId([7; 16]), None)];
+    assert_eq!(story.run(&ConsumersCommand::DeleteOffsets { group: None, offsets }), Ok(()));
     assert_eq!(story.run(&delete), Ok(()));
     assert!(story.machine.view().group("readers").is_none());
 }
@@ -157,8 +157,8 @@ fn a_snapshot_has_these_bytes() {
         let group = b"\x07\0readers\x02\x01\0\0\0\0\0\0\x03\0\0\0\x08\0consumer\x05\0range\x01\0a\x09\0\0\0\0\0\0\0";
         let member = b"\x01\0\0\0\x01\0a\0\0\x01\0c\x01\0h\x70\x17\0\0\x60\xea\0\0\x03\0\0\0all";
         let place = [&b"\x01\0\0\0"[..], &[7; 16], b"\0\0\0\0"].concat();
-        let position = b"\x05\0\0\0\0\0\0\0\x03\0\0\0\x04\0here\x02\x01\0\0\0\0\0\0";
-        [&[version], &head[..], group, member, brought, &place, position].concat()
+        let entry = b"\x05\0\0\0\0\0\0\0\x03\0\0\0\x04\0here\x02\x01\0\0\0\0\0\0";
+        [&[version], &head[..], group, member, brought, &place, entry].concat()
     };
     assert_eq!(snapshot(b""), golden(1, b""));
     assert_eq!(snapshot(b"topics"), golden(2, b"\x06\0\0\0topics"));
@@ -179,17 +179,17 @@ fn any_command(rng: &mut StdRng) -> Bytes {
             ConsumersCommand::SetGeneration { group, generation }
         }
         4..=8 => {
-            let positions = (0..rng.gen_range(0..4))
-                .map(|_| position(rng.gen_range(0..3), rng.gen_range(0..3), rng.gen_range(0..99)))
+            let offsets = (0..rng.gen_range(0..4))
+                .map(|_| entry(rng.gen_range(0..3), rng.gen_range(0..3), rng.gen_range(0..99)))
                 .collect();
             let generation = rng.gen_bool(0.8).then(|| rng.gen_range(0..20));
-            ConsumersCommand::Commit { group, generation, member: member(rng), positions }
+            ConsumersCommand::Commit { group, generation, member: member(rng), offsets }
         }
         9 if rng.gen_bool(0.5) => ConsumersCommand::DeleteUnused { group },
         9 => ConsumersCommand::DeleteGroup { group },
-        10 => ConsumersCommand::DeletePositions {
+        10 => ConsumersCommand::DeleteOffsets {
             group: rng.gen_bool(0.5).then_some(group),
-            positions: vec![(TopicId([rng.gen_range(0..3); 16]), rng.gen_bool(0.5).then_some(1))],
+            offsets: vec![(TopicId([rng.gen_range(0..3); 16]), rng.gen_bool(0.5).then_some(1))],
         },
         _ => {
             let mut bytes = ConsumersCommand::DeleteGroup { group }.encode().to_vec();

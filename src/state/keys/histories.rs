@@ -132,7 +132,7 @@ fn what_is_kept_and_its_size_follow_from_all_changes_and_the_compacted_revision(
             versions.sort();
             versions.dedup();
             assert_eq!(keys.kept_in(&everything), versions.len(), "{at}");
-            assert_eq!(keys.kept().count(), versions.len(), "{at}");
+            assert_eq!(keys.all_versions().count(), versions.len(), "{at}");
         }
     }
 }

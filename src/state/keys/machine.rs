@@ -5,7 +5,7 @@ use super::store::{Keys, VERSION_BYTES};
 use crate::common::limits::{KEYS_ANSWER_BYTES_MAX, KEYS_BYTES_MAX};
 use crate::common::results::{KeysRejection, Rejection};
 use crate::common::wire::etcd::etcdserverpb::request_op::Request;
-use crate::group::machine::Place;
+use crate::group::machine::EntryStamp;
 use crate::state::codec::DecodeError;
 use crate::state::stepped::{Decided, SteppedMachine, SteppedState};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ impl SteppedState for Keys {
         KeysCommand::decode(command)
     }
 
-    fn advance(&mut self, place: Place) {
+    fn advance(&mut self, place: EntryStamp) {
         if place.term > self.term.0 {
             self.term = (place.term, place.timestamp);
         }
@@ -43,7 +43,7 @@ impl SteppedState for Keys {
         self.bytes + bytes + operations().count() * VERSION_BYTES > KEYS_BYTES_MAX || !operations().all(is_small)
     }
 
-    fn decide(&mut self, place: Place, command: KeysCommand) -> Decided {
+    fn decide(&mut self, place: EntryStamp, command: KeysCommand) -> Decided {
         let decided = self.apply(place, command).and_then(|decided| self.make_room().map(|()| decided));
         let (value, answer) = decided.map_err(Rejection::Keys)?;
         Ok((value.unwrap_or(self.revision() as u64), answer))
@@ -83,7 +83,7 @@ impl Keys {
     }
 
     /// Returns the result's value, unless that is the revision, and the answer.
-    fn apply(&mut self, place: Place, command: KeysCommand) -> Result<(Option<u64>, Bytes), KeysRejection> {
+    fn apply(&mut self, place: EntryStamp, command: KeysCommand) -> Result<(Option<u64>, Bytes), KeysRejection> {
         let mut told = None;
         match command {
             KeysCommand::Transact(request) => {

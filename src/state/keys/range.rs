@@ -119,9 +119,9 @@ impl Keys {
         found.truncate(limit.unwrap_or(usize::MAX));
         let mut kvs = Vec::with_capacity(found.len());
         for key in &found {
-            let told = told(key, request.keys_only, target);
-            budget.answer(&told)?;
-            kvs.push(told);
+            let answered = to_answer(key, request.keys_only, target);
+            budget.answer(&answered)?;
+            kvs.push(answered);
         }
         Ok(RangeResponse { header, kvs, more, count })
     }
@@ -167,13 +167,13 @@ fn sort(found: &mut [Arc<KeyValue>], target: SortTarget, order: SortOrder) {
 }
 
 /// A key as it is told. Whoever asks for keys alone gets no lease either, as from etcd, unless values had to be read.
-fn told(key: &KeyValue, key_only: bool, target: SortTarget) -> KeyValue {
-    let mut told = key.clone();
+fn to_answer(key: &KeyValue, key_only: bool, target: SortTarget) -> KeyValue {
+    let mut answered = key.clone();
     if key_only {
-        told.value = Bytes::new();
+        answered.value = Bytes::new();
         if target != SortTarget::Value {
-            told.lease = 0;
+            answered.lease = 0;
         }
     }
-    told
+    answered
 }

@@ -202,7 +202,7 @@ impl Keys {
     }
 
     /// All versions that are kept, in no order.
-    pub fn kept(&self) -> impl Iterator<Item = KeyValue> + '_ {
+    pub fn all_versions(&self) -> impl Iterator<Item = KeyValue> + '_ {
         let changed = self.changes.values().filter(|change| !change.is_replaced).map(|change| &change.version);
         self.unchanged().into_iter().chain(changed).map(|version| KeyValue::clone(version))
     }

@@ -10,7 +10,7 @@ use crate::common::wire::etcd::etcdserverpb::{
     response_op::Response,
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
-use crate::group::machine::{Applied, Place, StateMachine};
+use crate::group::machine::{Applied, EntryStamp, StateMachine};
 use crate::state::stepped::SteppedSnapshot;
 use prost::Message;
 
@@ -46,7 +46,7 @@ impl Story {
     }
 
     pub fn apply(&mut self, command: &KeysCommand) -> Applied {
-        let place = Place { index: LogIndex(9), term: self.term, timestamp: self.now };
+        let place = EntryStamp { index: LogIndex(9), term: self.term, timestamp: self.now };
         self.machine.apply(place, &command.encode())
     }
 

@@ -19,7 +19,7 @@ use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, Term, 
 use crate::common::level::Level;
 use crate::common::limits::{BATCH_RECORDS_MAX, FENCES_MAX, NAMED_SESSION_EXPIRY_MS, SESSIONS_MAX, SESSION_EXPIRY_MS};
 use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{Applied, Place, StateMachine};
+use crate::group::machine::{Applied, EntryStamp, StateMachine};
 use crate::{planted, reached};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -465,7 +465,7 @@ impl StateMachine for PartitionMachine {
     type Command = PartitionCommand;
     type View = PartitionView;
 
-    fn apply(&mut self, place: Place, command: &Bytes) -> Applied {
+    fn apply(&mut self, place: EntryStamp, command: &Bytes) -> Applied {
         let before = self.timestamp;
         // Leaders never stamp backwards. If one did, the maximum keeps expired sessions from coming back.
         self.timestamp = self.timestamp.max(place.timestamp);

@@ -7,7 +7,7 @@ use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, Term, 
 use crate::common::level::Level;
 use crate::common::limits::{BATCH_RECORDS_MAX, FENCES_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES};
 use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{Place, StateMachine};
+use crate::group::machine::{EntryStamp, StateMachine};
 use bytes::Bytes;
 
 /// How long sessions last here, in the log's time.
@@ -67,7 +67,7 @@ impl Story {
 
     /// Applies a command that shares its entry with the one before.
     fn apply_again(&mut self, command: &Bytes) -> CommandResult {
-        let place = Place { index: self.index, term: Term(1), timestamp: self.now };
+        let place = EntryStamp { index: self.index, term: Term(1), timestamp: self.now };
         self.partition.apply(place, command).result
     }
 
@@ -487,7 +487,7 @@ fn every_command_survives_encoding_and_says_where_its_batch_lies() {
         assert_eq!(PartitionCommand::decode(&encoded), Ok(command.clone()));
         let applied = Story::new()
             .partition
-            .apply(Place { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) }, &encoded);
+            .apply(EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) }, &encoded);
         match &command {
             PartitionCommand::Append(append) => {
                 let at = applied.batch_at.expect("an append says so") as usize;
@@ -644,7 +644,7 @@ fn a_jump_of_the_time_makes_nobody_older() {
 
 #[test]
 fn a_session_of_a_deleted_topic_is_a_stranger_to_the_one_created_again_under_its_name() {
-    let place = Place { index: LogIndex(2), term: Term(2), timestamp: TimestampMs(1) };
+    let place = EntryStamp { index: LogIndex(2), term: Term(2), timestamp: TimestampMs(1) };
     let open = PartitionCommand::OpenSession { name: None }.encode();
     let session_in = |group| {
         let mut partition = PartitionMachine::new(PartitionSettings::new(GroupId(group)));

@@ -10,7 +10,7 @@ use super::format::{
     sector_up, Boundary, FrameDraft, FrameKind, GroupCommitBuilder, GroupCommitPlace, BASE_VOIDS_ENTRIES,
     GROUP_COMMIT_HEADER_LEN, SECTOR,
 };
-use super::frames::{base_draft, entry_draft, hard_state_draft, told_generation};
+use super::frames::{base_draft, encode_generation, entry_draft, hard_state_draft};
 use super::groups::{Groups, Pressure, StoredBase};
 use super::restating::{Allowance, Checkpoint, Progress};
 use super::split::{encoded_len_max, split};
@@ -284,7 +284,7 @@ impl Journal {
         let outcome = self.groups.apply(write, base.clone(), &self.options);
         let outcome = outcome.map_err(|reason| JournalError::Refused { group: id, reason })?;
         if removed {
-            let extra = told_generation(outcome.generation);
+            let extra = encode_generation(outcome.generation);
             builder.push(&FrameDraft { extra, ..FrameDraft::bare(FrameKind::Removed, id) });
             return Ok(outcome.superseded);
         }

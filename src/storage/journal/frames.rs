@@ -50,7 +50,7 @@ pub(super) fn hard_state_of(header: &FrameHeader) -> HardState {
 }
 
 /// A replica's generation as a frame tells it: the first one is zero, as it was before there were others.
-pub(super) fn told_generation(generation: u32) -> u64 {
+pub(super) fn encode_generation(generation: u32) -> u64 {
     if generation > 1 {
         generation.into()
     } else {
@@ -79,7 +79,7 @@ pub(super) fn base_draft(
         payload.put_slice(&file.digest.0);
     }
     let (index, term) = (stored.base.index.0, stored.base.term.0);
-    let extra = told_generation(generation);
+    let extra = encode_generation(generation);
     FrameDraft { kind, detail, group, index, term, extra, payload: Cow::Owned(payload.freeze()) }
 }
 

@@ -172,7 +172,7 @@ pub(super) struct Groups {
 
 /// What a write did, as far as the frames must tell it.
 #[derive(Default)]
-pub(super) struct Outcome<'a> {
+pub(super) struct WriteEffects<'a> {
     /// Of this node's replica.
     pub(super) generation: u32,
     /// The base that the write carried voids all entries.
@@ -229,7 +229,7 @@ impl Groups {
         write: GroupWrite,
         base: Option<StoredBase>,
         options: &JournalOptions,
-    ) -> Result<Outcome<'_>, String> {
+    ) -> Result<WriteEffects<'_>, String> {
         let id = write.group;
         let generation = write.generation.max(1);
         if let Some(removed) = self.removed.get(&id).copied() {
@@ -241,9 +241,9 @@ impl Groups {
         }
         if write.removed {
             let generation = self.groups.get(&id).map_or(generation, |group| group.generation);
-            return Ok(Outcome { generation, superseded: self.remove(id, generation), ..Outcome::default() });
+            return Ok(WriteEffects { generation, superseded: self.remove(id, generation), ..WriteEffects::default() });
         }
-        let mut outcome = Outcome::default();
+        let mut outcome = WriteEffects::default();
         let (group, base) = match self.groups.entry(id) {
             btree_map::Entry::Occupied(place) => (place.into_mut(), base),
             btree_map::Entry::Vacant(place) => {

@@ -217,7 +217,7 @@ impl FrameView {
 
     /// The tail after this frame as the state machine counts, if the frame tells. For the catalog that is its revision,
     /// which the results of its commands name.
-    pub fn told_tail(&self, group: GroupId) -> Option<Offset> {
+    pub fn stated_tail(&self, group: GroupId) -> Option<Offset> {
         let tails = self.items().filter_map(|item| match item.result {
             CommandResult::Done { value, .. } if group == GroupId::CATALOG => Some(Offset(value)),
             CommandResult::Appended { offset, count } => Some(offset.plus(u64::from(count))),

@@ -258,7 +258,7 @@ impl<F: FnMut(&FrameReport)> Found<F> {
             altered.offsets.end = view.tail_after(altered.offsets.start);
             self.settled = self.damage.len();
         }
-        self.tail = view.told_tail(self.group).or(self.tail);
+        self.tail = view.stated_tail(self.group).or(self.tail);
         self.chain = Some(view.chain());
         self.frames += 1;
         self.summary.end = position;

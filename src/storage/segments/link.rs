@@ -34,7 +34,7 @@ impl Link {
             self.check(frame)?;
         }
         let FrameView { index, term, timestamp, .. } = *frame;
-        let tail = frame.told_tail(self.group).unwrap_or(self.tail);
+        let tail = frame.stated_tail(self.group).unwrap_or(self.tail);
         *self = Link { index, term, timestamp, tail, chain: frame.chain(), ..*self };
         Ok(())
     }

@@ -200,7 +200,7 @@ impl Opening<'_> {
             };
             let segment = match found {
                 Ok((path, summary)) => Segment::written(path.into(), summary, None),
-                Err(error) => match (self.told(&next).await?, error) {
+                Err(error) => match (self.infer_summary(&next).await?, error) {
                     (Some((path, summary)), error) => {
                         let missing = || format!("{} is missing", path.display());
                         self.report.damaged.push(error.map_or_else(missing, |error| error.to_string()));
@@ -224,12 +224,12 @@ impl Opening<'_> {
     }
 
     /// What a segment before `next` that can't be read held; `None` if nothing tells.
-    async fn told(&self, next: &Summary) -> Result<Option<(PathBuf, Summary)>, SegmentsError> {
-        if let Some(told) = self.told_by_index(next).await {
+    async fn infer_summary(&self, next: &Summary) -> Result<Option<(PathBuf, Summary)>, SegmentsError> {
+        if let Some(told) = self.infer_from_index(next).await {
             reached!("damaged segment opened by its index");
             return Ok(Some(told));
         }
-        let Some((path, so_far)) = self.told_in_part(next).await? else { return Ok(None) };
+        let Some((path, so_far)) = self.infer_in_part(next).await? else { return Ok(None) };
         let Some(runs) = self.terms_through(next, &path, &so_far).await? else { return Ok(None) };
         reached!("damaged segment opened by what lies around it");
         let Summary { base_index, base_tail, base_timestamp, .. } = *next;
@@ -283,7 +283,7 @@ impl Opening<'_> {
     }
 
     /// The same, but the summary may tell of the segment's first part alone, or of what it began with.
-    async fn told_in_part(&self, next: &Summary) -> Result<Option<(PathBuf, Summary)>, SegmentsError> {
+    async fn infer_in_part(&self, next: &Summary) -> Result<Option<(PathBuf, Summary)>, SegmentsError> {
         let names = self.files.range(..=next.base_index).chain(self.indexed.range(..=next.base_index));
         let Some((first_index, path)) = names.max() else { return Ok(None) };
         if let Some(summary) = self.summary_of(*first_index, path).await {
@@ -340,7 +340,7 @@ impl Opening<'_> {
 
     /// The segment before `next` as its index file tells of it: the newest that ends there. What a crash leaves of a
     /// segment that was about to be shortened ends there, too, so the file itself is asked first.
-    async fn told_by_index(&self, next: &Summary) -> Option<(PathBuf, Summary)> {
+    async fn infer_from_index(&self, next: &Summary) -> Option<(PathBuf, Summary)> {
         for (first_index, path) in self.indexed.range(..=next.base_index).rev().take(2) {
             let summary = scan::read_summary(self.disk, &path.with_extension("idx")).await;
             let told = summary.filter(|summary| is_followed_by(summary, *first_index, next));

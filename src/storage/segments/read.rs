@@ -220,7 +220,7 @@ impl Segments {
         }
     }
 
-    pub(super) fn place(&self, segment: &Segment, wanted: Wanted) -> Place {
+    pub(super) fn place(&self, segment: &Segment, wanted: Wanted) -> FileRange {
         let first_index = segment.summary.first_index();
         let seek = |index: &SparseIndex| index.seek(wanted).unwrap_or(segment.summary.start());
         let start = match &segment.index {
@@ -232,7 +232,7 @@ impl Segments {
         };
         let stride = self.options.index_stride_bytes;
         let (disk, path, is_damaged) = (self.disk.clone(), segment.path.clone(), segment.is_damaged);
-        Place { disk, path, start, wanted, end: segment.written, stride, is_damaged }
+        FileRange { disk, path, start, wanted, end: segment.written, stride, is_damaged }
     }
 }
 
@@ -243,7 +243,7 @@ enum StartAt {
 }
 
 /// A place in a segment's file.
-pub(super) struct Place {
+pub(super) struct FileRange {
     disk: Arc<dyn Disk>,
     path: Arc<Path>,
     start: StartAt,
@@ -255,7 +255,7 @@ pub(super) struct Place {
     is_damaged: bool,
 }
 
-impl Place {
+impl FileRange {
     pub async fn open(&self) -> Result<(Arc<dyn DiskFile>, Start), SegmentsError> {
         match self.open_file().await {
             Err(SegmentsError::Removed { .. } | SegmentsError::Missing { .. }) if self.is_damaged => {
@@ -297,7 +297,7 @@ impl Place {
 
 #[must_use = "a located read does nothing until it is run"]
 pub struct ColdRead {
-    place: Place,
+    place: FileRange,
     from: Offset,
     bytes_max: usize,
 }
@@ -326,7 +326,7 @@ impl ColdRead {
 
 #[must_use = "a located read does nothing until it is run"]
 pub struct ColdEntries {
-    place: Place,
+    place: FileRange,
     lo: LogIndex,
     hi: LogIndex,
     bytes_max: u64,
@@ -377,7 +377,7 @@ impl FramesWithin {
 
 #[must_use = "a located read does nothing until it is run"]
 pub struct ColdFrames {
-    place: Place,
+    place: FileRange,
     start: LogIndex,
     end: LogIndex,
     bytes_max: usize,
@@ -408,7 +408,7 @@ impl ColdFrames {
 /// Reads which offset belongs to a time.
 #[must_use = "a located read does nothing until it is run"]
 pub struct ColdTime {
-    place: Place,
+    place: FileRange,
     time: TimestampMs,
     start: Offset,
 }

@@ -8,7 +8,7 @@
 use super::frame::FrameView;
 use super::header::{read_header, SegmentHeader};
 use super::index::Wanted;
-use super::read::Place;
+use super::read::FileRange;
 use super::scan::FrameReader;
 use super::{Segment, Segments, SegmentsError};
 use crate::batch::{records, Record};
@@ -148,7 +148,7 @@ impl Walk {
             digests.extend(batches.iter().flat_map(|read| records(&read.batch)).map(|record| record_digest(&record)));
         }
         self.bytes += frame.len() as u64;
-        self.tail = frame.told_tail(self.group).unwrap_or(self.tail);
+        self.tail = frame.stated_tail(self.group).unwrap_or(self.tail);
         (self.at.index, self.chain) = (frame.index, frame.chain());
         Ok(())
     }
@@ -194,7 +194,7 @@ pub struct VerifyPart {
 enum Source {
     File {
         /// Of the entry where the walk stands.
-        place: Place,
+        place: FileRange,
         /// That entry is the one before the segment, whose header says what the log amounted to there.
         is_base: bool,
         /// The last entry in the file.
@@ -286,7 +286,7 @@ impl VerifyPart {
 
 async fn verify_file(
     path: &Path,
-    place: &Place,
+    place: &FileRange,
     is_base: bool,
     last: LogIndex,
     walk: &mut Walk,

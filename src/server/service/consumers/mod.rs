@@ -1,16 +1,16 @@
-//! Consumers that share topics: their coordinator, and their positions.
+//! Consumers that share topics: their coordinator, and their committed offsets.
 //!
 //! Whoever leads the one partition of the consumers' topic coordinates all groups. What is under way in a group
-//! (`rebalance`) is in its memory alone; what came of it, a generation and its positions, is agreed on
+//! (`rebalance`) is in its memory alone; what came of it, a generation and its committed offsets, is agreed on
 //! (`state::consumers`), and the next leader goes on from there. It first makes sure that nothing of an earlier term
 //! can still come, and gives every member its full time again.
 //!
-//! Positions belong to the topic's id. What a member commits under a name means the topic that had it when the
+//! Offsets belong to the topic's id. What a member commits under a name means the topic that had it when the
 //! generation began: one that was created since has other records. A generation that reads such a topic is ended, so that
 //! the next one knows it.
 
 mod assignment;
-mod positions;
+mod offsets;
 mod rebalance;
 
 pub use assignment::assigned;
@@ -19,14 +19,16 @@ pub use rebalance::{Claim, JoinRequest, Joined, JoinedMember, Synced};
 use super::{Cause, Service, ServiceError};
 use crate::client::Leader;
 use crate::common::ids::{GroupId, Offset, Term, TopicId};
-use crate::common::limits::{COMMAND_BYTES_MAX, CONSUMERS_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, POSITION_TEXT_BYTES_MAX};
+use crate::common::limits::{
+    COMMAND_BYTES_MAX, CONSUMERS_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX,
+};
 use crate::common::results::Rejection;
 use crate::group::replica::Role;
 use crate::server::router::RouteError;
 use crate::state::catalog::{Topic, TopicKind};
 use crate::state::consumers::machine::BOUND_OF_BYTES;
 use crate::state::consumers::{
-    Consumers, ConsumersCommand, Generation, Group, NewPosition, LEVEL_OF_BROUGHT, NO_OFFSET,
+    ConsumerGroup, Consumers, ConsumersCommand, Generation, OffsetCommit, LEVEL_OF_BROUGHT, NO_OFFSET,
 };
 use crate::{planted, reached};
 use rebalance::{Phase, Rebalance, Reply};
@@ -41,7 +43,7 @@ use tokio::time::Instant;
 /// How the topic is called in errors.
 const CONSUMERS: &str = "the log of positions";
 const TICK: Duration = Duration::from_millis(100);
-/// How often positions in topics that are gone are looked for, and groups that nobody uses.
+/// How often offsets in topics that are gone are looked for, and groups that nobody uses.
 const CLEAR_TICKS: u64 = 600;
 /// How often the log says that there is no room for consumers, at most.
 const WARN_TICKS: u64 = 600;
@@ -101,9 +103,9 @@ impl From<GroupError> for ServiceError {
     }
 }
 
-/// A position to be committed, or that was.
+/// An offset to be committed, or that was.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ConsumerPosition {
+pub struct PartitionOffset {
     pub topic: String,
     pub partition: u32,
     /// Of the next record to be read; `None` if its consumer has read nothing yet, and says so.
@@ -113,11 +115,11 @@ pub struct ConsumerPosition {
     pub text: Arc<str>,
 }
 
-/// What became of a position that was to be committed.
+/// What became of an offset that was to be committed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Committed {
     Yes,
-    /// Its text is longer than `POSITION_TEXT_BYTES_MAX`.
+    /// Its text is longer than `OFFSET_METADATA_BYTES_MAX`.
     TextTooLong,
     /// There is no such partition.
     Unknown,
@@ -126,7 +128,7 @@ pub enum Committed {
 }
 
 /// A group as whoever asks is told of it.
-pub struct GroupStanding {
+pub struct GroupDescription {
     pub name: Arc<str>,
     pub state: &'static str,
     /// Members with their places.
@@ -172,7 +174,7 @@ impl Coordinating {
 
 /// The consumers' group, which this node leads.
 struct Here {
-    group: GroupId,
+    raft_group: GroupId,
     term: Term,
     consumers: Arc<Consumers>,
 }
@@ -183,7 +185,7 @@ impl Service {
     /// # Errors
     /// If nobody leads it now.
     pub async fn coordinator(&self) -> Result<Leader, ServiceError> {
-        let partition = self.provide(TopicKind::Consumers, CONSUMERS).await?;
+        let partition = self.ensure_internal(TopicKind::Consumers, CONSUMERS).await?;
         let nobody = || self.no_leader(CONSUMERS.into(), partition.group).into();
         self.leader_of(partition.group).ok_or_else(nobody)
     }
@@ -243,15 +245,15 @@ impl Service {
         self.at(&here, name, |group, now| group.leave(now, member, instance))
     }
 
-    /// Commits positions, for a member of a generation or, if the group has none, for anybody who names no generation.
+    /// Commits offsets, for a member of a generation or, if the group has none, for anybody who names no generation.
     ///
     /// # Errors
     /// If it is no member, or has no place yet; or they can't be agreed on.
-    pub async fn commit_positions(
+    pub async fn commit_offsets(
         &self,
         name: &str,
         claim: Option<Claim<'_>>,
-        positions: Vec<ConsumerPosition>,
+        offsets: Vec<PartitionOffset>,
     ) -> Result<Vec<Committed>, GroupError> {
         check_name(name)?;
         let here = self.coordinated().await?;
@@ -269,14 +271,14 @@ impl Service {
             self.newest_catalog().await.map_err(ServiceError::from)?;
         }
         let (mut committed, mut new) = (Vec::new(), Vec::new());
-        for ConsumerPosition { topic, partition, offset, epoch, text } in positions {
+        for PartitionOffset { topic, partition, offset, epoch, text } in offsets {
             committed.push(match self.target(&topic, partition).await {
                 Err(_) => Committed::Unknown,
-                Ok(_) if text.len() > POSITION_TEXT_BYTES_MAX => Committed::TextTooLong,
+                Ok(_) if text.len() > OFFSET_METADATA_BYTES_MAX => Committed::TextTooLong,
                 Ok(target) if is_since(&target.topic, below) => Committed::MadeAgain,
                 Ok(target) => {
                     let (topic, offset) = (target.topic.id, offset.unwrap_or(NO_OFFSET));
-                    new.push(NewPosition { topic, partition, offset, epoch, text });
+                    new.push(OffsetCommit { topic, partition, offset, epoch, text });
                     Committed::Yes
                 }
             });
@@ -288,47 +290,47 @@ impl Service {
         if !new.is_empty() {
             let (generation, member) = (claim.map(|claim| claim.generation), claim.map_or("", |claim| claim.member));
             let (group, member) = (name.into(), member.into());
-            self.agree_on(&here, ConsumersCommand::Commit { group, generation, member, positions: new }).await?;
+            self.agree_on(&here, ConsumersCommand::Commit { group, generation, member, offsets: new }).await?;
         }
         Ok(committed)
     }
 
-    /// Sets positions of a group that nobody is in, in partitions that are there.
+    /// Sets offsets of a group that nobody is in, in partitions that are there.
     ///
     /// # Errors
     /// If somebody is in it.
-    pub async fn set_positions(&self, name: &str, positions: Vec<ConsumerPosition>) -> Result<(), GroupError> {
-        match self.commit_positions(name, None, positions).await {
+    pub async fn set_offsets(&self, name: &str, offsets: Vec<PartitionOffset>) -> Result<(), GroupError> {
+        match self.commit_offsets(name, None, offsets).await {
             Err(GroupError::UnknownMember) => Err(GroupError::NotEmpty),
             committed => committed.map(drop),
         }
     }
 
-    /// The positions of a group, as a majority has them; in topics that are there.
+    /// The offsets of a group, as a majority has them; in topics that are there.
     ///
     /// # Errors
     /// If this node does not coordinate consumers, or no majority answers.
-    pub async fn positions(&self, name: &str) -> Result<Vec<ConsumerPosition>, GroupError> {
+    pub async fn committed_offsets(&self, name: &str) -> Result<Vec<PartitionOffset>, GroupError> {
         let here = self.coordinated().await?;
         let consumers = match planted!("deposed-coordinator-tells-positions") {
             true => here.consumers,
-            false => self.newest(here.group).await?,
+            false => self.newest(here.raft_group).await?,
         };
         let Some(group) = consumers.group(name) else { return Ok(Vec::new()) };
         let newest = async { self.newest_catalog().await.map_err(|cause| ServiceError::from(cause).into()) };
-        positions::named(group, self.router.catalog(), newest).await
+        offsets::named(group, self.router.catalog(), newest).await
     }
 
     /// All groups. Empty if another node coordinates them.
     ///
     /// # Errors
     /// If this one would, and can't now.
-    pub async fn consumer_groups(&self) -> Result<Vec<GroupStanding>, GroupError> {
+    pub async fn consumer_groups(&self) -> Result<Vec<GroupDescription>, GroupError> {
         let here = match self.coordinated().await {
             Err(GroupError::NotHere) => return Ok(Vec::new()),
             here => here?,
         };
-        let consumers = self.consumers_here(here.group).unwrap_or(here.consumers);
+        let consumers = self.consumers_here(here.raft_group).unwrap_or(here.consumers);
         let coordinating = self.coordinating();
         let under_way = coordinating.groups.keys().filter(|name| consumers.group(name).is_none());
         let names: BTreeSet<&Arc<str>> = consumers.groups().map(|(name, _)| name).chain(under_way).collect();
@@ -339,13 +341,13 @@ impl Service {
     ///
     /// # Errors
     /// If this node does not coordinate consumers.
-    pub async fn consumer_group(&self, name: &str) -> Result<Option<GroupStanding>, GroupError> {
+    pub async fn consumer_group(&self, name: &str) -> Result<Option<GroupDescription>, GroupError> {
         let here = self.coordinated().await?;
-        let consumers = self.consumers_here(here.group).unwrap_or(here.consumers);
+        let consumers = self.consumers_here(here.raft_group).unwrap_or(here.consumers);
         Ok(standing(&self.coordinating(), &consumers, &name.into()))
     }
 
-    /// Forgets a group and its positions.
+    /// Forgets a group and its committed offsets.
     ///
     /// # Errors
     /// If it has members, or there is none.
@@ -359,16 +361,16 @@ impl Service {
         Ok(())
     }
 
-    /// Forgets positions of a group.
+    /// Forgets offsets of a group.
     ///
     /// # Errors
     /// If there is no such group.
-    pub async fn delete_positions(&self, name: &str, partitions: &[(String, u32)]) -> Result<(), GroupError> {
+    pub async fn delete_offsets(&self, name: &str, partitions: &[(String, u32)]) -> Result<(), GroupError> {
         let here = self.coordinated().await?;
         let catalog = self.router.catalog();
-        let positions = partitions.iter().filter_map(|(topic, one)| Some((catalog.topic(topic)?.id, Some(*one))));
-        let (group, positions) = (Some(name.into()), positions.collect());
-        self.agree_on(&here, ConsumersCommand::DeletePositions { group, positions }).await
+        let offsets = partitions.iter().filter_map(|(topic, one)| Some((catalog.topic(topic)?.id, Some(*one))));
+        let (group, offsets) = (Some(name.into()), offsets.collect());
+        self.agree_on(&here, ConsumersCommand::DeleteOffsets { group, offsets }).await
     }
 
     /// Lets time pass for the groups that this node coordinates. Runs until the node stops.
@@ -443,7 +445,7 @@ impl Service {
 
     async fn forget_deleted_topics(&self, here: &Here) {
         let used: BTreeSet<TopicId> =
-            here.consumers.groups().flat_map(|(_, group)| group.positions().map(|((topic, _), _)| *topic)).collect();
+            here.consumers.groups().flat_map(|(_, group)| group.offsets().map(|((topic, _), _)| *topic)).collect();
         let catalog = self.router.catalog();
         let mut gone: Vec<TopicId> = used.into_iter().filter(|topic| catalog.topic_by_id(*topic).is_none()).collect();
         if gone.is_empty() {
@@ -453,8 +455,8 @@ impl Service {
         let Ok(catalog) = self.newest_catalog().await else { return };
         gone.retain(|topic| catalog.topic_by_id(*topic).is_none());
         reached!("positions in a deleted topic forgotten");
-        let positions = gone.into_iter().map(|topic| (topic, None)).collect();
-        let _ = self.agree_on(here, ConsumersCommand::DeletePositions { group: None, positions }).await;
+        let offsets = gone.into_iter().map(|topic| (topic, None)).collect();
+        let _ = self.agree_on(here, ConsumersCommand::DeleteOffsets { group: None, offsets }).await;
         // or a minute later
     }
 
@@ -468,16 +470,16 @@ impl Service {
 
     /// The consumers' group, if this node leads it.
     fn led(&self) -> Option<Here> {
-        let group = self.provided(TopicKind::Consumers)?.group;
+        let group = self.internal_partition(TopicKind::Consumers)?.group;
         self.router.driver().look(group, |view| {
             let consumers = view.machine.consumers().filter(|_| view.role == Role::Leader)?;
-            Some(Here { group, term: view.term, consumers: consumers.clone() })
+            Some(Here { raft_group: group, term: view.term, consumers: consumers.clone() })
         })?
     }
 
     /// All groups as this node knows them, if it has a replica of their log.
     pub(super) fn consumers_known(&self) -> Option<Arc<Consumers>> {
-        self.consumers_here(self.provided(TopicKind::Consumers)?.group)
+        self.consumers_here(self.internal_partition(TopicKind::Consumers)?.group)
     }
 
     fn consumers_here(&self, group: GroupId) -> Option<Arc<Consumers>> {
@@ -491,7 +493,7 @@ impl Service {
             return Ok(here);
         }
         reached!("consumers coordinated by another node");
-        let consumers = self.newest(here.group).await?;
+        let consumers = self.newest(here.raft_group).await?;
         let mut coordinating = self.coordinating();
         if coordinating.term < here.term {
             let now = self.now_ms();
@@ -518,8 +520,8 @@ impl Service {
         let now = self.now_ms();
         let mut coordinating = self.coordinating();
         // Looked at only now: never older than what another request left the group to.
-        let consumers = self.consumers_here(here.group).unwrap_or_else(|| here.consumers.clone());
-        let agreed = consumers.group(name).map(|group: &Arc<Group>| &*group.generation);
+        let consumers = self.consumers_here(here.raft_group).unwrap_or_else(|| here.consumers.clone());
+        let agreed = consumers.group(name).map(|group: &Arc<ConsumerGroup>| &*group.generation);
         let (outcome, to_store) = coordinating.act(name, agreed, |group| act(group, now), now);
         drop(coordinating);
         if let Some(generation) = to_store {
@@ -546,10 +548,10 @@ impl Service {
 
     /// Has a generation agreed on, beside whoever asked: that one may go before it is done.
     fn store(&self, here: &Here, name: Arc<str>, generation: Generation) {
-        let (service, group, term) = (self.clone(), here.group, here.term);
+        let (service, group, term) = (self.clone(), here.raft_group, here.term);
         let consumers = here.consumers.clone();
         tokio::spawn(async move {
-            let here = Here { group, term, consumers };
+            let here = Here { raft_group: group, term, consumers };
             let mut next = Some(generation);
             while let Some(generation) = next {
                 let number = generation.number;
@@ -566,7 +568,7 @@ impl Service {
     }
 
     /// Returns what the names of the generation's topics mean. That is settled when it begins: a member that comes back to
-    /// it must not make the others' positions count for a topic that was made again.
+    /// it must not make the others' offsets count for a topic that was made again.
     async fn store_now(&self, here: &Here, group: Arc<str>, mut generation: Generation) -> Result<GroupId, GroupError> {
         if generation.topics_below == GroupId::default() {
             // As new as what the members saw when they divided the partitions.
@@ -586,7 +588,7 @@ impl Service {
         if proposal.command.len() > COMMAND_BYTES_MAX {
             return Err(GroupError::TooLarge);
         }
-        self.agree_here(CONSUMERS, here.group, proposal).await.map_err(|cause| match cause {
+        self.agree_here(CONSUMERS, here.raft_group, proposal).await.map_err(|cause| match cause {
             Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::OtherGeneration,
             Cause::Rejected { rejection: Rejection::NotFound, .. } => GroupError::UnknownMember,
             Cause::Rejected { rejection: Rejection::LimitReached { .. }, .. } => {
@@ -598,7 +600,7 @@ impl Service {
     }
 }
 
-fn standing(coordinating: &Coordinating, consumers: &Consumers, name: &Arc<str>) -> Option<GroupStanding> {
+fn standing(coordinating: &Coordinating, consumers: &Consumers, name: &Arc<str>) -> Option<GroupDescription> {
     let agreed = consumers.group(name).map(|group| (*group.generation).clone());
     let under_way = coordinating.groups.get(name);
     let generation = match under_way {
@@ -611,7 +613,7 @@ fn standing(coordinating: &Coordinating, consumers: &Consumers, name: &Arc<str>)
         Some(Phase::Syncing | Phase::Storing) => "CompletingRebalance",
         Some(Phase::Stable) | None => "Stable",
     };
-    Some(GroupStanding { name: name.clone(), state, generation })
+    Some(GroupDescription { name: name.clone(), state, generation })
 }
 
 /// Whether a topic was created after names meant the topics below that group.

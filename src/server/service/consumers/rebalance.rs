@@ -523,7 +523,7 @@ impl Rebalance {
         }
     }
 
-    /// A member commits positions. While all join again it may, for what it read before.
+    /// A member commits offsets. While all join again it may, for what it read before.
     ///
     /// # Errors
     /// If it is none, or has no place yet.

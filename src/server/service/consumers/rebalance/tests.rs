@@ -43,18 +43,21 @@ impl Story {
     /// Two members, the first of which leads, with their places.
     fn with_two() -> (Story, Joined, Joined) {
         let mut story = Story::new();
-        let alone = told(story.join("")).expect("nobody else is there");
+        let alone = answered(story.join("")).expect("nobody else is there");
         let mut second = story.join("");
         assert!(second.try_recv().is_err(), "the first one must join again");
         assert!(matches!(story.group.heartbeat(1, claim("m1", 1)), Err(GroupError::Rebalancing)));
-        let first = told(story.join(&alone.member)).expect("all are there");
-        let second = told(second).expect("all are there");
+        let first = answered(story.join(&alone.member)).expect("all are there");
+        let second = answered(second).expect("all are there");
         assert_eq!((first.generation, first.members.len(), second.members.len()), (2, 2, 0));
         let mut place = story.sync(&second, &[]);
         assert!(place.try_recv().is_err(), "the leader has not said who reads what");
         let leaders = story.sync(&first, &[("m1", "a"), ("m2", "b")]);
         assert_eq!(story.store().members.len(), 2);
-        assert_eq!((told(leaders).unwrap().assignment, told(place).unwrap().assignment), ("a".into(), "b".into()));
+        assert_eq!(
+            (answered(leaders).unwrap().assignment, answered(place).unwrap().assignment),
+            ("a".into(), "b".into())
+        );
         (story, first, second)
     }
 }
@@ -74,7 +77,7 @@ fn request(member: &str, protocol: &str) -> JoinRequest {
     }
 }
 
-fn told<T>(mut answer: Answer<T>) -> Result<T, GroupError> {
+fn answered<T>(mut answer: Answer<T>) -> Result<T, GroupError> {
     answer.try_recv().expect("it is answered")
 }
 
@@ -83,8 +86,8 @@ fn members_share_what_the_leader_divides_once_that_is_agreed_on() {
     let (mut story, first, second) = Story::with_two();
     assert!(story.group.commits(1, claim(&first.member, 2)).is_ok());
     assert!(matches!(story.group.commits(1, claim(&first.member, 1)), Err(GroupError::OtherGeneration)));
-    assert_eq!(told(story.join(&second.member)).unwrap().generation, 2, "it wants nothing else");
-    assert_eq!(told(story.sync(&second, &[])).unwrap().assignment, "b");
+    assert_eq!(answered(story.join(&second.member)).unwrap().generation, 2, "it wants nothing else");
+    assert_eq!(answered(story.sync(&second, &[])).unwrap().assignment, "b");
 }
 
 #[test]
@@ -95,7 +98,7 @@ fn whoever_is_silent_or_leaves_makes_way() {
     story.group.tick(1_500);
     assert!(matches!(story.group.heartbeat(1_500, claim(&second.member, 2)), Err(GroupError::UnknownMember)));
     story.now = 1_500;
-    assert_eq!(told(story.join(&first.member)).unwrap().generation, 3);
+    assert_eq!(answered(story.join(&first.member)).unwrap().generation, 3);
     story.group.leave(1_600, &first.member, "").expect("it is there");
     let empty = story.store();
     assert!(empty.members.is_empty() && empty.number == 4);
@@ -125,10 +128,10 @@ fn named(name: &str, member: &str, brought: &'static str, can_lead_on: bool) -> 
 #[test]
 fn a_named_member_comes_back_to_its_place_and_nobody_else_notices() {
     let mut story = Story::new();
-    let alone = told(story.join("")).unwrap();
+    let alone = answered(story.join("")).unwrap();
     let second = story.join_as(named("two", "", "owns nothing", true));
-    let first = told(story.join(&alone.member)).unwrap();
-    let second = told(second).unwrap();
+    let first = answered(story.join(&alone.member)).unwrap();
+    let second = answered(second).unwrap();
     let _ = (story.sync(&first, &[("m1", "a"), ("m2", "b")]), story.sync(&second, &[]), story.store());
 
     let mut back = story.join_as(named("two", "", "owned b", true));
@@ -136,13 +139,13 @@ fn a_named_member_comes_back_to_its_place_and_nobody_else_notices() {
     assert!(story.group.heartbeat(1, claim(&first.member, 2)).is_ok());
     let stored = story.store();
     assert_eq!((stored.number, stored.topics_below), (2, GroupId(7)), "names mean what they meant when it began");
-    let back = told(back).unwrap();
+    let back = answered(back).unwrap();
     assert_eq!((back.generation, &*back.member, &*back.leader, back.is_divided), (2, "m4", "m1", false));
-    assert_eq!(told(story.sync(&back, &[])).unwrap().assignment, "b");
+    assert_eq!(answered(story.sync(&back, &[])).unwrap().assignment, "b");
     assert!(story.group.heartbeat(1, claim(&first.member, 2)).is_ok());
 
     let other = JoinRequest { protocols: vec![("sticky".into(), "x".into())], ..named("two", "", "", true) };
-    assert!(matches!(told(story.join_as(other)), Err(GroupError::OtherProtocol)));
+    assert!(matches!(answered(story.join_as(other)), Err(GroupError::OtherProtocol)));
     assert!(story.group.heartbeat(1, claim(&back.member, 2)).is_ok(), "whoever is refused shuts out nobody");
 }
 
@@ -151,26 +154,26 @@ fn a_named_member_comes_back_to_its_place_and_nobody_else_notices() {
 fn a_leader_that_comes_back_leads_on_and_divides_nothing() {
     for can_lead_on in [true, false] {
         let mut story = Story::new();
-        let first = told(story.join_as(named("one", "", "topics", can_lead_on))).unwrap();
+        let first = answered(story.join_as(named("one", "", "topics", can_lead_on))).unwrap();
         let place = story.sync(&first, &[("m1", "a")]);
         story.store();
-        assert_eq!(told(place).unwrap().assignment, "a");
+        assert_eq!(answered(place).unwrap().assignment, "a");
         let back = story.join_as(named("one", "", "topics", can_lead_on));
         assert_eq!(&*story.store().members[0].id, "m2");
-        let back = told(back).unwrap();
+        let back = answered(back).unwrap();
         let leader = if can_lead_on { "m2" } else { "m1" };
         assert_eq!((back.generation, &*back.member, &*back.leader), (1, "m2", leader));
         assert_eq!((back.members.len(), back.is_divided), (usize::from(can_lead_on), can_lead_on));
-        assert_eq!(told(story.sync(&back, &[])).unwrap().assignment, "a");
+        assert_eq!(answered(story.sync(&back, &[])).unwrap().assignment, "a");
         // There are more partitions.
-        assert_eq!(told(story.join_as(named("one", "m2", "topics", can_lead_on))).unwrap().generation, 2);
+        assert_eq!(answered(story.join_as(named("one", "m2", "topics", can_lead_on))).unwrap().generation, 2);
     }
 }
 
 #[test]
 fn whoever_was_replaced_is_told_so() {
     let mut story = Story::new();
-    let first = told(story.join_as(named("one", "", "topics", true))).unwrap();
+    let first = answered(story.join_as(named("one", "", "topics", true))).unwrap();
     let _ = (story.sync(&first, &[("m1", "a")]), story.store());
     let _ = (story.join_as(named("one", "", "topics", true)), story.store());
     let replaced = Claim { instance: "one", ..claim("m1", 1) };
@@ -178,8 +181,8 @@ fn whoever_was_replaced_is_told_so() {
     assert!(matches!(story.group.commits(1, replaced), Err(GroupError::Replaced)));
     let (reply, answer) = oneshot::channel();
     story.group.sync(1, replaced, Vec::new(), reply);
-    assert!(matches!(told(answer), Err(GroupError::Replaced)));
-    assert!(matches!(told(story.join_as(named("one", "m1", "topics", true))), Err(GroupError::Replaced)));
+    assert!(matches!(answered(answer), Err(GroupError::Replaced)));
+    assert!(matches!(answered(story.join_as(named("one", "m1", "topics", true))), Err(GroupError::Replaced)));
     assert!(matches!(story.group.heartbeat(1, claim("m1", 1)), Err(GroupError::UnknownMember)));
     assert!(story.group.heartbeat(1, Claim { instance: "one", ..claim("m2", 1) }).is_ok());
 }
@@ -188,7 +191,7 @@ fn whoever_was_replaced_is_told_so() {
 #[test]
 fn what_is_agreed_on_comes_one_behind_the_other() {
     let mut story = Story::new();
-    let first = told(story.join_as(named("one", "", "topics", true))).unwrap();
+    let first = answered(story.join_as(named("one", "", "topics", true))).unwrap();
     let _ = (story.sync(&first, &[("m1", "a")]), story.store());
     let _first = story.join_as(named("one", "", "topics", true));
     let stored = story.group.take_to_store().unwrap();
@@ -197,32 +200,32 @@ fn what_is_agreed_on_comes_one_behind_the_other() {
     story.group.stored(1, stored.number, Ok(GroupId(7)));
     assert!(second.try_recv().is_err(), "its id is in the next one");
     assert_eq!(&*story.store().members[0].id, "m3");
-    assert_eq!(&*told(second).unwrap().member, "m3");
+    assert_eq!(&*answered(second).unwrap().member, "m3");
 }
 
 #[test]
 fn where_there_is_no_room_members_are_told_so() {
     let mut story = Story::new();
-    let first = told(story.join("")).unwrap();
+    let first = answered(story.join("")).unwrap();
     let place = story.sync(&first, &[("m1", "a")]);
     let stored = story.group.take_to_store().unwrap();
     story.group.stored(1, stored.number, Err(GroupError::Full));
-    assert!(matches!(told(place), Err(GroupError::Full)));
+    assert!(matches!(answered(place), Err(GroupError::Full)));
 }
 
 #[test]
 fn members_use_what_all_of_them_know() {
     let (mut story, first, _) = Story::with_two();
-    assert!(matches!(told(story.join_as(request("", "sticky"))), Err(GroupError::OtherProtocol)));
+    assert!(matches!(answered(story.join_as(request("", "sticky"))), Err(GroupError::OtherProtocol)));
     let other = JoinRequest { kind: "connect".into(), ..request("", "range") };
-    assert!(matches!(told(story.join_as(other)), Err(GroupError::OtherProtocol)));
+    assert!(matches!(answered(story.join_as(other)), Err(GroupError::OtherProtocol)));
     assert!(story.group.heartbeat(1, claim(&first.member, 2)).is_ok(), "nobody is disturbed");
     let waits = JoinRequest { can_wait: true, ..request("", "range") };
-    let Err(GroupError::NeedsId(id)) = told(story.join_as(waits)) else { panic!("it is given an id") };
+    let Err(GroupError::NeedsId(id)) = answered(story.join_as(waits)) else { panic!("it is given an id") };
     assert!(story.group.heartbeat(1, claim(&first.member, 2)).is_ok(), "nobody is disturbed");
     assert!(story.join(&id).try_recv().is_err());
     assert!(story.group.heartbeat(1, claim(&first.member, 2)).is_err());
-    assert!(matches!(told(story.join("stranger")), Err(GroupError::UnknownMember)));
+    assert!(matches!(answered(story.join("stranger")), Err(GroupError::UnknownMember)));
 }
 
 #[test]
@@ -230,9 +233,9 @@ fn a_group_that_was_agreed_on_goes_on_under_another_coordinator() {
     let (story, first, second) = Story::with_two();
     let mut story = Story { group: Rebalance::of(&story.group.standing(), 9_000), now: 9_000, ids: 9 };
     assert!(story.group.heartbeat(9_900, claim(&second.member, 2)).is_ok());
-    assert_eq!(told(story.sync(&first, &[])).unwrap().assignment, "a");
+    assert_eq!(answered(story.sync(&first, &[])).unwrap().assignment, "a");
     // It knows how they share.
-    assert!(matches!(told(story.join_as(request("", "sticky"))), Err(GroupError::OtherProtocol)));
+    assert!(matches!(answered(story.join_as(request("", "sticky"))), Err(GroupError::OtherProtocol)));
     assert!(story.group.heartbeat(9_900, claim(&first.member, 2)).is_ok());
 }
 
@@ -241,10 +244,10 @@ fn a_group_that_was_agreed_on_goes_on_under_another_coordinator() {
 fn a_leader_is_told_only_of_members_whose_wishes_are_known() {
     for is_known in [true, false] {
         let mut story = Story::new();
-        let alone = told(story.join("")).unwrap();
+        let alone = answered(story.join("")).unwrap();
         let away = story.join_as(named("away", "", "topics", true));
-        let first = told(story.join(&alone.member)).unwrap();
-        let _ = (story.sync(&first, &[]), story.sync(&told(away).unwrap(), &[]));
+        let first = answered(story.join(&alone.member)).unwrap();
+        let _ = (story.sync(&first, &[]), story.sync(&answered(away).unwrap(), &[]));
         let mut agreed = story.store();
         if !is_known {
             // As a program wrote it that did not know of this.

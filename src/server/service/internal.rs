@@ -1,4 +1,4 @@
-//! Topics that are not a user's: made when they are first needed, each with one partition.
+//! Internal topics. Each has one partition and is created when it is first needed.
 
 use super::{Cause, Service};
 use crate::common::ids::{GroupId, TopicId};
@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 impl Service {
     /// The one partition of the topic of a kind, if that is there.
-    pub(super) fn provided(&self, kind: TopicKind) -> Option<Arc<CatalogPartition>> {
+    pub(super) fn internal_partition(&self, kind: TopicKind) -> Option<Arc<CatalogPartition>> {
         let catalog = self.router.catalog();
-        let topic = catalog.provided(kind)?;
+        let topic = catalog.internal_topic(kind)?;
         catalog.partition(*topic.groups.first()?).cloned()
     }
 
@@ -19,23 +19,24 @@ impl Service {
     ///
     /// # Errors
     /// If the cluster has not come to the level of such topics, or the catalog can't be changed now.
-    pub(super) async fn provide(&self, kind: TopicKind, what: &str) -> Result<Arc<CatalogPartition>, Cause> {
-        if let Some(partition) = self.provided(kind) {
+    pub(super) async fn ensure_internal(&self, kind: TopicKind, what: &str) -> Result<Arc<CatalogPartition>, Cause> {
+        if let Some(partition) = self.internal_partition(kind) {
             return Ok(partition);
         }
-        reached!("topic that is not a user's made");
+        reached!("internal topic created");
         let failed = |error| self.route_failed(what.into(), GroupId::CATALOG, error);
         let topic = TopicId(self.new_uuid());
-        let command =
-            |replication, is_counted| CatalogCommand::ProvideTopic { topic, kind, replication, is_counted }.change();
+        let command = |replication, is_counted| {
+            CatalogCommand::CreateInternalTopic { topic, kind, replication, is_counted }.change()
+        };
         // A cluster has a level once its founders are in the catalog. Counted earlier, or in a catalog that lags, they
         // would be too few, and what is acknowledged on one replica is lost with one node.
         self.router.hold_level(&command(1, false).command).await.map_err(failed)?;
         let catalog = self.router.fresh_catalog().await.map_err(failed)?;
         let replication = kind.replication(catalog.level(), open_nodes(&catalog));
-        let provide = command(replication, catalog.level() >= LEVEL_OF_COUNTED);
-        let revision = self.agree(what, GroupId::CATALOG, provide).await?;
+        let create = command(replication, catalog.level() >= LEVEL_OF_COUNTED);
+        let revision = self.agree(what, GroupId::CATALOG, create).await?;
         let _ = self.router.catalog_at(revision.0).await; // if it takes longer, it is not known yet
-        self.provided(kind).ok_or_else(|| self.no_leader(what.into(), GroupId::CATALOG))
+        self.internal_partition(kind).ok_or_else(|| self.no_leader(what.into(), GroupId::CATALOG))
     }
 }

@@ -1,39 +1,39 @@
-//! A group's positions under the names of their topics.
+//! A group's offsets under the names of their topics.
 
-use super::{ConsumerPosition, GroupError};
+use super::{GroupError, PartitionOffset};
 use crate::state::catalog::Catalog;
-use crate::state::consumers::{Group, NO_OFFSET};
+use crate::state::consumers::{ConsumerGroup, NO_OFFSET};
 use std::future::Future;
 use std::sync::Arc;
 
-/// The positions of a group in topics that are there. The catalog that is `known` may lag behind: a topic that it does not
-/// have is looked for in the `newest` one, since a consumer without a position begins anew.
+/// The offsets of a group in topics that are there. The catalog that is `known` may lag behind: a topic that it does not
+/// have is looked for in the `newest` one, since a consumer without an offset begins anew.
 pub(super) async fn named(
-    group: &Group,
+    group: &ConsumerGroup,
     known: Arc<Catalog>,
     newest: impl Future<Output = Result<Arc<Catalog>, GroupError>>,
-) -> Result<Vec<ConsumerPosition>, GroupError> {
-    let is_unknown = group.positions().any(|((topic, _), _)| known.topic_by_id(*topic).is_none());
+) -> Result<Vec<PartitionOffset>, GroupError> {
+    let is_unknown = group.offsets().any(|((topic, _), _)| known.topic_by_id(*topic).is_none());
     let catalog = if is_unknown { newest.await? } else { known };
-    let positions = group.positions().filter_map(|((topic, partition), position)| {
+    let offsets = group.offsets().filter_map(|((topic, partition), entry)| {
         let topic = catalog.topic_by_id(*topic)?.name.to_string();
-        let offset = Some(position.offset).filter(|offset| *offset != NO_OFFSET);
-        let (partition, epoch) = (*partition, position.epoch);
-        Some(ConsumerPosition { topic, partition, offset, epoch, text: position.text.clone() })
+        let offset = Some(entry.offset).filter(|offset| *offset != NO_OFFSET);
+        let (partition, epoch) = (*partition, entry.epoch);
+        Some(PartitionOffset { topic, partition, offset, epoch, text: entry.text.clone() })
     });
-    Ok(positions.collect())
+    Ok(offsets.collect())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::common::ids::{ClusterId, Incarnation, LogIndex, NodeId, Offset, Term, TimestampMs, TopicId};
-    use crate::group::machine::{Place, StateMachine};
+    use crate::group::machine::{EntryStamp, StateMachine};
     use crate::state::catalog::{Bootstrap, CatalogCommand, CatalogMachine, NodeRegistration, TopicSettings};
-    use crate::state::consumers::{ConsumersCommand, ConsumersMachine, NewPosition};
+    use crate::state::consumers::{ConsumersCommand, ConsumersMachine, OffsetCommit};
     use bytes::Bytes;
 
-    const PLACE: Place = Place { index: LogIndex(9), term: Term(1), timestamp: TimestampMs(1) };
+    const PLACE: EntryStamp = EntryStamp { index: LogIndex(9), term: Term(1), timestamp: TimestampMs(1) };
 
     /// The catalog before and after each of these topics was created.
     fn catalogs(topics: &[&str]) -> Vec<Arc<Catalog>> {
@@ -64,18 +64,18 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_position_is_told_though_the_coordinator_has_not_heard_of_its_topic() {
+    async fn an_offset_is_told_though_the_coordinator_has_not_heard_of_its_topic() {
         let [_, before, after] = &catalogs(&["a", "b"])[..] else { panic!("one for each command") };
         let mut consumers = ConsumersMachine::default();
-        let position = |topic: u8, offset| NewPosition {
+        let entry = |topic: u8, offset| OffsetCommit {
             topic: TopicId([topic; 16]),
             partition: 0,
             offset: Offset(offset),
             epoch: -1,
             text: "".into(),
         };
-        let positions = vec![position(b'a', 5), position(b'b', 6), position(b'c', 7)];
-        let commit = ConsumersCommand::Commit { group: "g".into(), generation: None, member: "".into(), positions };
+        let offsets = vec![entry(b'a', 5), entry(b'b', 6), entry(b'c', 7)];
+        let commit = ConsumersCommand::Commit { group: "g".into(), generation: None, member: "".into(), offsets };
         consumers.apply(PLACE, &commit.encode());
         let view = consumers.view();
         let group = view.group("g").expect("it has committed");

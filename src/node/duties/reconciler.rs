@@ -5,11 +5,11 @@
 //! level it has reached, and which groups it leads. Everything it proposes is idempotent, so it is proposed again until
 //! it is in the catalog.
 
-use super::identity::DataDir;
 use super::leftovers::{Leftovers, LOOK_EVERY};
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
 use crate::common::level::{self, Level, Program};
 use crate::group::driver::{DiskSpace, Led};
+use crate::node::identity::DataDir;
 use crate::peers::PeerAddress;
 use crate::server::router::{Leader, Router};
 use crate::server::service::{command_for, defaults_text};
@@ -42,7 +42,7 @@ const REPORTS_AT_A_TIME: usize = 64;
 /// configuration.
 const FIRST: u64 = 1;
 
-pub(super) struct Reconciler {
+pub(in crate::node) struct Reconciler {
     pub router: Router,
     /// What earlier replicas left here.
     pub left: Leftovers,
@@ -64,7 +64,7 @@ pub(super) struct Reconciler {
 }
 
 /// The base that the founding replicas of a group start from.
-pub(super) fn first_base(voters: Vec<u64>, learners: Vec<u64>, state: Bytes) -> Base {
+pub(in crate::node) fn first_base(voters: Vec<u64>, learners: Vec<u64>, state: Bytes) -> Base {
     Base {
         index: LogIndex(FIRST),
         term: Term(FIRST),

@@ -6,11 +6,11 @@
 //! votes and terms are not taken over. Whatever waits here is dropped once its partition is deleted, when the disk runs
 //! low, and after a day.
 
-use super::World;
 use crate::common::ids::{GroupId, ReplicaId};
 use crate::common::telemetry::chain;
 use crate::group::driver::{lacking, DiskSpace};
 use crate::group::host::{dir_name, replica_of_dir, HostOptions};
+use crate::node::World;
 use crate::reached;
 use crate::state::catalog::{Catalog, GroupStanding};
 use crate::state::Machine;
@@ -35,7 +35,7 @@ const COMES_WITHIN: Duration = Duration::from_secs(1);
 /// They go when less is free than so many times the node's reserve.
 const RESERVES_FREE: u64 = 2;
 
-pub(super) struct Leftovers {
+pub(in crate::node) struct Leftovers {
     disk: Arc<dyn Disk>,
     groups_dir: PathBuf,
     /// How segments are laid out; the group is filled in.

@@ -70,7 +70,7 @@ impl Leases {
     /// The keys, if this node leads them.
     fn led(&self) -> Option<(GroupId, Term, Arc<Keys>)> {
         let catalog = self.router.catalog();
-        let group = *catalog.provided(TopicKind::Keys)?.groups.first()?;
+        let group = *catalog.internal_topic(TopicKind::Keys)?.groups.first()?;
         self.router.driver().look(group, |view| {
             let keys = view.machine.keys().filter(|_| view.role == Role::Leader)?;
             Some((group, view.term, keys.clone()))
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
     use crate::common::ids::{LogIndex, TimestampMs};
     use crate::common::wire::etcd::etcdserverpb::{request_op::Request, PutRequest, RequestOp, TxnRequest};
-    use crate::group::machine::{Place, StateMachine};
+    use crate::group::machine::{EntryStamp, StateMachine};
     use crate::state::keys::KeysMachine;
     use tokio::time::Instant;
 
@@ -165,7 +165,7 @@ mod tests {
     fn a_lease_has_its_full_time_after_each_renewal_and_is_then_ended_until_it_is_gone() {
         let mut machine = KeysMachine::default();
         let mut apply = |command: KeysCommand| {
-            let place = Place { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
+            let place = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
             machine.apply(place, &command.encode());
             machine.view()
         };
@@ -185,7 +185,7 @@ mod tests {
         const SECONDS: i64 = 3_600;
         let mut machine = KeysMachine::default();
         for id in 1..=LEASES {
-            let place = Place { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
+            let place = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
             machine.apply(place, &KeysCommand::GrantLease { id, seconds: SECONDS }.encode());
         }
         let (keys, mut leading, began) = (machine.view(), Leading::new(Term(1)), Instant::now());
@@ -199,7 +199,7 @@ mod tests {
     fn leases_that_are_gone_are_forgotten_before_their_time() {
         let (mut machine, mut leading) = (KeysMachine::default(), Leading::new(Term(1)));
         for id in 1..=3 * GONE_MAX as i64 {
-            let place = Place { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
+            let place = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
             machine.apply(place, &KeysCommand::GrantLease { id, seconds: 3_600 }.encode());
             leading.due(&machine.view());
             machine.apply(place, &KeysCommand::RevokeLease { id }.encode());
@@ -219,7 +219,7 @@ mod tests {
         let (mut machine, mut leading) = (KeysMachine::default(), Leading::new(Term(1)));
         let mut compacted = Vec::new();
         for _ in 0..(NOTES_MAX as u64 + 2) * NOTE_TICKS {
-            machine.apply(Place { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) }, &put);
+            machine.apply(EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) }, &put);
             compacted.extend(leading.due(&machine.view()));
         }
         let after = |minutes: i64| KeysCommand::Compact { revision: 1 + minutes * NOTE_TICKS as i64 };

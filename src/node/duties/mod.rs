@@ -1,0 +1,47 @@
+//! What a node does without being asked: one set of tasks that start together and end together.
+
+mod leaders;
+mod leases;
+mod leftovers;
+mod moves;
+mod reconciler;
+mod retention;
+
+pub(super) use leftovers::Leftovers;
+pub(super) use reconciler::{first_base, Reconciler};
+
+use crate::common::clock::Clock;
+use crate::group::driver::Led;
+use crate::server::service::Service;
+use leaders::Leaders;
+use leases::Leases;
+use moves::Moves;
+use retention::Retention;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+pub(super) struct Duties(Vec<JoinHandle<()>>);
+
+impl Duties {
+    /// `elected` brings each election that this node wins.
+    pub fn start(
+        reconciler: Reconciler,
+        elected: mpsc::UnboundedReceiver<Led>,
+        service: &Service,
+        clock: Clock,
+    ) -> Duties {
+        let (router, log) = (reconciler.router.clone(), reconciler.log.clone());
+        Duties(vec![
+            tokio::spawn(reconciler.run(elected)),
+            tokio::spawn(Moves::new(router.clone(), log.clone()).run()),
+            tokio::spawn(Leaders { router: router.clone(), log: log.clone() }.run()),
+            tokio::spawn(Leases { router: router.clone(), log: log.clone() }.run()),
+            tokio::spawn(Retention { router, clock, log: log.clone() }.run()),
+            tokio::spawn(service.clone().coordinate(log)),
+        ])
+    }
+
+    pub fn end(&self) {
+        self.0.iter().for_each(JoinHandle::abort);
+    }
+}
