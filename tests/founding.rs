@@ -2,6 +2,9 @@
 //! disk.
 #![cfg(not(madsim))]
 
+#[path = "support/nodes_port.rs"]
+mod nodes_port;
+
 use balsa::common::level::Level;
 use balsa::common::telemetry::silent_logger;
 use balsa::ids::{Incarnation, NodeId};
@@ -32,7 +35,7 @@ async fn open(disk: &SimDisk, node: u32, fresh: u8) -> Result<DataDir, IdentityE
 }
 
 async fn peer_server() -> PeerServer {
-    PeerServer::bind("127.0.0.1:0".parse().unwrap(), silent_logger()).await.unwrap()
+    nodes_port::bind("127.0.0.1:0".parse().unwrap()).await.unwrap()
 }
 
 type Founders = BTreeMap<NodeId, String>;

@@ -1,6 +1,8 @@
 //! Links between nodes, over real sockets on loopback: order, loss, rejections, garbage, and commands passed on.
 #![cfg(not(madsim))]
 
+#[path = "support/nodes_port.rs"]
+mod nodes_port;
 #[path = "support/ports.rs"]
 mod ports;
 
@@ -42,7 +44,7 @@ fn addresses(nodes: &[(u32, SocketAddr)]) -> BTreeMap<NodeId, PeerAddress> {
 }
 
 async fn peer_server(port: u16) -> PeerServer {
-    PeerServer::bind(SocketAddr::from(([127, 0, 0, 1], port)), silent_logger()).await.unwrap()
+    nodes_port::bind(SocketAddr::from(([127, 0, 0, 1], port))).await.unwrap()
 }
 
 struct Node {
@@ -266,7 +268,7 @@ async fn a_peer_that_dies_is_reported_lost_at_once_and_once_and_up_again_when_it
 async fn rebind(address: SocketAddr) -> PeerServer {
     let deadline = Instant::now() + DEADLINE;
     loop {
-        match PeerServer::bind(address, silent_logger()).await {
+        match nodes_port::bind(address).await {
             Ok(peer_server) => return peer_server,
             Err(error) if Instant::now() > deadline => panic!("{error}"),
             Err(_) => tokio::task::yield_now().await,
@@ -478,7 +480,7 @@ async fn a_server_that_is_not_open_yet_sends_nobody_away_for_good() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_address_in_use_is_said_before_anything_else_happens() {
     let first = peer_server(0).await;
-    let second = PeerServer::bind(first.local_address(), silent_logger()).await;
+    let second = nodes_port::bind(first.local_address()).await;
     let error = second.err().expect("in use").to_string();
     assert!(error.contains(&first.local_address().to_string()) && error.contains("choose another"), "{error}");
 }

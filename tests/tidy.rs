@@ -189,6 +189,22 @@ fn the_service_names_no_protocol() {
     assert!(wrong.is_empty(), "belongs into the protocol's own folder:\n{}", wrong.join("\n"));
 }
 
+#[test]
+fn protocols_do_not_import_one_another() {
+    const PROTOCOLS: [&str; 4] = ["etcd", "grpc", "http", "kafka"];
+    let mut wrong = Vec::new();
+    for (name, text) in sources_below("src/server") {
+        let folder = name.split('/').nth(2).unwrap_or_default();
+        for other in PROTOCOLS.iter().filter(|other| folder != **other && folder != "listener") {
+            let paths = [format!("server::{other}"), format!("super::super::{other}")];
+            if text.lines().any(|line| paths.iter().any(|path| mentions(line, path))) {
+                wrong.push(format!("{name} imports {other}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "the listener alone puts protocols together:\n{}", wrong.join("\n"));
+}
+
 /// What stood several times and became one: where, what must not come back, and what is there instead.
 const BECAME_ONE: &[(&str, &[&str], &str)] = &[
     (
@@ -211,6 +227,8 @@ const BECAME_ONE: &[(&str, &[&str], &str)] = &[
         "src/server/router.rs",
     ),
     ("src/server", &["Semaphore::new", "acquire_many_owned"], "src/server/service/room.rs"),
+    ("src/peers", &["TcpListener", "Server::builder"], "src/server/listener"),
+    ("src/server", &["TcpListener", "Server::builder"], "src/server/listener"),
     ("src", &["struct Backoff"], "src/common/backoff.rs"),
 ];
 

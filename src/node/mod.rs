@@ -244,7 +244,7 @@ async fn start(
     let tls = tls.transpose()?;
     let connector = tls.as_ref().map(Tls::connector);
     let clients = Listener::start(listener_options(&config, &dir, tls), metrics.clone(), &log).await?;
-    let peer_server = PeerServer::bind(config.listen.peer, log.clone()).await?;
+    let peer_server = clients.for_nodes(config.listen.peer).await?;
     info!(log, "node starts"; "node" => %dir.node(), "clients" => %clients.address(),
         "peers" => %peer_server.local_address(), "dir" => %config.data_dir.display());
 

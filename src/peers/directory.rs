@@ -34,6 +34,8 @@ pub(super) struct Peer {
     pub known: watch::Sender<Whereabouts>,
     /// Where its link stands, if it does; the lane of forwarded commands goes there, too, and breaks with it.
     pub up: watch::Sender<Option<Arc<str>>>,
+    /// The level that its program said it knows when the link came up.
+    pub level: AtomicU32,
     /// It was just heard of: a link that waits before its next attempt tries at once.
     pub dial_now: Notify,
     /// Held by the one incoming link that may deliver, so that an old one of the same node never mixes with a new one.
@@ -158,6 +160,7 @@ impl Peer {
             node,
             known: watch::Sender::new(Whereabouts { configured, ..Whereabouts::default() }),
             up: watch::Sender::new(None),
+            level: AtomicU32::new(0),
             dial_now: Notify::new(),
             delivery: Arc::default(),
             incoming: watch::Sender::new(0),

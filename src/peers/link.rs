@@ -210,6 +210,7 @@ impl Link {
             let greeted = tokio::time::timeout(limit, self.greet(address, incarnation, limit)).await;
             match greeted.unwrap_or(Err(ConnectError::TimedOut { address: address.to_owned(), limit })) {
                 Ok(connection) => {
+                    self.peer.level.store(connection.level.unwrap_or(Level::FIRST).0, Ordering::Relaxed);
                     self.good = Some(connection.address.clone());
                     return Ok(connection);
                 }

@@ -53,7 +53,7 @@ pub use forward::{ForwardError, NotSent};
 pub use forwarded::{Forwarded, Responder};
 pub use handshake::{HandshakeError, PeerIdentity};
 pub use introduce::{introduce, Founder, IntroduceError, Introduction};
-pub use server::{BindError, PeerServer};
+pub use server::{BindError, LinksService, PeerServer};
 
 /// Messages between nodes, generated from `proto/balsa/peers/peers.proto`.
 #[allow(clippy::all)]
@@ -68,8 +68,8 @@ const FLUSH_TIMEOUT: Duration = Duration::from_millis(200);
 /// Refusals that are not logged again while they are among the last.
 const REJECTIONS_REMEMBERED: usize = 16;
 /// HTTP/2 windows: one whole batch of a stream, and a little more for all streams of a connection.
-const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-const CONNECTION_WINDOW_BYTES: u32 = 12 << 20;
+pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
+pub const CONNECTION_WINDOW_BYTES: u32 = 12 << 20;
 
 /// Who a peer is, and where.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -275,6 +275,14 @@ impl Peers {
                 let _ = up.wait_for(Option::is_none).await;
             }
         }
+    }
+
+    /// Where the link to `node` stands, if it does, and the level that its program said it knows.
+    #[must_use]
+    pub fn reached_at(&self, node: NodeId) -> Option<(Arc<str>, Level)> {
+        let peer = self.shared.directory.find(node)?;
+        let address = peer.up.borrow().clone()?;
+        Some((address, Level(peer.level.load(Ordering::Relaxed))))
     }
 
     /// Completes when the cluster has removed this node.

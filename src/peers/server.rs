@@ -1,4 +1,4 @@
-//! The address that peers reach us under, served from before the cluster is founded until the node stops.
+//! What peers are answered, from before the cluster is founded until the node stops. The listener takes their connections.
 //!
 //! It opens in two steps: bound, it answers introductions (as soon as there is something to say) and tells links to
 //! come again; once [`super::Peers::start`] opens it, links and forwarded commands are served too. So there is no
@@ -13,7 +13,9 @@ use crate::common::ids::NodeId;
 use crate::common::limits;
 use crate::common::telemetry::chain;
 use crate::common::watch;
+use futures::future::BoxFuture;
 use slog::{debug, error, Logger};
+use std::future::Future;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -24,14 +26,6 @@ use tonic::{Request, Response, Status, Streaming};
 const GREETINGS_MAX: usize = 32;
 /// Questions for lost pieces of logs that are answered at a time; more are told to come again.
 const FETCHES_MAX: usize = 4;
-/// Streams and calls that one connection may have open.
-const STREAMS_MAX: u32 = 16;
-/// Silence after which the system asks whether the other end of a connection is still there, so that those of dead
-/// machines do not pile up.
-#[cfg(not(madsim))]
-const KEEPALIVE: std::time::Duration = std::time::Duration::from_secs(30);
-/// Bytes of headers that one request may have.
-const HEADER_BYTES_MAX: u32 = 16 << 10;
 
 /// Why the server can't listen.
 #[derive(Debug, thiserror::Error)]
@@ -59,20 +53,33 @@ struct State {
 }
 
 impl PeerServer {
-    /// Binds the address and answers there from now on.
-    ///
-    /// # Errors
-    /// [`BindError`] if the address is in use or is not ours. In the simulation it is logged instead.
-    pub async fn bind(address: SocketAddr, log: Logger) -> Result<PeerServer, BindError> {
-        let listener = Listener::bind(address).await.map_err(|source| BindError { address, source })?;
-        let address = listener.address;
+    /// Answers at `address` from now on. `serve` takes the connections there, until the future that it is given completes.
+    pub fn start<F>(
+        address: SocketAddr,
+        log: Logger,
+        serve: impl FnOnce(LinksService, BoxFuture<'static, ()>) -> F,
+    ) -> PeerServer
+    where
+        F: Future<Output = Result<(), tonic::transport::Error>> + Send + 'static,
+    {
         let (introduction, opened) = Default::default();
         let greetings = Arc::new(Semaphore::new(GREETINGS_MAX));
         let fetches = Arc::new(Semaphore::new(FETCHES_MAX));
-        let state = Arc::new(State { log, greetings, fetches, introduction, opened });
-        let (stop, stopped) = watch::channel(false);
-        let server = Mutex::new(Some(tokio::spawn(serve(listener, state.clone(), stopped))));
-        Ok(PeerServer { address, state, stop, server })
+        let state = Arc::new(State { log: log.clone(), greetings, fetches, introduction, opened });
+        let service = PeersServer::new(PeerService { state: state.clone() })
+            .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
+        let (stop, mut stopped) = watch::channel(false);
+        let stopping = async move {
+            let _ = stopped.wait_for(|stop| *stop).await; // an error means that the server was dropped
+        };
+        let serving = serve(service, Box::pin(stopping));
+        let server = tokio::spawn(async move {
+            if let Err(error) = serving.await {
+                error!(log, "the server for peers failed"; "error" => chain(&error));
+            }
+        });
+        PeerServer { address, state, stop, server: Mutex::new(Some(server)) }
     }
 
     /// Where it listens; with the port that the system chose if zero was asked for.
@@ -105,71 +112,13 @@ impl PeerServer {
     }
 }
 
-async fn serve(listener: Listener, state: Arc<State>, mut stopped: watch::Receiver<bool>) {
-    let log = state.log.clone();
-    let service = PeersServer::new(PeerService { state })
-        .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
-        .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX);
-    let router = tonic::transport::Server::builder()
-        .initial_stream_window_size(super::STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(super::CONNECTION_WINDOW_BYTES)
-        .max_frame_size(limits::HTTP2_FRAME_BYTES_MAX)
-        .max_concurrent_streams(STREAMS_MAX)
-        .http2_max_header_list_size(HEADER_BYTES_MAX)
-        .tcp_nodelay(true)
-        .add_service(service);
-    let stop = async move {
-        // An error means that the server was dropped.
-        let _ = stopped.wait_for(|stop| *stop).await;
-    };
-    if let Err(error) = listener.serve(router, stop).await {
-        error!(log, "the server for peers failed"; "error" => chain(&error));
-    }
-}
+/// What the listener serves for this module.
+#[cfg(not(madsim))]
+pub type LinksService = PeersServer<PeerService>;
+#[cfg(madsim)]
+pub type LinksService = PeersServer<PeerService, tonic::codegen::IdentityInterceptor>;
 
-/// A bound address. Binding comes first and apart from serving, so that an address in use is a clear error before
-/// anything else happens; the simulation can only do both at once.
-struct Listener {
-    address: SocketAddr,
-    #[cfg(not(madsim))]
-    listener: tokio::net::TcpListener,
-}
-
-impl Listener {
-    #[cfg(not(madsim))]
-    async fn bind(address: SocketAddr) -> std::io::Result<Listener> {
-        let listener = tokio::net::TcpListener::bind(address).await?;
-        Ok(Listener { address: listener.local_addr()?, listener })
-    }
-
-    #[cfg(not(madsim))]
-    async fn serve(
-        self,
-        router: tonic::transport::server::Router,
-        stop: impl std::future::Future<Output = ()>,
-    ) -> Result<(), tonic::transport::Error> {
-        let incoming = tonic::transport::server::TcpIncoming::from(self.listener)
-            .with_nodelay(Some(true))
-            .with_keepalive(Some(KEEPALIVE));
-        router.serve_with_incoming_shutdown(incoming, stop).await
-    }
-
-    #[cfg(madsim)]
-    async fn bind(address: SocketAddr) -> std::io::Result<Listener> {
-        Ok(Listener { address })
-    }
-
-    #[cfg(madsim)]
-    async fn serve(
-        self,
-        router: tonic::transport::server::Router,
-        stop: impl std::future::Future<Output = ()>,
-    ) -> Result<(), tonic::transport::Error> {
-        router.serve_with_shutdown(self.address, stop).await
-    }
-}
-
-struct PeerService {
+pub struct PeerService {
     state: Arc<State>,
 }
 

@@ -1,11 +1,13 @@
 //! Requests from outside: who must act, what Balsa can do, and the protocols in which it is asked.
 
+pub mod arrival;
 mod etcd;
-pub mod grpc;
+mod grpc;
 mod hop;
 pub mod http;
 pub mod kafka;
 pub mod listener;
 pub mod router;
+mod rpc;
 pub mod service;
 pub mod tls;

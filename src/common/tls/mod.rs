@@ -7,12 +7,14 @@ mod connector;
 mod identity;
 mod issue;
 mod pem;
+mod subject;
 mod words;
 
 pub use connector::Connector;
 pub use identity::Identity;
 pub use issue::{authority, certificate, end_of, Holder, Issued, Span};
 pub use pem::{certificates, private_key};
+pub use subject::Subject;
 pub use words::{of_stream as why_broken, why};
 
 use rustls::crypto::{ring, CryptoProvider};

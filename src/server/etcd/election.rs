@@ -11,7 +11,7 @@ use crate::common::wire::etcd::v3electionpb::{
     election_server::Election, CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse,
     ProclaimRequest, ProclaimResponse, ResignRequest, ResignResponse,
 };
-use crate::server::grpc::errors::in_other_words;
+use crate::server::rpc::errors::in_other_words;
 use crate::server::service::{Cause, KeysHere};
 use futures::stream::{self, BoxStream, StreamExt};
 use std::collections::VecDeque;

@@ -4,70 +4,135 @@
 //! A node that starts passes on as well. It takes connections already, and etcd's clients deal their calls out to all
 //! servers that do; a write that is refused they never send again.
 
-use super::errors::{to_status, EtcdError, NO_LEADER};
+use super::errors::to_status;
+use super::feed::Feed;
 use super::EtcdService;
-use crate::reached;
-use crate::server::hop::{self, Hop, Hops};
-use crate::server::service::KeysAt;
-use std::convert::Infallible;
-use std::future::Future;
-use std::sync::Arc;
-use tonic::body::Body;
-use tonic::codegen::http::{Request, Response};
-use tonic::{Code, Status};
+use crate::common::wire::etcd::{
+    etcdserverpb::{
+        auth_server::AuthServer, cluster_server::ClusterServer, kv_server::KvServer, lease_server::LeaseServer,
+        maintenance_server::MaintenanceServer, watch_server::WatchServer,
+    },
+    v3electionpb::election_server::ElectionServer,
+    v3lockpb::lock_server::LockServer,
+};
+use crate::server::arrival::Port;
+use crate::server::hop::Hops;
+use crate::server::rpc::transport::{self, Answer, Failure, Request, Routes};
+use crate::server::rpc::{Entrance, Handler, Protocol};
+use crate::server::service::{Service, ServiceError};
+use std::sync::{Arc, Mutex, Weak};
+use tonic::Status;
 
-/// What the paths of etcd's services begin with.
-const PATHS: [&str; 3] = ["/etcdserverpb.", "/v3lockpb.", "/v3electionpb."];
-/// It may have happened.
-const LOST: EtcdError = EtcdError(Code::Unavailable, "request timed out, possibly due to connection lost");
-/// Answered by every node.
-const OF_ITSELF: [&str; 2] = ["/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/Status"];
-/// What clients send who want no answer from a node that knows of no leader.
-const REQUIRE_LEADER: &str = "hasleader";
+/// What all requests of etcd's API share. Cheap to clone.
+#[derive(Clone)]
+pub struct Etcd(Arc<Shared>);
 
-/// Whether a request belongs to etcd's API.
-pub fn is_of_etcd(path: &str) -> bool {
-    PATHS.iter().any(|beginning| path.starts_with(beginning))
+#[cfg_attr(madsim, allow(dead_code))] // simulated requests are not passed on whole
+struct Shared {
+    feed: Arc<Mutex<Weak<Feed>>>,
+    others: Vec<String>,
+    hops: Hops,
 }
 
-/// Whether it needs a replica of the keys.
-pub fn is_for_keys(path: &str) -> bool {
-    is_of_etcd(path) && !OF_ITSELF.iter().any(|beginning| path.starts_with(beginning))
-}
+impl Etcd {
+    /// Until this node serves, one of the `others` answers: servers of the same cluster, which `hops` lead to.
+    pub fn new(others: Vec<String>, hops: Hops) -> Etcd {
+        Etcd(Arc::new(Shared { feed: Arc::default(), others, hops }))
+    }
 
-/// Has a request answered by one of these servers; `None` if none of them serves.
-pub async fn by_another(servers: &[String], hops: &Hops, request: Request<Body>) -> Option<Response<Body>> {
-    let hop = hops.to_any(servers).await?;
-    reached!("request for keys passed on by a node that starts");
-    Some(pass_on(&hop, request).await)
-}
-
-/// Has a request answered where the keys are: `here`, or by another node.
-pub async fn wherever_they_are<F>(
-    service: Arc<EtcdService>,
-    request: Request<Body>,
-    here: impl FnOnce(Request<Body>) -> F,
-) -> Result<Response<Body>, Infallible>
-where
-    F: Future<Output = Result<Response<Body>, Infallible>>,
-{
-    let requires_leader = request.headers().get(REQUIRE_LEADER).is_some_and(|value| value == "true");
-    match service.service.keys(hop::has_mark(&request)).await {
-        Ok(KeysAt::Here(keys)) if requires_leader && !keys.has_leader().await => {
-            Ok(Status::from(NO_LEADER).into_http())
-        }
-        Ok(KeysAt::Here(_)) => here(request).await,
-        Ok(KeysAt::There(hop)) => {
-            reached!("request for keys passed on");
-            Ok(pass_on(&hop, request).await)
-        }
-        Err(error) => Ok(to_status(error).into_http()),
+    /// Adds all services to what else is at a port.
+    pub fn routes(&self, entrance: &Entrance, port: Port, others: Routes) -> Routes {
+        others
+            .add_service(entrance.before(port, self, KvServer::new))
+            .add_service(entrance.before(port, self, WatchServer::new))
+            .add_service(entrance.before(port, self, LeaseServer::new))
+            .add_service(entrance.before(port, self, ClusterServer::new))
+            .add_service(entrance.before(port, self, MaintenanceServer::new))
+            .add_service(entrance.before(port, self, AuthServer::new))
+            .add_service(entrance.before(port, self, LockServer::new))
+            .add_service(entrance.before(port, self, ElectionServer::new))
     }
 }
 
-async fn pass_on(hop: &Hop, request: Request<Body>) -> Response<Body> {
-    hop.pass(request).await.unwrap_or_else(|lost| {
-        let error = if lost.may_have_happened { LOST } else { NO_LEADER };
-        Status::from(error).into_http()
-    })
+impl Protocol for Etcd {
+    type Calls = EtcdService;
+
+    fn to_status(error: ServiceError) -> Status {
+        to_status(error)
+    }
+
+    async fn answer<S: Handler>(
+        &self,
+        service: Service,
+        handler: fn(EtcdService) -> S,
+        request: Request,
+    ) -> Result<Answer, Failure> {
+        #[cfg(not(madsim))]
+        let request = match whole::find_keys(&service, request).await {
+            std::ops::ControlFlow::Continue(request) => request,
+            std::ops::ControlFlow::Break(answer) => return Ok(answer),
+        };
+        transport::call(handler(EtcdService { service, feed: self.0.feed.clone() }), request).await
+    }
+
+    #[cfg(not(madsim))]
+    fn answer_early(&self, request: Request) -> tonic::codegen::BoxFuture<Answer, Failure> {
+        let shared = self.0.clone();
+        Box::pin(async move { Ok(whole::by_another(&shared, request).await) })
+    }
+}
+
+#[cfg(not(madsim))]
+mod whole {
+    use super::super::errors::{to_status, EtcdError, NO_LEADER};
+    use super::{transport, Answer, Request, Service, Shared};
+    use crate::reached;
+    use crate::server::hop::{Hop, PASSED_ON};
+    use crate::server::rpc::errors::CallError;
+    use crate::server::service::KeysAt;
+    use std::ops::ControlFlow::{self, Break, Continue};
+    use tonic::{Code, Status};
+
+    /// It may have happened.
+    const LOST: EtcdError = EtcdError(Code::Unavailable, "request timed out, possibly due to connection lost");
+    /// Answered by every node.
+    const OF_ITSELF: [&str; 2] = ["/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/Status"];
+    /// What clients send who want no answer from a node that knows of no leader.
+    const REQUIRE_LEADER: &str = "hasleader";
+
+    /// Has a request answered by another server, if one serves.
+    pub async fn by_another(shared: &Shared, request: Request) -> Answer {
+        let Some(hop) = shared.hops.to_any(&shared.others).await else {
+            return Status::from(CallError::NotServing).into_http();
+        };
+        reached!("request for keys passed on by a node that starts");
+        pass_on(&hop, request).await
+    }
+
+    /// Gives a request back if this node is to answer it. Otherwise a node with the keys answers.
+    pub async fn find_keys(service: &Service, request: Request) -> ControlFlow<Answer, Request> {
+        if OF_ITSELF.iter().any(|beginning| request.uri().path().starts_with(beginning)) {
+            return Continue(request);
+        }
+        let requires_leader = transport::header(&request, REQUIRE_LEADER) == Some("true");
+        let is_passed_on = transport::header(&request, PASSED_ON).is_some();
+        match service.keys(is_passed_on).await {
+            Ok(KeysAt::Here(keys)) if requires_leader && !keys.has_leader().await => {
+                Break(Status::from(NO_LEADER).into_http())
+            }
+            Ok(KeysAt::Here(_)) => Continue(request),
+            Ok(KeysAt::There(hop)) => {
+                reached!("request for keys passed on");
+                Break(pass_on(&hop, request).await)
+            }
+            Err(error) => Break(to_status(error).into_http()),
+        }
+    }
+
+    async fn pass_on(hop: &Hop, request: Request) -> Answer {
+        hop.pass(request).await.unwrap_or_else(|lost| {
+            let error = if lost.may_have_happened { LOST } else { NO_LEADER };
+            Status::from(error).into_http()
+        })
+    }
 }

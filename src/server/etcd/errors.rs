@@ -2,7 +2,7 @@
 
 use crate::common::metrics::Failure;
 use crate::common::results::{KeysRejection, Rejection};
-use crate::server::grpc::errors::in_other_words;
+use crate::server::rpc::errors::in_other_words;
 use crate::server::service::{Cause, ServiceError};
 use tonic::{Code, Status};
 

@@ -5,10 +5,10 @@
 
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::etcd::DESCRIPTORS;
-use crate::server::http::Stays;
+use crate::server::arrival::Arrival;
 use axum::body::Body as HttpBody;
 use axum::extract::{Request, State};
-use axum::http::header::{HeaderMap, CONTENT_TYPE, TE};
+use axum::http::header::{HeaderMap, AUTHORIZATION, CONTENT_TYPE, TE};
 use axum::http::{Method, StatusCode, Version};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
@@ -173,15 +173,16 @@ async fn answer(State(gateway): State<Gateway>, request: Request) -> Response {
     if request.method() != Method::POST {
         return failed(&Status::unimplemented("Method Not Allowed"));
     }
-    if let Some(stays) = request.extensions().get::<Stays>() {
-        stays.set();
+    if let Some(arrival) = request.extensions().get::<Arrival>() {
+        arrival.stay();
     }
-    let answered = call(gateway.services, &method, request.into_body()).await;
+    let answered = call(gateway.services, &method, request).await;
     answered.unwrap_or_else(|status| failed(&status))
 }
 
 /// Makes a call out of a request's JSON, and JSON out of its answer.
-async fn call(mut services: Routes, method: &MethodDescriptor, body: HttpBody) -> Result<Response, Status> {
+async fn call(mut services: Routes, method: &MethodDescriptor, request: Request) -> Result<Response, Status> {
+    let (mut head, body) = request.into_parts();
     let body = Limited::new(body, REQUEST_BYTES_MAX).collect().await;
     let body = body.map_err(|error| Status::invalid_argument(error.to_string()))?.to_bytes();
     let messages = messages(&method.input(), &body)?;
@@ -194,7 +195,13 @@ async fn call(mut services: Routes, method: &MethodDescriptor, body: HttpBody) -
         .header(CONTENT_TYPE, "application/grpc")
         .header(TE, "trailers")
         .body(Body::new(StreamBody::new(messages)));
-    let call = call.map_err(|error| Status::internal(error.to_string()))?;
+    let mut call = call.map_err(|error| Status::internal(error.to_string()))?;
+    if let Some(arrival) = head.extensions.remove::<Arrival>() {
+        call.extensions_mut().insert(arrival);
+    }
+    if let Some(authorization) = head.headers.remove(AUTHORIZATION) {
+        call.headers_mut().insert(AUTHORIZATION, authorization);
+    }
     let Ok(answer) = services.call(call).await;
     if let Some(status) = failure(answer.headers()) {
         return Err(status);

@@ -10,7 +10,6 @@ mod bolt;
 mod checks;
 mod cluster;
 mod election;
-#[cfg(not(madsim))]
 mod entrance;
 mod errors;
 mod feed;
@@ -23,8 +22,7 @@ mod maintenance;
 mod queue;
 mod watch;
 
-#[cfg(not(madsim))]
-pub(super) use entrance::{by_another, is_for_keys, is_of_etcd, wherever_they_are};
+pub(super) use entrance::Etcd;
 #[cfg(not(madsim))]
 pub(super) use gateway::Gateway;
 
@@ -38,19 +36,15 @@ use tonic::Status;
 /// The release of etcd whose features are here.
 pub(super) const VERSION: &str = "3.7.0";
 
-/// Answers the calls of all of etcd's services.
+/// Answers the calls of all of etcd's services, for one request.
 #[derive(Clone)]
-pub(super) struct EtcdService {
+pub struct EtcdService {
     service: Service,
     /// Of the keys that are here now, if anybody watches them.
     feed: Arc<Mutex<Weak<Feed>>>,
 }
 
 impl EtcdService {
-    pub fn new(service: Service) -> EtcdService {
-        EtcdService { service, feed: Arc::default() }
-    }
-
     /// The replica of the keys that is here. Where there is none the request was passed on before it came so far.
     async fn keys(&self) -> Result<KeysHere, Status> {
         match self.service.keys(true).await.map_err(to_status)? {

@@ -14,7 +14,7 @@ use crate::common::wire::etcd::etcdserverpb::{
 };
 use crate::common::wire::etcd::mvccpb::KeyValue;
 use crate::planted;
-use crate::server::grpc::errors::in_other_words;
+use crate::server::rpc::errors::in_other_words;
 use crate::server::service::KeysHere;
 use crate::state::keys::Keys;
 use bytes::Bytes;

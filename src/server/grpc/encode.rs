@@ -1,14 +1,11 @@
 //! What several calls have in common, in the words of the wire.
 
-use crate::client::{AppendConditions, Leader, Partition, Topic};
+use crate::client::{AppendConditions, Partition, Topic};
 use crate::common::ids::{Digest, Offset};
 use crate::common::wire;
+pub(super) use crate::server::rpc::errors::leader_to_wire as leader;
 use crate::server::service::Acknowledgement;
 use bytes::Bytes;
-
-pub(super) fn leader(leader: Leader) -> wire::Leader {
-    wire::Leader { node: leader.node.0, term: leader.term.0, address: leader.address }
-}
 
 pub(super) fn digest(digest: Digest) -> Bytes {
     Bytes::copy_from_slice(&digest.0)

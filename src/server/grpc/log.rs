@@ -1,12 +1,12 @@
 //! The service for record batches.
 
-use super::errors::stream_failure;
 use super::{encode, GrpcService};
 use crate::client::ReadFrom;
 use crate::common::ids::{Offset, TimestampMs};
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::{self, log_client::LogClient};
 use crate::server::hop::is_passed_on;
+use crate::server::rpc::errors::stream_failure;
 use crate::server::service::{
     Acknowledgement, AppendRequest, Cause, ClientGone, NumberedAppend, NumberedOutcome, ReadAnswer, ReadRequest,
     ServiceError,

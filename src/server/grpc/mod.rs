@@ -6,36 +6,21 @@
 
 mod cluster;
 mod consumers;
-#[cfg(not(madsim))]
-mod deadline;
 mod encode;
 mod entrance;
-pub(in crate::server) mod errors;
 mod log;
 mod nodes;
 mod producers;
 mod records;
-#[cfg(not(madsim))]
-mod request_size;
 mod topics;
 
-pub use entrance::Entrance;
+pub use entrance::routes;
 #[cfg(not(madsim))]
 pub use entrance::SERVICES;
 
-use crate::server::etcd::EtcdService;
 use crate::server::service::Service;
-use std::sync::Arc;
 
-/// Answers the calls of all services of `balsa.v1`, and knows who answers those of etcd.
+/// Answers the calls of all services of `balsa.v1`, for one request.
 struct GrpcService {
     service: Service,
-    etcd: Arc<EtcdService>,
-}
-
-impl GrpcService {
-    fn new(service: Service) -> GrpcService {
-        let etcd = Arc::new(EtcdService::new(service.clone()));
-        GrpcService { service, etcd }
-    }
 }

@@ -4,6 +4,9 @@
 //! long as the other node can be reached, however long its answer takes. A frozen node keeps its connections, so the
 //! nodes' links tell within a second that it is lost. [`Lost`] says whether the request may have happened.
 //!
+//! It goes to the nodes' port, and names its caller there. A program before level 3 takes it at the clients' port, where
+//! a name never counts.
+//!
 //! Where a request belongs is not decided here: the router knows.
 
 mod command;
@@ -11,15 +14,15 @@ mod command;
 mod whole;
 
 pub use command::pass_on as pass_command_on;
-#[cfg(not(madsim))]
-pub use whole::has_mark;
 
 use crate::client::connections::for_much;
 use crate::common::dial::{self, Stream};
 use crate::common::ids::NodeId;
+use crate::common::level::Level;
 use crate::common::tls::Connector;
 use crate::peers::Peers;
 use crate::reached;
+use crate::server::arrival::Port;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -32,9 +35,15 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 /// Marks a request of HTTP. Anybody can set it: it means *go no further*, and nothing else.
-const PASSED_ON: &str = "balsa-passed-on";
-/// The same for a connection of Kafka's protocol: what a node calls itself there.
+pub const PASSED_ON: &str = "balsa-passed-on";
+/// Names the caller of such a request. It counts from nodes alone.
+pub const ON_BEHALF_OF: &str = "balsa-on-behalf-of";
+/// Stands in its place where a node has no catalog yet: how the client came to that node.
+pub const ARRIVED: &str = "balsa-arrived";
+/// Marks a connection of Kafka's protocol: what a node calls itself there.
 pub const A_NODE: &str = "balsa, for a client";
+/// Programs that know this level take requests at the nodes' port.
+const LEVEL_OF_CALLERS: Level = Level(3);
 /// How long a connection to another node may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection that is silent for so long is asked whether anybody is there, and given up after as long again. That
@@ -46,17 +55,20 @@ const SILENCE_MAX: Duration = Duration::from_millis(900);
 pub struct Hops {
     /// `None` while the node has yet to find its place.
     links: Option<Peers>,
-    /// `None`: nodes take clients without TLS.
+    /// `None`: without TLS.
     tls: Option<Connector>,
-    channels: Arc<Mutex<BTreeMap<String, Channel>>>,
+    channels: Arc<Mutex<BTreeMap<Arc<str>, Channel>>>,
 }
 
 /// The way to another node, for one request.
 pub struct Hop {
     node: NodeId,
-    address: String,
+    /// `None`: no link to it stands.
+    address: Option<Arc<str>>,
+    port: Port,
+    caller: Option<Arc<str>>,
     tls: Option<Connector>,
-    channels: Arc<Mutex<BTreeMap<String, Channel>>>,
+    channels: Arc<Mutex<BTreeMap<Arc<str>, Channel>>>,
     lost: Shared<BoxFuture<'static, ()>>,
     is_for_read: bool,
     /// Who has no links yet can't know where a request belongs: the server that it finds may pass it on again.
@@ -90,13 +102,19 @@ impl Hops {
 
     /// The way to a node that listens for clients at this address.
     #[must_use]
-    pub fn to(&self, node: NodeId, address: String) -> Hop {
+    pub fn to(&self, node: NodeId, client_address: String) -> Hop {
         let lost = match &self.links {
             Some(links) => links.lost(node).boxed(),
             None => std::future::pending().boxed(),
         };
+        let (address, port, tls) = match self.links.as_ref().map(|links| links.reached_at(node)) {
+            Some(Some((address, level))) if level >= LEVEL_OF_CALLERS => (Some(address), Port::Nodes, None),
+            Some(Some(_)) => (Some(client_address.into()), Port::Clients, None), // such a program has no TLS
+            Some(None) => (None, Port::Nodes, None),
+            None => (Some(client_address.into()), Port::Clients, self.tls.clone()),
+        };
         let (channels, is_last) = (self.channels.clone(), self.links.is_some());
-        Hop { node, address, tls: self.tls.clone(), channels, lost: lost.shared(), is_for_read: false, is_last }
+        Hop { node, address, port, caller: None, tls, channels, lost: lost.shared(), is_for_read: false, is_last }
     }
 }
 
@@ -105,6 +123,25 @@ impl Hop {
     #[must_use]
     pub fn node(&self) -> NodeId {
         self.node
+    }
+
+    /// The port at which that node takes the request.
+    #[must_use]
+    pub fn port(&self) -> Port {
+        self.port
+    }
+
+    /// The same for the request of a client. `caller` is printable ASCII, which the other node hands to `Service::enter`.
+    /// Without it the request is this node's own.
+    #[must_use]
+    pub fn on_behalf_of(self, caller: &str) -> Hop {
+        Hop { caller: (self.port == Port::Nodes).then(|| caller.into()), ..self }
+    }
+
+    /// What the other node is told of the caller.
+    #[must_use]
+    pub fn caller(&self) -> Option<&str> {
+        self.caller.as_deref()
     }
 
     /// The same for what changes nothing: it never *may have happened*.
@@ -127,6 +164,9 @@ impl Hop {
     {
         let mut request = Request::new(request);
         request.metadata_mut().insert(PASSED_ON, MetadataValue::from_static("1"));
+        if let Some(caller) = self.caller() {
+            request.metadata_mut().insert(ON_BEHALF_OF, self.header(caller)?);
+        }
         self.next(call(self.channel()?, request)).await
     }
 
@@ -148,7 +188,8 @@ impl Hop {
     /// # Errors
     /// If nobody takes it.
     pub async fn connect(&self) -> io::Result<Stream> {
-        dial::stream(&self.address, CONNECT_TIMEOUT, self.tls.as_ref()).await
+        let address = self.address.as_ref().ok_or(io::ErrorKind::NotConnected)?;
+        dial::stream(address, CONNECT_TIMEOUT, self.tls.as_ref()).await
     }
 
     /// Waits for something that the other node does, for as long as it can be reached.
@@ -166,18 +207,23 @@ impl Hop {
         }
     }
 
+    fn header<V: std::str::FromStr>(&self, text: &str) -> Result<V, Lost> {
+        text.parse().map_err(|_| self.lost("its caller can't be named", false))
+    }
+
     fn channel(&self) -> Result<Channel, Lost> {
+        let address = self.address.as_ref().ok_or_else(|| self.lost("it can't be reached", false))?;
         let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(channel) = channels.get(&self.address) {
+        if let Some(channel) = channels.get(address) {
             return Ok(channel.clone());
         }
-        let endpoint = Endpoint::from_shared(format!("http://{}", self.address));
+        let endpoint = Endpoint::from_shared(format!("http://{address}"));
         let endpoint = for_much(endpoint.map_err(|error| self.lost(&error.to_string(), false))?)
             .connect_timeout(CONNECT_TIMEOUT)
             .http2_keep_alive_interval(SILENCE_MAX)
             .keep_alive_timeout(SILENCE_MAX);
         let channel = dial::channel(&endpoint, self.tls.as_ref());
-        channels.insert(self.address.clone(), channel.clone());
+        channels.insert(address.clone(), channel.clone());
         Ok(channel)
     }
 

@@ -1,7 +1,8 @@
 //! Requests of HTTP that are passed on as they came, without being taken apart. The simulation has none.
 
-use super::{was_sent, Hop, Hops, Lost, PASSED_ON};
+use super::{was_sent, Hop, Hops, Lost, ARRIVED, ON_BEHALF_OF, PASSED_ON};
 use crate::common::ids::NodeId;
+use crate::server::arrival::Arrival;
 use futures::future::ready;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::future::poll_fn;
@@ -39,8 +40,18 @@ impl Hop {
     /// # Errors
     /// If it does not begin to answer.
     pub async fn pass(&self, mut request: Request<Body>) -> Result<Response<Body>, Lost> {
+        let arrival = request.extensions_mut().remove::<Arrival>();
+        let headers = request.headers_mut();
+        // The other node believes these two, so they must not be the client's.
+        headers.remove(ON_BEHALF_OF);
+        headers.remove(ARRIVED);
+        match self.caller() {
+            Some(caller) => headers.insert(ON_BEHALF_OF, self.header(caller)?),
+            // A whole request is never this node's own: the other node judges the client's credentials.
+            None => headers.insert(ARRIVED, self.header(&arrival.map(|it| it.to_header()).unwrap_or_default())?),
+        };
         if self.is_last {
-            request.headers_mut().insert(PASSED_ON, HeaderValue::from_static("1"));
+            headers.insert(PASSED_ON, HeaderValue::from_static("1"));
         }
         let mut channel = self.channel()?;
         let answered = self.while_reached(async move {
@@ -49,10 +60,4 @@ impl Hop {
         });
         answered.await?.map_err(|error| self.lost(&error.to_string(), was_sent(&error)))
     }
-}
-
-/// Whether another node passed a request on.
-#[must_use]
-pub fn has_mark(request: &Request<Body>) -> bool {
-    request.headers().contains_key(PASSED_ON)
 }

@@ -1,7 +1,6 @@
 //! The paths and their answers. One of HTTP/1 is the last on its connection, which then need not be watched.
 
 use super::{cors, table, Http, Shared};
-use crate::server::etcd::Gateway;
 use axum::extract::{Path, Request, State};
 use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, CONNECTION, CONTENT_TYPE};
 use axum::http::{StatusCode, Uri, Version};
@@ -37,10 +36,9 @@ const CHECKS: [(&str, bool); 4] =
     [("data_corruption", false), ("linearizable_read", true), ("non_learner", false), ("serializable_read", false)];
 
 impl Http {
-    /// The paths, with those of etcd's API as JSON, and what is answered where there is none. `services` answer the calls
-    /// of gRPC that paths stand for; other protocols add theirs.
+    /// The paths, with those that `others` have over plain HTTP, and what is answered where there is none.
     #[must_use]
-    pub fn routes(&self, services: Routes) -> Routes {
+    pub fn routes(&self, others: Router) -> Routes {
         let router = Router::new()
             .route("/", get(WELCOME))
             .route("/healthz", get("the process lives\n"))
@@ -52,7 +50,7 @@ impl Http {
             .route("/health", get(health))
             .fallback(nothing_here)
             .layer(middleware::from_fn(last_on_its_connection));
-        let router = router.with_state(self.0.clone()).merge(Gateway::new(services).router());
+        let router = router.with_state(self.0.clone()).merge(others);
         Routes::from(router.layer(middleware::from_fn_with_state(self.0.origins.clone(), cors::allow)))
     }
 }

@@ -18,22 +18,6 @@ use crate::server::service::Service;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Has a connection of HTTP/1 last. Cheap to clone; a request has the one of its connection among its extensions.
-#[derive(Clone, Debug, Default)]
-pub struct Stays(Arc<AtomicBool>);
-
-impl Stays {
-    /// It has brought what clients of an API bring, and may go on.
-    pub fn set(&self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-
-    #[must_use]
-    pub fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
 /// Answers HTTP from the moment the node has its address. Cheap to clone.
 #[derive(Clone)]
 pub struct Http(Arc<Shared>);

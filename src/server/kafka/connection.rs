@@ -11,11 +11,12 @@ use super::asking::Asked;
 use super::codec::{Field, Malformed, Reader, Writer};
 use super::errors::UNSUPPORTED_VERSION;
 use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse};
-use super::one_address::Others;
+use super::one_address::{self, Others};
 use super::produce::{self, NO_ACKS};
-use super::{Handlers, Kafka};
+use super::{Handlers, Kafka, KafkaOptions};
 use crate::common::ids::{GroupId, Term};
 use crate::common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
+use crate::server::arrival::Arrival;
 use crate::server::service::Room;
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -103,14 +104,25 @@ impl Kafka {
     ///
     /// # Errors
     /// If the connection fails.
-    pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S, host: String) -> io::Result<()> {
+    pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(&self, mut stream: S, arrival: Arrival) -> io::Result<()> {
         let Some(handlers) = self.0.get() else { return Ok(()) };
+        let Handlers { service, options } = handlers;
+        let handlers = &match arrival.is_from_node() {
+            true => {
+                let on_behalf_of = one_address::read_caller(&mut stream).await?;
+                let entered = service.enter(&arrival, on_behalf_of.as_deref(), None).await;
+                let service =
+                    entered.map_err(|error| io::Error::new(io::ErrorKind::PermissionDenied, error.to_string()))?;
+                Handlers { service, options: KafkaOptions { one_address: false, ..*options } }
+            }
+            false => Handlers { service: service.clone(), options: *options },
+        };
         let (mut incoming, mut outgoing) = tokio::io::split(stream);
         let (known, others) = (Known::default(), Arc::new(Others::default()));
         let (answers, mut answers_end) = mpsc::channel::<BoxFuture<'_, Answer>>(UNDER_WAY_MAX);
         let reading = async {
             while let Some(len) = next_len(&mut incoming).await? {
-                let caller = (&*host, &known, &others);
+                let caller = (arrival.host(), &known, &others);
                 let answer = if len > KAFKA_REQUEST_BYTES_MAX {
                     handlers.begin_in_parts(&mut incoming, len, caller).await?
                 } else {

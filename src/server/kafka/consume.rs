@@ -17,6 +17,13 @@ const EARLIEST: i64 = -2;
 
 impl Handlers {
     /// The answer, and the room that its batches take until the client has them.
+    pub(super) async fn fetch(&self, header: &Header, request: FetchRequest) -> (FetchResponse, Vec<Room>) {
+        if self.passes_on(header) {
+            return self.fetch_anywhere(header, request).await;
+        }
+        self.fetch_here(header, request).await
+    }
+
     pub(super) async fn fetch_here(&self, header: &Header, request: FetchRequest) -> (FetchResponse, Vec<Room>) {
         let mut positions = Vec::new();
         // For each partition that was asked for: its place in `positions`, or why it has none.
@@ -71,6 +78,13 @@ impl Handlers {
         self.service.target(topic, u32::try_from(partition).map_err(|_| negative())?).await
     }
 
+    pub(super) async fn list_offsets(&self, header: &Header, request: ListOffsetsRequest) -> ListOffsetsResponse {
+        if self.passes_on(header) {
+            return self.list_offsets_anywhere(header, request).await;
+        }
+        self.list_offsets_here(request).await
+    }
+
     pub(super) async fn list_offsets_here(&self, request: ListOffsetsRequest) -> ListOffsetsResponse {
         let mut topics = Vec::new();
         for ListOffsetsTopic { name, partitions } in request.topics {
@@ -88,6 +102,13 @@ impl Handlers {
 
     /// Consumers ask after each change of leader whether what they have read was cut off the log. Here that can't be:
     /// they are given only what is agreed on. So each epoch ends where the log does.
+    pub(super) async fn epoch_ends(&self, header: &Header, request: EpochEndsRequest) -> EpochEndsResponse {
+        if self.passes_on(header) {
+            return self.epoch_ends_anywhere(header, request).await;
+        }
+        self.epoch_ends_here(request).await
+    }
+
     pub(super) async fn epoch_ends_here(&self, request: EpochEndsRequest) -> EpochEndsResponse {
         let mut topics = Vec::new();
         for EpochTopic { topic, partitions } in request.topics {
@@ -130,6 +151,13 @@ impl Handlers {
                 }))
             }
         }
+    }
+
+    pub(super) async fn delete_records(&self, header: &Header, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+        if self.passes_on(header) {
+            return self.delete_records_anywhere(header, request).await;
+        }
+        self.delete_records_here(request).await
     }
 
     pub(super) async fn delete_records_here(&self, request: DeleteRecordsRequest) -> DeleteRecordsResponse {

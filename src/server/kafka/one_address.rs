@@ -1,35 +1,41 @@
 //! For clients that reach one node alone, through a port-forward or a proxy: it is all that they are told of, and it
 //! passes on what other nodes lead.
 //!
-//! Each connection of a client has connections of its own to the other nodes, which begin with the mark of such a hop.
+//! Each connection of a client has connections of its own to the other nodes, which begin with the mark of such a hop
+//! and the caller.
 
 use super::apis::{self, Api};
 use super::asking::{exchange, Asked};
 use super::codec::Field;
-use super::connection::Header;
+use super::connection::{read_whole, write_parts, Header};
 use super::errors::{NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT};
 use super::messages::*;
 use super::Handlers;
 use crate::common::dial::Stream;
 use crate::common::ids::NodeId;
 use crate::common::limits::{BATCH_BYTES_MAX, READ_RESPONSE_BYTES_MAX};
+use crate::server::arrival::Port;
 use crate::server::hop::{Hop, A_NODE};
 use crate::server::service::Room;
 use bytes::Bytes;
 use futures::future::join_all;
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// Where several nodes have what a client reads, none of them holds up the others for longer.
 const SHORT_WAIT_MS: i32 = 100;
+/// Bounds on what a connection at the nodes' port begins with.
+const MARK_BYTES_MAX: usize = 16 << 10;
+const MARK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The connections on which what one client wants is passed on, by node.
+/// The connections on which what one client wants is passed on, by node, each with the caller that it began with.
 #[derive(Default)]
 pub struct Others {
-    open: Mutex<BTreeMap<NodeId, Stream>>,
+    open: Mutex<BTreeMap<NodeId, (Stream, Option<String>)>>,
     /// The client is a node itself: what it wants goes no further.
     is_a_node: AtomicBool,
 }
@@ -46,45 +52,65 @@ impl Others {
         let open = || self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = open().remove(&hop.node());
         let mut connection = match kept {
-            Some(connection) => connection,
-            None => introduced(hop).await?,
+            Some((connection, caller)) if caller.as_deref() == hop.caller() => connection,
+            _ => introduced(hop).await?,
         };
         let answer = exchange(&mut connection, request).await?;
-        open().insert(hop.node(), connection);
+        open().insert(hop.node(), (connection, hop.caller().map(str::to_owned)));
         Ok(answer)
     }
 }
 
 async fn introduced(hop: &Hop) -> io::Result<Stream> {
     let mut connection = hop.connect().await?;
+    if hop.port() == Port::Nodes {
+        let mark = hop.caller().map_or_else(|| A_NODE.to_owned(), |caller| format!("{A_NODE}:{caller}"));
+        write_parts(&mut connection, vec![mark.into()]).await?;
+        return Ok(connection);
+    }
     let api = Api::of(apis::API_VERSIONS).expect("it is served");
     let introduction = Asked { api, version: 0, correlation: 0, client: A_NODE };
     exchange(&mut connection, introduction.request(&ApiVersionsRequest::default())).await?;
     Ok(connection)
 }
 
+/// For whom a connection at the nodes' port speaks; `None` if for the other node itself.
+pub(super) async fn read_caller<S: AsyncRead + Unpin>(connection: &mut S) -> io::Result<Option<String>> {
+    let mark = tokio::time::timeout(MARK_TIMEOUT, async {
+        let len = connection.read_u32().await? as usize;
+        read_whole(connection, if len > MARK_BYTES_MAX { 0 } else { len }).await
+    });
+    let mark = mark.await??;
+    let mark = std::str::from_utf8(&mark).unwrap_or_default();
+    match mark.split_once(':') {
+        Some((A_NODE, caller)) => Ok(Some(caller.to_owned())),
+        None if mark == A_NODE => Ok(None),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "it is a client of Kafka, and this is the port for nodes")),
+    }
+}
+
 /// A topic in a request, with something for each of its partitions.
 trait Topic: Sized {
     type Part;
-    type Told: Told;
+    type Answer: TopicAnswer;
     fn parts(self) -> (String, Vec<(i32, Self::Part)>);
     fn of(name: &str, parts: Vec<Self::Part>) -> Self;
     /// The answer where that of another node is missing.
-    fn refused(name: &str, numbers: Vec<i32>) -> Self::Told;
+    fn refused(name: &str, numbers: Vec<i32>) -> Self::Answer;
 }
 
 /// A topic in an answer.
-pub(super) trait Told: Sized {
+pub(super) trait TopicAnswer: Sized {
     /// Puts both together if they are of one topic.
     fn join(&mut self, other: Self) -> Option<Self>;
 }
 
 macro_rules! topics {
-    ($($asked:ident { $name:ident } of $part:ident { $number:ident } => $told:ident of $outcome:ident { $place:ident }
+    ($($asked:ident { $name:ident } of $part:ident { $number:ident } => $answer:ident of $outcome:ident { $place:ident }
         or $missing:ident;)*) => { $(
         impl Topic for $asked {
             type Part = $part;
-            type Told = $told;
+            type Answer = $answer;
 
             fn parts(self) -> (String, Vec<(i32, $part)>) {
                 (self.$name, self.partitions.into_iter().map(|part| (part.$number, part)).collect())
@@ -94,16 +120,16 @@ macro_rules! topics {
                 $asked { $name: name.to_owned(), partitions }
             }
 
-            fn refused(name: &str, numbers: Vec<i32>) -> $told {
+            fn refused(name: &str, numbers: Vec<i32>) -> $answer {
                 let refused = |number| {
                     $outcome { $place: number, error_code: $missing, ..$outcome::default() }
                 };
-                $told { $name: name.to_owned(), partitions: numbers.into_iter().map(refused).collect() }
+                $answer { $name: name.to_owned(), partitions: numbers.into_iter().map(refused).collect() }
             }
         }
 
-        impl Told for $told {
-            fn join(&mut self, other: $told) -> Option<$told> {
+        impl TopicAnswer for $answer {
+            fn join(&mut self, other: $answer) -> Option<$answer> {
                 if self.$name != other.$name {
                     return Some(other);
                 }
@@ -129,13 +155,14 @@ topics! {
 }
 
 /// Adds a topic to those of an answer; some clients take each for the whole of its topic.
-pub(super) fn add<T: Told>(topics: &mut Vec<T>, topic: T) {
+pub(super) fn add<T: TopicAnswer>(topics: &mut Vec<T>, topic: T) {
     let left = topics.iter_mut().try_fold(topic, |topic, known| known.join(topic).ok_or(()));
     topics.extend(left.ok());
 }
 
 impl Handlers {
-    fn passes_on(&self, header: &Header) -> bool {
+    /// Whether this node passes on for a client what other nodes lead.
+    pub(super) fn passes_on(&self, header: &Header) -> bool {
         self.options.one_address && !header.others.is_a_node.load(Ordering::Relaxed)
     }
 
@@ -149,11 +176,8 @@ impl Handlers {
     }
 
     /// Takes out of a request what other nodes lead.
-    fn take_out<T: Topic>(&self, header: &Header, topics: &mut Vec<T>) -> BTreeMap<NodeId, Vec<T>> {
+    fn take_out<T: Topic>(&self, topics: &mut Vec<T>) -> BTreeMap<NodeId, Vec<T>> {
         let mut elsewhere: BTreeMap<NodeId, Vec<T>> = BTreeMap::new();
-        if !self.passes_on(header) {
-            return elsewhere;
-        }
         for topic in std::mem::take(topics) {
             let (name, parts) = topic.parts();
             let (mut here, mut away) = (Vec::new(), BTreeMap::<NodeId, Vec<T::Part>>::new());
@@ -180,8 +204,8 @@ impl Handlers {
         node: NodeId,
         topics: Vec<T>,
         request: impl FnOnce(Vec<T>) -> Q,
-        told: impl FnOnce(A) -> Vec<T::Told>,
-    ) -> Vec<T::Told> {
+        to_topics: impl FnOnce(A) -> Vec<T::Answer>,
+    ) -> Vec<T::Answer> {
         let mut refused = Vec::new();
         let topics = topics.into_iter().map(|topic| {
             let (name, parts) = topic.parts();
@@ -192,36 +216,31 @@ impl Handlers {
         let hop = self.service.hop(node);
         let answer = hop.while_reached(header.others.ask(&hop, request)).await;
         match answer.ok().and_then(Result::ok).and_then(|answer| header.answer_of(answer).ok()) {
-            Some(answer) => told(answer),
+            Some(answer) => to_topics(answer),
             None => refused,
         }
     }
 
-    /// Has batches appended where others lead. They are waited for: what the same client sends next comes behind them.
-    pub(super) async fn produce(
-        &self,
-        header: &Header,
-        mut request: ProduceRequest,
-    ) -> impl Future<Output = ProduceResponse> + Send + use<> {
-        let elsewhere = self.take_out(header, &mut request.topics);
+    /// Takes out the batches whose partitions others lead, and has them appended there. They are waited for:
+    /// what the same client sends next comes behind them.
+    pub(super) async fn produce_elsewhere(&self, header: &Header, request: &mut ProduceRequest) -> Vec<ProducedTopic> {
+        let elsewhere = self.take_out(&mut request.topics);
         let (timeout_ms, transactional_id) = (request.timeout_ms, request.transactional_id.clone());
         // Without acks there would be no answer to wait for.
         let whole =
             |topics| ProduceRequest { acks: -1, timeout_ms, topics, transactional_id: transactional_id.clone() };
         let others = elsewhere
             .into_iter()
-            .map(|(node, topics)| self.ask(header, node, topics, whole, |told: ProduceResponse| told.responses));
-        let others: Vec<ProducedTopic> = join_all(others).await.into_iter().flatten().collect();
-        let here = self.produce_here(request).await;
-        async move {
-            let mut answer = here.await;
-            others.into_iter().for_each(|topic| add(&mut answer.responses, topic));
-            answer
-        }
+            .map(|(node, topics)| self.ask(header, node, topics, whole, |answer: ProduceResponse| answer.responses));
+        join_all(others).await.into_iter().flatten().collect()
     }
 
-    pub(super) async fn fetch(&self, header: &Header, mut request: FetchRequest) -> (FetchResponse, Vec<Room>) {
-        let elsewhere = self.take_out(header, &mut request.topics);
+    pub(super) async fn fetch_anywhere(
+        &self,
+        header: &Header,
+        mut request: FetchRequest,
+    ) -> (FetchResponse, Vec<Room>) {
+        let elsewhere = self.take_out(&mut request.topics);
         if elsewhere.is_empty() {
             return self.fetch_here(header, request).await;
         }
@@ -236,7 +255,7 @@ impl Handlers {
         let others = elsewhere.into_iter().map(|(node, topics)| async move {
             let room = self.service.room_for_answer(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_MAX).await.ok()?;
             let whole = |topics| FetchRequest { topics, ..part.clone() };
-            Some((self.ask(header, node, topics, whole, |told: FetchResponse| told.responses).await, room))
+            Some((self.ask(header, node, topics, whole, |answer: FetchResponse| answer.responses).await, room))
         });
         let here = async {
             match request.topics.is_empty() {
@@ -252,41 +271,49 @@ impl Handlers {
         (answer, rooms)
     }
 
-    pub(super) async fn list_offsets(&self, header: &Header, mut request: ListOffsetsRequest) -> ListOffsetsResponse {
-        let elsewhere = self.take_out(header, &mut request.topics);
+    pub(super) async fn list_offsets_anywhere(
+        &self,
+        header: &Header,
+        mut request: ListOffsetsRequest,
+    ) -> ListOffsetsResponse {
+        let elsewhere = self.take_out(&mut request.topics);
         let part = ListOffsetsRequest { topics: Vec::new(), ..request.clone() };
         let whole = |topics| ListOffsetsRequest { topics, ..part.clone() };
         let others = elsewhere
             .into_iter()
-            .map(|(node, topics)| self.ask(header, node, topics, whole, |told: ListOffsetsResponse| told.topics));
+            .map(|(node, topics)| self.ask(header, node, topics, whole, |answer: ListOffsetsResponse| answer.topics));
         let (mut answer, others) = futures::join!(self.list_offsets_here(request), join_all(others));
         others.into_iter().flatten().for_each(|topic| add(&mut answer.topics, topic));
         answer
     }
 
-    pub(super) async fn epoch_ends(&self, header: &Header, mut request: EpochEndsRequest) -> EpochEndsResponse {
-        let elsewhere = self.take_out(header, &mut request.topics);
+    pub(super) async fn epoch_ends_anywhere(
+        &self,
+        header: &Header,
+        mut request: EpochEndsRequest,
+    ) -> EpochEndsResponse {
+        let elsewhere = self.take_out(&mut request.topics);
         let replica_id = request.replica_id;
         let whole = |topics| EpochEndsRequest { topics, replica_id };
         let others = elsewhere
             .into_iter()
-            .map(|(node, topics)| self.ask(header, node, topics, whole, |told: EpochEndsResponse| told.topics));
+            .map(|(node, topics)| self.ask(header, node, topics, whole, |answer: EpochEndsResponse| answer.topics));
         let (mut answer, others) = futures::join!(self.epoch_ends_here(request), join_all(others));
         others.into_iter().flatten().for_each(|topic| add(&mut answer.topics, topic));
         answer
     }
 
-    pub(super) async fn delete_records(
+    pub(super) async fn delete_records_anywhere(
         &self,
         header: &Header,
         mut request: DeleteRecordsRequest,
     ) -> DeleteRecordsResponse {
-        let elsewhere = self.take_out(header, &mut request.topics);
+        let elsewhere = self.take_out(&mut request.topics);
         let timeout_ms = request.timeout_ms;
         let whole = |topics| DeleteRecordsRequest { topics, timeout_ms };
         let others = elsewhere
             .into_iter()
-            .map(|(node, topics)| self.ask(header, node, topics, whole, |told: DeleteRecordsResponse| told.topics));
+            .map(|(node, topics)| self.ask(header, node, topics, whole, |answer: DeleteRecordsResponse| answer.topics));
         let (mut answer, others) = futures::join!(self.delete_records_here(request), join_all(others));
         others.into_iter().flatten().for_each(|topic| add(&mut answer.topics, topic));
         answer

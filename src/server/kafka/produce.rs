@@ -3,7 +3,7 @@
 use super::connection::Header;
 use super::errors::{self, code_of, code_of_produced};
 use super::messages::*;
-use super::Handlers;
+use super::{one_address, Handlers};
 use crate::server::service::{Acknowledgement, ServiceError};
 use bytes::Bytes;
 use futures::future::{join_all, BoxFuture};
@@ -16,14 +16,19 @@ type PendingPartition = BoxFuture<'static, ProducedPartition>;
 
 impl Handlers {
     /// Hands over the batches of a request, in order. The returned future has the answer.
-    pub(super) async fn produce_here(
+    pub(super) async fn produce(
         &self,
-        request: ProduceRequest,
+        header: &Header,
+        mut request: ProduceRequest,
     ) -> impl Future<Output = ProduceResponse> + Send + use<> {
         let refused = match request.acks {
             -1..=1 if request.transactional_id.is_none() => None,
             -1..=1 => Some((errors::INVALID_REQUEST, "Balsa has no transactions yet")),
             _ => Some((errors::INVALID_REQUIRED_ACKS, "acks can be 0, 1 or all, which are the same here")),
+        };
+        let elsewhere = match refused.is_none() && self.passes_on(header) {
+            true => self.produce_elsewhere(header, &mut request).await,
+            false => Vec::new(),
         };
         let mut outcomes = Vec::new();
         for ProduceTopic { name, partitions } in request.topics {
@@ -44,6 +49,7 @@ impl Handlers {
             for (name, partitions) in outcomes {
                 responses.push(ProducedTopic { name, partitions: join_all(partitions).await });
             }
+            elsewhere.into_iter().for_each(|topic| one_address::add(&mut responses, topic));
             ProduceResponse { responses, throttle_time_ms: 0 }
         }
     }

@@ -8,6 +8,7 @@ use super::stream::Stream;
 use super::trials::{Connection, Connections};
 use super::unreadable::Unreadable;
 use crate::common::tls::why_broken;
+use crate::server::arrival::{Arrival, Port, Proof};
 use crate::server::kafka::Kafka;
 use crate::server::tls::{Tls, TlsMode};
 use futures::StreamExt;
@@ -27,6 +28,7 @@ const TLS: u8 = 22;
 /// What every new connection meets. Clones share it.
 #[derive(Clone)]
 pub(super) struct Entry {
+    pub port: Port,
     pub connections: Connections,
     /// `None`: TLS is off.
     pub tls: Option<Tls>,
@@ -54,7 +56,9 @@ impl Entry {
                 match accepted {
                     Err(error) => drop(http.send(Err(error)).await),
                     Ok(stream) => {
-                        let connection = self.connections.admit(Stream::Plain(stream));
+                        let host = stream.peer_addr().map(|address| address.ip().to_string()).unwrap_or_default();
+                        let arrival = Arrival::new(host, self.port, Proof::Plain);
+                        let connection = self.connections.admit(Stream::Plain(stream), arrival);
                         drop(tokio::spawn(self.clone().receive(connection, http.clone())));
                     }
                 }
@@ -65,18 +69,13 @@ impl Entry {
 
     /// Whatever is wrong with a connection, it ends this one alone.
     async fn receive(self, connection: Connection<Stream>, http: mpsc::Sender<Accepted>) {
-        let host = connection.host();
-        if let Err(error) = self.pass(connection, &host, http).await {
-            self.unreadable.tell(&host, &error);
+        let arrival = connection.arrival();
+        if let Err(error) = self.pass(connection, http).await {
+            self.unreadable.tell(arrival.host(), &error);
         }
     }
 
-    async fn pass(
-        &self,
-        mut connection: Connection<Stream>,
-        host: &str,
-        http: mpsc::Sender<Accepted>,
-    ) -> io::Result<()> {
+    async fn pass(&self, mut connection: Connection<Stream>, http: mpsc::Sender<Accepted>) -> io::Result<()> {
         let mut first = connection.first_byte().await?;
         if first == Some(TLS) {
             connection = self.secured(connection).await?;
@@ -91,7 +90,8 @@ impl Entry {
         match first {
             Some(KAFKAS) => {
                 connection.accept();
-                self.kafka.serve(connection, host.to_owned()).await
+                let arrival = connection.arrival();
+                self.kafka.serve(connection, arrival).await
             }
             Some(_) => {
                 let _ = http.send(Ok(connection)).await; // fails where the server has stopped

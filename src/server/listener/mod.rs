@@ -1,4 +1,5 @@
-//! The clients' address: gRPC, beside it HTTP for people and monitoring, and Kafka's protocol.
+//! The one place that accepts connections, and puts the protocols together. The clients' port has gRPC, HTTP and Kafka's
+//! protocol. The nodes' port has the links, and what other nodes pass on in gRPC or Kafka's protocol.
 //!
 //! The first byte of a connection tells them apart, and whether it comes by TLS (`first_byte`). How long one is kept that says nothing, or little,
 //! stands in `trials`. What a protocol answers is its own affair.
@@ -23,13 +24,16 @@ mod trials;
 #[cfg(not(madsim))]
 mod unreadable;
 
-use super::grpc::Entrance;
+use super::etcd::Etcd;
+use super::hop::Hops;
 use super::http::Http;
 use super::kafka::{Kafka, KafkaOptions};
+use super::rpc::Entrance;
 use super::service::Service;
 use super::tls::Tls;
 use crate::common::metrics::Metrics;
 use crate::common::watch;
+use crate::peers::{BindError, PeerServer};
 use slog::Logger;
 use std::io;
 use std::net::SocketAddr;
@@ -61,13 +65,18 @@ pub struct ListenerOptions {
     pub cors_origins: Vec<String>,
 }
 
-/// What answers at the address. Clones share it.
+/// What answers at both ports. Clones share it.
 #[derive(Clone)]
+#[cfg_attr(madsim, allow(dead_code))]
 struct Protocols {
     entrance: Entrance,
     health: standard::Health,
     http: Http,
     kafka: Kafka,
+    etcd: Etcd,
+    tls: Option<Tls>,
+    metrics: Arc<Metrics>,
+    log: Logger,
 }
 
 /// A listener under way.
@@ -87,10 +96,14 @@ impl Listener {
         let address = options.address;
         let (address, socket) = serving::bind(address).await.map_err(|source| ListenError::Bind { address, source })?;
         let protocols = Protocols {
-            entrance: Entrance::new(options.others, options.tls.as_ref().map(Tls::connector)),
+            entrance: Entrance::default(),
+            etcd: Etcd::new(options.others, Hops::new(None, options.tls.as_ref().map(Tls::connector))),
             health: standard::Health::default(),
             http: Http::new(metrics.clone(), options.cors_origins),
             kafka: Kafka::default(),
+            tls: options.tls,
+            metrics,
+            log: log.clone(),
         };
         protocols.health.set(false).await;
         let (stop, mut stopped) = watch::channel(false);
@@ -98,7 +111,7 @@ impl Listener {
         let stopping = async move {
             let _ = stopped.wait_for(|stop| *stop).await;
         };
-        let serving = serving::serve(socket, options.tls, protocols.clone(), metrics, log.clone(), stopping);
+        let serving = serving::serve(socket, protocols.clone(), None, stopping);
         tokio::spawn(async move {
             let _ = told.send(serving.await.err());
         });
@@ -108,6 +121,16 @@ impl Listener {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Takes the nodes' port as well. It is served for as long as the returned server lives.
+    ///
+    /// # Errors
+    /// If the address is in use or not ours. In the simulation it is logged instead.
+    pub async fn for_nodes(&self, address: SocketAddr) -> Result<PeerServer, BindError> {
+        let (address, socket) = serving::bind(address).await.map_err(|source| BindError { address, source })?;
+        let serve = |links, stopping| serving::serve(socket, self.protocols.clone(), Some(links), stopping);
+        Ok(PeerServer::start(address, self.protocols.log.clone(), serve))
     }
 
     /// Lets clients in.
@@ -133,6 +156,7 @@ impl Listener {
     /// Takes no new requests, and waits a moment for the open ones.
     pub async fn stop(self) {
         self.stop.send_replace(true);
-        let _ = tokio::time::timeout(STOP_TIMEOUT, self.ended).await;
+        let answered = futures::future::join(self.ended, self.protocols.entrance.drain());
+        let _ = tokio::time::timeout(STOP_TIMEOUT, answered).await;
     }
 }

@@ -6,9 +6,10 @@ use super::trials::Connections;
 use super::unreadable::Unreadable;
 use super::{standard, Protocols};
 use crate::common::limits::{CONNECTION_STREAMS_MAX, HTTP2_FRAME_BYTES_MAX};
-use crate::common::metrics::Metrics;
-use crate::server::tls::Tls;
-use slog::Logger;
+use crate::peers::{self, LinksService};
+use crate::server::arrival::Port;
+use crate::server::etcd::Gateway;
+use crate::server::grpc;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -32,29 +33,34 @@ pub(super) async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, TcpList
     Ok((listener.local_addr()?, listener))
 }
 
+/// Serves the nodes' port if there are `links`, else the clients'.
 pub(super) async fn serve(
     listener: TcpListener,
-    tls: Option<Tls>,
-    Protocols { entrance, health, http, kafka }: Protocols,
-    metrics: Arc<Metrics>,
-    log: Logger,
+    protocols: Protocols,
+    links: Option<LinksService>,
     stopping: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
+    let port = if links.is_some() { Port::Nodes } else { Port::Clients };
+    let routes = routes(&protocols, port, links);
+    let Protocols { kafka, tls, metrics, log, .. } = protocols;
+    let tls = tls.filter(|_| port == Port::Clients);
+    let (stream_window, connection_window, metrics) = match port {
+        Port::Clients => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, metrics),
+        // Monitoring counts the connections of clients alone.
+        Port::Nodes => (peers::STREAM_WINDOW_BYTES, peers::CONNECTION_WINDOW_BYTES, Arc::default()),
+    };
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEPALIVE_INTERVAL));
     let unreadable = Arc::new(Unreadable::new(log.clone()));
     let (connections, refused) = (Connections::new(metrics), refusal::of_http());
-    let entry = Entry { connections, tls: tls.clone(), refused, kafka, unreadable };
+    let entry = Entry { port, connections, tls: tls.clone(), refused, kafka, unreadable };
     let mut server = Server::builder()
-        .accept_http1(true)
+        .accept_http1(port == Port::Clients)
         .max_concurrent_streams(CONNECTION_STREAMS_MAX)
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        .initial_stream_window_size(stream_window)
+        .initial_connection_window_size(connection_window)
         .max_frame_size(HTTP2_FRAME_BYTES_MAX);
-    let routes = entrance.with_etcd(entrance.beside(http.routes(entrance.with_etcd(Routes::default()))));
-    let routes = routes.add_service(health.service());
-    let routes = routes.add_service(standard::reflection_v1()).add_service(standard::reflection_v1alpha());
     let serving = server.add_routes(routes).serve_with_incoming_shutdown(entry.sort(incoming), stopping);
     let renewing = async {
         if let Some(tls) = tls {
@@ -67,4 +73,20 @@ pub(super) async fn serve(
         ended = serving => ended,
         ended = renewing => ended,
     }
+}
+
+fn routes(
+    Protocols { entrance, etcd, health, http, .. }: &Protocols,
+    port: Port,
+    links: Option<LinksService>,
+) -> Routes {
+    let of_this_port = match links {
+        Some(links) => Routes::new(links),
+        None => http
+            .routes(Gateway::new(etcd.routes(entrance, port, Routes::default())).router())
+            .add_service(health.service())
+            .add_service(standard::reflection_v1())
+            .add_service(standard::reflection_v1alpha()),
+    };
+    etcd.routes(entrance, port, grpc::routes(entrance, port, of_this_port))
 }

@@ -1,15 +1,14 @@
-//! The simulation's server. A request of gRPC is no TCP there: it and Kafka have the address to themselves, and there is
+//! The simulation's server. A request of gRPC is no TCP there: it and Kafka have an address to themselves, and there is
 //! no HTTP.
 
 use super::Protocols;
-use crate::common::metrics::Metrics;
+use crate::peers::LinksService;
+use crate::server::arrival::{Arrival, Port, Proof};
+use crate::server::grpc;
 use crate::server::kafka::Kafka;
-use crate::server::tls::Tls;
-use slog::Logger;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use tonic::transport::Server;
 
 /// The simulation binds an address when it serves it.
@@ -17,28 +16,29 @@ pub(super) async fn bind(address: SocketAddr) -> io::Result<(SocketAddr, SocketA
     Ok((address, address))
 }
 
+/// Serves the nodes' port if there are `links`, else the clients'.
 pub(super) async fn serve(
     address: SocketAddr,
-    _: Option<Tls>,
-    Protocols { entrance, kafka, .. }: Protocols,
-    _: Arc<Metrics>,
-    _: Logger,
+    Protocols { entrance, etcd, kafka, .. }: Protocols,
+    links: Option<LinksService>,
     stopping: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
+    let port = if links.is_some() { Port::Nodes } else { Port::Clients };
+    let routes = etcd.routes(&entrance, port, grpc::routes(&entrance, port, Server::builder()));
     tokio::select! {
         biased;
-        ended = entrance.with_etcd(entrance.beside(Server::builder())).serve(address) => ended,
-        () = serve_kafka(address, kafka) => Ok(()),
+        ended = routes.add_optional_service(links).serve(address) => ended,
+        () = serve_kafka(address, port, kafka) => Ok(()),
         () = stopping => Ok(()),
     }
 }
 
-async fn serve_kafka(address: SocketAddr, kafka: Kafka) {
+async fn serve_kafka(address: SocketAddr, port: Port, kafka: Kafka) {
     let listener = tokio::net::TcpListener::bind(address).await.expect("nobody else is there");
     while let Ok((connection, from)) = listener.accept().await {
-        let kafka = kafka.clone();
+        let (kafka, arrival) = (kafka.clone(), Arrival::new(from.ip().to_string(), port, Proof::Plain));
         tokio::spawn(async move {
-            let _ = kafka.serve(connection, from.ip().to_string()).await; // whatever is wrong, it ends this one alone
+            let _ = kafka.serve(connection, arrival).await; // whatever is wrong, it ends this one alone
         });
     }
 }

@@ -25,14 +25,6 @@ impl Stream {
             Stream::Tls(tls) => Pin::new(tls).poll_fill_buf(context).map_ok(|come| come.first().copied()),
         }
     }
-
-    /// The connection below.
-    pub fn tcp(&self) -> &TcpStream {
-        match self {
-            Stream::Plain(tcp) => tcp,
-            Stream::Tls(tls) => tls.get_ref().0,
-        }
-    }
 }
 
 impl AsyncRead for Stream {

@@ -8,7 +8,8 @@
 use super::stream::Stream;
 use crate::common::limits::{HTTP1_CONNECTIONS_MAX, HTTP1_CONNECTION_MS_MAX, HTTP1_REQUEST_BYTES_MAX};
 use crate::common::metrics::Metrics;
-use crate::server::http::Stays;
+use crate::common::tls::Subject;
+use crate::server::arrival::{Arrival, Port, Proof};
 use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::future::{poll_fn, Future};
@@ -52,8 +53,7 @@ pub(super) struct Connection<S> {
 struct Stay {
     /// `None` once it speaks HTTP/2, or stays for another reason.
     trial: Option<Trial>,
-    /// Set once it has brought a request of an API.
-    stays: Stays,
+    arrival: Arrival,
     all: Connections,
 }
 
@@ -75,7 +75,7 @@ impl Connections {
     }
 
     /// Takes in a new connection.
-    pub fn admit<S>(&self, stream: S) -> Connection<S> {
+    pub fn admit<S>(&self, stream: S, arrival: Arrival) -> Connection<S> {
         self.metrics.connections.rise();
         let (stays, goes) = oneshot::channel();
         let mut trials = self.trials();
@@ -87,7 +87,7 @@ impl Connections {
         }
         let ends = tokio::time::timeout(self.timeout, goes).map(drop);
         let trial = Trial { number, bytes: 0, is_preface: true, ends: Box::pin(ends), is_over: false };
-        Connection { stream, stay: Stay { trial: Some(trial), stays: Stays::default(), all: self.clone() } }
+        Connection { stream, stay: Stay { trial: Some(trial), arrival, all: self.clone() } }
     }
 
     fn trials(&self) -> MutexGuard<'_, Trials> {
@@ -98,7 +98,7 @@ impl Connections {
 impl Stay {
     /// Fails once the trial is over without success.
     fn poll_trial(&mut self, context: &mut Context<'_>) -> io::Result<()> {
-        if self.stays.is_set() {
+        if self.arrival.stays() {
             self.end_trial();
         }
         let Some(trial) = &mut self.trial else { return Ok(()) };
@@ -149,7 +149,11 @@ impl Connection<Stream> {
             stay.poll_trial(context)?;
             handshake.as_mut().poll(context)
         });
-        let stream = Stream::Tls(Box::new(tls.await?));
+        let tls = tls.await?;
+        let subject = tls.get_ref().1.peer_certificates().and_then(<[_]>::first).map(Subject::of).unwrap_or_default();
+        let proof = subject.values("CN").last().map_or(Proof::Anonymous, |name| Proof::Client(name.to_owned()));
+        stay.arrival = Arrival::new(stay.arrival.host().to_owned(), Port::Clients, proof);
+        let stream = Stream::Tls(Box::new(tls));
         Ok(Connection { stream, stay })
     }
 
@@ -158,9 +162,8 @@ impl Connection<Stream> {
         self.stay.end_trial();
     }
 
-    /// Where the client is.
-    pub fn host(&self) -> String {
-        self.stream.tcp().peer_addr().map(|address| address.ip().to_string()).unwrap_or_default()
+    pub fn arrival(&self) -> Arrival {
+        self.stay.arrival.clone()
     }
 }
 
@@ -217,10 +220,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Connection<S> {
 }
 
 impl<S> Connected for Connection<S> {
-    type ConnectInfo = Stays;
+    type ConnectInfo = Arrival;
 
-    fn connect_info(&self) -> Stays {
-        self.stay.stays.clone()
+    fn connect_info(&self) -> Arrival {
+        self.stay.arrival.clone()
     }
 }
 
@@ -242,7 +245,7 @@ mod tests {
     /// A connection, and the client's end of it.
     fn connect(all: &Connections) -> (Connection<DuplexStream>, DuplexStream) {
         let (client, server) = duplex(PIPE_BYTES);
-        (all.admit(server), client)
+        (all.admit(server, Arrival::new(String::new(), Port::Clients, Proof::Plain)), client)
     }
 
     /// How many are on trial, and how many are open.

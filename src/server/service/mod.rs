@@ -17,6 +17,7 @@ mod append;
 mod consume;
 pub mod consumers;
 mod defaults;
+mod entry;
 mod error;
 mod figures;
 mod internal;

@@ -24,7 +24,7 @@ const PREFIX_LEN: usize = 5;
 const NOT_COMPRESSED: u8 = 0;
 
 /// The same request, held against `REQUEST_BYTES_MAX` as it comes in.
-pub(super) fn bounded(body: Body) -> Body {
+pub fn bounded(body: Body) -> Body {
     Body::new(BoundedBody { body, lengths: Lengths::default() })
 }
 
@@ -33,7 +33,7 @@ pub(super) fn bounded(body: Body) -> Body {
 ///
 /// # Errors
 /// If the message is too large, `check` refuses it, or the connection breaks.
-pub(super) async fn checked(mut body: Body, check: fn(&[u8]) -> Result<(), ServiceError>) -> Result<Body, Status> {
+pub async fn checked(mut body: Body, check: fn(&[u8]) -> Result<(), ServiceError>) -> Result<Body, Status> {
     let (mut request, mut len) = (Bytes::new(), PREFIX_LEN);
     while let Some(frame) = body.frame().await.transpose()? {
         let Ok(data) = frame.into_data() else { continue };

@@ -24,7 +24,7 @@ const EARLIER: Duration = Duration::from_millis(10);
 const DIGITS_MAX: usize = 8;
 
 /// The timeout that these headers ask for. One that can't be read is none, as it is to the transport.
-pub(super) fn of(headers: &HeaderMap) -> Option<Duration> {
+pub fn of(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at(text.len().checked_sub(1)?);
     if digits.len() > DIGITS_MAX || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
@@ -43,7 +43,7 @@ pub(super) fn of(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// The same answer, unless it has not come to its end by the timeout.
-pub(super) fn enforce(
+pub fn enforce(
     answer: BoxFuture<Response<Body>, Infallible>,
     timeout: Duration,
 ) -> BoxFuture<Response<Body>, Infallible> {

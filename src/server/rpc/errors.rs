@@ -3,7 +3,6 @@
 //! An unknown outcome is `DEADLINE_EXCEEDED`, the one standard code defined as "may have completed all the same", and
 //! never `UNAVAILABLE`, which generic clients send again by themselves.
 
-use super::encode;
 use crate::batch::{BatchError, PackedError};
 use crate::client::Leader;
 use crate::common::limits::ERROR_TEXT_BYTES_MAX;
@@ -22,7 +21,7 @@ const ELLIPSIS: &str = "...";
 /// What only gRPC can fail at, before the service is asked or instead of it.
 #[derive(Debug, thiserror::Error)]
 #[cfg_attr(madsim, allow(dead_code))] // simulated requests have no size, and their clients keep deadlines themselves
-pub(super) enum CallError {
+pub enum CallError {
     /// The request is larger than any may be; it was not read.
     #[error("the request is {actual} bytes; at most {limit} are allowed, and nothing was done: send less at a time")]
     RequestTooLarge { actual: u64, limit: u64 },
@@ -51,7 +50,7 @@ impl WireError {
         wire::ErrorDetail {
             outcome: self.outcome as i32,
             reason: self.reason as i32,
-            leader: leader.cloned().map(encode::leader),
+            leader: leader.cloned().map(leader_to_wire),
             wanted: self.wanted,
             limit: self.limit,
         }
@@ -65,6 +64,10 @@ impl WireError {
         let status = wire::RpcStatus { code: self.code as i32, message: message.clone(), details: vec![any] };
         Status::with_details(self.code, message, status.encode_to_vec().into())
     }
+}
+
+pub fn leader_to_wire(leader: Leader) -> wire::Leader {
+    wire::Leader { node: leader.node.0, term: leader.term.0, address: leader.address }
 }
 
 impl From<ServiceError> for Status {
@@ -96,12 +99,12 @@ impl From<Lost> for Status {
 }
 
 /// The same error in another protocol's code and words, with the same details for clients that read them.
-pub(in crate::server) fn in_other_words(error: &ServiceError, code: Code, message: String) -> Status {
+pub fn in_other_words(error: &ServiceError, code: Code, message: String) -> Status {
     WireError { code, ..to_wire(error) }.status(message, error.leader.as_deref())
 }
 
 /// An error of one append of a stream, which goes on.
-pub(super) fn stream_failure(error: &ServiceError) -> wire::StreamFailure {
+pub fn stream_failure(error: &ServiceError) -> wire::StreamFailure {
     let on_wire = to_wire(error);
     let detail = Some(on_wire.detail(error.leader.as_deref()));
     wire::StreamFailure { code: on_wire.code as i32, message: text(error), detail }

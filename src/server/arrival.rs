@@ -1,0 +1,114 @@
+//! How a connection came to this node: from where, at which port, and with which certificate.
+//!
+//! The listener makes one for each connection. It holds facts alone; `Service::enter` decides who the caller is.
+
+use base64::prelude::{Engine, BASE64_STANDARD};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::Arc;
+
+/// One of a node's two ports.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Port {
+    Clients,
+    Nodes,
+}
+
+/// What TLS proved of the other end of a connection.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Proof {
+    /// It speaks no TLS.
+    Plain,
+    /// It speaks TLS, and showed no certificate that names anybody.
+    Anonymous,
+    /// It has a client's certificate with this name.
+    Client(String),
+    /// It has a node's certificate.
+    Node,
+}
+
+/// Cheap to clone. Each request of HTTP and gRPC has that of its connection among its extensions.
+#[derive(Clone, Debug)]
+pub struct Arrival(Arc<Facts>);
+
+#[derive(Debug)]
+struct Facts {
+    host: String,
+    port: Port,
+    proof: Proof,
+    stays: AtomicBool,
+}
+
+impl Arrival {
+    #[must_use]
+    pub fn new(host: String, port: Port, proof: Proof) -> Arrival {
+        Arrival(Arc::new(Facts { host, port, proof, stays: AtomicBool::new(false) }))
+    }
+
+    /// The IP address of the other end.
+    #[must_use]
+    pub fn host(&self) -> &str {
+        &self.0.host
+    }
+
+    #[must_use]
+    pub fn is_by_tls(&self) -> bool {
+        self.0.proof != Proof::Plain
+    }
+
+    /// The user's name in a verified client certificate. A node's certificate names no user.
+    #[must_use]
+    pub fn certificate_name(&self) -> Option<&str> {
+        match &self.0.proof {
+            Proof::Client(name) => Some(name),
+            _ => None,
+        }
+    }
+
+    /// Whether the other end holds the key of a node, at whichever port.
+    #[must_use]
+    pub fn has_node_certificate(&self) -> bool {
+        self.0.proof == Proof::Node
+    }
+
+    /// Whether it came over the nodes' port.
+    #[must_use]
+    pub fn is_from_node(&self) -> bool {
+        self.0.port == Port::Nodes
+    }
+
+    /// Lets a connection of HTTP/1 last: it has brought a request of an API.
+    pub fn stay(&self) {
+        self.0.stays.store(true, Ordering::Relaxed);
+    }
+
+    #[must_use]
+    pub fn stays(&self) -> bool {
+        self.0.stays.load(Ordering::Relaxed)
+    }
+
+    /// The same in ASCII, for a node that passes a request on and can't tell who the caller is.
+    #[must_use]
+    pub fn to_header(&self) -> String {
+        match &self.0.proof {
+            Proof::Plain => format!("{} plain", self.host()),
+            Proof::Anonymous | Proof::Node => format!("{} tls", self.host()),
+            Proof::Client(name) => format!("{} tls {}", self.host(), BASE64_STANDARD.encode(name)),
+        }
+    }
+
+    /// The arrival of the client that such a header describes. It never has the authority of this connection, and only a
+    /// node can vouch for its certificate.
+    #[must_use]
+    pub fn of_client(&self, header: &str) -> Arrival {
+        let mut words = header.split(' ');
+        let host = words.next().filter(|_| self.is_from_node()).unwrap_or(self.host());
+        let is_by_tls = words.next() == Some("tls") && self.is_by_tls();
+        let name = words.next().filter(|_| self.is_from_node());
+        let proof = match name.and_then(|name| String::from_utf8(BASE64_STANDARD.decode(name).ok()?).ok()) {
+            _ if !is_by_tls => Proof::Plain,
+            Some(name) => Proof::Client(name),
+            None => Proof::Anonymous,
+        };
+        Arrival::new(host.to_owned(), Port::Clients, proof)
+    }
+}

@@ -1,0 +1,156 @@
+//! What stands before every request of gRPC: whether the node serves yet, and who calls.
+//!
+//! The server runs from the moment the node has its address. While the node waits for its founders or reads what it
+//! stored, it refuses requests at once, so that clients go on to the next server.
+
+use super::errors::CallError;
+use super::transport::{self, Answer, Failure, NamedService, Request};
+use crate::server::arrival::Port;
+use crate::server::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
+use crate::server::service::{Service, ServiceError};
+use std::future::{ready, Future};
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::sync::{Notify, RwLock};
+use tonic::codegen::{BoxFuture, Service as HttpService};
+use tonic::Status;
+
+/// How long a request that another node passed on waits for this one, which is about to serve.
+const OPENING_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// One service of gRPC, as it is generated.
+pub trait Handler:
+    HttpService<Request, Response = Answer, Error = Failure, Future = BoxFuture<Answer, Failure>> + Send + 'static
+{
+}
+
+impl<S> Handler for S where
+    S: HttpService<Request, Response = Answer, Error = Failure, Future = BoxFuture<Answer, Failure>> + Send + 'static
+{
+}
+
+/// What the protocols do in their own ways.
+pub trait Protocol: Clone + Send + Sync + 'static {
+    /// Answers the calls of all its services, for one request.
+    type Calls: 'static;
+
+    fn to_status(error: ServiceError) -> Status;
+
+    /// Answers a request that has entered.
+    fn answer<S: Handler>(
+        &self,
+        service: Service,
+        handler: fn(Self::Calls) -> S,
+        request: Request,
+    ) -> impl Future<Output = Result<Answer, Failure>> + Send;
+
+    /// Answers a client before this node serves.
+    fn answer_early(&self, _: Request) -> BoxFuture<Answer, Failure> {
+        Box::pin(ready(transport::refused(CallError::NotServing.into())))
+    }
+}
+
+/// The way in to all services. Clones share whether it is open.
+#[derive(Clone, Default)]
+pub struct Entrance(Arc<Shared>);
+
+#[derive(Default)]
+struct Shared {
+    service: OnceLock<Service>,
+    opened: Notify,
+    /// Each request at the nodes' port reads it until it has its answer. True once no more are taken.
+    is_drained: RwLock<bool>,
+}
+
+impl Entrance {
+    /// Lets requests in, from now on.
+    pub fn open(&self, service: Service) {
+        let opened = self.0.service.set(service);
+        assert!(opened.is_ok(), "a node begins to serve once");
+        self.0.opened.notify_waiters();
+    }
+
+    /// Waits for the requests that other nodes passed on, and takes no more. Their port stays open for the links.
+    pub async fn drain(&self) {
+        *self.0.is_drained.write().await = true;
+    }
+
+    /// A service behind this entrance. Its `handler` is made anew for each request.
+    pub fn before<P: Protocol, S>(&self, port: Port, protocol: &P, handler: fn(P::Calls) -> S) -> Guarded<P, S> {
+        Guarded { entrance: self.clone(), port, protocol: protocol.clone(), handler }
+    }
+
+    /// The service, if the node serves within a moment.
+    async fn opened(&self) -> Option<&Service> {
+        let opened = self.0.opened.notified();
+        if self.0.service.get().is_none() {
+            let _ = tokio::time::timeout(OPENING_TIMEOUT, opened).await;
+        }
+        self.0.service.get()
+    }
+}
+
+/// See [`Entrance::before`].
+pub struct Guarded<P: Protocol, S> {
+    entrance: Entrance,
+    port: Port,
+    protocol: P,
+    handler: fn(P::Calls) -> S,
+}
+
+impl<P: Protocol, S: Handler> Guarded<P, S> {
+    async fn answer(self, mut request: Request) -> Result<Answer, Failure> {
+        let is_passed_on = transport::header(&request, PASSED_ON).is_some();
+        let _under_way = match self.port {
+            Port::Clients => None,
+            // A client that took the wrong port knows this answer.
+            Port::Nodes if !is_passed_on => return transport::refused(Status::unimplemented("")),
+            Port::Nodes => match self.entrance.0.is_drained.try_read() {
+                Ok(is_drained) if !*is_drained => Some(is_drained),
+                _ => return transport::refused(CallError::NotServing.into()),
+            },
+        };
+        let mut arrival = transport::arrival(&request, self.port);
+        if let Some(client) = transport::header(&request, ARRIVED) {
+            arrival = arrival.of_client(client);
+        }
+        transport::set_arrival(&mut request, arrival.clone());
+        let service = match self.entrance.0.service.get() {
+            Some(service) => Some(service),
+            None if is_passed_on => Box::pin(self.entrance.opened()).await, // the other node knows nobody better
+            None => return self.protocol.answer_early(request).await,
+        };
+        let Some(service) = service else { return transport::refused(CallError::NotServing.into()) };
+        let on_behalf_of = transport::header(&request, ON_BEHALF_OF).filter(|_| arrival.is_from_node());
+        let authorization = transport::header(&request, "authorization").or(transport::header(&request, "token"));
+        match service.enter(&arrival, on_behalf_of, authorization).await {
+            Ok(service) => self.protocol.answer(service, self.handler, request).await,
+            Err(error) => transport::refused(P::to_status(error)),
+        }
+    }
+}
+
+impl<P: Protocol, S> Clone for Guarded<P, S> {
+    fn clone(&self) -> Guarded<P, S> {
+        self.entrance.before(self.port, &self.protocol, self.handler)
+    }
+}
+
+impl<P: Protocol, S: NamedService> NamedService for Guarded<P, S> {
+    const NAME: &'static str = S::NAME;
+}
+
+impl<P: Protocol, S: Handler> HttpService<Request> for Guarded<P, S> {
+    type Response = Answer;
+    type Error = Failure;
+    type Future = BoxFuture<Answer, Failure>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request) -> Self::Future {
+        transport::in_time(request, |request| self.clone().answer(request))
+    }
+}

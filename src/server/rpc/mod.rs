@@ -1,0 +1,13 @@
+//! What the two protocols over gRPC share, `balsa.v1` and etcd's: the way in, the bounds on a request's size and time, and
+//! the details of errors.
+
+#[cfg(not(madsim))]
+mod deadline;
+mod entrance;
+pub mod errors;
+#[cfg(not(madsim))]
+pub mod request_size;
+#[cfg_attr(madsim, path = "simulated.rs")]
+pub mod transport;
+
+pub use entrance::{Entrance, Handler, Protocol};

@@ -1,0 +1,44 @@
+//! In the simulation messages travel as values: they have no size, and their clients keep deadlines by themselves.
+
+use super::Handler;
+use crate::server::arrival::{Arrival, Port, Proof};
+use std::future::Future;
+use tonic::codegen::{http::uri::PathAndQuery, BoxFuture, BoxMessageStream};
+pub use tonic::transport::server::Router as Routes;
+pub use tonic::transport::NamedService;
+/// There is nothing else at the address.
+pub use tonic::transport::Server as Others;
+use tonic::Status;
+
+pub type Request = (PathAndQuery, tonic::Request<BoxMessageStream>);
+pub type Answer = tonic::Response<BoxMessageStream>;
+pub type Failure = Status;
+
+pub fn header<'a>(request: &'a Request, name: &'static str) -> Option<&'a str> {
+    request.1.metadata().get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+/// Each request is a connection of its own.
+pub fn arrival(request: &Request, port: Port) -> Arrival {
+    let host = request.1.remote_addr().map(|address| address.ip().to_string());
+    Arrival::new(host.unwrap_or_default(), port, Proof::Plain)
+}
+
+pub fn set_arrival(request: &mut Request, arrival: Arrival) {
+    request.1.extensions_mut().insert(arrival);
+}
+
+pub fn in_time<F>(request: Request, answer: impl FnOnce(Request) -> F) -> BoxFuture<Answer, Failure>
+where
+    F: Future<Output = Result<Answer, Failure>> + Send + 'static,
+{
+    Box::pin(answer(request))
+}
+
+pub fn call(mut handler: impl Handler, request: Request) -> BoxFuture<Answer, Failure> {
+    handler.call(request)
+}
+
+pub fn refused(status: Status) -> Result<Answer, Failure> {
+    Err(status)
+}

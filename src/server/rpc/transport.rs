@@ -1,0 +1,59 @@
+//! Requests of gRPC as they come over HTTP/2.
+
+use super::{deadline, request_size, Handler};
+use crate::server::arrival::{Arrival, Port, Proof};
+use std::future::Future;
+use tonic::body::Body;
+use tonic::codegen::{http, BoxFuture};
+pub use tonic::server::NamedService;
+pub use tonic::service::{Routes, Routes as Others};
+use tonic::Status;
+
+pub type Request = http::Request<Body>;
+pub type Answer = http::Response<Body>;
+pub type Failure = std::convert::Infallible;
+
+/// A header that is no ASCII is empty: it must not count as absent.
+pub fn header<'a>(request: &'a Request, name: &'static str) -> Option<&'a str> {
+    request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
+}
+
+/// A request that lost its arrival on the way here is a stranger's.
+pub fn arrival(request: &Request, _: Port) -> Arrival {
+    let arrival = request.extensions().get::<Arrival>().cloned();
+    arrival.unwrap_or_else(|| Arrival::new(String::new(), Port::Clients, Proof::Plain))
+}
+
+pub fn set_arrival(request: &mut Request, arrival: Arrival) {
+    request.extensions_mut().insert(arrival);
+}
+
+/// Has a request answered within the time that its client waits.
+pub fn in_time<F>(request: Request, answer: impl FnOnce(Request) -> F) -> BoxFuture<Answer, Failure>
+where
+    F: Future<Output = Result<Answer, Failure>> + Send + 'static,
+{
+    if request.version() < http::Version::HTTP_2 {
+        return Box::pin(std::future::ready(Ok(needs_http_2())));
+    }
+    match deadline::of(request.headers()) {
+        Some(timeout) => deadline::enforce(Box::pin(answer(request)), timeout),
+        None => Box::pin(answer(request)),
+    }
+}
+
+/// Hands a request over, held against the bound on its size.
+pub fn call(mut handler: impl Handler, request: Request) -> BoxFuture<Answer, Failure> {
+    handler.call(request.map(request_size::bounded))
+}
+
+/// HTTP/1 is there for what people and monitoring ask, and its connections are short.
+fn needs_http_2() -> Answer {
+    let mut answer = Answer::new(Body::new("gRPC needs HTTP/2\n".to_owned()));
+    *answer.status_mut() = http::StatusCode::HTTP_VERSION_NOT_SUPPORTED;
+    answer
+}
+
+pub fn refused(status: Status) -> Result<Answer, Failure> {
+    Ok(status.into_http())
+}

@@ -1,0 +1,13 @@
+//! A nodes' port without a node behind it.
+
+use balsa::common::telemetry::silent_logger;
+use balsa::peers::{BindError, PeerServer};
+use balsa::server::listener::{Listener, ListenerOptions};
+use std::net::SocketAddr;
+
+pub async fn bind(address: SocketAddr) -> Result<PeerServer, BindError> {
+    let clients = SocketAddr::new(address.ip(), 0);
+    let options = ListenerOptions { address: clients, tls: None, others: Vec::new(), cors_origins: Vec::new() };
+    let listener = Listener::start(options, Default::default(), &silent_logger()).await.expect("a port");
+    listener.for_nodes(address).await
+}
