@@ -15,6 +15,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     // What reflection tells clients of: not what nodes say to each other.
     fs::write(out.join("balsa.v1.bin"), protox::compile(&files[..1], ["proto"])?.encode_to_vec())?;
     fs::write(out.join("etcd.bin"), protox::compile(etcd, ["proto"])?.encode_to_vec())?;
+    fs::write(out.join("calls.rs"), format!("&{:?}", calls(&[&files[..1], &etcd].concat())?))?;
     tonic_build::configure()
         .bytes(["."])
         // Queues of messages move and grow, and a message is more than 150 bytes.
@@ -35,4 +36,17 @@ fn generate_released() -> Result<(), Box<dyn Error>> {
     let generator = tonic_build::configure().bytes(["."]).file_descriptor_set_path(&descriptors).skip_protoc_run();
     generator.out_dir(&out).compile_protos(&[&file[..]], &[root])?;
     Ok(())
+}
+
+/// The paths of all calls in these files: each needs its row in the table of rights.
+fn calls(files: &[&str]) -> Result<Vec<String>, Box<dyn Error>> {
+    let mut paths = Vec::new();
+    for file in protox::compile(files, ["proto"])?.file {
+        for service in &file.service {
+            paths.extend(
+                service.method.iter().map(|call| format!("/{}.{}/{}", file.package(), service.name(), call.name())),
+            );
+        }
+    }
+    Ok(paths)
 }

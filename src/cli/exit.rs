@@ -22,6 +22,8 @@ pub(super) const UNKNOWN: u8 = 6;
 pub(super) const CORRUPTION: u8 = 7;
 /// The cluster answered, and something is wrong with it.
 pub(super) const NOT_WELL: u8 = 8;
+/// The caller is no user, or lacks the right.
+pub(super) const DENIED: u8 = 9;
 
 /// Shown below the help of `balsa`.
 pub(super) const HELP: &str = "\
@@ -41,7 +43,8 @@ Exit codes:
   5  unavailable, and nothing was done: safe to run again
   6  outcome unknown: it may have been done
   7  corruption found
-  8  `status --check`: the cluster answered, and something is wrong with it";
+  8  `status --check`: the cluster answered, and something is wrong with it
+  9  not permitted: no user, a wrong password, or a missing right";
 
 /// Why a command ends without having done everything.
 #[derive(Debug)]
@@ -160,6 +163,7 @@ fn code_of(error: &ClientError) -> u8 {
         return UNKNOWN;
     }
     match error {
+        _ if error.is_denied() || error.is_unauthenticated() => DENIED,
         ClientError::Refused { reason, .. } => code_of_reason(*reason),
         ClientError::Unreachable { .. } | ClientError::Broken { .. } | ClientError::TimedOut { .. } => UNAVAILABLE,
         ClientError::BadAddress { .. } => USAGE,
@@ -198,6 +202,10 @@ fn advice(error: &ClientError) -> Option<&'static str> {
         ClientError::Unreachable { .. } => {
             Some("start a cluster with `balsa up`, or name its servers with --servers or BALSA_SERVERS")
         }
+        _ if error.is_unauthenticated() => {
+            Some("say who you are with --credentials FILE, --user NAME or a certificate")
+        }
+        _ if error.is_denied() => Some("`balsa rights` shows what you may do; an administrator can `balsa grant` more"),
         ClientError::Refused { reason: Reason::UnknownTopic, .. } => Some("`balsa topic list` shows those there are"),
         ClientError::Refused { reason: Reason::UnknownPartition, .. } | ClientError::NoSuchPartition { .. } => {
             Some("`balsa topic describe NAME` shows those there are")

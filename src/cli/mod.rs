@@ -3,12 +3,14 @@
 //! One file per command. Data goes to standard output, everything else to standard error. Progress is shown on a
 //! terminal only. A reader that goes away (a broken pipe) is no error. Errors say what to do next.
 
+mod access;
 mod append;
 mod bench;
 mod certificate;
 mod child;
 mod completions;
 mod consumers;
+mod credentials;
 mod defaults;
 mod exit;
 mod fence;
@@ -77,6 +79,8 @@ struct Common {
     timeout: Duration,
     #[command(flatten)]
     tls: tls::TlsArgs,
+    #[command(flatten)]
+    login: credentials::CredentialsArgs,
 }
 
 #[derive(Debug, Subcommand)]
@@ -99,6 +103,13 @@ enum CliCommand {
     Inspect(inspect::InspectArgs),
     Bench(bench::BenchArgs),
     Certificate(certificate::CertificateArgs),
+    User(access::user::UserArgs),
+    Role(access::role::RoleArgs),
+    /// Allow or deny a user or a role something
+    Grant(access::grant::GrantArgs),
+    /// Take back what was granted
+    Revoke(access::grant::GrantArgs),
+    Rights(access::rights::RightsArgs),
     Completions(completions::CompletionsArgs),
 }
 
@@ -108,8 +119,13 @@ impl Common {
     }
 
     fn client_with(&self, options: ClientOptions) -> Result<Client, Failure> {
-        let tls = self.tls.tls()?;
-        let servers = servers::addresses(&self.servers, tls.is_some())?;
+        let mut file = self.login.file()?;
+        if self.tls.names_certificate() {
+            (file.user, file.token) = (None, None); // they would go before it
+        }
+        let tls = self.login.add_to(self.tls.tls(&file)?, &file)?;
+        let servers =
+            servers::addresses(if self.servers.is_empty() { &file.servers } else { &self.servers }, tls.is_some())?;
         Ok(match tls {
             Some(tls) => Client::connect_by_tls(servers, options, &tls)?,
             None => Client::connect(servers, options)?,
@@ -195,6 +211,11 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         CliCommand::Inspect(args) => inspect::run(&common, args).await,
         CliCommand::Bench(args) => bench::run(&common, args).await,
         CliCommand::Certificate(args) => certificate::run(&common, args),
+        CliCommand::User(args) => access::user::run(&common, args).await,
+        CliCommand::Role(args) => access::role::run(&common, args).await,
+        CliCommand::Grant(args) => access::grant::grant(&common, args).await,
+        CliCommand::Revoke(args) => access::grant::revoke(&common, args).await,
+        CliCommand::Rights(args) => access::rights::run(&common, args).await,
         CliCommand::Completions(args) => completions::run(&args),
     }
 }

@@ -1,5 +1,6 @@
-//! How the command line speaks TLS with servers: options, or else the environment.
+//! How the command line speaks TLS with servers: by options, or else the environment, or else the file of credentials.
 
+use super::credentials::Credentials;
 use super::exit::Failure;
 use crate::client::{Client, ClientOptions, Tls};
 use crate::server::tls::TlsOptions;
@@ -31,17 +32,23 @@ impl TlsArgs {
         self.tls_ca.is_some() || self.tls_certificate.is_some() || self.tls_key.is_some()
     }
 
+    /// Whether an option or the environment names a certificate.
+    pub(super) fn names_certificate(&self) -> bool {
+        self.tls_certificate.is_some() || std::env::var_os(CERTIFICATE_ENV).is_some_and(|file| !file.is_empty())
+    }
+
     /// How to speak with servers; `None`: in clear.
     ///
     /// # Errors
     /// If a file does not do, or is missing beside the others.
-    pub(super) fn tls(&self) -> Result<Option<Tls>, Failure> {
+    pub(super) fn tls(&self, file: &Credentials) -> Result<Option<Tls>, Failure> {
         let named = |option: &Option<PathBuf>, variable| {
             let of_environment = || std::env::var_os(variable).filter(|file| !file.is_empty()).map(PathBuf::from);
             option.clone().or_else(of_environment)
         };
-        let ca = named(&self.tls_ca, CA_ENV);
-        match (ca, named(&self.tls_certificate, CERTIFICATE_ENV), named(&self.tls_key, KEY_ENV)) {
+        let ca = named(&self.tls_ca, CA_ENV).or(file.tls_ca.clone());
+        let certificate = named(&self.tls_certificate, CERTIFICATE_ENV).or(file.tls_certificate.clone());
+        match (ca, certificate, named(&self.tls_key, KEY_ENV).or(file.tls_key.clone())) {
             (None, None, None) => Ok(None),
             (Some(ca), None, None) => tls(&ca, None).map(Some),
             (Some(ca), Some(certificate), Some(key)) => tls(&ca, Some((&certificate, &key))).map(Some),

@@ -1,12 +1,12 @@
 //! Topics: create, list, describe, alter, delete; and the catalog's changes as they come.
 
+use super::channel::Channel;
 use super::connections::Connections;
 use super::types::{Leader, NewTopic, Topic};
 use super::{Client, ClientError, Outcome, Reason, Repeat, STATUS_BYTES_MAX};
 use crate::common::backoff::Backoff;
 use crate::common::ids::{GroupId, NodeId, Revision};
 use crate::common::wire::{self, cluster_client::ClusterClient, topics_client::TopicsClient};
-use tonic::transport::Channel;
 use tonic::Streaming;
 
 pub(super) fn topics(channel: Channel) -> TopicsClient<Channel> {

@@ -3,6 +3,7 @@
 //! Nothing here is the truth. A route that turns out wrong costs one hop or one refusal, and is corrected by what the
 //! answer says. Routes move only forward in term, so that an old answer can't undo a newer one.
 
+use super::channel::{Authorization, Channel};
 use super::error::{check_address, innermost_of, ClientError};
 #[cfg(not(madsim))]
 use super::greeting::connect;
@@ -14,7 +15,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 /// How long a server that could not be reached is passed over while there are others.
 const SHUNNED: Duration = Duration::from_millis(300);
@@ -39,7 +40,7 @@ pub(crate) fn for_much(endpoint: Endpoint) -> Endpoint {
 
 /// In the simulation whoever is there answers.
 #[cfg(madsim)]
-async fn connect(endpoint: Endpoint, _: Option<&Connector>) -> Result<Channel, String> {
+async fn connect(endpoint: Endpoint, _: Option<&Connector>) -> Result<tonic::transport::Channel, String> {
     endpoint.connect().await.map_err(|error| innermost_of(&error))
 }
 
@@ -74,6 +75,7 @@ pub(super) struct Connections {
     connect_timeout: Duration,
     /// `None`: servers are spoken with in clear.
     tls: Option<Connector>,
+    authorization: Authorization,
 }
 
 impl Connections {
@@ -86,7 +88,18 @@ impl Connections {
             return Err(ClientError::BadAddress { address: String::new(), cause: "no server is given".to_string() });
         }
         servers.iter().try_for_each(|address| check_address(address))?;
-        Ok(Connections { known: Mutex::new(Known { servers, ..Known::default() }), connect_timeout, tls })
+        Ok(Connections {
+            known: Mutex::new(Known { servers, ..Known::default() }),
+            connect_timeout,
+            tls,
+            authorization: Authorization::default(),
+        })
+    }
+
+    /// The same for a user.
+    #[cfg(not(madsim))]
+    pub(super) fn authorized(self, authorization: Authorization) -> Connections {
+        Connections { authorization, ..self }
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {
@@ -126,8 +139,9 @@ impl Connections {
             return Ok(Err(attempt.clone()));
         }
         let (endpoint, to, tls) = (self.endpoint(address)?, address.to_string(), self.tls.clone());
+        let authorization = self.authorization.clone();
         let connected = async move {
-            let connected = connect(endpoint, tls.as_ref()).await;
+            let connected = connect(endpoint, tls.as_ref()).await.map(|connection| authorization.on(connection));
             connected.map_err(|why| ClientError::Unreachable { tried: vec![(to, why)] })
         };
         let attempt = connected.boxed().shared();

@@ -1,9 +1,9 @@
 //! Groups of consumers: who is in them, and how far they have come.
 
+use super::channel::Channel;
 use super::{Client, ClientError, Repeat};
 use crate::common::ids::Offset;
 use crate::common::wire::{self, consumers_client::ConsumersClient};
-use tonic::transport::Channel;
 
 /// Consumers that share topics under one name.
 #[derive(Clone, PartialEq, Eq, Debug)]

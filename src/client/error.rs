@@ -207,6 +207,22 @@ impl ClientError {
         }
     }
 
+    /// Whether a server refused because the caller has not proved who it is. The [`Reason`] is `Unspecified` then.
+    #[must_use]
+    pub fn is_unauthenticated(&self) -> bool {
+        self.has_newer_reason(wire::Reason::Unauthenticated)
+    }
+
+    /// Whether a server refused because the user lacks a right. The [`Reason`] is `Unspecified` then.
+    #[must_use]
+    pub fn is_denied(&self) -> bool {
+        self.has_newer_reason(wire::Reason::PermissionDenied)
+    }
+
+    fn has_newer_reason(&self, newer: wire::Reason) -> bool {
+        matches!(self, ClientError::Refused { reason: Reason::Unspecified, wanted, .. } if *wanted == newer as u64)
+    }
+
     /// Whether another try, here or elsewhere, could go better. Says nothing about whether one is safe.
     #[must_use]
     pub fn is_passing(&self) -> bool {
@@ -307,7 +323,11 @@ impl ClientError {
             },
             message: message.to_string(),
             leader: detail.leader.as_ref().and_then(Leader::from_wire),
-            wanted: detail.wanted,
+            // `Reason` is promised to get no further variant.
+            wanted: match detail.reason() {
+                newer @ (wire::Reason::Unauthenticated | wire::Reason::PermissionDenied) => newer as u64,
+                _ => detail.wanted,
+            },
             limit: detail.limit,
         }
     }
@@ -394,7 +414,9 @@ pub(super) fn innermost_of(error: &dyn std::error::Error) -> String {
 
 fn reason_of(reason: wire::Reason) -> Reason {
     match reason {
-        wire::Reason::Unspecified => Reason::Unspecified,
+        wire::Reason::Unspecified | wire::Reason::Unauthenticated | wire::Reason::PermissionDenied => {
+            Reason::Unspecified
+        }
         wire::Reason::InvalidArgument => Reason::InvalidArgument,
         wire::Reason::TooLarge => Reason::TooLarge,
         wire::Reason::BadChecksum => Reason::BadChecksum,

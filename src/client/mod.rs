@@ -9,7 +9,10 @@
 //!
 //! Refuses to decode more than it must: batches reach readers as slices of what the network brought.
 
+#[cfg(not(madsim))]
+mod access;
 mod catalog;
+mod channel;
 pub(crate) mod connections;
 mod consumers;
 mod error;
@@ -64,6 +67,7 @@ use crate::common::tls::Connector;
 use crate::common::wire::{cluster_client::ClusterClient, log_client::LogClient, producers_client::ProducersClient};
 use crate::planted;
 use bytes::Bytes;
+use channel::Channel;
 use connections::Connections;
 use retry::{Deadline, Jitter};
 use std::collections::BTreeSet;
@@ -71,7 +75,6 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 /// How a client behaves.
@@ -140,7 +143,8 @@ impl Client {
     /// As [`Client::connect`].
     #[cfg(not(madsim))]
     pub fn connect_by_tls(servers: Vec<String>, options: ClientOptions, tls: &Tls) -> Result<Client, ClientError> {
-        Client::through(servers, options, Some(tls.connector.clone()))
+        let connections = Connections::new(servers, options.connect_timeout, Some(tls.connector.clone()))?;
+        Ok(Client::over(connections.authorized(tls.authorization.clone()), options))
     }
 
     /// The same, as nodes ask each other.
@@ -149,9 +153,12 @@ impl Client {
         options: ClientOptions,
         tls: Option<Connector>,
     ) -> Result<Client, ClientError> {
-        let connections = Connections::new(servers, options.connect_timeout, tls)?;
+        Ok(Client::over(Connections::new(servers, options.connect_timeout, tls)?, options))
+    }
+
+    fn over(connections: Connections, options: ClientOptions) -> Client {
         let jitter = Jitter::new(options.seed);
-        Ok(Client { shared: Arc::new(Shared { connections, options, jitter }) })
+        Client { shared: Arc::new(Shared { connections, options, jitter }) }
     }
 
     /// What this client was told to do.

@@ -2,12 +2,12 @@
 //!
 //! Whatever is asked for here the cluster carries out by itself, and goes on when the client is gone.
 
+use super::channel::Channel;
 use super::{Client, ClientError, NodeState, Outcome, Repeat, STATUS_BYTES_MAX};
 use crate::common::ids::{Incarnation, NodeId, ReplicaId, Revision};
 use crate::common::level::Level;
 use crate::common::wire::{self, nodes_client::NodesClient};
 use bytes::Bytes;
-use tonic::transport::Channel;
 
 /// What is to become of a node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -1,6 +1,8 @@
 //! How a client speaks TLS: whom it trusts, and what it shows of itself.
 
+use super::channel::Authorization;
 use crate::common::tls::{certificates, Connector, Identity, Unfit};
+use base64::prelude::{Engine, BASE64_STANDARD};
 
 /// A certificate, key or authority that can't be used.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -17,6 +19,7 @@ impl From<Unfit> for TlsError {
 #[derive(Clone, Debug)]
 pub struct Tls {
     pub(super) connector: Connector,
+    pub(super) authorization: Authorization,
 }
 
 impl Tls {
@@ -26,7 +29,10 @@ impl Tls {
     /// # Errors
     /// If there is none in it.
     pub fn trusting(authorities: &[u8]) -> Result<Tls, TlsError> {
-        Ok(Tls { connector: Connector::new(&certificates(authorities)?, None)? })
+        Ok(Tls {
+            connector: Connector::new(&certificates(authorities)?, None)?,
+            authorization: Authorization::default(),
+        })
     }
 
     /// The same, and shows a certificate to servers that ask for one. All are PEM.
@@ -35,6 +41,34 @@ impl Tls {
     /// If one can't be read, or certificate and key don't belong together.
     pub fn with_certificate(authorities: &[u8], certificate: &[u8], key: &[u8]) -> Result<Tls, TlsError> {
         let identity = Identity::new(certificate, key)?;
-        Ok(Tls { connector: Connector::new(&certificates(authorities)?, Some(&identity))? })
+        Ok(Tls {
+            connector: Connector::new(&certificates(authorities)?, Some(&identity))?,
+            authorization: Authorization::default(),
+        })
+    }
+
+    /// The same, and comes as a user with a password.
+    ///
+    /// # Errors
+    /// If the name has a colon.
+    pub fn with_password(self, user: &str, password: &str) -> Result<Tls, TlsError> {
+        if user.contains(':') {
+            return Err(TlsError("a user's name has no colon; its password is given apart".into()));
+        }
+        self.with_header(&format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))))
+    }
+
+    /// The same with a token of `balsa user token`.
+    ///
+    /// # Errors
+    /// If it can't be one.
+    pub fn with_token(self, token: &str) -> Result<Tls, TlsError> {
+        self.with_header(&format!("Bearer {}", token.trim()))
+    }
+
+    fn with_header(self, text: &str) -> Result<Tls, TlsError> {
+        let mut header = http::HeaderValue::from_str(text).map_err(|_| TlsError("that is no token".into()))?;
+        header.set_sensitive(true);
+        Ok(Tls { authorization: Authorization(Some(header)), ..self })
     }
 }

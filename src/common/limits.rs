@@ -59,7 +59,7 @@ pub const PROPOSALS_WAITING_MAX: usize = 65_536;
 pub const READS_WAITING_MAX: usize = 16_384;
 
 /// Largest snapshot of a state machine, in bytes. State machines bound what they hold so that they stay below.
-pub const SNAPSHOT_BYTES_MAX: usize = 18 << 20;
+pub const SNAPSHOT_BYTES_MAX: usize = 19 << 20;
 /// A state machine's snapshot is made aside if it is larger, in bytes: it takes milliseconds.
 pub const LARGE_SNAPSHOT_BYTES: usize = bound(256 << 10, 512);
 /// Largest state that a journal's base holds inline, in bytes; larger ones lie in a file of their own.
@@ -136,6 +136,22 @@ pub const CATALOG_EVENTS_MAX: usize = bound(16_384, 24);
 
 /// Bytes of all settings of topics together that are kept and change nothing.
 pub const KEPT_SETTINGS_BYTES_MAX: usize = 512 << 10;
+
+/// All users, roles and rights, as they lie in the catalog's snapshot.
+pub const ACCESS_BYTES_MAX: usize = 1 << 20;
+/// The name of a user or a role.
+pub const USER_NAME_BYTES_MAX: usize = 255;
+/// A name, a prefix or a bound of a range in a right.
+pub const RIGHT_NAME_BYTES_MAX: usize = 1 << 10;
+pub const PASSWORD_BYTES_MAX: usize = 1 << 10;
+/// How long a token counts unless another time is asked for, and at most.
+pub const TOKEN_MS: u64 = 24 * 3_600_000;
+pub const TOKEN_MS_MAX: u64 = 366 * TOKEN_MS;
+/// Different refusals that a node keeps for `balsa rights on --dry-run`.
+pub const REFUSALS_MAX: usize = 4_000;
+/// Connections that have named no user while rights are on, and how long each is kept.
+pub const STRANGERS_MAX: usize = 1_024;
+pub const STRANGER_MS_MAX: u64 = 30_000;
 
 /// Producer sessions open in one partition.
 pub const SESSIONS_MAX: usize = bound(1_024, 12);

@@ -3,6 +3,7 @@
 //!
 //! Nothing here knows of groups, files or what is said over a connection, and nothing here imports another module.
 
+pub mod access;
 pub mod aside;
 pub mod backoff;
 pub mod clock;

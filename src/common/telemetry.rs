@@ -9,11 +9,14 @@ use slog::{o, Drain, Key, Level, Logger, OwnedKVList, Record, Serializer, KV};
 use std::fmt::{Arguments, Write as _};
 use std::io::{self, IsTerminal, Write as _};
 
+/// The tag of records that say who did what. Each is one line of JSON, whatever the log's level and format.
+pub const AUDIT: &str = "audit";
+
 /// A logger that writes human-readable lines of at least `level` to standard error.
 pub fn stderr_logger(level: Level) -> Logger {
     let lines = Lines { clock: Clock::default(), coloured: io::stderr().is_terminal() };
     let drain = slog_async::Async::new(lines.fuse()).chan_size(4096).build().fuse();
-    Logger::root(drain.filter_level(level).fuse(), o!())
+    Logger::root(drain.filter(move |record| record.tag() == AUDIT || record.level().is_at_least(level)).fuse(), o!())
 }
 
 /// Writes each record as one line: `Dec 21 19:35:43.123 INFO what happened, key: value`.
@@ -30,6 +33,7 @@ impl Drain for Lines {
         let (level, time) = (record.level(), time_of(self.clock.now()));
         let text = message(record, values)?;
         let line = match self.coloured {
+            _ if record.tag() == AUDIT => format!("{}\n", record.msg()),
             true => format!("{time} \x1b[{}m{}\x1b[0m {text}\n", colour(level), level.as_short_str()),
             false => format!("{time} {} {text}\n", level.as_short_str()),
         };

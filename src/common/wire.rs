@@ -10,6 +10,9 @@ tonic::include_proto!("balsa.v1");
 /// The descriptors of all services, for reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/balsa.v1.bin"));
 
+/// The paths of all calls that clients can make, etcd's too.
+pub const CALLS: &[&str] = include!(concat!(env!("OUT_DIR"), "/calls.rs"));
+
 /// etcd's API, from `proto/etcd/`.
 pub mod etcd {
     /// Keys and their changes.

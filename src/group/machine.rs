@@ -90,6 +90,11 @@ pub trait StateMachine: Clone + Sized + Send + 'static {
     /// as well.
     fn has_readers(&self) -> bool;
 
+    /// Whether a restart must find this state again without the other replicas. Each commit is written then.
+    fn must_not_go_back(&self) -> bool {
+        false
+    }
+
     /// The command that tells it that the log's time jumps ahead with this entry; by the leader's ticks it would be `from`.
     /// `None` if nothing here ages.
     fn jumped(&self, _from: TimestampMs) -> Option<Bytes> {

@@ -318,6 +318,7 @@ impl<S: StateMachine> Replica<S> {
         let _ = self.unsynced_log.take_if(is_synced);
         while self.commits_written.front().is_some_and(|(written, _)| *written <= number) {
             self.durable_commit = self.commits_written.pop_front().map_or(self.durable_commit, |(_, commit)| commit);
+            self.view_changed |= self.machine.must_not_go_back();
         }
         if let Some((_, index)) = self.installing.take_if(|(ready, _)| *ready <= number) {
             self.raw_node.advance_apply_to(index.0);

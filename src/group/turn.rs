@@ -50,6 +50,9 @@ impl<S: StateMachine> Replica<S> {
         let committed = ready.take_committed_entries();
         self.raw_node.advance_append_async(ready);
         self.apply(committed, &mut effects);
+        if self.machine.must_not_go_back() && self.hard_state().commit > self.written_commit() {
+            self.write_hard_state(&mut effects);
+        }
         self.note_role();
         self.answer(&mut effects);
         Some(effects)
@@ -246,9 +249,14 @@ impl<S: StateMachine> Replica<S> {
             reached!("commit written because of a change of membership");
         }
         if ready.must_sync() || past_change || planted!("term-and-vote-in-two-writes") {
-            self.commits_written.push_back((effects.number, commit));
-            effects.write.hard_state = Some(tampering::written(hard_state));
+            self.write_hard_state(effects);
         }
+    }
+
+    fn write_hard_state(&mut self, effects: &mut Effects) {
+        let hard_state = self.hard_state();
+        self.commits_written.push_back((effects.number, hard_state.commit));
+        effects.write.hard_state = Some(tampering::written(hard_state));
     }
 
     fn install(&mut self, ready: &Ready, effects: &mut Effects) {

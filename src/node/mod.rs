@@ -47,7 +47,7 @@ use founding::{found, introduction, FoundingError, FoundingOptions};
 use identity::{DataDir, Genesis, IdentityError};
 use joining::{join, JoinError, JoinOptions};
 use rand::rngs::StdRng;
-use rand::{RngCore, SeedableRng};
+use rand::{Rng, RngCore, SeedableRng};
 use slog::{info, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -181,6 +181,7 @@ pub async fn run(
 /// The parts of a node that serves.
 struct Node {
     clients: Listener,
+    opening: Opening,
     duties: Duties,
     driver: DriverHandle<Machine>,
     failed: Ended,
@@ -193,13 +194,27 @@ struct Node {
     _dir: Arc<Mutex<DataDir>>,
 }
 
+/// What lets clients in.
+struct Opening {
+    service: Service,
+    kafka: KafkaOptions,
+    /// The catalog's revision that took this node in.
+    joined: Revision,
+}
+
 impl Node {
     /// Returns when the node has failed or is to stop. Its duties end then.
     async fn serve(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
+        let serving = async {
+            let Opening { service, kafka, joined } = &self.opening;
+            service.recall_access(*joined).await;
+            self.clients.open(service.of_nobody(), *kafka).await;
+            self.clients.failed().await
+        };
         let ended = tokio::select! {
             biased;
             failure = &mut self.failed => Err(failure.into()),
-            failure = self.clients.failed() => Err(failure.into()),
+            failure = serving => Err(failure.into()),
             () = self.peers.left() => {
                 info!(self.log, "the cluster has removed this node: it ends, and its directory can go");
                 Ok(())
@@ -284,12 +299,12 @@ async fn start(
         log: log.clone(),
     };
     let (stopping, stopping_seen) = watch::channel(false);
-    let service = Service::new(router, stopping_seen, starting.random.next_u64(), world.clock.clone(), metrics);
+    let service = Service::new(router, stopping_seen, starting.random.gen(), world.clock.clone(), metrics, log.clone());
     let duties = Duties::start(reconciler, elected, &service, world.clock.clone());
     let kafka = KafkaOptions { defaults: config.topic_defaults, one_address: config.one_address };
-    clients.open(service, kafka).await;
+    let opening = Opening { service, kafka, joined: joined.map_or(Revision::ZERO, |joined| joined.revision) };
 
-    Ok(Some(Node { clients, duties, driver, failed, peers, journal, stopping, log: log.clone(), _dir: dir }))
+    Ok(Some(Node { clients, opening, duties, driver, failed, peers, journal, stopping, log: log.clone(), _dir: dir }))
 }
 
 /// What each step of a start needs.

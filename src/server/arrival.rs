@@ -36,12 +36,13 @@ struct Facts {
     port: Port,
     proof: Proof,
     stays: AtomicBool,
+    is_named: AtomicBool,
 }
 
 impl Arrival {
     #[must_use]
     pub fn new(host: String, port: Port, proof: Proof) -> Arrival {
-        Arrival(Arc::new(Facts { host, port, proof, stays: AtomicBool::new(false) }))
+        Arrival(Arc::new(Facts { host, port, proof, stays: AtomicBool::new(false), is_named: AtomicBool::new(false) }))
     }
 
     /// The IP address of the other end.
@@ -84,6 +85,16 @@ impl Arrival {
     #[must_use]
     pub fn stays(&self) -> bool {
         self.0.stays.load(Ordering::Relaxed)
+    }
+
+    /// Lets a connection last while rights are on: a user has proved its name over it.
+    pub fn mark_as_named(&self) {
+        self.0.is_named.store(true, Ordering::Relaxed);
+    }
+
+    #[must_use]
+    pub fn is_named(&self) -> bool {
+        self.0.is_named.load(Ordering::Relaxed)
     }
 
     /// The same in ASCII, for a node that passes a request on and can't tell who the caller is.

@@ -192,6 +192,10 @@ impl StateMachine for Machine {
         }
     }
 
+    fn must_not_go_back(&self) -> bool {
+        matches!(self, Machine::Catalog(catalog) if catalog.must_not_go_back())
+    }
+
     fn has_readers(&self) -> bool {
         match self {
             Machine::Partition(partition) => partition.has_readers(),

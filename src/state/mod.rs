@@ -3,6 +3,7 @@
 //! Pure: a command and the state give the new state and a result, the same on every replica. A new state machine gets a
 //! folder beside `partition`, `catalog` and `keys`, and a variant in [`Machine`].
 
+pub mod access;
 pub mod catalog;
 pub mod codec;
 pub mod consumers;

@@ -13,12 +13,12 @@ pub use lock::{Campaign, Lock, LockOptions};
 pub use transaction::{Condition, Is, Operation, Outcome, Transacted, Transaction};
 pub use watch::{KeyEvent, KeyWatch};
 
+use super::channel::Channel;
 use super::{Client, ClientError, Repeat};
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::etcd::etcdserverpb::{kv_client::KvClient, DeleteRangeRequest, RangeRequest};
 use crate::common::wire::etcd::mvccpb;
 use bytes::Bytes;
-use tonic::transport::Channel;
 
 /// Largest answer, in bytes: all keys may be asked for at once, with what they were before.
 const ANSWER_BYTES_MAX: usize = 16 * REQUEST_BYTES_MAX;

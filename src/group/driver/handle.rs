@@ -112,6 +112,8 @@ pub struct GroupView<V> {
     pub term: Term,
     /// The last entry that is applied here.
     pub applied: LogIndex,
+    /// A restart applies the log at least so far.
+    pub durable_commit: LogIndex,
     /// The first offset that can be read here.
     pub start: Offset,
     /// The first absent offset, as applied here.

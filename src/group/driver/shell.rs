@@ -217,6 +217,7 @@ impl<S: StateMachine> Shell for LoopShell<S> {
             leader: replica.leader(),
             term: replica.term(),
             applied: replica.applied_index(),
+            durable_commit: crate::common::ids::LogIndex(replica.durable_commit()),
             start: hosted.start(),
             tail: hosted.segments.tail(),
             chain: replica.chain(),

@@ -33,6 +33,7 @@ impl Duties {
         let (router, log) = (reconciler.router.clone(), reconciler.log.clone());
         Duties(vec![
             tokio::spawn(reconciler.run(elected)),
+            tokio::spawn(service.clone().follow_access()),
             tokio::spawn(Moves::new(router.clone(), log.clone()).run()),
             tokio::spawn(Leaders { router: router.clone(), log: log.clone() }.run()),
             tokio::spawn(Leases { router: router.clone(), log: log.clone() }.run()),

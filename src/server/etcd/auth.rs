@@ -1,100 +1,232 @@
-//! Users and roles: what a server answers whose authentication is off. There are none, and none can be made.
+//! Users and roles: etcd's view of the catalog's.
+//!
+//! A role's permissions are the rights that allow it keys. Denials, and rights of users themselves, count too, but etcd has no
+//! words for them. `AuthEnable` and `AuthDisable` switch the rights on keys alone.
 
-use super::errors::{AUTH_NOT_ENABLED, NO_ROOT, ROLE_NOT_FOUND, USER_NOT_FOUND};
-use super::{header, EtcdService};
+use super::errors::{to_status, EtcdError, ROLE_NOT_FOUND, USER_EMPTY, USER_NOT_FOUND};
+use super::EtcdService;
+use crate::common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
+use crate::common::wire::etcd::authpb::{self, permission::Type};
 use crate::common::wire::etcd::etcdserverpb::{auth_server::Auth, *};
-use tonic::{Request, Response, Status};
+use crate::server::service::{Cause, ServiceError};
+use crate::state::access::Access;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tonic::{Code, Request, Response, Status};
 
 type Answer<T> = Result<Response<T>, Status>;
 
-fn none_yet() -> Status {
-    Status::unimplemented("Balsa has no users and roles yet: whoever reaches a node may do everything")
-}
+const NOT_ENABLED: EtcdError = EtcdError(Code::FailedPrecondition, "authentication is not enabled");
+const NO_ROOT: EtcdError = EtcdError(Code::FailedPrecondition, "root user does not exist");
+const NO_ROOT_ROLE: EtcdError = EtcdError(Code::FailedPrecondition, "root user does not have root role");
+const ROLE_EMPTY: EtcdError = EtcdError(Code::InvalidArgument, "role name is empty");
+const NO_PERMISSION: EtcdError = EtcdError(Code::InvalidArgument, "permission not given");
 
 #[tonic::async_trait]
 impl Auth for EtcdService {
     async fn auth_enable(&self, _: Request<AuthEnableRequest>) -> Answer<AuthEnableResponse> {
-        Err(NO_ROOT.into())
+        let access = self.access(Operation::Alter).await?;
+        // As in etcd. A caller that has a name already shows by that which user it will go on with.
+        if self.service.user().is_none() && !access.users().get(ROOT).ok_or(NO_ROOT)?.roles.contains(ROOT) {
+            return Err(NO_ROOT_ROLE.into());
+        }
+        Ok(Response::new(AuthEnableResponse { header: self.change([AccessChange::SwitchKeys(true)]).await? }))
     }
 
     async fn auth_disable(&self, _: Request<AuthDisableRequest>) -> Answer<AuthDisableResponse> {
-        Ok(Response::new(AuthDisableResponse { header: self.auth_header().await? }))
+        let header = match self.access(Operation::Alter).await?.is_on_for(Kind::Keys) {
+            true => self.change([AccessChange::SwitchKeys(false)]).await?,
+            false => self.auth_header(),
+        };
+        Ok(Response::new(AuthDisableResponse { header }))
     }
 
     async fn auth_status(&self, _: Request<AuthStatusRequest>) -> Answer<AuthStatusResponse> {
-        let header = self.auth_header().await?;
-        Ok(Response::new(AuthStatusResponse { header, enabled: false, auth_revision: 1 }))
+        let (enabled, auth_revision) =
+            (self.service.rights_are_on(Kind::Keys), self.service.access_revision().0.max(1));
+        Ok(Response::new(AuthStatusResponse { header: self.auth_header(), enabled, auth_revision }))
     }
 
-    async fn authenticate(&self, _: Request<AuthenticateRequest>) -> Answer<AuthenticateResponse> {
-        Err(AUTH_NOT_ENABLED.into())
+    async fn authenticate(&self, request: Request<AuthenticateRequest>) -> Answer<AuthenticateResponse> {
+        let AuthenticateRequest { name, password } = request.into_inner();
+        // A right password gets its token before rights are on, so that its client goes on working when they are.
+        let user = self.service.log_in(&name, password.as_bytes()).await;
+        match user.and_then(|user| user.issue_token(None)) {
+            Ok((token, _)) => Ok(Response::new(AuthenticateResponse { header: self.auth_header(), token })),
+            Err(error) if self.service.rights_are_on(Kind::Keys) => Err(to_status(error)),
+            Err(_) => Err(NOT_ENABLED.into()),
+        }
     }
 
-    async fn user_add(&self, _: Request<AuthUserAddRequest>) -> Answer<AuthUserAddResponse> {
-        Err(none_yet())
+    async fn user_add(&self, request: Request<AuthUserAddRequest>) -> Answer<AuthUserAddResponse> {
+        let AuthUserAddRequest { name, password, options, hashed_password } = request.into_inner();
+        if name.is_empty() {
+            return Err(USER_EMPTY.into());
+        }
+        let mut changes = vec![AccessChange::AddUser(name.as_str().into())];
+        let has_password = !(password.is_empty() && hashed_password.is_empty());
+        if has_password && !options.is_some_and(|options| options.no_password) {
+            changes.extend(self.new_password(name, password).await?);
+        }
+        Ok(Response::new(AuthUserAddResponse { header: self.change(changes).await? }))
     }
 
-    async fn user_get(&self, _: Request<AuthUserGetRequest>) -> Answer<AuthUserGetResponse> {
-        Err(USER_NOT_FOUND.into())
+    async fn user_get(&self, request: Request<AuthUserGetRequest>) -> Answer<AuthUserGetResponse> {
+        let access = self.service.describe_access().await.map_err(to_status)?;
+        let user = access.users().get(&*request.get_ref().name).ok_or_else(|| self.not_found(USER_NOT_FOUND))?;
+        let roles = user.roles.iter().map(ToString::to_string).collect();
+        Ok(Response::new(AuthUserGetResponse { header: self.auth_header(), roles }))
     }
 
     async fn user_list(&self, _: Request<AuthUserListRequest>) -> Answer<AuthUserListResponse> {
-        Ok(Response::new(AuthUserListResponse { header: self.auth_header().await?, users: Vec::new() }))
+        let users = self.access(Operation::Describe).await?.users().keys().map(ToString::to_string).collect();
+        Ok(Response::new(AuthUserListResponse { header: self.auth_header(), users }))
     }
 
-    async fn user_delete(&self, _: Request<AuthUserDeleteRequest>) -> Answer<AuthUserDeleteResponse> {
-        Err(USER_NOT_FOUND.into())
+    async fn user_delete(&self, request: Request<AuthUserDeleteRequest>) -> Answer<AuthUserDeleteResponse> {
+        let header = self.change([AccessChange::RemoveUser(request.into_inner().name.into())]).await?;
+        Ok(Response::new(AuthUserDeleteResponse { header }))
     }
 
     async fn user_change_password(
         &self,
-        _: Request<AuthUserChangePasswordRequest>,
+        request: Request<AuthUserChangePasswordRequest>,
     ) -> Answer<AuthUserChangePasswordResponse> {
-        Err(USER_NOT_FOUND.into())
+        let AuthUserChangePasswordRequest { name, password, .. } = request.into_inner();
+        self.access(Operation::Alter).await?.users().get(&*name).ok_or(USER_NOT_FOUND)?;
+        let header = self.change(self.new_password(name, password).await?).await?;
+        Ok(Response::new(AuthUserChangePasswordResponse { header }))
     }
 
-    async fn user_grant_role(&self, _: Request<AuthUserGrantRoleRequest>) -> Answer<AuthUserGrantRoleResponse> {
-        Err(USER_NOT_FOUND.into())
+    async fn user_grant_role(&self, request: Request<AuthUserGrantRoleRequest>) -> Answer<AuthUserGrantRoleResponse> {
+        let AuthUserGrantRoleRequest { user, role } = request.into_inner();
+        let header = self.change([AccessChange::Assign { user: user.into(), role: role.into() }]).await?;
+        Ok(Response::new(AuthUserGrantRoleResponse { header }))
     }
 
-    async fn user_revoke_role(&self, _: Request<AuthUserRevokeRoleRequest>) -> Answer<AuthUserRevokeRoleResponse> {
-        Err(USER_NOT_FOUND.into())
+    async fn user_revoke_role(
+        &self,
+        request: Request<AuthUserRevokeRoleRequest>,
+    ) -> Answer<AuthUserRevokeRoleResponse> {
+        let AuthUserRevokeRoleRequest { name, role } = request.into_inner();
+        let header = self.change([AccessChange::Unassign { user: name.into(), role: role.into() }]).await?;
+        Ok(Response::new(AuthUserRevokeRoleResponse { header }))
     }
 
-    async fn role_add(&self, _: Request<AuthRoleAddRequest>) -> Answer<AuthRoleAddResponse> {
-        Err(none_yet())
+    async fn role_add(&self, request: Request<AuthRoleAddRequest>) -> Answer<AuthRoleAddResponse> {
+        let role = Some(request.into_inner().name).filter(|name| !name.is_empty()).ok_or(ROLE_EMPTY)?;
+        Ok(Response::new(AuthRoleAddResponse { header: self.change([AccessChange::AddRole(role.into())]).await? }))
     }
 
-    async fn role_get(&self, _: Request<AuthRoleGetRequest>) -> Answer<AuthRoleGetResponse> {
-        Err(ROLE_NOT_FOUND.into())
+    async fn role_get(&self, request: Request<AuthRoleGetRequest>) -> Answer<AuthRoleGetResponse> {
+        let access = self.service.describe_access().await.map_err(to_status)?;
+        let role = access.roles().get(&*request.get_ref().role).ok_or_else(|| self.not_found(ROLE_NOT_FOUND))?;
+        let mut types = BTreeMap::new();
+        for Right { permission, .. } in rights_of(&access, role) {
+            let alone = if permission.operation == Operation::Read { Type::Read } else { Type::Write };
+            types.entry(permission.names.to_range()).and_modify(|both| *both = Type::Readwrite).or_insert(alone);
+        }
+        if &**role == ROOT {
+            types = [((bytes::Bytes::new(), Names::ALL.to_range().1), Type::Readwrite)].into();
+        }
+        let to_wire = |((key, range_end), of): (_, Type)| authpb::Permission { perm_type: of as i32, key, range_end };
+        let perm = types.into_iter().map(to_wire).collect();
+        Ok(Response::new(AuthRoleGetResponse { header: self.auth_header(), perm }))
     }
 
     async fn role_list(&self, _: Request<AuthRoleListRequest>) -> Answer<AuthRoleListResponse> {
-        Ok(Response::new(AuthRoleListResponse { header: self.auth_header().await?, roles: Vec::new() }))
+        let roles = self.access(Operation::Describe).await?.roles().iter().map(ToString::to_string).collect();
+        Ok(Response::new(AuthRoleListResponse { header: self.auth_header(), roles }))
     }
 
-    async fn role_delete(&self, _: Request<AuthRoleDeleteRequest>) -> Answer<AuthRoleDeleteResponse> {
-        Err(ROLE_NOT_FOUND.into())
+    async fn role_delete(&self, request: Request<AuthRoleDeleteRequest>) -> Answer<AuthRoleDeleteResponse> {
+        let header = self.change([AccessChange::RemoveRole(request.into_inner().role.into())]).await?;
+        Ok(Response::new(AuthRoleDeleteResponse { header }))
     }
 
+    /// Takes the place of what the role had for the same range.
     async fn role_grant_permission(
         &self,
-        _: Request<AuthRoleGrantPermissionRequest>,
+        request: Request<AuthRoleGrantPermissionRequest>,
     ) -> Answer<AuthRoleGrantPermissionResponse> {
-        Err(ROLE_NOT_FOUND.into())
+        let AuthRoleGrantPermissionRequest { name, perm } = request.into_inner();
+        let wanted = perm.ok_or(NO_PERMISSION)?;
+        let names = Names::from_range(&wanted.key, &wanted.range_end);
+        let operations: &[Operation] = match wanted.perm_type() {
+            Type::Read => &[Operation::Read],
+            Type::Write => &[Operation::Write],
+            Type::Readwrite => &[Operation::Read, Operation::Write],
+        };
+        let mut changes = self.revocations(&name, &names).await?;
+        changes.extend(operations.iter().map(|operation| AccessChange::Grant(right(&name, *operation, &names))));
+        Ok(Response::new(AuthRoleGrantPermissionResponse { header: self.change(changes).await? }))
     }
 
     async fn role_revoke_permission(
         &self,
-        _: Request<AuthRoleRevokePermissionRequest>,
+        request: Request<AuthRoleRevokePermissionRequest>,
     ) -> Answer<AuthRoleRevokePermissionResponse> {
-        Err(ROLE_NOT_FOUND.into())
+        let AuthRoleRevokePermissionRequest { role, key, range_end } = request.into_inner();
+        let changes = self.revocations(&role, &Names::from_range(&key, &range_end)).await?;
+        if changes.is_empty() {
+            return Err(super::errors::NOT_GRANTED.into());
+        }
+        Ok(Response::new(AuthRoleRevokePermissionResponse { header: self.change(changes).await? }))
     }
 }
 
 impl EtcdService {
-    async fn auth_header(&self) -> Result<Option<ResponseHeader>, Status> {
-        let keys = self.keys().await?;
-        Ok(header(&keys, None, keys.local().revision()))
+    /// Logging in must work where the keys have no replica, or no majority.
+    fn auth_header(&self) -> Option<ResponseHeader> {
+        let (cluster_id, member_id) = (self.service.members().0, self.service.node().0.into());
+        let (revision, term) = self.service.keys_revision().unwrap_or((1, Default::default()));
+        Some(ResponseHeader { cluster_id, member_id, revision, raft_term: term.0 })
     }
+
+    async fn access(&self, operation: Operation) -> Result<Arc<Access>, Status> {
+        self.service.permit_administration(operation).map_err(to_status)?;
+        self.service.describe_access().await.map_err(to_status)
+    }
+
+    /// Only a caller that may see all users and roles learns which there are not.
+    fn not_found(&self, error: EtcdError) -> Status {
+        self.service.permit_administration(Operation::Describe).map_or_else(to_status, |()| error.into())
+    }
+
+    async fn change(&self, changes: impl Into<Vec<AccessChange>>) -> Result<Option<ResponseHeader>, Status> {
+        self.service.change_access(changes.into()).await.map_err(in_own_words)?;
+        Ok(self.auth_header())
+    }
+
+    async fn new_password(&self, user: String, password: String) -> Result<[AccessChange; 2], Status> {
+        self.service.permit_administration(Operation::Alter).map_err(to_status)?;
+        self.service.new_password(user, password).await.map_err(in_own_words)
+    }
+
+    /// The changes that take from a role what it has for exactly this range.
+    async fn revocations(&self, role: &str, names: &Names) -> Result<Vec<AccessChange>, Status> {
+        let access = self.access(Operation::Alter).await?;
+        let role = access.roles().get(role).ok_or(ROLE_NOT_FOUND)?;
+        let same = rights_of(&access, role).filter(|right| right.permission.names == *names);
+        Ok(same.cloned().map(AccessChange::Revoke).collect())
+    }
+}
+
+/// etcd has no error for what only Balsa asks for, and an operator needs to read it.
+fn in_own_words(error: ServiceError) -> Status {
+    match &error.cause {
+        Cause::Invalid(why) => Status::invalid_argument(why),
+        _ => to_status(error),
+    }
+}
+
+fn right(role: &str, operation: Operation, names: &Names) -> Right {
+    Right { subject: Subject::Role(role.into()), permission: Permission::keys(operation, names.clone()), denies: false }
+}
+
+fn rights_of<'a>(access: &'a Access, role: &Arc<str>) -> impl Iterator<Item = &'a Right> {
+    let subject = Subject::Role(role.clone());
+    access
+        .rights()
+        .filter(move |right| right.subject == subject && right.permission.kind == Kind::Keys && !right.denies)
 }

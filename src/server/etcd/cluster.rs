@@ -16,11 +16,12 @@ impl Cluster for EtcdService {
         if members.is_empty() {
             return Err(NO_LEADER.into());
         }
+        let scheme = if self.service.is_by_tls() { "https" } else { "http" };
         let members = members.into_iter().map(|member| Member {
             id: member.node.0.into(),
             name: format!("node-{}", member.node),
             peer_ur_ls: vec![format!("http://{}", member.peer_address)],
-            client_ur_ls: vec![format!("http://{}", member.client_address)],
+            client_ur_ls: vec![format!("{scheme}://{}", member.client_address)],
             is_learner: member.is_learner,
         });
         let header =

@@ -50,6 +50,7 @@ impl Election for EtcdService {
     async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
         let queue = Queue::new(&request.into_inner().name);
         let keys = self.keys().await?;
+        queue.permit(&keys).map_err(to_status)?;
         let newest = keys.newest().await.map_err(to_status)?;
         let first = queue.first(&newest, None).ok_or_else(|| refused("no leader"))?;
         Ok(Response::new(LeaderResponse { header: header(&keys, None, newest.revision()), kv: Some(first) }))
@@ -60,6 +61,7 @@ impl Election for EtcdService {
     async fn observe(&self, request: Request<LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
         let queue = Queue::new(&request.into_inner().name);
         let keys = self.keys().await?;
+        queue.permit(&keys).map_err(to_status)?;
         let newest = keys.newest().await.map_err(to_status)?;
         let last = queue.first(&newest, None);
         let due = last.iter().map(|first| (newest.revision(), first.clone())).collect();
@@ -109,6 +111,7 @@ impl Observing {
     async fn next(&mut self) -> Result<LeaderResponse, Status> {
         let mut view = self.keys.follow();
         loop {
+            self.queue.permit(&self.keys).map_err(to_status)?;
             if let Some((revision, leader)) = self.due.pop_front() {
                 return Ok(LeaderResponse { header: header(&self.keys, None, revision), kv: Some(leader) });
             }
@@ -120,6 +123,7 @@ impl Observing {
                 biased;
                 changed = view.changed() => changed.map_err(|_| Status::from(STOPPED))?,
                 () = self.keys.service().is_stopping() => return Err(STOPPED.into()),
+                _ = self.keys.service().refused(|| self.queue.permit(&self.keys)) => {}
             }
         }
     }

@@ -96,7 +96,7 @@ mod whole {
     /// It may have happened.
     const LOST: EtcdError = EtcdError(Code::Unavailable, "request timed out, possibly due to connection lost");
     /// Answered by every node.
-    const OF_ITSELF: [&str; 2] = ["/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/Status"];
+    const OF_ITSELF: [&str; 3] = ["/etcdserverpb.Auth/", "/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/Status"];
     /// What clients send who want no answer from a node that knows of no leader.
     const REQUIRE_LEADER: &str = "hasleader";
 

@@ -3,7 +3,8 @@
 use crate::common::metrics::Failure;
 use crate::common::results::{KeysRejection, Rejection};
 use crate::server::rpc::errors::in_other_words;
-use crate::server::service::{Cause, ServiceError};
+use crate::server::service::{Cause, ServiceError, Unproven};
+use crate::state::access::AccessFault;
 use tonic::{Code, Status};
 
 /// One of etcd's errors: a code and the text behind its usual beginning.
@@ -33,14 +34,43 @@ const TIMED_OUT: EtcdError = EtcdError(Code::Unavailable, "request timed out");
 const TOO_MANY_REQUESTS: EtcdError = EtcdError(Code::ResourceExhausted, "too many requests");
 const CORRUPT: EtcdError = EtcdError(Code::DataLoss, "corrupt cluster");
 const NOT_CAPABLE: EtcdError = EtcdError(Code::FailedPrecondition, "not capable");
-pub(super) const AUTH_NOT_ENABLED: EtcdError = EtcdError(Code::FailedPrecondition, "authentication is not enabled");
-pub(super) const NO_ROOT: EtcdError = EtcdError(Code::FailedPrecondition, "root user does not exist");
+pub(super) const USER_EMPTY: EtcdError = EtcdError(Code::InvalidArgument, "user name is empty");
+pub(super) const NOT_GRANTED: EtcdError = EtcdError(Code::FailedPrecondition, "permission is not granted to the role");
 pub(super) const USER_NOT_FOUND: EtcdError = EtcdError(Code::FailedPrecondition, "user name not found");
 pub(super) const ROLE_NOT_FOUND: EtcdError = EtcdError(Code::FailedPrecondition, "role name not found");
 
 impl From<EtcdError> for Status {
     fn from(EtcdError(code, text): EtcdError) -> Status {
         Status::new(code, EtcdError(code, text).text())
+    }
+}
+
+/// etcd's clients log in again after the first two.
+impl From<Unproven> for EtcdError {
+    fn from(why: Unproven) -> EtcdError {
+        match why {
+            Unproven::Anonymous => USER_EMPTY,
+            Unproven::BadToken | Unproven::Outdated => EtcdError(Code::Unauthenticated, "invalid auth token"),
+            Unproven::WrongPassword => {
+                EtcdError(Code::InvalidArgument, "authentication failed, invalid user ID or password")
+            }
+            Unproven::WithoutTls => EtcdError(Code::InvalidArgument, "passwords and tokens are taken within TLS alone"),
+        }
+    }
+}
+
+impl From<AccessFault> for EtcdError {
+    fn from(fault: AccessFault) -> EtcdError {
+        match fault {
+            AccessFault::UserExists => EtcdError(Code::FailedPrecondition, "user name already exists"),
+            AccessFault::NoSuchUser | AccessFault::NoSuchVerifier => USER_NOT_FOUND,
+            AccessFault::RoleExists => EtcdError(Code::FailedPrecondition, "role name already exists"),
+            AccessFault::NoSuchRole => ROLE_NOT_FOUND,
+            AccessFault::NotAssigned => EtcdError(Code::FailedPrecondition, "role is not granted to the user"),
+            AccessFault::NoSuchRight => NOT_GRANTED,
+            AccessFault::NoAdministrator => EtcdError(Code::InvalidArgument, "invalid auth management"),
+            AccessFault::Full => NO_SPACE,
+        }
     }
 }
 
@@ -63,6 +93,9 @@ pub(super) fn to_status(error: ServiceError) -> Status {
             KeysRejection::AnswerTooLarge => TOO_LARGE,
         },
         Cause::TooLarge { .. } => TOO_LARGE,
+        Cause::Denied { .. } => EtcdError(Code::PermissionDenied, "permission denied"),
+        Cause::Unauthenticated(why) => (*why).into(),
+        Cause::Access { fault, .. } => (*fault).into(),
         // Above all, the cluster has yet to come to the level of keys.
         Cause::Invalid(_) => NOT_CAPABLE,
         _ => match error.failure() {

@@ -2,6 +2,7 @@
 
 use super::errors::{is_lease_not_found, to_status, LEASE_TOO_LONG, STOPPED};
 use super::{header, EtcdService};
+use crate::common::access::Operation;
 use crate::common::wire::etcd::etcdserverpb::{
     lease_server::Lease, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
@@ -83,6 +84,9 @@ impl Lease for EtcdService {
             Err(error) => return Err(to_status(error)),
         };
         let known = keys.newest().await.map_err(to_status)?;
+        if with_keys {
+            self.service.permit_lease(Operation::Read, &known, id).map_err(to_status)?;
+        }
         let leased = if with_keys { known.keys_of(id).cloned().collect() } else { Vec::new() };
         Ok(Response::new(LeaseTimeToLiveResponse {
             header: header(&keys, None, known.revision()),
@@ -98,6 +102,7 @@ impl Lease for EtcdService {
         let keys = self.keys().await?;
         let known = keys.newest().await.map_err(to_status)?;
         let mut leases: Vec<(i64, &Held)> = known.leases().collect();
+        leases.retain(|(id, _)| self.service.may_use_lease(Operation::Read, &known, *id));
         leases.sort_by_key(|(_, lease)| (lease.renewed.0 + lease.seconds as u64 * 1_000, lease.renewal));
         let leases = leases.into_iter().map(|(id, _)| LeaseStatus { id }).collect();
         Ok(Response::new(LeaseLeasesResponse { header: header(&keys, None, known.revision()), leases }))

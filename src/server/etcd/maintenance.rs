@@ -2,6 +2,7 @@
 
 use super::errors::{to_status, BAD_TRANSFEREE, NOT_LEADER, NO_LEADER};
 use super::{header, EtcdService, VERSION};
+use crate::common::access::Operation;
 use crate::common::ids::NodeId;
 use crate::common::limits::KEYS_BYTES_MAX;
 use crate::common::wire::etcd::etcdserverpb::{
@@ -43,11 +44,13 @@ impl Maintenance for EtcdService {
 
     /// There is nothing to be defragmented.
     async fn defragment(&self, _: Request<DefragmentRequest>) -> Result<Response<DefragmentResponse>, Status> {
+        self.service.permit_all_keys(Operation::Write).map_err(to_status)?;
         self.keys().await?;
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 
     async fn hash(&self, _: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
+        self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
         let hash = newest.checksum(0).unwrap_or_default();
@@ -55,6 +58,7 @@ impl Maintenance for EtcdService {
     }
 
     async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
+        self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
         let revision = request.into_inner().revision;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
@@ -70,12 +74,14 @@ impl Maintenance for EtcdService {
     type SnapshotStream = BoxStream<'static, Result<SnapshotResponse, Status>>;
 
     async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+        self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
         Ok(Response::new(super::backup::stream(&keys, &newest)))
     }
 
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Result<Response<MoveLeaderResponse>, Status> {
+        self.service.permit_administration(Operation::Alter).map_err(to_status)?;
         let keys = self.keys().await?;
         if keys.leader() != Some(self.service.node()) {
             return Err(NOT_LEADER.into());

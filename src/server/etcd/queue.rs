@@ -5,6 +5,7 @@
 
 use super::errors::{is_lease_not_found, to_status, EtcdError, LEASE_NOT_FOUND, NO_LEADER, STOPPED};
 use super::watch::LEADERLESS;
+use crate::common::access::{behind, Operation};
 use crate::common::wire::etcd::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
     range_request::{SortOrder, SortTarget},
@@ -15,7 +16,7 @@ use crate::common::wire::etcd::etcdserverpb::{
 use crate::common::wire::etcd::mvccpb::KeyValue;
 use crate::planted;
 use crate::server::rpc::errors::in_other_words;
-use crate::server::service::KeysHere;
+use crate::server::service::{KeysHere, ServiceError};
 use crate::state::keys::Keys;
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -52,8 +53,18 @@ impl Queue {
         Queue { prefix: [name, b"/"].concat().into() }
     }
 
+    fn end(&self) -> Bytes {
+        behind(&self.prefix).expect("it ends with a slash")
+    }
+
+    /// A caller that stands in a queue, or looks at it, learns who else does.
+    pub fn permit(&self, keys: &KeysHere) -> Result<(), ServiceError> {
+        keys.service().permit_keys(Operation::Read, &self.prefix, &self.end())
+    }
+
     /// Takes a place, or the one that this lease has already.
     pub async fn enter(&self, keys: &KeysHere, lease: i64, value: &Bytes) -> Result<Ticket, Status> {
+        self.permit(keys).map_err(to_status)?;
         let lease = match lease {
             0 => {
                 let id = keys.service().new_lease_id();
@@ -94,6 +105,7 @@ impl Queue {
         let mut leaderless_since: Option<Instant> = None;
         loop {
             let known = keys.local();
+            self.permit(keys).map_err(to_status)?;
             if known.get(&place.key).is_none_or(|own| own.create_revision != place.revision) {
                 waiting.place = None;
                 return Err(LOST.into());
@@ -107,6 +119,7 @@ impl Queue {
                 biased;
                 changed = view.changed() => changed.err().map(|_| STOPPED),
                 () = keys.service().is_stopping() => Some(STOPPED),
+                _ = keys.service().refused(|| self.permit(keys)) => None,
                 () = tokio::time::sleep(LEADERLESS) => {
                     leaderless_since.filter(|since| since.elapsed() >= LEADERLESS).map(|_| NO_LEADER)
                 }
@@ -123,7 +136,7 @@ impl Queue {
         let by_name = planted!("queue-in-order-of-names");
         let request = RangeRequest {
             key: self.prefix.clone(),
-            range_end: behind(&self.prefix),
+            range_end: self.end(),
             revision: revision.unwrap_or(0),
             sort_target: if by_name { SortTarget::Key } else { SortTarget::Create } as i32,
             sort_order: SortOrder::Ascend as i32,
@@ -167,16 +180,4 @@ pub(super) async fn delete(keys: &KeysHere, key: Bytes) -> Result<TxnResponse, S
     let delete = Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() });
     let request = TxnRequest { success: vec![RequestOp { request: Some(delete) }], ..TxnRequest::default() };
     keys.transact(request).await.map_err(to_status)
-}
-
-/// The first key behind all that begin so.
-fn behind(prefix: &[u8]) -> Bytes {
-    let mut end = prefix.to_vec();
-    while let Some(last) = end.pop() {
-        if last < u8::MAX {
-            end.push(last + 1);
-            return end.into();
-        }
-    }
-    Bytes::from_static(&[0])
 }

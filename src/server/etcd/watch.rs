@@ -4,16 +4,17 @@
 //! then on comes from the [`feed`](super::feed); what was changed before, the stream reads by itself. A client that does
 //! not listen holds up its own stream, which goes on from there later; what is compacted meanwhile it is told of.
 
-use super::errors::{COMPACTED, NO_LEADER, STOPPED};
+use super::errors::{to_status, COMPACTED, NO_LEADER, STOPPED};
 use super::feed::{Feed, News, Subscription};
 use super::{header, EtcdService};
+use crate::common::access::Operation;
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::etcd::etcdserverpb::{
     watch_create_request::FilterType, watch_request::RequestUnion, watch_server::Watch, ResponseHeader,
     WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use crate::common::wire::etcd::mvccpb::{event::EventType, Event, KeyValue};
-use crate::server::service::KeysHere;
+use crate::server::service::{Cause, KeysHere, ServiceError};
 use crate::state::keys::store::is_deletion;
 use crate::state::keys::{Change, KeyRange, Keys};
 use crate::{planted, reached};
@@ -45,6 +46,8 @@ const REQUIRE_LEADER: (&str, &str) = ("hasleader", "true");
 /// One watch.
 struct Watcher {
     range: KeyRange,
+    /// As the request had it.
+    range_end: Bytes,
     /// The first revision that it may not have been told; those that are news it will be.
     next: i64,
     without_puts: bool,
@@ -91,7 +94,7 @@ impl Watch for EtcdService {
 
 impl Watching {
     async fn run(mut self, mut requests: Streaming<WatchRequest>) {
-        let mut view = self.keys.follow();
+        let (mut view, mut rights) = (self.keys.follow(), self.keys.service().access_changes());
         let mut progress = Instant::now() + PROGRESS_EVERY;
         let mut leaderless_since: Option<Instant> = None;
         let mut asks = true;
@@ -111,6 +114,7 @@ impl Watching {
                 },
                 () = self.answers.closed() => Err(Ended),
                 () = self.keys.service().is_stopping() => self.end(STOPPED.into()).await,
+                _ = rights.changed() => self.judge_all().await,
                 news = self.feed.news.recv() => match news {
                     Some(news) => self.tell(&news).await,
                     None => self.read_missed().await.map(drop),
@@ -192,7 +196,10 @@ impl Watching {
             request if self.watchers.contains_key(&request.watch_id) && request.watch_id != 0 => {
                 Some("mvcc: duplicate watch ID provided on the WatchStream".to_owned())
             }
-            _ => None,
+            _ => match self.keys.service().permit_keys(Operation::Read, &first, &request.range_end) {
+                Ok(()) => None,
+                Err(refused) => Some(self.cancel_reason(refused).await?),
+            },
         };
         if let Some(cancel_reason) = refused {
             let about = self.about(NONE, &self.keys.local());
@@ -212,6 +219,7 @@ impl Watching {
         let filters = |filter: FilterType| request.filters.contains(&(filter as i32));
         let watcher = Watcher {
             range,
+            range_end: request.range_end.clone(),
             next: if request.start_revision == 0 { keys.revision() + 1 } else { request.start_revision },
             without_puts: filters(FilterType::Noput),
             without_deletions: filters(FilterType::Nodelete),
@@ -223,6 +231,34 @@ impl Watching {
         self.watchers.insert(id, watcher);
         self.send(WatchResponse { created: true, ..self.about(id, &keys) }).await?;
         self.tell_watch(id, &keys, None).await
+    }
+
+    /// Whether a watch still has its right. Otherwise it is cancelled.
+    async fn judge(&mut self, id: i64) -> Result<bool, Ended> {
+        let Some(watcher) = self.watchers.get(&id).filter(|_| !planted!("watch-outlives-its-right")) else {
+            return Ok(true);
+        };
+        let permitted = self.keys.service().permit_keys(Operation::Read, &watcher.range.start, &watcher.range_end);
+        let Err(refused) = permitted else { return Ok(true) };
+        self.forget(id);
+        let (cancel_reason, about) = (self.cancel_reason(refused).await?, self.about(id, &self.keys.local()));
+        self.send(WatchResponse { canceled: true, cancel_reason, ..about }).await.map(|()| false)
+    }
+
+    async fn judge_all(&mut self) -> Result<(), Ended> {
+        for id in self.watchers.keys().copied().collect::<Vec<i64>>() {
+            self.judge(id).await?;
+        }
+        Ok(())
+    }
+
+    /// A refusal as etcd words it. A stream without a user ends instead: its client opens another with a new token.
+    async fn cancel_reason(&self, refused: ServiceError) -> Result<String, Ended> {
+        let (has_user, status) = (matches!(refused.cause, Cause::Denied { .. }), to_status(refused));
+        if !has_user {
+            self.end(Status::unavailable(status.message())).await?;
+        }
+        Ok(format!("rpc error: code = PermissionDenied desc = {}", status.message()))
     }
 
     async fn tell(&mut self, news: &News) -> Result<(), Ended> {
@@ -274,6 +310,9 @@ impl Watching {
     /// Tells a watch of changes that came as news, or of all that it has not been told.
     async fn tell_watch(&mut self, id: i64, keys: &Keys, news: Option<&[Change]>) -> Result<(), Ended> {
         while let Some(answer) = self.next_answer(id, keys, news) {
+            if !self.judge(id).await? {
+                break;
+            }
             let in_fragments = self.watchers.get(&id).is_some_and(|watcher| watcher.in_fragments);
             for part in parts(answer, in_fragments) {
                 self.send(part).await?;

@@ -2,6 +2,7 @@
 
 use super::{encode, GrpcService};
 use crate::client::{CatalogChange, ClusterStatus, NodeState, NodeStatus, PartitionStatus};
+use crate::common::access::Operation;
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, Revision};
 use crate::common::telemetry::chain;
 use crate::common::wire::{self, cluster_client::ClusterClient};
@@ -22,6 +23,9 @@ impl wire::cluster_server::Cluster for GrpcService {
 
     async fn status(&self, request: Request<wire::StatusRequest>) -> Result<Response<wire::StatusResponse>, Status> {
         let wire::StatusRequest { local_only, nodes_only } = request.into_inner();
+        if !nodes_only {
+            self.service.permit_cluster(Operation::Describe)?;
+        }
         let found = match local_only {
             true => self.service.status_here(nodes_only).await,
             false => self.service.status(nodes_only, |hop| status_there(hop, nodes_only)).await,
@@ -46,7 +50,7 @@ impl wire::cluster_server::Cluster for GrpcService {
         request: Request<wire::TransferLeaderRequest>,
     ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
         let wire::TransferLeaderRequest { topic, partition, to_node } = request.into_inner();
-        let target = self.service.target(&topic, partition).await?;
+        let target = self.service.target_in_cluster(Operation::Alter, &topic, partition).await?;
         self.service.transfer_leader(&target, NodeId(to_node)).await?;
         Ok(Response::new(wire::TransferLeaderResponse {}))
     }
@@ -56,7 +60,7 @@ impl wire::cluster_server::Cluster for GrpcService {
         let wire::VerifyRequest { topic, partition, after_index, through_index, .. } = request;
         let group = match topic.is_empty() {
             true => GroupId::CATALOG,
-            false => self.service.target(&topic, partition).await?.group(),
+            false => self.service.target_in_cluster(Operation::Describe, &topic, partition).await?.group(),
         };
         let known = Digest::from_slice(&request.after_hash).map(|chain| (Offset(request.after_tail), chain));
         // No log is that long; the entry behind it must have an index.

@@ -1,6 +1,7 @@
 //! The service for groups of consumers. One node coordinates them, to which the others pass requests on, once.
 
 use super::GrpcService;
+use crate::common::access::Operation;
 use crate::common::ids::Offset;
 use crate::common::wire::{self, consumers_client::ConsumersClient};
 use crate::server::hop::{is_passed_on, Hop};
@@ -71,7 +72,7 @@ impl wire::consumers_server::Consumers for GrpcService {
     ) -> Result<Response<wire::SetPositionsResponse>, Status> {
         check_name(&request.get_ref().name).map_err(refused)?;
         for position in &request.get_ref().positions {
-            self.service.target(&position.topic, position.partition).await?;
+            self.service.target_for(Operation::Read, &position.topic, position.partition).await?;
         }
         if let Some(hop) = self.coordinator(&request).await? {
             return hop

@@ -3,8 +3,9 @@
 use super::GrpcService;
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::{
-    cluster_server::ClusterServer, consumers_server::ConsumersServer, log_server::LogServer, nodes_server::NodesServer,
-    producers_server::ProducersServer, records_server::RecordsServer, topics_server::TopicsServer,
+    access_server::AccessServer, cluster_server::ClusterServer, consumers_server::ConsumersServer,
+    log_server::LogServer, nodes_server::NodesServer, producers_server::ProducersServer, records_server::RecordsServer,
+    topics_server::TopicsServer,
 };
 use crate::server::arrival::Port;
 use crate::server::rpc::transport::{self, Answer, Failure, Others, Request, Routes};
@@ -16,7 +17,8 @@ use tonic::Status;
 
 /// The services that [`routes`] adds.
 #[cfg(not(madsim))]
-pub const SERVICES: [&str; 7] = [
+pub const SERVICES: [&str; 8] = [
+    <AccessServer<GrpcService> as NamedService>::NAME,
     <TopicsServer<GrpcService> as NamedService>::NAME,
     <LogServer<GrpcService> as NamedService>::NAME,
     <RecordsServer<GrpcService> as NamedService>::NAME,
@@ -42,6 +44,7 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
         .add_service(guarded!(ClusterServer))
         .add_service(guarded!(NodesServer))
         .add_service(guarded!(ConsumersServer))
+        .add_service(guarded!(AccessServer))
 }
 
 #[derive(Clone)]

@@ -2,6 +2,7 @@
 
 use super::{encode, GrpcService};
 use crate::client::ReadFrom;
+use crate::common::access::{Kind, Operation};
 use crate::common::ids::{Offset, TimestampMs};
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::{self, log_client::LogClient};
@@ -66,6 +67,7 @@ impl wire::log_server::Log for GrpcService {
                 Ok(Response::new(ReceiverStream::new(answers).map(read_response).boxed()))
             }
             Some(hop) => {
+                let (service, topic) = (self.service.clone(), asked.topic.clone());
                 let answers = hop
                     .call(request.into_inner(), |channel, asked| async move { log_of(channel).read(asked).await })
                     .await??
@@ -74,6 +76,11 @@ impl wire::log_server::Log for GrpcService {
                 let answers = stream::try_unfold((hop, answers), |(hop, mut answers)| async move {
                     let answer = hop.next(answers.message()).await??;
                     Ok(answer.map(|answer| (answer, (hop, answers))))
+                });
+                // The host may be cut off from the catalog, and not hear that the right is gone.
+                let answers = answers.map(move |answer| {
+                    service.permit(Operation::Read, Kind::Topic, &topic)?;
+                    answer
                 });
                 Ok(Response::new(answers.boxed()))
             }

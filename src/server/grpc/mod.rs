@@ -4,6 +4,7 @@
 //! request (`entrance`). A request that another node has to answer goes there as it came, and the answer comes back as it
 //! is: the service would take each apart to put it together again.
 
+mod access;
 mod cluster;
 mod consumers;
 mod encode;

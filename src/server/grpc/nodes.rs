@@ -2,6 +2,7 @@
 
 use super::GrpcService;
 use crate::client::{JoinRequest, Layout, NodeEntry, NodeMark, NodeState, PlannedMove, PlannedMoves};
+use crate::common::access::Operation;
 use crate::common::ids::{Incarnation, NodeId};
 use crate::common::wire;
 use crate::server::service::{Cause, ServiceError};
@@ -33,7 +34,7 @@ impl wire::nodes_server::Nodes for GrpcService {
         &self,
         _: Request<wire::ListNodesRequest>,
     ) -> Result<Response<wire::ListNodesResponse>, Status> {
-        let Layout { nodes, moves, moving } = self.service.layout().await;
+        let Layout { nodes, moves, moving } = self.service.layout().await?;
         let (nodes, moves) = (nodes.into_iter().map(entry).collect(), moves.into_iter().map(planned_move).collect());
         Ok(Response::new(wire::ListNodesResponse { nodes, moves, moving }))
     }
@@ -51,7 +52,7 @@ impl wire::nodes_server::Nodes for GrpcService {
         request: Request<wire::MovePartitionRequest>,
     ) -> Result<Response<wire::PlannedMoves>, Status> {
         let wire::MovePartitionRequest { topic, partition, to, dry_run } = request.into_inner();
-        let target = self.service.target(&topic, partition).await?;
+        let target = self.service.target_in_cluster(Operation::Alter, &topic, partition).await?;
         let to: Vec<NodeId> = to.into_iter().map(NodeId).collect();
         Ok(Response::new(planned(self.service.move_partition(&target, &to, dry_run).await?)))
     }

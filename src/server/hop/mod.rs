@@ -9,6 +9,7 @@
 //!
 //! Where a request belongs is not decided here: the router knows.
 
+mod access;
 mod command;
 #[cfg(not(madsim))]
 mod whole;

@@ -4,6 +4,7 @@
 //! refused: without them librdkafka takes it that compressed batches are unknown here, and sends plain ones.
 
 use super::messages::ApiVersion;
+use crate::server::service::table;
 
 /// A kind of request.
 pub struct Api {
@@ -16,6 +17,7 @@ pub struct Api {
 const NEVER: i16 = i16::MAX;
 
 const fn api(key: i16, from: i16, to: i16, flexible_from: i16) -> Api {
+    assert!(table::row_of(NAMES[key as usize]).is_some(), "a request has no row in the table of rights");
     Api { key, versions: from..=to, flexible_from }
 }
 
@@ -32,19 +34,26 @@ pub const LEAVE_GROUP: i16 = 13;
 pub const SYNC_GROUP: i16 = 14;
 pub const DESCRIBE_GROUPS: i16 = 15;
 pub const LIST_GROUPS: i16 = 16;
+pub const SASL_HANDSHAKE: i16 = 17;
 pub const API_VERSIONS: i16 = 18;
 pub const CREATE_TOPICS: i16 = 19;
 pub const DELETE_TOPICS: i16 = 20;
 pub const DELETE_RECORDS: i16 = 21;
 pub const INIT_PRODUCER_ID: i16 = 22;
 pub const OFFSET_FOR_LEADER_EPOCH: i16 = 23;
+pub const DESCRIBE_ACLS: i16 = 29;
+pub const CREATE_ACLS: i16 = 30;
+pub const DELETE_ACLS: i16 = 31;
 pub const DESCRIBE_CONFIGS: i16 = 32;
 pub const ALTER_CONFIGS: i16 = 33;
 pub const DESCRIBE_LOG_DIRS: i16 = 35;
+pub const SASL_AUTHENTICATE: i16 = 36;
 pub const CREATE_PARTITIONS: i16 = 37;
 pub const DELETE_GROUPS: i16 = 42;
 pub const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 pub const OFFSET_DELETE: i16 = 47;
+pub const DESCRIBE_USER_SCRAM_CREDENTIALS: i16 = 50;
+pub const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
 pub const DESCRIBE_CLUSTER: i16 = 60;
 
 /// What the node does that coordinates consumers.
@@ -62,7 +71,7 @@ pub const OF_CONSUMERS: [i16; 10] = [
 ];
 
 /// All that is served, by key.
-pub const SERVED: [Api; 27] = [
+pub const SERVED: [Api; 34] = [
     api(PRODUCE, 0, 9, 9),
     api(FETCH, 4, 12, 12),
     api(LIST_OFFSETS, 1, 6, 6),
@@ -76,39 +85,50 @@ pub const SERVED: [Api; 27] = [
     api(SYNC_GROUP, 0, 5, 4),
     api(DESCRIBE_GROUPS, 0, 6, 5),
     api(LIST_GROUPS, 0, 4, 3),
+    api(SASL_HANDSHAKE, 0, 1, NEVER),
     api(API_VERSIONS, 0, 4, 3),
     api(CREATE_TOPICS, 2, 7, 5),
     api(DELETE_TOPICS, 1, 6, 4),
     api(DELETE_RECORDS, 0, 2, 2),
     api(INIT_PRODUCER_ID, 0, 4, 2),
     api(OFFSET_FOR_LEADER_EPOCH, 2, 4, 4),
+    api(DESCRIBE_ACLS, 0, 3, 2),
+    api(CREATE_ACLS, 0, 3, 2),
+    api(DELETE_ACLS, 0, 3, 2),
     api(DESCRIBE_CONFIGS, 1, 4, 4),
     api(ALTER_CONFIGS, 0, 2, 2),
     api(DESCRIBE_LOG_DIRS, 1, 4, 2),
+    api(SASL_AUTHENTICATE, 0, 2, 2),
     api(CREATE_PARTITIONS, 0, 3, 2),
     api(DELETE_GROUPS, 0, 2, 2),
     api(INCREMENTAL_ALTER_CONFIGS, 0, 1, 1),
     api(OFFSET_DELETE, 0, 0, NEVER),
+    api(DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0, 0),
+    api(ALTER_USER_SCRAM_CREDENTIALS, 0, 0, 0),
     api(DESCRIBE_CLUSTER, 0, 1, 0),
 ];
 
 /// What Kafka calls its requests, by key: whoever is told of one that is not served looks for that name.
-const NAMES: &str = "\
-    Produce Fetch ListOffsets Metadata LeaderAndIsr StopReplica UpdateMetadata ControlledShutdown OffsetCommit
-    OffsetFetch FindCoordinator JoinGroup Heartbeat LeaveGroup SyncGroup DescribeGroups ListGroups SaslHandshake
-    ApiVersions CreateTopics DeleteTopics DeleteRecords InitProducerId OffsetForLeaderEpoch AddPartitionsToTxn
-    AddOffsetsToTxn EndTxn WriteTxnMarkers TxnOffsetCommit DescribeAcls CreateAcls DeleteAcls DescribeConfigs
-    AlterConfigs AlterReplicaLogDirs DescribeLogDirs SaslAuthenticate CreatePartitions CreateDelegationToken
-    RenewDelegationToken ExpireDelegationToken DescribeDelegationToken DeleteGroups ElectLeaders
-    IncrementalAlterConfigs AlterPartitionReassignments ListPartitionReassignments OffsetDelete DescribeClientQuotas
-    AlterClientQuotas DescribeUserScramCredentials AlterUserScramCredentials Vote BeginQuorumEpoch EndQuorumEpoch
-    DescribeQuorum AlterPartition UpdateFeatures Envelope FetchSnapshot DescribeCluster DescribeProducers
-    BrokerRegistration BrokerHeartbeat UnregisterBroker DescribeTransactions ListTransactions AllocateProducerIds
-    ConsumerGroupHeartbeat ConsumerGroupDescribe";
+#[rustfmt::skip]
+const NAMES: &[&str] = &[
+    "Produce", "Fetch", "ListOffsets", "Metadata", "LeaderAndIsr", "StopReplica", "UpdateMetadata",
+    "ControlledShutdown", "OffsetCommit", "OffsetFetch", "FindCoordinator", "JoinGroup", "Heartbeat", "LeaveGroup",
+    "SyncGroup", "DescribeGroups", "ListGroups", "SaslHandshake", "ApiVersions", "CreateTopics", "DeleteTopics",
+    "DeleteRecords", "InitProducerId", "OffsetForLeaderEpoch", "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn",
+    "WriteTxnMarkers", "TxnOffsetCommit", "DescribeAcls", "CreateAcls", "DeleteAcls", "DescribeConfigs", "AlterConfigs",
+    "AlterReplicaLogDirs", "DescribeLogDirs", "SaslAuthenticate", "CreatePartitions", "CreateDelegationToken",
+    "RenewDelegationToken", "ExpireDelegationToken", "DescribeDelegationToken", "DeleteGroups", "ElectLeaders",
+    "IncrementalAlterConfigs", "AlterPartitionReassignments", "ListPartitionReassignments", "OffsetDelete",
+    "DescribeClientQuotas", "AlterClientQuotas", "DescribeUserScramCredentials", "AlterUserScramCredentials", "Vote",
+    "BeginQuorumEpoch", "EndQuorumEpoch", "DescribeQuorum", "AlterPartition", "UpdateFeatures", "Envelope",
+    "FetchSnapshot", "DescribeCluster", "DescribeProducers", "BrokerRegistration", "BrokerHeartbeat",
+    "UnregisterBroker", "DescribeTransactions", "ListTransactions", "AllocateProducerIds", "ConsumerGroupHeartbeat",
+    "ConsumerGroupDescribe",
+];
 
 /// A request as people know it.
 pub fn name(key: i16) -> String {
-    let known = usize::try_from(key).ok().and_then(|key| NAMES.split_whitespace().nth(key));
+    let known = usize::try_from(key).ok().and_then(|key| NAMES.get(key).copied());
     known.map_or_else(|| format!("request {key}"), str::to_owned)
 }
 

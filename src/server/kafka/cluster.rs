@@ -6,6 +6,7 @@ use super::errors::{self, code_of, COORDINATOR_NOT_AVAILABLE, LEADER_NOT_AVAILAB
 use super::messages::*;
 use super::{dialled, number, Handlers};
 use crate::client::{Partition, Topic};
+use crate::common::access::{Kind, Operation};
 use crate::common::ids::NodeId;
 use crate::server::service::{Cause, ServiceError};
 
@@ -33,7 +34,7 @@ impl Handlers {
             None => true,
             Some(topics) => topics.is_empty() && header.version == 0,
         };
-        let topics = match (wants_all, request.topics) {
+        let mut topics: Vec<MetadataTopic> = match (wants_all, request.topics) {
             // Without a majority: those that this node knows. A client takes a topic that is missing for gone.
             (true, _) | (_, None) => {
                 let topics = self.service.topics().await.unwrap_or_else(|_| self.service.topics_known());
@@ -47,6 +48,11 @@ impl Handlers {
                 told
             }
         };
+        for topic in topics.iter_mut().filter(|topic| topic.error_code == NONE) {
+            let (is_asked, name) =
+                (request.include_topic_authorized_operations, topic.name.as_deref().unwrap_or_default());
+            topic.topic_authorized_operations = self.authorized_operations(is_asked, Kind::Topic, name);
+        }
         let (cluster, brokers) = self.brokers();
         let controller_id = number(self.service.node());
         MetadataResponse { brokers, cluster_id: Some(cluster), controller_id, topics, ..MetadataResponse::default() }
@@ -112,7 +118,11 @@ impl Handlers {
         }
     }
 
-    pub(super) async fn describe_cluster(&self, _: &Header, _: DescribeClusterRequest) -> DescribeClusterResponse {
+    pub(super) async fn describe_cluster(
+        &self,
+        _: &Header,
+        request: DescribeClusterRequest,
+    ) -> DescribeClusterResponse {
         let (cluster_id, brokers) = self.brokers();
         let controller_id = number(self.service.node());
         let brokers = brokers.into_iter().map(|Broker { node_id, host, port, rack }| ClusterBroker {
@@ -122,7 +132,15 @@ impl Handlers {
             rack,
         });
         let brokers = brokers.collect();
-        DescribeClusterResponse { cluster_id, controller_id, brokers, ..DescribeClusterResponse::default() }
+        let cluster_authorized_operations =
+            self.authorized_operations(request.include_cluster_authorized_operations, Kind::Cluster, "");
+        DescribeClusterResponse {
+            cluster_id,
+            cluster_authorized_operations,
+            controller_id,
+            brokers,
+            ..DescribeClusterResponse::default()
+        }
     }
 
     pub(super) async fn find_coordinator(
@@ -141,7 +159,9 @@ impl Handlers {
             },
             _ => Err((UNSUPPORTED_VERSION, "Balsa has no transactions yet".to_owned())),
         };
-        let of = |key: String| match &found {
+        let permit =
+            |group: &str| self.service.permit(Operation::Describe, Kind::Group, group).map_err(errors::to_refusal);
+        let of = |key: String| match &found.clone().and_then(|found| permit(&key).map(|()| found)) {
             Ok((node_id, (host, port))) => {
                 let (node_id, host, port) = (*node_id, host.clone(), *port);
                 CoordinatorOf { key, node_id, host, port, error_code: NONE, error_message: None }

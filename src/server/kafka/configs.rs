@@ -4,9 +4,10 @@
 //! anyway, or better: they are kept, shown again, and change nothing. What would promise something else is refused.
 
 use super::connection::Header;
-use super::errors::{self, code_of, NONE};
+use super::errors::{self, code_of, to_fields, to_refusal, Refusal, NONE};
 use super::messages::*;
 use super::Handlers;
+use crate::common::access::Operation;
 use crate::common::limits::BATCH_BYTES_MAX;
 use crate::server::service::ServiceError;
 use crate::state::catalog::{ConfigureTopic, SettingsChange, TopicSettings};
@@ -76,8 +77,6 @@ pub struct Change {
     /// `None` forgets one.
     pub kept: BTreeMap<Arc<str>, Option<Arc<str>>>,
 }
-
-type Refusal = (i16, String);
 
 impl Change {
     /// Everything goes back to its default.
@@ -179,7 +178,10 @@ impl Handlers {
                     Ok(configs) => (NONE, None, configs),
                     Err(error) => (code_of(&error), Some(error.to_string()), Vec::new()),
                 },
-                OF_BROKER => (NONE, None, self.configs_of_nodes()),
+                OF_BROKER => match self.service.permit_cluster(Operation::DescribeConfigs) {
+                    Ok(()) => (NONE, None, self.configs_of_nodes()),
+                    Err(error) => (code_of(&error), Some(error.to_string()), Vec::new()),
+                },
                 _ => (errors::INVALID_REQUEST, Some("only topics and nodes have a configuration".into()), Vec::new()),
             };
             let configs = configs.into_iter().filter(is_wanted).collect();
@@ -189,7 +191,7 @@ impl Handlers {
     }
 
     async fn configs_of(&self, topic: &str) -> Result<Vec<DescribedConfig>, ServiceError> {
-        let known = self.service.topic(topic).await?;
+        let known = self.service.topic_for(Operation::DescribeConfigs, topic).await?;
         let settings = self.service.settings_of(topic).unwrap_or_default();
         let limit = |limit: Option<u64>| limit.map_or("-1".into(), |limit| limit.to_string());
         let time = if settings.has_log_time { "LogAppendTime" } else { "CreateTime" };
@@ -259,7 +261,6 @@ impl Handlers {
         change: Result<Change, Refusal>,
         validate_only: bool,
     ) -> Result<(), Refusal> {
-        let refusal = |error: ServiceError| (code_of(&error), error.to_string());
         if resource_type != OF_TOPIC {
             let text = "only topics can be configured; a node is by its file, and what holds for all topics by \
                         `balsa topic defaults`"
@@ -267,20 +268,17 @@ impl Handlers {
             return Err((errors::INVALID_REQUEST, text));
         }
         let Change { batch_bytes_max, settings, kept } = change?;
-        self.service.topic(name).await.map_err(refusal)?;
+        self.service.topic_for(Operation::AlterConfigs, name).await.map_err(to_refusal)?;
         if validate_only {
             return Ok(());
         }
         let configure = ConfigureTopic { name: name.into(), change: settings, batch_bytes_max, kept };
-        self.service.configure_topic(configure).await.map_err(refusal)
+        self.service.configure_topic(configure).await.map_err(to_refusal)
     }
 }
 
 fn to_response(altered: Result<(), Refusal>, resource_type: i8, resource_name: String) -> AlteredConfigs {
-    let (error_code, error_message) = match altered {
-        Ok(()) => (NONE, None),
-        Err((code, text)) => (code, Some(text)),
-    };
+    let (error_code, error_message) = to_fields(altered);
     AlteredConfigs { error_code, error_message, resource_type, resource_name }
 }
 

@@ -14,10 +14,11 @@ use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse
 use super::one_address::{self, Others};
 use super::produce::{self, NO_ACKS};
 use super::{Handlers, Kafka, KafkaOptions};
+use crate::common::access::Kind;
 use crate::common::ids::{GroupId, Term};
 use crate::common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use crate::server::arrival::Arrival;
-use crate::server::service::Room;
+use crate::server::service::{Room, ServiceError};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -74,6 +75,14 @@ pub(super) enum End {
     /// Its client wants no answers. It looks for the leader anew once it has to connect again.
     #[error("a batch was refused whose client wants no answer: {0}")]
     Unheard(String),
+    #[error(transparent)]
+    Refused(#[from] ServiceError),
+    #[error(
+        "it wants a mechanism of SASL that is not offered: there are SCRAM-SHA-256 and -512, and PLAIN within TLS"
+    )]
+    NoMechanism,
+    #[error("it began to log in, and sent something else")]
+    LoginBrokenOff,
 }
 
 /// A request of a kind or in a version that is not offered.
@@ -105,29 +114,28 @@ impl Kafka {
     /// # Errors
     /// If the connection fails.
     pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(&self, mut stream: S, arrival: Arrival) -> io::Result<()> {
-        let Some(handlers) = self.0.get() else { return Ok(()) };
-        let Handlers { service, options } = handlers;
-        let handlers = &match arrival.is_from_node() {
-            true => {
-                let on_behalf_of = one_address::read_caller(&mut stream).await?;
-                let entered = service.enter(&arrival, on_behalf_of.as_deref(), None).await;
-                let service =
-                    entered.map_err(|error| io::Error::new(io::ErrorKind::PermissionDenied, error.to_string()))?;
-                Handlers { service, options: KafkaOptions { one_address: false, ..*options } }
-            }
-            false => Handlers { service: service.clone(), options: *options },
-        };
-        let (mut incoming, mut outgoing) = tokio::io::split(stream);
+        let Some(Handlers { service, options }) = self.0.get() else { return Ok(()) };
+        let on_behalf_of = if arrival.is_from_node() { one_address::read_caller(&mut stream).await? } else { None };
+        let service = service.enter(&arrival, on_behalf_of.as_deref(), None).await.map_err(to_io)?;
+        let options = KafkaOptions { one_address: options.one_address && !arrival.is_from_node(), ..*options };
         let (known, others) = (Known::default(), Arc::new(Others::default()));
+        let (mut handlers, caller) = (Handlers { service, options }, (arrival.host(), &known, &others));
+        let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
+        if handlers.service.user().is_some() {
+            arrival.mark_as_named();
+        }
+        let (incoming, mut outgoing) = tokio::io::split(stream);
+        let (handlers, mut incoming) = (&handlers, AsyncReadExt::chain(&begun[..], incoming));
         let (answers, mut answers_end) = mpsc::channel::<BoxFuture<'_, Answer>>(UNDER_WAY_MAX);
         let reading = async {
             while let Some(len) = next_len(&mut incoming).await? {
-                let caller = (arrival.host(), &known, &others);
+                // As in Kafka: its clients know what it means that a connection ends here.
+                handlers.service.admit(Kind::Cluster).map_err(to_io)?;
                 let answer = if len > KAFKA_REQUEST_BYTES_MAX {
                     handlers.begin_in_parts(&mut incoming, len, caller).await?
                 } else {
                     let (request, room) = next_request(handlers, &mut incoming, len).await?;
-                    handlers.begin(request, caller, room).await.map_err(to_io)?
+                    handlers.begin(request, caller, Some(room)).await.map_err(to_io)?
                 };
                 if answers.send(answer).await.is_err() {
                     break;
@@ -159,7 +167,7 @@ pub(super) fn to_io(end: impl Into<End>) -> io::Error {
 }
 
 /// The length of the next request; `None` if there is none.
-async fn next_len<S: AsyncRead + Unpin>(incoming: &mut S) -> io::Result<Option<usize>> {
+pub(super) async fn next_len<S: AsyncRead + Unpin>(incoming: &mut S) -> io::Result<Option<usize>> {
     match timeout(IDLE_TIMEOUT, incoming.read_u32()).await {
         Ok(Ok(len)) if len as usize > KAFKA_PRODUCE_BYTES_MAX => Err(to_io(Malformed("it is too long"))),
         Ok(Ok(len)) => Ok(Some(len as usize)),
@@ -236,7 +244,7 @@ impl Header {
         Ok(Ok(Header { api, version, client, host: host.to_owned(), correlation, known, others }))
     }
 
-    fn body<T: Field>(&self, body: Bytes) -> Result<T, End> {
+    pub(super) fn body<T: Field>(&self, body: Bytes) -> Result<T, End> {
         read(Reader::new(body, self.version, self.api.is_flexible(self.version))).map_err(|why| {
             let request = format!("{} in version {}", apis::name(self.api.key), self.version);
             End::Unreadable { request, why }
@@ -261,7 +269,7 @@ impl Header {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn answer(&self, message: &impl Field, rooms: Vec<Room>) -> Answer {
+    pub(super) fn answer(&self, message: &impl Field, rooms: Vec<Room>) -> Answer {
         let is_flexible = self.api.is_flexible(self.version);
         let mut into = Writer::new(self.version, is_flexible);
         self.correlation.write(&mut into);
@@ -291,11 +299,11 @@ impl Handlers {
     }
 
     /// Takes a request. What is to be in order with the next one is done now, the rest by the returned future.
-    async fn begin<'a>(
+    pub(super) async fn begin<'a>(
         &'a self,
         mut request: Bytes,
         client: Caller<'_>,
-        room: Room,
+        room: Option<Room>,
     ) -> Result<BoxFuture<'a, Answer>, End> {
         let whole = request.clone();
         let header = match Header::read(&mut request, client)? {
@@ -367,6 +375,13 @@ impl Handlers {
             apis::INCREMENTAL_ALTER_CONFIGS => answer!(incremental_alter_configs),
             apis::OFFSET_DELETE => answer!(offset_delete),
             apis::DESCRIBE_CLUSTER => answer!(describe_cluster),
+            apis::SASL_HANDSHAKE => answer!(late_handshake),
+            apis::SASL_AUTHENTICATE => answer!(late_authenticate),
+            apis::DESCRIBE_ACLS => answer!(describe_acls),
+            apis::CREATE_ACLS => answer!(create_acls),
+            apis::DELETE_ACLS => answer!(delete_acls),
+            apis::DESCRIBE_USER_SCRAM_CREDENTIALS => answer!(describe_credentials),
+            apis::ALTER_USER_SCRAM_CREDENTIALS => answer!(alter_credentials),
             _ => Err(Malformed("its kind is not served").into()),
         }
     }

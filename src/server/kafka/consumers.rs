@@ -4,6 +4,7 @@ use super::connection::Header;
 use super::errors::{self, code_of_commit, code_of_group, code_of_offset_fetch, NONE};
 use super::messages::*;
 use super::Handlers;
+use crate::common::access::{Kind, Operation};
 use crate::common::ids::Offset;
 use crate::server::service::consumers::{
     assigned, Claim, Committed, GroupDescription, GroupError, JoinRequest, Joined, PartitionOffset,
@@ -84,7 +85,8 @@ impl Handlers {
             let instance = group_instance_id.as_deref().unwrap_or_default();
             let left = self.service.leave_group(&request.group_id, &member_id, instance).await;
             let error_code = left.map_or_else(|error| code_of_group(&error), |()| NONE);
-            if header.version < 3 || error_code == errors::NOT_COORDINATOR {
+            if header.version < 3 || [errors::NOT_COORDINATOR, errors::GROUP_AUTHORIZATION_FAILED].contains(&error_code)
+            {
                 failed = error_code;
             }
             members.push(LeftMember { member_id, group_instance_id, error_code });
@@ -111,6 +113,7 @@ impl Handlers {
         let mut codes = match committed {
             Ok(committed) => committed.into_iter().map(|one| match one {
                 Committed::Yes => NONE,
+                Committed::Denied => errors::TOPIC_AUTHORIZATION_FAILED,
                 Committed::TextTooLong => errors::OFFSET_METADATA_TOO_LARGE,
                 Committed::Unknown => errors::UNKNOWN_TOPIC_OR_PARTITION,
                 Committed::MadeAgain => errors::REBALANCE_IN_PROGRESS,
@@ -193,8 +196,12 @@ impl Handlers {
                 .into_iter()
                 .map(|OffsetFetchTopic { name, partition_indexes }| {
                     let known = by_topic.get(&name);
+                    // Without an error its consumer would take it that it has no offset, and begin anew.
+                    let permitted = self.service.permit(Operation::Describe, Kind::Topic, &name);
+                    let error_code = permitted.map_or(errors::TOPIC_AUTHORIZATION_FAILED, |()| NONE);
                     let none = |partition_index| OffsetFetchedPartition {
                         partition_index,
+                        error_code,
                         ..OffsetFetchedPartition::default()
                     };
                     let entry = |index: i32| known.and_then(|known| known.get(&index).cloned());
@@ -215,7 +222,11 @@ impl Handlers {
         let mut groups = Vec::new();
         for group_id in request.groups {
             groups.push(match self.service.consumer_group(&group_id).await {
-                Ok(Some(group)) => to_description(group),
+                Ok(Some(group)) => {
+                    let authorized_operations =
+                        self.authorized_operations(request.include_authorized_operations, Kind::Group, &group_id);
+                    DescribedGroup { authorized_operations, ..to_description(group) }
+                }
                 // Until version 5 a group that nobody ever was in is dead, which is no error.
                 Ok(None) => DescribedGroup {
                     error_code: if header.version >= 6 { errors::GROUP_ID_NOT_FOUND } else { NONE },

@@ -5,10 +5,12 @@
 //! their records repeat safely.
 
 use crate::batch::{BatchError, PackedError};
+use crate::common::access::Kind;
 use crate::common::results::Rejection;
 use crate::group::driver::CommandError;
 use crate::server::service::consumers::GroupError;
 use crate::server::service::{Cause, ServiceError};
+use crate::state::access::AccessFault;
 
 pub const UNKNOWN_SERVER_ERROR: i16 = -1;
 pub const NONE: i16 = 0;
@@ -33,6 +35,11 @@ pub const UNKNOWN_MEMBER_ID: i16 = 25;
 pub const INVALID_SESSION_TIMEOUT: i16 = 26;
 pub const REBALANCE_IN_PROGRESS: i16 = 27;
 pub const INVALID_COMMIT_OFFSET_SIZE: i16 = 28;
+pub const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
+pub const GROUP_AUTHORIZATION_FAILED: i16 = 30;
+pub const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
+pub const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
+pub const ILLEGAL_SASL_STATE: i16 = 34;
 pub const UNSUPPORTED_VERSION: i16 = 35;
 pub const TOPIC_ALREADY_EXISTS: i16 = 36;
 pub const INVALID_PARTITIONS: i16 = 37;
@@ -44,6 +51,7 @@ pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 pub const INVALID_PRODUCER_EPOCH: i16 = 47;
 pub const KAFKA_STORAGE_ERROR: i16 = 56;
+pub const SASL_AUTHENTICATION_FAILED: i16 = 58;
 pub const UNKNOWN_PRODUCER_ID: i16 = 59;
 pub const NON_EMPTY_GROUP: i16 = 68;
 pub const GROUP_ID_NOT_FOUND: i16 = 69;
@@ -53,11 +61,29 @@ pub const GROUP_MAX_SIZE_REACHED: i16 = 81;
 pub const FENCED_INSTANCE_ID: i16 = 82;
 pub const GROUP_SUBSCRIBED_TO_TOPIC: i16 = 86;
 pub const INVALID_RECORD: i16 = 87;
+pub const RESOURCE_NOT_FOUND: i16 = 91;
+pub const UNACCEPTABLE_CREDENTIAL: i16 = 93;
 pub const UNKNOWN_TOPIC_ID: i16 = 100;
+
+/// A code with its reason in words.
+pub(super) type Refusal = (i16, String);
+
+pub(super) fn to_refusal(error: ServiceError) -> Refusal {
+    (code_of(&error), error.to_string())
+}
+
+/// The code and the message of an answer.
+pub(super) fn to_fields(result: Result<(), Refusal>) -> (i16, Option<String>) {
+    result.map_or_else(|(code, text)| (code, Some(text)), |()| (NONE, None))
+}
 
 pub fn code_of(error: &ServiceError) -> i16 {
     match &error.cause {
-        Cause::Invalid(_) => INVALID_REQUEST,
+        Cause::Access { fault: AccessFault::NoSuchVerifier, .. } => RESOURCE_NOT_FOUND,
+        Cause::Invalid(_) | Cause::Access { .. } => INVALID_REQUEST,
+        Cause::Denied { wanted, .. } if wanted.kind == Kind::Topic => TOPIC_AUTHORIZATION_FAILED,
+        Cause::Denied { wanted, .. } if wanted.kind == Kind::Group => GROUP_AUTHORIZATION_FAILED,
+        Cause::Denied { .. } | Cause::Unauthenticated(_) => CLUSTER_AUTHORIZATION_FAILED,
         Cause::TooLarge { .. } => MESSAGE_TOO_LARGE,
         Cause::Batch(error) => code_of_batch(&PackedError::Batch(error.clone())),
         Cause::Packed(error) => code_of_batch(error),
@@ -93,11 +119,12 @@ pub fn code_of_produced(error: &ServiceError) -> i16 {
 pub fn code_of_read(error: &ServiceError) -> i16 {
     match code_of(error) {
         INVALID_REQUEST => UNKNOWN_TOPIC_OR_PARTITION,
+        TOPIC_AUTHORIZATION_FAILED => TOPIC_AUTHORIZATION_FAILED,
         known @ (UNKNOWN_TOPIC_OR_PARTITION | OFFSET_OUT_OF_RANGE | NOT_LEADER_OR_FOLLOWER | KAFKA_STORAGE_ERROR) => {
             known
         }
         // It asks again, somebody else if need be.
-        NOT_ENOUGH_REPLICAS | REQUEST_TIMED_OUT => NOT_LEADER_OR_FOLLOWER,
+        NOT_ENOUGH_REPLICAS | REQUEST_TIMED_OUT | CLUSTER_AUTHORIZATION_FAILED => NOT_LEADER_OR_FOLLOWER,
         _ => UNKNOWN_SERVER_ERROR,
     }
 }
@@ -140,6 +167,7 @@ pub fn code_of_group(error: &GroupError) -> i16 {
         GroupError::NotFound => GROUP_ID_NOT_FOUND,
         GroupError::BadName => INVALID_GROUP_ID,
         GroupError::TooLarge | GroupError::Full => GROUP_MAX_SIZE_REACHED,
+        GroupError::Service(error @ ServiceError { cause: Cause::Denied { .. }, .. }) => code_of(error),
         // Whatever it is, another node may coordinate by now.
         GroupError::Service(_) => COORDINATOR_NOT_AVAILABLE,
     }

@@ -5,6 +5,7 @@
 //! answers them in order; the other files have a handler for each kind of request. The simulation has such
 //! clients, too.
 
+mod acls;
 pub mod apis;
 pub mod asking;
 mod cluster;
@@ -14,11 +15,13 @@ mod connection;
 mod consume;
 mod consumers;
 pub mod errors;
+mod login;
 pub mod messages;
 mod one_address;
 mod parts;
 mod produce;
 mod topics;
+mod users;
 
 #[cfg(test)]
 mod tests;

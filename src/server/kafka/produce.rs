@@ -83,6 +83,7 @@ impl Handlers {
                 producer_epoch: 0,
                 ..InitProducerIdResponse::default()
             },
+            Err(error) if error.is_denial() => refused(code_of(&error)),
             // Clients ask again. With any other code they look for a coordinator of transactions first.
             Err(_) => refused(errors::COORDINATOR_LOAD_IN_PROGRESS),
         }

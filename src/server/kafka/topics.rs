@@ -2,22 +2,16 @@
 
 use super::configs::{change_of, Change};
 use super::connection::Header;
-use super::errors::{self, code_of, NONE};
+use super::errors::{self, code_of, to_fields, to_refusal, Refusal};
 use super::messages::*;
 use super::Handlers;
 use crate::client::{NewTopic, Topic};
+use crate::common::access::Operation;
 use crate::server::service::{Cause, ServiceError, StoredTopic};
 use crate::state::catalog::{validate_topic_name, ConfigureTopic, TopicDefaults, TopicSettings, REPLICATION_DEFAULT};
 
 /// Left to the cluster.
 const ANY: i32 = -1;
-
-/// A code with its reason in words.
-type Refusal = (i16, String);
-
-fn refusal(error: &ServiceError) -> Refusal {
-    (code_of(error), error.to_string())
-}
 
 impl Handlers {
     pub(super) async fn create_topics(&self, _: &Header, request: CreateTopicsRequest) -> CreateTopicsResponse {
@@ -66,7 +60,7 @@ impl Handlers {
         let partitions = match partitions {
             Some(partitions) => partitions,
             None => {
-                let newest = self.service.topic_defaults().await.map_err(|error| refusal(&error))?;
+                let newest = self.service.topic_defaults().await.map_err(to_refusal)?;
                 newest.or(self.options.defaults).partitions()
             }
         };
@@ -79,21 +73,21 @@ impl Handlers {
         let batch_bytes_max = change.batch_bytes_max;
         let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
         if validate_only {
-            return match self.service.topic(&name).await {
+            return match self.service.topic_for(Operation::Create, &name).await {
                 Ok(_) => Err((errors::TOPIC_ALREADY_EXISTS, format!("topic {name:?} exists already"))),
                 Err(ServiceError { cause: Cause::UnknownTopic(_), .. }) => self.would_be(name, partitions, replication),
-                Err(error) => Err(refusal(&error)),
+                Err(error) => Err(to_refusal(error)),
             };
         }
         let settings = TopicSettings::default().with(change.settings);
         let topic = self.service.set_up_topic(&name, &new, settings).await.map_err(|error| match &error.cause {
             Cause::TooLarge { .. } => (errors::INVALID_PARTITIONS, error.to_string()),
-            _ => refusal(&error),
+            _ => to_refusal(error),
         })?;
         if !change.kept.is_empty() {
             let configure =
                 ConfigureTopic { name: name.as_str().into(), kept: change.kept, ..ConfigureTopic::default() };
-            self.service.configure_topic(configure).await.map_err(|error| refusal(&error))?;
+            self.service.configure_new_topic(configure).await.map_err(to_refusal)?;
         }
         let Topic { id, partitions, replication, .. } = topic;
         Ok(CreatedTopic {
@@ -135,10 +129,7 @@ impl Handlers {
                 continue;
             };
             let deleted = self.service.delete_topic(&name, false).await;
-            let (error_code, error_message) = match deleted {
-                Ok(()) => (NONE, None),
-                Err(error) => (code_of(&error), Some(error.to_string())),
-            };
+            let (error_code, error_message) = to_fields(deleted.map_err(to_refusal));
             responses.push(DeletedTopic { name: Some(name), topic_id, error_code, error_message });
         }
         DeleteTopicsResponse { responses, throttle_time_ms: 0 }
@@ -150,6 +141,9 @@ impl Handlers {
         _: &Header,
         request: DescribeLogDirsRequest,
     ) -> DescribeLogDirsResponse {
+        if let Err(refused) = self.service.permit_cluster(Operation::Describe) {
+            return DescribeLogDirsResponse { error_code: code_of(&refused), ..DescribeLogDirsResponse::default() };
+        }
         let wanted = request.topics;
         let asked = |name: &str| wanted.as_ref().map(|topics| topics.iter().find(|topic| topic.topic == name));
         let stored = self.service.stored_here(|name| asked(name).is_none_or(|topic| topic.is_some())).await;
@@ -177,10 +171,7 @@ impl Handlers {
         let mut results = Vec::new();
         for CreatePartitionsTopic { name, count, assignments } in request.topics {
             let added = self.add_partitions(&name, count, assignments.is_some(), request.validate_only).await;
-            let (error_code, error_message) = match added {
-                Ok(()) => (NONE, None),
-                Err((code, text)) => (code, Some(text)),
-            };
+            let (error_code, error_message) = to_fields(added);
             results.push(TopicError { name, error_code, error_message });
         }
         CreatePartitionsResponse { results, throttle_time_ms: 0 }
@@ -190,7 +181,7 @@ impl Handlers {
         if placed {
             return Err((errors::INVALID_REPLICA_ASSIGNMENT, "the cluster places replicas by itself".into()));
         }
-        let present = self.service.topic(name).await.map_err(|error| refusal(&error))?.partitions.len() as i32;
+        let present = self.service.topic_for(Operation::Alter, name).await.map_err(to_refusal)?.partitions.len() as i32;
         if count <= present {
             let text = format!("topic {name:?} has {present} partitions; ask for more than that, not {count}");
             return Err((errors::INVALID_PARTITIONS, text));

@@ -7,7 +7,7 @@ use super::errors::CallError;
 use super::transport::{self, Answer, Failure, NamedService, Request};
 use crate::server::arrival::Port;
 use crate::server::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
-use crate::server::service::{Service, ServiceError};
+use crate::server::service::{table, Service, ServiceError};
 use std::future::{ready, Future};
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
@@ -18,6 +18,14 @@ use tonic::Status;
 
 /// How long a request that another node passed on waits for this one, which is about to serve.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(3);
+
+const _: () = {
+    let mut calls = crate::common::wire::CALLS;
+    while let [call, others @ ..] = calls {
+        assert!(table::row_of(call).is_some(), "a call has no row in the table of rights");
+        calls = others;
+    }
+};
 
 /// One service of gRPC, as it is generated.
 pub trait Handler:
@@ -124,7 +132,8 @@ impl<P: Protocol, S: Handler> Guarded<P, S> {
         let Some(service) = service else { return transport::refused(CallError::NotServing.into()) };
         let on_behalf_of = transport::header(&request, ON_BEHALF_OF).filter(|_| arrival.is_from_node());
         let authorization = transport::header(&request, "authorization").or(transport::header(&request, "token"));
-        match service.enter(&arrival, on_behalf_of, authorization).await {
+        let entered = service.enter(&arrival, on_behalf_of, authorization).await;
+        match entered.and_then(|service| service.admit_request(transport::path(&request)).map(|()| service)) {
             Ok(service) => self.protocol.answer(service, self.handler, request).await,
             Err(error) => transport::refused(P::to_status(error)),
         }

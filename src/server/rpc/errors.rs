@@ -11,6 +11,7 @@ use crate::common::results::{KeysRejection, Rejection};
 use crate::common::wire;
 use crate::server::hop::Lost;
 use crate::server::service::{Cause, ServiceError};
+use crate::state::access::AccessFault;
 use prost::Message;
 use tonic::{Code, Status};
 use wire::{Outcome, Reason};
@@ -128,6 +129,10 @@ fn to_wire(error: &ServiceError) -> WireError {
             (Code::InvalidArgument, batch_reason(error), 0, 0)
         }
         Cause::Packed(_) => (Code::InvalidArgument, Reason::InvalidArgument, 0, 0),
+        Cause::Unauthenticated(_) => (Code::Unauthenticated, Reason::Unauthenticated, 0, 0),
+        Cause::Denied { .. } => (Code::PermissionDenied, Reason::PermissionDenied, 0, 0),
+        Cause::Access { fault: AccessFault::Full, .. } => (Code::ResourceExhausted, Reason::LimitReached, 0, 0),
+        Cause::Access { .. } => (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0),
         Cause::UnknownTopic(_) => (Code::NotFound, Reason::UnknownTopic, 0, 0),
         Cause::UnknownPartition { partition, partitions, .. } => {
             (Code::NotFound, Reason::UnknownPartition, u64::from(*partition), u64::from(*partitions))

@@ -14,14 +14,18 @@ pub type Request = (PathAndQuery, tonic::Request<BoxMessageStream>);
 pub type Answer = tonic::Response<BoxMessageStream>;
 pub type Failure = Status;
 
+pub fn path(request: &Request) -> &str {
+    request.0.path()
+}
+
 pub fn header<'a>(request: &'a Request, name: &'static str) -> Option<&'a str> {
     request.1.metadata().get(name).map(|value| value.to_str().unwrap_or_default())
 }
 
-/// Each request is a connection of its own.
+/// Each request is a connection of its own. Nobody listens in on it: it counts as one by TLS.
 pub fn arrival(request: &Request, port: Port) -> Arrival {
     let host = request.1.remote_addr().map(|address| address.ip().to_string());
-    Arrival::new(host.unwrap_or_default(), port, Proof::Plain)
+    Arrival::new(host.unwrap_or_default(), port, Proof::Anonymous)
 }
 
 pub fn set_arrival(request: &mut Request, arrival: Arrival) {

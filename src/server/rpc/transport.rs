@@ -57,3 +57,7 @@ fn needs_http_2() -> Answer {
 pub fn refused(status: Status) -> Result<Answer, Failure> {
     Ok(status.into_http())
 }
+
+pub fn path(request: &Request) -> &str {
+    request.uri().path()
+}

@@ -4,6 +4,7 @@
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::client::{AppendConditions, Leader, Receipt};
+use crate::common::access::Operation;
 use crate::common::ids::Offset;
 use crate::common::limits::{NAME_BYTES_MAX, REQUEST_BATCHES_MAX};
 use crate::common::results::CommandResult;
@@ -139,7 +140,7 @@ impl Service {
     async fn append_uncounted(&self, request: AppendRequest) -> Result<Acknowledgement, ServiceError> {
         let AppendRequest { topic, partition, batch, conditions } = request;
         let _held = self.request_room.take_now(batch.len())?;
-        let target = self.target(&topic, partition).await?;
+        let target = self.target_for(Operation::Write, &topic, partition).await?;
         let command = command(&target, batch, conditions).map_err(|cause| self.error_at(&target, cause))?;
         self.acknowledged(&target, command).await
     }
@@ -150,6 +151,7 @@ impl Service {
     /// # Errors
     /// As for an append.
     pub async fn raise_fence(&self, target: &Target, raised: (String, u64)) -> Result<Acknowledgement, ServiceError> {
+        self.permit_at(Operation::Write, target)?;
         let fence = fence(raised).map_err(|cause| self.error_at(target, cause))?;
         self.acknowledged(target, PartitionCommand::RaiseFence(fence).encode()).await
     }
@@ -159,9 +161,13 @@ impl Service {
     /// # Errors
     /// As for an append.
     pub async fn trim(&self, target: &Target, offset: Offset) -> Result<Offset, ServiceError> {
-        let committed = self.through_log(target, PartitionCommand::TrimTo { offset }.encode()).await;
-        let trimmed = committed.and_then(|committed| receipt(target, &committed));
-        trimmed.map(|receipt| receipt.offset).map_err(|cause| self.error_at(target, cause))
+        self.permit_at(Operation::Delete, target)?;
+        let trim = async {
+            let committed = self.through_log(target, PartitionCommand::TrimTo { offset }.encode()).await;
+            let trimmed = committed.and_then(|committed| receipt(target, &committed));
+            trimmed.map(|receipt| receipt.offset).map_err(|cause| self.error_at(target, cause))
+        };
+        self.audited(format!("trim {target} to offset {offset}"), trim).await
     }
 
     async fn acknowledged(&self, target: &Target, command: Bytes) -> Result<Acknowledgement, ServiceError> {

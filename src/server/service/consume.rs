@@ -7,6 +7,7 @@
 use super::room::Room;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
+use crate::common::access::Operation;
 use crate::common::ids::{Offset, Term, TimestampMs};
 use crate::common::limits::{BATCH_BYTES_MAX, READ_RESPONSE_BYTES_MAX};
 use crate::group::driver::{ReadOutcome, TailPoint};
@@ -61,6 +62,10 @@ impl Service {
             let (mut left, mut is_full) = (most, false);
             let mut outcomes = Vec::with_capacity(positions.len());
             for position in positions {
+                if let Err(refused) = self.permit_at(Operation::Read, &position.target) {
+                    outcomes.push(Err(refused));
+                    continue;
+                }
                 let mut found = self.found_at(position, left).await;
                 if let Ok(found) = &mut found {
                     // Only the first batch of an answer may be larger than it should be.

@@ -1,6 +1,7 @@
 //! What holds in the whole cluster for topics that nobody describes, and which nodes' files say something else.
 
 use super::{Cause, Service, ServiceError};
+use crate::common::access::Operation;
 use crate::common::ids::NodeId;
 use crate::common::limits::TOPIC_PARTITIONS_MAX;
 use crate::state::catalog::{CatalogCommand, TopicDefaults};
@@ -28,12 +29,14 @@ impl Service {
     /// # Errors
     /// If a number is not allowed, or the cluster has not come to the level of this; `Unknown` if it may have happened.
     pub async fn set_topic_defaults(&self, said: TopicDefaults) -> Result<TopicDefaults, ServiceError> {
+        self.permit_cluster(Operation::AlterConfigs)?;
         let partitions = said.partitions();
         if !(1..=TOPIC_PARTITIONS_MAX as u32).contains(&partitions) {
             let what = format!("topics can't have {partitions} partitions; 1 to {TOPIC_PARTITIONS_MAX} are allowed");
             return Err(Cause::Invalid(what).into());
         }
-        self.change_catalog(WHAT, CatalogCommand::SetDefaults { node: NodeId::default(), said }.change()).await?;
+        let change = CatalogCommand::SetDefaults { node: NodeId::default(), said }.change();
+        self.audited(format!("set {WHAT}: {}", defaults_text(said)), self.change_catalog(WHAT, change)).await?;
         Ok(self.topic_defaults_known())
     }
 

@@ -3,13 +3,17 @@
 //! Every error says whether the operation did not happen or may have happened, and has the numbers, the leader and the
 //! missing nodes that a client needs to go on.
 
+use super::Unproven;
 use crate::batch::{BatchError, PackedError};
 use crate::client::Leader;
+use crate::common::access::Permission;
 use crate::common::ids::{NodeId, Offset};
 use crate::common::metrics::Failure;
 use crate::common::results::Rejection;
 use crate::group::driver::CommandError;
+use crate::state::access::AccessFault;
 use crate::storage::segments::SegmentsError;
+use std::sync::Arc;
 
 /// Why an operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +51,9 @@ impl ServiceError {
                 | Rejection::Keys(_) => false,
             },
             Cause::Invalid(_)
+            | Cause::Unauthenticated(_)
+            | Cause::Denied { .. }
+            | Cause::Access { .. }
             | Cause::TooLarge { .. }
             | Cause::Batch(_)
             | Cause::Packed(_)
@@ -68,11 +75,20 @@ impl ServiceError {
 }
 
 impl ServiceError {
+    /// Whether the caller lacks a name or a right.
+    #[must_use]
+    pub fn is_denial(&self) -> bool {
+        matches!(self.cause, Cause::Unauthenticated(_) | Cause::Denied { .. })
+    }
+
     /// Why it failed, as far as it makes a difference to whoever runs the node.
     #[must_use]
     pub fn failure(&self) -> Failure {
         match &self.cause {
             Cause::Invalid(_)
+            | Cause::Unauthenticated(_)
+            | Cause::Denied { .. }
+            | Cause::Access { .. }
             | Cause::TooLarge { .. }
             | Cause::Batch(_)
             | Cause::Packed(_)
@@ -117,6 +133,15 @@ pub enum Cause {
     /// A field of the request is missing or senseless.
     #[error("{0}")]
     Invalid(String),
+    /// The caller has not proved who it is.
+    #[error(transparent)]
+    Unauthenticated(Unproven),
+    /// No right permits it.
+    #[error("user {user} may not {wanted}")]
+    Denied { user: Arc<str>, wanted: Box<Permission> },
+    /// A change of users, roles or rights is refused.
+    #[error("cannot {change}: {fault}")]
+    Access { change: String, fault: AccessFault },
     /// A size, count or length over its bound.
     #[error("{what} is {actual}; at most {limit} is allowed")]
     TooLarge {

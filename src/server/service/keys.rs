@@ -5,6 +5,7 @@
 //! watches are served from this node's replica; a node without one passes them on.
 
 use super::{Cause, Service, ServiceError};
+use crate::common::access::Operation;
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::common::limits::COMMAND_BYTES_MAX;
 use crate::common::results::{KeysRejection, Rejection};
@@ -84,6 +85,12 @@ impl Service {
 
     fn keys_partition(&self) -> Option<Arc<CatalogPartition>> {
         self.internal_partition(TopicKind::Keys)
+    }
+
+    /// The keys' revision and term, if they have a replica here. It waits for nothing.
+    #[must_use]
+    pub fn keys_revision(&self) -> Option<(i64, Term)> {
+        self.router.driver().look(self.keys_partition()?.group, |view| (keys_in(view).revision(), view.term))
     }
 
     /// The cluster's number and nodes, for clients that ask for members.
@@ -214,6 +221,7 @@ impl KeysHere {
     /// # Errors
     /// If its revision can't be read, or no majority answers.
     pub async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ServiceError> {
+        self.service.permit_keys(Operation::Read, &request.key, &request.range_end)?;
         let keys = if request.serializable { self.recent().await } else { self.newest().await? };
         keys.range(request).map_err(refused)
     }
@@ -223,6 +231,7 @@ impl KeysHere {
     /// # Errors
     /// If it is refused; `Unknown` if it may have happened.
     pub async fn transact(&self, request: TxnRequest) -> Result<TxnResponse, ServiceError> {
+        self.permit_transaction(&request).await?;
         let keys = match Needs::of(&request) {
             Needs::Anything => Some(self.recent().await),
             Needs::Newest => Some(self.newest().await?),
@@ -239,6 +248,7 @@ impl KeysHere {
     /// # Errors
     /// As for a transaction.
     pub async fn compact(&self, revision: i64) -> Result<i64, ServiceError> {
+        self.service.permit_all_keys(Operation::Write)?;
         self.change(KeysCommand::Compact { revision }.change()).await
     }
 
@@ -255,6 +265,7 @@ impl KeysHere {
     /// # Errors
     /// If there is none, or as for a transaction.
     pub async fn revoke(&self, id: i64) -> Result<i64, ServiceError> {
+        self.permit_leases([id].into()).await?;
         self.change(KeysCommand::RevokeLease { id }.change()).await
     }
 
@@ -263,6 +274,7 @@ impl KeysHere {
     /// # Errors
     /// If there is none, or as for a transaction.
     pub async fn renew(&self, id: i64) -> Result<i64, ServiceError> {
+        self.permit_leases([id].into()).await?;
         self.agree(KeysCommand::renew_lease(id)).await
     }
 

@@ -2,6 +2,7 @@
 
 use super::{Cause, Service, ServiceError, Target};
 use crate::client::Leader;
+use crate::common::access::Operation;
 use crate::common::ids::{GroupId, NodeId};
 use crate::group::driver::{forwarded, CommandError};
 use crate::group::effects::ProposeError;
@@ -32,10 +33,10 @@ impl Service {
         (catalog.cluster().map(|cluster| cluster.id.to_string()).unwrap_or_default(), nodes)
     }
 
-    /// The way to another node, for a request that it has to answer.
+    /// The way to another node, for a request that it has to answer. It speaks for the caller there.
     #[must_use]
     pub fn hop(&self, node: NodeId) -> Hop {
-        self.router.hops().to(node, self.client_address(node))
+        self.router.hops().to(node, self.client_address(node)).on_behalf_of(&self.caller_header())
     }
 
     /// Who leads a partition, as far as this node knows.
@@ -95,6 +96,11 @@ impl Service {
     /// # Errors
     /// If it does not lead here, or the other node hosts no replica.
     pub async fn transfer_leader(&self, target: &Target, to: NodeId) -> Result<(), ServiceError> {
+        self.permit_cluster(Operation::Alter)?;
+        self.audited(format!("let node {to} lead {target}"), self.transfer(target, to)).await
+    }
+
+    async fn transfer(&self, target: &Target, to: NodeId) -> Result<(), ServiceError> {
         if !target.partition.members.nodes().contains(&to) {
             return Err(Cause::Invalid(format!("node {to} hosts no replica of {target}")).into());
         }

@@ -4,6 +4,8 @@
 //! is here: what is checked in which order, how much memory requests may take, how long they wait, and what a failure
 //! means, see [`ServiceError`].
 //!
+//! A `Service` knows its caller, and each operation asks first whether that may do it (`access`).
+//!
 //! Most operations are about a partition, which [`Service::target`] finds first. Appends find it by themselves, since
 //! they take room in the node's memory before that.
 //!
@@ -12,12 +14,12 @@
 //!
 //! It holds no state but what is under way, and decides nothing that the state machines must agree on.
 
+mod access;
 mod agreement;
 mod append;
 mod consume;
 pub mod consumers;
 mod defaults;
-mod entry;
 mod error;
 mod figures;
 mod internal;
@@ -37,6 +39,7 @@ mod topics;
 mod verify;
 mod watch;
 
+pub use access::{table, AccessChanged, Scram, Unproven};
 pub use append::{Acknowledgement, AppendRequest};
 pub use consume::{Found, Position};
 pub use defaults::{command_for, defaults_text};
@@ -56,24 +59,41 @@ use crate::common::limits::{APPENDS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX};
 use crate::common::metrics::Metrics;
 use crate::common::watch as value;
 use crate::server::router::Router;
+use access::{Caller, Guard};
 use consumers::Coordinator;
 use keys::CaughtUp;
 use produce::{ProducerIds, UnderWay};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use room::Allowance;
+use slog::Logger;
 use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
 use verify::VerifyPace;
 
-/// What all requests share. Cheap to clone.
+/// The operations, as one caller may use them. Cheap to clone.
 #[derive(Clone)]
 pub struct Service {
+    shared: Arc<Shared>,
+    caller: Arc<Caller>,
+}
+
+impl std::ops::Deref for Service {
+    type Target = Shared;
+
+    fn deref(&self) -> &Shared {
+        &self.shared
+    }
+}
+
+/// What all requests share.
+pub struct Shared {
+    guard: Guard,
     router: Router,
     request_room: Allowance,
     read_room: Allowance,
     verify_pace: VerifyPace,
-    /// Draws topics' ids, and partitions for records without a key.
+    /// Draws secrets, topics' ids, and partitions for records without a key.
     random: Arc<Mutex<StdRng>>,
     /// Dates plain records that come without a time.
     clock: Clock,
@@ -89,21 +109,23 @@ pub struct Service {
 }
 
 impl Service {
-    /// What Balsa can do through `router`, counted in `metrics`. `stopping` turns true when the node is about to stop.
+    /// What the node itself can do through `router`. `stopping` turns true when the node is about to stop.
     #[must_use]
     pub fn new(
         router: Router,
         stopping: value::Receiver<bool>,
-        seed: u64,
+        seed: [u8; 32],
         clock: Clock,
         metrics: Arc<Metrics>,
+        log: Logger,
     ) -> Service {
-        Service {
+        let shared = Shared {
+            guard: Guard::new(log),
             router,
             request_room: Allowance::new(APPENDS_HELD_BYTES_MAX, "requests already"),
             read_room: Allowance::new(READS_HELD_BYTES_MAX, "answers that readers have not taken"),
             verify_pace: VerifyPace::default(),
-            random: Arc::new(Mutex::new(StdRng::seed_from_u64(seed))),
+            random: Arc::new(Mutex::new(StdRng::from_seed(seed))),
             clock,
             metrics,
             producer_ids: Arc::default(),
@@ -112,7 +134,8 @@ impl Service {
             keys_caught_up: Arc::default(),
             began: Instant::now(),
             stopping,
-        }
+        };
+        Service { shared: Arc::new(shared), caller: Arc::new(Caller::node()) }
     }
 
     /// Completes when the node is about to stop.
@@ -123,9 +146,14 @@ impl Service {
 
     /// Sixteen random bytes, laid out as a UUID of version 4.
     fn new_uuid(&self) -> [u8; 16] {
-        let mut bytes = [0; 16];
+        *uuid::Builder::from_random_bytes(self.new_secret()).as_uuid().as_bytes()
+    }
+
+    /// Bytes that nobody can guess.
+    fn new_secret<const N: usize>(&self) -> [u8; N] {
+        let mut bytes = [0; N];
         self.random.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).fill_bytes(&mut bytes);
-        *uuid::Builder::from_random_bytes(bytes).as_uuid().as_bytes()
+        bytes
     }
 
     fn any_below(&self, count: u32) -> u32 {

@@ -5,6 +5,7 @@
 
 use super::{Cause, Service, ServiceError, Target};
 use crate::client::{self, JoinAnswer, JoinRequest, Layout, NodeEntry, NodeState, PlannedMove, PlannedMoves};
+use crate::common::access::Operation;
 use crate::common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use crate::common::level::{Program, LEFT_BEHIND};
 use crate::common::limits::{REPLICAS_MAX, VERSION_BYTES_MAX};
@@ -35,6 +36,11 @@ impl Service {
     /// # Errors
     /// If its number belongs to another directory, or to none any more; or the cluster can't take nodes in yet.
     pub(crate) async fn join(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
+        self.permit_administration(Operation::Alter)?;
+        self.audited(format!("take in a node at {:.300}", asked.peer_address), self.take_in(asked)).await
+    }
+
+    async fn take_in(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
         let JoinRequest { node, incarnation, former, client_address, peer_address, version } = asked;
         for address in [&client_address, &peer_address] {
             if !is_address(address) {
@@ -105,7 +111,11 @@ impl Service {
     }
 
     /// All nodes with what they hold, and what moves, as this node sees it.
-    pub async fn layout(&self) -> Layout {
+    ///
+    /// # Errors
+    /// Without the right to describe the cluster.
+    pub async fn layout(&self) -> Result<Layout, ServiceError> {
+        self.permit_cluster(Operation::Describe)?;
         let catalog = self.newest_catalog().await.unwrap_or_else(|_| self.router.catalog());
         let up = self.up();
         let mut entries: BTreeMap<NodeId, NodeEntry> = BTreeMap::new();
@@ -153,7 +163,7 @@ impl Service {
         }
         let moving = catalog.moving().count() as u32;
         let moves = catalog.moving().take(MOVES_TOLD_MAX).map(|partition| move_of(partition, partition.nodes()));
-        Layout { moves: moves.collect(), moving, nodes: entries.into_values().collect() }
+        Ok(Layout { moves: moves.collect(), moving, nodes: entries.into_values().collect() })
     }
 
     /// Says what is to become of a node, and returns what moves because of it. `dry_run` changes nothing. `of` is the life
@@ -170,6 +180,7 @@ impl Service {
         dry_run: bool,
         force: bool,
     ) -> Result<PlannedMoves, ServiceError> {
+        self.permit_administration(Operation::Alter)?;
         let mark = to_catalog_mark(mark);
         let catalog = self.newest_catalog().await?;
         let known = catalog.node(node).ok_or_else(|| unknown_node(&catalog, node))?;
@@ -232,7 +243,9 @@ impl Service {
                 }
                 mark => CatalogCommand::MarkNode { node, incarnation, mark },
             };
-            self.change(&format!("node {node}"), command).await?;
+            let action =
+                format!("mark node {node} as {mark:?}{}", if force { ", by force" } else { "" }).to_lowercase();
+            self.audited(action, self.change(&format!("node {node}"), command)).await?;
         }
         Ok(planned)
     }
@@ -284,6 +297,7 @@ impl Service {
         to: &[NodeId],
         dry_run: bool,
     ) -> Result<PlannedMoves, ServiceError> {
+        self.permit_cluster(Operation::Alter)?;
         for _ in 1..MOVE_TRIES {
             match self.try_to_move(target, to, dry_run).await {
                 // Somebody else moved it meanwhile: what was looked at here is outdated.
@@ -332,7 +346,8 @@ impl Service {
         if !dry_run {
             let (group, voters) = (target.group(), to.to_vec());
             let command = CatalogCommand::PlaceReplicas { group, voters, learners: Vec::new(), as_of: catalog.as_of() };
-            self.change(&target.to_string(), command).await?;
+            self.audited(format!("move {target} to nodes {}", listed(to)), self.change(&target.to_string(), command))
+                .await?;
         }
         Ok(PlannedMoves { moves, moving: 1, incarnation: None })
     }
@@ -347,7 +362,8 @@ impl Service {
         replication: u32,
         dry_run: bool,
     ) -> Result<PlannedMoves, ServiceError> {
-        self.topic(name).await?;
+        self.permit_cluster(Operation::Alter)?;
+        self.of_node().topic(name).await?;
         let catalog = self.newest_catalog().await?;
         if !(1..=REPLICAS_MAX as u32).contains(&replication) {
             let (actual, limit) = (replication.into(), REPLICAS_MAX as u64);
@@ -361,7 +377,8 @@ impl Service {
         let planned = self.planned(&catalog.with_replication(name, replication));
         if !dry_run {
             let command = CatalogCommand::SetReplication { name: name.into(), replication };
-            self.change(&format!("topic {name:?}"), command).await?;
+            let action = format!("give topic {name} {replication} replicas");
+            self.audited(action, self.change(&format!("topic {name:?}"), command)).await?;
         }
         Ok(planned)
     }

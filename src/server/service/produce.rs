@@ -9,6 +9,7 @@ use super::append::receipt;
 use super::room::{Allowance, Room};
 use super::{Acknowledgement, Cause, Service, ServiceError, Target};
 use crate::batch;
+use crate::common::access::Operation;
 use crate::common::ids::{GroupId, Offset, ProducerId};
 use crate::common::limits::RAFT_UNCOMMITTED_BYTES_MAX;
 use crate::group::driver::{Append, CommandError, Waiter};
@@ -62,6 +63,7 @@ impl Service {
         target: &Target,
         batch: Bytes,
     ) -> Result<impl Future<Output = Result<Acknowledgement, ServiceError>> + Send + 'static, ServiceError> {
+        self.permit_at(Operation::Write, target)?;
         let began = Instant::now();
         self.metrics.appends.requests.add(1);
         self.metrics.appends.bytes.add(batch.len() as u64);
@@ -117,6 +119,7 @@ impl Service {
     /// # Errors
     /// If the catalog can't be asked for more of them now.
     pub async fn new_producer(&self) -> Result<ProducerId, ServiceError> {
+        self.permit_producer()?;
         let next = || self.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner).next();
         if let Some(id) = next() {
             return Ok(ProducerId(id));

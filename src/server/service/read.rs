@@ -11,6 +11,7 @@ use super::room::Room;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::client::{Leader, ReadFrom};
+use crate::common::access::Operation;
 use crate::common::ids::{Offset, TimestampMs};
 use crate::common::limits::{BATCH_BYTES_MAX, PLAIN_READ_WAIT_MS_MAX, READ_RESPONSE_BYTES_MAX};
 use crate::group::driver::{CommandError, ReadOutcome, TailPoint};
@@ -158,6 +159,7 @@ impl Service {
         stale: bool,
         bytes_max: u32,
     ) -> Result<Cursor, ServiceError> {
+        self.permit_at(Operation::Read, &target)?;
         let asked = Some(Instant::now());
         self.metrics.reads.requests.add(1);
         let may_start_later = matches!(from, ReadFrom::Earliest | ReadFrom::Time(_));
@@ -262,6 +264,7 @@ impl Cursor {
     async fn batches(&mut self) -> Result<Option<(Vec<ReadBatch>, Room)>, ServiceError> {
         let asked = self.asked.take().unwrap_or_else(Instant::now);
         let found = self.found().await;
+        self.service.permit_at(Operation::Read, &self.target)?;
         if let Ok(Some(_)) = found {
             self.service.metrics.reads.durations.add(asked.elapsed(), 1);
         }
@@ -319,7 +322,11 @@ impl Cursor {
         };
         let mut view = self.service.router.driver().view(self.target.group()).ok_or_else(gone)?;
         let next = self.next;
-        self.tail = view.wait_for(|view| view.tail > next).await.map_err(|_| gone())?.tail;
+        self.tail = tokio::select! {
+            biased;
+            grown = view.wait_for(|view| view.tail > next) => grown.map_err(|_| gone())?.tail,
+            refused = self.service.refused(|| self.service.permit_at(Operation::Read, &self.target)) => return Err(refused),
+        };
         Ok(())
     }
 }

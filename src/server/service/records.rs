@@ -6,6 +6,7 @@
 use super::{Acknowledgement, AppendRequest, Cause, ReadAnswer, Service, ServiceError};
 use crate::batch::{self, BatchBuilder, BatchError, Record, RecordRef};
 use crate::client::{partition_of_key, AppendConditions};
+use crate::common::access::Operation;
 use crate::common::ids::{ProducerId, TimestampMs};
 use crate::common::limits::BATCH_BYTES_MAX;
 use bytes::Bytes;
@@ -53,7 +54,7 @@ impl Service {
         let partition = match partition {
             Some(partition) => partition,
             None => {
-                let partitions = self.target(&topic, 0).await?.topic.groups.len() as u32;
+                let partitions = self.target_for(Operation::Write, &topic, 0).await?.topic.groups.len() as u32;
                 let tied = conditions.expected_offset.is_some() || conditions.fence.is_some() || session.is_some();
                 match partition_of_keys(&batch, partitions)? {
                     Some(partition) => partition,

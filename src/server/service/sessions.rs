@@ -3,6 +3,7 @@
 use super::append::check_name;
 use super::{Cause, Service, ServiceError, Target};
 use crate::client::Session;
+use crate::common::access::Operation;
 use crate::common::ids::{Offset, ProducerId};
 use crate::common::limits::{NAMED_SESSION_EXPIRY_MS, SESSION_EXPIRY_MS, SESSION_WINDOW_BATCHES};
 use crate::state::partition::PartitionCommand;
@@ -22,6 +23,7 @@ impl Service {
     /// # Errors
     /// If the name is too long, the partition has too many sessions, or as for an append.
     pub async fn open_session(&self, target: &Target, name: String) -> Result<OpenedSession, ServiceError> {
+        self.permit_at(Operation::Write, target)?;
         self.open(target, name).await.map_err(|cause| self.error_at(target, cause))
     }
 
@@ -52,6 +54,7 @@ impl Service {
     /// # Errors
     /// If it is not open under this epoch, or as for an append.
     pub async fn close_session(&self, target: &Target, producer: ProducerId, epoch: u32) -> Result<(), ServiceError> {
+        self.permit_at(Operation::Write, target)?;
         let close = async {
             let epoch =
                 u16::try_from(epoch).map_err(|_| Cause::Invalid(format!("epoch {epoch} is no epoch of a session")))?;

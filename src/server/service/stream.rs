@@ -15,6 +15,7 @@
 use super::append::{commands, receipt};
 use super::{Acknowledgement, AppendRequest, Cause, Room, Service, ServiceError, Target};
 use crate::batch;
+use crate::common::access::Operation;
 use crate::common::ids::GroupId;
 use crate::common::limits::STREAM_APPENDS_INFLIGHT_MAX;
 use crate::group::driver::{Append, Committed, Settled, Waiter};
@@ -300,10 +301,10 @@ impl AppendStream {
             let same = &*last.topic.name == topic && last.partition.number == partition;
             // A topic that was deleted meanwhile must not be appended to for as long as the stream lives.
             if same && self.leader(last.group()).is_here() {
-                return Ok(last);
+                return self.service.permit_at(Operation::Write, &last).map(|()| last);
             }
         }
-        let target = self.service.target(topic, partition).await?;
+        let target = self.service.target_for(Operation::Write, topic, partition).await?;
         self.last_target = Some(target.clone());
         Ok(target)
     }

@@ -1,6 +1,7 @@
 //! From a topic's name and a partition's number to the catalog's entry.
 
 use super::{Cause, Service, ServiceError};
+use crate::common::access::{Kind, Operation};
 use crate::common::ids::GroupId;
 use crate::state::catalog::{validate_topic_name, CatalogPartition, Topic};
 use std::fmt;
@@ -41,6 +42,33 @@ impl Service {
     /// If there is none. Without a majority of the catalog's group nobody can tell that it does not exist: a definite
     /// *not found* would make a client give up on a topic that is there. Then it says that the catalog has no leader.
     pub async fn target(&self, topic: &str, partition: u32) -> Result<Target, ServiceError> {
+        self.target_for(Operation::Describe, topic, partition).await
+    }
+
+    /// The same for a caller that wants to do more than to describe it.
+    ///
+    /// # Errors
+    /// As [`Service::target`]. A caller without the right does not learn whether it exists.
+    pub async fn target_for(&self, operation: Operation, topic: &str, partition: u32) -> Result<Target, ServiceError> {
+        self.permit(operation, Kind::Topic, topic)?;
+        self.find_target(topic, partition).await
+    }
+
+    /// The same for an operator, whose right is one on the cluster.
+    ///
+    /// # Errors
+    /// As [`Service::target_for`].
+    pub async fn target_in_cluster(
+        &self,
+        operation: Operation,
+        topic: &str,
+        partition: u32,
+    ) -> Result<Target, ServiceError> {
+        self.permit_cluster(operation)?;
+        self.find_target(topic, partition).await
+    }
+
+    async fn find_target(&self, topic: &str, partition: u32) -> Result<Target, ServiceError> {
         match self.known_target(topic, partition) {
             Err(Cause::UnknownTopic(_) | Cause::UnknownPartition { .. }) => {
                 let fresh = Box::pin(self.newest_catalog()).await;

@@ -2,6 +2,7 @@
 
 use super::{Cause, Service, ServiceError};
 use crate::client::{NewTopic, Partition, Topic};
+use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, Revision, TopicId};
 use crate::common::limits::{BATCH_BYTES_MAX, REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use crate::common::results::Rejection;
@@ -42,6 +43,7 @@ impl Service {
         new: &NewTopic,
         settings: TopicSettings,
     ) -> Result<Topic, ServiceError> {
+        self.permit_creation(name)?;
         let [partitions, replication, batch_bytes_max] =
             [new.partitions, new.replication, new.batch_bytes_max].map(Option::unwrap_or_default);
         validate_topic_name(name).map_err(|error| Cause::Invalid(error.to_string()))?;
@@ -57,29 +59,31 @@ impl Service {
             batch_bytes_max,
             settings,
         };
-        self.change_topic(name, command.change()).await.map_err(|cause| match conflict(&cause) {
-            Some((wanted, nodes)) => Cause::TooFewNodes { topic: name.to_owned(), wanted, nodes },
-            None => cause,
-        })?;
+        self.change_topic(format!("create topic {name}"), name, command.change()).await.map_err(
+            |cause| match conflict(&cause) {
+                Some((wanted, nodes)) => Cause::TooFewNodes { topic: name.to_owned(), wanted, nodes },
+                None => cause,
+            },
+        )?;
         self.wait_for_leaders(name).await;
         Ok(self.known_topic(name)?)
     }
 
-    /// All topics, by name.
+    /// All topics that the caller may describe, by name.
     ///
     /// # Errors
     /// If no majority of the catalog's group answers.
     pub async fn topics(&self) -> Result<Vec<Topic>, ServiceError> {
-        let catalog = self.newest_catalog().await?;
-        Ok(catalog.topics().map(|topic| self.to_client_topic(&catalog, topic)).collect())
+        self.newest_catalog().await?;
+        Ok(self.topics_known())
     }
 
-    /// All topics that this node knows, by name. It may lag behind.
+    /// The same as this node knows them. It may lag behind.
     #[must_use]
     pub fn topics_known(&self) -> Vec<Topic> {
         let catalog = self.router.catalog();
-        let topics = catalog.topics().map(|topic| self.to_client_topic(&catalog, topic)).collect();
-        topics
+        let topics = catalog.topics().filter(|topic| self.may(Operation::Describe, Kind::Topic, &topic.name));
+        topics.map(|topic| self.to_client_topic(&catalog, topic)).collect()
     }
 
     /// One topic.
@@ -87,6 +91,23 @@ impl Service {
     /// # Errors
     /// If there is none of that name, or no majority of the catalog's group can tell.
     pub async fn topic(&self, name: &str) -> Result<Topic, ServiceError> {
+        self.permit(Operation::Describe, Kind::Topic, name)?;
+        self.find_topic(name).await
+    }
+
+    /// The same for a caller that has another right on it.
+    ///
+    /// # Errors
+    /// As [`Service::topic`].
+    pub async fn topic_for(&self, operation: Operation, name: &str) -> Result<Topic, ServiceError> {
+        match operation {
+            Operation::Create => self.permit_creation(name)?,
+            _ => self.permit(operation, Kind::Topic, name)?,
+        }
+        self.find_topic(name).await
+    }
+
+    async fn find_topic(&self, name: &str) -> Result<Topic, ServiceError> {
         check_length(name)?;
         match self.known_topic(name) {
             Err(Cause::UnknownTopic(_)) => {
@@ -108,6 +129,12 @@ impl Service {
         partitions: Option<u32>,
         batch_bytes_max: Option<u32>,
     ) -> Result<Topic, ServiceError> {
+        for operation in [partitions.and(Some(Operation::Alter)), batch_bytes_max.and(Some(Operation::AlterConfigs))]
+            .into_iter()
+            .flatten()
+        {
+            self.permit(operation, Kind::Topic, name)?;
+        }
         check_length(name)?;
         at_most("the number of partitions", partitions.unwrap_or(0), TOPIC_PARTITIONS_MAX)?;
         at_most("the largest batch in bytes", batch_bytes_max.unwrap_or(0), BATCH_BYTES_MAX)?;
@@ -116,7 +143,14 @@ impl Service {
             return Err(Cause::Invalid(what.into()).into());
         }
         let command = CatalogCommand::AlterTopic { name: name.into(), partitions, batch_bytes_max };
-        self.change_topic(name, command.change()).await.map_err(|cause| match conflict(&cause) {
+        let action = alteration(
+            name,
+            [
+                ("partitions", partitions.map(|count| count.to_string())),
+                ("batch_bytes_max", batch_bytes_max.map(|bytes| bytes.to_string())),
+            ],
+        );
+        self.change_topic(action, name, command.change()).await.map_err(|cause| match conflict(&cause) {
             Some((wanted, present)) => Cause::FewerPartitions { topic: name.to_owned(), wanted, present },
             None => cause,
         })?;
@@ -129,6 +163,7 @@ impl Service {
     /// # Errors
     /// If there is no such topic; `Unknown` if it may have happened, or partitions could not be told, which it names.
     pub async fn set_topic(&self, name: &str, change: SettingsChange) -> Result<(), ServiceError> {
+        self.permit(Operation::AlterConfigs, Kind::Topic, name)?;
         check_length(name)?;
         self.change_settings(name, change, CatalogCommand::SetTopic { name: name.into(), change }.change()).await
     }
@@ -143,7 +178,10 @@ impl Service {
         let settings = |catalog: &Catalog| catalog.topic(name).map(|topic| topic.settings);
         let newest = self.newest_catalog().await?;
         let before = settings(&newest);
-        self.change_topic(name, proposal).await?;
+        let text = |bound: Option<u64>| bound.map_or("none".into(), |bound| bound.to_string());
+        let values =
+            [("retention_ms", change.retention_ms.map(text)), ("retention_bytes", change.retention_bytes.map(text))];
+        self.change_topic(alteration(name, values), name, proposal).await?;
         let catalog = self.router.catalog();
         let has_retention = change.retention_ms.is_some() || change.retention_bytes.is_some();
         let keeps_less = before.zip(settings(&catalog)).is_some_and(|(before, now)| now.keeps_less_than(&before));
@@ -185,6 +223,7 @@ impl Service {
     /// # Errors
     /// As for [`Service::set_topic`].
     pub async fn configure_topic(&self, configure: ConfigureTopic) -> Result<(), ServiceError> {
+        self.permit(Operation::AlterConfigs, Kind::Topic, &configure.name)?;
         let name = configure.name.clone();
         check_length(&name)?;
         at_most("the largest batch in bytes", configure.batch_bytes_max.unwrap_or(0), BATCH_BYTES_MAX)?;
@@ -196,8 +235,17 @@ impl Service {
         }
         match configure.batch_bytes_max {
             Some(limit) => self.alter_topic(&name, None, Some(limit)).await.map(drop),
-            None => self.topic(&name).await.map(drop),
+            None => self.find_topic(&name).await.map(drop),
         }
+    }
+
+    /// Keeps the settings without effect that came with a topic which the caller has just created.
+    ///
+    /// # Errors
+    /// As for [`Service::set_topic`].
+    pub async fn configure_new_topic(&self, configure: ConfigureTopic) -> Result<(), ServiceError> {
+        self.permit_creation(&configure.name)?;
+        self.of_node().configure_topic(configure).await
     }
 
     /// What was set of a topic and changes nothing, as this node knows it.
@@ -211,7 +259,8 @@ impl Service {
     /// The name of the topic with that id, as this node knows it.
     #[must_use]
     pub fn topic_named(&self, id: [u8; 16]) -> Option<String> {
-        self.router.catalog().topic_by_id(TopicId(id)).map(|topic| topic.name.to_string())
+        let name = self.router.catalog().topic_by_id(TopicId(id)).map(|topic| topic.name.to_string());
+        name.filter(|name| self.may(Operation::Describe, Kind::Topic, name))
     }
 
     /// The settings of a topic, as this node knows them.
@@ -225,6 +274,10 @@ impl Service {
     /// # Errors
     /// If there is no such topic; `Unknown` if it may have happened.
     pub async fn delete_topic(&self, name: &str, force: bool) -> Result<(), ServiceError> {
+        match TopicKind::of(name) {
+            TopicKind::Records => self.permit(Operation::Delete, Kind::Topic, name)?,
+            TopicKind::Keys | TopicKind::Consumers => self.permit_administration(Operation::Alter)?,
+        }
         check_length(name)?;
         let goes = match TopicKind::of(name) {
             TopicKind::Keys => "all keys, leases and locks",
@@ -234,12 +287,19 @@ impl Service {
         if !goes.is_empty() && !force {
             return Err(Cause::Invalid(format!("with {name} go {goes}; give them up with --force")).into());
         }
-        Ok(self.change_topic(name, CatalogCommand::DeleteTopic { name: name.into() }.change()).await?)
+        Ok(self
+            .change_topic(
+                format!("delete topic {name}"),
+                name,
+                CatalogCommand::DeleteTopic { name: name.into() }.change(),
+            )
+            .await?)
     }
 
     /// Changes a topic, and waits until this node knows it.
-    async fn change_topic(&self, name: &str, change: Proposal<Revision>) -> Result<(), Cause> {
-        self.change_catalog(&format!("topic {name:?}"), change).await.map_err(|cause| match cause {
+    async fn change_topic(&self, action: String, name: &str, change: Proposal<Revision>) -> Result<(), Cause> {
+        let changed = self.audited(action, self.change_catalog(&format!("topic {name:?}"), change)).await;
+        changed.map_err(|error| match error.cause {
             Cause::Rejected { rejection: Rejection::Exists, .. } => Cause::TopicExists(name.to_owned()),
             Cause::Rejected { rejection: Rejection::NotFound, .. } => Cause::UnknownTopic(name.to_owned()),
             cause => cause,
@@ -316,4 +376,10 @@ fn conflict(cause: &Cause) -> Option<(u64, u64)> {
         Cause::Rejected { rejection: Rejection::Conflict { wanted, actual }, .. } => Some((*wanted, *actual)),
         _ => None,
     }
+}
+
+/// A change of a topic, for the audit.
+fn alteration(name: &str, values: [(&str, Option<String>); 2]) -> String {
+    let values = values.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}", value?)));
+    listed([format!("alter topic {name}")].into_iter().chain(values))
 }

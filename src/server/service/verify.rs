@@ -5,6 +5,7 @@
 
 use super::read::MOVES_MAX;
 use super::{Cause, Service, ServiceError};
+use crate::common::access::Operation;
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset};
 use crate::reached;
 use crate::storage::segments::{SegmentsError, ToVerify, Walk, WalkSum};
@@ -67,6 +68,7 @@ impl Service {
     /// # Errors
     /// If there is no replica of it here, or the node is stopping. Damage is no error.
     pub async fn verify(&self, group: GroupId, request: VerifyRequest) -> Result<VerifyAnswer, ServiceError> {
+        self.permit_cluster(Operation::Describe)?;
         let mut walk = Walk::new(group, request.after, request.through, STRETCH_BYTES_MAX, request.known);
         let ToVerify { mut kept, first, .. } = self.to_verify(group, &walk).await?;
         // Behind the other: what was trimmed meanwhile is no loss.

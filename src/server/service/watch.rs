@@ -2,6 +2,7 @@
 
 use super::{Cause, Service, ServiceError};
 use crate::client::{CatalogChange, Leader};
+use crate::common::access::{Kind, Operation};
 use crate::common::ids::Revision;
 use crate::server::router::catalog_of;
 use crate::state::catalog::{Catalog, CatalogEvent, Change, Node, TopicKind};
@@ -40,6 +41,10 @@ impl Watcher {
         let mut catalog_view = self.service.router.catalog_view();
         loop {
             let catalog = catalog_of(&catalog_view.borrow_and_update());
+            if let Err(refused) = self.service.admit(Kind::Topic) {
+                let _ = self.changes.send(Err(refused)).await;
+                return;
+            }
             let sent = match self.after {
                 Revision::ZERO => self.send_present(&catalog).await,
                 after => match catalog.events_after(after) {
@@ -115,7 +120,13 @@ impl Watcher {
     }
 
     async fn send(&self, revision: Revision, change: CatalogChange) -> bool {
-        self.changes.send(Ok((revision, change))).await.is_ok()
+        let topic = match &change {
+            CatalogChange::TopicSet(topic) => Some(&topic.name),
+            CatalogChange::TopicDeleted(topic) | CatalogChange::LeaderChanged { topic, .. } => Some(topic),
+            CatalogChange::NodeSet { .. } | CatalogChange::Synced => None,
+        };
+        let is_hidden = topic.is_some_and(|topic| !self.service.may(Operation::Describe, Kind::Topic, topic));
+        is_hidden || self.changes.send(Ok((revision, change))).await.is_ok()
     }
 }
 

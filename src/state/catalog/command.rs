@@ -47,6 +47,7 @@ use crate::common::limits::{
     ADDRESS_BYTES_MAX, CATALOG_VOTERS_MAX, NODES_MAX, TOPIC_NAME_BYTES_MAX, VERSION_BYTES_MAX,
 };
 use crate::group::machine::Command;
+use crate::state::access;
 use crate::state::codec::{put_text, text_len, DecodeError, Reader};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
@@ -251,6 +252,7 @@ impl Command for CatalogCommand {
             #[cfg(planted)]
             &super::rehearsal::KIND => Some(super::rehearsal::LEVEL),
             &super::kept::KIND => Some(super::kept::LEVEL_OF_KEPT),
+            &access::KIND => Some(access::LEVEL_OF_ACCESS),
             KIND_BOOTSTRAP..=KIND_REPORT_MEMBERS => Some(Level::FIRST),
             KIND_JOIN..=KIND_GIVE_PRODUCERS => Some(Level(2)),
             KIND_PLACE_AS_OF..=KIND_INTERNAL_COUNTED => Some(Level(3)),

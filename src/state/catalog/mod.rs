@@ -16,12 +16,14 @@
 //! - `defaults`: what holds for topics that nobody describes.
 //! - `proposals`: what commands come to.
 //! - `kept`: settings that change nothing, and are shown again.
+//! - `access`: users and rights.
 //! - `again`: how often the keys were made again.
 //! - `coming`: nodes that were taken in and have yet to come up.
 //! - [`TopicKind`]: what its partitions hold.
 //! - [`snapshot`]: the state as bytes.
 //! - `rehearsal`: a next level, for the simulator alone.
 
+mod access;
 mod again;
 pub mod balance;
 mod coming;

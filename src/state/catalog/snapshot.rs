@@ -46,8 +46,9 @@ use crate::common::ids::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs, TopicId,
 };
 use crate::common::limits::{
-    ADDRESS_BYTES_MAX, BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, KEPT_SETTINGS_BYTES_MAX, NODES_MAX, PARTITIONS_MAX,
-    REPLICAS_MAX, SNAPSHOT_BYTES_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX, TOPIC_PARTITIONS_MAX, VERSION_BYTES_MAX,
+    ACCESS_BYTES_MAX, ADDRESS_BYTES_MAX, BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, KEPT_SETTINGS_BYTES_MAX, NODES_MAX,
+    PARTITIONS_MAX, REPLICAS_MAX, SNAPSHOT_BYTES_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX, TOPIC_PARTITIONS_MAX,
+    VERSION_BYTES_MAX,
 };
 use crate::common::telemetry::listed;
 use crate::state::codec::{put_text, text_len, DecodeError, Reader};
@@ -91,6 +92,7 @@ const fn plan_len_max(replicas: usize) -> usize {
 const REVISIONS_LEN: usize = 3 * 8;
 const LEN_MAX: usize = 1
     + (1 + TopicDefaults::LEN + 4 + NODES_MAX * (4 + TopicDefaults::LEN))
+    + ACCESS_BYTES_MAX
     + (1 + 4 + KEPT_SETTINGS_BYTES_MAX)
     + (1 + 2)
     + (1 + 4 + NODES_MAX * 4)
@@ -114,6 +116,7 @@ impl Catalog {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
+        self.access.encode(into);
         self.encode_defaults(into);
         self.encode_kept(into);
         self.encode_again(into);
@@ -345,6 +348,7 @@ impl Catalog {
         let mut catalog = Catalog::default();
         #[cfg(planted)]
         catalog.decode_rehearsed(&mut reader)?;
+        catalog.decode_access(&mut reader)?;
         catalog.decode_defaults(&mut reader)?;
         catalog.decode_kept(&mut reader)?;
         catalog.decode_again(&mut reader)?;

@@ -19,6 +19,7 @@ use crate::common::limits::{
 };
 use crate::common::results::{CommandResult, Rejection};
 use crate::group::machine::{Applied, EntryStamp, StateMachine};
+use crate::state::access;
 use crate::{planted, reached};
 use bytes::Bytes;
 use std::fmt;
@@ -130,6 +131,7 @@ impl StateMachine for CatalogMachine {
             return CommandResult::Done { value: catalog.revision.0, extra: 0 }.into();
         }
         let decided = catalog.configure(command).unwrap_or_else(|| match CatalogCommand::decode(command) {
+            Err(_) if command.first() == Some(&access::KIND) => catalog.change_access(command),
             Err(_) => Err(Rejection::Malformed),
             Ok(command) => catalog.decide(command),
         });
@@ -145,6 +147,7 @@ impl StateMachine for CatalogMachine {
             return super::rehearsal::LEVEL;
         }
         match _snapshot.first() {
+            Some(&access::KIND) => access::LEVEL_OF_ACCESS,
             Some(&super::kept::KIND) => super::kept::LEVEL_OF_KEPT,
             Some(&super::defaults::KIND) => super::defaults::LEVEL_OF_DEFAULTS,
             Some(&super::again::KIND) => super::again::LEVEL_OF_COUNTED,
@@ -172,6 +175,11 @@ impl StateMachine for CatalogMachine {
 
     fn snapshot_bytes(&self) -> usize {
         self.catalog.partitions.len() * PARTITION_BYTES + self.catalog.events.len() * EVENT_BYTES
+    }
+
+    /// A node serves by the rights that it knows.
+    fn must_not_go_back(&self) -> bool {
+        self.catalog.access.is_in_use()
     }
 
     fn has_readers(&self) -> bool {

@@ -20,6 +20,7 @@ use crate::common::ids::{
 use crate::common::level::{Level, Program};
 use crate::common::shared_map::SharedMap;
 use crate::planted;
+use crate::state::access::Access;
 use raft::eraftpb::ConfState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -277,6 +278,7 @@ pub struct Catalog {
     /// Invariant: an entry for each node; follows from `partitions`.
     pub(super) loads: Arc<BTreeMap<NodeId, Load>>,
     pub(super) defaults: Arc<Defaults>,
+    pub(super) access: Arc<Access>,
     /// See `kept`. Invariant: of topics that are there, and none is empty.
     pub(super) kept: BTreeMap<TopicId, Arc<KeptSettings>>,
     /// See `again`.
@@ -298,6 +300,12 @@ impl Catalog {
     #[must_use]
     pub fn timestamp(&self) -> TimestampMs {
         self.timestamp
+    }
+
+    /// Users, roles and rights.
+    #[must_use]
+    pub fn access(&self) -> &Arc<Access> {
+        &self.access
     }
 
     /// The genesis; `None` before it is applied.

@@ -29,7 +29,9 @@ mod histories;
 #[cfg(test)]
 mod tests;
 
-pub use crate::common::wire::etcd::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse};
+pub use crate::common::wire::etcd::etcdserverpb::{
+    request_op::Request as TxnOperation, RangeRequest, RangeResponse, TxnRequest, TxnResponse,
+};
 pub use command::KeysCommand;
 pub use leases::{Lease, LeaseStanding};
 pub use machine::KeysMachine;

@@ -3,10 +3,12 @@
 //! What is written `name: type [versions]` has its default, or the one behind `=`, in all others. Facts are those of
 //! Apache Kafka's message definitions.
 
+mod access;
 mod admin;
 mod consumers;
 mod records;
 
+pub use access::*;
 pub use admin::*;
 pub use consumers::*;
 pub use records::*;

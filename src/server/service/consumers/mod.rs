@@ -18,6 +18,7 @@ pub use rebalance::{Claim, JoinRequest, Joined, JoinedMember, Synced};
 
 use super::{Cause, Service, ServiceError};
 use crate::client::Leader;
+use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, Offset, Term, TopicId};
 use crate::common::limits::{
     COMMAND_BYTES_MAX, CONSUMERS_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX,
@@ -121,6 +122,8 @@ pub enum Committed {
     Yes,
     /// Its text is longer than `OFFSET_METADATA_BYTES_MAX`.
     TextTooLong,
+    /// The caller may not read the topic.
+    Denied,
     /// There is no such partition.
     Unknown,
     /// The topic was made again since the generation began. Its members are to join again.
@@ -195,6 +198,7 @@ impl Service {
     /// # Errors
     /// If it can't be in the group, or has to join once more with an id.
     pub async fn join_group(&self, name: &str, request: JoinRequest) -> Result<Joined, GroupError> {
+        self.permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         check_names([&request.client, &request.host, &request.instance, &request.member].map(|text| {
             if text.is_empty() {
@@ -223,6 +227,7 @@ impl Service {
         claim: Claim<'_>,
         assignments: Vec<(Arc<str>, bytes::Bytes)>,
     ) -> Result<Synced, GroupError> {
+        self.permit(Operation::Read, Kind::Group, name)?;
         let here = self.coordinated().await?;
         self.with(&here, name, |group, now, reply| group.sync(now, claim, assignments, reply)).await
     }
@@ -232,6 +237,7 @@ impl Service {
     /// # Errors
     /// If it is none, or is to join again.
     pub async fn heartbeat(&self, name: &str, claim: Claim<'_>) -> Result<(), GroupError> {
+        self.permit(Operation::Read, Kind::Group, name)?;
         let here = self.coordinated().await?;
         self.at(&here, name, |group, now| group.heartbeat(now, claim))
     }
@@ -241,6 +247,7 @@ impl Service {
     /// # Errors
     /// If it is none.
     pub async fn leave_group(&self, name: &str, member: &str, instance: &str) -> Result<(), GroupError> {
+        self.permit(Operation::Read, Kind::Group, name)?;
         let here = self.coordinated().await?;
         self.at(&here, name, |group, now| group.leave(now, member, instance))
     }
@@ -255,6 +262,7 @@ impl Service {
         claim: Option<Claim<'_>>,
         offsets: Vec<PartitionOffset>,
     ) -> Result<Vec<Committed>, GroupError> {
+        self.permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         let here = self.coordinated().await?;
         let is_nobody = |claim: &Claim<'_>| {
@@ -272,7 +280,8 @@ impl Service {
         }
         let (mut committed, mut new) = (Vec::new(), Vec::new());
         for PartitionOffset { topic, partition, offset, epoch, text } in offsets {
-            committed.push(match self.target(&topic, partition).await {
+            committed.push(match self.target_for(Operation::Read, &topic, partition).await {
+                Err(error) if error.is_denial() => Committed::Denied,
                 Err(_) => Committed::Unknown,
                 Ok(_) if text.len() > OFFSET_METADATA_BYTES_MAX => Committed::TextTooLong,
                 Ok(target) if is_since(&target.topic, below) => Committed::MadeAgain,
@@ -311,6 +320,7 @@ impl Service {
     /// # Errors
     /// If this node does not coordinate consumers, or no majority answers.
     pub async fn committed_offsets(&self, name: &str) -> Result<Vec<PartitionOffset>, GroupError> {
+        self.permit(Operation::Describe, Kind::Group, name)?;
         let here = self.coordinated().await?;
         let consumers = match planted!("deposed-coordinator-tells-positions") {
             true => here.consumers,
@@ -318,7 +328,9 @@ impl Service {
         };
         let Some(group) = consumers.group(name) else { return Ok(Vec::new()) };
         let newest = async { self.newest_catalog().await.map_err(|cause| ServiceError::from(cause).into()) };
-        offsets::named(group, self.router.catalog(), newest).await
+        let mut offsets = offsets::named(group, self.router.catalog(), newest).await?;
+        offsets.retain(|offset| self.may(Operation::Describe, Kind::Topic, &offset.topic));
+        Ok(offsets)
     }
 
     /// All groups. Empty if another node coordinates them.
@@ -334,7 +346,11 @@ impl Service {
         let coordinating = self.coordinating();
         let under_way = coordinating.groups.keys().filter(|name| consumers.group(name).is_none());
         let names: BTreeSet<&Arc<str>> = consumers.groups().map(|(name, _)| name).chain(under_way).collect();
-        Ok(names.into_iter().filter_map(|name| standing(&coordinating, &consumers, name)).collect())
+        Ok(names
+            .into_iter()
+            .filter(|name| self.may(Operation::Describe, Kind::Group, name))
+            .filter_map(|name| standing(&coordinating, &consumers, name))
+            .collect())
     }
 
     /// One group; `None` if there is none of that name.
@@ -342,6 +358,7 @@ impl Service {
     /// # Errors
     /// If this node does not coordinate consumers.
     pub async fn consumer_group(&self, name: &str) -> Result<Option<GroupDescription>, GroupError> {
+        self.permit(Operation::Describe, Kind::Group, name)?;
         let here = self.coordinated().await?;
         let consumers = self.consumers_here(here.raft_group).unwrap_or(here.consumers);
         Ok(standing(&self.coordinating(), &consumers, &name.into()))
@@ -352,6 +369,7 @@ impl Service {
     /// # Errors
     /// If it has members, or there is none.
     pub async fn delete_group(&self, name: &str) -> Result<(), GroupError> {
+        self.permit(Operation::Delete, Kind::Group, name)?;
         let here = self.coordinated().await?;
         if self.coordinating().groups.get(name).is_some_and(|group| !group.is_empty()) {
             return Err(GroupError::NotEmpty);
@@ -366,6 +384,8 @@ impl Service {
     /// # Errors
     /// If there is no such group.
     pub async fn delete_offsets(&self, name: &str, partitions: &[(String, u32)]) -> Result<(), GroupError> {
+        self.permit(Operation::Delete, Kind::Group, name)?;
+        partitions.iter().try_for_each(|(topic, _)| self.permit(Operation::Read, Kind::Topic, topic))?;
         let here = self.coordinated().await?;
         let catalog = self.router.catalog();
         let offsets = partitions.iter().filter_map(|(topic, one)| Some((catalog.topic(topic)?.id, Some(*one))));

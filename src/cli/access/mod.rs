@@ -1,0 +1,40 @@
+//! `balsa user`, `role`, `grant`, `revoke` and `rights`.
+
+pub(super) mod grant;
+pub(super) mod rights;
+pub(super) mod role;
+pub(super) mod user;
+
+use super::exit::Failure;
+use super::output::{Format, Out};
+use super::Common;
+use crate::client::Client;
+use crate::common::access::AccessChange;
+use crate::common::telemetry::listed;
+use serde_json::json;
+
+/// Makes changes, prints `done`, and names the nodes on which they don't hold yet.
+async fn change(common: &Common, client: &Client, changes: &[AccessChange], done: &str) -> Result<(), Failure> {
+    let (changed, mut out) = (client.change_access(changes).await?, Out::new());
+    match common.output {
+        Format::Json => out.json(&json!({ "revision": changed.revision, "lagging_nodes": changed.lagging_nodes }))?,
+        Format::Table => out.line(done)?,
+    }
+    out.flush()?;
+    if !changed.lagging_nodes.is_empty() {
+        eprintln!(
+            "balsa: these nodes have not heard of it, and serve by the earlier rights until they do: {}\n  \
+             stop them if that matters; `balsa rights check` says when all have it",
+            listed(changed.lagging_nodes)
+        );
+    }
+    Ok(())
+}
+
+/// A cell of a table.
+fn or_dash(names: &[impl std::fmt::Display]) -> String {
+    match names {
+        [] => "-".into(),
+        names => listed(names),
+    }
+}

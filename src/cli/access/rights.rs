@@ -1,0 +1,130 @@
+//! `balsa rights`: shows all rights, and switches them on and off.
+
+use super::{change, or_dash};
+use crate::cli::exit::Failure;
+use crate::cli::output::{grouped, Format, Out, Table};
+use crate::cli::Common;
+use crate::client::Client;
+use crate::common::access::{AccessChange, Permission, Refusals, Right, ROOT};
+use crate::common::telemetry::listed;
+use crate::common::wire::AccessRules;
+use clap::{Args, Subcommand};
+use serde_json::{json, Value};
+
+/// Show who may do what, or switch rights on or off
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  balsa rights
+  balsa rights on --dry-run
+  balsa rights on")]
+pub struct RightsArgs {
+    #[command(subcommand)]
+    command: Option<RightsCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum RightsCommand {
+    /// Refuse from now on what no right permits. You must come as a user who may alter the cluster
+    On {
+        /// Change nothing, and list what the present rights would have refused since yesterday
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Let everybody do everything again; users and rights are kept
+    Off,
+    /// End with 0 if the newest rights hold on every node, else with 8
+    Check,
+}
+
+pub(in crate::cli) async fn run(common: &Common, args: RightsArgs) -> Result<(), Failure> {
+    let (client, mut out) = (common.client()?, Out::new());
+    let switch = |on| [AccessChange::SwitchKeys(on), AccessChange::SwitchRest(on)];
+    match args.command {
+        None => show(common, &mut out, &client.describe_access().await?)?,
+        Some(RightsCommand::On { dry_run: true }) => show_refusals(common, &mut out, &client.refusals().await?)?,
+        Some(RightsCommand::On { dry_run: false }) => {
+            // Until now anybody could make one.
+            let done =
+                format!("rights are on; administrators: {}", listed(administrators(&client.describe_access().await?)));
+            change(common, &client, &switch(true), &done).await?;
+        }
+        Some(RightsCommand::Off) => change(common, &client, &switch(false), "rights are off").await?,
+        Some(RightsCommand::Check) => check(&client).await?,
+    }
+    Ok(out.flush()?)
+}
+
+async fn check(client: &Client) -> Result<(), Failure> {
+    match &client.change_access(&[]).await?.lagging_nodes[..] {
+        [] => Ok(()),
+        nodes => Err(Failure::not_well(format!("these nodes have not heard of the newest rights: {}", listed(nodes)))),
+    }
+}
+
+fn administrators(rules: &AccessRules) -> Vec<&str> {
+    rules.users.iter().filter(|user| user.roles.iter().any(|role| role == ROOT)).map(|user| &*user.name).collect()
+}
+
+/// A row of JSON with a permission's fields.
+fn with(mut row: Value, Permission { kind, names, operation }: &Permission) -> Value {
+    (row["operation"], row["kind"]) = (json!(operation.to_string()), json!(kind.to_string()));
+    row["names"] = json!(names.to_string());
+    row
+}
+
+fn show(common: &Common, out: &mut Out, rules: &AccessRules) -> Result<(), Failure> {
+    let rights: Result<Vec<Right>, _> = rules.rights.iter().cloned().map(Right::try_from).collect();
+    let rights = rights.map_err(|why| Failure::failed(format!("a right can't be read by this version: {why}")))?;
+    if common.output == Format::Json {
+        let row =
+            |one: &Right| with(json!({ "subject": one.subject.to_string(), "denies": one.denies }), &one.permission);
+        return Ok(out.json(&json!({
+            "on_for_keys": rules.is_on_for_keys,
+            "on_for_rest": rules.is_on_for_rest,
+            "caller": Some(&rules.caller).filter(|name| !name.is_empty()),
+            "administrators": administrators(rules),
+            "rights": rights.iter().map(row).collect::<Vec<_>>(),
+        }))?);
+    }
+    let state = match (rules.is_on_for_keys, rules.is_on_for_rest) {
+        (true, true) => "on",
+        (true, false) => "on for keys alone",
+        (false, true) => "on, but not for keys",
+        (false, false) => "off: everybody may do everything",
+    };
+    let caller = if rules.caller.is_empty() { "nobody" } else { &rules.caller };
+    out.line(&format!("rights are {state}; you are {caller}; administrators: {}", or_dash(&administrators(rules))))?;
+    Ok(rights.iter().try_for_each(|right| out.line(&right.to_string()))?)
+}
+
+fn show_refusals(common: &Common, out: &mut Out, refusals: &Refusals) -> Result<(), Failure> {
+    let Refusals { counts, unlisted, silent_nodes } = refusals;
+    let silent: Vec<u32> = silent_nodes.iter().map(|node| node.0).collect();
+    if common.output == Format::Json {
+        let rows = counts.iter().map(|(one, count)| {
+            with(json!({ "user": one.user.as_deref(), "host": &*one.host, "count": count }), &one.permission)
+        });
+        return Ok(
+            out.json(&json!({ "refusals": rows.collect::<Vec<_>>(), "unlisted": unlisted, "silent_nodes": silent }))?
+        );
+    }
+    let mut table = Table::new(&["USER", "HOST", "TIMES", "LACKS"]);
+    for (one, count) in counts {
+        let user = one.user.as_deref().unwrap_or("(nobody)").to_owned();
+        table.row(vec![user, one.host.to_string(), grouped(*count), one.permission.to_string()]);
+    }
+    match counts.is_empty() {
+        true => out.line("nothing would have been refused")?,
+        false => table.print(out)?,
+    }
+    out.flush()?;
+    eprintln!("Nodes keep count for a day, from their start and from the first user on.");
+    if *unlisted > 0 {
+        eprintln!("{} more requests found no room in the list: grant what is due, and look again.", grouped(*unlisted));
+    }
+    if !silent.is_empty() {
+        eprintln!("These nodes did not answer, and their part is missing: {}", listed(silent));
+    }
+    Ok(())
+}

@@ -1,0 +1,92 @@
+//! `balsa role`: names for rights that several users share.
+
+use super::{change, or_dash};
+use crate::cli::exit::Failure;
+use crate::cli::output::{Format, Out, Table};
+use crate::cli::Common;
+use crate::client::Client;
+use crate::common::access::{check_name, AccessChange, ROOT};
+use clap::{Args, Subcommand};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Add, list and remove roles, and give them to users
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The role root is always there, and may do everything.
+
+Examples:
+  balsa role add readers
+  balsa grant role:readers read topic 'orders.*'
+  balsa role assign readers billing")]
+pub struct RoleArgs {
+    #[command(subcommand)]
+    command: RoleCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum RoleCommand {
+    /// Add a role
+    Add(Named),
+    /// Remove a role with its rights
+    #[command(alias = "delete")]
+    Remove(Named),
+    /// Give a role to a user
+    Assign(Membership),
+    /// Take a role from a user
+    Unassign(Membership),
+    /// List roles and their users
+    List,
+}
+
+#[derive(Debug, Args)]
+struct Named {
+    /// The role's name
+    #[arg(value_parser = check_name)]
+    role: Arc<str>,
+}
+
+#[derive(Debug, Args)]
+struct Membership {
+    /// The role's name
+    #[arg(value_parser = check_name)]
+    role: Arc<str>,
+    /// The user's name
+    #[arg(value_name = "USER", value_parser = check_name)]
+    member: Arc<str>,
+}
+
+pub(in crate::cli) async fn run(common: &Common, args: RoleArgs) -> Result<(), Failure> {
+    let client = common.client()?;
+    let (done, wanted) = match args.command {
+        RoleCommand::Add(Named { role }) => (format!("added role {role}"), AccessChange::AddRole(role)),
+        RoleCommand::Remove(Named { role }) => (format!("removed role {role}"), AccessChange::RemoveRole(role)),
+        RoleCommand::Assign(Membership { role, member: user }) => {
+            (format!("{user} has the role {role}"), AccessChange::Assign { user, role })
+        }
+        RoleCommand::Unassign(Membership { role, member: user }) => {
+            (format!("{user} no longer has the role {role}"), AccessChange::Unassign { user, role })
+        }
+        RoleCommand::List => return list(common, &client).await,
+    };
+    change(common, &client, &[wanted], &done).await
+}
+
+async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
+    let (rules, mut out) = (client.describe_access().await?, Out::new());
+    let names = rules.roles.iter().map(String::as_str).chain([ROOT]);
+    let mut roles: BTreeMap<&str, Vec<&str>> = names.map(|role| (role, Vec::new())).collect();
+    for user in &rules.users {
+        user.roles.iter().for_each(|role| roles.entry(role).or_default().push(&user.name));
+    }
+    if common.output == Format::Json {
+        let roles: Vec<_> = roles.iter().map(|(name, users)| json!({ "name": name, "users": users })).collect();
+        out.json(&json!({ "roles": roles }))?;
+    } else {
+        let mut table = Table::new(&["ROLE", "USERS"]);
+        roles.into_iter().for_each(|(name, users)| table.row(vec![name.into(), or_dash(&users)]));
+        table.print(&mut out)?;
+    }
+    Ok(out.flush()?)
+}

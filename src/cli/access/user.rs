@@ -1,0 +1,119 @@
+//! `balsa user`: users, their passwords and tokens. A new password stays on this machine: the cluster gets its verifiers.
+
+use super::{change, or_dash};
+use crate::cli::credentials::read_secret;
+use crate::cli::exit::Failure;
+use crate::cli::output::{Format, Out, Table};
+use crate::cli::{moment, Common};
+use crate::client::Client;
+use crate::common::access::{check_name, AccessChange};
+use clap::{Args, Subcommand};
+use serde_json::json;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Add, list and remove users, set passwords, get tokens
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  balsa user add billing --password-file -
+  balsa user add ann --role root --password-file ann.txt      an administrator
+  balsa user add shop --role readers                          one that comes with a certificate")]
+pub struct UserArgs {
+    #[command(subcommand)]
+    command: UserCommand,
+}
+
+#[derive(Debug, Subcommand)]
+enum UserCommand {
+    /// Add a user; it may do nothing until it is granted something
+    Add {
+        /// The user's name
+        #[arg(value_parser = check_name)]
+        name: Arc<str>,
+        /// Read its password from this file, or with - from standard input [default: it has none]
+        #[arg(long, value_name = "FILE")]
+        password_file: Option<PathBuf>,
+        /// Give it a role; root may do everything
+        #[arg(long, value_parser = check_name)]
+        role: Vec<Arc<str>>,
+    },
+    /// Set a user's password; its tokens and logins end
+    Password {
+        /// The user's name
+        #[arg(value_parser = check_name)]
+        name: Arc<str>,
+        /// Read it from this file, or with - from standard input
+        #[arg(long, value_name = "FILE", default_value = "-")]
+        password_file: PathBuf,
+    },
+    /// Remove a user with its rights
+    #[command(alias = "delete")]
+    Remove {
+        /// The user's name
+        #[arg(value_parser = check_name)]
+        name: Arc<str>,
+    },
+    /// List users and their roles
+    List,
+    /// Print a token that stands for your name and password
+    Token {
+        /// How long it counts
+        #[arg(long = "for", value_name = "TIME", default_value = "24h", value_parser = moment::duration)]
+        lasts: Duration,
+    },
+}
+
+pub(in crate::cli) async fn run(common: &Common, args: UserArgs) -> Result<(), Failure> {
+    let client = common.client()?;
+    let (changes, done) = match args.command {
+        UserCommand::Add { name, password_file, role } => {
+            let mut changes = vec![AccessChange::AddUser(name.clone())];
+            changes.extend(role.into_iter().map(|role| AccessChange::Assign { user: name.clone(), role }));
+            let note = if password_file.is_none() { ", without a password: it needs a certificate" } else { "" };
+            changes.extend(password_file.map(|file| set_password(&name, &file)).transpose()?.into_iter().flatten());
+            (changes, format!("added user {name}{note}"))
+        }
+        UserCommand::Password { name, password_file } => {
+            (set_password(&name, &password_file)?.into(), format!("{name} has a new password"))
+        }
+        UserCommand::Remove { name } => (vec![AccessChange::RemoveUser(name.clone())], format!("removed user {name}")),
+        UserCommand::List => return list(common, &client).await,
+        UserCommand::Token { lasts } => return token(common, &client, lasts).await,
+    };
+    change(common, &client, &changes, &done).await
+}
+
+fn set_password(name: &str, file: &Path) -> Result<[AccessChange; 2], Failure> {
+    if name.contains(':') {
+        return Err(Failure::usage("a user with a password has no colon in its name: HTTP puts one between the two"));
+    }
+    let password = read_secret(file, &format!("new password of {name}"))?;
+    Ok(AccessChange::set_password(name, password.as_bytes(), rand::random()))
+}
+
+async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
+    let (users, mut out) = (client.describe_access().await?.users, Out::new());
+    if common.output == Format::Json {
+        let users =
+            users.iter().map(|one| json!({ "name": one.name, "roles": one.roles, "has_password": one.has_password }));
+        out.json(&json!({ "users": users.collect::<Vec<_>>() }))?;
+    } else {
+        let mut table = Table::new(&["USER", "PASSWORD", "ROLES"]);
+        for user in users {
+            table.row(vec![user.name, if user.has_password { "yes" } else { "no" }.into(), or_dash(&user.roles)]);
+        }
+        table.print(&mut out)?;
+    }
+    Ok(out.flush()?)
+}
+
+async fn token(common: &Common, client: &Client, lasts: Duration) -> Result<(), Failure> {
+    let (issued, mut out) = (client.issue_token((lasts.as_millis() as u64).max(1)).await?, Out::new());
+    match common.output {
+        Format::Json => out.json(&json!({ "token": issued.token, "ends_ms": issued.ends_ms }))?,
+        Format::Table => out.line(&issued.token)?,
+    }
+    Ok(out.flush()?)
+}

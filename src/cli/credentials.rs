@@ -1,0 +1,143 @@
+//! Who the command line says it is. An option goes before the environment, and that before the file of credentials.
+//!
+//! No option takes a password or a token itself: everybody on a machine can read a command line.
+
+use super::exit::Failure;
+use crate::client::Tls;
+use crate::common::limits::PASSWORD_BYTES_MAX;
+use clap::Args;
+use rustix::termios::{tcgetattr, tcsetattr, LocalModes, OptionalActions};
+use serde::Deserialize;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+/// The variable that names the file where no option does.
+pub(super) const ENV: &str = "BALSA_CREDENTIALS";
+/// No file of credentials is longer.
+const FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// What every command takes.
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct CredentialsArgs {
+    /// Take servers, certificates, user and password from this file [env: BALSA_CREDENTIALS]
+    #[arg(long, global = true, value_name = "FILE")]
+    credentials: Option<PathBuf>,
+    /// Come as this user [env: BALSA_USER]
+    #[arg(long, global = true, value_name = "NAME")]
+    user: Option<String>,
+    /// Read that user's password from this file, or with - from standard input [env: BALSA_PASSWORD has it itself]
+    #[arg(long, global = true, value_name = "FILE")]
+    user_password_file: Option<PathBuf>,
+    /// Come with the token in this file [env: BALSA_TOKEN has it itself]
+    #[arg(long, global = true, value_name = "FILE")]
+    token_file: Option<PathBuf>,
+}
+
+/// The file, in TOML. Paths in it are relative to it.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Credentials {
+    pub servers: Vec<String>,
+    pub tls_ca: Option<PathBuf>,
+    pub tls_certificate: Option<PathBuf>,
+    pub tls_key: Option<PathBuf>,
+    pub user: Option<String>,
+    pub password: Option<String>,
+    pub token: Option<String>,
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+impl Credentials {
+    pub(super) fn read(file: &Path) -> Result<Credentials, Failure> {
+        // The error's own text would quote the line, which may be the password's.
+        let unreadable = |error: toml::de::Error| Failure::usage(format!("{}: {}", file.display(), error.message()));
+        let mut read: Credentials = toml::from_str(&read_text(file)?).map_err(unreadable)?;
+        for path in [&mut read.tls_ca, &mut read.tls_certificate, &mut read.tls_key].into_iter().flatten() {
+            *path = file.parent().unwrap_or(file).join(&path);
+        }
+        Ok(read)
+    }
+}
+
+impl CredentialsArgs {
+    /// What the file says; nothing if none is named.
+    pub(super) fn file(&self) -> Result<Credentials, Failure> {
+        let file = self.credentials.clone().or_else(|| variable(ENV).map(PathBuf::from));
+        file.map_or_else(|| Ok(Credentials::default()), |file| Credentials::read(&file))
+    }
+
+    /// Adds the user, if there is one, to a client's TLS.
+    pub(super) fn add_to(&self, tls: Option<Tls>, file: &Credentials) -> Result<Option<Tls>, Failure> {
+        let token = self.token_file.as_ref().map(|file| read_secret(file, "token")).transpose()?;
+        let sources = [
+            (self.user.clone(), token),
+            (variable("BALSA_USER"), variable("BALSA_TOKEN")),
+            (file.user.clone(), file.token.clone()),
+        ];
+        let Some((user, token)) = sources.into_iter().find(|source| *source != (None, None)) else { return Ok(tls) };
+        let tls =
+            tls.ok_or_else(|| Failure::usage("passwords and tokens travel within TLS alone: add --tls-ca FILE"))?;
+        let tls = match (token, user.unwrap_or_default()) {
+            (Some(token), _) => tls.with_token(&token),
+            (None, user) => tls.with_password(&user, &self.password_of(&user, file)?),
+        };
+        tls.map(Some).map_err(|error| Failure::usage(error.to_string()))
+    }
+
+    fn password_of(&self, user: &str, file: &Credentials) -> Result<String, Failure> {
+        if let Some(file) = &self.user_password_file {
+            return read_secret(file, &format!("password of {user}"));
+        }
+        let of_file = || file.password.clone().filter(|_| file.user.as_deref() == Some(user));
+        variable("BALSA_PASSWORD").or_else(of_file).ok_or_else(|| {
+            Failure::usage(format!(
+                "the password of {user} is missing: set BALSA_PASSWORD, or add --user-password-file -"
+            ))
+        })
+    }
+}
+
+/// The one line of a file, or of standard input for `-`. A terminal is asked for `what`, and does not show it.
+pub(super) fn read_secret(file: &Path, what: &str) -> Result<String, Failure> {
+    let text = match tcgetattr(io::stdin()).ok().filter(|_| file == Path::new("-")) {
+        None => read_text(file)?,
+        Some(modes) => {
+            let (mut quiet, mut line) = (modes.clone(), String::new());
+            quiet.local_modes = (quiet.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+            let _ = tcsetattr(io::stdin(), OptionalActions::Now, &quiet);
+            eprint!("{what}: ");
+            let read = io::stdin().read_line(&mut line);
+            let _ = tcsetattr(io::stdin(), OptionalActions::Now, &modes);
+            read.map(|_| line).map_err(|error| Failure::usage(format!("cannot read the {what}: {error}")))?
+        }
+    };
+    let fault = match text.trim_matches('\n') {
+        "" => "is empty".into(),
+        line if line.contains('\n') => "has several lines".into(),
+        line if line.trim() != line => "begins or ends with a blank, which is seldom meant".into(),
+        line if line.len() > PASSWORD_BYTES_MAX => format!("is longer than {PASSWORD_BYTES_MAX} bytes"),
+        line => return Ok(line.to_owned()),
+    };
+    Err(Failure::usage(format!("the {what} in {} {fault}", file.display())))
+}
+
+/// Without a byte order mark, and with the line ends of Unix.
+fn read_text(file: &Path) -> Result<String, Failure> {
+    let unreadable = |why: &dyn std::fmt::Display| Failure::usage(format!("cannot read {}: {why}", file.display()));
+    let source: Box<dyn Read> = match file == Path::new("-") {
+        true => Box::new(io::stdin()),
+        false => Box::new(File::open(file).map_err(|error| unreadable(&error))?),
+    };
+    let mut bytes = Vec::new();
+    if source.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| unreadable(&error))? as u64 == FILE_BYTES_MAX
+    {
+        return Err(unreadable(&"it is too long"));
+    }
+    let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
+    let text = text.ok_or_else(|| unreadable(&"its encoding is not UTF-8; save it as that"))?;
+    Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
+}

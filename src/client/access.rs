@@ -1,0 +1,40 @@
+//! Users, roles and rights, for the command line. Other programs call `balsa.v1.Access`.
+
+use super::channel::Channel;
+use super::{Client, ClientError, Repeat};
+use crate::common::access::{AccessChange, Refusals};
+use crate::common::wire::{self, access_client::AccessClient};
+
+fn access(channel: Channel) -> AccessClient<Channel> {
+    AccessClient::new(channel).max_decoding_message_size(super::STATUS_BYTES_MAX)
+}
+
+impl Client {
+    pub(crate) async fn describe_access(&self) -> Result<wire::AccessRules, ClientError> {
+        let call = |channel| async move { access(channel).describe_access(wire::DescribeAccessRequest {}).await };
+        self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)
+    }
+
+    /// Never repeated: a grant that came again could undo a later revocation.
+    pub(crate) async fn change_access(
+        &self,
+        changes: &[AccessChange],
+    ) -> Result<wire::ChangeAccessResponse, ClientError> {
+        let call = |channel| {
+            let request = wire::ChangeAccessRequest { changes: changes.iter().map(Into::into).collect() };
+            async move { access(channel).change_access(request).await }
+        };
+        self.call(None, Repeat::Harmful, call).await
+    }
+
+    pub(crate) async fn issue_token(&self, lasts_ms: u64) -> Result<wire::IssueTokenResponse, ClientError> {
+        let call = |channel| async move { access(channel).issue_token(wire::IssueTokenRequest { lasts_ms }).await };
+        self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)
+    }
+
+    pub(crate) async fn refusals(&self) -> Result<Refusals, ClientError> {
+        let request = wire::ListRefusalsRequest { local_only: false };
+        let call = |channel| async move { access(channel).list_refusals(request).await };
+        Ok(self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?.into())
+    }
+}

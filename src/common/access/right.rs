@@ -1,0 +1,238 @@
+//! One row of rights: who may, or may not, do what to which things.
+
+use super::Names;
+use crate::common::ids::NodeId;
+use crate::common::limits::{RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
+use crate::common::wire;
+pub use crate::common::wire::permission::{Kind, Operation};
+use bytes::Bytes;
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+/// The role of administrators, named as in etcd. It may do everything, and nothing can be denied to it.
+pub const ROOT: &str = "root";
+
+/// Whose right it is.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Subject {
+    User(Arc<str>),
+    Role(Arc<str>),
+    /// Everybody who has proved a name.
+    AllUsers,
+}
+
+/// What a right is about, and what a request needs.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Permission {
+    pub kind: Kind,
+    pub names: Names,
+    pub operation: Operation,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Right {
+    pub subject: Subject,
+    pub permission: Permission,
+    /// A denial beats every right that allows.
+    pub denies: bool,
+}
+
+/// Something that was asked, and that no right permits.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Refusal {
+    /// `None`: the caller proved no name.
+    pub user: Option<Arc<str>>,
+    pub host: Arc<str>,
+    pub permission: Permission,
+}
+
+/// The refusals of the last day.
+#[derive(Clone, Debug, Default)]
+pub struct Refusals {
+    pub counts: std::collections::BTreeMap<Refusal, u64>,
+    /// Requests for which the list had no room.
+    pub unlisted: u64,
+    /// Nodes whose part is missing.
+    pub silent_nodes: Vec<NodeId>,
+}
+
+/// Checks the name of a user or a role.
+///
+/// # Errors
+/// What is wrong with it, in words.
+pub fn check_name(name: &str) -> Result<Arc<str>, String> {
+    match name {
+        "" => Err("the name of a user or role is empty".into()),
+        _ if name.len() > USER_NAME_BYTES_MAX => {
+            Err(format!("a name of {} bytes is too long; {USER_NAME_BYTES_MAX} are allowed", name.len()))
+        }
+        "*" => Err("* stands for all users, and is nobody's name".into()),
+        _ if name.contains(char::is_control) => Err(format!("the name {name:?} has a control character")),
+        _ => Ok(name.into()),
+    }
+}
+
+impl Operation {
+    /// Whether a right that allows this one allows `wanted`, as in Kafka.
+    fn implies(self, wanted: Operation) -> bool {
+        match (self, wanted) {
+            (Operation::All, _) | (Operation::AlterConfigs, Operation::DescribeConfigs) => true,
+            (Operation::Read | Operation::Write | Operation::Delete | Operation::Alter, Operation::Describe) => true,
+            _ => self == wanted,
+        }
+    }
+}
+
+impl Right {
+    /// Whether it allows an operation on its names.
+    #[must_use]
+    pub fn allows(&self, operation: Operation) -> bool {
+        !self.denies && self.permission.operation.implies(operation)
+    }
+}
+
+impl Permission {
+    #[must_use]
+    pub fn cluster(operation: Operation) -> Permission {
+        Permission { kind: Kind::Cluster, names: Names::ALL, operation }
+    }
+
+    #[must_use]
+    pub fn keys(operation: Operation, names: Names) -> Permission {
+        Permission { kind: Kind::Keys, names, operation }
+    }
+
+    /// Checks that it can be granted.
+    ///
+    /// # Errors
+    /// What is wrong with it, in words.
+    pub fn check(&self) -> Result<(), String> {
+        let (start, end) = self.names.to_range();
+        if start.len().max(end.len()) > RIGHT_NAME_BYTES_MAX {
+            return Err(format!("a right can name {RIGHT_NAME_BYTES_MAX} bytes at most"));
+        }
+        let fault = match (self.kind, &self.names, self.operation) {
+            (Kind::Unspecified, ..) | (.., Operation::Unspecified) => "a right needs a kind and an operation",
+            (Kind::Cluster, names, _) if *names != Names::ALL => "the cluster has no name in a right",
+            _ if start.is_empty() => "the name in a right is empty",
+            (_, Names::Range(start, Some(end)), _) if end <= start => "the range in a right is empty",
+            (Kind::Keys, _, Operation::Read | Operation::Write) => return Ok(()),
+            (Kind::Keys, ..) => "keys have the operations read and write",
+            (_, Names::Range(..), _) => "only keys have ranges",
+            _ if std::str::from_utf8(&start).is_err() => "the name of a topic or group is no UTF-8",
+            _ => return Ok(()),
+        };
+        Err(fault.into())
+    }
+}
+
+/// As Kafka writes a principal.
+impl FromStr for Subject {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Subject, String> {
+        match text.split_once(':') {
+            Some(("User", "*")) => Ok(Subject::AllUsers),
+            Some(("User", name)) => check_name(name).map(Subject::User),
+            Some(("Role", name)) => check_name(name).map(Subject::Role),
+            _ => Err("a right belongs to User:NAME, Role:NAME or User:*".into()),
+        }
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::User(name) => write!(f, "User:{name}"),
+            Subject::Role(name) => write!(f, "Role:{name}"),
+            Subject::AllUsers => f.write_str("User:*"),
+        }
+    }
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.as_str_name().to_lowercase().replace('_', "-"))
+    }
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.as_str_name().to_lowercase())
+    }
+}
+
+/// As `balsa grant` takes it.
+impl fmt::Display for Permission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.kind {
+            Kind::Cluster => write!(f, "{} cluster", self.operation),
+            kind => write!(f, "{} {kind} '{}'", self.operation, self.names),
+        }
+    }
+}
+
+impl fmt::Display for Right {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {} {}", self.subject, if self.denies { "may not" } else { "may" }, self.permission)
+    }
+}
+
+impl From<&Permission> for wire::Permission {
+    fn from(Permission { kind, names, operation }: &Permission) -> wire::Permission {
+        let end = if matches!(names, Names::Range(..)) { names.to_range().1 } else { Bytes::new() };
+        let (name, is_prefix) = (names.start().clone(), matches!(names, Names::Prefix(_)));
+        wire::Permission { kind: *kind as i32, operation: *operation as i32, name, is_prefix, end }
+    }
+}
+
+impl From<wire::Permission> for Permission {
+    fn from(permission: wire::Permission) -> Permission {
+        let names = match permission.is_prefix || permission.kind() == Kind::Cluster {
+            true => Names::Prefix(Bytes::copy_from_slice(&permission.name)),
+            false => Names::from_range(&permission.name, &permission.end),
+        };
+        Permission { kind: permission.kind(), names, operation: permission.operation() }
+    }
+}
+
+impl From<&Right> for wire::Right {
+    fn from(Right { subject, permission, denies }: &Right) -> wire::Right {
+        wire::Right { subject: subject.to_string(), permission: Some(permission.into()), denies: *denies }
+    }
+}
+
+impl TryFrom<wire::Right> for Right {
+    type Error = String;
+
+    fn try_from(right: wire::Right) -> Result<Right, String> {
+        let permission = Permission::from(right.permission.unwrap_or_default());
+        permission.check()?;
+        Ok(Right { subject: right.subject.parse()?, permission, denies: right.denies })
+    }
+}
+
+impl From<Refusals> for wire::ListRefusalsResponse {
+    fn from(Refusals { counts, unlisted, silent_nodes }: Refusals) -> wire::ListRefusalsResponse {
+        let refusals = counts.into_iter().map(|(refusal, count)| wire::list_refusals_response::Refusal {
+            user: refusal.user.unwrap_or_default().to_string(),
+            host: refusal.host.to_string(),
+            permission: Some((&refusal.permission).into()),
+            count,
+        });
+        let silent_nodes = silent_nodes.into_iter().map(|node| node.0).collect();
+        wire::ListRefusalsResponse { refusals: refusals.collect(), unlisted, silent_nodes }
+    }
+}
+
+impl From<wire::ListRefusalsResponse> for Refusals {
+    fn from(list: wire::ListRefusalsResponse) -> Refusals {
+        let counts = list.refusals.into_iter().map(|one| {
+            let (user, permission) = (check_name(&one.user).ok(), one.permission.unwrap_or_default().into());
+            (Refusal { user, host: one.host.into(), permission }, one.count)
+        });
+        let silent_nodes = list.silent_nodes.into_iter().map(NodeId).collect();
+        Refusals { counts: counts.collect(), unlisted: list.unlisted, silent_nodes }
+    }
+}

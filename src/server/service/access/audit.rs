@@ -1,0 +1,195 @@
+//! Who did what, and who was refused: JSON lines in the node's log, and the refusals of the last day in its memory.
+//!
+//! The log lists a caller's first refusal of a minute, and counts the others. Both tables are bounded: strangers fill them.
+
+use super::caller::{Caller, Identity};
+use crate::common::access::{Permission, Refusal, Refusals};
+use crate::common::limits::{ERROR_TEXT_BYTES_MAX, REFUSALS_MAX, RIGHT_NAME_BYTES_MAX};
+use crate::common::telemetry::AUDIT;
+use crate::server::service::{Service, ServiceError};
+use crate::state::access::Access;
+use serde_json::{json, Value};
+use slog::{info, Logger};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+const SUM_UP_EVERY: Duration = Duration::from_secs(60);
+const KEPT: Duration = Duration::from_secs(24 * 3_600);
+/// Callers that the log names in a minute. It counts all others as one.
+const NAMED_MAX: usize = 256;
+/// Different refusals that are kept of one caller, so that one with many keys leaves room for the others.
+const REFUSALS_OF_ONE_MAX: usize = 200;
+
+/// A user, or else a host.
+type Who = (Option<Arc<str>>, Arc<str>);
+
+pub(super) struct Audit {
+    log: Logger,
+    tables: Mutex<Tables>,
+}
+
+#[derive(Default)]
+struct Tables {
+    /// Refusals of this minute that the log does not list.
+    repeated: BTreeMap<Who, u64>,
+    /// How often each was asked, and when last.
+    refusals: BTreeMap<Who, BTreeMap<Permission, (u64, Instant)>>,
+    /// Invariant: the number of entries in `refusals`.
+    len: usize,
+    /// The same of all that found no room.
+    unlisted: Option<(u64, Instant)>,
+}
+
+impl Audit {
+    pub fn new(log: Logger) -> Audit {
+        Audit { log, tables: Mutex::default() }
+    }
+
+    fn tables(&self) -> MutexGuard<'_, Tables> {
+        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Tables {
+    fn count(&mut self, who: Who, wanted: &Permission, now: Instant) {
+        let (start, end) = wanted.names.to_range();
+        let own = self.refusals.get(&who);
+        let is_listed = own.is_some_and(|own| own.contains_key(wanted));
+        let has_room = self.len < REFUSALS_MAX && own.map_or(0, BTreeMap::len) < REFUSALS_OF_ONE_MAX;
+        let entry = if is_listed || (has_room && start.len().max(end.len()) <= RIGHT_NAME_BYTES_MAX) {
+            self.len += usize::from(!is_listed);
+            self.refusals.entry(who).or_default().entry(wanted.clone()).or_insert((0, now))
+        } else {
+            self.unlisted.get_or_insert((0, now))
+        };
+        *entry = (entry.0 + 1, now);
+    }
+
+    /// Forgets what is older than a day, or permitted by now.
+    fn thin_out(&mut self, access: &Access, now: Instant) {
+        self.refusals.retain(|(user, _), own| {
+            let is_permitted = |wanted: &Permission| user.as_ref().is_some_and(|user| access.permits(user, wanted));
+            own.retain(|wanted, (_, last)| now - *last < KEPT && !is_permitted(wanted));
+            !own.is_empty()
+        });
+        self.len = self.refusals.values().map(BTreeMap::len).sum();
+        self.unlisted = self.unlisted.filter(|(_, last)| now - *last < KEPT);
+    }
+}
+
+impl Caller {
+    /// The name that it once proved, whether that still counts or not.
+    fn to_who(&self) -> Who {
+        let user = match &self.identity {
+            Identity::User(name, _) => Some(name.clone()),
+            Identity::Node => Some("(a node)".into()),
+            Identity::KeyHolder => Some("(a node's key)".into()),
+            Identity::Nobody(_) => None,
+        };
+        (user, self.host.clone())
+    }
+}
+
+fn bounded(text: &dyn Display) -> String {
+    text.to_string().chars().take(ERROR_TEXT_BYTES_MAX).collect()
+}
+
+impl Service {
+    fn write_audit(&self, outcome: &str, (user, host): &Who, mut line: Value) {
+        (line["audit"], line["user"], line["host"]) = (json!(outcome), json!(user.as_deref()), json!(&**host));
+        (line["time_ms"], line["node"]) = (json!(self.clock.now().0), json!(self.node().0));
+        info!(self.guard.audit.log, #AUDIT, "{}", line);
+    }
+
+    /// Carries out a change, and writes down who asked for it and what came of it. A caller that hangs up half way leaves
+    /// its line all the same.
+    pub(in crate::server::service) async fn audited<T, E: Into<ServiceError>>(
+        &self,
+        action: String,
+        change: impl std::future::Future<Output = Result<T, E>>,
+    ) -> Result<T, ServiceError> {
+        let mut line = PendingLine { service: self, action, outcome: "unknown" };
+        let result = change.await.map_err(Into::into);
+        line.outcome = match &result {
+            Ok(_) => "done",
+            Err(error) if error.may_have_happened() => "unknown",
+            Err(_) => "failed",
+        };
+        result
+    }
+
+    pub(super) fn audit_refusal(&self, action: &dyn Display, reason: &dyn Display) {
+        let (who, mut tables) = (self.caller.to_who(), self.guard.audit.tables());
+        if let Some(count) = tables.repeated.get_mut(&who) {
+            *count += 1;
+        } else if tables.repeated.len() >= NAMED_MAX {
+            *tables.repeated.entry(Who::default()).or_default() += 1;
+        } else {
+            self.write_audit("refused", &who, json!({ "action": bounded(action), "reason": bounded(reason) }));
+            tables.repeated.insert(who, 0);
+        }
+    }
+
+    pub(super) fn tally_refusal(&self, access: &Access, wanted: &Permission) {
+        let who = (self.caller.user(access).ok().cloned(), self.caller.host.clone());
+        self.guard.audit.tables().count(who, wanted, Instant::now());
+    }
+
+    pub(super) async fn sum_up_refusals(&self) {
+        loop {
+            tokio::time::sleep(SUM_UP_EVERY).await;
+            let mut tables = self.guard.audit.tables();
+            tables.thin_out(&self.access(), Instant::now());
+            for (who, count) in std::mem::take(&mut tables.repeated).into_iter().filter(|(_, count)| *count > 0) {
+                self.write_audit("refused", &who, json!({ "more": count }));
+            }
+        }
+    }
+
+    /// What this node was asked within the last day that the present rights don't permit.
+    pub(super) fn refusals_here(&self) -> Refusals {
+        let mut tables = self.guard.audit.tables();
+        tables.thin_out(&self.access(), Instant::now());
+        let counts = tables.refusals.iter().flat_map(|((user, host), own)| {
+            let refusal = |permission| Refusal { user: user.clone(), host: host.clone(), permission };
+            own.iter().map(move |(wanted, (count, _))| (refusal(wanted.clone()), *count))
+        });
+        let unlisted = tables.unlisted.map_or(0, |(count, _)| count);
+        Refusals { counts: counts.collect(), unlisted, silent_nodes: Vec::new() }
+    }
+}
+
+/// Written when it is dropped.
+struct PendingLine<'a> {
+    service: &'a Service,
+    action: String,
+    outcome: &'static str,
+}
+
+impl Drop for PendingLine<'_> {
+    fn drop(&mut self) {
+        self.service.write_audit(self.outcome, &self.service.caller.to_who(), json!({ "action": self.action }));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::access::{Names, Operation};
+
+    #[test]
+    fn one_caller_leaves_room_for_others_and_all_is_forgotten_after_a_day() {
+        let (mut tables, now) = (Tables::default(), Instant::now());
+        let key = |number: usize| Permission::keys(Operation::Read, Names::one(&number.to_string()));
+        (0..REFUSALS_MAX).for_each(|number| tables.count((None, "a".into()), &key(number), now));
+        assert_eq!(tables.len, REFUSALS_OF_ONE_MAX);
+        (0..REFUSALS_MAX).for_each(|host| tables.count((None, host.to_string().into()), &key(0), now));
+        tables.thin_out(&Access::default(), now + KEPT / 2);
+        assert_eq!((tables.len, tables.unlisted), (REFUSALS_MAX, Some((REFUSALS_MAX as u64, now))));
+        tables.thin_out(&Access::default(), now + KEPT);
+        assert_eq!((tables.len, tables.refusals.len(), tables.unlisted), (0, 0, None));
+    }
+}

@@ -1,0 +1,122 @@
+//! Who a request comes from, and how one node tells another.
+
+use crate::common::ids::Revision;
+use crate::state::access::Access;
+use base64::prelude::{Engine, BASE64_STANDARD};
+use std::sync::Arc;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(in crate::server::service) struct Caller {
+    pub(super) identity: Identity,
+    pub(super) host: Arc<str>,
+    pub(super) is_by_tls: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Identity {
+    /// A node that acts for itself. It may do everything.
+    Node,
+    /// A client with a node's key. It may make an administrator, and has no rights besides.
+    KeyHolder,
+    User(Arc<str>, Credential),
+    Nobody(Unproven),
+}
+
+/// How a user proved its name. A password counts until it changes: the revision says which one it was.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Credential {
+    Certificate,
+    Password(Revision),
+    Token(Revision),
+}
+
+/// Why a caller has no name. That is an error only where rights are on.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Unproven {
+    #[error("this needs a user, and the request names none")]
+    Anonymous,
+    #[error("the name or the password is wrong")]
+    WrongPassword,
+    #[error("the token is not valid, or has ended; log in again")]
+    BadToken,
+    #[error("the user was removed, or has another password now; log in again")]
+    Outdated,
+    #[error("passwords and tokens are taken within TLS alone")]
+    WithoutTls,
+}
+
+impl Unproven {
+    /// In the order of their numbers.
+    const ALL: [Unproven; 5] =
+        [Unproven::Anonymous, Unproven::WrongPassword, Unproven::BadToken, Unproven::Outdated, Unproven::WithoutTls];
+}
+
+impl Caller {
+    pub fn node() -> Caller {
+        Caller { identity: Identity::Node, ..Caller::nobody() }
+    }
+
+    pub(super) fn nobody() -> Caller {
+        Caller { identity: Identity::Nobody(Unproven::Anonymous), host: Arc::default(), is_by_tls: false }
+    }
+
+    /// The user, if its proof still counts.
+    pub(super) fn user(&self, access: &Access) -> Result<&Arc<str>, Unproven> {
+        match &self.identity {
+            Identity::User(name, Credential::Certificate) => Ok(name),
+            Identity::User(name, Credential::Password(revision) | Credential::Token(revision)) => {
+                let counts = access.users().get(name).is_some_and(|user| user.password_revision == *revision);
+                counts.then_some(name).ok_or(Unproven::Outdated)
+            }
+            Identity::Nobody(why) => Err(*why),
+            Identity::Node | Identity::KeyHolder => Err(Unproven::Anonymous),
+        }
+    }
+
+    /// For another node: `REVISION TLS HOST KIND NUMBER NAME`. The revision is that of the rights which this node knows.
+    pub(super) fn to_header(&self, known: Revision) -> String {
+        let (kind, number, name) = match &self.identity {
+            Identity::Node => ("node", 0, ""),
+            Identity::KeyHolder => ("nobody", Unproven::Anonymous as u64, ""),
+            Identity::Nobody(why) => ("nobody", *why as u64, ""),
+            Identity::User(name, Credential::Certificate) => ("certificate", 0, &**name),
+            Identity::User(name, Credential::Password(revision)) => ("password", revision.0, &**name),
+            Identity::User(name, Credential::Token(revision)) => ("token", revision.0, &**name),
+        };
+        [known.to_string(), self.is_by_tls.to_string(), self.host.to_string(), kind.into(), number.to_string()]
+            .into_iter()
+            .chain((!name.is_empty()).then(|| BASE64_STANDARD.encode(name)))
+            .collect::<Vec<String>>()
+            .join(" ")
+    }
+
+    pub(super) fn from_header(header: &str) -> Option<(Caller, Revision)> {
+        let mut words = header.split(' ');
+        let (known, is_by_tls) = (Revision(words.next()?.parse().ok()?), words.next()?.parse().ok()?);
+        let (host, kind, number) = (words.next()?.into(), words.next()?, words.next()?.parse().ok()?);
+        let mut name = || Some(Arc::from(String::from_utf8(BASE64_STANDARD.decode(words.next()?).ok()?).ok()?));
+        let identity = match kind {
+            "node" => Identity::Node,
+            "certificate" => Identity::User(name()?, Credential::Certificate),
+            "password" => Identity::User(name()?, Credential::Password(Revision(number))),
+            "token" => Identity::User(name()?, Credential::Token(Revision(number))),
+            _ => Identity::Nobody(*Unproven::ALL.get(number as usize)?),
+        };
+        Some((Caller { identity, host, is_by_tls }, known))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_node_reads_the_caller_whatever_its_name_is() {
+        let credentials = [Credential::Certificate, Credential::Password(Revision(7)), Credential::Token(Revision(8))];
+        let users = credentials.map(|credential| Identity::User("é node 0".into(), credential));
+        for identity in Unproven::ALL.map(Identity::Nobody).into_iter().chain(users).chain([Identity::Node]) {
+            let caller = Caller { identity, host: "::1".into(), is_by_tls: true };
+            assert_eq!(Caller::from_header(&caller.to_header(Revision(9))), Some((caller, Revision(9))));
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Users, roles and rights are read and changed.
+//!
+//! A change holds on a node once that has applied it, and has on disk that it is committed. Without the latter the node would
+//! come back from a crash with the rights that it had before, and keep them while it is cut off.
+
+use super::caller::Identity;
+use crate::common::access::{AccessChange, Operation, Permission, Refusals};
+use crate::common::ids::{NodeId, Revision};
+use crate::common::limits::ACCESS_BYTES_MAX;
+use crate::common::telemetry::listed;
+use crate::server::hop::Hop;
+use crate::server::router::catalog_of;
+use crate::server::service::{Cause, Service, ServiceError};
+use crate::state::access::{Access, AccessCommand, AccessFault};
+use futures::future::join_all;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a change waits for the nodes.
+const NODES_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long they may take to list their refusals.
+const LIST_TIMEOUT: Duration = Duration::from_millis(700);
+
+/// A change that is agreed on.
+pub struct AccessChanged {
+    pub revision: Revision,
+    /// These nodes may serve by earlier rights until they hear from the others.
+    pub lagging: Vec<NodeId>,
+}
+
+impl Service {
+    /// Users, roles and rights: the newest, or without a majority those that this node knows. A user without the right to
+    /// describe the cluster gets its own.
+    ///
+    /// # Errors
+    /// `Unauthenticated`.
+    pub async fn describe_access(&self) -> Result<Arc<Access>, ServiceError> {
+        if self.user().is_none() {
+            self.permit_administration(Operation::Describe)?;
+        }
+        let _ = self.newest_catalog().await;
+        let access = self.access();
+        if !access.is_on() || self.has(&Permission::cluster(Operation::Describe)) {
+            return Ok(access);
+        }
+        Ok(Arc::new(access.of_user(self.caller.user(&access).map_err(Cause::Unauthenticated)?)))
+    }
+
+    /// The revision at which they last changed.
+    #[must_use]
+    pub fn access_revision(&self) -> Revision {
+        self.access().revision()
+    }
+
+    /// Makes all changes or none, and waits some seconds until they hold on all nodes.
+    ///
+    /// # Errors
+    /// `Access` if one is refused; `Unknown` if they may have happened.
+    pub async fn change_access(&self, changes: Vec<AccessChange>) -> Result<AccessChanged, ServiceError> {
+        self.permit_changes(&changes)?;
+        changes.iter().try_for_each(AccessChange::check).map_err(Cause::Invalid)?;
+        // A node that was cut off must not let a deposed administrator give itself its rights back.
+        self.newest_catalog().await?;
+        self.permit_changes(&changes)?;
+        self.check_switches(&changes)?;
+        if !changes.is_empty() {
+            self.audited(listed(&changes), self.agree_on_access(changes)).await?;
+        }
+        let revision = self.access_revision();
+        let nodes: Vec<NodeId> = self.router.catalog().nodes().map(|node| node.id).collect();
+        let lagging = nodes.into_iter().map(|node| async move {
+            let holds = match node == self.node() {
+                true => self.holds_here(revision).await,
+                false => timeout(NODES_TIMEOUT, self.own_hop(node).await_access(revision)).await.unwrap_or(false),
+            };
+            (!holds).then_some(node)
+        });
+        Ok(AccessChanged { revision, lagging: join_all(lagging).await.into_iter().flatten().collect() })
+    }
+
+    fn permit_changes(&self, changes: &[AccessChange]) -> Result<(), ServiceError> {
+        let makes_a_user = |change: &AccessChange| {
+            matches!(change, AccessChange::AddUser(_) | AccessChange::SetVerifier(..) | AccessChange::Assign { .. })
+        };
+        match self.caller.identity == Identity::KeyHolder && changes.iter().all(makes_a_user) {
+            true => Ok(()),
+            false => self.permit_administration(Operation::Alter),
+        }
+    }
+
+    fn check_switches(&self, changes: &[AccessChange]) -> Result<(), ServiceError> {
+        let switches_rest = changes.contains(&AccessChange::SwitchRest(true));
+        if switches_rest {
+            // The caller shows that it can switch them off again. etcd's clients can't: they log in once rights are on.
+            self.enforce(|_| true, || Permission::cluster(Operation::Alter))?;
+        }
+        let open = self.router.catalog().nodes_without_tls();
+        if (switches_rest || changes.contains(&AccessChange::SwitchKeys(true))) && !open.is_empty() {
+            return Err(Cause::Invalid(format!(
+                "rights need TLS alone between all nodes, or anybody could speak as a node; these lack it: {}. See docs/tls.md",
+                listed(open)
+            ))
+            .into());
+        }
+        Ok(())
+    }
+
+    async fn agree_on_access(&self, changes: Vec<AccessChange>) -> Result<(), Cause> {
+        let command = AccessCommand { secret: self.new_secret(), changes };
+        let proposal = command.change();
+        let (actual, limit) = (proposal.command.len() as u64, ACCESS_BYTES_MAX as u64);
+        if actual > limit {
+            return Err(Cause::TooLarge { what: "the size of these changes in bytes", actual, limit });
+        }
+        self.change_catalog("users and rights", proposal).await.map_err(|cause| {
+            let Cause::Rejected { rejection, .. } = cause else { return cause };
+            let fault = AccessFault::from_rejection(rejection);
+            let named = fault.and_then(|(fault, number)| Some((fault, command.changes.get(number)?.to_string())));
+            named.map_or(cause, |(fault, change)| Cause::Access { change, fault })
+        })
+    }
+
+    /// The node asks in its own name: the caller may just have given up its rights.
+    fn own_hop(&self, node: NodeId) -> Hop {
+        self.of_node().hop(node).for_read()
+    }
+
+    async fn holds_here(&self, revision: Revision) -> bool {
+        let mut view = self.router.catalog_view();
+        let durable = async {
+            let applied = view.wait_for(|view| catalog_of(view).revision() >= revision).await.ok()?.applied;
+            view.wait_for(|view| view.durable_commit >= applied).await.ok().map(drop)
+        };
+        revision == Revision::ZERO || matches!(timeout(NODES_TIMEOUT, durable).await, Ok(Some(())))
+    }
+
+    /// Waits until a node that starts knows the rights that it knew before, or those that held when it `joined`. An empty
+    /// catalog would let everybody in.
+    pub async fn recall_access(&self, joined: Revision) {
+        let mut view = self.router.catalog_view();
+        let committed = view.borrow().durable_commit;
+        let recalled =
+            view.wait_for(|view| view.applied >= committed && catalog_of(view).revision() >= joined).await.is_ok();
+        if !recalled {
+            std::future::pending().await // the node is ending
+        }
+    }
+
+    /// Waits until the rights of a revision hold on this node.
+    ///
+    /// # Errors
+    /// If that takes more than some seconds.
+    pub async fn await_access(&self, revision: Revision) -> Result<(), ServiceError> {
+        self.permit_administration(Operation::Describe)?;
+        let late = || Cause::Overloaded(format!("the rights of revision {revision} have not come to this node")).into();
+        self.holds_here(revision).await.then_some(()).ok_or_else(late)
+    }
+
+    /// What this node, or all nodes, were asked within the last day that the present rights don't permit.
+    ///
+    /// # Errors
+    /// Without the right to describe the cluster.
+    pub async fn refusals(&self, local_only: bool) -> Result<Refusals, ServiceError> {
+        self.permit_administration(Operation::Describe)?;
+        let (mut all, catalog) = (self.refusals_here(), self.router.catalog());
+        let others = catalog.nodes().map(|node| node.id).filter(|node| !local_only && *node != self.node());
+        let others: Vec<NodeId> = others.collect();
+        let lists = join_all(others.iter().map(|node| timeout(LIST_TIMEOUT, self.own_hop(*node).refusals()))).await;
+        for (node, list) in others.into_iter().zip(lists) {
+            let Ok(Some(list)) = list else {
+                all.silent_nodes.push(node);
+                continue;
+            };
+            all.unlisted += list.unlisted;
+            list.counts.into_iter().for_each(|(refusal, count)| *all.counts.entry(refusal).or_default() += count);
+        }
+        Ok(all)
+    }
+}

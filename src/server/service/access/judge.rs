@@ -1,0 +1,144 @@
+//! The one place where rights are judged.
+//!
+//! `permit` refuses, and the refusal is written down. `may` only answers: lists leave out by it what their caller may not
+//! see. While rights are off both let everything pass, and `permit` notes what it would have refused.
+
+use super::caller::Identity;
+use crate::common::access::{Kind, Names, Operation, Permission};
+use crate::server::service::{Cause, Service, ServiceError, Target};
+use crate::state::access::Access;
+use std::sync::Arc;
+
+impl Service {
+    /// What the rights say, whether they are on or not.
+    fn judge(&self, access: &Access, wanted: &Permission) -> Result<(), Cause> {
+        if self.caller.identity == Identity::Node {
+            return Ok(());
+        }
+        let user = self.caller.user(access).map_err(Cause::Unauthenticated)?;
+        match access.permits(user, wanted) {
+            true => Ok(()),
+            false => Err(Cause::Denied { user: user.clone(), wanted: Box::new(wanted.clone()) }),
+        }
+    }
+
+    /// Judges a request that has to pass if `is_on` says so.
+    pub(super) fn enforce(
+        &self,
+        is_on: impl FnOnce(&Access) -> bool,
+        wanted: impl FnOnce() -> Permission,
+    ) -> Result<(), ServiceError> {
+        let access = self.access();
+        if !access.is_in_use() {
+            return Ok(());
+        }
+        let wanted = wanted();
+        let Err(cause) = self.judge(&access, &wanted) else { return Ok(()) };
+        self.tally_refusal(&access, &wanted);
+        if !is_on(&access) {
+            return Ok(());
+        }
+        self.audit_refusal(&wanted, &cause);
+        Err(cause.into())
+    }
+
+    /// Lets the caller do something to a topic or a consumer group, whether that exists or not.
+    ///
+    /// # Errors
+    /// `Denied`, or `Unauthenticated` if the caller has no name.
+    pub fn permit(&self, operation: Operation, kind: Kind, name: &str) -> Result<(), ServiceError> {
+        self.enforce(|access| access.is_on_for(kind), || Permission { kind, names: Names::one(name), operation })
+    }
+
+    /// The same for a partition's topic.
+    pub(in crate::server::service) fn permit_at(&self, operation: Operation, at: &Target) -> Result<(), ServiceError> {
+        self.permit(operation, Kind::Topic, &at.topic.name)
+    }
+
+    /// The same for the cluster.
+    ///
+    /// # Errors
+    /// As [`Service::permit`].
+    pub fn permit_cluster(&self, operation: Operation) -> Result<(), ServiceError> {
+        self.enforce(|access| access.is_on_for(Kind::Cluster), || Permission::cluster(operation))
+    }
+
+    /// The same for what reaches keys and topics alike, such as users and nodes: it is guarded as soon as any rights are on.
+    ///
+    /// # Errors
+    /// As [`Service::permit`].
+    pub fn permit_administration(&self, operation: Operation) -> Result<(), ServiceError> {
+        self.enforce(Access::is_on, || Permission::cluster(operation))
+    }
+
+    /// As in Kafka, the right to create on the cluster counts for every topic.
+    ///
+    /// # Errors
+    /// As [`Service::permit`].
+    pub fn permit_creation(&self, topic: &str) -> Result<(), ServiceError> {
+        match self.has(&Permission::cluster(Operation::Create)) {
+            true => Ok(()),
+            false => self.permit(Operation::Create, Kind::Topic, topic),
+        }
+    }
+
+    /// As in Kafka, a caller that may write to some topic may have a producer's id.
+    pub(in crate::server::service) fn permit_producer(&self) -> Result<(), ServiceError> {
+        let access = self.access();
+        match self.caller.user(&access) {
+            Ok(user) if access.permits_some(user, Operation::Write, Kind::Topic) => Ok(()),
+            _ => self.permit_cluster(Operation::IdempotentWrite),
+        }
+    }
+
+    /// Lets in any user, or anybody while the rights on this kind are off.
+    ///
+    /// # Errors
+    /// `Unauthenticated`.
+    pub fn admit(&self, kind: Kind) -> Result<(), ServiceError> {
+        let access = self.access();
+        match self.caller.user(&access) {
+            Err(why)
+                if access.is_on_for(kind) && !matches!(self.caller.identity, Identity::Node | Identity::KeyHolder) =>
+            {
+                self.audit_refusal(&"enter", &why);
+                Err(Cause::Unauthenticated(why).into())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether [`Service::permit`] would let it pass.
+    #[must_use]
+    pub fn may(&self, operation: Operation, kind: Kind, name: &str) -> bool {
+        !self.rights_are_on(kind) || self.has(&Permission { kind, names: Names::one(name), operation })
+    }
+
+    /// Whether the caller has a permission, whether rights are on or not.
+    pub(super) fn has(&self, wanted: &Permission) -> bool {
+        self.judge(&self.access(), wanted).is_ok()
+    }
+
+    #[must_use]
+    pub fn rights_are_on(&self, kind: Kind) -> bool {
+        self.access().is_on_for(kind)
+    }
+
+    /// The caller's name, if it has proved one.
+    #[must_use]
+    pub fn user(&self) -> Option<Arc<str>> {
+        self.caller.user(&self.access()).ok().cloned()
+    }
+
+    /// Completes once `permit` refuses; it is asked now, and after each change of rights. A stream waits for this while it has
+    /// nothing to send.
+    pub async fn refused(&self, permit: impl Fn() -> Result<(), ServiceError>) -> ServiceError {
+        let mut changes = self.access_changes();
+        loop {
+            if let Err(error) = permit() {
+                return error;
+            }
+            let _ = changes.changed().await; // the sender lives as long as this service
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! Rights on keys and leases.
+//!
+//! A transaction needs the rights for both of its branches, at any depth. A previous value is a read. A lease stands for
+//! the keys that it holds: a caller that ends or renews it decides how long they live.
+
+use crate::common::access::{Kind, Names, Operation, Permission};
+use crate::server::service::{KeysHere, Service, ServiceError};
+use crate::state::keys::{Keys, TxnOperation, TxnRequest};
+use std::collections::BTreeSet;
+
+impl Service {
+    /// Lets the caller read or write every key of a range, given as in etcd's requests.
+    ///
+    /// # Errors
+    /// As [`Service::permit`].
+    pub fn permit_keys(&self, operation: Operation, start: &[u8], end: &[u8]) -> Result<(), ServiceError> {
+        let wanted = || Permission::keys(operation, Names::from_range(start, end));
+        self.enforce(|access| access.is_on_for(Kind::Keys), wanted)
+    }
+
+    /// The same for all keys there can be.
+    ///
+    /// # Errors
+    /// As [`Service::permit`].
+    pub fn permit_all_keys(&self, operation: Operation) -> Result<(), ServiceError> {
+        self.permit_keys(operation, &[0], &[0])
+    }
+
+    /// Whether the caller may do something to each key of a lease.
+    #[must_use]
+    pub fn may_use_lease(&self, operation: Operation, keys: &Keys, lease: i64) -> bool {
+        !self.rights_are_on(Kind::Keys)
+            || keys.keys_of(lease).all(|key| self.has(&Permission::keys(operation, Names::One(key.clone()))))
+    }
+
+    /// The same as a refusal.
+    ///
+    /// # Errors
+    /// As [`Service::permit`]. It names a key that the caller may not know: the protocol keeps that to itself.
+    pub fn permit_lease(&self, operation: Operation, keys: &Keys, lease: i64) -> Result<(), ServiceError> {
+        self.admit(Kind::Keys)?;
+        keys.keys_of(lease).try_for_each(|key| self.permit_keys(operation, key, &[]))
+    }
+
+    /// Judges the keys of a transaction, and collects the leases that it attaches keys to.
+    fn permit_operations(&self, request: &TxnRequest, leases: &mut BTreeSet<i64>) -> Result<(), ServiceError> {
+        let read = |start: &[u8], end: &[u8]| self.permit_keys(Operation::Read, start, end);
+        let write = |start: &[u8], end: &[u8], shows_previous: bool| {
+            self.permit_keys(Operation::Write, start, end)?;
+            if shows_previous {
+                read(start, end)?;
+            }
+            Ok::<(), ServiceError>(())
+        };
+        request.compare.iter().try_for_each(|compare| read(&compare.key, &compare.range_end))?;
+        for operation in request.success.iter().chain(&request.failure).filter_map(|one| one.request.as_ref()) {
+            match operation {
+                TxnOperation::RequestRange(range) => read(&range.key, &range.range_end)?,
+                TxnOperation::RequestDeleteRange(delete) => write(&delete.key, &delete.range_end, delete.prev_kv)?,
+                TxnOperation::RequestTxn(nested) => self.permit_operations(nested, leases)?,
+                TxnOperation::RequestPut(put) => {
+                    write(&put.key, &[], put.prev_kv)?;
+                    leases.extend(Some(put.lease).filter(|lease| *lease != 0));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+impl KeysHere {
+    pub(in crate::server::service) async fn permit_transaction(
+        &self,
+        request: &TxnRequest,
+    ) -> Result<(), ServiceError> {
+        let mut leases = BTreeSet::new();
+        self.service().permit_operations(request, &mut leases)?;
+        self.permit_leases(leases).await
+    }
+
+    /// Lets the caller change leases. This replica may lag behind, and lack a key that another user has attached.
+    pub(in crate::server::service) async fn permit_leases(&self, leases: BTreeSet<i64>) -> Result<(), ServiceError> {
+        let service = self.service();
+        let writes_all = || service.has(&Permission::keys(Operation::Write, Names::ALL));
+        if leases.is_empty() || !service.rights_are_on(Kind::Keys) || writes_all() {
+            return Ok(());
+        }
+        let newest = Box::pin(self.newest()).await?;
+        leases.into_iter().try_for_each(|lease| service.permit_lease(Operation::Write, &newest, lease))
+    }
+}

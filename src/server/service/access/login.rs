@@ -1,0 +1,227 @@
+//! Where every request enters: a certificate, a password or a token becomes a caller.
+//!
+//! Wrong credentials make the caller nobody, and `judge` says why if that matters. So a program that always sent a header
+//! for some proxy goes on working while rights are off.
+
+use super::caller::{Caller, Credential, Identity, Unproven};
+use super::token::{sign, Token};
+use crate::common::access::{check_name, AccessChange, Mechanism, Verifier, ITERATIONS};
+use crate::common::aside;
+use crate::common::ids::{GroupId, Revision, TimestampMs};
+use crate::common::limits::{PASSWORD_BYTES_MAX, TOKEN_MS, TOKEN_MS_MAX};
+use crate::planted;
+use crate::server::arrival::Arrival;
+use crate::server::service::{Cause, Service, ServiceError};
+use crate::state::access::Access;
+use base64::prelude::{Engine, BASE64_STANDARD};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{oneshot, OwnedMutexGuard};
+
+/// How long a password waits for its turn.
+const TURN_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(super) struct Passwords {
+    /// A keyed hash of each user's password, once it was found right: it is computed once, not for each request.
+    checked: Mutex<BTreeMap<Arc<str>, (Revision, blake3::Hash)>>,
+    /// One is computed at a time: guesses get one thread, which gives way to those that serve.
+    turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Passwords {
+    async fn turn(&self) -> Result<OwnedMutexGuard<()>, Cause> {
+        let turn = tokio::time::timeout(TURN_TIMEOUT, self.turn.clone().lock_owned()).await;
+        turn.map_err(|_| Cause::Overloaded("too many passwords wait to be checked".into()))
+    }
+}
+
+/// The turn lasts as long as the work, also if the caller hangs up.
+async fn compute<T: Send + 'static>(
+    turn: OwnedMutexGuard<()>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<(T, OwnedMutexGuard<()>), Cause> {
+    let (reply, result) = oneshot::channel();
+    aside::spawn(async move { drop(reply.send((work(), turn))) });
+    result.await.map_err(|_| Cause::ShuttingDown)
+}
+
+/// A user's verifier for one of these mechanisms, and its revision. An unknown user gets one without a revision, the same on
+/// all nodes: neither salts nor times tell which users there are.
+pub(super) fn verifier_of(access: &Access, name: &str, mechanisms: &[Mechanism]) -> (Verifier, Option<Revision>) {
+    let known = access.users().get(name).and_then(|user| {
+        let verifier = mechanisms.iter().find_map(|mechanism| user.verifiers.get(mechanism))?;
+        Some((verifier.clone(), Some(user.password_revision)))
+    });
+    known.unwrap_or_else(|| {
+        let noise = sign(access.secret().unwrap_or(&[0; 32]), "salt", name.as_bytes());
+        let (salt, salted) = noise.as_bytes().split_at(16);
+        (Verifier::from_salted_password(mechanisms[0], salted, salt, ITERATIONS), None)
+    })
+}
+
+impl Service {
+    /// The service for one request. `on_behalf_of` is what another node says of the caller, and counts on the nodes' port
+    /// alone. `authorization` is what the caller says of itself, and goes before its certificate.
+    ///
+    /// # Errors
+    /// If this node can't tell now who the caller is.
+    pub async fn enter(
+        &self,
+        arrival: &Arrival,
+        on_behalf_of: Option<&str>,
+        authorization: Option<&str>,
+    ) -> Result<Service, ServiceError> {
+        if let Some(header) = on_behalf_of.filter(|_| arrival.is_from_node()) {
+            return Box::pin(self.enter_passed_on(header)).await;
+        }
+        let identity = match arrival.certificate_name().map(check_name) {
+            _ if arrival.is_from_node() => Identity::Node,
+            _ if arrival.has_node_certificate() => Identity::KeyHolder,
+            Some(Ok(name)) => Identity::User(name, Credential::Certificate),
+            _ => Identity::Nobody(Unproven::Anonymous),
+        };
+        let mut service = self.of(Caller { identity, host: arrival.host().into(), is_by_tls: arrival.is_by_tls() });
+        if let Some(header) = authorization.filter(|header| !header.is_empty() && self.access().is_in_use()) {
+            service = service.with_identity(Box::pin(service.identify(header)).await?);
+        }
+        if !matches!(service.caller.identity, Identity::Nobody(_)) {
+            arrival.mark_as_named();
+        }
+        Ok(service)
+    }
+
+    /// This node must not judge by older rights than those of the node where the request entered.
+    async fn enter_passed_on(&self, header: &str) -> Result<Service, ServiceError> {
+        let (caller, known) = Caller::from_header(header).unwrap_or((Caller::nobody(), Revision::ZERO));
+        let caught_up = self.router.catalog_at(known.0).await;
+        caught_up.map_err(|_| self.no_leader("the catalog".into(), GroupId::CATALOG))?;
+        Ok(self.of(caller))
+    }
+
+    /// What another node is told of the caller.
+    pub(in crate::server::service) fn caller_header(&self) -> String {
+        let caller = if planted!("passed-on-request-speaks-as-the-node") { &Caller::node() } else { &*self.caller };
+        caller.to_header(self.access().revision())
+    }
+
+    pub(super) fn with_identity(&self, identity: Identity) -> Service {
+        self.of(Caller { identity, ..Caller::clone(&self.caller) })
+    }
+
+    /// etcd's clients send a token without a scheme.
+    async fn identify(&self, header: &str) -> Result<Identity, Cause> {
+        match header.split_once(' ') {
+            _ if !self.caller.is_by_tls => Ok(Identity::Nobody(Unproven::WithoutTls)),
+            Some((scheme, pair)) if scheme.eq_ignore_ascii_case("basic") => {
+                let pair = BASE64_STANDARD.decode(pair.trim()).unwrap_or_default();
+                let mut parts = pair.splitn(2, |byte| *byte == b':');
+                let name = String::from_utf8_lossy(parts.next().unwrap_or_default());
+                self.check_password(&name, parts.next().unwrap_or_default()).await
+            }
+            Some((_, token)) => Ok(self.check_token(token.trim()).await),
+            None => Ok(self.check_token(header).await),
+        }
+    }
+
+    async fn check_token(&self, text: &str) -> Identity {
+        let Some((token, signature)) = Token::from_text(text) else { return Identity::Nobody(Unproven::BadToken) };
+        let is_signed = self.access().secret().is_some_and(|secret| token.signature(secret) == signature);
+        if !is_signed || token.ends <= self.clock.now() {
+            return Identity::Nobody(Unproven::BadToken);
+        }
+        // Another node may have issued it for a password that has yet to arrive here.
+        let _ = self.router.catalog_at(token.password_revision.0).await;
+        Identity::User(token.user, Credential::Token(token.password_revision))
+    }
+
+    async fn check_password(&self, name: &str, password: &[u8]) -> Result<Identity, Cause> {
+        let (access, passwords) = (self.access(), &self.guard.passwords);
+        let Some(secret) = access.secret().filter(|_| password.len() <= PASSWORD_BYTES_MAX) else {
+            return Ok(self.wrong_password(name));
+        };
+        let proof = access.users().get(name).map(|user| (user.password_revision, sign(secret, "password", password)));
+        let checked = || passwords.checked.lock().unwrap_or_else(PoisonError::into_inner);
+        let user = |(revision, _)| Identity::User(name.into(), Credential::Password(revision));
+        let known = || proof.filter(|proof| checked().get(name) == Some(proof)).map(user);
+        if let Some(user) = known() {
+            return Ok(user);
+        }
+        let turn = passwords.turn().await?;
+        if let Some(user) = known() {
+            return Ok(user); // many requests of one client came at once
+        }
+        let ((verifier, _), password) = (verifier_of(&access, name, &Mechanism::ALL), password.to_vec());
+        let (is_right, _turn) = compute(turn, move || verifier.accepts_password(&password)).await?;
+        let Some(proof) = proof.filter(|_| is_right) else { return Ok(self.wrong_password(name)) };
+        checked().retain(|name, _| access.users().contains_key(name));
+        checked().insert(name.into(), proof);
+        Ok(user(proof))
+    }
+
+    pub(super) fn wrong_password(&self, name: &str) -> Identity {
+        // What is no user's name may be a password in the wrong field.
+        let name = if self.access().users().contains_key(name) { name } else { "an unknown user" };
+        self.audit_refusal(&format_args!("log in as {name}"), &Unproven::WrongPassword);
+        Identity::Nobody(Unproven::WrongPassword)
+    }
+
+    /// The service for a user who brings its password.
+    ///
+    /// # Errors
+    /// `Unauthenticated` if it is wrong, or came without TLS.
+    pub async fn log_in(&self, name: &str, password: &[u8]) -> Result<Service, ServiceError> {
+        self.require_tls()?;
+        self.logged_in(self.check_password(name, password).await?)
+    }
+
+    pub(super) fn logged_in(&self, identity: Identity) -> Result<Service, ServiceError> {
+        match identity {
+            Identity::Nobody(why) => Err(Cause::Unauthenticated(why).into()),
+            user => Ok(self.with_identity(user)),
+        }
+    }
+
+    /// Whether the caller came by TLS.
+    #[must_use]
+    pub fn is_by_tls(&self) -> bool {
+        self.caller.is_by_tls
+    }
+
+    fn require_tls(&self) -> Result<(), Cause> {
+        self.is_by_tls().then_some(()).ok_or(Cause::Unauthenticated(Unproven::WithoutTls))
+    }
+
+    /// The changes that give a user a password which came in clear.
+    ///
+    /// # Errors
+    /// If it came without TLS, or is empty or too long.
+    pub async fn new_password(&self, user: String, password: String) -> Result<[AccessChange; 2], ServiceError> {
+        self.require_tls()?;
+        if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
+            return Err(Cause::Invalid(format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes")).into());
+        }
+        let (turn, salt) = (self.guard.passwords.turn().await?, self.new_secret());
+        Ok(compute(turn, move || AccessChange::set_password(&user, password.as_bytes(), salt)).await?.0)
+    }
+
+    /// A token for the caller, and its end.
+    ///
+    /// # Errors
+    /// Unless the caller came with its password: a token or a certificate must not outlive itself in a new token.
+    pub fn issue_token(&self, lasts_ms: Option<u64>) -> Result<(String, TimestampMs), ServiceError> {
+        let (access, lasts_ms) = (self.access(), lasts_ms.unwrap_or(TOKEN_MS));
+        let user = self.caller.user(&access).map_err(Cause::Unauthenticated)?.clone();
+        let (Identity::User(_, Credential::Password(revision)), Some(secret)) =
+            (&self.caller.identity, access.secret())
+        else {
+            return Err(Cause::Invalid("a token is given for a password alone".into()).into());
+        };
+        if lasts_ms > TOKEN_MS_MAX {
+            return Err(Cause::TooLarge { what: "a token's time in ms", actual: lasts_ms, limit: TOKEN_MS_MAX }.into());
+        }
+        let token = Token { user, password_revision: *revision, ends: TimestampMs(self.clock.now().0 + lasts_ms) };
+        Ok((token.to_text(secret), token.ends))
+    }
+}

@@ -1,0 +1,89 @@
+//! Who asks, and what that caller may do.
+//!
+//! A request enters through [`Service::enter`] (`login`), which returns the service as its [`Caller`] may use it. Each
+//! operation then asks `judge` about each thing that it touches, before it proposes or reads anything. Both go by the catalog
+//! as this node has applied it, and never ask a majority. `changes` changes users and rights, `audit` writes down who
+//! did what, and `table` lists what each request needs.
+
+mod audit;
+mod caller;
+mod changes;
+mod judge;
+mod keys;
+mod login;
+mod scram;
+pub mod table;
+mod token;
+
+pub use caller::Unproven;
+pub use changes::AccessChanged;
+pub use scram::Scram;
+
+pub(super) use caller::Caller;
+
+use super::Service;
+use crate::common::ids::Revision;
+use crate::common::watch;
+use crate::server::router::catalog_of;
+use crate::state::access::Access;
+use slog::Logger;
+use std::sync::Arc;
+
+/// What all callers of a node share.
+pub(super) struct Guard {
+    audit: audit::Audit,
+    passwords: login::Passwords,
+    /// Wakes open streams. The catalog's own view would wake them at each change of a leader.
+    revision: watch::Sender<Revision>,
+}
+
+impl Guard {
+    pub fn new(log: Logger) -> Guard {
+        let revision = watch::Sender::new(Revision::ZERO);
+        Guard { audit: audit::Audit::new(log), passwords: login::Passwords::default(), revision }
+    }
+}
+
+impl Service {
+    /// The same service as a caller may use it.
+    fn of(&self, caller: Caller) -> Service {
+        Service { shared: self.shared.clone(), caller: Arc::new(caller) }
+    }
+
+    /// What protocols start from: one that forgot to let its caller enter would speak for nobody, not for the node.
+    #[must_use]
+    pub fn of_nobody(&self) -> Service {
+        self.of(Caller::nobody())
+    }
+
+    /// For what the node does in its own name, once the caller was judged.
+    pub(super) fn of_node(&self) -> Service {
+        self.of(Caller::node())
+    }
+
+    /// Users and rights, as this node has applied them.
+    fn access(&self) -> Arc<Access> {
+        self.router.catalog().access().clone()
+    }
+
+    /// Changes whenever rights do: open streams are judged again then.
+    #[must_use]
+    pub fn access_changes(&self) -> watch::Receiver<Revision> {
+        self.guard.revision.subscribe()
+    }
+
+    /// A task of the node: tells open streams of new rights, and the log of counted refusals.
+    pub async fn follow_access(self) {
+        let wake_streams = async {
+            let mut view = self.router.catalog_view();
+            loop {
+                let revision = catalog_of(&view.borrow_and_update()).access().revision();
+                self.guard.revision.send_if_modified(|known| std::mem::replace(known, revision) != revision);
+                if view.changed().await.is_err() {
+                    return;
+                }
+            }
+        };
+        futures::join!(wake_streams, self.sum_up_refusals());
+    }
+}

@@ -1,0 +1,250 @@
+//! What each request needs. A request that is served and has no row here fails the build.
+//!
+//! Entrances refuse by this table a caller without a name, before they read its request. The operations judge the rest.
+//! `tests/rights` holds them against the table, and writes it into `docs/security.md`.
+
+use crate::common::access::Kind;
+use crate::server::service::{Service, ServiceError};
+
+pub struct Row {
+    /// While the rights on this kind are on, a caller must be a user to come further.
+    pub gate: Option<Kind>,
+    /// In the words of `balsa grant`.
+    pub needs: &'static str,
+    /// Paths of calls, and names of Kafka's requests.
+    pub requests: &'static [&'static str],
+}
+
+const OPEN: Option<Kind> = None;
+const KEYS: Option<Kind> = Some(Kind::Keys);
+const REST: Option<Kind> = Some(Kind::Cluster);
+
+const fn row(gate: Option<Kind>, needs: &'static str, requests: &'static [&'static str]) -> Row {
+    Row { gate, needs, requests }
+}
+
+pub const TABLE: &[Row] = &[
+    row(
+        OPEN,
+        "nothing",
+        &[
+            "ApiVersions",
+            "SaslHandshake",
+            "SaslAuthenticate",
+            "/etcdserverpb.Auth/Authenticate",
+            "/etcdserverpb.Auth/AuthStatus",
+        ],
+    ),
+    row(OPEN, "a user's password", &["/balsa.v1.Access/IssueToken"]),
+    row(
+        REST,
+        "a user; it sees the topics and groups that it may describe",
+        &[
+            "/balsa.v1.Topics/ListTopics",
+            "/balsa.v1.Cluster/WatchCatalog",
+            "/balsa.v1.Consumers/ListGroups",
+            "ListGroups",
+            "DescribeCluster",
+        ],
+    ),
+    row(
+        REST,
+        "describe topic",
+        &[
+            "/balsa.v1.Topics/DescribeTopic",
+            "/balsa.v1.Log/Tail",
+            "/balsa.v1.Log/OffsetForTime",
+            "Metadata",
+            "ListOffsets",
+            "OffsetForLeaderEpoch",
+        ],
+    ),
+    row(REST, "read topic", &["/balsa.v1.Log/Read", "/balsa.v1.Records/ReadRecords", "Fetch"]),
+    row(
+        REST,
+        "write topic",
+        &[
+            "/balsa.v1.Log/Append",
+            "/balsa.v1.Log/AppendStream",
+            "/balsa.v1.Log/RaiseFence",
+            "/balsa.v1.Records/AppendRecords",
+            "/balsa.v1.Producers/OpenSession",
+            "/balsa.v1.Producers/CloseSession",
+            "Produce",
+        ],
+    ),
+    row(REST, "write some topic, or idempotent-write cluster", &["InitProducerId"]),
+    row(REST, "create topic, or create cluster", &["/balsa.v1.Topics/CreateTopic", "CreateTopics"]),
+    row(REST, "delete topic", &["/balsa.v1.Topics/DeleteTopic", "/balsa.v1.Log/Trim", "DeleteTopics", "DeleteRecords"]),
+    row(
+        REST,
+        "alter topic for partitions, alter-configs topic for settings",
+        &["/balsa.v1.Topics/AlterTopic", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"],
+    ),
+    row(REST, "describe-configs topic, or of the cluster for a node", &["DescribeConfigs"]),
+    row(REST, "a user; to change them, alter-configs cluster", &["/balsa.v1.Topics/Defaults"]),
+    row(
+        REST,
+        "describe group; it sees offsets in the topics that it may describe",
+        &["/balsa.v1.Consumers/DescribeGroup", "FindCoordinator", "DescribeGroups", "OffsetFetch"],
+    ),
+    row(REST, "read group", &["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup"]),
+    row(REST, "read group, and read each topic", &["/balsa.v1.Consumers/SetPositions", "OffsetCommit"]),
+    row(
+        REST,
+        "delete group, and read each topic that is named",
+        &["/balsa.v1.Consumers/DeleteGroup", "DeleteGroups", "OffsetDelete"],
+    ),
+    row(
+        REST,
+        "describe cluster, which shows the names of all topics",
+        &[
+            "/balsa.v1.Cluster/Status",
+            "/balsa.v1.Cluster/Verify",
+            "/balsa.v1.Nodes/ListNodes",
+            "/balsa.v1.Access/ListRefusals",
+            "/balsa.v1.Access/AwaitAccess",
+            "DescribeLogDirs",
+            "DescribeAcls",
+            "DescribeUserScramCredentials",
+        ],
+    ),
+    row(REST, "a user for its own rights; describe cluster for all", &["/balsa.v1.Access/DescribeAccess"]),
+    row(
+        REST,
+        "alter cluster",
+        &[
+            "/balsa.v1.Cluster/TransferLeader",
+            "/balsa.v1.Nodes/Join",
+            "/balsa.v1.Nodes/MarkNode",
+            "/balsa.v1.Nodes/MovePartition",
+            "/balsa.v1.Nodes/SetReplication",
+            "CreateAcls",
+            "DeleteAcls",
+            "AlterUserScramCredentials",
+        ],
+    ),
+    row(REST, "alter cluster; a node's key for users and their roles", &["/balsa.v1.Access/ChangeAccess"]),
+    row(
+        KEYS,
+        "a user",
+        &[
+            "/etcdserverpb.Lease/LeaseGrant",
+            "/etcdserverpb.Cluster/MemberList",
+            "/etcdserverpb.Maintenance/Status",
+            "/etcdserverpb.Maintenance/Alarm",
+        ],
+    ),
+    row(
+        KEYS,
+        "a user, and is not served",
+        &[
+            "/etcdserverpb.Cluster/MemberAdd",
+            "/etcdserverpb.Cluster/MemberRemove",
+            "/etcdserverpb.Cluster/MemberUpdate",
+            "/etcdserverpb.Cluster/MemberPromote",
+            "/etcdserverpb.Maintenance/Downgrade",
+        ],
+    ),
+    row(
+        KEYS,
+        "read keys: the whole range",
+        &[
+            "/etcdserverpb.KV/Range",
+            "/etcdserverpb.KV/RangeStream",
+            "/etcdserverpb.Watch/Watch",
+            "/v3electionpb.Election/Leader",
+            "/v3electionpb.Election/Observe",
+        ],
+    ),
+    row(
+        KEYS,
+        "write keys, and those of a lease that is named; read keys for previous values",
+        &["/etcdserverpb.KV/Put", "/etcdserverpb.KV/DeleteRange", "/v3lockpb.Lock/Unlock"],
+    ),
+    row(
+        KEYS,
+        "read keys that it compares, and what each operation of both branches needs",
+        &["/etcdserverpb.KV/Txn", "/v3electionpb.Election/Proclaim", "/v3electionpb.Election/Resign"],
+    ),
+    row(
+        KEYS,
+        "read keys below the name, and write its own key there",
+        &["/v3lockpb.Lock/Lock", "/v3electionpb.Election/Campaign"],
+    ),
+    row(
+        KEYS,
+        "write each key of the lease",
+        &["/etcdserverpb.Lease/LeaseRevoke", "/etcdserverpb.Lease/LeaseKeepAlive"],
+    ),
+    row(
+        KEYS,
+        "a user; read each key of a lease to see its keys, or to find it listed",
+        &["/etcdserverpb.Lease/LeaseTimeToLive", "/etcdserverpb.Lease/LeaseLeases"],
+    ),
+    row(
+        KEYS,
+        "read all keys",
+        &["/etcdserverpb.Maintenance/Hash", "/etcdserverpb.Maintenance/HashKV", "/etcdserverpb.Maintenance/Snapshot"],
+    ),
+    row(KEYS, "write all keys", &["/etcdserverpb.KV/Compact", "/etcdserverpb.Maintenance/Defragment"]),
+    row(
+        KEYS,
+        "describe cluster; a user may get itself and its roles",
+        &[
+            "/etcdserverpb.Auth/UserGet",
+            "/etcdserverpb.Auth/UserList",
+            "/etcdserverpb.Auth/RoleGet",
+            "/etcdserverpb.Auth/RoleList",
+        ],
+    ),
+    row(
+        KEYS,
+        "alter cluster",
+        &[
+            "/etcdserverpb.Maintenance/MoveLeader",
+            "/etcdserverpb.Auth/AuthEnable",
+            "/etcdserverpb.Auth/AuthDisable",
+            "/etcdserverpb.Auth/UserAdd",
+            "/etcdserverpb.Auth/UserDelete",
+            "/etcdserverpb.Auth/UserChangePassword",
+            "/etcdserverpb.Auth/UserGrantRole",
+            "/etcdserverpb.Auth/UserRevokeRole",
+            "/etcdserverpb.Auth/RoleAdd",
+            "/etcdserverpb.Auth/RoleDelete",
+            "/etcdserverpb.Auth/RoleGrantPermission",
+            "/etcdserverpb.Auth/RoleRevokePermission",
+        ],
+    ),
+];
+
+/// The row of a request. Protocols ask at compile time for each one that they serve.
+#[must_use]
+pub const fn row_of(request: &str) -> Option<&'static Row> {
+    let mut rows = TABLE;
+    while let [row, later @ ..] = rows {
+        let mut requests = row.requests;
+        while let [one, others @ ..] = requests {
+            if one.eq_ignore_ascii_case(request) {
+                return Some(row);
+            }
+            requests = others;
+        }
+        rows = later;
+    }
+    None
+}
+
+impl Service {
+    /// Lets a request come as far as its operation.
+    ///
+    /// # Errors
+    /// `Unauthenticated`.
+    pub fn admit_request(&self, request: &str) -> Result<(), ServiceError> {
+        let access = self.access();
+        if !access.is_on() || self.caller.user(&access).is_ok() {
+            return Ok(());
+        }
+        row_of(request).map_or(REST, |row| row.gate).map_or(Ok(()), |kind| self.admit(kind))
+    }
+}

@@ -1,0 +1,145 @@
+//! Applies changes to users, roles and rights: all of a command, or none.
+
+use super::{Access, AccessCommand, User};
+use crate::common::access::{AccessChange, Right, Subject, ROOT};
+use crate::common::ids::Revision;
+use crate::common::limits::ACCESS_BYTES_MAX;
+use crate::common::results::Rejection;
+
+/// Why a change is refused. The log keeps the number.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum AccessFault {
+    #[error("there is such a user already")]
+    UserExists = 1,
+    #[error("there is no such user")]
+    NoSuchUser = 2,
+    #[error("there is such a role already")]
+    RoleExists = 3,
+    #[error("there is no such role")]
+    NoSuchRole = 4,
+    #[error("the user does not have that role")]
+    NotAssigned = 5,
+    #[error("there is no such right; `balsa rights` shows those there are")]
+    NoSuchRight = 6,
+    #[error("the user has no such password")]
+    NoSuchVerifier = 7,
+    #[error("while rights are on, some user must have the role root")]
+    NoAdministrator = 8,
+    #[error("users, roles and rights would take more than {ACCESS_BYTES_MAX} bytes")]
+    Full = 9,
+}
+
+impl AccessFault {
+    /// The fault in a command's rejection, and which of its changes has it.
+    #[must_use]
+    pub fn from_rejection(rejection: Rejection) -> Option<(AccessFault, usize)> {
+        use AccessFault::*;
+        let Rejection::Conflict { wanted: change, actual: number } = rejection else { return None };
+        [
+            UserExists,
+            NoSuchUser,
+            RoleExists,
+            NoSuchRole,
+            NotAssigned,
+            NoSuchRight,
+            NoSuchVerifier,
+            NoAdministrator,
+            Full,
+        ]
+        .into_iter()
+        .find_map(|fault| (fault as u64 == number).then_some((fault, change as usize)))
+    }
+
+    fn to_rejection(self, change: usize) -> Rejection {
+        Rejection::Conflict { wanted: change as u64, actual: self as u64 }
+    }
+}
+
+fn ensure(holds: bool, fault: AccessFault) -> Result<(), AccessFault> {
+    holds.then_some(()).ok_or(fault)
+}
+
+impl Access {
+    /// The state after a command that makes this revision; `None` if it changes nothing.
+    ///
+    /// # Errors
+    /// See [`AccessFault::from_rejection`].
+    pub fn after(&self, command: AccessCommand, revision: Revision) -> Result<Option<Access>, Rejection> {
+        let (mut next, last) = (self.clone(), command.changes.len().saturating_sub(1));
+        for (number, change) in command.changes.into_iter().enumerate() {
+            next.apply(change, revision).map_err(|fault| fault.to_rejection(number))?;
+        }
+        if next == *self {
+            return Ok(None);
+        }
+        (next.revision, next.secret) = (revision, *self.secret().unwrap_or(&command.secret));
+        next.check().map_err(|fault| fault.to_rejection(last))?;
+        Ok(Some(next))
+    }
+
+    /// What must hold of the whole.
+    pub(super) fn check(&self) -> Result<(), AccessFault> {
+        let has_administrator = self.users.values().any(|user| user.roles.contains(ROOT));
+        ensure(has_administrator || !self.is_on(), AccessFault::NoAdministrator)?;
+        ensure(self.encoded_len() <= ACCESS_BYTES_MAX, AccessFault::Full)
+    }
+
+    pub(super) fn apply(&mut self, change: AccessChange, revision: Revision) -> Result<(), AccessFault> {
+        match change {
+            AccessChange::AddUser(name) => {
+                let user = User { password_revision: revision, ..User::default() };
+                ensure(self.users.insert(name, user).is_none(), AccessFault::UserExists)?;
+            }
+            AccessChange::RemoveUser(name) => {
+                self.users.remove(&name).ok_or(AccessFault::NoSuchUser)?;
+                self.rights.remove(&Subject::User(name));
+            }
+            AccessChange::SetVerifier(name, verifier) => {
+                let user = self.user(&name)?;
+                user.verifiers.insert(verifier.mechanism, verifier);
+                user.password_revision = revision;
+            }
+            AccessChange::RemoveVerifier(name, mechanism) => {
+                let user = self.user(&name)?;
+                user.verifiers.remove(&mechanism).ok_or(AccessFault::NoSuchVerifier)?;
+                user.password_revision = revision;
+            }
+            AccessChange::AddRole(role) => ensure(self.roles.insert(role), AccessFault::RoleExists)?,
+            AccessChange::RemoveRole(role) => {
+                ensure(self.roles.remove(&role), AccessFault::NoSuchRole)?;
+                self.users.values_mut().for_each(|user| _ = user.roles.remove(&role));
+                self.rights.remove(&Subject::Role(role));
+            }
+            AccessChange::Assign { user, role } => {
+                self.user(&user)?.roles.insert(role.clone());
+                ensure(&*role == ROOT || self.roles.contains(&role), AccessFault::NoSuchRole)?;
+            }
+            AccessChange::Unassign { user, role } => {
+                ensure(self.user(&user)?.roles.remove(&role), AccessFault::NotAssigned)?;
+            }
+            AccessChange::Grant(right) => {
+                self.check_subject(&right)?;
+                self.insert(right);
+            }
+            AccessChange::Revoke(right) => {
+                self.check_subject(&right)?;
+                let rights = self.rights.get_mut(&right.subject).ok_or(AccessFault::NoSuchRight)?;
+                ensure(rights.remove(&right), AccessFault::NoSuchRight)?;
+                if rights.is_empty() {
+                    self.rights.remove(&right.subject);
+                }
+            }
+            AccessChange::SwitchKeys(on) => self.is_on_for_keys = on,
+            AccessChange::SwitchRest(on) => self.is_on_for_rest = on,
+        }
+        Ok(())
+    }
+
+    fn user(&mut self, name: &str) -> Result<&mut User, AccessFault> {
+        self.users.get_mut(name).ok_or(AccessFault::NoSuchUser)
+    }
+
+    fn check_subject(&self, right: &Right) -> Result<(), AccessFault> {
+        ensure(!matches!(&right.subject, Subject::Role(role) if !self.roles.contains(role)), AccessFault::NoSuchRole)
+    }
+}

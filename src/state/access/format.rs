@@ -1,0 +1,121 @@
+//! The command that changes users and rights, and their part of the catalog's snapshot.
+//!
+//! ```text
+//! change access   100 | secret [32] | changes                                                         from level 3 on
+//! snapshot        100 | secret [32] | changes | revision u64 | for each user, by name: password's revision u64
+//!
+//! changes         u32 x { length u32 | balsa.v1.AccessChange }
+//! ```
+//!
+//! A snapshot holds the changes that make the state from nothing. The catalog's own snapshot follows it.
+
+use super::Access;
+use crate::common::access::AccessChange;
+use crate::common::ids::Revision;
+use crate::common::level::Level;
+use crate::common::limits::ACCESS_BYTES_MAX;
+use crate::common::wire;
+use crate::state::codec::{put_bytes, DecodeError, Reader};
+use crate::state::proposal::Proposal;
+use bytes::{BufMut, Bytes, BytesMut};
+use prost::Message;
+
+/// Since when the catalog has users.
+pub const LEVEL_OF_ACCESS: Level = Level(3);
+/// The command's kind, and the first byte of a snapshot that has users or rights.
+pub const KIND: u8 = 100;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AccessCommand {
+    /// Drawn by the service. The catalog keeps the first one.
+    pub secret: [u8; 32],
+    pub changes: Vec<AccessChange>,
+}
+
+impl AccessCommand {
+    /// The reply is the revision of a catalog that has the changes.
+    #[must_use]
+    pub fn change(&self) -> Proposal<Revision> {
+        let mut into = BytesMut::new();
+        self.encode(&mut into);
+        Proposal { command: into.freeze(), read: |revision, _, _| Some(Revision(revision)) }
+    }
+
+    fn encode(&self, into: &mut BytesMut) {
+        into.put_u8(KIND);
+        into.put_slice(&self.secret);
+        into.put_u32_le(self.changes.len() as u32);
+        self.changes.iter().for_each(|change| put_bytes(into, &wire::AccessChange::from(change).encode_to_vec()));
+    }
+
+    /// Reads a command of this kind.
+    ///
+    /// # Errors
+    /// If the bytes are none.
+    pub fn decode(command: &Bytes) -> Result<AccessCommand, DecodeError> {
+        let mut reader = Reader::new(command);
+        let command = AccessCommand::read(&mut reader)?;
+        reader.finish().map(|()| command)
+    }
+
+    fn read(reader: &mut Reader<'_>) -> Result<AccessCommand, DecodeError> {
+        reader.u8("kind")?;
+        let mut command = AccessCommand { secret: reader.array("secret")?, changes: Vec::new() };
+        for _ in 0..reader.count("changes of access", ACCESS_BYTES_MAX, 4)? {
+            let message = wire::AccessChange::decode(reader.bytes("change of access", ACCESS_BYTES_MAX)?);
+            let change = message.map_err(|error| error.to_string()).and_then(AccessChange::try_from);
+            command.changes.push(change.map_err(DecodeError::Contradiction)?);
+        }
+        Ok(command)
+    }
+}
+
+impl Access {
+    /// The command that makes this state from nothing. The switches take the same room on and off, so that a full state
+    /// can be switched.
+    fn to_command(&self) -> AccessCommand {
+        let mut changes: Vec<AccessChange> = self.roles.iter().cloned().map(AccessChange::AddRole).collect();
+        for (name, user) in &self.users {
+            changes.push(AccessChange::AddUser(name.clone()));
+            changes.extend(user.verifiers.values().map(|one| AccessChange::SetVerifier(name.clone(), one.clone())));
+            changes.extend(user.roles.iter().cloned().map(|role| AccessChange::Assign { user: name.clone(), role }));
+        }
+        changes.extend(self.rights().cloned().map(AccessChange::Grant));
+        changes.extend([AccessChange::SwitchKeys(self.is_on_for_keys), AccessChange::SwitchRest(self.is_on_for_rest)]);
+        AccessCommand { secret: self.secret, changes }
+    }
+
+    /// Writes nothing until there is something: programs of earlier levels can read the snapshot then.
+    pub(crate) fn encode(&self, into: &mut BytesMut) {
+        if self.is_in_use() {
+            self.to_command().encode(into);
+            into.put_u64_le(self.revision.0);
+            self.users.values().for_each(|user| into.put_u64_le(user.password_revision.0));
+        }
+    }
+
+    pub(super) fn encoded_len(&self) -> usize {
+        let mut bytes = BytesMut::new();
+        self.encode(&mut bytes);
+        bytes.len()
+    }
+
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Access, DecodeError> {
+        if reader.peek() != Some(KIND) {
+            return Ok(Access::default());
+        }
+        let command = AccessCommand::read(reader)?;
+        let revision = Revision(reader.u64("revision of access")?);
+        let mut access = Access { revision, secret: command.secret, ..Access::default() };
+        let applied = command.changes.iter().try_for_each(|change| access.apply(change.clone(), revision));
+        applied.and_then(|()| access.check()).map_err(|fault| DecodeError::Contradiction(fault.to_string()))?;
+        for user in access.users.values_mut() {
+            user.password_revision = Revision(reader.u64("revision of a password")?);
+        }
+        let is_in_time = access.is_in_use() && access.users.values().all(|user| user.password_revision <= revision);
+        match is_in_time && access.to_command() == command {
+            true => Ok(access),
+            false => Err(DecodeError::Contradiction("users and rights are out of order".into())),
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Users, roles and rights: a part of the catalog's state, and the judgement by it.
+//!
+//! A denial beats a permission, and what nothing permits is refused. No state machine asks for rights while it applies:
+//! replicas learn of a change at different entries, and would come apart (etcd 11651). The service asks before it proposes.
+
+mod apply;
+mod format;
+#[cfg(test)]
+mod tests;
+
+pub use apply::AccessFault;
+pub use format::{AccessCommand, KIND, LEVEL_OF_ACCESS};
+
+use crate::common::access::{Kind, Mechanism, Operation, Permission, Right, Subject, Verifier, ROOT};
+use crate::common::ids::Revision;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Access {
+    /// The catalog's, when this last changed. Zero: never.
+    revision: Revision,
+    /// Signs tokens. It comes with the first change.
+    secret: [u8; 32],
+    /// Invariant: while one of the two is on, some user has the role `root`.
+    is_on_for_keys: bool,
+    is_on_for_rest: bool,
+    users: BTreeMap<Arc<str>, User>,
+    /// `root` counts without standing here.
+    roles: BTreeSet<Arc<str>>,
+    /// Invariant: no set is empty. A name needs no user to have rights: a certificate may prove it.
+    rights: BTreeMap<Subject, BTreeSet<Right>>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct User {
+    /// When the password last changed. Tokens and logins name it, and end with it.
+    pub password_revision: Revision,
+    pub verifiers: BTreeMap<Mechanism, Verifier>,
+    pub roles: BTreeSet<Arc<str>>,
+}
+
+impl Access {
+    #[must_use]
+    pub fn revision(&self) -> Revision {
+        self.revision
+    }
+
+    /// Whether anybody has ever made a user, a role or a right.
+    #[must_use]
+    pub fn is_in_use(&self) -> bool {
+        self.revision > Revision::ZERO
+    }
+
+    /// What signs tokens, once there is something.
+    #[must_use]
+    pub fn secret(&self) -> Option<&[u8; 32]> {
+        self.is_in_use().then_some(&self.secret)
+    }
+
+    /// Whether any rights are on.
+    #[must_use]
+    pub fn is_on(&self) -> bool {
+        self.is_on_for_keys || self.is_on_for_rest
+    }
+
+    #[must_use]
+    pub fn is_on_for(&self, kind: Kind) -> bool {
+        match kind {
+            Kind::Keys => self.is_on_for_keys,
+            _ => self.is_on_for_rest,
+        }
+    }
+
+    #[must_use]
+    pub fn users(&self) -> &BTreeMap<Arc<str>, User> {
+        &self.users
+    }
+
+    #[must_use]
+    pub fn roles(&self) -> &BTreeSet<Arc<str>> {
+        &self.roles
+    }
+
+    /// All rights, by subject.
+    pub fn rights(&self) -> impl Iterator<Item = &Right> {
+        self.rights.values().flatten()
+    }
+
+    /// Those that count for a user: its own, its roles', and those of all users.
+    fn rights_of<'a>(&'a self, user: &Arc<str>) -> impl Iterator<Item = &'a Right> + Clone {
+        let roles = self.users.get(user).into_iter().flat_map(|user| &user.roles).cloned().map(Subject::Role);
+        let subjects = [Subject::User(user.clone()), Subject::AllUsers].into_iter().chain(roles);
+        subjects.filter_map(|subject| self.rights.get(&subject)).flatten()
+    }
+
+    fn is_administrator(&self, user: &str) -> bool {
+        self.users.get(user).is_some_and(|user| user.roles.contains(ROOT))
+    }
+
+    /// Whether a user may do something to every one of these names, were the rights on.
+    #[must_use]
+    pub fn permits(&self, user: &Arc<str>, wanted: &Permission) -> bool {
+        let rights = self.rights_of(user).filter(|right| right.permission.kind == wanted.kind);
+        let denies = |Right { permission, denies, .. }: &Right| {
+            *denies
+                && [Operation::All, wanted.operation].contains(&permission.operation)
+                && permission.names.overlaps(&wanted.names)
+        };
+        let allowing = rights.clone().filter(|right| right.allows(wanted.operation));
+        self.is_administrator(user)
+            || (!rights.clone().any(denies) && wanted.names.is_covered_by(allowing.map(|one| &one.permission.names)))
+    }
+
+    /// Whether some right allows a user an operation on any name of a kind.
+    #[must_use]
+    pub fn permits_some(&self, user: &Arc<str>, operation: Operation, kind: Kind) -> bool {
+        let allows = |right: &Right| right.permission.kind == kind && right.allows(operation);
+        self.is_administrator(user) || self.rights_of(user).any(allows)
+    }
+
+    /// The part that concerns one user, who may always see it.
+    #[must_use]
+    pub fn of_user(&self, name: &Arc<str>) -> Access {
+        let Access { revision, is_on_for_keys, is_on_for_rest, .. } = *self;
+        let mut own = Access { revision, is_on_for_keys, is_on_for_rest, ..Access::default() };
+        if let Some(user) = self.users.get(name) {
+            own.users.insert(name.clone(), user.clone());
+            own.roles = &user.roles & &self.roles;
+        }
+        self.rights_of(name).for_each(|right| own.insert(right.clone()));
+        own
+    }
+
+    fn insert(&mut self, right: Right) {
+        self.rights.entry(right.subject.clone()).or_default().insert(right);
+    }
+}

@@ -1,0 +1,154 @@
+//! Judgement against a model that looks at every name, and what changes may and may not do.
+
+use super::*;
+use crate::common::access::{AccessChange, AccessChange::*, Names};
+use crate::state::codec::Reader;
+use bytes::{Bytes, BytesMut};
+use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
+
+/// Through the bytes of a command, as replicas do.
+fn change(access: &mut Access, changes: &[AccessChange]) -> Result<(), (AccessFault, usize)> {
+    let revision = access.revision.next();
+    let command = AccessCommand { secret: [revision.0 as u8; 32], changes: changes.to_vec() }.change().command;
+    let next = access.after(AccessCommand::decode(&command).unwrap(), revision);
+    if let Some(next) = next.map_err(|rejection| AccessFault::from_rejection(rejection).unwrap())? {
+        *access = next;
+    }
+    Ok(())
+}
+
+fn snapshot(access: &Access) -> Bytes {
+    let mut bytes = BytesMut::new();
+    access.encode(&mut bytes);
+    bytes.freeze()
+}
+
+fn assign(user: &str, role: &str) -> AccessChange {
+    Assign { user: user.into(), role: role.into() }
+}
+
+fn topic(operation: Operation, name: &str) -> Permission {
+    Permission { kind: Kind::Topic, names: Names::one(name), operation }
+}
+
+fn right(subject: &str, permission: Permission, denies: bool) -> Right {
+    Right { subject: subject.parse().unwrap(), permission, denies }
+}
+
+/// All words of up to so many of these letters.
+fn words(letters: &[u8], longest: usize) -> Vec<Vec<u8>> {
+    let shorter = if longest == 1 { Vec::new() } else { words(letters, longest - 1) };
+    let stems = shorter.into_iter().chain([Vec::new()]);
+    stems.flat_map(|stem| letters.iter().map(move |letter| [&stem[..], &[*letter]].concat())).collect()
+}
+
+#[test]
+fn a_range_is_permitted_exactly_if_each_key_in_it_is() {
+    // Every border of a range is among the keys.
+    let (borders, keys) = (words(&[1, 2, 255], 2), words(&[0, 1, 2, 3, 255], 3));
+    let has = |(start, end): &(Vec<u8>, Vec<u8>), key: &Vec<u8>| match end[..] {
+        [] => key == start,
+        [0] => key >= start,
+        _ => key >= start && key < end,
+    };
+    let mut verdicts = [0, 0];
+    for seed in 0..300 {
+        let rng = &mut StdRng::seed_from_u64(seed);
+        let range = |rng: &mut StdRng| {
+            let mut two: Vec<Vec<u8>> = borders.choose_multiple(rng, 2).cloned().collect();
+            two.sort();
+            let behind = Names::Prefix(two[0].clone().into()).to_range().1.to_vec();
+            (two[0].clone(), [vec![], vec![0], behind, two[1].clone()].choose(rng).unwrap().clone())
+        };
+        let reading =
+            |(start, end): &(Vec<u8>, Vec<u8>)| Permission::keys(Operation::Read, Names::from_range(start, end));
+        let (mut access, mut rows) = (Access::default(), Vec::new());
+        change(&mut access, &[AddUser("u".into()), AddRole("r".into()), AddRole("u".into()), assign("u", "r")])
+            .unwrap();
+        for _ in 0..8 {
+            let (subject, range, denies) = (rng.gen_range(0..5), range(rng), rng.gen_bool(0.2));
+            let name = ["User:u", "Role:r", "User:*", "User:r", "Role:u"][subject];
+            change(&mut access, &[Grant(right(name, reading(&range), denies))]).unwrap();
+            rows.extend((subject < 3).then_some((range, denies)));
+        }
+        assert_eq!(Access::decode(&mut Reader::new(&snapshot(&access))).as_ref(), Ok(&access));
+        for _ in 0..20 {
+            let wanted = range(rng);
+            let says = |key, denial| rows.iter().any(|(range, denies)| *denies == denial && has(range, key));
+            let expected = keys.iter().filter(|key| has(&wanted, key)).all(|key| says(key, false) && !says(key, true));
+            assert_eq!(access.permits(&"u".into(), &reading(&wanted)), expected, "seed {seed}: {wanted:?} by {rows:?}");
+            verdicts[usize::from(expected)] += 1;
+        }
+    }
+    assert!(verdicts.iter().all(|count| *count > 1_000), "{verdicts:?}");
+}
+
+#[test]
+fn reading_includes_describing_and_a_denial_beats_all_but_the_administrator() {
+    let (mut access, ann) = (Access::default(), Arc::from("ann"));
+    change(&mut access, &[AddUser("ann".into()), Grant(right("User:ann", topic(Operation::Read, "a"), false))])
+        .unwrap();
+    let may = |access: &Access| {
+        [Operation::Read, Operation::Describe, Operation::Write].map(|wanted| access.permits(&ann, &topic(wanted, "a")))
+    };
+    assert_eq!(may(&access), [true, true, false]);
+    assert!(!access.permits(&ann, &Permission { kind: Kind::Group, ..topic(Operation::Read, "a") }));
+    change(&mut access, &[Grant(right("User:*", topic(Operation::Read, "a"), true))]).unwrap();
+    assert_eq!(may(&access), [false, true, false]);
+    change(&mut access, &[Grant(right("User:*", topic(Operation::All, "a"), true))]).unwrap();
+    assert_eq!(may(&access), [false; 3]);
+    change(&mut access, &[assign("ann", ROOT)]).unwrap();
+    assert_eq!(may(&access), [true; 3]);
+}
+
+#[test]
+fn a_user_or_role_that_is_made_again_inherits_nothing() {
+    let mut access = Access::default();
+    let made = [AddUser("ann".into()), AddRole("r".into())];
+    change(&mut access, &made).unwrap();
+    let [own, roles] = ["User:ann", "Role:r"].map(|subject| Grant(right(subject, topic(Operation::Read, "a"), false)));
+    change(&mut access, &[own, roles, AddUser("bob".into()), assign("bob", "r")]).unwrap();
+    change(&mut access, &[RemoveUser("ann".into()), RemoveRole("r".into())]).unwrap();
+    change(&mut access, &made).unwrap();
+    assert_eq!((access.rights().count(), access.users["bob"].roles.len()), (0, 0));
+    assert_eq!((access.users["ann"].password_revision, access.secret), (Revision(4), [1; 32]));
+}
+
+#[test]
+fn the_last_administrator_stays_while_rights_are_on() {
+    let mut access = Access::default();
+    assert_eq!(change(&mut access, &[SwitchRest(true)]), Err((AccessFault::NoAdministrator, 0)));
+    change(&mut access, &[AddUser("ann".into()), AddRole(ROOT.into()), assign("ann", ROOT), SwitchKeys(true)]).unwrap();
+    for last in [RemoveUser("ann".into()), RemoveRole(ROOT.into()), Unassign { user: "ann".into(), role: ROOT.into() }]
+    {
+        assert_eq!(change(&mut access, &[last]), Err((AccessFault::NoAdministrator, 0)));
+    }
+    change(&mut access, &[RemoveUser("ann".into()), AddUser("bob".into()), assign("bob", ROOT)]).unwrap();
+}
+
+#[test]
+fn a_refused_command_names_its_change_and_the_state_is_bounded() {
+    let mut access = Access::default();
+    assert_eq!(change(&mut access, &[AddUser("ann".into()), assign("ann", "r")]), Err((AccessFault::NoSuchRole, 1)));
+    let long = |number| Grant(right("User:a", topic(Operation::Read, &format!("{number:01000}")), false));
+    assert_eq!(change(&mut access, &(0..2_000).map(long).collect::<Vec<_>>()), Err((AccessFault::Full, 1_999)));
+    change(&mut access, &[SwitchKeys(false)]).unwrap();
+    assert!(snapshot(&access).is_empty(), "programs of the level before can read the catalog");
+}
+
+#[test]
+fn a_snapshot_has_these_bytes_and_none_that_is_cut_short_is_read() {
+    let mut access = Access::default();
+    change(&mut access, &[AddUser("a".into()), Grant(right("User:a", topic(Operation::Read, "t"), true))]).unwrap();
+    let golden: [&[u8]; 6] = [
+        &[100],
+        &[1; 32],
+        b"\x04\0\0\0\x03\0\0\0\x0a\x01a",
+        b"\x15\0\0\0\x42\x13\x0a\x06User:a\x12\x07\x08\x02\x10\x03\x1a\x01t\x18\x01",
+        b"\x02\0\0\0\x50\0\x02\0\0\0\x58\0",
+        b"\x01\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0",
+    ];
+    let bytes = snapshot(&access);
+    assert_eq!(bytes, golden.concat());
+    assert!((1..bytes.len()).all(|len| Access::decode(&mut Reader::new(&bytes.slice(..len))).is_err()));
+}

@@ -1,0 +1,31 @@
+//! Users and rights within the catalog: its revision gives all their changes one order.
+
+use super::view::{Catalog, Change};
+use crate::common::results::Rejection;
+use crate::state::access::{Access, AccessCommand};
+use crate::state::codec::{DecodeError, Reader};
+use bytes::Bytes;
+use std::sync::Arc;
+
+impl Catalog {
+    pub(super) fn change_access(&mut self, command: &Bytes) -> Result<u64, Rejection> {
+        let command = AccessCommand::decode(command).map_err(|_| Rejection::Malformed)?;
+        self.cluster().ok_or(Rejection::NotFound)?;
+        if let Some(next) = self.access.after(command, self.revision.next())? {
+            self.access = Arc::new(next);
+            self.record(Change::CatalogGroupSet);
+        }
+        Ok(0)
+    }
+
+    pub(super) fn decode_access(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        self.access = Arc::new(Access::decode(reader)?);
+        Ok(())
+    }
+
+    /// The nodes whose port for nodes takes connections without TLS.
+    #[must_use]
+    pub fn nodes_without_tls(&self) -> Vec<crate::common::ids::NodeId> {
+        self.nodes().map(|node| node.id).collect()
+    }
+}
