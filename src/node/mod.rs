@@ -25,7 +25,7 @@ use crate::common::limits::{
 use crate::common::metrics::Metrics;
 use crate::common::tls::Connector;
 use crate::common::{telemetry, watch};
-use crate::group::driver::{self, Connections, DriverError, DriverHandle, Ended, Led, LoopConnections};
+use crate::group::driver::{self, Connections, DriverError, DriverHandle, Ended, Leadership, LoopConnections};
 use crate::group::host::HostOptions;
 use crate::group::observe::Observer;
 use crate::group::replica::ReplicaOptions;
@@ -321,7 +321,7 @@ struct Groups {
     failed: Ended,
     peers: Peers,
     journal: JournalHandle,
-    elected: mpsc::UnboundedReceiver<Led>,
+    elected: mpsc::UnboundedReceiver<Leadership>,
     left: Leftovers,
 }
 

@@ -1,6 +1,7 @@
 //! Requests from outside: who must act, what Balsa can do, and the protocols in which it is asked.
 
 pub mod arrival;
+pub mod coordinator;
 mod etcd;
 mod grpc;
 mod hop;

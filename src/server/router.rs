@@ -7,7 +7,7 @@ use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
 use crate::common::level::Level;
 use crate::common::tls::Connector;
 use crate::common::watch;
-use crate::group::driver::{forwarded, CommandError, Committed, DriverHandle, GroupView};
+use crate::group::driver::{forwarded, CommandError, Committed, DriverHandle, GroupView, Leadership};
 use crate::group::machine::Command;
 use crate::peers::{ForwardError, Peers};
 use crate::server::hop::{pass_command_on, Hops};
@@ -171,6 +171,13 @@ impl Router {
         }
     }
 
+    /// The same, if it is this node.
+    #[must_use]
+    pub fn leadership(&self, group: GroupId) -> Option<Leadership> {
+        let Leader::Here(term) = self.leader(group) else { return None };
+        Some(Leadership { group, term })
+    }
+
     /// Its node, whichever that is.
     #[must_use]
     pub fn leaders_node(&self, group: GroupId) -> Option<NodeId> {
@@ -228,7 +235,7 @@ impl Router {
             let error = match self.leaders_node(group) {
                 Some(node) => {
                     let proposed = match node == self.node {
-                        true => self.driver.propose(group, command.clone()).await.map_err(RouteError::from),
+                        true => self.driver.propose(group, None, command.clone()).await.map_err(RouteError::from),
                         // What few appends need is put elsewhere: each of them has this future's size written anew.
                         false => Box::pin(self.propose_at(node, group, command.clone())).await,
                     };
@@ -247,6 +254,16 @@ impl Router {
             reached!("command tried again");
             Box::pin(self.something_changes(group)).await;
         }
+    }
+
+    /// Proposes what this node decided as a leader. It enters the log in that term or not at all, and is never passed on:
+    /// another leader decides by itself.
+    ///
+    /// # Errors
+    /// As [`Router::propose`].
+    pub async fn propose_as(&self, leadership: Leadership, command: Bytes) -> Result<Committed, RouteError> {
+        self.hold_level(&command).await?;
+        Ok(self.driver.propose(leadership.group, Some(leadership.term), command).await?)
     }
 
     /// An older program must never meet a newer command: its replica would stop.
@@ -283,7 +300,7 @@ impl Router {
         let there = (node != self.node).then(|| pass_command_on(&self.peers, node, group, command.clone()));
         async move {
             match (here, there) {
-                (Some(driver), _) => Ok(driver.propose(group, command).await?),
+                (Some(driver), _) => Ok(driver.propose(group, None, command).await?),
                 (None, Some(committed)) => Ok(committed.await?),
                 (None, None) => Err(RouteError::NoLeader),
             }

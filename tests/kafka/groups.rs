@@ -1,7 +1,7 @@
 //! Groups of consumers by hand: members that come back, positions that mean nothing, topics that are made again.
 
 use super::connections::{ask, connect};
-use crate::support::{expect, json_lines, printed, wait_for, Cluster};
+use crate::support::{expect, json_lines, printed, wait_for, Cluster, Signal};
 use balsa::client::NewTopic;
 use balsa::server::kafka::apis;
 use balsa::server::kafka::errors;
@@ -11,12 +11,19 @@ use std::net::TcpStream;
 
 const GROUP: &str = "readers";
 const NO_GENERATION: i32 = -1;
+/// The shortest session that is taken, and one that outlasts a test.
+const SHORT_MS: i32 = 6_000;
+const LONG_MS: i32 = 300_000;
 
 fn join(connection: &mut TcpStream, member: &str, instance: Option<&str>) -> JoinGroupResponse {
+    join_for(connection, member, instance, SHORT_MS)
+}
+
+fn join_for(connection: &mut TcpStream, member: &str, instance: Option<&str>, session_ms: i32) -> JoinGroupResponse {
     let request = |member: &str| JoinGroupRequest {
         group_id: GROUP.into(),
-        session_timeout_ms: 6_000,
-        rebalance_timeout_ms: 6_000,
+        session_timeout_ms: session_ms,
+        rebalance_timeout_ms: session_ms,
         member_id: member.into(),
         group_instance_id: instance.map(Into::into),
         protocol_type: "consumer".into(),
@@ -170,7 +177,31 @@ async fn a_leader_with_a_name_comes_back_and_leads_on() {
 /// Nobody else asks for that group: its new coordinator must look by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_consumer_that_dies_with_its_coordinator_is_missed() {
-    let mut cluster = Cluster::start("kafka-both-die", 3).await;
+    let (mut cluster, node) = with_a_member("kafka-both-die", SHORT_MS).await;
+    cluster.nodes[node].kill();
+    wait_for("the member's end", || listed(&cluster).contains("Empty").then_some(()));
+}
+
+/// Its client would wait for as long as a rebalance may take: five minutes, if it is Java's.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_consumer_that_waits_at_a_deposed_coordinator_is_sent_on() {
+    let (cluster, node) = with_a_member("kafka-deposed", LONG_MS).await;
+    let mut connection = connect(cluster.nodes[node].client);
+    let newcomer = std::thread::spawn(move || join(&mut connection, "", None));
+    wait_for("a rebalance", || listed(&cluster).contains("PreparingRebalance").then_some(()));
+    for other in (0..3).filter(|other| *other != node) {
+        cluster.nodes[other].signal(Signal::Stop);
+    }
+    assert_eq!(newcomer.join().expect("it is answered").error_code, errors::NOT_COORDINATOR);
+}
+
+fn listed(cluster: &Cluster) -> String {
+    printed(&cluster.balsa(&["consumers", "list"]))
+}
+
+/// Three nodes, of which one coordinates a group with one member.
+async fn with_a_member(name: &str, session_ms: i32) -> (Cluster, usize) {
+    let cluster = Cluster::start(name, 3).await;
     let new = NewTopic { replication: Some(3), ..NewTopic::default() };
     cluster.client().create_topic("read", &new).await.expect("it is created");
     let asked = FindCoordinatorRequest { coordinator_keys: vec![GROUP.into()], ..FindCoordinatorRequest::default() };
@@ -181,14 +212,12 @@ async fn a_consumer_that_dies_with_its_coordinator_is_missed() {
     });
     let node = cluster.nodes.iter().position(|node| node.id as i32 == found.node_id).expect("one of them");
     let mut coordinator = connect(cluster.nodes[node].client);
-    let joined = join(&mut coordinator, "", None);
+    let joined = join_for(&mut coordinator, "", None, session_ms);
     assert_eq!(sync(&mut coordinator, &joined, all_of("read")).error_code, 0);
     // The log of positions grows to three replicas by itself.
-    let state = |cluster: &Cluster| printed(&cluster.balsa(&["consumers", "list"]));
-    assert!(state(&cluster).contains("Stable"));
+    assert!(listed(&cluster).contains("Stable"));
     wait_for("its replicas", || (0..3).all(|node| hosts_positions(&cluster, node)).then_some(()));
-    cluster.nodes[node].kill();
-    wait_for("the member's end", || state(&cluster).contains("Empty").then_some(()));
+    (cluster, node)
 }
 
 /// Whether a node has a replica of the log of positions.

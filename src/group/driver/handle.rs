@@ -198,6 +198,8 @@ pub struct DiskSpace {
 pub struct Append {
     /// The group it is for.
     pub group: GroupId,
+    /// If a leader decided the commands: its term. They are refused in any other.
+    pub term: Option<Term>,
     /// The state machine's commands.
     pub commands: Commands,
     /// Who waits.
@@ -328,9 +330,9 @@ pub enum DriverRequest {
     },
 }
 
-/// A replica here became the leader and has committed in its term.
+/// One term in which a replica of this node leads its group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Led {
+pub struct Leadership {
     /// The group it leads.
     pub group: GroupId,
     /// Its term.
@@ -411,15 +413,15 @@ impl<S: StateMachine> DriverHandle<S> {
         &self.loops[loop_of(group, self.loops.len())]
     }
 
-    /// Proposes a command and waits for its result.
+    /// Proposes a command, in this term alone if one is named, and waits for its result.
     ///
     /// # Errors
     /// See [`CommandError`], which says whether the command may have happened.
-    pub async fn propose(&self, group: GroupId, command: Bytes) -> CommitResult {
+    pub async fn propose(&self, group: GroupId, term: Option<Term>, command: Bytes) -> CommitResult {
         let place = self.of(group).appends.reserve().await;
         let place = place.map_err(|_| CommandError::ShuttingDown { handed_over: false })?;
         let (reply, outcome) = oneshot::channel();
-        place.send(Append { group, commands: command.into(), waiter: Waiter::Once(reply) });
+        place.send(Append { group, term, commands: command.into(), waiter: Waiter::Once(reply) });
         outcome.await.unwrap_or(Err(CommandError::ShuttingDown { handed_over: true }))
     }
 
@@ -650,7 +652,7 @@ mod tests {
         let append = |(number, group): (u64, &u64)| {
             let (to, _) = mpsc::unbounded_channel();
             let waiter = Waiter::Numbered { number, first: 0, to };
-            Append { group: GroupId(*group), commands: Bytes::new().into(), waiter }
+            Append { group: GroupId(*group), term: None, commands: Bytes::new().into(), waiter }
         };
         let groups = [4, 0, 1, 3, 1, 7];
         let mut appends: Vec<Append> = (0..).zip(&groups).map(append).collect();

@@ -23,12 +23,12 @@ pub use super::host::CommandError;
 pub use error::DriverError;
 pub use handle::{
     loop_of, Append, CommitResult, Committed, Directory, DiskSpace, DriverHandle, DriverRequest, DriverStatus,
-    GroupView, Led, ReadOutcome, Settled, TailPoint, Waiter,
+    GroupView, Leadership, ReadOutcome, Settled, TailPoint, Waiter,
 };
 pub use opening::{lacking, open, open_segments};
 
 use crate::common::clock::Clock;
-use crate::common::ids::{GroupId, ReplicaId};
+use crate::common::ids::{GroupId, ReplicaId, Term};
 use crate::common::limits::TAIL_CACHES_BYTES;
 use crate::common::metrics::Metrics;
 use crate::group::host::{replica_of_dir, Host, HostError, HostOptions, SyncState};
@@ -74,7 +74,7 @@ pub struct Connections {
     pub loops: Vec<LoopConnections>,
     pub metrics: Arc<Metrics>,
     /// Told of each leadership won here.
-    pub led: mpsc::UnboundedSender<Led>,
+    pub led: mpsc::UnboundedSender<Leadership>,
     /// Whoever looks on.
     pub observer: Option<Observer>,
 }
@@ -391,7 +391,8 @@ impl<S: StateMachine> Driver<S> {
             PeerEvent::Forwarded(commands) => {
                 for forwarded in commands {
                     let waiter = Waiter::Forwarded(forwarded.respond);
-                    self.on_append(Append { group: forwarded.group, commands: forwarded.command.into(), waiter });
+                    let (group, commands) = (forwarded.group, forwarded.command.into());
+                    self.on_append(Append { group, term: None, commands, waiter });
                 }
             }
             PeerEvent::Asked(asked) => self.host.help(asked, &mut self.shell),
@@ -456,13 +457,24 @@ impl<S: StateMachine> Driver<S> {
     }
 
     fn on_append(&mut self, append: Append) {
-        let Append { group, commands, waiter } = append;
+        let Append { group, term, commands, waiter } = append;
         let count = commands.count();
-        if let Err(error) = self.host.admit(group, &commands) {
+        let in_term = term.map_or(Ok(()), |term| self.check_term(group, term));
+        if let Err(error) = in_term.and_then(|()| self.host.admit(group, &commands)) {
             return waiter.answer(count, Err(error));
         }
         let token = self.shell.wait_for_commands(waiter, count);
         self.host.act(group, |hosted| hosted.replica.propose(commands, token));
+    }
+
+    /// What a leader decided is void once another may have led, also if this node leads again.
+    fn check_term(&self, group: GroupId, decided_in: Term) -> Result<(), CommandError> {
+        let replica = &self.host.get(group).ok_or(CommandError::NotHosted(group))?.replica;
+        if replica.term() != decided_in {
+            reached!("proposal refused that was decided in an earlier term");
+            return Err(replica.not_leader().into());
+        }
+        Ok(())
     }
 
     fn on_request(&mut self, request: DriverRequest) {
@@ -521,12 +533,8 @@ impl<S: StateMachine> Driver<S> {
             }
             DriverRequest::ChangeMembers { group, term, changes, reply } => {
                 let waiter = Waiter::Once(reply);
-                let Some(hosted) = self.host.get(group) else {
-                    return waiter.answer(1, Err(CommandError::NotHosted(group)));
-                };
-                if hosted.replica.term() != term {
-                    reached!("change of members refused that was decided in an earlier term");
-                    return waiter.answer(1, Err(hosted.replica.not_leader().into()));
+                if let Err(error) = self.check_term(group, term) {
+                    return waiter.answer(1, Err(error));
                 }
                 let token = self.shell.wait_for_commands(waiter, 1);
                 self.host.act(group, |hosted| hosted.replica.change_members(&changes, token));

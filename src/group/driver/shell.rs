@@ -1,7 +1,7 @@
 //! Carries out what the host of a loop wants done: messages go to the links, jobs to tasks of their own, answers to
 //! those who wait, and views of the groups to the rest of the node.
 
-use super::handle::{outcome_of, Directory, GroupView, Led, TailPoint, Waiter};
+use super::handle::{outcome_of, Directory, GroupView, Leadership, TailPoint, Waiter};
 use super::CommandError;
 use crate::common::aside;
 use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
@@ -69,7 +69,7 @@ pub(super) struct LoopShell<S: StateMachine> {
     /// A group came or went since the directory was last taken.
     directory_changed: bool,
     finished: mpsc::UnboundedSender<Finished>,
-    led: mpsc::UnboundedSender<Led>,
+    led: mpsc::UnboundedSender<Leadership>,
     observer: Option<Observer>,
     peers: Peers,
 }
@@ -91,7 +91,7 @@ impl DamageReports {
 impl<S: StateMachine> LoopShell<S> {
     pub fn new(
         finished: mpsc::UnboundedSender<Finished>,
-        led: mpsc::UnboundedSender<Led>,
+        led: mpsc::UnboundedSender<Leadership>,
         observer: Option<Observer>,
         peers: Peers,
     ) -> LoopShell<S> {
@@ -228,7 +228,7 @@ impl<S: StateMachine> Shell for LoopShell<S> {
                 published.view.send_replace(view);
                 if let Some(term) = replica.serving_term().filter(|term| published.led < *term) {
                     published.led = term;
-                    let _ = self.led.send(Led { group, term });
+                    let _ = self.led.send(Leadership { group, term });
                 }
             }
             None => {

@@ -1,7 +1,6 @@
 //! What a node does without being asked: one set of tasks that start together and end together.
 
 mod leaders;
-mod leases;
 mod leftovers;
 mod moves;
 mod reconciler;
@@ -11,10 +10,10 @@ pub(super) use leftovers::Leftovers;
 pub(super) use reconciler::{first_base, Reconciler};
 
 use crate::common::clock::Clock;
-use crate::group::driver::Led;
+use crate::group::driver::Leadership;
+use crate::server::coordinator::leases;
 use crate::server::service::Service;
 use leaders::Leaders;
-use leases::Leases;
 use moves::Moves;
 use retention::Retention;
 use tokio::sync::mpsc;
@@ -26,7 +25,7 @@ impl Duties {
     /// `elected` brings each election that this node wins.
     pub fn start(
         reconciler: Reconciler,
-        elected: mpsc::UnboundedReceiver<Led>,
+        elected: mpsc::UnboundedReceiver<Leadership>,
         service: &Service,
         clock: Clock,
     ) -> Duties {
@@ -36,7 +35,7 @@ impl Duties {
             tokio::spawn(service.clone().follow_access()),
             tokio::spawn(Moves::new(router.clone(), log.clone()).run()),
             tokio::spawn(Leaders { router: router.clone(), log: log.clone() }.run()),
-            tokio::spawn(Leases { router: router.clone(), log: log.clone() }.run()),
+            tokio::spawn(leases::run(router.clone(), log.clone())),
             tokio::spawn(Retention { router, clock, log: log.clone() }.run()),
             tokio::spawn(service.clone().coordinate(log)),
         ])

@@ -6,6 +6,7 @@
 
 use crate::common::ids::{GroupId, NodeId, Revision, Term};
 use crate::common::results::CommandResult;
+use crate::group::driver::Leadership;
 use crate::group::membership::MemberChange;
 use crate::group::moving::{next_step, Membership, Step};
 use crate::planted;
@@ -94,11 +95,9 @@ impl Moves {
 
     /// Says which groups are to change, if the catalog's group is led here. Whether anything was said.
     async fn plan(&mut self, catalog: &Catalog, nodes: &Standing) -> bool {
-        if !self.router.leader(GroupId::CATALOG).is_here() {
-            return false;
-        }
+        let Some(leader) = self.router.leadership(GroupId::CATALOG) else { return false };
         let changes = self.changes(catalog, nodes).await;
-        let proposed = changes.into_iter().map(|change| self.propose(change));
+        let proposed = changes.into_iter().map(|change| self.propose(Some(leader), change));
         join_all(proposed).await.contains(&true)
     }
 
@@ -221,15 +220,20 @@ impl Moves {
                 if !came.all(|voter| now.current.contains(voter) || plan.is_lost(*voter)) {
                     return false;
                 }
-                self.propose(CatalogCommand::ReportMembers { group, members, as_of }).await
+                self.propose(None, CatalogCommand::ReportMembers { group, members, as_of }).await
             }
             _ => false,
         }
     }
 
-    async fn propose(&self, command: CatalogCommand) -> bool {
+    /// The catalog's `leader` proposes its own plans. A report goes to whichever node leads the catalog.
+    async fn propose(&self, leader: Option<Leadership>, command: CatalogCommand) -> bool {
         let text = format!("{command:?}");
-        match self.router.propose(GroupId::CATALOG, command.encode()).await {
+        let committed = match leader {
+            Some(leader) => self.router.propose_as(leader, command.encode()).await,
+            None => self.router.propose(GroupId::CATALOG, command.encode()).await,
+        };
+        match committed {
             Ok(committed) => {
                 if let CommandResult::Rejected(rejection) = committed.result {
                     debug!(self.log, "the catalog refuses a move"; "command" => text, "reason" => %rejection);

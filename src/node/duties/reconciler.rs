@@ -8,7 +8,7 @@
 use super::leftovers::{Leftovers, LOOK_EVERY};
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
 use crate::common::level::{self, Level, Program};
-use crate::group::driver::{DiskSpace, Led};
+use crate::group::driver::{DiskSpace, Leadership};
 use crate::node::identity::DataDir;
 use crate::peers::PeerAddress;
 use crate::server::router::{Leader, Router};
@@ -85,7 +85,7 @@ fn founding_base(catalog: &Catalog, partition: &CatalogPartition) -> Base {
 
 impl Reconciler {
     /// Runs until the node stops.
-    pub async fn run(mut self, mut led: mpsc::UnboundedReceiver<Led>) {
+    pub async fn run(mut self, mut led: mpsc::UnboundedReceiver<Leadership>) {
         let mut catalog_view = self.router.catalog_view();
         let mut to_report: BTreeMap<GroupId, Term> = BTreeMap::new();
         let (mut seen, mut opening) = (None, BTreeSet::new());

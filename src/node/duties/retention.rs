@@ -14,10 +14,9 @@
 //! A partition in which nothing is old costs a look a minute, and is not woken for it, but for those few entries.
 
 use crate::common::clock::Clock;
-use crate::common::ids::{GroupId, Offset, ProducerId};
+use crate::common::ids::{Offset, ProducerId};
 use crate::common::results::CommandResult;
-use crate::group::driver::Committed;
-use crate::group::replica::Role;
+use crate::group::driver::{Committed, Leadership};
 use crate::server::router::Router;
 use crate::state::catalog::{Topic, TopicKind, TopicSettings};
 use crate::state::partition::PartitionCommand;
@@ -45,9 +44,9 @@ impl Retention {
             let keeps_all = |settings: &TopicSettings| settings.retention_ms.or(settings.retention_bytes).is_none();
             let topics = catalog.topics().filter(|topic| topic.kind() == TopicKind::Records);
             for topic in topics.filter(|topic| !keeps_all(&topic.settings)) {
-                for group in topic.groups.iter() {
-                    if let Some(offset) = self.expired(*group, topic.settings).await {
-                        self.trim(*group, topic, offset).await;
+                for leader in topic.groups.iter().filter_map(|group| self.router.leadership(*group)) {
+                    if let Some(offset) = self.expired(leader, topic.settings).await {
+                        self.trim(leader, topic, offset).await;
                     }
                 }
             }
@@ -55,23 +54,22 @@ impl Retention {
     }
 
     /// The first offset that is to be kept, if something is below it.
-    async fn expired(&self, group: GroupId, settings: TopicSettings) -> Option<Offset> {
-        let led = |start, role| (role == Role::Leader).then_some(start);
-        let driver = self.router.driver();
-        let start = driver.look(group, |view| led(view.start, view.role))??;
+    async fn expired(&self, leader: Leadership, settings: TopicSettings) -> Option<Offset> {
+        let (driver, group) = (self.router.driver(), leader.group);
+        let start = driver.look(group, |view| view.start)?;
         let by_size = match settings.retention_bytes {
             Some(bytes) => driver.offset_leaving(group, bytes).await.ok()?,
             None => start,
         };
         let by_age = match settings.retention_ms {
-            Some(age) => self.older_than(group, age, start).await.unwrap_or(start),
+            Some(age) => self.older_than(leader, age, start).await.unwrap_or(start),
             None => start,
         };
         Some(by_size.max(by_age)).filter(|offset| *offset > start)
     }
 
-    async fn older_than(&self, group: GroupId, age: u64, start: Offset) -> Option<Offset> {
-        let driver = self.router.driver();
+    async fn older_than(&self, leader: Leadership, age: u64, start: Offset) -> Option<Offset> {
+        let (driver, group) = (self.router.driver(), leader.group);
         let (now, mut view) = (self.clock.now(), driver.view(group)?);
         let known = view.borrow().machine.partition()?;
         let is_silent = known.tail > start && now.0.saturating_sub(known.timestamp.0) > age / ENTRIES_IN_RETENTION;
@@ -81,14 +79,14 @@ impl Retention {
         }
         // A question that changes nothing, for the time at which it is asked.
         let question = PartitionCommand::QuerySession { producer: ProducerId(u64::MAX) };
-        let answer = driver.propose(group, question.encode()).await.ok()?;
+        let answer = self.router.propose_as(leader, question.encode()).await.ok()?;
         let now = if planted!("records-expire-by-a-nodes-clock") { self.clock.now() } else { answer.timestamp };
         // With the jump that this very entry may have brought.
         let known = view.wait_for(|view| view.applied >= answer.index).await.ok()?.machine.partition()?;
         driver.offset_for_time(group, known.jumps.ago(now, age)).await.ok()?.ok()
     }
 
-    async fn trim(&self, group: GroupId, topic: &Topic, offset: Offset) {
+    async fn trim(&self, leader: Leadership, topic: &Topic, offset: Offset) {
         let Ok(catalog) = self.router.fresh_catalog().await else { return };
         let is_outdated = catalog.topic_by_id(topic.id).is_none_or(|now| now.settings != topic.settings);
         if is_outdated && !planted!("trimmed-by-earlier-settings") {
@@ -99,14 +97,13 @@ impl Retention {
             Some(as_of) if !planted!("trimmed-by-earlier-settings") => PartitionCommand::LetGo { as_of, offset },
             _ => PartitionCommand::TrimTo { offset },
         };
-        // At this node alone: another leader looks by itself.
-        match self.router.driver().propose(group, command.encode()).await {
+        match self.router.propose_as(leader, command.encode()).await {
             Ok(Committed { result: CommandResult::Rejected(reason), .. }) => {
                 debug!(self.log, "records are kept, by newer settings"; "reason" => %reason);
             }
             Ok(_) => {
                 reached!("records expired");
-                info!(self.log, "records are no longer kept"; "below" => %offset, "group" => %group, "topic" => &*topic.name);
+                info!(self.log, "records are no longer kept"; "below" => %offset, "group" => %leader.group, "topic" => &*topic.name);
             }
             Err(error) => debug!(self.log, "records can't be let go now"; "reason" => %error),
         }

@@ -3,7 +3,7 @@
 use super::{Cause, Service};
 use crate::common::ids::{GroupId, Revision};
 use crate::common::results::CommandResult;
-use crate::group::driver::Committed;
+use crate::group::driver::{Committed, Leadership};
 use crate::server::router::RouteError;
 use crate::state::proposal::Proposal;
 use bytes::Bytes;
@@ -18,10 +18,10 @@ impl Service {
         self.reply(what, group, proposal.read, committed)
     }
 
-    /// The same by this node as the leader: another one decides by itself.
-    pub(super) async fn agree_here<R>(&self, what: &str, group: GroupId, proposal: Proposal<R>) -> Result<R, Cause> {
-        let committed = self.router.driver().propose(group, proposal.command).await;
-        self.reply(what, group, proposal.read, committed.map_err(RouteError::from))
+    /// The same for what this node decided as a leader.
+    pub(super) async fn agree_as<R>(&self, what: &str, leader: Leadership, proposal: Proposal<R>) -> Result<R, Cause> {
+        let committed = self.router.propose_as(leader, proposal.command).await;
+        self.reply(what, leader.group, proposal.read, committed)
     }
 
     /// Changes the catalog, and waits until the change is applied here, so that this node's next answer knows it.

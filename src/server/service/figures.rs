@@ -107,7 +107,7 @@ impl Service {
             level: catalog.level(),
             catalog_led: self.is_led(GroupId::CATALOG, &reachable),
             partitions: self.partition_figures(&catalog, &reachable).await,
-            consumers_bytes: self.consumers_known().map_or(0, |consumers| consumers.bytes() as u64),
+            consumers_bytes: self.consumer_groups.applied().map_or(0, |consumers| consumers.bytes() as u64),
             peers,
             behind,
             disk: status.as_ref().map(|status| status.disk),

@@ -11,8 +11,7 @@ impl Service {
     /// The one partition of the topic of a kind, if that is there.
     pub(super) fn internal_partition(&self, kind: TopicKind) -> Option<Arc<CatalogPartition>> {
         let catalog = self.router.catalog();
-        let topic = catalog.internal_topic(kind)?;
-        catalog.partition(*topic.groups.first()?).cloned()
+        catalog.partition(catalog.internal_group(kind)?).cloned()
     }
 
     /// The same; if it is not there it is made, unless somebody else does so meanwhile. `what` it is named in errors.

@@ -58,9 +58,10 @@ use crate::common::clock::Clock;
 use crate::common::limits::{APPENDS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX};
 use crate::common::metrics::Metrics;
 use crate::common::watch as value;
+use crate::server::coordinator::Coordinator;
 use crate::server::router::Router;
 use access::{Caller, Guard};
-use consumers::Coordinator;
+use consumers::ConsumerGroups;
 use keys::CaughtUp;
 use produce::{ProducerIds, UnderWay};
 use rand::rngs::StdRng;
@@ -68,7 +69,6 @@ use rand::{RngCore, SeedableRng};
 use room::Allowance;
 use slog::Logger;
 use std::sync::{Arc, Mutex};
-use tokio::time::Instant;
 use verify::VerifyPace;
 
 /// The operations, as one caller may use them. Cheap to clone.
@@ -100,10 +100,8 @@ pub struct Shared {
     metrics: Arc<Metrics>,
     producer_ids: Arc<ProducerIds>,
     produced: Arc<UnderWay>,
-    coordinator: Arc<Coordinator>,
+    consumer_groups: Coordinator<ConsumerGroups>,
     keys_caught_up: Arc<CaughtUp>,
-    /// Where its own time counts from.
-    began: Instant,
     /// True once the node is about to stop: long streams end.
     stopping: value::Receiver<bool>,
 }
@@ -121,6 +119,7 @@ impl Service {
     ) -> Service {
         let shared = Shared {
             guard: Guard::new(log),
+            consumer_groups: Coordinator::new(router.clone()),
             router,
             request_room: Allowance::new(APPENDS_HELD_BYTES_MAX, "requests already"),
             read_room: Allowance::new(READS_HELD_BYTES_MAX, "answers that readers have not taken"),
@@ -130,9 +129,7 @@ impl Service {
             metrics,
             producer_ids: Arc::default(),
             produced: Arc::default(),
-            coordinator: Arc::default(),
             keys_caught_up: Arc::default(),
-            began: Instant::now(),
             stopping,
         };
         Service { shared: Arc::new(shared), caller: Arc::new(Caller::node()) }

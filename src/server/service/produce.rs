@@ -108,7 +108,7 @@ impl Service {
         let room = self.produced.room(target.group(), command.len()).await?;
         let (reply, outcome) = oneshot::channel();
         let waiter = Waiter::Roomed(reply, room.into_permit());
-        let append = Append { group: target.group(), commands: command.into(), waiter };
+        let append = Append { group: target.group(), term: None, commands: command.into(), waiter };
         let handed = self.router.driver().append_all(&mut vec![append]).await;
         handed.map_err(|_| Cause::ShuttingDown)?;
         Ok(outcome)

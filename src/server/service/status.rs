@@ -76,7 +76,7 @@ impl Service {
         }
         let mut nodes = self.node_statuses(catalog, &up);
         let mut told: Vec<String> = lost.iter().map(|lost| self.loss(catalog, lost)).collect();
-        let is_full = self.consumers_known().is_some_and(|consumers| consumers.is_nearly_full());
+        let is_full = self.consumer_groups.applied().is_some_and(|consumers| consumers.is_nearly_full());
         told.extend(is_full.then(|| NO_ROOM_FOR_CONSUMERS.to_owned()));
         if !nodes_only && !planted!("newcomers-not-told-of") {
             let there = fed.iter().filter(|(node, _)| up.get(node) == Some(&true));

@@ -264,7 +264,7 @@ impl AppendStream {
             for commands in entries {
                 let count = commands.count();
                 let waiter = Waiter::Numbered { number, first, to: self.outcomes.clone() };
-                self.ready.push(Append { group, commands, waiter });
+                self.ready.push(Append { group, term: None, commands, waiter });
                 first += count;
             }
             return Ok(());

@@ -369,6 +369,12 @@ impl Catalog {
         self.topics.get(kind.name())
     }
 
+    /// The Raft group of that topic's one partition.
+    #[must_use]
+    pub fn internal_group(&self, kind: TopicKind) -> Option<GroupId> {
+        self.internal_topic(kind)?.groups.first().copied()
+    }
+
     /// The topic of that identity.
     #[must_use]
     pub fn topic_by_id(&self, topic: TopicId) -> Option<&Arc<Topic>> {

@@ -1,36 +1,31 @@
 //! Ends leases whose time is over, where this node leads the keys; and forgets their history after a while.
 //!
-//! Time is counted in ticks of this task, from the moment at which it saw a lease's last renewal. A node that stands
+//! Time is counted in ticks, from the moment at which it saw a lease's last renewal. A node that stands
 //! still counts nothing meanwhile, so leases last longer then, never shorter. Nothing is remembered from one leadership
 //! to the next: every lease has its full time again.
 
-use crate::common::ids::{GroupId, Term};
-use crate::group::replica::Role;
+use super::{Coordinator, Loaded, Shard, TICK};
+use crate::common::ids::Term;
+use crate::group::driver::Leadership;
 use crate::server::router::Router;
 use crate::state::catalog::TopicKind;
 use crate::state::keys::command::LEASES_EXPIRED_MAX;
 use crate::state::keys::{Change, Keys, KeysCommand};
 use crate::state::stepped::SteppedState;
+use crate::state::MachineView;
 use crate::{planted, reached};
 use slog::{debug, Logger};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
-const TICK: Duration = Duration::from_millis(100);
 /// How often the revision is noted, and how many notes are kept: what was changed again before the oldest is forgotten.
 const NOTE_TICKS: u64 = 600;
 const NOTES_MAX: usize = 60;
 /// Leases that are gone and still counted, beside as many as there are.
 const GONE_MAX: usize = 1_024;
 
-pub(super) struct Leases {
-    pub router: Router,
-    pub log: Logger,
-}
-
 /// What is counted in one leadership. A tick costs what has changed and what ends, however many leases there are.
-struct Leading {
+struct Leases {
     term: Term,
     tick: u64,
     /// The keys' steps at the last look: a lease of a later one was granted or renewed since.
@@ -44,44 +39,37 @@ struct Leading {
     notes: VecDeque<i64>,
 }
 
-impl Leases {
-    /// Runs until the node stops.
-    pub async fn run(self) {
-        let mut leading: Option<Leading> = None;
-        loop {
-            tokio::time::sleep(TICK).await;
-            let Some((group, term, keys)) = self.led() else {
-                leading = None;
-                continue;
-            };
-            let leading = match &mut leading {
-                Some(leading) if leading.term == term => leading,
-                _ => leading.insert(Leading::new(term)),
-            };
-            for command in leading.due(&keys) {
-                // At this node alone: another leader counts by itself.
-                if let Err(error) = self.router.driver().propose(group, command.encode()).await {
-                    debug!(self.log, "leases can't be ended now"; "reason" => %error);
-                }
+/// Runs until the node stops.
+pub async fn run(router: Router, log: Logger) {
+    let coordinator = Coordinator::<Leases>::new(router.clone());
+    let (coordinator, router, log) = (&coordinator, &router, &log);
+    let tick = |Loaded::<Leases> { leadership, state }| async move {
+        for command in coordinator.with(leadership, |leases| leases.due(&state)).unwrap_or_default() {
+            if let Err(error) = router.propose_as(leadership, command.encode()).await {
+                debug!(log, "leases can't be ended now"; "reason" => %error);
             }
         }
+    };
+    coordinator.run(tick).await;
+}
+
+impl Shard for Leases {
+    const TOPIC: TopicKind = TopicKind::Keys;
+    type State = Keys;
+
+    fn state_in(machine: &MachineView) -> Option<&Arc<Keys>> {
+        machine.keys()
     }
 
-    /// The keys, if this node leads them.
-    fn led(&self) -> Option<(GroupId, Term, Arc<Keys>)> {
-        let catalog = self.router.catalog();
-        let group = *catalog.internal_topic(TopicKind::Keys)?.groups.first()?;
-        self.router.driver().look(group, |view| {
-            let keys = view.machine.keys().filter(|_| view.role == Role::Leader)?;
-            Some((group, view.term, keys.clone()))
-        })?
+    fn loaded(leadership: Leadership, _: &Keys) -> Leases {
+        Leases::new(leadership.term)
     }
 }
 
-impl Leading {
-    fn new(term: Term) -> Leading {
+impl Leases {
+    fn new(term: Term) -> Leases {
         let (renewals, ends, notes) = (BTreeMap::new(), BTreeSet::new(), VecDeque::new());
-        Leading { term, tick: 0, seen: 0, renewals, ends, notes }
+        Leases { term, tick: 0, seen: 0, renewals, ends, notes }
     }
 
     /// A tick passed: what is to be proposed now.
@@ -157,6 +145,7 @@ mod tests {
     use crate::common::wire::etcd::etcdserverpb::{request_op::Request, PutRequest, RequestOp, TxnRequest};
     use crate::group::machine::{EntryStamp, StateMachine};
     use crate::state::keys::KeysMachine;
+    use std::time::Duration;
     use tokio::time::Instant;
 
     const TICKS_A_SECOND: usize = 10;
@@ -170,8 +159,8 @@ mod tests {
             machine.view()
         };
         let granted = apply(KeysCommand::GrantLease { id: 7, seconds: 2 });
-        let mut leading = Leading::new(Term(1));
-        let mut ends_after = |keys: &Keys| (1..100).find(|_| leading.due(keys).iter().any(names_lease));
+        let mut leases = Leases::new(Term(1));
+        let mut ends_after = |keys: &Keys| (1..100).find(|_| leases.due(keys).iter().any(names_lease));
         assert_eq!(ends_after(&granted), Some(2 * TICKS_A_SECOND + 2), "and the tick at which it is first seen");
         assert_eq!(ends_after(&granted), Some(1), "it is said again until it is done");
         let renewed = apply(KeysCommand::RenewLease { id: 7 });
@@ -188,8 +177,8 @@ mod tests {
             let place = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
             machine.apply(place, &KeysCommand::GrantLease { id, seconds: SECONDS }.encode());
         }
-        let (keys, mut leading, began) = (machine.view(), Leading::new(Term(1)), Instant::now());
-        let ended = (1..).map(|tick| (tick, leading.due(&keys))).find(|(_, commands)| commands.iter().any(names_lease));
+        let (keys, mut leases, began) = (machine.view(), Leases::new(Term(1)), Instant::now());
+        let ended = (1..).map(|tick| (tick, leases.due(&keys))).find(|(_, commands)| commands.iter().any(names_lease));
         let (tick, commands) = ended.expect("they end");
         assert_eq!((tick, commands.len()), (SECONDS * 10 + 2, (LEASES as usize).div_ceil(LEASES_EXPIRED_MAX)));
         assert!(began.elapsed() < Duration::from_secs(20), "an hour of ticks took {:?}", began.elapsed());
@@ -197,14 +186,14 @@ mod tests {
 
     #[test]
     fn leases_that_are_gone_are_forgotten_before_their_time() {
-        let (mut machine, mut leading) = (KeysMachine::default(), Leading::new(Term(1)));
+        let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
         for id in 1..=3 * GONE_MAX as i64 {
             let place = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
             machine.apply(place, &KeysCommand::GrantLease { id, seconds: 3_600 }.encode());
-            leading.due(&machine.view());
+            leases.due(&machine.view());
             machine.apply(place, &KeysCommand::RevokeLease { id }.encode());
         }
-        assert!(leading.renewals.len() <= GONE_MAX + 2 && leading.ends.len() == leading.renewals.len());
+        assert!(leases.renewals.len() <= GONE_MAX + 2 && leases.ends.len() == leases.renewals.len());
     }
 
     fn names_lease(command: &KeysCommand) -> bool {
@@ -216,11 +205,11 @@ mod tests {
         let put = PutRequest { key: "a".into(), ..PutRequest::default() };
         let success = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
         let put = KeysCommand::Transact(TxnRequest { success, ..TxnRequest::default() }).encode();
-        let (mut machine, mut leading) = (KeysMachine::default(), Leading::new(Term(1)));
+        let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
         let mut compacted = Vec::new();
         for _ in 0..(NOTES_MAX as u64 + 2) * NOTE_TICKS {
             machine.apply(EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) }, &put);
-            compacted.extend(leading.due(&machine.view()));
+            compacted.extend(leases.due(&machine.view()));
         }
         let after = |minutes: i64| KeysCommand::Compact { revision: 1 + minutes * NOTE_TICKS as i64 };
         assert_eq!(compacted, [after(1), after(2)]);

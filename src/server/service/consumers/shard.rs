@@ -1,0 +1,347 @@
+//! What the coordinator of consumer groups keeps in memory, and does by itself.
+//!
+//! It lives for one leadership (`server::coordinator`). Members that wait for a rebalance when it is unloaded are told to
+//! look for the next coordinator.
+
+use super::rebalance::{Phase, Rebalance, Reply};
+use super::{assigned, is_since, GroupDescription, GroupError, CONSUMERS};
+use crate::common::ids::{GroupId, TopicId};
+use crate::common::limits::COMMAND_BYTES_MAX;
+use crate::common::results::Rejection;
+use crate::group::driver::{CommandError, Leadership};
+use crate::reached;
+use crate::server::coordinator::{Loaded, Shard};
+use crate::server::service::{Cause, Service, ServiceError};
+use crate::state::catalog::{Catalog, TopicKind};
+use crate::state::consumers::{Consumers, ConsumersCommand, Generation, LEVEL_OF_BROUGHT};
+use crate::state::MachineView;
+use slog::{warn, Logger};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+/// How often it looks for offsets in deleted topics, and for unused groups.
+const CLEAR_TICKS: u64 = 600;
+/// How often the log says that there is no room for consumers, at most.
+const WARN_TICKS: u64 = 600;
+/// How often it looks for topics that were made again under the names that members read.
+const LOOK_TICKS: u64 = 10;
+
+type Here = Loaded<ConsumerGroups>;
+
+/// The groups that have members, or differ from what is agreed on.
+pub(in crate::server::service) struct ConsumerGroups {
+    groups: BTreeMap<Arc<str>, Rebalance>,
+    loaded_at: Instant,
+    ticks: u64,
+    /// Topics whose Raft groups are below this one were held against what members read.
+    looked_below: GroupId,
+    /// A command was refused for want of room, and the log has yet to say so.
+    is_full: bool,
+    /// The tick before which the log does not say it again.
+    quiet_until: u64,
+}
+
+impl Shard for ConsumerGroups {
+    const TOPIC: TopicKind = TopicKind::Consumers;
+    type State = Consumers;
+
+    fn state_in(machine: &MachineView) -> Option<&Arc<Consumers>> {
+        machine.consumers()
+    }
+
+    /// Every member's time begins: a silent one goes, whether or not somebody else asks for its group.
+    fn loaded(_: Leadership, consumers: &Consumers) -> ConsumerGroups {
+        let groups = consumers.groups().filter(|(_, group)| !group.generation.members.is_empty());
+        let groups = groups.map(|(name, group)| (name.clone(), Rebalance::of(&group.generation, 0))).collect();
+        let (loaded_at, looked_below) = (Instant::now(), GroupId::default());
+        ConsumerGroups { groups, loaded_at, ticks: 0, looked_below, is_full: false, quiet_until: 0 }
+    }
+}
+
+impl ConsumerGroups {
+    pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.groups.keys()
+    }
+
+    pub(super) fn has_members(&self, name: &str) -> bool {
+        self.groups.get(name).is_some_and(|group| !group.is_empty())
+    }
+
+    pub(super) fn forget(&mut self, name: &str) {
+        self.groups.remove(name);
+    }
+
+    pub(super) fn describe(&self, consumers: &Consumers, name: &Arc<str>) -> Option<GroupDescription> {
+        let agreed = consumers.group(name).map(|group| (*group.generation).clone());
+        let under_way = self.groups.get(name);
+        let generation = match under_way {
+            Some(group) if agreed.is_some() || !group.is_empty() => group.standing(),
+            _ => agreed?,
+        };
+        let state = match under_way.map(Rebalance::phase) {
+            _ if generation.members.is_empty() => "Empty",
+            Some(Phase::Joining) => "PreparingRebalance",
+            Some(Phase::Syncing | Phase::Storing) => "CompletingRebalance",
+            Some(Phase::Stable) | None => "Stable",
+        };
+        Some(GroupDescription { name: name.clone(), state, generation })
+    }
+
+    fn now_ms(&self) -> u64 {
+        self.loaded_at.elapsed().as_millis() as u64
+    }
+
+    /// Does something in a group, and also returns a generation that is to be agreed on. A group without members is not
+    /// kept: the next request makes it again from what was agreed on.
+    fn act<T>(
+        &mut self,
+        name: &str,
+        agreed: Option<&Generation>,
+        act: impl FnOnce(&mut Rebalance) -> T,
+        now: u64,
+    ) -> (T, Option<Generation>) {
+        let begun = || Rebalance::of(&agreed.cloned().unwrap_or_default(), now);
+        let mut group = self.groups.remove(name).unwrap_or_else(begun);
+        let done = (act(&mut group), group.take_to_store());
+        if !group.is_as_agreed(agreed) {
+            self.groups.insert(name.into(), group);
+        }
+        done
+    }
+
+    /// Lets time pass. Returns the generations that are to be agreed on.
+    fn tick(&mut self, consumers: &Consumers, catalog: &Catalog, log: &Logger) -> Vec<(Arc<str>, Generation)> {
+        self.ticks += 1;
+        if self.ticks > self.quiet_until && std::mem::take(&mut self.is_full) {
+            warn!(log, "consumers are refused"; "reason" => %GroupError::Full);
+            self.quiet_until = self.ticks + WARN_TICKS;
+        }
+        if self.ticks.is_multiple_of(LOOK_TICKS) {
+            self.end_generations_of_old_topics(consumers, catalog);
+        }
+        let (now, mut to_store) = (self.now_ms(), Vec::new());
+        self.groups.retain(|name, group| {
+            group.tick(now);
+            to_store.extend(group.take_to_store().map(|generation| (name.clone(), generation)));
+            !group.is_as_agreed(consumers.group(name).map(|group| &*group.generation))
+        });
+        to_store
+    }
+
+    /// Has members join again whose topic was made again: its partitions are not those that they were given.
+    fn end_generations_of_old_topics(&mut self, consumers: &Consumers, catalog: &Catalog) {
+        if std::mem::replace(&mut self.looked_below, catalog.next_group()) == catalog.next_group() {
+            return;
+        }
+        let now = self.now_ms();
+        for (name, group) in &mut self.groups {
+            let Some(agreed) = consumers.group(name).map(|group| &group.generation) else { continue };
+            let read: BTreeSet<String> =
+                agreed.members.iter().flat_map(|member| assigned(&member.assignment)).map(|(topic, _)| topic).collect();
+            let is_old =
+                |topic: &String| catalog.topic(topic).is_some_and(|topic| is_since(topic, agreed.topics_below));
+            if group.generation() == agreed.number && read.iter().any(is_old) {
+                reached!("generation ended whose topic was made again");
+                group.end_generation(now);
+            }
+        }
+    }
+}
+
+impl Service {
+    /// Lets time pass for the groups that this node coordinates. Runs until the node stops.
+    pub async fn coordinate(self, log: Logger) {
+        self.consumer_groups.run(|here| self.tick_consumer_groups(here, &log)).await;
+    }
+
+    async fn tick_consumer_groups(&self, here: Here, log: &Logger) {
+        let catalog = self.router.catalog();
+        let ticked = self.in_shard(&here, |shard, consumers| (shard.tick(consumers, &catalog, log), shard.ticks));
+        let Ok((to_store, ticks)) = ticked else { return };
+        to_store.into_iter().for_each(|(name, generation)| self.store(here.leadership, name, generation));
+        if ticks.is_multiple_of(CLEAR_TICKS) {
+            // What fails is tried again a minute later.
+            self.forget_deleted_topics(&here).await;
+            self.forget_unused_groups(&here).await;
+        }
+    }
+
+    /// Forgets groups that hold nothing: each program that reads once under a name of its own leaves one.
+    async fn forget_unused_groups(&self, here: &Here) {
+        if self.router.catalog().level() < LEVEL_OF_BROUGHT {
+            return;
+        }
+        for group in here.state.unused(self.clock.now()) {
+            let _ = self.agree_on(here.leadership, ConsumersCommand::DeleteUnused { group }).await;
+        }
+    }
+
+    async fn forget_deleted_topics(&self, here: &Here) {
+        let used: BTreeSet<TopicId> =
+            here.state.groups().flat_map(|(_, group)| group.offsets().map(|((topic, _), _)| *topic)).collect();
+        let catalog = self.router.catalog();
+        let mut gone: Vec<TopicId> = used.into_iter().filter(|topic| catalog.topic_by_id(*topic).is_none()).collect();
+        if gone.is_empty() {
+            return;
+        }
+        // This node may lag behind: a topic that it does not know yet is not gone.
+        let Ok(catalog) = self.newest_catalog().await else { return };
+        gone.retain(|topic| catalog.topic_by_id(*topic).is_none());
+        reached!("positions in a deleted topic forgotten");
+        let offsets = gone.into_iter().map(|topic| (topic, None)).collect();
+        let _ = self.agree_on(here.leadership, ConsumersCommand::DeleteOffsets { group: None, offsets }).await;
+    }
+
+    pub(super) async fn load_consumer_groups(&self) -> Result<Here, GroupError> {
+        self.consumer_groups.load().await.map_err(|error| self.unconfirmed(error))?.ok_or(GroupError::NotHere)
+    }
+
+    /// At least as new as everything that was agreed on before the call.
+    pub(super) async fn newest_consumers(&self, here: &Here) -> Result<Arc<Consumers>, GroupError> {
+        let newest = self.consumer_groups.newest(here.leadership).await;
+        newest.map_err(|error| self.unconfirmed(error))?.ok_or(GroupError::NotHere)
+    }
+
+    fn unconfirmed(&self, error: CommandError) -> GroupError {
+        let Some(group) = self.router.catalog().internal_group(TopicKind::Consumers) else {
+            return GroupError::NotHere;
+        };
+        ServiceError::from(self.route_failed(CONSUMERS.into(), group, error.into())).into()
+    }
+
+    /// Acts on the shard, with a state that is no older than the one that the last request saw.
+    pub(super) fn in_shard<T>(
+        &self,
+        here: &Here,
+        act: impl FnOnce(&mut ConsumerGroups, &Consumers) -> T,
+    ) -> Result<T, GroupError> {
+        let act = |shard: &mut ConsumerGroups| Some(act(shard, &*self.consumer_groups.applied()?));
+        self.consumer_groups.with(here.leadership, act).flatten().ok_or(GroupError::NotHere)
+    }
+
+    /// Acts on one group, and has a generation agreed on that comes of it.
+    pub(super) fn in_group<T>(
+        &self,
+        here: &Here,
+        name: &str,
+        act: impl FnOnce(&mut Rebalance, u64) -> T,
+    ) -> Result<T, GroupError> {
+        let (outcome, to_store) = self.in_shard(here, |shard, consumers| {
+            let (agreed, now) = (consumers.group(name).map(|group| &*group.generation), shard.now_ms());
+            shard.act(name, agreed, |group| act(group, now), now)
+        })?;
+        if let Some(generation) = to_store {
+            self.store(here.leadership, name.into(), generation);
+        }
+        Ok(outcome)
+    }
+
+    /// The same with an answer that may come later.
+    pub(super) async fn await_group<T>(
+        &self,
+        here: &Here,
+        name: &str,
+        act: impl FnOnce(&mut Rebalance, u64, Reply<T>),
+    ) -> Result<T, GroupError> {
+        let (reply, answer) = oneshot::channel();
+        self.in_group(here, name, |group, now| act(group, now, reply))?;
+        tokio::select! {
+            biased;
+            answer = answer => answer.unwrap_or(Err(GroupError::NotHere)),
+            () = self.stopped() => Err(GroupError::NotHere),
+        }
+    }
+
+    /// Has a generation agreed on, in a task of its own: the member that asked may go before it is done.
+    fn store(&self, leadership: Leadership, name: Arc<str>, generation: Generation) {
+        let service = self.clone();
+        tokio::spawn(async move {
+            let mut next = Some(generation);
+            while let Some(generation) = next {
+                let number = generation.number;
+                let outcome = service.store_now(leadership, name.clone(), generation).await;
+                let stored = |shard: &mut ConsumerGroups| {
+                    let now = shard.now_ms();
+                    let group = shard.groups.get_mut(&name)?;
+                    group.stored(now, number, outcome);
+                    group.take_to_store()
+                };
+                next = service.consumer_groups.with(leadership, stored).flatten();
+            }
+        });
+    }
+
+    /// Returns what the names of the generation's topics mean. That is settled when it begins: a member that comes back to
+    /// it must not make the others' offsets count for a topic that was made again.
+    async fn store_now(
+        &self,
+        leadership: Leadership,
+        group: Arc<str>,
+        mut generation: Generation,
+    ) -> Result<GroupId, GroupError> {
+        if generation.topics_below == GroupId::default() {
+            // As new as what the members saw when they divided the partitions.
+            generation.topics_below = self.newest_catalog().await.map_err(ServiceError::from)?.next_group();
+        }
+        let topics_below = generation.topics_below;
+        let mut command = ConsumersCommand::SetGeneration { group, generation };
+        if self.router.catalog().level() < LEVEL_OF_BROUGHT || command.encode().len() > COMMAND_BYTES_MAX {
+            command.leave_out_brought();
+        }
+        self.agree_on(leadership, command).await.map(|()| topics_below)
+    }
+
+    pub(super) async fn agree_on(&self, leadership: Leadership, command: ConsumersCommand) -> Result<(), GroupError> {
+        let proposal = command.change();
+        if proposal.command.len() > COMMAND_BYTES_MAX {
+            return Err(GroupError::TooLarge);
+        }
+        self.agree_as(CONSUMERS, leadership, proposal).await.map_err(|cause| match cause {
+            Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::OtherGeneration,
+            Cause::Rejected { rejection: Rejection::NotFound, .. } => GroupError::UnknownMember,
+            Cause::Rejected { rejection: Rejection::LimitReached { .. }, .. } => {
+                self.consumer_groups.with(leadership, |shard| shard.is_full = true);
+                GroupError::Full
+            }
+            cause => ServiceError::from(cause).into(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::ids::Term;
+    use crate::server::service::consumers::{Claim, JoinRequest};
+
+    const LEADERSHIP: Leadership = Leadership { group: GroupId(1), term: Term(1) };
+
+    fn claim(member: &str, generation: u32) -> Claim<'_> {
+        Claim { member, instance: "", generation }
+    }
+
+    #[test]
+    fn groups_that_nobody_is_in_are_not_remembered() {
+        let mut shard = ConsumerGroups::loaded(LEADERSHIP, &Consumers::default());
+        for number in 0..100 {
+            let unknown = |group: &mut Rebalance| group.heartbeat(1, claim("nobody", number));
+            let (outcome, to_store) = shard.act(&format!("group-{number}"), None, unknown, 1);
+            assert!(matches!(outcome, Err(GroupError::UnknownMember)) && to_store.is_none());
+        }
+        assert!(shard.groups.is_empty());
+
+        let (reply, _joined) = oneshot::channel();
+        let protocols = vec![("range".into(), bytes::Bytes::new())];
+        let request = JoinRequest { kind: "consumer".into(), protocols, session_ms: 9, ..JoinRequest::default() };
+        shard.act("one", None, |group| group.join(1, request, "m".into(), reply), 1);
+        assert_eq!(shard.groups.len(), 1, "somebody is in it");
+        let (_, to_store) = shard.act("one", None, |group| group.leave(2, "m", ""), 2);
+        let empty = to_store.expect("it is agreed on that the group is empty");
+        assert_eq!(shard.groups.len(), 1, "that is not agreed on yet");
+        let stored = |group: &mut Rebalance| group.stored(3, empty.number, Ok(GroupId::default()));
+        shard.act("one", Some(&empty), stored, 3);
+        assert!(shard.groups.is_empty());
+    }
+}
