@@ -217,6 +217,8 @@ const BECAME_ONE: &[(&str, &[&str], &str)] = &[
         "src",
         &[
             "fn leads(",
+            "fn led(&self) -> Option",
+            "fn coordinated(",
             "fn host_of(",
             "fn served(",
             "fn leader_at(",
@@ -226,6 +228,8 @@ const BECAME_ONE: &[(&str, &[&str], &str)] = &[
         ],
         "src/server/router.rs",
     ),
+    ("src/server", &["driver().propose(", "driver.propose("], "src/server/router.rs"),
+    ("src/node", &["driver().propose(", "driver.propose("], "src/server/router.rs"),
     ("src/server", &["Semaphore::new", "acquire_many_owned"], "src/server/service/room.rs"),
     ("src/peers", &["TcpListener", "Server::builder"], "src/server/listener"),
     ("src/server", &["TcpListener", "Server::builder"], "src/server/listener"),
@@ -242,6 +246,23 @@ fn what_became_one_stays_one() {
         }
     }
     assert!(wrong.is_empty(), "there is one of each:\n{}", wrong.join("\n"));
+}
+
+/// A newcomer follows the page with an editor beside it.
+#[test]
+fn the_architecture_page_names_files_and_functions_that_exist() {
+    let page = fs::read_to_string(root().join("docs/architecture.md")).expect("the page is readable");
+    let names = |text: &'_ str| text.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
+    let files = page.lines().flat_map(names).filter(|name| name.starts_with("src/") || name.starts_with("tests/"));
+    let mut missing: Vec<String> = files.filter(|name| !root().join(name).exists()).collect();
+    let walks = page.split("\n## ").find(|section| section.starts_with("Four walks")).expect("the page has walks");
+    let code: String = sources().into_iter().map(|(_, text)| text).collect();
+    let is_defined = |name: &String| {
+        let function = name.rsplit("::").next().unwrap_or(name);
+        ["(", "<"].iter().any(|next| code.contains(&format!("fn {function}{next}")))
+    };
+    missing.extend(names(walks).into_iter().filter(|name| !is_defined(name)));
+    assert!(missing.is_empty(), "docs/architecture.md names what is not there: {missing:?}");
 }
 
 #[test]
