@@ -66,8 +66,11 @@ impl Credentials {
 impl CredentialsArgs {
     /// What the file says; nothing if none is named.
     pub(super) fn file(&self) -> Result<Credentials, Failure> {
-        let file = self.credentials.clone().or_else(|| variable(ENV).map(PathBuf::from));
-        file.map_or_else(|| Ok(Credentials::default()), |file| Credentials::read(&file))
+        self.path().map_or_else(|| Ok(Credentials::default()), |file| Credentials::read(&file))
+    }
+
+    pub(super) fn path(&self) -> Option<PathBuf> {
+        self.credentials.clone().or_else(|| variable(ENV).map(PathBuf::from))
     }
 
     /// Adds the user, if there is one, to a client's TLS.

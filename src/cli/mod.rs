@@ -210,7 +210,7 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         CliCommand::Verify(args) => verify::run(&common, args).await,
         CliCommand::Inspect(args) => inspect::run(&common, args).await,
         CliCommand::Bench(args) => bench::run(&common, args).await,
-        CliCommand::Certificate(args) => certificate::run(&common, args),
+        CliCommand::Certificate(args) => certificate::run(&common, args).await,
         CliCommand::User(args) => access::user::run(&common, args).await,
         CliCommand::Role(args) => access::role::run(&common, args).await,
         CliCommand::Grant(args) => access::grant::grant(&common, args).await,

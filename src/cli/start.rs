@@ -55,12 +55,15 @@ pub(super) struct StartArgs {
     #[arg(long, value_name = "DIR", default_value = DIR_DEFAULT, value_parser = folder(), conflicts_with = "config")]
     dir: PathBuf,
     /// Listen beyond this machine, where anybody could read and write: the network is trusted
-    #[arg(long, requires = "join")]
+    #[arg(long)]
     insecure_beyond_loopback: bool,
     /// Whether clients come by TLS, whatever the configuration says: its files may be named by --tls-certificate,
     /// --tls-key and --tls-ca
     #[arg(long, value_name = "MODE", value_enum)]
     tls: Option<Mode>,
+    /// Whether other nodes do, whatever the configuration says
+    #[arg(long, value_name = "MODE", value_enum)]
+    tls_nodes: Option<Mode>,
     /// Take TLS only from clients with a certificate of this authority (PEM)
     #[arg(long, value_name = "FILE")]
     tls_clients_ca: Option<PathBuf>,
@@ -74,22 +77,33 @@ enum Mode {
     Only,
 }
 
+impl From<Mode> for TlsMode {
+    fn from(mode: Mode) -> TlsMode {
+        match mode {
+            Mode::Off => TlsMode::Off,
+            Mode::Also => TlsMode::Also,
+            Mode::Only => TlsMode::Only,
+        }
+    }
+}
+
 pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure> {
-    let named = (args.tls, common.tls.clone(), args.tls_clients_ca);
-    let file = match args.config {
+    let file = match args.config.clone() {
         Some(file) => file,
         None => match joined::found(&args.dir) {
             Some(file) => file,
             None if args.join.is_empty() => alone(&args.dir)?,
             None => {
-                let servers = servers::addresses(&args.join, named.0.is_some_and(|mode| mode != Mode::Off))?;
+                let tls = tls_of(&args, &common.tls, None)?;
+                let servers = servers::addresses(&args.join, args.tls.is_some_and(|mode| mode != Mode::Off))?;
                 refuse_cluster(&args.dir, "join")?;
-                joined::write(&args.dir, servers, args.insecure_beyond_loopback)?
+                joined::write(&args.dir, servers, tls, args.insecure_beyond_loopback)?
             }
         },
     };
     let mut config = read_config(&file)?;
-    config.tls = tls_of(named, config.tls.take())?;
+    refuse_less_tls(&args, &config)?;
+    config.tls = tls_of(&args, &common.tls, config.tls.take())?;
     let logger = telemetry::stderr_logger(config.log_level);
     if let Some(Caution { file_system, consequence }) = caution(&config.data_dir) {
         warn!(logger, "the data lies on {}: {}", file_system, consequence; "dir" => %config.data_dir.display());
@@ -125,33 +139,42 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
 }
 
 /// How the node speaks TLS: as the configuration says, but for what options say.
-fn tls_of(
-    (mode, files, clients_ca): (Option<Mode>, TlsArgs, Option<PathBuf>),
-    configured: Option<TlsOptions>,
-) -> Result<Option<TlsOptions>, Failure> {
-    let mode = match mode {
-        Some(Mode::Off) => return Ok(None),
-        Some(Mode::Also) => TlsMode::Also,
-        Some(Mode::Only) => TlsMode::Only,
-        None => match &configured {
-            Some(configured) => configured.mode,
-            None if files.names_any() || clients_ca.is_some() => {
-                return Err(Failure::usage("files for TLS are named, and TLS is off: add --tls also, or only"))
-            }
-            None => return Ok(None),
-        },
-    };
-    let old = configured.as_ref();
-    let certificate = files.tls_certificate.or_else(|| Some(old?.certificate.clone()));
-    let key = files.tls_key.or_else(|| Some(old?.key.clone()));
-    let (Some(certificate), Some(key)) = (certificate, key) else {
-        return Err(Failure::usage(
-            "--tls needs the node's certificate: add --tls-certificate FILE and --tls-key FILE",
-        ));
-    };
-    let ca = files.tls_ca.or_else(|| old?.ca.clone());
-    let clients_ca = clients_ca.or_else(|| old?.clients_ca.clone());
-    Ok(Some(TlsOptions { mode, certificate, key, ca, clients_ca }))
+fn tls_of(args: &StartArgs, files: &TlsArgs, configured: Option<TlsOptions>) -> Result<Option<TlsOptions>, Failure> {
+    let old = configured.unwrap_or_default();
+    let (clients, nodes) = (args.tls.map_or(old.clients, Into::into), args.tls_nodes.map_or(old.nodes, Into::into));
+    if clients.max(nodes) == TlsMode::Off {
+        let names_files = files.names_any() || args.tls_clients_ca.is_some();
+        return match names_files && args.tls.or(args.tls_nodes).is_none() {
+            true => Err(Failure::usage("files for TLS are named, and TLS is off: add --tls also, or only")),
+            false => Ok(None),
+        };
+    }
+    // A node that joins keeps them in its configuration, where they would be relative to that.
+    let named = |file: &Option<PathBuf>| file.as_ref().map(|file| std::path::absolute(file).unwrap_or(file.clone()));
+    let (certificate, key) =
+        (named(&files.tls_certificate).unwrap_or(old.certificate), named(&files.tls_key).unwrap_or(old.key));
+    if certificate.as_os_str().is_empty() || key.as_os_str().is_empty() {
+        return Err(Failure::usage("TLS needs the node's certificate: add --tls-certificate FILE and --tls-key FILE"));
+    }
+    let (ca, clients_ca) = (named(&files.tls_ca).or(old.ca), named(&args.tls_clients_ca).or(old.clients_ca));
+    Ok(Some(TlsOptions { clients, nodes, certificate, key, ca, clients_ca, ..old }))
+}
+
+/// The configuration lets a port lie beyond loopback if that takes TLS alone. An option must not open it unasked.
+fn refuse_less_tls(args: &StartArgs, config: &NodeConfig) -> Result<(), Failure> {
+    let TlsOptions { clients, nodes, .. } = config.tls.clone().unwrap_or_default();
+    for (address, configured, wanted) in
+        [(config.listen.client, clients, args.tls), (config.listen.peer, nodes, args.tls_nodes)]
+    {
+        let is_opened = configured == TlsMode::Only && wanted.is_some_and(|wanted| wanted != Mode::Only);
+        if is_opened && !address.ip().is_loopback() && !args.insecure_beyond_loopback {
+            return Err(Failure::usage(format!(
+                "{address} lies beyond this machine and would take callers without TLS; add --insecure-beyond-loopback if \
+                 the network is trusted"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Reads and checks a configuration file.

@@ -3,7 +3,7 @@
 use super::credentials::Credentials;
 use super::exit::Failure;
 use crate::client::{Client, ClientOptions, Tls};
-use crate::server::tls::TlsOptions;
+use crate::server::tls::{TlsMode, TlsOptions};
 use clap::Args;
 use std::path::{Path, PathBuf};
 
@@ -28,6 +28,11 @@ pub(super) struct TlsArgs {
 }
 
 impl TlsArgs {
+    /// Trusts by the authority of a file of credentials, whatever options and the environment say.
+    pub(super) fn of_file(file: &Credentials) -> Result<Tls, Failure> {
+        tls(file.tls_ca.as_deref().ok_or_else(|| Failure::usage("the credentials name no tls_ca"))?, None)
+    }
+
     pub(super) fn names_any(&self) -> bool {
         self.tls_ca.is_some() || self.tls_certificate.is_some() || self.tls_key.is_some()
     }
@@ -67,7 +72,9 @@ pub(super) fn client_of(
     servers: Vec<String>,
     options: ClientOptions,
 ) -> Result<Client, Failure> {
-    let Some(node) = node else { return Ok(Client::connect(servers, options)?) };
+    let Some(node) = node.filter(|node| node.clients != TlsMode::Off) else {
+        return Ok(Client::connect(servers, options)?);
+    };
     let tls = tls(node.ca.as_ref().unwrap_or(&node.certificate), Some((&node.certificate, &node.key)))?;
     Ok(Client::connect_by_tls(servers, options, &tls)?)
 }

@@ -4,14 +4,14 @@
 //! reported and not started again, so that one can see how the others take it.
 
 use super::exit::Failure;
-use super::local::{check_ports_of_new, folder, ClusterDir, Nodes, PORT_DEFAULT};
+use super::local::{check_ports_of_new, folder, ClusterDir, Nodes, ADMINISTRATOR, PORT_DEFAULT};
 use super::output::{counted, Format, Out};
-use super::{signals, Common};
+use super::{credentials, signals, Common};
 use crate::common::limits::NODES_MAX;
 use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 const NODES_DEFAULT: u32 = 3;
@@ -28,6 +28,7 @@ data and log lie in DIR/nodeK. Run again in the same folder, it goes on with wha
 
 Examples:
   balsa up
+  balsa up --secure
   balsa up --nodes 5 --dir /tmp/five --port 9000")]
 pub(super) struct UpArgs {
     /// How many nodes [default: 3, or as many as DIR holds]
@@ -39,11 +40,14 @@ pub(super) struct UpArgs {
     /// The first node's port for clients [default: 7400, or as DIR says]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     port: Option<u16>,
+    /// Make an authority, certificates and an administrator, take TLS alone, and switch rights on; DIR stays so
+    #[arg(long)]
+    secure: bool,
 }
 
 pub(super) async fn run(common: &Common, args: UpArgs) -> Result<(), Failure> {
     check_ports_of_new(&args.dir, args.nodes.unwrap_or(NODES_DEFAULT), args.port, WAY_OUT)?;
-    let cluster = ClusterDir::open(&args.dir, args.nodes, args.port, NODES_DEFAULT)?;
+    let cluster = ClusterDir::open_as(&args.dir, args.nodes, args.port, NODES_DEFAULT, args.secure)?;
     let running = cluster.check_ports(WAY_OUT)?;
     let mut stop = std::pin::pin!(signals::stop_asked());
     let mut nodes = Nodes::of(&cluster);
@@ -64,6 +68,7 @@ async fn live(nodes: &mut Nodes<'_>, running: &[u32], common: &Common) -> Result
     let started = Instant::now();
     nodes.start_all_but(running)?;
     nodes.wait_until_ready().await?;
+    nodes.cluster().finish_securing().await?;
     tell(nodes, common, started.elapsed())?;
     while !nodes.are_gone() {
         tokio::time::sleep(LOOK).await;
@@ -81,7 +86,11 @@ fn tell(nodes: &Nodes<'_>, common: &Common, took: Duration) -> Result<(), Failur
     if common.output == Format::Json {
         let nodes: Vec<_> =
             ids.map(|(id, pid)| json!({"id": id, "address": cluster.client_address(id), "pid": pid})).collect();
-        out.json(&json!({ "nodes": nodes }))?;
+        let mut told = json!({ "nodes": nodes });
+        if let Some(credentials) = cluster.credentials() {
+            told["credentials"] = json!(credentials);
+        }
+        out.json(&told)?;
         return Ok(out.flush()?);
     }
     let (count, seconds, dir) = (cluster.nodes(), took.as_secs_f64(), cluster.dir().display());
@@ -95,7 +104,10 @@ fn tell(nodes: &Nodes<'_>, common: &Common, took: Duration) -> Result<(), Failur
     }
     out.line("")?;
     out.line("Try in another terminal:")?;
-    if cluster.port() != PORT_DEFAULT {
+    let credentials = cluster.credentials().map(|file| std::path::absolute(&file).unwrap_or(file));
+    if let Some(file) = &credentials {
+        out.line(&format!("  export {}={}", credentials::ENV, quoted(file)))?;
+    } else if cluster.port() != PORT_DEFAULT {
         out.line(&format!("  export BALSA_SERVERS={}", cluster.servers().join(",")))?;
     }
     out.line("  balsa topic create access --partitions 4")?;
@@ -105,7 +117,33 @@ fn tell(nodes: &Nodes<'_>, common: &Common, took: Duration) -> Result<(), Failur
         out.line(&format!("  balsa status --watch          and then: kill -9 {pid}"))?;
     }
     out.line("Clients of Kafka and etcd find the cluster at the same addresses.")?;
+    if let Some(file) = &credentials {
+        tell_of_users(&mut out, cluster, file)?;
+    }
     out.line("")?;
     out.line("Ctrl-C stops the nodes cleanly; `balsa up` goes on with their data.")?;
     Ok(out.flush()?)
+}
+
+fn tell_of_users(out: &mut Out, cluster: &ClusterDir, credentials: &Path) -> Result<(), Failure> {
+    let (server, ca) = (cluster.client_address(1), quoted(&credentials.with_file_name("ca.pem")));
+    let lines = [
+        format!("They come by TLS, as users. That file has the password of {ADMINISTRATOR}, who may do everything:"),
+        "  balsa user add billing --password-file -".to_owned(),
+        "  balsa grant billing read topic access group billing".to_owned(),
+        format!("  etcdctl --endpoints https://{server} --cacert {ca} --user {ADMINISTRATOR} get --prefix /"),
+        format!("  kcat -b {server} -X security.protocol=SASL_SSL -X ssl.ca.location={ca} \\"),
+        "    -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=billing -X sasl.password=PASSWORD -C -t access"
+            .to_owned(),
+    ];
+    Ok(lines.iter().try_for_each(|line| out.line(line))?)
+}
+
+/// A path as a shell takes it.
+fn quoted(path: &Path) -> String {
+    let text = path.display().to_string();
+    match text.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c)) {
+        true => text,
+        false => format!("'{}'", text.replace('\'', "'\\''")),
+    }
 }

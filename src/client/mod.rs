@@ -337,16 +337,30 @@ impl Client {
         Ok(self.ask_status(crate::common::wire::StatusRequest { local_only: false, nodes_only: true }).await?.0.nodes)
     }
 
+    /// Each node, and the authorities that it trusts; `None` if it does not answer, or has no certificates.
+    pub(crate) async fn authorities(
+        &self,
+    ) -> Result<Vec<(u32, Option<crate::common::wire::Authorities>)>, ClientError> {
+        let answer = self.whole_status(crate::common::wire::StatusRequest::default()).await?;
+        let of = |node: u32| answer.tls.iter().find(|told| told.node == node)?.authorities.clone();
+        Ok(answer.nodes.iter().map(|node| (node.id, of(node.id))).collect())
+    }
+
+    async fn whole_status(
+        &self,
+        request: crate::common::wire::StatusRequest,
+    ) -> Result<crate::common::wire::StatusResponse, ClientError> {
+        let call = |channel| async move {
+            ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).status(request).await
+        };
+        self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)
+    }
+
     async fn ask_status(
         &self,
         request: crate::common::wire::StatusRequest,
     ) -> Result<(ClusterStatus, Vec<String>), ClientError> {
-        let mut answer = self
-            .call(None, Repeat::Harmless, |channel| async move {
-                ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).status(request).await
-            })
-            .await
-            .map_err(ClientError::of_nothing_sent)?;
+        let mut answer = self.whole_status(request).await?;
         let notes = std::mem::take(&mut answer.notes);
         let status = ClusterStatus::from(answer);
         for node in &status.nodes {

@@ -6,6 +6,7 @@ use super::channel::Channel;
 use super::{Client, ClientError, NodeState, Outcome, Repeat, STATUS_BYTES_MAX};
 use crate::common::ids::{Incarnation, NodeId, ReplicaId, Revision};
 use crate::common::level::Level;
+use crate::common::tls::TlsMode;
 use crate::common::wire::{self, nodes_client::NodesClient};
 use bytes::Bytes;
 
@@ -98,6 +99,8 @@ pub(crate) struct JoinRequest {
     pub client_address: String,
     pub peer_address: String,
     pub version: String,
+    /// Which nodes it takes now.
+    pub tls_nodes: TlsMode,
 }
 
 /// A node's place in a cluster.
@@ -212,6 +215,7 @@ impl Client {
             client_address: request.client_address.clone(),
             peer_address: request.peer_address.clone(),
             version: request.version.clone(),
+            tls_nodes: request.tls_nodes as u32,
         };
         let call = |channel| {
             let request = request.clone();

@@ -16,11 +16,14 @@ use tonic::transport::{Channel, Endpoint, Error};
 ///
 /// # Errors
 /// If nobody takes the connection in time.
-pub async fn connect(endpoint: &Endpoint) -> Result<Channel, Error> {
+pub async fn connect(endpoint: &Endpoint, tls: Option<&Connector>) -> Result<Channel, Error> {
     #[cfg(not(madsim))]
-    return endpoint.connect_with_connector(Dialer::of(endpoint, None)).await;
+    return endpoint.connect_with_connector(Dialer::of(endpoint, tls)).await;
     #[cfg(madsim)]
-    endpoint.connect().await
+    match tls {
+        Some(tls) => match *tls {},
+        None => endpoint.connect().await,
+    }
 }
 
 /// A channel that connects when it is first needed, and anew when its connection was lost.
@@ -55,7 +58,7 @@ pub async fn stream(address: &str, limit: Duration, tls: Option<&Connector>) -> 
 
 #[cfg(not(madsim))]
 mod real {
-    use super::Connector;
+    use crate::common::tls::{Connector, Plain};
     use futures::future::BoxFuture;
     use hyper_util::client::legacy::connect::HttpConnector;
     use hyper_util::rt::TokioIo;
@@ -70,7 +73,7 @@ mod real {
     use tonic::transport::Endpoint;
 
     /// A connection, without TLS or with it.
-    pub type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
+    pub type Stream = Either<Plain, Box<TlsStream<TcpStream>>>;
 
     /// What gRPC calls itself to TLS.
     const GRPC: &[u8] = b"h2";
@@ -87,18 +90,18 @@ mod real {
         protocol: Option<&[u8]>,
     ) -> Result<Stream, StdError> {
         let stream = open(server.clone(), limit).await?;
-        let Some(tls) = tls else { return Ok(Either::Left(stream)) };
+        let Some(tls) = tls else { return Ok(Either::Left(Plain::new(stream, None))) };
         let secured = tls.connect(server.host().unwrap_or_default(), stream, protocol);
         let secured = match limit {
             Some(limit) => tokio::time::timeout(limit, secured).await.unwrap_or_else(|late| Err(late.into())),
             None => secured.await,
         };
-        match secured {
-            Ok(stream) => Ok(Either::Right(Box::new(stream))),
-            Err(error) if tls.is_optional() && error.kind() == ErrorKind::Unsupported => {
-                Ok(Either::Left(open(server, limit).await?))
+        match (secured, tls.optional_until()) {
+            (Ok(stream), _) => Ok(Either::Right(Box::new(stream))),
+            (Err(error), until @ Some(_)) if error.kind() == ErrorKind::Unsupported => {
+                Ok(Either::Left(Plain::new(open(server, limit).await?, until)))
             }
-            Err(error) => Err(error.into()),
+            (Err(error), _) => Err(error.into()),
         }
     }
 

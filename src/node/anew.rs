@@ -71,7 +71,7 @@ pub(super) async fn is_still_ours(
 ) -> Result<bool, IdentityError> {
     let Some(next) = dir.next() else { return Ok(true) };
     let client_options = ClientOptions { timeout: ASKED_FOR, seed: options.seed, ..ClientOptions::default() };
-    let Ok(client) = Client::through(options.servers.clone(), client_options, options.tls.clone()) else {
+    let Ok(client) = Client::through(options.servers.clone(), client_options, options.tls.to_clients_port()) else {
         return Ok(true);
     };
     let answer = client.mark_node(dir.node(), NodeMark::None, true, false).await;

@@ -6,10 +6,12 @@
 
 mod tls;
 
+pub use tls::TlsLines;
+
 use crate::common::ids::NodeId;
 use crate::common::level::Level;
 use crate::common::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEGMENT_BYTES, TOPIC_PARTITIONS_MAX};
-use crate::server::tls::TlsOptions;
+use crate::server::tls::{TlsMode, TlsOptions};
 use crate::state::catalog::TopicDefaults;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -49,7 +51,7 @@ pub struct NodeConfig {
     pub one_address: bool,
     /// Pages from these origins may read what is answered over HTTP.
     pub cors_origins: Vec<String>,
-    /// `None`: clients don't speak TLS.
+    /// `None`: neither port speaks TLS.
     pub tls: Option<TlsOptions>,
 }
 
@@ -117,6 +119,8 @@ struct Raw {
     one_address: bool,
     cors_origins: Option<Spanned<Vec<String>>>,
     tls: Option<Spanned<String>>,
+    tls_nodes: Option<Spanned<String>>,
+    tls_clients_certificate: Option<Spanned<String>>,
     tls_certificate: Option<Spanned<PathBuf>>,
     tls_key: Option<Spanned<PathBuf>>,
     tls_ca: Option<Spanned<PathBuf>>,
@@ -170,8 +174,12 @@ impl NodeConfig {
             checker.nodes(&raw)?;
         }
         let (tick_ms, election_ticks) = checker.ticks(&raw)?;
-        let client = checker.listen("listen.client", &raw.listen.client, raw.insecure_beyond_loopback)?;
-        let peer = checker.listen("listen.peer", &raw.listen.peer, raw.insecure_beyond_loopback)?;
+        let folder = file.parent().unwrap_or_else(|| Path::new(""));
+        let tls = checker.tls(&raw, folder)?;
+        let TlsOptions { clients, nodes, .. } = tls.clone().unwrap_or_default();
+        let needs = |setting, mode| (mode != TlsMode::Only && !raw.insecure_beyond_loopback).then_some(setting);
+        let client = checker.listen("listen.client", &raw.listen.client, needs("tls", clients))?;
+        let peer = checker.listen("listen.peer", &raw.listen.peer, needs("tls_nodes", nodes))?;
         if client == peer {
             let problem = "is where it listens for clients too";
             return Err(checker.refuse("listen.peer", &raw.listen.peer, problem, "give the two different ports"));
@@ -182,9 +190,7 @@ impl NodeConfig {
         if let Some(way_out) = shell_path_advice(raw.data_dir.get_ref()) {
             return Err(checker.refuse("data_dir", &raw.data_dir, "is a path that only a shell understands", &way_out));
         }
-        let folder = file.parent().unwrap_or_else(|| Path::new(""));
         let node_id = NodeId(raw.node_id.as_ref().map_or(0, |id| *id.get_ref()));
-        let tls = checker.tls(&raw, folder)?;
         let joining = if join.is_empty() { None } else { Some(checker.advertised(&raw, node_id)?) };
         let mut nodes: Vec<NodeAddresses> = raw.nodes.into_iter().map(NodeAddresses::from).collect();
         nodes.sort_by_key(|node| node.id);
@@ -342,7 +348,8 @@ impl Checker<'_> {
         }
     }
 
-    fn listen(&self, key: &str, address: &Spanned<String>, insecure: bool) -> Result<SocketAddr, ConfigError> {
+    /// `lacking` is the setting of TLS without which the address must be one of loopback.
+    fn listen(&self, key: &str, address: &Spanned<String>, lacking: Option<&str>) -> Result<SocketAddr, ConfigError> {
         let Ok(parsed) = address.get_ref().parse::<SocketAddr>() else {
             let way_out = "write a numeric address and a port, as in \"127.0.0.1:7400\"";
             return Err(self.refuse(key, address, "is no address to listen on", way_out));
@@ -350,10 +357,12 @@ impl Checker<'_> {
         if parsed.port() == 0 {
             return Err(self.refuse(key, address, "has no port", "name the port that the other nodes are told of"));
         }
-        if !parsed.ip().is_loopback() && !insecure {
+        if let Some(setting) = lacking.filter(|_| !parsed.ip().is_loopback()) {
             let problem = "lies beyond this machine: anybody who reaches it could read and write";
-            let way_out = "listen on 127.0.0.1, or set insecure_beyond_loopback = true if the network is trusted";
-            return Err(self.refuse(key, address, problem, way_out));
+            let way_out = format!(
+                "listen on 127.0.0.1, set {setting} = \"only\", or set insecure_beyond_loopback = true if the network is trusted"
+            );
+            return Err(self.refuse(key, address, problem, &way_out));
         }
         Ok(parsed)
     }
@@ -440,6 +449,8 @@ pub struct ConfigFile {
     pub create_topics: bool,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub insecure_beyond_loopback: bool,
+    #[serde(flatten)]
+    pub tls: Option<TlsLines>,
     pub listen: ListenSection,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub nodes: Vec<NodeSection>,
@@ -486,6 +497,7 @@ impl ConfigFile {
             join,
             create_topics: false,
             insecure_beyond_loopback: !client.ip().is_loopback(),
+            tls: None,
             listen: ListenSection { client: client.to_string(), peer: peer.to_string() },
             nodes: Vec::new(),
         }
@@ -584,11 +596,7 @@ peer = "127.0.0.1:7401"
             ("node_id = 2", "node_id = 2\nlevel_max = 0", "levels begin at 1"),
             ("node_id = 2", "node_id = 2\ntopic_partitions = 0", "topic_partitions = 0 lies outside 1 to 10000"),
             ("node_id = 2", "node_id = 2\ncors_origins = [\"*\"]", "is no origin of pages"),
-            (
-                "node_id = 2",
-                "node_id = 2\ntls = \"on\"",
-                "tls = \"on\" is no way to take clients; choose off, also or only",
-            ),
+            ("node_id = 2", "node_id = 2\ntls = \"on\"", "tls = \"on\" is no mode of TLS; choose off, also or only"),
             ("node_id = 2", "node_id = 2\ntls = \"also\"", "line 3: tls = \"also\" needs a certificate and its key"),
             ("node_id = 2", "node_id = 2\ntls_key = \"k\"", "tls_key = \"k\" stands there without tls"),
             ("node_id = 2", "node_id = 2\ntick_ms = 0", "tick_ms = 0 lies outside 5 to 1000"),
@@ -629,6 +637,19 @@ peer = "127.0.0.1:7401"
         let text = GOOD.replacen("127.0.0.1:7410", "0.0.0.0:7410", 1);
         let text = format!("insecure_beyond_loopback = true\n{text}");
         assert!(NodeConfig::from_toml(&text, Path::new("node.toml")).is_ok());
+    }
+
+    #[test]
+    fn a_port_that_takes_tls_alone_may_lie_beyond_loopback() {
+        let read = |modes: &str| {
+            let listen =
+                GOOD.replacen("127.0.0.1:7410", "0.0.0.0:7410", 1).replacen("127.0.0.1:7411", "0.0.0.0:7411", 1);
+            let text = format!("{modes}\ntls_certificate = 'c'\ntls_key = 'k'\n{listen}");
+            NodeConfig::from_toml(&text, Path::new("node.toml")).map_err(|error| error.to_string())
+        };
+        assert!(read("tls = 'only'\ntls_nodes = 'only'").is_ok());
+        assert!(read("tls = 'only'\ntls_nodes = 'also'").unwrap_err().contains("set tls_nodes = \"only\""));
+        assert!(read("tls = 'also'\ntls_nodes = 'only'").unwrap_err().contains("set tls = \"only\""));
     }
 
     #[test]

@@ -16,6 +16,7 @@ use crate::common::ids::{ClusterId, Incarnation, NodeId};
 use crate::common::limits::ADDRESS_BYTES_MAX;
 use crate::common::random::Random;
 use crate::common::telemetry::{chain, listed};
+use crate::common::tls::Connector;
 use crate::peers::{introduce, is_address, Founder, Introduction, PeerServer};
 use crate::{planted, reached};
 use futures::future::join_all;
@@ -124,7 +125,7 @@ pub async fn found(
         None => {
             let founding = Founding::new(dir, options)?;
             peer_server.introduce_as(founding.me.clone());
-            let genesis = founding.agree(log).await?;
+            let genesis = founding.agree(peer_server.tls(), log).await?;
             dir.record_genesis(genesis.clone()).await?;
             info!(log, "cluster founded"; "cluster" => %genesis.cluster_id, "founders" => genesis.founders.len());
             genesis
@@ -194,13 +195,13 @@ impl Founding {
 
     /// Asks all other founders again and again, until all answer in one attempt or one knows the genesis of this node's
     /// cluster.
-    async fn agree(&self, log: &Logger) -> Result<Genesis, FoundingError> {
+    async fn agree(&self, tls: Option<&Connector>, log: &Logger) -> Result<Genesis, FoundingError> {
         let mut random = Random::new(self.me.node.0.into());
         let mut backoff = Backoff::between(FIRST_PAUSE, LONGEST_PAUSE);
         let mut next_progress = Instant::now() + PROGRESS_EVERY;
         loop {
             let asking = self.others.iter().map(|(node, address)| async move {
-                (*node, address, introduce(address, *node, &self.me, INTRODUCE_TIMEOUT).await)
+                (*node, address, introduce(address, tls, *node, &self.me, INTRODUCE_TIMEOUT).await)
             });
             let (mut founders, mut missing) = (BTreeMap::new(), BTreeMap::new());
             for (node, address, answer) in join_all(asking).await {

@@ -14,6 +14,7 @@
 //! next 31f0...                                       the incarnation for which it asks, as long as its journal can't be read
 //! joined 712 8589934594                              if it did not found the cluster: revision, replica of the catalog
 //! other 10.0.0.1:7400                                of those who vote on the catalog, if they are a majority without it
+//! tls only                                           it takes other nodes by TLS alone, from the moment it listens
 //! cluster 77a0...                                    from here on only once the genesis is synced
 //! founder 1 8be2... 10.0.0.1:7400 10.0.0.1:7401      node, incarnation, address for clients, address for peers
 //! founder 2 5d1c... 10.0.0.2:7400 10.0.0.2:7401
@@ -32,6 +33,7 @@ use crate::common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
 use crate::common::level::Level;
 use crate::common::limits;
 use crate::planted;
+use crate::state::catalog::LEVEL_OF_TLS;
 use crate::storage::disk::{self, Disk, LockGuard};
 use crate::storage::journal;
 use bytes::Bytes;
@@ -186,6 +188,8 @@ struct NodeIdentity {
     /// Where nodes serve clients that can decide without this one. Empty if none can: what it promised is then nowhere
     /// else.
     others: Vec<String>,
+    /// Written from `LEVEL_OF_TLS` on: older programs would take its line for damage.
+    is_tls_only: bool,
     genesis: Option<Genesis>,
     journal_created: bool,
 }
@@ -231,6 +235,7 @@ impl DataDir {
                     next,
                     joined,
                     others,
+                    is_tls_only: false,
                     genesis,
                     journal_created: false,
                 };
@@ -459,6 +464,23 @@ impl DataDir {
         self.replace(changed).await
     }
 
+    /// Whether the node takes other nodes by TLS alone.
+    #[must_use]
+    pub fn is_tls_only(&self) -> bool {
+        self.identity.is_tls_only
+    }
+
+    /// Keeps that for the next start. It is durable when this returns, or else with the level that knows of TLS.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub async fn record_tls_only(&mut self, is_tls_only: bool) -> Result<(), IdentityError> {
+        if self.identity.is_tls_only == is_tls_only {
+            return Ok(());
+        }
+        self.replace(NodeIdentity { is_tls_only, ..self.identity.clone() }).await
+    }
+
     async fn replace(&mut self, identity: NodeIdentity) -> Result<(), IdentityError> {
         write(&*self.disk, &self.path, &identity).await?;
         self.identity = identity;
@@ -552,6 +574,9 @@ impl NodeIdentity {
         for other in &self.others {
             let _ = writeln!(text, "other {other}");
         }
+        if self.is_tls_only && self.level >= LEVEL_OF_TLS {
+            text.push_str("tls only\n");
+        }
         if let Some(genesis) = &self.genesis {
             let _ = writeln!(text, "cluster {}", genesis.cluster_id);
             for (node, founder) in &genesis.founders {
@@ -608,6 +633,7 @@ impl NodeIdentity {
             None => None,
         };
         let others = iter::from_fn(|| told("other ")).map(str::to_owned).collect();
+        let is_tls_only = lines.next_if_eq(&"tls only").is_some();
         let mut genesis = None;
         if let Some(cluster) = lines.peek().and_then(|line| line.strip_prefix("cluster ")) {
             let cluster_id = ClusterId(sixteen(cluster)?);
@@ -630,6 +656,7 @@ impl NodeIdentity {
             next,
             joined,
             others,
+            is_tls_only,
             genesis,
             journal_created,
         })
@@ -677,6 +704,7 @@ mod tests {
             next: None,
             joined: None,
             others: vec!["host1:7400".to_owned(), "host3:7400".to_owned()],
+            is_tls_only: false,
             genesis,
             journal_created: true,
         }

@@ -11,9 +11,9 @@ use crate::client::{Client, ClientError, ClientOptions, JoinAnswer, JoinRequest}
 use crate::common::ids::{Incarnation, NodeId, ReplicaId};
 use crate::common::level::{Level, Program};
 use crate::common::telemetry::chain;
-use crate::common::tls::Connector;
 use crate::peers::{introduce, Introduction};
 use crate::reached;
+use crate::server::tls::Tls;
 use slog::{info, Logger};
 use std::time::Duration;
 
@@ -26,8 +26,7 @@ const INTRODUCE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) struct JoinOptions {
     /// Nodes of the cluster, where they serve clients.
     pub servers: Vec<String>,
-    /// How they are reached; `None`: in clear.
-    pub tls: Option<Connector>,
+    pub tls: Tls,
     pub client_address: String,
     pub peer_address: String,
     /// The program's version, and the newest level that it knows.
@@ -59,8 +58,8 @@ pub enum JoinError {
 /// [`JoinError`]
 pub(super) async fn join(dir: &mut DataDir, options: &JoinOptions, log: &Logger) -> Result<Genesis, JoinError> {
     let client_options = ClientOptions { timeout: ASKED_FOR, seed: options.seed, ..ClientOptions::default() };
-    let client =
-        Client::through(options.servers.clone(), client_options, options.tls.clone()).map_err(JoinError::Servers)?;
+    let client = Client::through(options.servers.clone(), client_options, options.tls.to_clients_port())
+        .map_err(JoinError::Servers)?;
     let mut told = None;
     loop {
         let asked = match ask(dir, options, &client).await {
@@ -107,7 +106,7 @@ pub(super) async fn ask_once(
     former: Option<Incarnation>,
 ) -> Asked {
     let client_options = ClientOptions { timeout: ASKED_FOR, seed: options.seed, ..ClientOptions::default() };
-    let client = match Client::through(options.servers.clone(), client_options, options.tls.clone()) {
+    let client = match Client::through(options.servers.clone(), client_options, options.tls.to_clients_port()) {
         Ok(client) => client,
         Err(error) => return Asked::Refused(error.to_string()),
     };
@@ -128,6 +127,7 @@ impl JoinOptions {
             client_address: self.client_address.clone(),
             peer_address: self.peer_address.clone(),
             version: program.to_string(),
+            tls_nodes: self.tls.nodes(),
         }
     }
 }
@@ -153,7 +153,8 @@ async fn ask(
     }
     // The cluster's genesis is told as founders tell each other of it.
     let me = Introduction { node: dir.node(), cluster_id: None, founders: Default::default() };
-    let said = introduce(&answer.peer_address, NodeId::default(), &me, INTRODUCE_TIMEOUT).await;
+    let tls = options.tls.to_nodes_port();
+    let said = introduce(&answer.peer_address, tls.as_ref(), NodeId::default(), &me, INTRODUCE_TIMEOUT).await;
     let genesis = said.map_err(|error| chain(&error)).and_then(genesis_of);
     Ok(genesis.map(|genesis| (answer, genesis)))
 }

@@ -15,6 +15,7 @@ mod tombstones;
 #[cfg(not(madsim))]
 pub mod verify;
 
+use crate::common::access::Kind;
 use crate::common::clock::Clock;
 use crate::common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use crate::common::level::Level;
@@ -23,7 +24,6 @@ use crate::common::limits::{
     SCRUB_SECOND_BYTES, SEGMENT_INDEX_STRIDE_BYTES, TAIL_CACHE_BYTES,
 };
 use crate::common::metrics::Metrics;
-use crate::common::tls::Connector;
 use crate::common::{telemetry, watch};
 use crate::group::driver::{self, Connections, DriverError, DriverHandle, Ended, Leadership, LoopConnections};
 use crate::group::host::HostOptions;
@@ -35,14 +35,14 @@ use crate::server::kafka::KafkaOptions;
 use crate::server::listener::{ListenError, Listener, ListenerOptions};
 use crate::server::router::Router;
 use crate::server::service::Service;
-use crate::server::tls::{Tls, TlsError};
+use crate::server::tls::{Advertised, Tls, TlsError, TlsMode, TlsOptions};
 use crate::state::catalog::{Bootstrap, NodeRegistration, TopicDefaults};
 use crate::state::Machine;
 use crate::storage::disk::Disk;
 use crate::storage::journal::{self, Journal, JournalError, JournalHandle, JournalIdentity, JournalOptions, Recovered};
 use crate::storage::segments::{Segments, SegmentsOptions};
 use config::NodeConfig;
-use duties::{first_base, Duties, Leftovers, Reconciler};
+use duties::{enforce_from_start, first_base, Duties, Leftovers, Reconciler};
 use founding::{found, introduction, FoundingError, FoundingOptions};
 use identity::{DataDir, Genesis, IdentityError};
 use joining::{join, JoinError, JoinOptions};
@@ -128,6 +128,12 @@ pub enum NodeError {
     /// A certificate does not do.
     #[error(transparent)]
     Tls(#[from] TlsError),
+    /// Anybody could speak as a node here, and rights may be on.
+    #[error(
+        "this node takes other nodes by TLS alone, and tls_nodes is off now; put it back, or give TLS up in steps: \
+         `balsa rights off`, then tls_nodes = \"also\" on all nodes, then \"off\""
+    )]
+    TlsGivenUp,
     /// The clients' address can't be had, or its server failed.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -154,6 +160,7 @@ impl NodeError {
             NodeError::Journal(error) => error.is_corruption(),
             NodeError::Driver(error) => error.is_corruption(),
             NodeError::Tls(_)
+            | NodeError::TlsGivenUp
             | NodeError::Bind(_)
             | NodeError::Listen(_)
             | NodeError::Founding(_)
@@ -200,14 +207,22 @@ struct Opening {
     kafka: KafkaOptions,
     /// The catalog's revision that took this node in.
     joined: Revision,
+    /// It listens beyond loopback on the strength of TLS, which asks nobody for a name.
+    needs_rights: bool,
 }
 
 impl Node {
     /// Returns when the node has failed or is to stop. Its duties end then.
     async fn serve(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
         let serving = async {
-            let Opening { service, kafka, joined } = &self.opening;
+            let Opening { service, kafka, joined, needs_rights } = &self.opening;
             service.recall_access(*joined).await;
+            if *needs_rights && !service.rights_are_on(Kind::Cluster) {
+                warn!(
+                    self.log,
+                    "rights are off: whoever reaches this node by TLS may do everything; see `balsa rights on`"
+                );
+            }
             self.clients.open(service.of_nobody(), *kafka).await;
             self.clients.failed().await
         };
@@ -255,10 +270,8 @@ async fn start(
     let mut dir = DataDir::open(world.disk.clone(), &config.data_dir, config.node_id, fresh, world.level).await?;
     // Addresses first: one that is in use must be reported before anything is founded.
     let metrics = Arc::new(Metrics::default());
-    let tls = config.tls.clone().map(|options| Tls::new(options, &config.me.client, metrics.clone(), &log));
-    let tls = tls.transpose()?;
-    let connector = tls.as_ref().map(Tls::connector);
-    let clients = Listener::start(listener_options(&config, &dir, tls), metrics.clone(), &log).await?;
+    let tls = open_tls(&config, &mut dir, &metrics, &log).await?;
+    let clients = Listener::start(listener_options(&config, &dir, tls.clone()), metrics.clone(), &log).await?;
     let peer_server = clients.for_nodes(config.listen.peer).await?;
     info!(log, "node starts"; "node" => %dir.node(), "clients" => %clients.address(),
         "peers" => %peer_server.local_address(), "dir" => %config.data_dir.display());
@@ -267,7 +280,7 @@ async fn start(
         warn!(log, "the reserve of disk space is small: a journal that has to grow on a full disk ends the node";
             "reserve_bytes" => config.reserve_bytes, "advised" => 4 * JOURNAL_FILE_BYTES);
     }
-    let recovering = starting.recover(&peer_server, &mut dir, &connector, shutdown.as_mut());
+    let recovering = starting.recover(&peer_server, &mut dir, &tls, shutdown.as_mut());
     let Some((genesis, stored)) = recovering.await? else { return Ok(None) };
     let (node, joined, incarnation) = (dir.node(), dir.joined(), dir.incarnation());
 
@@ -283,7 +296,7 @@ async fn start(
         () = shutdown => return Ok(None),
     };
     let timeout = Duration::from_millis(2 * config.election_timeout_ms());
-    let router = Router::new(node, driver.clone(), peers.clone(), connector.clone(), catalog_view, timeout);
+    let router = Router::new(node, driver.clone(), peers.clone(), tls, catalog_view, timeout);
     let dir = Arc::new(Mutex::new(dir));
     let reconciler = Reconciler {
         router: router.clone(),
@@ -302,7 +315,8 @@ async fn start(
     let service = Service::new(router, stopping_seen, starting.random.gen(), world.clock.clone(), metrics, log.clone());
     let duties = Duties::start(reconciler, elected, &service, world.clock.clone());
     let kafka = KafkaOptions { defaults: config.topic_defaults, one_address: config.one_address };
-    let opening = Opening { service, kafka, joined: joined.map_or(Revision::ZERO, |joined| joined.revision) };
+    let joined = joined.map_or(Revision::ZERO, |joined| joined.revision);
+    let opening = Opening { service, kafka, joined, needs_rights: needs_rights(&config) };
 
     Ok(Some(Node { clients, opening, duties, driver, failed, peers, journal, stopping, log: log.clone(), _dir: dir }))
 }
@@ -331,7 +345,7 @@ impl Starting<'_> {
         &mut self,
         peer_server: &PeerServer,
         dir: &mut DataDir,
-        connector: &Option<Connector>,
+        tls: &Tls,
         mut shutdown: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<Option<(Genesis, Stored)>, NodeError> {
         let Starting { config, world, log, ref mut random } = *self;
@@ -339,12 +353,12 @@ impl Starting<'_> {
         loop {
             let genesis = tokio::select! {
                 biased;
-                placed = take_place(peer_server, dir, config, connector, world.level, random.next_u64(), log) => placed?,
+                placed = take_place(peer_server, dir, config, tls, world.level, random.next_u64(), log) => placed?,
                 () = &mut shutdown => return Ok(None),
             };
             match open_stored(dir, config, world, random, log).await {
                 Err(error) if error.is_corruption() && dir.can_begin_anew() && dir.asks_first() => {
-                    let options = join_options(dir, config, connector, world.level, random.next_u64());
+                    let options = join_options(dir, config, tls, world.level, random.next_u64());
                     let (fresh, damage) = (Incarnation(random_bytes(random)), telemetry::chain(&error));
                     tokio::select! {
                         biased;
@@ -360,7 +374,7 @@ impl Starting<'_> {
                 }
                 opened => {
                     let opened = opened?;
-                    let options = join_options(dir, config, connector, world.level, random.next_u64());
+                    let options = join_options(dir, config, tls, world.level, random.next_u64());
                     if anew::is_still_ours(dir, &options, log).await? {
                         return Ok(Some((genesis, opened)));
                     }
@@ -430,7 +444,7 @@ async fn take_place(
     peer_server: &PeerServer,
     dir: &mut DataDir,
     config: &NodeConfig,
-    tls: &Option<Connector>,
+    tls: &Tls,
     level: Level,
     seed: u64,
     log: &Logger,
@@ -458,7 +472,7 @@ async fn take_place(
 }
 
 /// Whom to ask for a place, and what for.
-fn join_options(dir: &DataDir, config: &NodeConfig, tls: &Option<Connector>, level: Level, seed: u64) -> JoinOptions {
+fn join_options(dir: &DataDir, config: &NodeConfig, tls: &Tls, level: Level, seed: u64) -> JoinOptions {
     JoinOptions {
         tls: tls.clone(),
         servers: other_servers(config, dir),
@@ -478,7 +492,29 @@ fn other_servers(config: &NodeConfig, dir: &DataDir) -> Vec<String> {
     servers.into_iter().take(NODES_MAX).cloned().collect()
 }
 
-fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Option<Tls>) -> ListenerOptions {
+/// Reads the certificates, and has TLS enforced between nodes if that is due before the node listens.
+async fn open_tls(
+    config: &NodeConfig,
+    dir: &mut DataDir,
+    metrics: &Arc<Metrics>,
+    log: &Logger,
+) -> Result<Tls, NodeError> {
+    let at = Advertised { client: config.me.client.clone(), peer: config.me.peer.clone() };
+    let tls = Tls::new(config.tls.clone().unwrap_or_default(), at, metrics.clone(), log)?;
+    enforce_from_start(&tls, dir).await?;
+    match tls.nodes_configured() {
+        TlsMode::Off if dir.is_tls_only() => Err(NodeError::TlsGivenUp),
+        _ => Ok(tls),
+    }
+}
+
+fn needs_rights(config: &NodeConfig) -> bool {
+    let takes_anybody = |tls: &TlsOptions| tls.clients_ca.is_none() || tls.is_clients_certificate_optional;
+    let by_tls_alone = config.tls.as_ref().filter(|tls| tls.clients == TlsMode::Only);
+    !config.listen.client.ip().is_loopback() && by_tls_alone.is_some_and(takes_anybody)
+}
+
+fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> ListenerOptions {
     ListenerOptions {
         address: config.listen.client,
         tls,

@@ -77,7 +77,7 @@ async fn ask(shared: &Shared, node: NodeId, group: GroupId, piece: Piece) -> Res
     let peer = shared.directory.find(node).ok_or("it is not known")?;
     let address = peer.up.borrow().clone().ok_or("it is not connected")?;
     let incarnation = peer.known.borrow().incarnation().ok_or("it left the cluster")?;
-    let mut client = connect(&address, GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
+    let mut client = connect(&address, shared.tls.as_ref(), GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
     let (from, end) = match piece {
         Piece::Frames { from, end } => (from, end),
         Piece::Base { index } => (index.next(), index.next()),

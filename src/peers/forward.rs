@@ -147,7 +147,8 @@ impl Lane {
     async fn open(&mut self) -> Result<(mpsc::Sender<wire::ForwardFrame>, Streaming<wire::ForwardReply>), String> {
         let address = self.up.borrow_and_update().clone().ok_or("the link is down")?;
         let incarnation = self.peer.known.borrow().incarnation().ok_or("it left the cluster")?;
-        let mut client = connect(&address, GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
+        let mut client =
+            connect(&address, self.shared.tls.as_ref(), GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
         let (frames, outgoing) = mpsc::channel(1);
         let hello = self.shared.hello(self.node);
         frames.try_send(wire::ForwardFrame { frame: Some(Frame::Hello(hello)) }).expect("the channel is new");

@@ -6,6 +6,7 @@
 use super::{connect, wire};
 use crate::common::ids::{ClusterId, Incarnation, NodeId};
 use crate::common::limits;
+use crate::common::tls::Connector;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -55,17 +56,24 @@ pub enum IntroduceError {
 /// [`IntroduceError`]; all of them may pass with time.
 pub async fn introduce(
     address: &str,
+    tls: Option<&Connector>,
     to: NodeId,
     me: &Introduction,
     limit: Duration,
 ) -> Result<Introduction, IntroduceError> {
-    let asked = tokio::time::timeout(limit, ask(address, to, me, limit)).await;
+    let asked = tokio::time::timeout(limit, ask(address, tls, to, me, limit)).await;
     asked.unwrap_or_else(|_| Err(IntroduceError::TimedOut { address: address.to_owned(), limit }))
 }
 
-async fn ask(address: &str, to: NodeId, me: &Introduction, limit: Duration) -> Result<Introduction, IntroduceError> {
+async fn ask(
+    address: &str,
+    tls: Option<&Connector>,
+    to: NodeId,
+    me: &Introduction,
+    limit: Duration,
+) -> Result<Introduction, IntroduceError> {
     let owned = || address.to_owned();
-    let connected = connect(address, limit).await;
+    let connected = connect(address, tls, limit).await;
     let mut client = connected.map_err(|source| IntroduceError::Unreachable { address: owned(), source })?;
     let answer = client.introduce(me.to_wire(to)).await;
     let answer = answer.map_err(|status| {

@@ -243,7 +243,7 @@ impl Link {
                 _ => ConnectError::NotReady { address, reason },
             }
         };
-        let connected = connect(at, limit).await;
+        let connected = connect(at, self.shared.tls.as_ref(), limit).await;
         let mut client = connected.map_err(|source| ConnectError::Unreachable { address: address(), source })?;
         let (frames, outgoing) = mpsc::channel(1);
         let hello = self.shared.hello(self.peer.node);

@@ -24,6 +24,7 @@ use crate::common::dial;
 use crate::common::ids::{GroupId, Incarnation, NodeId, Revision, TimestampMs};
 use crate::common::level::Level;
 use crate::common::limits;
+use crate::common::tls::Connector;
 use crate::common::watch;
 use bytes::Bytes;
 use directory::{Directory, Peer};
@@ -135,6 +136,7 @@ enum Stage {
 struct Shared {
     me: PeerIdentity,
     address: String,
+    tls: Option<Connector>,
     /// Where each node is, as the configuration says.
     configured: BTreeMap<NodeId, String>,
     seed: u64,
@@ -174,9 +176,22 @@ impl Peers {
         let (stage_sender, stage) = watch::channel(Stage::Running);
         let (events, (directory, report, rejections, links)) = (events.into(), Default::default());
         let configured = peers.iter().map(|(node, peer)| (*node, peer.address.clone())).collect();
-        let left = watch::Sender::new(false);
-        let shared =
-            Shared { me, address, configured, seed, log, directory, events, report, stage, rejections, links, left };
+        let (left, tls) = (watch::Sender::new(false), peer_server.tls().cloned());
+        let shared = Shared {
+            me,
+            address,
+            tls,
+            configured,
+            seed,
+            log,
+            directory,
+            events,
+            report,
+            stage,
+            rejections,
+            links,
+            left,
+        };
         let shared = Arc::new(shared);
         let started = Peers { shared: shared.clone(), life: Arc::new(Life { stage: stage_sender, peer_server }) };
         started.set_peers(peers, Revision::ZERO);
@@ -361,6 +376,7 @@ pub fn is_address(address: &str) -> bool {
 /// A client for one stream to `address`, connected.
 async fn connect(
     address: &str,
+    tls: Option<&Connector>,
     limit: Duration,
 ) -> Result<wire::peers_client::PeersClient<tonic::transport::Channel>, tonic::transport::Error> {
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{address}"))?
@@ -368,7 +384,7 @@ async fn connect(
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
-    let channel = dial::connect(&endpoint).await?;
+    let channel = dial::connect(&endpoint, tls).await?;
     Ok(wire::peers_client::PeersClient::new(channel)
         .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX))

@@ -12,6 +12,7 @@ use super::{fetch, forwarded, inbound, wire, Shared, FLUSH_TIMEOUT};
 use crate::common::ids::NodeId;
 use crate::common::limits;
 use crate::common::telemetry::chain;
+use crate::common::tls::Connector;
 use crate::common::watch;
 use futures::future::BoxFuture;
 use slog::{debug, error, Logger};
@@ -38,6 +39,7 @@ pub struct BindError {
 /// Where other nodes connect. Dropped, it stops listening.
 pub struct PeerServer {
     address: SocketAddr,
+    tls: Option<Connector>,
     state: Arc<State>,
     stop: watch::Sender<bool>,
     server: Mutex<Option<JoinHandle<()>>>,
@@ -56,6 +58,7 @@ impl PeerServer {
     /// Answers at `address` from now on. `serve` takes the connections there, until the future that it is given completes.
     pub fn start<F>(
         address: SocketAddr,
+        tls: Option<Connector>,
         log: Logger,
         serve: impl FnOnce(LinksService, BoxFuture<'static, ()>) -> F,
     ) -> PeerServer
@@ -79,13 +82,19 @@ impl PeerServer {
                 error!(log, "the server for peers failed"; "error" => chain(&error));
             }
         });
-        PeerServer { address, state, stop, server: Mutex::new(Some(server)) }
+        PeerServer { address, tls, state, stop, server: Mutex::new(Some(server)) }
     }
 
     /// Where it listens; with the port that the system chose if zero was asked for.
     #[must_use]
     pub fn local_address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// How this node connects to the same port of others; `None`: without TLS.
+    #[must_use]
+    pub fn tls(&self) -> Option<&Connector> {
+        self.tls.as_ref()
     }
 
     /// What to say to those who introduce themselves from now on.

@@ -112,9 +112,10 @@ impl Arrival {
     #[must_use]
     pub fn of_client(&self, header: &str) -> Arrival {
         let mut words = header.split(' ');
-        let host = words.next().filter(|_| self.is_from_node()).unwrap_or(self.host());
+        let vouches = self.is_from_node() || self.has_node_certificate();
+        let host = words.next().filter(|_| vouches).unwrap_or(self.host());
         let is_by_tls = words.next() == Some("tls") && self.is_by_tls();
-        let name = words.next().filter(|_| self.is_from_node());
+        let name = words.next().filter(|_| vouches);
         let proof = match name.and_then(|name| String::from_utf8(BASE64_STANDARD.decode(name).ok()?).ok()) {
             _ if !is_by_tls => Proof::Plain,
             Some(name) => Proof::Client(name),

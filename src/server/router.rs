@@ -5,12 +5,12 @@
 
 use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
 use crate::common::level::Level;
-use crate::common::tls::Connector;
 use crate::common::watch;
 use crate::group::driver::{forwarded, CommandError, Committed, DriverHandle, GroupView, Leadership};
 use crate::group::machine::Command;
 use crate::peers::{ForwardError, Peers};
 use crate::server::hop::{pass_command_on, Hops};
+use crate::server::tls::Tls;
 use crate::state::catalog::{Catalog, CatalogPartition};
 use crate::state::{Machine, MachineView};
 use crate::{planted, reached};
@@ -94,6 +94,7 @@ pub struct Router {
     driver: DriverHandle<Machine>,
     peers: Peers,
     hops: Hops,
+    tls: Tls,
     catalog_view: View,
     /// How long a command waits for a leader: two election timeouts.
     timeout: Duration,
@@ -101,18 +102,17 @@ pub struct Router {
 
 impl Router {
     /// A router over the groups of `driver`. `catalog_view` is the view of the catalog's group, which every node hosts.
-    /// `tls` is how other nodes are reached where clients are.
     #[must_use]
     pub fn new(
         node: NodeId,
         driver: DriverHandle<Machine>,
         peers: Peers,
-        tls: Option<Connector>,
+        tls: Tls,
         catalog_view: View,
         timeout: Duration,
     ) -> Router {
-        let hops = Hops::new(Some(peers.clone()), tls);
-        Router { node, driver, peers, hops, catalog_view, timeout }
+        let hops = Hops::new(Some(peers.clone()), tls.to_nodes_port());
+        Router { node, driver, peers, hops, tls, catalog_view, timeout }
     }
 
     /// This node.
@@ -131,6 +131,12 @@ impl Router {
     #[must_use]
     pub fn peers(&self) -> &Peers {
         &self.peers
+    }
+
+    /// How this node speaks TLS, with them and with clients.
+    #[must_use]
+    pub fn tls(&self) -> &Tls {
+        &self.tls
     }
 
     /// The ways to them, for requests that they have to answer.

@@ -7,6 +7,7 @@ pub mod http;
 pub mod numbers;
 pub mod ports;
 pub mod raw;
+pub mod secure;
 pub mod seeds;
 pub mod small_disk;
 pub mod trace;

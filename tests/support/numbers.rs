@@ -24,8 +24,12 @@ pub struct Numbers {
 impl Numbers {
     /// Appends to each partition in turn, and waits for longer than any test lets a cluster stand still.
     pub fn start(servers: Vec<String>, topic: &'static str, partitions: u32) -> Numbers {
-        let options = ClientOptions { timeout: 3 * TIMEOUT, ..ClientOptions::default() };
-        let client = Client::connect(servers, options).expect("a client");
+        Numbers::start_by(|options| Client::connect(servers, options).expect("a client"), topic, partitions)
+    }
+
+    /// The same by a client that is made with these options.
+    pub fn start_by(connect: impl FnOnce(ClientOptions) -> Client, topic: &'static str, partitions: u32) -> Numbers {
+        let client = connect(ClientOptions { timeout: 3 * TIMEOUT, ..ClientOptions::default() });
         let (acknowledged, stop) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
         let loading = tokio::spawn(load(client, topic, partitions, acknowledged.clone(), stop.clone()));
         Numbers { topic, partitions, acknowledged, stop, loading }
@@ -40,12 +44,17 @@ impl Numbers {
 
     /// Ends the load, and checks that these servers have each number once.
     pub async fn end(self, servers: &str) {
+        self.end_by(|arguments| balsa_with(servers, arguments, b"")).await;
+    }
+
+    /// The same, where `balsa` runs the command line.
+    pub async fn end_by(self, balsa: impl Fn(&[&str]) -> std::process::Output) {
         self.stop.store(true, Ordering::SeqCst);
         let sent = self.loading.await.expect("the load ends");
         let mut found: BTreeMap<String, u32> = BTreeMap::new();
         for partition in 0..self.partitions {
             let partition = partition.to_string();
-            let read = balsa_with(servers, &["read", self.topic, "--partition", &partition, "--from", "earliest"], b"");
+            let read = balsa(&["read", self.topic, "--partition", &partition, "--from", "earliest"]);
             assert!(read.status.success());
             let text = String::from_utf8(read.stdout).expect("numbers");
             text.lines().for_each(|line| *found.entry(line.to_owned()).or_default() += 1);

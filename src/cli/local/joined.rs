@@ -2,6 +2,7 @@
 
 use crate::cli::exit::Failure;
 use crate::node::config::ConfigFile;
+use crate::server::tls::{TlsMode, TlsOptions};
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -18,12 +19,18 @@ pub(in crate::cli) fn found(dir: &Path) -> Option<PathBuf> {
 
 /// Writes the configuration of a node that joins the cluster of these servers. It listens where they can reach it: on
 /// the loopback address if that is where they are, else on the address from which this machine reaches them.
-pub(in crate::cli) fn write(dir: &Path, servers: Vec<String>, beyond_loopback: bool) -> Result<PathBuf, Failure> {
+pub(in crate::cli) fn write(
+    dir: &Path,
+    servers: Vec<String>,
+    tls: Option<TlsOptions>,
+    beyond_loopback: bool,
+) -> Result<PathBuf, Failure> {
     let ip = own_address(&servers)?;
-    if !ip.is_loopback() && !beyond_loopback {
+    let is_secured = tls.as_ref().is_some_and(|tls| tls.clients.min(tls.nodes) == TlsMode::Only);
+    if !ip.is_loopback() && !beyond_loopback && !is_secured {
         return Err(Failure::usage(format!(
             "{} lies beyond this machine: anybody who reaches this node could read and write; add \
-             --insecure-beyond-loopback if the network is trusted",
+             --tls only --tls-nodes only, or --insecure-beyond-loopback if the network is trusted",
             servers[0]
         )));
     }
@@ -31,7 +38,9 @@ pub(in crate::cli) fn write(dir: &Path, servers: Vec<String>, beyond_loopback: b
     let mut ports = (0..PORTS_TRIED).map(|step| PORT_DEFAULT + 10 * step);
     let port = ports.find(|port| is_free(*port) && is_free(port + 1));
     let port = port.ok_or_else(|| Failure::failed(format!("no port from {PORT_DEFAULT} on is free on {ip}")))?;
-    let config = ConfigFile::joining(servers, SocketAddr::from((ip, port)), SocketAddr::from((ip, port + 1)));
+    let mut config = ConfigFile::joining(servers, SocketAddr::from((ip, port)), SocketAddr::from((ip, port + 1)));
+    config.insecure_beyond_loopback &= !is_secured;
+    config.tls = tls.map(Into::into);
     let text = config.to_toml().map_err(|error| Failure::failed(format!("cannot write a configuration: {error}")))?;
     let file = dir.join("node.toml");
     let written = fs::create_dir_all(dir).and_then(|()| fs::write(&file, text));

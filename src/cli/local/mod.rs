@@ -5,8 +5,10 @@
 
 pub(super) mod joined;
 mod nodes;
+mod secure;
 
 pub(super) use nodes::Nodes;
+pub(super) use secure::ADMINISTRATOR;
 
 use super::exit::Failure;
 use super::start::read_config;
@@ -14,7 +16,7 @@ use crate::common::limits::NODES_MAX;
 use crate::node::config::shell_path_advice;
 use crate::node::config::{ConfigFile, NodeConfig};
 use crate::node::identity::LOCK;
-use crate::server::tls::TlsOptions;
+use crate::server::tls::{TlsMode, TlsOptions};
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -47,9 +49,27 @@ impl ClusterDir {
         port: Option<u16>,
         nodes_default: u32,
     ) -> Result<ClusterDir, Failure> {
+        ClusterDir::open_as(dir, nodes, port, nodes_default, false)
+    }
+
+    /// The same, and a new cluster gets certificates and credentials if it is to be `secure`.
+    pub(in crate::cli) fn open_as(
+        dir: &Path,
+        nodes: Option<u32>,
+        port: Option<u16>,
+        nodes_default: u32,
+        secure: bool,
+    ) -> Result<ClusterDir, Failure> {
         let there = (1..=NODES_MAX as u32).take_while(|id| config_file(dir, *id).exists()).count() as u32;
         if there > 0 {
-            return ClusterDir::reopen(dir, there, nodes, port);
+            let cluster = ClusterDir::reopen(dir, there, nodes, port)?;
+            if secure && cluster.tls(1).is_none_or(|tls| tls.clients.min(tls.nodes) != TlsMode::Only) {
+                return Err(Failure::usage(format!(
+                    "{} holds a cluster that was made without --secure: choose another --dir, or secure it as docs/tls.md says",
+                    dir.display()
+                )));
+            }
+            return Ok(cluster);
         }
         let (nodes, port) = (nodes.unwrap_or(nodes_default), port.unwrap_or(PORT_DEFAULT));
         let last = u32::from(port) + (nodes - 1) * 10 + 1;
@@ -59,8 +79,15 @@ impl ClusterDir {
                 u16::MAX
             )));
         }
+        let servers: Vec<String> =
+            (1..=nodes).map(|id| ConfigFile::on_loopback(id, nodes, port).listen.client).collect();
+        let tls = secure.then(|| secure::make_files(dir, &servers)).transpose()?;
         for id in 1..=nodes {
-            write_config(dir, id, nodes, port)?;
+            write_config(
+                dir,
+                id,
+                &ConfigFile { tls: tls.clone().map(Into::into), ..ConfigFile::on_loopback(id, nodes, port) },
+            )?;
         }
         ClusterDir::read(dir, nodes)
     }
@@ -227,10 +254,9 @@ fn config_file(dir: &Path, id: u32) -> PathBuf {
     node_dir(dir, id).join("node.toml")
 }
 
-fn write_config(dir: &Path, id: u32, nodes: u32, port: u16) -> Result<(), Failure> {
+fn write_config(dir: &Path, id: u32, config: &ConfigFile) -> Result<(), Failure> {
     let file = config_file(dir, id);
-    let text = ConfigFile::on_loopback(id, nodes, port).to_toml();
-    let text = text.map_err(|error| Failure::failed(format!("cannot write a configuration: {error}")))?;
+    let text = config.to_toml().map_err(|error| Failure::failed(format!("cannot write a configuration: {error}")))?;
     let written = fs::create_dir_all(node_dir(dir, id)).and_then(|()| fs::write(&file, text));
     written.map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))
 }

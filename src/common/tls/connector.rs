@@ -1,7 +1,8 @@
 //! The end that connects: whom it trusts, and what it shows of itself.
 
-use super::words::{of_stream, speaks_none};
-use super::{provider, Identity, Unfit};
+use super::words::{of_stream, speaks_none, NO_NODE};
+use super::{provider, Identity, Subject, Unfit};
+use crate::common::watch;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_name, WebPkiServerVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -17,7 +18,10 @@ use tokio_rustls::TlsConnector;
 #[derive(Clone)]
 pub struct Connector {
     current: Arc<RwLock<Current>>,
-    is_optional: bool,
+    /// `None`: TLS is always required.
+    is_required: Option<watch::Receiver<bool>>,
+    /// Servers must show a node's certificate.
+    is_for_nodes: bool,
 }
 
 #[derive(Clone)]
@@ -47,18 +51,25 @@ impl Connector {
             None => config.with_no_client_auth(),
         };
         let current = Current { tls: TlsConnector::from(Arc::new(config)), trust };
-        Ok(Connector { current: Arc::new(RwLock::new(current)), is_optional: false })
+        Ok(Connector { current: Arc::new(RwLock::new(current)), is_required: None, is_for_nodes: false })
     }
 
-    /// The same for where whoever speaks no TLS is spoken with all the same.
+    /// The same, which goes on without TLS where a server speaks none, for as long as `is_required` is false.
     #[must_use]
-    pub fn optional(self) -> Connector {
-        Connector { is_optional: true, ..self }
+    pub fn optional_unless(self, is_required: watch::Receiver<bool>) -> Connector {
+        Connector { is_required: Some(is_required), ..self }
     }
 
+    /// The same, which takes only servers with a node's certificate.
     #[must_use]
-    pub fn is_optional(&self) -> bool {
-        self.is_optional
+    pub fn for_nodes(self) -> Connector {
+        Connector { is_for_nodes: true, ..self }
+    }
+
+    /// What ends a connection without TLS; `None` if there must be none now.
+    #[must_use]
+    pub fn optional_until(&self) -> Option<watch::Receiver<bool>> {
+        self.is_required.clone().filter(|is_required| !*is_required.borrow())
     }
 
     /// Connects like another one from now on.
@@ -82,10 +93,15 @@ impl Connector {
         let name = server_name(host).map_err(|unfit| io::Error::new(io::ErrorKind::InvalidInput, unfit))?;
         let tls = self.current().tls;
         let tls = tls.with_alpn(protocol.into_iter().map(<[u8]>::to_vec).collect());
-        tls.connect(name, stream).await.map_err(|error| {
+        let secured = tls.connect(name, stream).await.map_err(|error| {
             let kind = if speaks_none(&error) { io::ErrorKind::Unsupported } else { error.kind() };
             io::Error::new(kind, of_stream(&error))
-        })
+        })?;
+        let shown = secured.get_ref().1.peer_certificates().and_then(<[_]>::first);
+        if self.is_for_nodes && !shown.map(Subject::of).is_some_and(|subject| subject.is_of_node()) {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, NO_NODE));
+        }
+        Ok(secured)
     }
 
     /// Whether whoever trusts the same would take `identity` for the server `host`, at that time.

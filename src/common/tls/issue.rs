@@ -1,7 +1,7 @@
 //! Makes authorities and certificates, for clusters that have none from elsewhere.
 
 use super::pem::written;
-use super::{private_key, provider, Identity, Unfit};
+use super::{private_key, provider, Identity, Unfit, NODES_UNIT};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
@@ -101,6 +101,7 @@ pub fn certificate(authority: (&[u8], &[u8]), holder: &Holder<'_>, span: Span) -
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
     if let Holder::Node(_) = holder {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        params.distinguished_name.push(DnType::OrganizationalUnitName, NODES_UNIT);
     }
     let key = KeyPair::generate().map_err(unfit)?;
     let certificate = params.signed_by(&key, &issuer).map_err(unfit)?;

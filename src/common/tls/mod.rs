@@ -6,15 +6,19 @@
 mod connector;
 mod identity;
 mod issue;
+mod mode;
 mod pem;
+mod plain;
 mod subject;
 mod words;
 
 pub use connector::Connector;
 pub use identity::Identity;
 pub use issue::{authority, certificate, end_of, Holder, Issued, Span};
-pub use pem::{certificates, private_key};
-pub use subject::Subject;
+pub use mode::TlsMode;
+pub use pem::{certificates, private_key, written};
+pub use plain::Plain;
+pub use subject::{fingerprint, Subject, NODES_UNIT};
 pub use words::{of_stream as why_broken, why};
 
 use rustls::crypto::{ring, CryptoProvider};

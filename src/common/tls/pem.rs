@@ -20,7 +20,8 @@ struct Section {
 }
 
 /// A section, as it stands in a file.
-pub(super) fn written(kind: &str, der: &[u8]) -> String {
+#[must_use]
+pub fn written(kind: &str, der: &[u8]) -> String {
     let body = BASE64.encode(der);
     let lines = body.as_bytes().chunks(64).map(|line| String::from_utf8_lossy(line) + "\n");
     format!("-----BEGIN {kind}-----\n{}-----END {kind}-----\n", lines.collect::<String>())

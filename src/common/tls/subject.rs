@@ -15,6 +15,9 @@ const ATTRIBUTES: [(&[u8], &str); 9] = [
     (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
     (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1], "emailAddress"),
 ];
+/// A certificate with this `OU` says that its holder is a node. Purposes can't say it: many authorities give each
+/// certificate both.
+pub const NODES_UNIT: &str = "balsa-node";
 /// The tags of DER's UTF8String, PrintableString, TeletexString and IA5String.
 const STRINGS: [u8; 4] = [12, 19, 20, 22];
 
@@ -31,6 +34,12 @@ impl Subject {
         Subject(attributes.filter_map(|(_, pair)| attribute(pair)).collect())
     }
 
+    /// Whether it says that its holder is a node. Who issued it is another question.
+    #[must_use]
+    pub fn is_of_node(&self) -> bool {
+        self.values("OU").any(|unit| unit == NODES_UNIT)
+    }
+
     /// The values of one attribute, such as `CN`.
     pub fn values<'a>(&'a self, attribute: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(name, _)| name.eq_ignore_ascii_case(attribute)).map(|(_, value)| value.as_str())
@@ -42,6 +51,13 @@ impl fmt::Display for Subject {
         let parts: Vec<String> = self.0.iter().map(|(name, value)| format!("{name}={value}")).collect();
         f.write_str(&parts.join(","))
     }
+}
+
+/// The SHA-256 of a certificate, in hex.
+#[must_use]
+pub fn fingerprint(certificate: &CertificateDer<'_>) -> String {
+    let digest = ring::digest::digest(&ring::digest::SHA256, certificate);
+    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn attribute(pair: &[u8]) -> Option<(&'static str, String)> {

@@ -5,6 +5,9 @@ use rustls::pki_types::UnixTime;
 use rustls::{AlertDescription, CertificateError, Error};
 use std::io;
 
+/// Why a certificate of the right authority does not open the nodes' port.
+pub const NO_NODE: &str = "its certificate is not a node's: the subject lacks OU=balsa-node";
+
 /// Why a handshake, or a connection, came to nothing.
 #[must_use]
 pub fn why(error: &Error) -> String {
@@ -58,6 +61,7 @@ fn of_certificate(error: &CertificateError) -> String {
         CertificateError::InvalidPurposeContext { required, .. } => {
             format!("its certificate is not made for {required}; the extended key usage says so")
         }
+        CertificateError::ApplicationVerificationFailure => NO_NODE.to_owned(),
         CertificateError::BadEncoding => "its certificate can't be read".to_owned(),
         error => format!("its certificate is refused: {error}"),
     }
@@ -75,6 +79,7 @@ fn of_alert(alert: AlertDescription) -> String {
         AlertDescription::CertificateRequired => "it takes only clients with a certificate",
         AlertDescription::CertificateExpired => "the certificate that it was shown has expired",
         AlertDescription::BadCertificate
+        | AlertDescription::AccessDenied
         | AlertDescription::DecryptError
         | AlertDescription::CertificateUnknown
         | AlertDescription::UnsupportedCertificate => "it refuses the certificate that it was shown",

@@ -2,6 +2,7 @@
 
 use super::{Checker, ConfigError, Raw};
 use crate::server::tls::{TlsMode, TlsOptions};
+use serde::Serialize;
 use std::path::{Path, PathBuf};
 use toml::Spanned;
 
@@ -14,27 +15,73 @@ impl Checker<'_> {
             ("tls_ca", &raw.tls_ca),
             ("tls_clients_ca", &raw.tls_clients_ca),
         ];
-        let Some(wanted) = &raw.tls else {
-            return match files.into_iter().find_map(|(key, file)| Some((key, file.as_ref()?))) {
-                Some((key, file)) => {
-                    let way_out = "add tls = \"also\" to take clients with TLS as well, or \"only\" to take no others";
-                    Err(self.refuse(key, file, "stands there without tls, and has no effect", way_out))
-                }
-                None => Ok(None),
-            };
-        };
-        let mode = match wanted.get_ref().as_str() {
-            "off" => return Ok(None),
-            "also" => TlsMode::Also,
-            "only" => TlsMode::Only,
-            _ => return Err(self.refuse("tls", wanted, "is no way to take clients", "choose off, also or only")),
+        let (clients, nodes) = (self.mode("tls", &raw.tls)?, self.mode("tls_nodes", &raw.tls_nodes)?);
+        let (setting, wanted) = match (&raw.tls, &raw.tls_nodes) {
+            (Some(wanted), _) if clients != TlsMode::Off => ("tls", wanted),
+            (_, Some(wanted)) if nodes != TlsMode::Off => ("tls_nodes", wanted),
+            (None, None) => {
+                let Some((key, file)) = files.into_iter().find_map(|(key, file)| Some((key, file.as_ref()?))) else {
+                    return Ok(None);
+                };
+                let way_out = "add tls = \"also\" to take clients with TLS as well, or \"only\" to take no others";
+                return Err(self.refuse(key, file, "stands there without tls, and has no effect", way_out));
+            }
+            _ => return Ok(None),
         };
         let [certificate, key, ca, clients_ca] =
             files.map(|(_, file)| file.as_ref().map(|file: &Spanned<PathBuf>| folder.join(file.get_ref())));
         let (Some(certificate), Some(key)) = (certificate, key) else {
             let way_out = "add tls_certificate and tls_key, the names of two PEM files";
-            return Err(self.refuse("tls", wanted, "needs a certificate and its key", way_out));
+            return Err(self.refuse(setting, wanted, "needs a certificate and its key", way_out));
         };
-        Ok(Some(TlsOptions { mode, certificate, key, ca, clients_ca }))
+        let is_clients_certificate_optional = self.is_clients_certificate_optional(raw)?;
+        Ok(Some(TlsOptions { clients, nodes, certificate, key, ca, clients_ca, is_clients_certificate_optional }))
+    }
+
+    fn mode(&self, key: &str, wanted: &Option<Spanned<String>>) -> Result<TlsMode, ConfigError> {
+        let Some(wanted) = wanted else { return Ok(TlsMode::Off) };
+        match wanted.get_ref().as_str() {
+            "off" => Ok(TlsMode::Off),
+            "also" => Ok(TlsMode::Also),
+            "only" => Ok(TlsMode::Only),
+            _ => Err(self.refuse(key, wanted, "is no mode of TLS", "choose off, also or only")),
+        }
+    }
+
+    fn is_clients_certificate_optional(&self, raw: &Raw) -> Result<bool, ConfigError> {
+        let Some(wanted) = &raw.tls_clients_certificate else { return Ok(false) };
+        let refuse = |problem, way_out| Err(self.refuse("tls_clients_certificate", wanted, problem, way_out));
+        match wanted.get_ref().as_str() {
+            _ if raw.tls_clients_ca.is_none() => refuse("has no effect by itself", "add tls_clients_ca"),
+            "required" => Ok(false),
+            "optional" => Ok(true),
+            _ => refuse("is not known", "choose required or optional"),
+        }
+    }
+}
+
+/// The lines of a configuration that is to be written for a node that speaks TLS.
+#[derive(Clone, Debug, Serialize)]
+pub struct TlsLines {
+    tls: TlsMode,
+    tls_nodes: TlsMode,
+    tls_certificate: PathBuf,
+    tls_key: PathBuf,
+    tls_ca: Option<PathBuf>,
+    tls_clients_ca: Option<PathBuf>,
+    tls_clients_certificate: Option<&'static str>,
+}
+
+impl From<TlsOptions> for TlsLines {
+    fn from(options: TlsOptions) -> TlsLines {
+        TlsLines {
+            tls: options.clients,
+            tls_nodes: options.nodes,
+            tls_certificate: options.certificate,
+            tls_key: options.key,
+            tls_ca: options.ca,
+            tls_clients_ca: options.clients_ca,
+            tls_clients_certificate: options.is_clients_certificate_optional.then_some("optional"),
+        }
     }
 }

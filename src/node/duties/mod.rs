@@ -3,10 +3,12 @@
 mod leaders;
 mod leftovers;
 mod moves;
+mod nodes_tls;
 mod reconciler;
 mod retention;
 
 pub(super) use leftovers::Leftovers;
+pub(super) use nodes_tls::enforce_from_start;
 pub(super) use reconciler::{first_base, Reconciler};
 
 use crate::common::clock::Clock;
@@ -15,6 +17,7 @@ use crate::server::coordinator::leases;
 use crate::server::service::Service;
 use leaders::Leaders;
 use moves::Moves;
+use nodes_tls::NodesTls;
 use retention::Retention;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -30,7 +33,9 @@ impl Duties {
         clock: Clock,
     ) -> Duties {
         let (router, log) = (reconciler.router.clone(), reconciler.log.clone());
+        let (dir, incarnation) = (reconciler.dir.clone(), reconciler.me.incarnation);
         Duties(vec![
+            tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
             tokio::spawn(reconciler.run(elected)),
             tokio::spawn(service.clone().follow_access()),
             tokio::spawn(Moves::new(router.clone(), log.clone()).run()),

@@ -8,8 +8,10 @@ use crate::common::telemetry::chain;
 use crate::common::wire::{self, cluster_client::ClusterClient};
 use crate::server::hop::Hop;
 use crate::server::service::{VerifyAnswer, VerifyRequest};
+use crate::server::tls;
 use futures::stream::BoxStream;
 use futures::StreamExt;
+use std::sync::{Mutex, PoisonError};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use wire::catalog_event::Event;
@@ -26,11 +28,15 @@ impl wire::cluster_server::Cluster for GrpcService {
         if !nodes_only {
             self.service.permit_cluster(Operation::Describe)?;
         }
+        let reports = Mutex::new(Vec::from_iter((!nodes_only).then(|| self.service.tls().report(self.service.node()))));
         let found = match local_only {
             true => self.service.status_here(nodes_only).await,
-            false => self.service.status(nodes_only, |hop| status_there(hop, nodes_only)).await,
+            false => self.service.status(nodes_only, |hop| status_there(hop, nodes_only, &reports)).await,
         };
-        Ok(Response::new(wire::StatusResponse { notes: self.service.notes(), ..status(found) }))
+        let mut tls = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
+        tls.sort_by_key(|report| report.node);
+        let notes = [self.service.notes(), tls::notes(&tls)].concat();
+        Ok(Response::new(wire::StatusResponse { notes, tls, ..status(found) }))
     }
 
     async fn watch_catalog(
@@ -70,14 +76,19 @@ impl wire::cluster_server::Cluster for GrpcService {
     }
 }
 
-/// What another node sees; `None` if it does not answer.
-async fn status_there(hop: Hop, nodes_only: bool) -> Option<ClusterStatus> {
+/// What another node sees; `None` if it does not answer. What it says of its TLS is added to `reports`.
+async fn status_there(hop: Hop, nodes_only: bool, reports: &Mutex<Vec<wire::NodeTls>>) -> Option<ClusterStatus> {
     let status = hop
         .call(wire::StatusRequest { local_only: true, nodes_only }, |channel, asked| async move {
             ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).status(asked).await
         })
         .await;
-    Some(status.ok()?.ok()?.into_inner().into())
+    let mut status = status.ok()?.ok()?.into_inner();
+    // An older program says nothing of TLS, and has none.
+    let without = wire::NodeTls { node: status.answered_by, ..wire::NodeTls::default() };
+    let report = (!nodes_only).then(|| status.tls.pop().unwrap_or(without));
+    reports.lock().unwrap_or_else(PoisonError::into_inner).extend(report);
+    Some(status.into())
 }
 
 fn status(status: ClusterStatus) -> wire::StatusResponse {
@@ -89,6 +100,7 @@ fn status(status: ClusterStatus) -> wire::StatusResponse {
         problems: status.problems,
         answered_by: status.answered_by.0,
         notes: Vec::new(),
+        tls: Vec::new(),
     }
 }
 

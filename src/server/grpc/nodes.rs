@@ -4,6 +4,7 @@ use super::GrpcService;
 use crate::client::{JoinRequest, Layout, NodeEntry, NodeMark, NodeState, PlannedMove, PlannedMoves};
 use crate::common::access::Operation;
 use crate::common::ids::{Incarnation, NodeId};
+use crate::common::tls::TlsMode;
 use crate::common::wire;
 use crate::server::service::{Cause, ServiceError};
 use tonic::{Request, Response, Status};
@@ -11,7 +12,7 @@ use tonic::{Request, Response, Status};
 #[tonic::async_trait]
 impl wire::nodes_server::Nodes for GrpcService {
     async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<wire::JoinResponse>, Status> {
-        let wire::JoinRequest { node, incarnation, former, client_address, peer_address, version } =
+        let wire::JoinRequest { node, incarnation, former, client_address, peer_address, version, tls_nodes } =
             request.into_inner();
         let invalid = || ServiceError::from(Cause::Invalid("an incarnation has 16 bytes".to_owned()));
         let incarnation = Incarnation::from_slice(&incarnation).ok_or_else(invalid)?;
@@ -20,7 +21,8 @@ impl wire::nodes_server::Nodes for GrpcService {
             _ => Some(Incarnation::from_slice(&former).ok_or_else(invalid)?),
         };
         let node = NodeId(node);
-        let asked = JoinRequest { node, incarnation, former, client_address, peer_address, version };
+        let tls_nodes = TlsMode::from_code(tls_nodes).unwrap_or_default();
+        let asked = JoinRequest { node, incarnation, former, client_address, peer_address, version, tls_nodes };
         let answer = self.service.join(asked).await?;
         Ok(Response::new(wire::JoinResponse {
             level: answer.level.0,

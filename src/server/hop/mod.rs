@@ -56,7 +56,7 @@ const SILENCE_MAX: Duration = Duration::from_millis(900);
 pub struct Hops {
     /// `None` while the node has yet to find its place.
     links: Option<Peers>,
-    /// `None`: without TLS.
+    /// For the nodes' port if there are links, else for the clients'. `None`: without TLS.
     tls: Option<Connector>,
     channels: Arc<Mutex<BTreeMap<Arc<str>, Channel>>>,
 }
@@ -109,7 +109,7 @@ impl Hops {
             None => std::future::pending().boxed(),
         };
         let (address, port, tls) = match self.links.as_ref().map(|links| links.reached_at(node)) {
-            Some(Some((address, level))) if level >= LEVEL_OF_CALLERS => (Some(address), Port::Nodes, None),
+            Some(Some((address, level))) if level >= LEVEL_OF_CALLERS => (Some(address), Port::Nodes, self.tls.clone()),
             Some(Some(_)) => (Some(client_address.into()), Port::Clients, None), // such a program has no TLS
             Some(None) => (None, Port::Nodes, None),
             None => (Some(client_address.into()), Port::Clients, self.tls.clone()),

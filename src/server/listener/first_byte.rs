@@ -7,7 +7,7 @@ use super::refusal;
 use super::stream::Stream;
 use super::trials::{Connection, Connections};
 use super::unreadable::Unreadable;
-use crate::common::tls::why_broken;
+use crate::common::tls::{why_broken, Plain};
 use crate::server::arrival::{Arrival, Port, Proof};
 use crate::server::kafka::Kafka;
 use crate::server::tls::{Tls, TlsMode};
@@ -30,8 +30,7 @@ const TLS: u8 = 22;
 pub(super) struct Entry {
     pub port: Port,
     pub connections: Connections,
-    /// `None`: TLS is off.
-    pub tls: Option<Tls>,
+    pub tls: Tls,
     /// Whoever speaks HTTP, and must not without TLS.
     pub refused: mpsc::Sender<Accepted>,
     pub kafka: Kafka,
@@ -58,8 +57,12 @@ impl Entry {
                     Ok(stream) => {
                         let host = stream.peer_addr().map(|address| address.ip().to_string()).unwrap_or_default();
                         let arrival = Arrival::new(host, self.port, Proof::Plain);
-                        let connection = self.connections.admit(Stream::Plain(stream), arrival);
-                        drop(tokio::spawn(self.clone().receive(connection, http.clone())));
+                        // Read once: a plain connection is either refused, or ends when TLS is enforced.
+                        let mode = if self.port == Port::Nodes { self.tls.nodes() } else { self.tls.clients() };
+                        let may_end = self.port == Port::Nodes && mode == TlsMode::Also;
+                        let plain = Plain::new(stream, may_end.then(|| self.tls.enforcement()));
+                        let connection = self.connections.admit(Stream::Plain(plain, None), arrival);
+                        drop(tokio::spawn(self.clone().receive(connection, mode, http.clone())));
                     }
                 }
             }
@@ -68,24 +71,31 @@ impl Entry {
     }
 
     /// Whatever is wrong with a connection, it ends this one alone.
-    async fn receive(self, connection: Connection<Stream>, http: mpsc::Sender<Accepted>) {
+    async fn receive(self, connection: Connection<Stream>, mode: TlsMode, http: mpsc::Sender<Accepted>) {
         let arrival = connection.arrival();
-        if let Err(error) = self.pass(connection, http).await {
+        if let Err(error) = self.pass(connection, mode, http).await {
             self.unreadable.tell(arrival.host(), &error);
         }
     }
 
-    async fn pass(&self, mut connection: Connection<Stream>, http: mpsc::Sender<Accepted>) -> io::Result<()> {
+    async fn pass(
+        &self,
+        mut connection: Connection<Stream>,
+        mode: TlsMode,
+        http: mpsc::Sender<Accepted>,
+    ) -> io::Result<()> {
         let mut first = connection.first_byte().await?;
         if first == Some(TLS) {
-            connection = self.secured(connection).await?;
+            connection = self.secured(connection, mode).await?;
             first = connection.first_byte().await?;
-        } else if first.is_some() && self.tls.as_ref().is_some_and(|tls| tls.mode() == TlsMode::Only) {
+        } else if first.is_some() && mode == TlsMode::Only {
             match first {
                 Some(KAFKAS) => refusal::of_kafka(connection).await?,
                 _ => drop(self.refused.send(Ok(connection)).await),
             }
-            return Err(io::Error::new(io::ErrorKind::InvalidData, refusal::WITHOUT_TLS));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, refusal::without_tls(self.port)));
+        } else if first.is_some() && self.port == Port::Clients {
+            connection.note_as(self.tls.note_plain_client(connection.arrival().host()));
         }
         match first {
             Some(KAFKAS) => {
@@ -101,14 +111,15 @@ impl Entry {
         }
     }
 
-    async fn secured(&self, connection: Connection<Stream>) -> Accepted {
+    async fn secured(&self, connection: Connection<Stream>, mode: TlsMode) -> Accepted {
         let refused = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
-        let Some(tls) = &self.tls else {
-            return Err(refused(
-                "it speaks TLS, and this node has none: its configuration says nothing of tls".to_owned(),
-            ));
+        let Some(certificates) = self.tls.current().filter(|_| mode != TlsMode::Off) else {
+            let setting = if self.port == Port::Nodes { "tls_nodes" } else { "tls" };
+            return Err(refused(format!(
+                "it speaks TLS, and this node has none: {setting} is off in its configuration"
+            )));
         };
-        let secured = connection.secured(&tls.current().acceptor).await;
+        let secured = connection.secured(&certificates, self.port).await;
         secured.map_err(|error| refused(format!("no TLS comes about: {}", why_broken(&error))))
     }
 }

@@ -57,8 +57,7 @@ pub enum ListenError {
 #[derive(Clone)]
 pub struct ListenerOptions {
     pub address: SocketAddr,
-    /// `None`: clients don't speak TLS.
-    pub tls: Option<Tls>,
+    pub tls: Tls,
     /// Other servers of the cluster, as far as they are known before this one serves.
     pub others: Vec<String>,
     /// Pages from these may read what is answered over HTTP.
@@ -74,7 +73,7 @@ struct Protocols {
     http: Http,
     kafka: Kafka,
     etcd: Etcd,
-    tls: Option<Tls>,
+    tls: Tls,
     metrics: Arc<Metrics>,
     log: Logger,
 }
@@ -97,7 +96,7 @@ impl Listener {
         let (address, socket) = serving::bind(address).await.map_err(|source| ListenError::Bind { address, source })?;
         let protocols = Protocols {
             entrance: Entrance::default(),
-            etcd: Etcd::new(options.others, Hops::new(None, options.tls.as_ref().map(Tls::connector))),
+            etcd: Etcd::new(options.others, Hops::new(None, options.tls.to_clients_port())),
             health: standard::Health::default(),
             http: Http::new(metrics.clone(), options.cors_origins),
             kafka: Kafka::default(),
@@ -130,7 +129,7 @@ impl Listener {
     pub async fn for_nodes(&self, address: SocketAddr) -> Result<PeerServer, BindError> {
         let (address, socket) = serving::bind(address).await.map_err(|source| BindError { address, source })?;
         let serve = |links, stopping| serving::serve(socket, self.protocols.clone(), Some(links), stopping);
-        Ok(PeerServer::start(address, self.protocols.log.clone(), serve))
+        Ok(PeerServer::start(address, self.protocols.tls.to_nodes_port(), self.protocols.log.clone(), serve))
     }
 
     /// Lets clients in.

@@ -7,6 +7,7 @@
 use super::stream::Stream;
 use super::trials::Connection;
 use crate::common::limits::HTTP1_REQUEST_BYTES_MAX;
+use crate::server::arrival::Port;
 use axum::extract::Request;
 use axum::http::header::{CONNECTION, CONTENT_TYPE};
 use axum::http::StatusCode;
@@ -20,26 +21,32 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::Status;
 
-/// For whoever reads it, and for the log.
-pub(super) const WITHOUT_TLS: &str = "it comes without TLS, and this node takes clients by TLS alone";
-const TOLD: &str = "this node takes clients by TLS alone: connect to https://, with the authority of its certificate \
-                    (balsa: --tls-ca FILE)";
+const TOLD_CLIENTS: &str = "this node takes clients by TLS alone: connect to https://, with the authority of its \
+                            certificate (balsa: --tls-ca FILE)";
+const TOLD_NODES: &str = "this port takes nodes by TLS alone: a node needs tls_nodes and a node's certificate";
+
+/// For the log.
+pub(super) fn without_tls(port: Port) -> String {
+    let whom = if port == Port::Nodes { "other nodes" } else { "clients" };
+    format!("it comes without TLS, and this node takes {whom} by TLS alone")
+}
 
 /// Answers all requests of HTTP that come without TLS.
-pub(super) fn of_http() -> mpsc::Sender<io::Result<Connection<Stream>>> {
+pub(super) fn of_http(port: Port) -> mpsc::Sender<io::Result<Connection<Stream>>> {
     let (refused, refused_end) = mpsc::channel(1);
-    let routes = Routes::from(Router::new().fallback(refuse));
+    let told = if port == Port::Nodes { TOLD_NODES } else { TOLD_CLIENTS };
+    let routes = Routes::from(Router::new().fallback(move |request: Request| refuse(request, told)));
     let mut server = Server::builder().accept_http1(true);
     tokio::spawn(server.add_routes(routes).serve_with_incoming(ReceiverStream::new(refused_end)));
     refused
 }
 
-async fn refuse(request: Request) -> Response {
+async fn refuse(request: Request, told: &'static str) -> Response {
     let kind = request.headers().get(CONTENT_TYPE).and_then(|kind| kind.to_str().ok());
     if kind.is_some_and(|kind| kind.starts_with("application/grpc")) {
-        return Status::failed_precondition(TOLD).into_http();
+        return Status::failed_precondition(told).into_http();
     }
-    (StatusCode::BAD_REQUEST, [(CONNECTION, "close")], format!("{TOLD}\n")).into_response()
+    (StatusCode::BAD_REQUEST, [(CONNECTION, "close")], format!("{told}\n")).into_response()
 }
 
 /// Closes the connection of a client of Kafka.

@@ -43,15 +43,14 @@ pub(super) async fn serve(
     let port = if links.is_some() { Port::Nodes } else { Port::Clients };
     let routes = routes(&protocols, port, links);
     let Protocols { kafka, tls, metrics, log, .. } = protocols;
-    let tls = tls.filter(|_| port == Port::Clients);
     let (stream_window, connection_window, metrics) = match port {
         Port::Clients => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, metrics),
         // Monitoring counts the connections of clients alone.
         Port::Nodes => (peers::STREAM_WINDOW_BYTES, peers::CONNECTION_WINDOW_BYTES, Arc::default()),
     };
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEPALIVE_INTERVAL));
-    let unreadable = Arc::new(Unreadable::new(log.clone()));
-    let (connections, refused) = (Connections::new(metrics), refusal::of_http());
+    let unreadable = Arc::new(Unreadable::new(port, log.clone()));
+    let (connections, refused) = (Connections::new(metrics), refusal::of_http(port));
     let entry = Entry { port, connections, tls: tls.clone(), refused, kafka, unreadable };
     let mut server = Server::builder()
         .accept_http1(port == Port::Clients)
@@ -63,7 +62,7 @@ pub(super) async fn serve(
         .max_frame_size(HTTP2_FRAME_BYTES_MAX);
     let serving = server.add_routes(routes).serve_with_incoming_shutdown(entry.sort(incoming), stopping);
     let renewing = async {
-        if let Some(tls) = tls {
+        if port == Port::Clients {
             tls.keep_current(&log).await;
         }
         std::future::pending().await

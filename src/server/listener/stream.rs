@@ -1,5 +1,7 @@
 //! A client's bytes, whether they come by TLS or not.
 
+use crate::common::tls::Plain;
+use crate::server::tls::PlainClient;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{ready, Context, Poll};
@@ -8,7 +10,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 pub(super) enum Stream {
-    Plain(TcpStream),
+    /// With what names it in a status.
+    Plain(Plain, Option<PlainClient>),
     Tls(Box<TlsStream<TcpStream>>),
 }
 
@@ -16,7 +19,7 @@ impl Stream {
     /// The first byte that the client sends, which stays to be read. `None` if it closes the connection instead.
     pub fn poll_first_byte(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Option<u8>>> {
         match self {
-            Stream::Plain(tcp) => {
+            Stream::Plain(Plain { tcp, .. }, _) => {
                 let mut byte = [0; 1];
                 let mut buffer = ReadBuf::new(&mut byte);
                 let len = ready!(tcp.poll_peek(context, &mut buffer))?;
@@ -30,7 +33,7 @@ impl Stream {
 impl AsyncRead for Stream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Stream::Plain(tcp) => Pin::new(tcp).poll_read(context, buffer),
+            Stream::Plain(tcp, _) => Pin::new(tcp).poll_read(context, buffer),
             Stream::Tls(tls) => Pin::new(tls).poll_read(context, buffer),
         }
     }
@@ -39,7 +42,7 @@ impl AsyncRead for Stream {
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Stream::Plain(tcp) => Pin::new(tcp).poll_write(context, bytes),
+            Stream::Plain(tcp, _) => Pin::new(tcp).poll_write(context, bytes),
             Stream::Tls(tls) => Pin::new(tls).poll_write(context, bytes),
         }
     }
@@ -50,28 +53,28 @@ impl AsyncWrite for Stream {
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
-            Stream::Plain(tcp) => Pin::new(tcp).poll_write_vectored(context, parts),
+            Stream::Plain(tcp, _) => Pin::new(tcp).poll_write_vectored(context, parts),
             Stream::Tls(tls) => Pin::new(tls).poll_write_vectored(context, parts),
         }
     }
 
     fn is_write_vectored(&self) -> bool {
         match self {
-            Stream::Plain(tcp) => tcp.is_write_vectored(),
+            Stream::Plain(tcp, _) => tcp.is_write_vectored(),
             Stream::Tls(tls) => tls.is_write_vectored(),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Stream::Plain(tcp) => Pin::new(tcp).poll_flush(context),
+            Stream::Plain(tcp, _) => Pin::new(tcp).poll_flush(context),
             Stream::Tls(tls) => Pin::new(tls).poll_flush(context),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            Stream::Plain(tcp) => Pin::new(tcp).poll_shutdown(context),
+            Stream::Plain(tcp, _) => Pin::new(tcp).poll_shutdown(context),
             Stream::Tls(tls) => Pin::new(tls).poll_shutdown(context),
         }
     }

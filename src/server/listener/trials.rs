@@ -8,8 +8,8 @@
 use super::stream::Stream;
 use crate::common::limits::{HTTP1_CONNECTIONS_MAX, HTTP1_CONNECTION_MS_MAX, HTTP1_REQUEST_BYTES_MAX};
 use crate::common::metrics::Metrics;
-use crate::common::tls::Subject;
-use crate::server::arrival::{Arrival, Port, Proof};
+use crate::server::arrival::{Arrival, Port};
+use crate::server::tls::{Certificates, PlainClient};
 use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::future::{poll_fn, Future};
@@ -20,7 +20,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::oneshot;
-use tokio_rustls::TlsAcceptor;
 use tonic::transport::server::Connected;
 
 /// What a connection of HTTP/2 begins with (RFC 9113, 3.4).
@@ -141,20 +140,25 @@ impl Connection<Stream> {
     }
 
     /// Goes on by TLS. The trial goes on, too.
-    pub async fn secured(self, acceptor: &TlsAcceptor) -> io::Result<Connection<Stream>> {
+    pub async fn secured(self, certificates: &Certificates, port: Port) -> io::Result<Connection<Stream>> {
         let Connection { stream, mut stay } = self;
-        let Stream::Plain(tcp) = stream else { return Err(io::ErrorKind::InvalidData.into()) };
-        let mut handshake = pin!(acceptor.accept(tcp));
+        let Stream::Plain(plain, _) = stream else { return Err(io::ErrorKind::InvalidData.into()) };
+        let mut handshake = pin!(certificates.accept(port, plain.tcp));
         let tls = poll_fn(|context| {
             stay.poll_trial(context)?;
             handshake.as_mut().poll(context)
         });
-        let tls = tls.await?;
-        let subject = tls.get_ref().1.peer_certificates().and_then(<[_]>::first).map(Subject::of).unwrap_or_default();
-        let proof = subject.values("CN").last().map_or(Proof::Anonymous, |name| Proof::Client(name.to_owned()));
-        stay.arrival = Arrival::new(stay.arrival.host().to_owned(), Port::Clients, proof);
+        let (tls, proof) = tls.await?;
+        stay.arrival = Arrival::new(stay.arrival.host().to_owned(), port, proof);
         let stream = Stream::Tls(Box::new(tls));
         Ok(Connection { stream, stay })
+    }
+
+    /// A status names its host for as long as it lasts.
+    pub fn note_as(&mut self, client: Option<PlainClient>) {
+        if let Stream::Plain(_, noted) = &mut self.stream {
+            *noted = client;
+        }
     }
 
     /// It speaks a protocol that bounds its connections by itself.
@@ -230,6 +234,7 @@ impl<S> Connected for Connection<S> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::server::arrival::Proof;
     use tokio::io::{duplex, AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     /// Bytes on their way to either end.

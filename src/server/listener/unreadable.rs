@@ -1,6 +1,7 @@
 //! Tells the operator of clients whose requests can't be read: they only see their connection end. Each of them once a
 //! minute, since they try again.
 
+use crate::server::arrival::Port;
 use slog::{warn, Logger};
 use std::collections::BTreeMap;
 use std::io;
@@ -13,20 +14,28 @@ const TELL_EVERY: Duration = Duration::from_secs(60);
 const TOLD_MAX: usize = 64;
 
 pub(super) struct Unreadable {
+    port: Port,
     log: Logger,
-    /// By the client's host.
+    /// By the caller's host; at the nodes' port by the reason as well.
     told: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Unreadable {
-    pub fn new(log: Logger) -> Unreadable {
-        Unreadable { log, told: Mutex::default() }
+    pub fn new(port: Port, log: Logger) -> Unreadable {
+        Unreadable { port, log, told: Mutex::default() }
     }
 
     /// Names the client, if the error is about what it said.
     pub fn tell(&self, host: &str, error: &io::Error) {
-        if error.kind() == io::ErrorKind::InvalidData && self.is_due(host) {
-            warn!(self.log, "a client's connection is ended"; "client" => host, "reason" => %error);
+        match self.port {
+            _ if error.kind() != io::ErrorKind::InvalidData => {}
+            Port::Clients if self.is_due(host) => {
+                warn!(self.log, "a client's connection is ended"; "client" => host, "reason" => %error);
+            }
+            Port::Nodes if self.is_due(&format!("{host} {error}")) => {
+                warn!(self.log, "a connection to the nodes' port is ended"; "from" => host, "reason" => %error);
+            }
+            _ => {}
         }
     }
 

@@ -11,6 +11,7 @@ use crate::common::level::{Program, LEFT_BEHIND};
 use crate::common::limits::{REPLICAS_MAX, VERSION_BYTES_MAX};
 use crate::common::results::Rejection;
 use crate::common::telemetry::listed;
+use crate::common::tls::TlsMode;
 use crate::peers::is_address;
 use crate::reached;
 use crate::state::catalog::{
@@ -36,12 +37,12 @@ impl Service {
     /// # Errors
     /// If its number belongs to another directory, or to none any more; or the cluster can't take nodes in yet.
     pub(crate) async fn join(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
-        self.permit_administration(Operation::Alter)?;
+        self.permit_node()?;
         self.audited(format!("take in a node at {:.300}", asked.peer_address), self.take_in(asked)).await
     }
 
     async fn take_in(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
-        let JoinRequest { node, incarnation, former, client_address, peer_address, version } = asked;
+        let JoinRequest { node, incarnation, former, client_address, peer_address, version, tls_nodes } = asked;
         for address in [&client_address, &peer_address] {
             if !is_address(address) {
                 return Err(Cause::Invalid(format!("{address:?} is no address for a node")).into());
@@ -51,6 +52,7 @@ impl Service {
             return Err(Cause::Invalid("the version is too long".into()).into());
         }
         let catalog = self.newest_catalog().await?;
+        hold_tls(&catalog, tls_nodes)?;
         let level = catalog.level();
         if level < LEVEL_OF_PLANS {
             let what = format!("nodes can join from level {LEVEL_OF_PLANS} on, and the cluster is at level {level}: all its nodes have to be upgraded first");
@@ -180,7 +182,8 @@ impl Service {
         dry_run: bool,
         force: bool,
     ) -> Result<PlannedMoves, ServiceError> {
-        self.permit_administration(Operation::Alter)?;
+        // A node that has asked to begin anew learns in this way whether its place is still its own.
+        if dry_run { self.permit_node() } else { self.permit_administration(Operation::Alter) }?;
         let mark = to_catalog_mark(mark);
         let catalog = self.newest_catalog().await?;
         let known = catalog.node(node).ok_or_else(|| unknown_node(&catalog, node))?;
@@ -415,6 +418,17 @@ impl Service {
         let _ = self.router.catalog_at(revision.0).await; // it is agreed on, whether this node knows it or not
         Ok(())
     }
+}
+
+/// Refuses a node that others could not reach, or at which anybody could speak as a node while rights are on.
+fn hold_tls(catalog: &Catalog, tls_nodes: TlsMode) -> Result<(), Cause> {
+    let is_required = catalog.nodes().any(|node| catalog.tls_of(node.id) == TlsMode::Only);
+    let why = match tls_nodes {
+        TlsMode::Off | TlsMode::Also if catalog.access().is_on() => "rights are on",
+        TlsMode::Off if is_required => "nodes of this cluster take others by TLS alone",
+        _ => return Ok(()),
+    };
+    Err(Cause::Invalid(format!("{why}: a node needs tls_nodes = \"only\", and a node's certificate")))
 }
 
 fn move_of(partition: &CatalogPartition, to: Vec<NodeId>) -> PlannedMove {

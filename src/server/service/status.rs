@@ -11,6 +11,7 @@ use crate::group::replica::Role;
 use crate::planted;
 use crate::server::hop::Hop;
 use crate::server::router;
+use crate::server::tls::Tls;
 use crate::state::catalog::{Catalog, CatalogPartition};
 use futures::future::join_all;
 use std::collections::BTreeMap;
@@ -35,6 +36,12 @@ const NAMED_MAX: usize = 3;
 const PARTITIONS_PER_TURN: usize = 128;
 
 impl Service {
+    /// How this node speaks TLS.
+    #[must_use]
+    pub fn tls(&self) -> &Tls {
+        self.router.tls()
+    }
+
     /// What this node sees. `nodes_only` leaves the partitions out, and what follows from them: that is cheap however
     /// many there are.
     pub async fn status_here(&self, nodes_only: bool) -> ClusterStatus {

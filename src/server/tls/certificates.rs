@@ -1,15 +1,21 @@
 //! One set of certificates, and what is wrong with it.
 
-use super::{TlsError, TlsOptions};
+use super::callers::{verifier, Callers, Others};
+use super::{Advertised, TlsError, TlsMode, TlsOptions};
+use crate::common::clock::Clock;
 use crate::common::ids::TimestampMs;
-use crate::common::tls::{self, Connector, Identity, Unfit};
-use rustls::pki_types::UnixTime;
-use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
-use rustls::{CertificateError, Error, RootCertStore, ServerConfig};
+use crate::common::tls::{self, fingerprint, Connector, Identity, Unfit};
+use crate::common::wire;
+use crate::server::arrival::{Port, Proof};
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::NoServerSessionStorage;
+use rustls::{CertificateError, Error, ServerConfig};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio_rustls::server::TlsStream;
 use tokio_rustls::TlsAcceptor;
 
 /// What gRPC and browsers ask for. Kafka's clients ask for nothing.
@@ -28,13 +34,21 @@ pub struct Files {
 
 /// A set that fits together.
 pub struct Certificates {
-    pub acceptor: TlsAcceptor,
+    clients_port: Door,
+    nodes_port: Door,
+    pub authorities: wire::Authorities,
     /// For connections to other nodes.
     pub connector: Connector,
     /// When the node's own one ends.
     pub end: TimestampMs,
-    /// Why clients will refuse it, which time alone can bring about.
+    /// Why others will refuse it, which time alone can bring about.
     pub caution: Option<String>,
+}
+
+/// How one port takes connections.
+struct Door {
+    acceptor: TlsAcceptor,
+    callers: Arc<Callers>,
 }
 
 impl Files {
@@ -63,12 +77,11 @@ fn read(setting: &'static str, file: &Path) -> Result<Vec<u8>, TlsError> {
 }
 
 impl Certificates {
-    /// Holds the files against each other, against the clock, and against the `host` at which clients and other nodes
-    /// reach this node.
+    /// Holds the files against each other, against the clock, and against the names by which others reach this node.
     ///
     /// # Errors
     /// What does not fit, and would not tomorrow either.
-    pub fn new(options: &TlsOptions, files: &Files, host: &str, now: TimestampMs) -> Result<Certificates, TlsError> {
+    pub fn new(options: &TlsOptions, files: &Files, at: &Advertised) -> Result<Certificates, TlsError> {
         let blame = |setting: &'static str, file: &Path| {
             let file = file.to_owned();
             move |Unfit(problem): Unfit| TlsError { setting, file, problem }
@@ -79,28 +92,89 @@ impl Certificates {
             (Some(ca), Some(file)) => tls::certificates(ca).map_err(blame("tls_ca", file))?,
             _ => identity.chain().to_vec(),
         };
-        let connector = Connector::new(&trusted, Some(&identity)).map_err(of_certificate())?;
-        let now = UnixTime::since_unix_epoch(Duration::from_millis(now.0));
-        let caution = match connector.judge(&identity, host, now) {
-            Err(error) if passes(&error) => Some(tls::why(&error)),
-            Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) if options.ca.is_none() => {
-                let problem =
-                    "holds no authority beside the node's own certificate; name its file as tls_ca, by which \
-                               nodes know each other";
-                return Err(of_certificate()(Unfit(problem.to_owned())));
+        let (clients, of_clients) = match (&files.clients_ca, &options.clients_ca) {
+            (Some(ca), Some(file)) => {
+                let trusted = tls::certificates(ca).map_err(blame("tls_clients_ca", file))?;
+                let verifier = verifier(&trusted).map_err(blame("tls_clients_ca", file))?;
+                (Others::Clients { verifier, is_optional: options.is_clients_certificate_optional }, trusted)
             }
-            Err(error) => return Err(of_certificate()(Unfit(tls::why(&error)))),
-            Ok(()) => None,
+            _ => (Others::Anybody, Vec::new()),
         };
-        let end = tls::end_of(identity.certificate()).map_err(of_certificate())?;
-        let end = TimestampMs(end.saturating_mul(1_000));
-        let clients = match (&files.clients_ca, &options.clients_ca) {
-            (Some(ca), Some(file)) => Some(of_clients(ca, &identity, now).map_err(blame("tls_clients_ca", file))?),
-            _ => None,
-        };
-        let acceptor = acceptor(&identity, clients).map_err(of_certificate())?;
-        Ok(Certificates { acceptor, connector, end, caution })
+        let set = Certificates::of(&identity, &trusted, clients, &of_clients).map_err(of_certificate())?;
+        let caution = set.check_own(options, &identity, at).map_err(of_certificate())?;
+        Ok(Certificates { caution, ..set })
     }
+
+    fn of(
+        identity: &Identity,
+        trusted: &[CertificateDer<'static>],
+        clients: Others,
+        of_clients: &[CertificateDer<'static>],
+    ) -> Result<Certificates, Unfit> {
+        let nodes = verifier(trusted)?;
+        let has_issued = |authority: &&CertificateDer<'static>| {
+            let verifier = verifier(std::slice::from_ref(authority));
+            verifier.is_ok_and(|it| it.verify_client_cert(identity.certificate(), identity.issuers(), now()).is_ok())
+        };
+        Ok(Certificates {
+            clients_port: Door::new(identity, Callers::new(nodes.clone(), clients))?,
+            nodes_port: Door::new(identity, Callers::new(nodes, Others::Nobody))?,
+            authorities: wire::Authorities {
+                issuer: trusted.iter().find(has_issued).map(fingerprint).unwrap_or_default(),
+                of_nodes: trusted.iter().map(fingerprint).collect(),
+                of_clients: of_clients.iter().map(fingerprint).collect(),
+            },
+            connector: Connector::new(trusted, Some(identity))?,
+            end: TimestampMs(tls::end_of(identity.certificate())?.saturating_mul(1_000)),
+            caution: None,
+        })
+    }
+
+    /// Judges this node as others will. Returns what time alone has against it.
+    fn check_own(&self, options: &TlsOptions, identity: &Identity, at: &Advertised) -> Result<Option<String>, Unfit> {
+        let ports = [(options.clients, &at.client), (options.nodes, &at.peer)];
+        let addresses = ports.into_iter().filter(|(mode, _)| *mode != TlsMode::Off).map(|(_, address)| address);
+        for address in addresses {
+            let host = address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host);
+            match self.connector.judge(identity, host, now()) {
+                Err(error) if passes(&error) => return Ok(Some(tls::why(&error))),
+                Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) if options.ca.is_none() => {
+                    let problem = "holds no authority beside the node's own certificate; name its file as tls_ca, by \
+                                   which nodes know each other";
+                    return Err(Unfit(problem.to_owned()));
+                }
+                judged => judged?,
+            }
+        }
+        let (door, refuses) = match options.nodes {
+            TlsMode::Off if options.clients_ca.is_none() => return Ok(None),
+            TlsMode::Off => (&self.clients_port, "tls_clients_ca refuses this node itself when it asks another one"),
+            _ => (&self.nodes_port, "other nodes will refuse it; `balsa certificate node` makes one that they take"),
+        };
+        match door.callers.judge(identity.certificate(), identity.issuers(), now()) {
+            Ok(_) => Ok(None),
+            Err(error) => Err(Unfit(format!("{refuses}: {}", tls::why(&error)))),
+        }
+    }
+
+    /// Speaks TLS with a caller, and says what that proved of it.
+    ///
+    /// # Errors
+    /// If the port does not take it.
+    pub async fn accept(&self, port: Port, tcp: TcpStream) -> io::Result<(TlsStream<TcpStream>, Proof)> {
+        let door = if port == Port::Nodes { &self.nodes_port } else { &self.clients_port };
+        let stream = door.acceptor.accept(tcp).await?;
+        // A resumed session brings the certificate that it began with, which may have ended since.
+        let proof = match stream.get_ref().1.peer_certificates().and_then(<[_]>::split_first) {
+            Some((own, issuers)) => door.callers.judge(own, issuers, now()).map_err(io::Error::other)?,
+            None => Proof::Anonymous,
+        };
+        Ok((stream, proof))
+    }
+}
+
+fn now() -> UnixTime {
+    UnixTime::since_unix_epoch(Duration::from_millis(Clock::default().now().0))
 }
 
 /// Whether time brings it about, or takes it away.
@@ -110,37 +184,19 @@ fn passes(error: &Error) -> bool {
     matches!(error, Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. })
 }
 
-/// Judges clients by the authorities in a file. Other nodes come with their own certificates, as this one does to them.
-fn of_clients(file: &[u8], identity: &Identity, now: UnixTime) -> Result<Arc<dyn ClientCertVerifier>, Unfit> {
-    let mut roots = RootCertStore::empty();
-    for authority in tls::certificates(file)? {
-        roots.add(authority)?;
+impl Door {
+    fn new(identity: &Identity, callers: Callers) -> Result<Door, Unfit> {
+        let callers = Arc::new(callers);
+        let builder = ServerConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions()?;
+        let mut config = builder.with_client_cert_verifier(callers.clone()).with_cert_resolver(identity.resolver());
+        config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
+        // Whoever resumes a session does not prove again that it holds its key.
+        if callers.needs_certificates() {
+            config.session_storage = Arc::new(NoServerSessionStorage {});
+            config.send_tls13_tickets = 0;
+        } else {
+            config.ticketer = rustls::crypto::ring::Ticketer::new()?;
+        }
+        Ok(Door { acceptor: TlsAcceptor::from(Arc::new(config)), callers })
     }
-    let clients = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), tls::provider());
-    let clients = clients.build().map_err(|error| Unfit(error.to_string()))?;
-    match clients.verify_client_cert(identity.certificate(), identity.issuers(), now) {
-        Err(error) if !passes(&error) => Err(Unfit(format!(
-            "refuses this node itself, which shows other nodes its tls_certificate when it passes a request on: {}",
-            tls::why(&error)
-        ))),
-        _ => Ok(clients),
-    }
-}
-
-fn acceptor(identity: &Identity, clients: Option<Arc<dyn ClientCertVerifier>>) -> Result<TlsAcceptor, Unfit> {
-    let builder = ServerConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions()?;
-    let mut config = match &clients {
-        Some(clients) => builder.with_client_cert_verifier(clients.clone()),
-        None => builder.with_no_client_auth(),
-    }
-    .with_cert_resolver(identity.resolver());
-    config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-    // Whoever resumes a session shows no certificate: that of a client may have ended, or its authority gone.
-    if clients.is_some() {
-        config.session_storage = Arc::new(NoServerSessionStorage {});
-        config.send_tls13_tickets = 0;
-    } else {
-        config.ticketer = rustls::crypto::ring::Ticketer::new()?;
-    }
-    Ok(TlsAcceptor::from(Arc::new(config)))
 }

@@ -1,65 +1,51 @@
-//! A node's certificates: read from its files, held against each other, and read again while it runs.
+//! How a node speaks TLS at its two ports, and with which certificates.
 //!
-//! They are one set. What is read anew takes the old one's place as a whole, if it fits together; connections that are
-//! open go on as they are.
+//! The certificates are one set (`certificates`). What is read anew takes the old set's place as a whole, if it fits
+//! together (`renewal`); open connections go on. `callers` tells nodes from clients, `report` says how far a node is.
+//! When the nodes' port takes TLS alone is decided in `node::duties`.
 
+#[cfg(not(madsim))]
+mod callers;
 #[cfg(not(madsim))]
 mod certificates;
 #[cfg(not(madsim))]
 mod renewal;
+#[cfg(madsim)]
+#[path = "simulated.rs"]
+mod renewal;
+mod report;
 
+pub use crate::common::tls::TlsMode;
 #[cfg(not(madsim))]
 pub use certificates::Certificates;
-#[cfg(not(madsim))]
-pub use renewal::Tls;
+pub use report::{notes, PlainClient};
 
-#[cfg(madsim)]
+use crate::common::metrics::Metrics;
 use crate::common::tls::Connector;
+use crate::common::watch;
+use renewal::Renewal;
+use report::PlainClients;
+use slog::Logger;
 use std::path::PathBuf;
+use std::sync::Arc;
 
-/// Which clients a node takes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum TlsMode {
-    /// Those that speak TLS, and those that don't.
-    Also,
-    /// Those that speak TLS.
-    Only,
-}
-
-/// How a node speaks TLS. All files are PEM.
-#[derive(Clone, PartialEq, Eq, Debug)]
+/// What a node's configuration says of TLS. All files are PEM.
+///
+/// The simulation reads no files: `TlsOptions { nodes: TlsMode::Only, ..Default::default() }` makes a node count as one
+/// that takes TLS alone.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TlsOptions {
-    pub mode: TlsMode,
+    pub clients: TlsMode,
+    pub nodes: TlsMode,
     /// The node's certificate, and whatever leads from there to an authority.
     pub certificate: PathBuf,
     pub key: PathBuf,
     /// The authorities of the nodes' certificates, by which nodes know each other. `None`: those in `certificate`.
     pub ca: Option<PathBuf>,
-    /// The authorities of clients. If there are any, clients must have a certificate.
+    /// The authorities of clients.
     pub clients_ca: Option<PathBuf>,
-}
-
-/// The simulation has no TLS.
-#[cfg(madsim)]
-#[derive(Clone)]
-pub enum Tls {}
-
-#[cfg(madsim)]
-impl Tls {
-    /// # Errors
-    /// Always.
-    pub fn new(
-        options: TlsOptions,
-        _: &str,
-        _: std::sync::Arc<crate::common::metrics::Metrics>,
-        _: &slog::Logger,
-    ) -> Result<Tls, TlsError> {
-        Err(TlsError { setting: "tls_certificate", file: options.certificate, problem: "is of no use here".into() })
-    }
-
-    pub fn connector(&self) -> Connector {
-        match *self {}
-    }
+    /// Clients without a certificate are taken though there is a `clients_ca`.
+    pub is_clients_certificate_optional: bool,
 }
 
 /// A file does not do. The text names the setting.
@@ -69,4 +55,100 @@ pub struct TlsError {
     pub setting: &'static str,
     pub file: PathBuf,
     pub problem: String,
+}
+
+/// Where others reach a node, as `host:port`. Its certificate must name the host of each port that speaks TLS.
+#[derive(Clone, Debug)]
+pub struct Advertised {
+    pub client: String,
+    pub peer: String,
+}
+
+/// A node's TLS as it is now. Clones share it. The default is off at both ports.
+#[derive(Clone)]
+pub struct Tls {
+    clients: TlsMode,
+    nodes: TlsMode,
+    /// Whether nodes must speak TLS with this one.
+    is_enforced: Arc<watch::Sender<bool>>,
+    plain_clients: Arc<PlainClients>,
+    /// `None` if TLS is off, and in the simulation.
+    renewal: Option<Arc<Renewal>>,
+}
+
+impl Default for Tls {
+    fn default() -> Tls {
+        let (clients, nodes, plain_clients, renewal) = Default::default();
+        Tls { clients, nodes, is_enforced: Arc::new(watch::Sender::new(false)), plain_clients, renewal }
+    }
+}
+
+impl Tls {
+    /// Reads the certificates for the first time.
+    ///
+    /// # Errors
+    /// If a file does not do.
+    pub fn new(options: TlsOptions, at: Advertised, metrics: Arc<Metrics>, log: &Logger) -> Result<Tls, TlsError> {
+        let (clients, nodes) = (options.clients, options.nodes);
+        Ok(Tls { clients, nodes, renewal: Renewal::open(options, at, metrics, log)?.map(Arc::new), ..Tls::default() })
+    }
+
+    /// Which clients it takes.
+    #[must_use]
+    pub fn clients(&self) -> TlsMode {
+        self.clients
+    }
+
+    /// Which nodes it is to take, by its configuration.
+    #[must_use]
+    pub fn nodes_configured(&self) -> TlsMode {
+        self.nodes
+    }
+
+    /// Which nodes it takes now.
+    #[must_use]
+    pub fn nodes(&self) -> TlsMode {
+        match *self.is_enforced.borrow() {
+            true => TlsMode::Only,
+            false => self.nodes.min(TlsMode::Also),
+        }
+    }
+
+    /// Requires TLS between this node and others, or ceases to. Connections without it end at once, in both directions.
+    pub fn enforce(&self, is_enforced: bool) {
+        self.is_enforced.send_if_modified(|before| std::mem::replace(before, is_enforced) != is_enforced);
+    }
+
+    /// Turns true when connections with other nodes must end unless they speak TLS.
+    #[must_use]
+    pub fn enforcement(&self) -> watch::Receiver<bool> {
+        self.is_enforced.subscribe()
+    }
+
+    /// For connections to the nodes' port of others, with the certificates that are current when one is made.
+    #[must_use]
+    pub fn to_nodes_port(&self) -> Option<Connector> {
+        self.renewal.as_ref().filter(|_| self.nodes != TlsMode::Off)?.to_nodes_port(self.enforcement()).into()
+    }
+
+    /// The same for their clients' port, where a node asks to be taken in.
+    #[must_use]
+    pub fn to_clients_port(&self) -> Option<Connector> {
+        self.renewal.as_ref().map(|renewal| renewal.to_clients_port())
+    }
+
+    /// The certificates for one connection.
+    #[cfg(not(madsim))]
+    #[must_use]
+    pub fn current(&self) -> Option<Arc<Certificates>> {
+        self.renewal.as_ref().map(|renewal| renewal.current())
+    }
+
+    /// Reads the certificates again and again, for as long as it is polled.
+    #[cfg(not(madsim))]
+    pub async fn keep_current(&self, log: &Logger) {
+        if let Some(renewal) = &self.renewal {
+            renewal.keep_current(log).await;
+        }
+    }
 }

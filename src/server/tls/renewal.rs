@@ -1,11 +1,12 @@
 //! Certificates are read again every few seconds: whoever renews them restarts nothing.
 
 use super::certificates::{Certificates, Files};
-use super::{TlsError, TlsMode, TlsOptions};
+use super::{Advertised, TlsError, TlsMode, TlsOptions};
 use crate::common::clock::Clock;
 use crate::common::ids::TimestampMs;
 use crate::common::metrics::Metrics;
 use crate::common::tls::Connector;
+use crate::common::{watch, wire};
 use slog::{info, warn, Logger};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -15,66 +16,60 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 /// From so many days on, the log warns once a day of a certificate that ends.
 const WARN_DAYS: u64 = 14;
 
-/// A node's certificates as they are now. Clones share them.
-#[derive(Clone)]
-pub struct Tls {
-    shared: Arc<Shared>,
-}
-
-struct Shared {
+/// A node's certificates as they are now.
+pub(super) struct Renewal {
     options: TlsOptions,
-    /// Where clients and other nodes reach this one.
-    host: String,
+    at: Advertised,
     current: Mutex<(Files, Arc<Certificates>)>,
     connector: Connector,
     metrics: Arc<Metrics>,
 }
 
-impl Tls {
-    /// Reads them for the first time. `address` is where clients reach this node.
-    ///
-    /// # Errors
-    /// If a file does not do.
-    pub fn new(options: TlsOptions, address: &str, metrics: Arc<Metrics>, log: &Logger) -> Result<Tls, TlsError> {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).to_owned();
-        let files = Files::read(&options)?;
-        let certificates = Certificates::new(&options, &files, &host, Clock::default().now())?;
-        if let Some(caution) = &certificates.caution {
-            warn!(log, "clients will refuse this node's certificate"; "reason" => caution);
+impl Renewal {
+    /// Reads them for the first time; `None` if neither port speaks TLS.
+    pub fn open(
+        options: TlsOptions,
+        at: Advertised,
+        metrics: Arc<Metrics>,
+        log: &Logger,
+    ) -> Result<Option<Renewal>, TlsError> {
+        if options.clients.max(options.nodes) == TlsMode::Off {
+            return Ok(None);
         }
-        let connector = match options.mode {
-            TlsMode::Also => certificates.connector.clone().optional(),
-            TlsMode::Only => certificates.connector.clone(),
-        };
+        let files = Files::read(&options)?;
+        let certificates = Certificates::new(&options, &files, &at)?;
+        if let Some(caution) = &certificates.caution {
+            warn!(log, "whoever speaks TLS with this node will refuse its certificate"; "reason" => caution);
+        }
+        let connector = certificates.connector.clone();
         metrics.certificate_end_ms.set(certificates.end.0);
         let current = Mutex::new((files, Arc::new(certificates)));
-        Ok(Tls { shared: Arc::new(Shared { options, host, current, connector, metrics }) })
+        Ok(Some(Renewal { options, at, current, connector, metrics }))
     }
 
-    #[must_use]
-    pub fn mode(&self) -> TlsMode {
-        self.shared.options.mode
+    pub fn to_nodes_port(&self, is_enforced: watch::Receiver<bool>) -> Connector {
+        self.connector.clone().for_nodes().optional_unless(is_enforced)
     }
 
-    /// For connections to other nodes, with whatever certificates are current when one is made.
-    #[must_use]
-    pub fn connector(&self) -> Connector {
-        self.shared.connector.clone()
+    pub fn to_clients_port(&self) -> Connector {
+        self.connector.clone().optional_unless(watch::channel(self.options.clients == TlsMode::Only).1)
     }
 
-    /// For one connection.
-    #[must_use]
     pub fn current(&self) -> Arc<Certificates> {
-        self.shared.current.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
+        self.current.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
+    }
+
+    pub fn authorities(&self) -> wire::Authorities {
+        self.current().authorities.clone()
     }
 
     /// Reads them again and again, for as long as it is polled.
-    pub async fn keep_current(&self, log: &Logger) {
+    pub async fn keep_current(self: &Arc<Self>, log: &Logger) {
         let (mut refused, mut warned_on) = (None::<(TlsError, u32)>, 0);
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
-            let shared = self.shared.clone();
-            let Ok(looked) = tokio::task::spawn_blocking(move || shared.look()).await else { return };
+            let renewal = self.clone();
+            let Ok(looked) = tokio::task::spawn_blocking(move || renewal.look()).await else { return };
             match looked {
                 Ok(None) => refused = None,
                 Ok(Some(end)) => {
@@ -103,14 +98,14 @@ fn days_until(end: TimestampMs) -> u64 {
     end.0.saturating_sub(Clock::default().now().0) / DAY_MS
 }
 
-impl Shared {
+impl Renewal {
     /// Puts what is new in the place of the old. Tells when it ends.
     fn look(&self) -> Result<Option<TimestampMs>, TlsError> {
         let files = Files::read(&self.options)?;
         if self.current.lock().unwrap_or_else(PoisonError::into_inner).0 == files {
             return Ok(None);
         }
-        let new = Certificates::new(&self.options, &files, &self.host, Clock::default().now())?;
+        let new = Certificates::new(&self.options, &files, &self.at)?;
         if let Some(problem) = new.caution {
             return Err(TlsError { setting: "tls_certificate", file: self.options.certificate.clone(), problem });
         }

@@ -12,6 +12,10 @@ impl Catalog {
         let command = AccessCommand::decode(command).map_err(|_| Rejection::Malformed)?;
         self.cluster().ok_or(Rejection::NotFound)?;
         if let Some(next) = self.access.after(command, self.revision.next())? {
+            // The service has looked before it proposed; a node may have joined or taken it back since.
+            if next.is_on() && !self.access.is_on() && !self.nodes_without_tls().is_empty() {
+                return Err(Rejection::Conflict { wanted: 0, actual: u64::MAX });
+            }
             self.access = Arc::new(next);
             self.record(Change::CatalogGroupSet);
         }
@@ -21,11 +25,5 @@ impl Catalog {
     pub(super) fn decode_access(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         self.access = Arc::new(Access::decode(reader)?);
         Ok(())
-    }
-
-    /// The nodes whose port for nodes takes connections without TLS.
-    #[must_use]
-    pub fn nodes_without_tls(&self) -> Vec<crate::common::ids::NodeId> {
-        self.nodes().map(|node| node.id).collect()
     }
 }

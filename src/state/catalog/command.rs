@@ -25,6 +25,7 @@
 //! give up node    84 | node id u32 | incarnation [16], zeros: any | forced u8
 //! set defaults    85 | node id u32 | defaults, see `defaults`
 //! internal, count 86 | as internal topic
+//! register tls    92 | node id u32 | incarnation [16] | mode u8
 //!
 //! settings        flags u8 | retention ms u64 | retention bytes u64
 //! node            node id u32 | incarnation [16] | client address | peer address | version
@@ -46,6 +47,7 @@ use crate::common::level::Level;
 use crate::common::limits::{
     ADDRESS_BYTES_MAX, CATALOG_VOTERS_MAX, NODES_MAX, TOPIC_NAME_BYTES_MAX, VERSION_BYTES_MAX,
 };
+use crate::common::tls::TlsMode;
 use crate::group::machine::Command;
 use crate::state::access;
 use crate::state::codec::{put_text, text_len, DecodeError, Reader};
@@ -74,6 +76,7 @@ const KIND_BEGIN_ANEW: u8 = 83;
 const KIND_GIVE_UP_NODE: u8 = 84;
 const KIND_SET_DEFAULTS: u8 = defaults::KIND;
 const KIND_INTERNAL_COUNTED: u8 = super::again::KIND;
+const KIND_REGISTER_TLS: u8 = super::tls::KIND;
 
 /// Longest topic name that a command of the first level may hold.
 pub(super) const TOPIC_NAME_BYTES_FIRST: usize = 200;
@@ -227,6 +230,9 @@ pub enum CatalogCommand {
         node: NodeId,
         said: TopicDefaults,
     },
+    /// A node says which nodes it takes. `Conflict` if it is known with another incarnation, or takes some without TLS
+    /// while rights are on.
+    RegisterTls { node: NodeId, incarnation: Incarnation, mode: TlsMode },
 }
 
 impl Bootstrap {
@@ -255,7 +261,7 @@ impl Command for CatalogCommand {
             &access::KIND => Some(access::LEVEL_OF_ACCESS),
             KIND_BOOTSTRAP..=KIND_REPORT_MEMBERS => Some(Level::FIRST),
             KIND_JOIN..=KIND_GIVE_PRODUCERS => Some(Level(2)),
-            KIND_PLACE_AS_OF..=KIND_INTERNAL_COUNTED => Some(Level(3)),
+            KIND_PLACE_AS_OF..=KIND_INTERNAL_COUNTED | &KIND_REGISTER_TLS => Some(Level(3)),
             _ => None,
         }
     }
@@ -393,6 +399,12 @@ impl CatalogCommand {
                 into.put_u32_le(node.0);
                 said.encode(&mut into);
             }
+            CatalogCommand::RegisterTls { node, incarnation, mode } => {
+                into.put_u8(KIND_REGISTER_TLS);
+                into.put_u32_le(node.0);
+                into.put_slice(&incarnation.0);
+                into.put_u8(*mode as u8);
+            }
         }
         into.freeze()
     }
@@ -492,6 +504,11 @@ impl CatalogCommand {
             KIND_SET_DEFAULTS => CatalogCommand::SetDefaults {
                 node: NodeId(reader.u32("node id")?),
                 said: TopicDefaults::decode(&mut reader)?,
+            },
+            KIND_REGISTER_TLS => CatalogCommand::RegisterTls {
+                node: NodeId(reader.u32("node id")?),
+                incarnation: Incarnation(reader.array("incarnation")?),
+                mode: super::tls::decode_mode(&mut reader)?,
             },
             kind => return Err(DecodeError::Forbidden { field: "kind of a catalog's command", value: kind.into() }),
         };

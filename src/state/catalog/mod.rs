@@ -19,6 +19,7 @@
 //! - `access`: users and rights.
 //! - `again`: how often the keys were made again.
 //! - `coming`: nodes that were taken in and have yet to come up.
+//! - `tls`: which nodes speak TLS with each other.
 //! - [`TopicKind`]: what its partitions hold.
 //! - [`snapshot`]: the state as bytes.
 //! - `rehearsal`: a next level, for the simulator alone.
@@ -42,6 +43,7 @@ mod room;
 mod settings;
 pub mod snapshot;
 pub mod state;
+mod tls;
 pub mod view;
 
 #[cfg(test)]
@@ -58,6 +60,7 @@ pub use names::{validate_topic_name, TopicNameError};
 pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_PLANS, LEVEL_OF_REVISIONS};
 pub use settings::{SettingsChange, TopicSettings};
 pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};
+pub use tls::LEVEL_OF_TLS;
 pub use view::{
     Catalog, CatalogEvent, CatalogGroup, CatalogPartition, Change, Cluster, Compacted, GroupStanding, Leader, Members,
     Node, NodeMark, Topic,

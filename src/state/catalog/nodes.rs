@@ -11,6 +11,7 @@ use super::view::{Catalog, CatalogGroup, CatalogPartition, Change, Members, Node
 use crate::common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use crate::common::limits::{CATALOG_VOTERS_MAX, NODES_MAX, REPLICAS_MAX};
 use crate::common::results::Rejection;
+use crate::common::tls::TlsMode;
 use crate::{planted, reached};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -173,6 +174,7 @@ impl Catalog {
         Arc::make_mut(&mut self.loads).remove(&id);
         self.forget_defaults_of(id);
         self.set_coming(id, false);
+        self.set_tls(id, TlsMode::Off);
         self.record(Change::NodeSet { node: id });
         Ok(0)
     }

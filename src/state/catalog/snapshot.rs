@@ -96,6 +96,7 @@ const LEN_MAX: usize = 1
     + (1 + 4 + KEPT_SETTINGS_BYTES_MAX)
     + (1 + 2)
     + (1 + 4 + NODES_MAX * 4)
+    + (1 + 4 + NODES_MAX * 5)
     + (4 + 4 + NODES_MAX * 5)
     + (8 + 4 + TOPICS_MAX * (16 + TopicSettings::LEN))
     + (4 + (PARTITIONS_MAX + 1) * REVISIONS_LEN)
@@ -121,6 +122,7 @@ impl Catalog {
         self.encode_kept(into);
         self.encode_again(into);
         self.encode_coming(into);
+        self.encode_tls(into);
         let version = self.snapshot_version();
         into.put_u8(version);
         into.put_u64_le(self.revision.0);
@@ -353,6 +355,7 @@ impl Catalog {
         catalog.decode_kept(&mut reader)?;
         catalog.decode_again(&mut reader)?;
         catalog.decode_coming(&mut reader)?;
+        catalog.decode_tls(&mut reader)?;
         let version = reader.u8("version")?;
         ensure((VERSION..=VERSION_WITH_REVISIONS).contains(&version), || {
             format!("version {version} is not known here; versions up to {VERSION_WITH_REVISIONS} are")
@@ -386,6 +389,7 @@ impl Catalog {
         catalog.check_defaults()?;
         catalog.check_kept()?;
         catalog.check_coming()?;
+        catalog.check_tls()?;
         catalog.reckon();
         Ok(catalog)
     }

@@ -18,6 +18,7 @@ use crate::common::limits::{
     BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, NODES_MAX, PARTITIONS_MAX, REPLICAS_MAX, TOPICS_MAX, TOPIC_PARTITIONS_MAX,
 };
 use crate::common::results::{CommandResult, Rejection};
+use crate::common::tls::TlsMode;
 use crate::group::machine::{Applied, EntryStamp, StateMachine};
 use crate::state::access;
 use crate::{planted, reached};
@@ -152,6 +153,7 @@ impl StateMachine for CatalogMachine {
             Some(&super::defaults::KIND) => super::defaults::LEVEL_OF_DEFAULTS,
             Some(&super::again::KIND) => super::again::LEVEL_OF_COUNTED,
             Some(&super::coming::KIND) => super::coming::LEVEL_OF_COMING,
+            Some(&super::tls::KIND) => super::tls::LEVEL_OF_TLS,
             Some(&snapshot::VERSION_WITH_PLANS) => Level(2),
             Some(&snapshot::VERSION_WITH_REVISIONS) => Level(3),
             _ => Level::FIRST,
@@ -239,6 +241,7 @@ impl Catalog {
                 Ok(0)
             }
             CatalogCommand::SetDefaults { node, said } => self.set_defaults(node, said),
+            CatalogCommand::RegisterTls { node, incarnation, mode } => self.register_tls(node, incarnation, mode),
             CatalogCommand::GiveProducers { count } => {
                 Bound::Producers.hold(count as usize, PRODUCERS_GIVEN_MAX as usize)?;
                 let first = self.producers_given;
@@ -315,6 +318,9 @@ impl Catalog {
     pub(super) fn set_node(&mut self, node: NodeRegistration) {
         let id = node.id;
         let mark = self.node(id).map(|known| known.mark).unwrap_or_default();
+        if self.node(id).is_some_and(|known| known.incarnation != node.incarnation) {
+            self.set_tls(id, TlsMode::Off);
+        }
         self.nodes.insert(id, Arc::new(Node { mark, ..node.into() }));
         Arc::make_mut(&mut self.loads).entry(id).or_default();
         self.record(Change::NodeSet { node: id });

@@ -19,6 +19,7 @@ use crate::common::ids::{
 };
 use crate::common::level::{Level, Program};
 use crate::common::shared_map::SharedMap;
+use crate::common::tls::TlsMode;
 use crate::planted;
 use crate::state::access::Access;
 use raft::eraftpb::ConfState;
@@ -235,7 +236,7 @@ pub enum Change {
         partition: u32,
         leader: Leader,
     },
-    /// A node registered, changed its addresses, was marked, told what its file says, or left.
+    /// A node registered, changed its addresses, was marked, told what its file says or of its TLS, or left.
     NodeSet {
         node: NodeId,
     },
@@ -285,6 +286,8 @@ pub struct Catalog {
     pub(super) keys_made_again: u16,
     /// See `coming`. Invariant: each is among `nodes`.
     pub(super) coming: Arc<BTreeSet<NodeId>>,
+    /// See `tls`. Invariant: each is among `nodes`, and none is `Off`.
+    pub(super) tls: Arc<BTreeMap<NodeId, TlsMode>>,
     /// See `rehearsal`.
     #[cfg(planted)]
     pub(super) rehearsed: std::collections::BTreeSet<NodeId>,

@@ -71,6 +71,14 @@ impl Service {
         self.enforce(Access::is_on, || Permission::cluster(operation))
     }
 
+    /// The same for what a node asks before it has a place. Its key counts: that opens the nodes' port anyway.
+    pub(in crate::server::service) fn permit_node(&self) -> Result<(), ServiceError> {
+        match self.caller.identity {
+            Identity::KeyHolder => Ok(()),
+            _ => self.permit_administration(Operation::Alter),
+        }
+    }
+
     /// As in Kafka, the right to create on the cluster counts for every topic.
     ///
     /// # Errors

@@ -1,61 +1,15 @@
 //! TLS on the clients' port, with the programs that people use: `openssl`, `curl`, `kcat`, `etcdctl`.
-//!
-//! Certificates come from `balsa certificate`, where nothing else is said.
 
-mod support;
-
+use crate::support::secure::Certificates;
+use crate::support::{self, balsa_with, expect, http, printed, said, wait_for, wait_until, Cluster};
 use balsa::client::{Client, ClientOptions, NewTopic, Tls};
 use balsa::common::tls::{self, Connector, Identity};
 use std::fs;
 use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::process::{Command, Output, Stdio};
-use support::{balsa_with, expect, http, printed, said, wait_for, wait_until, Cluster, Scratch};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-
-/// A folder with an authority, and certificates of it.
-struct Certificates(Scratch);
-
-impl Certificates {
-    fn new(name: &str) -> Certificates {
-        let certificates = Certificates(Scratch::new(&format!("{name}-certificates")));
-        certificates.make(&["authority"]);
-        certificates.make(&["node", "127.0.0.1", "localhost"]);
-        certificates
-    }
-
-    fn make(&self, arguments: &[&str]) {
-        let dir = self.0 .0.display().to_string();
-        let made = balsa_with("", &[&["certificate", "--dir", &dir], arguments].concat(), b"");
-        expect(&made, 0, &[]);
-    }
-
-    fn file(&self, name: &str) -> PathBuf {
-        self.0 .0.join(name)
-    }
-
-    fn read(&self, name: &str) -> Vec<u8> {
-        fs::read(self.file(name)).expect("it was made")
-    }
-
-    /// Lines for a node's configuration.
-    fn settings(&self, mode: &str) -> String {
-        let [ca, certificate, key] = ["ca.pem", "127.0.0.1.pem", "127.0.0.1.key"].map(|name| self.file(name));
-        format!("tls = {mode:?}\ntls_certificate = {certificate:?}\ntls_key = {key:?}\ntls_ca = {ca:?}")
-    }
-
-    /// A client that trusts the authority, and shows the certificate of this name.
-    fn client(&self, name: Option<&str>) -> Connector {
-        let identity = name.map(|name| {
-            let [certificate, key] = ["pem", "key"].map(|extension| self.read(&format!("{name}.{extension}")));
-            Identity::new(&certificate, &key).expect("they belong together")
-        });
-        let trusted = tls::certificates(&self.read("ca.pem")).expect("the authority");
-        Connector::new(&trusted, identity.as_ref()).expect("a client")
-    }
-}
 
 /// Runs a program that the machine may not have.
 fn tool(name: &str, arguments: &[&str], input: &str) -> Option<Output> {
@@ -73,7 +27,7 @@ fn tool(name: &str, arguments: &[&str], input: &str) -> Option<Output> {
 }
 
 /// What a node answers to a request of HTTP/1.1.
-async fn ask(client: &Connector, address: SocketAddr, path: &str) -> std::io::Result<String> {
+pub async fn ask(client: &Connector, address: SocketAddr, path: &str) -> std::io::Result<String> {
     let stream = TcpStream::connect(address).await.expect("the node listens");
     let mut stream = client.connect("127.0.0.1", stream, None).await?;
     stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n\r\n").as_bytes()).await?;
@@ -177,7 +131,8 @@ async fn with_only_nobody_comes_without_tls_and_is_told_so_and_nodes_pass_reques
     let certificates = Certificates::new("tls-only");
     certificates.make(&["client", "billing"]);
     let [ca, certificate, key] = ["ca.pem", "billing.pem", "billing.key"].map(|name| certificates.file(name));
-    let settings = format!("one_address = true\n{}\ntls_clients_ca = {ca:?}", certificates.settings("only"));
+    let settings =
+        format!("one_address = true\ntls_nodes = 'only'\n{}\ntls_clients_ca = {ca:?}", certificates.settings("only"));
     let mut cluster = Cluster::laid_out_with("tls-only", 3, &settings);
     cluster.nodes.iter_mut().for_each(support::Node::start);
     let tls =
@@ -251,7 +206,6 @@ async fn files_that_do_not_do_are_refused_at_the_start_in_words() {
     let settings = certificates.settings("also");
     let file = |certificates: &Certificates, name: &str| certificates.file(name).display().to_string();
     let own = |extension| file(&certificates, &format!("127.0.0.1.{extension}"));
-    let clients_ca = format!("{settings}\ntls_clients_ca = {:?}", foreign.file("ca.pem"));
     for (settings, told) in [
         (settings.replace(&own("key"), &file(&certificates, "ca.key")), "the key belongs to another certificate"),
         (settings.replace(&own("pem"), &own("key")), "holds no certificate, only private key"),
@@ -263,7 +217,6 @@ async fn files_that_do_not_do_are_refused_at_the_start_in_words() {
         (settings.replace("127.0.0.1.", "db1."), "its certificate is for db1, not for 127.0.0.1"),
         (settings.replace("127.0.0.1.", "billing."), "not made for server authentication"),
         (settings.lines().take(3).collect::<Vec<_>>().join("\n"), "name its file as tls_ca"),
-        (clients_ca, "refuses this node itself"),
     ] {
         let mut cluster = Cluster::laid_out_with("tls-start", 1, &settings);
         let (code, said) = cluster.nodes[0].refuses_to_start();

@@ -1,0 +1,124 @@
+//! A folder with an authority, and the certificates that it issued. Each is `NAME.pem` beside `NAME.key`.
+
+use crate::cli::exit::Failure;
+use crate::common::clock::Clock;
+use crate::common::ids::TimestampMs;
+use crate::common::tls::{self, Holder, Issued, Span, Unfit};
+use std::fs;
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The names of an authority's files. `ca.pem` holds all that are trusted, `ca.key` belongs to the one that issues.
+pub(super) const AUTHORITY: &str = "ca";
+/// While the authority changes: the key of the one that is to issue.
+pub(super) const NEXT_AUTHORITY: &str = "ca-next";
+/// For how many days what it issues counts, and it itself.
+const DAYS: u64 = 365;
+const AUTHORITY_DAYS: u64 = 3_650;
+/// Clocks differ by so much.
+const CLOCKS: Duration = Duration::from_secs(60 * 60);
+
+pub(in crate::cli) struct Folder {
+    dir: PathBuf,
+    /// From when on new certificates count.
+    pub(super) from: TimestampMs,
+    /// For how long; `None`: as is usual for their kind.
+    pub(super) valid: Option<Duration>,
+}
+
+/// The files of a certificate and its key.
+type Pair = [PathBuf; 2];
+
+impl Folder {
+    pub fn new(dir: &Path) -> Folder {
+        let from = TimestampMs(Clock::default().now().0.saturating_sub(CLOCKS.as_millis() as u64));
+        Folder { dir: dir.to_owned(), from, valid: None }
+    }
+
+    pub fn has_authority(&self) -> bool {
+        self.file(AUTHORITY, "key").exists()
+    }
+
+    pub fn make_authority(&self, name: Option<String>) -> Result<Pair, Failure> {
+        if self.has_authority() {
+            return Err(Failure::precondition(format!(
+                "{} holds an authority already; what it issued counts only with it: choose another --dir for a new one, or \
+                 change it with `balsa certificate rotate`",
+                self.dir.display()
+            )));
+        }
+        self.write(AUTHORITY, &self.new_authority(name)?)
+    }
+
+    pub(super) fn new_authority(&self, name: Option<String>) -> Result<Issued, Failure> {
+        let called = name.unwrap_or_else(|| format!("Balsa {:08x}", rand::random::<u32>()));
+        tls::authority(&called, self.span(AUTHORITY_DAYS)).map_err(unissued)
+    }
+
+    /// The first of the names is that of the files.
+    pub fn make_node(&self, names: &[String]) -> Result<Pair, Failure> {
+        self.issue(&names[0].replace(':', "-"), &Holder::Node(names))
+    }
+
+    pub(super) fn make_client(&self, name: &str) -> Result<Pair, Failure> {
+        self.issue(name, &Holder::Client(name))
+    }
+
+    fn issue(&self, name: &str, holder: &Holder<'_>) -> Result<Pair, Failure> {
+        let is_taken = [AUTHORITY, NEXT_AUTHORITY].iter().any(|taken| taken.eq_ignore_ascii_case(name));
+        if is_taken || name.is_empty() || name.starts_with('.') || name.contains(['/', '\\']) {
+            return Err(Failure::usage(format!("{name:?} can't name files")));
+        }
+        let (trusted, key) = (self.read(AUTHORITY, "pem")?, self.read(AUTHORITY, "key")?);
+        self.write(name, &tls::certificate((&trusted, &key), holder, self.span(DAYS)).map_err(unissued)?)
+    }
+
+    fn span(&self, days: u64) -> Span {
+        let (from, valid) = (self.from.0 / 1_000, self.valid.unwrap_or(Duration::from_secs(days * 24 * 60 * 60)));
+        Span { from, until: from + valid.as_secs() }
+    }
+
+    pub(super) fn file(&self, name: &str, extension: &str) -> PathBuf {
+        self.dir.join(format!("{name}.{extension}"))
+    }
+
+    /// Reads a file of an authority.
+    pub(super) fn read(&self, name: &str, extension: &str) -> Result<Vec<u8>, Failure> {
+        let file = self.file(name, extension);
+        fs::read(&file).map_err(|error| {
+            Failure::not_found(format!("cannot read the authority, {}: {error}", file.display()))
+                .advised("make one with `balsa certificate authority`, or name its folder with --dir")
+        })
+    }
+
+    fn write(&self, name: &str, issued: &Issued) -> Result<Pair, Failure> {
+        let (certificate, key) = (self.file(name, "pem"), self.file(name, "key"));
+        place(&key, &issued.key, true)?;
+        place(&certificate, &issued.certificate, false)?;
+        Ok([certificate, key])
+    }
+}
+
+fn unissued(Unfit(why): Unfit) -> Failure {
+    Failure::failed(format!("no certificate comes about: {why}"))
+}
+
+/// Writes a file. One that is there already is replaced as a whole: a node may be reading it.
+pub(in crate::cli) fn place(file: &Path, text: &str, is_secret: bool) -> Result<(), Failure> {
+    replace(file, text, is_secret).map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))
+}
+
+fn replace(file: &Path, text: &str, is_secret: bool) -> io::Result<()> {
+    fs::create_dir_all(file.parent().unwrap_or(Path::new("")))?;
+    let new = file.with_extension("new");
+    let _ = fs::remove_file(&new); // one that was left would keep its mode
+    let mut options = fs::OpenOptions::new();
+    options.write(true).create_new(true);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, if is_secret { 0o600 } else { 0o644 });
+    let mut written = options.open(&new)?;
+    written.write_all(text.as_bytes())?;
+    written.sync_all()?;
+    fs::rename(new, file)
+}

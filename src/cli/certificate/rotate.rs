@@ -1,0 +1,158 @@
+//! `balsa certificate rotate`: changes the authority in three steps, without a moment in which a node refuses another.
+//!
+//! The folder's files say which step is due. The nodes say in their status whether the last one has reached them.
+//!
+//! ```text
+//! step      ca.pem      ca.key   ca-next.key   needs of every node
+//! trust     old, new    old      new           it trusts the old one alone
+//! switch    old, new    new                    it trusts the new one
+//! retire    new         new                    its certificate is of the new one
+//! ```
+
+use super::folder::{place, Folder, AUTHORITY, NEXT_AUTHORITY};
+use crate::cli::exit::Failure;
+use crate::cli::output::{Format, Out};
+use crate::cli::Common;
+use crate::common::tls::{self, fingerprint, Identity, Unfit};
+use crate::common::wire::Authorities;
+use clap::{Args, ValueEnum};
+use rustls::pki_types::CertificateDer;
+use serde_json::json;
+
+/// Change the authority in three steps; each is refused while a node has not done the last
+#[derive(Debug, Args)]
+#[command(after_help = "\
+The cluster is asked as by `balsa status`. Nodes read their files every five seconds.
+
+Examples:
+  balsa certificate rotate trust       then give ca.pem to all nodes and clients
+  balsa certificate rotate switch      then make all certificates anew, and put them in place
+  balsa certificate rotate retire      then give ca.pem to all nodes and clients")]
+pub(super) struct RotateArgs {
+    /// Which step to take
+    #[arg(value_enum)]
+    step: Step,
+    /// Take it without asking the nodes; one that has not done the last step is cut off
+    #[arg(long)]
+    force: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+enum Step {
+    /// Make a new authority, and add it to ca.pem
+    Trust,
+    /// Have the new authority issue from now on
+    Switch,
+    /// Take the old authority out of ca.pem
+    Retire,
+}
+
+impl Step {
+    fn name(self) -> &'static str {
+        match self {
+            Step::Trust => "trust",
+            Step::Switch => "switch",
+            Step::Retire => "retire",
+        }
+    }
+}
+
+/// What the folder holds.
+struct Held {
+    trusted: Vec<CertificateDer<'static>>,
+    issuer: CertificateDer<'static>,
+    next: Option<CertificateDer<'static>>,
+}
+
+pub(super) async fn run(common: &Common, folder: &Folder, args: RotateArgs) -> Result<(), Failure> {
+    let held = Held::read(folder)?;
+    if args.step != held.due() {
+        return Err(Failure::precondition(format!(
+            "the step that is due is `balsa certificate rotate {}`",
+            held.due().name()
+        )));
+    }
+    if !args.force {
+        ask_nodes(common, &held).await?;
+    }
+    let to_do = held.take_step(folder)?;
+    let mut out = Out::new();
+    match common.output {
+        Format::Json => out.json(&json!({ "step": args.step.name(), "authorities": folder.file(AUTHORITY, "pem") }))?,
+        Format::Table => out.line(&to_do)?,
+    }
+    Ok(out.flush()?)
+}
+
+async fn ask_nodes(common: &Common, held: &Held) -> Result<(), Failure> {
+    let lacks = |(node, told): (_, Option<Authorities>)| {
+        let lack = told.map_or(Some("does not answer, or has no certificates"), |told| held.lack_of(&told))?;
+        Some(format!("node {node} {lack}"))
+    };
+    let lacking: Vec<String> = common.client()?.authorities().await?.into_iter().filter_map(lacks).collect();
+    if lacking.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::precondition(format!("the last step has not reached all nodes: {}", lacking.join("; ")))
+        .advised("put the files in place there, and ask again in five seconds"))
+}
+
+impl Held {
+    fn read(folder: &Folder) -> Result<Held, Failure> {
+        let unfit = |Unfit(why)| Failure::failed(format!("{}: {why}", folder.file(AUTHORITY, "pem").display()));
+        let pem = folder.read(AUTHORITY, "pem")?;
+        let of_key = |key: Vec<u8>| Identity::new(&pem, &key).map(|identity| identity.certificate().clone());
+        Ok(Held {
+            trusted: tls::certificates(&pem).map_err(unfit)?,
+            issuer: of_key(folder.read(AUTHORITY, "key")?).map_err(unfit)?,
+            // A key without its certificate was left by a first step that was cut short.
+            next: folder.read(NEXT_AUTHORITY, "key").ok().and_then(|key| of_key(key).ok()),
+        })
+    }
+
+    fn due(&self) -> Step {
+        match self.next {
+            Some(_) => Step::Switch,
+            None if self.trusted.len() > 1 => Step::Retire,
+            None => Step::Trust,
+        }
+    }
+
+    /// What a node has yet to do before the step that is due.
+    fn lack_of(&self, node: &Authorities) -> Option<&'static str> {
+        let (issuer, next) = (fingerprint(&self.issuer), self.next.as_ref().map(fingerprint).unwrap_or_default());
+        let refuses_clients = node.of_clients.contains(&issuer) && !node.of_clients.contains(&next);
+        match self.due() {
+            Step::Trust if node.of_nodes != [issuer.clone()] => Some("trusts others than the authority in ca.pem"),
+            Step::Switch if !node.of_nodes.contains(&next) => Some("does not trust the new authority"),
+            Step::Switch if refuses_clients => Some("lacks the new authority in its tls_clients_ca"),
+            Step::Retire if node.issuer != issuer => Some("has no certificate of the new authority"),
+            _ => None,
+        }
+    }
+
+    /// Returns what the operator is to do next.
+    fn take_step(&self, folder: &Folder) -> Result<String, Failure> {
+        let (file, next_key) = (folder.file(AUTHORITY, "pem"), folder.file(NEXT_AUTHORITY, "key"));
+        let (issuer, shown) = (tls::written("CERTIFICATE", &self.issuer), file.display());
+        Ok(match self.due() {
+            Step::Trust => {
+                let new = folder.new_authority(None)?;
+                place(&next_key, &new.key, true)?;
+                place(&file, &(issuer + &new.certificate), false)?;
+                format!("{shown} holds a new authority too: give it to all nodes and clients, then `balsa certificate rotate switch`")
+            }
+            Step::Switch => {
+                std::fs::rename(&next_key, folder.file(AUTHORITY, "key"))
+                    .map_err(|error| Failure::failed(format!("cannot rename {}: {error}", next_key.display())))?;
+                "the new authority issues from now on: make the certificates of all nodes and clients anew, put them in \
+                 place, then `balsa certificate rotate retire`"
+                    .to_owned()
+            }
+            Step::Retire => {
+                place(&file, &issuer, false)?;
+                format!("{shown} holds the new authority alone: give it to all nodes and clients")
+            }
+        })
+    }
+}

@@ -1,0 +1,97 @@
+//! What makes a local cluster secure: an authority, a certificate, an administrator, and rights that are on.
+//!
+//! ```text
+//! DIR/ca.pem, ca.key                  the authority, as `balsa certificate --dir DIR` keeps it
+//! DIR/127.0.0.1.pem, 127.0.0.1.key    the certificate of all nodes
+//! DIR/credentials.toml                servers, authority, and the administrator with its password
+//! ```
+//!
+//! The credentials lie under another name until rights are on. So a start that was cut short is finished by the next one,
+//! and rights that somebody switched off stay off.
+
+use super::ClusterDir;
+use crate::cli::certificate::{self, Folder};
+use crate::cli::credentials::Credentials;
+use crate::cli::exit::Failure;
+use crate::cli::tls::TlsArgs;
+use crate::client::{Client, ClientOptions};
+use crate::common::access::{AccessChange, ROOT};
+use crate::server::tls::{TlsMode, TlsOptions};
+use rand::distributions::{Alphanumeric, DistString};
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+pub(in crate::cli) const ADMINISTRATOR: &str = "admin";
+const CREDENTIALS: &str = "credentials.toml";
+const CREDENTIALS_TO_COME: &str = "credentials.pending";
+/// The names of all nodes; the first one names the files.
+const NAMES: [&str; 2] = ["127.0.0.1", "localhost"];
+const PASSWORD_CHARACTERS: usize = 24;
+/// How long new nodes may take to come to their level and register their TLS.
+const REGISTERED_WITHIN: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(50);
+
+/// Makes the files of a cluster that is yet to be laid out, and returns its nodes' settings.
+pub(super) fn make_files(dir: &Path, servers: &[String]) -> Result<TlsOptions, Failure> {
+    let folder = Folder::new(dir);
+    if !folder.has_authority() {
+        folder.make_authority(None)?;
+    }
+    folder.make_node(&NAMES.map(String::from))?;
+    let password = Alphanumeric.sample_string(&mut rand::thread_rng(), PASSWORD_CHARACTERS);
+    let text =
+        format!("servers = {servers:?}\ntls_ca = \"ca.pem\"\nuser = \"{ADMINISTRATOR}\"\npassword = \"{password}\"\n");
+    certificate::place(&dir.join(CREDENTIALS_TO_COME), &text, true)?;
+    let above = |name: &str| Path::new("..").join(name);
+    Ok(TlsOptions {
+        clients: TlsMode::Only,
+        nodes: TlsMode::Only,
+        certificate: above(&format!("{}.pem", NAMES[0])),
+        key: above(&format!("{}.key", NAMES[0])),
+        ca: Some(above("ca.pem")),
+        clients_ca: Some(above("ca.pem")),
+        is_clients_certificate_optional: true,
+    })
+}
+
+impl ClusterDir {
+    /// The administrator's file, if `balsa up --secure` made one here.
+    pub(in crate::cli) fn credentials(&self) -> Option<PathBuf> {
+        Some(self.dir.join(CREDENTIALS)).filter(|file| file.exists())
+    }
+
+    /// Makes the administrator and switches rights on, unless that was done. The nodes serve.
+    pub(in crate::cli) async fn finish_securing(&self) -> Result<(), Failure> {
+        let pending = self.dir.join(CREDENTIALS_TO_COME);
+        if !pending.exists() {
+            return Ok(());
+        }
+        let file = Credentials::read(&pending)?;
+        let password = file.password.clone().unwrap_or_default();
+        let tls = TlsArgs::of_file(&file)?.with_password(ADMINISTRATOR, &password);
+        let tls = tls.map_err(|error| Failure::failed(error.to_string()))?;
+        let client = Client::connect_by_tls(self.servers(), ClientOptions::default(), &tls)?;
+        let began = Instant::now();
+        // Nobody tells when all nodes have registered but by taking the change.
+        while let Err(failure) = switch_rights_on(&client, &password).await {
+            if began.elapsed() > REGISTERED_WITHIN {
+                return Err(failure);
+            }
+            tokio::time::sleep(POLL).await;
+        }
+        fs::rename(&pending, self.dir.join(CREDENTIALS))
+            .map_err(|error| Failure::failed(format!("cannot rename {}: {error}", pending.display())))
+    }
+}
+
+async fn switch_rights_on(client: &Client, password: &str) -> Result<(), Failure> {
+    if client.describe_access().await?.users.iter().all(|user| user.name != ADMINISTRATOR) {
+        let (user, role) = (ADMINISTRATOR.into(), ROOT.into());
+        let mut changes = vec![AccessChange::AddUser(ADMINISTRATOR.into()), AccessChange::Assign { user, role }];
+        changes.extend(AccessChange::set_password(ADMINISTRATOR, password.as_bytes(), rand::random()));
+        client.change_access(&changes).await?;
+    }
+    client.change_access(&[AccessChange::SwitchKeys(true), AccessChange::SwitchRest(true)]).await?;
+    Ok(())
+}

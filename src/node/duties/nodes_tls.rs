@@ -1,0 +1,113 @@
+//! Decides when this node takes other nodes by TLS alone, and registers in the catalog which nodes it takes.
+//!
+//! The catalog never says more than holds. A node syncs that it takes TLS alone, enforces it, and registers then; so it
+//! enforces it from the start after a crash, before it has any catalog. It ceases to only after the catalog has agreed,
+//! which that refuses while rights are on.
+
+use crate::common::ids::{GroupId, Incarnation, NodeId};
+use crate::common::results::CommandResult;
+use crate::common::telemetry::{chain, listed};
+use crate::node::identity::{DataDir, IdentityError};
+use crate::server::router::Router;
+use crate::server::tls::{Tls, TlsMode};
+use crate::state::catalog::{Catalog, CatalogCommand, LEVEL_OF_TLS};
+use slog::{info, warn, Logger};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+
+/// How long to wait before something that failed is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// Enforces TLS before the node listens, if it did when it stopped. A new directory does so as well if it is to: it
+/// can't know whether rights are on.
+pub(in crate::node) async fn enforce_from_start(tls: &Tls, dir: &mut DataDir) -> Result<(), IdentityError> {
+    if dir.genesis().is_none() {
+        dir.record_tls_only(tls.nodes_configured() == TlsMode::Only).await?;
+    }
+    tls.enforce(dir.is_tls_only());
+    Ok(())
+}
+
+pub(super) struct NodesTls {
+    pub router: Router,
+    pub dir: Arc<Mutex<DataDir>>,
+    pub incarnation: Incarnation,
+    pub log: Logger,
+}
+
+impl NodesTls {
+    /// Runs until the node stops.
+    pub async fn run(self) {
+        let (mut view, mut logged) = (self.router.catalog_view(), None);
+        loop {
+            let catalog = self.router.catalog();
+            if catalog.node(self.router.node()).is_some_and(|me| me.incarnation == self.incarnation) {
+                let (wanted, reason) = self.wanted(&catalog);
+                if let Some(reason) = reason.as_ref().filter(|_| reason != logged) {
+                    info!(self.log, "tls_nodes does not take effect yet"; "reason" => reason);
+                }
+                logged = reason;
+                if !self.come_to(wanted, &catalog).await {
+                    tokio::time::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+            }
+            if view.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Which nodes this one is to take now, and why that is not what its configuration says.
+    fn wanted(&self, catalog: &Catalog) -> (TlsMode, Option<String>) {
+        let tls = self.router.tls();
+        match tls.nodes_configured() {
+            TlsMode::Also if catalog.access().is_on() => {
+                (TlsMode::Only, Some("rights are on, so other nodes are taken by TLS alone".to_owned()))
+            }
+            TlsMode::Only if tls.nodes() != TlsMode::Only && !catalog.access().is_on() => {
+                let others = catalog.nodes().map(|node| node.id).filter(|node| *node != self.router.node());
+                let awaited: Vec<NodeId> = others.filter(|node| catalog.tls_of(*node) == TlsMode::Off).collect();
+                let reason = match catalog.level() {
+                    level if level < LEVEL_OF_TLS => {
+                        format!("it needs level {LEVEL_OF_TLS}, the cluster is at {level}")
+                    }
+                    _ if awaited.is_empty() => return (TlsMode::Only, None),
+                    _ => format!("these nodes have not registered that they speak TLS: {}", listed(awaited)),
+                };
+                (TlsMode::Also, Some(reason))
+            }
+            configured => (configured, None),
+        }
+    }
+
+    /// Returns false if it is to be tried again.
+    async fn come_to(&self, wanted: TlsMode, catalog: &Catalog) -> bool {
+        let tls = self.router.tls();
+        if wanted == TlsMode::Only && tls.nodes() != wanted && !self.enforce(true).await {
+            return false;
+        }
+        // The catalog here may be old, so only its group's answer lets this node cease.
+        let ceases = wanted < tls.nodes();
+        if catalog.level() < LEVEL_OF_TLS || (catalog.tls_of(self.router.node()) == wanted && !ceases) {
+            return true;
+        }
+        let command =
+            CatalogCommand::RegisterTls { node: self.router.node(), incarnation: self.incarnation, mode: wanted };
+        let Ok(committed) = self.router.propose(GroupId::CATALOG, command.encode()).await else { return false };
+        let CommandResult::Done { value: revision, .. } = committed.result else { return false };
+        self.router.catalog_at(revision).await.is_ok() && (!ceases || self.enforce(false).await)
+    }
+
+    async fn enforce(&self, is_enforced: bool) -> bool {
+        if let Err(error) = self.dir.lock().await.record_tls_only(is_enforced).await {
+            warn!(self.log, "which nodes this one takes can't be written yet"; "reason" => chain(&error));
+            return false;
+        }
+        self.router.tls().enforce(is_enforced);
+        let how = if is_enforced { "by TLS alone" } else { "without TLS as well" };
+        info!(self.log, "other nodes are taken {} from now on", how);
+        true
+    }
+}

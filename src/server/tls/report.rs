@@ -1,0 +1,92 @@
+//! What a node says of its TLS in a status: which clients still come without, and which authorities it trusts.
+
+use super::{Tls, TlsMode};
+use crate::common::ids::NodeId;
+use crate::common::telemetry::listed;
+use crate::common::wire;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// A host is named for so long after its last connection: jobs and probes connect now and then.
+const NAMED_FOR: Duration = Duration::from_secs(60 * 60);
+/// Hosts that a node keeps. Further ones are named once these have moved to TLS.
+const HOSTS_MAX: usize = 256;
+/// Hosts in one note.
+const NOTED_MAX: usize = 20;
+
+/// Open connections without TLS and when the last one ended, by host.
+#[derive(Default)]
+pub(super) struct PlainClients(Mutex<BTreeMap<String, (usize, Instant)>>);
+
+/// Stands for one such connection until it is dropped.
+pub struct PlainClient {
+    host: String,
+    all: Arc<PlainClients>,
+}
+
+impl PlainClients {
+    fn hosts(&self) -> MutexGuard<'_, BTreeMap<String, (usize, Instant)>> {
+        let (mut hosts, now) = (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        hosts.retain(|_, (open, ended)| *open > 0 || now < *ended + NAMED_FOR);
+        hosts
+    }
+}
+
+impl Drop for PlainClient {
+    fn drop(&mut self) {
+        if let Some((open, ended)) = self.all.hosts().get_mut(&self.host) {
+            (*open, *ended) = (*open - 1, Instant::now());
+        }
+    }
+}
+
+impl Tls {
+    /// Notes a client that comes without TLS though it could come with it.
+    #[must_use]
+    pub fn note_plain_client(&self, host: &str) -> Option<PlainClient> {
+        let mut hosts = (self.clients == TlsMode::Also).then(|| self.plain_clients.hosts())?;
+        if hosts.len() >= HOSTS_MAX && !hosts.contains_key(host) {
+            return None;
+        }
+        hosts.entry(host.to_owned()).or_insert((0, Instant::now())).0 += 1;
+        Some(PlainClient { host: host.to_owned(), all: self.plain_clients.clone() })
+    }
+
+    /// What `node`, which is this one, says of itself.
+    #[must_use]
+    pub fn report(&self, node: NodeId) -> wire::NodeTls {
+        wire::NodeTls {
+            node: node.0,
+            clients: self.clients as u32,
+            nodes: self.nodes() as u32,
+            plain_clients: self.plain_clients.hosts().keys().cloned().collect(),
+            authorities: self.renewal.as_ref().map(|renewal| renewal.authorities()),
+        }
+    }
+}
+
+/// Who still comes without TLS, in words. A cluster that has no TLS at all is told nothing.
+#[must_use]
+pub fn notes(reports: &[wire::NodeTls]) -> Vec<String> {
+    let (off, only) = (TlsMode::Off as u32, TlsMode::Only as u32);
+    if reports.iter().all(|node| node.clients == off && node.nodes == off) {
+        return Vec::new();
+    }
+    let nodes = |text: &str, is_meant: &dyn Fn(&wire::NodeTls) -> bool| {
+        let meant: BTreeSet<u32> = reports.iter().filter(|node| is_meant(node)).map(|node| node.node).collect();
+        (!meant.is_empty()).then(|| format!("{text}: {}", listed(meant)))
+    };
+    let hosts: BTreeSet<&String> = reports.iter().flat_map(|node| &node.plain_clients).collect();
+    let more = if hosts.len() > NOTED_MAX { " and more" } else { "" };
+    let plain =
+        format!("clients came without TLS within the last hour from: {}{more}", listed(hosts.iter().take(NOTED_MAX)));
+    let notes = [
+        (!hosts.is_empty()).then_some(plain),
+        nodes("these nodes have no TLS for clients", &|node| node.clients == off),
+        nodes("these nodes speak no TLS with other nodes", &|node| node.nodes == off),
+        nodes("these nodes still take other nodes without TLS", &|node| node.nodes != off && node.nodes != only),
+    ];
+    notes.into_iter().flatten().collect()
+}

@@ -1,0 +1,28 @@
+//! The simulation has no certificates.
+
+use super::{Advertised, TlsError, TlsOptions};
+use crate::common::metrics::Metrics;
+use crate::common::tls::Connector;
+use crate::common::{watch, wire};
+use slog::Logger;
+use std::sync::Arc;
+
+pub(super) enum Renewal {}
+
+impl Renewal {
+    pub fn open(_: TlsOptions, _: Advertised, _: Arc<Metrics>, _: &Logger) -> Result<Option<Renewal>, TlsError> {
+        Ok(None)
+    }
+
+    pub fn to_nodes_port(&self, _: watch::Receiver<bool>) -> Connector {
+        match *self {}
+    }
+
+    pub fn to_clients_port(&self) -> Connector {
+        match *self {}
+    }
+
+    pub fn authorities(&self) -> wire::Authorities {
+        match *self {}
+    }
+}

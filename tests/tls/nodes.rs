@@ -1,0 +1,145 @@
+//! TLS between nodes: when `only` takes effect, and whom the nodes' port refuses.
+
+use crate::support::secure::{Certificates, Secure};
+use crate::support::{expect, printed, wait_for, Cluster, Node, TIMEOUT};
+use balsa::common::ids::NodeId;
+use balsa::common::tls::Connector;
+use balsa::peers::{introduce, Introduction};
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+const ENFORCED: &str = "other nodes are taken by TLS alone from now on";
+
+/// Whether the nodes' port answers as it does to a node; else why not.
+async fn ask_as_node(node: &Node, tls: Option<&Connector>) -> Result<(), String> {
+    let me = Introduction { node: NodeId(9), cluster_id: None, founders: Default::default() };
+    let said = introduce(&node.peer.to_string(), tls, NodeId(node.id), &me, TIMEOUT).await;
+    said.map(drop).map_err(|error| balsa::common::telemetry::chain(&error))
+}
+
+fn restart(node: &mut Node, settings: &str) {
+    assert!(node.stop().success(), "it stops in order");
+    node.set_tls(settings).start();
+}
+
+#[tokio::test]
+async fn only_waits_for_the_last_node_and_then_ends_plain_connections_also_after_a_crash() {
+    let mut secure = Secure::around("tls-awaited", Cluster::start("tls-awaited", 3).await);
+    let only = secure.certificates.settings_of_both("also", "only");
+    for node in [0, 1] {
+        restart(&mut secure.cluster.nodes[node], &only);
+        secure.cluster.wait_until_up().await;
+    }
+    secure.cluster.nodes[0].wait_to_log("have not registered that they speak TLS: 3");
+    let status = printed(&secure.cluster.balsa(&["status"]));
+    for note in [
+        "clients came without TLS within the last hour from: 127.0.0.1",
+        "these nodes have no TLS for clients: 3",
+        "these nodes speak no TLS with other nodes: 3",
+        "these nodes still take other nodes without TLS: 1, 2",
+    ] {
+        assert!(status.contains(note), "{note:?} is not said: {status}");
+    }
+    secure.add_administrator();
+    expect(&secure.balsa(&["rights", "on"]), 2, &["these lack it: 1, 2, 3"]);
+    ask_as_node(&secure.cluster.nodes[0], None).await.expect("it takes nodes without TLS so far");
+    let mut earlier = TcpStream::connect(secure.cluster.nodes[0].peer).expect("it listens");
+    earlier.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").expect("it reads");
+    earlier.read_exact(&mut [0; 9]).expect("its settings");
+
+    restart(&mut secure.cluster.nodes[2], &only);
+    secure.cluster.nodes.iter().for_each(|node| node.wait_to_log(ENFORCED));
+    // Sooner than a silent connection of HTTP/2 would be given up.
+    earlier.set_read_timeout(Some(std::time::Duration::from_secs(10))).expect("a socket");
+    let ended = earlier.read_to_end(&mut Vec::new());
+    assert!(!ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock), "it is still open");
+    secure.wait_until_up();
+    secure.switch_rights_on();
+
+    // Alone, and with a journal that tells it nothing.
+    secure.cluster.nodes.iter_mut().for_each(Node::kill);
+    let node = &mut secure.cluster.nodes[0];
+    fs::remove_file(crate::support::journal_files(&node.dir).pop().expect("a file").0).expect("removed");
+    node.start();
+    node.wait_to_log("what this node has stored can't be used");
+    let refused = ask_as_node(node, None).await.expect_err("it has not forgotten");
+    assert!(refused.contains("takes nodes by TLS alone"), "{refused}");
+    node.wait_to_log("it comes without TLS, and this node takes other nodes by TLS alone");
+    secure.cluster.nobody_panicked();
+}
+
+#[tokio::test]
+async fn no_certificate_but_a_nodes_opens_the_nodes_port_and_the_log_says_why() {
+    let (secure, foreign) = (Secure::start("tls-refused", 1, ""), Certificates::new("tls-refused-foreign"));
+    let (node, ours) = (&secure.cluster.nodes[0], &secure.certificates);
+    ours.make(&["client", "admin"]);
+    ours.make(&["node", "retired", "--from", "2024-01-01", "--valid", "30d"]);
+    ask_as_node(node, Some(&ours.client(Some("127.0.0.1")))).await.expect("a node is answered");
+    for (caller, logged) in [
+        (ours.client(None), "it brought no certificate"),
+        (ours.client(Some("admin")), "its certificate is not a node's"),
+        (ours.client(Some("retired")), "its certificate ended on 2024-01-31"),
+        (ours.client_with(Some(foreign.identity("127.0.0.1"))), "no authority that is trusted here issued"),
+    ] {
+        ask_as_node(node, Some(&caller)).await.expect_err(logged);
+        node.wait_to_log(logged);
+    }
+}
+
+#[test]
+fn a_node_refuses_another_with_a_wrong_name_or_an_ended_or_foreign_certificate_and_says_why() {
+    let (ours, foreign) = (Certificates::new("tls-dialed"), Certificates::new("tls-dialed-foreign"));
+    ours.make(&["node", "localhost"]);
+    ours.make(&["node", "retired", "127.0.0.1", "--from", "2024-01-01", "--valid", "30d"]);
+    let settings = ours.settings_of_both("off", "only");
+    let mut cluster = Cluster::laid_out_with("tls-dialed", 4, &settings);
+    // Node 2 goes by the name in its certificate, and the others call it by its number.
+    let named = &mut cluster.nodes[1];
+    let (text, peer) = (fs::read_to_string(&named.config).expect("written"), named.peer.to_string());
+    let (before, after) = text.rsplit_once(&peer).expect("its entry among the nodes");
+    fs::write(&named.config, format!("{before}localhost:{}{after}", named.peer.port())).expect("written");
+    named.set_tls(&settings.replace("127.0.0.1.", "localhost."));
+    cluster.nodes[2].set_tls(&settings.replace("127.0.0.1.", "retired."));
+    cluster.nodes[3].set_tls(&foreign.settings_of_both("off", "only"));
+    cluster.nodes.iter_mut().for_each(Node::start);
+    for reason in [
+        "its certificate is for localhost, not for 127.0.0.1",
+        "its certificate ended on 2024-01-31",
+        "no authority that is trusted here issued its certificate",
+    ] {
+        cluster.nodes[0].wait_to_log(reason);
+    }
+    assert!(!cluster.nodes[0].logged().contains("cluster founded"));
+
+    cluster.nodes[1].kill();
+    fs::write(&cluster.nodes[1].config, text).expect("written");
+    let (_, said) = cluster.nodes[1].set_tls(&settings.replace("127.0.0.1.", "localhost.")).refuses_to_start();
+    assert!(said.contains("its certificate is for localhost, not for 127.0.0.1"), "{said}");
+}
+
+#[tokio::test]
+async fn no_node_gives_tls_up_while_rights_are_on_and_all_can_afterwards() {
+    let mut secure = Secure::start("tls-given-up", 3, "");
+    let [also, off] = ["also", "off"].map(|mode| secure.certificates.settings_of_both("only", mode));
+    let node = &mut secure.cluster.nodes[0];
+    node.stop();
+    let (code, said) = node.set_tls(&off).refuses_to_start();
+    assert!(code == 1 && said.contains("`balsa rights off`"), "{said}");
+    node.set_tls(&also).start();
+    node.wait_to_log("rights are on, so other nodes are taken by TLS alone");
+    ask_as_node(node, None).await.expect_err("its configuration does not count");
+    secure.wait_until_up();
+
+    expect(&secure.balsa(&["rights", "off"]), 0, &[]);
+    for node in [1, 2] {
+        restart(&mut secure.cluster.nodes[node], &also);
+    }
+    secure.cluster.nodes.iter().for_each(|node| node.wait_to_log("other nodes are taken without TLS as well"));
+    expect(&secure.balsa(&["rights", "on"]), 2, &["these lack it"]);
+    restart(&mut secure.cluster.nodes[0], &off);
+    secure.wait_until_up();
+    let is_said = || printed(&secure.balsa(&["status"])).contains("speak no TLS with other nodes: 1");
+    wait_for("the status to say so", || is_said().then_some(()));
+    secure.cluster.nobody_panicked();
+}
