@@ -181,6 +181,8 @@ pub async fn run(
 ) -> Result<(), NodeError> {
     tokio::pin!(shutdown);
     let Some(mut node) = start(config, world, log, shutdown.as_mut()).await? else { return Ok(()) };
+    // The server at the nodes' port holds the service, which holds the links: they would outlive a node that failed.
+    let _links = node.peers.cut_on_drop();
     node.serve(shutdown).await?;
     node.stop().await
 }

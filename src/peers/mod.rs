@@ -325,6 +325,22 @@ impl Peers {
         self.life.stage.send_replace(Stage::Closed);
         self.life.peer_server.close().await;
     }
+
+    /// Ends all links and the server when the returned value is dropped, whoever holds a handle then.
+    #[must_use]
+    pub fn cut_on_drop(&self) -> CutOnDrop {
+        CutOnDrop(self.life.clone())
+    }
+}
+
+/// See [`Peers::cut_on_drop`].
+pub struct CutOnDrop(Arc<Life>);
+
+impl Drop for CutOnDrop {
+    fn drop(&mut self) {
+        self.0.stage.send_replace(Stage::Closed);
+        self.0.peer_server.stop();
+    }
 }
 
 impl Shared {

@@ -108,9 +108,14 @@ impl PeerServer {
         assert!(opened.is_ok(), "links are let in once");
     }
 
-    /// Stops listening and waits a moment for the connections to end.
-    pub(super) async fn close(&self) {
+    /// Stops listening.
+    pub(super) fn stop(&self) {
         self.stop.send_replace(true);
+    }
+
+    /// The same, and waits a moment for the connections to end.
+    pub(super) async fn close(&self) {
+        self.stop();
         let server = self.server.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).take();
         if let Some(server) = server {
             let aborting = server.abort_handle();

@@ -110,7 +110,7 @@ async fn the_log_names_who_asked_for_what_is_not_served() {
     };
     for (node, request, told) in [
         (0, of_librdkafka(METADATA, 99), "Metadata in version 99 is not served, 0 to 12 are; asked by \"rdkafka\""),
-        (1, of_librdkafka(17, 1), "SaslHandshake in version 1 is not served; asked by \"rdkafka\""),
+        (1, of_librdkafka(26, 1), "EndTxn in version 1 is not served; asked by \"rdkafka\""),
         (2, of_librdkafka(METADATA, 4), "Metadata in version 4 can't be read"),
     ] {
         for _ in 0..2 {

@@ -26,14 +26,17 @@ pub struct RightsArgs {
 #[derive(Debug, Subcommand)]
 enum RightsCommand {
     /// Refuse from now on what no right permits. You must come as a user who may alter the cluster
+    #[command(after_help = "Example:\n  balsa rights on --dry-run")]
     On {
         /// Change nothing, and list what the present rights would have refused since yesterday
         #[arg(long)]
         dry_run: bool,
     },
     /// Let everybody do everything again; users and rights are kept
+    #[command(after_help = "Example:\n  balsa rights off")]
     Off,
     /// End with 0 if the newest rights hold on every node, else with 8
+    #[command(after_help = "Example:\n  balsa rights check")]
     Check,
 }
 

@@ -28,15 +28,20 @@ pub struct RoleArgs {
 #[derive(Debug, Subcommand)]
 enum RoleCommand {
     /// Add a role
+    #[command(after_help = "Example:\n  balsa role add readers")]
     Add(Named),
     /// Remove a role with its rights
     #[command(alias = "delete")]
+    #[command(after_help = "Example:\n  balsa role remove readers")]
     Remove(Named),
     /// Give a role to a user
+    #[command(after_help = "Example:\n  balsa role assign readers billing")]
     Assign(Membership),
     /// Take a role from a user
+    #[command(after_help = "Example:\n  balsa role unassign readers billing")]
     Unassign(Membership),
     /// List roles and their users
+    #[command(after_help = "Example:\n  balsa role list -o json")]
     List,
 }
 

@@ -28,6 +28,7 @@ pub struct UserArgs {
 #[derive(Debug, Subcommand)]
 enum UserCommand {
     /// Add a user; it may do nothing until it is granted something
+    #[command(after_help = "Example:\n  balsa user add billing --password-file -")]
     Add {
         /// The user's name
         #[arg(value_parser = check_name)]
@@ -40,6 +41,7 @@ enum UserCommand {
         role: Vec<Arc<str>>,
     },
     /// Set a user's password; its tokens and logins end
+    #[command(after_help = "Example:\n  balsa user password billing --password-file new.txt")]
     Password {
         /// The user's name
         #[arg(value_parser = check_name)]
@@ -50,14 +52,17 @@ enum UserCommand {
     },
     /// Remove a user with its rights
     #[command(alias = "delete")]
+    #[command(after_help = "Example:\n  balsa user remove billing")]
     Remove {
         /// The user's name
         #[arg(value_parser = check_name)]
         name: Arc<str>,
     },
     /// List users and their roles
+    #[command(after_help = "Example:\n  balsa user list -o json")]
     List,
     /// Print a token that stands for your name and password
+    #[command(after_help = "Example:\n  balsa user token --for 1h")]
     Token {
         /// How long it counts
         #[arg(long = "for", value_name = "TIME", default_value = "24h", value_parser = moment::duration)]
