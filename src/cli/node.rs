@@ -3,6 +3,7 @@
 use super::exit::Failure;
 use super::moves;
 use super::output::{counted, Format, Out, Table};
+use super::tls;
 use super::Common;
 use crate::client::{Client, Layout, NodeEntry, NodeMark, NodeState};
 use crate::common::ids::NodeId;
@@ -34,6 +35,7 @@ enum Verb {
     /// Print the configuration with which a new node joins this cluster
     #[command(after_help = "\
 On the new machine: balsa start --config node.toml. Without a configuration: balsa start --join HOST:PORT.
+In a cluster with TLS it names ca.pem and the files of `balsa certificate node IP`: put them beside it.
 
 Example:
   balsa node add --client 10.0.0.9:7400 --peer 10.0.0.9:7401 > /etc/balsa/node9.toml")]
@@ -101,7 +103,8 @@ pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> 
             let servers = client.layout().await?.nodes.into_iter().map(|node| node.address).collect();
             let data_dir = data_dir.unwrap_or_else(|| format!("/var/lib/balsa/node-{}", at.port()).into());
             let data_dir = data_dir.display().to_string();
-            let text = ConfigFile { data_dir, ..ConfigFile::joining(servers, at, peer) }.to_toml();
+            let tls = tls::like_others(&client, at.ip()).await?;
+            let text = ConfigFile { data_dir, ..ConfigFile::joining(servers, at, peer) }.with_tls(tls).to_toml();
             out.bytes(text.map_err(|error| Failure::failed(error.to_string()))?.as_bytes())?;
         }
         Verb::Replace { node, force, dry_run, undo } => {

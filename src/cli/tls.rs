@@ -3,8 +3,10 @@
 use super::credentials::Credentials;
 use super::exit::Failure;
 use crate::client::{Client, ClientOptions, Tls};
+use crate::common::wire::NodeTls;
 use crate::server::tls::{TlsMode, TlsOptions};
 use clap::Args;
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
 /// The variables that name files where no option does.
@@ -77,6 +79,27 @@ pub(super) fn client_of(
     };
     let tls = tls(node.ca.as_ref().unwrap_or(&node.certificate), Some((&node.certificate, &node.key)))?;
     Ok(Client::connect_by_tls(servers, options, &tls)?)
+}
+
+/// The settings with which a new node at `ip` fits the others; `None` if they speak no TLS. Its files have the names that
+/// `balsa certificate` gives them.
+pub(super) async fn like_others(client: &Client, ip: IpAddr) -> Result<Option<TlsOptions>, Failure> {
+    let told: Vec<NodeTls> = client.tls_of_nodes().await?.into_iter().filter_map(|(_, told)| told).collect();
+    let Some(authorities) = told.iter().find_map(|node| node.authorities.as_ref()) else { return Ok(None) };
+    let mode = |of: fn(&NodeTls) -> u32| {
+        [TlsMode::Off, TlsMode::Only].into_iter().find(|mode| told.iter().all(|node| of(node) == *mode as u32))
+    };
+    let clients_ca = if authorities.of_clients == authorities.of_nodes { "ca.pem" } else { "clients-ca.pem" };
+    let name = ip.to_string().replace(':', "-");
+    Ok(Some(TlsOptions {
+        clients: mode(|node| node.clients).unwrap_or(TlsMode::Also),
+        nodes: mode(|node| node.nodes).unwrap_or(TlsMode::Also),
+        certificate: format!("{name}.pem").into(),
+        key: format!("{name}.key").into(),
+        ca: Some("ca.pem".into()),
+        clients_ca: (!authorities.of_clients.is_empty()).then(|| clients_ca.into()),
+        is_clients_certificate_optional: authorities.is_clients_certificate_optional,
+    }))
 }
 
 fn tls(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<Tls, Failure> {

@@ -337,12 +337,10 @@ impl Client {
         Ok(self.ask_status(crate::common::wire::StatusRequest { local_only: false, nodes_only: true }).await?.0.nodes)
     }
 
-    /// Each node, and the authorities that it trusts; `None` if it does not answer, or has no certificates.
-    pub(crate) async fn authorities(
-        &self,
-    ) -> Result<Vec<(u32, Option<crate::common::wire::Authorities>)>, ClientError> {
+    /// Each node, and what it says of its TLS if it answers.
+    pub(crate) async fn tls_of_nodes(&self) -> Result<Vec<(u32, Option<crate::common::wire::NodeTls>)>, ClientError> {
         let answer = self.whole_status(crate::common::wire::StatusRequest::default()).await?;
-        let of = |node: u32| answer.tls.iter().find(|told| told.node == node)?.authorities.clone();
+        let of = |node: u32| answer.tls.iter().find(|told| told.node == node).cloned();
         Ok(answer.nodes.iter().map(|node| (node.id, of(node.id))).collect())
     }
 

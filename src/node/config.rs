@@ -503,6 +503,14 @@ impl ConfigFile {
         }
     }
 
+    /// The same for a node that speaks TLS in this way.
+    #[must_use]
+    pub fn with_tls(self, tls: Option<TlsOptions>) -> ConfigFile {
+        let insecure_beyond_loopback =
+            self.insecure_beyond_loopback && !tls.as_ref().is_some_and(TlsOptions::is_all_only);
+        ConfigFile { insecure_beyond_loopback, tls: tls.map(Into::into), ..self }
+    }
+
     /// The file's text.
     ///
     /// # Errors

@@ -3,11 +3,13 @@
 use crate::support::secure::{Certificates, Secure};
 use crate::support::{expect, printed, wait_for, Cluster, Node, TIMEOUT};
 use balsa::common::ids::NodeId;
+use balsa::common::limits::HTTP1_CONNECTION_MS_MAX;
 use balsa::common::tls::Connector;
 use balsa::peers::{introduce, Introduction};
 use std::fs;
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 const ENFORCED: &str = "other nodes are taken by TLS alone from now on";
 
@@ -16,6 +18,20 @@ async fn ask_as_node(node: &Node, tls: Option<&Connector>) -> Result<(), String>
     let me = Introduction { node: NodeId(9), cluster_id: None, founders: Default::default() };
     let said = introduce(&node.peer.to_string(), tls, NodeId(node.id), &me, TIMEOUT).await;
     said.map(drop).map_err(|error| balsa::common::telemetry::chain(&error))
+}
+
+/// A connection without TLS to the nodes' port that has begun HTTP/2.
+fn plain_http2(node: &Node) -> TcpStream {
+    let mut connection = TcpStream::connect(node.peer).expect("it listens");
+    connection.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").expect("it reads");
+    connection.read_exact(&mut [0; 9]).expect("its settings");
+    connection
+}
+
+/// Whether the node closes it before it has been silent for so long.
+fn ends_soon(mut connection: TcpStream, silence: Duration) -> bool {
+    connection.set_read_timeout(Some(silence)).expect("a socket");
+    !connection.read_to_end(&mut Vec::new()).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
 }
 
 fn restart(node: &mut Node, settings: &str) {
@@ -44,16 +60,12 @@ async fn only_waits_for_the_last_node_and_then_ends_plain_connections_also_after
     secure.add_administrator();
     expect(&secure.balsa(&["rights", "on"]), 2, &["these lack it: 1, 2, 3"]);
     ask_as_node(&secure.cluster.nodes[0], None).await.expect("it takes nodes without TLS so far");
-    let mut earlier = TcpStream::connect(secure.cluster.nodes[0].peer).expect("it listens");
-    earlier.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").expect("it reads");
-    earlier.read_exact(&mut [0; 9]).expect("its settings");
+    let earlier = plain_http2(&secure.cluster.nodes[0]);
 
     restart(&mut secure.cluster.nodes[2], &only);
     secure.cluster.nodes.iter().for_each(|node| node.wait_to_log(ENFORCED));
     // Sooner than a silent connection of HTTP/2 would be given up.
-    earlier.set_read_timeout(Some(std::time::Duration::from_secs(10))).expect("a socket");
-    let ended = earlier.read_to_end(&mut Vec::new());
-    assert!(!ended.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock), "it is still open");
+    assert!(ends_soon(earlier, Duration::from_secs(10)), "it is still open");
     secure.wait_until_up();
     secure.switch_rights_on();
 
@@ -85,6 +97,8 @@ async fn no_certificate_but_a_nodes_opens_the_nodes_port_and_the_log_says_why() 
         ask_as_node(node, Some(&caller)).await.expect_err(logged);
         node.wait_to_log(logged);
     }
+    // Strangers can't use up a node's connections by staying.
+    assert!(ends_soon(plain_http2(node), Duration::from_millis(HTTP1_CONNECTION_MS_MAX) + TIMEOUT / 6));
 }
 
 #[test]

@@ -133,7 +133,12 @@ async fn nodes_join_are_replaced_and_begin_anew_while_rights_are_on() {
         let (_, said) = joining.set_tls(&secure.certificates.settings_of_both("only", mode)).refuses_to_start();
         assert!(said.contains("rights are on: a node needs tls_nodes = \"only\""), "{said}");
     }
-    joining.set_tls(&secure.certificates.settings_of_both("only", "only")).start();
+    let [client, peer, dir] = [joining.client.to_string(), joining.peer.to_string(), joining.dir.display().to_string()];
+    let config = printed(&secure.balsa(&["node", "add", "--client", &client, "--peer", &peer, "--data-dir", &dir]));
+    let joining = &mut secure.cluster.nodes[3];
+    joining.config = secure.certificates.file("node4.toml");
+    fs::write(&joining.config, config).expect("written");
+    joining.start();
     secure.wait_until_up();
     assert_eq!(json_lines(&secure.balsa(&["node", "list", "-o", "json"])).len(), 4);
     // All have registered in their new incarnations, or this would be refused.

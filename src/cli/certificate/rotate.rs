@@ -14,7 +14,7 @@ use crate::cli::exit::Failure;
 use crate::cli::output::{Format, Out};
 use crate::cli::Common;
 use crate::common::tls::{self, fingerprint, Identity, Unfit};
-use crate::common::wire::Authorities;
+use crate::common::wire::{Authorities, NodeTls};
 use clap::{Args, ValueEnum};
 use rustls::pki_types::CertificateDer;
 use serde_json::json;
@@ -85,11 +85,12 @@ pub(super) async fn run(common: &Common, folder: &Folder, args: RotateArgs) -> R
 }
 
 async fn ask_nodes(common: &Common, held: &Held) -> Result<(), Failure> {
-    let lacks = |(node, told): (_, Option<Authorities>)| {
+    let lacks = |(node, told): (_, Option<NodeTls>)| {
+        let told = told.and_then(|told| told.authorities);
         let lack = told.map_or(Some("does not answer, or has no certificates"), |told| held.lack_of(&told))?;
         Some(format!("node {node} {lack}"))
     };
-    let lacking: Vec<String> = common.client()?.authorities().await?.into_iter().filter_map(lacks).collect();
+    let lacking: Vec<String> = common.client()?.tls_of_nodes().await?.into_iter().filter_map(lacks).collect();
     if lacking.is_empty() {
         return Ok(());
     }

@@ -2,7 +2,7 @@
 
 use crate::cli::exit::Failure;
 use crate::node::config::ConfigFile;
-use crate::server::tls::{TlsMode, TlsOptions};
+use crate::server::tls::TlsOptions;
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -26,7 +26,7 @@ pub(in crate::cli) fn write(
     beyond_loopback: bool,
 ) -> Result<PathBuf, Failure> {
     let ip = own_address(&servers)?;
-    let is_secured = tls.as_ref().is_some_and(|tls| tls.clients.min(tls.nodes) == TlsMode::Only);
+    let is_secured = tls.as_ref().is_some_and(TlsOptions::is_all_only);
     if !ip.is_loopback() && !beyond_loopback && !is_secured {
         return Err(Failure::usage(format!(
             "{} lies beyond this machine: anybody who reaches this node could read and write; add \
@@ -38,10 +38,11 @@ pub(in crate::cli) fn write(
     let mut ports = (0..PORTS_TRIED).map(|step| PORT_DEFAULT + 10 * step);
     let port = ports.find(|port| is_free(*port) && is_free(port + 1));
     let port = port.ok_or_else(|| Failure::failed(format!("no port from {PORT_DEFAULT} on is free on {ip}")))?;
-    let mut config = ConfigFile::joining(servers, SocketAddr::from((ip, port)), SocketAddr::from((ip, port + 1)));
-    config.insecure_beyond_loopback &= !is_secured;
-    config.tls = tls.map(Into::into);
-    let text = config.to_toml().map_err(|error| Failure::failed(format!("cannot write a configuration: {error}")))?;
+    let config = ConfigFile::joining(servers, SocketAddr::from((ip, port)), SocketAddr::from((ip, port + 1)));
+    let text = config
+        .with_tls(tls)
+        .to_toml()
+        .map_err(|error| Failure::failed(format!("cannot write a configuration: {error}")))?;
     let file = dir.join("node.toml");
     let written = fs::create_dir_all(dir).and_then(|()| fs::write(&file, text));
     written.map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))?;

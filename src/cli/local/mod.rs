@@ -16,7 +16,7 @@ use crate::common::limits::NODES_MAX;
 use crate::node::config::shell_path_advice;
 use crate::node::config::{ConfigFile, NodeConfig};
 use crate::node::identity::LOCK;
-use crate::server::tls::{TlsMode, TlsOptions};
+use crate::server::tls::TlsOptions;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
@@ -63,7 +63,7 @@ impl ClusterDir {
         let there = (1..=NODES_MAX as u32).take_while(|id| config_file(dir, *id).exists()).count() as u32;
         if there > 0 {
             let cluster = ClusterDir::reopen(dir, there, nodes, port)?;
-            if secure && cluster.tls(1).is_none_or(|tls| tls.clients.min(tls.nodes) != TlsMode::Only) {
+            if secure && !cluster.tls(1).is_some_and(TlsOptions::is_all_only) {
                 return Err(Failure::usage(format!(
                     "{} holds a cluster that was made without --secure: choose another --dir, or secure it as docs/tls.md says",
                     dir.display()
@@ -83,11 +83,7 @@ impl ClusterDir {
             (1..=nodes).map(|id| ConfigFile::on_loopback(id, nodes, port).listen.client).collect();
         let tls = secure.then(|| secure::make_files(dir, &servers)).transpose()?;
         for id in 1..=nodes {
-            write_config(
-                dir,
-                id,
-                &ConfigFile { tls: tls.clone().map(Into::into), ..ConfigFile::on_loopback(id, nodes, port) },
-            )?;
+            write_config(dir, id, &ConfigFile::on_loopback(id, nodes, port).with_tls(tls.clone()))?;
         }
         ClusterDir::read(dir, nodes)
     }

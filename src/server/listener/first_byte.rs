@@ -89,6 +89,7 @@ impl Entry {
             connection = self.secured(connection, mode).await?;
             first = connection.first_byte().await?;
         } else if first.is_some() && mode == TlsMode::Only {
+            connection.keep_on_trial();
             match first {
                 Some(KAFKAS) => refusal::of_kafka(connection).await?,
                 _ => drop(self.refused.send(Ok(connection)).await),

@@ -154,6 +154,11 @@ impl Connection<Stream> {
         Ok(Connection { stream, stay })
     }
 
+    /// It stays on trial whatever it speaks: it is refused.
+    pub fn keep_on_trial(&mut self) {
+        self.stay.trial.iter_mut().for_each(|trial| trial.is_preface = false);
+    }
+
     /// A status names its host for as long as it lasts.
     pub fn note_as(&mut self, client: Option<PlainClient>) {
         if let Stream::Plain(_, noted) = &mut self.stream {

@@ -112,6 +112,7 @@ impl Certificates {
         of_clients: &[CertificateDer<'static>],
     ) -> Result<Certificates, Unfit> {
         let nodes = verifier(trusted)?;
+        let is_clients_certificate_optional = matches!(clients, Others::Clients { is_optional: true, .. });
         let has_issued = |authority: &&CertificateDer<'static>| {
             let verifier = verifier(std::slice::from_ref(authority));
             verifier.is_ok_and(|it| it.verify_client_cert(identity.certificate(), identity.issuers(), now()).is_ok())
@@ -123,6 +124,7 @@ impl Certificates {
                 issuer: trusted.iter().find(has_issued).map(fingerprint).unwrap_or_default(),
                 of_nodes: trusted.iter().map(fingerprint).collect(),
                 of_clients: of_clients.iter().map(fingerprint).collect(),
+                is_clients_certificate_optional,
             },
             connector: Connector::new(trusted, Some(identity))?,
             end: TimestampMs(tls::end_of(identity.certificate())?.saturating_mul(1_000)),

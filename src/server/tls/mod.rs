@@ -48,6 +48,14 @@ pub struct TlsOptions {
     pub is_clients_certificate_optional: bool,
 }
 
+impl TlsOptions {
+    /// Whether both ports are to take TLS alone.
+    #[must_use]
+    pub fn is_all_only(&self) -> bool {
+        self.clients.min(self.nodes) == TlsMode::Only
+    }
+}
+
 /// A file does not do. The text names the setting.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{setting} = {file:?}: {problem}")]

@@ -10,6 +10,7 @@ use super::state::CatalogMachine;
 use super::tests::{commands, genesis, newest, node, topic_id, Story};
 use super::view::{Catalog, CatalogPartition, Change, GroupStanding, Leader, Members, NodeMark};
 use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TopicId};
+use crate::common::tls::TlsMode;
 use crate::group::machine::StateMachine;
 use crate::state::histories::{self, replicas_agree, History, Step};
 use bytes::Bytes;
@@ -78,6 +79,14 @@ fn any_command(rng: &mut StdRng) -> Bytes {
             },
             former: Incarnation([rng.gen_range(0..9); 16]),
         },
+        21 if rng.gen_bool(0.5) => {
+            let (node, mode) = (node(rng.gen_range(1..9)), TlsMode::from_code(rng.gen_range(0..3)));
+            CatalogCommand::RegisterTls {
+                node: node.id,
+                incarnation: node.incarnation,
+                mode: mode.expect("one of three"),
+            }
+        }
         21 => CatalogCommand::RemoveNode { node: NodeId(rng.gen_range(1..9)) },
         22..=23 => {
             let mut nodes: Vec<NodeId> = (1..8).map(NodeId).collect();
