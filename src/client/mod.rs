@@ -338,6 +338,7 @@ impl Client {
     }
 
     /// Each node, and what it says of its TLS if it answers.
+    #[cfg(not(madsim))]
     pub(crate) async fn tls_of_nodes(&self) -> Result<Vec<(u32, Option<crate::common::wire::NodeTls>)>, ClientError> {
         let answer = self.whole_status(crate::common::wire::StatusRequest::default()).await?;
         let of = |node: u32| answer.tls.iter().find(|told| told.node == node).cloned();

@@ -136,7 +136,8 @@ impl Tls {
     /// For connections to the nodes' port of others, with the certificates that are current when one is made.
     #[must_use]
     pub fn to_nodes_port(&self) -> Option<Connector> {
-        self.renewal.as_ref().filter(|_| self.nodes != TlsMode::Off)?.to_nodes_port(self.enforcement()).into()
+        let renewal = self.renewal.as_ref().filter(|_| self.nodes != TlsMode::Off);
+        renewal.map(|renewal| renewal.to_nodes_port(self.enforcement()))
     }
 
     /// The same for their clients' port, where a node asks to be taken in.
