@@ -783,6 +783,70 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::STATUS_TRUE,
     },
+    Plant {
+        name: "files-go-with-their-replica",
+        what: "a replica that was moved away is removed with its segments at once",
+        incident: "Balsa: nothing was left to go on with when the new members of a partition were lost",
+        worlds: WHOLE,
+        found_by: rule::FILES_SET_ASIDE,
+    },
+    Plant {
+        name: "plans-end-with-the-first-leader",
+        what: "only the catalog's first leader moves what a drain or a number of replicas asks for: nobody else finishes it",
+        incident: "Balsa: a replacement that was interrupted stayed half done",
+        worlds: WHOLE,
+        found_by: rule::REPLICAS_KEPT,
+    },
+    Plant {
+        name: "older-program-let-in",
+        what: "a link is made with a node whose program knows less than the cluster's level",
+        incident: "Balsa: an old program came back during an upgrade, and two replicas had different records at one offset",
+        worlds: WHOLE,
+        found_by: rule::OLDER_PROGRAM_REFUSED,
+    },
+    Plant {
+        name: "begins-anew-whatever-is-lost",
+        what: "a node whose journal can't be read gets a new place, though a group has no majority without its old one",
+        incident: "Balsa: two volumes that were mounted a minute late ended a cluster",
+        worlds: WHOLE,
+        found_by: rule::MAJORITY_GIVEN_UP,
+    },
+    Plant {
+        name: "newcomer-taken-to-hold-its-partitions",
+        what: "what was placed on a node that has yet to come up counts as held: killed while it joins, it never gets its place",
+        incident: "Balsa: such a node waited for ever",
+        worlds: WHOLE,
+        found_by: rule::LEADER_IN_TIME,
+    },
+    // Users and rights
+    Plant {
+        name: "passed-on-request-speaks-as-the-node",
+        what: "a node passes a request on in its own name: the other node lets it do everything",
+        incident: "Hardy, The Confused Deputy, 1988",
+        worlds: WHOLE,
+        found_by: rule::RIGHTS_HOLD,
+    },
+    Plant {
+        name: "watch-outlives-its-right",
+        what: "a watch is judged when it is created, and never again",
+        incident: "no known incident: a right that is checked only where a stream begins",
+        worlds: WHOLE,
+        found_by: rule::RIGHTS_HOLD,
+    },
+    Plant {
+        name: "lagging-node-not-named",
+        what: "a change of rights takes a node that does not answer for one that has the change",
+        incident: "no known incident: silence taken for consent",
+        worlds: WHOLE,
+        found_by: rule::RIGHTS_HOLD,
+    },
+    Plant {
+        name: "revoked-right-back-after-restart",
+        what: "a node does not write that a change of rights is committed: it starts with the earlier ones, and keeps them while it is cut off",
+        incident: "no known incident: Raft lets a restart forget the commit index",
+        worlds: WHOLE,
+        found_by: rule::RIGHTS_HOLD,
+    },
 ];
 
 /// Those that are hunted where operators never rest, and the faults that strike meanwhile: elsewhere what these bugs take
@@ -791,4 +855,6 @@ pub const FOUND_BY_RESTLESS: &[(&str, &[FaultClass])] = &[
     ("earlier-plan-carried-on", &[FaultClass::Membership]),
     ("learner-votes-without-the-log", &[FaultClass::Membership]),
     ("trimmed-by-earlier-settings", &[FaultClass::Membership]),
+    ("files-go-with-their-replica", &[FaultClass::Membership]),
+    ("newcomer-taken-to-hold-its-partitions", &[FaultClass::Membership, FaultClass::Kill]),
 ];

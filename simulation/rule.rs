@@ -87,6 +87,9 @@ rules! {
              rest",
         PLAN_OVERRULED = "plan-overruled" =>
             "no list of replicas, nor a report of members, changes what was wanted after it was made; whole world only",
+        MAJORITY_GIVEN_UP = "majority-given-up" =>
+            "no node begins anew or is given up while a group has no majority without it, unless an operator forces \
+             that; whole world only",
         SLEEP_UNMATCHED = "sleep-unmatched" =>
             "a group becomes quiescent only when every member has all entries on its disk",
     }
@@ -179,6 +182,14 @@ rules! {
         WIPED_NODE_REFUSED = "wiped-node-refused" =>
             "a node that comes back with an empty directory hosts no group before the cluster has given the old one up; \
              whole world only",
+        OLDER_PROGRAM_REFUSED = "older-program-refused" =>
+            "a node whose program knows less than the cluster's level gets no message from the others; whole world only",
+        FILES_SET_ASIDE = "files-set-aside" =>
+            "the segments of a replica that was moved away stay on its node, unless the topic is deleted, the partition \
+             comes back, or the disk runs low; whole world only",
+        RIGHTS_HOLD = "rights-hold" =>
+            "once a change of rights has answered, nobody is served by a right that it revoked, or refused one that it \
+             granted, but on the nodes that it named; whole world only",
         UNBOUNDED = "unbounded" =>
             "what replicas and journals hold stays within what their options promise; core world only",
         READ_WRONG = "read-wrong" =>

@@ -2,6 +2,7 @@
 //! the prefix once, from the beginning, without a restart or a snapshot ever.
 
 use super::kept::{digest_of, EntryMark};
+use super::majorities::Majorities;
 use super::plans::Plans;
 use balsa::group::entry;
 use balsa::group::machine::{EntryStamp, StateMachine};
@@ -42,6 +43,7 @@ pub struct Agreed {
     reference: Option<Machine>,
     /// What groups are to become, if this is the catalog's.
     pub plans: Plans,
+    pub majorities: Majorities,
     timestamp: TimestampMs,
     /// A leader was seen to send this commit, and it was found on a majority.
     pub commit_checked: u64,
@@ -60,6 +62,7 @@ impl Agreed {
             digests: BTreeMap::new(),
             reference: Machine::restore(&base.state).ok(),
             plans: Plans::default(),
+            majorities: Majorities::default(),
             timestamp: base.timestamp,
             commit_checked: base.index.0,
         }
@@ -186,6 +189,7 @@ impl Agreed {
                     machine.apply(place, &command.bytes);
                     if let Some((before, after)) = before.zip(catalog_of(machine)) {
                         self.plans.applied(&command.bytes, &before, &after);
+                        self.majorities.applied(&command.bytes, &before, &after);
                     }
                 }
             }

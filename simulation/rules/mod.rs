@@ -12,6 +12,7 @@ mod campaigns;
 mod gone;
 pub mod kept;
 pub mod log_time;
+mod majorities;
 mod plans;
 mod replica;
 pub mod retention;

@@ -6,7 +6,7 @@
 
 use super::{Breach, Rules};
 use crate::rule;
-use balsa::ids::{GroupId, ReplicaId, Revision};
+use balsa::ids::{GroupId, NodeId, ReplicaId, Revision};
 use balsa::state::catalog::{Catalog, CatalogCommand, Members, ReplicaPlan};
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -17,6 +17,8 @@ use std::sync::Arc;
 pub struct Plans {
     /// Since when each group is to become what it is to become.
     since: BTreeMap<GroupId, Revision>,
+    /// The newest replica of each group that was ever wanted on a node.
+    newest: BTreeMap<(GroupId, NodeId), ReplicaId>,
     /// The first plan that was taken back unseen.
     pub overruled: Option<String>,
 }
@@ -33,6 +35,10 @@ impl Plans {
             let (Some((plan, members)), was) = (of(after, group), of(before, group)) else { continue };
             if was.is_some_and(|was| was == (plan, members)) {
                 continue;
+            }
+            for replica in plan.wanted.iter().flat_map(|wanted| wanted.replicas()) {
+                let newest = self.newest.entry((group, replica.node())).or_insert(replica);
+                *newest = replica.max(*newest);
             }
             let since = self.since.get(&group).copied().unwrap_or_default();
             if let Some((_, as_of)) = made_from.filter(|(concerned, as_of)| *concerned == group && *as_of < since) {
@@ -57,7 +63,7 @@ fn made_from(command: &Bytes) -> Option<(GroupId, Revision)> {
     }
 }
 
-fn of(catalog: &Catalog, group: GroupId) -> Option<(&ReplicaPlan, &Members)> {
+pub(super) fn of(catalog: &Catalog, group: GroupId) -> Option<(&ReplicaPlan, &Members)> {
     if group == GroupId::CATALOG {
         let group = catalog.catalog_group();
         return Some((&group.plan, &group.members));
@@ -68,8 +74,16 @@ fn of(catalog: &Catalog, group: GroupId) -> Option<(&ReplicaPlan, &Members)> {
 impl Rules {
     /// The catalog has applied something.
     pub(super) fn check_plans(&self) -> Result<(), Breach> {
-        let overruled = self.groups.get(&GroupId::CATALOG).and_then(|model| model.agreed.plans.overruled.clone());
-        overruled.filter(|_| self.has_catalog).map_or(Ok(()), |what| Err((rule::PLAN_OVERRULED, what)))
+        let Some(agreed) = self.agreed(GroupId::CATALOG).filter(|_| self.has_catalog) else { return Ok(()) };
+        let overruled = agreed.plans.overruled.clone().map(|what| (rule::PLAN_OVERRULED, what));
+        let given_up = agreed.majorities.given_up.clone().map(|what| (rule::MAJORITY_GIVEN_UP, what));
+        overruled.or(given_up).map_or(Ok(()), Err)
+    }
+
+    /// Whether a later replica of a group was ever wanted on the node of this one.
+    pub fn was_wanted_after(&self, group: GroupId, replica: ReplicaId) -> bool {
+        let plans = self.agreed(GroupId::CATALOG).map(|agreed| &agreed.plans);
+        plans.and_then(|plans| plans.newest.get(&(group, replica.node()))).is_some_and(|newest| *newest > replica)
     }
 
     /// The members of a group have changed for the `before`th time, or more often since.

@@ -71,7 +71,12 @@ pub fn record_probe(shared: &Shared, log: &Log, payload: u64, invoked_us: u64, o
 }
 
 /// Waits until nothing moves and nobody is missing: then each partition has as many voters as it should.
-pub async fn settles(shared: Arc<Shared>, client: Client, leaves: Option<NodeId>) -> Result<(), String> {
+pub async fn settles(
+    shared: Arc<Shared>,
+    client: Client,
+    leaves: Option<NodeId>,
+    damaged: BTreeSet<u32>,
+) -> Result<(), String> {
     let begun = now_us();
     loop {
         let unsettled = match client.layout().await {
@@ -80,7 +85,7 @@ pub async fn settles(shared: Arc<Shared>, client: Client, leaves: Option<NodeId>
         };
         let Some(what) = unsettled else { return Ok(()) };
         if now_us() - begun > SETTLED_BOUND.as_micros() as u64 / 2 {
-            give_up_what_clients_made(&shared, &client).await;
+            give_up_what_clients_made(&shared, &client, &damaged).await;
         }
         if now_us() - begun > SETTLED_BOUND.as_micros() as u64 {
             return Err(format!("{what}, {SETTLED_BOUND:?} after all was healed"));
@@ -90,9 +95,10 @@ pub async fn settles(shared: Arc<Shared>, client: Client, leaves: Option<NodeId>
 }
 
 /// A damaged node waits for its operator if it alone has topics that clients made for themselves. These are given up.
-async fn give_up_what_clients_made(shared: &Shared, client: &Client) {
+async fn give_up_what_clients_made(shared: &Shared, client: &Client, damaged: &BTreeSet<u32>) {
     let Ok(layout) = client.layout().await else { return };
-    for node in layout.nodes.iter().filter(|node| node.state == NodeState::Down && node.mark == NodeMark::None) {
+    let down = layout.nodes.iter().filter(|node| node.state == NodeState::Down && node.mark == NodeMark::None);
+    for node in down.filter(|node| damaged.contains(&node.id.0)) {
         let Err(refused) = client.mark_node(node.id, NodeMark::Lost, true, false).await else { continue };
         let refused = refused.to_string();
         let names_others = refused.contains("the catalog")

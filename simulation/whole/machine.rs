@@ -15,6 +15,7 @@ use balsa::group::observe::Observed;
 use balsa::ids::{GroupId, NodeId, ReplicaId};
 use balsa::node::config::{Listen, NodeAddresses, NodeConfig};
 use balsa::node::{NodeError, World};
+use balsa::server::tls::{TlsMode, TlsOptions};
 use balsa::state::catalog::TopicDefaults;
 use balsa::storage::disk::sim::{Operation, OperationKind, SimDisk};
 use madsim::runtime::Handle;
@@ -63,6 +64,8 @@ pub enum Happened {
     EndAll { end: End },
     /// The cluster lets whoever comes up as this node next take its place.
     GivenUp { node: u32 },
+    /// A revocation has answered.
+    Revoked,
     /// The next machine joins the cluster.
     Joins,
     /// A node was told to leave the cluster, and can't.
@@ -83,6 +86,8 @@ struct State {
     given_up: bool,
     /// Files were damaged or lost, and the node may not have got over it yet.
     harmed: bool,
+    /// It runs a program that the cluster has left behind: the others must not speak with it.
+    is_outdated: bool,
     /// Its replica of the catalog's group: a new one tells that the node began anew.
     catalog: Option<ReplicaId>,
     /// All that its journal holds is on record as synced: rot there can't be taken for a torn write.
@@ -169,6 +174,7 @@ impl Machine {
                 wiped: false,
                 given_up: false,
                 harmed: false,
+                is_outdated: false,
                 catalog: None,
                 marked: false,
                 stop: None,
@@ -258,6 +264,9 @@ impl Machine {
                 .stage
                 .event(machine.id, "disk", &numbers, || format!("{kind:?} {} {position}+{len}", path.display()));
             machine.note_mark(operation);
+            if *kind == OperationKind::Remove {
+                machine.stage.removed(machine.id, path);
+            }
             watch.operation(&machine, operation);
         })));
     }
@@ -314,6 +323,10 @@ impl Machine {
                 if state.life != life || state.process == Process::Down {
                     return; // the driver's turn goes on after its process was ended within it; nothing of it gets out
                 }
+                if state.is_outdated {
+                    drop(state);
+                    return machine.step_of_outdated(group, &observed);
+                }
                 let finds_damage = state.finds_damage(group, &observed);
                 (state.wiped, finds_damage && !state.harmed)
             };
@@ -325,9 +338,20 @@ impl Machine {
                 let what = format!("node {} was wiped, and hosts group {group} all the same", machine.id);
                 machine.stage.broke(rule::WIPED_NODE_REFUSED, what, &[machine.id]);
             }
+            if matches!(observed, Observed::Removed) {
+                machine.stage.goes(machine.id, group, &machine.disk());
+            }
             machine.stage.observe(now_us(), machine.id, group, &observed);
             watch.step(&machine, group, &observed);
         })
+    }
+
+    /// Its old files break every other rule, so these are not told of it.
+    fn step_of_outdated(&self, group: GroupId, observed: &Observed<'_>) {
+        if matches!(observed, Observed::Received { .. }) {
+            let what = format!("node {} knows level {PRESENT} alone, and gets a message of group {group}", self.id);
+            self.stage.broke(rule::OLDER_PROGRAM_REFUSED, what, &[self.id]);
+        }
     }
 
     fn ended_by_itself(&self, life: u32, disk: &SimDisk, result: Result<(), NodeError>) {
@@ -425,6 +449,12 @@ impl Machine {
         self.state().process = Process::Down;
     }
 
+    /// The next life runs the present release on a disk of before the upgrade.
+    pub fn goes_back_to(&self, disk: SimDisk) {
+        let mut state = self.state();
+        (state.disk, state.program, state.is_outdated) = (disk, PRESENT, true);
+    }
+
     /// What was damaged is whole again.
     pub fn is_whole(&self) {
         self.state().harmed = false;
@@ -477,7 +507,8 @@ fn config(id: u32, options: &Options) -> NodeConfig {
         topic_defaults: TopicDefaults { create_topics: Some(false), topic_partitions: Some(id) },
         one_address: false,
         cors_origins: Vec::new(),
-        tls: None,
+        // Rights need it. Simulated nodes read no files for that.
+        tls: options.rights.then(|| TlsOptions { nodes: TlsMode::Only, ..TlsOptions::default() }),
     }
 }
 

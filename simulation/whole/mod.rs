@@ -18,6 +18,8 @@ mod log;
 mod machine;
 mod network;
 mod options;
+mod rights;
+mod set_aside;
 mod stage;
 mod standing;
 mod status;

@@ -20,6 +20,7 @@ const KEYS_SALT: u64 = 0x4e_7561;
 const RETENTION_SALT: u64 = 0x7e_7e17;
 const MEMBERS_SALT: u64 = 0x6e_0b15;
 const RESTLESS_SALT: u64 = 0x4e_57e5;
+const RIGHTS_SALT: u64 = 0x41_6475;
 const STATUS_SALT: u64 = 0x57a7_05;
 
 /// Machines that may join where operators never rest.
@@ -50,6 +51,8 @@ pub struct Options {
     pub keys: bool,
     /// Whether there are consumers that share partitions.
     pub members: bool,
+    /// Whether rights are on, and change.
+    pub rights: bool,
     /// How long topics keep their records, if not for ever.
     pub retention_ms: Option<u64>,
     /// Whether the status is held against what is wrong once all is healed.
@@ -107,6 +110,7 @@ impl Options {
             record_bytes_max: pick(&mut rng, &[40, 200, 1_000, 4_000]).max(if large { LARGE_RECORD } else { 0 }),
             keys: StdRng::seed_from_u64(request.seed ^ KEYS_SALT).gen_bool(0.5),
             members: StdRng::seed_from_u64(request.seed ^ MEMBERS_SALT).gen_bool(0.4),
+            rights: StdRng::seed_from_u64(request.seed ^ RIGHTS_SALT).gen_bool(0.3),
             retention_ms: of_retention
                 .gen_bool(if restless { 0.6 } else { 0.3 })
                 .then(|| of_retention.gen_range(5_000..=25_000)),
@@ -199,7 +203,8 @@ impl fmt::Display for Options {
             f,
             "nodes={nodes} topics={topics:?} tick_ms={tick_ms} election_ticks={election_ticks} latency={latency:?} \
              write={write_delay:?} sync={sync_delay:?} segment={} journal={}/{} base_move={} inline={} cache={} \
-             record={} gap_ms={} think_ms={} loops={} keys={} members={} retention_ms={:?} restless={} faults={}",
+             record={} gap_ms={} think_ms={} loops={} keys={} members={} rights={} retention_ms={:?} restless={} \
+             faults={}",
             self.segment_bytes,
             journal.first_file_bytes,
             journal.file_bytes,
@@ -212,6 +217,7 @@ impl fmt::Display for Options {
             self.loops,
             self.keys,
             self.members,
+            self.rights,
             self.retention_ms,
             self.restless,
             self.faults

@@ -3,6 +3,8 @@
 //! One lock, taken for a moment and never across an await. Whoever holds it calls nothing that could take it again.
 
 use super::options::Options;
+use super::rights::Rights;
+use super::set_aside::SetAside;
 use super::standing::{Ill, Standing};
 use crate::coverage::Coverage;
 use crate::faults::FaultClass;
@@ -17,8 +19,10 @@ use balsa::common::clock::Clock;
 use balsa::common::limits::NAMED_SESSION_EXPIRY_MS;
 use balsa::group::observe::Observed;
 use balsa::ids::GroupId;
+use balsa::storage::disk::sim::SimDisk;
 use raft::eraftpb::Message;
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// See the module's text. Clones are handles on the same one.
@@ -31,6 +35,8 @@ pub struct Kept {
     pub coverage: Coverage,
     pub history: History,
     pub rules: Rules,
+    pub rights: Rights,
+    set_aside: SetAside,
     log_times: LogTimes,
     retentions: Retentions,
     standing: Standing,
@@ -56,6 +62,8 @@ impl Stage {
             coverage: Coverage::default(),
             history: History::default(),
             rules: Rules::new(group_commit_bytes_max).with_catalog(),
+            rights: Rights::default(),
+            set_aside: SetAside::new(options),
             log_times: LogTimes::new(options.nodes, options.tick_ms),
             retentions: Retentions::default(),
             standing: Standing::new(options),
@@ -95,6 +103,7 @@ impl Stage {
         kept.trace_step(now_us, node, group, observed);
         if kept.broken.is_none() {
             kept.rules.observe(now_us, node, group, observed);
+            kept.set_aside.observe(now_us, node, group, observed);
             let mut broken = kept.rules.violation().cloned().map(|broken| (broken.rule, broken.what, broken.nodes));
             let true_ms = kept.true_ms();
             let in_time = kept.log_times.observe(now_us, true_ms, node, group, observed);
@@ -120,7 +129,28 @@ impl Stage {
 
     /// What is wrong with nodes and links from now on.
     pub fn ill(&self, ill: Ill) {
-        self.lock().standing.ill(ill);
+        let mut kept = self.lock();
+        kept.set_aside.ill(now_us(), &ill);
+        kept.standing.ill(ill);
+    }
+
+    /// A node lets its replica of a group go, and has these files.
+    pub fn goes(&self, node: u32, group: GroupId, disk: &SimDisk) {
+        let mut kept = self.lock();
+        if kept.set_aside.goes(now_us(), node, group, disk) {
+            kept.coverage.hit("files.must-stay");
+        }
+    }
+
+    /// A node has removed a file or a directory.
+    pub fn removed(&self, node: u32, path: &Path) {
+        let wrong = {
+            let Kept { set_aside, rules, .. } = &mut *self.lock();
+            set_aside.removed(node, path, rules)
+        };
+        if let Some(what) = wrong {
+            self.broke(rule::FILES_SET_ASIDE, what, &[node]);
+        }
     }
 
     /// Somebody asked at that moment how the cluster is, and is told that all is well.

@@ -359,6 +359,7 @@ impl Strikes {
             Happened::EndLater { node, end, after } => {
                 self.later(after.as_millis() as u64, Action::End { node, end });
             }
+            Happened::Revoked => self.forgets_revocation(),
             Happened::Joins => self.next_joins(),
             Happened::GivenUp { node } => self.given_up(node),
             Happened::Stays { node } => self.stays_after_all(node),
@@ -775,6 +776,21 @@ impl Strikes {
             madsim::time::sleep(late).await;
             let _ = client.delete_topic(&name).await;
         });
+    }
+
+    /// A revocation has answered. At times a node ends at once, and starts where no leader tells it what is committed.
+    fn forgets_revocation(&mut self) {
+        let ends = self.options.has(FaultClass::Kill) || self.options.has(FaultClass::PowerLoss);
+        if self.healing || !ends || !self.options.has(FaultClass::SplitBrain) || self.rng.gen_bool(0.5) {
+            return;
+        }
+        let node = self.rng.gen_range(1..=self.options.nodes);
+        let end = if self.options.has(FaultClass::PowerLoss) { End::PowerLoss } else { End::Kill };
+        if self.machine(node).end(end) {
+            self.stage.hit("rights.node-ends-behind-revocation");
+            self.event(node, "fault", || "ends behind a revocation, and is cut off".to_owned());
+            self.cut_for(between(&self.sims(&[node]), &self.sims(&self.others(node))), 4_000..8_000);
+        }
     }
 
     fn weather_passes(&mut self) {

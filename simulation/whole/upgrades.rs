@@ -3,7 +3,7 @@
 //!
 //! The next release knows one level more, see `balsa::state::catalog::rehearsal`. An operator may go back too late:
 //! then the older program must refuse the directory; and where an old copy of `IDENTITY` lets it open all the same, it
-//! must stop at the first thing that it does not know.
+//! must stop at the first thing that it does not know. A copy of the whole disk tells it nothing: the others must refuse it.
 
 use super::ending::LIVENESS_BOUND;
 use super::machine::{End, Machine, DATA_DIR};
@@ -135,6 +135,14 @@ impl Upgrades {
         };
         self.finish(machine);
         Some(why)
+    }
+
+    /// Ends a node, and puts back its disk and its program of before the upgrade. `None` if there is no such copy.
+    pub fn restore<'a>(&self, machines: &'a [Arc<Machine>]) -> Option<&'a Arc<Machine>> {
+        let mut copies = machines.iter().filter_map(|machine| Some((machine, self.before.get(&machine.id)?)));
+        let (machine, before) = copies.find(|(machine, before)| same_life(before, &machine.disk()))?;
+        machine.end(End::Kill).then(|| machine.goes_back_to(before.fork()))?;
+        Some(machine)
     }
 
     /// The node runs the next release from its next start on.

@@ -5,9 +5,9 @@
 //! followers, which must not keep the others from going on.
 
 use super::aims::Aims;
-use super::clients::{self, Clients, Log, Shared};
+use super::clients::{self, administrator, Clients, Log, Shared};
 use super::ending::{self, LIVENESS_BOUND};
-use super::machine::{End, Happened, Machine, Process, Watch};
+use super::machine::{client_address, End, Happened, Machine, Process, Watch};
 use super::options::Options;
 use super::stage::{now_us, Stage};
 use super::status;
@@ -20,18 +20,23 @@ use crate::rule;
 use crate::rules::log_time;
 use balsa::client::{Client, ClientOptions, NewTopic};
 use balsa::ids::GroupId;
+use balsa::server::arrival::{simulated::certify, Proof};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use uuid::Uuid;
 
+const DESK_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 2, 1));
 /// In this time after all is healed nodes have found each other again.
 const LINKS_MADE_US: u64 = 4_000_000;
+/// In this time all nodes of a healed cluster hear that its level has risen.
+const LEVEL_HEARD_OF: Duration = Duration::from_secs(3);
 /// Simulated time in which faults strike.
 const RUN_US: u64 = 60_000_000;
 /// Where long elections left clients little time they go on, after all was healed, until they have done so much.
@@ -52,14 +57,18 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         machine.start(&watch);
     }
     // What the world itself asks of the cluster it asks from a machine like a client's.
-    let desk = Handle::current().create_node().name("desk").ip([10, 0, 2, 1].into()).build();
+    let desk = Handle::current().create_node().name("desk").ip(DESK_ADDRESS).build();
     let desk_client = desk_client(&options, rng.gen());
     let making = make_topics(options.clone(), stage.clone(), desk_client.clone());
     let Ok(Some(logs)) = desk.spawn(making).await else {
         stage.broke(rule::LIVENESS, "no topic could be made, though nothing was wrong".to_owned(), &[]);
         return now_us() / 1_000;
     };
-    let shared = Arc::new(Shared::new(options.clone(), stage.clone(), logs.clone()));
+    let shared = Arc::new(Shared::new(options.clone(), stage.clone(), logs.clone(), tell.clone()));
+    if options.rights && !switch_rights_on(&shared, &desk).await {
+        stage.broke(rule::LIVENESS, "rights could not be switched on, though nothing was wrong".to_owned(), &[]);
+        return now_us() / 1_000;
+    }
     let mut clients = Clients::start(&shared, rng.gen());
     let mut strikes = Strikes::new(Stricken {
         options: options.clone(),
@@ -108,7 +117,8 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         judge(&stage, "after all machines were suspended", resumed);
     }
     if within_budget {
-        let settling = desk.spawn(ending::settles(shared.clone(), desk_client.clone(), strikes.leaving()));
+        let (leaves, damaged) = (strikes.leaving(), strikes.damaged().clone());
+        let settling = desk.spawn(ending::settles(shared.clone(), desk_client.clone(), leaves, damaged));
         let settled = wait(&mut strikes, &mut told, settling).await;
         if let Some(Err(what)) = settled {
             stage.broke(rule::REPLICAS_KEPT, what, &[]);
@@ -150,10 +160,24 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
             stage.broke(broken.rule, broken.what, &[]);
         }
     }
+    if options.has(FaultClass::Upgrade) && !options.has(FaultClass::Membership) && within_budget && !stage.is_broken() {
+        // All nodes hear of the new level first. This ends the run: the node that comes back has lost what it promised.
+        madsim::time::sleep(LEVEL_HEARD_OF).await;
+        if strikes.starts_older_program() {
+            madsim::time::sleep(Duration::from_micros(LINKS_MADE_US)).await;
+        }
+    }
     let took_ms = now_us() / 1_000;
     end_all(&machines, &clients, &desk);
     madsim::time::sleep(Duration::from_millis(5)).await;
     took_ms
+}
+
+/// The nodes have their certificates from now on, and the desk has the administrator's.
+async fn switch_rights_on(shared: &Arc<Shared>, desk: &NodeHandle) -> bool {
+    (1..=shared.options.machines()).for_each(|node| certify(client_address(node).ip(), Proof::Node));
+    certify(DESK_ADDRESS, Proof::Client(administrator::ADMINISTRATOR.to_owned()));
+    desk.spawn(administrator::switch_on(shared.clone())).await.unwrap_or(false)
 }
 
 async fn until_enough(stage: Stage) {

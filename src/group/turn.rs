@@ -50,7 +50,8 @@ impl<S: StateMachine> Replica<S> {
         let committed = ready.take_committed_entries();
         self.raw_node.advance_append_async(ready);
         self.apply(committed, &mut effects);
-        if self.machine.must_not_go_back() && self.hard_state().commit > self.written_commit() {
+        let must_not_go_back = self.machine.must_not_go_back() && !planted!("revoked-right-back-after-restart");
+        if must_not_go_back && self.hard_state().commit > self.written_commit() {
             self.write_hard_state(&mut effects);
         }
         self.note_role();

@@ -83,7 +83,7 @@ impl Whereabouts {
     pub fn hold_level(&self, node: NodeId, told: Option<Level>) -> Result<(), HandshakeError> {
         let Some(PeerAddress { level, known, .. }) = &self.catalog else { return Ok(()) };
         match told.unwrap_or(*known) {
-            theirs if theirs < *level => {
+            theirs if theirs < *level && !planted!("older-program-let-in") => {
                 reached!("older program refused by the others");
                 Err(HandshakeError::TooOld { node, theirs, level: *level })
             }

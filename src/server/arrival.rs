@@ -124,3 +124,26 @@ impl Arrival {
         Arrival::new(host.to_owned(), Port::Clients, proof)
     }
 }
+
+/// A simulation has no TLS. It says which certificate each of its machines has.
+#[cfg(madsim)]
+pub mod simulated {
+    use super::Proof;
+    use std::cell::RefCell;
+    use std::collections::BTreeMap;
+    use std::net::IpAddr;
+
+    thread_local! {
+        /// A run has a thread to itself.
+        static PROOFS: RefCell<BTreeMap<IpAddr, Proof>> = const { RefCell::new(BTreeMap::new()) };
+    }
+
+    /// All connections of a machine prove this from now on.
+    pub fn certify(machine: IpAddr, proof: Proof) {
+        PROOFS.with_borrow_mut(|proofs| proofs.insert(machine, proof));
+    }
+
+    pub(in crate::server) fn proof_of(machine: IpAddr) -> Option<Proof> {
+        PROOFS.with_borrow(|proofs| proofs.get(&machine).cloned())
+    }
+}

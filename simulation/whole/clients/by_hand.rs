@@ -199,7 +199,7 @@ async fn look_at_nodes(client: &mut Client) {
         former: vec![8; 16].into(),
         client_address: "10.0.3.1:7400".into(),
         peer_address: "10.0.3.1:7401".into(),
-        tls_nodes: 0,
+        tls_nodes: client.rng.gen_range(0..3),
         version: "0.1.0".into(),
     };
     let _ = ask(client, nodes.join(sent(join))).await;

@@ -35,6 +35,8 @@ struct Described {
     name: String,
     #[prost(message, repeated, tag = "2")]
     fields: Vec<Field>,
+    #[prost(message, repeated, tag = "3")]
+    nested: Vec<Described>,
 }
 #[derive(Clone, PartialEq, Message)]
 struct Field {
@@ -73,12 +75,13 @@ fn known() -> &'static BTreeMap<(String, u32), Known> {
         let short = |name: &str| name.rsplit('.').next().unwrap_or(name).to_owned();
         let methods = file.services.iter().flat_map(|service| &service.methods);
         let mut wanted: Vec<String> = methods.map(|method| short(&method.input)).collect();
+        let messages = || file.messages.iter().flat_map(|message| message.nested.iter().chain([message]));
         let mut known = BTreeMap::new();
         while let Some(name) = wanted.pop() {
-            let Some(message) = file.messages.iter().find(|message| message.name == name) else { continue };
+            let Some(message) = messages().find(|message| message.name == name) else { continue };
             for field in &message.fields {
                 let within = short(&field.type_name);
-                let holds = file.messages.iter().any(|message| message.name == within);
+                let holds = messages().any(|message| message.name == within);
                 let counted = format!("field.{name}.{}", field.name);
                 let added = Known { counted, message: holds.then(|| within.clone()) };
                 if known.insert((name.clone(), field.number), added).is_none() && holds {

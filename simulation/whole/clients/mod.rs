@@ -1,13 +1,15 @@
 //! The clients of a run: what they share, and one task for each, on machines of their own.
 //!
 //! Each draws what it does from a generator of its own, goes through any node or through the shipped client, waits for
-//! answers with a wait that it draws too, and records what it was told. None checks anything: the history's checker
-//! does, at the end.
+//! answers with a wait that it draws too, and records what it was told. The history's checker judges that at the
+//! end. Only guests hold their answers against a rule at once.
 
+pub mod administrator;
 mod appends;
 mod by_hand;
 mod catalog;
 pub mod fields;
+mod guests;
 mod keys;
 pub mod locks;
 mod members;
@@ -16,11 +18,12 @@ mod producing;
 mod reads;
 pub mod stubs;
 
-use super::machine::client_address;
+use super::machine::{client_address, Happened};
 use super::options::Options;
 use super::stage::{now_us, Stage};
 use crate::history::PartitionKey;
 use balsa::client::{self, ClientOptions};
+use balsa::server::arrival::{simulated::certify, Proof};
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
 use rand::rngs::StdRng;
@@ -29,6 +32,7 @@ use std::future::Future;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::mpsc;
 
 /// A partition that lives as long as the run.
 #[derive(Clone, Debug)]
@@ -44,18 +48,24 @@ pub struct Shared {
     pub options: Arc<Options>,
     pub stage: Stage,
     pub logs: Vec<Log>,
+    pub tell: mpsc::UnboundedSender<Happened>,
     next_payload: AtomicU64,
     stopped: AtomicBool,
 }
 
 impl Shared {
-    pub fn new(options: Arc<Options>, stage: Stage, logs: Vec<Log>) -> Shared {
-        Shared { options, stage, logs, next_payload: AtomicU64::new(1), stopped: AtomicBool::new(false) }
+    pub fn new(options: Arc<Options>, stage: Stage, logs: Vec<Log>, tell: mpsc::UnboundedSender<Happened>) -> Shared {
+        Shared { options, stage, logs, tell, next_payload: AtomicU64::new(1), stopped: AtomicBool::new(false) }
     }
 
     /// Numbers for so many records, never used before.
     pub fn payloads(&self, count: u32) -> u64 {
         self.next_payload.fetch_add(u64::from(count), Ordering::Relaxed)
+    }
+
+    /// A number above that of every record and value made so far, and below those of all later ones.
+    pub fn moment(&self) -> u64 {
+        self.payloads(1)
     }
 
     /// Nobody begins anything new.
@@ -150,6 +160,21 @@ enum Kind {
     Leases,
     Locks,
     Members,
+    Administrator,
+    GuestAsks,
+    GuestFollows,
+    GuestWatches,
+}
+
+impl Kind {
+    /// The name in its certificate, where rights are on.
+    fn certified_as(self) -> Option<&'static str> {
+        match self {
+            Kind::GuestAsks | Kind::GuestFollows | Kind::GuestWatches => None,
+            Kind::Administrator => Some(administrator::ADMINISTRATOR),
+            _ => Some(administrator::WORKER),
+        }
+    }
 }
 
 /// Kinds that may take part, and how many of each.
@@ -173,6 +198,8 @@ const KINDS_OF_KEYS: &[Kind] =
 
 const MEMBERS: &[Kind] = &[Kind::Members, Kind::Members, Kind::Members];
 
+const KINDS_OF_RIGHTS: &[Kind] = &[Kind::Administrator, Kind::GuestAsks, Kind::GuestFollows, Kind::GuestWatches];
+
 impl Clients {
     pub fn start(shared: &Arc<Shared>, seed: u64) -> Clients {
         let mut clients = Clients { machines: Vec::new(), tasks: Vec::new() };
@@ -182,9 +209,14 @@ impl Clients {
         let usual = [Kind::Unary, Kind::Unary, Kind::Reads, Kind::Reads].into_iter().chain(others);
         let of_keys = KINDS_OF_KEYS.iter().copied().filter(|_| shared.options.keys);
         let members = MEMBERS.iter().copied().filter(|_| shared.options.members);
-        for (id, kind) in (1..).zip(usual.chain(of_keys).chain(members)) {
-            let machine =
-                Handle::current().create_node().name(format!("c{id}")).ip([10, 0, 1, id as u8].into()).build();
+        let Options { rights, keys, .. } = *shared.options;
+        let of_rights = KINDS_OF_RIGHTS.iter().copied().filter(|kind| rights && (keys || *kind != Kind::GuestWatches));
+        for (id, kind) in (1..).zip(usual.chain(of_keys).chain(members).chain(of_rights)) {
+            let address = [10, 0, 1, id as u8].into();
+            let machine = Handle::current().create_node().name(format!("c{id}")).ip(address).build();
+            if let Some(name) = kind.certified_as().filter(|_| rights) {
+                certify(address, Proof::Client(name.to_owned()));
+            }
             let client = Client { id, rng: StdRng::seed_from_u64(rng.gen()), shared: shared.clone() };
             clients.tasks.push(match kind {
                 Kind::Unary => machine.spawn(appends::unary(client)),
@@ -202,6 +234,10 @@ impl Clients {
                 Kind::Leases => machine.spawn(locks::leases(client)),
                 Kind::Locks => machine.spawn(locks::locks(client)),
                 Kind::Members => machine.spawn(members::run(client)),
+                Kind::Administrator => machine.spawn(administrator::run(client)),
+                Kind::GuestAsks => machine.spawn(guests::asks(client)),
+                Kind::GuestFollows => machine.spawn(guests::follows(client)),
+                Kind::GuestWatches => machine.spawn(guests::watches(client)),
             });
             clients.machines.push(machine);
         }

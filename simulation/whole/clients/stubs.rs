@@ -14,9 +14,10 @@ use prost::Message;
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
+use wire::access_client::AccessClient;
 use wire::cluster_client::ClusterClient;
 use wire::consumers_client::ConsumersClient;
-use wire::etcd::etcdserverpb::{kv_client::KvClient, lease_client::LeaseClient};
+use wire::etcd::etcdserverpb::{kv_client::KvClient, lease_client::LeaseClient, watch_client::WatchClient};
 use wire::log_client::LogClient;
 use wire::nodes_client::NodesClient;
 use wire::producers_client::ProducersClient;
@@ -63,6 +64,14 @@ pub fn keys(node: u32) -> KvClient<Channel> {
 
 pub fn leases(node: u32) -> LeaseClient<Channel> {
     LeaseClient::new(channel(node))
+}
+
+pub fn watches(node: u32) -> WatchClient<Channel> {
+    WatchClient::new(channel(node))
+}
+
+pub fn access(node: u32) -> AccessClient<Channel> {
+    AccessClient::new(channel(node))
 }
 
 /// What is asked of a read, beside its log.

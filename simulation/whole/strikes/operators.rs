@@ -5,14 +5,14 @@
 //! cluster never has fewer nodes than its topics have replicas.
 
 use super::restless::{self, Restless};
-use super::{Action, Happened, Machine, Process, Strikes};
-use balsa::client::{Client, NodeMark, NodeState};
+use super::{Action, End, FaultClass, Happened, Machine, Process, Stage, Strikes};
+use balsa::client::{Client, NewTopic, NodeMark, NodeState};
 use balsa::ids::NodeId;
 use balsa::storage::disk::sim::OperationKind;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Between two looks of an operator.
@@ -125,7 +125,7 @@ impl Strikes {
         spare
     }
 
-    /// A newcomer is fed for long, or has no room for what is to come.
+    /// A newcomer is fed for long, or has no room for what is to come, or is killed.
     fn hampers(&mut self, node: u32) {
         let (machine, ms) = (self.machine(node), self.rng.gen_range(2_000..15_000));
         match self.rng.gen_range(0..4) {
@@ -145,8 +145,25 @@ impl Strikes {
                 self.later(ms, Action::UsualDisk { node, life: machine.life() });
                 self.stage.hit("operator.joins-slow");
             }
+            2 if self.options.has(FaultClass::Kill) => self.kills_while_joining(node),
             _ => {}
         }
+    }
+
+    /// A newcomer is killed as soon as the catalog has given it a place, before it knows. Then a topic is made whose
+    /// partitions have one replica: the emptiest node gets some.
+    fn kills_while_joining(&self, node: u32) {
+        let (stage, tell, rests) = (self.stage.clone(), self.tell.clone(), self.rests.clone());
+        let client = self.desk_client.clone();
+        self.desk.spawn(async move {
+            if !has_number(&stage, node, &rests).await {
+                return;
+            }
+            let _ = tell.send(Happened::EndLater { node, end: End::Kill, after: Duration::ZERO });
+            stage.hit("operator.joins-killed");
+            let new = NewTopic { replication: Some(1), partitions: Some(2), batch_bytes_max: None };
+            let _ = client.create_topic(&format!("lone-{node}"), &new).await;
+        });
     }
 
     /// All others join as soon as the one before them has its number, and nothing else yet.
@@ -155,11 +172,7 @@ impl Strikes {
         let (first, last) = (self.options.nodes + self.joined, self.options.machines());
         self.desk.spawn(async move {
             for node in first..last {
-                let has_number = || stage.lock().rules.catalog().is_some_and(|it| it.node(NodeId(node)).is_some());
-                while !has_number() && !rests.load(Ordering::Relaxed) {
-                    madsim::time::sleep(Duration::from_millis(5)).await;
-                }
-                if rests.load(Ordering::Relaxed) || tell.send(Happened::Joins).is_err() {
+                if !has_number(&stage, node, &rests).await || tell.send(Happened::Joins).is_err() {
                     return;
                 }
             }
@@ -201,6 +214,14 @@ impl Strikes {
             rng: StdRng::seed_from_u64(self.rng.gen()),
             rests: self.rests.clone(),
         }
+    }
+
+    /// Starts a node from a copy of before the upgrade. False if there is none.
+    pub fn starts_older_program(&self) -> bool {
+        let Some(machine) = self.upgrades.restore(&self.machines) else { return false };
+        self.stage.hit("operator.starts-older-program");
+        machine.start(&self.watch);
+        true
     }
 
     /// The node can't leave the cluster, and may have been given up as if it did.
@@ -273,6 +294,15 @@ impl Strikes {
             machine.is_whole();
         }
     }
+}
+
+/// Waits until the catalog knows a node. False if operators rest before that.
+async fn has_number(stage: &Stage, node: u32, rests: &AtomicBool) -> bool {
+    let is_known = || stage.lock().rules.catalog().is_some_and(|catalog| catalog.node(NodeId(node)).is_some());
+    while !is_known() && !rests.load(Ordering::Relaxed) {
+        madsim::time::sleep(Duration::from_millis(5)).await;
+    }
+    !rests.load(Ordering::Relaxed)
 }
 
 async fn mark_of(client: &Client, node: u32) -> Option<NodeMark> {

@@ -185,7 +185,9 @@ impl Reconciler {
                     info!(self.log, "group is not to be here any more"; "group" => %group, "deleted" => deleted);
                 }
                 *tries += 1;
-                match replica.filter(|_| !deleted && *tries <= SET_ASIDE_TRIES) {
+                match replica
+                    .filter(|_| !deleted && *tries <= SET_ASIDE_TRIES && !planted!("files-go-with-their-replica"))
+                {
                     Some(replica) => {
                         if let Ok(left) = self.router.driver().set_aside(group).await {
                             self.left.expect(group, replica, left);

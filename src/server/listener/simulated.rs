@@ -3,7 +3,7 @@
 
 use super::Protocols;
 use crate::peers::LinksService;
-use crate::server::arrival::{Arrival, Port, Proof};
+use crate::server::arrival::{simulated::proof_of, Arrival, Port, Proof};
 use crate::server::grpc;
 use crate::server::kafka::Kafka;
 use std::future::Future;
@@ -36,7 +36,8 @@ pub(super) async fn serve(
 async fn serve_kafka(address: SocketAddr, port: Port, kafka: Kafka) {
     let listener = tokio::net::TcpListener::bind(address).await.expect("nobody else is there");
     while let Ok((connection, from)) = listener.accept().await {
-        let (kafka, arrival) = (kafka.clone(), Arrival::new(from.ip().to_string(), port, Proof::Plain));
+        let proof = proof_of(from.ip()).unwrap_or(Proof::Plain);
+        let (kafka, arrival) = (kafka.clone(), Arrival::new(from.ip().to_string(), port, proof));
         tokio::spawn(async move {
             let _ = kafka.serve(connection, arrival).await; // whatever is wrong, it ends this one alone
         });

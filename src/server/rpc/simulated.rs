@@ -1,7 +1,7 @@
 //! In the simulation messages travel as values: they have no size, and their clients keep deadlines by themselves.
 
 use super::Handler;
-use crate::server::arrival::{Arrival, Port, Proof};
+use crate::server::arrival::{simulated::proof_of, Arrival, Port, Proof};
 use std::future::Future;
 use tonic::codegen::{http::uri::PathAndQuery, BoxFuture, BoxMessageStream};
 pub use tonic::transport::server::Router as Routes;
@@ -24,8 +24,9 @@ pub fn header<'a>(request: &'a Request, name: &'static str) -> Option<&'a str> {
 
 /// Each request is a connection of its own. Nobody listens in on it: it counts as one by TLS.
 pub fn arrival(request: &Request, port: Port) -> Arrival {
-    let host = request.1.remote_addr().map(|address| address.ip().to_string());
-    Arrival::new(host.unwrap_or_default(), port, Proof::Anonymous)
+    let machine = request.1.remote_addr().map(|address| address.ip());
+    let host = machine.map(|machine| machine.to_string()).unwrap_or_default();
+    Arrival::new(host, port, machine.and_then(proof_of).unwrap_or(Proof::Anonymous))
 }
 
 pub fn set_arrival(request: &mut Request, arrival: Arrival) {

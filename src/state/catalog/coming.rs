@@ -11,8 +11,8 @@ use super::view::{Catalog, NodeMark};
 use crate::common::ids::NodeId;
 use crate::common::level::Level;
 use crate::common::limits::NODES_MAX;
-use crate::reached;
 use crate::state::codec::{DecodeError, Reader};
+use crate::{planted, reached};
 use bytes::{BufMut, BytesMut};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,6 +30,7 @@ impl Catalog {
     }
 
     pub(super) fn set_coming(&mut self, node: NodeId, is_coming: bool) {
+        let is_coming = is_coming && !planted!("newcomer-taken-to-hold-its-partitions");
         if self.is_coming(node) == is_coming || (is_coming && self.level() < LEVEL_OF_COMING) {
             return;
         }

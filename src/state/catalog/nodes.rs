@@ -87,7 +87,7 @@ impl Catalog {
 
     fn hold_majorities(&self, node: NodeId) -> Result<(), Rejection> {
         match self.lost_without(node).len() as u64 {
-            lost if lost > 0 => {
+            lost if lost > 0 && !planted!("begins-anew-whatever-is-lost") => {
                 reached!("node refused that holds a majority together with lost ones");
                 Err(Rejection::Conflict { wanted: 0, actual: lost })
             }
