@@ -92,9 +92,10 @@ impl Arrival {
         self.0.is_named.store(true, Ordering::Relaxed);
     }
 
+    /// Whether that has happened, or its certificate says who it is.
     #[must_use]
     pub fn is_named(&self) -> bool {
-        self.0.is_named.load(Ordering::Relaxed)
+        self.0.is_named.load(Ordering::Relaxed) || matches!(self.0.proof, Proof::Client(_) | Proof::Node)
     }
 
     /// The same in ASCII, for a node that passes a request on and can't tell who the caller is.

@@ -18,6 +18,8 @@ mod serving;
 mod serving;
 mod standard;
 #[cfg(not(madsim))]
+mod strangers;
+#[cfg(not(madsim))]
 mod stream;
 #[cfg(not(madsim))]
 mod trials;

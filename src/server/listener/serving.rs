@@ -42,7 +42,7 @@ pub(super) async fn serve(
 ) -> Result<(), tonic::transport::Error> {
     let port = if links.is_some() { Port::Nodes } else { Port::Clients };
     let routes = routes(&protocols, port, links);
-    let Protocols { kafka, tls, metrics, log, .. } = protocols;
+    let Protocols { entrance, kafka, tls, metrics, log, .. } = protocols;
     let (stream_window, connection_window, metrics) = match port {
         Port::Clients => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES, metrics),
         // Monitoring counts the connections of clients alone.
@@ -51,6 +51,7 @@ pub(super) async fn serve(
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEPALIVE_INTERVAL));
     let unreadable = Arc::new(Unreadable::new(port, log.clone()));
     let (connections, refused) = (Connections::new(metrics), refusal::of_http(port));
+    let strangers = connections.strangers.clone();
     let entry = Entry { port, connections, tls: tls.clone(), refused, kafka, unreadable };
     let mut server = Server::builder()
         .accept_http1(port == Port::Clients)
@@ -71,6 +72,7 @@ pub(super) async fn serve(
         biased;
         ended = serving => ended,
         ended = renewing => ended,
+        () = strangers.follow_rights(&entrance), if port == Port::Clients => Ok(()),
     }
 }
 

@@ -3,13 +3,15 @@
 //! Whoever speaks HTTP/2 says so with the first bytes, and is asked now and then whether it still lives. Any other
 //! connection is silent, or brings a request of HTTP/1, which is short unless it is one of an API. Such a one is *on
 //! trial*: it has so long and so many bytes in all, and if there are too many of them the oldest gives way. So nobody holds up a node with them, and
-//! clients that speak HTTP/2 get in however many there are.
+//! clients that speak HTTP/2 get in however many there are. Whatever it speaks, it is one of the `strangers` until it has a name.
 
+use super::strangers::Strangers;
 use super::stream::Stream;
 use crate::common::limits::{HTTP1_CONNECTIONS_MAX, HTTP1_CONNECTION_MS_MAX, HTTP1_REQUEST_BYTES_MAX};
 use crate::common::metrics::Metrics;
 use crate::server::arrival::{Arrival, Port};
 use crate::server::tls::{Certificates, PlainClient};
+use futures::future::BoxFuture;
 use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::future::{poll_fn, Future};
@@ -40,6 +42,7 @@ pub(super) struct Connections {
     trials_max: usize,
     /// How long a trial may last.
     timeout: Duration,
+    pub strangers: Strangers,
 }
 
 /// One of them.
@@ -52,6 +55,8 @@ pub(super) struct Connection<S> {
 struct Stay {
     /// `None` once it speaks HTTP/2, or stays for another reason.
     trial: Option<Trial>,
+    /// Completes when it has been without a name for too long. `None` once it has one.
+    stranger: Option<BoxFuture<'static, ()>>,
     arrival: Arrival,
     all: Connections,
 }
@@ -70,7 +75,8 @@ struct Trial {
 impl Connections {
     pub fn new(metrics: Arc<Metrics>) -> Connections {
         let timeout = Duration::from_millis(HTTP1_CONNECTION_MS_MAX);
-        Connections { metrics, trials: Arc::default(), trials_max: HTTP1_CONNECTIONS_MAX, timeout }
+        let (trials, strangers) = (Arc::default(), Strangers::default());
+        Connections { metrics, trials, trials_max: HTTP1_CONNECTIONS_MAX, timeout, strangers }
     }
 
     /// Takes in a new connection.
@@ -86,7 +92,8 @@ impl Connections {
         }
         let ends = tokio::time::timeout(self.timeout, goes).map(drop);
         let trial = Trial { number, bytes: 0, is_preface: true, ends: Box::pin(ends), is_over: false };
-        Connection { stream, stay: Stay { trial: Some(trial), arrival, all: self.clone() } }
+        let stranger = Some(self.strangers.time_is_up());
+        Connection { stream, stay: Stay { trial: Some(trial), stranger, arrival, all: self.clone() } }
     }
 
     fn trials(&self) -> MutexGuard<'_, Trials> {
@@ -95,8 +102,19 @@ impl Connections {
 }
 
 impl Stay {
+    /// Fails once it has been without a name for too long, and ever after.
+    fn poll_name(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        self.stranger.take_if(|_| self.arrival.is_named());
+        if self.stranger.as_mut().is_some_and(|stranger| stranger.poll_unpin(context).is_ready()) {
+            self.stranger = Some(Box::pin(std::future::ready(())));
+            return Err(io::Error::new(io::ErrorKind::TimedOut, "it named no user in time, or there were too many"));
+        }
+        Ok(())
+    }
+
     /// Fails once the trial is over without success.
     fn poll_trial(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+        self.poll_name(context)?;
         if self.arrival.stays() {
             self.end_trial();
         }
@@ -189,7 +207,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Connection<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.stay.trial.is_none() {
+        if self.stay.trial.is_none() && self.stay.stranger.is_none() {
             return Pin::new(&mut self.stream).poll_read(context, buffer);
         }
         self.stay.poll_trial(context)?;

@@ -89,13 +89,20 @@ impl Entrance {
         Guarded { entrance: self.clone(), port, protocol: protocol.clone(), handler }
     }
 
-    /// The service, if the node serves within a moment.
-    async fn opened(&self) -> Option<&Service> {
-        let opened = self.0.opened.notified();
-        if self.0.service.get().is_none() {
-            let _ = tokio::time::timeout(OPENING_TIMEOUT, opened).await;
+    /// The service, once the node serves.
+    pub async fn serving(&self) -> &Service {
+        loop {
+            let opened = self.0.opened.notified();
+            match self.0.service.get() {
+                Some(service) => return service,
+                None => opened.await,
+            }
         }
-        self.0.service.get()
+    }
+
+    /// The same if that is within a moment.
+    async fn opened(&self) -> Option<&Service> {
+        tokio::time::timeout(OPENING_TIMEOUT, self.serving()).await.ok()
     }
 }
 

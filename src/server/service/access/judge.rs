@@ -132,6 +132,12 @@ impl Service {
         self.access().is_on_for(kind)
     }
 
+    /// Whether a caller without a name can do nothing but log in.
+    #[must_use]
+    pub fn all_rights_are_on(&self) -> bool {
+        self.rights_are_on(Kind::Keys) && self.rights_are_on(Kind::Cluster)
+    }
+
     /// The caller's name, if it has proved one.
     #[must_use]
     pub fn user(&self) -> Option<Arc<str>> {
