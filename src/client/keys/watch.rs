@@ -1,10 +1,11 @@
 //! Changes to keys, as they happen: each once and in order, across reconnects.
 
 use super::{KeyEntry, KeyRange, Keys};
-use crate::client::{Client, ClientError, Outcome, Reason};
+use crate::client::{Client, ClientError, Outcome, Reason, Repeat};
 use crate::common::backoff::Backoff;
 use crate::common::wire::etcd::etcdserverpb::{
-    watch_client::WatchClient, watch_request::RequestUnion, WatchCreateRequest, WatchRequest, WatchResponse,
+    kv_client::KvClient, watch_client::WatchClient, watch_request::RequestUnion, RangeRequest, WatchCreateRequest,
+    WatchRequest, WatchResponse,
 };
 use crate::common::wire::etcd::mvccpb::{event::EventType, Event};
 use futures::stream::{self, StreamExt};
@@ -59,7 +60,8 @@ impl KeyWatch {
     /// behind it. Connects again, to another server if need be, for as long as it takes.
     ///
     /// # Errors
-    /// If changes that were not given out are not kept any more: then the keys have to be read again.
+    /// If changes that were not given out are not kept any more: then the keys have to be read again. If the caller is no
+    /// user, or may not read these keys.
     pub async fn next(&mut self) -> Result<Vec<KeyEvent>, ClientError> {
         loop {
             if let Some(events) = self.due.pop_front() {
@@ -70,18 +72,32 @@ impl KeyWatch {
                 None => None,
             };
             match answer {
+                Some(answer) if answer.canceled && answer.compact_revision == 0 => {
+                    self.answers = None; // the server can't go on with it
+                    self.check_right().await?;
+                }
                 Some(answer) => self.take(answer)?,
-                None => self.connect().await,
+                None => self.connect().await?,
             }
+        }
+    }
+
+    /// A cancelled watch gives its reason in words alone. A read of the same keys is refused with details.
+    async fn check_right(&self) -> Result<(), ClientError> {
+        let (key, range_end) = (self.range.start.clone(), self.range.end.clone());
+        let request = RangeRequest { key, range_end, count_only: true, serializable: true, ..RangeRequest::default() };
+        let call = |channel| {
+            let request = request.clone();
+            async move { KvClient::new(channel).range(request).await }
+        };
+        match self.client.call(None, Repeat::Harmless, call).await {
+            Err(error) if error.is_denied() || error.is_unauthenticated() => Err(error),
+            _ => Ok(()),
         }
     }
 
     fn take(&mut self, answer: WatchResponse) -> Result<(), ClientError> {
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
-        if answer.canceled && answer.compact_revision == 0 {
-            self.answers = None; // the server can't go on with it
-            return Ok(());
-        }
         if answer.canceled {
             let message = format!(
                 "changes from revision {} on are not kept any more, those from {} on are: read the keys again",
@@ -113,8 +129,8 @@ impl KeyWatch {
         Ok(())
     }
 
-    /// One try at one server, after a pause unless it is the first.
-    async fn connect(&mut self) {
+    /// One try at one server, after a pause unless it is the first. It fails only where no other would do better.
+    async fn connect(&mut self) -> Result<(), ClientError> {
         let shared = &self.client.shared;
         if self.answers.take().is_some() || self.backoff.tries() > 0 {
             tokio::time::sleep(self.backoff.next(shared.jitter.next())).await;
@@ -131,20 +147,22 @@ impl KeyWatch {
         };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let opened = async {
-            let channel = shared.connections.channel(&address).await.ok()?;
+            let channel = shared.connections.channel(&address).await?;
             let requests = stream::iter([request]).chain(stream::pending());
             let mut client = WatchClient::new(channel).max_decoding_message_size(super::ANSWER_BYTES_MAX);
             let mut request = Request::new(requests);
             // A server that is cut off says so, and does not keep silent.
             request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-            client.watch(request).await.ok()
+            client.watch(request).await.map_err(|status| ClientError::from_status(&address, &status))
         };
         match tokio::time::timeout(shared.options.timeout, opened).await {
-            Ok(Some(answers)) => self.answers = Some(answers.into_inner()),
+            Ok(Ok(answers)) => self.answers = Some(answers.into_inner()),
+            Ok(Err(error)) if error.is_unauthenticated() => return Err(error),
             _ => {
                 shared.connections.shun(&address);
                 shared.connections.next_turn(&address);
             }
         }
+        Ok(())
     }
 }
