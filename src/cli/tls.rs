@@ -4,7 +4,7 @@ use super::credentials::Credentials;
 use super::exit::Failure;
 use crate::client::{Client, ClientOptions, Tls};
 use crate::common::wire::NodeTls;
-use crate::server::tls::{TlsMode, TlsOptions};
+use crate::server::tls::{NameRule, TlsMode, TlsOptions};
 use clap::Args;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -90,6 +90,8 @@ pub(super) async fn like_others(client: &Client, ip: IpAddr) -> Result<Option<Tl
         [TlsMode::Off, TlsMode::Only].into_iter().find(|mode| told.iter().all(|node| of(node) == *mode as u32))
     };
     let clients_ca = if authorities.of_clients == authorities.of_nodes { "ca.pem" } else { "clients-ca.pem" };
+    let clients_names: Result<Vec<NameRule>, String> =
+        authorities.clients_names.iter().map(|rule| rule.parse()).collect();
     let name = ip.to_string().replace(':', "-");
     Ok(Some(TlsOptions {
         clients: mode(|node| node.clients).unwrap_or(TlsMode::Also),
@@ -99,6 +101,7 @@ pub(super) async fn like_others(client: &Client, ip: IpAddr) -> Result<Option<Tl
         ca: Some("ca.pem".into()),
         clients_ca: (!authorities.of_clients.is_empty()).then(|| clients_ca.into()),
         is_clients_certificate_optional: authorities.is_clients_certificate_optional,
+        clients_names: clients_names.map_err(Failure::failed)?,
     }))
 }
 

@@ -121,6 +121,7 @@ struct Raw {
     tls: Option<Spanned<String>>,
     tls_nodes: Option<Spanned<String>>,
     tls_clients_certificate: Option<Spanned<String>>,
+    tls_clients_names: Option<Spanned<Vec<String>>>,
     tls_certificate: Option<Spanned<PathBuf>>,
     tls_key: Option<Spanned<PathBuf>>,
     tls_ca: Option<Spanned<PathBuf>>,

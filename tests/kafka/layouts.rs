@@ -61,6 +61,7 @@ const MESSAGES: [(i16, Check, Check); SERVED.len()] = messages! {
     DELETE_GROUPS DeleteGroupsRequest DeleteGroupsResponse,
     INCREMENTAL_ALTER_CONFIGS IncrementalAlterConfigsRequest AlterConfigsResponse,
     OFFSET_DELETE OffsetDeleteRequest OffsetDeleteResponse,
+    DESCRIBE_CLIENT_QUOTAS DescribeQuotasRequest DescribeQuotasResponse,
     DESCRIBE_USER_SCRAM_CREDENTIALS DescribeCredentialsRequest DescribeCredentialsResponse,
     ALTER_USER_SCRAM_CREDENTIALS AlterCredentialsRequest AlterCredentialsResponse,
     DESCRIBE_CLUSTER DescribeClusterRequest DescribeClusterResponse,
@@ -145,7 +146,7 @@ impl Example<'_> {
             "int8" => self.number(field, 1),
             "int16" => self.number(field, 2),
             "int32" => self.number(field, 4),
-            "int64" => self.number(field, 8),
+            "int64" | "float64" => self.number(field, 8),
             "uuid" => self.bytes.extend([7; 16]),
             "string" | "bytes" | "records" => {
                 self.count = self.count % 120 + 1;

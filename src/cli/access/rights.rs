@@ -86,6 +86,7 @@ fn show(common: &Common, out: &mut Out, rules: &AccessRules) -> Result<(), Failu
             "on_for_keys": rules.is_on_for_keys,
             "on_for_rest": rules.is_on_for_rest,
             "caller": Some(&rules.caller).filter(|name| !name.is_empty()),
+            "nodes_without_tls": rules.nodes_without_tls,
             "administrators": administrators(rules),
             "rights": rights.iter().map(row).collect::<Vec<_>>(),
         }))?);
@@ -98,6 +99,9 @@ fn show(common: &Common, out: &mut Out, rules: &AccessRules) -> Result<(), Failu
     };
     let caller = if rules.caller.is_empty() { "nobody" } else { &rules.caller };
     out.line(&format!("rights are {state}; you are {caller}; administrators: {}", or_dash(&administrators(rules))))?;
+    if !rules.nodes_without_tls.is_empty() {
+        eprintln!("Rights need tls_nodes = \"only\", which these nodes lack: {}", listed(&rules.nodes_without_tls));
+    }
     Ok(rights.iter().try_for_each(|right| out.line(&right.to_string()))?)
 }
 

@@ -52,6 +52,7 @@ pub(super) fn make_files(dir: &Path, servers: &[String]) -> Result<TlsOptions, F
         ca: Some(above("ca.pem")),
         clients_ca: Some(above("ca.pem")),
         is_clients_certificate_optional: true,
+        clients_names: Vec::new(),
     })
 }
 

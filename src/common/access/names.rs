@@ -86,7 +86,8 @@ impl Names {
         }
         let mut parts: Vec<&Names> = parts.collect();
         parts.sort_by_key(|part| part.start());
-        let (mut next, end) = (self.start().clone(), self.end());
+        // No name is empty: a range from the first key on reaches as low as the empty prefix.
+        let (mut next, end) = (self.start().clone().max(ZERO), self.end());
         for part in parts {
             if part.contains(&next) {
                 match part.end() {

@@ -90,6 +90,12 @@ impl Right {
     pub fn allows(&self, operation: Operation) -> bool {
         !self.denies && self.permission.operation.implies(operation)
     }
+
+    /// Whether it denies one. As in Kafka, a denial implies no other.
+    #[must_use]
+    pub fn forbids(&self, operation: Operation) -> bool {
+        self.denies && [Operation::All, operation].contains(&self.permission.operation)
+    }
 }
 
 impl Permission {

@@ -1,7 +1,7 @@
 //! The settings of TLS: which belong together.
 
 use super::{Checker, ConfigError, Raw};
-use crate::server::tls::{TlsMode, TlsOptions};
+use crate::server::tls::{NameRule, TlsMode, TlsOptions};
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use toml::Spanned;
@@ -35,7 +35,17 @@ impl Checker<'_> {
             return Err(self.refuse(setting, wanted, "needs a certificate and its key", way_out));
         };
         let is_clients_certificate_optional = self.is_clients_certificate_optional(raw)?;
-        Ok(Some(TlsOptions { clients, nodes, certificate, key, ca, clients_ca, is_clients_certificate_optional }))
+        let clients_names = self.clients_names(raw)?;
+        Ok(Some(TlsOptions {
+            clients,
+            nodes,
+            certificate,
+            key,
+            ca,
+            clients_ca,
+            is_clients_certificate_optional,
+            clients_names,
+        }))
     }
 
     fn mode(&self, key: &str, wanted: &Option<Spanned<String>>) -> Result<TlsMode, ConfigError> {
@@ -46,6 +56,15 @@ impl Checker<'_> {
             "only" => Ok(TlsMode::Only),
             _ => Err(self.refuse(key, wanted, "is no mode of TLS", "choose off, also or only")),
         }
+    }
+
+    fn clients_names(&self, raw: &Raw) -> Result<Vec<NameRule>, ConfigError> {
+        let Some(rules) = &raw.tls_clients_names else { return Ok(Vec::new()) };
+        let refuse = |problem: &str, way_out: &str| self.refuse("tls_clients_names", rules, problem, way_out);
+        if raw.tls_clients_ca.is_none() {
+            return Err(refuse("has no effect by itself", "add tls_clients_ca"));
+        }
+        rules.get_ref().iter().map(|rule| rule.parse().map_err(|why: String| refuse("can't be read", &why))).collect()
     }
 
     fn is_clients_certificate_optional(&self, raw: &Raw) -> Result<bool, ConfigError> {
@@ -70,6 +89,8 @@ pub struct TlsLines {
     tls_ca: Option<PathBuf>,
     tls_clients_ca: Option<PathBuf>,
     tls_clients_certificate: Option<&'static str>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    tls_clients_names: Vec<String>,
 }
 
 impl From<TlsOptions> for TlsLines {
@@ -82,6 +103,7 @@ impl From<TlsOptions> for TlsLines {
             tls_ca: options.ca,
             tls_clients_ca: options.clients_ca,
             tls_clients_certificate: options.is_clients_certificate_optional.then_some("optional"),
+            tls_clients_names: options.clients_names.iter().map(ToString::to_string).collect(),
         }
     }
 }

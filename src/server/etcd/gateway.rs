@@ -6,6 +6,7 @@
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::etcd::DESCRIPTORS;
 use crate::server::arrival::Arrival;
+use crate::server::service::table;
 use axum::body::Body as HttpBody;
 use axum::extract::{Request, State};
 use axum::http::header::{HeaderMap, AUTHORIZATION, CONTENT_TYPE, TE};
@@ -159,7 +160,8 @@ impl Gateway {
             let version = super::VERSION;
             axum::Json(json!({"etcdserver": version, "etcdcluster": version, "storage": version}))
         };
-        let router = Router::new().route("/version", get(version)).route("/v3/{*path}", any(answer));
+        let router =
+            Router::new().route(const { table::open("/version") }, get(version)).route("/v3/{*path}", any(answer));
         router.route("/v3beta/{*path}", any(answer)).with_state(self)
     }
 }

@@ -102,7 +102,10 @@ impl Lease for EtcdService {
         let keys = self.keys().await?;
         let known = keys.newest().await.map_err(to_status)?;
         let mut leases: Vec<(i64, &Held)> = known.leases().collect();
-        leases.retain(|(id, _)| self.service.may_use_lease(Operation::Read, &known, *id));
+        leases
+            .iter()
+            .try_for_each(|(id, _)| self.service.permit_lease(Operation::Read, &known, *id))
+            .map_err(to_status)?;
         leases.sort_by_key(|(_, lease)| (lease.renewed.0 + lease.seconds as u64 * 1_000, lease.renewal));
         let leases = leases.into_iter().map(|(id, _)| LeaseStatus { id }).collect();
         Ok(Response::new(LeaseLeasesResponse { header: header(&keys, None, known.revision()), leases }))

@@ -26,6 +26,7 @@ impl wire::access_server::Access for GrpcService {
             is_on_for_rest: access.is_on_for(Kind::Cluster),
             revision: access.revision().0,
             caller: self.service.user().unwrap_or_default().to_string(),
+            nodes_without_tls: self.service.nodes_without_tls().into_iter().map(|node| node.0).collect(),
         };
         Ok(Response::new(rules))
     }

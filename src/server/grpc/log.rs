@@ -48,7 +48,7 @@ impl wire::log_server::Log for GrpcService {
 
     async fn read(&self, request: Request<wire::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let asked = request.get_ref();
-        let target = self.service.target(&asked.topic, asked.partition).await?;
+        let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
         match self.service.replica_of(&target, is_passed_on(&request))? {
             None => {
                 let from = match asked.from {
@@ -130,14 +130,14 @@ impl wire::log_server::Log for GrpcService {
 
     async fn trim(&self, request: Request<wire::TrimRequest>) -> Result<Response<wire::TrimResponse>, Status> {
         let asked = request.into_inner();
-        let target = self.service.target(&asked.topic, asked.partition).await?;
+        let target = self.service.target_for(Operation::Delete, &asked.topic, asked.partition).await?;
         let start = self.service.trim(&target, Offset(asked.offset)).await?;
         Ok(Response::new(wire::TrimResponse { start: start.0 }))
     }
 
     async fn raise_fence(&self, request: Request<wire::RaiseFenceRequest>) -> Result<Response<wire::Receipt>, Status> {
         let wire::RaiseFenceRequest { topic, partition, fence } = request.into_inner();
-        let target = self.service.target(&topic, partition).await?;
+        let target = self.service.target_for(Operation::Write, &topic, partition).await?;
         let missing = || self.service.error_at(&target, Cause::Invalid("the fence is missing".into()));
         let fence = fence.ok_or_else(missing)?;
         let raised = self.service.raise_fence(&target, (fence.name, fence.token)).await?;

@@ -1,6 +1,7 @@
 //! The service for producer sessions.
 
 use super::GrpcService;
+use crate::common::access::Operation;
 use crate::common::ids::ProducerId;
 use crate::common::wire;
 use crate::server::service::OpenedSession;
@@ -13,7 +14,7 @@ impl wire::producers_server::Producers for GrpcService {
         request: Request<wire::OpenSessionRequest>,
     ) -> Result<Response<wire::Session>, Status> {
         let wire::OpenSessionRequest { topic, partition, name } = request.into_inner();
-        let target = self.service.target(&topic, partition).await?;
+        let target = self.service.target_for(Operation::Write, &topic, partition).await?;
         let OpenedSession { session, last_tail } = self.service.open_session(&target, name).await?;
         Ok(Response::new(wire::Session {
             producer_id: session.producer_id,
@@ -31,7 +32,7 @@ impl wire::producers_server::Producers for GrpcService {
         request: Request<wire::CloseSessionRequest>,
     ) -> Result<Response<wire::CloseSessionResponse>, Status> {
         let wire::CloseSessionRequest { topic, partition, producer_id, epoch } = request.into_inner();
-        let target = self.service.target(&topic, partition).await?;
+        let target = self.service.target_for(Operation::Write, &topic, partition).await?;
         self.service.close_session(&target, ProducerId(producer_id), epoch).await?;
         Ok(Response::new(wire::CloseSessionResponse {}))
     }

@@ -3,6 +3,7 @@
 
 use super::{encode, GrpcService};
 use crate::client::ReadFrom;
+use crate::common::access::Operation;
 use crate::common::ids::{Offset, ProducerId, TimestampMs};
 use crate::common::limits::{READ_RESPONSE_BYTES_MAX, REQUEST_BYTES_MAX};
 use crate::common::wire::{self, records_client::RecordsClient};
@@ -39,7 +40,7 @@ impl wire::records_server::Records for GrpcService {
         request: Request<wire::ReadRecordsRequest>,
     ) -> Result<Response<wire::ReadRecordsResponse>, Status> {
         let asked = request.get_ref();
-        let target = self.service.target(&asked.topic, asked.partition).await?;
+        let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
         match self.service.replica_of(&target, is_passed_on(&request))? {
             None => {
                 let from = match asked.from {

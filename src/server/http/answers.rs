@@ -1,6 +1,7 @@
 //! The paths and their answers. One of HTTP/1 is the last on its connection, which then need not be watched.
 
 use super::{cors, table, Http, Shared};
+use crate::server::service::table::open;
 use axum::extract::{Path, Request, State};
 use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, CONNECTION, CONTENT_TYPE};
 use axum::http::{StatusCode, Uri, Version};
@@ -40,14 +41,14 @@ impl Http {
     #[must_use]
     pub fn routes(&self, others: Router) -> Routes {
         let router = Router::new()
-            .route("/", get(WELCOME))
-            .route("/healthz", get("the process lives\n"))
-            .route("/livez", get("ok\n"))
-            .route("/livez/serializable_read", get("ok\n"))
-            .route("/readyz", get(readiness))
-            .route("/readyz/{check}", get(check))
-            .route("/metrics", get(metrics))
-            .route("/health", get(health))
+            .route(const { open("/") }, get(WELCOME))
+            .route(const { open("/healthz") }, get("the process lives\n"))
+            .route(const { open("/livez") }, get("ok\n"))
+            .route(const { open("/livez/serializable_read") }, get("ok\n"))
+            .route(const { open("/readyz") }, get(readiness))
+            .route(const { open("/readyz/{check}") }, get(check))
+            .route(const { open("/metrics") }, get(metrics))
+            .route(const { open("/health") }, get(health))
             .fallback(nothing_here)
             .layer(middleware::from_fn(last_on_its_connection));
         let router = router.with_state(self.0.clone()).merge(others);

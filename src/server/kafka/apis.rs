@@ -52,6 +52,7 @@ pub const CREATE_PARTITIONS: i16 = 37;
 pub const DELETE_GROUPS: i16 = 42;
 pub const INCREMENTAL_ALTER_CONFIGS: i16 = 44;
 pub const OFFSET_DELETE: i16 = 47;
+pub const DESCRIBE_CLIENT_QUOTAS: i16 = 48;
 pub const DESCRIBE_USER_SCRAM_CREDENTIALS: i16 = 50;
 pub const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
 pub const DESCRIBE_CLUSTER: i16 = 60;
@@ -71,7 +72,7 @@ pub const OF_CONSUMERS: [i16; 10] = [
 ];
 
 /// All that is served, by key.
-pub const SERVED: [Api; 34] = [
+pub const SERVED: [Api; 35] = [
     api(PRODUCE, 0, 9, 9),
     api(FETCH, 4, 12, 12),
     api(LIST_OFFSETS, 1, 6, 6),
@@ -103,6 +104,7 @@ pub const SERVED: [Api; 34] = [
     api(DELETE_GROUPS, 0, 2, 2),
     api(INCREMENTAL_ALTER_CONFIGS, 0, 1, 1),
     api(OFFSET_DELETE, 0, 0, NEVER),
+    api(DESCRIBE_CLIENT_QUOTAS, 0, 1, 1),
     api(DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0, 0),
     api(ALTER_USER_SCRAM_CREDENTIALS, 0, 0, 0),
     api(DESCRIBE_CLUSTER, 0, 1, 0),

@@ -380,6 +380,7 @@ impl Handlers {
             apis::DESCRIBE_ACLS => answer!(describe_acls),
             apis::CREATE_ACLS => answer!(create_acls),
             apis::DELETE_ACLS => answer!(delete_acls),
+            apis::DESCRIBE_CLIENT_QUOTAS => answer!(describe_quotas),
             apis::DESCRIBE_USER_SCRAM_CREDENTIALS => answer!(describe_credentials),
             apis::ALTER_USER_SCRAM_CREDENTIALS => answer!(alter_credentials),
             _ => Err(Malformed("its kind is not served").into()),

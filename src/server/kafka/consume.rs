@@ -5,6 +5,7 @@ use super::connection::Header;
 use super::errors::{self, code_of, code_of_read, NONE, UNKNOWN_TOPIC_OR_PARTITION};
 use super::messages::*;
 use super::{offset, Handlers};
+use crate::common::access::Operation;
 use crate::common::ids::{Offset, TimestampMs};
 use crate::server::service::{Cause, Found, Position, Room, ServiceError, Target};
 use std::time::Duration;
@@ -31,7 +32,7 @@ impl Handlers {
         for FetchTopic { topic, partitions } in request.topics {
             let mut of_topic = Vec::new();
             for partition in partitions {
-                let place = self.target(&topic, partition.partition).await.map(|target| {
+                let place = self.target(Operation::Read, &topic, partition.partition).await.map(|target| {
                     let is_known = header.leader_terms().get(&target.group()).copied();
                     positions.push(Position {
                         target,
@@ -73,9 +74,14 @@ impl Handlers {
         (FetchResponse { responses: responses.collect(), ..FetchResponse::default() }, rooms)
     }
 
-    pub(super) async fn target(&self, topic: &str, partition: i32) -> Result<Target, ServiceError> {
+    pub(super) async fn target(
+        &self,
+        operation: Operation,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Target, ServiceError> {
         let negative = || Cause::Invalid(format!("there is no partition {partition}"));
-        self.service.target(topic, u32::try_from(partition).map_err(|_| negative())?).await
+        self.service.target_for(operation, topic, u32::try_from(partition).map_err(|_| negative())?).await
     }
 
     pub(super) async fn list_offsets(&self, header: &Header, request: ListOffsetsRequest) -> ListOffsetsResponse {
@@ -114,7 +120,9 @@ impl Handlers {
         for EpochTopic { topic, partitions } in request.topics {
             let mut ends = Vec::new();
             for EpochPartition { partition, leader_epoch, .. } in partitions {
-                let tail = async { self.service.agreed_tail(&self.target(&topic, partition).await?).await };
+                let tail = async {
+                    self.service.agreed_tail(&self.target(Operation::Describe, &topic, partition).await?).await
+                };
                 ends.push(match tail.await {
                     Ok(point) => {
                         EpochEnd { error_code: NONE, partition, leader_epoch, end_offset: point.tail.0 as i64 }
@@ -137,7 +145,7 @@ impl Handlers {
     }
 
     async fn offset_at(&self, topic: &str, partition: i32, time: i64) -> Result<ListedOffset, ServiceError> {
-        let target = self.target(topic, partition).await?;
+        let target = self.target(Operation::Describe, topic, partition).await?;
         let leader_epoch = self.service.leader(&target).map_or(-1, |leader| leader.term.0.min(i32::MAX as u64) as i32);
         let known = |offset: Offset| ListedOffset { offset: offset.0 as i64, leader_epoch, ..ListedOffset::default() };
         match time {
@@ -166,7 +174,7 @@ impl Handlers {
             let mut deleted = Vec::new();
             for DeleteRecordsPartition { partition_index, offset: below } in partitions {
                 let trimmed = async {
-                    let target = self.target(&name, partition_index).await?;
+                    let target = self.target(Operation::Delete, &name, partition_index).await?;
                     let below = match below {
                         -1 => self.service.agreed_tail(&target).await?.tail,
                         number => offset(number),

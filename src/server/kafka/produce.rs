@@ -4,6 +4,7 @@ use super::connection::Header;
 use super::errors::{self, code_of, code_of_produced};
 use super::messages::*;
 use super::{one_address, Handlers};
+use crate::common::access::Operation;
 use crate::server::service::{Acknowledgement, ServiceError};
 use bytes::Bytes;
 use futures::future::{join_all, BoxFuture};
@@ -55,7 +56,7 @@ impl Handlers {
     }
 
     async fn hand_over(&self, topic: &str, index: i32, batch: Bytes) -> Result<PendingPartition, ServiceError> {
-        let target = self.target(topic, index).await?;
+        let target = self.target(Operation::Write, topic, index).await?;
         let (service, outcome) = (self.service.clone(), self.service.produce(&target, batch).await?);
         Ok(Box::pin(async move {
             let told = match outcome.await {

@@ -3,6 +3,7 @@
 //! A node's certificate comes from the nodes' authority *and* says that it is a node's. So one authority may issue those
 //! of clients too, and an authority of clients can't make a node.
 
+use super::NameRule;
 use crate::common::tls::{self, Subject, Unfit};
 use crate::server::arrival::Proof;
 use rustls::client::danger::HandshakeSignatureValid;
@@ -34,6 +35,7 @@ pub(super) enum Others {
     Clients {
         verifier: Verifier,
         is_optional: bool,
+        names: Vec<NameRule>,
     },
 }
 
@@ -73,9 +75,9 @@ impl Callers {
         as_node.or_else(|error| match &self.others {
             Others::Nobody => Err(error),
             Others::Anybody => Ok(Proof::Anonymous),
-            Others::Clients { verifier, .. } => {
+            Others::Clients { verifier, names, .. } => {
                 verifier.verify_client_cert(own, issuers, now)?;
-                Ok(subject.values("CN").last().map_or(Proof::Anonymous, |name| Proof::Client(name.to_owned())))
+                Ok(NameRule::name_by(names, &subject).map_or(Proof::Anonymous, Proof::Client))
             }
         })
     }

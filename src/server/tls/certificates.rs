@@ -96,7 +96,8 @@ impl Certificates {
             (Some(ca), Some(file)) => {
                 let trusted = tls::certificates(ca).map_err(blame("tls_clients_ca", file))?;
                 let verifier = verifier(&trusted).map_err(blame("tls_clients_ca", file))?;
-                (Others::Clients { verifier, is_optional: options.is_clients_certificate_optional }, trusted)
+                let (is_optional, names) = (options.is_clients_certificate_optional, options.clients_names.clone());
+                (Others::Clients { verifier, is_optional, names }, trusted)
             }
             _ => (Others::Anybody, Vec::new()),
         };
@@ -113,6 +114,10 @@ impl Certificates {
     ) -> Result<Certificates, Unfit> {
         let nodes = verifier(trusted)?;
         let is_clients_certificate_optional = matches!(clients, Others::Clients { is_optional: true, .. });
+        let clients_names = match &clients {
+            Others::Clients { names, .. } => names.iter().map(ToString::to_string).collect(),
+            Others::Nobody | Others::Anybody => Vec::new(),
+        };
         let has_issued = |authority: &&CertificateDer<'static>| {
             let verifier = verifier(std::slice::from_ref(authority));
             verifier.is_ok_and(|it| it.verify_client_cert(identity.certificate(), identity.issuers(), now()).is_ok())
@@ -125,6 +130,7 @@ impl Certificates {
                 of_nodes: trusted.iter().map(fingerprint).collect(),
                 of_clients: of_clients.iter().map(fingerprint).collect(),
                 is_clients_certificate_optional,
+                clients_names,
             },
             connector: Connector::new(trusted, Some(identity))?,
             end: TimestampMs(tls::end_of(identity.certificate())?.saturating_mul(1_000)),

@@ -8,6 +8,7 @@
 mod callers;
 #[cfg(not(madsim))]
 mod certificates;
+mod name_rule;
 #[cfg(not(madsim))]
 mod renewal;
 #[cfg(madsim)]
@@ -18,6 +19,7 @@ mod report;
 pub use crate::common::tls::TlsMode;
 #[cfg(not(madsim))]
 pub use certificates::Certificates;
+pub use name_rule::NameRule;
 pub use report::{notes, PlainClient};
 
 use crate::common::metrics::Metrics;
@@ -46,6 +48,8 @@ pub struct TlsOptions {
     pub clients_ca: Option<PathBuf>,
     /// Clients without a certificate are taken though there is a `clients_ca`.
     pub is_clients_certificate_optional: bool,
+    /// Which part of a client's certificate is the user's name. None: its common name.
+    pub clients_names: Vec<NameRule>,
 }
 
 impl TlsOptions {

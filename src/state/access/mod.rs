@@ -102,21 +102,19 @@ impl Access {
     #[must_use]
     pub fn permits(&self, user: &Arc<str>, wanted: &Permission) -> bool {
         let rights = self.rights_of(user).filter(|right| right.permission.kind == wanted.kind);
-        let denies = |Right { permission, denies, .. }: &Right| {
-            *denies
-                && [Operation::All, wanted.operation].contains(&permission.operation)
-                && permission.names.overlaps(&wanted.names)
-        };
+        let denies = |right: &Right| right.forbids(wanted.operation) && right.permission.names.overlaps(&wanted.names);
         let allowing = rights.clone().filter(|right| right.allows(wanted.operation));
         self.is_administrator(user)
             || (!rights.clone().any(denies) && wanted.names.is_covered_by(allowing.map(|one| &one.permission.names)))
     }
 
-    /// Whether some right allows a user an operation on any name of a kind.
+    /// Whether some right allows a user an operation on a name of a kind that is not denied to it.
     #[must_use]
     pub fn permits_some(&self, user: &Arc<str>, operation: Operation, kind: Kind) -> bool {
-        let allows = |right: &Right| right.permission.kind == kind && right.allows(operation);
-        self.is_administrator(user) || self.rights_of(user).any(allows)
+        let mut rights = self.rights_of(user).filter(|right| right.permission.kind == kind);
+        let denied = rights.clone().filter(|right| right.forbids(operation)).map(|right| &right.permission.names);
+        let is_left = |right: &Right| right.allows(operation) && !right.permission.names.is_covered_by(denied.clone());
+        self.is_administrator(user) || rights.any(is_left)
     }
 
     /// The part that concerns one user, who may always see it.

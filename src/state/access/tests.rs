@@ -84,6 +84,12 @@ fn a_range_is_permitted_exactly_if_each_key_in_it_is() {
 }
 
 #[test]
+fn ranges_from_the_first_key_on_cover_all_keys_together() {
+    let parts = [Names::from_range(&[0], b"m"), Names::from_range(b"m", &[0])];
+    assert!(Names::ALL.is_covered_by(parts.iter()) && !Names::ALL.is_covered_by(parts[1..].iter()));
+}
+
+#[test]
 fn reading_includes_describing_and_a_denial_beats_all_but_the_administrator() {
     let (mut access, ann) = (Access::default(), Arc::from("ann"));
     change(&mut access, &[AddUser("ann".into()), Grant(right("User:ann", topic(Operation::Read, "a"), false))])

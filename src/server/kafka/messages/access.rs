@@ -90,6 +90,35 @@ messages! {
         operation: i8 [..],
         permission_type: i8 [..],
     }
+    DescribeQuotasRequest {
+        components: Vec<QuotaFilter> [..],
+        strict: bool [..],
+    }
+    QuotaFilter {
+        entity_type: String [..],
+        match_type: i8 [..],
+        name: Option<String> [..],
+    }
+    DescribeQuotasResponse {
+        throttle_time_ms: i32 [..],
+        error_code: i16 [..],
+        error_message: Option<String> [..],
+        entries: Option<Vec<Quotas>> [..] = Some(Vec::new()),
+    }
+    Quotas {
+        entity: Vec<QuotaEntity> [..],
+        values: Vec<Quota> [..],
+    }
+    QuotaEntity {
+        entity_type: String [..],
+        entity_name: Option<String> [..],
+    }
+    // The value has the bits of a float.
+    Quota {
+        key: String [..],
+        value: i64 [..],
+    }
+
     DescribeCredentialsRequest {
         users: Option<Vec<UserName>> [..],
     }

@@ -138,14 +138,12 @@ impl Service {
         self.guard.audit.tables().count(who, wanted, Instant::now());
     }
 
+    /// Writes the counts down once a minute, and when it is dropped: a node that stops loses none.
     pub(super) async fn sum_up_refusals(&self) {
         loop {
+            let _counts = PendingCounts(self);
             tokio::time::sleep(SUM_UP_EVERY).await;
-            let mut tables = self.guard.audit.tables();
-            tables.thin_out(&self.access(), Instant::now());
-            for (who, count) in std::mem::take(&mut tables.repeated).into_iter().filter(|(_, count)| *count > 0) {
-                self.write_audit("refused", &who, json!({ "more": count }));
-            }
+            self.guard.audit.tables().thin_out(&self.access(), Instant::now());
         }
     }
 
@@ -172,6 +170,18 @@ struct PendingLine<'a> {
 impl Drop for PendingLine<'_> {
     fn drop(&mut self) {
         self.service.write_audit(self.outcome, &self.service.caller.to_who(), json!({ "action": self.action }));
+    }
+}
+
+/// The refusals that were counted and not listed. They are written when it is dropped.
+struct PendingCounts<'a>(&'a Service);
+
+impl Drop for PendingCounts<'_> {
+    fn drop(&mut self) {
+        let repeated = std::mem::take(&mut self.0.guard.audit.tables().repeated);
+        for (who, count) in repeated.into_iter().filter(|(_, count)| *count > 0) {
+            self.0.write_audit("refused", &who, json!({ "more": count }));
+        }
     }
 }
 

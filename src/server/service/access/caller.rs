@@ -16,7 +16,7 @@ pub(in crate::server::service) struct Caller {
 pub(super) enum Identity {
     /// A node that acts for itself. It may do everything.
     Node,
-    /// A client with a node's key. It may make an administrator, and has no rights besides.
+    /// A client with a node's key. It may make an administrator and join a node, and has no rights besides.
     KeyHolder,
     User(Arc<str>, Credential),
     Nobody(Unproven),

@@ -54,6 +54,12 @@ impl Service {
         self.access().revision()
     }
 
+    /// The nodes that take connections without TLS from other nodes. Rights stay off until there is none.
+    #[must_use]
+    pub fn nodes_without_tls(&self) -> Vec<NodeId> {
+        self.router.catalog().nodes_without_tls()
+    }
+
     /// Makes all changes or none, and waits some seconds until they hold on all nodes.
     ///
     /// # Errors
@@ -96,7 +102,7 @@ impl Service {
             // The caller shows that it can switch them off again. etcd's clients can't: they log in once rights are on.
             self.enforce(|_| true, || Permission::cluster(Operation::Alter))?;
         }
-        let open = self.router.catalog().nodes_without_tls();
+        let open = self.nodes_without_tls();
         if (switches_rest || changes.contains(&AccessChange::SwitchKeys(true))) && !open.is_empty() {
             return Err(Cause::Invalid(format!(
                 "rights need TLS alone between all nodes, or anybody could speak as a node; these lack it: {}. See docs/tls.md",

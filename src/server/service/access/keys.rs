@@ -26,14 +26,7 @@ impl Service {
         self.permit_keys(operation, &[0], &[0])
     }
 
-    /// Whether the caller may do something to each key of a lease.
-    #[must_use]
-    pub fn may_use_lease(&self, operation: Operation, keys: &Keys, lease: i64) -> bool {
-        !self.rights_are_on(Kind::Keys)
-            || keys.keys_of(lease).all(|key| self.has(&Permission::keys(operation, Names::One(key.clone()))))
-    }
-
-    /// The same as a refusal.
+    /// Lets the caller do something to each key of a lease.
     ///
     /// # Errors
     /// As [`Service::permit`]. It names a key that the caller may not know: the protocol keeps that to itself.

@@ -11,7 +11,7 @@ pub struct Row {
     pub gate: Option<Kind>,
     /// In the words of `balsa grant`.
     pub needs: &'static str,
-    /// Paths of calls, and names of Kafka's requests.
+    /// Paths of calls and of HTTP, and names of Kafka's requests.
     pub requests: &'static [&'static str],
 }
 
@@ -35,6 +35,25 @@ pub const TABLE: &[Row] = &[
             "/etcdserverpb.Auth/AuthStatus",
         ],
     ),
+    row(
+        OPEN,
+        "nothing; they name no topic, group, key or user",
+        &[
+            "/",
+            "/healthz",
+            "/livez",
+            "/livez/serializable_read",
+            "/readyz",
+            "/readyz/{check}",
+            "/health",
+            "/metrics",
+            "/version",
+            "/grpc.health.v1.Health/Check",
+            "/grpc.health.v1.Health/Watch",
+            "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+            "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+        ],
+    ),
     row(OPEN, "a user's password", &["/balsa.v1.Access/IssueToken"]),
     row(
         REST,
@@ -45,6 +64,7 @@ pub const TABLE: &[Row] = &[
             "/balsa.v1.Consumers/ListGroups",
             "ListGroups",
             "DescribeCluster",
+            "DescribeClientQuotas",
         ],
     ),
     row(
@@ -78,7 +98,7 @@ pub const TABLE: &[Row] = &[
     row(REST, "delete topic", &["/balsa.v1.Topics/DeleteTopic", "/balsa.v1.Log/Trim", "DeleteTopics", "DeleteRecords"]),
     row(
         REST,
-        "alter topic for partitions, alter-configs topic for settings",
+        "alter topic for partitions, alter-configs topic for settings; to set a retention by AlterTopic, describe topic too",
         &["/balsa.v1.Topics/AlterTopic", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"],
     ),
     row(REST, "describe-configs topic, or of the cluster for a node", &["DescribeConfigs"]),
@@ -99,7 +119,6 @@ pub const TABLE: &[Row] = &[
         REST,
         "describe cluster, which shows the names of all topics",
         &[
-            "/balsa.v1.Cluster/Status",
             "/balsa.v1.Cluster/Verify",
             "/balsa.v1.Nodes/ListNodes",
             "/balsa.v1.Access/ListRefusals",
@@ -115,7 +134,6 @@ pub const TABLE: &[Row] = &[
         "alter cluster",
         &[
             "/balsa.v1.Cluster/TransferLeader",
-            "/balsa.v1.Nodes/Join",
             "/balsa.v1.Nodes/MarkNode",
             "/balsa.v1.Nodes/MovePartition",
             "/balsa.v1.Nodes/SetReplication",
@@ -124,6 +142,8 @@ pub const TABLE: &[Row] = &[
             "AlterUserScramCredentials",
         ],
     ),
+    row(REST, "alter cluster, or a node's key", &["/balsa.v1.Nodes/Join"]),
+    row(REST, "describe cluster; a user for the nodes alone", &["/balsa.v1.Cluster/Status"]),
     row(REST, "alter cluster; a node's key for users and their roles", &["/balsa.v1.Access/ChangeAccess"]),
     row(
         KEYS,
@@ -165,8 +185,9 @@ pub const TABLE: &[Row] = &[
     row(
         KEYS,
         "read keys that it compares, and what each operation of both branches needs",
-        &["/etcdserverpb.KV/Txn", "/v3electionpb.Election/Proclaim", "/v3electionpb.Election/Resign"],
+        &["/etcdserverpb.KV/Txn"],
     ),
+    row(KEYS, "read and write the leader's key", &["/v3electionpb.Election/Proclaim", "/v3electionpb.Election/Resign"]),
     row(
         KEYS,
         "read keys below the name, and write its own key there",
@@ -179,9 +200,10 @@ pub const TABLE: &[Row] = &[
     ),
     row(
         KEYS,
-        "a user; read each key of a lease to see its keys, or to find it listed",
-        &["/etcdserverpb.Lease/LeaseTimeToLive", "/etcdserverpb.Lease/LeaseLeases"],
+        "a user; read each key of the lease to see its keys",
+        &["/etcdserverpb.Lease/LeaseTimeToLive"],
     ),
+    row(KEYS, "read each key that has a lease", &["/etcdserverpb.Lease/LeaseLeases"]),
     row(
         KEYS,
         "read all keys",
@@ -233,6 +255,13 @@ pub const fn row_of(request: &str) -> Option<&'static Row> {
         rows = later;
     }
     None
+}
+
+/// A path of HTTP that everybody may ask for. Called at compile time, it fails the build unless the table says so.
+#[must_use]
+pub const fn open(path: &str) -> &str {
+    assert!(matches!(row_of(path), Some(Row { gate: None, .. })), "a path has no open row in the table of rights");
+    path
 }
 
 impl Service {

@@ -1,0 +1,52 @@
+//! Rules that cut a user's name out of the subject of a certificate: `CN=*`, or `emailAddress=*@example.org`.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// Those that a subject is read for.
+const ATTRIBUTES: [&str; 9] = ["CN", "UID", "emailAddress", "OU", "O", "DC", "L", "ST", "C"];
+
+/// An attribute, and what stands before and behind the name in its value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NameRule {
+    attribute: String,
+    prefix: String,
+    suffix: String,
+}
+
+impl NameRule {
+    /// The name by the first rule that fits; without any rule, the common name. Of several values of one attribute the
+    /// last one counts, which is the most specific.
+    #[cfg(not(madsim))]
+    pub(super) fn name_by(rules: &[NameRule], subject: &crate::common::tls::Subject) -> Option<String> {
+        let cut = |attribute: &str, prefix: &str, suffix: &str| {
+            let name = subject.values(attribute).last()?.strip_prefix(prefix)?.strip_suffix(suffix)?;
+            crate::common::access::check_name(name).is_ok().then(|| name.to_owned())
+        };
+        match rules {
+            [] => cut("CN", "", ""),
+            rules => rules.iter().find_map(|rule| cut(&rule.attribute, &rule.prefix, &rule.suffix)),
+        }
+    }
+}
+
+impl FromStr for NameRule {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<NameRule, String> {
+        let parts = text.split_once('=').and_then(|(attribute, value)| Some((attribute, value.split_once('*')?)));
+        let Some((attribute, (prefix, suffix))) = parts.filter(|(_, (_, suffix))| !suffix.contains('*')) else {
+            return Err(format!("{text:?} is no rule: write one * for the name, as in \"CN=*.apps.example.org\""));
+        };
+        if !ATTRIBUTES.iter().any(|known| known.eq_ignore_ascii_case(attribute)) {
+            return Err(format!("{attribute:?} is no attribute of a subject; there are {}", ATTRIBUTES.join(", ")));
+        }
+        Ok(NameRule { attribute: attribute.into(), prefix: prefix.into(), suffix: suffix.into() })
+    }
+}
+
+impl fmt::Display for NameRule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}={}*{}", self.attribute, self.prefix, self.suffix)
+    }
+}
