@@ -204,11 +204,16 @@ end() { for node; do kill -9 $(sed -n "s/^  node $node .* pid \([0-9]*\) .*/\1/p
             let (set, going_on) = (SHELL.to_owned(), Vec::new());
             let mut page = Page { path: path.to_owned(), scratch, port, nodes, set, typed: 0, going_on };
             page.write_files();
-            let up = page.begin("balsa-up", &format!("balsa up --nodes {nodes} --port {port}"));
+            let [secure, credentials] = match path == "docs/security.md" {
+                true => [" --secure", " --credentials balsa-data/credentials.toml"],
+                false => ["", ""],
+            };
+            let up = page.begin("balsa-up", &format!("balsa up --nodes {nodes} --port {port}{secure}"));
             wait_for("the cluster to be up", || up.printed().contains("Ctrl-C stops the nodes").then_some(()));
             page.going_on.push(up);
             wait_for("the cluster to do all that its program can", || {
-                let status: Value = serde_json::from_str(&page.run(0, "balsa status -o json")).expect("JSON");
+                let status = page.run(0, &format!("balsa status -o json{credentials}"));
+                let status: Value = serde_json::from_str(&status).expect("JSON");
                 (status["level"] == status["nodes"][0]["level_known"]).then_some(())
             });
             page
@@ -280,7 +285,8 @@ end() { for node; do kill -9 $(sed -n "s/^  node $node .* pid \([0-9]*\) .*/\1/p
             }
             let ended = wait_for(&place, || running.child.try_wait().expect("its state"));
             assert!(ended.success(), "{place}: {ended}: {}{}", running.printed(), running.said());
-            if command.split_once('=').is_some_and(|(name, _)| name.chars().all(|letter| letter.is_alphanumeric())) {
+            let sets = command.split_once('=').is_some_and(|(name, _)| name.chars().all(char::is_alphanumeric));
+            if sets || command.starts_with("export ") {
                 self.set += &format!("{command}\n");
             }
             running.printed()

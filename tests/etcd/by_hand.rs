@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// `etcdctl` of release 3.7, and Debian's, which is older, if they are there.
-fn each() -> Vec<PathBuf> {
+pub fn each() -> Vec<PathBuf> {
     let others = std::env::var_os("PATH").into_iter().flat_map(|path| std::env::split_paths(&path).collect::<Vec<_>>());
     let other = others.map(|dir| dir.join("etcdctl")).find(|path| path.exists());
     tool("etcdctl").into_iter().chain(other).collect()

@@ -29,6 +29,7 @@ async fn clients_of_etcd_and_patroni_work_unchanged() {
     let servers = cluster.servers().join(",");
     // One after the other: they look at the revisions of what they do.
     for client in CLIENTS {
+        let _alone = crate::logins::alone(&installed, client);
         let run = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/etcd").join(client).join("run");
         let mut command = Command::new(run);
         command.arg(&servers).arg(installed.join(client)).env("PORTS", free_ports(10).to_string());

@@ -15,6 +15,8 @@ mod clients;
 #[cfg(not(madsim))]
 mod expected;
 #[cfg(not(madsim))]
+mod logins;
+#[cfg(not(madsim))]
 mod moving;
 #[cfg(not(madsim))]
 mod tools;

@@ -3,7 +3,8 @@
 //!
 //! A client is a program in a folder of its own, which installs what it needs: `run SERVERS WORK produce TOPIC CODECS
 //! COUNT` prints so many numbers for each codec, each once it is acknowledged, and `run SERVERS WORK consume TOPIC GROUP`
-//! prints what it gets, until it is told to stop. `PORTS` names the first of ten ports that it may use.
+//! prints what it gets, until it is told to stop. `PORTS` names the first of ten ports that it may use. If `CA` names an
+//! authority, it speaks TLS and logs in by SCRAM as `LOGIN` with `PASSWORD`.
 
 use crate::support::{free_ports, send_signal, wait_for, Cluster, Node, Signal};
 use balsa::client::NewTopic;
@@ -19,7 +20,7 @@ const TOPIC: &str = "numbers";
 /// Records for each codec.
 const COUNT: usize = 2_000;
 /// Clients at a time: each has a cluster of its own.
-static TURNS: Semaphore = Semaphore::const_new(2);
+pub static TURNS: Semaphore = Semaphore::const_new(2);
 const ALL_CODECS: &str = "none,gzip,snappy,lz4,zstd";
 
 /// A program that runs, and what it has printed.
@@ -41,6 +42,22 @@ impl Drop for Running {
     }
 }
 
+/// Where a program is installed; `None` if there is no such place.
+pub fn work_of(name: &str) -> Option<PathBuf> {
+    let installed = std::env::var_os("BALSA_KAFKA_CLIENTS").map(PathBuf::from);
+    if installed.is_none() {
+        eprintln!("SKIPPED: BALSA_KAFKA_CLIENTS names no folder for {name}");
+    }
+    Some(installed?.join(name))
+}
+
+/// Held while a program runs for the first time in a test: two tests must not install it at once.
+pub fn installing(work: &Path) -> File {
+    let lock = File::create(work.with_extension("lock")).expect("a file");
+    lock.lock().expect("a lock");
+    lock
+}
+
 /// A client's program, and the nodes that it has to itself.
 pub struct Client {
     program: PathBuf,
@@ -60,15 +77,12 @@ impl Client {
 
     /// The same with nodes that are set up so.
     pub async fn with(name: &str, program: &str, settings: &str) -> Option<Client> {
-        let Some(installed) = std::env::var_os("BALSA_KAFKA_CLIENTS").map(PathBuf::from) else {
-            eprintln!("SKIPPED: BALSA_KAFKA_CLIENTS names no folder for {name}");
-            return None;
-        };
+        let work = work_of(name)?;
         let turn = TURNS.acquire().await.expect("it stays open");
         let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka").join(program);
         let cluster = Cluster::start_with(&format!("kafka-{name}"), 3, settings).await;
         let servers = cluster.servers().join(",");
-        Some(Client { program, work: installed.join(name), cluster, servers, started: 0, _turn: turn })
+        Some(Client { program, work, cluster, servers, started: 0, _turn: turn })
     }
 
     pub fn run(&mut self, words: &[&str]) -> Running {
@@ -125,9 +139,11 @@ async fn goes_through_all(name: &str, codecs: &str) {
     let new = NewTopic { partitions: Some(3), ..NewTopic::default() };
     client.cluster.client().create_topic(TOPIC, &new).await.expect("the topic is created");
     // Installs the client, and makes a topic with its first use.
+    let lock = installing(&client.work);
     let mut first = client.run(&["produce", "first-use", "none", "100"]);
     assert!(first.child.wait().expect("it ends").success(), "{name} does not even begin");
     assert_eq!(first.numbers().len(), 100);
+    drop(lock);
 
     let mut consumers: Vec<Running> = (0..3).map(|_| client.consumer()).collect();
     let mut producer = client.run(&["produce", TOPIC, codecs, &COUNT.to_string()]);

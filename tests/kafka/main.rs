@@ -19,6 +19,8 @@ mod groups;
 #[cfg(not(madsim))]
 mod layouts;
 #[cfg(not(madsim))]
+mod logins;
+#[cfg(not(madsim))]
 mod one_address;
 #[cfg(not(madsim))]
 mod outcomes;

@@ -1,5 +1,6 @@
 //! The same requests, ordinary and mistaken ones, get the same answers from Balsa and from Apache Kafka itself.
 
+use crate::clients::{installing, work_of};
 use crate::support::{free_address, wait_for, Cluster, Scratch};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -36,12 +37,12 @@ impl Drop for Running {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn requests_have_the_outcome_that_they_have_with_kafka() {
-    let Some(installed) = std::env::var_os("BALSA_KAFKA_CLIENTS").map(PathBuf::from) else {
-        return eprintln!("SKIPPED: BALSA_KAFKA_CLIENTS names no folder for Kafka itself");
-    };
+    let Some(work) = work_of("original") else { return };
     let program = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka/original/run");
-    let original = Original { program, work: installed.join("original") };
+    let original = Original { program, work };
+    let lock = installing(&original.work);
     assert!(original.command(&["install"]).status().expect("it runs").success());
+    drop(lock);
 
     let scratch = Scratch::new("kafka-original");
     let (address, controller) = (free_address(), free_address().port().to_string());

@@ -11,6 +11,7 @@ pub mod secure;
 pub mod seeds;
 pub mod small_disk;
 pub mod trace;
+mod users;
 pub mod weblog;
 
 use balsa::client::{Client, ClientOptions};

@@ -31,6 +31,13 @@ pub fn time() -> Option<Duration> {
     number("BALSA_SECONDS").map(Duration::from_secs)
 }
 
+/// The seeds below `few`, or those that were asked for, for cases that run one after the other.
+pub fn in_turn(few: u64) -> impl Iterator<Item = u64> {
+    let (began, time, first) = (Instant::now(), time(), first());
+    let end = first.map_or(few, |seed| seed + 1);
+    (first.unwrap_or(0)..).take_while(move |seed| time.map_or(*seed < end, |time| began.elapsed() < time))
+}
+
 /// Runs a case for each seed below `few`, or for those that were asked for, on all processors. Returns what each thread
 /// gathered.
 pub fn run<T: Default + Send>(few: u64, case: impl Fn(u64, &mut T) + Sync) -> Vec<T> {

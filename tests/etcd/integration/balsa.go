@@ -11,6 +11,8 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -23,10 +25,14 @@ import (
 
 const patience = 30 * time.Second
 
+// needsUsers finds the tests whose nodes speak TLS: Balsa takes passwords within it alone.
+var needsUsers = regexp.MustCompile(`Auth|User|Role|InTXN$`)
+
 // node is what a member has of Balsa.
 type node struct {
 	id      uint64
 	address string
+	scheme  string
 	config  string
 	// bridge is where clients come who can be cut off, if the test wants to do that.
 	bridge string
@@ -40,8 +46,8 @@ var clusters int
 func NewCluster(t testutil.TB, cfg *ClusterConfig) *Cluster {
 	t.Helper()
 	assertInTestContext(t)
-	if cfg.ClientTLS != nil || cfg.PeerTLS != nil || cfg.AuthToken != "" {
-		t.Skip("asks for TLS or users")
+	if cfg.ClientTLS != nil || cfg.PeerTLS != nil || strings.Contains(t.Name(), "JWT") {
+		t.Skip("asks for certificates or tokens of etcd's own")
 	}
 	// Tests that run at the same time have hosts of their own, so that nobody takes the port of a node that is stopped.
 	host := fmt.Sprintf("127.%d.%d.%d", 1+os.Getpid()>>16%254, os.Getpid()>>8%256, os.Getpid()%256)
@@ -52,13 +58,17 @@ func NewCluster(t testutil.TB, cfg *ClusterConfig) *Cluster {
 	for id := 1; id <= cfg.Size; id++ {
 		founders += fmt.Sprintf("[[nodes]]\nid = %d\nclient = \"%s:%d\"\npeer = \"%s:%d\"\n", id, host, port+2*id, host, port+2*id+1)
 	}
+	scheme, settings := "http://", ""
+	if needsUsers.MatchString(t.Name()) {
+		scheme, settings = "https://", certify(t, host)
+	}
 	c := &Cluster{Cfg: cfg, LastMemberNum: cfg.Size}
 	for id := 1; id <= cfg.Size; id++ {
-		n := &node{id: uint64(id), address: fmt.Sprintf("%s:%d", host, port+2*id), config: filepath.Join(dir, fmt.Sprintf("%d.toml", id))}
+		n := &node{id: uint64(id), scheme: scheme, address: fmt.Sprintf("%s:%d", host, port+2*id), config: filepath.Join(dir, fmt.Sprintf("%d.toml", id))}
 		if cfg.UseBridge {
 			n.bridge = fmt.Sprintf("%s:%d", host, port+50+id)
 		}
-		text := fmt.Sprintf("node_id = %d\ndata_dir = \"%d\"\n[listen]\nclient = %q\npeer = \"%s:%d\"\n%s",
+		text := settings + fmt.Sprintf("node_id = %d\ndata_dir = \"%d\"\n[listen]\nclient = %q\npeer = \"%s:%d\"\n%s",
 			id, id, n.address, host, port+2*id+1, founders)
 		if err := os.WriteFile(n.config, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
@@ -72,18 +82,40 @@ func NewCluster(t testutil.TB, cfg *ClusterConfig) *Cluster {
 	}
 	for _, m := range c.Members {
 		m.WaitOK(t)
+		if settings != "" {
+			waitFor(t, m.Name+" to take TLS alone from other nodes", m.node.enforcesTLS)
+		}
 	}
 	return c
 }
 
+// certify makes a certificate for a host, and returns the settings of its nodes. `run` has made the authority, and has
+// all clients trust it.
+func certify(t testutil.TB, host string) string {
+	dir := filepath.Dir(os.Getenv("SSL_CERT_FILE"))
+	if output, err := exec.Command(os.Getenv("BALSA"), "certificate", "--dir", dir, "node", host).CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
+	}
+	files := filepath.Join(dir, host)
+	return fmt.Sprintf("tls = 'only'\ntls_nodes = 'only'\ntls_ca = %q\ntls_certificate = %q\ntls_key = %q\n",
+		os.Getenv("SSL_CERT_FILE"), files+".pem", files+".key")
+}
+
+// enforcesTLS says whether the catalog knows that of all nodes, as rights need it.
+func (n *node) enforcesTLS() bool {
+	command := exec.Command(os.Getenv("BALSA"), "rights", "--servers", n.address, "--tls-ca", os.Getenv("SSL_CERT_FILE"), "-o", "json")
+	output, _ := command.Output()
+	return strings.Contains(string(output), `"nodes_without_tls":[]`)
+}
+
 func newMember(t testutil.TB, cfg *ClusterConfig, n *node) *Member {
-	m := &Member{node: n, MemberNumber: int(n.id) - 1, GRPCURL: "http://" + n.address, UseBridge: cfg.UseBridge}
+	m := &Member{node: n, MemberNumber: int(n.id) - 1, GRPCURL: n.scheme + n.address, UseBridge: cfg.UseBridge}
 	m.ClientMaxCallSendMsgSize, m.ClientMaxCallRecvMsgSize = cfg.ClientMaxCallSendMsgSize, cfg.ClientMaxCallRecvMsgSize
 	m.Name, m.ClientURLs = fmt.Sprintf("node-%d", n.id), types.MustNewURLs([]string{m.GRPCURL})
 	_, m.Port, _ = net.SplitHostPort(n.address)
 	m.Logger = zaptest.NewLogger(t)
 	if cfg.UseBridge {
-		m.GRPCURL = "http://" + n.bridge
+		m.GRPCURL = n.scheme + n.bridge
 	}
 	return m
 }
@@ -156,14 +188,14 @@ func (m *Member) Terminate(testutil.TB) { m.Stop(nil) }
 
 // leader is the one that the node names, and 0 if it names none.
 func (m *Member) leader() uint64 {
-	client, err := newClientV3(clientv3.Config{Endpoints: []string{m.node.address}})
+	client, err := newClientV3(clientv3.Config{Endpoints: []string{m.node.scheme + m.node.address}})
 	if err != nil {
 		return 0
 	}
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), RequestTimeout)
 	defer cancel()
-	status, err := client.Status(ctx, m.node.address)
+	status, err := client.Status(ctx, m.node.scheme+m.node.address)
 	if err != nil {
 		return 0
 	}

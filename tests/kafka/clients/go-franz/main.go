@@ -3,6 +3,8 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"os"
 	"os/signal"
@@ -12,6 +14,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
 )
 
 var codecs = map[string]kgo.CompressionCodec{
@@ -26,10 +29,23 @@ func check(err error) {
 	}
 }
 
+func connect(servers []string, options ...kgo.Opt) (*kgo.Client, error) {
+	options = append(options, kgo.SeedBrokers(servers...))
+	if os.Getenv("CA") == "" {
+		return kgo.NewClient(options...)
+	}
+	authority, err := os.ReadFile(os.Getenv("CA"))
+	check(err)
+	trusted := x509.NewCertPool()
+	trusted.AppendCertsFromPEM(authority)
+	login := scram.Auth{User: os.Getenv("LOGIN"), Pass: os.Getenv("PASSWORD")}.AsSha256Mechanism()
+	return kgo.NewClient(append(options, kgo.DialTLSConfig(&tls.Config{RootCAs: trusted}), kgo.SASL(login))...)
+}
+
 func produce(servers []string, topic string, names []string, count int) {
 	next := 0
 	for _, name := range names {
-		client, err := kgo.NewClient(kgo.SeedBrokers(servers...), kgo.ProducerBatchCompression(codecs[name]),
+		client, err := connect(servers, kgo.ProducerBatchCompression(codecs[name]),
 			kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(-1))
 		check(err)
 		for end := next + count; next < end; next++ {
@@ -51,7 +67,7 @@ func produce(servers []string, topic string, names []string, count int) {
 func consume(servers []string, topic, group string) {
 	running, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	client, err := kgo.NewClient(kgo.SeedBrokers(servers...), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic),
+	client, err := connect(servers, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(6*time.Second),
 		kgo.HeartbeatInterval(500*time.Millisecond), kgo.MetadataMaxAge(time.Second),
 		kgo.MetadataMinAge(100*time.Millisecond))

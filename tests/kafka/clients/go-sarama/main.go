@@ -3,6 +3,8 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
@@ -13,6 +15,7 @@ import (
 	"time"
 
 	"github.com/IBM/sarama"
+	"github.com/xdg-go/scram"
 )
 
 var codecs = map[string]sarama.CompressionCodec{
@@ -27,10 +30,32 @@ func check(err error) {
 	}
 }
 
+// login is the client of SCRAM that sarama leaves to its users.
+type login struct{ *scram.ClientConversation }
+
+func (l *login) Begin(user, password, actsAs string) error {
+	client, err := scram.SHA512.NewClient(user, password, actsAs)
+	if err == nil {
+		l.ClientConversation = client.NewConversation()
+	}
+	return err
+}
+
 func settings() *sarama.Config {
 	config := sarama.NewConfig()
 	config.Version = sarama.V3_6_0_0
 	config.Metadata.RefreshFrequency = time.Second
+	if os.Getenv("CA") == "" {
+		return config
+	}
+	authority, err := os.ReadFile(os.Getenv("CA"))
+	check(err)
+	trusted := x509.NewCertPool()
+	trusted.AppendCertsFromPEM(authority)
+	config.Net.TLS.Enable, config.Net.TLS.Config = true, &tls.Config{RootCAs: trusted}
+	config.Net.SASL.Enable, config.Net.SASL.Mechanism = true, sarama.SASLTypeSCRAMSHA512
+	config.Net.SASL.User, config.Net.SASL.Password = os.Getenv("LOGIN"), os.Getenv("PASSWORD")
+	config.Net.SASL.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &login{} }
 	return config
 }
 

@@ -2,7 +2,13 @@
 const { CompressionTypes, Kafka, logLevel } = require('kafkajs')
 
 const [servers, what, topic, ...rest] = process.argv.slice(2)
+const { CA, LOGIN, PASSWORD } = process.env
+const login = CA && {
+  ssl: { ca: [require('fs').readFileSync(CA, 'utf-8')] },
+  sasl: { mechanism: 'scram-sha-256', username: LOGIN, password: PASSWORD },
+}
 const kafka = new Kafka({
+  ...login,
   brokers: servers.split(','),
   logLevel: logLevel.NOTHING,
   retry: { retries: 30, maxRetryTime: 2000 },

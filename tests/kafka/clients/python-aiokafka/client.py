@@ -1,17 +1,25 @@
 """SERVERS produce TOPIC CODECS COUNT: numbers, each printed once it is acknowledged; SERVERS consume TOPIC GROUP."""
 
 import asyncio
+import os
 import signal
+import ssl
 import sys
 
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
+
+LOGIN = {}
+if "CA" in os.environ:
+    LOGIN = {"security_protocol": "SASL_SSL", "ssl_context": ssl.create_default_context(cafile=os.environ["CA"])}
+    LOGIN |= {"sasl_mechanism": "SCRAM-SHA-256"}
+    LOGIN |= {"sasl_plain_username": os.environ["LOGIN"], "sasl_plain_password": os.environ["PASSWORD"]}
 
 
 async def produce(servers, topic, codecs, count):
     numbers = iter(range(10**9))
     for codec in codecs.split(","):
         codec = None if codec == "none" else codec
-        producer = AIOKafkaProducer(bootstrap_servers=servers, compression_type=codec, enable_idempotence=True)
+        producer = AIOKafkaProducer(bootstrap_servers=servers, compression_type=codec, enable_idempotence=True, **LOGIN)
         await producer.start()
         under_way = []
         for _ in range(int(count)):
@@ -30,7 +38,7 @@ async def consume(servers, topic, group):
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopped.set)
     settings = {"bootstrap_servers": servers, "group_id": group, "auto_offset_reset": "earliest"}
     settings |= {"session_timeout_ms": 6000, "heartbeat_interval_ms": 500, "metadata_max_age_ms": 1000}
-    consumer = AIOKafkaConsumer(topic, **settings)
+    consumer = AIOKafkaConsumer(topic, **settings, **LOGIN)
     await consumer.start()
     while not stopped.is_set():
         for records in (await consumer.getmany(timeout_ms=200)).values():

@@ -1,10 +1,16 @@
 """SERVERS produce TOPIC CODECS COUNT: numbers, each printed once it is acknowledged; SERVERS consume TOPIC GROUP."""
 
+import os
 import signal
 import sys
 import time
 
 from confluent_kafka import Consumer, Producer
+
+LOGIN = {}
+if "CA" in os.environ:
+    LOGIN = {"security.protocol": "SASL_SSL", "ssl.ca.location": os.environ["CA"], "sasl.mechanism": "SCRAM-SHA-512"}
+    LOGIN |= {"sasl.username": os.environ["LOGIN"], "sasl.password": os.environ["PASSWORD"]}
 
 
 def produce(servers, topic, codecs, count):
@@ -15,7 +21,7 @@ def produce(servers, topic, codecs, count):
     numbers = iter(range(10**9))
     for codec in codecs.split(","):
         settings = {"bootstrap.servers": servers, "compression.type": codec, "enable.idempotence": True}
-        producer = Producer(settings | {"linger.ms": 2})
+        producer = Producer(settings | LOGIN | {"linger.ms": 2})
         for _ in range(int(count)):
             number = str(next(numbers))
             producer.produce(topic, key=number, value=number, on_delivery=told)
@@ -31,7 +37,7 @@ def consume(servers, topic, group):
     settings = {"bootstrap.servers": servers, "group.id": group, "auto.offset.reset": "earliest"}
     settings |= {"session.timeout.ms": 6000, "heartbeat.interval.ms": 500, "topic.metadata.refresh.interval.ms": 1000}
     settings |= {"partition.assignment.strategy": "cooperative-sticky"}
-    consumer = Consumer(settings)
+    consumer = Consumer(settings | LOGIN)
     consumer.subscribe([topic])
     while running:
         for message in consumer.consume(500, 0.2):

@@ -1,17 +1,23 @@
 """SERVERS produce TOPIC CODECS COUNT: numbers, each printed once it is acknowledged; SERVERS consume TOPIC GROUP."""
 
+import os
 import signal
 import sys
 import time
 
 from kafka import KafkaConsumer, KafkaProducer
 
+LOGIN = {}
+if "CA" in os.environ:
+    LOGIN = {"security_protocol": "SASL_SSL", "ssl_cafile": os.environ["CA"], "sasl_mechanism": "SCRAM-SHA-512"}
+    LOGIN |= {"sasl_plain_username": os.environ["LOGIN"], "sasl_plain_password": os.environ["PASSWORD"]}
+
 
 def produce(servers, topic, codecs, count):
     numbers = iter(range(10**9))
     for codec in codecs.split(","):
         codec = None if codec == "none" else codec
-        producer = KafkaProducer(bootstrap_servers=servers, compression_type=codec, enable_idempotence=True)
+        producer = KafkaProducer(bootstrap_servers=servers, compression_type=codec, enable_idempotence=True, **LOGIN)
         under_way = []
         for _ in range(int(count)):
             number = str(next(numbers))
@@ -30,7 +36,7 @@ def consume(servers, topic, group):
     signal.signal(signal.SIGTERM, lambda *_: running.clear())
     settings = {"bootstrap_servers": servers, "group_id": group, "auto_offset_reset": "earliest"}
     settings |= {"session_timeout_ms": 6000, "heartbeat_interval_ms": 500, "metadata_max_age_ms": 1000}
-    consumer = KafkaConsumer(topic, **settings)
+    consumer = KafkaConsumer(topic, **settings, **LOGIN)
     while running:
         for records in consumer.poll(200).values():
             for record in records:

@@ -14,6 +14,14 @@ public class Client {
     public static void main(String[] arguments) throws Exception {
         Properties settings = new Properties();
         settings.put("bootstrap.servers", arguments[0]);
+        if (System.getenv("CA") != null) {
+            settings.put("security.protocol", "SASL_SSL");
+            settings.put("ssl.truststore.type", "PEM");
+            settings.put("ssl.truststore.location", System.getenv("CA"));
+            settings.put("sasl.mechanism", "SCRAM-SHA-512");
+            settings.put("sasl.jaas.config", "org.apache.kafka.common.security.scram.ScramLoginModule required username=\""
+                    + System.getenv("LOGIN") + "\" password=\"" + System.getenv("PASSWORD") + "\";");
+        }
         if (arguments[1].equals("produce")) {
             produce(settings, arguments[2], arguments[3].split(","), Integer.parseInt(arguments[4]));
         } else {

@@ -1,0 +1,254 @@
+//! Kafka's requests, each in its newest version on a connection of its own.
+
+use super::balsa_v1::{create_topic, delete_topic, set_position};
+use super::{Case, Outcome, Request, GROUP, SECRET, TOPIC};
+use crate::support::secure::{ADMINISTRATOR, PASSWORD};
+use balsa::batch::{BatchBuilder, RecordRef};
+use balsa::ids::TimestampMs;
+use balsa::server::kafka::apis::{self, SERVED};
+use balsa::server::kafka::codec::Field;
+use balsa::server::kafka::messages::*;
+use bytes::Bytes;
+use std::fmt::Debug;
+
+const DESCRIBE: &[&str] = &["describe topic orders"];
+const READ_GROUP: &[&str] = &["read group billing"];
+const DESCRIBE_GROUP: &[&str] = &["describe group billing"];
+const DESCRIBE_CLUSTER: &[&str] = &["describe cluster"];
+const ALTER_CLUSTER: &[&str] = &["alter cluster"];
+const UNKNOWN_MEMBER: &str = "error_code: 25";
+/// Kinds of things.
+const A_TOPIC: i8 = 2;
+const A_NODE: i8 = 4;
+
+/// A message with defaults in the fields that are not named.
+macro_rules! of {
+    ($message:ident { $($field:ident: $value:expr),* $(,)? }) => {{
+        #[allow(clippy::needless_update)]
+        let message = $message { $($field: $value,)* ..Default::default() };
+        message
+    }};
+}
+
+/// A batch of one record.
+pub fn batch(value: &str) -> Bytes {
+    let mut builder = BatchBuilder::new();
+    let record = RecordRef { key: None, value: Some(value.as_bytes()), headers: &[], timestamp: TimestampMs(1) };
+    builder.push(record).expect("it fits");
+    builder.build()
+}
+
+pub fn produce(topics: &[&str]) -> ProduceRequest {
+    let partitions = vec![ProducePartition { index: 0, records: Some(batch("more")) }];
+    let topics = topics.iter().map(|name| ProduceTopic { name: name.to_string(), partitions: partitions.clone() });
+    of!(ProduceRequest { acks: -1, timeout_ms: 30_000, topics: topics.collect() })
+}
+
+pub fn fetch(topics: &[&str]) -> FetchRequest {
+    let partitions = vec![of!(FetchPartition { partition_max_bytes: 1 << 16 })];
+    let topics = topics.iter().map(|name| FetchTopic { topic: name.to_string(), partitions: partitions.clone() });
+    of!(FetchRequest { max_bytes: 1 << 20, topics: topics.collect() })
+}
+
+pub fn commit(group: &str, topics: &[&str], offset: i64) -> OffsetCommitRequest {
+    let partitions = vec![of!(OffsetCommitPartition { committed_offset: offset })];
+    let topics = topics.iter().map(|name| OffsetCommitTopic { name: name.to_string(), partitions: partitions.clone() });
+    of!(OffsetCommitRequest { group_id: group.into(), topics: topics.collect() })
+}
+
+/// Codes 29 to 31 say that a right on a topic, a group or the cluster is missing.
+fn outcome_of(answer: Option<impl Debug>) -> (Outcome, String) {
+    let Some(text) = answer.map(|answer| format!("{answer:?}")) else {
+        return (Outcome::Unauthenticated, String::new());
+    };
+    let codes = text.split("error_code: ").skip(1).filter_map(|rest| rest.split([',', ' ']).next()?.parse().ok());
+    let codes: Vec<i16> = codes.filter(|code| *code != 0).collect();
+    let outcome = match &codes[..] {
+        [] => Outcome::Served,
+        codes if codes.iter().all(|code| (29..=31).contains(code)) => Outcome::Denied,
+        _ => Outcome::Failed,
+    };
+    (outcome, text)
+}
+
+/// A request whose answer is an `A`.
+fn ask<A: Field + Debug>(name: &'static str, request: impl Field + Clone + Send + Sync + 'static) -> Request {
+    let key = SERVED.iter().map(|api| api.key).find(|key| apis::name(*key) == name).expect("it is served");
+    Request::new(name, String::new(), move |caller| {
+        let request = request.clone();
+        async move { outcome_of(caller.kafka().await.ask::<A>(key, &request).await) }
+    })
+}
+
+pub fn cases() -> Vec<Case> {
+    [beginning(), records(), topics(), groups()].concat()
+}
+
+fn beginning() -> Vec<Case> {
+    let log_in = |name| {
+        Request::new(name, String::new(), |caller| async move {
+            let error_code = caller.as_user("").kafka().await.log_in(ADMINISTRATOR, PASSWORD).await;
+            outcome_of(Some(of!(SaslAuthenticateResponse { error_code: error_code })))
+        })
+    };
+    let named = of!(MetadataRequest { topics: Some(vec![of!(MetadataRequestTopic { name: Some(TOPIC.into()) })]) });
+    let coordinator = of!(FindCoordinatorRequest { coordinator_keys: vec![GROUP.into()] });
+    vec![
+        ask::<ApiVersionsResponse>("ApiVersions", ApiVersionsRequest::default()).needs(&[]),
+        log_in("SaslHandshake").needs(&[]),
+        log_in("SaslAuthenticate").needs(&[]),
+        ask::<MetadataResponse>("Metadata", named).needs(DESCRIBE).shows("leader_id"),
+        ask::<MetadataResponse>("Metadata", MetadataRequest::default()).needs(DESCRIBE).lists(TOPIC),
+        ask::<DescribeClusterResponse>("DescribeCluster", DescribeClusterRequest::default()).needs(&[]),
+        ask::<FindCoordinatorResponse>("FindCoordinator", coordinator).needs(DESCRIBE_GROUP),
+    ]
+}
+
+fn records() -> Vec<Case> {
+    let offsets =
+        ListOffsetsTopic { name: TOPIC.into(), partitions: vec![of!(ListOffsetsPartition { timestamp: -1 })] };
+    let epochs = EpochTopic { topic: TOPIC.into(), partitions: vec![of!(EpochPartition { leader_epoch: 1 })] };
+    let trimmed = DeleteRecordsTopic { name: TOPIC.into(), partitions: vec![DeleteRecordsPartition::default()] };
+    vec![
+        ask::<ProduceResponse>("Produce", produce(&[TOPIC])).needs(&["write topic orders"]),
+        ask::<FetchResponse>("Fetch", fetch(&[TOPIC])).needs(&["read topic orders"]).shows(SECRET),
+        ask::<InitProducerIdResponse>("InitProducerId", InitProducerIdRequest::default()).needs(&["write topic *"]),
+        ask::<ListOffsetsResponse>("ListOffsets", of!(ListOffsetsRequest { topics: vec![offsets] })).needs(DESCRIBE),
+        ask::<EpochEndsResponse>("OffsetForLeaderEpoch", of!(EpochEndsRequest { topics: vec![epochs] }))
+            .needs(DESCRIBE),
+        ask::<DeleteRecordsResponse>("DeleteRecords", of!(DeleteRecordsRequest { topics: vec![trimmed] }))
+            .needs(&["delete topic orders"]),
+    ]
+}
+
+fn topics() -> Vec<Case> {
+    let kept = vec![ConfigValue { name: "segment.bytes".into(), value: Some("1048576".into()) }];
+    let new = of!(CreatableTopic { name: "passing".into(), num_partitions: 1, replication_factor: -1, configs: kept });
+    let gone = of!(DeletableTopic { name: Some("passing".into()) });
+    let more = of!(CreatePartitionsTopic { name: TOPIC.into(), count: 2 });
+    let describe = |resource_type, name: &str| {
+        let resources = vec![of!(DescribeConfigsResource { resource_type: resource_type, resource_name: name.into() })];
+        ask::<DescribeConfigsResponse>("DescribeConfigs", of!(DescribeConfigsRequest { resources: resources }))
+    };
+    let altered = of!(AlterConfigsResource { resource_type: A_TOPIC, resource_name: TOPIC.into() });
+    let step = of!(IncrementalResource { resource_type: A_TOPIC, resource_name: TOPIC.into() });
+    vec![
+        ask::<CreateTopicsResponse>("CreateTopics", of!(CreateTopicsRequest { topics: vec![new] }))
+            .needs(&["create topic passing"])
+            .after(&delete_topic("passing")),
+        ask::<DeleteTopicsResponse>("DeleteTopics", of!(DeleteTopicsRequest { topics: vec![gone] }))
+            .needs(&["delete topic passing"])
+            .before(&create_topic("passing")),
+        ask::<CreatePartitionsResponse>(
+            "CreatePartitions",
+            of!(CreatePartitionsRequest { topics: vec![more], validate_only: true }),
+        )
+        .needs(&["alter topic orders"]),
+        describe(A_TOPIC, TOPIC).needs(&["describe-configs topic orders"]).shows("retention.ms"),
+        describe(A_NODE, "").needs(&["describe-configs cluster"]),
+        ask::<AlterConfigsResponse>("AlterConfigs", of!(AlterConfigsRequest { resources: vec![altered] }))
+            .needs(&["alter-configs topic orders"]),
+        ask::<AlterConfigsResponse>(
+            "IncrementalAlterConfigs",
+            of!(IncrementalAlterConfigsRequest { resources: vec![step] }),
+        )
+        .needs(&["alter-configs topic orders"]),
+        ask::<DescribeLogDirsResponse>("DescribeLogDirs", DescribeLogDirsRequest::default()).needs(DESCRIBE_CLUSTER),
+    ]
+}
+
+fn groups() -> Vec<Case> {
+    let (group, member) = (|| GROUP.to_owned(), || "gone".to_owned());
+    let protocols = vec![of!(JoinProtocol { name: "range".into() })];
+    let join = of!(JoinGroupRequest {
+        group_id: group(),
+        member_id: member(),
+        session_timeout_ms: 10_000,
+        protocol_type: "consumer".into(),
+        protocols: protocols,
+    });
+    let leave = of!(LeaveGroupRequest { group_id: group(), members: vec![of!(LeavingMember { member_id: member() })] });
+    let wanted = Some(vec![OffsetFetchTopic { name: TOPIC.into(), partition_indexes: vec![0] }]);
+    let fetch = of!(OffsetFetchRequest { groups: vec![OffsetFetchGroup { group_id: group(), topics: wanted }] });
+    let forgotten = vec![OffsetDeleteTopic { name: TOPIC.into(), partitions: vec![PartitionIndex::default()] }];
+    let as_no_member = |request: Request| request.needs(READ_GROUP).or_fails(UNKNOWN_MEMBER);
+    vec![
+        as_no_member(ask::<JoinGroupResponse>("JoinGroup", join)),
+        as_no_member(ask::<SyncGroupResponse>(
+            "SyncGroup",
+            of!(SyncGroupRequest { group_id: group(), member_id: member() }),
+        )),
+        as_no_member(ask::<HeartbeatResponse>(
+            "Heartbeat",
+            of!(HeartbeatRequest { group_id: group(), member_id: member() }),
+        )),
+        as_no_member(ask::<LeaveGroupResponse>("LeaveGroup", leave)),
+        ask::<OffsetCommitResponse>("OffsetCommit", commit(GROUP, &[TOPIC], 1))
+            .needs(&["read group billing", "read topic orders"]),
+        ask::<OffsetFetchResponse>("OffsetFetch", fetch)
+            .needs(&["describe group billing", "describe topic orders"])
+            .shows("committed_offset: 1"),
+        ask::<DescribeGroupsResponse>("DescribeGroups", of!(DescribeGroupsRequest { groups: vec![group()] }))
+            .needs(DESCRIBE_GROUP)
+            .shows("Empty"),
+        ask::<ListGroupsResponse>("ListGroups", ListGroupsRequest::default()).needs(DESCRIBE_GROUP).lists(GROUP),
+        ask::<OffsetDeleteResponse>("OffsetDelete", OffsetDeleteRequest { group_id: group(), topics: forgotten })
+            .needs(&["delete group billing", "read topic orders"])
+            .after(&set_position()),
+        ask::<DeleteGroupsResponse>("DeleteGroups", DeleteGroupsRequest { groups_names: vec![group()] })
+            .needs(&["delete group billing"])
+            .after(&set_position()),
+    ]
+}
+
+/// Finds the ACLs of a principal.
+pub fn acls_of(principal: &str) -> AclFilter {
+    let (any, principal) = (1, Some(principal.into()));
+    of!(AclFilter {
+        resource_type_filter: any,
+        pattern_type_filter: any,
+        operation: any,
+        permission_type: any,
+        principal_filter: principal
+    })
+}
+
+/// Lets a principal read the topics that begin so.
+pub fn reading_acl(principal: &str, prefix: &str) -> CreateAclsRequest {
+    let (prefixed, read, allow) = (4, 3, 3);
+    let creation = AclCreation {
+        resource_type: A_TOPIC,
+        resource_name: prefix.into(),
+        resource_pattern_type: prefixed,
+        principal: principal.into(),
+        host: "*".into(),
+        operation: read,
+        permission_type: allow,
+    };
+    CreateAclsRequest { creations: vec![creation] }
+}
+
+pub fn access() -> Vec<Case> {
+    let create = ask::<CreateAclsResponse>("CreateAcls", reading_acl("User:bob", "bobs."));
+    let password = CredentialUpsertion {
+        name: "bob".into(),
+        mechanism: 1,
+        iterations: 4_096,
+        salt: vec![1; 16].into(),
+        salted_password: vec![2; 32].into(),
+    };
+    let alter = of!(AlterCredentialsRequest { upsertions: vec![password] });
+    vec![
+        create.clone().needs(ALTER_CLUSTER),
+        ask::<DescribeQuotasResponse>("DescribeClientQuotas", DescribeQuotasRequest::default()).needs(&[]),
+        ask::<DescribeAclsResponse>("DescribeAcls", acls_of("User:bob")).needs(DESCRIBE_CLUSTER).shows("bobs."),
+        ask::<DeleteAclsResponse>("DeleteAcls", DeleteAclsRequest { filters: vec![acls_of("User:bob")] })
+            .needs(ALTER_CLUSTER)
+            .shows("bobs.")
+            .before(&create),
+        ask::<AlterCredentialsResponse>("AlterUserScramCredentials", alter).needs(ALTER_CLUSTER),
+        ask::<DescribeCredentialsResponse>("DescribeUserScramCredentials", DescribeCredentialsRequest::default())
+            .needs(DESCRIBE_CLUSTER)
+            .shows("bob"),
+    ]
+}
