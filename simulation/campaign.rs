@@ -154,7 +154,8 @@ fn places(asked: Worlds, plant: &Plant) -> Option<Worlds> {
 fn hunt_down(args: &PlantedArgs, plant: &Plant) -> Hunted {
     let (name, places) = (plant.name, places(args.world, plant).unwrap_or(args.world));
     let restless = plants::FOUND_BY_RESTLESS.iter().find(|(one, _)| *one == name);
-    let faults = restless.map(|(_, faults)| FaultSet(faults.iter().copied().collect()));
+    let narrowed = restless.or(plants::FOUND_UNDER_FEW_FAULTS.iter().find(|(one, _)| *one == name));
+    let faults = narrowed.map(|(_, faults)| FaultSet(faults.iter().copied().collect()));
     let without = Conditions { faults, over_budget: false, restless: restless.is_some(), plant: None };
     let with = Conditions { plant: Some(name.to_owned()), ..without.clone() };
     let began = Instant::now();

@@ -16,21 +16,44 @@ use std::thread;
 /// Rules that no change of a recorded history breaks alone: what is out of order there is refused by another one first.
 const SHADOWED: &[Rule] = &[];
 
+/// So many seeds may follow those that were asked for.
+const RUNS_MORE_MAX: u64 = 50;
+
 /// Accepts `histories` good histories of a model and of as many seeds of the whole world as `runs` says, refuses them
 /// mutated, and tells each way of being wrong with the rules that refused it.
 pub fn run(histories: u64, runs: u64) -> u8 {
     let good: Vec<(u64, History)> = (0..histories).map(|seed| (seed, model::good_history(seed))).collect();
     let mut code = tell("of the model", &good).0;
-    let real: Vec<(u64, History)> = (1..=runs).filter_map(|seed| Some((seed, history_of(seed)?))).collect();
+    let real = real_histories(runs);
     if !real.is_empty() {
         let (told, refused) = tell("of real runs", &real);
         code = code.max(told);
-        for rule in rule::ON_HISTORY.iter().filter(|rule| !refused.contains(*rule) && !SHADOWED.contains(*rule)) {
+        for rule in untried(&refused) {
             code = BROKEN;
             print::line(&format!("MISSED          no mutated history of a real run was refused by {rule}"));
         }
     }
     code
+}
+
+fn untried(refused: &BTreeSet<Rule>) -> impl Iterator<Item = &'static Rule> + '_ {
+    rule::ON_HISTORY.iter().filter(|rule| !refused.contains(*rule) && !SHADOWED.contains(*rule))
+}
+
+/// The histories of the first `runs` seeds. What a run holds is chance, so more seeds follow while some rule has refused
+/// no mutation.
+fn real_histories(runs: u64) -> Vec<(u64, History)> {
+    let (mut real, mut refused) = (Vec::new(), BTreeSet::new());
+    for seed in 1..=runs + RUNS_MORE_MAX {
+        if seed > runs && (runs == 0 || untried(&refused).next().is_none()) {
+            break;
+        }
+        let Some(history) = history_of(seed) else { continue };
+        let one = [(seed, history)];
+        refused.extend(proof::prove_on(&one).into_iter().flat_map(|proven| proven.rules));
+        real.extend(one);
+    }
+    real
 }
 
 /// What clients saw of a run that keeps all rules.

@@ -59,7 +59,7 @@ enum Command {
         /// So many good histories
         #[arg(long, value_name = "N", default_value_t = 200)]
         histories: u64,
-        /// So many seeds of the whole world, whose histories are mutated too
+        /// So many seeds of the whole world, whose histories are mutated too; more while a rule has refused none
         #[arg(long, value_name = "N", default_value_t = 20)]
         runs: u64,
     },

@@ -858,3 +858,7 @@ pub const FOUND_BY_RESTLESS: &[(&str, &[FaultClass])] = &[
     ("files-go-with-their-replica", &[FaultClass::Membership]),
     ("newcomer-taken-to-hold-its-partitions", &[FaultClass::Membership, FaultClass::Kill]),
 ];
+
+/// Those that are hunted under these faults alone: among all classes theirs strike too seldom.
+pub const FOUND_UNDER_FEW_FAULTS: &[(&str, &[FaultClass])] =
+    &[("log-time-follows-any-clock", &[FaultClass::ClockStep, FaultClass::ClockDrift])];

@@ -643,13 +643,13 @@ fn watch_repeats(history: &mut History, rng: &mut StdRng) -> bool {
 }
 
 fn watch_differs(history: &mut History, rng: &mut StdRng) -> bool {
-    if history.watches.len() < 2 {
-        return false;
+    let (mut told, mut told_again) = (std::collections::BTreeSet::new(), Vec::new());
+    for (number, watch) in history.watches.iter().enumerate() {
+        let again = watch.changes.iter().enumerate().filter(|(_, change)| !told.insert((watch.subject, change.0)));
+        told_again.extend(again.map(|(at, _)| (number, at)));
     }
-    let (one, other) = (history.watches[0].clone(), &mut history.watches[1]);
-    let both: Vec<usize> = (0..other.changes.len()).filter(|at| one.changes.contains(&other.changes[*at])).collect();
-    let Some(at) = both.choose(rng) else { return false };
-    other.changes[*at].1 += 1_000;
+    let Some(&(number, at)) = told_again.choose(rng) else { return false };
+    history.watches[number].changes[at].1 += 1_000;
     true
 }
 
