@@ -264,7 +264,7 @@ fn moves(catalog: &Catalog, down: &[NodeId], full: &[NodeId]) -> Vec<String> {
         (missing.len() * 2 >= voters.len()).then(|| {
             format!(
                 "{}/{} has no majority without what nodes {} held: start them again with their directories; if these are gone \
-                 for good, delete the topic",
+                 for good, save what a remaining replica has (`balsa read --stale`), then delete the topic",
                 partition.topic_name,
                 partition.number,
                 listed(missing)
