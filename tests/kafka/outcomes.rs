@@ -26,6 +26,15 @@ fn produce(connection: &mut TcpStream, topic: &str, partitions: Vec<(i32, Bytes)
     told.responses[0].partitions.iter().map(|one| (one.error_code, one.base_offset)).collect()
 }
 
+/// One record of an idempotent producer, for partition 0.
+fn numbered(sequence: u32) -> Vec<(i32, Bytes)> {
+    let mut builder = BatchBuilder::new();
+    builder.producer(ProducerId(77), 0, sequence);
+    let record = RecordRef { key: None, value: Some(b"x"), headers: &[], timestamp: TimestampMs(1) };
+    builder.push(record).expect("a record");
+    vec![(0, builder.build())]
+}
+
 fn fetch(
     connection: &mut TcpStream,
     topic: &str,
@@ -38,6 +47,34 @@ fn fetch(
     let request = FetchRequest { min_bytes, max_wait_ms, max_bytes: 50 << 20, topics, ..FetchRequest::default() };
     let mut told: FetchResponse = ask(connection, apis::FETCH, &request);
     told.responses.remove(0).partitions.remove(0)
+}
+
+/// At `OUT_OF_ORDER_SEQUENCE_NUMBER` librdkafka raises its epoch, and doubles what timed out in other partitions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn batches_behind_one_that_is_to_be_sent_again_are_sent_again_too() {
+    let cluster = Cluster::start("kafka-behind", 3).await;
+    let new = NewTopic { replication: Some(3), ..NewTopic::default() };
+    cluster.client().create_topic("kept", &new).await.expect("it is created");
+    let leader = cluster.leader_of("kept", 0).await;
+    assert_eq!(produce(&mut connect(cluster.nodes[leader].client), "kept", numbered(0)), [(errors::NONE, 0)]);
+    let next = &cluster.nodes[(leader + 1) % 3];
+    let (again, gap) = ([(errors::NOT_LEADER_OR_FOLLOWER, -1)], [(errors::OUT_OF_ORDER_SEQUENCE_NUMBER, -1)]);
+    let [mut resends, mut gives_up] = [next.client; 2].map(connect);
+    for connection in [&mut resends, &mut gives_up] {
+        assert_eq!(produce(connection, "kept", numbered(1)), again);
+    }
+    expect(&cluster.balsa(&["partition", "transfer-leader", "kept", "--to", &next.id.to_string()]), 0, &[]);
+    wait_for("the new leader", || (produce(&mut connect(next.client), "kept", numbered(2)) == gap).then_some(()));
+
+    for sequence in 2..6 {
+        assert_eq!(produce(&mut gives_up, "kept", numbered(sequence)), again);
+    }
+    assert_eq!(produce(&mut gives_up, "kept", numbered(6)), gap, "no client has so many under way");
+    assert_eq!(produce(&mut resends, "kept", numbered(2)), again);
+    for sequence in 1..3 {
+        assert_eq!(produce(&mut resends, "kept", numbered(sequence)), [(errors::NONE, sequence.into())]);
+    }
+    assert_eq!(produce(&mut resends, "kept", numbered(4)), gap);
 }
 
 /// It would go on to send to a node that no longer leads: its client looks for the leader anew once it has to connect again.
@@ -180,13 +217,6 @@ fn checked(mut batch: BytesMut) -> Bytes {
 async fn a_producer_outlives_its_topic() {
     let cluster = Cluster::start("kafka-outlives", 1).await;
     let mut connection = connect(cluster.nodes[0].client);
-    let numbered = |sequence: u32| {
-        let mut builder = BatchBuilder::new();
-        builder.producer(ProducerId(77), 0, sequence);
-        let record = RecordRef { key: None, value: Some(b"x"), headers: &[], timestamp: TimestampMs(1) };
-        builder.push(record).expect("a record");
-        vec![(0, builder.build())]
-    };
     for round in 0..2 {
         cluster.client().create_topic("again", &NewTopic::default()).await.expect("it is created");
         if round == 1 {

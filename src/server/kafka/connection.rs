@@ -13,6 +13,7 @@ use super::errors::UNSUPPORTED_VERSION;
 use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse};
 use super::one_address::{self, Others};
 use super::produce::{self, NO_ACKS};
+use super::retries::Retries;
 use super::{Handlers, Kafka, KafkaOptions};
 use crate::common::access::Kind;
 use crate::common::ids::{GroupId, Term};
@@ -48,16 +49,21 @@ pub struct Header {
     /// Where the client is.
     pub host: String,
     correlation: i32,
-    known: Known,
+    known: Arc<Known>,
     /// Where what this client wants is passed on.
     pub others: Arc<Others>,
 }
 
-/// The partitions in which the client was told where the log ends, and who led them then.
-type Known = Arc<Mutex<BTreeMap<GroupId, Term>>>;
+/// What the client of a connection was told.
+#[derive(Default)]
+pub(super) struct Known {
+    /// The partitions in which it knows where the log ends, and who led them then.
+    leader_terms: Mutex<BTreeMap<GroupId, Term>>,
+    retries: Mutex<Retries>,
+}
 
 /// Where a client is, what it knows, and where what it wants is passed on.
-pub(super) type Caller<'a> = (&'a str, &'a Known, &'a Arc<Others>);
+pub(super) type Caller<'a> = (&'a str, &'a Arc<Known>, &'a Arc<Others>);
 
 /// An answer in pieces, and the room that it takes until they are written; `None` if the client wants none.
 pub(super) type Answer = Result<Option<(Vec<Bytes>, Vec<Room>)>, End>;
@@ -118,7 +124,7 @@ impl Kafka {
         let on_behalf_of = if arrival.is_from_node() { one_address::read_caller(&mut stream).await? } else { None };
         let service = service.enter(&arrival, on_behalf_of.as_deref(), None).await.map_err(to_io)?;
         let options = KafkaOptions { one_address: options.one_address && !arrival.is_from_node(), ..*options };
-        let (known, others) = (Known::default(), Arc::new(Others::default()));
+        let (known, others) = (Arc::new(Known::default()), Arc::new(Others::default()));
         let (mut handlers, caller) = (Handlers { service, options }, (arrival.host(), &known, &others));
         let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
         if handlers.service.user().is_some() {
@@ -266,7 +272,7 @@ impl Header {
     }
 
     pub fn leader_terms(&self) -> MutexGuard<'_, BTreeMap<GroupId, Term>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.known.leader_terms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn answer(&self, message: &impl Field, rooms: Vec<Room>) -> Answer {
@@ -282,10 +288,11 @@ impl Header {
     }
 
     /// The answer to a request to produce, if one is wanted.
-    pub(super) fn produced(&self, response: &ProduceResponse, wants_answer: bool) -> Answer {
-        match produce::refusal(response).filter(|_| !wants_answer) {
+    pub(super) fn produced(&self, mut response: ProduceResponse, wants_answer: bool) -> Answer {
+        self.known.retries.lock().unwrap_or_else(PoisonError::into_inner).correct(&mut response);
+        match produce::refusal(&response).filter(|_| !wants_answer) {
             Some(refused) => Err(End::Unheard(refused.error_message.clone().unwrap_or_default())),
-            None if wants_answer => self.answer(response, Vec::new()),
+            None if wants_answer => self.answer(&response, Vec::new()),
             None => Ok(None),
         }
     }
@@ -326,7 +333,7 @@ impl Handlers {
             return Ok(Box::pin(async move {
                 let answer = outcome.await;
                 drop(room);
-                header.produced(&answer, wants_answer)
+                header.produced(answer, wants_answer)
             }));
         }
         Ok(Box::pin(async move {

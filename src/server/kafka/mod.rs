@@ -20,6 +20,7 @@ pub mod messages;
 mod one_address;
 mod parts;
 mod produce;
+mod retries;
 mod topics;
 mod users;
 

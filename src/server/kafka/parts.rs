@@ -144,7 +144,7 @@ impl Handlers {
         arriving.pass_over(len).await?;
         Ok(Box::pin(async move {
             while under_way.wait().await {}
-            header.produced(&under_way.done, acks != NO_ACKS)
+            header.produced(under_way.done, acks != NO_ACKS)
         }))
     }
 
