@@ -243,10 +243,14 @@ async fn new_certificates_are_taken_while_the_node_runs_and_only_if_they_fit_tog
     wait_for("a warning", || node.logged().contains("the old ones stay in use").then_some(()));
     assert!(node.logged().contains("the key belongs to another certificate"));
     ask(&before, node.client, "/healthz").await.expect("the old ones serve");
+    let check = || cluster.balsa(&["status", "--check"]);
+    let status = wait_for("a problem", || Some(check()).filter(|status| status.status.code() == Some(8)));
+    assert!(printed(&status).contains("node 1 needs other certificate files"), "{}", printed(&status));
 
     fs::write(certificates.file("127.0.0.1.key"), new_key).expect("the key");
     wait_for("the new ones", || node.logged().contains("new certificates are in use").then_some(()));
     ask(&before, node.client, "/healthz").await.expect("the new ones serve");
+    wait_for("all to be well", || check().status.success().then_some(()));
 
     fs::remove_file(certificates.file("ca.key")).expect("the authority");
     certificates.make(&["authority"]);

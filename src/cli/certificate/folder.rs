@@ -17,7 +17,7 @@ pub(super) const NEXT_AUTHORITY: &str = "ca-next";
 const DAYS: u64 = 365;
 const AUTHORITY_DAYS: u64 = 3_650;
 /// Clocks differ by so much.
-const CLOCKS: Duration = Duration::from_secs(60 * 60);
+pub(super) const CLOCKS: Duration = Duration::from_secs(60 * 60);
 
 pub(in crate::cli) struct Folder {
     dir: PathBuf,

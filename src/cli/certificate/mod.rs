@@ -76,7 +76,8 @@ pub(super) async fn run(common: &Common, args: CertificateArgs) -> Result<(), Fa
     if let Some(text) = &args.from {
         folder.from = moment::moment(text, &Clock::default()).map_err(Failure::usage)?;
     }
-    folder.valid = args.valid;
+    // The hour that is allowed for clocks comes on top.
+    folder.valid = args.valid.map(|valid| if args.from.is_some() { valid } else { valid + folder::CLOCKS });
     let [certificate, key] = match args.command {
         CertificateCommand::Authority { name } => folder.make_authority(name)?,
         CertificateCommand::Node { names } => {

@@ -36,7 +36,9 @@ impl wire::cluster_server::Cluster for GrpcService {
         let mut tls = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
         tls.sort_by_key(|report| report.node);
         let notes = [self.service.notes(), tls::notes(&tls)].concat();
-        Ok(Response::new(wire::StatusResponse { notes, tls, ..status(found) }))
+        let mut status = status(found);
+        status.problems.extend(tls::problems(&tls));
+        Ok(Response::new(wire::StatusResponse { notes, tls, ..status }))
     }
 
     async fn watch_catalog(

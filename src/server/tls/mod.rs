@@ -20,7 +20,7 @@ pub use crate::common::tls::TlsMode;
 #[cfg(not(madsim))]
 pub use certificates::Certificates;
 pub use name_rule::NameRule;
-pub use report::{notes, PlainClient};
+pub use report::{notes, problems, PlainClient};
 
 use crate::common::metrics::Metrics;
 use crate::common::tls::Connector;

@@ -21,6 +21,8 @@ pub(super) struct Renewal {
     options: TlsOptions,
     at: Advertised,
     current: Mutex<(Files, Arc<Certificates>)>,
+    /// Why the files that lie there now are not taken.
+    refusal: Mutex<Option<String>>,
     connector: Connector,
     metrics: Arc<Metrics>,
 }
@@ -44,7 +46,7 @@ impl Renewal {
         let connector = certificates.connector.clone();
         metrics.certificate_end_ms.set(certificates.end.0);
         let current = Mutex::new((files, Arc::new(certificates)));
-        Ok(Some(Renewal { options, at, current, connector, metrics }))
+        Ok(Some(Renewal { options, at, current, refusal: Mutex::default(), connector, metrics }))
     }
 
     pub fn to_nodes_port(&self, is_enforced: watch::Receiver<bool>) -> Connector {
@@ -61,6 +63,13 @@ impl Renewal {
 
     pub fn authorities(&self) -> wire::Authorities {
         self.current().authorities.clone()
+    }
+
+    /// What would keep the node out after a restart.
+    pub fn fault(&self) -> Option<String> {
+        let has_ended = self.current().end <= Clock::default().now();
+        let refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        refusal.or_else(|| has_ended.then(|| "its certificate has ended".to_owned()))
     }
 
     /// Reads them again and again, for as long as it is polled.
@@ -85,6 +94,8 @@ impl Renewal {
                     refused = Some((error, before + 1));
                 }
             }
+            let lasting = refused.as_ref().filter(|(_, looks)| *looks > 1).map(|(error, _)| error.to_string());
+            *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = lasting;
             let (today, days_left) = (Clock::default().now().0 / DAY_MS, days_until(self.current().end));
             if days_left < WARN_DAYS && std::mem::replace(&mut warned_on, today) != today {
                 warn!(log, "this node's certificate ends soon"; "days_left" => days_left);

@@ -63,8 +63,15 @@ impl Tls {
             nodes: self.nodes() as u32,
             plain_clients: self.plain_clients.hosts().keys().cloned().collect(),
             authorities: self.renewal.as_ref().map(|renewal| renewal.authorities()),
+            fault: self.renewal.as_ref().and_then(|renewal| renewal.fault()).unwrap_or_default(),
         }
     }
+}
+
+/// The nodes that must not be restarted as they are.
+pub fn problems(reports: &[wire::NodeTls]) -> impl Iterator<Item = String> + '_ {
+    let unfit = reports.iter().filter(|node| !node.fault.is_empty());
+    unfit.map(|node| format!("node {} needs other certificate files before it is restarted: {}", node.node, node.fault))
 }
 
 /// Who still comes without TLS, in words. A cluster that has no TLS at all is told nothing.

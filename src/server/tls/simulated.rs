@@ -22,6 +22,10 @@ impl Renewal {
         match *self {}
     }
 
+    pub fn fault(&self) -> Option<String> {
+        match *self {}
+    }
+
     pub fn authorities(&self) -> wire::Authorities {
         match *self {}
     }
