@@ -80,6 +80,37 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_that_joined_is_replaced_with_the_configuration_that_it_had() {
+        let mut cluster = Cluster::start("replace-joined", 3).await;
+        cluster.lay_out_joining(4).start();
+        cluster.wait_until_up().await;
+        make_topic(&cluster, 3).await;
+        cluster.nodes[3].kill();
+        fs::remove_dir_all(&cluster.nodes[3].dir).expect("removed");
+        wait_for("it to be missed", || cluster.balsa(&["node", "replace", "4"]).status.success().then_some(()));
+        cluster.nodes[3].start();
+        cluster.wait_until_up().await;
+        let layout = cluster.client().layout().await.expect("the nodes");
+        assert_eq!(layout.nodes.iter().map(|node| node.id.0).collect::<Vec<_>>(), [1, 2, 3, 4]);
+    }
+
+    /// Its leader has to go, and can't hand over to the one voter that stays.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_move_ends_though_the_only_replica_that_stays_is_down() {
+        let mut cluster = Cluster::start("move-past-the-dead", 5).await;
+        let new = NewTopic { replication: Some(3), ..NewTopic::default() };
+        cluster.client().create_topic(TOPIC, &new).await.expect("the topic is created");
+        let (before, leader) = (replicas(&cluster).remove(0), cluster.leader_of(TOPIC, 0).await as u64 + 1);
+        let stays = *before.iter().find(|node| **node != leader).expect("a follower");
+        let wanted: Vec<u64> = (1..=5).filter(|node| !before.contains(node)).chain([stays]).collect();
+        cluster.nodes[stays as usize - 1].kill();
+        let to = wanted.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
+        expect(&cluster.balsa(&["partition", "move", TOPIC, "--to", &to]), 0, &[]);
+        wait_for("the move's end", || (replicas(&cluster)[0] == wanted.iter().copied().collect()).then_some(()));
+        expect(&cluster.balsa(&["append", TOPIC, "served"]), 0, &[]);
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn one_node_grows_to_three_and_five_and_shrinks_to_three_others_while_it_serves() {
         let mut cluster = Cluster::start("grow", 1).await;
         make_topic(&cluster, 1).await;

@@ -1,9 +1,9 @@
 //! What is next on the way from the members that a group has to those that it is to have. Pure.
 //!
 //! Newcomers learn first. Once all of them have caught up they take the places of the others in one joint step, so that
-//! the group never has fewer voters than it had, and never one that lacks the log. Where nobody stays there are two steps:
-//! for a moment old and new ones vote. Whoever asks does the step and asks
-//! again; it may ask a later leader, or want others meanwhile.
+//! the group never has fewer voters than it had, and never one that lacks the log. Where no voter stays that could lead
+//! there are two steps: for a moment old and new ones vote. The caller does the step and asks again; it may ask a later
+//! leader, or want other members meanwhile.
 
 use super::contacts::Round;
 use super::machine::StateMachine;
@@ -25,7 +25,7 @@ pub struct Membership {
     pub settled: bool,
     /// How many entries each member is behind, of those that are heard.
     pub lags: Vec<(ReplicaId, u64)>,
-    /// Members that the group would not wait for if they voted.
+    /// Members that the group would not wait for if they voted, the leader among them.
     pub level: Vec<ReplicaId>,
     /// Members that have the log through the last change of members: all that was committed when somebody went out.
     pub current: Vec<ReplicaId>,
@@ -67,9 +67,9 @@ pub fn next_step(now: &Membership, voters: &[ReplicaId], learners: &[ReplicaId])
     if !behind.is_empty() {
         return Step::Wait(behind);
     }
-    let stays = |id: &u64| voters.contains(&ReplicaId(*id));
-    if !promoted.is_empty() && !conf.voters.iter().any(stays) {
-        // The leader hands over before it goes, to a voter that stays: there has to be one first.
+    let can_lead_on = |voter: &ReplicaId| votes(voter) && now.level.contains(voter);
+    if !promoted.is_empty() && !voters.iter().any(can_lead_on) {
+        // The leader hands over before it goes, and takes no appends meanwhile. To a voter that is down it would do so for ever.
         return Step::Change(promoted.into_iter().map(MemberChange::Promote).collect());
     }
     let members = conf.voters.iter().chain(&conf.learners).map(|id| ReplicaId(*id));
@@ -101,13 +101,14 @@ impl<S: StateMachine> Replica<S> {
         };
         let lags: Vec<(ReplicaId, u64)> = status.members.iter().filter_map(behind).collect();
         let is_current = |member: &&super::status::MemberStatus| member.matched >= Some(self.last_change);
+        let is_level = |member: &ReplicaId| *member == status.id || self.is_level(*member);
         self.is_leader().then(|| Membership {
             conf: self.conf_state().clone(),
             index: self.applied_index(),
             term: status.term,
             settled: status.settled,
             current: status.members.iter().filter(is_current).map(|member| member.id).collect(),
-            level: lags.iter().map(|(member, _)| *member).filter(|member| self.is_level(*member)).collect(),
+            level: lags.iter().map(|(member, _)| *member).filter(is_level).collect(),
             lags,
         })
     }
@@ -174,7 +175,10 @@ mod tests {
         assert_eq!(next_step(&learning, &wanted, &[]), Step::Wait(vec![new]), "it was not heard yet");
         learning.lags = vec![(new, 3)];
         assert_eq!(next_step(&learning, &wanted, &[]), Step::Wait(vec![new]), "three entries may be large");
-        learning.level = vec![new];
+        learning.level = vec![new, old];
+        let first = Step::Change(vec![MemberChange::Promote(new)]);
+        assert_eq!(next_step(&learning, &wanted, &[]), first, "no voter that stays could lead");
+        learning.level.push(wanted[0]);
         let both = vec![MemberChange::Promote(new), MemberChange::Remove(old)];
         assert_eq!(next_step(&learning, &wanted, &[]), Step::Change(both));
         let mut done = members(&[(1, 1), (2, 1), (4, 2)], &[]);

@@ -63,6 +63,11 @@ impl Service {
             let (replica, revision) = (ReplicaId::default(), Revision::ZERO);
             return Ok(JoinAnswer { level, replica, revision, peer_address: mine });
         }
+        // The configuration of a node that joined names no number: its address tells whose place it is to take.
+        let waits_here = |known: &&Arc<Node>| known.mark == NodeMark::Lost && *known.peer_address == *peer_address;
+        let is_known = catalog.nodes().any(|known| known.incarnation == incarnation);
+        let replaced = catalog.nodes().find(waits_here).filter(|_| node == NodeId::default() && !is_known);
+        let node = replaced.map_or(node, |replaced| replaced.id);
         let registration = NodeRegistration {
             id: node,
             incarnation,
