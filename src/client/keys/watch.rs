@@ -83,7 +83,7 @@ impl KeyWatch {
     }
 
     /// A cancelled watch gives its reason in words alone. A read of the same keys is refused with details.
-    async fn check_right(&self) -> Result<(), ClientError> {
+    async fn check_right(&mut self) -> Result<(), ClientError> {
         let (key, range_end) = (self.range.start.clone(), self.range.end.clone());
         let request = RangeRequest { key, range_end, count_only: true, serializable: true, ..RangeRequest::default() };
         let call = |channel| {
