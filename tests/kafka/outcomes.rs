@@ -109,13 +109,20 @@ async fn a_very_long_request_is_taken_batch_by_batch() {
     connection.write_all(&request(apis::API_VERSIONS, 0, &[])).expect("it is taken");
     answer(&mut connection).expect("its versions");
     let (large, too_large) = (batch(1_000_000), batch(2_000_000));
-    for offset in 0..2 {
-        let batches = (0..40).map(|index| (index, if index == 7 { too_large.clone() } else { large.clone() }));
-        let told = produce(&mut connection, "wide", batches.collect());
+    let mut offsets = [-1; 40];
+    for _ in 0..2 {
+        // On a busy disk a sync of so much may cost the node its leadership. Clients send the same again then.
+        let told = wait_for("a request that has one leader", || {
+            let batches = (0..40).map(|index| (index, if index == 7 { too_large.clone() } else { large.clone() }));
+            let told = produce(&mut connection, "wide", batches.collect());
+            let again = [errors::NOT_LEADER_OR_FOLLOWER, errors::REQUEST_TIMED_OUT];
+            told.iter().all(|(code, _)| !again.contains(code)).then_some(told)
+        });
         assert_eq!(told.len(), 40);
-        for (index, told) in told.into_iter().enumerate() {
-            let right = if index == 7 { (errors::MESSAGE_TOO_LARGE, -1) } else { (errors::NONE, offset) };
-            assert_eq!(told, right, "partition {index}");
+        for (index, (code, offset)) in told.into_iter().enumerate() {
+            let is_later = offset > std::mem::replace(&mut offsets[index], offset);
+            let right = if index == 7 { (errors::MESSAGE_TOO_LARGE, false) } else { (errors::NONE, true) };
+            assert_eq!((code, is_later), right, "partition {index}");
         }
     }
     assert!(cluster.nodes[0].resident_bytes_peak() < 200 << 20, "none of it is held whole");

@@ -1,7 +1,7 @@
 //! Certificates, authorities, and TLS itself change while a cluster serves, and no request fails.
 //!
-//! `BALSA_BEFORE_TLS` names the program of the last release without TLS; `.ci/run` builds it. Without it the upgrade says
-//! that it is skipped.
+//! `BALSA_BEFORE_TLS` names the program of the last release without TLS; `tests/build-release` builds it. Without it the upgrade
+//! says that it is skipped.
 
 use crate::support::numbers::Numbers;
 use crate::support::secure::Secure;
