@@ -47,7 +47,7 @@ pub(super) struct CertificateArgs {
 #[derive(Debug, Subcommand)]
 enum CertificateCommand {
     /// Make an authority: ca.pem and ca.key
-    #[command(after_help = "Example:\n  balsa certificate authority --dir /root/certificates")]
+    #[command(after_help = "Example:\n  balsa certificate authority --dir ~/certificates")]
     Authority {
         /// What it is called [default: Balsa, and a number that no other has]
         #[arg(long)]
