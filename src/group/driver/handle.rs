@@ -10,7 +10,7 @@ use crate::common::shared_map::SharedMap;
 use crate::common::watch;
 use crate::group::effects::Answer;
 use crate::group::entry::Commands;
-use crate::group::host::{CommandError, HealingCounts, LostRange};
+use crate::group::host::{CommandError, HealingCounts, LostRange, ReplicaFigures};
 use crate::group::machine::StateMachine;
 use crate::group::membership::MemberChange;
 use crate::group::moving::Membership;
@@ -323,6 +323,8 @@ pub enum DriverRequest {
         /// Who waits.
         reply: oneshot::Sender<DriverStatus>,
     },
+    /// Each replica in numbers.
+    Figures { reply: oneshot::Sender<Vec<ReplicaFigures>> },
     /// Hand over all leadership, then stop. Answered when no group is led here any more, or the time is up.
     HandOver {
         /// Who waits.
@@ -617,6 +619,12 @@ impl<S: StateMachine> DriverHandle<S> {
         whole.full.sort_unstable();
         whole.full.dedup();
         Ok(whole)
+    }
+
+    /// Each replica in numbers; `None` if the node is shutting down.
+    pub async fn figures(&self) -> Option<Vec<ReplicaFigures>> {
+        let asked = self.loops.iter().map(|one| one.ask(|reply| DriverRequest::Figures { reply }));
+        Some(futures::future::try_join_all(asked).await.ok()?.concat())
     }
 
     /// Hands over all leadership; returns once none is left here or the time is up.

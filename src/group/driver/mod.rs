@@ -540,6 +540,7 @@ impl<S: StateMachine> Driver<S> {
                 self.host.act(group, |hosted| hosted.replica.change_members(&changes, token));
             }
             DriverRequest::Status { reply } => drop(reply.send(self.status())),
+            DriverRequest::Figures { reply } => drop(reply.send(self.host.hosted().map(|it| it.figures()).collect())),
             DriverRequest::HandOver { reply } => {
                 let until = self.host.ticks() + HAND_OVER_TICKS;
                 self.handing_over.get_or_insert((until, Vec::new())).1.push(reply);

@@ -1,6 +1,6 @@
 //! One hosted group: its replica, its segments, and what of its effects is still under way.
 
-use super::{Common, HostError, Shell};
+use super::{Common, HostError, ReplicaFigures, Shell, Volume};
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::group::effects::{Answer, Effects, Fetch, Token};
 use crate::group::jobs::{self, JobDone, Owner};
@@ -64,6 +64,8 @@ pub struct Hosted<S: StateMachine> {
     quiescent_since: Option<u64>,
     /// The term led here, as last told.
     led: Option<Term>,
+    /// What was appended while it led.
+    led_volume: Volume,
     /// The log's start, as last looked at for trims.
     start_seen: Offset,
     /// The tick since which a trim left room to give back.
@@ -93,6 +95,7 @@ impl<S: StateMachine> Hosted<S> {
             no_space: false,
             quiescent_since: Some(tick),
             led: None,
+            led_volume: Volume::default(),
             start_seen: Offset::ZERO,
             reclaim_since: None,
             replica,
@@ -109,6 +112,12 @@ impl<S: StateMachine> Hosted<S> {
     #[must_use]
     pub fn start(&self) -> Offset {
         self.segments.start_offset().max(self.replica.machine().log_start())
+    }
+
+    #[must_use]
+    pub fn figures(&self) -> ReplicaFigures {
+        let (start, tail, bytes) = (self.start(), self.segments.tail(), self.segments.bytes());
+        ReplicaFigures { group: self.group, id: self.id, start, tail, bytes, led: self.led_volume }
     }
 
     /// Whether effects wait until the segments start anew.
@@ -250,7 +259,8 @@ impl<S: StateMachine> Hosted<S> {
         let leads = self.replica.is_leader();
         let owner = self.owner();
         let has_learners = self.has_learners();
-        let sink = &mut Sink { owner, leads, has_learners, segments: &mut self.segments, node, shell, answers };
+        let (segments, led_volume) = (&mut self.segments, &mut self.led_volume);
+        let sink = &mut Sink { owner, leads, has_learners, segments, led_volume, node, shell, answers };
         act(&mut self.order, &mut self.replica, sink);
     }
 
@@ -317,6 +327,7 @@ struct Sink<'a, T> {
     leads: bool,
     has_learners: bool,
     segments: &'a mut Segments,
+    led_volume: &'a mut Volume,
     node: &'a mut Common,
     shell: &'a mut T,
     answers: &'a mut Vec<(Token, Answer)>,
@@ -337,7 +348,12 @@ impl<T: Shell> EffectSink for Sink<'_, T> {
     }
 
     fn append(&mut self, frame: Frame) {
+        let (tail, bytes) = (self.segments.tail(), frame.data.len() as u64);
         self.segments.append(frame);
+        let records = self.segments.tail().0.saturating_sub(tail.0);
+        if self.leads && records > 0 {
+            *self.led_volume += Volume { records, bytes };
+        }
     }
 
     fn fetch(&mut self, fetch: Fetch) {

@@ -24,6 +24,7 @@ mod bases;
 mod commits;
 mod error;
 mod feeding;
+mod figures;
 mod fitness;
 mod healing;
 mod hosted;
@@ -34,6 +35,7 @@ mod scrubbing;
 
 pub use commits::SyncState;
 pub use error::{CommandError, HostError};
+pub use figures::{ReplicaFigures, Volume};
 pub use healing::{HealingCounts, LostRange};
 pub use hosted::Hosted;
 pub use restoring::Restored;

@@ -63,6 +63,13 @@ impl wire::cluster_server::Cluster for GrpcService {
         Ok(Response::new(wire::TransferLeaderResponse {}))
     }
 
+    async fn measure_replicas(
+        &self,
+        request: Request<wire::MeasureReplicasRequest>,
+    ) -> Result<Response<wire::MeasureReplicasResponse>, Status> {
+        Ok(Response::new(self.service.holdings(request.into_inner().with_consumers).await?.into()))
+    }
+
     async fn verify(&self, request: Request<wire::VerifyRequest>) -> Result<Response<wire::VerifyResponse>, Status> {
         let request = request.into_inner();
         let wire::VerifyRequest { topic, partition, after_index, through_index, .. } = request;

@@ -51,6 +51,20 @@ impl wire::topics_server::Topics for GrpcService {
         Ok(Response::new(wire::ListTopicsResponse { topics }))
     }
 
+    async fn measure_topics(
+        &self,
+        _: Request<wire::MeasureTopicsRequest>,
+    ) -> Result<Response<wire::MeasureTopicsResponse>, Status> {
+        let topics = self.service.topic_figures().await.into_iter().map(|topic| wire::TopicSize {
+            name: topic.name.to_string(),
+            records: topic.records,
+            bytes: topic.bytes,
+            disk_bytes: topic.disk_bytes,
+            silent_partitions: topic.silent_partitions,
+        });
+        Ok(Response::new(wire::MeasureTopicsResponse { topics: topics.collect() }))
+    }
+
     async fn describe_topic(
         &self,
         request: Request<wire::DescribeTopicRequest>,

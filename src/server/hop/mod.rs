@@ -11,10 +11,12 @@
 
 mod access;
 mod command;
+mod figures;
 #[cfg(not(madsim))]
 mod whole;
 
 pub use command::pass_on as pass_command_on;
+pub use figures::{GroupOffsets, Holdings};
 
 use crate::client::connections::for_much;
 use crate::common::dial::{self, Stream};

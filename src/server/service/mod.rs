@@ -17,6 +17,7 @@
 mod access;
 mod agreement;
 mod append;
+mod cluster_figures;
 mod consume;
 pub mod consumers;
 mod defaults;
@@ -41,6 +42,7 @@ mod watch;
 
 pub use access::{table, AccessChanged, Scram, Unproven};
 pub use append::{Acknowledgement, AppendRequest};
+pub use cluster_figures::{ClusterFigures, ConsumerLag, TopicFigures};
 pub use consume::{Found, Position};
 pub use defaults::{command_for, defaults_text};
 pub use error::{Cause, ServiceError};

@@ -37,6 +37,7 @@ fn topics() -> Vec<Case> {
         create.clone().needs(&["create topic passing"]).after(&delete),
         delete.needs(&["delete topic passing"]).before(&create),
         grpc("/balsa.v1.Topics/ListTopics", json!({})).needs(DESCRIBE).lists(TOPIC),
+        grpc("/balsa.v1.Topics/MeasureTopics", json!({})).needs(DESCRIBE).lists(TOPIC),
         grpc("/balsa.v1.Topics/DescribeTopic", json!({"name": TOPIC})).needs(DESCRIBE).shows("replicas"),
         alter(json!({"name": TOPIC, "partitions": 1})).needs(&["alter topic orders"]),
         alter(json!({"name": TOPIC, "batch_bytes_max": 100_000})).needs(&["alter-configs topic orders"]),
@@ -86,6 +87,7 @@ fn cluster() -> Vec<Case> {
             .needs(ALTER_CLUSTER)
             .or_fails("node 9"),
         grpc("/balsa.v1.Cluster/Verify", json!({"topic": TOPIC})).needs(DESCRIBE_CLUSTER).or_fails("replica"),
+        grpc("/balsa.v1.Cluster/MeasureReplicas", json!({})).needs(DESCRIBE_CLUSTER).shows("replicas"),
         grpc("/balsa.v1.Nodes/Join", json!({"incarnation": base64([1; 16])}))
             .needs(ALTER_CLUSTER)
             .or_fails("is no address for a node"),

@@ -60,6 +60,7 @@ pub const TABLE: &[Row] = &[
         "a user; it sees the topics and groups that it may describe",
         &[
             "/balsa.v1.Topics/ListTopics",
+            "/balsa.v1.Topics/MeasureTopics",
             "/balsa.v1.Cluster/WatchCatalog",
             "/balsa.v1.Consumers/ListGroups",
             "ListGroups",
@@ -120,6 +121,7 @@ pub const TABLE: &[Row] = &[
         "describe cluster, which shows the names of all topics",
         &[
             "/balsa.v1.Cluster/Verify",
+            "/balsa.v1.Cluster/MeasureReplicas",
             "/balsa.v1.Nodes/ListNodes",
             "/balsa.v1.Access/ListRefusals",
             "/balsa.v1.Access/AwaitAccess",

@@ -1,0 +1,42 @@
+//! A replica in numbers. Looking at them wakes nothing.
+
+use crate::common::ids::{GroupId, Offset, ReplicaId};
+use std::ops::AddAssign;
+
+/// What a replica holds, as far as it has applied its log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ReplicaFigures {
+    pub group: GroupId,
+    pub id: ReplicaId,
+    pub start: Offset,
+    pub tail: Offset,
+    /// Of its segments.
+    pub bytes: u64,
+    /// What it has appended as the leader, since it came to this node or the node started.
+    pub led: Volume,
+}
+
+/// Records, and the bytes of the entries that hold them.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Volume {
+    pub records: u64,
+    pub bytes: u64,
+}
+
+impl Volume {
+    /// What was added since. A count that is lower than before began anew, and all of it was added.
+    #[must_use]
+    pub fn since(self, earlier: Volume) -> Volume {
+        match (self.records.checked_sub(earlier.records), self.bytes.checked_sub(earlier.bytes)) {
+            (Some(records), Some(bytes)) => Volume { records, bytes },
+            _ => self,
+        }
+    }
+}
+
+impl AddAssign for Volume {
+    fn add_assign(&mut self, more: Volume) {
+        self.records += more.records;
+        self.bytes += more.bytes;
+    }
+}

@@ -1,0 +1,81 @@
+//! What nodes ask each other to tell the figures of the whole cluster.
+
+use super::Hop;
+use crate::common::ids::{GroupId, Offset, ReplicaId};
+use crate::common::wire::measure_replicas_response::{Consumers, Position, Replica};
+use crate::common::wire::{cluster_client::ClusterClient, MeasureReplicasRequest, MeasureReplicasResponse};
+use crate::group::host::{ReplicaFigures, Volume};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// All replicas that a node can have, and all positions of consumers.
+const HOLDINGS_BYTES_MAX: usize = 32 << 20;
+
+/// What one node holds.
+#[derive(Default)]
+pub struct Holdings {
+    pub replicas: Vec<ReplicaFigures>,
+    /// Empty unless they were asked for, and the node has a replica of their log.
+    pub consumers: Vec<GroupOffsets>,
+}
+
+/// How far a consumer group has come.
+pub struct GroupOffsets {
+    pub name: Arc<str>,
+    pub members: u32,
+    /// By the Raft group of each partition that it reads; zero where it has committed nothing.
+    pub offsets: BTreeMap<GroupId, Offset>,
+}
+
+impl Hop {
+    /// What the other node holds; `None` if it does not answer, or its program is older than this question.
+    pub async fn holdings(self, with_consumers: bool) -> Option<Holdings> {
+        let call = |channel, asked| async move {
+            ClusterClient::new(channel).max_decoding_message_size(HOLDINGS_BYTES_MAX).measure_replicas(asked).await
+        };
+        Some(self.call(MeasureReplicasRequest { with_consumers }, call).await.ok()?.ok()?.into_inner().into())
+    }
+}
+
+impl From<Holdings> for MeasureReplicasResponse {
+    fn from(holdings: Holdings) -> MeasureReplicasResponse {
+        let replicas = holdings.replicas.into_iter().map(|replica| Replica {
+            group: replica.group.0,
+            id: replica.id.0,
+            start: replica.start.0,
+            tail: replica.tail.0,
+            bytes: replica.bytes,
+            led_records: replica.led.records,
+            led_bytes: replica.led.bytes,
+        });
+        let consumers = holdings.consumers.into_iter().map(|group| Consumers {
+            name: group.name.to_string(),
+            members: group.members,
+            offsets: group
+                .offsets
+                .into_iter()
+                .map(|(group, offset)| Position { group: group.0, offset: offset.0 })
+                .collect(),
+        });
+        MeasureReplicasResponse { replicas: replicas.collect(), consumers: consumers.collect() }
+    }
+}
+
+impl From<MeasureReplicasResponse> for Holdings {
+    fn from(answer: MeasureReplicasResponse) -> Holdings {
+        let replicas = answer.replicas.into_iter().map(|replica| ReplicaFigures {
+            group: GroupId(replica.group),
+            id: ReplicaId(replica.id),
+            start: Offset(replica.start),
+            tail: Offset(replica.tail),
+            bytes: replica.bytes,
+            led: Volume { records: replica.led_records, bytes: replica.led_bytes },
+        });
+        let consumers = answer.consumers.into_iter().map(|group| GroupOffsets {
+            name: group.name.into(),
+            members: group.members,
+            offsets: group.offsets.into_iter().map(|one| (GroupId(one.group), Offset(one.offset))).collect(),
+        });
+        Holdings { replicas: replicas.collect(), consumers: consumers.collect() }
+    }
+}

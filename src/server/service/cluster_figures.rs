@@ -1,0 +1,210 @@
+//! The whole cluster in numbers, from any node: what topics hold, what is appended to them, how far consumers are behind.
+//!
+//! Each node that can be reached says what its replicas have applied. Nobody asks a majority, so no partition wakes, and
+//! the numbers may be a moment old. A node without a link is not asked, and one that hangs is left out after
+//! [`NODE_TIMEOUT`]. Nothing is computed while nobody asks.
+
+use super::consumers::assigned;
+use super::{Cause, Service, ServiceError};
+use crate::common::access::{Kind, Operation};
+use crate::common::ids::{GroupId, NodeId, Offset, ReplicaId};
+use crate::group::host::{ReplicaFigures, Volume};
+use crate::server::hop::{GroupOffsets, Holdings};
+use crate::state::catalog::{Catalog, Topic, TopicKind};
+use crate::state::consumers::{ConsumerGroup, NO_OFFSET};
+use futures::future::join_all;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a node may take to say what it holds.
+const NODE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// What the caller may see of the cluster.
+pub struct ClusterFigures {
+    /// By name.
+    pub topics: Vec<TopicFigures>,
+    /// By group, then by topic.
+    pub lags: Vec<ConsumerLag>,
+    /// Nodes that did not answer.
+    pub silent: Vec<NodeId>,
+}
+
+pub struct TopicFigures {
+    pub name: Arc<str>,
+    /// Records that can be read.
+    pub records: u64,
+    /// Of the segments of one replica of each partition.
+    pub bytes: u64,
+    /// Of the segments of all replicas that answered.
+    pub disk_bytes: u64,
+    /// No replica of these answered, and the numbers leave them out.
+    pub silent_partitions: u32,
+    /// What each replica has appended as the leader. The sum of these would fall and rise as nodes go and come.
+    led: BTreeMap<(GroupId, ReplicaId), Volume>,
+}
+
+/// How far a consumer group is behind in one topic.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct ConsumerLag {
+    pub group: Arc<str>,
+    pub topic: Arc<str>,
+    /// Of the whole group.
+    pub members: u32,
+    /// Records behind its committed offsets. In a partition that it reads and has committed nothing in, all records.
+    pub records: u64,
+    /// No replica of these answered, and `records` leaves them out.
+    pub silent_partitions: u32,
+}
+
+impl TopicFigures {
+    /// What was appended between an earlier look and this one, as the nodes say that answered both times.
+    #[must_use]
+    pub fn appended_since(&self, earlier: &TopicFigures) -> Volume {
+        let mut appended = Volume::default();
+        for (replica, now) in &self.led {
+            appended += earlier.led.get(replica).map(|before| now.since(*before)).unwrap_or_default();
+        }
+        appended
+    }
+}
+
+/// The replicas of each partition that answered.
+#[derive(Default)]
+struct Replicas(BTreeMap<GroupId, Vec<ReplicaFigures>>);
+
+impl Replicas {
+    fn add(&mut self, replicas: Vec<ReplicaFigures>) {
+        replicas.into_iter().for_each(|replica| self.0.entry(replica.group).or_default().push(replica));
+    }
+
+    /// The one that has come furthest.
+    fn newest(&self, group: GroupId) -> Option<&ReplicaFigures> {
+        self.0.get(&group)?.iter().max_by_key(|replica| (replica.tail, replica.start))
+    }
+
+    fn of_topic(&self, topic: &Topic) -> TopicFigures {
+        let newest = || topic.groups.iter().filter_map(|group| self.newest(*group));
+        let all = || topic.groups.iter().filter_map(|group| self.0.get(group)).flatten();
+        TopicFigures {
+            name: topic.name.clone(),
+            records: newest().map(|replica| replica.tail.0.saturating_sub(replica.start.0)).sum(),
+            bytes: newest().map(|replica| replica.bytes).sum(),
+            disk_bytes: all().map(|replica| replica.bytes).sum(),
+            silent_partitions: (topic.groups.len() - newest().count()) as u32,
+            led: all().map(|replica| ((replica.group, replica.id), replica.led)).collect(),
+        }
+    }
+
+    /// What was trimmed is not counted: nobody can read it any more.
+    fn lags_of(&self, group: &GroupOffsets, catalog: &Catalog) -> Vec<ConsumerLag> {
+        let mut lags = BTreeMap::new();
+        for (raft_group, offset) in &group.offsets {
+            let Some(topic) = catalog.partition(*raft_group).map(|partition| &partition.topic_name) else { continue };
+            let lag = lags.entry(topic).or_insert_with(|| {
+                let (members, group, topic) = (group.members, group.name.clone(), topic.clone());
+                ConsumerLag { group, topic, members, records: 0, silent_partitions: 0 }
+            });
+            match self.newest(*raft_group) {
+                Some(replica) => lag.records += replica.tail.0.saturating_sub(offset.0.max(replica.start.0)),
+                None => lag.silent_partitions += 1,
+            }
+        }
+        lags.into_values().collect()
+    }
+}
+
+impl Service {
+    /// Topics and consumer groups that the caller may describe.
+    pub async fn cluster_figures(&self) -> ClusterFigures {
+        self.gather(true).await
+    }
+
+    /// The topics alone.
+    pub async fn topic_figures(&self) -> Vec<TopicFigures> {
+        self.gather(false).await.topics
+    }
+
+    /// What this node holds. The others ask for it.
+    ///
+    /// # Errors
+    /// If the caller may not describe the cluster, or the node is shutting down.
+    pub async fn holdings(&self, with_consumers: bool) -> Result<Holdings, ServiceError> {
+        self.permit_cluster(Operation::Describe)?;
+        // Read before the tails, a position is never ahead of the replica that it was read from.
+        let consumers = if with_consumers { self.group_offsets().await } else { Vec::new() };
+        let replicas = self.router.driver().figures().await.ok_or(Cause::ShuttingDown)?;
+        Ok(Holdings { replicas, consumers })
+    }
+
+    async fn gather(&self, with_consumers: bool) -> ClusterFigures {
+        let (catalog, up) = (self.router.catalog(), self.up());
+        let keeper = self.keeper_of_offsets().filter(|_| with_consumers);
+        let asked = up.iter().map(|node| self.holdings_of(*node, Some(*node) == keeper));
+        let mut silent: Vec<NodeId> = catalog.nodes().map(|node| node.id).collect();
+        let (mut replicas, mut consumers) = (Replicas::default(), Vec::new());
+        for (node, holdings) in up.iter().zip(join_all(asked).await) {
+            let Some(holdings) = holdings else { continue };
+            silent.retain(|other| other != node);
+            replicas.add(holdings.replicas);
+            consumers.extend(holdings.consumers);
+            tokio::task::yield_now().await;
+        }
+        let sees = |topic: &str| self.may(Operation::Describe, Kind::Topic, topic);
+        let topics = catalog.topics().filter(|topic| sees(&topic.name)).map(|topic| replicas.of_topic(topic)).collect();
+        let mut lags = Vec::new();
+        for group in consumers.iter().filter(|group| self.may(Operation::Describe, Kind::Group, &group.name)) {
+            lags.extend(replicas.lags_of(group, &catalog).into_iter().filter(|lag| sees(&lag.topic)));
+            tokio::task::yield_now().await;
+        }
+        ClusterFigures { topics, lags, silent }
+    }
+
+    /// Asks in this node's own name. What the caller may not see is left out afterwards.
+    async fn holdings_of(&self, node: NodeId, with_consumers: bool) -> Option<Holdings> {
+        let own = self.of_node();
+        let told = async {
+            match node == self.node() {
+                true => own.holdings(with_consumers).await.ok(),
+                false => own.hop(node).holdings(with_consumers).await,
+            }
+        };
+        timeout(NODE_TIMEOUT, told).await.ok()?
+    }
+
+    /// The node to ask for committed offsets: this one if it has them.
+    fn keeper_of_offsets(&self) -> Option<NodeId> {
+        let partition = self.internal_partition(TopicKind::Consumers)?;
+        match partition.members.voters.iter().any(|voter| voter.node() == self.node()) {
+            true => Some(self.node()),
+            false => self.router.reachable_host(&partition),
+        }
+    }
+
+    async fn group_offsets(&self) -> Vec<GroupOffsets> {
+        let Some(consumers) = self.consumer_groups.applied() else { return Vec::new() };
+        let (catalog, mut groups) = (self.router.catalog(), Vec::new());
+        let names: Vec<Arc<str>> = consumers.groups().map(|(name, _)| name.clone()).collect();
+        for name in names.into_iter().filter(|name| self.may(Operation::Describe, Kind::Group, name)) {
+            let Some(group) = consumers.group(&name) else { continue };
+            let (members, offsets) = (group.generation.members.len() as u32, self.offsets_of(group, &catalog));
+            groups.push(GroupOffsets { name, members, offsets });
+            tokio::task::yield_now().await;
+        }
+        groups
+    }
+
+    /// In the partitions that its members were given, and in those that it has committed in.
+    fn offsets_of(&self, group: &ConsumerGroup, catalog: &Catalog) -> BTreeMap<GroupId, Offset> {
+        let given = group.generation.members.iter().flat_map(|member| assigned(&member.assignment));
+        let given = given.map(|(topic, partition)| (catalog.topic(&topic), partition, Offset::ZERO));
+        let committed = group.offsets().filter(|(_, committed)| committed.offset != NO_OFFSET);
+        let committed = committed.map(|((topic, partition), at)| (catalog.topic_by_id(*topic), *partition, at.offset));
+        let seen = given.chain(committed).filter_map(|(topic, partition, offset)| {
+            let topic = topic.filter(|topic| self.may(Operation::Describe, Kind::Topic, &topic.name))?;
+            Some((*topic.groups.get(partition as usize)?, offset))
+        });
+        seen.collect()
+    }
+}
