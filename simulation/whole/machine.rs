@@ -506,7 +506,7 @@ fn config(id: u32, options: &Options) -> NodeConfig {
         // Their files differ in what the cluster has to agree on.
         topic_defaults: TopicDefaults { create_topics: Some(false), topic_partitions: Some(id) },
         one_address: false,
-        cors_origins: Vec::new(),
+        origins: Vec::new(),
         // Rights need it. Simulated nodes read no files for that.
         tls: options.rights.then(|| TlsOptions { nodes: TlsMode::Only, ..TlsOptions::default() }),
     }

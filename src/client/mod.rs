@@ -18,6 +18,8 @@ mod consumers;
 mod error;
 #[cfg(not(madsim))]
 mod greeting;
+#[cfg(not(madsim))]
+pub(crate) mod json_record;
 mod keys;
 mod nodes;
 mod partitioner;

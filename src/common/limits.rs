@@ -86,8 +86,14 @@ pub const CONNECTION_STREAMS_MAX: u32 = 4_096;
 pub const HTTP1_CONNECTIONS_MAX: usize = 256;
 /// How long such a connection may last.
 pub const HTTP1_CONNECTION_MS_MAX: u64 = 30_000;
-/// How much may come over such a connection, in bytes. Its requests have no bodies.
-pub const HTTP1_REQUEST_BYTES_MAX: usize = 16 << 10;
+/// How much may come over such a connection, in bytes. Its requests have no bodies; the id of an event is the longest header.
+pub const HTTP1_REQUEST_BYTES_MAX: usize = 64 << 10;
+/// Streams that a node sends over plain HTTP at a time. Each holds one answer of a read at most.
+pub const HTTP_STREAMS_MAX: usize = 256;
+/// Partitions in a stream of events: the id of an event names an offset of each, and comes back in a header.
+pub const EVENT_PARTITIONS_MAX: usize = 4_096;
+/// The most that such a stream finds as the first or the last records of a topic.
+pub const PICKED_RECORDS_MAX: u64 = 1_000;
 /// Longest request of Kafka's protocol, in bytes: the first byte of its length tells that it is one.
 pub const KAFKA_REQUEST_BYTES_MAX: usize = (16 << 20) - 1;
 /// The same for batches to be appended, unless it is a connection's first: as Kafka takes them.

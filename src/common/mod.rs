@@ -13,6 +13,8 @@ pub mod kept_bytes;
 pub mod level;
 pub mod limits;
 pub mod metrics;
+#[cfg(not(madsim))]
+pub mod moment;
 pub mod probe;
 pub mod random;
 pub mod results;

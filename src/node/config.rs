@@ -49,8 +49,8 @@ pub struct NodeConfig {
     pub topic_defaults: TopicDefaults,
     /// Kafka's clients are told of this node alone.
     pub one_address: bool,
-    /// Pages from these origins may read what is answered over HTTP.
-    pub cors_origins: Vec<String>,
+    /// Pages from these origins may ask over HTTP, beside the node's own.
+    pub origins: Vec<String>,
     /// `None`: neither port speaks TLS.
     pub tls: Option<TlsOptions>,
 }
@@ -117,7 +117,7 @@ struct Raw {
     topic_partitions: Option<Spanned<u32>>,
     #[serde(default)]
     one_address: bool,
-    cors_origins: Option<Spanned<Vec<String>>>,
+    origins: Option<Spanned<Vec<String>>>,
     tls: Option<Spanned<String>>,
     tls_nodes: Option<Spanned<String>>,
     tls_clients_certificate: Option<Spanned<String>>,
@@ -214,7 +214,7 @@ impl NodeConfig {
                 topic_partitions: checker.topic_partitions(raw.topic_partitions.as_ref())?,
             },
             one_address: raw.one_address,
-            cors_origins: checker.cors_origins(raw.cors_origins.as_ref())?,
+            origins: checker.origins(raw.origins.as_ref())?,
             tls,
         })
     }
@@ -406,7 +406,7 @@ impl Checker<'_> {
     }
 
     /// Browsers name a page's origin without anything behind the port.
-    fn cors_origins(&self, origins: Option<&Spanned<Vec<String>>>) -> Result<Vec<String>, ConfigError> {
+    fn origins(&self, origins: Option<&Spanned<Vec<String>>>) -> Result<Vec<String>, ConfigError> {
         let Some(origins) = origins else { return Ok(Vec::new()) };
         let is_origin = |origin: &String| {
             let host = origin.strip_prefix("https://").or_else(|| origin.strip_prefix("http://"));
@@ -416,7 +416,7 @@ impl Checker<'_> {
             return Ok(origins.get_ref().clone());
         }
         let way_out = "name each as browsers do, as in [\"https://console.example.org\"]";
-        Err(self.refuse("cors_origins", origins, "has what is no origin of pages", way_out))
+        Err(self.refuse("origins", origins, "has what is no origin of pages", way_out))
     }
 
     fn level_max(&self, level: Option<&Spanned<u32>>) -> Result<Level, ConfigError> {

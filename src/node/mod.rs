@@ -521,7 +521,8 @@ fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> ListenerOpt
         address: config.listen.client,
         tls,
         others: other_servers(config, dir),
-        cors_origins: config.cors_origins.clone(),
+        origins: config.origins.clone(),
+        names: config.nodes.iter().chain([&config.me]).map(|node| node.client.clone()).collect(),
     }
 }
 

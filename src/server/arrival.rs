@@ -77,7 +77,7 @@ impl Arrival {
         self.0.port == Port::Nodes
     }
 
-    /// Lets a connection of HTTP/1 last: it has brought a request of an API.
+    /// Lets a connection of HTTP/1 last: it has brought a request of an API, or carries a stream.
     pub fn stay(&self) {
         self.0.stays.store(true, Ordering::Relaxed);
     }

@@ -141,7 +141,7 @@ async fn a_watch_that_asks_hears_every_few_seconds_how_far_it_is() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn over_http_etcds_probes_old_paths_and_newer_fields_are_known() {
-    let cluster = Cluster::start_with("etcd-http", 1, "cors_origins = [\"https://console.example.org\"]").await;
+    let cluster = Cluster::start_with("etcd-http", 1, "origins = [\"https://console.example.org\"]").await;
     let address = cluster.nodes[0].client;
     for path in ["/livez", "/livez/serializable_read", "/readyz/linearizable_read", "/readyz/non_learner"] {
         assert_eq!(http::get(address, path), (200, "ok\n".to_string()), "{path}");

@@ -122,6 +122,16 @@ impl Caller {
         (status, String::from_utf8_lossy(&text).into_owned())
     }
 
+    /// Opens a stream of events, and reads it until it has said `text`.
+    pub async fn events(&self, path: &str, text: &str) -> Events {
+        let mut asking = self.clone();
+        asking.headers.push(("accept", "text/event-stream".into()));
+        let (answer, _requests) = asking.request(Method::GET, path, "application/json", Bytes::new(), true).await;
+        let mut events = Events(answer.into_body());
+        events.until(text).await;
+        events
+    }
+
     async fn open_encoded(&self, path: &str, message: Vec<u8>) -> Result<Call, Status> {
         let method = method_of(path);
         let is_whole = !method.is_client_streaming();
@@ -162,6 +172,26 @@ impl Caller {
             assert_eq!(kafka.log_in(&self.user, PASSWORD).await, 0, "{} logs in", self.user);
         }
         kafka
+    }
+}
+
+/// An answer over HTTP that goes on.
+pub struct Events(RecvStream);
+
+impl Events {
+    /// What comes from now on, until it holds `text`.
+    pub async fn until(&mut self, text: &str) -> String {
+        let mut said = String::new();
+        let reading = async {
+            while !said.contains(text) {
+                let Some(Ok(data)) = self.0.data().await else { break };
+                self.0.flow_control().release_capacity(data.len()).expect("a window");
+                said += &String::from_utf8_lossy(&data);
+            }
+        };
+        let _ = timeout(TIMEOUT, reading).await;
+        assert!(said.contains(text), "{text} is not said: {said}");
+        said
     }
 }
 

@@ -48,6 +48,7 @@ async fn open_watches_reads_and_streams_end_with_their_right_on_every_node() {
         let last = tail.as_str().unwrap().parse::<i64>().unwrap() - 1;
         let mut read =
             open(&ann, "/balsa.v1.Log/Read", json!({"topic": "orders", "offset": last, "follow": true})).await;
+        let mut events = ann.events("/topics/orders/records?from=latest", "event: start").await;
         let mut renewals = open(&ann, "/etcdserverpb.Lease/LeaseKeepAlive", json!({"ID": 7})).await;
         let mut observer = open(&ann, "/v3electionpb.Election/Observe", queue.clone()).await;
         let watch = |key: &str, id: u32| json!({"create_request": {"key": base64(key), "watch_id": id}});
@@ -69,6 +70,7 @@ async fn open_watches_reads_and_streams_end_with_their_right_on_every_node() {
         for ended in [read.next().await, observer.next().await, locked.await.unwrap(), polled.await.unwrap()] {
             assert_eq!(code_of(ended), Code::PermissionDenied, "node {node}");
         }
+        events.until(r#""status":403"#).await;
         let cancelled = watches.next().await.expect("the stream stays");
         assert_eq!((&cancelled["watch_id"], &cancelled["canceled"]), (&json!("1"), &json!(true)), "{cancelled}");
         put(&administrator, "/app/key").await;
@@ -143,4 +145,15 @@ fn commands_that_follow_end_with_code_9_when_their_right_or_their_user_goes() {
             assert_eq!(ended.code(), Some(REFUSED), "{line} after {change}");
         }
     }
+}
+
+/// Within TLS a browser speaks HTTP/2, and sends the user's certificate with what any page posts.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_page_posts_to_a_call_of_grpc_is_refused_and_what_a_proxy_passes_on_is_not() {
+    let secure = Secure::start("rights-pages", 1, "");
+    let (mut page, path) = (Caller::administrator(&secure).await, "/balsa.v1.Topics/ListTopics");
+    page.headers.push(("origin", "https://elsewhere.example.org".into()));
+    assert_eq!(page.http(path, Some(&json!({}))).await.0, 403);
+    assert_eq!(page.http("/v3/kv/range", Some(&json!({"key": "YQ=="}))).await.0, 403);
+    page.call(path, &json!({})).await.expect("no page can send gRPC's own type");
 }

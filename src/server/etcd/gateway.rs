@@ -6,11 +6,12 @@
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::etcd::DESCRIPTORS;
 use crate::server::arrival::Arrival;
+use crate::server::rpc::errors::http_status;
 use crate::server::service::table;
 use axum::body::Body as HttpBody;
 use axum::extract::{Request, State};
 use axum::http::header::{HeaderMap, AUTHORIZATION, CONTENT_TYPE, TE};
-use axum::http::{Method, StatusCode, Version};
+use axum::http::{Method, Version};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get};
 use axum::Router;
@@ -309,18 +310,5 @@ fn to_json(status: &Status) -> serde_json::Value {
 }
 
 fn failed(status: &Status) -> Response {
-    let code = match status.code() {
-        Code::Ok => StatusCode::OK,
-        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
-        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
-        Code::PermissionDenied => StatusCode::FORBIDDEN,
-        Code::NotFound => StatusCode::NOT_FOUND,
-        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
-        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
-        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
-        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
-        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
-        Code::Cancelled | Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
-    };
-    (code, axum::Json(to_json(status))).into_response()
+    (http_status(status), axum::Json(to_json(status))).into_response()
 }

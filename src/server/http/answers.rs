@@ -1,7 +1,7 @@
 //! The paths and their answers. One of HTTP/1 is the last on its connection, which then need not be watched.
 
-use super::{cors, table, Http, Shared};
-use crate::server::service::table::open;
+use super::{origins, records, table, Http, Shared};
+use crate::server::service::table::{judged, open};
 use axum::extract::{Path, Request, State};
 use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, CONNECTION, CONTENT_TYPE};
 use axum::http::{StatusCode, Uri, Version};
@@ -49,16 +49,17 @@ impl Http {
             .route(const { open("/readyz/{check}") }, get(check))
             .route(const { open("/metrics") }, get(metrics))
             .route(const { open("/health") }, get(health))
+            .route(const { judged("/topics/{topic}/records") }, get(records::answer))
             .fallback(nothing_here)
             .layer(middleware::from_fn(last_on_its_connection));
         let router = router.with_state(self.0.clone()).merge(others);
-        Routes::from(router.layer(middleware::from_fn_with_state(self.0.origins.clone(), cors::allow)))
+        Routes::from(router.layer(middleware::from_fn_with_state(self.0.clone(), origins::guard)))
     }
 }
 
 impl Shared {
     /// Why the node does not serve at all; `None` if it does.
-    fn absence(&self) -> Option<String> {
+    pub(super) fn absence(&self) -> Option<String> {
         match self.service.get() {
             _ if self.stopping.load(Ordering::Relaxed) => Some("the node is stopping".into()),
             Some(_) => None,

@@ -1,13 +1,19 @@
-//! Plain HTTP for people and monitoring, at the address that gRPC has: `/metrics`, `/healthz`, `/readyz`, what etcd's
-//! probes ask, and `/`, which names them.
+//! Plain HTTP for people, pages and monitoring, at the address that gRPC has: `/metrics`, `/healthz`, `/readyz`, what etcd's
+//! probes ask (`answers`), and topics as streams (`records`). `origins` keeps foreign pages out.
 //!
-//! It only translates: what a node knows of itself comes from the [`Service`], what it counts from [`Metrics`]. Nothing
-//! here changes anything. The simulation has no such server.
+//! It only translates: what a node knows comes from the [`Service`], what it counts from [`Metrics`]. Nothing here changes
+//! anything. The simulation has no such server.
 
 #[cfg(not(madsim))]
 mod answers;
 #[cfg(not(madsim))]
-mod cors;
+mod origins;
+#[cfg(not(madsim))]
+mod query;
+#[cfg(not(madsim))]
+mod records;
+#[cfg(not(madsim))]
+mod streams;
 #[cfg(not(madsim))]
 mod table;
 
@@ -15,7 +21,8 @@ use crate::common::clock::Clock;
 use crate::common::ids::TimestampMs;
 use crate::common::metrics::Metrics;
 use crate::server::service::Service;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// Answers HTTP from the moment the node has its address. Cheap to clone.
@@ -29,16 +36,35 @@ struct Shared {
     /// Set once the node serves.
     service: OnceLock<Service>,
     stopping: AtomicBool,
-    /// Pages from these may read the answers.
-    origins: Arc<[String]>,
+    origins: Origins,
+    /// How many streams are open.
+    streams: AtomicUsize,
+}
+
+/// Which pages may ask, and by which names.
+#[cfg_attr(madsim, allow(dead_code))]
+pub struct Origins {
+    /// Beside the node's own.
+    pages: Vec<String>,
+    /// Addresses and origins whose hosts count beside loopback. `None`: any, since the node listens beyond loopback.
+    names: Option<Vec<String>>,
+}
+
+impl Origins {
+    /// Of a node that listens at `address`, and whose configuration has these origins and addresses for clients.
+    #[must_use]
+    pub fn new(address: SocketAddr, pages: Vec<String>, addresses: &[String]) -> Origins {
+        let names = address.ip().to_canonical().is_loopback().then(|| [addresses, &pages].concat());
+        Origins { pages, names }
+    }
 }
 
 impl Http {
-    /// Of a node that starts now, and counts in `metrics`. Pages from `origins` may read the answers.
+    /// Of a node that starts now, and counts in `metrics`.
     #[must_use]
-    pub fn new(metrics: Arc<Metrics>, origins: Vec<String>) -> Http {
+    pub fn new(metrics: Arc<Metrics>, origins: Origins) -> Http {
         let (started, service, stopping) = (Clock::default().now(), OnceLock::new(), AtomicBool::new(false));
-        Http(Arc::new(Shared { metrics, started, service, stopping, origins: origins.into() }))
+        Http(Arc::new(Shared { metrics, started, service, stopping, origins, streams: AtomicUsize::new(0) }))
     }
 
     /// The node serves from now on.

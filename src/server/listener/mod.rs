@@ -28,7 +28,7 @@ mod unreadable;
 
 use super::etcd::Etcd;
 use super::hop::Hops;
-use super::http::Http;
+use super::http::{Http, Origins};
 use super::kafka::{Kafka, KafkaOptions};
 use super::rpc::Entrance;
 use super::service::Service;
@@ -62,8 +62,10 @@ pub struct ListenerOptions {
     pub tls: Tls,
     /// Other servers of the cluster, as far as they are known before this one serves.
     pub others: Vec<String>,
-    /// Pages from these may read what is answered over HTTP.
-    pub cors_origins: Vec<String>,
+    /// Pages from these may ask over HTTP, beside the node's own.
+    pub origins: Vec<String>,
+    /// The addresses for clients that the configuration names.
+    pub names: Vec<String>,
 }
 
 /// What answers at both ports. Clones share it.
@@ -100,7 +102,7 @@ impl Listener {
             entrance: Entrance::default(),
             etcd: Etcd::new(options.others, Hops::new(None, options.tls.to_clients_port())),
             health: standard::Health::default(),
-            http: Http::new(metrics.clone(), options.cors_origins),
+            http: Http::new(metrics.clone(), Origins::new(address, options.origins, &options.names)),
             kafka: Kafka::default(),
             tls: options.tls,
             metrics,

@@ -5,7 +5,7 @@ use super::refusal;
 use super::trials::Connections;
 use super::unreadable::Unreadable;
 use super::{standard, Protocols};
-use crate::common::limits::{CONNECTION_STREAMS_MAX, HTTP2_FRAME_BYTES_MAX};
+use crate::common::limits::{CONNECTION_STREAMS_MAX, HTTP1_REQUEST_BYTES_MAX, HTTP2_FRAME_BYTES_MAX};
 use crate::peers::{self, LinksService};
 use crate::server::arrival::Port;
 use crate::server::etcd::Gateway;
@@ -56,6 +56,7 @@ pub(super) async fn serve(
     let mut server = Server::builder()
         .accept_http1(port == Port::Clients)
         .max_concurrent_streams(CONNECTION_STREAMS_MAX)
+        .http2_max_header_list_size(HTTP1_REQUEST_BYTES_MAX as u32)
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .initial_stream_window_size(stream_window)

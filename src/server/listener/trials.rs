@@ -1,7 +1,7 @@
 //! How long a client's connection is kept.
 //!
 //! Whoever speaks HTTP/2 says so with the first bytes, and is asked now and then whether it still lives. Any other
-//! connection is silent, or brings a request of HTTP/1, which is short unless it is one of an API. Such a one is *on
+//! connection is silent, or brings a request of HTTP/1, which is short unless it is one of an API or a stream. Such a one is *on
 //! trial*: it has so long and so many bytes in all, and if there are too many of them the oldest gives way. So nobody holds up a node with them, and
 //! clients that speak HTTP/2 get in however many there are. Whatever it speaks, it is one of the `strangers` until it has a name.
 

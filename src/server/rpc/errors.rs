@@ -111,6 +111,25 @@ pub fn stream_failure(error: &ServiceError) -> wire::StreamFailure {
     wire::StreamFailure { code: on_wire.code as i32, message: text(error), detail }
 }
 
+/// The status of an answer over plain HTTP.
+#[cfg(not(madsim))]
+pub fn http_status(status: &Status) -> http::StatusCode {
+    use http::StatusCode;
+    match status.code() {
+        Code::Ok => StatusCode::OK,
+        Code::InvalidArgument | Code::FailedPrecondition | Code::OutOfRange => StatusCode::BAD_REQUEST,
+        Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+        Code::PermissionDenied => StatusCode::FORBIDDEN,
+        Code::NotFound => StatusCode::NOT_FOUND,
+        Code::AlreadyExists | Code::Aborted => StatusCode::CONFLICT,
+        Code::ResourceExhausted => StatusCode::TOO_MANY_REQUESTS,
+        Code::Unimplemented => StatusCode::NOT_IMPLEMENTED,
+        Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        Code::DeadlineExceeded => StatusCode::GATEWAY_TIMEOUT,
+        Code::Cancelled | Code::Unknown | Code::Internal | Code::DataLoss => StatusCode::INTERNAL_SERVER_ERROR,
+    }
+}
+
 /// What an error says, within a bound, whatever it quotes: it travels in headers, twice.
 fn text(error: &impl ToString) -> String {
     let mut text = error.to_string();

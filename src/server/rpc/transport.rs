@@ -34,7 +34,12 @@ where
     F: Future<Output = Result<Answer, Failure>> + Send + 'static,
 {
     if request.version() < http::Version::HTTP_2 {
-        return Box::pin(std::future::ready(Ok(needs_http_2())));
+        // HTTP/1 is there for what people and monitoring ask, and its connections are short.
+        let answer = plain(http::StatusCode::HTTP_VERSION_NOT_SUPPORTED, "gRPC needs HTTP/2\n");
+        return Box::pin(std::future::ready(Ok(answer)));
+    }
+    if is_a_pages_post(&request) {
+        return Box::pin(std::future::ready(Ok(plain(http::StatusCode::FORBIDDEN, "pages can't call gRPC\n"))));
     }
     match deadline::of(request.headers()) {
         Some(timeout) => deadline::enforce(Box::pin(answer(request)), timeout),
@@ -47,10 +52,16 @@ pub fn call(mut handler: impl Handler, request: Request) -> BoxFuture<Answer, Fa
     handler.call(request.map(request_size::bounded))
 }
 
-/// HTTP/1 is there for what people and monitoring ask, and its connections are short.
-fn needs_http_2() -> Answer {
-    let mut answer = Answer::new(Body::new("gRPC needs HTTP/2\n".to_owned()));
-    *answer.status_mut() = http::StatusCode::HTTP_VERSION_NOT_SUPPORTED;
+/// Within TLS a browser speaks HTTP/2, and lets any page post bytes as text. gRPC's own type takes a permission that no
+/// page gets here; a proxy for gRPC-Web sends that type, and may leave the origin in.
+fn is_a_pages_post(request: &Request) -> bool {
+    let is_grpc = || header(request, "content-type").is_some_and(|kind| kind.starts_with("application/grpc"));
+    request.headers().contains_key(http::header::ORIGIN) && !is_grpc()
+}
+
+fn plain(status: http::StatusCode, text: &str) -> Answer {
+    let mut answer = Answer::new(Body::new(text.to_owned()));
+    *answer.status_mut() = status;
     answer
 }
 

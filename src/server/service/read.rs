@@ -151,6 +151,14 @@ impl Service {
         Ok(ReadAnswer { from: cursor.next, batches, tail: cursor.tail, leader, _room: room })
     }
 
+    /// Completes once the replica here has the record at `offset`, or is gone. It takes no room: a reader of many partitions
+    /// waits so, and fetches from one at a time.
+    pub async fn await_record(&self, target: &Target, offset: Offset) {
+        if let Some(mut view) = self.router.driver().view(target.group()) {
+            let _ = view.wait_for(|view| view.tail > offset).await.is_ok();
+        }
+    }
+
     /// A read that takes about `bytes_max` at a time; 0 leaves that to the server.
     async fn cursor(
         &self,

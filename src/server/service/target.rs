@@ -2,7 +2,7 @@
 
 use super::{Cause, Service, ServiceError};
 use crate::common::access::{Kind, Operation};
-use crate::common::ids::GroupId;
+use crate::common::ids::{GroupId, TopicId};
 use crate::state::catalog::{validate_topic_name, CatalogPartition, Topic};
 use std::fmt;
 use std::sync::Arc;
@@ -19,6 +19,18 @@ impl Target {
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.partition.group
+    }
+
+    /// Tells its topic from an earlier one of the same name.
+    #[must_use]
+    pub fn topic_id(&self) -> TopicId {
+        self.topic.id
+    }
+
+    /// How many partitions its topic has.
+    #[must_use]
+    pub fn topic_partitions(&self) -> u32 {
+        self.topic.groups.len() as u32
     }
 
     /// Whether readers are told when a record was appended, not when its producer made it.

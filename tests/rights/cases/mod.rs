@@ -152,6 +152,23 @@ fn open() -> Vec<Case> {
     pages.chain(calls).map(|request| request.needs(&[])).collect()
 }
 
+/// What users ask over plain HTTP.
+fn over_http() -> Vec<Case> {
+    let get = |name: &'static str, query: &'static str| {
+        Request::new(name, query.to_owned(), move |caller| async move {
+            let (status, text) = caller.http(&(name.replace("{topic}", TOPIC) + query), None).await;
+            let outcome = match status {
+                200 => Outcome::Served,
+                401 => Outcome::Unauthenticated,
+                403 => Outcome::Denied,
+                _ => Outcome::Failed,
+            };
+            (outcome, text)
+        })
+    };
+    vec![get("/topics/{topic}/records", "?first=1").needs(&["read topic orders"]).shows(SECRET)]
+}
+
 /// Makes what most cases are about.
 pub async fn make_things(administrator: &Caller) {
     let record = json!({"topic": TOPIC, "records": [{"value": base64(SECRET)}]});
@@ -165,7 +182,7 @@ pub async fn make_things(administrator: &Caller) {
 
 /// Lists of cases that share nothing, and may run side by side.
 pub fn lanes() -> Vec<Vec<Case>> {
-    let others = [[balsa_v1::cases(), kafka::cases()].concat(), [open(), kafka::access()].concat()];
+    let others = [[balsa_v1::cases(), kafka::cases()].concat(), [open(), over_http(), kafka::access()].concat()];
     others.into_iter().chain(etcd::lanes()).collect()
 }
 

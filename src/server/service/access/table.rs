@@ -80,7 +80,7 @@ pub const TABLE: &[Row] = &[
             "OffsetForLeaderEpoch",
         ],
     ),
-    row(REST, "read topic", &["/balsa.v1.Log/Read", "/balsa.v1.Records/ReadRecords", "Fetch"]),
+    row(REST, "read topic", &["/balsa.v1.Log/Read", "/balsa.v1.Records/ReadRecords", "Fetch", "/topics/{topic}/records"]),
     row(
         REST,
         "write topic",
@@ -263,6 +263,13 @@ pub const fn row_of(request: &str) -> Option<&'static Row> {
 #[must_use]
 pub const fn open(path: &str) -> &str {
     assert!(matches!(row_of(path), Some(Row { gate: None, .. })), "a path has no open row in the table of rights");
+    path
+}
+
+/// A path of HTTP whose caller enters, and is judged. Called at compile time, it fails the build unless it has a row.
+#[must_use]
+pub const fn judged(path: &str) -> &str {
+    assert!(row_of(path).is_some(), "a path has no row in the table of rights");
     path
 }
 

@@ -37,7 +37,7 @@ const FORMATS: [&str; 13] = [
 const SECONDS_MAX: f64 = 1e11;
 
 /// Reads a duration with its unit: ms, s, m, h or d.
-pub(super) fn duration(text: &str) -> Result<Duration, String> {
+pub fn duration(text: &str) -> Result<Duration, String> {
     let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
     let (number, unit) = text.split_at(split);
     let scale_ms = match unit {
@@ -58,7 +58,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// The same the other way round, in the largest unit that fits.
-pub(super) fn duration_text(ms: u64) -> String {
+pub fn duration_text(ms: u64) -> String {
     let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
     let unit = units.into_iter().find(|(_, scale)| ms > 0 && ms.is_multiple_of(*scale));
     unit.map_or(format!("{ms}ms"), |(unit, scale)| format!("{}{unit}", ms / scale))
@@ -68,7 +68,7 @@ pub(super) fn duration_text(ms: u64) -> String {
 ///
 /// # Errors
 /// If it is none, or can be read in two ways: what to write instead.
-pub(super) fn moment(text: &str, clock: &Clock) -> Result<TimestampMs, String> {
+pub fn moment(text: &str, clock: &Clock) -> Result<TimestampMs, String> {
     let text = text.trim();
     let now = Timestamp::from_millisecond(clock.now().0 as i64).map_err(|error| error.to_string())?;
     let moment = match since_epoch(text).or_else(|| relative(text, now)) {
@@ -79,7 +79,7 @@ pub(super) fn moment(text: &str, clock: &Clock) -> Result<TimestampMs, String> {
 }
 
 /// A moment in UTC, in a form that everybody can read.
-pub(super) fn moment_text(moment: TimestampMs) -> Option<String> {
+pub fn moment_text(moment: TimestampMs) -> Option<String> {
     Timestamp::from_millisecond(i64::try_from(moment.0).ok()?).ok().map(|moment| moment.to_string())
 }
 

@@ -1,4 +1,4 @@
-//! A record as JSON: what `read -o json` prints is what `append --json` takes.
+//! A record as JSON: what `read -o json` prints, and a stream over HTTP sends, is what `append --json` takes.
 //!
 //! Null and empty differ in JSON as they do in the log. Bytes that are no text travel as base64, and `encoding` says
 //! so.
@@ -13,41 +13,41 @@ use std::borrow::Cow;
 /// One record. Its place in a log is there when it is read, and may be left out when it is appended.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct JsonRecord<'a> {
+pub struct JsonRecord<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) topic: Option<Cow<'a, str>>,
+    pub topic: Option<Cow<'a, str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) partition: Option<u32>,
+    pub partition: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) offset: Option<u64>,
+    pub offset: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) timestamp: Option<u64>,
-    pub(super) key: Option<Cow<'a, str>>,
+    pub timestamp: Option<u64>,
+    pub key: Option<Cow<'a, str>>,
     /// Must be there, even as null: a value that was forgotten would delete its key.
     #[serde(deserialize_with = "given")]
-    pub(super) value: Option<Cow<'a, str>>,
+    pub value: Option<Cow<'a, str>>,
     /// Of key and value.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) encoding: Option<Encoding>,
+    pub encoding: Option<Encoding>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) headers: Vec<JsonHeader<'a>>,
+    pub headers: Vec<JsonHeader<'a>>,
 }
 
 /// One header; its name is text in any case.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct JsonHeader<'a> {
-    pub(super) key: Cow<'a, str>,
+pub struct JsonHeader<'a> {
+    pub key: Cow<'a, str>,
     #[serde(deserialize_with = "given")]
-    pub(super) value: Option<Cow<'a, str>>,
+    pub value: Option<Cow<'a, str>>,
     /// Of the value.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) encoding: Option<Encoding>,
+    pub encoding: Option<Encoding>,
 }
 
 /// How bytes that are no text are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Encoding {
+pub enum Encoding {
     #[serde(rename = "base64")]
     Base64,
 }
@@ -58,7 +58,7 @@ fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Opti
 }
 
 impl<'a> JsonRecord<'a> {
-    pub(super) fn of(topic: &'a str, partition: u32, timestamp: TimestampMs, record: &'a Record) -> JsonRecord<'a> {
+    pub fn of(topic: &'a str, partition: u32, timestamp: TimestampMs, record: &'a Record) -> JsonRecord<'a> {
         let ([key, value], encoding) = texts([record.key.as_deref(), record.value.as_deref()]);
         let headers = record.headers.clone().map(|header| {
             let ([value], encoding) = texts([header.value.as_deref()]);
@@ -80,7 +80,7 @@ impl<'a> JsonRecord<'a> {
 
 impl<'a> JsonRecord<'a> {
     /// An entry of a view, with the record that last changed it; one that was deleted has no value.
-    pub(super) fn of_entry(topic: &'a str, key: &'a [u8], entry: Option<&'a Entry>) -> JsonRecord<'a> {
+    pub fn of_entry(topic: &'a str, key: &'a [u8], entry: Option<&'a Entry>) -> JsonRecord<'a> {
         let ([key, value], encoding) = texts([Some(key), entry.map(|entry| &*entry.value)]);
         JsonRecord {
             topic: Some(topic.into()),
@@ -96,7 +96,7 @@ impl<'a> JsonRecord<'a> {
 }
 
 /// All parts as text; all as base64 if one of them is not UTF-8.
-pub(super) fn texts<const N: usize>(parts: [Option<&[u8]>; N]) -> ([Option<Cow<'_, str>>; N], Option<Encoding>) {
+pub fn texts<const N: usize>(parts: [Option<&[u8]>; N]) -> ([Option<Cow<'_, str>>; N], Option<Encoding>) {
     let text = |part: Option<&[u8]>| part.is_none_or(|bytes| std::str::from_utf8(bytes).is_ok());
     if parts.iter().all(|part| text(*part)) {
         return (parts.map(|part| part.map(String::from_utf8_lossy)), None);
@@ -108,7 +108,7 @@ pub(super) fn texts<const N: usize>(parts: [Option<&[u8]>; N]) -> ([Option<Cow<'
 ///
 /// # Errors
 /// If it should be base64 and is not.
-pub(super) fn bytes_of(text: Cow<'_, str>, encoding: Option<Encoding>) -> Result<Vec<u8>, base64::DecodeError> {
+pub fn bytes_of(text: Cow<'_, str>, encoding: Option<Encoding>) -> Result<Vec<u8>, base64::DecodeError> {
     match encoding {
         Some(Encoding::Base64) => BASE64_STANDARD.decode(text.as_bytes()),
         None => Ok(text.into_owned().into_bytes()),

@@ -1,0 +1,148 @@
+//! The partitions of a topic, wherever they lie: this node's replica answers, or another node's over one hop.
+//!
+//! Each call looks its partition up anew. So it is judged by the present rights, and finds replicas that have moved.
+
+use crate::batch;
+use crate::client::ReadFrom;
+use crate::common::access::Operation;
+use crate::common::ids::{Offset, TimestampMs, TopicId};
+use crate::common::limits::REQUEST_BYTES_MAX;
+use crate::common::wire::{self, log_client::LogClient, records_client::RecordsClient};
+use crate::server::hop::Hop;
+use crate::server::service::{Service, Target};
+use crate::storage::segments::ReadBatch;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::Status;
+
+/// About so much is read of one partition before the next has its turn.
+const FETCH_BYTES: u32 = 128 << 10;
+/// Another node reads no further ahead than so many records.
+const FETCH_RECORDS_MAX: u64 = 1_000;
+const ANSWER_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
+
+/// Cheap to clone.
+#[derive(Clone)]
+pub(super) struct Partitions {
+    service: Service,
+    pub topic: Arc<str>,
+    id: TopicId,
+}
+
+/// What a read has found.
+pub(super) struct Found {
+    /// Whole batches: the first may begin before the offset that was wanted.
+    pub batches: Vec<ReadBatch>,
+    pub tail: Offset,
+}
+
+impl Partitions {
+    pub async fn of(service: &Service, topic: &str) -> Result<Partitions, Status> {
+        let id = service.target_for(Operation::Read, topic, 0).await?.topic_id();
+        Ok(Partitions { service: service.clone(), topic: topic.into(), id })
+    }
+
+    /// Tells the topic from others that had or will have its name.
+    pub fn mark(&self) -> String {
+        self.id.0[..4].iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    pub fn made_again(&self) -> Status {
+        Status::out_of_range(format!("{} was deleted and made again: its earlier records are gone", self.topic))
+    }
+
+    pub async fn count(&self) -> Result<u32, Status> {
+        Ok(self.target(0).await?.topic_partitions())
+    }
+
+    pub async fn target(&self, number: u32) -> Result<Target, Status> {
+        let target = self.service.target_for(Operation::Read, &self.topic, number).await?;
+        (target.topic_id() == self.id).then_some(target).ok_or_else(|| self.made_again())
+    }
+
+    /// With the way to the node that has it, unless this one does.
+    async fn find(&self, number: u32) -> Result<(Target, Option<Hop>), Status> {
+        let target = self.target(number).await?;
+        let hop = self.service.replica_of(&target, false)?;
+        Ok((target, hop))
+    }
+
+    /// From its start to its tail.
+    pub async fn kept(&self, partition: u32, stale: bool) -> Result<Range<Offset>, Status> {
+        let (target, hop) = self.find(partition).await?;
+        let Some(hop) = hop else {
+            let point = self.service.tail(&target, stale).await?;
+            return Ok(point.start..point.tail);
+        };
+        let request = wire::TailRequest { topic: self.topic.to_string(), partition, stale };
+        let point = hop.call(request, |channel, asked| async move { LogClient::new(channel).tail(asked).await });
+        let point = point.await??.into_inner();
+        Ok(Offset(point.start)..Offset(point.tail))
+    }
+
+    pub async fn offset_for_time(&self, partition: u32, time: TimestampMs) -> Result<Offset, Status> {
+        let (target, hop) = self.find(partition).await?;
+        let Some(hop) = hop else { return Ok(self.service.offset_for_time(&target, time).await?) };
+        let request = wire::OffsetForTimeRequest { topic: self.topic.to_string(), partition, time_ms: time.0 };
+        let call = |channel, asked| async move { LogClient::new(channel).offset_for_time(asked).await };
+        Ok(Offset(hop.call(request, call).await??.into_inner().offset))
+    }
+
+    /// Some batches from an offset on, as far as the replica has applied them. One that lags says *past the tail*.
+    pub async fn fetch(&self, partition: u32, from: Offset) -> Result<Found, Status> {
+        let (target, hop) = self.find(partition).await?;
+        let Some(hop) = hop else {
+            let found = self.service.fetch(target, ReadFrom::Offset(from), true, FETCH_BYTES, Duration::ZERO).await?;
+            return Ok(Found { batches: found.batches, tail: found.tail });
+        };
+        let request = wire::ReadRequest {
+            topic: self.topic.to_string(),
+            partition,
+            from: Some(wire::read_request::From::Offset(from.0)),
+            follow: false,
+            count_max: Some(FETCH_RECORDS_MAX),
+            stale: true,
+            bytes_max: FETCH_BYTES,
+        };
+        let first = hop.call(request, |channel, asked| async move {
+            let mut log = LogClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+            log.read(asked).await?.into_inner().message().await
+        });
+        let answer = first.await??.unwrap_or_default();
+        // The other node may be cut off from the catalog, and not have heard that the topic or the right is gone.
+        self.target(partition).await?;
+        let batches = answer.batches.into_iter().map(|wire::ReadBatch { batch, timestamp_ms }| {
+            let summary = batch::peek(&batch).ok_or_else(|| Status::data_loss("another node sent what is no batch"))?;
+            let (base_offset, count) = (summary.base_offset, summary.count);
+            Ok(ReadBatch { batch, base_offset, count, timestamp: TimestampMs(timestamp_ms) })
+        });
+        Ok(Found { batches: batches.collect::<Result<_, Status>>()?, tail: Offset(answer.tail) })
+    }
+
+    pub async fn is_here(&self, partition: u32) -> bool {
+        matches!(self.find(partition).await, Ok((_, None)))
+    }
+
+    /// Completes when a fetch from `offset` may have something to say. Another node waits for `wait` at most.
+    pub async fn await_record(&self, partition: u32, offset: Offset, wait: Duration) {
+        let Ok((target, hop)) = self.find(partition).await else { return };
+        let Some(hop) = hop else { return self.service.await_record(&target, offset).await };
+        if wait.is_zero() {
+            return;
+        }
+        let request = wire::ReadRecordsRequest {
+            topic: self.topic.to_string(),
+            partition,
+            from: Some(wire::read_records_request::From::Offset(offset.0)),
+            count_max: 1,
+            bytes_max: 1,
+            wait_ms: wait.as_millis() as u32,
+            stale: true,
+        };
+        let waited = hop.call(request, |channel, asked| async move {
+            RecordsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX).read_records(asked).await
+        });
+        drop(waited.await); // the fetch says what is wrong
+    }
+}

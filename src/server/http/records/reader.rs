@@ -1,0 +1,274 @@
+//! Goes through the partitions of a stream in turn, and writes their records.
+//!
+//! It reads one partition at a time and waits for the others without holding anything. So a stream takes one answer of the
+//! node's memory, however many partitions it has and however slow its reader is.
+//!
+//! Invariant: an id names the offsets behind the last records that were written before it, or left out on purpose.
+
+use super::partition::{Found, Partitions};
+use super::spans::{self, Span};
+use super::wanted::Wanted;
+use crate::batch;
+use crate::client::json_record::JsonRecord;
+use crate::common::ids::Offset;
+use crate::server::http::streams::{event, is_passing, Format, Sink};
+use crate::server::service::Service;
+use futures::future::{BoxFuture, FutureExt};
+use futures::stream::{FuturesUnordered, StreamExt};
+use serde_json::json;
+use std::collections::VecDeque;
+use std::fmt::Write;
+use std::time::Duration;
+use tokio::time::{sleep, timeout, Instant};
+use tonic::{Code, Status};
+
+/// What is written goes out at this size, or when nothing else is ready.
+const CHUNK_BYTES: usize = 128 << 10;
+/// With more partitions an id would be far longer than most records: only the last event of a chunk has one.
+const ID_ON_EACH_EVENT_MAX: usize = 64;
+/// Other nodes wait for so many partitions of a stream. More would fill the connection that all passed-on requests share:
+/// those are asked in turn.
+const WAITING_ELSEWHERE_MAX: usize = 8;
+const WAIT_ELSEWHERE: Duration = Duration::from_secs(30);
+const ASK_EACH_ELSEWHERE: Duration = Duration::from_millis(2);
+/// Before a partition is asked again that had nothing to say, and between chunks with long ids.
+const PAUSE: Duration = Duration::from_millis(100);
+/// A stream with an end gives up on a partition after so long.
+const STALL_MAX: Duration = Duration::from_secs(10);
+/// How often the stream looks for new partitions, and says how far it came through records that nobody wants.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A stream that skips sends about so many records between two pauses, of so many partitions.
+const GLANCE_RECORDS: usize = 100;
+const GLANCE_PARTITIONS: usize = 20;
+
+pub(in crate::server::http) struct Reader {
+    partitions: Partitions,
+    wanted: Wanted,
+    spans: Vec<Span>,
+    /// Places in `spans`. Each one that is not at its end is in one of the two.
+    ready: VecDeque<usize>,
+    waiting: FuturesUnordered<BoxFuture<'static, usize>>,
+    /// How many partitions other nodes have, as last counted.
+    elsewhere: usize,
+    chunk: Vec<u8>,
+    /// Whether the offsets have moved since the last id.
+    has_moved: bool,
+    skipped: u64,
+    progressed: Instant,
+}
+
+impl Reader {
+    pub async fn open(service: &Service, topic: &str, wanted: Wanted) -> Result<Reader, Status> {
+        let partitions = Partitions::of(service, topic).await?;
+        let spans = spans::find(&partitions, &wanted).await?;
+        let (ready, waiting, chunk) = Default::default();
+        let (elsewhere, has_moved, skipped, progressed) = (0, false, 0, Instant::now());
+        Ok(Reader { partitions, wanted, spans, ready, waiting, elsewhere, chunk, has_moved, skipped, progressed })
+    }
+
+    pub async fn run(mut self, sink: &Sink) -> Result<(), Status> {
+        let records: u64 = self.spans.iter().map(|span| span.end.0 - span.next.0).sum();
+        self.tell("start", json!({"records": records}));
+        self.flush(sink).await;
+        let ended = self.read_all(sink).await;
+        if ended.is_ok() {
+            self.tell("end", json!({}));
+        }
+        self.flush(sink).await;
+        ended
+    }
+
+    async fn read_all(&mut self, sink: &Sink) -> Result<(), Status> {
+        self.look_around().await?;
+        for place in 0..self.spans.len() {
+            self.schedule(place, self.spans[place].end, Duration::ZERO).await;
+        }
+        let mut looked = Instant::now();
+        while !self.ready.is_empty() || !self.waiting.is_empty() {
+            if self.ready.is_empty() {
+                self.ready.extend(timeout(LOOK_EVERY, self.waiting.next()).await.ok().flatten());
+            }
+            while let Some(Some(place)) = self.waiting.next().now_or_never() {
+                self.ready.push_back(place);
+            }
+            let turns = if self.wanted.skips { self.ready.len().min(GLANCE_PARTITIONS) } else { self.ready.len() };
+            for place in self.ready.drain(..turns).collect::<Vec<usize>>() {
+                self.read(place, (GLANCE_RECORDS / turns) as u64, sink).await?;
+            }
+            let is_due = looked.elapsed() >= LOOK_EVERY;
+            if is_due || self.ready.is_empty() || !self.chunk.is_empty() {
+                self.flush(sink).await;
+            }
+            if is_due {
+                looked = Instant::now();
+                self.look_around().await?;
+            }
+            let is_long = self.wanted.format == Format::Events && self.spans.len() > ID_ON_EACH_EVENT_MAX;
+            if self.follows() && turns > 0 && (self.wanted.skips || (is_long && self.ready.is_empty())) {
+                sleep(if self.wanted.skips { 2 * PAUSE } else { PAUSE }).await;
+            }
+        }
+        Ok(())
+    }
+
+    fn follows(&self) -> bool {
+        self.wanted.until.is_none()
+    }
+
+    /// Takes in partitions that were added, and fails if the topic is gone.
+    async fn look_around(&mut self) -> Result<(), Status> {
+        let count = self.partitions.count().await?;
+        if self.follows() && self.wanted.partitions.is_none() {
+            spans::hold_count(&self.partitions, &self.wanted, count as usize)?;
+            for partition in self.spans.len() as u32..count {
+                self.ready.push_back(self.spans.len());
+                self.spans.push(Span { partition, next: Offset::ZERO, end: Offset::ZERO, may_start_later: false });
+            }
+        }
+        self.elsewhere = 0;
+        for span in &self.spans {
+            self.elsewhere += usize::from(!self.partitions.is_here(span.partition).await);
+        }
+        Ok(())
+    }
+
+    /// Gives a partition its next turn: at once if it has records before `tail`, else once it has some.
+    async fn schedule(&mut self, place: usize, tail: Offset, mut pause: Duration) {
+        let Span { partition, next, end, .. } = self.spans[place];
+        if !self.follows() && next >= end {
+            return;
+        }
+        if next < tail {
+            return self.ready.push_back(place);
+        }
+        let mut wait = WAIT_ELSEWHERE;
+        if self.follows() && self.elsewhere > WAITING_ELSEWHERE_MAX && !self.partitions.is_here(partition).await {
+            (pause, wait) = (PAUSE.max(ASK_EACH_ELSEWHERE * self.elsewhere as u32), Duration::ZERO);
+        }
+        let (partitions, follows) = (self.partitions.clone(), self.follows());
+        let waiting = async move {
+            if !pause.is_zero() {
+                sleep(pause).await;
+            }
+            if follows {
+                partitions.await_record(partition, next, wait).await;
+            }
+            place
+        };
+        self.waiting.push(waiting.boxed());
+    }
+
+    /// One turn of a partition. A stream that skips takes the `newest` records alone.
+    async fn read(&mut self, place: usize, newest: u64, sink: &Sink) -> Result<(), Status> {
+        let before = self.spans[place].next;
+        let (tail, failure) = match self.fetch(place, newest).await {
+            Ok(found) => (self.write(place, found, sink).await, None),
+            Err(status) if is_passing(&status) => (before, Some(status)),
+            Err(status) => return Err(status),
+        };
+        let Span { partition, next, .. } = self.spans[place];
+        if next > before {
+            self.progressed = Instant::now();
+            self.schedule(place, tail, Duration::ZERO).await;
+        } else if self.follows() || self.progressed.elapsed() < STALL_MAX {
+            self.schedule(place, before, PAUSE).await;
+        } else {
+            let lags = || Status::unavailable(format!("the replica of {}/{partition} lags", self.partitions.topic));
+            return Err(failure.unwrap_or_else(lags));
+        }
+        Ok(())
+    }
+
+    async fn fetch(&mut self, place: usize, newest: u64) -> Result<Found, Status> {
+        let Span { partition, next, end, may_start_later } = self.spans[place];
+        // What was there at the start was asked for.
+        if self.wanted.skips && next >= end {
+            let tail = self.partitions.kept(partition, true).await?.end;
+            self.skip_to(place, Offset(tail.0.saturating_sub(newest)));
+        }
+        let next = self.spans[place].next;
+        match self.partitions.fetch(partition, next).await {
+            Err(status) if status.code() == Code::OutOfRange => {
+                let kept = self.partitions.kept(partition, true).await?;
+                if kept.start > next && !may_start_later && !self.wanted.skips {
+                    return Err(spans::trimmed(&self.partitions, partition, next, kept.start));
+                }
+                // Otherwise the replica has yet to come as far as the one that was read before.
+                self.skip_to(place, kept.start);
+                Ok(Found { batches: Vec::new(), tail: kept.end })
+            }
+            found => found,
+        }
+    }
+
+    fn skip_to(&mut self, place: usize, offset: Offset) {
+        let next = &mut self.spans[place].next;
+        if offset > *next {
+            self.skipped += if self.wanted.skips { offset.0 - next.0 } else { 0 };
+            (*next, self.has_moved) = (offset, true);
+        }
+    }
+
+    /// Returns the tail.
+    async fn write(&mut self, place: usize, found: Found, sink: &Sink) -> Offset {
+        let Span { partition, end, .. } = self.spans[place];
+        let end = if self.follows() { Offset(u64::MAX) } else { end };
+        for read in found.batches {
+            for record in batch::records(&read.batch) {
+                let span = &mut self.spans[place];
+                if !(span.next..end).contains(&record.offset) {
+                    continue;
+                }
+                (span.next, span.may_start_later, self.has_moved) = (record.offset.plus(1), false, true);
+                if self.wanted.key.is_none() || self.wanted.key.as_deref() == record.key.as_deref() {
+                    self.push(&JsonRecord::of(&self.partitions.topic.clone(), partition, read.timestamp, &record));
+                }
+                if self.chunk.len() >= CHUNK_BYTES {
+                    self.flush(sink).await;
+                }
+            }
+        }
+        found.tail
+    }
+
+    fn push(&mut self, record: &JsonRecord<'_>) {
+        let is_event = self.wanted.format == Format::Events;
+        if is_event && self.spans.len() <= ID_ON_EACH_EVENT_MAX {
+            self.push_id();
+        }
+        self.chunk.extend_from_slice(if is_event { b"data: " } else { b"" });
+        serde_json::to_writer(&mut self.chunk, record).expect("a vector takes all");
+        self.chunk.extend_from_slice(if is_event { b"\n\n" } else { b"\n" });
+    }
+
+    fn push_id(&mut self) {
+        let mut id = "id: ".to_owned();
+        self.spans.iter().for_each(|span| write!(id, "{},", span.next).expect("a string takes all"));
+        id.pop();
+        self.chunk.extend_from_slice(format!("{id}~{}\n", self.partitions.mark()).as_bytes());
+        self.has_moved = false;
+    }
+
+    /// An event that is no record. Lines have none.
+    fn tell(&mut self, name: &str, json: serde_json::Value) {
+        if self.wanted.format == Format::Events {
+            self.push_id();
+            self.chunk.extend_from_slice(event(name, json).as_bytes());
+        }
+    }
+
+    async fn flush(&mut self, sink: &Sink) {
+        if self.skipped > 0 {
+            let skipped = std::mem::take(&mut self.skipped);
+            self.tell("skipped", json!({"records": skipped}));
+        } else if self.has_moved && self.wanted.format == Format::Events {
+            // It becomes a line of the last event. Without one, a browser takes the id all the same.
+            self.chunk.pop();
+            self.push_id();
+            self.chunk.push(b'\n');
+        }
+        if !self.chunk.is_empty() {
+            sink.send(std::mem::take(&mut self.chunk)).await;
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! Where a stream begins and ends in each partition.
+
+use super::partition::Partitions;
+use super::wanted::{Pick, Place, Wanted};
+use crate::client::ReadFrom;
+use crate::common::ids::{Offset, TimestampMs};
+use crate::common::limits::EVENT_PARTITIONS_MAX;
+use crate::server::http::streams::Format;
+use futures::stream::{self, StreamExt, TryStreamExt};
+use std::ops::Range;
+use tonic::Status;
+
+/// Partitions that are asked for their ends at a time.
+const ASKED_MAX: usize = 64;
+
+/// What is left to be read of one partition.
+pub(super) struct Span {
+    pub partition: u32,
+    pub next: Offset,
+    /// Of a stream that follows: the tail when it began.
+    pub end: Offset,
+    /// Nobody asked for `next` by number, and nothing was read yet: a trim may move it.
+    pub may_start_later: bool,
+}
+
+/// Records of one batch, with the log's time and the place of their span.
+struct Run {
+    time: TimestampMs,
+    span: usize,
+    offsets: Range<Offset>,
+}
+
+pub(super) async fn find(partitions: &Partitions, wanted: &Wanted) -> Result<Vec<Span>, Status> {
+    let numbers = wanted.partitions.clone().unwrap_or(0..=partitions.count().await? - 1);
+    partitions.target(*numbers.end()).await?;
+    let count = numbers.clone().count();
+    hold_count(partitions, wanted, count)?;
+    for place in [Some(&wanted.from), wanted.until.as_ref()].into_iter().flatten() {
+        match place {
+            Place::Offsets(_, Some(mark)) if *mark != partitions.mark() => return Err(partitions.made_again()),
+            // An event's id has fewer if partitions were added since.
+            Place::Offsets(offsets, mark) if offsets.len() > count || (offsets.len() < count && mark.is_none()) => {
+                let (topic, given) = (&partitions.topic, offsets.len());
+                let why = format!("{count} partitions of {topic} take an offset each, and there are {given}");
+                return Err(Status::invalid_argument(why + "; or name one partition"));
+            }
+            _ => {}
+        }
+    }
+    let spans = stream::iter(numbers.enumerate()).map(|(place, number)| span_of(partitions, wanted, place, number));
+    let mut spans: Vec<Span> = spans.buffered(ASKED_MAX).try_collect().await?;
+    if let Some(pick) = wanted.pick {
+        narrow(partitions, &mut spans, pick).await?;
+    }
+    Ok(spans)
+}
+
+pub(super) fn hold_count(partitions: &Partitions, wanted: &Wanted, count: usize) -> Result<(), Status> {
+    if wanted.format == Format::Lines || count <= EVENT_PARTITIONS_MAX {
+        return Ok(());
+    }
+    let (topic, last) = (&partitions.topic, EVENT_PARTITIONS_MAX - 1);
+    Err(Status::invalid_argument(format!(
+        "events cover {EVENT_PARTITIONS_MAX} partitions at most, and these are {count} of {topic}: add partition=0-{last}"
+    )))
+}
+
+async fn span_of(partitions: &Partitions, wanted: &Wanted, place: usize, partition: u32) -> Result<Span, Status> {
+    let of = |where_: &Place| match where_ {
+        Place::Alike(alike) => *alike,
+        Place::Offsets(offsets, _) => offsets.get(place).map_or(ReadFrom::Earliest, |offset| ReadFrom::Offset(*offset)),
+    };
+    let (from, until) = (of(&wanted.from), wanted.until.as_ref().map_or(ReadFrom::Latest, of));
+    // A stream that follows from a known place comes to every record, whatever tail it begins with. It wakes no partition.
+    let needs_tail = wanted.until.is_some() || wanted.pick.is_some() || from == ReadFrom::Latest;
+    let mut kept = partitions.kept(partition, wanted.stale || !needs_tail).await?;
+    if let ReadFrom::Offset(offset) = from {
+        if offset > kept.end {
+            kept = partitions.kept(partition, false).await?;
+        }
+        if offset > kept.end {
+            let why = format!("{}/{partition} ends at offset {}; {offset} is not there", partitions.topic, kept.end);
+            return Err(Status::out_of_range(why));
+        }
+        if offset < kept.start && !wanted.skips {
+            return Err(trimmed(partitions, partition, offset, kept.start));
+        }
+    }
+    let mut offsets = [kept.start, kept.end];
+    for (offset, place) in offsets.iter_mut().zip([from, until]) {
+        *offset = match place {
+            ReadFrom::Earliest => kept.start,
+            ReadFrom::Latest => kept.end,
+            ReadFrom::Offset(offset) => offset.min(kept.end).max(kept.start),
+            ReadFrom::Time(time) => partitions.offset_for_time(partition, time).await?,
+        };
+    }
+    let ([next, end], may_start_later) = (offsets, matches!(from, ReadFrom::Earliest | ReadFrom::Time(_)));
+    Ok(Span { partition, next, end: end.max(next), may_start_later })
+}
+
+pub(super) fn trimmed(partitions: &Partitions, partition: u32, wanted: Offset, start: Offset) -> Status {
+    Status::out_of_range(format!("{}/{partition} starts at offset {start}; {wanted} was trimmed", partitions.topic))
+}
+
+/// Cuts the spans to the first or the last records of all.
+///
+/// One record of each partition says how old or young it gets. They are read in that order, until the next one has nothing
+/// that beats what is picked.
+async fn narrow(partitions: &Partitions, spans: &mut [Span], pick: Pick) -> Result<(), Status> {
+    let (Pick::First(count) | Pick::Last(count)) = pick;
+    let is_last = matches!(pick, Pick::Last(_));
+    let edge = |offsets: Range<Offset>, count: u64| match is_last {
+        true => Offset(offsets.end.0.saturating_sub(count)).max(offsets.start)..offsets.end,
+        false => offsets.start..offsets.end.min(offsets.start.plus(count)),
+    };
+    let rank = |run: &Run| {
+        let sign = if is_last { -1 } else { 1 };
+        [run.time.0, run.span as u64, run.offsets.start.0].map(|number| sign * i128::from(number))
+    };
+    let (mut edges, mut picked) = (Vec::new(), Vec::<Run>::new());
+    for (place, span) in spans.iter().enumerate() {
+        edges.extend(runs(partitions, place, span, edge(span.next..span.end, count.min(1))).await?);
+    }
+    edges.sort_by_key(rank);
+    let mut left = count;
+    for best in edges {
+        if left == 0 && picked.last().is_some_and(|worst| rank(worst) < rank(&best)) {
+            break;
+        }
+        let span = &spans[best.span];
+        picked.extend(runs(partitions, best.span, span, edge(span.next..span.end, count)).await?);
+        picked.sort_by_key(rank);
+        left = count;
+        picked.retain_mut(|run| {
+            run.offsets = edge(run.offsets.clone(), left);
+            left -= run.offsets.end.0 - run.offsets.start.0;
+            !run.offsets.is_empty()
+        });
+    }
+    for span in spans.iter_mut() {
+        Range { start: span.next, end: span.end } = edge(span.next..span.end, 0);
+    }
+    for Run { span, offsets, .. } in picked {
+        let span = &mut spans[span];
+        (span.next, span.end) = (span.next.min(offsets.start), span.end.max(offsets.end));
+    }
+    Ok(())
+}
+
+async fn runs(partitions: &Partitions, place: usize, span: &Span, mut of: Range<Offset>) -> Result<Vec<Run>, Status> {
+    let mut runs = Vec::new();
+    while !of.is_empty() {
+        let moved = || Status::unavailable(format!("{}/{} has changed; ask again", partitions.topic, span.partition));
+        let batches = match partitions.fetch(span.partition, of.start).await {
+            Err(status) if status.code() == tonic::Code::OutOfRange => return Err(moved()),
+            Ok(found) if found.batches.is_empty() => return Err(moved()),
+            found => found?.batches,
+        };
+        for batch in batches.iter().take_while(|batch| batch.base_offset < of.end) {
+            let end = batch.base_offset.plus(batch.count.into()).min(of.end);
+            runs.push(Run { time: batch.timestamp, span: place, offsets: of.start..end });
+            of.start = end;
+        }
+    }
+    Ok(runs)
+}

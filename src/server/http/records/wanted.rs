@@ -1,0 +1,103 @@
+//! What a request for records asks for.
+
+use crate::client::ReadFrom;
+use crate::common::clock::Clock;
+use crate::common::ids::Offset;
+use crate::common::limits::PICKED_RECORDS_MAX;
+use crate::common::moment::moment;
+use crate::server::http::query::Query;
+use crate::server::http::streams::Format;
+use axum::http::request::Parts;
+use std::ops::RangeInclusive;
+use tonic::Status;
+
+const PARAMETERS: &str = "from, until, first, last, partition, key, follow, skip and stale";
+
+pub(in crate::server::http) struct Wanted {
+    pub(super) format: Format,
+    /// `None`: all, also those that are added later.
+    pub(super) partitions: Option<RangeInclusive<u32>>,
+    pub(super) from: Place,
+    /// `None` follows.
+    pub(super) until: Option<Place>,
+    pub(super) pick: Option<Pick>,
+    pub(super) key: Option<Vec<u8>>,
+    /// Records that come faster than a person can look at them are left out.
+    pub(super) skips: bool,
+    pub(super) stale: bool,
+}
+
+/// A place in each of the partitions.
+pub(super) enum Place {
+    Alike(ReadFrom),
+    /// The id of an event. The mark tells the topic from an earlier one of its name; people leave it out.
+    Offsets(Vec<Offset>, Option<String>),
+}
+
+/// So many records of all partitions together, by the log's time.
+#[derive(Clone, Copy)]
+pub(super) enum Pick {
+    First(u64),
+    Last(u64),
+}
+
+impl Wanted {
+    pub fn of(mut query: Query, head: &Parts, format: Format) -> Result<Wanted, Status> {
+        let mut place = |name| query.text(name).map(|text| Place::parse(name, &text)).transpose();
+        let (mut from, until) = (place("from")?.unwrap_or(Place::Alike(ReadFrom::Earliest)), place("until")?);
+        let mut pick = match (query.parsed("first", "a number")?, query.parsed("last", "a number")?) {
+            (None, None) => None,
+            (Some(count @ 0..=PICKED_RECORDS_MAX), None) => Some(Pick::First(count)),
+            (None, Some(count @ 0..=PICKED_RECORDS_MAX)) => Some(Pick::Last(count)),
+            _ => return Err(invalid(format!("name first or last, with a number up to {PICKED_RECORDS_MAX}"))),
+        };
+        let has_end = until.is_some() || matches!(pick, Some(Pick::First(_)));
+        let follows = query.flag("follow")?.unwrap_or(format == Format::Events && !has_end);
+        if follows && has_end {
+            return Err(invalid("a stream with until or first has an end, and can't follow".into()));
+        }
+        // A browser that comes again asks for the same address, and says where it was.
+        if let Some(id) = head.headers.get("last-event-id").filter(|id| !id.is_empty()) {
+            from = Place::parse("Last-Event-ID", id.to_str().unwrap_or_default())?;
+            pick = pick.filter(|pick| matches!(pick, Pick::First(_)));
+        }
+        let wanted = Wanted {
+            format,
+            partitions: query.text("partition").map(|text| partitions(&text)).transpose()?,
+            from,
+            until: (!follows).then(|| until.unwrap_or(Place::Alike(ReadFrom::Latest))),
+            pick,
+            key: query.bytes("key"),
+            skips: query.flag("skip")?.unwrap_or(false),
+            stale: query.flag("stale")?.unwrap_or(false),
+        };
+        query.finish(PARAMETERS).map(|()| wanted)
+    }
+}
+
+impl Place {
+    fn parse(name: &str, text: &str) -> Result<Place, Status> {
+        let (offsets, mark) = text.split_once('~').map_or((text, None), |(list, mark)| (list, Some(mark.to_owned())));
+        let offsets: Result<Vec<Offset>, _> = offsets.split(',').map(|offset| offset.parse().map(Offset)).collect();
+        Ok(match (text, offsets) {
+            ("earliest", _) => Place::Alike(ReadFrom::Earliest),
+            ("latest", _) => Place::Alike(ReadFrom::Latest),
+            (_, Ok(offsets)) => Place::Offsets(offsets, mark),
+            _ => Place::Alike(ReadFrom::Time(moment(text, &Clock::default()).map_err(|why| {
+                invalid(format!("{name} takes earliest, latest, an offset for each partition, or a time: {why:.600}"))
+            })?)),
+        })
+    }
+}
+
+fn partitions(text: &str) -> Result<RangeInclusive<u32>, Status> {
+    let (first, last) = text.split_once('-').unwrap_or((text, text));
+    match (first.parse(), last.parse()) {
+        (Ok(first), Ok(last)) if first <= last => Ok(first..=last),
+        _ => Err(invalid("partition takes a number, or the first and the last as in 0-7".into())),
+    }
+}
+
+fn invalid(why: String) -> Status {
+    Status::invalid_argument(why)
+}
