@@ -7,7 +7,7 @@ mod support;
 #[cfg(not(madsim))]
 mod tests {
     use super::support::numbers::Numbers;
-    use super::support::{expect, free_address, journal_files, json_lines, wait_for, Cluster};
+    use super::support::{expect, free_address, journal_files, json_lines, wait_for, Cluster, Node};
     use balsa::client::NewTopic;
     use balsa::ids::NodeId;
     use std::collections::BTreeSet;
@@ -197,6 +197,54 @@ mod tests {
         cluster.nodes[0].start();
         cluster.wait_until_up().await;
         cluster.nobody_panicked();
+    }
+
+    /// The file of all nodes, which lists `founders`. On one machine each needs its own ports in it.
+    fn start_by_host(node: &mut Node, founders: &str, host: &str) {
+        let Node { dir, client, peer, .. } = &node;
+        let text = format!("data_dir = {dir:?}\n[listen]\nclient = '{client}'\npeer = '{peer}'\n{founders}");
+        fs::write(&node.config, text).expect("written");
+        node.options = vec!["--host".into(), host.into()];
+        node.start();
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn with_one_file_for_all_a_listed_host_founds_and_another_joins() {
+        let mut cluster = Cluster::laid_out("by-host", 2);
+        let Node { client, peer, .. } = &cluster.nodes[0];
+        let founders = format!("[[nodes]]\nid = 7\nclient = '{client}'\npeer = '{peer}'\n");
+        let addresses = [client.to_string(), format!("localhost:{}", cluster.nodes[1].client.port())];
+        for _ in ["with empty directories", "with those that they have"] {
+            start_by_host(&mut cluster.nodes[1], &founders, "localhost");
+            start_by_host(&mut cluster.nodes[0], &founders, "127.0.0.1");
+            cluster.wait_until_up().await;
+            let nodes = cluster.client().status(false).await.expect("a status").nodes;
+            let nodes: Vec<_> = nodes.iter().map(|node| (node.id.0, &node.address)).collect();
+            assert_eq!(nodes, [(7, &addresses[0]), (8, &addresses[1])]);
+            cluster.nodes.iter_mut().for_each(Node::kill);
+        }
+    }
+
+    #[test]
+    fn a_host_is_refused_where_it_does_not_tell_which_node_it_is() {
+        let cluster = Cluster::laid_out("no-host", 2);
+        let file = cluster.nodes[0].config.to_str().expect("a name");
+        let of_one = fs::read_to_string(file).expect("read");
+        let of_all = of_one.replace("node_id = 1\n", "");
+        let (unlisted, _) = of_all.split_once("[[nodes]]").expect("a list");
+        for (text, host, says) in [
+            (of_one.as_str(), "db1", "node_id = 1 is one node's"),
+            (&format!("join = ['localhost:1']\n{unlisted}"), "db1", "line 1: join"),
+            (&format!("{of_all}[advertise]\nclient = 'a:1'\npeer = 'a:2'"), "db1", "advertise.client"),
+            (unlisted, "db1", "without [[nodes]]"),
+            (&of_all, "127.0.0.1", "has the host of another node"),
+            (&of_all, "0.0.0.0", "is no address that others can reach"),
+            (&of_all, "db1:7400", "without a port"),
+            (&of_all, "$(POD).balsa", "write a name or number"),
+        ] {
+            fs::write(file, text).expect("written");
+            expect(&cluster.balsa(&["start", "--config", file, "--host", host]), 2, &[says]);
+        }
     }
 
     /// As the image of a machine is copied on which a node was installed, and waited for its cluster.

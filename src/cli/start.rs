@@ -16,6 +16,7 @@ use crate::storage::disk::file_system::{caution, Caution};
 use crate::storage::disk::real::RealDisk;
 use clap::Args;
 use slog::{warn, Logger};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -43,11 +44,16 @@ folder the next time. cluster/ in the sources holds configuration files, a scrip
 
 Examples:
   balsa start --config node1.toml
+  balsa start --config all.toml --host db1.example.org
   balsa start --join 10.0.0.5:7400")]
 pub(super) struct StartArgs {
     /// The node's configuration file (TOML)
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
+    /// The name under which others reach this node, with one configuration for all: it is the one of the [[nodes]] at
+    /// that host, or else joins them
+    #[arg(long, value_name = "NAME", value_parser = host, requires = "config", conflicts_with_all = ["join", "dir"])]
+    host: Option<String>,
     /// Join the cluster of these servers, as host:port, separated by commas
     #[arg(long, value_name = "LIST", conflicts_with = "config")]
     join: Vec<String>,
@@ -67,6 +73,15 @@ pub(super) struct StartArgs {
     /// Take TLS only from clients with a certificate of this authority (PEM)
     #[arg(long, value_name = "FILE")]
     tls_clients_ca: Option<PathBuf>,
+}
+
+/// A host as it stands before the port of an address.
+fn host(name: &str) -> Result<String, &'static str> {
+    let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
+    match is_name || format!("{name}:1").parse::<SocketAddr>().is_ok() {
+        true => Ok(name.to_owned()),
+        false => Err("write a name or number without a port, as in db1.example.org, 10.0.0.1 or [fd00::1]"),
+    }
 }
 
 /// As `tls` in the configuration.
@@ -101,7 +116,7 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
             }
         },
     };
-    let mut config = read_config(&file)?;
+    let mut config = read_config(&file, args.host.as_deref())?;
     refuse_less_tls(&args, &config)?;
     config.tls = tls_of(&args, &common.tls, config.tls.take())?;
     let logger = telemetry::stderr_logger(config.log_level);
@@ -177,15 +192,15 @@ fn refuse_less_tls(args: &StartArgs, config: &NodeConfig) -> Result<(), Failure>
     Ok(())
 }
 
-/// Reads and checks a configuration file.
-pub(super) fn read_config(file: &Path) -> Result<NodeConfig, Failure> {
+/// Reads and checks a configuration file: one node's, or with a `host` that of all nodes.
+pub(super) fn read_config(file: &Path, host: Option<&str>) -> Result<NodeConfig, Failure> {
     let text = std::fs::read_to_string(file).map_err(|error| {
         let hint =
             shell_path_advice(file).map(|way_out| format!("\n  the shell left the path as it stands; {way_out}"));
         let hint = hint.unwrap_or_default();
         Failure::usage(format!("cannot read the configuration {}: {error}{hint}", file.display()))
     })?;
-    NodeConfig::from_toml(&text, file).map_err(|error| Failure::usage(error.to_string()))
+    NodeConfig::from_toml_at(&text, file, host).map_err(|error| Failure::usage(error.to_string()))
 }
 
 /// The configuration of a cluster of one, written if there is none.

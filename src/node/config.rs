@@ -4,6 +4,7 @@
 //! Unknown keys, and settings that contradict each other, are refused with file, line, key and the way out. The command
 //! line reads the file; this module sees only text. A relative data directory is relative to the file's folder.
 
+mod host;
 mod tls;
 
 pub use tls::TlsLines;
@@ -167,9 +168,20 @@ impl NodeConfig {
     /// # Errors
     /// If anything in it is unknown, missing, not allowed or contradictory.
     pub fn from_toml(text: &str, file: &Path) -> Result<NodeConfig, ConfigError> {
-        let raw: Raw = toml::from_str(text)
+        NodeConfig::from_toml_at(text, file, None)
+    }
+
+    /// The same. With a `host`, the text is that of all nodes, and this one is reached under that name.
+    ///
+    /// # Errors
+    /// Also if the text is that of one node, or has several at that host.
+    pub fn from_toml_at(text: &str, file: &Path, host: Option<&str>) -> Result<NodeConfig, ConfigError> {
+        let mut raw: Raw = toml::from_str(text)
             .map_err(|error| ConfigError::Unreadable { file: file.to_path_buf(), error: Box::new(error) })?;
         let checker = Checker { text, file };
+        if let Some(host) = host {
+            raw = checker.at_host(raw, host)?;
+        }
         let join = checker.join(&raw)?;
         if join.is_empty() {
             checker.nodes(&raw)?;

@@ -116,6 +116,8 @@ pub struct Node {
     pub program: String,
     /// Words before the command that starts it: a tracer and its options. The process must stay our child.
     pub wrapped_in: Vec<String>,
+    /// Words behind that command.
+    pub options: Vec<String>,
     child: Option<Child>,
 }
 
@@ -128,6 +130,7 @@ impl Node {
         let child = Command::new(words[0])
             .args(&words[1..])
             .arg(&self.config)
+            .args(&self.options)
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the node's log twice"))
             .stderr(log)
@@ -220,8 +223,8 @@ impl Cluster {
                 let text = format!("{settings}\n{}", config_text(id, &dir, &addresses));
                 fs::write(&config, text).expect("the node's configuration");
                 let log = scratch.0.join(format!("node{id}.log"));
-                let (program, wrapped_in) = (BALSA.to_owned(), Vec::new());
-                Node { id, client: *client, peer: *peer, dir, config, log, program, wrapped_in, child: None }
+                let (program, wrapped_in, options) = (BALSA.to_owned(), Vec::new(), Vec::new());
+                Node { id, client: *client, peer: *peer, dir, config, log, program, wrapped_in, options, child: None }
             })
             .collect();
         Cluster { nodes, scratch }
@@ -247,8 +250,8 @@ impl Cluster {
         let listen = format!("[listen]\nclient = \"{client}\"\npeer = \"{peer}\"\n");
         let text = format!("data_dir = {dir:?}\njoin = {:?}\n\n{listen}", self.servers());
         fs::write(&config, text).expect("the node's configuration");
-        let (program, wrapped_in) = (BALSA.to_owned(), Vec::new());
-        self.nodes.push(Node { id, client, peer, dir, config, log, program, wrapped_in, child: None });
+        let (program, wrapped_in, options) = (BALSA.to_owned(), Vec::new(), Vec::new());
+        self.nodes.push(Node { id, client, peer, dir, config, log, program, wrapped_in, options, child: None });
         self.nodes.last_mut().expect("it was just added")
     }
 

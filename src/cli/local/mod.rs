@@ -117,7 +117,7 @@ impl ClusterDir {
 
     fn read(dir: &Path, nodes: u32) -> Result<ClusterDir, Failure> {
         let configs: Result<Vec<NodeConfig>, Failure> =
-            (1..=nodes).map(|id| read_config(&config_file(dir, id))).collect();
+            (1..=nodes).map(|id| read_config(&config_file(dir, id), None)).collect();
         let configs = configs?;
         for (at, config) in configs.iter().enumerate() {
             let file = config_file(dir, at as u32 + 1);

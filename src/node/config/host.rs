@@ -1,0 +1,47 @@
+//! One file for all nodes of a cluster: the host that a node is told to be decides which node it is.
+//!
+//! The founder whose address for peers has that host is this node. Any other host joins the founders, and is reached under
+//! that name at the ports on which it listens.
+
+use super::{Checker, ConfigError, Raw, RawAdvertise, RawNode};
+use toml::Spanned;
+
+impl Checker<'_> {
+    /// Makes of the file of all nodes that of the node at `host`.
+    pub(super) fn at_host(&self, mut raw: Raw, host: &str) -> Result<Raw, ConfigError> {
+        let (problem, way_out) = ("is one node's, and --host takes a file of all nodes", "leave out one of the two");
+        if let Some(id) = &raw.node_id {
+            return Err(self.refuse("node_id", id, problem, way_out));
+        }
+        if let Some(join) = &raw.join {
+            return Err(self.refuse("join", join, problem, way_out));
+        }
+        if let Some(advertise) = &raw.advertise {
+            return Err(self.refuse("advertise.client", &advertise.client, problem, way_out));
+        }
+        let Some(first) = raw.nodes.first() else {
+            let way_out = "list the nodes that found the cluster: --host looks for this one among them";
+            return Err(self.refuse("data_dir", &raw.data_dir, "stands there without [[nodes]]", way_out));
+        };
+        let is_here = |node: &&RawNode| split(&node.peer).0.eq_ignore_ascii_case(host);
+        match raw.nodes.iter().filter(is_here).collect::<Vec<_>>()[..] {
+            [me] => raw.node_id = Some(me.id.clone()),
+            [_, second, ..] => {
+                let way_out = "--host can't tell them apart: give each a file with its node_id";
+                return Err(self.refuse("nodes.peer", &second.peer, "has the host of another node", way_out));
+            }
+            [] => {
+                let at = |listen: &Spanned<String>| Spanned::new(listen.span(), format!("{host}:{}", split(listen).1));
+                raw.advertise = Some(RawAdvertise { client: at(&raw.listen.client), peer: at(&raw.listen.peer) });
+                let span = first.client.span();
+                raw.join = Some(Spanned::new(span, raw.nodes.drain(..).map(|node| node.client.into_inner()).collect()));
+            }
+        }
+        Ok(raw)
+    }
+}
+
+/// Host and port. What lacks one of them is refused later.
+fn split(address: &Spanned<String>) -> (&str, &str) {
+    address.get_ref().rsplit_once(':').unwrap_or((address.get_ref(), ""))
+}
