@@ -1,0 +1,118 @@
+{{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secret) }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ .Release.Name }}
+  labels: {{- include "balsa.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ .Release.Name }}-nodes
+  # The first pod is not ready without the others.
+  podManagementPolicy: Parallel
+  # Time for a node to catch up before the next one is restarted.
+  minReadySeconds: 15
+  selector:
+    matchLabels: {{- include "balsa.labels" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "balsa.labels" . | nindent 8 }}
+      annotations:
+        # A node reads its configuration once: a change has to restart it.
+        checksum/config: {{ include "balsa.config" . | sha256sum | quote }}
+        {{- if .Values.metrics.annotations }}
+        prometheus.io/scrape: "true"
+        prometheus.io/port: "7400"
+        prometheus.io/scheme: {{ lower $scheme }}
+        {{- end }}
+    spec:
+      automountServiceAccountToken: false
+      enableServiceLinks: false
+      imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+      nodeSelector: {{ toJson .Values.nodeSelector }}
+      tolerations: {{ toJson .Values.tolerations }}
+      {{- if .Values.machineEach }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {{- include "balsa.labels" . | nindent 18 }}
+      {{- end }}
+      topologySpreadConstraints:
+        {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+        - topologyKey: {{ . }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "balsa.labels" $ | nindent 14 }}
+        {{- end }}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        # No hook drains: Kubernetes would run it at every restart. On SIGTERM a node hands over what it leads.
+        - name: balsa
+          image: {{ required "set image to where the image of packaging/image.sh is pulled from" .Values.image | quote }}
+          args: [start, --config, /etc/balsa/config/nodes.toml, --host, $(POD_HOST)]
+          env:
+            - name: POD_NAME
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+            - name: POD_HOST
+              value: $(POD_NAME).{{ include "balsa.domain" . }}
+            # For `kubectl exec POD -- balsa ...`.
+            - name: BALSA_SERVERS
+              value: $(POD_HOST):7400
+            {{- if .Values.tls.secret }}
+            - name: BALSA_TLS_CA
+              value: /etc/balsa/tls/ca.crt
+            {{- end }}
+          ports:
+            - {name: client, containerPort: 7400}
+            - {name: peer, containerPort: 7401}
+          # Answers from the first moment: also while the node waits for others, or reads what it has stored.
+          livenessProbe:
+            httpGet: {path: /healthz, port: client, scheme: {{ $scheme }}}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: client, scheme: {{ $scheme }}}
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # The last line of the log says why a node ended.
+          terminationMessagePolicy: FallbackToLogsOnError
+          resources: {{ toJson .Values.resources }}
+          securityContext:
+            readOnlyRootFilesystem: true
+            allowPrivilegeEscalation: false
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/balsa}
+            - {name: config, mountPath: /etc/balsa/config, readOnly: true}
+            {{- if .Values.tls.secret }}
+            - {name: tls, mountPath: /etc/balsa/tls, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: config
+          configMap: {name: {{ .Release.Name }}}
+        {{- with .Values.tls.secret }}
+        - name: tls
+          secret: {secretName: {{ quote . }}, defaultMode: 288} # 0440
+        {{- end }}
+  volumeClaimTemplates:
+    - apiVersion: v1
+      kind: PersistentVolumeClaim
+      metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.storage.class }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ quote .Values.storage.size }}}
