@@ -41,6 +41,37 @@ groups:
             Nobody can append to them. balsa status names them and the nodes that are missing: bring back enough of those.
             See docs/troubleshooting.md#reading-balsa-status
 
+      # A node that is cut off sees none that can be written. So it takes all nodes that answer.
+      - alert: BalsaPartitionsUnwritable
+        expr: min by (job) (balsa_partitions_unwritable) > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions take no appends"
+          description: >-
+            They have no leader, or no majority of their nodes is there and has room on its disk. balsa status says which:
+            bring nodes back, or make room. See docs/troubleshooting.md#reading-balsa-status
+
+      # Choose the number for your topics. The node that tells it changes, hence the max.
+      - alert: BalsaConsumersBehind
+        expr: max by (job, group, topic) (balsa_consumer_lag_records) > 10000
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} is {{ $value }} records behind in {{ $labels.topic }}"
+          description: >-
+            Its consumers are gone, stuck or too slow. balsa consumers describe GROUP shows who reads which partition. See
+            docs/troubleshooting.md#consumers-are-behind
+
+      - alert: BalsaCertificateEnds
+        expr: balsa_certificate_remaining_seconds < 14 * 24 * 3600
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left"
+          description: >-
+            Then clients and other nodes refuse it. Put a new one in its place; the node takes it without a restart. See
+            docs/tls.md#changing-certificates
+
       - alert: BalsaPartitionsUnderReplicated
         expr: max by (job) (balsa_partitions_under_replicated) > 0
         for: 10m

@@ -1,8 +1,17 @@
 //! What a node tells monitoring over HTTP: numbers that move with what it does, whether it lives, whether it serves.
-//! Holds `docs/monitoring.md` against what is told, and the example alerts against both.
+//! Holds `docs/monitoring.md` against what is told, and the example alerts against both. `monitoring/` has the figures of
+//! topics and consumers, alerts and dashboard in Prometheus, and the log.
 
 #[cfg(not(madsim))]
 mod support;
+
+#[cfg(not(madsim))]
+mod monitoring {
+    mod alerts;
+    mod dashboard;
+    mod logs;
+    mod topics;
+}
 
 #[cfg(not(madsim))]
 mod tests {
@@ -22,7 +31,7 @@ mod tests {
     const OPEN_METRICS: &str = "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5";
 
     /// Each series with its value, as in `name{label="value"}`.
-    fn scrape(address: SocketAddr) -> BTreeMap<String, f64> {
+    pub fn scrape(address: SocketAddr) -> BTreeMap<String, f64> {
         let (status, text) = get(address, "/metrics");
         assert_eq!(status, 200, "{text}");
         let series = text.lines().filter(|line| !line.starts_with('#'));
@@ -30,14 +39,22 @@ mod tests {
         series.map(|(name, value)| (name.to_owned(), value.parse().expect("a number"))).collect()
     }
 
-    fn read(path: &str) -> String {
+    pub fn read(path: &str) -> String {
         fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect("file is readable")
     }
 
+    /// Whether the first page of `docs/` that a text names has the section that it names.
+    pub fn names_a_section(text: &str) -> bool {
+        let place = text.split("docs/").nth(1).and_then(|rest| rest.split([' ', '\n', '"']).next()?.split_once('#'));
+        let Some((page, anchor)) = place else { return false };
+        let page = read(&format!("docs/{page}"));
+        let mut headings = page.lines().filter_map(|line| line.strip_prefix("## "));
+        headings.any(|text| text.to_lowercase().replace(' ', "-").replace('`', "") == anchor)
+    }
+
     /// Has `promtool` check something, if it is there.
-    fn check_with_promtool(arguments: &[&str], input: &str) {
+    pub fn check_with_promtool(arguments: &[&str], input: &str) {
         let started = Command::new("promtool")
-            .arg("check")
             .args(arguments)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -92,10 +109,12 @@ mod tests {
         let cluster = Cluster::start("monitoring-names", 3).await;
         cluster.client().create_topic("t", &NewTopic::default()).await.expect("a topic");
         expect(&cluster.balsa(&["append", "t", "hello"]), 0, &[]);
-        let address = cluster.nodes[0].client;
+        expect(&cluster.balsa(&["consumers", "reset", "readers", "t", "--to", "earliest"]), 0, &[]);
+        let coordinates = |address: &SocketAddr| get(*address, "/metrics").1.contains("group=\"readers\"");
+        let address = wait_for("the coordinator", || cluster.nodes.iter().map(|node| node.client).find(coordinates));
         let (_, text) = get(address, "/metrics");
         assert_eq!(told(&text), documented(), "what a node tells, and what docs/monitoring.md says");
-        check_with_promtool(&["metrics"], &text);
+        check_with_promtool(&["check", "metrics"], &text);
         let (_, open) = ask(address, "GET", "/metrics", &format!("accept: {OPEN_METRICS}\r\n"));
         assert!(open.ends_with("# EOF\n") && open.contains("# TYPE balsa_build info\n"), "{open}");
     }
@@ -108,18 +127,13 @@ mod tests {
         let unknown: Vec<&str> = named.filter(|name| !known.contains_key(name.trim_end_matches("_bucket"))).collect();
         assert!(unknown.is_empty(), "{unknown:?}");
 
-        let troubleshooting = read("docs/troubleshooting.md");
-        let headings = troubleshooting.lines().filter_map(|line| line.strip_prefix("## "));
-        let anchors: Vec<String> =
-            headings.map(|text| text.to_lowercase().replace(' ', "-").replace('`', "")).collect();
         let rules: Vec<&str> = alerts.split("- alert: ").skip(1).collect();
         assert!(!rules.is_empty());
         for rule in rules {
-            let anchor = rule.split("docs/troubleshooting.md#").nth(1).and_then(|rest| rest.split_whitespace().next());
-            assert!(anchors.iter().any(|known| Some(known.as_str()) == anchor), "no section {anchor:?} for {rule}");
+            assert!(names_a_section(rule), "{rule}");
         }
         let file = format!("{}/cluster/alerts.yml", env!("CARGO_MANIFEST_DIR"));
-        check_with_promtool(&["rules", &file], "");
+        check_with_promtool(&["check", "rules", &file], "");
     }
 
     #[tokio::test]

@@ -358,7 +358,7 @@ mod tests {
         let status = cluster.nodes[leader].stop();
         assert!(status.success(), "a planned stop is a success: {status}");
         assert!(cluster.nodes[leader].logged().contains("handing over leadership"));
-        assert!(!cluster.nodes[leader].logged().contains("groups are still led here"));
+        assert!(!cluster.nodes[leader].logged().contains("partitions are still led here"));
         let after = client.append(append(batch_of(&["after"], None))).await.expect("somebody leads already");
         let after = after.into_inner();
         assert_eq!(after.offset, 1);

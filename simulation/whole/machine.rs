@@ -498,6 +498,7 @@ fn config(id: u32, options: &Options) -> NodeConfig {
         listen: Listen { client: client_address(id), peer: peer_address(id) },
         nodes: if joins { Vec::new() } else { founders().collect() },
         log_level: slog::Level::Info,
+        log_format: Default::default(),
         tick_ms: options.tick_ms,
         election_ticks: options.election_ticks,
         reserve_bytes: options.reserve_bytes(),

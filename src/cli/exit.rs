@@ -115,6 +115,11 @@ impl Failure {
         Failure { code: UNKNOWN, ..self }
     }
 
+    /// The same failure, once it was told in another way.
+    pub(super) fn without_words(self) -> Failure {
+        Failure::new(self.code, "")
+    }
+
     pub(super) fn message(&self) -> &str {
         &self.message
     }

@@ -7,7 +7,7 @@ use super::{servers, signals, Common};
 use crate::common::clock::Clock;
 use crate::common::level::Level;
 use crate::common::limits::PARTITIONS_MAX;
-use crate::common::telemetry;
+use crate::common::telemetry::{self, LogFormat};
 use crate::node::config::shell_path_advice;
 use crate::node::config::NodeConfig;
 use crate::node::{Sizes, World};
@@ -15,7 +15,7 @@ use crate::server::tls::{TlsMode, TlsOptions};
 use crate::storage::disk::file_system::{caution, Caution};
 use crate::storage::disk::real::RealDisk;
 use clap::Args;
-use slog::{warn, Logger};
+use slog::{crit, warn, Logger};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -119,9 +119,10 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
     let mut config = read_config(&file, args.host.as_deref())?;
     refuse_less_tls(&args, &config)?;
     config.tls = tls_of(&args, &common.tls, config.tls.take())?;
-    let logger = telemetry::stderr_logger(config.log_level);
+    let logger = telemetry::stderr_logger(config.log_level, config.log_format);
     if let Some(Caution { file_system, consequence }) = caution(&config.data_dir) {
-        warn!(logger, "the data lies on {}: {}", file_system, consequence; "dir" => %config.data_dir.display());
+        warn!(logger, "the data lies on {}: {}", file_system, consequence; "dir" => %config.data_dir.display(),
+            "advice" => "choose a data_dir on a local disk; see docs/running.md#what-a-node-needs");
     }
     lift_file_size(&config)?;
     raise_open_files(&logger);
@@ -143,14 +144,26 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
         loops: super::loops(),
     };
     let place = (config.node_id, config.data_dir.display().to_string());
-    crate::node::run(config, world, logger, shutdown).await.map_err(|error| {
+    let format = config.log_format;
+    let ended = crate::node::run(config, world, logger, shutdown).await.map_err(|error| {
         let message = format!("node {} in {}: {}", place.0, place.1, telemetry::chain(&error));
         if error.is_corruption() {
             Failure::corruption(format!("{message}\n  {DAMAGE_WAY_OUT}"))
         } else {
             Failure::failed(message)
         }
-    })
+    });
+    ended.map_err(|failure| logged(failure, format))
+}
+
+/// Whoever collects JSON gets the last line as JSON, too.
+fn logged(failure: Failure, format: LogFormat) -> Failure {
+    if format == LogFormat::Text {
+        return failure;
+    }
+    crit!(telemetry::direct_logger(format), "the node ends"; "reason" => failure.message(),
+        "advice" => "see docs/troubleshooting.md#a-node-does-not-start");
+    failure.without_words()
 }
 
 /// How the node speaks TLS: as the configuration says, but for what options say.
@@ -245,8 +258,9 @@ fn raise_open_files(log: &Logger) {
             now = most;
         }
         if now < OPEN_FILES_ENOUGH {
-            warn!(log, "few files may be open at a time; raise the limit (ulimit -Hn, LimitNOFILE) before there are many partitions";
-                "limit" => now);
+            warn!(log, "few files may be open at a time";
+                "limit" => now,
+                "advice" => "raise the limit (ulimit -Hn, LimitNOFILE) before there are many partitions");
         }
     }
 }

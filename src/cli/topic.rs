@@ -2,9 +2,9 @@
 
 use super::exit::Failure;
 use super::moment::{duration, duration_text};
-use super::output::{counted, Format, Out, Table};
+use super::output::{bytes_text, counted, Format, Out, Table};
 use super::{defaults, fence, moves, trim, Common};
-use crate::client::{Client, NewTopic, Partition, Reason, Retention, Topic};
+use crate::client::{Client, NewTopic, Partition, Reason, Retention, Topic, TopicSize};
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 
@@ -36,8 +36,14 @@ enum Verb {
         #[command(flatten)]
         kept: Kept,
     },
-    /// List all topics
-    #[command(after_help = "Examples:\n  balsa topic list\n  balsa topic list -o json")]
+    /// List all topics, with their sizes and how long they keep records
+    #[command(after_help = "\
+SIZE is that of one replica of each partition, ON-DISK that of all replicas that answer.
+? stands where a partition has none that answers.
+
+Examples:
+  balsa topic list
+  balsa topic list -o json")]
     List,
     /// Show a topic's partitions: leaders, replicas, start and tail
     #[command(after_help = "Example:\n  balsa topic describe access")]
@@ -219,20 +225,44 @@ fn done(common: &Common, out: &mut Out, what: &str, topic: &Topic) -> Result<(),
 }
 
 async fn list(common: &Common, out: &mut Out, client: &Client) -> Result<(), Failure> {
-    let topics = client.list_topics().await?;
+    let (topics, sizes) = (client.list_topics_kept().await?, client.topic_sizes().await?);
+    let topics = topics.into_iter().map(|(topic, retention)| (sizes.get(&topic.name).copied(), topic, retention));
     if common.output == Format::Json {
-        return Ok(topics.iter().try_for_each(|topic| out.json(&topic_json(topic)))?);
+        let mut lines = topics.map(|(size, topic, retention)| listed_json(&topic, retention, size));
+        return Ok(lines.try_for_each(|line| out.json(&line))?);
     }
-    if topics.is_empty() {
+    if topics.len() == 0 {
         eprintln!("there are no topics; `balsa topic create NAME` makes one");
         return Ok(());
     }
-    let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICAS", "BATCH-BYTES-MAX", "ID"]);
-    for topic in topics {
+    let heads = ["TOPIC", "PARTITIONS", "REPLICAS", "SIZE", "ON-DISK", "RETENTION", "BATCH-BYTES-MAX", "ID"];
+    let mut table = Table::new(&heads);
+    for (size, topic, retention) in topics {
         let (partitions, replicas) = (topic.partitions.len().to_string(), topic.replication.to_string());
-        table.row(vec![topic.name, partitions, replicas, topic.batch_bytes_max.to_string(), topic.id]);
+        let [size, on_disk] = size.map_or(["?", "?"].map(String::from), |it| [it.bytes, it.disk_bytes].map(bytes_text));
+        let (kept, batch_bytes_max) = (retention_cell(retention), topic.batch_bytes_max.to_string());
+        table.row(vec![topic.name, partitions, replicas, size, on_disk, kept, batch_bytes_max, topic.id]);
     }
     Ok(table.print(out)?)
+}
+
+fn retention_cell(retention: Retention) -> String {
+    let bytes = retention.bytes.map(|bytes| format!("{} a partition", bytes_text(bytes)));
+    let limits: Vec<String> = [retention.age_ms.map(duration_text), bytes].into_iter().flatten().collect();
+    if limits.is_empty() {
+        return "for ever".to_owned();
+    }
+    limits.join(", ")
+}
+
+fn listed_json(topic: &Topic, retention: Retention, size: Option<TopicSize>) -> Value {
+    let mut line = topic_json(topic);
+    line["records"] = json!(size.map(|size| size.records));
+    line["bytes"] = json!(size.map(|size| size.bytes));
+    line["disk_bytes"] = json!(size.map(|size| size.disk_bytes));
+    line["retention_ms"] = json!(retention.age_ms);
+    line["retention_bytes"] = json!(retention.bytes);
+    line
 }
 
 async fn describe(common: &Common, out: &mut Out, client: &Client, name: &str) -> Result<(), Failure> {

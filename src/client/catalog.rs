@@ -7,6 +7,7 @@ use super::{Client, ClientError, Outcome, Reason, Repeat, STATUS_BYTES_MAX};
 use crate::common::backoff::Backoff;
 use crate::common::ids::{GroupId, NodeId, Revision};
 use crate::common::wire::{self, cluster_client::ClusterClient, topics_client::TopicsClient};
+use std::collections::BTreeMap;
 use tonic::Streaming;
 
 pub(super) fn topics(channel: Channel) -> TopicsClient<Channel> {
@@ -33,6 +34,16 @@ impl From<Retention> for wire::Retention {
     fn from(retention: Retention) -> wire::Retention {
         wire::Retention { age_ms: retention.age_ms, bytes: retention.bytes }
     }
+}
+
+/// What a topic holds, as far as its replicas answered.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TopicSize {
+    pub records: u64,
+    /// Of one replica of each partition.
+    pub bytes: u64,
+    /// Of all replicas that answered.
+    pub disk_bytes: u64,
 }
 
 /// What holds in the whole cluster for topics that Kafka's clients don't describe. `None` in an answer: each node goes by its
@@ -98,9 +109,35 @@ impl Client {
     /// # Errors
     /// If no server answers.
     pub async fn list_topics(&self) -> Result<Vec<Topic>, ClientError> {
+        Ok(self.list_topics_kept().await?.into_iter().map(|(topic, _)| topic).collect())
+    }
+
+    /// The same, each with its retention.
+    pub(crate) async fn list_topics_kept(&self) -> Result<Vec<(Topic, Retention)>, ClientError> {
         let call = |channel| async move { topics(channel).list_topics(wire::ListTopicsRequest {}).await };
         let answer = self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?;
-        answer.topics.into_iter().map(|topic| self.remembered(topic)).collect()
+        let kept = |topic: wire::Topic| {
+            let retention = topic.retention.unwrap_or_default().into();
+            Ok((self.remembered(topic)?, retention))
+        };
+        answer.topics.into_iter().map(kept).collect()
+    }
+
+    /// The topics of whose partitions each has a replica that answers. A server of an older version tells of none.
+    pub(crate) async fn topic_sizes(&self) -> Result<BTreeMap<String, TopicSize>, ClientError> {
+        let call = |channel| async move {
+            match topics(channel).measure_topics(wire::MeasureTopicsRequest {}).await {
+                Err(status) if status.code() == tonic::Code::Unimplemented => {
+                    Ok(tonic::Response::new(Default::default()))
+                }
+                answer => answer,
+            }
+        };
+        let answer = self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?;
+        let whole = answer.topics.into_iter().filter(|topic| topic.silent_partitions == 0);
+        let size =
+            |wire::TopicSize { name, records, bytes, disk_bytes, .. }| (name, TopicSize { records, bytes, disk_bytes });
+        Ok(whole.map(size).collect())
     }
 
     /// One topic.

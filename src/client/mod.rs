@@ -39,6 +39,7 @@ pub mod views;
 #[cfg(not(madsim))]
 pub mod wire;
 
+pub(crate) use catalog::TopicSize;
 pub use catalog::{CatalogChange, CatalogWatch, Retention, TopicDefaults};
 pub use consumers::{ConsumerGroup, GroupMember, GroupPosition};
 pub use error::{ClientError, Outcome, Reason};

@@ -139,6 +139,8 @@ pub const ADDRESS_BYTES_MAX: usize = 300;
 pub const VERSION_BYTES_MAX: usize = 64;
 /// Catalog changes remembered for watchers that resume.
 pub const CATALOG_EVENTS_MAX: usize = bound(16_384, 24);
+/// Topics that a node's metrics name, and pairs of a consumer group and a topic. The others are summed.
+pub const METRICS_NAMED_MAX: usize = 200;
 
 /// Bytes of all settings of topics together that are kept and change nothing.
 pub const KEPT_SETTINGS_BYTES_MAX: usize = 512 << 10;

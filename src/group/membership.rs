@@ -31,6 +31,18 @@ pub enum MemberChange {
     Remove(ReplicaId),
 }
 
+impl std::fmt::Display for MemberChange {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let what = match self {
+            MemberChange::AddLearner(_) => "learns the log",
+            MemberChange::Promote(_) => "votes",
+            MemberChange::Demote(_) => "votes no more",
+            MemberChange::Remove(_) => "leaves",
+        };
+        write!(f, "node {} {what}", self.replica().node())
+    }
+}
+
 impl MemberChange {
     /// Whom it concerns.
     #[must_use]

@@ -404,7 +404,8 @@ impl<S: StateMachine> Replica<S> {
         }
         let Some(payload) = entry::decode(data) else {
             // No leader proposes such; should one lie in the log all the same, every replica passes over it alike.
-            warn!(self.log, "entry is no payload, passed over"; "index" => index.0);
+            warn!(self.log, "entry is no payload, passed over"; "index" => index.0,
+                "advice" => "this is a fault of Balsa: please report it with the lines around it");
             return Ok(Vec::new());
         };
         self.applied.timestamp = self.applied.timestamp.max(payload.timestamp);
@@ -455,7 +456,8 @@ impl<S: StateMachine> Replica<S> {
             Ok(conf_state) => self.applied.conf_state = membership::sorted(conf_state),
             Err(error) => {
                 // Leaders propose what is possible alone, one change at a time: no sound leader gets here.
-                warn!(self.log, "change of membership refused"; "index" => index.0, "reason" => %error);
+                warn!(self.log, "change of membership refused"; "index" => index.0, "reason" => %error,
+                    "advice" => "`balsa node list` shows whether the move goes on; if not, please report it");
                 return refused;
             }
         }
@@ -467,7 +469,7 @@ impl<S: StateMachine> Replica<S> {
         let is_member = membership::is_member(&self.applied.conf_state, me);
         if was_member && !is_member {
             reached!("replica learns of its own removal");
-            info!(self.log, "removed from the group"; "index" => index.0);
+            slog::debug!(self.log, "removed from the group"; "index" => index.0);
         }
         self.left = (self.left || was_member) && !is_member;
         self.stop_leading_unless_voter();

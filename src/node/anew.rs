@@ -39,8 +39,7 @@ pub(super) async fn ask(
     let waits_for = match ask_once(dir, options, next, former).await {
         Asked::Taken => {
             reached!("node begins anew once the cluster lets it");
-            warn!(log, "what this node has stored is damaged, and does not tell any more what it promised: it begins anew, and \
-                learns from the others what it held"; "damage" => damage, "kept" => %dir.journal_path().display());
+            tell(dir, damage, log);
             return dir.begin_anew(next).await;
         }
         Asked::Refused(_) if is_away => format!(
@@ -52,11 +51,19 @@ pub(super) async fn ask(
     };
     if *told != waits_for {
         reached!("node waits before it begins anew");
-        warn!(log, "what this node has stored can't be used; it looks again every few seconds"; "damage" => damage, "waits" => &waits_for);
+        warn!(log, "what this node has stored can't be used; it looks again every few seconds"; "damage" => damage, "waits" => &waits_for,
+            "advice" => "put its files back, or replace the node; see docs/troubleshooting.md#damage");
         *told = waits_for;
     }
     tokio::time::sleep(LOOK_AGAIN).await;
     Ok(())
+}
+
+/// Says that the directory begins anew.
+pub(super) fn tell(dir: &DataDir, damage: &str, log: &Logger) {
+    warn!(log, "what this node has stored is damaged, and does not tell any more what it promised: it begins anew, and \
+        learns from the others what it held"; "damage" => damage, "kept" => %dir.journal_path().display(),
+        "advice" => "look at its disk; see docs/troubleshooting.md#damage");
 }
 
 /// The old files are whole again: whether the node's place is still its own. If nobody can tell, nobody can have given it

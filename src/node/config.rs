@@ -12,6 +12,7 @@ pub use tls::TlsLines;
 use crate::common::ids::NodeId;
 use crate::common::level::Level;
 use crate::common::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEGMENT_BYTES, TOPIC_PARTITIONS_MAX};
+use crate::common::telemetry::LogFormat;
 use crate::server::tls::{TlsMode, TlsOptions};
 use crate::state::catalog::TopicDefaults;
 use serde::{Deserialize, Serialize};
@@ -36,6 +37,7 @@ pub struct NodeConfig {
     /// Where clients and the other nodes reach this one.
     pub me: NodeAddresses,
     pub log_level: slog::Level,
+    pub log_format: LogFormat,
     /// Length of one tick of the consensus clock, in milliseconds.
     pub tick_ms: u64,
     /// A follower campaigns after so many ticks without its leader, up to twice as many.
@@ -109,6 +111,7 @@ struct Raw {
     #[serde(default)]
     nodes: Vec<RawNode>,
     log_level: Option<Spanned<String>>,
+    log_format: Option<LogFormat>,
     tick_ms: Option<Spanned<u64>>,
     election_ticks: Option<Spanned<u32>>,
     reserve_bytes: Option<u64>,
@@ -216,6 +219,7 @@ impl NodeConfig {
             listen: Listen { client, peer },
             nodes,
             log_level: checker.log_level(raw.log_level.as_ref())?,
+            log_format: raw.log_format.unwrap_or_default(),
             tick_ms,
             election_ticks,
             reserve_bytes: raw.reserve_bytes.unwrap_or(NodeConfig::RESERVE_BYTES),

@@ -220,10 +220,8 @@ impl Node {
             let Opening { service, kafka, joined, needs_rights } = &self.opening;
             service.recall_access(*joined).await;
             if *needs_rights && !service.rights_are_on(Kind::Cluster) {
-                warn!(
-                    self.log,
-                    "rights are off: whoever reaches this node by TLS may do everything; see `balsa rights on`"
-                );
+                warn!(self.log, "rights are off: whoever reaches this node by TLS may do everything";
+                    "advice" => "`balsa rights on`; see docs/security.md#switching-rights-on");
             }
             self.clients.open(service.of_nobody(), *kafka).await;
             self.clients.failed().await
@@ -267,6 +265,8 @@ async fn start(
     log: Logger,
     mut shutdown: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Node>, NodeError> {
+    let names = telemetry::GroupNames::default();
+    let log = names.logger(log);
     let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
     let fresh = Incarnation(random_bytes(&mut starting.random));
     let mut dir = DataDir::open(world.disk.clone(), &config.data_dir, config.node_id, fresh, world.level).await?;
@@ -280,7 +280,7 @@ async fn start(
 
     if config.reserve_bytes < 4 * JOURNAL_FILE_BYTES {
         warn!(log, "the reserve of disk space is small: a journal that has to grow on a full disk ends the node";
-            "reserve_bytes" => config.reserve_bytes, "advised" => 4 * JOURNAL_FILE_BYTES);
+            "reserve_bytes" => config.reserve_bytes, "advice" => format!("set reserve_bytes to {} or more", 4 * JOURNAL_FILE_BYTES));
     }
     let recovering = starting.recover(&peer_server, &mut dir, &tls, shutdown.as_mut());
     let Some((genesis, stored)) = recovering.await? else { return Ok(None) };
@@ -311,6 +311,7 @@ async fn start(
         topic_defaults: config.topic_defaults,
         overruled: TopicDefaults::default(),
         bootstrap: bootstrap(&genesis),
+        names,
         log: log.clone(),
     };
     let (stopping, stopping_seen) = watch::channel(false);
@@ -358,7 +359,9 @@ impl Starting<'_> {
                 placed = take_place(peer_server, dir, config, tls, world.level, random.next_u64(), log) => placed?,
                 () = &mut shutdown => return Ok(None),
             };
-            match open_stored(dir, config, world, random, log).await {
+            // A node that waits looks again and again, and has said what it finds.
+            let quiet = if logged.is_empty() { log.clone() } else { telemetry::silent_logger() };
+            match open_stored(dir, config, world, random, &quiet).await {
                 Err(error) if error.is_corruption() && dir.can_begin_anew() && dir.asks_first() => {
                     let options = join_options(dir, config, tls, world.level, random.next_u64());
                     let (fresh, damage) = (Incarnation(random_bytes(random)), telemetry::chain(&error));
@@ -370,8 +373,7 @@ impl Starting<'_> {
                 }
                 Err(error) if error.is_corruption() && dir.can_begin_anew() => {
                     reached!("node begins anew behind damage");
-                    warn!(log, "what this node has stored is damaged, and does not tell any more what it promised: it begins anew, and \
-                        learns from the others what it held"; "damage" => telemetry::chain(&error), "kept" => %dir.journal_path().display());
+                    anew::tell(dir, &telemetry::chain(&error), log);
                     dir.begin_anew(Incarnation(random_bytes(random))).await?;
                 }
                 opened => {
@@ -435,7 +437,7 @@ impl Starting<'_> {
         let left = Leftovers::of(world, &options, &recovered, log).await;
         let count = recovered.groups.len();
         let (driver, failed) = driver::start::<Machine>(options, connections, recovered, segments, log.clone()).await?;
-        info!(log, "groups are up"; "ms" => begun.elapsed().as_millis() as u64, "groups" => count);
+        info!(log, "replicas are up"; "ms" => begun.elapsed().as_millis() as u64, "replicas" => count);
         Ok(Groups { driver, failed, peers, journal, elected, left })
     }
 }
@@ -564,9 +566,10 @@ async fn open_journal(dir: &mut DataDir, world: &World, log: &Logger) -> Result<
     let begun = Instant::now();
     let (journal, recovered) = Journal::open(disk, path, options).await?;
     info!(log, "journal is read"; "ms" => begun.elapsed().as_millis() as u64, "bytes" => recovered.bytes_read,
-        "group_commits" => recovered.group_commits, "groups" => recovered.groups.len());
+        "group_commits" => recovered.group_commits, "replicas" => recovered.groups.len());
     if let Some(cut) = &recovered.cut {
-        warn!(log, "a half-written group commit at the journal's end was cut; nothing in it was acknowledged"; "at" => %cut);
+        warn!(log, "a half-written group commit at the journal's end was cut; nothing in it was acknowledged"; "at" => %cut,
+            "advice" => "nothing: a crash leaves that behind");
     }
     Ok((journal, recovered))
 }

@@ -183,7 +183,8 @@ impl Inbound {
 
     async fn deliver(&mut self, mut batch: wire::Batch) -> Result<(), String> {
         if let Some(wrong) = misattributed(self.shared.me.node_id, self.peer.node, &batch.messages) {
-            warn!(self.shared.log, "link refused"; "node" => %self.peer.node, "reason" => &wrong);
+            warn!(self.shared.log, "link refused"; "peer" => %self.peer.node, "reason" => &wrong,
+                "advice" => "look at that node; see docs/troubleshooting.md#nodes-do-not-find-each-other");
             let _ = self.replies.try_send(Err(Status::invalid_argument(&wrong)));
             return Err(wrong);
         }

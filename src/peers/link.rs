@@ -61,6 +61,7 @@ pub(super) fn spawn(
     let (stage_of_link, good) = (stage.clone(), None);
     let link = Link {
         stage: stage_of_link,
+        broke: None,
         shared,
         peer,
         mailbox,
@@ -101,6 +102,8 @@ struct Link {
     proven: bool,
     /// What kept us from connecting, as logged last.
     problem: Option<String>,
+    /// Why the last connection ended. The log tells once it is known whether the peer is lost.
+    broke: Option<String>,
 }
 
 /// What the driver was told of the peer.
@@ -135,6 +138,12 @@ enum ConnectError {
     Handshake { address: String, source: HandshakeError },
 }
 
+fn nobody_listens(error: &(dyn std::error::Error + 'static)) -> bool {
+    let causes = std::iter::successors(Some(error), |error| (*error).source());
+    let mut of_the_system = causes.filter_map(|cause| cause.downcast_ref::<std::io::Error>());
+    of_the_system.any(|cause| cause.kind() == std::io::ErrorKind::ConnectionRefused)
+}
+
 /// Why a connection was left.
 enum End {
     Broken(String),
@@ -149,9 +158,10 @@ impl Link {
             match self.attempt(&target).await {
                 Ok(connection) => match self.carry(connection).await {
                     End::Stopping => return,
-                    End::Changed => debug!(self.shared.log, "the catalog moved the peer"; "node" => %self.peer.node),
+                    End::Changed => debug!(self.shared.log, "the catalog moved the peer"; "peer" => %self.peer.node),
                     End::Broken(reason) => {
-                        info!(self.shared.log, "link broke"; "node" => %self.peer.node, "reason" => reason);
+                        debug!(self.shared.log, "link broke"; "peer" => %self.peer.node, "reason" => &reason);
+                        self.broke = Some(reason);
                         self.peer.set_up(None);
                         reached!("link broke");
                         if self.proven {
@@ -371,11 +381,14 @@ impl Link {
     /// The peer takes what we send.
     async fn connected(&mut self, boot: u64, address: &Arc<str>) {
         self.problem = None;
+        let broke = self.broke.take();
         self.peer.set_up(Some(address.clone()));
         if self.reported != (Reported::Up { boot }) {
             self.reported = Reported::Up { boot };
-            info!(self.shared.log, "linked"; "node" => %self.peer.node);
+            info!(self.shared.log, "node is connected"; "peer" => %self.peer.node);
             self.tell(PeerEvent::Up(self.peer.node)).await;
+        } else if let Some(reason) = broke {
+            info!(self.shared.log, "a link broke, and stands again"; "peer" => %self.peer.node, "reason" => reason);
         }
     }
 
@@ -385,7 +398,9 @@ impl Link {
         if matches!(self.reported, Reported::Up { .. }) {
             reached!("peer lost");
             self.reported = Reported::Lost;
-            warn!(self.shared.log, "peer lost"; "node" => %self.peer.node, "reason" => reason);
+            self.problem = Some(reason.to_owned());
+            warn!(self.shared.log, "node is lost"; "peer" => %self.peer.node, "reason" => reason,
+                "advice" => "start it, or mend its network; see docs/troubleshooting.md#a-lost-node");
             self.tell(PeerEvent::Lost(self.peer.node)).await;
         }
     }
@@ -396,8 +411,10 @@ impl Link {
         let text = texts.join("; ");
         self.take_mail();
         self.peer.drop_queued(&self.outbox.take(usize::MAX).0);
-        if self.problem.as_ref() != Some(&text) {
-            info!(self.shared.log, "no link yet"; "node" => %self.peer.node, "reason" => &text);
+        // That nobody listens where a node was lost is no news.
+        let is_told = self.reported == Reported::Lost && errors.iter().all(|error| nobody_listens(error));
+        if !is_told && self.problem.as_ref() != Some(&text) {
+            info!(self.shared.log, "no link yet"; "peer" => %self.peer.node, "reason" => &text);
             self.problem = Some(text);
         }
     }

@@ -371,7 +371,8 @@ impl Shared {
         if logged.iter().any(|logged| logged == reason) {
             debug!(self.log, "peer refused again"; "reason" => reason);
         } else {
-            warn!(self.log, "peer refused"; "reason" => reason);
+            warn!(self.log, "peer refused"; "reason" => reason,
+                "advice" => "mend the node that called; see docs/troubleshooting.md#nodes-do-not-find-each-other");
             logged.truncate(REJECTIONS_REMEMBERED - 1);
             logged.push_front(reason.to_owned());
         }

@@ -79,7 +79,8 @@ impl PeerServer {
         let serving = serve(service, Box::pin(stopping));
         let server = tokio::spawn(async move {
             if let Err(error) = serving.await {
-                error!(log, "the server for peers failed"; "error" => chain(&error));
+                error!(log, "the server for peers failed"; "reason" => chain(&error),
+                    "advice" => "restart this node: the others do not reach it");
             }
         });
         PeerServer { address, tls, state, stop, server: Mutex::new(Some(server)) }

@@ -131,6 +131,16 @@ async fn every_request_needs_what_the_table_says_also_where_it_is_passed_on() {
         let (_, text) = administrator.as_user("").http(path, None).await;
         assert!(![TOPIC, GROUP, WITHOUT_RIGHTS].iter().any(|name| text.contains(name)), "{path}: {text}");
     }
+    for (user, sees) in
+        [(WITHOUT_RIGHTS, [false; 2]), ("has describe cluster", [true, false]), (ADMINISTRATOR, [true; 2])]
+    {
+        let mut text = String::new();
+        for node in &nodes {
+            text += &node.as_user(user).http("/metrics", None).await.1;
+        }
+        assert_eq!([TOPIC, GROUP].map(|name| text.contains(name)), sees, "the metrics of all nodes, as {user}");
+        assert!(text.contains("balsa_consumer_lag_records{group=\"(others)\""), "sums are for everybody");
+    }
     secure.cluster.nobody_panicked();
 }
 

@@ -94,7 +94,7 @@ async fn certificates_and_the_authority_change_under_load_and_no_step_comes_too_
     numbers.go_on().await;
     stop.store(true, Ordering::SeqCst);
     connecting.await.expect("no connection failed");
-    assert!(secure.cluster.nodes.iter().all(|node| !node.logged().contains("peer lost")));
+    assert!(secure.cluster.nodes.iter().all(|node| !node.logged().contains("node is lost")));
 
     let outdated = secure.certificates.client_with(Some(of_old_authority));
     crate::clients::ask(&outdated, secure.cluster.nodes[0].client, "/healthz")

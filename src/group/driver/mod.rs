@@ -47,7 +47,7 @@ use handle::{queues, LoopHandle, Queues};
 use health::Health;
 use shell::{Finished, LoopShell};
 use siblings::{siblings, Siblings};
-use slog::{error, info, warn, Logger};
+use slog::{debug, info, warn, Logger};
 use standstill::Standstills;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -207,7 +207,8 @@ async fn remove_leftovers(
         if replica.is_some_and(|replica| known.contains(&replica.0) && !with_files.contains(&replica)) {
             reached!("files that no base needs removed at the start");
             if let Err(error) = disk.remove_dir_all(&path).await {
-                warn!(log, "files that nobody needs stay behind"; "reason" => %error);
+                warn!(log, "files that nobody needs stay behind"; "reason" => %error,
+                    "advice" => "look at the permissions and the disk; the next start tries again");
             }
         }
     }
@@ -221,7 +222,8 @@ impl<S: StateMachine> Driver<S> {
         let (ended, reason) = oneshot::channel();
         tokio::spawn(async move {
             if let Some(error) = driver.run(sources).await {
-                error!(driver.log, "the driver ended"; "reason" => crate::common::telemetry::chain(&error));
+                // The node ends, and its last line says why.
+                debug!(driver.log, "the driver ended"; "reason" => crate::common::telemetry::chain(&error));
                 let _ = ended.send(error);
             }
         });
@@ -376,18 +378,8 @@ impl<S: StateMachine> Driver<S> {
                     }
                 }
             }
-            PeerEvent::Up(node) => {
-                if self.siblings.is_first() {
-                    info!(self.log, "node is connected"; "peer" => %node);
-                }
-                self.host.peer_up(node);
-            }
-            PeerEvent::Lost(node) => {
-                if self.siblings.is_first() {
-                    warn!(self.log, "node is lost"; "peer" => %node);
-                }
-                self.host.peer_lost(node);
-            }
+            PeerEvent::Up(node) => self.host.peer_up(node),
+            PeerEvent::Lost(node) => self.host.peer_lost(node),
             PeerEvent::Forwarded(commands) => {
                 for forwarded in commands {
                     let waiter = Waiter::Forwarded(forwarded.respond);
@@ -422,7 +414,8 @@ impl<S: StateMachine> Driver<S> {
         let retired = self.siblings.any_slow(state == SyncState::Slow);
         if self.host.set_retired(retired) && self.siblings.is_first() {
             match retired {
-                true => warn!(self.log, "a sync of the journal takes too long; this node gives up all leadership"),
+                true => warn!(self.log, "a sync of the journal takes too long; this node gives up all leadership";
+                    "advice" => "look at its disk; see docs/troubleshooting.md#a-slow-or-hanging-disk"),
                 false => info!(self.log, "the journal syncs again; this node may lead"),
             }
         }
@@ -568,7 +561,8 @@ impl<S: StateMachine> Driver<S> {
         }
         if leads > 0 {
             reached!("stopping while still leading");
-            warn!(self.log, "stopping although groups are still led here"; "groups" => leads);
+            warn!(self.log, "stopping although partitions are still led here"; "count" => leads,
+                "advice" => "the others elect leaders if they are a majority: `balsa status` shows it");
         }
         for reply in self.handing_over.take().into_iter().flat_map(|(_, replies)| replies) {
             let _ = reply.send(());

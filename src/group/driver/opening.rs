@@ -37,7 +37,8 @@ pub async fn open<S: StateMachine>(
     let opened = futures::stream::iter(opening).buffered(OPENED_AT_ONCE).inspect_ok(|(group, segments)| {
         let report = segments.open_report();
         if !report.damaged.is_empty() {
-            warn!(log, "segments opened: {}", report; "group" => %group);
+            warn!(log, "segments opened: {}", report; "group" => %group,
+                "advice" => "other nodes mend what is damaged; see docs/troubleshooting.md#damage");
         } else if !report.removed.is_empty() || report.cut.is_some() || !report.rebuilt.is_empty() {
             info!(log, "segments opened: {}", report; "group" => %group);
         }

@@ -60,13 +60,16 @@ impl Standstills {
         if self.logged.is_some_and(|logged| now.duration_since(logged) < LOG_PAUSE) {
             return;
         }
-        let reason = match (cause, longest) {
-            (Cause::Machine, _) => "the machine gave it no processor time".to_owned(),
-            (Cause::Work, Some((took, group))) if took >= still / 2 => format!("it was busy with group {group}"),
-            (Cause::Work, _) => "it was busy with requests".to_owned(),
+        let (reason, group) = match (cause, longest) {
+            (Cause::Machine, _) => ("the machine gave it no processor time", None),
+            (Cause::Work, Some((took, group))) if took >= still / 2 => {
+                ("it was busy with one partition", Some(group.0))
+            }
+            (Cause::Work, _) => ("it was busy with requests", None),
         };
-        warn!(log, "this node stood still"; "ms" => still.as_millis() as u64, "reason" => reason,
-            "times_since_last_told" => std::mem::take(&mut self.untold));
+        warn!(log, "this node stood still"; "ms" => still.as_millis() as u64, "reason" => reason, "group" => group,
+            "times_since_last_told" => std::mem::take(&mut self.untold),
+            "advice" => "see docs/troubleshooting.md#a-node-that-stands-still");
         self.logged = Some(now);
     }
 }

@@ -244,7 +244,8 @@ impl<S: StateMachine> Hosted<S> {
         }
         reached!("no room for segments");
         if !node.reserve_reached {
-            warn!(node.log, "the disk or its quota is full; appends are refused until there is room"; "group" => %self.group);
+            warn!(node.log, "the disk or its quota is full; appends are refused until there is room"; "group" => %self.group,
+                "advice" => "make room, or trim topics; see docs/troubleshooting.md#a-full-disk");
         }
         node.reserve_reached = true;
         node.refused_room.insert(self.group);
@@ -300,7 +301,8 @@ impl<S: StateMachine> Hosted<S> {
                 if error.is_unreadable() {
                     _ = self.suspect(error.file(), None, node);
                 }
-                warn!(node.log, "trimmed records still take room"; "group" => %self.group, "reason" => telemetry::chain(&error));
+                warn!(node.log, "trimmed records still take room"; "group" => %self.group, "reason" => telemetry::chain(&error),
+                    "advice" => "it is tried again; if that fails too, see docs/troubleshooting.md#a-full-disk");
                 None
             }
         };

@@ -1,6 +1,6 @@
 //! A replica in numbers. Looking at them wakes nothing.
 
-use crate::common::ids::{GroupId, Offset, ReplicaId};
+use crate::common::ids::{GroupId, Offset, ReplicaId, Term};
 use std::ops::AddAssign;
 
 /// What a replica holds, as far as it has applied its log.
@@ -14,6 +14,14 @@ pub struct ReplicaFigures {
     pub bytes: u64,
     /// What it has appended as the leader, since it came to this node or the node started.
     pub led: Volume,
+}
+
+/// Counts the entries of the term that a replica led last. Of a group's replicas one at most counts an entry, whoever
+/// leads when it is committed, and none counts it again after a restart.
+#[derive(Default)]
+pub(super) struct Tally {
+    pub term: Option<Term>,
+    pub volume: Volume,
 }
 
 /// Records, and the bytes of the entries that hold them.

@@ -109,7 +109,8 @@ impl<S: StateMachine> Host<S> {
         let node = &mut self.node;
         let reached = free_bytes < node.options.reserve_bytes || !node.refused_room.is_empty();
         if reached && !node.reserve_reached {
-            warn!(node.log, "the disk's reserve is reached; appends are refused"; "free_bytes" => free_bytes);
+            warn!(node.log, "the disk's reserve is reached; appends are refused"; "free_bytes" => free_bytes,
+                "advice" => "make room, or trim topics; see docs/troubleshooting.md#a-full-disk");
         } else if node.reserve_reached && !reached {
             reached!("room on the disk again");
             info!(node.log, "there is room on the disk again"; "free_bytes" => free_bytes);

@@ -197,7 +197,8 @@ impl<S: StateMachine> Hosted<S> {
                 reached!("lost range that nobody has");
                 let (from, end) = (lost.start, lost.end);
                 warn!(node.log, "a damaged segment can't be mended now"; "group" => %self.group,
-                    "from_entry" => %from, "before_entry" => %end, "reason" => &reason);
+                    "from_entry" => %from, "before_entry" => %end, "reason" => &reason,
+                    "advice" => "bring back a node that has the partition; see docs/troubleshooting.md#damage");
                 node.healing.failed(place, node.tick, Some(self.lost(first, reason)));
                 let is_oldest = first == self.segments.first_index();
                 if is_oldest && self.replica.machine().log_start() > self.durable_start && !self.is_moving() {
@@ -207,7 +208,8 @@ impl<S: StateMachine> Hosted<S> {
             Err(source) if source.must_stop() => node.fail(HostError::Segments { group: self.group, source }),
             Err(error) => {
                 warn!(node.log, "a damaged segment is not mended yet"; "group" => %self.group,
-                    "reason" => telemetry::chain(&error));
+                    "reason" => telemetry::chain(&error),
+                    "advice" => "it is tried again; see docs/troubleshooting.md#damage");
                 node.healing.failed(place, node.tick, None);
                 if error.is_unreadable() && self.suspect(error.file(), None, node) {
                     reached!("damage found while a neighbour was mended");

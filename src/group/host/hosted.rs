@@ -1,5 +1,6 @@
 //! One hosted group: its replica, its segments, and what of its effects is still under way.
 
+use super::figures::Tally;
 use super::{Common, HostError, ReplicaFigures, Shell, Volume};
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::group::effects::{Answer, Effects, Fetch, Token};
@@ -64,8 +65,7 @@ pub struct Hosted<S: StateMachine> {
     quiescent_since: Option<u64>,
     /// The term led here, as last told.
     led: Option<Term>,
-    /// What was appended while it led.
-    led_volume: Volume,
+    led_tally: Tally,
     /// The log's start, as last looked at for trims.
     start_seen: Offset,
     /// The tick since which a trim left room to give back.
@@ -95,7 +95,7 @@ impl<S: StateMachine> Hosted<S> {
             no_space: false,
             quiescent_since: Some(tick),
             led: None,
-            led_volume: Volume::default(),
+            led_tally: Tally::default(),
             start_seen: Offset::ZERO,
             reclaim_since: None,
             replica,
@@ -117,7 +117,7 @@ impl<S: StateMachine> Hosted<S> {
     #[must_use]
     pub fn figures(&self) -> ReplicaFigures {
         let (start, tail, bytes) = (self.start(), self.segments.tail(), self.segments.bytes());
-        ReplicaFigures { group: self.group, id: self.id, start, tail, bytes, led: self.led_volume }
+        ReplicaFigures { group: self.group, id: self.id, start, tail, bytes, led: self.led_tally.volume }
     }
 
     /// Whether effects wait until the segments start anew.
@@ -259,8 +259,11 @@ impl<S: StateMachine> Hosted<S> {
         let leads = self.replica.is_leader();
         let owner = self.owner();
         let has_learners = self.has_learners();
-        let (segments, led_volume) = (&mut self.segments, &mut self.led_volume);
-        let sink = &mut Sink { owner, leads, has_learners, segments, led_volume, node, shell, answers };
+        if leads {
+            self.led_tally.term = Some(self.replica.term());
+        }
+        let (segments, led_tally) = (&mut self.segments, &mut self.led_tally);
+        let sink = &mut Sink { owner, leads, has_learners, segments, led_tally, node, shell, answers };
         act(&mut self.order, &mut self.replica, sink);
     }
 
@@ -296,7 +299,8 @@ impl<S: StateMachine> Hosted<S> {
             JobDone::FetchedEntries { fetch, entries, .. } => match entries {
                 Ok(entries) => self.replica.entries_fetched(fetch, entries),
                 Err(error) => {
-                    warn!(node.log, "entries for a follower can't be read"; "group" => %self.group, "reason" => %error);
+                    warn!(node.log, "entries for a follower can't be read"; "group" => %self.group, "reason" => %error,
+                        "advice" => "other nodes mend what is damaged; see docs/troubleshooting.md#damage");
                     _ = self.suspect(error.file(), None, node);
                     self.replica.entries_unavailable(fetch);
                 }
@@ -304,7 +308,8 @@ impl<S: StateMachine> Hosted<S> {
             JobDone::FetchedBase { base, .. } => match base {
                 Ok(base) => self.replica.base_fetched(base),
                 Err(error) => {
-                    warn!(node.log, "snapshot unavailable"; "group" => %self.group, "reason" => %error);
+                    warn!(node.log, "snapshot unavailable"; "group" => %self.group, "reason" => %error,
+                        "advice" => "other nodes mend what is damaged; see docs/troubleshooting.md#damage");
                     _ = self.suspect(error.file(), None, node);
                     self.replica.base_unavailable();
                 }
@@ -327,7 +332,7 @@ struct Sink<'a, T> {
     leads: bool,
     has_learners: bool,
     segments: &'a mut Segments,
-    led_volume: &'a mut Volume,
+    led_tally: &'a mut Tally,
     node: &'a mut Common,
     shell: &'a mut T,
     answers: &'a mut Vec<(Token, Answer)>,
@@ -348,11 +353,11 @@ impl<T: Shell> EffectSink for Sink<'_, T> {
     }
 
     fn append(&mut self, frame: Frame) {
-        let (tail, bytes) = (self.segments.tail(), frame.data.len() as u64);
+        let (tail, term, bytes) = (self.segments.tail(), frame.term, frame.data.len() as u64);
         self.segments.append(frame);
         let records = self.segments.tail().0.saturating_sub(tail.0);
-        if self.leads && records > 0 {
-            *self.led_volume += Volume { records, bytes };
+        if self.led_tally.term == Some(term) && records > 0 {
+            self.led_tally.volume += Volume { records, bytes };
         }
     }
 

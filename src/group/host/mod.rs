@@ -66,7 +66,7 @@ use healing::Healing;
 use raft::eraftpb::{HardState, Message};
 use roles::Roles;
 use scrubbing::Scrub;
-use slog::{info, o, warn, Logger};
+use slog::{debug, o, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -411,7 +411,7 @@ impl<S: StateMachine> Host<S> {
 
     fn end(&mut self, removal: Removal, shell: &mut impl Shell<Machine = S>) {
         let Removal { group, generation, .. } = removal;
-        info!(self.node.log, "group is removed"; "group" => %group);
+        debug!(self.node.log, "replica is removed"; "group" => %group);
         reached!("group removed");
         shell.observe(group, Observed::Removed);
         let hosted = self.groups.remove(&group);
@@ -531,7 +531,8 @@ impl<S: StateMachine> Host<S> {
         shell.observe(group, Observed::Received { from, message: &message });
         if let Err(rejection) = hosted.replica.step(message) {
             if !rejection.is_ordinary() {
-                warn!(node.log, "message refused"; "from" => %from, "group" => %group, "reason" => %rejection);
+                warn!(node.log, "message refused"; "peer" => %from, "group" => %group, "reason" => %rejection,
+                    "advice" => "compare the versions of the two nodes in `balsa status`; if it goes on, please report it");
             }
         }
         if hosted.has_work() {
@@ -646,7 +647,8 @@ impl<S: StateMachine> Host<S> {
                 return unreadable.map_or((), |file| self.suspect(group, &file, None));
             }
             JobDone::DirRemoved { result: Err(error) } => {
-                return warn!(self.node.log, "files of a removed group stay behind"; "reason" => %error);
+                return warn!(self.node.log, "files of a removed replica stay behind"; "reason" => %error,
+                    "advice" => "look at the permissions and the disk; the next start tries again");
             }
             done => done,
         };

@@ -2,11 +2,8 @@
 //! a pause concerns thousands.
 
 use crate::common::ids::{GroupId, Term};
-use crate::common::telemetry::listed;
+use crate::common::telemetry::some_groups;
 use slog::{info, Logger};
-
-/// Groups that a line names.
-const NAMED_MAX: usize = 5;
 
 /// Since the last tick.
 #[derive(Default)]
@@ -24,14 +21,13 @@ impl Roles {
 
     pub fn tell(&mut self, log: &Logger) {
         let Roles { won, lost } = std::mem::take(self);
-        for (what, groups) in [("leads no more", lost), ("leads", won)] {
+        for (what, groups) in [("this node leads no more", lost), ("this node leads", won)] {
             match &groups[..] {
                 [] => {}
                 [(group, term)] => info!(log, "{what}"; "group" => %group, "term" => %term),
                 _ => {
-                    let named = listed(groups.iter().take(NAMED_MAX).map(|(group, _)| group));
-                    let more = if groups.len() > NAMED_MAX { ", ..." } else { "" };
-                    info!(log, "{what}"; "groups" => groups.len(), "which" => format!("{named}{more}"));
+                    let named = some_groups(groups.iter().map(|(group, _)| *group));
+                    info!(log, "{what}"; "count" => groups.len(), "partitions" => named);
                 }
             }
         }

@@ -79,7 +79,8 @@ impl<S: StateMachine> Host<S> {
                 if let Some(hosted) = self.groups.get_mut(&group) {
                     if hosted.suspect(error.file(), None, &mut self.node) {
                         reached!("damage found by the scrub");
-                        warn!(self.node.log, "damage found where nobody read"; "group" => %group, "reason" => %error);
+                        warn!(self.node.log, "damage found where nobody read"; "group" => %group, "reason" => %error,
+                            "advice" => "it is mended next; look at the disk, see docs/troubleshooting.md#damage");
                     }
                 }
                 None

@@ -119,7 +119,8 @@ impl Leftovers {
                 None
             }
             Err(error) => {
-                warn!(log, "what was here can't be used, and is learnt anew"; "group" => %group, "reason" => chain(&error));
+                warn!(log, "what was here can't be used, and is learnt anew"; "group" => %group, "reason" => chain(&error),
+                    "advice" => "nothing, unless it happens again: then look at the disk");
                 None
             }
         }
@@ -147,7 +148,7 @@ impl Leftovers {
         self.kept = kept;
         if is_low && !gone.is_empty() {
             reached!("files that were set aside make room");
-            info!(log, "the disk runs low: what partitions left here that were moved away is removed"; "groups" => gone.len());
+            info!(log, "the disk runs low: what partitions left here that were moved away is removed"; "count" => gone.len());
         }
         self.remove_dirs(gone.into_values().flat_map(|left| left.dirs), log).await;
     }
@@ -181,7 +182,8 @@ impl Leftovers {
     async fn remove_dirs(&self, dirs: impl IntoIterator<Item = PathBuf>, log: &Logger) {
         for path in dirs {
             if let Err(error) = self.disk.remove_dir_all(&path).await {
-                warn!(log, "files that nobody needs stay behind"; "reason" => %error);
+                warn!(log, "files that nobody needs stay behind"; "reason" => %error,
+                    "advice" => "look at the permissions and the disk; the next start tries again");
             }
         }
     }

@@ -186,7 +186,7 @@ impl Moves {
     }
 
     async fn change(&self, group: GroupId, term: Term, changes: Vec<MemberChange>) -> bool {
-        let text = format!("{changes:?}");
+        let text = crate::common::telemetry::listed(&changes);
         match self.router.driver().change_members(group, term, changes).await {
             Ok(_) => {
                 info!(self.log, "members change"; "group" => %group, "changes" => text);

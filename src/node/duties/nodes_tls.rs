@@ -102,7 +102,8 @@ impl NodesTls {
 
     async fn enforce(&self, is_enforced: bool) -> bool {
         if let Err(error) = self.dir.lock().await.record_tls_only(is_enforced).await {
-            warn!(self.log, "which nodes this one takes can't be written yet"; "reason" => chain(&error));
+            warn!(self.log, "which nodes this one takes can't be written yet"; "reason" => chain(&error),
+                "advice" => "it is tried again; look at the room and the permissions of data_dir");
             return false;
         }
         self.router.tls().enforce(is_enforced);

@@ -8,6 +8,7 @@
 use super::leftovers::{Leftovers, LOOK_EVERY};
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
 use crate::common::level::{self, Level, Program};
+use crate::common::telemetry::{some_groups, GroupNames};
 use crate::group::driver::{DiskSpace, Leadership};
 use crate::node::identity::DataDir;
 use crate::peers::PeerAddress;
@@ -60,6 +61,8 @@ pub(in crate::node) struct Reconciler {
     /// What of that the log said does not count.
     pub overruled: TopicDefaults,
     pub bootstrap: Bootstrap,
+    /// What the log calls groups.
+    pub names: GroupNames,
     pub log: Logger,
 }
 
@@ -89,11 +92,14 @@ impl Reconciler {
         let mut catalog_view = self.router.catalog_view();
         let mut to_report: BTreeMap<GroupId, Term> = BTreeMap::new();
         let (mut seen, mut opening) = (None, BTreeSet::new());
-        let mut looked = Instant::now();
+        let (mut looked, mut named_by) = (Instant::now(), self.router.catalog());
         loop {
             let catalog = self.router.catalog();
             let concerned = seen.is_none_or(|seen| catalog.changed_but_for_leaders(seen));
             seen = Some(catalog.revision());
+            if concerned {
+                self.name_groups([catalog.clone(), std::mem::replace(&mut named_by, catalog.clone())]);
+            }
             let mut busy = false;
             if concerned && self.follow(&catalog, &mut opening).await {
                 // Another replica of a group may be to come here, which only the end of the old one lets in.
@@ -126,6 +132,14 @@ impl Reconciler {
                 () = pause => {}
             }
         }
+    }
+
+    /// The newest catalog comes first. The one before it still names the partitions of a topic that was just deleted.
+    fn name_groups(&self, catalogs: [Arc<Catalog>; 2]) {
+        self.names.set(move |group| {
+            let partition = catalogs.iter().find_map(|catalog| catalog.partition(group))?;
+            Some((partition.topic_name.clone(), partition.number))
+        });
     }
 
     /// Makes this node what the catalog says. `opening` are groups that the driver was told to host and does not host
@@ -167,7 +181,7 @@ impl Reconciler {
         }
         self.look_at_left(catalog, None).await;
         opening.retain(|group| !hosted.contains(group));
-        let mut goes = false;
+        let (mut goes, mut to_tell) = (false, BTreeMap::<&str, Vec<GroupId>>::new());
         self.leaving.retain(|group, _| hosted.contains(group));
         let may_go: Vec<GroupId> = hosted.into_iter().chain(opening.iter().copied()).collect();
         for group in may_go.into_iter().filter(|group| *group != GroupId::CATALOG) {
@@ -182,7 +196,8 @@ impl Reconciler {
                 opening.remove(&group);
                 let tries = self.leaving.entry(group).or_default();
                 if *tries == 0 {
-                    info!(self.log, "group is not to be here any more"; "group" => %group, "deleted" => deleted);
+                    let reason = if deleted { "their topic was deleted" } else { "other nodes have them now" };
+                    to_tell.entry(reason).or_default().push(group);
                 }
                 *tries += 1;
                 match replica
@@ -197,6 +212,10 @@ impl Reconciler {
                 }
                 goes = true;
             }
+        }
+        for (reason, groups) in to_tell {
+            info!(self.log, "replicas go from this node"; "count" => groups.len(),
+                "partitions" => some_groups(groups.iter().copied()), "reason" => reason);
         }
         goes
     }
@@ -256,12 +275,13 @@ impl Reconciler {
         match dir.keep_up(level, others).await {
             Ok(()) => {
                 if before < dir.level() {
-                    info!(self.log, "all nodes know a higher level; no older version of balsa opens this directory now"; "level" => %level);
+                    info!(self.log, "all nodes know a higher level; no older version of balsa opens this directory now"; "cluster_level" => %level);
                 }
                 true
             }
             Err(error) => {
-                warn!(self.log, "the cluster's level and nodes can't be written yet"; "level" => %level, "reason" => crate::common::telemetry::chain(&error));
+                warn!(self.log, "the cluster's level and nodes can't be written yet"; "cluster_level" => %level, "reason" => crate::common::telemetry::chain(&error),
+                    "advice" => "it is tried again; look at the room and the permissions of data_dir");
                 false
             }
         }
@@ -272,7 +292,8 @@ impl Reconciler {
         let overruled = self.topic_defaults.against(catalog.topic_defaults());
         if overruled != self.overruled && overruled != TopicDefaults::default() {
             warn!(self.log, "the configuration says what does not count: the cluster has something else";
-                "says" => defaults_text(overruled), "to_change_the_cluster" => command_for(overruled));
+                "says" => defaults_text(overruled),
+                "advice" => format!("take it out of the file, or change the cluster: {}", command_for(overruled)));
         }
         self.overruled = overruled;
     }
@@ -288,7 +309,8 @@ impl Reconciler {
         match self.router.propose(GroupId::CATALOG, command.encode()).await {
             Ok(committed) => {
                 if let crate::common::results::CommandResult::Rejected(rejection) = committed.result {
-                    warn!(self.log, "the catalog refuses what it was told"; "what" => what, "reason" => %rejection);
+                    warn!(self.log, "the catalog refuses what it was told"; "what" => what, "reason" => %rejection,
+                        "advice" => "compare this node with what `balsa node list` says of it");
                 }
                 true
             }

@@ -103,7 +103,7 @@ impl Retention {
             }
             Ok(_) => {
                 reached!("records expired");
-                info!(self.log, "records are no longer kept"; "below" => %offset, "group" => %leader.group, "topic" => &*topic.name);
+                info!(self.log, "records are no longer kept"; "group" => %leader.group, "below" => %offset);
             }
             Err(error) => debug!(self.log, "records can't be let go now"; "reason" => %error),
         }

@@ -4,6 +4,7 @@ use super::{origins, records, table, Http, Shared};
 use crate::server::service::table::{judged, open};
 use axum::extract::{Path, Request, State};
 use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, CONNECTION, CONTENT_TYPE};
+use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri, Version};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
@@ -130,10 +131,12 @@ async fn health(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
     (code, axum::Json(answer)).into_response()
 }
 
-async fn metrics(State(shared): State<Arc<Shared>>, headers: HeaderMap) -> Response {
-    let accepted = headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
+async fn metrics(State(shared): State<Arc<Shared>>, head: Parts) -> Response {
+    let accepted = head.headers.get(ACCEPT).and_then(|accepted| accepted.to_str().ok()).unwrap_or_default();
     let format = table::Format::accepted_by(accepted);
-    let figures = match shared.service.get() {
+    // Everybody gets the numbers. Rights decide which names they have.
+    let caller = shared.enter(&head, "/metrics").await.ok();
+    let figures = match caller.or_else(|| shared.service.get().map(|service| service.of_nobody())) {
         Some(service) => Some(service.figures().await),
         None => None,
     };

@@ -8,7 +8,7 @@ use crate::common::ids::{NodeId, TimestampMs};
 use crate::common::metrics::{Cause, Durations, Failure, Metrics, Requests};
 use crate::common::usage::Usage;
 use crate::group::host::HealingCounts;
-use crate::server::service::{Figures, PartitionFigures};
+use crate::server::service::{Figures, NamedFigures, PartitionFigures, TopicHere};
 use prometheus_client::encoding::{prometheus_text, text, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
@@ -77,9 +77,14 @@ pub(super) fn text(
         table.node(figures);
         table.partitions(&figures.partitions);
         table.peers(figures);
+        table.topics(&figures.named);
+        table.lags(&figures.named);
     }
     format.write(&table.0)
 }
+
+/// Stands for all that are not named. No topic can have this name.
+const OTHERS: &str = "(others)";
 
 /// Labels and their values.
 type Labels = Vec<(&'static str, String)>;
@@ -105,21 +110,30 @@ impl Table {
         self.0.register(name, help, ConstCounter::new(value));
     }
 
-    /// A gauge for each peer.
-    fn peer_gauge(&mut self, name: &str, help: &str, values: impl Iterator<Item = (NodeId, u64)>) {
+    fn gauges(&mut self, name: &str, help: &str, values: impl Iterator<Item = (Labels, u64)>) {
         let family = Family::<Labels, Gauge>::default();
-        for (peer, value) in values {
-            family.get_or_create(&of_peer(peer)).set(i64::try_from(value).unwrap_or(i64::MAX));
+        for (labels, value) in values {
+            family.get_or_create(&labels).set(i64::try_from(value).unwrap_or(i64::MAX));
         }
         self.0.register(name, help, family);
     }
 
-    fn failures(&mut self, name: &str, help: &str, requests: &Requests) {
+    fn counters(&mut self, name: &str, help: &str, values: impl Iterator<Item = (Labels, u64)>) {
         let family = Family::<Labels, Counter>::default();
-        for ((_, reason), count) in Failure::ALL.iter().zip(&requests.failures) {
-            family.get_or_create(&vec![("reason", (*reason).to_owned())]).inc_by(count.get());
+        for (labels, value) in values {
+            family.get_or_create(&labels).inc_by(value);
         }
         self.0.register(name, help, family);
+    }
+
+    /// A gauge for each peer.
+    fn peer_gauge(&mut self, name: &str, help: &str, values: impl Iterator<Item = (NodeId, u64)>) {
+        self.gauges(name, help, values.map(|(peer, value)| (of_peer(peer), value)));
+    }
+
+    fn failures(&mut self, name: &str, help: &str, requests: &Requests) {
+        let reasons = Failure::ALL.iter().map(|(_, reason)| vec![("reason", (*reason).to_owned())]);
+        self.counters(name, help, reasons.zip(requests.failures.iter().map(|count| count.get())));
     }
 
     fn standstills(&mut self, metrics: &Metrics) {
@@ -199,7 +213,17 @@ impl Table {
     }
 
     fn partitions(&mut self, figures: &PartitionFigures) {
-        let PartitionFigures { all, without_leader, without_majority, short, moving, hosted, led, sessions } = *figures;
+        let PartitionFigures {
+            all,
+            without_leader,
+            without_majority,
+            unwritable,
+            short,
+            moving,
+            hosted,
+            led,
+            sessions,
+        } = *figures;
         self.gauge("balsa_partitions", "Partitions of the cluster", all);
         self.gauge("balsa_partitions_without_leader", "Those whose leader this node does not see", without_leader);
         self.gauge(
@@ -207,11 +231,34 @@ impl Table {
             "Those with so many replicas out of this node's reach that the others are no majority",
             without_majority,
         );
+        let help = "Those that take no appends: without a leader, or without a majority that has room";
+        self.gauge("balsa_partitions_unwritable", help, unwritable);
         self.gauge("balsa_partitions_under_replicated", "Those with a replica out of this node's reach", short);
         self.gauge("balsa_partitions_moving", "Those whose replicas are to change, and did not yet", moving);
         self.gauge("balsa_partitions_hosted", "Those with a replica on this node", hosted);
         self.gauge("balsa_partitions_led", "Those that this node leads", led);
         self.gauge("balsa_producer_sessions", "Producer sessions in the partitions that this node leads", sessions);
+    }
+
+    fn topics(&mut self, figures: &NamedFigures) {
+        let each = |value: fn(&TopicHere) -> u64| {
+            let name = |topic: &TopicHere| topic.name.as_deref().unwrap_or(OTHERS).to_owned();
+            figures.topics.iter().map(move |topic| (vec![("topic", name(topic))], value(topic)))
+        };
+        let help = "Bytes of the segments of a topic's replicas on this node";
+        self.gauges("balsa_topic_disk_bytes", help, each(|topic| topic.disk_bytes));
+        let help = "Records appended to a topic's partitions while this node led them";
+        self.counters("balsa_topic_appended_records", help, each(|topic| topic.appended.records));
+        let help = "Bytes of the entries that hold those records";
+        self.counters("balsa_topic_appended_bytes", help, each(|topic| topic.appended.bytes));
+    }
+
+    fn lags(&mut self, figures: &NamedFigures) {
+        let labels = |group: &str, topic: &str| vec![("group", group.to_owned()), ("topic", topic.to_owned())];
+        let named = figures.lags.iter().map(|lag| (labels(&lag.group, &lag.topic), lag.records));
+        let others = figures.other_lags.map(|records| (labels(OTHERS, OTHERS), records));
+        let help = "Records of a topic behind a consumer group's committed offsets; told by the groups' coordinator";
+        self.gauges("balsa_consumer_lag_records", help, named.chain(others));
     }
 
     fn peers(&mut self, figures: &Figures) {
@@ -220,12 +267,9 @@ impl Table {
         self.peer_gauge("balsa_peer_connected", "Whether the link to another node stands", connected);
         let queued = each().map(|peer| (peer.node, peer.queued_bytes as u64));
         self.peer_gauge("balsa_peer_queued_bytes", "Bytes of messages that wait for another node", queued);
-        let dropped = Family::<Labels, Counter>::default();
-        for peer in each() {
-            dropped.get_or_create(&of_peer(peer.node)).inc_by(peer.dropped_messages);
-        }
+        let dropped = each().map(|peer| (of_peer(peer.node), peer.dropped_messages));
         let help = "Messages to another node that were dropped: it was away, or did not keep up";
-        self.0.register("balsa_peer_dropped_messages", help, dropped);
+        self.counters("balsa_peer_dropped_messages", help, dropped);
         let behind = figures.behind.iter().map(|(node, entries)| (*node, *entries));
         let help = "By how many entries another node is behind, in that partition led here where it is furthest behind";
         self.peer_gauge("balsa_follower_lag_entries", help, behind);

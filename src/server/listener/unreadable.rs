@@ -30,10 +30,12 @@ impl Unreadable {
         match self.port {
             _ if error.kind() != io::ErrorKind::InvalidData => {}
             Port::Clients if self.is_due(host) => {
-                warn!(self.log, "a client's connection is ended"; "client" => host, "reason" => %error);
+                warn!(self.log, "a client's connection is ended"; "client" => host, "reason" => %error,
+                    "advice" => "look at the protocol and the TLS settings of that client; see docs/tls.md#who-is-refused");
             }
             Port::Nodes if self.is_due(&format!("{host} {error}")) => {
-                warn!(self.log, "a connection to the nodes' port is ended"; "from" => host, "reason" => %error);
+                warn!(self.log, "a connection to the nodes' port is ended"; "from" => host, "reason" => %error,
+                    "advice" => "only nodes belong at this port; see docs/tls.md#who-is-refused");
             }
             _ => {}
         }

@@ -1,9 +1,9 @@
 //! What a node can say of itself in numbers, for monitoring, and whether it is fit to serve.
 //!
 //! Numbers are of the node or the cluster, never of one partition: there may be 20,000. Whoever wants to know which ones
-//! asks for the status.
+//! asks for the status. Those of topics and consumer groups are in `named_figures`.
 
-use super::Service;
+use super::{NamedFigures, Service};
 use crate::common::ids::{ClusterId, GroupId, NodeId, ReplicaId};
 use crate::common::level::Level;
 use crate::group::driver::{DiskSpace, DriverStatus};
@@ -20,7 +20,7 @@ use tokio::time::timeout;
 /// Partitions that are looked at before others have a turn: appends would wait for all of 20,000.
 const PARTITIONS_PER_TURN: usize = 512;
 /// How long the loops that do a node's work may take to say how they stand.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A node in numbers.
 pub struct Figures {
@@ -32,6 +32,7 @@ pub struct Figures {
     /// Whether the catalog has a leader that can be reached from here.
     pub catalog_led: bool,
     pub partitions: PartitionFigures,
+    pub named: NamedFigures,
     /// What groups of consumers take of the room for them; nothing if this node has no replica of their log.
     pub consumers_bytes: u64,
     /// The links to the other nodes.
@@ -53,6 +54,8 @@ pub struct PartitionFigures {
     pub without_leader: u64,
     /// With so many replicas out of reach that they can't elect one.
     pub without_majority: u64,
+    /// That take no appends: without a leader, or without a majority that can be reached and has room.
+    pub unwritable: u64,
     /// With a replica out of reach.
     pub short: u64,
     /// Whose replicas are to change.
@@ -101,12 +104,15 @@ impl Service {
             behind.entry(*node).and_modify(|most| *most = (*most).max(*lag));
         }
         let reachable = self.up();
+        let is_full = |node: &NodeId| status.as_ref().is_some_and(|status| status.full.contains(node));
+        let with_room = reachable.iter().copied().filter(|node| !is_full(node)).collect();
         Figures {
             node: self.node(),
             cluster: catalog.cluster().map(|cluster| cluster.id),
             level: catalog.level(),
             catalog_led: self.is_led(GroupId::CATALOG, &reachable),
-            partitions: self.partition_figures(&catalog, &reachable).await,
+            partitions: self.partition_figures(&catalog, &reachable, &with_room).await,
+            named: self.named_figures().await,
             consumers_bytes: self.consumer_groups.applied().map_or(0, |consumers| consumers.bytes() as u64),
             peers,
             behind,
@@ -132,11 +138,18 @@ impl Service {
         complaints
     }
 
-    async fn partition_figures(&self, catalog: &Catalog, reachable: &BTreeSet<NodeId>) -> PartitionFigures {
+    async fn partition_figures(
+        &self,
+        catalog: &Catalog,
+        reachable: &BTreeSet<NodeId>,
+        with_room: &BTreeSet<NodeId>,
+    ) -> PartitionFigures {
         let mut figures = PartitionFigures { moving: catalog.moving().count() as u64, ..PartitionFigures::default() };
         for partition in catalog.partitions() {
             figures.count(partition, reachable);
-            figures.without_leader += u64::from(!self.is_led(partition.group, reachable));
+            let is_led = self.is_led(partition.group, reachable);
+            figures.without_leader += u64::from(!is_led);
+            figures.unwritable += u64::from(!is_led || !has_majority(partition, with_room));
             self.router.driver().look(partition.group, |view| {
                 figures.hosted += 1;
                 if let (Role::Leader, MachineView::Partition(partition)) = (view.role, &view.machine) {
@@ -159,15 +172,18 @@ impl Service {
 
 impl PartitionFigures {
     fn count(&mut self, partition: &CatalogPartition, reachable: &BTreeSet<NodeId>) {
-        let there = |replica: &ReplicaId| reachable.contains(&replica.node());
-        let is_majority = |voters: &[ReplicaId]| {
-            voters.is_empty() || 2 * voters.iter().filter(|voter| there(voter)).count() > voters.len()
-        };
-        let members = &partition.members;
         self.all += 1;
-        self.short += u64::from(!members.replicas().all(|replica| there(&replica)));
-        self.without_majority += u64::from(!is_majority(&members.voters) || !is_majority(&members.outgoing));
+        self.short += u64::from(!partition.members.replicas().all(|replica| reachable.contains(&replica.node())));
+        self.without_majority += u64::from(!has_majority(partition, reachable));
     }
+}
+
+/// Whether these nodes have a majority of a partition's voters, and of the outgoing ones.
+fn has_majority(partition: &CatalogPartition, nodes: &BTreeSet<NodeId>) -> bool {
+    let is_majority = |voters: &[ReplicaId]| {
+        voters.is_empty() || 2 * voters.iter().filter(|voter| nodes.contains(&voter.node())).count() > voters.len()
+    };
+    is_majority(&partition.members.voters) && is_majority(&partition.members.outgoing)
 }
 
 #[cfg(test)]

@@ -26,6 +26,7 @@ mod figures;
 mod internal;
 mod keys;
 mod leaders;
+mod named_figures;
 mod nodes;
 mod produce;
 mod read;
@@ -48,6 +49,7 @@ pub use defaults::{command_for, defaults_text};
 pub use error::{Cause, ServiceError};
 pub use figures::{Figures, PartitionFigures, StoredTopic};
 pub use keys::{KeysAt, KeysHere, MemberEntry};
+pub use named_figures::{NamedFigures, TopicHere};
 pub use read::{ReadAnswer, ReadRequest};
 pub use records::{PlainRecord, SessionPosition};
 pub use room::Room;
@@ -65,6 +67,7 @@ use crate::server::router::Router;
 use access::{Caller, Guard};
 use consumers::ConsumerGroups;
 use keys::CaughtUp;
+use named_figures::Ledger;
 use produce::{ProducerIds, UnderWay};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
@@ -104,6 +107,8 @@ pub struct Shared {
     produced: Arc<UnderWay>,
     consumer_groups: Coordinator<ConsumerGroups>,
     keys_caught_up: Arc<CaughtUp>,
+    /// Scrapes take turns: older numbers behind newer ones would look like a restart.
+    ledger: tokio::sync::Mutex<Ledger>,
     /// True once the node is about to stop: long streams end.
     stopping: value::Receiver<bool>,
 }
@@ -132,6 +137,7 @@ impl Service {
             producer_ids: Arc::default(),
             produced: Arc::default(),
             keys_caught_up: Arc::default(),
+            ledger: Default::default(),
             stopping,
         };
         Service { shared: Arc::new(shared), caller: Arc::new(Caller::node()) }

@@ -38,7 +38,8 @@ impl Service {
     /// If its number belongs to another directory, or to none any more; or the cluster can't take nodes in yet.
     pub(crate) async fn join(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
         self.permit_node()?;
-        self.audited(format!("take in a node at {:.300}", asked.peer_address), self.take_in(asked)).await
+        let action = format!("take in a node at {:.300}", asked.peer_address);
+        self.audited_for(Some(asked.incarnation), action, self.take_in(asked)).await
     }
 
     async fn take_in(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {

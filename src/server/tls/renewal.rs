@@ -41,7 +41,8 @@ impl Renewal {
         let files = Files::read(&options)?;
         let certificates = Certificates::new(&options, &files, &at)?;
         if let Some(caution) = &certificates.caution {
-            warn!(log, "whoever speaks TLS with this node will refuse its certificate"; "reason" => caution);
+            warn!(log, "whoever speaks TLS with this node will refuse its certificate"; "reason" => caution,
+                "advice" => "give it another one; see docs/tls.md#changing-certificates");
         }
         let connector = certificates.connector.clone();
         metrics.certificate_end_ms.set(certificates.end.0);
@@ -89,7 +90,8 @@ impl Renewal {
                 Err(error) => {
                     let before = refused.take().filter(|(before, _)| *before == error).map_or(0, |(_, looks)| looks);
                     if before == 1 {
-                        warn!(log, "the new certificates are not taken, the old ones stay in use"; "reason" => %error);
+                        warn!(log, "the new certificates are not taken, the old ones stay in use"; "reason" => %error,
+                            "advice" => "correct the files before the node restarts; see docs/tls.md#changing-certificates");
                     }
                     refused = Some((error, before + 1));
                 }
@@ -98,7 +100,8 @@ impl Renewal {
             *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = lasting;
             let (today, days_left) = (Clock::default().now().0 / DAY_MS, days_until(self.current().end));
             if days_left < WARN_DAYS && std::mem::replace(&mut warned_on, today) != today {
-                warn!(log, "this node's certificate ends soon"; "days_left" => days_left);
+                warn!(log, "this node's certificate ends soon"; "days_left" => days_left,
+                    "advice" => "renew it; see docs/tls.md#changing-certificates");
             }
         }
     }

@@ -20,7 +20,7 @@ use super::GroupWrite;
 use crate::common::ids::GroupId;
 use crate::common::metrics::Metrics;
 use crate::{planted, reached};
-use slog::{error, Logger};
+use slog::{debug, Logger};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -113,7 +113,7 @@ pub fn spawn(
     tokio::spawn(async move {
         let reports = writer.reports.clone();
         if let Err(failure) = writer.run().await {
-            error!(log, "the journal has stopped"; "error" => %failure);
+            debug!(log, "the journal has stopped"; "error" => %failure);
             reports.to_all(&JournalReport::Failed(Arc::new(failure)));
         }
     });

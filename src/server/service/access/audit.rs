@@ -4,6 +4,7 @@
 
 use super::caller::{Caller, Identity};
 use crate::common::access::{Permission, Refusal, Refusals};
+use crate::common::ids::Incarnation;
 use crate::common::limits::{ERROR_TEXT_BYTES_MAX, REFUSALS_MAX, RIGHT_NAME_BYTES_MAX};
 use crate::common::telemetry::AUDIT;
 use crate::server::service::{Service, ServiceError};
@@ -23,6 +24,9 @@ const NAMED_MAX: usize = 256;
 /// Different refusals that are kept of one caller, so that one with many keys leaves room for the others.
 const REFUSALS_OF_ONE_MAX: usize = 200;
 
+/// A directory that has not asked for so long gets a line again.
+const ASKED_KEPT: Duration = Duration::from_secs(600);
+
 /// A user, or else a host.
 type Who = (Option<Arc<str>>, Arc<str>);
 
@@ -41,6 +45,8 @@ struct Tables {
     len: usize,
     /// The same of all that found no room.
     unlisted: Option<(u64, Instant)>,
+    /// Directories that asked for a place, with each outcome that the log has, and when that came last.
+    asked: BTreeMap<(Who, Incarnation, &'static str), Instant>,
 }
 
 impl Audit {
@@ -66,6 +72,13 @@ impl Tables {
             self.unlisted.get_or_insert((0, now))
         };
         *entry = (entry.0 + 1, now);
+    }
+
+    /// Notes an outcome. Whether the log has it already; if the table is full, it never has.
+    fn is_told(&mut self, asked: (Who, Incarnation, &'static str), now: Instant) -> bool {
+        self.asked.retain(|_, last| now - *last < ASKED_KEPT);
+        let has_room = self.asked.len() < NAMED_MAX || self.asked.contains_key(&asked);
+        has_room && self.asked.insert(asked, now).is_some()
     }
 
     /// Forgets what is older than a day, or permitted by now.
@@ -111,7 +124,17 @@ impl Service {
         action: String,
         change: impl std::future::Future<Output = Result<T, E>>,
     ) -> Result<T, ServiceError> {
-        let mut line = PendingLine { service: self, action, outcome: "unknown" };
+        self.audited_for(None, action, change).await
+    }
+
+    /// The same for what a node's directory asks again and again while it waits: each outcome has one line.
+    pub(in crate::server::service) async fn audited_for<T, E: Into<ServiceError>>(
+        &self,
+        directory: Option<Incarnation>,
+        action: String,
+        change: impl std::future::Future<Output = Result<T, E>>,
+    ) -> Result<T, ServiceError> {
+        let mut line = PendingLine { service: self, directory, action, outcome: "unknown" };
         let result = change.await.map_err(Into::into);
         line.outcome = match &result {
             Ok(_) => "done",
@@ -163,13 +186,18 @@ impl Service {
 /// Written when it is dropped.
 struct PendingLine<'a> {
     service: &'a Service,
+    directory: Option<Incarnation>,
     action: String,
     outcome: &'static str,
 }
 
 impl Drop for PendingLine<'_> {
     fn drop(&mut self) {
-        self.service.write_audit(self.outcome, &self.service.caller.to_who(), json!({ "action": self.action }));
+        let (who, audit) = (self.service.caller.to_who(), &self.service.guard.audit);
+        let is_told = |directory| audit.tables().is_told((who.clone(), directory, self.outcome), Instant::now());
+        if !self.directory.is_some_and(is_told) {
+            self.service.write_audit(self.outcome, &who, json!({ "action": self.action }));
+        }
     }
 }
 

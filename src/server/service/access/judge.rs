@@ -122,6 +122,12 @@ impl Service {
         !self.rights_are_on(kind) || self.has(&Permission { kind, names: Names::one(name), operation })
     }
 
+    /// Whether the caller may describe the cluster, which shows the names of all topics.
+    #[must_use]
+    pub fn may_describe_cluster(&self) -> bool {
+        !self.rights_are_on(Kind::Cluster) || self.has(&Permission::cluster(Operation::Describe))
+    }
+
     /// Whether the caller has a permission, whether rights are on or not.
     pub(super) fn has(&self, wanted: &Permission) -> bool {
         self.judge(&self.access(), wanted).is_ok()

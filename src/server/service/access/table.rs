@@ -46,7 +46,6 @@ pub const TABLE: &[Row] = &[
             "/readyz",
             "/readyz/{check}",
             "/health",
-            "/metrics",
             "/version",
             "/grpc.health.v1.Health/Check",
             "/grpc.health.v1.Health/Watch",
@@ -54,6 +53,7 @@ pub const TABLE: &[Row] = &[
             "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
         ],
     ),
+    row(OPEN, "nothing for sums; describe cluster to see the names of topics, and describe group for a group's", &["/metrics"]),
     row(OPEN, "a user's password", &["/balsa.v1.Access/IssueToken"]),
     row(
         REST,

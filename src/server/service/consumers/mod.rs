@@ -8,6 +8,7 @@
 //! topic that was created since has other records. The coordinator ends a generation that reads such a topic.
 
 mod assignment;
+mod events;
 mod offsets;
 mod rebalance;
 mod shard;

@@ -13,6 +13,7 @@
 //!       joining ── all are there, or time is over ──> syncing ── the leader's assignments ──> storing ── agreed ──> stable
 //! ```
 
+use super::events::{Event, Who};
 use super::GroupError;
 use crate::common::ids::GroupId;
 use crate::planted;
@@ -138,6 +139,8 @@ pub(super) struct Rebalance {
     to_store: Option<Generation>,
     /// Something is being agreed on. The next one waits: two of them could change places.
     is_storing: bool,
+    /// For the log.
+    events: Vec<Event>,
 }
 
 impl Rebalance {
@@ -180,6 +183,7 @@ impl Rebalance {
             deadline_ms: 0,
             to_store: None,
             is_storing: false,
+            events: Vec::new(),
         }
     }
 
@@ -209,6 +213,11 @@ impl Rebalance {
         }
         self.is_storing = self.to_store.is_some();
         self.to_store.take()
+    }
+
+    /// What has happened since the last call.
+    pub fn take_events(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.events)
     }
 
     /// The group as it stands, members without their places if those are not agreed on.
@@ -244,6 +253,7 @@ impl Rebalance {
             before.map(|before| self.members.insert(known_as, before));
             return drop(reply.send(Err(GroupError::OtherProtocol)));
         }
+        let is_new = before.is_none();
         let comes_back = before.is_some() && known_as != id;
         let is_same = before.as_ref().is_some_and(|before| before.protocols == request.protocols);
         let led_by = self.leader.clone();
@@ -273,6 +283,10 @@ impl Rebalance {
             Phase::Stable if is_same && !comes_back && self.leader != id => drop(reply.send(Ok(self.joined(&id)))),
             Phase::Syncing | Phase::Storing if is_same && !comes_back => drop(reply.send(Ok(self.joined(&id)))),
             _ => {
+                if is_new || self.phase != Phase::Joining {
+                    let who = self.members[&id].who(&id);
+                    self.events.push(if is_new { Event::Came(who) } else { Event::AskedAgain(who) });
+                }
                 self.member(&id).joining = Some(reply);
                 self.begin_joining(now);
             }
@@ -368,6 +382,7 @@ impl Rebalance {
     /// The generation is over, whatever its members do: they join again.
     pub fn end_generation(&mut self, now: u64) {
         if self.phase == Phase::Stable && !self.is_empty() {
+            self.events.push(Event::TopicMadeAgain);
             self.begin_joining(now);
         }
     }
@@ -392,7 +407,10 @@ impl Rebalance {
     /// Goes on with those who have joined, and with those who come back under their name after a restart.
     fn end_joining(&mut self, now: u64) {
         // Of those who have not, the leader must be told what they want to read.
-        self.members.retain(|_, member| member.joining.is_some() || !member.instance.is_empty() && member.is_known);
+        let stays = |member: &Member| member.joining.is_some() || !member.instance.is_empty() && member.is_known;
+        let late = self.members.iter().filter(|(_, member)| !stays(member));
+        self.events.extend(late.map(|(id, member)| Event::WasLate(member.who(id))));
+        self.members.retain(|_, member| stays(member));
         (self.generation, self.topics_below) = (self.generation + 1, GroupId::default());
         if self.members.is_empty() {
             return self.emptied();
@@ -481,7 +499,9 @@ impl Rebalance {
                 return;
             }
         }
-        self.phase = Phase::Stable;
+        if std::mem::replace(&mut self.phase, Phase::Stable) == Phase::Storing {
+            self.events.push(Event::Settled { generation, members: ids.len() });
+        }
         for id in ids {
             if let Some(syncing) = self.member(&id).syncing.take() {
                 let _ = syncing.send(Ok(self.synced(&id)));
@@ -552,6 +572,7 @@ impl Rebalance {
             None => Err(GroupError::UnknownMember),
             Some(known) if !id.is_empty() && *known != *id => Err(GroupError::Replaced),
             Some(known) => {
+                self.events.push(Event::Left(self.members[&known].who(&known)));
                 self.remove(now, &[known]);
                 Ok(())
             }
@@ -585,6 +606,10 @@ impl Rebalance {
             |member: &Member| self.phase == Phase::Syncing && now > self.deadline_ms && member.syncing.is_none();
         let gone = self.members.iter().filter(|(_, member)| is_silent(member) || is_late(member));
         let gone: Vec<Arc<str>> = gone.map(|(id, _)| id.clone()).collect();
+        self.events.extend(gone.iter().map(|id| match &self.members[id] {
+            member if is_silent(member) => Event::FellSilent(member.who(id), member.session_ms),
+            member => Event::WasLate(member.who(id)),
+        }));
         if !gone.is_empty() {
             self.remove(now, &gone);
         }
@@ -613,6 +638,10 @@ impl Member {
             joining: None,
             syncing: None,
         }
+    }
+
+    fn who(&self, id: &Arc<str>) -> Who {
+        Who { member: id.clone(), client: self.client.clone(), host: self.host.clone() }
     }
 
     fn metadata(&self, protocol: &str) -> Bytes {

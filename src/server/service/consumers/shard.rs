@@ -3,6 +3,7 @@
 //! It lives for one leadership (`server::coordinator`). Members that wait for a rebalance when it is unloaded are told to
 //! look for the next coordinator.
 
+use super::events::Event;
 use super::rebalance::{Phase, Rebalance, Reply};
 use super::{assigned, is_since, GroupDescription, GroupError, CONSUMERS};
 use crate::common::ids::{GroupId, TopicId};
@@ -28,6 +29,9 @@ const WARN_TICKS: u64 = 600;
 /// How often it looks for topics that were made again under the names that members read.
 const LOOK_TICKS: u64 = 10;
 
+/// Events that wait for the next tick to be logged. More are dropped: clients decide how many there are.
+const EVENTS_MAX: usize = 1_024;
+
 type Here = Loaded<ConsumerGroups>;
 
 /// The groups that have members, or differ from what is agreed on.
@@ -41,6 +45,8 @@ pub(in crate::server::service) struct ConsumerGroups {
     is_full: bool,
     /// The tick before which the log does not say it again.
     quiet_until: u64,
+    /// What requests brought about since the last tick, by group.
+    events: Vec<(Arc<str>, Event)>,
 }
 
 impl Shard for ConsumerGroups {
@@ -56,7 +62,7 @@ impl Shard for ConsumerGroups {
         let groups = consumers.groups().filter(|(_, group)| !group.generation.members.is_empty());
         let groups = groups.map(|(name, group)| (name.clone(), Rebalance::of(&group.generation, 0))).collect();
         let (loaded_at, looked_below) = (Instant::now(), GroupId::default());
-        ConsumerGroups { groups, loaded_at, ticks: 0, looked_below, is_full: false, quiet_until: 0 }
+        ConsumerGroups { groups, loaded_at, ticks: 0, looked_below, is_full: false, quiet_until: 0, events: Vec::new() }
     }
 }
 
@@ -105,6 +111,8 @@ impl ConsumerGroups {
         let begun = || Rebalance::of(&agreed.cloned().unwrap_or_default(), now);
         let mut group = self.groups.remove(name).unwrap_or_else(begun);
         let done = (act(&mut group), group.take_to_store());
+        let events = group.take_events().into_iter().take(EVENTS_MAX - self.events.len());
+        self.events.extend(events.map(|event| (name.into(), event)));
         if !group.is_as_agreed(agreed) {
             self.groups.insert(name.into(), group);
         }
@@ -115,15 +123,18 @@ impl ConsumerGroups {
     fn tick(&mut self, consumers: &Consumers, catalog: &Catalog, log: &Logger) -> Vec<(Arc<str>, Generation)> {
         self.ticks += 1;
         if self.ticks > self.quiet_until && std::mem::take(&mut self.is_full) {
-            warn!(log, "consumers are refused"; "reason" => %GroupError::Full);
+            warn!(log, "consumers are refused"; "reason" => %GroupError::Full,
+                "advice" => "`balsa consumers list` shows the groups; see docs/limits.md#groups-of-consumers");
             self.quiet_until = self.ticks + WARN_TICKS;
         }
         if self.ticks.is_multiple_of(LOOK_TICKS) {
             self.end_generations_of_old_topics(consumers, catalog);
         }
         let (now, mut to_store) = (self.now_ms(), Vec::new());
+        self.events.drain(..).for_each(|(name, event)| event.tell(&name, log));
         self.groups.retain(|name, group| {
             group.tick(now);
+            group.take_events().iter().for_each(|event| event.tell(name, log));
             to_store.extend(group.take_to_store().map(|generation| (name.clone(), generation)));
             !group.is_as_agreed(consumers.group(name).map(|group| &*group.generation))
         });

@@ -1,0 +1,160 @@
+//! How a log record looks: one line of text for people, or of JSON for programs.
+
+use super::fields::{Fields, Value};
+use super::AUDIT;
+use crate::common::clock::Clock;
+use crate::common::ids::TimestampMs;
+use serde_json::json;
+use slog::{Drain, Level, OwnedKVList, Record};
+use std::io::{self, IsTerminal, Write as _};
+
+/// `log_format` of the configuration.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum LogFormat {
+    /// `Dec 21 19:35:43.123 INFO what happened, key: value`
+    #[default]
+    Text,
+    /// `{"time":"2026-12-21T19:35:43.123Z","level":"info","message":"what happened","key":"value"}`
+    Json,
+}
+
+/// Writes each record to standard error.
+pub(super) struct Lines {
+    format: LogFormat,
+    clock: Clock,
+    coloured: bool,
+}
+
+impl Lines {
+    pub fn new(format: LogFormat) -> Lines {
+        Lines { format, clock: Clock::default(), coloured: io::stderr().is_terminal() }
+    }
+}
+
+impl Drain for Lines {
+    type Ok = ();
+    type Err = slog::Error;
+
+    fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> slog::Result {
+        let (time, level) = (Time::at(self.clock.now()), record.level().as_short_str());
+        let line = match self.format {
+            _ if record.tag() == AUDIT => record.msg().to_string(),
+            LogFormat::Json => json_line(&time, record, values)?,
+            LogFormat::Text if self.coloured => {
+                format!("{} \x1b[{}m{level}\x1b[0m {}", time.short(), colour(record.level()), message(record, values)?)
+            }
+            LogFormat::Text => format!("{} {level} {}", time.short(), message(record, values)?),
+        };
+        Ok(io::stderr().write_all((line + "\n").as_bytes())?)
+    }
+}
+
+/// What a record says, with its keys and values, in one line: clients choose names, which may hold line breaks.
+///
+/// # Errors
+/// If one of the values can't be written as text.
+pub fn message(record: &Record<'_>, values: &OwnedKVList) -> Result<String, slog::Error> {
+    let fields = Fields::of(record, values)?.0.into_iter().map(|(key, value)| format!(", {key}: {value}"));
+    let (text, mut line) = (record.msg().to_string() + &fields.collect::<String>(), String::new());
+    for character in text.chars() {
+        match character.is_control() {
+            true => line.extend(character.escape_default()),
+            false => line.push(character),
+        }
+    }
+    Ok(line)
+}
+
+fn json_line(time: &Time, record: &Record<'_>, values: &OwnedKVList) -> Result<String, slog::Error> {
+    let (time, level, message) = (time.rfc3339(), level_name(record.level()), json!(record.msg().to_string()));
+    let fields = Fields::of(record, values)?.0.into_iter().map(|(key, value)| match value {
+        Value::Number(number) => format!(",{}:{number}", json!(key)),
+        Value::Text(text) => format!(",{}:{}", json!(key), json!(text)),
+    });
+    Ok(format!(r#"{{"time":"{time}","level":"{level}","message":{message}{}}}"#, fields.collect::<String>()))
+}
+
+/// As `log_level` has it.
+fn level_name(level: Level) -> &'static str {
+    match level {
+        Level::Critical => "critical",
+        Level::Error => "error",
+        Level::Warning => "warning",
+        Level::Info => "info",
+        Level::Debug => "debug",
+        Level::Trace => "trace",
+    }
+}
+
+/// The code that terminals know for a level's colour.
+fn colour(level: Level) -> u8 {
+    match level {
+        Level::Critical => 35,
+        Level::Error => 31,
+        Level::Warning => 33,
+        Level::Info => 32,
+        Level::Debug => 36,
+        Level::Trace => 34,
+    }
+}
+
+/// A moment in UTC.
+struct Time {
+    year: u64,
+    /// From 1, as the day is.
+    month: u64,
+    day: u64,
+    /// As `19:35:43.123`.
+    of_day: String,
+}
+
+impl Time {
+    fn at(now: TimestampMs) -> Time {
+        // Years begin in March here, so that the leap day is a year's last.
+        const DAYS_TO_MARCH_OF_YEAR_0: u64 = 719_468;
+        const DAYS_IN_400_YEARS: u64 = 146_097;
+        let (days, ms) = (now.0 / 86_400_000 + DAYS_TO_MARCH_OF_YEAR_0, now.0 % 86_400_000);
+        let day = days % DAYS_IN_400_YEARS;
+        let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
+        let day = day - (365 * year + year / 4 - year / 100);
+        let month = (5 * day + 2) / 153;
+        let (seconds, thousandths) = (ms / 1_000, ms % 1_000);
+        let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
+        Time {
+            year: days / DAYS_IN_400_YEARS * 400 + year + u64::from(month >= 10),
+            month: (month + 2) % 12 + 1,
+            day: day - (153 * month + 2) / 5 + 1,
+            of_day: format!("{hour:02}:{minute:02}:{second:02}.{thousandths:03}"),
+        }
+    }
+
+    fn short(&self) -> String {
+        const MONTHS: [&str; 12] = ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
+        format!("{} {:02} {}", MONTHS[self.month as usize - 1], self.day, self.of_day)
+    }
+
+    fn rfc3339(&self) -> String {
+        format!("{}-{:02}-{:02}T{}Z", self.year, self.month, self.day, self.of_day)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_those_of_the_calendar() {
+        for (ms, short, whole) in [
+            (0, "Jan 01 00:00:00.000", "1970-01-01T00:00:00.000Z"),
+            (951_782_399_999, "Feb 28 23:59:59.999", "2000-02-28T23:59:59.999Z"),
+            (951_827_415_250, "Feb 29 12:30:15.250", "2000-02-29T12:30:15.250Z"),
+            (951_868_800_000, "Mar 01 00:00:00.000", "2000-03-01T00:00:00.000Z"),
+            (1_797_881_743_123, "Dec 21 19:35:43.123", "2026-12-21T19:35:43.123Z"),
+            (4_107_542_400_000, "Mar 01 00:00:00.000", "2100-03-01T00:00:00.000Z"),
+        ] {
+            let time = Time::at(TimestampMs(ms));
+            assert_eq!((time.short().as_str(), time.rfc3339().as_str()), (short, whole));
+        }
+    }
+}
