@@ -28,7 +28,6 @@ pub fn some_groups(groups: impl ExactSizeIterator<Item = GroupId>) -> String {
 
 impl GroupNames {
     /// A logger that names the groups under the keys `group` and `partitions`, and hands each line to `log`.
-    #[must_use]
     pub fn logger(&self, log: Logger) -> Logger {
         Logger::root(Naming { names: self.clone(), log }.ignore_res(), o!())
     }
