@@ -329,7 +329,7 @@ impl Client {
         &self,
         local_only: bool,
     ) -> Result<(ClusterStatus, Vec<String>), ClientError> {
-        self.ask_status(crate::common::wire::StatusRequest { local_only, nodes_only: false }).await
+        self.ask_status(crate::common::wire::StatusRequest { local_only, ..Default::default() }).await
     }
 
     /// The nodes, and what they have used; of partitions nothing, not even how many each leads.
@@ -337,7 +337,11 @@ impl Client {
     /// # Errors
     /// If no server answers.
     pub async fn nodes(&self) -> Result<Vec<NodeStatus>, ClientError> {
-        Ok(self.ask_status(crate::common::wire::StatusRequest { local_only: false, nodes_only: true }).await?.0.nodes)
+        Ok(self
+            .ask_status(crate::common::wire::StatusRequest { nodes_only: true, ..Default::default() })
+            .await?
+            .0
+            .nodes)
     }
 
     /// Each node, and what it says of its TLS if it answers.

@@ -11,4 +11,5 @@ pub mod listener;
 pub mod router;
 mod rpc;
 pub mod service;
+mod survey;
 pub mod tls;

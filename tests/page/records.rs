@@ -2,7 +2,7 @@
 
 use crate::stream::{Stream, EVENTS};
 use crate::support::{expect, json_lines, wait_for, Cluster};
-use balsa::common::limits::{HTTP1_CONNECTIONS_MAX, HTTP_STREAMS_MAX};
+use balsa::common::limits::{EVENT_PARTITIONS_MAX, HTTP1_CONNECTIONS_MAX, HTTP_STREAMS_MAX};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::Read;
@@ -40,8 +40,17 @@ async fn lines_are_the_records_that_were_asked_for_wherever_they_lie() {
     }
     let odd = r#"{"key":"a b&c","value":"8\n\ndata: x","headers":[{"key":"h","value":"/w==","encoding":"base64"}]}"#;
     run(&cluster, "append t --partition 1 --json", odd);
-    let printed = json_lines(&cluster.balsa(&["read", "t", "-o", "json"]));
-    let time_of_six = &printed.iter().find(|record| record["value"] == "6").expect("it is there")["timestamp"];
+    // The log's time moves in ticks, at other moments on each node: it need not be the order of these appends.
+    let mut printed = json_lines(&cluster.balsa(&["read", "t", "-o", "json"]));
+    printed.sort_by_key(|record| ["timestamp", "partition", "offset"].map(|field| record[field].as_u64()));
+    let digits = |records: &[Value]| {
+        sorted(records.iter().map(|record| record["value"].as_str().expect("text")[..1].to_owned()).collect()).concat()
+    };
+    let among = |some: &str| -> Vec<Value> {
+        printed.iter().filter(|record| some.contains(&digits(std::slice::from_ref(record)))).cloned().collect()
+    };
+    let time = &printed[6]["timestamp"];
+    let from_then = printed.iter().position(|record| record["timestamp"] == *time).expect("it is there");
     let texts = |records: &[Value]| records.iter().map(Value::to_string).collect::<BTreeSet<_>>();
     for node in &cluster.nodes {
         let ask = |query: &str| Stream::open(node.client, &format!("{PATH}?{query}"), "");
@@ -52,20 +61,18 @@ async fn lines_are_the_records_that_were_asked_for_wherever_they_lie() {
             ("partition=1&from=1", "38"),
             ("from=2,2,1,0", "1678"),
             ("until=1,0,0,1", "01"),
-            ("last=4", "5678"),
+            ("last=4", &digits(&printed[5..])),
             ("last=0", ""),
-            ("last=2&until=2,2,1,1", "45"),
-            ("first=3", "012"),
-            ("first=2&from=1,1,0,1", "34"),
+            ("last=2&until=2,2,1,1", &digits(&among("012345")[4..])),
+            ("first=3", &digits(&printed[..3])),
+            ("first=2&from=1,1,0,1", &digits(&among("345678")[..2])),
             ("key=k1", "1357"),
             ("key=a+b%26c", "8"),
             ("from=latest", ""),
             ("from=1h", "012345678"),
-            (&format!("from=@{time_of_six}"), "678"),
+            (&format!("from=@{time}"), &digits(&printed[from_then..])),
         ] {
-            let records = ask(query).json_lines();
-            let values = records.iter().map(|record| record["value"].as_str().expect(query)[..1].to_owned());
-            assert_eq!(sorted(values.collect()).concat(), expected, "{query}");
+            assert_eq!(digits(&ask(query).json_lines()), expected, "{query}");
         }
         for (query, status, says) in [
             ("form=1", 400, "there is no parameter form"),
@@ -82,11 +89,11 @@ async fn lines_are_the_records_that_were_asked_for_wherever_they_lie() {
             assert!(refused.json_lines()[0]["error"].as_str().is_some_and(|error| error.contains(says)), "{query}");
         }
         assert_eq!(Stream::open(node.client, "/topics/none/records", EVENTS).status, 404);
-        let mut events = Stream::open(node.client, &format!("{PATH}?last=1&follow=false"), EVENTS);
+        let mut events = Stream::open(node.client, &format!("{PATH}?last=1&partition=1&follow=false"), EVENTS);
         assert_eq!(events.expect("start")["records"], 1);
         assert_eq!(events.values(1), ["8\n\ndata: x"]);
         events.expect("end");
-        assert!(events.id.starts_with("2,3,2,2~") && events.event().is_none(), "{}", events.id);
+        assert!(events.id.starts_with("3~") && events.event().is_none(), "{}", events.id);
     }
     cluster.nobody_panicked();
 }
@@ -138,7 +145,9 @@ async fn with_many_partitions_the_last_event_of_a_chunk_has_the_id() {
     let offsets = stream.id.split('~').next().expect("offsets").split(',').map(|offset| offset.parse::<u32>().unwrap());
     assert_eq!((offsets.clone().count(), offsets.sum::<u32>()), (70, 300));
     append_numbers(&cluster, 300..310);
-    let mut stream = Stream::resume(cluster.nodes[1].client, PATH, &stream.id);
+    // As long as that of the most partitions, each with a million million records.
+    let longest = "0".repeat(EVENT_PARTITIONS_MAX * 14) + &stream.id;
+    let mut stream = Stream::resume(cluster.nodes[1].client, PATH, &longest);
     stream.expect("start");
     assert_eq!(sorted(stream.values(10)), numbers(300..310));
 }

@@ -122,6 +122,12 @@ impl Caller {
         (status, String::from_utf8_lossy(&text).into_owned())
     }
 
+    /// The status of an overview, and its first look at the cluster.
+    pub async fn first_look(&self, path: &str) -> (u16, String) {
+        let (answer, _requests) = self.request(Method::GET, path, "application/json", Bytes::new(), true).await;
+        (answer.status().as_u16(), Events(answer.into_body()).until("}\n").await)
+    }
+
     /// Opens a stream of events, and reads it until it has said `text`.
     pub async fn events(&self, path: &str, text: &str) -> Events {
         let mut asking = self.clone();

@@ -5,40 +5,22 @@ use crate::client::{CatalogChange, ClusterStatus, NodeState, NodeStatus, Partiti
 use crate::common::access::Operation;
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, Revision};
 use crate::common::telemetry::chain;
-use crate::common::wire::{self, cluster_client::ClusterClient};
-use crate::server::hop::Hop;
+use crate::common::wire;
 use crate::server::service::{VerifyAnswer, VerifyRequest};
-use crate::server::tls;
+use crate::server::survey::{survey, Survey};
 use futures::stream::BoxStream;
 use futures::StreamExt;
-use std::sync::{Mutex, PoisonError};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 use wire::catalog_event::Event;
-
-/// Largest status that another node may answer with, in bytes.
-const STATUS_BYTES_MAX: usize = 16 << 20;
 
 #[tonic::async_trait]
 impl wire::cluster_server::Cluster for GrpcService {
     type WatchCatalogStream = BoxStream<'static, Result<wire::CatalogEvent, Status>>;
 
     async fn status(&self, request: Request<wire::StatusRequest>) -> Result<Response<wire::StatusResponse>, Status> {
-        let wire::StatusRequest { local_only, nodes_only } = request.into_inner();
-        if !nodes_only {
-            self.service.permit_cluster(Operation::Describe)?;
-        }
-        let reports = Mutex::new(Vec::from_iter((!nodes_only).then(|| self.service.tls().report(self.service.node()))));
-        let found = match local_only {
-            true => self.service.status_here(nodes_only).await,
-            false => self.service.status(nodes_only, |hop| status_there(hop, nodes_only, &reports)).await,
-        };
-        let mut tls = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
-        tls.sort_by_key(|report| report.node);
-        let notes = [self.service.notes(), tls::notes(&tls)].concat();
-        let mut status = status(found);
-        status.problems.extend(tls::problems(&tls));
-        Ok(Response::new(wire::StatusResponse { notes, tls, ..status }))
+        let Survey { status: found, notes, tls, work } = survey(&self.service, request.into_inner(), true).await?;
+        Ok(Response::new(wire::StatusResponse { notes, tls, work, ..status(found) }))
     }
 
     async fn watch_catalog(
@@ -85,21 +67,6 @@ impl wire::cluster_server::Cluster for GrpcService {
     }
 }
 
-/// What another node sees; `None` if it does not answer. What it says of its TLS is added to `reports`.
-async fn status_there(hop: Hop, nodes_only: bool, reports: &Mutex<Vec<wire::NodeTls>>) -> Option<ClusterStatus> {
-    let status = hop
-        .call(wire::StatusRequest { local_only: true, nodes_only }, |channel, asked| async move {
-            ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).status(asked).await
-        })
-        .await;
-    let mut status = status.ok()?.ok()?.into_inner();
-    // An older program says nothing of TLS, and has none.
-    let without = wire::NodeTls { node: status.answered_by, ..wire::NodeTls::default() };
-    let report = (!nodes_only).then(|| status.tls.pop().unwrap_or(without));
-    reports.lock().unwrap_or_else(PoisonError::into_inner).extend(report);
-    Some(status.into())
-}
-
 fn status(status: ClusterStatus) -> wire::StatusResponse {
     wire::StatusResponse {
         cluster_id: status.cluster_id,
@@ -110,6 +77,7 @@ fn status(status: ClusterStatus) -> wire::StatusResponse {
         answered_by: status.answered_by.0,
         notes: Vec::new(),
         tls: Vec::new(),
+        work: Vec::new(),
     }
 }
 

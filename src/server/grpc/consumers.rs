@@ -5,8 +5,9 @@ use crate::common::access::Operation;
 use crate::common::ids::Offset;
 use crate::common::wire::{self, consumers_client::ConsumersClient};
 use crate::server::hop::{is_passed_on, Hop};
-use crate::server::service::consumers::{assigned, check_name, GroupDescription, GroupError, PartitionOffset};
+use crate::server::service::consumers::{check_name, PartitionOffset};
 use crate::server::service::ServiceError;
+use crate::server::survey::{consumer_group, group_to_wire, refused};
 use tonic::{Request, Response, Status};
 
 impl GrpcService {
@@ -17,10 +18,6 @@ impl GrpcService {
             false => self.service.coordinator_elsewhere().await,
         }
     }
-}
-
-fn refused(error: GroupError) -> Status {
-    ServiceError::from(error).into()
 }
 
 #[tonic::async_trait]
@@ -40,7 +37,7 @@ impl wire::consumers_server::Consumers for GrpcService {
         let mut groups = Vec::new();
         for group in self.service.consumer_groups().await.map_err(refused)? {
             let positions = self.service.committed_offsets(&group.name).await.map_err(refused)?;
-            groups.push(to_wire(group, positions));
+            groups.push(group_to_wire(group, positions));
         }
         Ok(Response::new(wire::ListGroupsResponse { groups }))
     }
@@ -49,20 +46,8 @@ impl wire::consumers_server::Consumers for GrpcService {
         &self,
         request: Request<wire::DescribeGroupRequest>,
     ) -> Result<Response<wire::DescribeGroupResponse>, Status> {
-        check_name(&request.get_ref().name).map_err(refused)?;
-        if let Some(hop) = self.coordinator(&request).await? {
-            return hop
-                .for_read()
-                .call(request.into_inner(), |channel, asked| async move {
-                    ConsumersClient::new(channel).describe_group(asked).await
-                })
-                .await?;
-        }
-        let name = request.into_inner().name;
-        let group = match self.service.consumer_group(&name).await.map_err(refused)? {
-            Some(group) => Some(to_wire(group, self.service.committed_offsets(&name).await.map_err(refused)?)),
-            None => None,
-        };
+        let is_passed_on = is_passed_on(&request);
+        let group = consumer_group(&self.service, request.into_inner().name, is_passed_on).await?;
         Ok(Response::new(wire::DescribeGroupResponse { group }))
     }
 
@@ -107,27 +92,5 @@ impl wire::consumers_server::Consumers for GrpcService {
         }
         self.service.delete_group(&request.into_inner().name).await.map_err(refused)?;
         Ok(Response::new(wire::DeleteGroupResponse {}))
-    }
-}
-
-fn to_wire(group: GroupDescription, positions: Vec<PartitionOffset>) -> wire::ConsumerGroup {
-    let members = group.generation.members.iter().map(|member| wire::GroupMember {
-        id: member.id.to_string(),
-        client: member.client.to_string(),
-        host: member.host.to_string(),
-        partitions: assigned(&member.assignment)
-            .into_iter()
-            .map(|(topic, partition)| wire::GroupPosition { topic, partition, offset: 0 })
-            .collect(),
-    });
-    let position = |one: PartitionOffset| {
-        let (topic, partition, offset) = (one.topic, one.partition, one.offset?.0);
-        Some(wire::GroupPosition { topic, partition, offset })
-    };
-    wire::ConsumerGroup {
-        name: group.name.to_string(),
-        state: group.state.to_owned(),
-        members: members.collect(),
-        positions: positions.into_iter().filter_map(position).collect(),
     }
 }

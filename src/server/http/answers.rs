@@ -1,14 +1,14 @@
 //! The paths and their answers. One of HTTP/1 is the last on its connection, which then need not be watched.
 
-use super::{origins, records, table, Http, Shared};
+use super::{files, origins, overview, records, table, Http, Shared};
 use crate::server::service::table::{judged, open};
 use axum::extract::{Path, Request, State};
-use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, CONNECTION, CONTENT_TYPE};
+use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, CONNECTION, CONTENT_TYPE, VARY};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri, Version};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
+use axum::routing::{get, post};
 use axum::Router;
 use std::sync::atomic::Ordering;
 use std::sync::Arc;
@@ -42,7 +42,10 @@ impl Http {
     #[must_use]
     pub fn routes(&self, others: Router) -> Routes {
         let router = Router::new()
-            .route(const { open("/") }, get(WELCOME))
+            .route(const { open("/") }, get(welcome))
+            .route(const { open("/page/{file}") }, get(files::file))
+            .route(const { open("/token") }, post(files::token))
+            .route(const { judged("/overview") }, get(overview::answer))
             .route(const { open("/healthz") }, get("the process lives\n"))
             .route(const { open("/livez") }, get("ok\n"))
             .route(const { open("/livez/serializable_read") }, get("ok\n"))
@@ -89,6 +92,13 @@ impl Shared {
 fn asks(uri: &Uri, wanted: &str) -> bool {
     uri.query()
         .is_some_and(|query| query.split('&').any(|word| word == wanted || word.strip_suffix('=') == Some(wanted)))
+}
+
+/// The page for browsers, and some lines for everybody else.
+async fn welcome(headers: HeaderMap) -> Response {
+    let is_browser =
+        headers.get(ACCEPT).and_then(|kinds| kinds.to_str().ok()).is_some_and(|it| it.contains("text/html"));
+    ([(VARY, "accept")], if is_browser { files::index() } else { WELCOME.into_response() }).into_response()
 }
 
 async fn readiness(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {

@@ -1,5 +1,5 @@
 //! Plain HTTP for people, pages and monitoring, at the address that gRPC has: `/metrics`, `/healthz`, `/readyz`, what etcd's
-//! probes ask (`answers`), and topics as streams (`records`). `origins` keeps foreign pages out.
+//! probes ask (`answers`), topics as streams (`records`), and the page (`files`, `overview`). `origins` keeps foreign pages out.
 //!
 //! It only translates: what a node knows comes from the [`Service`], what it counts from [`Metrics`]. Nothing here changes
 //! anything. The simulation has no such server.
@@ -7,7 +7,11 @@
 #[cfg(not(madsim))]
 mod answers;
 #[cfg(not(madsim))]
+mod files;
+#[cfg(not(madsim))]
 mod origins;
+#[cfg(not(madsim))]
+mod overview;
 #[cfg(not(madsim))]
 mod query;
 #[cfg(not(madsim))]
@@ -39,6 +43,8 @@ struct Shared {
     origins: Origins,
     /// How many streams are open.
     streams: AtomicUsize,
+    /// One look at the cluster is taken at a time: many pages wait for each other, and appends don't wait for them.
+    looking: tokio::sync::Mutex<()>,
 }
 
 /// Which pages may ask, and by which names.
@@ -64,7 +70,8 @@ impl Http {
     #[must_use]
     pub fn new(metrics: Arc<Metrics>, origins: Origins) -> Http {
         let (started, service, stopping) = (Clock::default().now(), OnceLock::new(), AtomicBool::new(false));
-        Http(Arc::new(Shared { metrics, started, service, stopping, origins, streams: AtomicUsize::new(0) }))
+        let (streams, looking) = Default::default();
+        Http(Arc::new(Shared { metrics, started, service, stopping, origins, streams, looking }))
     }
 
     /// The node serves from now on.

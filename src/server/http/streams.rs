@@ -153,7 +153,7 @@ impl Format {
     }
 
     fn failure(self, status: &Status) -> String {
-        let failure = json!({"error": status.message(), "status": status_of(status).as_u16()});
+        let failure = failure(status);
         match self {
             Format::Events => event("failure", failure),
             Format::Lines => format!("{failure}\n"),
@@ -179,6 +179,10 @@ impl Format {
 /// An event with a name. `json` has no line break.
 pub(super) fn event(name: &str, json: impl Display) -> String {
     format!("event: {name}\ndata: {json}\n\n")
+}
+
+pub(super) fn failure(status: &Status) -> serde_json::Value {
+    json!({"error": status.message(), "status": status_of(status).as_u16()})
 }
 
 /// Whether the same request may succeed a moment later.

@@ -91,8 +91,12 @@ impl Service {
 
     /// Bytes that can still be written to this node's disk, if that is known.
     pub async fn free_bytes(&self) -> Option<u64> {
-        let status = timeout(ANSWER_TIMEOUT, self.router.driver().status()).await.ok()?.ok()?;
-        Some(status.disk.free_bytes)
+        Some(self.disk_space().await?.free_bytes)
+    }
+
+    /// The same with its reserve.
+    pub async fn disk_space(&self) -> Option<DiskSpace> {
+        Some(timeout(ANSWER_TIMEOUT, self.router.driver().status()).await.ok()?.ok()?.disk)
     }
 
     /// This node in numbers.

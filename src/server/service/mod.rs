@@ -15,6 +15,7 @@
 //! It holds no state but what is under way, and decides nothing that the state machines must agree on.
 
 mod access;
+mod advice;
 mod agreement;
 mod append;
 mod cluster_figures;
@@ -28,6 +29,7 @@ mod keys;
 mod leaders;
 mod named_figures;
 mod nodes;
+mod placement;
 mod produce;
 mod read;
 mod records;
@@ -42,6 +44,7 @@ mod verify;
 mod watch;
 
 pub use access::{table, AccessChanged, Scram, Unproven};
+pub use advice::Advice;
 pub use append::{Acknowledgement, AppendRequest};
 pub use cluster_figures::{ClusterFigures, ConsumerLag, TopicFigures};
 pub use consume::{Found, Position};
@@ -50,6 +53,7 @@ pub use error::{Cause, ServiceError};
 pub use figures::{Figures, PartitionFigures, StoredTopic};
 pub use keys::{KeysAt, KeysHere, MemberEntry};
 pub use named_figures::{NamedFigures, TopicHere};
+pub use placement::{PartitionPlacement, TopicPlacement};
 pub use read::{ReadAnswer, ReadRequest};
 pub use records::{PlainRecord, SessionPosition};
 pub use room::Room;

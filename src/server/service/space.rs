@@ -1,5 +1,6 @@
 //! Which node's disk has room for which partition, as far as this node can tell.
 
+use super::advice::NO_ROOM;
 use super::{Cause, Service, ServiceError, Target};
 use crate::common::ids::{GroupId, NodeId};
 use crate::peers::Piece;
@@ -91,7 +92,7 @@ impl Service {
             let mut others = balance::open_nodes(catalog).filter(|node| up.contains(node) && !nodes.contains(node));
             let fits = others.any(|node| room.get(&node).is_none_or(|room| size <= room));
             let name = format!("{}/{}", partition.topic_name, partition.number);
-            (!fits).then(|| format!("{name} takes {size} bytes, and no other node has room for another replica of it"))
+            (!fits).then(|| format!("{name} takes {size} bytes,{NO_ROOM}for another replica of it"))
         };
         waiting.into_iter().filter_map(told).collect()
     }

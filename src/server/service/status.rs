@@ -1,5 +1,9 @@
 //! The cluster as one node sees it: nodes, partitions, leaders, tails, and what is wrong.
 
+use super::advice::{
+    ARE_SHORT, HAS_LOST, HAVE_NO_LEADER, IS_FED, IS_FULL, IS_OUT_OF_REACH, NOT_FOUNDED, NO_CATALOG, NO_MAJORITY,
+    WAITS_FOR, YET_TO_GET,
+};
 use super::Service;
 use crate::client::{ClusterStatus, Leader, NodeState, NodeStatus, PartitionStatus};
 use crate::common::ids::{GroupId, NodeId, ReplicaId};
@@ -22,14 +26,10 @@ use tokio::time::timeout;
 
 /// How long the other nodes may take to add what they see to a status.
 const OTHERS_TIMEOUT: Duration = Duration::from_millis(500);
-/// Tells a problem that only the node knows that has it.
-const HAS_LOST: &str = " has lost ";
-/// One that only nodes know that have the log of positions.
+/// A problem that only nodes know that have the log of positions.
 const NO_ROOM_FOR_CONSUMERS: &str =
     "groups of consumers take nearly all the room that there is for them, and new ones will be refused; \
      `balsa consumers delete` makes some";
-/// Tells one that only a leader knows.
-const IS_FED: &str = " is being fed ";
 /// Partitions that are named for each thing that is wrong.
 const NAMED_MAX: usize = 3;
 /// Partitions that are looked at before others have a turn: appends would wait for all of a thousand.
@@ -57,6 +57,14 @@ impl Service {
         // Without a majority, what this node sees is what an operator needs to see.
         let catalog = self.router.fresh_catalog().await.unwrap_or_else(|_| self.router.catalog());
         self.status_of(&catalog, nodes_only, true, ask).await
+    }
+
+    /// The same by the catalog as this node has it: it does not wait for an election.
+    pub async fn status_now<F>(&self, nodes_only: bool, ask: impl Fn(Hop) -> F) -> ClusterStatus
+    where
+        F: Future<Output = Option<ClusterStatus>>,
+    {
+        self.status_of(&self.router.catalog(), nodes_only, true, ask).await
     }
 
     /// Where others are asked, they alone vouch for the leaders of what is not hosted here.
@@ -211,29 +219,28 @@ impl Service {
         let mut problems = Vec::new();
         let down: Vec<NodeId> = nodes.iter().filter(|node| node.state == NodeState::Down).map(|node| node.id).collect();
         for node in &down {
-            problems.push(format!("node {node} can't be reached from node {}", self.node()));
+            problems.push(format!("node {node}{IS_OUT_OF_REACH}{}", self.node()));
         }
         for node in full {
-            problems
-                .push(format!("the disk of node {node} is full: its reserve is reached; make room, or delete topics"));
+            problems.push(format!("the disk of node {node}{IS_FULL}; make room, or delete topics"));
         }
         if self.router.leader(GroupId::CATALOG) == router::Leader::Nobody {
-            problems.push("the catalog has no leader: no topic can be created or changed".into());
+            problems.push(format!("{NO_CATALOG}: no topic can be created or changed"));
         }
         let leaderless = partitions.iter().filter(|partition| partition.leader.is_none()).count();
         if leaderless > 0 {
-            problems.push(format!("{leaderless} of {} partitions have no leader", partitions.len()));
+            problems.push(format!("{leaderless} of {}{HAVE_NO_LEADER}", partitions.len()));
         }
         let short =
             partitions.iter().filter(|partition| partition.replicas.iter().any(|node| down.contains(node))).count();
         if short > 0 {
-            problems.push(format!("{short} of {} partitions have a replica that is down", partitions.len()));
+            problems.push(format!("{short} of {}{ARE_SHORT}", partitions.len()));
         }
         if !partitions.is_empty() || catalog.partition_count() == 0 {
             problems.extend(moves(catalog, &down, full));
         }
         if catalog.cluster().is_none() {
-            problems.push("the cluster is not founded yet: a majority of its nodes has not been reached".into());
+            problems.push(format!("{NOT_FOUNDED}: a majority of its nodes has not been reached"));
         }
         problems
     }
@@ -245,16 +252,16 @@ fn moves(catalog: &Catalog, down: &[NodeId], full: &[NodeId]) -> Vec<String> {
     let moving = if planted!("newcomers-not-told-of") { 0 } else { catalog.moving().count() };
     if moving > 0 {
         let all = catalog.partition_count();
-        problems.push(format!("{moving} of {all} partitions have yet to get the replicas that they are to have"));
+        problems.push(format!("{moving} of {all} partitions have{YET_TO_GET}that they are to have"));
     }
     if catalog.catalog_group().plan.wanted.is_some() {
-        problems.push("the catalog has yet to get the replicas that it is to have".into());
+        problems.push(format!("the catalog has{YET_TO_GET}that it is to have"));
     }
     let waits_for = |partition: &Arc<CatalogPartition>| {
         let node =
             partition.newcomers().map(ReplicaId::node).find(|node| down.contains(node) || full.contains(node))?;
         let why = if down.contains(&node) { "which can't be reached" } else { "whose disk is full" };
-        Some(format!("{}/{} waits for node {node}, {why}", partition.topic_name, partition.number))
+        Some(format!("{}/{}{WAITS_FOR}{node}, {why}", partition.topic_name, partition.number))
     };
     problems.extend(catalog.moving().filter_map(waits_for).take(NAMED_MAX));
     let has_no_majority = |partition: &Arc<CatalogPartition>| {
@@ -263,7 +270,7 @@ fn moves(catalog: &Catalog, down: &[NodeId], full: &[NodeId]) -> Vec<String> {
         let missing: Vec<NodeId> = voters.iter().filter(is_missing).map(|voter| voter.node()).collect();
         (missing.len() * 2 >= voters.len()).then(|| {
             format!(
-                "{}/{} has no majority without what nodes {} held: start them again with their directories; if these are gone \
+                "{}/{}{NO_MAJORITY}what nodes {} held: start them again with their directories; if these are gone \
                  for good, save what a remaining replica has (`balsa read --stale`), then delete the topic",
                 partition.topic_name,
                 partition.number,

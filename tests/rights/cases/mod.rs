@@ -137,9 +137,10 @@ fn outcome_of(answer: Result<Value, Status>) -> (Outcome, String) {
 /// What everybody may ask.
 fn open() -> Vec<Case> {
     let paths = ["/", "/healthz", "/livez", "/livez/serializable_read", "/readyz", "/readyz/{check}", "/health"];
-    let pages = paths.into_iter().chain(["/metrics", "/version"]).map(|path| {
+    let pages = paths.into_iter().chain(["/metrics", "/version", "/page/{file}"]).map(|path| {
         Request::new(path, String::new(), move |caller| async move {
-            let (status, text) = caller.http(&path.replace("{check}", "linearizable_read"), None).await;
+            let (status, text) =
+                caller.http(&path.replace("{check}", "linearizable_read").replace("{file}", "main.js"), None).await;
             (if status == 200 { Outcome::Served } else { Outcome::Failed }, text)
         })
     });
@@ -154,9 +155,13 @@ fn open() -> Vec<Case> {
 
 /// What users ask over plain HTTP.
 fn over_http() -> Vec<Case> {
-    let get = |name: &'static str, query: &'static str| {
+    let ask = |name: &'static str, query: &'static str| {
         Request::new(name, query.to_owned(), move |caller| async move {
-            let (status, text) = caller.http(&(name.replace("{topic}", TOPIC) + query), None).await;
+            let path = name.replace("{topic}", TOPIC) + query;
+            let (status, text) = match name {
+                "/overview" => caller.first_look(&path).await,
+                _ => caller.http(&path, (name == "/token").then(|| json!({})).as_ref()).await,
+            };
             let outcome = match status {
                 200 => Outcome::Served,
                 401 => Outcome::Unauthenticated,
@@ -166,7 +171,14 @@ fn over_http() -> Vec<Case> {
             (outcome, text)
         })
     };
-    vec![get("/topics/{topic}/records", "?first=1").needs(&["read topic orders"]).shows(SECRET)]
+    vec![
+        ask("/topics/{topic}/records", "?first=1").needs(&["read topic orders"]).shows(SECRET),
+        Case { needs_a_name: true, ..ask("/token", "").needs(&[]) },
+        ask("/overview", "").needs(&[]),
+        ask("/overview", "?group=billing")
+            .needs(&["describe group billing", "describe topic orders"])
+            .lists(format!("{GROUP:?}")),
+    ]
 }
 
 /// Makes what most cases are about.
@@ -182,7 +194,7 @@ pub async fn make_things(administrator: &Caller) {
 
 /// Lists of cases that share nothing, and may run side by side.
 pub fn lanes() -> Vec<Vec<Case>> {
-    let others = [[balsa_v1::cases(), kafka::cases()].concat(), [open(), over_http(), kafka::access()].concat()];
+    let others = [[over_http(), balsa_v1::cases(), kafka::cases()].concat(), [open(), kafka::access()].concat()];
     others.into_iter().chain(etcd::lanes()).collect()
 }
 

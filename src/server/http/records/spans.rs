@@ -12,6 +12,8 @@ use tonic::Status;
 
 /// Partitions that are asked for their ends at a time.
 const ASKED_MAX: usize = 64;
+/// Partitions that are read at a time, for the age of one record. Each takes room for a batch.
+const READ_MAX: usize = 16;
 
 /// What is left to be read of one partition.
 pub(super) struct Span {
@@ -118,10 +120,9 @@ async fn narrow(partitions: &Partitions, spans: &mut [Span], pick: Pick) -> Resu
         let sign = if is_last { -1 } else { 1 };
         [run.time.0, run.span as u64, run.offsets.start.0].map(|number| sign * i128::from(number))
     };
-    let (mut edges, mut picked) = (Vec::new(), Vec::<Run>::new());
-    for (place, span) in spans.iter().enumerate() {
-        edges.extend(runs(partitions, place, span, edge(span.next..span.end, count.min(1))).await?);
-    }
+    let edges: Vec<_> = spans.iter().map(|span| (span.partition, edge(span.next..span.end, count.min(1)))).collect();
+    let edges = stream::iter(edges).enumerate().map(|(place, (partition, of))| runs(partitions, place, partition, of));
+    let (mut edges, mut picked) = (edges.buffered(READ_MAX).try_concat().await?, Vec::<Run>::new());
     edges.sort_by_key(rank);
     let mut left = count;
     for best in edges {
@@ -129,7 +130,7 @@ async fn narrow(partitions: &Partitions, spans: &mut [Span], pick: Pick) -> Resu
             break;
         }
         let span = &spans[best.span];
-        picked.extend(runs(partitions, best.span, span, edge(span.next..span.end, count)).await?);
+        picked.extend(runs(partitions, best.span, span.partition, edge(span.next..span.end, count)).await?);
         picked.sort_by_key(rank);
         left = count;
         picked.retain_mut(|run| {
@@ -148,11 +149,16 @@ async fn narrow(partitions: &Partitions, spans: &mut [Span], pick: Pick) -> Resu
     Ok(())
 }
 
-async fn runs(partitions: &Partitions, place: usize, span: &Span, mut of: Range<Offset>) -> Result<Vec<Run>, Status> {
+async fn runs(
+    partitions: &Partitions,
+    place: usize,
+    partition: u32,
+    mut of: Range<Offset>,
+) -> Result<Vec<Run>, Status> {
     let mut runs = Vec::new();
     while !of.is_empty() {
-        let moved = || Status::unavailable(format!("{}/{} has changed; ask again", partitions.topic, span.partition));
-        let batches = match partitions.fetch(span.partition, of.start).await {
+        let moved = || Status::unavailable(format!("{}/{partition} has changed; ask again", partitions.topic));
+        let batches = match partitions.fetch(partition, of.start).await {
             Err(status) if status.code() == tonic::Code::OutOfRange => return Err(moved()),
             Ok(found) if found.batches.is_empty() => return Err(moved()),
             found => found?.batches,

@@ -40,6 +40,7 @@ pub const TABLE: &[Row] = &[
         "nothing; they name no topic, group, key or user",
         &[
             "/",
+            "/page/{file}",
             "/healthz",
             "/livez",
             "/livez/serializable_read",
@@ -54,7 +55,7 @@ pub const TABLE: &[Row] = &[
         ],
     ),
     row(OPEN, "nothing for sums; describe cluster to see the names of topics, and describe group for a group's", &["/metrics"]),
-    row(OPEN, "a user's password", &["/balsa.v1.Access/IssueToken"]),
+    row(OPEN, "a user's password", &["/balsa.v1.Access/IssueToken", "/token"]),
     row(
         REST,
         "a user; it sees the topics and groups that it may describe",
@@ -66,6 +67,7 @@ pub const TABLE: &[Row] = &[
             "ListGroups",
             "DescribeCluster",
             "DescribeClientQuotas",
+            "/overview",
         ],
     ),
     row(

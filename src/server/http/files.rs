@@ -1,0 +1,75 @@
+//! The page's files, which lie in `page/` and are part of the program, and the token with which it logs in.
+//!
+//! The content policy lets the page load nothing from elsewhere, run nothing but these files, and parse no text as HTML.
+
+use super::streams::Format;
+use super::Shared;
+use axum::extract::{Path, State};
+use axum::http::header::{CACHE_CONTROL, CONTENT_SECURITY_POLICY, CONTENT_TYPE, REFERRER_POLICY};
+use axum::http::request::Parts;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use serde_json::json;
+use std::sync::Arc;
+use tonic::Status;
+
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+                      require-trusted-types-for 'script'; trusted-types 'none'";
+const PAGE_BYTES_MAX: usize = 100_000;
+
+macro_rules! files {
+    ($($name:literal)*) => { &[$(($name, include_str!(concat!("page/", $name)))),*] };
+}
+
+const INDEX: &str = include_str!("page/index.html");
+const FILES: &[(&str, &str)] = files![
+    "cluster.js" "connection.js" "dom.js" "entries.js" "group.js" "history.js" "icon.svg" "keys.js" "main.js"
+    "page.css" "parts.js" "topic.js"
+];
+
+const _: () = {
+    let (mut bytes, mut files) = (INDEX.len(), FILES);
+    while let [(_, text), others @ ..] = files {
+        (bytes, files) = (bytes + text.len(), others);
+    }
+    assert!(bytes < PAGE_BYTES_MAX, "the page has grown too large");
+};
+
+pub(super) fn index() -> Response {
+    answer("text/html; charset=utf-8", INDEX)
+}
+
+pub(super) async fn file(Path(wanted): Path<String>) -> Response {
+    let Some((name, text)) = FILES.iter().find(|(name, _)| *name == wanted) else {
+        return (StatusCode::NOT_FOUND, "the page has no such file\n").into_response();
+    };
+    let kind = match name.rsplit('.').next() {
+        Some("css") => "text/css; charset=utf-8",
+        Some("svg") => "image/svg+xml",
+        _ => "text/javascript; charset=utf-8",
+    };
+    answer(kind, text)
+}
+
+/// A browser keeps none of them: they change with the program, and belong together.
+fn answer(kind: &'static str, text: &'static str) -> Response {
+    let headers = [
+        (CONTENT_TYPE, kind),
+        (CONTENT_SECURITY_POLICY, POLICY),
+        (CACHE_CONTROL, "no-cache"),
+        (REFERRER_POLICY, "same-origin"),
+    ];
+    (headers, text).into_response()
+}
+
+/// A token for the password that comes with the request.
+pub(super) async fn token(State(shared): State<Arc<Shared>>, head: Parts) -> Response {
+    let issued = async { Ok::<_, Status>(shared.enter(&head, "/token").await?.issue_token(None)?) };
+    match issued.await {
+        Ok((token, ends)) => {
+            ([(CACHE_CONTROL, "no-store")], axum::Json(json!({"token": token, "ends_ms": ends.0}))).into_response()
+        }
+        Err(status) => Format::Lines.refusal(&status),
+    }
+}

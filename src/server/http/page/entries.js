@@ -1,0 +1,99 @@
+// Records and keys: bytes as text, JSON or hex, a list of lines that open, and the form above it.
+
+import { counted, h, href } from "./dom.js";
+
+/** Of a value, a line has so many bytes, and an open entry so many. */
+const LINE_BYTES = 400;
+const OPEN_BYTES = 64 << 10;
+const JSON_TOKEN = /"(?:[^"\\]|\\.)*"\s*:?|[{[]\s*[}\]]|[{}[\],]|[^\s{}[\],"]+/g;
+
+export const fromBase64 = (text) => Uint8Array.from(atob(text), (letter) => letter.charCodeAt(0));
+export const toBase64 = (bytes) => btoa(String.fromCharCode(...bytes));
+export const fromText = (text) => new TextEncoder().encode(text);
+const toText = (bytes) => new TextDecoder().decode(bytes);
+const toHex = (bytes) => Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
+
+/** The beginning of some bytes, for one line. Null and empty differ, as they do in the log. */
+export function brief(bytes, as) {
+  if (!bytes?.length) return h("i.dim", bytes ? "empty" : "null");
+  const beginning = bytes.subarray(0, LINE_BYTES);
+  return as === "bytes" ? toHex(beginning) : toText(beginning);
+}
+
+export function whole(bytes, as) {
+  if (!bytes?.length) return brief(bytes);
+  const shown = bytes.subarray(0, OPEN_BYTES);
+  const rest = bytes.length > OPEN_BYTES && h("i.dim", `\nand ${counted(bytes.length - OPEN_BYTES, "more byte")}`);
+  return [as === "bytes" ? dump(shown) : as === "text" ? toText(shown) : indented(toText(shown)), rest];
+}
+
+function dump(bytes) {
+  const width = innerWidth > 700 ? 16 : 8;
+  const line = (_, row) => {
+    const part = bytes.subarray(row * width, (row + 1) * width);
+    const letters = String.fromCharCode(...part.map((byte) => (byte >= 32 && byte < 127 ? byte : 46)));
+    return `${(row * width).toString(16).padStart(4, "0")}  ${toHex(part).padEnd(3 * width)} ${letters}`;
+  };
+  return Array.from({ length: Math.ceil(bytes.length / width) }, line).join("\n");
+}
+
+/** Token by token: parsed and printed again, long numbers would lose digits. What is no JSON stays as it is. */
+function indented(text) {
+  try {
+    JSON.parse(text);
+  } catch {
+    return text;
+  }
+  let depth = 0;
+  const newLine = () => `\n${"  ".repeat(Math.min(depth, 32))}`;
+  return text.match(JSON_TOKEN).map((token) => {
+    if (token === "{" || token === "[") return depth++, token + newLine();
+    if (token === "}" || token === "]") return depth--, newLine() + token;
+    if (token === ",") return token + newLine();
+    if (token.endsWith(":")) return h("span.json-name", `${token} `);
+    return token.startsWith('"') ? h("span.json-text", token.trim()) : token;
+  });
+}
+
+/** A line that opens. What it holds is made then. */
+export function entry(cells, contents) {
+  const element = h("details.entry", h("summary", cells.map((cell) => h("span", cell))));
+  element.addEventListener("toggle", () => element.append(h("pre", contents())), { once: true });
+  return element;
+}
+
+/** Whether somebody reads in a list: it stands still then. */
+export const isHeld = (list) => list.scrollTop > 0 || !!list.querySelector("[open], :focus-visible");
+
+/** Has a list hold these elements. Those that stay are not touched. */
+export function arrange(list, elements) {
+  const staying = new Set(elements);
+  for (const old of [...list.children]) if (!staying.has(old)) old.remove();
+  elements.forEach((element, place) => list.children[place] !== element && list.insertBefore(element, list.children[place] ?? null));
+}
+
+/** A form whose fields are the parameters in the page's address. `fields` are `[label, name, placeholder]`. */
+export function controls(view, name, parameters, fields, ...others) {
+  const field = ([label, name, placeholder]) =>
+    h("label", label, h("input", { name, placeholder, value: parameters[name], autocapitalize: "none", autocomplete: "off" }));
+  const form = h(
+    "form.controls",
+    fields.map(field),
+    others,
+    choice("As", "as", parameters, [["", "JSON or text"], ["text", "text"], ["bytes", "bytes"]]),
+    h("label", h("input", { type: "checkbox", name: "live", checked: !parameters.paused }), "Live"),
+    h("button", "Show"),
+  );
+  form.onsubmit = (event) => {
+    event.preventDefault();
+    const { live, ...asked } = Object.fromEntries(new FormData(form));
+    location.hash = href(view, name, { ...asked, paused: !live && "1" });
+  };
+  form.onchange = ({ target }) => target.type !== "text" && form.requestSubmit();
+  return form;
+}
+
+export function choice(label, name, parameters, options) {
+  const option = ([value, text]) => h("option", { value, selected: value === (parameters[name] ?? "") }, text);
+  return h("label", label, h("select", { name }, options.map(option)));
+}

@@ -1,0 +1,40 @@
+// One consumer group: how far it is behind in each topic and partition, and who reads what.
+
+import { card, counted, h, link, number, patch, remark, table } from "./dom.js";
+import { lagsTable, more, ROWS_MAX } from "./parts.js";
+
+export function groupView(name) {
+  const body = h("div.stack");
+
+  function show({ lags, group }) {
+    const own = lags.filter((lag) => lag.group === name);
+    if (!own.length) return patch(body, card("Topics", null, remark("There is no such group with a position that you may see.")));
+    const silent = card("Members", null, remark("The node that coordinates consumers does not answer."));
+    patch(body, card("Topics", null, lagsTable(own)), group ? [membersCard(group), positionsCard(group)] : silent);
+  }
+
+  return { title: name, elements: [h("h1", h("span.dim", "Group "), name), body], query: { group: name }, show };
+}
+
+function membersCard({ state, members }) {
+  const columns = [
+    ["Client", (member) => member.client, "long"],
+    ["Host", (member) => member.host],
+    ["Partitions", (member) => number(member.partitions), "number"],
+    ["Id", (member) => h("span.dim", member.id), "long.wide"],
+  ];
+  const rows = members.length ? table(members.slice(0, ROWS_MAX), columns) : remark("Nobody has joined it.");
+  return card("Members", h("span.dim", `${counted(members.length, "member")} · ${state}`), rows, more(members.length, "member"));
+}
+
+function positionsCard({ positions }) {
+  const columns = [
+    ["Topic", (row) => link("topics", row.topic), "long"],
+    ["Partition", (row) => row.partition, "number"],
+    ["Position", (row) => number(row.offset), "number.wide"],
+    ["Behind", (row) => number(row.behind), "number"],
+    ["Client", (row) => row.client, "long.wide"],
+  ];
+  const rows = positions.toSorted((a, b) => b.behind - a.behind).slice(0, ROWS_MAX);
+  return card("Positions", h("span.dim", "furthest behind first"), table(rows, columns), more(positions.length, "partition"));
+}

@@ -1,0 +1,61 @@
+// Coordination data, read through etcd's JSON. It asks again only when the revision has moved.
+
+import { ask } from "./connection.js";
+import { card, counted, h, href, number, patch, remark, sentence } from "./dom.js";
+import { arrange, brief, choice, controls, entry, fromBase64, fromText, isHeld, toBase64, whole } from "./entries.js";
+
+const KEYS_MAX = 200;
+
+export function keysView(_, parameters) {
+  const [list, state, foot] = [h("div.entries"), h("span.dim"), h("div")];
+  const prefix = fromText(parameters.prefix ?? "");
+  // UTF-8 has no byte 255, so the last one can rise. One zero byte stands for the first key, and for no end.
+  const [key, end] = prefix.length ? [prefix, prefix.with(-1, prefix.at(-1) + 1)] : [[0], [0]];
+  const range = { key: toBase64(key), range_end: toBase64(end), serializable: true, revision: parameters.revision };
+  const order = parameters.order === "newest" && { sort_order: "DESCEND", sort_target: "MOD" };
+  const read = async (more) => (await ask("v3/kv/range", { method: "POST", body: JSON.stringify({ ...range, ...more }) })).json();
+  const isLive = !parameters.paused && !parameters.revision;
+  let revision, isAsking, lines = new Map();
+
+  async function refresh() {
+    if (revision && (await read({ count_only: true })).header.revision === revision) return;
+    const { header, kvs = [], count = 0 } = await read({ limit: KEYS_MAX, ...order });
+    const lineOf = (kv, id) => [id, lines.get(id) ?? line(kv, parameters.as, !!revision)];
+    lines = new Map(kvs.map((kv) => lineOf(kv, `${kv.key} ${kv.mod_revision}`)));
+    revision = header.revision;
+    arrange(list, [...lines.values()]);
+    patch(foot, remark(count > KEYS_MAX ? `${KEYS_MAX} of ${counted(+count, "key")}. A longer prefix finds the others.` : `${counted(+count, "key")}.`));
+  }
+
+  async function show({ keys }) {
+    // Whoever asks for keys first makes their topic, and this page changes nothing.
+    if (!keys.exist) return patch(foot, remark(sentence("There are no keys yet: `balsa kv put KEY VALUE` makes one.")));
+    if (isAsking || (revision && !isLive)) return;
+    const holds = isHeld(list);
+    isAsking = true;
+    try {
+      if (!holds) await refresh();
+    } catch (error) {
+      const readable = keys.prefixes.map((prefix) => h("a", { href: href("keys", null, { prefix }) }, prefix));
+      revision = null;
+      arrange(list, []);
+      patch(foot, h("p.remark.grave", error.message), readable.length > 0 && remark("You may read keys that begin with", readable));
+    }
+    isAsking = false;
+    patch(state, revision && [`revision ${number(+(parameters.revision ?? revision))}`, isLive && (holds ? " · held while you read" : " · live")]);
+  }
+
+  const fields = [["Prefix", "prefix", "all keys"], ["At revision", "revision", "now"]];
+  const form = controls("keys", null, parameters, fields, choice("Order", "order", parameters, [["", "by key"], ["newest", "last changed"]]));
+  const columns = h("div.columns", ["Key", "Revision", "Version", "Value"].map((title) => h("span", title)));
+  return { title: "Keys", elements: [h("div.keys", card("Keys", state, form, columns, list, foot))], show };
+}
+
+function line(kv, as, isFresh) {
+  const [key, value] = [fromBase64(kv.key), fromBase64(kv.value ?? "")];
+  const lease = kv.lease ? `, held by lease ${BigInt(kv.lease).toString(16)}` : "";
+  const about = () => h("span.dim", whole(key, "text"), `\ncreated at revision ${kv.create_revision}${lease}\n`);
+  const element = entry([brief(key), h("span.dim", kv.mod_revision), h("span.dim", kv.version), brief(value, as)], () => [about(), whole(value, as)]);
+  element.classList.toggle("fresh", isFresh);
+  return element;
+}

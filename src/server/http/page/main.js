@@ -1,0 +1,142 @@
+// Puts the page together: the view that the address names, the stream that feeds it, and the verdict above all views.
+//
+// A view is `{title, elements, query, show(look), hear(event, data, id)}`. `query` adds to what the stream brings, `show`
+// gets each look at the cluster, and `hear` all other events.
+
+import { clusterView } from "./cluster.js";
+import { follow, logIn, token } from "./connection.js";
+import { clock, counted, h, patch, sentence, sum } from "./dom.js";
+import { groupView } from "./group.js";
+import { forget, remember } from "./history.js";
+import { keysView } from "./keys.js";
+import { topicView } from "./topic.js";
+
+const VIEWS = new Map([["topics", topicView], ["groups", groupView], ["keys", keysView]]);
+/** Records that could not be read for a passing reason are asked for again after so long. */
+const REREAD_MS = 3000;
+
+const [main, verdict, source, user, login, loginNote] = ["main", "#verdict", "#source", "#user", "#login", "#login-note"].map((selector) =>
+  document.querySelector(selector),
+);
+let view, look, hangUp, reread;
+
+function route() {
+  const [, kind = "", name = "", query] = location.hash.match(/^#\/([^/?]*)\/?([^?]*)\??(.*)/) ?? [];
+  const focused = main.contains(document.activeElement) && document.activeElement;
+  const before = view?.title;
+  view = (VIEWS.get(kind) ?? clusterView)(new URLSearchParams(`name=${name}`).get("name"), Object.fromEntries(new URLSearchParams(query)));
+  main.replaceChildren(...view.elements);
+  if (before && before !== view.title) scrollTo(0, 0);
+  if (focused) ((focused.name && main.querySelector(`[name=${focused.name}]`)) || main).focus({ preventScroll: true });
+  for (const [id, isCurrent] of [["to-keys", kind === "keys"], ["to-cluster", kind !== "keys"]]) {
+    document.getElementById(id).ariaCurrent = isCurrent ? "page" : null;
+  }
+  if (look) view.show({ ...look, partitions: [] });
+  connect();
+}
+
+/** A page that nobody sees asks nothing of the cluster. */
+function connect() {
+  hangUp?.();
+  clearTimeout(reread);
+  hangUp = document.hidden ? null : follow(new URLSearchParams(view.query), hear, lose);
+}
+
+function hear(event, data, id) {
+  if (event === "unread" && data.status >= 429 && data.status !== 500) reread = setTimeout(connect, REREAD_MS);
+  if (event !== "cluster") return view.hear?.(event, data, id);
+  if (look?.cluster !== data.cluster || look?.user !== data.user) forget();
+  if (main.hidden) login.hidden = true;
+  look = data;
+  remember(look);
+  main.hidden = false;
+  main.classList.remove("old");
+  patch(source, `cluster ${look.cluster.slice(0, 8)}, as node ${look.node} sees it`);
+  user.hidden = !look.has_rights;
+  user.disabled = !!look.user && !token.get();
+  patch(user, user.disabled ? look.user : look.user ? `Log out ${look.user}` : "Log in");
+  judge();
+  view.show(look);
+}
+
+/** `lines` are `[what is so, what to do]`. */
+function tell(tone, headline, aside, lines = []) {
+  verdict.className = tone;
+  patch(verdict, h("h2", headline), h("span.dim", aside), h("ul", lines.map(([what, advice]) => h("li", h("b", what), h("span.dim", advice)))));
+  document.title = `${tone === "well" ? "" : `! ${headline} · `}${view.title} · Balsa`;
+}
+
+function judge() {
+  const { problems, notes, nodes, topics, is_whole: isWhole } = look;
+  const up = nodes.filter((node) => node.state === "up").length;
+  const unled = sum(topics.map((topic) => topic.leaders.filter((node) => !node).length));
+  // A problem without advice says behind its first colon or semicolon what to do.
+  const halves = ({ text, advice }) => (advice ? [text, advice] : text.match(/^(.*?)[:;] (.*)$/s)?.slice(1) ?? [text, ""]);
+  const lines = problems.map((problem) => halves(problem).map(sentence));
+  const aside = `${up} of ${counted(nodes.length, "node")} up${isWhole ? "" : ". You see only what your rights show"}`;
+  const noted = notes.map((note) => [h("span.dim", "note"), sentence(note)]);
+  if (unled) tell("grave", `${counted(unled, "partition")} can't be written`, aside, [...lines, ...noted]);
+  else if (problems.some((problem) => problem.is_grave)) tell("grave", "Something needs you now", aside, [...lines, ...noted]);
+  else if (problems.length) tell("warn", "The cluster serves, but not all is well", aside, [...lines, ...noted]);
+  else tell("well", isWhole ? "All is well" : "Nothing that you see is wrong", aside, noted);
+}
+
+function lose(error) {
+  if (error.status === 401) return askWho(token.get() || look ? error.message : "");
+  main.classList.add("old");
+  const headline = `${look ? `Node ${look.node}` : "The node"}, which serves this page, ${error.status ? "refuses" : "does not answer"}`;
+  const others = (look?.nodes ?? []).filter((node) => node.id !== look.node);
+  const pageOf = ({ id, address }) => h("a", { href: `${location.protocol}//${address}/${location.hash}` }, `node ${id} at ${address}`);
+  tell("grave", headline, look ? `What you see is from ${clock(look.time_ms)} UTC` : "", [
+    [error.status ? error.message : "it has ended, hangs, or is out of this browser's reach", "This page asks again each second."],
+    ...(others.length ? [["the cluster may well go on without it", ["Look at ", others.map(pageOf)]]] : []),
+  ]);
+}
+
+/** Nothing of the last user's stays on the page. */
+function askWho(why) {
+  token.forget();
+  look = null;
+  for (const element of [main, verdict, source]) element.replaceChildren();
+  main.hidden = user.hidden = true;
+  document.title = "Log in · Balsa";
+  openLogin(why);
+}
+
+function openLogin(why) {
+  loginNote.className = why ? "grave" : "dim";
+  patch(loginNote, why || "This cluster shows each user what its rights allow.");
+  login.hidden = false;
+  login.elements[login.elements.user.value ? "password" : "user"].focus();
+}
+
+login.onsubmit = async (event) => {
+  event.preventDefault();
+  const { user, password } = Object.fromEntries(new FormData(login));
+  login.elements.password.value = "";
+  if (location.protocol !== "https:") return openLogin("Passwords travel within TLS alone: open this page by https.");
+  try {
+    await logIn(user, password);
+    login.hidden = true;
+    route();
+  } catch (error) {
+    openLogin(error.message);
+  }
+};
+
+user.onclick = () => {
+  if (!look.user) return openLogin();
+  token.forget();
+  location.reload();
+};
+
+document.onkeydown = (event) => {
+  const field = main.querySelector("input");
+  if (event.key !== "/" || event.target.matches("input") || !field) return;
+  event.preventDefault();
+  field.focus();
+};
+
+document.onvisibilitychange = connect;
+onhashchange = route;
+route();

@@ -1,0 +1,83 @@
+//! What to do about each problem of a status.
+//!
+//! Problems travel between nodes as sentences, and older programs send theirs too. So each kind is known by a phrase, which
+//! its sentence is made of.
+
+pub(super) const IS_OUT_OF_REACH: &str = " can't be reached from node ";
+pub(super) const IS_FULL: &str = " is full: its reserve is reached";
+pub(super) const NO_CATALOG: &str = "the catalog has no leader";
+pub(super) const HAVE_NO_LEADER: &str = " partitions have no leader";
+pub(super) const ARE_SHORT: &str = " partitions have a replica that is down";
+pub(super) const YET_TO_GET: &str = " yet to get the replicas ";
+pub(super) const WAITS_FOR: &str = " waits for node ";
+pub(super) const NO_MAJORITY: &str = " has no majority without ";
+pub(super) const NOT_FOUNDED: &str = "the cluster is not founded yet";
+pub(super) const NO_ROOM: &str = " and no other node has room ";
+/// Only the node knows it that has the problem.
+pub(super) const HAS_LOST: &str = " has lost ";
+/// Only a leader knows it.
+pub(super) const IS_FED: &str = " is being fed ";
+
+#[derive(Clone, Copy)]
+pub struct Advice {
+    /// Empty where the problem's own sentence says what to do.
+    pub text: &'static str,
+    /// Clients are refused, or records are lost.
+    pub is_grave: bool,
+    /// The problem names no topic, so every user may hear of it.
+    pub is_for_all: bool,
+    /// A status also says it while the first append after a quiet time is on its way. It matters only if a follower lags.
+    pub needs_lag: bool,
+}
+
+const MILD: Advice = Advice { text: "", is_grave: false, is_for_all: false, needs_lag: false };
+const GRAVE: Advice = Advice { is_grave: true, ..MILD };
+
+impl Advice {
+    /// For a problem of a status.
+    #[must_use]
+    pub fn on(problem: &str) -> Advice {
+        KINDS.iter().find(|(phrase, _)| problem.contains(phrase)).map_or(MILD, |(_, advice)| *advice)
+    }
+
+    const fn saying(self, text: &'static str) -> Advice {
+        Advice { text, ..self }
+    }
+
+    const fn for_all(self) -> Advice {
+        Advice { is_for_all: true, ..self }
+    }
+}
+
+/// A loss comes first: it quotes its reason, which may hold any phrase.
+const KINDS: [(&str, Advice); 12] = [
+    (
+        HAS_LOST,
+        GRAVE.saying("No other node can mend them now. Start the nodes that are down; `balsa verify` compares the replicas."),
+    ),
+    (
+        IS_OUT_OF_REACH,
+        MILD.for_all().saying(
+            "Look at its log and start it: it catches up by itself. If its disk is gone, `balsa node replace` gives it up.",
+        ),
+    ),
+    (
+        IS_FULL,
+        GRAVE.for_all().saying("`balsa topic trim` and `balsa topic delete` work on a full disk, and appends go on by themselves."),
+    ),
+    (
+        NO_CATALOG,
+        GRAVE.for_all().saying("Unless it elects one within seconds, start the nodes that are down. Appends and reads don't need it."),
+    ),
+    (
+        HAVE_NO_LEADER,
+        GRAVE.saying("An election takes a second or two. If it lasts, they lack a majority: start the nodes that are down."),
+    ),
+    (ARE_SHORT, MILD.saying("They are one failure closer to standing still. Stop no other node.")),
+    (YET_TO_GET, MILD.saying("The replicas are on their way. Stop no node until this is over.")),
+    (WAITS_FOR, MILD.saying("Start that node, or make room on it.")),
+    (NO_MAJORITY, GRAVE),
+    (NOT_FOUNDED, GRAVE.for_all().saying("Start the other founding nodes.")),
+    (NO_ROOM, MILD.saying("Make room on another node, or add one.")),
+    (IS_FED, Advice { needs_lag: true, ..MILD }.saying("It catches up by itself. Stop no other node until it has.")),
+];

@@ -1,0 +1,80 @@
+//! Where everything lies, as this node knows it and as far as the caller may see it. Nothing here waits or asks another node.
+
+use super::Service;
+use crate::common::access::{Kind, Names, Operation};
+use crate::common::ids::{NodeId, Revision};
+use crate::common::metrics::Metrics;
+use crate::state::catalog::{NodeMark, Topic, TopicKind};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+pub struct TopicPlacement {
+    pub topic: Arc<Topic>,
+    /// By number.
+    pub partitions: Vec<PartitionPlacement>,
+}
+
+pub struct PartitionPlacement {
+    /// `None` also if it can't be reached from here.
+    pub leader: Option<NodeId>,
+    pub replicas: Vec<NodeId>,
+    /// Where its replicas are to lie, while they move.
+    pub moves_to: Option<Vec<NodeId>>,
+}
+
+impl Service {
+    /// The topics that the caller may describe. Whoever may describe the cluster sees all, also Balsa's own.
+    #[must_use]
+    pub fn placement(&self) -> Vec<TopicPlacement> {
+        let (catalog, up, sees_all) = (self.router.catalog(), self.up(), self.may_describe_cluster());
+        let topics =
+            catalog.topics().filter(|topic| sees_all || self.may(Operation::Describe, Kind::Topic, &topic.name));
+        let own = [TopicKind::Consumers, TopicKind::Keys].into_iter().filter_map(|kind| catalog.internal_topic(kind));
+        let placement = |topic: &Arc<Topic>| {
+            let partitions = catalog.partitions_of(topic).map(|partition| PartitionPlacement {
+                leader: self.router.leaders_node(partition.group).filter(|node| up.contains(node)),
+                replicas: partition.members.nodes(),
+                moves_to: partition.plan.wanted.is_some().then(|| partition.nodes()),
+            });
+            TopicPlacement { topic: topic.clone(), partitions: partitions.collect() }
+        };
+        topics.chain(own.filter(|_| sees_all)).map(placement).collect()
+    }
+
+    /// What an operator has said of a node.
+    #[must_use]
+    pub fn mark_of(&self, node: NodeId) -> NodeMark {
+        self.router.catalog().node(node).map(|node| node.mark).unwrap_or_default()
+    }
+
+    /// Changes when a node comes or goes, a leader is elected, or the catalog changes in another way. It is cheap.
+    #[must_use]
+    pub fn placement_version(&self) -> (Revision, BTreeSet<NodeId>) {
+        (self.router.catalog().revision(), self.up())
+    }
+
+    /// Whether the keys have their topic. Whoever asks for a key makes it.
+    #[must_use]
+    pub fn has_keys(&self) -> bool {
+        self.internal_partition(TopicKind::Keys).is_some()
+    }
+
+    /// The prefixes of keys that the caller's rights name for reading.
+    #[must_use]
+    pub fn readable_prefixes(&self) -> BTreeSet<String> {
+        let Some(user) = self.user() else { return BTreeSet::new() };
+        let own = self.router.catalog().access().of_user(&user);
+        let rights = own.rights().filter(|right| right.permission.kind == Kind::Keys && right.allows(Operation::Read));
+        let prefixes = rights.filter_map(|right| match &right.permission.names {
+            Names::Prefix(prefix) if !prefix.is_empty() => String::from_utf8(prefix.to_vec()).ok(),
+            _ => None,
+        });
+        prefixes.collect()
+    }
+
+    /// What this node counts of its work.
+    #[must_use]
+    pub fn metrics(&self) -> &Metrics {
+        &self.metrics
+    }
+}

@@ -1,0 +1,131 @@
+//! What operators look at, gathered from the nodes that know it. gRPC and the page show the same, so it stands here once.
+
+use super::hop::Hop;
+use super::service::consumers::{assigned, check_name, GroupDescription, GroupError, PartitionOffset};
+use super::service::{Service, ServiceError};
+use super::tls;
+use crate::client::ClusterStatus;
+use crate::common::access::Operation;
+use crate::common::metrics::Failure;
+use crate::common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
+use std::sync::{Mutex, PoisonError};
+use tonic::Status;
+
+/// Largest status or group that another node may answer with, in bytes.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+
+/// A status, with all that `balsa status` adds to it.
+pub struct Survey {
+    pub status: ClusterStatus,
+    pub notes: Vec<String>,
+    /// By node.
+    pub tls: Vec<wire::NodeTls>,
+    pub work: Vec<wire::NodeWork>,
+}
+
+/// How the cluster stands. Unless it `waits` for the newest catalog, the answer comes at once also during an election.
+///
+/// # Errors
+/// If the caller may not see that much.
+pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) -> Result<Survey, ServiceError> {
+    let wire::StatusRequest { local_only, nodes_only, with_work } = asked;
+    if !nodes_only {
+        service.permit_cluster(Operation::Describe)?;
+    }
+    let tls = Vec::from_iter((!nodes_only).then(|| service.tls().report(service.node())));
+    let work = if with_work && !nodes_only { vec![work_here(service).await] } else { Vec::new() };
+    let reports = Mutex::new((tls, work));
+    let ask = |hop| status_there(hop, asked, &reports);
+    let mut status = match (local_only, waits) {
+        (true, _) => service.status_here(nodes_only).await,
+        (false, true) => service.status(nodes_only, ask).await,
+        (false, false) => service.status_now(nodes_only, ask).await,
+    };
+    let (mut tls, work) = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
+    tls.sort_by_key(|report| report.node);
+    status.problems.extend(tls::problems(&tls));
+    Ok(Survey { status, notes: [service.notes(), tls::notes(&tls)].concat(), tls, work })
+}
+
+/// What another node sees; `None` if it does not answer. What it says of its TLS and its work is added to `reports`.
+async fn status_there(
+    hop: Hop,
+    asked: wire::StatusRequest,
+    reports: &Mutex<(Vec<wire::NodeTls>, Vec<wire::NodeWork>)>,
+) -> Option<ClusterStatus> {
+    let status = hop
+        .call(wire::StatusRequest { local_only: true, ..asked }, |channel, asked| async move {
+            ClusterClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX).status(asked).await
+        })
+        .await;
+    let mut status = status.ok()?.ok()?.into_inner();
+    // An older program says nothing of TLS, and has none.
+    let without = wire::NodeTls { node: status.answered_by, ..wire::NodeTls::default() };
+    let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
+    reports.0.extend((!asked.nodes_only).then(|| status.tls.pop().unwrap_or(without)));
+    reports.1.append(&mut status.work);
+    Some(status.into())
+}
+
+async fn work_here(service: &Service) -> wire::NodeWork {
+    let (metrics, disk) = (service.metrics(), service.disk_space().await);
+    let failures = Failure::ALL.into_iter().filter(|(failure, _)| *failure != Failure::Refused);
+    wire::NodeWork {
+        node: service.node().0,
+        appended_records: metrics.appends.records.get(),
+        appended_bytes: metrics.appends.bytes.get(),
+        failed_appends: failures.map(|(failure, _)| metrics.appends.failures[failure as usize].get()).sum(),
+        read_records: metrics.reads.records.get(),
+        read_bytes: metrics.reads.bytes.get(),
+        append_durations: metrics.appends.durations.get().1.to_vec(),
+        sync_durations: metrics.journal_syncs.get().1.to_vec(),
+        free_bytes: disk.map(|disk| disk.free_bytes),
+        reserve_bytes: disk.map(|disk| disk.reserve_bytes),
+    }
+}
+
+/// A consumer group as its coordinator has it; `None` if there is none of that name.
+///
+/// # Errors
+/// If the caller may not describe it, or nobody coordinates.
+pub async fn consumer_group(
+    service: &Service,
+    name: String,
+    is_passed_on: bool,
+) -> Result<Option<wire::ConsumerGroup>, Status> {
+    check_name(&name).map_err(refused)?;
+    if let Some(hop) = if is_passed_on { None } else { service.coordinator_elsewhere().await? } {
+        let call = |channel, asked| async move {
+            ConsumersClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX).describe_group(asked).await
+        };
+        return Ok(hop.for_read().call(wire::DescribeGroupRequest { name }, call).await??.into_inner().group);
+    }
+    let Some(group) = service.consumer_group(&name).await.map_err(refused)? else { return Ok(None) };
+    Ok(Some(group_to_wire(group, service.committed_offsets(&name).await.map_err(refused)?)))
+}
+
+pub fn refused(error: GroupError) -> Status {
+    ServiceError::from(error).into()
+}
+
+pub fn group_to_wire(group: GroupDescription, positions: Vec<PartitionOffset>) -> wire::ConsumerGroup {
+    let members = group.generation.members.iter().map(|member| wire::GroupMember {
+        id: member.id.to_string(),
+        client: member.client.to_string(),
+        host: member.host.to_string(),
+        partitions: assigned(&member.assignment)
+            .into_iter()
+            .map(|(topic, partition)| wire::GroupPosition { topic, partition, offset: 0 })
+            .collect(),
+    });
+    let position = |one: PartitionOffset| {
+        let (topic, partition, offset) = (one.topic, one.partition, one.offset?.0);
+        Some(wire::GroupPosition { topic, partition, offset })
+    };
+    wire::ConsumerGroup {
+        name: group.name.to_string(),
+        state: group.state.to_owned(),
+        members: members.collect(),
+        positions: positions.into_iter().filter_map(position).collect(),
+    }
+}
