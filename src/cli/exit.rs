@@ -102,7 +102,16 @@ impl Failure {
 
     /// The same failure, with where it happened before the message, and what to do behind it.
     pub(super) fn context(self, before: &str, advice: &str) -> Failure {
-        Failure { code: self.code, message: format!("{before}: {}", self.message) }.advised(advice)
+        self.about(before).advised(advice)
+    }
+
+    /// Says first what it is about.
+    pub(super) fn about(self, what: &str) -> Failure {
+        Failure { code: self.code, message: format!("{what}: {}", self.message) }
+    }
+
+    pub(super) fn is_corruption(&self) -> bool {
+        self.code == CORRUPTION
     }
 
     /// The same failure, with what to do on a line of its own.

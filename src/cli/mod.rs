@@ -5,11 +5,13 @@
 
 mod access;
 mod append;
+mod backup;
 mod bench;
 mod certificate;
 mod child;
 mod completions;
 mod consumers;
+mod copying;
 mod credentials;
 mod defaults;
 mod exit;
@@ -21,6 +23,7 @@ mod leaders;
 mod local;
 mod lock;
 mod moves;
+mod new_cluster;
 mod newest;
 mod node;
 mod output;
@@ -28,6 +31,8 @@ mod partition;
 mod place;
 mod progress;
 mod read;
+mod recover;
+mod restore;
 mod servers;
 mod signals;
 mod start;
@@ -99,6 +104,9 @@ enum CliCommand {
     Elect(lock::ElectArgs),
     Leaders(leaders::LeadersArgs),
     Verify(verify::VerifyArgs),
+    Backup(backup::BackupArgs),
+    Restore(restore::RestoreArgs),
+    Recover(recover::RecoverArgs),
     Inspect(inspect::InspectArgs),
     Bench(bench::BenchArgs),
     Certificate(certificate::CertificateArgs),
@@ -207,6 +215,9 @@ async fn run(cli: Cli) -> Result<(), Failure> {
         CliCommand::Elect(args) => lock::elect(&common, args).await,
         CliCommand::Leaders(args) => leaders::run(&common, args).await,
         CliCommand::Verify(args) => verify::run(&common, args).await,
+        CliCommand::Backup(args) => backup::run(&common, args).await,
+        CliCommand::Restore(args) => restore::run(&common, args).await,
+        CliCommand::Recover(args) => recover::run(&common, args).await,
         CliCommand::Inspect(args) => inspect::run(&common, args).await,
         CliCommand::Bench(args) => bench::run(&common, args).await,
         CliCommand::Certificate(args) => certificate::run(&common, args).await,

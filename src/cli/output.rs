@@ -4,6 +4,7 @@ use rustix::event::{poll, PollFd, PollFlags};
 use rustix::io::Errno;
 use serde::Serialize;
 use std::io::{self, BufWriter, IsTerminal, Write};
+use std::time::{Duration, Instant};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum Format {
@@ -72,6 +73,23 @@ pub(super) fn stdout_is_terminal() -> bool {
 /// Whether people watch standard error, so that progress makes sense.
 pub(super) fn stderr_is_terminal() -> bool {
     io::stderr().is_terminal()
+}
+
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+
+/// Tells people how far it is, now and then.
+pub(super) fn show(shown: &mut Option<Instant>, text: impl FnOnce() -> String) {
+    if stderr_is_terminal() && shown.is_none_or(|at| at.elapsed() >= PROGRESS_EVERY) {
+        *shown = Some(Instant::now());
+        eprint!("\r\x1b[K{}", text());
+        let _ = std::io::stderr().flush();
+    }
+}
+
+pub(super) fn clear(shown: &mut Option<Instant>) {
+    if shown.take().is_some() {
+        eprint!("\r\x1b[K");
+    }
 }
 
 /// A table with aligned columns. Numbers go to the right.

@@ -1,13 +1,13 @@
-//! `balsa partition`: puts one partition on other nodes, or has another of its nodes lead.
+//! `balsa partition`: puts one partition on other nodes, has another of its nodes lead, or recovers it.
 
 use super::exit::Failure;
 use super::output::Out;
-use super::{moves, Common};
+use super::{moves, recover, Common};
 use crate::client::Partition;
 use crate::common::ids::NodeId;
 use clap::{Args, Subcommand};
 
-/// Move a partition, or hand over its leadership
+/// Move a partition, hand over its leadership, or recover it
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Example:\n  balsa partition move access --partition 2 --to 1,3,4")]
@@ -49,6 +49,22 @@ Example:
         #[arg(long, value_name = "NODE")]
         to: u32,
     },
+    /// Go on with what is left of partitions whose majority is gone for good; acknowledged records may be lost
+    #[command(after_help = "\
+First give the missing nodes up: balsa node replace N --force. Without --force this only says what may be lost.
+The directories of those nodes never take part again.
+
+Examples:
+  balsa partition recover orders/3
+  balsa partition recover --force")]
+    Recover {
+        /// The partitions; :keys and :consumers are one each [default: all that are lost]
+        #[arg(value_name = "TOPIC/N", value_parser = recover::partition_named)]
+        partitions: Vec<(String, u32)>,
+        /// Carry it out
+        #[arg(long)]
+        force: bool,
+    },
 }
 
 pub(super) async fn run(common: &Common, args: PartitionArgs) -> Result<(), Failure> {
@@ -70,6 +86,7 @@ pub(super) async fn run(common: &Common, args: PartitionArgs) -> Result<(), Fail
                 eprintln!("{topic}/{partition} lies on nodes {}", moves::nodes_text(&to));
             }
         }
+        Verb::Recover { partitions, force } => recover::partitions(common, partitions, force).await?,
         Verb::TransferLeader { topic, partition, to } => {
             client.transfer_leader(&topic, partition, to).await?;
             eprintln!("{topic}/{partition}: its leader was asked to hand over to node {to}");

@@ -226,12 +226,12 @@ fn alone(dir: &Path) -> Result<PathBuf, Failure> {
             "{} holds a cluster of {} nodes: `balsa up` starts them all, `balsa start --config {}` the first",
             dir.display(),
             cluster.nodes(),
-            cluster.config_file(1).display()
+            cluster.config_file(cluster.ids().start).display()
         )));
     }
     cluster.check_ports(way_out)?;
     eprintln!("a cluster of one: listens on {}, data in {}", cluster.client_address(1), dir.display());
-    Ok(cluster.config_file(1))
+    Ok(cluster.config_file(cluster.ids().start))
 }
 
 /// A node that joins gets a folder of its own.

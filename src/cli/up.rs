@@ -82,7 +82,7 @@ fn tell(nodes: &Nodes<'_>, common: &Common, took: Duration) -> Result<(), Failur
     let cluster = nodes.cluster();
     // Nodes that somebody else started have no process id here.
     let started: BTreeMap<u32, u32> = nodes.pids().collect();
-    let ids = (1..=cluster.nodes()).map(|id| (id, started.get(&id)));
+    let ids = cluster.ids().map(|id| (id, started.get(&id)));
     if common.output == Format::Json {
         let nodes: Vec<_> =
             ids.map(|(id, pid)| json!({"id": id, "address": cluster.client_address(id), "pid": pid})).collect();
@@ -128,7 +128,7 @@ fn tell(nodes: &Nodes<'_>, common: &Common, took: Duration) -> Result<(), Failur
 }
 
 fn tell_of_users(out: &mut Out, cluster: &ClusterDir, credentials: &Path) -> Result<(), Failure> {
-    let (server, ca) = (cluster.client_address(1), quoted(&credentials.with_file_name("ca.pem")));
+    let (server, ca) = (cluster.client_address(cluster.ids().start), quoted(&credentials.with_file_name("ca.pem")));
     let lines = [
         format!("They come by TLS, as users. That file has the password of {ADMINISTRATOR}, who may do everything:"),
         "  balsa user add billing --password-file -".to_owned(),

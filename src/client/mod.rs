@@ -24,6 +24,7 @@ mod keys;
 mod nodes;
 mod partitioner;
 mod producer;
+mod recovery;
 mod retry;
 mod silence;
 mod subscription;
@@ -51,6 +52,7 @@ pub(crate) use nodes::{JoinAnswer, JoinRequest};
 pub use nodes::{Layout, NodeEntry, NodeMark, PlannedMove, PlannedMoves};
 pub use partitioner::partition_of_key;
 pub use producer::{Deliveries, Delivery, Outgoing, Producer, ProducerOptions, SessionChoice};
+pub(crate) use recovery::LogPiece;
 pub use subscription::{Chunk, ReadFrom, Subscription, SubscriptionOptions};
 #[cfg(not(madsim))]
 pub use tls::{Tls, TlsError};

@@ -61,3 +61,25 @@ fn up() -> Duration {
 fn up() -> Duration {
     Duration::from_millis(Clock::default().now().0)
 }
+
+/// Year, month and day in UTC.
+#[must_use]
+pub fn utc_date(time: TimestampMs) -> (u64, u64, u64) {
+    // Years begin in March here, so that the leap day is a year's last.
+    const DAYS_TO_MARCH_OF_YEAR_0: u64 = 719_468;
+    const DAYS_IN_400_YEARS: u64 = 146_097;
+    let days = time.0 / 86_400_000 + DAYS_TO_MARCH_OF_YEAR_0;
+    let day = days % DAYS_IN_400_YEARS;
+    let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
+    let day = day - (365 * year + year / 4 - year / 100);
+    let month = (5 * day + 2) / 153;
+    let year = days / DAYS_IN_400_YEARS * 400 + year + u64::from(month >= 10);
+    (year, (month + 2) % 12 + 1, day - (153 * month + 2) / 5 + 1)
+}
+
+/// As `2026-12-21 14:02:17 UTC`.
+#[must_use]
+pub fn utc_text(time: TimestampMs) -> String {
+    let ((year, month, day), seconds) = (utc_date(time), time.0 % 86_400_000 / 1_000);
+    format!("{year}-{month:02}-{day:02} {:02}:{:02}:{:02} UTC", seconds / 3_600, seconds / 60 % 60, seconds % 60)
+}

@@ -145,6 +145,15 @@ pub const METRICS_NAMED_MAX: usize = 200;
 /// Bytes of all settings of topics together that are kept and change nothing.
 pub const KEPT_SETTINGS_BYTES_MAX: usize = 512 << 10;
 
+/// The account of one restore or recovery, in bytes.
+pub const ACCOUNT_BYTES_MAX: usize = 60 << 10;
+/// All of them together; the oldest give way.
+pub const ACCOUNTS_BYTES_MAX: usize = 256 << 10;
+/// Clusters and nodes of which the catalog remembers that they were given up; the oldest give way.
+pub const GIVEN_UP_MAX: usize = 256;
+/// Partitions that wait for a new group in the place of a lost one, at a time.
+pub const SUCCESSIONS_MAX: usize = 4_096;
+
 /// All users, roles and rights, as they lie in the catalog's snapshot.
 pub const ACCESS_BYTES_MAX: usize = 1 << 20;
 /// The name of a user or a role.

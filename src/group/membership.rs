@@ -7,7 +7,7 @@
 //! removed replica stays and votes until the change is settled, see
 //! [`ReplicaStatus::settled`](super::status::ReplicaStatus::settled).
 
-use crate::common::ids::ReplicaId;
+use crate::common::ids::{ReplicaId, TimestampMs};
 use crate::common::limits::REPLICAS_MAX;
 use crate::{planted, reached};
 use bytes::Bytes;
@@ -269,6 +269,11 @@ pub(super) fn behind_change(conf: &ConfState, change: &Bytes) -> ConfState {
     let nobody = raft::Config { id: u64::MAX, ..raft::Config::default() };
     let node = RawNode::new(&nobody, storage, &Logger::root(Discard, o!()));
     node.ok().and_then(|mut node| node.apply_conf_change(&change).ok()).map_or_else(|| conf.clone(), sorted)
+}
+
+/// The log's time that the leader gave a change.
+pub(super) fn stamp_of(change: &ConfChangeV2) -> Option<TimestampMs> {
+    Some(TimestampMs(u64::from_le_bytes(change.context[..].try_into().ok()?)))
 }
 
 /// Raft gives its sets in the order of hash maps; equal configurations should be equal bytes.

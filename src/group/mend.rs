@@ -3,6 +3,7 @@
 
 use super::jobs::{Job, JobDone, Owner};
 use super::machine::StateMachine;
+use super::rebuild::{LogEnd, Remains};
 use super::replay::Replay;
 use crate::common::ids::{GroupId, LogIndex, NodeId};
 use crate::peers::{Asked, Piece};
@@ -79,6 +80,17 @@ pub(super) fn answer_base<S: StateMachine>(asked: Asked, history: HistoryTo) -> 
             asked.answer(encoded.freeze());
         }
         JobDone::Answered { group, unreadable }
+    })
+}
+
+/// Answers a node that looks for the best replica of a lost group.
+pub(super) fn answer_end<S: StateMachine>(asked: Asked, remains: Remains<S>) -> Job {
+    Box::pin(async move {
+        let group = asked.group;
+        if let Ok(end) = remains.end() {
+            asked.answer(LogEnd::encode(Some(&end)));
+        }
+        JobDone::Answered { group, unreadable: None }
     })
 }
 

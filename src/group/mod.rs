@@ -20,6 +20,7 @@
 //! | [`cap`] | what goes into a journal that holds more than it should |
 //! | [`entry`] | the bytes of an entry |
 //! | [`replay`] | an earlier state, made again |
+//! | [`rebuild`] | a log that goes on without a replica |
 //! | [`mend`] | a damaged segment, made again |
 //! | [`machine`] | what a state machine owes the group |
 //! | [`observe`] | what an onlooker sees of all this |
@@ -48,6 +49,7 @@ pub mod order;
 mod proposals;
 pub mod quiescence;
 mod reads;
+pub mod rebuild;
 pub mod replay;
 pub mod replica;
 pub mod status;

@@ -12,8 +12,8 @@ use raft::eraftpb::ConfState;
 
 /// A state on its way.
 pub struct Replay<S> {
-    machine: S,
-    conf_state: ConfState,
+    pub(super) machine: S,
+    pub(super) conf_state: ConfState,
 }
 
 impl<S: StateMachine> Replay<S> {

@@ -444,10 +444,7 @@ impl<S: StateMachine> Replica<S> {
     fn apply_change(&mut self, index: LogIndex, data: &Bytes) -> CommandResult {
         let refused = CommandResult::Rejected(Rejection::Conflict { wanted: index.0, actual: 0 });
         let Ok(change) = ConfChangeV2::decode(data.clone()) else { return refused };
-        if let Ok(stamp) = <[u8; 8]>::try_from(&change.context[..]) {
-            let stamp = TimestampMs(u64::from_le_bytes(stamp));
-            self.applied.timestamp = self.applied.timestamp.max(stamp);
-        }
+        self.applied.timestamp = self.applied.timestamp.max(membership::stamp_of(&change).unwrap_or_default());
         let me = self.options.id;
         let was_member = membership::is_member(&self.applied.conf_state, me);
         let removes = change.changes.iter().any(|step| step.change_type() == ConfChangeType::RemoveNode);

@@ -224,21 +224,7 @@ impl DataDir {
             }
             None => {
                 refuse_strangers(path, &names)?;
-                let level = Level::FIRST; // until the whole cluster is further
-                let (former, next, joined, others, genesis) = Default::default();
-                let fresh = NodeIdentity {
-                    level,
-                    node,
-                    incarnation: fresh,
-                    life: 1,
-                    former,
-                    next,
-                    joined,
-                    others,
-                    is_tls_only: false,
-                    genesis,
-                    journal_created: false,
-                };
+                let fresh = NodeIdentity::fresh(node, fresh);
                 write(&*disk, path, &fresh).await?;
                 fresh
             }
@@ -503,6 +489,27 @@ pub async fn owner_of(disk: &dyn Disk, dir: &Path, known: Level) -> Result<NodeI
     }
 }
 
+/// The node and the cluster of a directory. Changes nothing.
+///
+/// # Errors
+/// [`IdentityError`].
+pub async fn place_of(disk: &dyn Disk, dir: &Path, known: Level) -> Result<(NodeId, Option<ClusterId>), IdentityError> {
+    let identity = read(disk, dir, known).await?;
+    Ok((identity.node, identity.genesis.map(|genesis| genesis.cluster_id)))
+}
+
+/// Gives a founder's identity to a directory whose journal and segments were written by a restore or a recovery.
+pub(super) async fn write_founder(
+    disk: &dyn Disk,
+    dir: &Path,
+    (node, genesis): (NodeId, Genesis),
+    is_tls_only: bool,
+) -> Result<(), IdentityError> {
+    let fresh = NodeIdentity::fresh(node, genesis.founders[&node].incarnation);
+    let (level, genesis) = (Level::NEWEST, Some(genesis));
+    write(disk, dir, &NodeIdentity { level, is_tls_only, genesis, journal_created: true, ..fresh }).await
+}
+
 async fn read(disk: &dyn Disk, dir: &Path, known: Level) -> Result<NodeIdentity, IdentityError> {
     let path = dir.join(IDENTITY);
     let content = disk::read_file(disk, &path, IDENTITY_BYTES_MAX).await.map_err(|source| match source.kind() {
@@ -553,6 +560,24 @@ enum DecodeError {
 }
 
 impl NodeIdentity {
+    fn fresh(node: NodeId, incarnation: Incarnation) -> NodeIdentity {
+        let level = Level::FIRST; // until the whole cluster is further
+        let (former, next, joined, others, is_tls_only, genesis, journal_created) = Default::default();
+        NodeIdentity {
+            level,
+            node,
+            incarnation,
+            life: 1,
+            former,
+            next,
+            joined,
+            others,
+            is_tls_only,
+            genesis,
+            journal_created,
+        }
+    }
+
     fn can_begin_anew(&self) -> bool {
         self.level >= LEVEL_OF_LIVES && !self.others.is_empty()
     }

@@ -6,11 +6,13 @@
 //! say.
 
 mod anew;
+pub mod backup;
 pub mod config;
 mod duties;
 pub mod founding;
 pub mod identity;
 pub mod joining;
+pub mod recovery;
 mod tombstones;
 #[cfg(not(madsim))]
 pub mod verify;
@@ -42,12 +44,13 @@ use crate::storage::disk::Disk;
 use crate::storage::journal::{self, Journal, JournalError, JournalHandle, JournalIdentity, JournalOptions, Recovered};
 use crate::storage::segments::{Segments, SegmentsOptions};
 use config::NodeConfig;
-use duties::{enforce_from_start, first_base, Duties, Leftovers, Reconciler};
+use duties::{enforce_from_start, first_base, Duties, Founder, Leftovers, Reconciler, Successions};
 use founding::{found, introduction, FoundingError, FoundingOptions};
 use identity::{DataDir, Genesis, IdentityError};
 use joining::{join, JoinError, JoinOptions};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
+use recovery::{given_up, Copier, CopySizes};
 use slog::{info, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -134,6 +137,12 @@ pub enum NodeError {
          `balsa rights off`, then tls_nodes = \"also\" on all nodes, then \"off\""
     )]
     TlsGivenUp,
+    /// A recovery went on without this directory.
+    #[error(
+        "this directory was given up: {0}. What it holds must never be served again; start the node with an empty one, to \
+         join that cluster"
+    )]
+    GivenUp(String),
     /// The clients' address can't be had, or its server failed.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -161,6 +170,7 @@ impl NodeError {
             NodeError::Driver(error) => error.is_corruption(),
             NodeError::Tls(_)
             | NodeError::TlsGivenUp
+            | NodeError::GivenUp(_)
             | NodeError::Bind(_)
             | NodeError::Listen(_)
             | NodeError::Founding(_)
@@ -180,10 +190,18 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
     tokio::pin!(shutdown);
+    let (disk, dir) = (world.disk.clone(), config.data_dir.clone());
+    if let Some(reason) = given_up::reason(&*disk, &dir).await {
+        return Err(NodeError::GivenUp(reason));
+    }
     let Some(mut node) = start(config, world, log, shutdown.as_mut()).await? else { return Ok(()) };
     // The server at the nodes' port holds the service, which holds the links: they would outlive a node that failed.
     let _links = node.peers.cut_on_drop();
-    node.serve(shutdown).await?;
+    let served = node.serve(shutdown).await;
+    if let Err(NodeError::GivenUp(reason)) = &served {
+        let _ = given_up::write(&*disk, &dir, reason).await; // if not, it is told again at its next start
+    }
+    served?;
     node.stop().await
 }
 
@@ -218,6 +236,7 @@ impl Node {
     async fn serve(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
         let serving = async {
             let Opening { service, kafka, joined, needs_rights } = &self.opening;
+            self.peers.first_word().await;
             service.recall_access(*joined).await;
             if *needs_rights && !service.rights_are_on(Kind::Cluster) {
                 warn!(self.log, "rights are off: whoever reaches this node by TLS may do everything";
@@ -230,10 +249,13 @@ impl Node {
             biased;
             failure = &mut self.failed => Err(failure.into()),
             failure = serving => Err(failure.into()),
-            () = self.peers.left() => {
+            () = self.peers.left() => match self.peers.given_up() {
+                Some(reason) => Err(NodeError::GivenUp(reason.to_owned())),
+                None => {
                 info!(self.log, "the cluster has removed this node: it ends, and its directory can go");
-                Ok(())
-            }
+                    Ok(())
+                }
+            },
             () = shutdown => Ok(()),
         };
         self.duties.end();
@@ -286,6 +308,7 @@ async fn start(
     let Some((genesis, stored)) = recovering.await? else { return Ok(None) };
     let (node, joined, incarnation) = (dir.node(), dir.joined(), dir.incarnation());
 
+    let (groups_dir, segments) = (stored.options.groups_dir.clone(), stored.options.segments);
     let hosts_catalog = stored.recovered.groups.contains_key(&GroupId::CATALOG);
     let Groups { driver, mut failed, peers, journal, elected, left } =
         starting.start_groups(peer_server, &dir, &genesis, stored, &metrics).await?;
@@ -300,8 +323,14 @@ async fn start(
     let timeout = Duration::from_millis(2 * config.election_timeout_ms());
     let router = Router::new(node, driver.clone(), peers.clone(), tls, catalog_view, timeout);
     let dir = Arc::new(Mutex::new(dir));
+    let (segment_bytes, index_stride_bytes) = (segments.segment_bytes, segments.index_stride_bytes);
+    let copier =
+        Copier::new(world.disk.clone(), CopySizes { segment_bytes, index_stride_bytes, ..CopySizes::default() });
+    let (clock, turns) = (world.clock.clone(), Founder::turns());
+    let founder = Founder { router: router.clone(), copier, groups_dir, segments, clock, log: log.clone(), turns };
     let reconciler = Reconciler {
         router: router.clone(),
+        successions: Successions::new(founder),
         left,
         leaving: BTreeMap::new(),
         me: registration(&config, node, incarnation),

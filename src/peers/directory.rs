@@ -34,6 +34,8 @@ pub(super) struct Peer {
     pub known: watch::Sender<Whereabouts>,
     /// Where its link stands, if it does; the lane of forwarded commands goes there, too, and breaks with it.
     pub up: watch::Sender<Option<Arc<str>>>,
+    /// The first attempt to reach it has ended.
+    pub tried: watch::Sender<bool>,
     /// The level that its program said it knows when the link came up.
     pub level: AtomicU32,
     /// It was just heard of: a link that waits before its next attempt tries at once.
@@ -160,6 +162,7 @@ impl Peer {
             node,
             known: watch::Sender::new(Whereabouts { configured, ..Whereabouts::default() }),
             up: watch::Sender::new(None),
+            tried: watch::Sender::new(false),
             level: AtomicU32::new(0),
             dial_now: Notify::new(),
             delivery: Arc::default(),

@@ -29,10 +29,13 @@ pub enum Piece {
     Base { index: LogIndex },
     /// How many bytes the log takes there, as eight bytes, the lowest first.
     Size,
+    /// What all entries amount to there, committed or not: a `LogEnd`.
+    End,
 }
 
 /// Where no log comes to: whoever does not know this question has nothing there.
 const PAST_ALL: LogIndex = LogIndex(u64::MAX);
+const PAST_ALL_BUT_ONE: LogIndex = LogIndex(u64::MAX - 1);
 
 /// Another node asks for a piece of a group's log.
 #[derive(Debug)]
@@ -82,6 +85,7 @@ async fn ask(shared: &Shared, node: NodeId, group: GroupId, piece: Piece) -> Res
         Piece::Frames { from, end } => (from, end),
         Piece::Base { index } => (index.next(), index.next()),
         Piece::Size => (PAST_ALL, PAST_ALL),
+        Piece::End => (PAST_ALL_BUT_ONE, PAST_ALL_BUT_ONE),
     };
     let hello = Some(shared.hello(node));
     let answer = client.fetch(wire::FetchRequest { hello, group: group.0, from: from.0, end: end.0 }).await;
@@ -101,6 +105,7 @@ pub(super) async fn answer(
     let (from, end) = (LogIndex(request.from), LogIndex(request.end));
     let piece = match from == end {
         true if end == PAST_ALL => Piece::Size,
+        true if end == PAST_ALL_BUT_ONE => Piece::End,
         true => Piece::Base { index: LogIndex(from.0.saturating_sub(1)) },
         false => Piece::Frames { from, end },
     };

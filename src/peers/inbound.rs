@@ -61,6 +61,10 @@ pub(super) async fn first<T: Send + 'static>(frames: &mut Streaming<T>) -> Resul
 
 /// Who calls, if it may.
 pub(super) fn caller(shared: &Arc<Shared>, hello: Option<wire::Hello>) -> Result<(Arc<Peer>, wire::Hello), Status> {
+    if let Some(reason) = hello.as_ref().and_then(|hello| shared.given_up.refusal(hello, &shared.me)) {
+        shared.log_rejection(&reason);
+        return Err(Status::not_found(reason)); // programs of all versions end on that
+    }
     let address = hello.as_ref().map(|hello| hello.address.clone()).filter(|address| is_address(address));
     let checked = check_caller(&shared.me, hello, |node| shared.directory.known(node));
     let speaker = checked.map_err(|error| rejection(shared, &error))?;

@@ -155,7 +155,9 @@ enum End {
 impl Link {
     async fn run(mut self) {
         while let Some(target) = self.target().await {
-            match self.attempt(&target).await {
+            let attempted = self.attempt(&target).await;
+            self.peer.tried.send_replace(true);
+            match attempted {
                 Ok(connection) => match self.carry(connection).await {
                     End::Stopping => return,
                     End::Changed => debug!(self.shared.log, "the catalog moved the peer"; "peer" => %self.peer.node),
@@ -246,6 +248,7 @@ impl Link {
                 // Numbers are never given again: whom one node does not know any more, nobody will.
                 tonic::Code::NotFound => {
                     reached!("removed node told so");
+                    self.shared.given_up.hear(&reason);
                     self.shared.left.send_replace(true);
                     ConnectError::Refused { address, reason }
                 }

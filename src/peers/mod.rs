@@ -28,6 +28,7 @@ use crate::common::tls::Connector;
 use crate::common::watch;
 use bytes::Bytes;
 use directory::{Directory, Peer};
+use given_up::GivenUp;
 use slog::{debug, warn, Logger};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -41,6 +42,7 @@ mod events;
 mod fetch;
 mod forward;
 mod forwarded;
+mod given_up;
 pub mod handshake;
 mod inbound;
 mod introduce;
@@ -150,6 +152,7 @@ struct Shared {
     links: Mutex<Vec<JoinHandle<()>>>,
     /// Another node said that the cluster does not know this one any more.
     left: watch::Sender<bool>,
+    given_up: GivenUp,
 }
 
 /// Ends everything when the last handle goes.
@@ -191,6 +194,7 @@ impl Peers {
             rejections,
             links,
             left,
+            given_up: GivenUp::default(),
         };
         let shared = Arc::new(shared);
         let started = Peers { shared: shared.clone(), life: Arc::new(Life { stage: stage_sender, peer_server }) };

@@ -10,6 +10,7 @@ pub mod consumers;
 #[cfg(test)]
 mod histories;
 pub mod keys;
+pub mod loss;
 mod machine;
 pub mod partition;
 pub mod proposal;

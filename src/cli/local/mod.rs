@@ -8,7 +8,7 @@ mod nodes;
 mod secure;
 
 pub(super) use nodes::Nodes;
-pub(super) use secure::ADMINISTRATOR;
+pub(super) use secure::{make_certificates, ADMINISTRATOR};
 
 use super::exit::Failure;
 use super::start::read_config;
@@ -17,10 +17,12 @@ use crate::node::config::shell_path_advice;
 use crate::node::config::{ConfigFile, NodeConfig};
 use crate::node::identity::LOCK;
 use crate::server::tls::TlsOptions;
+use crate::state::catalog::SMALL_LEAP;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// The first node's port for clients, unless somebody says otherwise.
@@ -60,10 +62,10 @@ impl ClusterDir {
         nodes_default: u32,
         secure: bool,
     ) -> Result<ClusterDir, Failure> {
-        let there = (1..=NODES_MAX as u32).take_while(|id| config_file(dir, *id).exists()).count() as u32;
+        let there = (first_node(dir)..).take(NODES_MAX).take_while(|id| config_file(dir, *id).exists()).count() as u32;
         if there > 0 {
             let cluster = ClusterDir::reopen(dir, there, nodes, port)?;
-            if secure && !cluster.tls(1).is_some_and(TlsOptions::is_all_only) {
+            if secure && !cluster.tls(cluster.ids().start).is_some_and(TlsOptions::is_all_only) {
                 return Err(Failure::usage(format!(
                     "{} holds a cluster that was made without --secure: choose another --dir, or secure it as docs/tls.md says",
                     dir.display()
@@ -116,17 +118,18 @@ impl ClusterDir {
     }
 
     fn read(dir: &Path, nodes: u32) -> Result<ClusterDir, Failure> {
+        let ids = first_node(dir)..first_node(dir) + nodes;
         let configs: Result<Vec<NodeConfig>, Failure> =
-            (1..=nodes).map(|id| read_config(&config_file(dir, id), None)).collect();
+            ids.clone().map(|id| read_config(&config_file(dir, id), None)).collect();
         let configs = configs?;
-        for (at, config) in configs.iter().enumerate() {
-            let file = config_file(dir, at as u32 + 1);
-            if config.node_id.0 as usize != at + 1 {
-                let (id, folder) = (config.node_id, at + 1);
+        for (folder, config) in ids.clone().zip(&configs) {
+            let file = config_file(dir, folder);
+            if config.node_id.0 != folder {
+                let id = config.node_id;
                 return Err(Failure::usage(format!("{} is of node {id}; node{folder} belongs there", file.display())));
             }
             if config.nodes != configs[0].nodes {
-                let first = config_file(dir, 1);
+                let first = config_file(dir, ids.start);
                 return Err(Failure::usage(format!(
                     "{} and {} name different [[nodes]]: make them the same",
                     first.display(),
@@ -139,6 +142,15 @@ impl ClusterDir {
 
     pub(in crate::cli) fn nodes(&self) -> u32 {
         self.configs.len() as u32
+    }
+
+    /// The nodes' numbers.
+    pub(in crate::cli) fn ids(&self) -> Range<u32> {
+        self.configs[0].node_id.0..self.configs[0].node_id.0 + self.nodes()
+    }
+
+    fn config(&self, id: u32) -> &NodeConfig {
+        &self.configs[(id - self.ids().start) as usize]
     }
 
     pub(in crate::cli) fn config_file(&self, id: u32) -> PathBuf {
@@ -166,16 +178,16 @@ impl ClusterDir {
 
     /// All nodes' addresses for clients.
     pub(in crate::cli) fn servers(&self) -> Vec<String> {
-        (1..=self.nodes()).map(|id| self.client_address(id)).collect()
+        self.ids().map(|id| self.client_address(id)).collect()
     }
 
     pub(in crate::cli) fn client_address(&self, id: u32) -> String {
-        self.configs[id as usize - 1].listen.client.to_string()
+        self.config(id).listen.client.to_string()
     }
 
     /// How a node speaks TLS.
     pub(in crate::cli) fn tls(&self, id: u32) -> Option<&TlsOptions> {
-        self.configs[id as usize - 1].tls.as_ref()
+        self.config(id).tls.as_ref()
     }
 
     /// The nodes that run, whoever started them: each holds the lock of its data directory.
@@ -219,7 +231,7 @@ pub(in crate::cli) fn check_ports_of_new(
     port: Option<u16>,
     way_out: &str,
 ) -> Result<(), Failure> {
-    if config_file(dir, 1).exists() {
+    if config_file(dir, first_node(dir)).exists() {
         return Ok(());
     }
     for id in 1..=nodes {
@@ -242,7 +254,14 @@ fn check_port(address: SocketAddr, node: u32, way_out: &str) -> Result<(), Failu
     Err(Failure::failed(format!("{address}, wanted by node {node}, {why}\n  nothing was started; {way_out}")))
 }
 
-fn node_dir(dir: &Path, id: u32) -> PathBuf {
+/// The number of the first node in a folder: 1, unless a restore or a recovery made the folder.
+fn first_node(dir: &Path) -> u32 {
+    let names = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
+    let ids = names.filter_map(|name| name.to_str()?.strip_prefix("node")?.parse::<u32>().ok());
+    ids.filter(|id| u64::from(*id) % SMALL_LEAP == 1 && config_file(dir, *id).exists()).min().unwrap_or(1)
+}
+
+pub(in crate::cli) fn node_dir(dir: &Path, id: u32) -> PathBuf {
     dir.join(format!("node{id}"))
 }
 

@@ -50,7 +50,7 @@ impl<'a> Nodes<'a> {
 
     /// Starts each one but these, which run already.
     pub(in crate::cli) fn start_all_but(&mut self, running: &[u32]) -> Result<(), Failure> {
-        (1..=self.cluster.nodes()).filter(|id| !running.contains(id)).try_for_each(|id| self.start(id))
+        self.cluster.ids().filter(|id| !running.contains(id)).try_for_each(|id| self.start(id))
     }
 
     /// Starts one, which must not run.
@@ -108,13 +108,13 @@ impl<'a> Nodes<'a> {
     /// Waits until each node serves and sees all others.
     pub(in crate::cli) async fn wait_until_ready(&mut self) -> Result<(), Failure> {
         let began = Instant::now();
-        let mut waiting: Vec<u32> = (1..=self.cluster.nodes()).collect();
-        let clients: Result<Vec<Client>, _> = (1..=self.cluster.nodes()).map(|id| self.client_of(id)).collect();
+        let mut waiting: Vec<u32> = self.cluster.ids().collect();
+        let clients: Result<Vec<Client>, _> = self.cluster.ids().map(|id| self.client_of(id)).collect();
         let clients = clients?;
         loop {
             let mut left = Vec::new();
             for id in waiting {
-                let answer = clients[id as usize - 1].nodes().await;
+                let answer = clients[(id - self.cluster.ids().start) as usize].nodes().await;
                 let ready =
                     answer.is_ok_and(|nodes| !nodes.is_empty() && nodes.iter().all(|node| node.state == NodeState::Up));
                 if !ready {

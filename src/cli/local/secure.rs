@@ -34,15 +34,21 @@ const POLL: Duration = Duration::from_millis(50);
 
 /// Makes the files of a cluster that is yet to be laid out, and returns its nodes' settings.
 pub(super) fn make_files(dir: &Path, servers: &[String]) -> Result<TlsOptions, Failure> {
+    let tls = make_certificates(dir)?;
+    let password = Alphanumeric.sample_string(&mut rand::thread_rng(), PASSWORD_CHARACTERS);
+    let text =
+        format!("servers = {servers:?}\ntls_ca = \"ca.pem\"\nuser = \"{ADMINISTRATOR}\"\npassword = \"{password}\"\n");
+    certificate::place(&dir.join(CREDENTIALS_TO_COME), &text, true)?;
+    Ok(tls)
+}
+
+/// The same without an administrator.
+pub(in crate::cli) fn make_certificates(dir: &Path) -> Result<TlsOptions, Failure> {
     let folder = Folder::new(dir);
     if !folder.has_authority() {
         folder.make_authority(None)?;
     }
     folder.make_node(&NAMES.map(String::from))?;
-    let password = Alphanumeric.sample_string(&mut rand::thread_rng(), PASSWORD_CHARACTERS);
-    let text =
-        format!("servers = {servers:?}\ntls_ca = \"ca.pem\"\nuser = \"{ADMINISTRATOR}\"\npassword = \"{password}\"\n");
-    certificate::place(&dir.join(CREDENTIALS_TO_COME), &text, true)?;
     let above = |name: &str| Path::new("..").join(name);
     Ok(TlsOptions {
         clients: TlsMode::Only,

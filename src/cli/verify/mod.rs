@@ -4,18 +4,14 @@
 mod dir;
 
 use super::exit::Failure;
-use super::output::{bytes_text, counted, stderr_is_terminal, Format, Out};
+use super::output::{bytes_text, clear, counted, show, Format, Out};
 use super::{signals, Common};
 use crate::client::{Finding, VerifiedPartition, VerifiedReplica, VerifyFinding, VerifyProgress, VerifyStep};
 use crate::common::ids::{NodeId, Offset};
 use clap::Args;
 use serde_json::{json, Value};
-use std::io::Write;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
-
-const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
 /// Compare what all replicas hold, and find damage that nobody has read yet
 #[derive(Debug, Args)]
@@ -116,21 +112,6 @@ impl Totals {
         }
         eprintln!("all is equal: {}, {} read", counted(partitions, "partition"), bytes_text(bytes));
         Ok(())
-    }
-}
-
-/// Tells people how far it is, now and then.
-fn show(shown: &mut Option<Instant>, text: impl FnOnce() -> String) {
-    if stderr_is_terminal() && shown.is_none_or(|at| at.elapsed() >= PROGRESS_EVERY) {
-        *shown = Some(Instant::now());
-        eprint!("\r\x1b[K{}", text());
-        let _ = std::io::stderr().flush();
-    }
-}
-
-fn clear(shown: &mut Option<Instant>) {
-    if shown.take().is_some() {
-        eprint!("\r\x1b[K");
     }
 }
 

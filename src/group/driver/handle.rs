@@ -4,6 +4,7 @@
 //! have a queue of their own, so that they can wait (the journal is over its cap) while reads and everything else go
 //! on. Both queues of a loop are bounded; a full one makes the sender wait.
 
+use super::copies::CopyRequest;
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
 use crate::common::results::CommandResult;
 use crate::common::shared_map::SharedMap;
@@ -273,6 +274,8 @@ pub enum DriverRequest {
         /// Who waits.
         reply: oneshot::Sender<Result<ToVerify, CommandError>>,
     },
+    /// A piece of a group's log.
+    Copy { group: GroupId, wanted: CopyRequest },
     /// Start hosting a group, by the catalog's word. One that is hosted already is fine.
     Host {
         /// The group.
@@ -413,6 +416,10 @@ impl<S: StateMachine> DriverHandle<S> {
 
     fn of(&self, group: GroupId) -> &LoopHandle<S> {
         &self.loops[loop_of(group, self.loops.len())]
+    }
+
+    pub(super) async fn request(&self, group: GroupId, request: DriverRequest) -> Result<(), CommandError> {
+        self.of(group).command(request).await
     }
 
     /// Proposes a command, in this term alone if one is named, and waits for its result.

@@ -9,6 +9,7 @@
 //!
 //! Invariant: a group commit that fails ends the loop, and with it the node.
 
+mod copies;
 mod error;
 pub mod forwarded;
 mod handle;
@@ -20,6 +21,7 @@ mod siblings;
 mod standstill;
 
 pub use super::host::CommandError;
+pub use copies::Frames;
 pub use error::DriverError;
 pub use handle::{
     loop_of, Append, CommitResult, Committed, Directory, DiskSpace, DriverHandle, DriverRequest, DriverStatus,
@@ -502,6 +504,11 @@ impl<S: StateMachine> Driver<S> {
             DriverRequest::Verify { group, at, bytes_max, reply } => {
                 let hosted = self.host.get(group).ok_or(CommandError::NotHosted(group));
                 let _ = reply.send(hosted.map(|hosted| hosted.segments.verify(at, bytes_max)));
+            }
+            DriverRequest::Copy { group, wanted } => {
+                if let Some(hosted) = self.host.get(group) {
+                    copies::answer(hosted, wanted);
+                }
             }
             DriverRequest::Host { group, id, base, segments } => {
                 self.host.host(group, id, base, segments.map(|segments| *segments), &mut self.shell);

@@ -11,6 +11,7 @@ use crate::group::host::HostError;
 use crate::group::jobs::JobDone;
 use crate::group::machine::StateMachine;
 use crate::group::mend::{self, Helpers, Mending};
+use crate::group::rebuild::LogEnd;
 use crate::peers::{Asked, Piece};
 use crate::reached;
 use crate::storage::segments::{Exchanged, LocatedFrames, SegmentsError};
@@ -282,8 +283,14 @@ impl<S: StateMachine> Host<S> {
 
     /// Another node has lost a piece of a group's log: it gets what is here of it.
     pub fn help(&mut self, asked: Asked, shell: &mut impl Shell<Machine = S>) {
-        let Some(hosted) = self.groups.get(&asked.group) else { return };
+        let Some(hosted) = self.groups.get(&asked.group) else {
+            if asked.piece == Piece::End {
+                asked.answer(LogEnd::encode(None));
+            }
+            return;
+        };
         match asked.piece {
+            Piece::End => shell.run_aside(mend::answer_end(asked, hosted.replica.remains())),
             Piece::Frames { from, end } => match hosted.segments.frames(from..end, PIECE_BYTES) {
                 LocatedFrames::Cached(frames) => asked.answer(frames),
                 LocatedFrames::Cold(read) => shell.run(mend::answer_frames(asked, read)),

@@ -84,6 +84,11 @@ impl Leftovers {
         self.going.push((group, left));
     }
 
+    /// What lies there of this group is somebody else's from now on.
+    pub fn forget(&mut self, group: GroupId) {
+        self.kept.remove(&group);
+    }
+
     pub fn is_empty(&self) -> bool {
         self.kept.is_empty() && self.going.is_empty()
     }

@@ -6,10 +6,12 @@ mod moves;
 mod nodes_tls;
 mod reconciler;
 mod retention;
+mod succession;
 
 pub(super) use leftovers::Leftovers;
 pub(super) use nodes_tls::enforce_from_start;
 pub(super) use reconciler::{first_base, Reconciler};
+pub(super) use succession::{Founder, Successions};
 
 use crate::common::clock::Clock;
 use crate::group::driver::Leadership;

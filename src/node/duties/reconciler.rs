@@ -6,7 +6,8 @@
 //! it is in the catalog.
 
 use super::leftovers::{Leftovers, LOOK_EVERY};
-use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
+use super::succession::Successions;
+use crate::common::ids::{Digest, GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
 use crate::common::level::{self, Level, Program};
 use crate::common::telemetry::{some_groups, GroupNames};
 use crate::group::driver::{DiskSpace, Leadership};
@@ -47,6 +48,7 @@ pub(in crate::node) struct Reconciler {
     pub router: Router,
     /// What earlier replicas left here.
     pub left: Leftovers,
+    pub successions: Successions,
     /// How often replicas that go were told to.
     pub leaving: BTreeMap<GroupId, u32>,
     /// This node, but for its levels.
@@ -152,9 +154,13 @@ impl Reconciler {
             .map(|node| {
                 let address = node.peer_address.to_string();
                 let known = node.program().known_if_silent();
-                (node.id, PeerAddress { incarnation: Some(node.incarnation), address, level, known })
+                // A link with a directory that was given up ends, as if another had its place.
+                let is_given_up = catalog.given_up().any(|id| id == node.incarnation.0);
+                let incarnation = if is_given_up { Incarnation::default() } else { node.incarnation };
+                (node.id, PeerAddress { incarnation: Some(incarnation), address, level, known })
             })
             .collect();
+        self.router.peers().set_given_up(catalog.given_up().collect());
         if !peers.is_empty() {
             self.router.peers().set_peers(peers, catalog.revision());
         }
@@ -168,6 +174,7 @@ impl Reconciler {
             reached!("node hosts no partition before the catalog has heard of it");
             return false;
         }
+        self.successions.follow(catalog, |group| self.left.forget(group));
         let hosted = self.router.driver().hosted();
         for partition in catalog.partitions().filter(|partition| !hosted.contains(&partition.group)) {
             let Some(replica) = to_host(partition, me) else { continue };
@@ -326,7 +333,9 @@ impl Reconciler {
 /// members never changed. Any other was hosted before, and is there.
 fn to_host(partition: &CatalogPartition, node: NodeId) -> Option<ReplicaId> {
     let replica = partition.replica_on(node)?;
-    let is_to_come = partition.plan.wanted.as_ref().is_some_and(|wanted| wanted.replicas().any(|one| one == replica));
+    let is_wanted = partition.plan.wanted.as_ref().is_some_and(|wanted| wanted.replicas().any(|one| one == replica));
+    // The first voters of a log that was taken over have it from elsewhere.
+    let is_to_come = is_wanted && !partition.members.took_over(replica);
     let is_founding = partition.members.index == LogIndex::ZERO && partition.founding.contains(&node);
     (is_founding || is_to_come).then_some(replica)
 }

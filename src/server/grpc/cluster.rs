@@ -65,6 +65,26 @@ impl wire::cluster_server::Cluster for GrpcService {
         let wanted = VerifyRequest { after, through: LogIndex(through_index), known };
         Ok(Response::new(verified(self.service.verify(group, wanted).await?)))
     }
+
+    async fn copy_log(
+        &self,
+        request: Request<wire::CopyLogRequest>,
+    ) -> Result<Response<wire::CopyLogResponse>, Status> {
+        let request = request.into_inner();
+        let piece = self.service.copy_log(GroupId(request.group), (&request).into()).await?;
+        Ok(Response::new(wire::CopyLogResponse { piece }))
+    }
+
+    async fn list_accounts(
+        &self,
+        request: Request<wire::ListAccountsRequest>,
+    ) -> Result<Response<wire::ListAccountsResponse>, Status> {
+        let accounts = self.service.accounts(request.into_inner().read_through).await?.into_iter().map(|account| {
+            let (number, time_ms, text) = (account.number, account.at.0, account.text.to_string());
+            wire::Account { number, time_ms, text, read: account.is_read }
+        });
+        Ok(Response::new(wire::ListAccountsResponse { accounts: accounts.collect() }))
+    }
 }
 
 fn status(status: ClusterStatus) -> wire::StatusResponse {

@@ -3,7 +3,7 @@
 use super::GrpcService;
 use crate::client::{JoinRequest, Layout, NodeEntry, NodeMark, NodeState, PlannedMove, PlannedMoves};
 use crate::common::access::Operation;
-use crate::common::ids::{Incarnation, NodeId};
+use crate::common::ids::{GroupId, Incarnation, NodeId};
 use crate::common::tls::TlsMode;
 use crate::common::wire;
 use crate::server::service::{Cause, ServiceError};
@@ -65,6 +65,16 @@ impl wire::nodes_server::Nodes for GrpcService {
     ) -> Result<Response<wire::PlannedMoves>, Status> {
         let wire::SetReplicationRequest { topic, replication, dry_run } = request.into_inner();
         Ok(Response::new(planned(self.service.set_replication(&topic, replication, dry_run).await?)))
+    }
+
+    async fn recover_partition(
+        &self,
+        request: Request<wire::RecoverPartitionRequest>,
+    ) -> Result<Response<wire::RecoverPartitionResponse>, Status> {
+        let wire::RecoverPartitionRequest { topic, partition, group } = request.into_inner();
+        let confirmed = (group != 0).then_some(GroupId(group));
+        let plan = self.service.recover_partition((&topic, partition), confirmed).await?;
+        Ok(Response::new(wire::RecoverPartitionResponse { group: plan.group.0, account: plan.account }))
     }
 }
 

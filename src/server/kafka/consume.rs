@@ -6,7 +6,7 @@ use super::errors::{self, code_of, code_of_read, NONE, UNKNOWN_TOPIC_OR_PARTITIO
 use super::messages::*;
 use super::{offset, Handlers};
 use crate::common::access::Operation;
-use crate::common::ids::{Offset, TimestampMs};
+use crate::common::ids::{Offset, Term, TimestampMs};
 use crate::server::service::{Cause, Found, Position, Room, ServiceError, Target};
 use std::time::Duration;
 
@@ -106,8 +106,8 @@ impl Handlers {
         ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
     }
 
-    /// Consumers ask after each change of leader whether what they have read was cut off the log. Here that can't be:
-    /// they are given only what is agreed on. So each epoch ends where the log does.
+    /// Consumers ask after each change of leader whether what they have read was cut off the log. Only a restore or a
+    /// recovery does that.
     pub(super) async fn epoch_ends(&self, header: &Header, request: EpochEndsRequest) -> EpochEndsResponse {
         if self.passes_on(header) {
             return self.epoch_ends_anywhere(header, request).await;
@@ -120,12 +120,15 @@ impl Handlers {
         for EpochTopic { topic, partitions } in request.topics {
             let mut ends = Vec::new();
             for EpochPartition { partition, leader_epoch, .. } in partitions {
-                let tail = async {
-                    self.service.agreed_tail(&self.target(Operation::Describe, &topic, partition).await?).await
+                // Whoever names no epoch is told the tail.
+                let asked = Term(u64::try_from(leader_epoch).unwrap_or(u64::MAX));
+                let end = async {
+                    self.service.term_end(&self.target(Operation::Describe, &topic, partition).await?, asked).await
                 };
-                ends.push(match tail.await {
-                    Ok(point) => {
-                        EpochEnd { error_code: NONE, partition, leader_epoch, end_offset: point.tail.0 as i64 }
+                ends.push(match end.await {
+                    Ok((term, end)) => {
+                        let leader_epoch = i32::try_from(term.0).unwrap_or(leader_epoch);
+                        EpochEnd { error_code: NONE, partition, leader_epoch, end_offset: end.0 as i64 }
                     }
                     Err(error) => EpochEnd { error_code: code_of_read(&error), partition, ..EpochEnd::default() },
                 });

@@ -51,7 +51,7 @@ impl Service {
                  there, or `{command}` changes the cluster"
             )
         });
-        overruled.collect()
+        self.unread_note().into_iter().chain(overruled).collect()
     }
 }
 

@@ -21,7 +21,9 @@ mod append;
 mod cluster_figures;
 mod consume;
 pub mod consumers;
+mod copy;
 mod defaults;
+mod epochs;
 mod error;
 mod figures;
 mod internal;
@@ -33,6 +35,7 @@ mod placement;
 mod produce;
 mod read;
 mod records;
+mod recovery;
 mod room;
 mod sessions;
 mod space;
@@ -56,6 +59,7 @@ pub use named_figures::{NamedFigures, TopicHere};
 pub use placement::{PartitionPlacement, TopicPlacement};
 pub use read::{ReadAnswer, ReadRequest};
 pub use records::{PlainRecord, SessionPosition};
+pub use recovery::RecoveryPlan;
 pub use room::Room;
 pub use sessions::OpenedSession;
 pub use stream::{ClientGone, NumberedAppend, NumberedOutcome};
@@ -70,6 +74,7 @@ use crate::server::coordinator::Coordinator;
 use crate::server::router::Router;
 use access::{Caller, Guard};
 use consumers::ConsumerGroups;
+use copy::CopyPace;
 use keys::CaughtUp;
 use named_figures::Ledger;
 use produce::{ProducerIds, UnderWay};
@@ -102,6 +107,7 @@ pub struct Shared {
     request_room: Allowance,
     read_room: Allowance,
     verify_pace: VerifyPace,
+    copy_pace: CopyPace,
     /// Draws secrets, topics' ids, and partitions for records without a key.
     random: Arc<Mutex<StdRng>>,
     /// Dates plain records that come without a time.
@@ -135,6 +141,7 @@ impl Service {
             request_room: Allowance::new(APPENDS_HELD_BYTES_MAX, "requests already"),
             read_room: Allowance::new(READS_HELD_BYTES_MAX, "answers that readers have not taken"),
             verify_pace: VerifyPace::default(),
+            copy_pace: CopyPace::default(),
             random: Arc::new(Mutex::new(StdRng::from_seed(seed))),
             clock,
             metrics,

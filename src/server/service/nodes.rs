@@ -447,7 +447,7 @@ fn move_of(partition: &CatalogPartition, to: Vec<NodeId>) -> PlannedMove {
 }
 
 /// "access/0", "the catalog, access/1, access/2 and 7 more".
-fn named(catalog: &Catalog, groups: &[GroupId]) -> String {
+pub(super) fn named(catalog: &Catalog, groups: &[GroupId]) -> String {
     let name = |group: &GroupId| match catalog.partition(*group) {
         Some(partition) => format!("{}/{}", partition.topic_name, partition.number),
         None => "the catalog".to_owned(),

@@ -270,8 +270,8 @@ fn moves(catalog: &Catalog, down: &[NodeId], full: &[NodeId]) -> Vec<String> {
         let missing: Vec<NodeId> = voters.iter().filter(is_missing).map(|voter| voter.node()).collect();
         (missing.len() * 2 >= voters.len()).then(|| {
             format!(
-                "{}/{}{NO_MAJORITY}what nodes {} held: start them again with their directories; if these are gone \
-                 for good, save what a remaining replica has (`balsa read --stale`), then delete the topic",
+                "{0}/{1}{NO_MAJORITY}what nodes {2} held: start them again with their directories; if these are gone \
+                 for good, `balsa partition recover {0}/{1}` goes on with what is left",
                 partition.topic_name,
                 partition.number,
                 listed(missing)

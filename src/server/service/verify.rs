@@ -111,7 +111,7 @@ impl Service {
         }
     }
 
-    async fn walked(
+    pub(super) async fn walked(
         &self,
         group: GroupId,
         walk: &mut Walk,

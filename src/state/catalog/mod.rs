@@ -37,6 +37,8 @@ mod nodes;
 pub mod placement;
 pub mod plan;
 mod proposals;
+mod recovery;
+mod refound;
 #[cfg(planted)]
 pub mod rehearsal;
 mod room;
@@ -58,6 +60,7 @@ pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_KEPT};
 pub use kinds::TopicKind;
 pub use names::{validate_topic_name, TopicNameError};
 pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_PLANS, LEVEL_OF_REVISIONS};
+pub use recovery::{Account, RecoveryCommand, Succession, LEAP, LEVEL_OF_RECOVERY, SMALL_LEAP};
 pub use settings::{SettingsChange, TopicSettings};
 pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};
 pub use tls::LEVEL_OF_TLS;

@@ -93,6 +93,7 @@ const REVISIONS_LEN: usize = 3 * 8;
 const LEN_MAX: usize = 1
     + (1 + TopicDefaults::LEN + 4 + NODES_MAX * (4 + TopicDefaults::LEN))
     + ACCESS_BYTES_MAX
+    + super::recovery::LEN_MAX
     + (1 + 4 + KEPT_SETTINGS_BYTES_MAX)
     + (1 + 2)
     + (1 + 4 + NODES_MAX * 4)
@@ -123,6 +124,7 @@ impl Catalog {
         self.encode_again(into);
         self.encode_coming(into);
         self.encode_tls(into);
+        self.encode_recoveries(into);
         let version = self.snapshot_version();
         into.put_u8(version);
         into.put_u64_le(self.revision.0);
@@ -356,6 +358,7 @@ impl Catalog {
         catalog.decode_again(&mut reader)?;
         catalog.decode_coming(&mut reader)?;
         catalog.decode_tls(&mut reader)?;
+        catalog.decode_recoveries(&mut reader)?;
         let version = reader.u8("version")?;
         ensure((VERSION..=VERSION_WITH_REVISIONS).contains(&version), || {
             format!("version {version} is not known here; versions up to {VERSION_WITH_REVISIONS} are")
@@ -390,6 +393,7 @@ impl Catalog {
         catalog.check_kept()?;
         catalog.check_coming()?;
         catalog.check_tls()?;
+        catalog.check_successions()?;
         catalog.reckon();
         Ok(catalog)
     }

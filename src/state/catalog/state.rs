@@ -110,6 +110,12 @@ impl CatalogMachine {
     }
 }
 
+impl From<Catalog> for CatalogMachine {
+    fn from(catalog: Catalog) -> CatalogMachine {
+        CatalogMachine { catalog: Arc::new(catalog) }
+    }
+}
+
 /// What a partition, and a change, take in a snapshot, about.
 const PARTITION_BYTES: usize = 64;
 const EVENT_BYTES: usize = 16;
@@ -131,7 +137,8 @@ impl StateMachine for CatalogMachine {
         if catalog.rehearse(command) {
             return CommandResult::Done { value: catalog.revision.0, extra: 0 }.into();
         }
-        let decided = catalog.configure(command).unwrap_or_else(|| match CatalogCommand::decode(command) {
+        let own = catalog.configure(command).or_else(|| catalog.recover(command));
+        let decided = own.unwrap_or_else(|| match CatalogCommand::decode(command) {
             Err(_) if command.first() == Some(&access::KIND) => catalog.change_access(command),
             Err(_) => Err(Rejection::Malformed),
             Ok(command) => catalog.decide(command),
@@ -154,6 +161,7 @@ impl StateMachine for CatalogMachine {
             Some(&super::again::KIND) => super::again::LEVEL_OF_COUNTED,
             Some(&super::coming::KIND) => super::coming::LEVEL_OF_COMING,
             Some(&super::tls::KIND) => super::tls::LEVEL_OF_TLS,
+            Some(&super::recovery::KIND) => super::recovery::LEVEL_OF_RECOVERY,
             Some(&snapshot::VERSION_WITH_PLANS) => Level(2),
             Some(&snapshot::VERSION_WITH_REVISIONS) => Level(3),
             _ => Level::FIRST,
@@ -468,10 +476,11 @@ impl Catalog {
         self.record(Change::TopicSet { topic: topic.id, name: topic.name.clone() });
     }
 
-    fn delete_topic(&mut self, name: &str) -> Result<u64, Rejection> {
+    pub(super) fn delete_topic(&mut self, name: &str) -> Result<u64, Rejection> {
         let topic = self.topics.remove(name).ok_or(Rejection::NotFound)?;
         self.topics_by_id.remove(&topic.id);
         self.kept.remove(&topic.id);
+        topic.groups.iter().for_each(|group| self.end_succession(*group));
         let loads = Arc::make_mut(&mut self.loads);
         for group in topic.groups.iter() {
             if let Some(partition) = self.partitions.remove(group) {
@@ -554,6 +563,7 @@ impl Catalog {
             return self.record(Change::CatalogGroupSet);
         };
         let event = Change::TopicSet { topic: partition.topic, name: partition.topic_name.clone() };
+        self.end_succession(group); // a leader reports only what is on disk
         self.change_partition_of(group, |partition| {
             partition.members = Arc::new(members);
             partition.plan.change(at, |plan| change(plan, &partition.members));

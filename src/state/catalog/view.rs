@@ -13,6 +13,7 @@ use super::kept::KeptSettings;
 use super::kinds::TopicKind;
 use super::placement::Load;
 use super::plan::{ReplicaPlan, LEVEL_OF_REVISIONS};
+use super::recovery::Recoveries;
 use super::settings::TopicSettings;
 use crate::common::ids::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs, TopicId,
@@ -199,7 +200,7 @@ pub struct CatalogGroup {
 /// What the catalog says about a group number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum GroupStanding {
-    /// It is in the catalog.
+    /// It is in the catalog, or a new group is yet to take over its log.
     Present,
     /// It was, and its topic or it was deleted. Numbers are never used again.
     Removed,
@@ -288,6 +289,7 @@ pub struct Catalog {
     pub(super) coming: Arc<BTreeSet<NodeId>>,
     /// See `tls`. Invariant: each is among `nodes`, and none is `Off`.
     pub(super) tls: Arc<BTreeMap<NodeId, TlsMode>>,
+    pub(super) recoveries: Arc<Recoveries>,
     /// See `rehearsal`.
     #[cfg(planted)]
     pub(super) rehearsed: std::collections::BTreeSet<NodeId>,
@@ -442,7 +444,7 @@ impl Catalog {
     /// Whether a group is there, was, or may still come.
     #[must_use]
     pub fn standing(&self, group: GroupId) -> GroupStanding {
-        if group == GroupId::CATALOG || self.partition(group).is_some() {
+        if group == GroupId::CATALOG || self.partition(group).is_some() || self.is_source(group) {
             GroupStanding::Present
         } else if group < self.next_group {
             GroupStanding::Removed

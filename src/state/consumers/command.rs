@@ -9,6 +9,7 @@
 //! delete offsets    196 | group, empty: of all | offsets u32 x { topic id [16] | partition u32 (the highest: all) }
 //! begin generation  197 | as 193, and behind each member what it brought                        from level 3 on
 //! delete unused     198 | group                                                                 from level 3 on
+//! cut offsets       199 | empty text | topic id [16] | partition u32 | end u64                  from level 3 on
 //! ```
 //!
 //! Numbers are little-endian, a text is a `u16` length and UTF-8, an assignment and what a member brought a `u32` length
@@ -29,6 +30,7 @@ const KIND_DELETE_GROUP: u8 = 195;
 const KIND_DELETE_OFFSETS: u8 = 196;
 const KIND_BEGIN_GENERATION: u8 = 197;
 const KIND_DELETE_UNUSED: u8 = 198;
+const KIND_CUT_OFFSETS: u8 = 199;
 
 /// Since when it is agreed on what members brought, and groups that hold nothing can be deleted.
 pub const LEVEL_OF_BROUGHT: Level = Level(3);
@@ -106,6 +108,8 @@ pub enum ConsumersCommand {
         /// Without a partition: all of the topic.
         offsets: Vec<(TopicId, Option<u32>)>,
     },
+    /// A partition has lost its end: offsets beyond the new one are set to it, in all groups.
+    CutOffsets { topic: TopicId, partition: u32, end: Offset },
 }
 
 impl Member {
@@ -230,6 +234,13 @@ impl ConsumersCommand {
                 into.put_u8(KIND_DELETE_UNUSED);
                 put_text(&mut into, group);
             }
+            ConsumersCommand::CutOffsets { topic, partition, end } => {
+                into.put_u8(KIND_CUT_OFFSETS);
+                put_text(&mut into, "");
+                into.put_slice(&topic.0);
+                into.put_u32_le(*partition);
+                into.put_u64_le(end.0);
+            }
             ConsumersCommand::DeleteOffsets { group, offsets } => {
                 into.put_u8(KIND_DELETE_OFFSETS);
                 put_text(&mut into, group.as_deref().unwrap_or(""));
@@ -251,7 +262,7 @@ impl ConsumersCommand {
         let mut reader = Reader::new(command);
         let kind = reader.u8("kind")?;
         let group = reader.text("group", CONSUMER_NAME_BYTES_MAX)?;
-        if group.is_empty() && kind != KIND_DELETE_OFFSETS {
+        if group.is_empty() && ![KIND_DELETE_OFFSETS, KIND_CUT_OFFSETS].contains(&kind) {
             return Err(DecodeError::Forbidden { field: "length of a name", value: 0 });
         }
         let decoded = match kind {
@@ -267,6 +278,11 @@ impl ConsumersCommand {
                 let offsets = (0..count).map(|_| OffsetCommit::decode(&mut reader)).collect::<Result<Vec<_>, _>>()?;
                 ConsumersCommand::Commit { group, generation, member, offsets }
             }
+            KIND_CUT_OFFSETS if group.is_empty() => ConsumersCommand::CutOffsets {
+                topic: TopicId(reader.array("topic id")?),
+                partition: reader.u32("partition")?,
+                end: Offset(reader.u64("end")?),
+            },
             KIND_DELETE_GROUP => ConsumersCommand::DeleteGroup { group },
             KIND_DELETE_OFFSETS => {
                 let entry = |reader: &mut Reader<'_>| {
@@ -290,7 +306,7 @@ impl Command for ConsumersCommand {
     fn level_of(command: &Bytes) -> Option<Level> {
         match command.first() {
             Some(KIND_SET_GENERATION..=KIND_DELETE_OFFSETS) => Some(Level(2)),
-            Some(KIND_BEGIN_GENERATION..=KIND_DELETE_UNUSED) => Some(LEVEL_OF_BROUGHT),
+            Some(KIND_BEGIN_GENERATION..=KIND_CUT_OFFSETS) => Some(LEVEL_OF_BROUGHT),
             _ => None,
         }
     }

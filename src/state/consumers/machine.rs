@@ -164,6 +164,9 @@ impl SteppedState for Consumers {
                 }
                 self.remove(&group);
             }
+            ConsumersCommand::CutOffsets { topic, partition, end } => {
+                self.cut(|its, number| ((its, number) == (topic, partition)).then_some(end));
+            }
             ConsumersCommand::DeleteOffsets { group, offsets } => {
                 let names: Vec<Arc<str>> = match group {
                     Some(group) => vec![self.groups.get(&group).map(|_| group).ok_or(Rejection::NotFound)?],

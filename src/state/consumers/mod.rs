@@ -14,6 +14,7 @@
 
 pub mod command;
 pub mod machine;
+mod recovery;
 mod snapshot;
 
 #[cfg(test)]
@@ -21,3 +22,4 @@ mod tests;
 
 pub use command::{ConsumersCommand, Generation, Member, OffsetCommit, LEVEL_OF_BROUGHT, NO_OFFSET};
 pub use machine::{CommittedOffset, ConsumerGroup, Consumers, ConsumersMachine};
+pub use recovery::SetBack;

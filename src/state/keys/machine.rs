@@ -82,6 +82,13 @@ impl Keys {
         keys
     }
 
+    /// Has the revisions go on so much higher, and forgets all history. Whoever watched or cached what may have come
+    /// after these keys is told that it is compacted, and lists anew.
+    pub fn leap(&mut self, by: u64) {
+        self.revision += by as i64;
+        let _ = self.compact(self.revision); // it lies above all that was compacted
+    }
+
     /// Returns the result's value, unless that is the revision, and the answer.
     fn apply(&mut self, place: EntryStamp, command: KeysCommand) -> Result<(Option<u64>, Bytes), KeysRejection> {
         let mut told = None;

@@ -12,6 +12,7 @@
 //! let go         9 | revision u64 | offset u64
 //! produce on    10 | record batch to the end
 //! jump          11 | log time u64
+//! taken over    12 | leap u64
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -41,6 +42,7 @@ const KIND_HOLD_SETTINGS: u8 = 8;
 const KIND_LET_GO: u8 = 9;
 const KIND_PRODUCE_ON: u8 = 10;
 const KIND_JUMP: u8 = 11;
+const KIND_TAKEN_OVER: u8 = 12;
 
 /// Since when a producer can go on in a partition that never knew it.
 pub const LEVEL_OF_PRODUCE_ON: Level = Level(3);
@@ -131,6 +133,9 @@ pub enum PartitionCommand {
         /// What it would be by the leader's ticks.
         from: TimestampMs,
     },
+    /// Other replicas took the log over, and its end may be lost. Producers' ids go on `leap` higher, and named sessions
+    /// get new ones: an epoch that was lost would be given a second time. `Done { value: tail, extra: 0 }`.
+    TakenOver { leap: u64 },
 }
 
 /// Where in an encoded [`PartitionCommand::Produce`] or [`PartitionCommand::ProduceOn`] the batch starts.
@@ -147,7 +152,7 @@ impl Command for PartitionCommand {
         match command.first() {
             None | Some(KIND_APPEND..=KIND_TRIM_TO) => Some(Level::FIRST),
             Some(&KIND_PRODUCE) => Some(Level(2)),
-            Some(KIND_HOLD_SETTINGS..=KIND_PRODUCE_ON) => Some(LEVEL_OF_PRODUCE_ON),
+            Some(KIND_HOLD_SETTINGS..=KIND_PRODUCE_ON | &KIND_TAKEN_OVER) => Some(LEVEL_OF_PRODUCE_ON),
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
             _ => None,
         }
@@ -211,6 +216,10 @@ impl PartitionCommand {
                 into.put_u64_le(as_of.0);
                 into.put_u64_le(offset.0);
             }
+            PartitionCommand::TakenOver { leap } => {
+                into.put_u8(KIND_TAKEN_OVER);
+                into.put_u64_le(*leap);
+            }
             PartitionCommand::Jump { from } => {
                 into.put_u8(KIND_JUMP);
                 into.put_u64_le(from.0);
@@ -245,6 +254,7 @@ impl PartitionCommand {
                 as_of: Revision(reader.u64("revision")?),
                 offset: Offset(reader.u64("offset")?),
             },
+            KIND_TAKEN_OVER => PartitionCommand::TakenOver { leap: reader.u64("leap")? },
             KIND_JUMP => PartitionCommand::Jump { from: TimestampMs(reader.u64("log time")?) },
             kind => return Err(DecodeError::Forbidden { field: "kind of a partition's command", value: kind.into() }),
         };

@@ -436,6 +436,20 @@ impl PartitionMachine {
         CommandResult::Done { value: by, extra: 0 }
     }
 
+    fn taken_over(&mut self, index: LogIndex, leap: u64) -> Result<CommandResult, Rejection> {
+        let leapt = self.last_producer.0.max(index.0.saturating_mul(1 << PRODUCER_BITS)).saturating_add(leap);
+        if leapt > i64::MAX as u64 - SESSIONS_MAX as u64 {
+            return Err(Bound::Producers.reached(i64::MAX as u64 >> PRODUCER_BITS));
+        }
+        self.last_producer = ProducerId(leapt);
+        for producer in self.names.values().copied().collect::<Vec<_>>() {
+            let session = self.remove(producer).expect("names lead to sessions");
+            self.last_producer = self.last_producer.next();
+            self.insert(self.last_producer, Session { epoch: 0, window: Default::default(), ..session });
+        }
+        Ok(CommandResult::Done { value: self.tail.0, extra: 0 })
+    }
+
     fn trim_to(&mut self, offset: Offset) -> Result<CommandResult, Rejection> {
         if offset > self.tail {
             return Err(Rejection::Conflict { wanted: offset.0, actual: self.tail.0 });
@@ -487,6 +501,7 @@ impl StateMachine for PartitionMachine {
             Ok(PartitionCommand::TrimTo { offset }) => self.trim_to(offset),
             Ok(PartitionCommand::HoldSettings { as_of }) => Ok(self.hold_settings(as_of)),
             Ok(PartitionCommand::LetGo { as_of, offset }) => self.let_go(as_of, offset),
+            Ok(PartitionCommand::TakenOver { leap }) => self.taken_over(place.index, leap),
             Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),
             Ok(PartitionCommand::Produce { batch }) => {
                 batch_at = Some(PRODUCED_AT as u32);

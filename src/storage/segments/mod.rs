@@ -20,6 +20,7 @@
 
 mod adopt;
 mod cache;
+mod copy;
 mod dir;
 mod error;
 mod exchange;
@@ -41,6 +42,7 @@ mod trim;
 mod verify;
 mod writer;
 
+pub use copy::{SegmentCopy, SegmentSource, StoredFrame};
 pub use dir::make_groups_dir;
 pub use error::SegmentsError;
 pub use exchange::{ExchangeJob, Exchanged};

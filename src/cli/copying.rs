@@ -1,0 +1,54 @@
+//! What `backup`, `restore` and `recover` have in common: their disk, their progress, and what their errors mean.
+
+use super::exit::Failure;
+use super::output::{bytes_text, clear, show};
+use crate::common::telemetry::chain;
+use crate::node::identity::IdentityError;
+use crate::node::recovery::{Copier, CopySizes, RecoveryError};
+use crate::storage::disk::real::RealDisk;
+use rustix::fs::Mode;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+const LOOK: Duration = Duration::from_millis(500);
+
+/// From here on only the owner can read the files that this process makes: they hold verifiers of passwords.
+pub(super) fn copier() -> Result<Copier, Failure> {
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    let disk = RealDisk::new().map_err(|error| Failure::failed(format!("cannot start the disk's threads: {error}")))?;
+    Ok(Copier::new(Arc::new(disk), CopySizes::default()))
+}
+
+/// Shows how much is `done` while `work` goes on.
+pub(super) async fn shown<T>(copier: &Copier, done: &str, work: impl Future<Output = T>) -> T {
+    let (mut work, mut last) = (std::pin::pin!(work), None);
+    loop {
+        match tokio::time::timeout(LOOK, &mut work).await {
+            Ok(result) => {
+                clear(&mut last);
+                return result;
+            }
+            Err(_) => show(&mut last, || format!("{} {done}", bytes_text(copier.bytes()))),
+        }
+    }
+}
+
+impl From<RecoveryError> for Failure {
+    fn from(error: RecoveryError) -> Failure {
+        let text = chain(&error);
+        match error {
+            RecoveryError::Damaged { .. } => Failure::corruption(text),
+            RecoveryError::Journal(error) if error.is_corruption() => Failure::corruption(text),
+            RecoveryError::Identity(IdentityError::Damaged { path, what }) => {
+                Failure::corruption(format!("{} is damaged: {what}", path.display()))
+            }
+            RecoveryError::NotFound(_) => Failure::not_found(text),
+            RecoveryError::Refused(_) => Failure::precondition(text),
+            RecoveryError::Cluster { what, source } => Failure::from(source).about(&what),
+            RecoveryError::Disk { .. } | RecoveryError::Journal(_) | RecoveryError::Identity(_) => {
+                Failure::failed(text)
+            }
+        }
+    }
+}

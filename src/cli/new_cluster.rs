@@ -1,0 +1,214 @@
+//! The folder of a cluster that `restore` or `recover apply` founds: for each node a `node.toml` and its `data`.
+//!
+//! The configurations are written last, so nothing starts from a folder that is half made.
+
+use super::copying::shown;
+use super::exit::Failure;
+use super::local::{folder, make_certificates, node_dir, PORT_DEFAULT};
+use super::output::{counted, Format, Out};
+use super::start::read_config;
+use super::Common;
+use crate::common::clock::Clock;
+use crate::common::ids::NodeId;
+use crate::common::limits::NODES_MAX;
+use crate::node::config::{ConfigFile, NodeConfig};
+use crate::node::recovery::{self, Copier, Founded, NewNode, Remnant};
+use crate::server::tls::TlsMode;
+use crate::state::loss::Ending;
+use clap::Args;
+use serde_json::{json, Value};
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+use toml::Table;
+
+/// The settings that name a file, relative to the configuration's folder.
+const FILES: [&str; 4] = ["tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"];
+
+#[derive(Debug, Args)]
+pub(super) struct NewClusterArgs {
+    /// Where the new cluster is written: an empty folder, or none yet
+    #[arg(long, value_name = "DIR", value_parser = folder())]
+    dir: PathBuf,
+    /// A configuration for each new node, such as those of the old ones; DIR gets copies with the new numbers [default: nodes
+    /// on this machine, for `balsa up`]
+    #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["nodes", "port"])]
+    config: Vec<PathBuf>,
+    /// How many nodes on this machine [default: as many as the old cluster had]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=NODES_MAX as i64))]
+    nodes: Option<u32>,
+    /// The first one's port for clients [default: 7400]
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=64_000))]
+    port: Option<u16>,
+}
+
+/// A new node, and its configuration as it came.
+struct Planned {
+    node: NewNode,
+    settings: Table,
+}
+
+impl NewClusterArgs {
+    /// Before anything is read.
+    pub(super) fn check_dir(&self) -> Result<(), Failure> {
+        let mut names = fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
+        match names.find(|name| name != "lost+found") {
+            Some(name) => Err(Failure::precondition(format!(
+                "{} is not empty: it holds {name:?}; name another --dir",
+                self.dir.display()
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Writes the cluster. If that fails, the folder is left empty.
+    pub(super) async fn found(&self, copier: &Copier, remnant: &Remnant) -> Result<(Founded, Vec<NewNode>), Failure> {
+        self.check_dir()?;
+        let written = self.write(copier, remnant).await;
+        if written.is_err() {
+            for entry in
+                fs::read_dir(&self.dir).into_iter().flatten().flatten().filter(|it| it.file_name() != "lost+found")
+            {
+                let _ = fs::remove_dir_all(entry.path()).or_else(|_| fs::remove_file(entry.path()));
+                // it starts nothing
+            }
+        }
+        written
+    }
+
+    async fn write(&self, copier: &Copier, remnant: &Remnant) -> Result<(Founded, Vec<NewNode>), Failure> {
+        let planned = self.plan(remnant)?;
+        let nodes: Vec<NewNode> = planned.iter().map(|planned| planned.node.clone()).collect();
+        let founding = recovery::found(copier, remnant, &nodes, (Clock::default().now(), rand::random()));
+        let founded = shown(copier, "copied", founding).await?;
+        for Planned { node, settings } in planned {
+            let file = node_dir(&self.dir, node.id.0).join("node.toml");
+            let written =
+                crate::storage::disk::replace_file(&*copier.disk, &file, renumbered(settings, &node, &nodes).into());
+            written.await.map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))?;
+        }
+        Ok((founded, nodes))
+    }
+
+    fn plan(&self, remnant: &Remnant) -> Result<Vec<Planned>, Failure> {
+        let (first, has_rights) = (remnant.catalog.first_successor().0, remnant.catalog.access().is_on());
+        let configs = match self.config.is_empty() {
+            true => self.local(remnant.catalog.nodes().count() as u32, has_rights)?,
+            false => self.config.iter().map(|file| given(file, has_rights)).collect::<Result<_, _>>()?,
+        };
+        let addresses: BTreeSet<&String> = configs.iter().flat_map(|(it, _)| [&it.me.client, &it.me.peer]).collect();
+        if addresses.len() < 2 * configs.len() || configs.len() > NODES_MAX {
+            return Err(Failure::usage(format!(
+                "name up to {NODES_MAX} configurations, each of a node with addresses of its own"
+            )));
+        }
+        let planned = (first..).zip(configs).map(|(id, (config, settings))| {
+            let (dir, is_tls_only) = (node_dir(&self.dir, id).join("data"), is_tls_only(&config));
+            let (client_address, peer_address) = (config.me.client, config.me.peer);
+            Planned { node: NewNode { id: NodeId(id), dir, client_address, peer_address, is_tls_only }, settings }
+        });
+        Ok(planned.collect())
+    }
+
+    /// Nodes on the loopback address. Rights need TLS, so these get certificates then.
+    fn local(&self, old_nodes: u32, has_rights: bool) -> Result<Vec<(NodeConfig, Table)>, Failure> {
+        let (count, port) = (self.nodes.unwrap_or(old_nodes), self.port.unwrap_or(PORT_DEFAULT));
+        let tls = has_rights.then(|| make_certificates(&self.dir)).transpose()?;
+        let config = |id| {
+            let file = ConfigFile { create_topics: false, ..ConfigFile::on_loopback(id, count, port) };
+            let text = file.with_tls(tls.clone()).to_toml().map_err(|error| Failure::failed(error.to_string()))?;
+            let config = NodeConfig::from_toml(&text, Path::new("node.toml"));
+            Ok((config.map_err(|error| Failure::usage(error.to_string()))?, text.parse().unwrap_or_default()))
+        };
+        (1..=count).map(config).collect()
+    }
+
+    /// Says where each partition ends, and how to go on.
+    pub(super) fn tell(
+        &self,
+        common: &Common,
+        head: &str,
+        (founded, nodes): &(Founded, Vec<NewNode>),
+    ) -> Result<(), Failure> {
+        let mut out = Out::new();
+        tell_endings(common, &mut out, head, &founded.endings)?;
+        let config = |node: &NewNode| node_dir(&self.dir, node.id.0).join("node.toml");
+        if common.output == Format::Json {
+            let node =
+                |node: &NewNode| json!({"id": node.id.0, "address": node.client_address, "config": config(node)});
+            let nodes: Vec<Value> = nodes.iter().map(node).collect();
+            out.json(&json!({"what": "cluster", "cluster": founded.cluster.to_string(), "nodes": nodes}))?;
+        }
+        out.flush()?;
+        let dir = self.dir.display();
+        eprintln!("cluster {} is founded in {dir}, with {}", founded.cluster, counted(nodes.len() as u64, "node"));
+        if self.config.is_empty() {
+            eprintln!("start it with: balsa up --dir {dir}");
+            if nodes[0].is_tls_only {
+                eprintln!(
+                    "rights are on: its users log in as before, with --tls-ca {}",
+                    self.dir.join("ca.pem").display()
+                );
+            }
+            return Ok(());
+        }
+        eprintln!("move each folder to its machine, and start it there; never start two copies of one:");
+        nodes
+            .iter()
+            .for_each(|node| eprintln!("  {}  balsa start --config {}", node.client_address, config(node).display()));
+        Ok(())
+    }
+}
+
+/// The first line of an account, and a line for each partition.
+pub(super) fn tell_endings(common: &Common, out: &mut Out, head: &str, endings: &[Ending]) -> Result<(), Failure> {
+    if common.output == Format::Table {
+        out.line(head)?;
+        return Ok(endings.iter().try_for_each(|ending| out.line(&format!("  {ending}")))?);
+    }
+    out.json(&json!({"what": "account", "text": head}))?;
+    for ending in endings {
+        let Ending { topic, partition, tail, time, lacking, set_back } = ending;
+        let set_back: Vec<Value> = set_back.iter().map(|one| json!({"group": &*one.group, "was": one.was.0})).collect();
+        out.json(&json!({
+            "what": "partition", "topic": &**topic, "partition": partition, "tail": tail.0, "time_ms": time.map(|time| time.0),
+            "lacking": (!lacking.is_empty()).then_some([lacking.start.0, lacking.end.0]), "set_back": set_back,
+        }))?;
+    }
+    Ok(())
+}
+
+fn is_tls_only(config: &NodeConfig) -> bool {
+    config.tls.as_ref().is_some_and(|tls| tls.nodes == TlsMode::Only)
+}
+
+/// A configuration that the user named. Its copy lies elsewhere, so the files in it get their whole paths.
+fn given(file: &Path, has_rights: bool) -> Result<(NodeConfig, Table), Failure> {
+    let config = read_config(file, None)?;
+    if has_rights && !is_tls_only(&config) {
+        return Err(Failure::usage(format!("rights are on, so {} needs tls_nodes = \"only\"", file.display())));
+    }
+    let mut settings: Table = fs::read_to_string(file).unwrap_or_default().parse().unwrap_or_default();
+    for (_, value) in settings.iter_mut().filter(|(key, _)| FILES.contains(&key.as_str())) {
+        let path = file.parent().unwrap_or(Path::new("")).join(value.as_str().unwrap_or_default());
+        *value = std::path::absolute(&path).unwrap_or(path).display().to_string().into();
+    }
+    Ok((config, settings))
+}
+
+/// The configuration as that of a founder with its new number.
+fn renumbered(mut settings: Table, node: &NewNode, all: &[NewNode]) -> String {
+    let section = |node: &NewNode| {
+        let fields = [
+            ("id", i64::from(node.id.0).into()),
+            ("client", node.client_address.as_str().into()),
+            ("peer", node.peer_address.as_str().into()),
+        ];
+        toml::Value::Table(fields.into_iter().map(|(key, value)| (key.to_owned(), value)).collect())
+    };
+    settings.retain(|key, _| !["join", "advertise", "level_max"].contains(&key));
+    settings.insert("node_id".into(), i64::from(node.id.0).into());
+    settings.insert("data_dir".into(), "data".into());
+    settings.insert("nodes".into(), toml::Value::Array(all.iter().map(section).collect()));
+    settings.to_string()
+}

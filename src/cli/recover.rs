@@ -1,0 +1,219 @@
+//! `balsa recover`: goes on with what is left of a cluster, and shows the accounts of what was lost. `partition recover`
+//! does it for single partitions.
+
+use super::copying::copier;
+use super::exit::Failure;
+use super::local::folder;
+use super::new_cluster::{tell_endings, NewClusterArgs};
+use super::output::{Format, Out};
+use super::{signals, Common};
+use crate::client::{Client, Reason};
+use crate::common::clock::utc_text;
+use crate::common::ids::TimestampMs;
+use crate::node::recovery::{Copier, Survivors};
+use crate::state::catalog::TopicKind;
+use clap::{Args, Subcommand};
+use serde_json::json;
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::time::Duration;
+
+const LOOK: Duration = Duration::from_millis(200);
+const HAS_MAJORITY: &str =
+    "these nodes are a majority of the catalog: start them, and use `balsa partition recover` for what has none";
+
+/// Go on after most nodes are gone for good; acknowledged records may be lost
+#[derive(Debug, Args)]
+#[command(arg_required_else_help = true)]
+#[command(after_help = "\
+Stop the nodes that are left, and bring all their data directories to one machine. If `balsa status` still shows a
+leader of the catalog, use `balsa partition recover` instead.
+
+Examples:
+  balsa recover plan node1/data
+  balsa recover apply node1/data --dir new --config node1.toml node2.toml node3.toml
+  balsa recover show")]
+pub(super) struct RecoverArgs {
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Say what is left, what may be lost and which nodes are given up; changes nothing
+    #[command(after_help = "Example:\n  balsa recover plan node1/data node4/data")]
+    Plan {
+        /// The data directories of all nodes that are left
+        #[arg(value_name = "DATA", value_parser = folder(), required = true)]
+        dirs: Vec<PathBuf>,
+    },
+    /// Found a new cluster from the best replica of each partition
+    #[command(after_help = "\
+Give a new node the addresses of an old one: nodes that were given up end when they reach it.
+
+Example:
+  balsa recover apply node1/data --dir new --config node1.toml node2.toml node3.toml")]
+    Apply {
+        /// The data directories of all nodes that are left; no node starts with them afterwards
+        #[arg(value_name = "DATA", value_parser = folder(), required = true)]
+        dirs: Vec<PathBuf>,
+        #[command(flatten)]
+        new: NewClusterArgs,
+        /// Also if these nodes are a majority, and could simply be started
+        #[arg(long)]
+        force: bool,
+    },
+    /// Show what each restore and recovery of this cluster says may be lost, and mark it as read
+    #[command(after_help = "Example:\n  balsa recover show")]
+    Show,
+}
+
+pub(super) async fn run(common: &Common, args: RecoverArgs) -> Result<(), Failure> {
+    match args.verb {
+        Verb::Plan { dirs } => {
+            let (survivors, mut out) = (read(&copier()?, &dirs).await?, Out::new());
+            tell_endings(common, &mut out, &survivors.remnant.head, &survivors.endings)?;
+            out.flush()?;
+            let next =
+                if survivors.has_majority { HAS_MAJORITY } else { "`balsa recover apply` with --dir carries it out" };
+            eprintln!("nothing was changed; {next}");
+            Ok(())
+        }
+        Verb::Apply { dirs, new, force } => apply(common, &dirs, &new, force).await,
+        Verb::Show => show(common).await,
+    }
+}
+
+async fn read(copier: &Copier, dirs: &[PathBuf]) -> Result<Survivors, Failure> {
+    Survivors::read(&*copier.disk, dirs).await.map_err(|error| advised(error.into()))
+}
+
+fn advised(failure: Failure) -> Failure {
+    match failure.is_corruption() {
+        true => failure.advised(
+            "leave that directory out; or, of a segment, move it and the older ones of its folder away: the plan then names \
+             the records that are lacking",
+        ),
+        false => failure,
+    }
+}
+
+async fn apply(common: &Common, dirs: &[PathBuf], new: &NewClusterArgs, force: bool) -> Result<(), Failure> {
+    new.check_dir()?;
+    let copier = copier()?;
+    let survivors = read(&copier, dirs).await?;
+    if survivors.has_majority && !force {
+        return Err(Failure::precondition(format!("{HAS_MAJORITY}; --force founds a new cluster all the same")));
+    }
+    let founded = new.found(&copier, &survivors.remnant).await.map_err(advised)?;
+    for (dir, error) in survivors.give_up(&*copier.disk, founded.0.cluster).await {
+        eprintln!("{} can't be marked as given up ({error}): never start a node with it", dir.display());
+    }
+    new.tell(common, &survivors.remnant.head, &founded)
+}
+
+async fn show(common: &Common) -> Result<(), Failure> {
+    let (client, mut out) = (common.client()?, Out::new());
+    let accounts = client.accounts(0).await?;
+    for account in &accounts {
+        match common.output {
+            Format::Json => out.json(&json!({"number": account.number, "time_ms": account.time_ms, "text": account.text, "read": account.read}))?,
+            Format::Table => out.line(&format!("{}: {}", utc_text(TimestampMs(account.time_ms)), indented(&account.text)))?,
+        }
+    }
+    out.flush()?;
+    match accounts.iter().rfind(|account| !account.read) {
+        Some(last) => match client.accounts(last.number).await {
+            Err(error) if error.is_denied() => {
+                eprintln!("it counts as read once somebody has seen it who may alter the cluster")
+            }
+            marked => drop(marked?),
+        },
+        None if accounts.is_empty() => eprintln!("this cluster was never restored, and nothing of it recovered"),
+        None => {}
+    }
+    Ok(())
+}
+
+fn indented(account: &str) -> String {
+    account.replace('\n', "\n  ")
+}
+
+/// `balsa partition recover`: of these partitions, or of all that are lost.
+pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, force: bool) -> Result<(), Failure> {
+    let (client, mut out, is_all) = (common.client()?, Out::new(), named.is_empty());
+    if is_all {
+        let status = client.status(false).await?;
+        named =
+            status.partitions.into_iter().filter(|it| it.leader.is_none()).map(|it| (it.topic, it.partition)).collect();
+    }
+    // The others set back committed offsets, and need them for that.
+    named.sort_by_key(|(topic, _)| TopicKind::of(topic) != TopicKind::Consumers);
+    let mut plans = Vec::new();
+    for (topic, partition) in named {
+        match client.recover_partition((&topic, partition), 0).await {
+            Ok(plan) => plans.push((topic, partition, plan)),
+            Err(error) if is_all && error.reason() == Some(Reason::InvalidArgument) => {
+                eprintln!("left as it is: {error}")
+            }
+            Err(error) => return Err(error.into()),
+        }
+    }
+    if plans.is_empty() {
+        return Err(Failure::not_found("no partition can be recovered now"));
+    }
+    let mut recovered = BTreeSet::new();
+    for (topic, partition, mut plan) in plans {
+        if force {
+            plan = client.recover_partition((&topic, partition), plan.group).await?;
+        }
+        match common.output {
+            Format::Json => {
+                out.json(&json!({"topic": topic, "partition": partition, "account": plan.account, "done": force}))?
+            }
+            Format::Table => out.line(&indented(&plan.account))?,
+        }
+        out.flush()?;
+        let is_awaited = force && TopicKind::of(&topic) == TopicKind::Consumers;
+        recovered.insert((topic, partition));
+        if is_awaited && !have_leaders(&client, &recovered).await {
+            return Err(Failure::failed("interrupted; run it again for the other partitions"));
+        }
+    }
+    if !force {
+        return Err(Failure::precondition("nothing was changed; --force carries it out, and can't be taken back"));
+    }
+    if have_leaders(&client, &recovered).await {
+        eprintln!("served again, by one replica each until the cluster has made the others");
+    }
+    Ok(())
+}
+
+/// Waits until these partitions have leaders. Returns false on Ctrl-C.
+async fn have_leaders(client: &Client, partitions: &BTreeSet<(String, u32)>) -> bool {
+    let led = async {
+        loop {
+            let is_awaited = |it: &crate::client::PartitionStatus| {
+                it.leader.is_none() && partitions.contains(&(it.topic.clone(), it.partition))
+            };
+            if client.status(false).await.is_ok_and(|status| !status.partitions.iter().any(is_awaited)) {
+                return;
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        () = signals::stop_asked() => {
+            eprintln!("\nthe log is being copied; it goes on without this command, and `balsa status` shows when it is done");
+            false
+        }
+        () = led => true,
+    }
+}
+
+/// Reads `orders/3`. A topic alone is its partition 0.
+pub(super) fn partition_named(text: &str) -> Result<(String, u32), String> {
+    let (topic, number) = text.split_once('/').unwrap_or((text, "0"));
+    Ok((topic.to_owned(), number.parse().map_err(|_| "write it as TOPIC/NUMBER, such as orders/3")?))
+}

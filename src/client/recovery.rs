@@ -1,0 +1,80 @@
+//! Backups and recoveries, for the command line. Other programs call `balsa.v1.Cluster` and `balsa.v1.Nodes`.
+
+use super::{Client, ClientError, Repeat, STATUS_BYTES_MAX};
+use crate::common::ids::{GroupId, LogIndex};
+use crate::common::wire::{self, cluster_client::ClusterClient};
+use bytes::Bytes;
+use std::future::pending;
+
+/// A piece of a group's log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum LogPiece {
+    /// What the log amounts to, with all that was acknowledged so far.
+    Newest,
+    /// What it begins with.
+    Oldest,
+    Frames {
+        from: LogIndex,
+        end: LogIndex,
+    },
+}
+
+impl From<&wire::CopyLogRequest> for LogPiece {
+    fn from(request: &wire::CopyLogRequest) -> LogPiece {
+        match request.frames {
+            Some(wire::IndexRange { from, end }) => LogPiece::Frames { from: LogIndex(from), end: LogIndex(end) },
+            None if request.oldest => LogPiece::Oldest,
+            None => LogPiece::Newest,
+        }
+    }
+}
+
+impl Client {
+    /// Asks the server `at` for a piece of a log. Once that has failed it is forgotten, and any server is asked.
+    pub(crate) async fn copy_log(
+        &self,
+        at: &mut Option<String>,
+        group: GroupId,
+        piece: LogPiece,
+    ) -> Result<Bytes, ClientError> {
+        let frames = match piece {
+            LogPiece::Frames { from, end } => Some(wire::IndexRange { from: from.0, end: end.0 }),
+            LogPiece::Newest | LogPiece::Oldest => None,
+        };
+        let request = wire::CopyLogRequest { group: group.0, oldest: piece == LogPiece::Oldest, frames };
+        let call = |channel| async move {
+            ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).copy_log(request).await
+        };
+        if let Some(address) = at.take() {
+            if let Ok(answer) = self.attempt(&address, self.shared.options.attempt_timeout, &call, pending()).await {
+                *at = Some(address);
+                return Ok(answer.piece);
+            }
+        }
+        Ok(self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?.piece)
+    }
+
+    /// Plans the recovery of a partition, and carries it out if `group` is the one that an earlier plan named.
+    #[cfg(not(madsim))]
+    pub(crate) async fn recover_partition(
+        &self,
+        (topic, partition): (&str, u32),
+        group: u64,
+    ) -> Result<wire::RecoverPartitionResponse, ClientError> {
+        let call = |channel| {
+            let request = wire::RecoverPartitionRequest { topic: topic.to_owned(), partition, group };
+            async move { wire::nodes_client::NodesClient::new(channel).recover_partition(request).await }
+        };
+        match group {
+            0 => self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent),
+            _ => self.call(None, Repeat::Harmful, call).await,
+        }
+    }
+
+    #[cfg(not(madsim))]
+    pub(crate) async fn accounts(&self, read_through: u64) -> Result<Vec<wire::Account>, ClientError> {
+        let request = wire::ListAccountsRequest { read_through };
+        let call = |channel| async move { ClusterClient::new(channel).list_accounts(request).await };
+        Ok(self.call(None, Repeat::Harmless, call).await?.accounts)
+    }
+}

@@ -1,0 +1,108 @@
+//! Pieces of a group's log for whoever copies it: a backup, or a group that takes the place of a lost one.
+
+use super::{CommandError, DriverHandle, DriverRequest};
+use crate::common::aside;
+use crate::common::ids::{GroupId, LogIndex, Term};
+use crate::group::host::Hosted;
+use crate::group::machine::StateMachine;
+use crate::group::rebuild::LogEnd;
+use crate::storage::journal::base::Base;
+use crate::storage::segments::{BaseLocated, LocatedFrames, SegmentsError};
+use bytes::Bytes;
+use raft::eraftpb::Entry;
+use tokio::sync::oneshot;
+
+type Reply<T> = oneshot::Sender<T>;
+
+/// What is wanted of a log. The reply is dropped if the group is not hosted here.
+pub enum CopyRequest {
+    Oldest(Reply<Result<Base, SegmentsError>>),
+    Agreed(Reply<Base>),
+    Frames { from: LogIndex, end: LogIndex, bytes_max: usize, reply: Reply<Result<Frames, SegmentsError>> },
+    Rest(Reply<(LogIndex, Vec<Entry>)>),
+    End(Reply<Result<LogEnd, String>>),
+    Terms(Reply<Vec<(LogIndex, Term)>>),
+}
+
+pub enum Frames {
+    /// As they lie in a segment, at least one.
+    Stored(Bytes),
+    Trimmed,
+    /// This replica has not applied the first one yet.
+    NotYet,
+}
+
+pub(super) fn answer<S: StateMachine>(hosted: &Hosted<S>, request: CopyRequest) {
+    match request {
+        CopyRequest::Oldest(reply) => match hosted.segments.oldest_base() {
+            BaseLocated::Known(base) => drop(reply.send(Ok(*base))),
+            BaseLocated::Cold(read) => drop(tokio::spawn(async move { drop(reply.send(read.run().await)) })),
+        },
+        CopyRequest::Frames { from, end, bytes_max, reply } => match hosted.segments.frames(from..end, bytes_max) {
+            LocatedFrames::Cached(frames) => drop(reply.send(Ok(Frames::Stored(frames)))),
+            LocatedFrames::Cold(read) => {
+                tokio::spawn(async move { drop(reply.send(read.run().await.map(Frames::Stored))) });
+            }
+            LocatedFrames::Absent if from < hosted.segments.first_index() => drop(reply.send(Ok(Frames::Trimmed))),
+            LocatedFrames::Absent => drop(reply.send(Ok(Frames::NotYet))),
+        },
+        CopyRequest::Agreed(reply) => {
+            let remains = hosted.replica.remains();
+            aside::spawn(async move { drop(reply.send(remains.agreed())) });
+        }
+        CopyRequest::End(reply) => {
+            let remains = hosted.replica.remains();
+            aside::spawn(async move { drop(reply.send(remains.end())) });
+        }
+        CopyRequest::Rest(reply) => {
+            let remains = hosted.replica.remains();
+            let _ = reply.send((remains.applied(), remains.rest));
+        }
+        CopyRequest::Terms(reply) => drop(reply.send(hosted.segments.term_runs())),
+    }
+}
+
+/// Each of these fails if the group is not hosted here.
+#[allow(clippy::missing_errors_doc)]
+impl<S: StateMachine> DriverHandle<S> {
+    /// What the oldest kept segment begins with.
+    pub async fn oldest_base(&self, group: GroupId) -> Result<Result<Base, SegmentsError>, CommandError> {
+        self.copy(group, CopyRequest::Oldest).await
+    }
+
+    /// What the applied entries amount to; with the state only if nobody reads the log.
+    pub async fn agreed_base(&self, group: GroupId) -> Result<Base, CommandError> {
+        self.copy(group, CopyRequest::Agreed).await
+    }
+
+    /// The frames in `[from, end)`, as many as `bytes_max` allows.
+    pub async fn frames(
+        &self,
+        group: GroupId,
+        (from, end): (LogIndex, LogIndex),
+        bytes_max: usize,
+    ) -> Result<Result<Frames, SegmentsError>, CommandError> {
+        self.copy(group, |reply| CopyRequest::Frames { from, end, bytes_max, reply }).await
+    }
+
+    /// The last applied entry, and the entries behind it.
+    pub async fn rest(&self, group: GroupId) -> Result<(LogIndex, Vec<Entry>), CommandError> {
+        self.copy(group, CopyRequest::Rest).await
+    }
+
+    /// What all entries amount to, applied or not.
+    pub async fn log_end(&self, group: GroupId) -> Result<Result<LogEnd, String>, CommandError> {
+        self.copy(group, CopyRequest::End).await
+    }
+
+    /// The first index and the term of each run of kept entries; the first run begins right before them.
+    pub async fn term_runs(&self, group: GroupId) -> Result<Vec<(LogIndex, Term)>, CommandError> {
+        self.copy(group, CopyRequest::Terms).await
+    }
+
+    async fn copy<T>(&self, group: GroupId, wanted: impl FnOnce(Reply<T>) -> CopyRequest) -> Result<T, CommandError> {
+        let (reply, answer) = oneshot::channel();
+        self.request(group, DriverRequest::Copy { group, wanted: wanted(reply) }).await?;
+        answer.await.map_err(|_| CommandError::NotHosted(group))
+    }
+}

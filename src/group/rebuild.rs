@@ -1,0 +1,230 @@
+//! A log that goes on without a replica: what it amounts to, entry by entry. Pure.
+//!
+//! Backups and recoveries follow stored frames with it, and so prove each by the chain and by its results. They also add
+//! entries of their own. These are ordinary ones: a replica that is fed the log later applies them as any other.
+
+use super::entry;
+use super::machine::{Command, EntryStamp, StateMachine};
+use super::membership::{self, MemberChange};
+use super::replay::Replay;
+use super::replica::Replica;
+use crate::batch;
+use crate::common::ids::{LogIndex, ReplicaId, Term, TimestampMs};
+use crate::storage::journal::base::Base;
+use crate::storage::segments::{EntryKind, Frame, Item};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use prost::Message;
+use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType};
+use raft::GetEntriesContext;
+
+pub struct Rebuilding<S> {
+    replay: Replay<S>,
+    /// Without the state and the configuration.
+    at: Base,
+}
+
+impl<S: StateMachine> Rebuilding<S> {
+    /// # Errors
+    /// If the base's state can't be read.
+    pub fn begin(base: &Base) -> Result<Rebuilding<S>, String> {
+        Ok(Rebuilding::with(Replay::begin(base)?, base))
+    }
+
+    fn with(replay: Replay<S>, base: &Base) -> Rebuilding<S> {
+        Rebuilding { replay, at: Base { state: Bytes::new(), conf_state: ConfState::default(), ..base.clone() } }
+    }
+
+    /// Index, term, tail, time and chain behind the last entry.
+    #[must_use]
+    pub fn at(&self) -> &Base {
+        &self.at
+    }
+
+    #[must_use]
+    pub fn machine(&self) -> &S {
+        &self.replay.machine
+    }
+
+    /// All that the log amounts to.
+    #[must_use]
+    pub fn base(&self) -> Base {
+        Base { state: self.machine().snapshot(), conf_state: self.replay.conf_state.clone(), ..self.at.clone() }
+    }
+
+    /// Goes on behind a frame that was stored.
+    ///
+    /// # Errors
+    /// If it is not the next one of this log. Nothing can be built on this any more.
+    pub fn follow(&mut self, frame: &Frame) -> Result<(), String> {
+        let Frame { index, term, timestamp, chain, .. } = *frame;
+        if index != self.at.index.next() || term < self.at.term || timestamp < self.at.timestamp {
+            return Err(format!("entry {index} does not follow entry {}", self.at.index));
+        }
+        if chain != batch::chain_next(self.at.chain, index, term, self.at.tail, batch::digest(&frame.data)) {
+            return Err(format!("entry {index} is not the one that the hash chain says"));
+        }
+        self.replay.apply(frame)?;
+        self.at = Base { index, term, timestamp, chain, tail: self.machine().tail(), ..Base::default() };
+        Ok(())
+    }
+
+    /// Takes an entry as committed, and returns the frame that a replica would make of it.
+    ///
+    /// # Errors
+    /// If it is not the next one, or holds a command of a later version.
+    pub fn commit(&mut self, entry: &Entry) -> Result<Frame, String> {
+        let (index, term, data) = (LogIndex(entry.index), Term(entry.term), entry.data.clone());
+        if index != self.at.index.next() || term < self.at.term {
+            return Err(format!("entry {index} does not follow entry {}", self.at.index));
+        }
+        let (mut timestamp, mut items) = (self.at.timestamp, Vec::new());
+        let kind = match entry.entry_type() {
+            EntryType::EntryNormal if data.is_empty() => EntryKind::Empty,
+            EntryType::EntryNormal => {
+                let later = || format!("entry {index} is of a later version of balsa");
+                if entry::later_version(&data).is_some() {
+                    return Err(later());
+                }
+                if let Some(payload) = entry::decode(&data) {
+                    timestamp = timestamp.max(payload.timestamp);
+                    for command in payload.commands {
+                        S::Command::level_of(&command.bytes).ok_or_else(later)?;
+                        let applied = self.replay.machine.apply(EntryStamp { index, term, timestamp }, &command.bytes);
+                        items.push(Item {
+                            result: applied.result,
+                            batch_at: applied.batch_at.map(|at| command.at + at),
+                        });
+                    }
+                }
+                EntryKind::Commands
+            }
+            EntryType::EntryConfChange | EntryType::EntryConfChangeV2 => {
+                let change = ConfChangeV2::decode(data.clone()).unwrap_or_default();
+                timestamp = timestamp.max(membership::stamp_of(&change).unwrap_or_default());
+                self.replay.conf_state = membership::behind_change(&self.replay.conf_state, &data);
+                EntryKind::ConfChange
+            }
+        };
+        let chain = batch::chain_next(self.at.chain, index, term, self.at.tail, batch::digest(&data));
+        self.at = Base { index, term, timestamp, chain, tail: self.machine().tail(), ..Base::default() };
+        Ok(Frame { index, term, kind, timestamp, chain, items, data })
+    }
+
+    /// Hands the log over to other replicas: a term begins, `commands` are applied at the time `now`, and `voters` take the
+    /// places of all members. Returns the frames of these entries.
+    ///
+    /// # Errors
+    /// If the term is not a later one, or one of the voters was a member.
+    pub fn hand_over(
+        &mut self,
+        (term, now): (Term, TimestampMs),
+        commands: Vec<Bytes>,
+        voters: &[ReplicaId],
+    ) -> Result<Vec<Frame>, String> {
+        if term <= self.at.term {
+            return Err(format!("the log is in term {} already, which is not below term {term}", self.at.term));
+        }
+        let mut frames = vec![self.commit_next(term, EntryType::EntryNormal, Bytes::new())?];
+        let commands: Vec<entry::Commands> = commands.into_iter().map(Into::into).collect();
+        let stamped = entry::encode(now.max(self.at.timestamp), &commands);
+        frames.push(self.commit_next(term, EntryType::EntryNormal, stamped)?);
+        if membership::is_joint(&self.replay.conf_state) {
+            frames.push(self.commit_next(term, EntryType::EntryConfChangeV2, Bytes::new())?);
+        }
+        let ConfState { voters: old, learners, .. } = &self.replay.conf_state;
+        let going = old.iter().chain(learners).map(|id| MemberChange::Remove(ReplicaId(*id)));
+        let changes: Vec<MemberChange> = voters.iter().copied().map(MemberChange::Promote).chain(going).collect();
+        let enter = membership::to_raft(&changes, Vec::new()).encode_to_vec().into();
+        frames.push(self.commit_next(term, EntryType::EntryConfChangeV2, enter)?);
+        frames.push(self.commit_next(term, EntryType::EntryConfChangeV2, Bytes::new())?);
+        let wanted = membership::sorted(ConfState::from((voters.iter().map(|voter| voter.0), Vec::new())));
+        match self.replay.conf_state == wanted {
+            true => Ok(frames),
+            false => Err("the new voters can't take the places of the old members".to_owned()),
+        }
+    }
+
+    fn commit_next(&mut self, term: Term, kind: EntryType, data: Bytes) -> Result<Frame, String> {
+        let index = self.at.index.next().0;
+        self.commit(&Entry { entry_type: kind.into(), term: term.0, index, data, ..Entry::default() })
+    }
+}
+
+/// All that a replica holds. Its last entries may have been acknowledged, though it never heard that they are committed.
+pub struct Remains<S> {
+    replica: ReplicaId,
+    applied: Rebuilding<S>,
+    /// The entries behind those that it applied.
+    pub rest: Vec<Entry>,
+}
+
+/// What [`Remains`] amount to, as one node tells another.
+#[derive(Clone, PartialEq, Debug)]
+pub struct LogEnd {
+    pub replica: ReplicaId,
+    /// With the members that the replica goes by, and with the state if nobody reads the log.
+    pub base: Base,
+}
+
+impl<S: StateMachine> Replica<S> {
+    #[must_use]
+    pub fn remains(&self) -> Remains<S> {
+        let replay = Replay { machine: self.machine.clone(), conf_state: self.applied.conf_state.clone() };
+        let first = self.applied.index.next().0;
+        let rest = self.raw_node.raft.raft_log.entries(first, None, GetEntriesContext::empty(false));
+        Remains {
+            replica: self.options.id,
+            applied: Rebuilding::with(replay, &self.applied),
+            rest: rest.unwrap_or_default(),
+        }
+    }
+}
+
+impl<S: StateMachine> Remains<S> {
+    /// The last entry that the replica applied.
+    #[must_use]
+    pub fn applied(&self) -> LogIndex {
+        self.applied.at.index
+    }
+
+    /// What the applied entries amount to. The state is left out where readers' records make it.
+    #[must_use]
+    pub fn agreed(&self) -> Base {
+        match self.applied.machine().has_readers() {
+            true => Base { conf_state: self.applied.replay.conf_state.clone(), ..self.applied.at.clone() },
+            false => self.applied.base(),
+        }
+    }
+
+    /// What all entries amount to.
+    ///
+    /// # Errors
+    /// As [`Rebuilding::commit`].
+    pub fn end(mut self) -> Result<LogEnd, String> {
+        let conf_state = self.applied.replay.conf_state.clone();
+        for entry in &self.rest {
+            self.applied.commit(entry)?;
+        }
+        Ok(LogEnd { replica: self.replica, base: Base { conf_state, ..self.agreed() } })
+    }
+}
+
+impl LogEnd {
+    /// The replica's id, and the base; of a node that has no replica, zero alone.
+    #[must_use]
+    pub fn encode(end: Option<&LogEnd>) -> Bytes {
+        let mut into = BytesMut::new();
+        into.put_u64_le(end.map_or(0, |end| end.replica.0));
+        end.into_iter().for_each(|end| end.base.encode(&mut into));
+        into.freeze()
+    }
+
+    /// `None` if the bytes are no such answer.
+    #[must_use]
+    pub fn decode(mut bytes: Bytes) -> Option<Option<LogEnd>> {
+        match bytes.try_get_u64_le().ok()? {
+            0 => Some(None),
+            replica => Some(Some(LogEnd { replica: ReplicaId(replica), base: Base::decode(bytes)? })),
+        }
+    }
+}

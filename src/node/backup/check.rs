@@ -1,0 +1,85 @@
+//! Follows the chains of all backups in a folder, without a cluster. Each file is read once, however many lists name it.
+
+use super::list::{backups_in, Backup, List, ListedLog, Place};
+use super::restore::catalog_of;
+use crate::common::ids::{GroupId, LogIndex};
+use crate::common::telemetry::chain;
+use crate::node::recovery::copy::Layout;
+use crate::node::recovery::{Copier, RecoveryError};
+use crate::storage::segments::SegmentSource;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+pub struct Checked {
+    pub backup: Backup,
+    /// Each names a file, and the partition that it belongs to.
+    pub damage: Vec<String>,
+}
+
+/// Where files begin and end, or what is wrong with them.
+type Known = BTreeMap<PathBuf, Result<(Place, Place), String>>;
+
+/// Checks every backup in a folder, oldest first.
+///
+/// # Errors
+/// If the folder can't be read. Damage is no error.
+pub async fn check(copier: &Copier, folder: &Path) -> Result<Vec<Checked>, RecoveryError> {
+    let (mut known, mut checked) = (Known::new(), Vec::new());
+    for backup in backups_in(&*copier.disk, folder).await? {
+        let damage = match backup.list(&*copier.disk).await {
+            Ok(list) => damage_of(copier, &backup, &list, &mut known).await,
+            Err(error) => vec![chain(&error)],
+        };
+        checked.push(Checked { backup, damage });
+    }
+    Ok(checked)
+}
+
+async fn damage_of(copier: &Copier, backup: &Backup, list: &List, known: &mut Known) -> Vec<String> {
+    let mut damage = Vec::new();
+    for log in &list.logs {
+        let found = damage_in(copier, backup, log, known).await;
+        damage.extend(found.into_iter().map(|what| format!("{}: {what}", log.name)));
+    }
+    if damage.is_empty() {
+        damage.extend(catalog_of(&*copier.disk, backup, list).await.err().map(|error| chain(&error)));
+    }
+    damage
+}
+
+async fn damage_in(copier: &Copier, backup: &Backup, log: &ListedLog, known: &mut Known) -> Vec<String> {
+    let (mut damage, mut at, paths) = (Vec::new(), Some(log.begins.clone()), log.paths(backup.cluster_dir()));
+    for (number, (path, through)) in paths.iter().enumerate() {
+        if !known.contains_key(path) {
+            let followed = follow(copier, GroupId(log.group), path, *through).await;
+            known.insert(path.clone(), followed.map_err(|error| chain(&error)));
+        }
+        at = match &known[path] {
+            Ok((begins, ends)) => {
+                let is_last = number + 1 == paths.len();
+                if at.is_some_and(|at| at != *begins) || (is_last && *ends != log.ends) {
+                    damage.push(format!("{}: it is whole, and of another log than the list says", path.display()));
+                }
+                Some(ends.clone())
+            }
+            Err(what) => {
+                damage.push(what.clone());
+                None
+            }
+        };
+    }
+    damage
+}
+
+async fn follow(
+    copier: &Copier,
+    group: GroupId,
+    path: &Path,
+    through: LogIndex,
+) -> Result<(Place, Place), RecoveryError> {
+    let source = SegmentSource::open(&*copier.disk, path, group).await?;
+    let begins = Place::of(&source.base);
+    let mut read = copier.begin((group, Layout::Backup, Vec::new()), &source.base.clone(), path).await?;
+    read.add_file(source, through, None).await?;
+    Ok((begins, Place::of(read.at())))
+}

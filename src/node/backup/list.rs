@@ -1,0 +1,263 @@
+//! The list that makes files a backup: one line of JSON, then a line with its BLAKE3 digest.
+
+use crate::common::ids::{Digest, GroupId, LogIndex, TimestampMs};
+use crate::node::recovery::copy::backup_file;
+use crate::node::recovery::RecoveryError;
+use crate::storage::disk::{self, Disk, LockGuard};
+use crate::storage::journal::base::Base;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+use std::io;
+use std::path::{Path, PathBuf};
+
+const VERSION: u32 = 1;
+const LIST_BYTES_MAX: u64 = 1 << 30;
+const EXTENSION: &str = "list";
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct List {
+    pub version: u32,
+    pub cluster: String,
+    /// When topics, keys, committed offsets and users had been taken. The records were copied afterwards.
+    pub time_ms: u64,
+    /// Topics of its catalog that were deleted while the backup was taken.
+    pub deleted: Vec<String>,
+    /// Ascending by group.
+    pub logs: Vec<ListedLog>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ListedLog {
+    pub group: u64,
+    /// For people: `orders/3`.
+    pub name: String,
+    /// What lies below this offset is trimmed.
+    pub start: u64,
+    /// The log's time at its oldest record; `None` if it has none.
+    pub since_ms: Option<u64>,
+    /// Before its first entry, and behind its last.
+    pub begins: Place,
+    pub ends: Place,
+    /// The first and the last entry of each file.
+    pub files: Vec<(u64, u64)>,
+    pub bytes: u64,
+}
+
+/// A place between two entries of a log.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Place {
+    pub index: u64,
+    pub term: u64,
+    pub offset: u64,
+    pub time_ms: u64,
+    /// In hex.
+    pub chain: String,
+}
+
+/// A backup in a folder, known by its name alone.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct Backup {
+    pub time: TimestampMs,
+    pub cluster: String,
+    /// Of its list.
+    pub path: PathBuf,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Thinned {
+    pub backups: usize,
+    pub files: usize,
+}
+
+impl Place {
+    pub(super) fn of(base: &Base) -> Place {
+        let Base { index, term, tail, timestamp, chain, .. } = base;
+        Place { index: index.0, term: term.0, offset: tail.0, time_ms: timestamp.0, chain: chain.to_string() }
+    }
+
+    /// Zeros if it is no digest, which no log ends with.
+    pub(super) fn link(&self) -> Digest {
+        blake3::Hash::from_hex(&self.chain).map(|hash| Digest(hash.into())).unwrap_or_default()
+    }
+}
+
+impl ListedLog {
+    /// Its files below the cluster's folder, each with its last entry.
+    pub(super) fn paths(&self, cluster_dir: &Path) -> Vec<(PathBuf, LogIndex)> {
+        let dir = group_dir(cluster_dir, GroupId(self.group));
+        let path = |&(first, last): &(u64, u64)| (backup_file(&dir, (LogIndex(first), LogIndex(last))), LogIndex(last));
+        self.files.iter().map(path).collect()
+    }
+}
+
+pub(super) fn group_dir(cluster_dir: &Path, group: GroupId) -> PathBuf {
+    cluster_dir.join(group.to_string())
+}
+
+impl List {
+    pub(super) fn new(cluster: String, time: TimestampMs) -> List {
+        List { version: VERSION, cluster, time_ms: time.0, deleted: Vec::new(), logs: Vec::new() }
+    }
+
+    pub(super) fn log(&self, group: GroupId) -> Option<&ListedLog> {
+        self.logs.binary_search_by_key(&group.0, |log| log.group).ok().map(|at| &self.logs[at])
+    }
+
+    /// Of all its files.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.logs.iter().map(|log| log.bytes).sum()
+    }
+
+    fn encode(&self) -> Bytes {
+        let json = serde_json::to_string(self).expect("numbers and texts");
+        format!("{json}\n{}\n", blake3::hash(json.as_bytes())).into()
+    }
+
+    fn decode(content: &[u8]) -> Result<List, String> {
+        #[derive(Deserialize)]
+        struct Versioned {
+            version: u32,
+        }
+        let text = std::str::from_utf8(content).map_err(|_| "it is not text")?;
+        let (json, digest) = text.split_once('\n').ok_or("its digest is missing")?;
+        if blake3::hash(json.as_bytes()).to_hex().as_str() != digest.trim_end() {
+            return Err("it fails its digest".to_owned());
+        }
+        match serde_json::from_str(json).map_err(|error| error.to_string())? {
+            Versioned { version: VERSION } => serde_json::from_str(json).map_err(|error| error.to_string()),
+            Versioned { version } => {
+                Err(format!("it has format version {version}; this balsa reads version {VERSION}"))
+            }
+        }
+    }
+
+    /// Durable when this returns.
+    pub(super) async fn write(&self, disk: &dyn Disk, cluster_dir: &Path) -> Result<Backup, RecoveryError> {
+        let path = cluster_dir.join(format!("{:013}.{EXTENSION}", self.time_ms));
+        disk::replace_file(disk, &path, self.encode()).await.map_err(RecoveryError::disk(&path, "written"))?;
+        Ok(Backup { time: TimestampMs(self.time_ms), cluster: self.cluster.clone(), path })
+    }
+}
+
+impl Backup {
+    /// # Errors
+    /// If the list is damaged, or can't be read.
+    pub async fn list(&self, disk: &dyn Disk) -> Result<List, RecoveryError> {
+        let content = disk::read_file(disk, &self.path, LIST_BYTES_MAX).await;
+        let list = List::decode(&content.map_err(RecoveryError::disk(&self.path, "read"))?);
+        let list = list.map_err(|what| RecoveryError::damaged(&self.path, what))?;
+        match (list.time_ms, &list.cluster) == (self.time.0, &self.cluster) {
+            true => Ok(list),
+            false => Err(RecoveryError::damaged(&self.path, "it is the list of another backup than its name says")),
+        }
+    }
+
+    pub(super) fn cluster_dir(&self) -> &Path {
+        self.path.parent().unwrap_or(&self.path)
+    }
+}
+
+/// The backups in a folder, oldest first.
+///
+/// # Errors
+/// If it is not there, or can't be read.
+pub async fn backups_in(disk: &dyn Disk, folder: &Path) -> Result<Vec<Backup>, RecoveryError> {
+    let names = disk.list(folder).await.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => RecoveryError::NotFound(format!("there is no folder {}", folder.display())),
+        _ => RecoveryError::disk(folder, "read")(error),
+    })?;
+    let mut backups = Vec::new();
+    for dir in names {
+        let is_id = |name: &&str| name.len() == 32 && name.bytes().all(|digit| digit.is_ascii_hexdigit());
+        let Some(cluster) = dir.file_name().and_then(|name| name.to_str()).filter(is_id) else { continue };
+        for path in disk.list(&dir).await.map_err(RecoveryError::disk(&dir, "read"))? {
+            let stem = path.file_stem().filter(|_| path.extension().is_some_and(|extension| extension == EXTENSION));
+            if let Some(time) = stem.and_then(|stem| stem.to_str()?.parse().ok()) {
+                backups.push(Backup { time: TimestampMs(time), cluster: cluster.to_owned(), path });
+            }
+        }
+    }
+    backups.sort();
+    Ok(backups)
+}
+
+/// Makes the folder if it is not there, and keeps other writers out of it.
+pub(super) async fn lock(disk: &dyn Disk, folder: &Path) -> Result<Box<dyn LockGuard>, RecoveryError> {
+    disk.create_dir_all(folder).await.map_err(RecoveryError::disk(folder, "created"))?;
+    disk.lock(&folder.join("LOCK")).await.map_err(|error| match error.kind() {
+        io::ErrorKind::WouldBlock => {
+            RecoveryError::Refused(format!("another backup is writing to {}", folder.display()))
+        }
+        _ => RecoveryError::disk(folder, "locked")(error),
+    })
+}
+
+/// Removes the backups of a cluster from before a time, but never its newest, and the files that no other one needs.
+///
+/// # Errors
+/// If a list that stays is damaged: nobody knows which files it needs. Nothing is removed then.
+pub async fn thin_out(
+    disk: &dyn Disk,
+    folder: &Path,
+    cluster: &str,
+    before: TimestampMs,
+) -> Result<Thinned, RecoveryError> {
+    let _lock = lock(disk, folder).await?;
+    let mut backups = backups_in(disk, folder).await?;
+    backups.retain(|backup| backup.cluster == cluster);
+    let Some(newest) = backups.last().map(|newest| newest.time) else { return Ok(Thinned::default()) };
+    let (old, kept): (Vec<Backup>, Vec<Backup>) = backups.into_iter().partition(|it| it.time < before.min(newest));
+    let (dir, mut needed) = (folder.join(cluster), BTreeSet::new());
+    for backup in &kept {
+        needed.extend(backup.list(disk).await?.logs.iter().flat_map(|log| log.paths(&dir)).map(|(path, _)| path));
+    }
+    for backup in &old {
+        disk.remove(&backup.path).await.map_err(RecoveryError::disk(&backup.path, "removed"))?;
+    }
+    disk.sync_dir(&dir).await.map_err(RecoveryError::disk(&dir, "synced"))?;
+    let mut thinned = Thinned { backups: old.len(), files: 0 };
+    let is_group = |path: &PathBuf| path.file_name().and_then(|name| name.to_str()?.parse::<u64>().ok()).is_some();
+    for group in disk.list(&dir).await.map_err(RecoveryError::disk(&dir, "read"))?.into_iter().filter(is_group) {
+        let files = disk.list(&group).await.map_err(RecoveryError::disk(&group, "read"))?;
+        let spare: Vec<&PathBuf> = files.iter().filter(|path| !needed.contains(*path)).collect();
+        thinned.files += spare.len();
+        if spare.len() == files.len() {
+            disk.remove_dir_all(&group).await.map_err(RecoveryError::disk(&group, "removed"))?;
+            continue;
+        }
+        for path in spare {
+            disk.remove(path).await.map_err(RecoveryError::disk(path, "removed"))?;
+        }
+    }
+    Ok(thinned)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_has_its_golden_bytes_and_no_changed_byte_passes() {
+        let place = Place::of(&Base { index: LogIndex(7), chain: Digest([0xab; 32]), ..Base::default() });
+        assert_eq!(place.link(), Digest([0xab; 32]));
+        let (name, files) = ("orders/3".to_owned(), vec![(2, 7)]);
+        let log =
+            ListedLog { group: 4, name, start: 1, since_ms: None, begins: place.clone(), ends: place, files, bytes: 9 };
+        let list = List { logs: vec![log], ..List::new("c".into(), TimestampMs(5)) };
+        let encoded = list.encode();
+        let place = format!(r#"{{"index":7,"term":0,"offset":0,"time_ms":0,"chain":"{}"}}"#, "ab".repeat(32));
+        let golden = format!(
+            r#"{{"version":1,"cluster":"c","time_ms":5,"deleted":[],"logs":[{{"group":4,"name":"orders/3","start":1,"since_ms":null,"begins":{place},"ends":{place},"files":[[2,7]],"bytes":9}}]}}"#
+        );
+        assert!(encoded.starts_with(golden.as_bytes()));
+        assert_eq!(List::decode(&encoded), Ok(list.clone()));
+        for at in 0..encoded.len() - 1 {
+            let mut changed = encoded.to_vec();
+            changed[at] ^= 1;
+            assert!(List::decode(&changed).is_err() && List::decode(&encoded[..at]).is_err(), "byte {at}");
+        }
+        assert!(List::decode(&List { version: 2, ..list }.encode()).unwrap_err().contains("version 2"));
+    }
+}

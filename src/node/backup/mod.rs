@@ -1,0 +1,28 @@
+//! Backups: a folder of files that never change, and for each backup one list that names them.
+//!
+//! ```text
+//! FOLDER/LOCK                                     held while a backup is taken or thinned out
+//! FOLDER/CLUSTER/1797861737000.list               one backup, named by its time
+//! FOLDER/CLUSTER/GROUP/000000000002-000000004711.seg     a segment, by its first and its last entry
+//! ```
+//!
+//! A partition is a chain of such segments. A log that nobody reads is one segment without frames: its state.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `list` | the list's format; finds the lists of a folder, and thins them out |
+//! | `take` | takes a backup of a running cluster |
+//! | `check` | follows the chains of all backups |
+//! | `restore` | chooses what a new cluster is founded from |
+//!
+//! Invariant: a list is written after all its files are durable, and removed before any of them is.
+
+mod check;
+mod list;
+mod restore;
+mod take;
+
+pub use check::{check, Checked};
+pub use list::{backups_in, thin_out, Backup, List, ListedLog, Place, Thinned};
+pub use restore::remnant_of;
+pub use take::take;

@@ -1,0 +1,304 @@
+//! Takes a backup of a running cluster, as a client.
+//!
+//! The order matters: committed offsets first, then keys and catalog, then the records. So no offset lies beyond the records
+//! that are there. Each log is copied through a linearizable end: all that was acknowledged before the backup began is in it.
+//!
+//! What lies in the folder is used again, whether a list names it or a backup broke off.
+
+use super::list::{self, backups_in, group_dir, Backup, List, ListedLog, Place};
+use crate::client::{Client, ClientError, LogPiece, NodeState};
+use crate::common::clock::Clock;
+use crate::common::ids::{GroupId, LogIndex, NodeId, TimestampMs};
+use crate::group::machine::StateMachine;
+use crate::node::recovery::copy::{backup_file, is_same_place, Layout, LogCopy};
+use crate::node::recovery::{Copier, RecoveryError};
+use crate::planted;
+use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
+use crate::state::Machine;
+use crate::storage::journal::base::Base;
+use crate::storage::segments::{SegmentSource, StoredFrame};
+use bytes::Bytes;
+use futures::future::try_join;
+use futures::{FutureExt, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// Partitions that are copied side by side.
+const COPIED_AT_ONCE: usize = 4;
+/// How often a copy begins anew because retention has overtaken it, or the internal topics changed.
+const TRIES: usize = 8;
+
+/// The first and the last entry of each file.
+type Files = Vec<(LogIndex, LogIndex)>;
+
+struct Taking<'a> {
+    client: &'a Client,
+    copier: &'a Copier,
+    dir: PathBuf,
+    /// The addresses of the nodes that answer.
+    up: BTreeMap<NodeId, String>,
+    previous: Option<List>,
+}
+
+/// Asks one replica for the pieces of a log, and any other once that fails.
+struct Source<'a> {
+    client: &'a Client,
+    group: GroupId,
+    name: String,
+    at: Option<String>,
+}
+
+/// Takes a backup into `folder`, and returns it with its list.
+///
+/// # Errors
+/// If a partition has no majority, or the folder can't be written or is damaged. There is no new backup then.
+pub async fn take(
+    client: &Client,
+    copier: &Copier,
+    folder: &Path,
+    clock: &Clock,
+) -> Result<(Backup, List), RecoveryError> {
+    let nodes = client.nodes().await.map_err(|source| failed("the cluster", source))?;
+    let disk = &*copier.disk;
+    let _lock = list::lock(disk, folder).await?;
+    let (catalog, states) = states(client).await?;
+    let cluster = catalog.cluster().map(|cluster| cluster.id.to_string());
+    let cluster = cluster.ok_or_else(|| RecoveryError::Refused("the cluster is not founded yet".to_owned()))?;
+    let last = backups_in(disk, folder).await?.into_iter().rfind(|backup| backup.cluster == cluster);
+    // A clock that went back must not put it among the older ones.
+    let time = clock.now().max(last.as_ref().map_or(TimestampMs::ZERO, |last| last.time.next()));
+    let previous = match last {
+        Some(last) => last.list(disk).await.ok(), // without it, the files tell
+        None => None,
+    };
+    let up = nodes.into_iter().filter(|node| node.state == NodeState::Up).map(|node| (node.id, node.address));
+    let taking = Taking { client, copier, dir: folder.join(&cluster), up: up.collect(), previous };
+
+    let mut list = List::new(cluster, time);
+    for (group, (name, base)) in states {
+        list.logs.push(taking.state(group, name, &base).await?);
+    }
+    let records = catalog.partitions().filter(|partition| partition.kind() == TopicKind::Records);
+    let copies: Vec<_> = records.map(|it| taking.partition(it).map(move |copied| (it, copied)).boxed()).collect();
+    let (mut copies, mut deleted) = (futures::stream::iter(copies).buffer_unordered(COPIED_AT_ONCE), BTreeSet::new());
+    while let Some((partition, copied)) = copies.next().await {
+        match copied {
+            Ok(log) => list.logs.push(log),
+            Err(RecoveryError::Cluster { .. }) if is_deleted(client, partition).await => {
+                deleted.insert(partition.topic_name.to_string());
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    list.logs.sort_by_key(|log| log.group);
+    list.deleted = deleted.into_iter().collect();
+    Ok((list.write(disk, &taking.dir).await?, list))
+}
+
+/// The catalog, and the states of all logs that nobody reads, each with its name.
+async fn states(client: &Client) -> Result<(Arc<Catalog>, BTreeMap<GroupId, (String, Base)>), RecoveryError> {
+    const KINDS: [TopicKind; 2] = [TopicKind::Consumers, TopicKind::Keys];
+    let mut before = catalog(client).await?.0;
+    for _ in 0..TRIES {
+        let mut states = BTreeMap::new();
+        for (kind, group) in KINDS.into_iter().filter_map(|kind| Some((kind, before.internal_group(kind)?))) {
+            let mut source = Source { client, group, name: kind.name().to_owned(), at: None };
+            states.insert(group, (source.name.clone(), source.base(LogPiece::Newest).await?));
+        }
+        let (after, base) = catalog(client).await?;
+        if KINDS.into_iter().all(|kind| before.internal_group(kind) == after.internal_group(kind)) {
+            states.insert(GroupId::CATALOG, ("the catalog".to_owned(), base));
+            return Ok((after, states));
+        }
+        before = after;
+    }
+    Err(RecoveryError::Refused("the internal topics change all the time; try again".to_owned()))
+}
+
+async fn catalog(client: &Client) -> Result<(Arc<Catalog>, Base), RecoveryError> {
+    let mut source = Source { client, group: GroupId::CATALOG, name: "the catalog".to_owned(), at: None };
+    let base = source.base(LogPiece::Newest).await?;
+    let machine = Machine::restore(&base.state).map_err(|what| source.senseless(what))?;
+    Ok((machine.view().catalog().cloned().ok_or_else(|| source.senseless("it is no catalog"))?, base))
+}
+
+async fn is_deleted(client: &Client, partition: &CatalogPartition) -> bool {
+    catalog(client).await.is_ok_and(|(now, _)| now.topic_by_id(partition.topic).is_none())
+}
+
+fn failed(what: &str, source: ClientError) -> RecoveryError {
+    RecoveryError::Cluster { what: format!("{what} can't be copied"), source }
+}
+
+impl Source<'_> {
+    async fn piece(&mut self, piece: LogPiece) -> Result<Bytes, RecoveryError> {
+        self.client.copy_log(&mut self.at, self.group, piece).await.map_err(|source| failed(&self.name, source))
+    }
+
+    async fn base(&mut self, piece: LogPiece) -> Result<Base, RecoveryError> {
+        Base::decode(self.piece(piece).await?).ok_or_else(|| self.senseless("a base can't be read"))
+    }
+
+    /// The frames behind an entry through another one; none if they are trimmed, or there are no more.
+    async fn frames(&mut self, after: LogIndex, through: LogIndex) -> Result<Vec<StoredFrame>, RecoveryError> {
+        if after >= through {
+            return Ok(Vec::new());
+        }
+        let frames = self.piece(LogPiece::Frames { from: after.next(), end: through.next() }).await?;
+        StoredFrame::all_in(frames).map_err(|what| self.senseless(what))
+    }
+
+    fn origin(&self) -> PathBuf {
+        format!("what the cluster sent of {}", self.name).into()
+    }
+
+    fn senseless(&self, what: impl Into<String>) -> RecoveryError {
+        RecoveryError::damaged(&self.origin(), what)
+    }
+}
+
+impl Taking<'_> {
+    async fn state(&self, group: GroupId, name: String, base: &Base) -> Result<ListedLog, RecoveryError> {
+        let (dir, file) = (group_dir(&self.dir, group), (base.index.next(), base.index));
+        if !self.files_in(&dir).await.contains(&file) {
+            self.begin(group, base, Path::new(&name)).await?.finish().await?;
+        }
+        self.listed((group, name), vec![file], base, 0).await
+    }
+
+    async fn partition(&self, partition: &CatalogPartition) -> Result<ListedLog, RecoveryError> {
+        let (group, name) = (partition.group, format!("{}/{}", partition.topic_name, partition.number));
+        let mut source = Source { client: self.client, group, name: name.clone(), at: self.follower_of(partition) };
+        let end = source.base(LogPiece::Newest).await?;
+        let before = self.previous.as_ref().and_then(|previous| previous.log(group));
+        let mut files = self.kept_files(group, before).await?;
+        let is_listed = |log: &&ListedLog| log.files.iter().copied().eq(files.iter().map(|(a, b)| (a.0, b.0)));
+        if let Some(same) = before.filter(is_listed).filter(|log| log.ends == Place::of(&end)) {
+            return Ok(same.clone());
+        }
+        let mut copy = match files.pop() {
+            Some(last) => self.go_on(group, last, &mut files).await?,
+            None => self.begin(group, &source.base(LogPiece::Oldest).await?, &source.origin()).await?,
+        };
+        for _ in 0..TRIES {
+            if self.fetch(&mut source, &mut copy, &end).await? {
+                let (at, start) = (copy.at().clone(), copy.machine().log_start().0);
+                files.extend(copy.finish().await?);
+                return self.listed((group, name), files, &at, start).await;
+            }
+            // What follows is trimmed, and so is all that was copied. Another replica may still have it.
+            let oldest = source.base(LogPiece::Oldest).await?;
+            if oldest.index > copy.at().index {
+                files.clear();
+                copy = self.begin(group, &oldest, &source.origin()).await?;
+            }
+        }
+        Err(RecoveryError::Refused(format!("{name} is trimmed faster than it can be copied; keep its records longer")))
+    }
+
+    /// Copies the log through `end`. Returns false where it is trimmed before that.
+    async fn fetch(&self, source: &mut Source<'_>, copy: &mut LogCopy, end: &Base) -> Result<bool, RecoveryError> {
+        let origin = source.origin();
+        let through = if planted!("backup-ends-one-entry-early") { LogIndex(end.index.0 - 1) } else { end.index };
+        let mut frames = source.frames(copy.at().index, through).await?;
+        while let Some(last) = frames.last().map(StoredFrame::index) {
+            frames = try_join(source.frames(last, through), copy.add(frames, None, &origin)).await?.0;
+        }
+        if copy.at().index == end.index && !is_same_place(copy.at(), end) {
+            let what = "it holds another log than the cluster does; move this folder away, and take the backup again";
+            return Err(RecoveryError::damaged(&group_dir(&self.dir, source.group), what));
+        }
+        Ok(copy.at().index >= through)
+    }
+
+    async fn begin(&self, group: GroupId, base: &Base, origin: &Path) -> Result<LogCopy, RecoveryError> {
+        self.copier.begin((group, Layout::Backup, vec![group_dir(&self.dir, group)]), base, origin).await
+    }
+
+    /// Goes on behind a log's last file. A small one is written again with what follows; a large one stays among `files`.
+    async fn go_on(
+        &self,
+        group: GroupId,
+        last: (LogIndex, LogIndex),
+        files: &mut Files,
+    ) -> Result<LogCopy, RecoveryError> {
+        let path = backup_file(&group_dir(&self.dir, group), last);
+        let source = SegmentSource::open(&*self.copier.disk, &path, group).await?;
+        let base = source.base.clone();
+        if source.file_bytes < base.encoded_len() as u64 + self.copier.sizes.newest_bytes_max || last.0 > last.1 {
+            let mut copy = self.begin(group, &base, &path).await?;
+            copy.add_file(source, last.1, None).await?;
+            return Ok(copy);
+        }
+        let mut read = self.copier.begin((group, Layout::Backup, Vec::new()), &base, &path).await?;
+        read.add_file(source, last.1, None).await?;
+        files.push(last);
+        self.begin(group, &read.base(), &path).await
+    }
+
+    /// The files in the folder that a log's next backup begins with: those that follow each other, without the ones that
+    /// were trimmed at the time of the backup before. Later trims don't count yet: a restore may go back behind them.
+    async fn kept_files(&self, group: GroupId, before: Option<&ListedLog>) -> Result<Files, RecoveryError> {
+        let dir = group_dir(&self.dir, group);
+        let longest: BTreeMap<LogIndex, LogIndex> = self.files_in(&dir).await.into_iter().collect();
+        let listed = before.and_then(|log| log.files.first()).map(|(first, _)| LogIndex(*first));
+        let mut next = listed.or_else(|| longest.keys().next().copied());
+        let mut files = Vec::new();
+        while let Some((first, last)) = next.and_then(|first| Some((first, *longest.get(&first)?))) {
+            files.push((first, last));
+            next = (last >= first).then(|| last.next());
+        }
+        let start = before.filter(|log| log.start > log.begins.offset).map(|log| log.start);
+        let mut trimmed = 0;
+        for file in files.iter().skip(1).filter(|_| start.is_some()) {
+            let source = SegmentSource::open(&*self.copier.disk, &backup_file(&dir, *file), group).await?;
+            if Some(source.base.tail.0) > start {
+                break;
+            }
+            trimmed += 1;
+        }
+        Ok(files.split_off(trimmed))
+    }
+
+    async fn files_in(&self, dir: &Path) -> BTreeSet<(LogIndex, LogIndex)> {
+        let entries = |path: &PathBuf| {
+            let (first, last) = path.file_name()?.to_str()?.strip_suffix(".seg")?.split_once('-')?;
+            Some((LogIndex(first.parse().ok()?), LogIndex(last.parse().ok()?)))
+        };
+        self.copier.disk.list(dir).await.unwrap_or_default().iter().filter_map(entries).collect()
+    }
+
+    /// What the list says of a log. The header of each file is read for it.
+    async fn listed(
+        &self,
+        (group, name): (GroupId, String),
+        files: Files,
+        end: &Base,
+        start: u64,
+    ) -> Result<ListedLog, RecoveryError> {
+        let (dir, mut begins, mut since, mut bytes) = (group_dir(&self.dir, group), None, None, 0);
+        for file in &files {
+            let source = SegmentSource::open(&*self.copier.disk, &backup_file(&dir, *file), group).await?;
+            begins.get_or_insert(Place::of(&source.base));
+            bytes += source.file_bytes;
+            since = match since {
+                None => source.first_record(file.1).await?,
+                known => known,
+            };
+        }
+        let (ends, files) = (Place::of(end), files.into_iter().map(|(first, last)| (first.0, last.0)).collect());
+        let (begins, since_ms) = (begins.unwrap_or_else(|| Place::of(end)), since.map(|since| since.0));
+        Ok(ListedLog { group: group.0, name, start, since_ms, begins, ends, files, bytes })
+    }
+
+    /// A voter that answers; the leader only if there is no other, since appends wait for it.
+    fn follower_of(&self, partition: &CatalogPartition) -> Option<String> {
+        let leader = partition.leader.map(|leader| leader.node);
+        let voters =
+            partition.members.voters.iter().map(|voter| voter.node()).filter(|node| self.up.contains_key(node));
+        let (followers, leaders): (Vec<NodeId>, Vec<NodeId>) = voters.partition(|node| Some(*node) != leader);
+        let spread = followers.get(partition.group.0 as usize % followers.len().max(1));
+        self.up.get(spread.or(leaders.first())?).cloned()
+    }
+}

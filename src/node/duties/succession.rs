@@ -1,0 +1,200 @@
+//! Founds the groups that the catalog puts in the places of lost ones, where this node is their founder.
+//!
+//! The founder copies the log of its old replica, hands it over to itself, sets back committed offsets beyond its end, and
+//! hosts it. After a crash all of that begins anew: the old replica stays until the new group's leader has reported. The
+//! other replicas come later, as to any partition that has too few.
+
+use super::first_base;
+use crate::common::aside;
+use crate::common::clock::Clock;
+use crate::common::ids::{GroupId, NodeId, ReplicaId};
+use crate::common::results::CommandResult;
+use crate::common::telemetry::chain;
+use crate::group::driver::{open_segments, Frames};
+use crate::group::host::dir_name;
+use crate::group::machine::StateMachine;
+use crate::node::recovery::copy::{Handover, Layout, LogCopy};
+use crate::node::recovery::Copier;
+use crate::server::router::Router;
+use crate::state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP};
+use crate::state::consumers::{Consumers, ConsumersCommand};
+use crate::state::keys::Keys;
+use crate::state::Machine;
+use crate::storage::journal::base::Base;
+use crate::storage::segments::{SegmentsOptions, StoredFrame};
+use crate::{planted, reached};
+use slog::{info, warn, Logger};
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{oneshot, Semaphore};
+
+const FOUNDED_AT_ONCE: usize = 4;
+const PIECE_BYTES: usize = 4 << 20;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// The foundings under way. Each ends when it is dropped from here.
+pub(in crate::node) struct Successions {
+    founder: Founder,
+    under_way: BTreeMap<GroupId, oneshot::Sender<()>>,
+}
+
+#[derive(Clone)]
+pub(in crate::node) struct Founder {
+    pub router: Router,
+    pub copier: Copier,
+    pub groups_dir: PathBuf,
+    pub segments: SegmentsOptions,
+    pub clock: Clock,
+    pub log: Logger,
+    pub turns: Arc<Semaphore>,
+}
+
+impl Founder {
+    pub fn turns() -> Arc<Semaphore> {
+        Arc::new(Semaphore::new(FOUNDED_AT_ONCE))
+    }
+}
+
+impl Successions {
+    pub fn new(founder: Founder) -> Successions {
+        Successions { founder, under_way: BTreeMap::new() }
+    }
+
+    /// Begins what the catalog has this node found, and ends what it no longer has. `on_begin` hears of each group first.
+    pub fn follow(&mut self, catalog: &Catalog, mut on_begin: impl FnMut(GroupId)) {
+        self.under_way.retain(|group, _| catalog.succession(*group).is_some());
+        let router = &self.founder.router;
+        for (group, succession) in catalog.successions().filter(|(_, it)| it.founder.node() == router.node()) {
+            let is_begun = self.under_way.contains_key(&group) || router.driver().view(group).is_some();
+            // The founder's directory may be lost since, and this one has come in its place.
+            let is_its = |partition: &&Arc<CatalogPartition>| !is_begun && !partition.plan.is_lost(succession.founder);
+            let Some(partition) = catalog.partition(group).filter(is_its).cloned() else { continue };
+            on_begin(group);
+            let ((goes_on, ended), founder) = (oneshot::channel(), self.founder.clone());
+            self.under_way.insert(group, goes_on);
+            aside::spawn(async move {
+                tokio::select! {
+                    biased;
+                    _ = ended => {}
+                    () = founder.run(&partition, succession) => {}
+                }
+            });
+        }
+    }
+}
+
+impl Founder {
+    async fn run(&self, partition: &CatalogPartition, succession: Succession) {
+        let name = format!("{}/{}", partition.topic_name, partition.number);
+        let mut logged = String::new();
+        while let Err(failure) = self.found(partition, succession).await {
+            let reason = chain(&*failure);
+            if reason != logged {
+                warn!(self.log, "a lost partition can't be taken over yet; see docs/backup.md"; "partition" => &name, "reason" => &reason);
+                logged = reason;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        reached!("lost partition taken over");
+        info!(self.log, "a lost partition goes on with what was left of it"; "partition" => name);
+    }
+
+    async fn found(&self, partition: &CatalogPartition, succession: Succession) -> Result<(), Failure> {
+        let (group, disk) = (partition.group, &self.copier.disk);
+        let dir = self.groups_dir.join(dir_name(group, succession.founder.generation()));
+        let handover = Handover {
+            term: succession.term,
+            now: self.clock.now().min(self.router.catalog().timestamp()), // no single clock moves a log's time
+            leap: LEAP,
+            rested_since: None,
+            voters: vec![succession.founder],
+            learners: Vec::new(),
+        };
+        let base = {
+            let _turn = self.turns.acquire().await?;
+            disk.remove_dir_all(&dir).await?;
+            match partition.kind() {
+                TopicKind::Records => self.copy(partition, succession, &dir).await?.hand_over(&handover).await?.base,
+                _ => self.state(partition, succession, &dir, &handover).await?,
+            }
+        };
+        while partition.kind() == TopicKind::Records && !self.set_back(partition, &base).await {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        let segments =
+            open_segments::<Machine>(disk.clone(), dir, SegmentsOptions { group, ..self.segments }, &base).await?;
+        Ok(self.router.driver().host(group, succession.founder, base, Some(segments)).await?)
+    }
+
+    /// Copies all that the old replica holds.
+    async fn copy(&self, partition: &CatalogPartition, succession: Succession, dir: &Path) -> Result<LogCopy, Failure> {
+        let (to, origin) = ((partition.group, Layout::Replicas, vec![dir.to_owned()]), Path::new("the old replica"));
+        let Some(source) = succession.source else {
+            return Ok(self.copier.begin(to, &self.empty(partition), origin).await?);
+        };
+        let driver = self.router.driver();
+        let (applied, rest) = driver.rest(source).await?;
+        let mut copy = self.copier.begin(to, &driver.oldest_base(source).await??, origin).await?;
+        while copy.at().index < applied {
+            let wanted = (copy.at().index.next(), applied.next());
+            let Frames::Stored(frames) = driver.frames(source, wanted, PIECE_BYTES).await?? else {
+                return Err("the old replica's files changed meanwhile".into());
+            };
+            copy.add(StoredFrame::all_in(frames)?, None, origin).await?;
+        }
+        copy.commit(&rest).await?;
+        Ok(copy)
+    }
+
+    /// Writes the state that the old replica of the keys or the consumers comes to.
+    async fn state(
+        &self,
+        partition: &CatalogPartition,
+        succession: Succession,
+        dir: &Path,
+        handover: &Handover,
+    ) -> Result<Base, Failure> {
+        let old = match succession.source {
+            Some(source) => self.router.driver().log_end(source).await??.base,
+            None => self.empty(partition),
+        };
+        let mut machine = Machine::restore(&old.state)?;
+        match &mut machine {
+            Machine::Keys(keys) => {
+                let mut leapt = Keys::clone(&keys.view());
+                leapt.leap(handover.leap);
+                *keys = leapt.into();
+            }
+            Machine::Consumers(consumers) => {
+                let mut ended = Consumers::clone(&consumers.view());
+                ended.end_generations();
+                *consumers = ended.into();
+            }
+            Machine::Partition(_) | Machine::Catalog(_) => {}
+        }
+        Ok(self.copier.of_state((partition.group, vec![dir.to_owned()]), (&old, &machine), handover).await?)
+    }
+
+    fn empty(&self, partition: &CatalogPartition) -> Base {
+        // Keys that begin so lie above the lost ones even before their leap; the catalog has counted one more for that.
+        let again = self.router.catalog().keys_made_again().saturating_sub(1);
+        let state = Machine::initial_partition(partition.group, partition.kind(), again);
+        first_base(vec![ReplicaId::new(NodeId::default(), 1).0], Vec::new(), state)
+    }
+
+    /// Sets back the committed offsets beyond the log's end, before anything is appended there. Whether that is done.
+    async fn set_back(&self, partition: &CatalogPartition, base: &Base) -> bool {
+        let Ok(catalog) = self.router.fresh_catalog().await else { return false };
+        let consumers =
+            catalog.internal_group(TopicKind::Consumers).filter(|_| !planted!("position-left-beyond-the-end"));
+        let Some(consumers) = consumers else { return true };
+        let cut = ConsumersCommand::CutOffsets { topic: partition.topic, partition: partition.number, end: base.tail };
+        let committed = self.router.propose(consumers, cut.encode()).await;
+        committed.is_ok_and(|committed| !matches!(committed.result, CommandResult::Rejected(_)))
+    }
+}

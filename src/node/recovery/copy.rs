@@ -1,0 +1,359 @@
+//! Writes a group's log anew: into the directories of replicas, or into a backup.
+//!
+//! Each entry is applied on the way. That proves it by the chain and by its results, and gives each new file the state that
+//! it begins with. Memory holds one piece of the log at a time.
+
+use super::RecoveryError;
+use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
+use crate::common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES};
+use crate::group::machine::StateMachine;
+use crate::group::rebuild::Rebuilding;
+use crate::planted;
+use crate::state::partition::PartitionCommand;
+use crate::state::Machine;
+use crate::storage::disk::Disk;
+use crate::storage::journal::base::Base;
+use crate::storage::journal::JournalOptions;
+use crate::storage::segments::{EntryKind, Frame, SegmentCopy, SegmentSource, Segments, StoredFrame};
+use futures::future::{try_join, try_join_all};
+use raft::eraftpb::{ConfState, Entry};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::Arc;
+
+/// How large the files of a copy get. The simulator takes small ones.
+#[derive(Clone, Copy, Debug)]
+pub struct CopySizes {
+    pub segment_bytes: u64,
+    /// The last file of a log is smaller than this. The next backup writes it again, and a node scans it when it starts.
+    pub newest_bytes_max: u64,
+    pub index_stride_bytes: u64,
+    pub journal: JournalOptions,
+}
+
+impl Default for CopySizes {
+    fn default() -> CopySizes {
+        CopySizes {
+            segment_bytes: SEGMENT_BYTES,
+            newest_bytes_max: 1 << 20,
+            index_stride_bytes: SEGMENT_INDEX_STRIDE_BYTES,
+            journal: JournalOptions::default(),
+        }
+    }
+}
+
+/// What all copies of one command share. Cheap to clone.
+#[derive(Clone)]
+pub struct Copier {
+    pub disk: Arc<dyn Disk>,
+    pub sizes: CopySizes,
+    bytes: Arc<AtomicU64>,
+}
+
+/// A log that lies in files, with what a journal had behind them.
+#[derive(Clone, Debug, Default)]
+pub struct StoredLog {
+    /// The group that the files name.
+    pub group: GroupId,
+    /// Each with its last entry.
+    pub files: Vec<(PathBuf, LogIndex)>,
+    /// What the log begins with if there are no files.
+    pub base: Option<Base>,
+    /// The chain behind the last file.
+    pub chain: Digest,
+    /// Later entries are left out.
+    pub until: Option<TimestampMs>,
+    pub rest: Vec<Entry>,
+    /// The last term that is known, if it is beyond the last entry's.
+    pub term: Term,
+}
+
+/// How a log goes on with other replicas.
+#[derive(Clone, Debug)]
+pub(in crate::node) struct Handover {
+    pub term: Term,
+    pub now: TimestampMs,
+    pub leap: u64,
+    /// Records do not age from this moment until now: retention would delete what was just restored.
+    pub rested_since: Option<TimestampMs>,
+    pub voters: Vec<ReplicaId>,
+    /// Only the catalog begins with some.
+    pub learners: Vec<u64>,
+}
+
+/// A log that was handed over.
+pub(in crate::node) struct HandedOver {
+    pub base: Base,
+    /// The log's time before that.
+    pub time: TimestampMs,
+    /// See [`Ending::lacking`](crate::state::loss::Ending::lacking).
+    pub lacking: Range<Offset>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Layout {
+    Replicas,
+    Backup,
+}
+
+pub(in crate::node) struct LogCopy {
+    copier: Copier,
+    group: GroupId,
+    dirs: Vec<PathBuf>,
+    layout: Layout,
+    log: Rebuilding<Machine>,
+    first_tail: Offset,
+    /// One for each directory, or none.
+    open: Vec<SegmentCopy>,
+    /// The first and the last entry of each file that is finished.
+    files: Vec<(LogIndex, LogIndex)>,
+}
+
+/// A backup's file is named by its first and its last entry.
+pub(in crate::node) fn backup_file(dir: &Path, (first, last): (LogIndex, LogIndex)) -> PathBuf {
+    dir.join(format!("{:012}-{:012}.seg", first.0, last.0))
+}
+
+/// Whether two bases stand at the same place of the same log.
+pub(in crate::node) fn is_same_place(one: &Base, other: &Base) -> bool {
+    (one.index, one.term, one.tail, one.chain) == (other.index, other.term, other.tail, other.chain)
+}
+
+impl Copier {
+    #[must_use]
+    pub fn new(disk: Arc<dyn Disk>, sizes: CopySizes) -> Copier {
+        Copier { disk, sizes, bytes: Arc::default() }
+    }
+
+    /// Bytes of logs that were written or verified so far, each counted once.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Begins a copy of the log behind `base`, which came from `origin`. Without directories it only verifies.
+    pub(in crate::node) async fn begin(
+        &self,
+        (group, layout, dirs): (GroupId, Layout, Vec<PathBuf>),
+        base: &Base,
+        origin: &Path,
+    ) -> Result<LogCopy, RecoveryError> {
+        let log = Rebuilding::begin(base).map_err(|what| RecoveryError::damaged(origin, what))?;
+        for dir in &dirs {
+            self.disk.create_dir_all(dir).await.map_err(RecoveryError::disk(dir, "created"))?;
+        }
+        let (copier, open, files) = (self.clone(), Vec::new(), Vec::new());
+        Ok(LogCopy { copier, group, dirs, layout, log, first_tail: base.tail, open, files })
+    }
+
+    /// Copies a stored log for the replicas of `group`.
+    pub(in crate::node) async fn of_stored(
+        &self,
+        (group, dirs): (GroupId, Vec<PathBuf>),
+        stored: &StoredLog,
+    ) -> Result<LogCopy, RecoveryError> {
+        let mut copy = match (stored.files.first(), &stored.base) {
+            (Some((first, _)), _) => {
+                let base = SegmentSource::open(&*self.disk, first, stored.group).await?.base;
+                self.begin((group, Layout::Replicas, dirs), &base, first).await?
+            }
+            (None, base) => {
+                let base = base.clone().unwrap_or_default();
+                self.begin((group, Layout::Replicas, dirs), &base, Path::new("the journal")).await?
+            }
+        };
+        for (path, through) in &stored.files {
+            let source = SegmentSource::open(&*self.disk, path, stored.group).await?;
+            if !copy.add_file(source, *through, stored.until).await? {
+                return Ok(copy);
+            }
+        }
+        if let Some((last, _)) = stored.files.last().filter(|_| copy.at().chain != stored.chain) {
+            return Err(RecoveryError::damaged(last, "it does not end with the link of the hash chain that it should"));
+        }
+        copy.commit(&stored.rest).await?;
+        Ok(copy)
+    }
+
+    /// Writes the log of a machine that has no readers: its state alone, behind the last entry of `old`.
+    pub(in crate::node) async fn of_state(
+        &self,
+        (group, dirs): (GroupId, Vec<PathBuf>),
+        (old, machine): (&Base, &Machine),
+        handover: &Handover,
+    ) -> Result<Base, RecoveryError> {
+        let mut voters: Vec<u64> = handover.voters.iter().map(|voter| voter.0).collect();
+        voters.sort_unstable();
+        let base = Base {
+            index: old.index.max(LogIndex(1)).next(),
+            term: handover.term,
+            tail: machine.tail(),
+            timestamp: old.timestamp.max(handover.now),
+            chain: old.chain,
+            conf_state: ConfState::from((voters, handover.learners.clone())),
+            state: machine.snapshot(),
+        };
+        self.begin((group, Layout::Replicas, dirs), &base, Path::new("the new state")).await?.finish().await?;
+        Ok(base)
+    }
+}
+
+impl LogCopy {
+    /// Index, term, tail, time and chain behind the last entry.
+    pub fn at(&self) -> &Base {
+        self.log.at()
+    }
+
+    /// The same with state and members.
+    pub fn base(&self) -> Base {
+        self.log.base()
+    }
+
+    pub fn machine(&self) -> &Machine {
+        self.log.machine()
+    }
+
+    /// Adds the frames of a file through an entry. Returns false if it stopped at one that is later than `until`.
+    pub async fn add_file(
+        &mut self,
+        mut source: SegmentSource,
+        through: LogIndex,
+        until: Option<TimestampMs>,
+    ) -> Result<bool, RecoveryError> {
+        let path = source.path.clone();
+        if !is_same_place(&source.base, self.at()) {
+            let what = format!(
+                "it does not go on behind entry {}: it is another log's, or a file is missing",
+                self.at().index
+            );
+            return Err(RecoveryError::damaged(&path, what));
+        }
+        let mut frames = source.next(through).await?;
+        while !frames.is_empty() {
+            // What is damaged behind the cut does not matter.
+            let read = async { Ok(source.next(through).await) };
+            let (next, goes_on) = try_join(read, self.add(frames, until, &path)).await?;
+            if !goes_on {
+                return Ok(false);
+            }
+            frames = next?;
+        }
+        Ok(true)
+    }
+
+    /// Adds the next frames, which came from `origin`. Returns false if it stopped at one that is later than `until`.
+    pub async fn add(
+        &mut self,
+        frames: Vec<StoredFrame>,
+        until: Option<TimestampMs>,
+        origin: &Path,
+    ) -> Result<bool, RecoveryError> {
+        let (mut taken, mut goes_on) = (Vec::with_capacity(frames.len()), true);
+        for stored in frames {
+            let frame = stored.frame();
+            goes_on = until.is_none_or(|until| frame.timestamp <= until);
+            if !goes_on {
+                break;
+            }
+            let is_kept = self.make_ready(frame.kind == EntryKind::Empty).await?;
+            self.log.follow(&frame).map_err(|what| RecoveryError::damaged(origin, what))?;
+            taken.extend(is_kept.then_some(stored));
+        }
+        self.write(&taken).await?;
+        Ok(goes_on)
+    }
+
+    /// Adds entries of which nobody knows any more whether they were committed.
+    pub async fn commit(&mut self, entries: &[Entry]) -> Result<(), RecoveryError> {
+        for entry in entries.iter().filter(|_| !planted!("recovery-drops-what-was-not-known-committed")) {
+            let is_kept = self.make_ready(entry.data.is_empty()).await?;
+            let frame = self.log.commit(entry).map_err(RecoveryError::Refused)?;
+            self.write_new(&Vec::from_iter(is_kept.then_some(frame))).await?;
+        }
+        Ok(())
+    }
+
+    /// Hands a partition's log over, and finishes its files.
+    pub async fn hand_over(mut self, handover: &Handover) -> Result<HandedOver, RecoveryError> {
+        let Base { index, term, timestamp: time, .. } = *self.at();
+        if !Segments::has_files(self.at()) {
+            let first = Entry { index: index.next().0, term: term.0, ..Entry::default() };
+            self.log.commit(&first).map_err(RecoveryError::Refused)?;
+        }
+        let lacking = self.machine().log_start().min(self.first_tail)..self.first_tail;
+        let rested = handover.rested_since.map(|from| PartitionCommand::Jump { from });
+        let trim = (!lacking.is_empty()).then_some(PartitionCommand::TrimTo { offset: lacking.end });
+        let commands = rested.into_iter().chain(trim).chain([PartitionCommand::TakenOver { leap: handover.leap }]);
+        let commands = commands.map(|command| command.encode()).collect();
+        self.make_ready(false).await?;
+        let frames = self.log.hand_over((handover.term, handover.now), commands, &handover.voters);
+        self.write_new(&frames.map_err(RecoveryError::Refused)?).await?;
+        let base = self.log.base();
+        self.finish().await?;
+        Ok(HandedOver { base, time, lacking })
+    }
+
+    /// Syncs all files with their names. Returns the first and the last entry of each.
+    pub async fn finish(mut self) -> Result<Vec<(LogIndex, LogIndex)>, RecoveryError> {
+        if self.open.first().is_some_and(|open| open.bytes() >= self.copier.sizes.newest_bytes_max) {
+            self.close(true).await?;
+        }
+        self.make_ready(false).await?;
+        self.close(false).await?;
+        for dir in &self.dirs {
+            self.copier.disk.sync_dir(dir).await.map_err(RecoveryError::disk(dir, "synced"))?;
+        }
+        Ok(self.files)
+    }
+
+    /// Opens files for the next entry. Returns false if that entry is left out.
+    ///
+    /// A replica's copy leaves out a log's very first entry, a leader's empty one. So it never begins with a founding
+    /// base, and whoever comes to the group later gets its beginning as a snapshot. By itself that replica would start
+    /// from other members and another state than the old log did.
+    async fn make_ready(&mut self, is_empty: bool) -> Result<bool, RecoveryError> {
+        if self.layout == Layout::Replicas && !Segments::has_files(self.at()) {
+            return match is_empty {
+                true => Ok(false),
+                false => Err(RecoveryError::Refused(format!("the log of group {} has no beginning", self.group))),
+            };
+        }
+        if self.open.is_empty() && !self.dirs.is_empty() {
+            let (base, starts_log) = (self.log.base(), self.files.is_empty() && self.layout == Layout::Replicas);
+            let (disk, stride) = (&*self.copier.disk, self.copier.sizes.index_stride_bytes);
+            for dir in &self.dirs {
+                self.open.push(SegmentCopy::create(disk, dir, (self.group, base.clone()), starts_log, stride).await?);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn write_new(&mut self, frames: &[Frame]) -> Result<(), RecoveryError> {
+        self.write(&frames.iter().map(StoredFrame::of).collect::<Vec<_>>()).await
+    }
+
+    /// Writes the frames that were applied last.
+    async fn write(&mut self, frames: &[StoredFrame]) -> Result<(), RecoveryError> {
+        try_join_all(self.open.iter_mut().map(|open| open.add(frames))).await?;
+        self.copier.bytes.fetch_add(frames.iter().map(StoredFrame::bytes).sum(), Ordering::Relaxed);
+        match self.open.first().is_some_and(|open| open.bytes() >= self.copier.sizes.segment_bytes) {
+            true => self.close(true).await,
+            false => Ok(()),
+        }
+    }
+
+    async fn close(&mut self, sealed: bool) -> Result<(), RecoveryError> {
+        let Some(entries) = self.open.first().map(|open| (open.first(), self.at().index)) else { return Ok(()) };
+        let (disk, layout) = (&*self.copier.disk, self.layout);
+        let finished = std::mem::take(&mut self.open).into_iter().zip(&self.dirs).map(|(open, dir)| async move {
+            match layout {
+                Layout::Replicas => open.finish_in_replica(disk, dir, sealed).await,
+                Layout::Backup => open.finish_as(disk, &backup_file(dir, entries)).await,
+            }
+        });
+        try_join_all(finished).await?;
+        self.files.push(entries);
+        Ok(())
+    }
+}

@@ -1,0 +1,79 @@
+//! Going on with what is left: of a backup, of a few nodes, of one partition.
+//!
+//! Raft can't be told to forget a majority. So nothing here repairs a group: other replicas *take its log over*, under ids
+//! that nobody had, and whoever held the old one belongs to nothing afterwards.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `copy` | writes a log anew, proves each entry on the way, and hands it over to other replicas |
+//! | `found` | writes the directories of a new cluster from a [`Remnant`] |
+//! | `survivors` | makes a remnant of the directories of stopped nodes |
+//! | `given_up` | marks a directory that must never run again |
+//!
+//! [`backup`](super::backup) makes a remnant of a backup; `duties::succession` takes over one partition in a running cluster.
+
+pub(super) mod copy;
+mod found;
+pub(super) mod given_up;
+mod survivors;
+
+pub use copy::{Copier, CopySizes, StoredLog};
+pub use found::{found, Founded, NewNode, Remnant};
+pub use survivors::Survivors;
+
+use crate::client::ClientError;
+use crate::storage::journal::JournalError;
+use crate::storage::segments::SegmentsError;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Why a backup, a restore or a recovery failed. What it started from is unchanged.
+#[derive(Debug, thiserror::Error)]
+pub enum RecoveryError {
+    #[error("{}: {what}", path.display())]
+    Damaged { path: PathBuf, what: String },
+    #[error("{} can't be {action}", path.display())]
+    Disk { path: PathBuf, action: &'static str, source: io::Error },
+    #[error("{0}")]
+    NotFound(String),
+    /// Something else has to be done first.
+    #[error("{0}")]
+    Refused(String),
+    #[error("{what}")]
+    Cluster { what: String, source: ClientError },
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    #[error(transparent)]
+    Identity(#[from] super::identity::IdentityError),
+}
+
+impl RecoveryError {
+    pub(super) fn damaged(path: &Path, what: impl Into<String>) -> RecoveryError {
+        RecoveryError::Damaged { path: path.to_owned(), what: what.into() }
+    }
+
+    pub(super) fn disk(path: &Path, action: &'static str) -> impl FnOnce(io::Error) -> RecoveryError {
+        let path = path.to_owned();
+        move |source| RecoveryError::Disk { path, action, source }
+    }
+}
+
+/// Without the advice that these give to a node.
+impl From<SegmentsError> for RecoveryError {
+    fn from(error: SegmentsError) -> RecoveryError {
+        let path = error.file().to_owned();
+        let what = match error {
+            SegmentsError::NoSpace { source, .. }
+            | SegmentsError::SyncFailed { source, .. }
+            | SegmentsError::WriteFailed { source, .. } => {
+                return RecoveryError::Disk { path, action: "written", source }
+            }
+            SegmentsError::ReadFailed { source, .. } => return RecoveryError::Disk { path, action: "read", source },
+            SegmentsError::Removed { .. } => "the file is missing".to_owned(),
+            SegmentsError::Corrupt { position, what, .. } => format!("damaged at position {position}: {what}"),
+            SegmentsError::Missing { from, .. } => format!("the log is missing from entry {from} on"),
+            SegmentsError::OtherGroup { found, wanted, .. } => format!("it is of group {found}, not of group {wanted}"),
+        };
+        RecoveryError::Damaged { path, what }
+    }
+}

@@ -1,0 +1,249 @@
+//! What the directories of stopped nodes hold of a cluster whose catalog has lost its majority.
+//!
+//! Of each group the replica counts that would win an election: the highest last term, then the longest log. All of its
+//! entries count, committed or not. Any of them may have been acknowledged.
+
+use super::copy::StoredLog;
+use super::found::{in_order, set_back, Endings, Remnant};
+use super::{given_up, RecoveryError};
+use crate::common::ids::{ClusterId, GroupId, LogIndex, NodeId, Term};
+use crate::common::level::Level;
+use crate::common::telemetry::listed;
+use crate::group::host::dir_name;
+use crate::group::machine::StateMachine;
+use crate::group::rebuild::Rebuilding;
+use crate::node::identity::{self, LOCK};
+use crate::planted;
+use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
+use crate::state::consumers::Consumers;
+use crate::state::loss::Ending;
+use crate::state::Machine;
+use crate::storage::disk::{Disk, LockGuard};
+use crate::storage::journal::base::Base;
+use crate::storage::journal::{newest_dir, Journal, RecoveredGroup};
+use crate::storage::segments::inspect::segments_in;
+use crate::storage::segments::{SegmentSource, Segments};
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The plan of a recovery. No node starts with one of the directories as long as this lives.
+pub struct Survivors {
+    pub remnant: Remnant,
+    /// The nodes whose directories are there.
+    pub nodes: BTreeMap<NodeId, PathBuf>,
+    /// The other nodes of the cluster.
+    pub given_up: Vec<NodeId>,
+    /// The directories are a majority of the catalog's voters: they could simply be started.
+    pub has_majority: bool,
+    /// Of all partitions, by topic and number.
+    pub endings: Vec<Ending>,
+    _locks: Vec<Box<dyn LockGuard>>,
+}
+
+/// The best replica of a group so far.
+struct Best {
+    node: NodeId,
+    stored: RecoveredGroup,
+    /// The last term that any replica knows.
+    term: Term,
+}
+
+fn last_of(stored: &RecoveredGroup) -> (u64, u64) {
+    stored.entries.last().map_or((stored.base.term.0, stored.base.index.0), |last| (last.term, last.index))
+}
+
+impl Survivors {
+    /// Reads the directories, and changes nothing in them.
+    ///
+    /// # Errors
+    /// If one is in use, damaged or of another cluster; or none holds the catalog.
+    pub async fn read(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<Survivors, RecoveryError> {
+        let (mut nodes, mut locks, mut cluster) = (BTreeMap::new(), Vec::new(), None);
+        let mut best: BTreeMap<GroupId, Best> = BTreeMap::new();
+        for dir in dirs {
+            let (node, its_cluster, journal) = look_at(disk, dir, &mut locks).await?;
+            if *cluster.get_or_insert(its_cluster) != its_cluster {
+                let (first, dir) = (dirs[0].display(), dir.display());
+                return Err(RecoveryError::Refused(format!("{first} and {dir} belong to different clusters")));
+            }
+            if let Some(twin) = nodes.insert(node, dir.clone()) {
+                let (twin, dir) = (twin.display(), dir.display());
+                return Err(RecoveryError::Refused(format!(
+                    "{twin} and {dir} are both of node {node}; name the newer one"
+                )));
+            }
+            let mut damage = Vec::new();
+            let recovered = Journal::look(disk, &journal, &mut damage).await?;
+            // Passing over a damaged replica would lose what it alone has, unnamed.
+            damage.into_iter().next().map_or(Ok(()), Err)?;
+            recovered.groups.into_iter().for_each(|(group, stored)| offer(&mut best, group, node, stored));
+        }
+        let no_catalog = || RecoveryError::NotFound("none of these directories holds the catalog".to_owned());
+        let end = end_of(best.get(&GroupId::CATALOG).ok_or_else(no_catalog)?, &nodes)?;
+        let Machine::Catalog(catalog) = end.machine() else { return Err(no_catalog()) };
+        let catalog = Catalog::clone(catalog.catalog());
+        let cluster = catalog.cluster().ok_or_else(no_catalog)?.id;
+        let given_up: Vec<NodeId> = catalog.nodes().map(|node| node.id).filter(|id| !nodes.contains_key(id)).collect();
+        let voters = end.base().conf_state.voters;
+        let there = voters.iter().filter(|voter| nodes.contains_key(&crate::common::ids::ReplicaId(**voter).node()));
+        let has_majority = there.count() > voters.len() / 2;
+        let mut remnant = Remnant {
+            states: BTreeMap::from([(GroupId::CATALOG, Base { term: best[&GroupId::CATALOG].term, ..end.base() })]),
+            logs: BTreeMap::new(),
+            head: head(cluster, &nodes, &given_up),
+            time: catalog.timestamp(),
+            gives_up: true,
+            catalog,
+        };
+        let endings = remnant.take_in(disk, best, &nodes).await?;
+        Ok(Survivors { remnant, nodes, given_up, has_majority, endings, _locks: locks })
+    }
+
+    /// Keeps the old directories from running again, once the new cluster stands. Returns those that can't be marked.
+    pub async fn give_up(&self, disk: &dyn Disk, successor: ClusterId) -> Vec<(PathBuf, io::Error)> {
+        let mut unmarked = Vec::new();
+        for dir in self.nodes.values() {
+            let reason = format!("cluster {successor} was recovered from this directory, and goes on in others");
+            unmarked.extend(given_up::write(disk, dir, &reason).await.err().map(|error| (dir.clone(), error)));
+        }
+        unmarked
+    }
+}
+
+fn head(cluster: ClusterId, nodes: &BTreeMap<NodeId, PathBuf>, given_up: &[NodeId]) -> String {
+    let given_up = if given_up.is_empty() { "none".to_owned() } else { listed(given_up) };
+    format!(
+        "recovered from cluster {cluster}, out of what was left on nodes: {}; given up: {given_up}. What came after these ends, \
+         nobody knows:",
+        listed(nodes.keys())
+    )
+}
+
+/// Locks a directory. Returns its node, its cluster, and where its journal lies.
+async fn look_at(
+    disk: &dyn Disk,
+    dir: &Path,
+    locks: &mut Vec<Box<dyn LockGuard>>,
+) -> Result<(NodeId, ClusterId, PathBuf), RecoveryError> {
+    let names = disk.list(dir).await.unwrap_or_default();
+    let Some(journal) = newest_dir(&names) else {
+        let data = dir.join("data");
+        let hint = if names.contains(&data) { format!("; name {}", data.display()) } else { String::new() };
+        return Err(RecoveryError::NotFound(format!("{} holds no journal of a node{hint}", dir.display())));
+    };
+    match disk.lock(&dir.join(LOCK)).await {
+        Ok(lock) => locks.push(lock),
+        Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {} // no node runs there either
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+            return Err(RecoveryError::Refused(format!(
+                "{} is in use, or named twice; stop its node first",
+                dir.display()
+            )));
+        }
+        Err(error) => return Err(RecoveryError::disk(dir, "locked")(error)),
+    }
+    let (node, cluster) = identity::place_of(disk, dir, Level::NEWEST).await?;
+    let cluster = cluster.ok_or_else(|| RecoveryError::NotFound(format!("{} belongs to no cluster", dir.display())))?;
+    Ok((node, cluster, journal.clone()))
+}
+
+fn offer(best: &mut BTreeMap<GroupId, Best>, group: GroupId, node: NodeId, stored: RecoveredGroup) {
+    let term = Term(stored.hard_state.term.max(last_of(&stored).0));
+    let rank = |stored: &RecoveredGroup| match (last_of(stored), planted!("recovery-takes-the-longest-log")) {
+        ((_, index), true) => (0, index),
+        (last, false) => last,
+    };
+    match best.get_mut(&group) {
+        Some(known) if rank(&known.stored) >= rank(&stored) => known.term = known.term.max(term),
+        Some(known) => *known = Best { node, stored, term: known.term.max(term) },
+        None => drop(best.insert(group, Best { node, stored, term })),
+    }
+}
+
+/// What all entries of a replica amount to.
+fn end_of(best: &Best, dirs: &BTreeMap<NodeId, PathBuf>) -> Result<Rebuilding<Machine>, RecoveryError> {
+    let damaged = |what| RecoveryError::damaged(&dirs[&best.node], what);
+    let mut log = Rebuilding::begin(&best.stored.base).map_err(damaged)?;
+    for entry in &best.stored.entries {
+        log.commit(entry).map_err(damaged)?;
+    }
+    Ok(log)
+}
+
+impl Remnant {
+    /// Takes in the best replica of each partition, and says where they end.
+    async fn take_in(
+        &mut self,
+        disk: &dyn Disk,
+        mut best: BTreeMap<GroupId, Best>,
+        dirs: &BTreeMap<NodeId, PathBuf>,
+    ) -> Result<Vec<Ending>, RecoveryError> {
+        let mut endings = Endings::new();
+        for partition in self.catalog.clone().partitions() {
+            let source = self.catalog.succession(partition.group).and_then(|succession| succession.source);
+            let left =
+                [Some(partition.group), source].into_iter().flatten().find_map(|group| best.remove_entry(&group));
+            let ending = match left {
+                Some((group, best)) => self.take_replica(disk, partition, (group, best), dirs).await?,
+                None => Ending::of_nothing(partition),
+            };
+            endings.insert((partition.topic, partition.number), ending);
+        }
+        let consumers =
+            self.catalog.internal_group(TopicKind::Consumers).and_then(|group| self.catalog.partition(group));
+        if let Some(Machine::Consumers(consumers)) = consumers.map(|partition| self.state_of(partition)).transpose()? {
+            set_back(&mut Consumers::clone(&consumers.view()), &mut endings);
+        }
+        Ok(in_order(endings))
+    }
+
+    async fn take_replica(
+        &mut self,
+        disk: &dyn Disk,
+        partition: &CatalogPartition,
+        (group, best): (GroupId, Best),
+        dirs: &BTreeMap<NodeId, PathBuf>,
+    ) -> Result<Ending, RecoveryError> {
+        let end = end_of(&best, dirs)?;
+        let ending = Ending { time: Some(end.at().timestamp), ..Ending::of_nothing(partition) };
+        if partition.kind() != TopicKind::Records {
+            self.states.insert(partition.group, Base { term: best.term, ..end.base() });
+            return Ok(ending);
+        }
+        let RecoveredGroup { generation, base, entries: rest, .. } = best.stored;
+        let dir = dirs[&best.node].join("groups").join(dir_name(group, generation));
+        let (files, first_tail) = files_through(disk, &dir, group, &base).await?;
+        let lacking = end.machine().log_start().min(first_tail)..first_tail;
+        let (chain, base) = (base.chain, files.is_empty().then_some(base));
+        self.logs.insert(partition.group, StoredLog { group, files, base, chain, until: None, rest, term: best.term });
+        Ok(Ending { tail: end.at().tail, lacking, ..ending })
+    }
+}
+
+/// The segments that hold a replica's log through the journal's base, each with its last entry, and the tail before them.
+async fn files_through(
+    disk: &dyn Disk,
+    dir: &Path,
+    group: GroupId,
+    base: &Base,
+) -> Result<(Vec<(PathBuf, LogIndex)>, crate::common::ids::Offset), RecoveryError> {
+    let (mut files, mut through, mut first_tail) = (Vec::new(), base.index, base.tail);
+    let names = if Segments::has_files(base) { segments_in(disk, dir).await? } else { Vec::new() };
+    for (first, path) in names.into_iter().rev().filter(|(first, _)| *first <= base.index.next()) {
+        let source = match SegmentSource::open(disk, &path, group).await {
+            // A crash may have left it half made. The journal has all that it would hold.
+            Err(_) if first > base.index => continue,
+            source => source?,
+        };
+        if first <= base.index {
+            files.push((path, through));
+            (through, first_tail) = (source.base.index, source.base.tail);
+        }
+        if source.starts_log {
+            break;
+        }
+    }
+    files.reverse();
+    Ok((files, first_tail))
+}

@@ -1,0 +1,111 @@
+//! Hands out the pieces of a log that a backup is made of.
+//!
+//! Appends go first. While this node's journal is at work, the pieces are small and have pauses between them.
+
+use super::{Cause, Service, ServiceError};
+use crate::client::LogPiece;
+use crate::common::access::Operation;
+use crate::common::ids::{GroupId, LogIndex};
+use crate::group::driver::{CommandError, Frames};
+use crate::state::catalog::GroupStanding;
+use crate::storage::journal::base::Base;
+use crate::storage::segments::SegmentsError;
+use bytes::{Bytes, BytesMut};
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{sleep_until, Instant};
+
+const PIECE_BYTES: usize = 4 << 20;
+/// The same while the journal is at work, and what all backups together may read then.
+const BUSY_PIECE_BYTES: usize = 256 << 10;
+const BUSY_BYTES_PER_SECOND: u64 = 32 << 20;
+/// The journal counts as at work for so long behind a sync.
+const BUSY_FOR: Duration = Duration::from_millis(200);
+
+/// Whoever reads frames holds the lock.
+#[derive(Default)]
+pub(super) struct CopyPace(Mutex<Pace>);
+
+#[derive(Default)]
+struct Pace {
+    /// The journal's syncs at the last look.
+    syncs: u64,
+    busy_until: Option<Instant>,
+    next_turn: Option<Instant>,
+}
+
+impl Service {
+    /// A piece of a log as this node's replica has it. Frames that are trimmed are no bytes.
+    ///
+    /// # Errors
+    /// If the replica is not here, lags or is damaged: another one may do. `Newest` needs a majority.
+    pub(crate) async fn copy_log(&self, group: GroupId, piece: LogPiece) -> Result<Bytes, ServiceError> {
+        // The logs hold every record and key, and the secret that signs tokens.
+        self.permit_administration(Operation::Alter)?;
+        let catalog = self.router.catalog();
+        if catalog.standing(group) == GroupStanding::Removed {
+            return Err(Cause::Invalid(format!("group {group} was deleted, or recovered as another one")).into());
+        }
+        let what = super::nodes::named(&catalog, &[group]);
+        let failed = |source| Cause::Command { what: what.clone(), source };
+        let driver = self.router.driver();
+        match piece {
+            LogPiece::Newest => {
+                let newest = async {
+                    driver.tail(group).await.map_err(failed)?;
+                    driver.agreed_base(group).await.map(|base| encoded(&base)).map_err(failed)
+                };
+                match group {
+                    GroupId::CATALOG => self.audited("copy the catalog for a backup".to_owned(), newest).await,
+                    _ => Ok(newest.await?),
+                }
+            }
+            LogPiece::Oldest => {
+                let oldest = driver.oldest_base(group).await.map_err(failed)?;
+                Ok(encoded(&oldest.map_err(|error| self.unreadable(&what, &error))?))
+            }
+            LogPiece::Frames { from, end } => match self.paced_frames(group, (from, end)).await.map_err(failed)? {
+                Ok(Frames::Stored(frames)) => Ok(frames),
+                Ok(Frames::Trimmed) => Ok(Bytes::new()),
+                Ok(Frames::NotYet) => {
+                    Err(Cause::Overloaded(format!("node {} lacks entry {from} of {what}", self.node())).into())
+                }
+                Err(error) => Err(self.unreadable(&what, &error).into()),
+            },
+        }
+    }
+
+    async fn paced_frames(
+        &self,
+        group: GroupId,
+        wanted: (LogIndex, LogIndex),
+    ) -> Result<Result<Frames, SegmentsError>, CommandError> {
+        let mut pace = self.copy_pace.0.lock().await;
+        if let Some(at) = pace.next_turn.take() {
+            sleep_until(at).await;
+        }
+        let syncs = self.metrics.journal_syncs.get().1.iter().sum();
+        if std::mem::replace(&mut pace.syncs, syncs) != syncs {
+            pace.busy_until = Some(Instant::now() + BUSY_FOR);
+        }
+        let is_busy = pace.busy_until.is_some_and(|until| Instant::now() < until);
+        let frames =
+            self.router.driver().frames(group, wanted, if is_busy { BUSY_PIECE_BYTES } else { PIECE_BYTES }).await;
+        if let (true, Ok(Ok(Frames::Stored(read)))) = (is_busy, &frames) {
+            pace.next_turn =
+                Some(Instant::now() + Duration::from_micros(read.len() as u64 * 1_000_000 / BUSY_BYTES_PER_SECOND));
+        }
+        frames
+    }
+
+    /// Another replica has the same log, and this one may be mended soon.
+    fn unreadable(&self, what: &str, error: &SegmentsError) -> Cause {
+        Cause::Overloaded(format!("node {} can't read {what}: {error}", self.node()))
+    }
+}
+
+fn encoded(base: &Base) -> Bytes {
+    let mut into = BytesMut::new();
+    base.encode(&mut into);
+    into.freeze()
+}

@@ -1,0 +1,31 @@
+//! Where each leader's term ends in a partition. Kafka's consumers ask it to learn whether what they read is still there.
+
+use super::{Cause, Service, ServiceError, Target};
+use crate::common::ids::{LogIndex, Offset, Term};
+use crate::planted;
+use crate::storage::segments::Walk;
+
+impl Service {
+    /// The last term up to `term` that the log has, and the offset at which the next one begins; the tail if none does.
+    ///
+    /// # Errors
+    /// If this node does not lead the partition, or what is stored can't be read.
+    pub async fn term_end(&self, target: &Target, term: Term) -> Result<(Term, Offset), ServiceError> {
+        let (point, group) = (self.agreed_tail(target).await?, target.group());
+        let runs = self.router.driver().term_runs(group).await;
+        let runs = runs.map_err(|source| Cause::Command { what: target.to_string(), source })?;
+        let later = runs.partition_point(|(_, its)| *its <= term);
+        let Some((first, _)) = runs.get(later).filter(|_| !planted!("every-epoch-ends-at-the-tail")) else {
+            return Ok((term, point.tail));
+        };
+        let Some((_, found)) = later.checked_sub(1).map(|before| runs[before]) else {
+            return Ok((term, point.start)); // it ended in what is trimmed
+        };
+        let mut walk = Walk::new(group, LogIndex(first.0 - 1), *first, u64::MAX, None);
+        match self.walked(group, &mut walk).await? {
+            (_, Some(damage)) => Err(Cause::Storage { what: target.to_string(), source: damage.error }.into()),
+            (_, None) if walk.is_done() => Ok((found, walk.sum().from)),
+            (_, None) => Err(Cause::Overloaded(format!("{target} was trimmed meanwhile")).into()),
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! Recovers a partition that has lost its majority for good, and shows the accounts of what was lost.
+//!
+//! Here is decided whether that may be done, and which replica's log goes on. The catalog keeps it, and that replica's node
+//! carries it out (`node::duties::succession`).
+
+use super::{Cause, Service, ServiceError};
+use crate::common::access::Operation;
+use crate::common::clock::utc_text;
+use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
+use crate::common::telemetry::listed;
+use crate::group::driver::CommandError;
+use crate::group::machine::StateMachine;
+use crate::group::rebuild::LogEnd;
+use crate::peers::Piece;
+use crate::state::catalog::balance::open_nodes;
+use crate::state::catalog::{Account, Catalog, CatalogPartition, NodeMark, RecoveryCommand, TopicKind};
+use crate::state::consumers::{Consumers, SetBack};
+use crate::state::loss::{account, Ending};
+use crate::state::Machine;
+use futures::future::join_all;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// What a recovery does, or would do.
+#[derive(Clone, Debug)]
+pub struct RecoveryPlan {
+    /// The lost group.
+    pub group: GroupId,
+    pub account: String,
+}
+
+/// A replica that is left.
+struct Survivor {
+    group: GroupId,
+    end: LogEnd,
+}
+
+impl Service {
+    /// Plans the recovery of a partition. It is carried out if `confirmed` names the group, as an earlier plan did.
+    ///
+    /// # Errors
+    /// If the partition has a majority, or may get one back: a node with a replica is away, and was not given up.
+    pub async fn recover_partition(
+        &self,
+        (topic, number): (&str, u32),
+        confirmed: Option<GroupId>,
+    ) -> Result<RecoveryPlan, ServiceError> {
+        self.permit_administration(Operation::Alter)?;
+        let catalog = self.newest_catalog().await?;
+        let partition = match TopicKind::of(topic) {
+            TopicKind::Records => self.target_in_cluster(Operation::Alter, topic, number).await?.partition,
+            kind => {
+                self.internal_partition(kind).filter(|_| number == 0).ok_or(Cause::UnknownTopic(topic.to_owned()))?
+            }
+        };
+        let (group, name) = (partition.group, format!("{topic}/{number}"));
+        if confirmed.is_some_and(|confirmed| confirmed != group) || catalog.partition(group).is_none() {
+            return Err(Cause::Invalid(format!("{name} was recovered, or made again, meanwhile")).into());
+        }
+        let lost = self.lost_nodes(&catalog, &partition, &name)?;
+        let best = self.best_survivor(&catalog, &partition, &name).await?;
+        let ending = match &best {
+            Some(Survivor { end: LogEnd { base, .. }, .. }) => {
+                Ending { tail: base.tail, time: Some(base.timestamp), ..Ending::of_nothing(&partition) }
+            }
+            None => Ending::of_nothing(&partition),
+        };
+        let set_back = self.set_back(&catalog, &partition, &ending).await;
+        let node = best.as_ref().map(|best| best.end.replica.node());
+        let node = node.or_else(|| open_nodes(&catalog).find(|node| self.up().contains(node))).unwrap_or(self.node());
+        let given_up =
+            if lost.is_empty() { String::new() } else { format!("; given up for good: node {}", listed(&lost)) };
+        let head = format!("{name} goes on at node {node}{given_up}. What came after this end, nobody knows:");
+        let account = account(&head, &[Ending { set_back: set_back.clone().unwrap_or_default(), ..ending }]);
+        if confirmed.is_some() {
+            if set_back.is_none() {
+                let what =
+                    format!("the committed offsets of {name} can't be reached; recover :consumers first if it is lost");
+                return Err(Cause::Overloaded(what).into());
+            }
+            let replace = RecoveryCommand::Replace {
+                group,
+                source: best.as_ref().map(|best| best.group),
+                node,
+                term: best.map_or(Term::ZERO, |best| best.end.base.term),
+                given_up: lost.iter().filter_map(|node| Some(catalog.node(*node)?.incarnation)).collect(),
+                account: account.as_str().into(),
+            };
+            let agreed = self.agree(&name, GroupId::CATALOG, replace.change());
+            let (revision, _) = self.audited(format!("recover {name}"), agreed).await?;
+            let _ = self.router.catalog_at(revision.0).await; // it is agreed on, whether this node knows it or not
+        }
+        Ok(RecoveryPlan { group, account })
+    }
+
+    /// The partition's nodes that an operator has given up. All of its others must answer, and these must not.
+    fn lost_nodes(&self, catalog: &Catalog, partition: &CatalogPartition, name: &str) -> Result<Vec<NodeId>, Cause> {
+        let named =
+            partition.members.replicas().chain(partition.plan.wanted.iter().flat_map(|wanted| wanted.replicas()));
+        let nodes: BTreeSet<NodeId> =
+            named.filter(|replica| !partition.plan.is_lost(*replica)).map(ReplicaId::node).collect();
+        let is_lost = |node: &NodeId| catalog.node(*node).is_none_or(|node| node.mark == NodeMark::Lost);
+        let (lost, others): (Vec<NodeId>, Vec<NodeId>) = nodes.into_iter().partition(is_lost);
+        let up = self.up();
+        if let Some(node) = lost.iter().find(|node| up.contains(node)) {
+            return Err(Cause::Invalid(format!(
+                "node {node} is back, with a replica of {name}: balsa node replace {node} --undo"
+            )));
+        }
+        match others.iter().find(|node| !up.contains(node)) {
+            Some(node) => Err(Cause::Invalid(format!(
+                "node {node} has a replica of {name} and does not answer; start it, or give it up: balsa node replace {node} --force"
+            ))),
+            None => Ok(lost),
+        }
+    }
+
+    /// The replica that would win an election: the highest last term, then the longest log. Every node is asked, since
+    /// the catalog may not know the newest members.
+    async fn best_survivor(
+        &self,
+        catalog: &Catalog,
+        partition: &CatalogPartition,
+        name: &str,
+    ) -> Result<Option<Survivor>, Cause> {
+        let succession = catalog.succession(partition.group);
+        if let Some(founder) = succession.map(|it| it.founder).filter(|founder| !partition.plan.is_lost(*founder)) {
+            if self.up().contains(&founder.node()) {
+                return Err(Cause::Invalid(format!("node {} is recovering {name} already", founder.node())));
+            }
+        }
+        let groups = [Some(partition.group), succession.and_then(|succession| succession.source)];
+        let asked = groups.into_iter().flatten().flat_map(|group| self.up().into_iter().map(move |node| (group, node)));
+        let asked: Vec<(GroupId, NodeId)> = asked.collect();
+        let answers = join_all(asked.iter().map(|(group, node)| self.log_end(*node, *group))).await;
+        let mut survivors = Vec::new();
+        for ((group, node), answer) in asked.into_iter().zip(answers) {
+            let end =
+                answer.ok_or_else(|| Cause::Overloaded(format!("node {node} does not say what it has of {name}")))?;
+            survivors.extend(end.map(|end| Survivor { group, end }));
+        }
+        let there: Vec<u64> =
+            survivors.iter().filter(|it| it.group == partition.group).map(|it| it.end.replica.0).collect();
+        let best = survivors.into_iter().max_by_key(|survivor| (survivor.end.base.term, survivor.end.base.index));
+        let is_majority =
+            |voters: &Vec<u64>| voters.iter().filter(|voter| there.contains(voter)).count() > voters.len() / 2;
+        let can_elect = best.as_ref().map(|best| &best.end.base.conf_state).is_some_and(|conf| {
+            is_majority(&conf.voters) && (conf.voters_outgoing.is_empty() || is_majority(&conf.voters_outgoing))
+        });
+        // A partition that was made a moment ago has no replica yet, and loses none.
+        let is_new =
+            there.is_empty() && partition.members.voters.iter().all(|voter| self.is_there(catalog, partition, *voter));
+        match can_elect || is_new {
+            true => Err(Cause::Invalid(format!("{name} has a majority; there is nothing to recover"))),
+            false => Ok(best),
+        }
+    }
+
+    fn is_there(&self, catalog: &Catalog, partition: &CatalogPartition, replica: ReplicaId) -> bool {
+        !partition.plan.is_lost(replica) && catalog.node(replica.node()).is_some_and(|node| node.mark != NodeMark::Lost)
+    }
+
+    /// What a node has of a group; the outer `None` if it does not say.
+    async fn log_end(&self, node: NodeId, group: GroupId) -> Option<Option<LogEnd>> {
+        if node != self.node() {
+            return LogEnd::decode(self.router.peers().fetch(node, group, Piece::End).await?);
+        }
+        match self.router.driver().log_end(group).await {
+            Ok(end) => end.ok().map(Some),
+            Err(CommandError::NotHosted(_)) => Some(None),
+            Err(_) => None,
+        }
+    }
+
+    /// The consumer groups that have read beyond an ending; `None` if their log has no leader that answers.
+    async fn set_back(&self, catalog: &Catalog, partition: &CatalogPartition, ending: &Ending) -> Option<Vec<SetBack>> {
+        let group = catalog.internal_group(TopicKind::Consumers).filter(|_| partition.kind() == TopicKind::Records);
+        let Some(group) = group else { return Some(Vec::new()) };
+        let end = self.log_end(self.router.leaders_node(group)?, group).await??;
+        let consumers: Arc<Consumers> = Machine::restore(&end.base.state).ok()?.view().consumers()?.clone();
+        let is_it = |topic, number| (topic, number) == (partition.topic, partition.number);
+        Some(Consumers::clone(&consumers).cut(|topic, number| is_it(topic, number).then_some(ending.tail)))
+    }
+
+    /// The accounts of all restores and recoveries. Those up to `read_through` count as read from now on.
+    ///
+    /// # Errors
+    /// Without the right; or, to mark any, without a majority of the catalog.
+    pub async fn accounts(&self, read_through: u64) -> Result<Vec<Account>, ServiceError> {
+        self.permit_cluster(Operation::Describe)?;
+        if read_through > 0 {
+            self.permit_cluster(Operation::Alter)?;
+            let read = RecoveryCommand::Read { through: read_through }.change();
+            let agreed = self.agree("the accounts", GroupId::CATALOG, read);
+            let (revision, _) = self.audited(format!("mark accounts as read, through {read_through}"), agreed).await?;
+            let _ = self.router.catalog_at(revision.0).await;
+        }
+        let catalog = self.newest_catalog().await.unwrap_or_else(|_| self.router.catalog());
+        Ok(catalog.accounts().cloned().collect())
+    }
+
+    /// Points to accounts that nobody has read.
+    pub(super) fn unread_note(&self) -> Option<String> {
+        let catalog = self.router.catalog();
+        let last = catalog.accounts().filter(|account| !account.is_read).last()?;
+        Some(format!(
+            "records may be lost by a restore or a recovery of {}: `balsa recover show` says which",
+            utc_text(last.at)
+        ))
+    }
+}

@@ -1,0 +1,48 @@
+//! What becomes of consumer groups when a log has lost its end.
+
+use super::command::{Generation, NO_OFFSET};
+use super::machine::{CommittedOffset, ConsumerGroup, Consumers};
+use crate::common::ids::{Offset, TopicId};
+use crate::state::catalog::SMALL_LEAP;
+use std::sync::Arc;
+
+/// A committed offset that lay beyond its partition's end.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SetBack {
+    pub group: Arc<str>,
+    pub topic: TopicId,
+    pub partition: u32,
+    pub was: Offset,
+}
+
+impl Consumers {
+    /// Sets the offsets that lie beyond their partitions' ends to these. Such a consumer would pass over what is appended next.
+    pub fn cut(&mut self, end_of: impl Fn(TopicId, u32) -> Option<Offset>) -> Vec<SetBack> {
+        let mut set_back = Vec::new();
+        for (name, group) in self.groups.clone().iter() {
+            let mut changed = ConsumerGroup::clone(group);
+            let before = set_back.len();
+            for (&(topic, partition), committed) in group.offsets().filter(|(_, it)| it.offset != NO_OFFSET) {
+                let Some(offset) = end_of(topic, partition).filter(|end| *end < committed.offset) else { continue };
+                let cut = CommittedOffset { offset, epoch: -1, ..CommittedOffset::clone(committed) };
+                changed.offsets.0.insert((topic, partition), Arc::new(cut));
+                set_back.push(SetBack { group: name.clone(), topic, partition, was: committed.offset });
+            }
+            if set_back.len() > before {
+                self.groups.insert(name.clone(), Arc::new(changed));
+            }
+        }
+        set_back
+    }
+
+    /// Ends every generation, and has the next ones begin far above those that may have followed it.
+    pub fn end_generations(&mut self) {
+        for (name, group) in self.groups.clone().iter() {
+            let number = group.generation.number.saturating_add(SMALL_LEAP as u32);
+            let generation = Generation { number, kind: group.generation.kind.clone(), ..Generation::default() };
+            let changed = ConsumerGroup { generation: Arc::new(generation), ..ConsumerGroup::clone(group) };
+            self.bytes = self.bytes - group.bytes(name) + changed.bytes(name);
+            self.groups.insert(name.clone(), Arc::new(changed));
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Says in words where a log ends after a restore or a recovery, and so what may be lost.
+
+use super::catalog::{CatalogPartition, TopicKind};
+use super::consumers::SetBack;
+use crate::common::clock::utc_text;
+use crate::common::ids::{Offset, TimestampMs};
+use crate::common::limits::ACCOUNT_BYTES_MAX;
+use std::fmt;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Consumer groups that are named for one partition.
+const GROUPS_NAMED_MAX: usize = 5;
+
+/// Where a partition's log ends.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Ending {
+    pub topic: Arc<str>,
+    pub partition: u32,
+    /// The first absent offset.
+    pub tail: Offset,
+    /// The log's time at its last entry; `None` if nothing is left of the log.
+    pub time: Option<TimestampMs>,
+    /// Records at the beginning that were not trimmed, and are not there.
+    pub lacking: Range<Offset>,
+    /// The consumer groups that had read further.
+    pub set_back: Vec<SetBack>,
+}
+
+impl Ending {
+    /// Of a partition of which nothing is left.
+    #[must_use]
+    pub fn of_nothing(partition: &CatalogPartition) -> Ending {
+        let (topic, lacking) = (partition.topic_name.clone(), Offset::ZERO..Offset::ZERO);
+        Ending { topic, partition: partition.number, tail: Offset::ZERO, time: None, lacking, set_back: Vec::new() }
+    }
+
+    /// Whether something is lost for certain.
+    #[must_use]
+    pub fn is_loss(&self) -> bool {
+        self.time.is_none() || !self.lacking.is_empty() || !self.set_back.is_empty()
+    }
+}
+
+impl fmt::Display for Ending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Ending { topic, partition, tail, time, lacking, set_back } = self;
+        let when = |time: TimestampMs| match time {
+            TimestampMs::ZERO => String::new(),
+            time => format!(", of {}", utc_text(time)),
+        };
+        match (TopicKind::of(topic), time) {
+            (TopicKind::Records, Some(time)) => write!(f, "{topic}/{partition} ends at offset {tail}{}", when(*time))?,
+            (TopicKind::Records, None) => {
+                write!(f, "{topic}/{partition} has nothing left, and begins at offset 0 again")?
+            }
+            (TopicKind::Keys, Some(time)) => write!(f, "the keys end with their last known change{}", when(*time))?,
+            (TopicKind::Keys, None) => write!(f, "no key is left")?,
+            (TopicKind::Consumers, Some(time)) => {
+                write!(f, "committed offsets end with the last known one{}", when(*time))?
+            }
+            (TopicKind::Consumers, None) => write!(f, "no committed offset is left")?,
+        }
+        if !lacking.is_empty() {
+            write!(f, "; it lacks offsets {} to {}", lacking.start, lacking.end.0 - 1)?;
+        }
+        for SetBack { group, was, .. } in set_back.iter().take(GROUPS_NAMED_MAX) {
+            write!(f, "; consumer group {group:?} had read to {was}, and is set back")?;
+        }
+        match set_back.len().saturating_sub(GROUPS_NAMED_MAX) {
+            0 => Ok(()),
+            more => write!(f, "; so are {more} more"),
+        }
+    }
+}
+
+/// The account that the catalog keeps: `head`, then a line for each ending. Certain losses come first, since the last
+/// lines give way where there is no room.
+#[must_use]
+pub fn account(head: &str, endings: &[Ending]) -> String {
+    const ROOM_FOR_THE_LAST_LINE: usize = 64;
+    let mut text = head.to_owned();
+    let ordered = endings.iter().filter(|ending| ending.is_loss()).chain(endings.iter().filter(|it| !it.is_loss()));
+    for (written, ending) in ordered.enumerate() {
+        let line = format!("\n{ending}");
+        if text.len() + line.len() + ROOM_FOR_THE_LAST_LINE > ACCOUNT_BYTES_MAX {
+            text += &format!("\nand {} more partitions", endings.len() - written);
+            break;
+        }
+        text += &line;
+    }
+    text
+}

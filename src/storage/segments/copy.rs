@@ -1,0 +1,217 @@
+//! Whole segment files, read and written outside of a running log: for backups, and for a log that is taken over.
+//!
+//! Checksums are verified here. Whether a frame follows from the one before it, the caller finds out
+//! ([`Rebuilding`](crate::group::rebuild::Rebuilding)).
+
+use super::frame::{self, FrameView, Parsed};
+use super::header::{read_header, segment_path, SegmentHeader};
+use super::scan::{FrameReader, SCAN_CHUNK_BYTES};
+use super::trim::remove;
+use super::writer::SegmentWriter;
+use super::{index, Frame, SegmentsError};
+use crate::common::ids::{GroupId, LogIndex, TimestampMs};
+use crate::common::kept_bytes::Room;
+use crate::storage::disk::{self, Disk, DiskFile, Lane, OpenMode};
+use crate::storage::journal::base::Base;
+use bytes::Bytes;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A frame as it lies in a file.
+#[derive(Clone, Debug)]
+pub struct StoredFrame(FrameView);
+
+impl StoredFrame {
+    #[must_use]
+    pub fn of(frame: &Frame) -> StoredFrame {
+        StoredFrame(frame::encode(frame, &mut Room::default(), 0))
+    }
+
+    /// The frames that fill `bytes`.
+    ///
+    /// # Errors
+    /// What is wrong with the first one that is none.
+    pub fn all_in(mut bytes: Bytes) -> Result<Vec<StoredFrame>, &'static str> {
+        let mut frames = Vec::new();
+        while !bytes.is_empty() {
+            match frame::parse(&bytes) {
+                Parsed::Frame(view) => {
+                    bytes = bytes.slice(view.len()..);
+                    frames.push(StoredFrame(view));
+                }
+                Parsed::NeedsBytes(_) => return Err("the last frame is not whole"),
+                Parsed::Broken(what) => return Err(what),
+            }
+        }
+        Ok(frames)
+    }
+
+    #[must_use]
+    pub fn index(&self) -> LogIndex {
+        self.0.index
+    }
+
+    /// What it takes in a file.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    /// As it was appended.
+    #[must_use]
+    pub fn frame(&self) -> Frame {
+        self.0.frame()
+    }
+}
+
+/// A segment that is read from its beginning.
+pub struct SegmentSource {
+    pub path: PathBuf,
+    /// What the log before its first frame amounts to.
+    pub base: Base,
+    /// Older files beside it are no part of the log.
+    pub starts_log: bool,
+    pub file_bytes: u64,
+    file: Arc<dyn DiskFile>,
+    position: u64,
+    last: LogIndex,
+}
+
+impl SegmentSource {
+    /// Opens a segment of `group`, and reads its header.
+    ///
+    /// # Errors
+    /// `Removed` if it is not there; `Corrupt`, `OtherGroup`, `ReadFailed`.
+    pub async fn open(disk: &dyn Disk, path: &Path, group: GroupId) -> Result<SegmentSource, SegmentsError> {
+        let failed = |error| SegmentsError::read(path, error);
+        let file = disk.open(path, OpenMode::ReadOnly, Lane::Bulk).await.map_err(failed)?;
+        let (SegmentHeader { group: found, starts_log, base }, position) = read_header(&*file, path).await?;
+        if found != group {
+            return Err(SegmentsError::OtherGroup { file: path.to_owned(), found, wanted: group });
+        }
+        let (file_bytes, last) = (file.len().await.map_err(failed)?, base.index);
+        Ok(SegmentSource { path: path.to_owned(), base, starts_log, file_bytes, file, position, last })
+    }
+
+    /// The log's time at the first record through an entry; `None` if there is none.
+    ///
+    /// # Errors
+    /// Those of reading.
+    pub async fn first_record(&self, through: LogIndex) -> Result<Option<TimestampMs>, SegmentsError> {
+        let mut reader = FrameReader::new(&*self.file, &self.path, self.position, self.file_bytes, 16 << 10);
+        while let Some(view) = reader.next().await?.filter(|view| view.index <= through) {
+            if view.first_offset().is_some() {
+                return Ok(Some(view.timestamp));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The next frames; none once the entry `through` was read.
+    ///
+    /// # Errors
+    /// Those of reading; `Corrupt` also if the file ends before that entry.
+    pub async fn next(&mut self, through: LogIndex) -> Result<Vec<StoredFrame>, SegmentsError> {
+        let mut reader =
+            FrameReader::new(&*self.file, &self.path, self.position, self.file_bytes, 4 * SCAN_CHUNK_BYTES);
+        let mut frames = Vec::new();
+        while self.last < through {
+            match reader.next_if(frames.is_empty()).await? {
+                Some(view) => {
+                    (self.position, self.last) = (reader.position(), view.index);
+                    frames.push(StoredFrame(view));
+                }
+                None if frames.is_empty() => {
+                    return Err(SegmentsError::corrupt(
+                        &self.path,
+                        self.position,
+                        "the file ends before its last entry",
+                    ));
+                }
+                None => break,
+            }
+        }
+        Ok(frames)
+    }
+}
+
+/// A segment that is being written, under a name that means nothing yet.
+pub struct SegmentCopy {
+    writer: SegmentWriter,
+    at: PathBuf,
+    first: LogIndex,
+    bytes: u64,
+}
+
+impl SegmentCopy {
+    /// Begins a segment of `group` in `dir`, in which no other one is being written.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub async fn create(
+        disk: &dyn Disk,
+        dir: &Path,
+        (group, base): (GroupId, Base),
+        starts_log: bool,
+        stride: u64,
+    ) -> Result<SegmentCopy, SegmentsError> {
+        let (at, first) = (dir.join("copy.part"), base.index.next());
+        remove(disk, &at).await?;
+        let writer = SegmentWriter::create(disk, &at, &SegmentHeader { group, starts_log, base }, stride).await?;
+        Ok(SegmentCopy { writer, at, first, bytes: 0 })
+    }
+
+    /// The index of its first entry.
+    #[must_use]
+    pub fn first(&self) -> LogIndex {
+        self.first
+    }
+
+    /// Of its frames.
+    #[must_use]
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Adds the next frames.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub async fn add(&mut self, frames: &[StoredFrame]) -> Result<(), SegmentsError> {
+        for StoredFrame(view) in frames {
+            self.bytes += view.len() as u64;
+            self.writer.add(view.clone()).await?;
+        }
+        Ok(())
+    }
+
+    /// Syncs it, and gives it this name in its directory. A file that has the name already stays as it is. The caller
+    /// syncs the directory.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub async fn finish_as(self, disk: &dyn Disk, path: &Path) -> Result<(), SegmentsError> {
+        self.writer.finish().await?;
+        match disk.open(path, OpenMode::ReadOnly, Lane::Bulk).await {
+            Ok(_) => remove(disk, &self.at).await,
+            Err(_) => disk.rename(&self.at, path).await.map_err(|error| SegmentsError::write(path, error)),
+        }
+    }
+
+    /// Syncs it, and names it as a replica's segment. One that is `sealed` gets its index file. The caller syncs the
+    /// directory.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub async fn finish_in_replica(self, disk: &dyn Disk, dir: &Path, sealed: bool) -> Result<(), SegmentsError> {
+        let (summary, sparse) = self.writer.finish().await?;
+        let path = segment_path(dir, self.first);
+        disk.rename(&self.at, &path).await.map_err(|error| SegmentsError::write(&path, error))?;
+        if !sealed {
+            return Ok(());
+        }
+        let beside = path.with_extension("idx");
+        let written = disk::replace_file(disk, &beside, index::encode(&summary, &sparse)).await;
+        written.map_err(|error| SegmentsError::write(&beside, error))
+    }
+}
