@@ -88,6 +88,11 @@ fn cluster() -> Vec<Case> {
             .or_fails("node 9"),
         grpc("/balsa.v1.Cluster/Verify", json!({"topic": TOPIC})).needs(DESCRIBE_CLUSTER).or_fails("replica"),
         grpc("/balsa.v1.Cluster/MeasureReplicas", json!({})).needs(DESCRIBE_CLUSTER).shows("replicas"),
+        grpc("/balsa.v1.Cluster/CopyLog", json!({})).needs(ALTER_CLUSTER).shows("piece"),
+        grpc("/balsa.v1.Cluster/ListAccounts", json!({})).needs(DESCRIBE_CLUSTER),
+        grpc("/balsa.v1.Nodes/RecoverPartition", json!({"topic": TOPIC}))
+            .needs(ALTER_CLUSTER)
+            .or_fails("has a majority"),
         grpc("/balsa.v1.Nodes/Join", json!({"incarnation": base64([1; 16])}))
             .needs(ALTER_CLUSTER)
             .or_fails("is no address for a node"),
