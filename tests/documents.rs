@@ -34,6 +34,7 @@ mod tests {
     /// What has to be there before a command of a page: run before the first one that begins so.
     const BEFORE: &[(&str, &str, &[&str])] = &[
         ("README.md", "balsa lock", &["balsa topic create jobs"]),
+        ("docs/backup.md", "balsa backup", &["balsa topic create orders", "seq 9 | balsa append orders"]),
         (
             "docs/command-line.md",
             "balsa consumers list",

@@ -6,6 +6,8 @@ imagePullSecrets: []
 
 # Three or more. Drain a node before you take it away.
 replicas: 3
+# The number of the first pod's node: 1001 in a cluster that was restored.
+firstNode: 1
 
 tls:
   # A secret with tls.crt, tls.key and ca.crt: one node's certificate for all pods.

@@ -168,10 +168,11 @@ pub(super) fn tell_endings(common: &Common, out: &mut Out, head: &str, endings: 
     }
     out.json(&json!({"what": "account", "text": head}))?;
     for ending in endings {
-        let Ending { topic, partition, tail, time, lacking, set_back } = ending;
+        let Ending { topic, partition, tail, agreed, time, lacking, set_back } = ending;
         let set_back: Vec<Value> = set_back.iter().map(|one| json!({"group": &*one.group, "was": one.was.0})).collect();
         out.json(&json!({
-            "what": "partition", "topic": &**topic, "partition": partition, "tail": tail.0, "time_ms": time.map(|time| time.0),
+            "what": "partition", "topic": &**topic, "partition": partition, "tail": tail.0, "agreed": agreed.0,
+            "time_ms": time.map(|time| time.0),
             "lacking": (!lacking.is_empty()).then_some([lacking.start.0, lacking.end.0]), "set_back": set_back,
         }))?;
     }

@@ -9,7 +9,7 @@ use super::membership::{self, MemberChange};
 use super::replay::Replay;
 use super::replica::Replica;
 use crate::batch;
-use crate::common::ids::{LogIndex, ReplicaId, Term, TimestampMs};
+use crate::common::ids::{LogIndex, Offset, ReplicaId, Term, TimestampMs};
 use crate::storage::journal::base::Base;
 use crate::storage::segments::{EntryKind, Frame, Item};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -162,6 +162,8 @@ pub struct Remains<S> {
 #[derive(Clone, PartialEq, Debug)]
 pub struct LogEnd {
     pub replica: ReplicaId,
+    /// The tail behind the entries that it knows to be committed.
+    pub agreed: Offset,
     /// With the members that the replica goes by, and with the state if nobody reads the log.
     pub base: Base,
 }
@@ -201,21 +203,24 @@ impl<S: StateMachine> Remains<S> {
     /// # Errors
     /// As [`Rebuilding::commit`].
     pub fn end(mut self) -> Result<LogEnd, String> {
-        let conf_state = self.applied.replay.conf_state.clone();
+        let (conf_state, agreed) = (self.applied.replay.conf_state.clone(), self.applied.at.tail);
         for entry in &self.rest {
             self.applied.commit(entry)?;
         }
-        Ok(LogEnd { replica: self.replica, base: Base { conf_state, ..self.agreed() } })
+        Ok(LogEnd { replica: self.replica, agreed, base: Base { conf_state, ..self.agreed() } })
     }
 }
 
 impl LogEnd {
-    /// The replica's id, and the base; of a node that has no replica, zero alone.
+    /// The replica's id, the agreed tail and the base; of a node that has no replica, zero alone.
     #[must_use]
     pub fn encode(end: Option<&LogEnd>) -> Bytes {
         let mut into = BytesMut::new();
         into.put_u64_le(end.map_or(0, |end| end.replica.0));
-        end.into_iter().for_each(|end| end.base.encode(&mut into));
+        if let Some(end) = end {
+            into.put_u64_le(end.agreed.0);
+            end.base.encode(&mut into);
+        }
         into.freeze()
     }
 
@@ -224,7 +229,10 @@ impl LogEnd {
     pub fn decode(mut bytes: Bytes) -> Option<Option<LogEnd>> {
         match bytes.try_get_u64_le().ok()? {
             0 => Some(None),
-            replica => Some(Some(LogEnd { replica: ReplicaId(replica), base: Base::decode(bytes)? })),
+            replica => {
+                let agreed = Offset(bytes.try_get_u64_le().ok()?);
+                Some(Some(LogEnd { replica: ReplicaId(replica), agreed, base: Base::decode(bytes)? }))
+            }
         }
     }
 }

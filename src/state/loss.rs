@@ -19,6 +19,9 @@ pub struct Ending {
     pub partition: u32,
     /// The first absent offset.
     pub tail: Offset,
+    /// Below it, all that was acknowledged is there. What lies above it may never have been committed, and a later leader may
+    /// have acknowledged other records at those offsets.
+    pub agreed: Offset,
     /// The log's time at its last entry; `None` if nothing is left of the log.
     pub time: Option<TimestampMs>,
     /// Records at the beginning that were not trimmed, and are not there.
@@ -32,7 +35,8 @@ impl Ending {
     #[must_use]
     pub fn of_nothing(partition: &CatalogPartition) -> Ending {
         let (topic, lacking) = (partition.topic_name.clone(), Offset::ZERO..Offset::ZERO);
-        Ending { topic, partition: partition.number, tail: Offset::ZERO, time: None, lacking, set_back: Vec::new() }
+        let (partition, tail, agreed) = (partition.number, Offset::ZERO, Offset::ZERO);
+        Ending { topic, partition, tail, agreed, time: None, lacking, set_back: Vec::new() }
     }
 
     /// Whether something is lost for certain.
@@ -44,7 +48,7 @@ impl Ending {
 
 impl fmt::Display for Ending {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Ending { topic, partition, tail, time, lacking, set_back } = self;
+        let Ending { topic, partition, tail, agreed, time, lacking, set_back } = self;
         let when = |time: TimestampMs| match time {
             TimestampMs::ZERO => String::new(),
             time => format!(", of {}", utc_text(time)),
@@ -60,6 +64,9 @@ impl fmt::Display for Ending {
                 write!(f, "committed offsets end with the last known one{}", when(*time))?
             }
             (TopicKind::Consumers, None) => write!(f, "no committed offset is left")?,
+        }
+        if agreed < tail && TopicKind::of(topic) == TopicKind::Records {
+            write!(f, "; from offset {agreed} on, other records than these may have been acknowledged")?;
         }
         if !lacking.is_empty() {
             write!(f, "; it lacks offsets {} to {}", lacking.start, lacking.end.0 - 1)?;

@@ -70,7 +70,7 @@ async fn a_backup_under_load_and_a_kill_is_restored_with_all_that_was_acknowledg
     let keys = new.client().keys();
     assert!(keys.read(&KeyRange::one("colour"), None, None).await.expect("read").revision > revision + (1 << 43));
     let refused = keys.watch(KeyRange::one("colour"), Some(revision + 1)).next().await.expect_err("it is compacted");
-    assert!(refused.to_string().contains("compacted"), "{refused}");
+    assert!(refused.to_string().contains("not kept any more"), "{refused}");
     assert!(done(&new, "status").contains("balsa recover show"));
     assert!(done(&new, "recover show").contains("orders/0 ends at offset 502"));
     assert!(!done(&new, "status").contains("balsa recover show"));
@@ -137,7 +137,10 @@ async fn only_what_is_new_is_written_what_is_trimmed_is_thinned_out_and_damage_i
     done(&old, "topic create large");
     for round in 0..3 {
         let line = |number| {
-            noise(round * 100 + number, 50_000).iter().map(|byte| (b'a' + byte % 26) as char).collect::<String>()
+            noise((round * 100 + number) as u64, 50_000)
+                .iter()
+                .map(|byte| (b'a' + byte % 26) as char)
+                .collect::<String>()
         };
         let lines: String = (0..30).map(|number| line(number) + "\n").collect();
         expect(&old.balsa_fed(&["append", "large"], lines.as_bytes()), 0, &[]);
@@ -158,11 +161,11 @@ async fn only_what_is_new_is_written_what_is_trimmed_is_thinned_out_and_damage_i
         expect(&found(&format!("restore {}", folder.display()), &mut new), 7, &[&name, "nothing was restored"]);
         assert!(files_below(&new.scratch.0.join("new")).is_empty());
     }
-    backup(" --keep 0s");
+    backup(" --keep 1ms");
     expect(&alone(&verify), 0, &[]);
 
     done(&old, "topic trim large --before 60");
-    let sizes = [backup(" --keep 0s"), backup(" --keep 0s")].map(|told| told["bytes"].as_u64().expect("a number"));
+    let sizes = [backup(" --keep 1ms"), backup(" --keep 1ms")].map(|told| told["bytes"].as_u64().expect("a number"));
     assert!(sizes[0] > 4_500_000 && sizes[1] < 3_200_000, "{sizes:?}");
     let on_disk: u64 = segments().map(|file| fs::metadata(file).expect("it is there").len()).sum();
     assert_eq!(on_disk, sizes[1], "nothing else is left");

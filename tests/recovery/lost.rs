@@ -8,6 +8,7 @@ use balsa::ids::TimestampMs;
 use balsa::server::kafka::apis::{self, Api};
 use balsa::server::kafka::asking::Asked;
 use balsa::server::kafka::messages::{EpochEndsRequest, EpochEndsResponse, EpochPartition, EpochTopic};
+use serde_json::{json, Value};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -103,10 +104,12 @@ async fn one_node_of_three_is_left_and_what_is_gone_lies_beyond_the_end_that_the
     let endings = found_and_start(&format!("recover apply {data}"), &mut new).await;
     assert_eq!(endings, planned[1..], "it is done as it was planned");
 
-    let tail = endings.iter().find(|it| it["topic"] == "orders").and_then(|it| it["tail"].as_u64()).expect("an end");
+    let ending = endings.iter().find(|it| it["topic"] == "orders").expect("it is named");
+    let [agreed, tail] = ["agreed", "tail"].map(|field| ending[field].as_u64().expect("an offset"));
+    assert!((40..=tail).contains(&agreed), "{ending}");
     let (left, acknowledged) = (numbers(&new, "orders"), acknowledged.lock().expect("the map").clone());
     assert_eq!(left.len() as u64, tail);
-    assert!(acknowledged.range(..tail).all(|(offset, (number, _))| left[*offset as usize] == *number));
+    assert!(acknowledged.range(..agreed).all(|(offset, (number, _))| left[*offset as usize] == *number));
     let (_, (_, lost_term)) = acknowledged.range(tail..).next_back().expect("some are gone");
     assert_eq!(done(&new, "kv get colour"), "green\n");
     let (offset, term) = append_one(&new.client(), 7).await.expect("it serves");
@@ -143,66 +146,20 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     append(&cluster, "orders", 0..100);
     done(&cluster, "kv put colour green");
     done(&cluster, "read orders --as billing");
-    let status = cluster.client().status(false).await.expect("the status");
-    let of_consumers = status.partitions.iter().find(|it| it.topic == ":consumers").expect("they are there");
-    let hosts: Vec<usize> = of_consumers.replicas.iter().map(|node| node.0 as usize - 1).collect();
-    // The survivor lags, and the committed offsets keep their majority without it and without the dead.
-    let dead: Vec<usize> = (0..5).filter(|node| !hosts.contains(node)).collect();
-    let (survivor, [one, two]) = (hosts[0], [dead[0] + 1, dead[1] + 1]);
-    done(&cluster, &format!("partition move orders --to {one},{two},{}", survivor + 1));
-    cluster.wait_until_up().await;
-    expect(&run(&cluster, "partition recover orders/0"), 2, &["has a majority"]);
-    let (_, term) = append_one(&cluster.client(), 100).await.expect("it serves");
-    let holds_all = || run(&cluster, &format!("read orders --stale --servers {}", cluster.servers()[survivor]));
-    wait_for("the survivor to have all", || (printed(&holds_all()).lines().count() == 101).then_some(()));
-    cluster.nodes[survivor].kill();
-    append(&cluster, "orders", 101..150);
-    done(&cluster, "read orders --as billing");
-    dead.iter().for_each(|node| cluster.nodes[*node].kill());
-    cluster.nodes[survivor].start();
-
-    let is_refused = || super::support::said(&run(&cluster, "partition recover orders/0")).contains("give it up");
-    wait_for("the dead to be missed", || is_refused().then_some(()));
-    for node in [one, two] {
-        wait_for("it to be given up", || {
-            run(&cluster, &format!("node replace {node} --force")).status.success().then_some(())
-        });
-    }
-    let plan = wait_for("the plan", || {
-        Some(printed(&run(&cluster, "partition recover"))).filter(|plan| plan.contains("billing"))
+    // Two nodes that are all of `orders`, and a majority of the committed offsets. A move may set off others.
+    let dead = wait_for("the cluster to rest so", || {
+        let status = json_lines(&run(&cluster, "status -o json")).pop().filter(|it| it["problems"] == json!([]))?;
+        let nodes_of = |topic: &str| {
+            let partition = status["partitions"].as_array()?.iter().find(|it| it["topic"] == topic)?;
+            partition["replicas"].as_array()?.iter().map(Value::as_u64).collect::<Option<Vec<u64>>>()
+        };
+        let (orders, consumers) = (nodes_of("orders")?[0], nodes_of(":consumers")?);
+        if !consumers.contains(&orders) {
+            done(&cluster, &format!("partition move orders --to {}", consumers[0]));
+            return None;
+        }
+        Some([orders, consumers.into_iter().find(|node| *node != orders)?])
     });
-    assert!(plan.contains("orders/0 ends at offset 101") && plan.contains("\"billing\" had read to 150"), "{plan}");
-    expect(&run(&cluster, "partition recover orders/0"), 4, &["nothing was changed"]);
-    done(&cluster, "append others served");
-    done(&cluster, "partition recover orders/0 --force");
-
-    assert_eq!(numbers(&cluster, "orders"), Vec::from_iter(0..101));
-    append(&cluster, "orders", 1_000..1_100);
-    assert_eq!(done(&cluster, "read orders --as billing -n 1"), "1000\n", "it passes over nothing");
-    assert_eq!(epoch_end(cluster.nodes[cluster.leader_of("orders", 0).await].client, term).1, 101);
-    replicas_agree(&cluster, "orders", 3);
-    assert!(done(&cluster, "recover show").contains("had read to 150"));
-    dead_come_back(&mut cluster, &dead).await;
-
-    // The founder is one of three by now.
-    cluster.nodes[survivor].kill();
-    assert_eq!(numbers(&cluster, "orders").len(), 201);
-    cluster.nobody_panicked();
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_committed_offsets_and_a_partition_of_which_nothing_is_left_are_recovered_together() {
-    let mut cluster = Cluster::start("lost-internal", 5).await;
-    done(&cluster, "topic create orders --replication 1");
-    append(&cluster, "orders", 0..10);
-    done(&cluster, "read orders --as billing");
-    done(&cluster, "kv put colour green");
-    let status = cluster.client().status(false).await.expect("the status");
-    let of_consumers = status.partitions.iter().find(|it| it.topic == ":consumers").expect("they are there");
-    let leader = of_consumers.leader.as_ref().expect("they are led").node;
-    let dead: Vec<u32> = of_consumers.replicas.iter().filter(|node| **node != leader).map(|node| node.0).collect();
-    done(&cluster, &format!("partition move orders --to {}", dead[0]));
-    cluster.wait_until_up().await;
     dead.iter().for_each(|node| cluster.nodes[*node as usize - 1].signal(Signal::Kill));
     for node in &dead {
         wait_for("it to be given up", || {

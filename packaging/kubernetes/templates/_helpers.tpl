@@ -28,7 +28,7 @@ peer = "0.0.0.0:7401"
 {{- $host := printf "%s-%d.%s" $.Release.Name . (include "balsa.domain" $) }}
 
 [[nodes]]
-id = {{ add1 . }}
+id = {{ add $.Values.firstNode . }}
 client = "{{ $host }}:7400"
 peer = "{{ $host }}:7401"
 {{- end }}

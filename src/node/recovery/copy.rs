@@ -65,6 +65,8 @@ pub struct StoredLog {
     /// Later entries are left out.
     pub until: Option<TimestampMs>,
     pub rest: Vec<Entry>,
+    /// See [`Ending::agreed`](crate::state::loss::Ending::agreed); `None` if all of it is.
+    pub agreed: Option<Offset>,
     /// The last term that is known, if it is beyond the last entry's.
     pub term: Term,
 }

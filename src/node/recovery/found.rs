@@ -212,7 +212,8 @@ impl Founding<'_> {
         let term = copy.at().term.max(stored.map(|stored| stored.term).unwrap_or_default());
         let handed = copy.hand_over(&self.handover(group, term, voters)).await?;
         let (time, lacking) = (stored.map(|_| handed.time), handed.lacking);
-        Ok((partition, handed.base, Ending { tail, time, lacking, ..Ending::of_nothing(partition) }))
+        let agreed = stored.and_then(|stored| stored.agreed).unwrap_or(tail);
+        Ok((partition, handed.base, Ending { tail, agreed, time, lacking, ..Ending::of_nothing(partition) }))
     }
 
     async fn state(

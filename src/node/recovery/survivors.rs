@@ -6,7 +6,7 @@
 use super::copy::StoredLog;
 use super::found::{in_order, set_back, Endings, Remnant};
 use super::{given_up, RecoveryError};
-use crate::common::ids::{ClusterId, GroupId, LogIndex, NodeId, Term};
+use crate::common::ids::{ClusterId, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::common::level::Level;
 use crate::common::telemetry::listed;
 use crate::group::host::dir_name;
@@ -80,13 +80,13 @@ impl Survivors {
             recovered.groups.into_iter().for_each(|(group, stored)| offer(&mut best, group, node, stored));
         }
         let no_catalog = || RecoveryError::NotFound("none of these directories holds the catalog".to_owned());
-        let end = end_of(best.get(&GroupId::CATALOG).ok_or_else(no_catalog)?, &nodes)?;
+        let (end, _) = end_of(best.get(&GroupId::CATALOG).ok_or_else(no_catalog)?, &nodes)?;
         let Machine::Catalog(catalog) = end.machine() else { return Err(no_catalog()) };
         let catalog = Catalog::clone(catalog.catalog());
         let cluster = catalog.cluster().ok_or_else(no_catalog)?.id;
         let given_up: Vec<NodeId> = catalog.nodes().map(|node| node.id).filter(|id| !nodes.contains_key(id)).collect();
         let voters = end.base().conf_state.voters;
-        let there = voters.iter().filter(|voter| nodes.contains_key(&crate::common::ids::ReplicaId(**voter).node()));
+        let there = voters.iter().filter(|voter| nodes.contains_key(&ReplicaId(**voter).node()));
         let has_majority = there.count() > voters.len() / 2;
         let mut remnant = Remnant {
             states: BTreeMap::from([(GroupId::CATALOG, Base { term: best[&GroupId::CATALOG].term, ..end.base() })]),
@@ -161,14 +161,18 @@ fn offer(best: &mut BTreeMap<GroupId, Best>, group: GroupId, node: NodeId, store
     }
 }
 
-/// What all entries of a replica amount to.
-fn end_of(best: &Best, dirs: &BTreeMap<NodeId, PathBuf>) -> Result<Rebuilding<Machine>, RecoveryError> {
+/// What all entries of a replica amount to, and the tail behind those that it knows to be committed.
+fn end_of(best: &Best, dirs: &BTreeMap<NodeId, PathBuf>) -> Result<(Rebuilding<Machine>, Offset), RecoveryError> {
     let damaged = |what| RecoveryError::damaged(&dirs[&best.node], what);
     let mut log = Rebuilding::begin(&best.stored.base).map_err(damaged)?;
+    let mut agreed = log.at().tail;
     for entry in &best.stored.entries {
         log.commit(entry).map_err(damaged)?;
+        if entry.index <= best.stored.hard_state.commit {
+            agreed = log.at().tail;
+        }
     }
-    Ok(log)
+    Ok((log, agreed))
 }
 
 impl Remnant {
@@ -205,7 +209,7 @@ impl Remnant {
         (group, best): (GroupId, Best),
         dirs: &BTreeMap<NodeId, PathBuf>,
     ) -> Result<Ending, RecoveryError> {
-        let end = end_of(&best, dirs)?;
+        let (end, agreed) = end_of(&best, dirs)?;
         let ending = Ending { time: Some(end.at().timestamp), ..Ending::of_nothing(partition) };
         if partition.kind() != TopicKind::Records {
             self.states.insert(partition.group, Base { term: best.term, ..end.base() });
@@ -216,8 +220,9 @@ impl Remnant {
         let (files, first_tail) = files_through(disk, &dir, group, &base).await?;
         let lacking = end.machine().log_start().min(first_tail)..first_tail;
         let (chain, base) = (base.chain, files.is_empty().then_some(base));
-        self.logs.insert(partition.group, StoredLog { group, files, base, chain, until: None, rest, term: best.term });
-        Ok(Ending { tail: end.at().tail, lacking, ..ending })
+        let stored = StoredLog { group, files, base, chain, until: None, rest, agreed: Some(agreed), term: best.term };
+        self.logs.insert(partition.group, stored);
+        Ok(Ending { tail: end.at().tail, agreed, lacking, ..ending })
     }
 }
 
@@ -227,7 +232,7 @@ async fn files_through(
     dir: &Path,
     group: GroupId,
     base: &Base,
-) -> Result<(Vec<(PathBuf, LogIndex)>, crate::common::ids::Offset), RecoveryError> {
+) -> Result<(Vec<(PathBuf, LogIndex)>, Offset), RecoveryError> {
     let (mut files, mut through, mut first_tail) = (Vec::new(), base.index, base.tail);
     let names = if Segments::has_files(base) { segments_in(disk, dir).await? } else { Vec::new() };
     for (first, path) in names.into_iter().rev().filter(|(first, _)| *first <= base.index.next()) {

@@ -60,9 +60,12 @@ impl Service {
         let lost = self.lost_nodes(&catalog, &partition, &name)?;
         let best = self.best_survivor(&catalog, &partition, &name).await?;
         let ending = match &best {
-            Some(Survivor { end: LogEnd { base, .. }, .. }) => {
-                Ending { tail: base.tail, time: Some(base.timestamp), ..Ending::of_nothing(&partition) }
-            }
+            Some(Survivor { end: LogEnd { base, agreed, .. }, .. }) => Ending {
+                tail: base.tail,
+                agreed: *agreed,
+                time: Some(base.timestamp),
+                ..Ending::of_nothing(&partition)
+            },
             None => Ending::of_nothing(&partition),
         };
         let set_back = self.set_back(&catalog, &partition, &ending).await;

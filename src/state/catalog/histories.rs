@@ -5,6 +5,7 @@ use super::defaults::TopicDefaults;
 use super::kinds::TopicKind;
 use super::placement::Load;
 use super::plan::LEVEL_OF_REVISIONS;
+use super::recovery::RecoveryCommand;
 use super::settings::{SettingsChange, TopicSettings};
 use super::state::CatalogMachine;
 use super::tests::{commands, genesis, newest, node, topic_id, Story};
@@ -107,6 +108,13 @@ fn any_command(rng: &mut StdRng) -> Bytes {
             CatalogCommand::SetDefaults { node: NodeId(rng.gen_range(0..9)), said }
         }
         24 => CatalogCommand::SetReplication { name: name(rng), replication: rng.gen_range(0..5) },
+        25 if rng.gen_bool(0.5) => {
+            let (lost, node) = (group(rng), NodeId(rng.gen_range(1..6)));
+            let source = *[None, Some(lost), Some(group(rng))].choose(rng).expect("there are three");
+            let (term, given_up) = (Term(rng.gen_range(0..40)), vec![Incarnation([rng.gen_range(1..9); 16])]);
+            return RecoveryCommand::Replace { group: lost, source, node, term, given_up, account: name(rng) }.encode();
+        }
+        25 if rng.gen_bool(0.3) => return RecoveryCommand::Read { through: rng.gen_range(0..4) }.encode(),
         25 => return (0..rng.gen_range(0..60)).map(|_| rng.gen()).collect::<Vec<u8>>().into(),
         _ => {
             let mut bytes = commands().choose(rng).expect("there are some").encode().to_vec();

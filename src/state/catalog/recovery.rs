@@ -352,3 +352,76 @@ impl Members {
         self.index == LogIndex(1) && self.voters.contains(&replica)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{topic_id, Story};
+    use super::super::{CatalogCommand, CatalogMachine, GroupStanding, TopicSettings};
+    use super::*;
+    use crate::common::results::CommandResult;
+    use crate::group::machine::StateMachine;
+
+    /// A cluster of three with one partition, which is group 1.
+    fn story() -> Story {
+        let mut story = Story::of_level_3(3);
+        let (topic, name, settings) = (topic_id(1), "t".into(), TopicSettings::default());
+        let [partitions, replication, batch_bytes_max] = [1, 3, 0];
+        story.done(CatalogCommand::CreateTopic { topic, name, partitions, replication, batch_bytes_max, settings });
+        story
+    }
+
+    fn replace(group: u64, source: u64, account: &str) -> Bytes {
+        let (group, source, given_up) = (GroupId(group), Some(GroupId(source)), vec![Incarnation([3; 16])]);
+        RecoveryCommand::Replace { group, source, node: NodeId(2), term: Term(7), given_up, account: account.into() }
+            .encode()
+    }
+
+    #[test]
+    fn a_lost_group_is_replaced_once_and_stays_until_its_successor_has_reported() {
+        let mut story = story();
+        story.done(CatalogCommand::ReportLeader { group: GroupId(1), node: NodeId(3), term: Term(9) });
+        assert!(matches!(story.apply(&replace(1, 1, "x")), CommandResult::Done { extra: 2, .. }));
+        assert_eq!(story.apply(&replace(1, 1, "x")), CommandResult::Rejected(Rejection::NotFound));
+        let founder = ReplicaId::new(NodeId(2), 2);
+        let succession = Succession { source: Some(GroupId(1)), founder, term: Term(1_009) };
+        let catalog = story.machine.view();
+        assert_eq!((catalog.succession(GroupId(2)), catalog.is_source(GroupId(1))), (Some(succession), true));
+        assert_eq!(catalog.given_up().collect::<Vec<_>>(), [[3; 16]]);
+
+        let numbers = |numbers: &[u64]| numbers.iter().flat_map(|number| number.to_le_bytes()).collect::<Vec<u8>>();
+        let (one, at) = (1u32.to_le_bytes(), catalog.accounts().next().unwrap().at.0);
+        let (account, succession) = (numbers(&[1, at]), numbers(&[2, 1, founder.0, 1_009]));
+        let golden = [&[104][..], &one, &account, b"\0\x01\0x", &one, &[3; 16], &one, &succession].concat();
+        let snapshot = story.machine.snapshot();
+        assert!(snapshot.starts_with(&golden), "{snapshot:?}");
+        assert_eq!(CatalogMachine::level_of_snapshot(&snapshot), LEVEL_OF_RECOVERY);
+
+        let members = Members { index: LogIndex(20), voters: vec![founder], ..Members::default() };
+        story.done(CatalogCommand::ReportMembers { group: GroupId(2), members, as_of: None });
+        let catalog = story.machine.view();
+        assert_eq!((catalog.succession(GroupId(2)), catalog.standing(GroupId(1))), (None, GroupStanding::Removed));
+    }
+
+    #[test]
+    fn a_successor_that_is_lost_in_turn_hands_on_its_source_and_no_other() {
+        let mut story = story();
+        story.apply(&replace(1, 1, "x"));
+        assert!(matches!(story.apply(&replace(2, 5, "y")), CommandResult::Rejected(Rejection::Conflict { .. })));
+        assert!(matches!(story.apply(&replace(2, 1, "y")), CommandResult::Done { extra: 3, .. }));
+        let founder = ReplicaId::new(NodeId(2), 3);
+        let succession = Succession { source: Some(GroupId(1)), founder, term: Term(2_007) };
+        assert_eq!(story.machine.catalog().successions().collect::<Vec<_>>(), [(GroupId(3), succession)]);
+    }
+
+    #[test]
+    fn accounts_are_read_up_to_a_number_and_the_oldest_give_way() {
+        let mut story = story();
+        for group in 1..=6 {
+            story.apply(&replace(group, group, &"x".repeat(ACCOUNT_BYTES_MAX)));
+        }
+        story.apply(&RecoveryCommand::Read { through: 4 }.encode());
+        let restored = CatalogMachine::restore(&story.machine.snapshot()).unwrap();
+        let accounts: Vec<(u64, bool)> = restored.catalog().accounts().map(|it| (it.number, it.is_read)).collect();
+        assert_eq!(accounts, [(3, true), (4, true), (5, false), (6, false)]);
+    }
+}

@@ -56,6 +56,16 @@ fn entry(topic: u8, partition: u32, offset: u64) -> OffsetCommit {
 }
 
 #[test]
+fn an_offset_beyond_a_cut_is_set_to_it_and_no_other_one() {
+    let mut story = Story::new();
+    assert_eq!(story.commit(None, "", 9), Ok(()));
+    for (topic, partition, end, left) in [(8, 0, 1, 9), (7, 1, 1, 9), (7, 0, 12, 9), (7, 0, 9, 9), (7, 0, 8, 8)] {
+        let cut = ConsumersCommand::CutOffsets { topic: TopicId([topic; 16]), partition, end: Offset(end) };
+        assert_eq!((story.run(&cut), story.offset()), (Ok(()), Some(left)), "{cut:?}");
+    }
+}
+
+#[test]
 fn offsets_are_those_of_the_present_generations_members() {
     let mut story = Story::new();
     assert_eq!(story.commit(None, "", 5), Ok(()), "nobody shares the group");
@@ -187,6 +197,11 @@ fn any_command(rng: &mut StdRng) -> Bytes {
         }
         9 if rng.gen_bool(0.5) => ConsumersCommand::DeleteUnused { group },
         9 => ConsumersCommand::DeleteGroup { group },
+        10 if rng.gen_bool(0.5) => ConsumersCommand::CutOffsets {
+            topic: TopicId([rng.gen_range(0..3); 16]),
+            partition: rng.gen_range(0..3),
+            end: Offset(rng.gen_range(0..99)),
+        },
         10 => ConsumersCommand::DeleteOffsets {
             group: rng.gen_bool(0.5).then_some(group),
             offsets: vec![(TopicId([rng.gen_range(0..3); 16]), rng.gen_bool(0.5).then_some(1))],

@@ -127,6 +127,25 @@ fn offsets_are_dense_from_zero() {
 }
 
 #[test]
+fn behind_a_take_over_no_id_or_epoch_is_given_again_and_named_sessions_keep_their_count() {
+    const LEAP: u64 = 1 << 44;
+    let mut story = Story::new();
+    let (named, epoch, _) = story.open(Some("import"));
+    assert_eq!(story.append(Some((named, epoch, 0)), 3), appended(0, 3));
+    let (plain, ..) = story.open(None);
+    let taken_over = PartitionCommand::TakenOver { leap: LEAP };
+    assert_eq!(taken_over.encode()[..], [12, 0, 0, 0, 0, 0, 16, 0, 0]);
+    assert_eq!(story.run(taken_over), CommandResult::Done { value: 3, extra: 0 });
+
+    story.append_refused(Some((named, epoch + 1, 3)), 1); // whoever opened it in the part that is lost
+    let (again, epoch, sequence) = story.open(Some("import"));
+    assert!(again > plain + LEAP && story.open(None).0 > again);
+    assert_eq!(story.append(Some((again, epoch, sequence)), 1), appended(3, 1));
+    assert_eq!((sequence, story.append(Some((plain, 0, 0)), 1)), (3, appended(4, 1)));
+    story.refused(PartitionCommand::TakenOver { leap: u64::MAX });
+}
+
+#[test]
 fn a_retry_returns_its_first_offset_whatever_came_since() {
     let mut story = Story::new();
     let (id, epoch, _) = story.open(None);
