@@ -77,9 +77,16 @@ pub fn utc_date(time: TimestampMs) -> (u64, u64, u64) {
     (year, (month + 2) % 12 + 1, day - (153 * month + 2) / 5 + 1)
 }
 
+/// As `14:02:17`.
+#[must_use]
+pub fn utc_time_of_day(time: TimestampMs) -> String {
+    let seconds = time.0 % 86_400_000 / 1_000;
+    format!("{:02}:{:02}:{:02}", seconds / 3_600, seconds / 60 % 60, seconds % 60)
+}
+
 /// As `2026-12-21 14:02:17 UTC`.
 #[must_use]
 pub fn utc_text(time: TimestampMs) -> String {
-    let ((year, month, day), seconds) = (utc_date(time), time.0 % 86_400_000 / 1_000);
-    format!("{year}-{month:02}-{day:02} {:02}:{:02}:{:02} UTC", seconds / 3_600, seconds / 60 % 60, seconds % 60)
+    let (year, month, day) = utc_date(time);
+    format!("{year}-{month:02}-{day:02} {} UTC", utc_time_of_day(time))
 }

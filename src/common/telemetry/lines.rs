@@ -2,7 +2,7 @@
 
 use super::fields::{Fields, Value};
 use super::AUDIT;
-use crate::common::clock::Clock;
+use crate::common::clock::{utc_date, utc_time_of_day, Clock};
 use crate::common::ids::TimestampMs;
 use serde_json::json;
 use slog::{Drain, Level, OwnedKVList, Record};
@@ -111,22 +111,8 @@ struct Time {
 
 impl Time {
     fn at(now: TimestampMs) -> Time {
-        // Years begin in March here, so that the leap day is a year's last.
-        const DAYS_TO_MARCH_OF_YEAR_0: u64 = 719_468;
-        const DAYS_IN_400_YEARS: u64 = 146_097;
-        let (days, ms) = (now.0 / 86_400_000 + DAYS_TO_MARCH_OF_YEAR_0, now.0 % 86_400_000);
-        let day = days % DAYS_IN_400_YEARS;
-        let year = (day - day / 1_460 + day / 36_524 - day / 146_096) / 365;
-        let day = day - (365 * year + year / 4 - year / 100);
-        let month = (5 * day + 2) / 153;
-        let (seconds, thousandths) = (ms / 1_000, ms % 1_000);
-        let (hour, minute, second) = (seconds / 3_600, seconds / 60 % 60, seconds % 60);
-        Time {
-            year: days / DAYS_IN_400_YEARS * 400 + year + u64::from(month >= 10),
-            month: (month + 2) % 12 + 1,
-            day: day - (153 * month + 2) / 5 + 1,
-            of_day: format!("{hour:02}:{minute:02}:{second:02}.{thousandths:03}"),
-        }
+        let (year, month, day) = utc_date(now);
+        Time { year, month, day, of_day: format!("{}.{:03}", utc_time_of_day(now), now.0 % 1_000) }
     }
 
     fn short(&self) -> String {

@@ -95,7 +95,8 @@ impl Founder {
         while let Err(failure) = self.found(partition, succession).await {
             let reason = chain(&*failure);
             if reason != logged {
-                warn!(self.log, "a lost partition can't be taken over yet; see docs/backup.md"; "partition" => &name, "reason" => &reason);
+                warn!(self.log, "a lost partition can't be taken over yet"; "partition" => &name, "reason" => &reason,
+                    "advice" => "it is tried again; the copy needs room on this node, and `balsa verify` mends damage");
                 logged = reason;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
