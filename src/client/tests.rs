@@ -165,6 +165,12 @@ impl Topics for Fake {
     ) -> Result<Response<wire::ListTopicsResponse>, Status> {
         Err(Status::unimplemented("not here"))
     }
+    async fn measure_topics(
+        &self,
+        _: Request<wire::MeasureTopicsRequest>,
+    ) -> Result<Response<wire::MeasureTopicsResponse>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
     async fn describe_topic(
         &self,
         request: Request<wire::DescribeTopicRequest>,
