@@ -21,6 +21,7 @@ mod varint;
 
 pub use builder::{BatchBuilder, RecordRef};
 pub use chain::{chain_next, digest};
+pub(crate) use header::epoch_of;
 pub use header::{peek, put_unstamped, split, stamp, unstamp, BatchHeader, BatchProducer, BatchSummary, HEADER_LEN};
 pub use packed::{is_packed, log_timed, unpack, validate_packed, PackedError};
 pub use records::{records, Headers, Record, RecordHeader, Records};

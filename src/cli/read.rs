@@ -133,6 +133,7 @@ async fn read(
             Some(Err(error)) => {
                 out.flush()?;
                 let is_past_tail = error.reason() == Some(Reason::OffsetPastTail);
+                progress.take_if(|_| is_past_tail); // a recovery has set the group back, and that must stand
                 let failure = Failure::from(error);
                 return Err(if is_past_tail { from.explain(failure) } else { failure });
             }

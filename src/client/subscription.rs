@@ -22,6 +22,9 @@ use tonic::Streaming;
 /// one batch.
 const ANSWERS_AHEAD: usize = 8;
 
+/// A restore or a recovery raises the term by a thousand, less those that were lost. A smaller step is an election.
+const TERM_STEP_OF_A_RECOVERY: i32 = 500;
+
 /// Where a subscription starts in each of its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadFrom {
@@ -125,6 +128,7 @@ impl Subscription {
                 partition,
                 options: options.clone(),
                 next: Offset::ZERO,
+                last_epoch: None,
                 may_start_later: matches!(options.from, ReadFrom::Earliest | ReadFrom::Time(_)),
                 left: options.count_max,
                 out: out.clone(),
@@ -171,6 +175,8 @@ struct Reader {
     options: SubscriptionOptions,
     /// The first offset not yet handed on.
     next: Offset,
+    /// The term of the record before it, if that was read.
+    last_epoch: Option<i32>,
     /// The start was not asked for by number, and no server has answered from there yet: if it is trimmed meanwhile,
     /// the subscription begins behind that. From the first answer on it would skip records in silence.
     may_start_later: bool,
@@ -215,7 +221,7 @@ impl Reader {
             }
             let trimmed = error.reason() == Some(Reason::OffsetTrimmed);
             if trimmed && self.may_start_later && backoff.tries() < 8 {
-                self.next = self.start().await?;
+                (self.next, self.last_epoch) = (self.start().await?, None);
                 handed_on = self.next;
             } else if !error.is_passing() || (!self.options.follow && deadline.passed()) {
                 return Err(error);
@@ -259,18 +265,9 @@ impl Reader {
 
     /// Reads one stream until it ends or breaks.
     async fn read_from(&mut self, address: &str) -> Result<Ended, ClientError> {
-        let mut stream = self.open(address).await?;
+        let mut stream = self.open(address, (self.next, self.options.follow, self.left)).await?;
         loop {
-            let silence = self.options.silence;
-            let answer = match tokio::time::timeout(silence, stream.message()).await {
-                Ok(answer) => answer.map_err(|status| ClientError::from_status(address, &status))?,
-                Err(_) => {
-                    let cause = format!("silent for {} ms", silence.as_millis());
-                    let outcome = Outcome::DidNotHappen;
-                    return Err(ClientError::Broken { address: address.to_string(), cause, outcome });
-                }
-            };
-            let Some(answer) = answer else {
+            let Some(answer) = self.answer(address, &mut stream).await? else {
                 if self.options.follow && self.left != Some(0) {
                     let cause = "the server ended the stream".to_string();
                     let outcome = Outcome::DidNotHappen;
@@ -282,6 +279,9 @@ impl Reader {
                 planted!("subscription-goes-on-behind-a-trim") && self.options.from == ReadFrom::Earliest;
             self.client.learn(&self.topic, self.partition, answer.leader.as_ref());
             let mut chunks = Vec::with_capacity(answer.batches.len());
+            if let Some(first) = answer.batches.first() {
+                self.check_goes_on(address, &first.batch).await?;
+            }
             for batch in answer.batches {
                 chunks.extend(self.take(address, batch)?);
             }
@@ -294,14 +294,61 @@ impl Reader {
         }
     }
 
-    async fn open(&self, address: &str) -> Result<Streaming<wire::ReadResponse>, ClientError> {
+    /// Fails if a restore or a recovery has cut the log below what was read, and it has grown again: other records lie at
+    /// those offsets now. Where the terms hint at that, the last record that was read is looked at once more.
+    async fn check_goes_on(&self, address: &str, batch: &[u8]) -> Result<(), ClientError> {
+        let (Some(last), Some(epoch)) = (self.last_epoch, batch::epoch_of(batch)) else { return Ok(()) };
+        if (0..TERM_STEP_OF_A_RECOVERY).contains(&epoch.saturating_sub(last)) {
+            return Ok(());
+        }
+        let again = async {
+            let mut stream = self.open(address, (Offset(self.next.0 - 1), false, Some(1))).await?;
+            self.answer(address, &mut stream).await
+        };
+        match again.await.map(|answer| batch::epoch_of(&answer?.batches.first()?.batch)) {
+            Err(error) if error.reason() != Some(Reason::OffsetTrimmed) => Err(error),
+            Ok(Some(there)) if there != last => Err(ClientError::Refused {
+                reason: Reason::OffsetPastTail,
+                outcome: Outcome::DidNotHappen,
+                message: format!(
+                    "{}/{} was cut below offset {}, and has other records there now; `balsa recover show` says where",
+                    self.topic, self.partition, self.next
+                ),
+                leader: None,
+                wanted: self.next.0,
+                limit: 0,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    async fn answer(
+        &self,
+        address: &str,
+        stream: &mut Streaming<wire::ReadResponse>,
+    ) -> Result<Option<wire::ReadResponse>, ClientError> {
+        let silence = self.options.silence;
+        match tokio::time::timeout(silence, stream.message()).await {
+            Ok(answer) => answer.map_err(|status| ClientError::from_status(address, &status)),
+            Err(_) => {
+                let cause = format!("silent for {} ms", silence.as_millis());
+                Err(ClientError::Broken { address: address.to_string(), cause, outcome: Outcome::DidNotHappen })
+            }
+        }
+    }
+
+    async fn open(
+        &self,
+        address: &str,
+        (from, follow, count_max): (Offset, bool, Option<u64>),
+    ) -> Result<Streaming<wire::ReadResponse>, ClientError> {
         let timeout = self.client.options().attempt_timeout * 3;
         let request = wire::ReadRequest {
             topic: self.topic.clone(),
             partition: self.partition,
-            from: Some(wire::read_request::From::Offset(self.next.0)),
-            follow: self.options.follow,
-            count_max: self.left,
+            from: Some(wire::read_request::From::Offset(from.0)),
+            follow,
+            count_max,
             stale: self.options.stale,
             bytes_max: 0,
         };
@@ -341,6 +388,7 @@ impl Reader {
         let first = self.next;
         let count = (end.0 - first.0).min(self.left.unwrap_or(u64::MAX));
         self.next = first.plus(count);
+        self.last_epoch = batch::epoch_of(&batch.batch);
         self.left = self.left.map(|left| left - count);
         let timestamp = TimestampMs(batch.timestamp_ms);
         Ok(Some(Chunk { partition: self.partition, first, count, timestamp, batch: batch.batch }))

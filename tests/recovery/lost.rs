@@ -3,7 +3,7 @@
 use super::support::{expect, json_lines, printed, wait_for, Cluster, Signal};
 use super::{alone, append, done, found_and_start, numbers, replicas_agree, run};
 use balsa::batch::{BatchBuilder, RecordRef};
-use balsa::client::{AppendConditions, Client, ClientOptions, KeyRange};
+use balsa::client::{AppendConditions, Client, ClientOptions, KeyRange, Reason, Subscription, SubscriptionOptions};
 use balsa::ids::TimestampMs;
 use balsa::server::kafka::apis::{self, Api};
 use balsa::server::kafka::asking::Asked;
@@ -14,6 +14,7 @@ use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::task::block_in_place;
 
 /// Appends one number to `orders`. Returns its offset and its term, if it is acknowledged.
 async fn append_one(client: &Client, number: u64) -> Option<(u64, u64)> {
@@ -26,6 +27,17 @@ async fn append_one(client: &Client, number: u64) -> Option<(u64, u64)> {
 fn impatient(servers: Vec<String>) -> Client {
     let timeout = Duration::from_millis(500);
     Client::connect(servers, ClientOptions { timeout, ..ClientOptions::default() }).expect("a client")
+}
+
+/// Follows `orders`, and has read up to an offset.
+async fn reader_at(offset: u64, cluster: &Cluster) -> Subscription {
+    let options = SubscriptionOptions { follow: true, ..SubscriptionOptions::default() };
+    let mut reader = Subscription::open(&cluster.client(), "orders", options).await.expect("it is there");
+    let mut read = 0;
+    while read < offset {
+        read += reader.next().await.expect("it follows").expect("records").count;
+    }
+    reader
 }
 
 /// What Kafka's consumers are told of an epoch of `orders`: the last one up to it that there is, and its end.
@@ -146,6 +158,66 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     append(&cluster, "orders", 0..100);
     done(&cluster, "kv put colour green");
     done(&cluster, "read orders --as billing");
+    let status = cluster.client().status(false).await.expect("the status");
+    let of_consumers = status.partitions.iter().find(|it| it.topic == ":consumers").expect("they are there");
+    let hosts: Vec<usize> = of_consumers.replicas.iter().map(|node| node.0 as usize - 1).collect();
+    // The survivor lags, and the committed offsets keep their majority without it and without the dead.
+    let dead: Vec<usize> = (0..5).filter(|node| !hosts.contains(node)).collect();
+    let (survivor, [one, two]) = (hosts[0], [dead[0] + 1, dead[1] + 1]);
+    done(&cluster, &format!("partition move orders --to {one},{two},{}", survivor + 1));
+    cluster.wait_until_up().await;
+    expect(&run(&cluster, "partition recover orders/0"), 2, &["has a majority"]);
+    let (_, term) = append_one(&cluster.client(), 100).await.expect("it serves");
+    let holds_all = || run(&cluster, &format!("read orders --stale --servers {}", cluster.servers()[survivor]));
+    wait_for("the survivor to have all", || (printed(&holds_all()).lines().count() == 101).then_some(()));
+    cluster.nodes[survivor].kill();
+    append(&cluster, "orders", 101..150);
+    // A reader that has seen it all, and stands still until the log has grown past it again.
+    let still = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let mut reader = block_in_place(|| still.block_on(reader_at(150, &cluster)));
+    done(&cluster, "read orders --as billing");
+    dead.iter().for_each(|node| cluster.nodes[*node].kill());
+    cluster.nodes[survivor].start();
+
+    let is_refused = || super::support::said(&run(&cluster, "partition recover orders/0")).contains("give it up");
+    wait_for("the dead to be missed", || is_refused().then_some(()));
+    for node in [one, two] {
+        wait_for("it to be given up", || {
+            run(&cluster, &format!("node replace {node} --force")).status.success().then_some(())
+        });
+    }
+    let plan = wait_for("the plan", || {
+        Some(printed(&run(&cluster, "partition recover"))).filter(|plan| plan.contains("billing"))
+    });
+    assert!(plan.contains("orders/0 ends at offset 101") && plan.contains("\"billing\" had read to 150"), "{plan}");
+    expect(&run(&cluster, "partition recover orders/0"), 4, &["nothing was changed"]);
+    done(&cluster, "append others served");
+    done(&cluster, "partition recover orders/0 --force");
+
+    assert_eq!(numbers(&cluster, "orders"), Vec::from_iter(0..101));
+    append(&cluster, "orders", 1_000..1_100);
+    assert_eq!(done(&cluster, "read orders --as billing -n 1"), "1000\n", "it passes over nothing");
+    let cut = block_in_place(|| still.block_on(reader.next())).expect("it follows").expect_err("it does not go on");
+    assert!(cut.reason() == Some(Reason::OffsetPastTail) && cut.to_string().contains("recover show"), "{cut}");
+    still.shutdown_background();
+    assert_eq!(epoch_end(cluster.nodes[cluster.leader_of("orders", 0).await].client, term).1, 101);
+    replicas_agree(&cluster, "orders", 3);
+    assert!(done(&cluster, "recover show").contains("had read to 150"));
+    dead_come_back(&mut cluster, &dead).await;
+
+    // The founder is one of three by now.
+    cluster.nodes[survivor].kill();
+    assert_eq!(numbers(&cluster, "orders").len(), 201);
+    cluster.nobody_panicked();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_committed_offsets_and_a_partition_of_which_nothing_is_left_are_recovered_together() {
+    let cluster = Cluster::start("lost-internal", 5).await;
+    done(&cluster, "topic create orders --replication 1");
+    append(&cluster, "orders", 0..10);
+    done(&cluster, "read orders --as billing");
+    done(&cluster, "kv put colour green");
     // Two nodes that are all of `orders`, and a majority of the committed offsets. A move may set off others.
     let dead = wait_for("the cluster to rest so", || {
         let status = json_lines(&run(&cluster, "status -o json")).pop().filter(|it| it["problems"] == json!([]))?;
