@@ -87,7 +87,7 @@ async fn take(common: &Common, folder: &Path, keep: Option<Duration>) -> Result<
         }
         Format::Table => out.line(&format!(
             "backup of {}: {}, {}; {} copied in {:.1} s",
-            utc_text(backup.time),
+            backup.taken(),
             counted(partitions(&list).count() as u64, "partition"),
             bytes_text(list.bytes()),
             bytes_text(copier.bytes()),
@@ -127,7 +127,7 @@ async fn list(common: &Common, folder: &Path) -> Result<(), Failure> {
         match common.output {
             Format::Json => out.json(&backup_json(backup, &list))?,
             Format::Table => table.row(vec![
-                utc_text(backup.time),
+                backup.taken(),
                 backup.cluster.clone(),
                 partitions(&list).count().to_string(),
                 records(&list).to_string(),
@@ -152,11 +152,11 @@ async fn verify(common: &Common, folder: &Path) -> Result<(), Failure> {
         let (time, cluster) = (one.backup.time, &one.backup.cluster);
         match (common.output, one.damage.is_empty()) {
             (Format::Json, _) => out.json(&json!({"time_ms": time.0, "cluster": cluster, "damage": one.damage}))?,
-            (Format::Table, true) => out.line(&format!("the backup of {} is whole", utc_text(time)))?,
+            (Format::Table, true) => out.line(&format!("the backup of {} is whole", one.backup.taken()))?,
             (Format::Table, false) => {
                 one.damage
                     .iter()
-                    .try_for_each(|what| out.line(&format!("! the backup of {}: {what}", utc_text(time))))?;
+                    .try_for_each(|what| out.line(&format!("! the backup of {}: {what}", one.backup.taken())))?;
             }
         }
     }
@@ -167,7 +167,7 @@ async fn verify(common: &Common, folder: &Path) -> Result<(), Failure> {
         (all, damaged) => {
             Err(Failure::corruption(format!("{damaged} of {} can't be restored", counted(all as u64, "backup")))
                 .advised(
-                    "remove the damaged files and take a backup: it copies them anew, as far as the cluster has them",
+                    "fetch these files from a copy of the folder; or remove them and take a new backup, which does without them",
                 ))
         }
     }

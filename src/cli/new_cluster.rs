@@ -63,14 +63,17 @@ impl NewClusterArgs {
 
     /// Writes the cluster. If that fails, the folder is left empty.
     pub(super) async fn found(&self, copier: &Copier, remnant: &Remnant) -> Result<(Founded, Vec<NewNode>), Failure> {
+        // Only then is it known where a path such as `new/../old` leads.
+        let made = fs::create_dir_all(&self.dir).and_then(|()| fs::read_dir(&self.dir));
+        made.map_err(|error| Failure::failed(format!("cannot use {}: {error}", self.dir.display())))?;
         self.check_dir()?;
         let written = self.write(copier, remnant).await;
         if written.is_err() {
             for entry in
                 fs::read_dir(&self.dir).into_iter().flatten().flatten().filter(|it| it.file_name() != "lost+found")
             {
+                // What stays starts nothing.
                 let _ = fs::remove_dir_all(entry.path()).or_else(|_| fs::remove_file(entry.path()));
-                // it starts nothing
             }
         }
         written

@@ -9,7 +9,7 @@ use super::output::{Format, Out};
 use super::{signals, Common};
 use crate::client::{Client, Reason};
 use crate::common::clock::utc_text;
-use crate::common::ids::TimestampMs;
+use crate::common::ids::{NodeId, TimestampMs};
 use crate::node::recovery::{Copier, Survivors};
 use crate::state::catalog::TopicKind;
 use clap::{Args, Subcommand};
@@ -162,6 +162,11 @@ pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, f
     if plans.is_empty() {
         return Err(Failure::not_found("no partition can be recovered now"));
     }
+    for (topic, partition, plan) in &plans {
+        if plan.survivor != 0 && TopicKind::of(topic) == TopicKind::Records {
+            check_survivor(&client, (topic, *partition), NodeId(plan.survivor)).await?;
+        }
+    }
     let mut recovered = BTreeSet::new();
     for (topic, partition, mut plan) in plans {
         if force {
@@ -187,6 +192,18 @@ pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, f
         eprintln!("served again, by one replica each until the cluster has made the others");
     }
     Ok(())
+}
+
+/// A damaged log can't be taken over, and that must be known before anything is given up.
+async fn check_survivor(client: &Client, (topic, partition): (&str, u32), node: NodeId) -> Result<(), Failure> {
+    eprintln!("reading what node {node} has of {topic}/{partition}");
+    match client.verify(Some(topic)).await?.damage_in(partition, node).await {
+        Some(damage) => Err(Failure::corruption(format!("what is left of {topic}/{partition} is damaged: {damage}"))
+            .advised(
+                "nothing was changed; restore a backup, or stop all nodes: `balsa recover` can go on behind the damage",
+            )),
+        None => Ok(()),
+    }
 }
 
 /// Waits until these partitions have leaders. Returns false on Ctrl-C.

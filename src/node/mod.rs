@@ -9,6 +9,7 @@ mod anew;
 pub mod backup;
 pub mod config;
 mod duties;
+mod error;
 pub mod founding;
 pub mod identity;
 pub mod joining;
@@ -16,6 +17,8 @@ pub mod recovery;
 mod tombstones;
 #[cfg(not(madsim))]
 pub mod verify;
+
+pub use error::NodeError;
 
 use crate::common::access::Kind;
 use crate::common::clock::Clock;
@@ -27,26 +30,26 @@ use crate::common::limits::{
 };
 use crate::common::metrics::Metrics;
 use crate::common::{telemetry, watch};
-use crate::group::driver::{self, Connections, DriverError, DriverHandle, Ended, Leadership, LoopConnections};
+use crate::group::driver::{self, Connections, DriverHandle, Ended, Leadership, LoopConnections};
 use crate::group::host::HostOptions;
 use crate::group::observe::Observer;
 use crate::group::replica::ReplicaOptions;
-use crate::peers::{BindError, Events, PeerAddress, PeerIdentity, PeerServer, Peers, PeersOptions};
+use crate::peers::{Events, PeerAddress, PeerIdentity, PeerServer, Peers, PeersOptions};
 use crate::reached;
 use crate::server::kafka::KafkaOptions;
-use crate::server::listener::{ListenError, Listener, ListenerOptions};
+use crate::server::listener::{Listener, ListenerOptions};
 use crate::server::router::Router;
 use crate::server::service::Service;
-use crate::server::tls::{Advertised, Tls, TlsError, TlsMode, TlsOptions};
+use crate::server::tls::{Advertised, Tls, TlsMode, TlsOptions};
 use crate::state::catalog::{Bootstrap, NodeRegistration, TopicDefaults};
 use crate::state::Machine;
 use crate::storage::disk::Disk;
-use crate::storage::journal::{self, Journal, JournalError, JournalHandle, JournalIdentity, JournalOptions, Recovered};
+use crate::storage::journal::{self, Journal, JournalHandle, JournalIdentity, JournalOptions, Recovered};
 use crate::storage::segments::{Segments, SegmentsOptions};
 use config::NodeConfig;
 use duties::{enforce_from_start, first_base, Duties, Founder, Leftovers, Reconciler, Successions};
 use founding::{found, introduction, FoundingError, FoundingOptions};
-use identity::{DataDir, Genesis, IdentityError};
+use identity::{DataDir, Genesis};
 use joining::{join, JoinError, JoinOptions};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
@@ -115,66 +118,6 @@ impl Default for Sizes {
             unsynced_bytes_max: JOURNAL_UNSYNCED_BYTES_MAX,
             index_stride_bytes: SEGMENT_INDEX_STRIDE_BYTES,
             tail_cache_bytes: TAIL_CACHE_BYTES,
-        }
-    }
-}
-
-/// Why a node could not start, or ended.
-#[derive(Debug, thiserror::Error)]
-pub enum NodeError {
-    /// The data directory is refused.
-    #[error(transparent)]
-    Identity(#[from] IdentityError),
-    /// The peers' address can't be had.
-    #[error(transparent)]
-    Bind(#[from] BindError),
-    /// A certificate does not do.
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    /// Anybody could speak as a node here, and rights may be on.
-    #[error(
-        "this node takes other nodes by TLS alone, and tls_nodes is off now; put it back, or give TLS up in steps: \
-         `balsa rights off`, then tls_nodes = \"also\" on all nodes, then \"off\""
-    )]
-    TlsGivenUp,
-    /// A recovery went on without this directory.
-    #[error(
-        "this directory was given up: {0}. What it holds must never be served again; start the node with an empty one, to \
-         join that cluster"
-    )]
-    GivenUp(String),
-    /// The clients' address can't be had, or its server failed.
-    #[error(transparent)]
-    Listen(#[from] ListenError),
-    /// The cluster can't be founded.
-    #[error(transparent)]
-    Founding(#[from] FoundingError),
-    /// The cluster does not take it in.
-    #[error(transparent)]
-    Joining(#[from] JoinError),
-    /// The journal is damaged or can't be opened.
-    #[error(transparent)]
-    Journal(#[from] JournalError),
-    /// A group is damaged, or the running node failed.
-    #[error(transparent)]
-    Driver(#[from] DriverError),
-}
-
-impl NodeError {
-    /// Whether stored data was found to be damaged.
-    #[must_use]
-    pub fn is_corruption(&self) -> bool {
-        match self {
-            NodeError::Identity(error) => error.is_damage(),
-            NodeError::Journal(error) => error.is_corruption(),
-            NodeError::Driver(error) => error.is_corruption(),
-            NodeError::Tls(_)
-            | NodeError::TlsGivenUp
-            | NodeError::GivenUp(_)
-            | NodeError::Bind(_)
-            | NodeError::Listen(_)
-            | NodeError::Founding(_)
-            | NodeError::Joining(_) => false,
         }
     }
 }
@@ -252,7 +195,7 @@ impl Node {
             () = self.peers.left() => match self.peers.given_up() {
                 Some(reason) => Err(NodeError::GivenUp(reason.to_owned())),
                 None => {
-                info!(self.log, "the cluster has removed this node: it ends, and its directory can go");
+                    info!(self.log, "the cluster has removed this node: it ends, and its directory can go");
                     Ok(())
                 }
             },

@@ -162,7 +162,9 @@ impl Router {
     pub fn leader(&self, group: GroupId) -> Leader {
         let here = self.driver.look(group, |view| (view.leader.map(ReplicaId::node), view.term));
         let known = here.map_or(Term::default(), |(_, term)| term);
-        match (here, self.catalog().leader(group)) {
+        let catalog = self.catalog();
+        // The last report of a lost group stands for ever, and its node may be up with an empty directory.
+        match (here, catalog.leader(group).filter(|_| !catalog.partition(group).is_some_and(|it| it.is_lost()))) {
             (_, Some(reported)) if reported.term > known && reported.node != self.node => {
                 Leader::At(reported.node, reported.term)
             }

@@ -94,6 +94,7 @@ async fn a_restore_goes_back_to_a_moment_between_two_backups_also_behind_a_trim(
     let old = Cluster::start("backup-at", 1).await;
     let folder = old.scratch.0.join("backups").display().to_string();
     done(&old, "topic create orders");
+    done(&old, "topic create deleted");
     let too_early = between();
     append(&old, "orders", 0..100);
     done(&old, "kv put colour green");
@@ -104,6 +105,7 @@ async fn a_restore_goes_back_to_a_moment_between_two_backups_also_behind_a_trim(
     append(&old, "orders", 200..300);
     done(&old, "topic trim orders --before 250");
     done(&old, "topic create later");
+    done(&old, "topic delete deleted");
     done(&old, &format!("backup {folder}"));
 
     let mut new = Cluster::laid_out("backup-at-new", 1);
@@ -112,6 +114,9 @@ async fn a_restore_goes_back_to_a_moment_between_two_backups_also_behind_a_trim(
     assert_eq!(numbers(&new, "orders"), Vec::from_iter(0..200));
     assert_eq!(done(&new, "kv get colour"), "green\n");
     expect(&run(&new, "topic describe later"), 3, &[]);
+    assert!(done(&new, "recover show").contains("but deleted/0 only up to the backup"));
+    let beside = format!("restore {folder} --dir {}/missing/..", old.scratch.0.display());
+    expect(&alone(&beside), 4, &["is not empty"]);
 
     // The restored cluster's backups lie beside the old ones, and it can be restored in turn.
     append(&new, "orders", 200..210);
@@ -171,6 +176,9 @@ async fn only_what_is_new_is_written_what_is_trimmed_is_thinned_out_and_damage_i
     assert_eq!(on_disk, sizes[1], "nothing else is left");
     found_and_start(&format!("restore {}", folder.display()), &mut new).await;
     assert_eq!(done(&new, "read large -v"), done(&old, "read large -v"));
+    done(&new, "kv put first key");
+    let revision = new.client().keys().read(&KeyRange::one("first"), None, None).await.expect("read").revision;
+    assert!(revision > 1 << 44, "the old cluster may have given out revisions behind its last backup");
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! A majority is gone for good. What is left goes on, the plan names what may be lost, and the dead never speak again.
 
 use super::support::{expect, json_lines, printed, wait_for, Cluster, Signal};
-use super::{alone, append, done, found_and_start, numbers, replicas_agree, run};
+use super::{alone, append, done, files_below, found_and_start, numbers, replicas_agree, run};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, Client, ClientOptions, KeyRange, Reason, Subscription, SubscriptionOptions};
 use balsa::ids::TimestampMs;
@@ -12,6 +12,7 @@ use serde_json::{json, Value};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::FileExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::block_in_place;
@@ -170,7 +171,8 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     let (_, term) = append_one(&cluster.client(), 100).await.expect("it serves");
     let holds_all = || run(&cluster, &format!("read orders --stale --servers {}", cluster.servers()[survivor]));
     wait_for("the survivor to have all", || (printed(&holds_all()).lines().count() == 101).then_some(()));
-    cluster.nodes[survivor].kill();
+    cluster.nodes[survivor].signal(Signal::Terminate); // so that its segment is written
+    cluster.nodes[survivor].wait();
     append(&cluster, "orders", 101..150);
     // A reader that has seen it all, and stands still until the log has grown past it again.
     let still = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -192,6 +194,22 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     assert!(plan.contains("orders/0 ends at offset 101") && plan.contains("\"billing\" had read to 150"), "{plan}");
     expect(&run(&cluster, "partition recover orders/0"), 4, &["nothing was changed"]);
     done(&cluster, "append others served");
+    let has_orders = |file: &std::path::PathBuf| {
+        let content = std::fs::read(file).ok().filter(|_| file.extension().is_some_and(|it| it == "seg"))?;
+        Some((content.windows(5).position(|it| it == b"\x01\x0498\0")?, content, file.clone()))
+    };
+    let (at, mut content, segment) =
+        wait_for("its segment", || files_below(&cluster.nodes[survivor].dir).iter().find_map(has_orders));
+    let mut flip = || {
+        content[at] ^= 1;
+        std::fs::OpenOptions::new()
+            .write(true)
+            .open(&segment)
+            .and_then(|file| file.write_all_at(&content[at..=at], at as u64))
+    };
+    flip().expect("it is damaged");
+    expect(&run(&cluster, "partition recover orders/0 --force"), 7, &["is damaged", "nothing was changed"]);
+    flip().expect("it is whole again");
     done(&cluster, "partition recover orders/0 --force");
 
     assert_eq!(numbers(&cluster, "orders"), Vec::from_iter(0..101));
@@ -213,38 +231,47 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn keys_committed_offsets_and_a_partition_of_which_nothing_is_left_are_recovered_together() {
-    let cluster = Cluster::start("lost-internal", 5).await;
-    done(&cluster, "topic create orders --replication 1");
-    append(&cluster, "orders", 0..10);
-    done(&cluster, "read orders --as billing");
+    let mut cluster = Cluster::start("lost-internal", 5).await;
+    let topics = ["a", "b", "c", "d", "e", "f", "g", "h"];
     done(&cluster, "kv put colour green");
-    // Two nodes that are all of `orders`, and a majority of the committed offsets. A move may set off others.
-    let dead = wait_for("the cluster to rest so", || {
+    for topic in topics {
+        done(&cluster, &format!("topic create {topic} --replication 1"));
+        append(&cluster, topic, 0..10);
+        done(&cluster, &format!("read {topic} --as billing"));
+    }
+    // Two nodes that are all of a topic, and a majority of the committed offsets.
+    let (topic, dead) = wait_for("the cluster to rest", || {
         let status = json_lines(&run(&cluster, "status -o json")).pop().filter(|it| it["problems"] == json!([]))?;
         let nodes_of = |topic: &str| {
             let partition = status["partitions"].as_array()?.iter().find(|it| it["topic"] == topic)?;
             partition["replicas"].as_array()?.iter().map(Value::as_u64).collect::<Option<Vec<u64>>>()
         };
-        let (orders, consumers) = (nodes_of("orders")?[0], nodes_of(":consumers")?);
-        if !consumers.contains(&orders) {
-            done(&cluster, &format!("partition move orders --to {}", consumers[0]));
-            return None;
-        }
-        Some([orders, consumers.into_iter().find(|node| *node != orders)?])
+        let consumers = nodes_of(":consumers")?;
+        let mut hosts = topics.into_iter().filter_map(|topic| Some((topic, nodes_of(topic)?[0])));
+        let (topic, host) = hosts.find(|(_, host)| consumers.contains(host))?;
+        Some((topic, [host, consumers.into_iter().find(|node| *node != host)?]))
     });
-    dead.iter().for_each(|node| cluster.nodes[*node as usize - 1].signal(Signal::Kill));
-    for node in &dead {
+    dead.iter().for_each(|node| cluster.nodes[*node as usize - 1].kill());
+    for node in dead {
         wait_for("it to be given up", || {
             run(&cluster, &format!("node replace {node} --force")).status.success().then_some(())
         });
     }
-    expect(&run(&cluster, "partition recover orders/0 --force --timeout 1s"), 5, &["recover :consumers first"]);
+    // An empty node comes in the place of one before anything is recovered.
+    let replaced = &mut cluster.nodes[dead[0] as usize - 1];
+    std::fs::remove_dir_all(&replaced.dir).expect("it is gone");
+    replaced.start();
+    let is_replaced = |node: &Value| node["id"] == dead[0] && node["mark"] == "none" && node["state"] == "up";
+    wait_for("its place", || json_lines(&run(&cluster, "node list -o json")).into_iter().find(is_replaced));
+
     let is_named = || printed(&run(&cluster, "partition recover")).contains("committed offsets end");
     wait_for("both to be without a leader", || is_named().then_some(()));
+    let alone = format!("partition recover {topic}/0 --force --timeout 1s");
+    expect(&run(&cluster, &alone), 5, &["recover :consumers first"]);
     let told = done(&cluster, "partition recover --force");
-    assert!(told.contains("orders/0 has nothing left") && told.contains("had read to 10"), "{told}");
-    append(&cluster, "orders", 20..23);
-    assert_eq!(done(&cluster, "read orders --as billing"), "20\n21\n22\n");
+    assert!(told.contains(&format!("{topic}/0 has nothing left")) && told.contains("had read to 10"), "{told}");
+    append(&cluster, topic, 20..23);
+    assert_eq!(done(&cluster, &format!("read {topic} --as billing")), "20\n21\n22\n");
     assert_eq!(cluster.client().keys().read(&KeyRange::one("colour"), None, None).await.expect("read").count, 1);
     cluster.nobody_panicked();
 }

@@ -165,6 +165,20 @@ impl Client {
 }
 
 impl Verification {
+    /// What is damaged in one replica of the topic. No majority is needed for that.
+    #[cfg(not(madsim))]
+    pub(crate) async fn damage_in(mut self, partition: u32, node: NodeId) -> Option<String> {
+        self.waiting.retain(|waiting| waiting.partition == partition);
+        self.waiting.iter_mut().for_each(|waiting| waiting.nodes = vec![node]);
+        loop {
+            let VerifyStep::Partition(verified) = self.next().await? else { continue };
+            return verified.replicas.into_iter().flat_map(|it| it.findings).find_map(|finding| match finding.what {
+                Finding::Damaged { reason } => Some(reason),
+                Finding::Differs { .. } | Finding::Missing { .. } => None,
+            });
+        }
+    }
+
     /// Goes on. `None` once all partitions are done.
     pub async fn next(&mut self) -> Option<VerifyStep> {
         let present = self.present.take();

@@ -1,5 +1,6 @@
 //! The list that makes files a backup: one line of JSON, then a line with its BLAKE3 digest.
 
+use crate::common::clock::utc_text;
 use crate::common::ids::{Digest, GroupId, LogIndex, TimestampMs};
 use crate::node::recovery::copy::backup_file;
 use crate::node::recovery::RecoveryError;
@@ -152,6 +153,12 @@ impl Backup {
             true => Ok(list),
             false => Err(RecoveryError::damaged(&self.path, "it is the list of another backup than its name says")),
         }
+    }
+
+    /// When it was taken. Rounded up, so that a restore to that time chooses this backup.
+    #[must_use]
+    pub fn taken(&self) -> String {
+        utc_text(self.time.plus(999))
     }
 
     pub(super) fn cluster_dir(&self) -> &Path {

@@ -31,7 +31,7 @@ pub async fn remnant_of(
     let backups = of_one_cluster(backups_in(disk, folder).await?, folder, cluster)?;
     let (earlier, later) = backups.split_at(backups.partition_point(|backup| at.is_none_or(|at| backup.time <= at)));
     let Some(backup) = earlier.last() else {
-        let first = utc_text(backups[0].time.plus(999));
+        let first = backups[0].taken();
         return Err(RecoveryError::NotFound(format!("there is no backup of that time; name {first} or a later one")));
     };
     let list = backup.list(disk).await?;
@@ -41,6 +41,7 @@ pub async fn remnant_of(
     };
     let (catalog, base) = catalog_of(disk, backup, &list).await?;
     let (mut states, mut logs) = (BTreeMap::from([(GroupId::CATALOG, base)]), BTreeMap::new());
+    let mut short = Vec::new();
     for partition in catalog.partitions() {
         let (group, log) = (partition.group, log_of(backup, &list, partition.group)?);
         if partition.kind() != TopicKind::Records {
@@ -48,17 +49,20 @@ pub async fn remnant_of(
             continue;
         }
         let reaches_back = |log: &&ListedLog| at.is_some_and(|at| log.begins.time_ms <= at.0);
-        let log = next.as_ref().and_then(|next| next.log(group)).filter(reaches_back).unwrap_or(log);
+        let later = next.as_ref().and_then(|next| next.log(group)).filter(reaches_back);
+        short.extend(later.is_none().then_some(&log.name));
+        let log = later.unwrap_or(log);
         let (files, chain) = (log.paths(backup.cluster_dir()), log.ends.link());
         let term = log.ends.term.into();
         logs.insert(group, StoredLog { group, files, chain, until: at, term, ..StoredLog::default() });
     }
-    let taken = utc_text(backup.time);
+    let taken = backup.taken();
     let head = match at {
         Some(at) if next.is_some() => format!(
-            "restored from cluster {}: records up to {}; topics, keys, committed offsets and users as in the backup of {taken}:",
+            "restored from cluster {}: records up to {}{}; topics, keys, committed offsets and users as in the backup of {taken}:",
             backup.cluster,
-            utc_text(at)
+            utc_text(at),
+            but_for(&short)
         ),
         Some(at) => format!(
             "restored from the backup of cluster {} of {taken}, which is the last one before {}; what came later is lost:",
@@ -69,6 +73,17 @@ pub async fn remnant_of(
     };
     let time = at.filter(|_| next.is_some()).unwrap_or(backup.time);
     Ok(Remnant { catalog, states, logs, head, time, gives_up: false })
+}
+
+/// Names the partitions that the later backup does not go on with: they were deleted, recovered or trimmed in between.
+fn but_for(short: &[&String]) -> String {
+    const NAMED_MAX: usize = 20;
+    let named = listed(short.iter().take(NAMED_MAX));
+    match short.len() {
+        0 => String::new(),
+        1..=NAMED_MAX => format!(", but {named} only up to the backup"),
+        all => format!(", but {named} and {} more only up to the backup", all - NAMED_MAX),
+    }
 }
 
 /// At least one backup, all of the same cluster.

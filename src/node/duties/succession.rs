@@ -96,7 +96,7 @@ impl Founder {
             let reason = chain(&*failure);
             if reason != logged {
                 warn!(self.log, "a lost partition can't be taken over yet"; "partition" => &name, "reason" => &reason,
-                    "advice" => "it is tried again; the copy needs room on this node, and `balsa verify` mends damage");
+                    "advice" => "it is tried again; see docs/backup.md#a-partition-without-a-majority");
                 logged = reason;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
@@ -124,7 +124,12 @@ impl Founder {
                 _ => self.state(partition, succession, &dir, &handover).await?,
             }
         };
+        let mut is_logged = false;
         while partition.kind() == TopicKind::Records && !self.set_back(partition, &base).await {
+            if !std::mem::replace(&mut is_logged, true) {
+                warn!(self.log, "a lost partition waits until committed offsets can be set back"; "group" => %group,
+                    "advice" => "`balsa status` says whether the catalog or :consumers has no leader");
+            }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         let segments =

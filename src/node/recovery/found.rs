@@ -97,6 +97,10 @@ pub async fn found(
     let leap = LEAP.saturating_add(now.0.saturating_sub(remnant.time.0).saturating_mul(LEAP_PER_MS)).min(LEAP_MAX);
     let mut catalog = remnant.catalog.refounded(&registered(&genesis), leap, now);
     nodes.iter().filter(|node| node.is_tls_only).for_each(|node| catalog.require_tls_of(node.id));
+    if catalog.internal_group(TopicKind::Keys).is_none() {
+        // The old cluster may have made some later.
+        catalog.count_keys_above(((u64::from(catalog.keys_made_again()) + 1) * LEAP + leap) as i64);
+    }
     let founding = Founding { copier, remnant, nodes, now, leap };
     let mut journals = Journals::create(copier, nodes, &genesis).await?;
 

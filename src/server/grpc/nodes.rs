@@ -74,7 +74,8 @@ impl wire::nodes_server::Nodes for GrpcService {
         let wire::RecoverPartitionRequest { topic, partition, group } = request.into_inner();
         let confirmed = (group != 0).then_some(GroupId(group));
         let plan = self.service.recover_partition((&topic, partition), confirmed).await?;
-        Ok(Response::new(wire::RecoverPartitionResponse { group: plan.group.0, account: plan.account }))
+        let (group, survivor) = (plan.group.0, plan.survivor.unwrap_or_default().0);
+        Ok(Response::new(wire::RecoverPartitionResponse { group, survivor, account: plan.account }))
     }
 }
 

@@ -17,6 +17,7 @@ use crate::state::catalog::{Account, Catalog, CatalogPartition, NodeMark, Recove
 use crate::state::consumers::{Consumers, SetBack};
 use crate::state::loss::{account, Ending};
 use crate::state::Machine;
+use crate::storage::segments::Segments;
 use futures::future::join_all;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +27,8 @@ use std::sync::Arc;
 pub struct RecoveryPlan {
     /// The lost group.
     pub group: GroupId,
+    /// The node whose replica goes on; `None` if none is left.
+    pub survivor: Option<NodeId>,
     pub account: String,
 }
 
@@ -69,8 +72,9 @@ impl Service {
             None => Ending::of_nothing(&partition),
         };
         let set_back = self.set_back(&catalog, &partition, &ending).await;
-        let node = best.as_ref().map(|best| best.end.replica.node());
-        let node = node.or_else(|| open_nodes(&catalog).find(|node| self.up().contains(node))).unwrap_or(self.node());
+        let survivor = best.as_ref().map(|best| best.end.replica.node());
+        let node =
+            survivor.or_else(|| open_nodes(&catalog).find(|node| self.up().contains(node))).unwrap_or(self.node());
         let given_up =
             if lost.is_empty() { String::new() } else { format!("; given up for good: node {}", listed(&lost)) };
         let head = format!("{name} goes on at node {node}{given_up}. What came after this end, nobody knows:");
@@ -93,7 +97,7 @@ impl Service {
             let (revision, _) = self.audited(format!("recover {name}"), agreed).await?;
             let _ = self.router.catalog_at(revision.0).await; // it is agreed on, whether this node knows it or not
         }
-        Ok(RecoveryPlan { group, account })
+        Ok(RecoveryPlan { group, survivor, account })
     }
 
     /// The partition's nodes that an operator has given up. All of its others must answer, and these must not.
@@ -155,7 +159,7 @@ impl Service {
             there.is_empty() && partition.members.voters.iter().all(|voter| self.is_there(catalog, partition, *voter));
         match can_elect || is_new {
             true => Err(Cause::Invalid(format!("{name} has a majority; there is nothing to recover"))),
-            false => Ok(best),
+            false => Ok(best.filter(|best| Segments::has_files(&best.end.base))), // a newcomer's may be empty
         }
     }
 

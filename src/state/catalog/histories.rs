@@ -171,6 +171,7 @@ fn check_forward(before: &Catalog, after: &Catalog, at: &str) {
     for group in (0..before.next_group.0).map(GroupId) {
         match (before.leader(group), after.leader(group)) {
             (Some(old), Some(new)) => assert!(old == new || old.term < new.term, "{at}: {group} {old:?} {new:?}"),
+            (Some(_), None) if after.is_source(group) => {}
             (Some(_), None) => assert_eq!(after.standing(group), GroupStanding::Removed, "{at}: {group}"),
             (None, _) => {}
         }

@@ -141,6 +141,13 @@ impl CatalogPartition {
         TopicKind::of(&self.topic_name)
     }
 
+    /// Whether so many of its voters' directories are gone that the others are no majority.
+    #[must_use]
+    pub fn is_lost(&self) -> bool {
+        let lost = self.members.voters.iter().filter(|voter| self.plan.is_lost(**voter)).count();
+        lost > 0 && lost * 2 >= self.members.voters.len()
+    }
+
     /// The replica that a node is to host, see [`ReplicaPlan::replica_on`].
     #[must_use]
     pub fn replica_on(&self, node: NodeId) -> Option<ReplicaId> {

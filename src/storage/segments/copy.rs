@@ -1,7 +1,7 @@
 //! Whole segment files, read and written outside of a running log: for backups, and for a log that is taken over.
 //!
 //! Checksums are verified here. Whether a frame follows from the one before it, the caller finds out
-//! ([`Rebuilding`](crate::group::rebuild::Rebuilding)).
+//! (`group/rebuild.rs`).
 
 use super::frame::{self, FrameView, Parsed};
 use super::header::{read_header, segment_path, SegmentHeader};

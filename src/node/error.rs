@@ -1,0 +1,69 @@
+//! Why a node could not start, or ended.
+
+use super::founding::FoundingError;
+use super::identity::IdentityError;
+use super::joining::JoinError;
+use crate::group::driver::DriverError;
+use crate::peers::BindError;
+use crate::server::listener::ListenError;
+use crate::server::tls::TlsError;
+use crate::storage::journal::JournalError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum NodeError {
+    /// The data directory is refused.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The peers' address can't be had.
+    #[error(transparent)]
+    Bind(#[from] BindError),
+    /// A certificate does not do.
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    /// Anybody could speak as a node here, and rights may be on.
+    #[error(
+        "this node takes other nodes by TLS alone, and tls_nodes is off now; put it back, or give TLS up in steps: \
+         `balsa rights off`, then tls_nodes = \"also\" on all nodes, then \"off\""
+    )]
+    TlsGivenUp,
+    /// A recovery went on without this directory.
+    #[error(
+        "this directory was given up: {0}. What it holds must never be served again; start the node with an empty one, to \
+         join that cluster"
+    )]
+    GivenUp(String),
+    /// The clients' address can't be had, or its server failed.
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    /// The cluster can't be founded.
+    #[error(transparent)]
+    Founding(#[from] FoundingError),
+    /// The cluster does not take it in.
+    #[error(transparent)]
+    Joining(#[from] JoinError),
+    /// The journal is damaged or can't be opened.
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    /// A group is damaged, or the running node failed.
+    #[error(transparent)]
+    Driver(#[from] DriverError),
+}
+
+impl NodeError {
+    /// Whether stored data was found to be damaged.
+    #[must_use]
+    pub fn is_corruption(&self) -> bool {
+        match self {
+            NodeError::Identity(error) => error.is_damage(),
+            NodeError::Journal(error) => error.is_corruption(),
+            NodeError::Driver(error) => error.is_corruption(),
+            NodeError::Tls(_)
+            | NodeError::TlsGivenUp
+            | NodeError::GivenUp(_)
+            | NodeError::Bind(_)
+            | NodeError::Listen(_)
+            | NodeError::Founding(_)
+            | NodeError::Joining(_) => false,
+        }
+    }
+}
