@@ -58,7 +58,14 @@ fn real_histories(runs: u64) -> Vec<(u64, History)> {
 
 /// What clients saw of a run that keeps all rules.
 fn history_of(seed: u64) -> Option<History> {
-    let request = Request { seed, allowed: FaultSet::all(), over_budget: false, restless: false, detail: Detail::Hash };
+    let request = Request {
+        seed,
+        allowed: FaultSet::all(),
+        over_budget: false,
+        restless: false,
+        disasters: false,
+        detail: Detail::Hash,
+    };
     // On a thread of its own, like every run.
     let ran = thread::spawn(move || whole::run_and_keep(&request)).join();
     let (report, history) = ran.ok()?;

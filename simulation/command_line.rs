@@ -118,6 +118,9 @@ pub struct Conditions {
     /// Have operators change where replicas lie all the time, and take half of it back; whole world only
     #[arg(long)]
     pub restless: bool,
+    /// Make runs short, take backups in all of them, and end each with a disaster; whole world only
+    #[arg(long)]
+    pub disasters: bool,
     /// Switch on a planted bug, by its name
     #[arg(long, value_name = "NAME")]
     pub plant: Option<String>,
@@ -130,8 +133,8 @@ impl Conditions {
 
     /// The request for a run under them.
     pub fn request(&self, seed: u64, detail: Detail) -> Request {
-        let Conditions { over_budget, restless, .. } = *self;
-        Request { seed, allowed: self.allowed(), over_budget, restless, detail }
+        let Conditions { over_budget, restless, disasters, .. } = *self;
+        Request { seed, allowed: self.allowed(), over_budget, restless, disasters, detail }
     }
 
     /// As they are written on the command line.
@@ -146,6 +149,9 @@ impl Conditions {
         }
         if self.restless {
             text.push_str(" --restless");
+        }
+        if self.disasters {
+            text.push_str(" --disasters");
         }
         if let Some(name) = &self.plant {
             text.push_str(&format!(" --plant {name}"));
@@ -281,6 +287,7 @@ fn plan(args: &SweepArgs, world: Registered, time: Option<Duration>) -> Plan {
         allowed: args.conditions.allowed(),
         over_budget: args.conditions.over_budget,
         restless: args.conditions.restless,
+        disasters: args.conditions.disasters,
         twice: args.twice,
         jobs: args.jobs.count(),
         failures_max: args.failures.max(1),

@@ -847,6 +847,75 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::RIGHTS_HOLD,
     },
+    // Backups and recoveries
+    Plant {
+        name: "recovery-takes-the-longest-log",
+        what: "a recovery goes on with the longest log, though a shorter one is of a later term",
+        incident: "Ongaro 2014, 3.6.1: the later term comes first, the length second",
+        worlds: WHOLE,
+        found_by: rule::LOSS_NAMED,
+    },
+    Plant {
+        name: "recovery-drops-what-was-not-known-committed",
+        what: "a recovery leaves out the entries that the survivor had not heard to be committed",
+        incident: "etcd's --force-new-cluster discards the entries behind the commit index",
+        worlds: WHOLE,
+        found_by: rule::LOSS_NAMED,
+    },
+    Plant {
+        name: "lost-group-goes-before-its-successor-stands",
+        what: "the replicas of a lost group are removed before the new group has taken their log over",
+        incident: "no known incident: the source of a copy is deleted before the copy is durable",
+        worlds: WHOLE,
+        found_by: rule::LIVENESS,
+    },
+    Plant {
+        name: "given-up-node-goes-on",
+        what: "a node that a recovery has given up is not told so",
+        incident: "no known incident: nodes that were given up are a majority of what they take for their cluster",
+        worlds: WHOLE,
+        found_by: rule::GIVEN_UP_ENDS,
+    },
+    Plant {
+        name: "restored-revisions-given-again",
+        what: "restored keys go on with the next revision, which the old cluster has given out",
+        incident: "Kubernetes, issue 118501: caches missed all changes after etcd was restored",
+        worlds: WHOLE,
+        found_by: rule::BACKUP_HOLDS,
+    },
+    Plant {
+        name: "every-epoch-ends-at-the-tail",
+        what: "every leader's epoch is said to end where the log does, though its records were lost",
+        incident: "Kafka, KIP-320: consumers did not notice that the log was truncated under them",
+        worlds: WHOLE,
+        found_by: rule::LOSS_NAMED,
+    },
+    Plant {
+        name: "position-left-beyond-the-end",
+        what: "a committed offset stays beyond the end of a log that has shrunk",
+        incident: "no known incident: such a consumer passes over what is appended next",
+        worlds: WHOLE,
+        found_by: rule::BACKUP_HOLDS,
+    },
+    Plant {
+        name: "backup-ends-one-entry-early",
+        what: "a backup leaves out the last entry of each log",
+        incident: "no known incident: a range that is taken for half-open at one end alone",
+        worlds: WHOLE,
+        found_by: rule::BACKUP_HOLDS,
+    },
+];
+
+/// Those that are hunted in short runs, each of which ends with a disaster.
+pub const FOUND_IN_DISASTERS: &[&str] = &[
+    "recovery-takes-the-longest-log",
+    "recovery-drops-what-was-not-known-committed",
+    "lost-group-goes-before-its-successor-stands",
+    "given-up-node-goes-on",
+    "restored-revisions-given-again",
+    "every-epoch-ends-at-the-tail",
+    "position-left-beyond-the-end",
+    "backup-ends-one-entry-early",
 ];
 
 /// Those that are hunted where operators never rest, and the faults that strike meanwhile: elsewhere what these bugs take

@@ -190,6 +190,18 @@ rules! {
         RIGHTS_HOLD = "rights-hold" =>
             "once a change of rights has answered, nobody is served by a right that it revoked, or refused one that it \
              granted, but on the nodes that it named; whole world only",
+        BACKUP_HOLDS = "backup-holds" =>
+            "a backup that is listed is whole; restored, it has all that was agreed on before it began, nothing else than \
+             the old history, and no position beyond its records; a damaged file is named; whole world only",
+        LOSS_NAMED = "loss-named" =>
+            "after a restore or a recovery all that was left is there, what is gone lies at or above the offset that the \
+             plan named, and positions and epochs end where the records do; whole world only",
+        GOES_ON_ABOVE = "goes-on-above" =>
+            "after a restore or a recovery, revisions and producers' ids go on far above those that were given out; whole \
+             world only",
+        GIVEN_UP_ENDS = "given-up-ends" =>
+            "a node that a recovery has given up ends whenever it is started, and acknowledges nothing; whole world only",
+        RECOVERY_NEEDLESS = "recovery-needless" => "no partition is recovered that has a majority; whole world only",
         UNBOUNDED = "unbounded" =>
             "what replicas and journals hold stays within what their options promise; core world only",
         READ_WRONG = "read-wrong" =>

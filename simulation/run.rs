@@ -60,6 +60,8 @@ pub struct Request {
     pub over_budget: bool,
     /// Operators change members all the time; whole world only.
     pub restless: bool,
+    /// The run is short, has backups, and ends with a disaster; whole world only.
+    pub disasters: bool,
     /// How much of what happened is kept as text.
     pub detail: Detail,
 }

@@ -44,6 +44,8 @@ pub struct Plan {
     pub over_budget: bool,
     /// Operators change members all the time.
     pub restless: bool,
+    /// Runs are short, and end with a disaster.
+    pub disasters: bool,
     /// Each seed is run twice, and the hashes must be equal.
     pub twice: bool,
     /// Worker threads.
@@ -113,8 +115,8 @@ impl Swept {
 impl Plan {
     /// The request for one of its seeds.
     pub fn request(&self, seed: u64, detail: Detail) -> Request {
-        let Plan { over_budget, restless, .. } = *self;
-        Request { seed, allowed: self.allowed.clone(), over_budget, restless, detail }
+        let Plan { over_budget, restless, disasters, .. } = *self;
+        Request { seed, allowed: self.allowed.clone(), over_budget, restless, disasters, detail }
     }
 }
 
@@ -295,6 +297,7 @@ mod tests {
             allowed: FaultSet::all(),
             over_budget: false,
             restless: false,
+            disasters: false,
             twice: false,
             jobs: 3,
             failures_max: 1,

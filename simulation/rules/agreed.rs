@@ -8,7 +8,7 @@ use balsa::group::entry;
 use balsa::group::machine::{EntryStamp, StateMachine};
 use balsa::ids::{Digest, LogIndex, ReplicaId, Term, TimestampMs};
 use balsa::state::catalog::Catalog;
-use balsa::state::Machine;
+use balsa::state::{Machine, MachineView};
 use balsa::storage::journal::base::Base;
 use balsa::storage::segments::{EntryKind, Frame};
 use prost::Message as _;
@@ -199,6 +199,11 @@ impl Agreed {
     /// What all nodes together know of the catalog, if this is its group.
     pub fn catalog(&self) -> Option<Arc<Catalog>> {
         catalog_of(self.reference.as_ref()?)
+    }
+
+    /// What all that was agreed on amounts to.
+    pub fn view(&self) -> Option<MachineView> {
+        self.reference.as_ref().map(StateMachine::view)
     }
 
     /// The digest of the reference, if it stands at this index.

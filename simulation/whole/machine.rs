@@ -75,6 +75,7 @@ pub enum Happened {
 }
 
 struct State {
+    config: NodeConfig,
     disk: SimDisk,
     process: Process,
     life: u32,
@@ -112,7 +113,6 @@ pub struct Machine {
     pub id: u32,
     pub sim: madsim::task::NodeId,
     pub clock: Clock,
-    config: NodeConfig,
     options: Arc<Options>,
     stage: Stage,
     told: mpsc::UnboundedSender<Happened>,
@@ -124,7 +124,7 @@ pub fn client_address(node: u32) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, node as u8], 7400))
 }
 
-fn peer_address(node: u32) -> SocketAddr {
+pub fn peer_address(node: u32) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, node as u8], 7401))
 }
 
@@ -161,12 +161,12 @@ impl Machine {
             id,
             sim: sim.id(),
             clock: Clock::default(),
-            config: config(id, options),
             options: options.clone(),
             stage: stage.clone(),
             told,
             next,
             state: Mutex::new(State {
+                config: config(id, options),
                 disk: SimDisk::new(),
                 process: Process::Down,
                 life: 0,
@@ -235,7 +235,7 @@ impl Machine {
             level,
             loops: self.options.loops,
         };
-        let (machine, config) = (self.clone(), self.config.clone());
+        let (machine, config) = (self.clone(), self.state().config.clone());
         let log = super::log::logger(&self.stage, self.id);
         let process = move || -> Pin<Box<dyn Future<Output = ()>>> {
             Box::pin(async move {
@@ -453,6 +453,21 @@ impl Machine {
     pub fn goes_back_to(&self, disk: SimDisk) {
         let mut state = self.state();
         (state.disk, state.program, state.is_outdated) = (disk, PRESENT, true);
+    }
+
+    /// The next life is a founder of another cluster, whose directory lies on this disk.
+    pub fn becomes(&self, node: NodeId, founders: Vec<NodeAddresses>, disk: SimDisk) {
+        let mut state = self.state();
+        (state.config.node_id, state.config.me.id) = (node, node);
+        (state.config.nodes, state.config.join) = (founders, Vec::new());
+        (state.disk, state.catalog, state.harmed) = (disk, None, false);
+    }
+
+    /// The next life joins through these servers, and is given its number.
+    pub fn joins(&self, servers: Vec<String>) {
+        let config = &mut self.state().config;
+        (config.node_id, config.me.id) = (NodeId::default(), NodeId::default());
+        (config.nodes, config.join) = (Vec::new(), servers);
     }
 
     /// What was damaged is whole again.

@@ -18,6 +18,7 @@ mod log;
 mod machine;
 mod network;
 mod options;
+mod recovery;
 mod rights;
 mod set_aside;
 mod stage;

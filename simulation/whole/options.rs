@@ -1,6 +1,7 @@
 //! What a run is like, drawn from its seed before anything happens: how many nodes, how large files get, how slow the
 //! network and the disks are, and which classes of faults are on.
 
+use super::recovery::Disaster;
 use crate::faults::{FaultClass, FaultSet};
 use crate::run::Request;
 use balsa::node::Sizes;
@@ -21,8 +22,12 @@ const RETENTION_SALT: u64 = 0x7e_7e17;
 const MEMBERS_SALT: u64 = 0x6e_0b15;
 const RESTLESS_SALT: u64 = 0x4e_57e5;
 const RIGHTS_SALT: u64 = 0x41_6475;
+const DISASTER_SALT: u64 = 0xd1_5a57;
 const STATUS_SALT: u64 = 0x57a7_05;
 
+/// Simulated time in which faults strike; and the same where the disaster at the end is what the run is for.
+const RUN_US: u64 = 60_000_000;
+const SHORT_RUN_US: u64 = 20_000_000;
 /// Machines that may join where operators never rest.
 const SPARES_OF_RESTLESS: u32 = 2;
 /// A newcomer is fed for many ticks then.
@@ -57,6 +62,12 @@ pub struct Options {
     pub retention_ms: Option<u64>,
     /// Whether the status is held against what is wrong once all is healed.
     pub asks_status: bool,
+    /// Simulated time in which faults strike.
+    pub run_us: u64,
+    /// Whether backups are taken.
+    pub backups: bool,
+    /// What the run ends with, after all other rules were judged.
+    pub disaster: Option<Disaster>,
     /// Operators change members all the time.
     pub restless: bool,
     /// No clock is ever wrong; machines may be suspended.
@@ -86,6 +97,16 @@ impl Options {
             faults.insert(FaultClass::Membership);
         }
         let restless = request.restless;
+        let mut of_disaster = StdRng::seed_from_u64(request.seed ^ DISASTER_SALT);
+        if request.disasters {
+            faults.remove(&FaultClass::Upgrade);
+        }
+        // The rehearsal of the next release founds no clusters.
+        let may_strike = !request.over_budget && !faults.contains(&FaultClass::Upgrade);
+        let disasters = [Disaster::Partitions, Disaster::Partitions, Disaster::Catalog, Disaster::Everything];
+        let disaster = pick(&mut of_disaster, &disasters);
+        let disaster = (may_strike && (request.disasters || of_disaster.gen_bool(0.4))).then_some(disaster);
+        let backups = request.disasters || disaster == Some(Disaster::Everything) || of_disaster.gen_bool(0.2);
         let mut of_retention = StdRng::seed_from_u64(request.seed ^ RETENTION_SALT);
         let latency = pick(&mut rng, &[(1_000, 2_000), (1_000, 5_000), (1_000, 10_000), (5_000, 15_000)]);
         let sync = pick(&mut rng, &[(1_000, 1_500), (1_000, 4_000), (2_000, 12_000)]);
@@ -115,6 +136,9 @@ impl Options {
                 .gen_bool(if restless { 0.6 } else { 0.3 })
                 .then(|| of_retention.gen_range(5_000..=25_000)),
             asks_status: StdRng::seed_from_u64(request.seed ^ STATUS_SALT).gen_bool(0.25),
+            run_us: if request.disasters { SHORT_RUN_US } else { RUN_US },
+            backups: backups && !request.over_budget,
+            disaster,
             restless,
             are_clocks_right: restless && of_restless.gen_bool(0.5),
             faults: FaultSet(faults),
@@ -204,7 +228,7 @@ impl fmt::Display for Options {
             "nodes={nodes} topics={topics:?} tick_ms={tick_ms} election_ticks={election_ticks} latency={latency:?} \
              write={write_delay:?} sync={sync_delay:?} segment={} journal={}/{} base_move={} inline={} cache={} \
              record={} gap_ms={} think_ms={} loops={} keys={} members={} rights={} retention_ms={:?} restless={} \
-             faults={}",
+             backups={} disaster={:?} faults={}",
             self.segment_bytes,
             journal.first_file_bytes,
             journal.file_bytes,
@@ -220,6 +244,8 @@ impl fmt::Display for Options {
             self.rights,
             self.retention_ms,
             self.restless,
+            self.backups,
+            self.disaster,
             self.faults
         )
     }

@@ -3,6 +3,7 @@
 //! One lock, taken for a moment and never across an await. Whoever holds it calls nothing that could take it again.
 
 use super::options::Options;
+use super::recovery::Ledger;
 use super::rights::Rights;
 use super::set_aside::SetAside;
 use super::standing::{Ill, Standing};
@@ -36,6 +37,9 @@ pub struct Kept {
     pub history: History,
     pub rules: Rules,
     pub rights: Rights,
+    pub ledger: Ledger,
+    /// A disaster has struck: history may shrink, which the rules of each step do not allow for.
+    rules_ended: bool,
     set_aside: SetAside,
     log_times: LogTimes,
     retentions: Retentions,
@@ -63,6 +67,8 @@ impl Stage {
             history: History::default(),
             rules: Rules::new(group_commit_bytes_max).with_catalog(),
             rights: Rights::default(),
+            ledger: Ledger::default(),
+            rules_ended: false,
             set_aside: SetAside::new(options),
             log_times: LogTimes::new(options.nodes, options.tick_ms),
             retentions: Retentions::default(),
@@ -101,7 +107,8 @@ impl Stage {
     pub fn observe(&self, now_us: u64, node: u32, group: GroupId, observed: &Observed<'_>) {
         let mut kept = self.lock();
         kept.trace_step(now_us, node, group, observed);
-        if kept.broken.is_none() {
+        kept.ledger.observe(group, observed);
+        if kept.broken.is_none() && !kept.rules_ended {
             kept.rules.observe(now_us, node, group, observed);
             kept.set_aside.observe(now_us, node, group, observed);
             let mut broken = kept.rules.violation().cloned().map(|broken| (broken.rule, broken.what, broken.nodes));
@@ -127,6 +134,11 @@ impl Stage {
         }
     }
 
+    /// Steps are traced from now on, and judged no more.
+    pub fn end_rules(&self) {
+        self.lock().rules_ended = true;
+    }
+
     /// What is wrong with nodes and links from now on.
     pub fn ill(&self, ill: Ill) {
         let mut kept = self.lock();
@@ -137,7 +149,7 @@ impl Stage {
     /// A node lets its replica of a group go, and has these files.
     pub fn goes(&self, node: u32, group: GroupId, disk: &SimDisk) {
         let mut kept = self.lock();
-        if kept.set_aside.goes(now_us(), node, group, disk) {
+        if !kept.rules_ended && kept.set_aside.goes(now_us(), node, group, disk) {
             kept.coverage.hit("files.must-stay");
         }
     }
@@ -145,8 +157,8 @@ impl Stage {
     /// A node has removed a file or a directory.
     pub fn removed(&self, node: u32, path: &Path) {
         let wrong = {
-            let Kept { set_aside, rules, .. } = &mut *self.lock();
-            set_aside.removed(node, path, rules)
+            let Kept { set_aside, rules, rules_ended, .. } = &mut *self.lock();
+            set_aside.removed(node, path, rules).filter(|_| !*rules_ended)
         };
         if let Some(what) = wrong {
             self.broke(rule::FILES_SET_ASIDE, what, &[node]);
@@ -228,8 +240,10 @@ impl Stage {
     /// A node's process ended.
     pub fn node_down(&self, node: u32, how: Down) {
         let mut kept = self.lock();
-        kept.rules.node_down(node, how);
-        kept.log_times.node_down(node);
+        if !kept.rules_ended {
+            kept.rules.node_down(node, how);
+            kept.log_times.node_down(node);
+        }
     }
 
     pub fn is_broken(&self) -> bool {

@@ -9,6 +9,7 @@ use super::clients::{self, administrator, Clients, Log, Shared};
 use super::ending::{self, LIVENESS_BOUND};
 use super::machine::{client_address, End, Happened, Machine, Process, Watch};
 use super::options::Options;
+use super::recovery::{self, Cast};
 use super::stage::{now_us, Stage};
 use super::status;
 use super::strikes::{Machines, Stricken, Strikes};
@@ -18,7 +19,7 @@ use crate::faults::FaultClass;
 use crate::history::PartitionKey;
 use crate::rule;
 use crate::rules::log_time;
-use balsa::client::{Client, ClientOptions, NewTopic};
+use balsa::client::{Client, NewTopic};
 use balsa::ids::GroupId;
 use balsa::server::arrival::{simulated::certify, Proof};
 use madsim::runtime::{Handle, NodeHandle};
@@ -37,8 +38,6 @@ const DESK_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 2, 1));
 const LINKS_MADE_US: u64 = 4_000_000;
 /// In this time all nodes of a healed cluster hear that its level has risen.
 const LEVEL_HEARD_OF: Duration = Duration::from_secs(3);
-/// Simulated time in which faults strike.
-const RUN_US: u64 = 60_000_000;
 /// Where long elections left clients little time they go on, after all was healed, until they have done so much.
 const OPERATIONS_LEAST: u64 = 300;
 /// Nothing takes longer than this.
@@ -58,7 +57,7 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     }
     // What the world itself asks of the cluster it asks from a machine like a client's.
     let desk = Handle::current().create_node().name("desk").ip(DESK_ADDRESS).build();
-    let desk_client = desk_client(&options, rng.gen());
+    let desk_client = clients::patient(clients::servers(&options), rng.gen());
     let making = make_topics(options.clone(), stage.clone(), desk_client.clone());
     let Ok(Some(logs)) = desk.spawn(making).await else {
         stage.broke(rule::LIVENESS, "no topic could be made, though nothing was wrong".to_owned(), &[]);
@@ -70,6 +69,7 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         return now_us() / 1_000;
     }
     let mut clients = Clients::start(&shared, rng.gen());
+    let backups = options.backups.then(|| recovery::take_backups(&shared, seed));
     let mut strikes = Strikes::new(Stricken {
         options: options.clone(),
         stage: stage.clone(),
@@ -82,9 +82,9 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         rng: StdRng::seed_from_u64(rng.gen()),
         tell,
     });
-    let mut end_us = now_us() + RUN_US;
+    let mut end_us = now_us() + options.run_us;
     if rng.gen_bool(0.6) && strikes.may_calm() {
-        let calm_us = now_us() + rng.gen_range(RUN_US / 5..RUN_US * 3 / 5);
+        let calm_us = now_us() + rng.gen_range(options.run_us / 5..options.run_us * 3 / 5);
         if rng.gen_bool(0.5) {
             strikes.spare();
         }
@@ -107,6 +107,10 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     shared.stop();
     let ended = desk.spawn(clients.ended());
     wait(&mut strikes, &mut told, ended).await;
+    let archive = match backups {
+        Some(backups) => wait(&mut strikes, &mut told, backups).await.flatten(),
+        None => None,
+    };
     if options.has(FaultClass::ClockStep) && within_budget && rng.gen_bool(0.1) {
         // With nothing else wrong the same leaders have to make up for the time that passed.
         let text = strikes.suspend();
@@ -166,6 +170,10 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         if strikes.starts_older_program() {
             madsim::time::sleep(Duration::from_micros(LINKS_MADE_US)).await;
         }
+    }
+    if let Some(disaster) = options.disaster.filter(|_| !stage.is_broken()) {
+        end_clients(&clients, &desk);
+        recovery::strike(disaster, Cast { shared, machines: machines.clone(), told, seed }, archive).await;
     }
     let took_ms = now_us() / 1_000;
     end_all(&machines, &clients, &desk);
@@ -290,20 +298,13 @@ fn end_all(machines: &Machines, clients: &Clients, desk: &NodeHandle) {
     for machine in machines {
         machine.end(End::Kill);
     }
+    end_clients(clients, desk);
+}
+
+fn end_clients(clients: &Clients, desk: &NodeHandle) {
     for client in clients.machines.iter().chain([desk]) {
         Handle::current().kill(client.id());
     }
-}
-
-fn desk_client(options: &Options, seed: u64) -> Client {
-    let client_options = ClientOptions {
-        timeout: Duration::from_secs(5),
-        unreachable_timeout: Duration::from_secs(5),
-        connect_timeout: Duration::from_secs(1),
-        attempt_timeout: Duration::from_secs(1),
-        seed,
-    };
-    Client::connect(clients::servers(options), client_options).expect("addresses are addresses")
 }
 
 async fn make_topics(options: Arc<Options>, stage: Stage, client: Client) -> Option<Vec<Log>> {

@@ -205,11 +205,35 @@ async fn look_at_nodes(client: &mut Client) {
     let _ = ask(client, nodes.join(sent(join))).await;
 }
 
+/// What backups and monitors ask of one node, and an operator who takes a partition for lost that is not.
+async fn look_at_logs(client: &mut Client) {
+    let (log, node) = (client.log(), client.node());
+    client.began("operation.logs", &[]);
+    let mut cluster = stubs::cluster(node);
+    let from = client.rng.gen_range(0..200);
+    let frames = client.rng.gen_bool(0.5).then(|| wire::IndexRange { from, end: client.rng.gen_range(0..400) });
+    let copy = wire::CopyLogRequest { group: log.group, oldest: client.rng.gen(), frames };
+    let _ = ask(client, cluster.copy_log(sent(copy))).await;
+    let measure = wire::MeasureReplicasRequest { with_consumers: client.rng.gen() };
+    let _ = ask(client, cluster.measure_replicas(sent(measure))).await;
+    let _ = ask(client, stubs::topics(node).measure_topics(sent(wire::MeasureTopicsRequest {}))).await;
+    let accounts = wire::ListAccountsRequest { read_through: client.rng.gen_range(0..3) };
+    let _ = ask(client, cluster.list_accounts(sent(accounts))).await;
+    if client.shared.options.over_budget {
+        return; // it may be lost indeed
+    }
+    let recover = wire::RecoverPartitionRequest { topic: log.topic, partition: log.partition, group: log.group };
+    if let Ok(done) = ask(client, stubs::nodes(node).recover_partition(sent(recover))).await {
+        client.shared.stage.broke(rule::RECOVERY_NEEDLESS, done.account, &[node]);
+    }
+}
+
 /// Nothing of this is held against anything: it must be answered, and do no harm.
 async fn look_at_cluster(client: &mut Client) {
-    match client.rng.gen_range(0..4) {
+    match client.rng.gen_range(0..5) {
         0 => return look_at_nodes(client).await,
         1 => return compare(client).await,
+        2 => return look_at_logs(client).await,
         _ => {}
     }
     let (log, node) = (client.log(), client.node());

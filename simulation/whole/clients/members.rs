@@ -25,19 +25,19 @@ const REBALANCE_MS: i32 = 2_000;
 const JOIN_WAIT: Duration = Duration::from_secs(10);
 
 /// A connection to a node.
-struct Connection {
+pub struct Connection {
     stream: TcpStream,
     wait_max: Duration,
 }
 
 impl Connection {
-    async fn to(address: SocketAddr, wait_max: Duration) -> Option<Connection> {
+    pub async fn to(address: SocketAddr, wait_max: Duration) -> Option<Connection> {
         let stream = timeout(wait_max, TcpStream::connect(address)).await.ok()?.ok()?;
         Some(Connection { stream, wait_max })
     }
 
     /// The answer, if one comes in time.
-    async fn ask<T: Field>(&mut self, key: i16, request: &impl Field) -> Option<T> {
+    pub async fn ask<T: Field>(&mut self, key: i16, request: &impl Field) -> Option<T> {
         let api = Api::of(key).expect("it is served");
         let asked = Asked { api, version: *api.versions.end(), correlation: 1, client: "simulated" };
         let answer = exchange(&mut self.stream, asked.request(request));

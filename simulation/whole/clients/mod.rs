@@ -12,7 +12,7 @@ pub mod fields;
 mod guests;
 mod keys;
 pub mod locks;
-mod members;
+pub mod members;
 mod positions;
 mod producing;
 mod reads;
@@ -68,6 +68,10 @@ impl Shared {
         self.payloads(1)
     }
 
+    pub fn is_stopped(&self) -> bool {
+        self.stopped.load(Ordering::Relaxed)
+    }
+
     /// Nobody begins anything new.
     pub fn stop(&self) {
         self.stopped.store(true, Ordering::Relaxed);
@@ -83,7 +87,7 @@ pub struct Client {
 
 impl Client {
     pub fn stopped(&self) -> bool {
-        self.shared.stopped.load(Ordering::Relaxed)
+        self.shared.is_stopped()
     }
 
     /// Any partition.
@@ -253,6 +257,18 @@ impl Clients {
             }
         }
     }
+}
+
+/// The shipped client as the world itself uses it.
+pub fn patient(servers: Vec<String>, seed: u64) -> client::Client {
+    let options = ClientOptions {
+        timeout: Duration::from_secs(5),
+        unreachable_timeout: Duration::from_secs(5),
+        connect_timeout: Duration::from_secs(1),
+        attempt_timeout: Duration::from_secs(1),
+        seed,
+    };
+    client::Client::connect(servers, options).expect("addresses are addresses")
 }
 
 /// Addresses of all nodes, for the shipped client.

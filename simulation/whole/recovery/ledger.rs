@@ -1,0 +1,60 @@
+//! Every record that a replica was seen to apply. All that was acknowledged is among them.
+
+use super::super::clients::stubs;
+use balsa::batch;
+use balsa::common::results::CommandResult;
+use balsa::group::observe::Observed;
+use balsa::ids::GroupId;
+use balsa::storage::segments::Frame;
+use std::collections::BTreeMap;
+
+/// A record, with the entry that holds it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Record {
+    pub offset: u64,
+    pub payload: u64,
+    pub index: u64,
+    pub term: u64,
+    pub time_ms: u64,
+}
+
+/// Invariant: a record's offset is its place in its group's list.
+#[derive(Clone, Default)]
+pub struct Ledger(BTreeMap<GroupId, Vec<Record>>);
+
+impl Ledger {
+    pub fn observe(&mut self, group: GroupId, observed: &Observed<'_>) {
+        let Observed::Taken { effects, .. } = observed else { return };
+        for frame in effects.frames.iter().filter(|frame| frame.items.iter().any(|item| item.batch_at.is_some())) {
+            let known = self.0.entry(group).or_default();
+            if known.last().is_some_and(|last| last.index >= frame.index.0) {
+                continue;
+            }
+            for record in records_of(frame) {
+                if record.offset == known.len() as u64 {
+                    known.push(record);
+                }
+            }
+        }
+    }
+
+    pub fn of(&self, group: GroupId) -> &[Record] {
+        self.0.get(&group).map_or(&[], Vec::as_slice)
+    }
+
+    pub fn tails(&self) -> BTreeMap<GroupId, u64> {
+        self.0.iter().map(|(group, records)| (*group, records.len() as u64)).collect()
+    }
+}
+
+pub fn records_of(frame: &Frame) -> Vec<Record> {
+    let (index, term, time_ms) = (frame.index.0, frame.term.0, frame.timestamp.0);
+    let mut records = Vec::new();
+    for item in &frame.items {
+        let (CommandResult::Appended { offset, .. }, Some(at)) = (item.result, item.batch_at) else { continue };
+        let batch = batch::split(&frame.data.slice(at as usize..)).next().unwrap_or_default();
+        let payloads = (offset.0..).zip(stubs::payloads(&batch));
+        records.extend(payloads.map(|(offset, (_, payload))| Record { offset, payload, index, term, time_ms }));
+    }
+    records
+}

@@ -1,0 +1,104 @@
+//! Backups, restores and lost majorities.
+//!
+//! All other rules take it that history never shrinks. So a *disaster* comes after they were judged, and has rules of
+//! its own. Backups change nothing in a cluster: they are taken all through the run.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `ledger` | keeps every record that a replica applied: the old history |
+//! | `archive` | takes backups, thins them out, crashes and damages their disk |
+//! | `restored` | reads a restored directory, and holds it against the old history |
+//! | `scene` | the machines of a disaster, its operator and its load |
+//! | `partitions` | some partitions lose their majority, and are recovered in the running cluster |
+//! | `successor` | another cluster is founded: from what survivors hold, or from a backup |
+//! | `outcome` | holds what the cluster serves afterwards against the old history |
+
+mod archive;
+mod ledger;
+mod outcome;
+mod partitions;
+mod restored;
+mod scene;
+mod successor;
+
+pub use archive::Archive;
+pub use ledger::Ledger;
+pub use scene::Cast;
+
+use super::clients::{administrator, Shared};
+use crate::rule::Rule;
+use balsa::server::arrival::{simulated::certify, Proof};
+use madsim::runtime::Handle;
+use madsim::task::{spawn_local, JoinHandle};
+use scene::Scene;
+use std::future::Future;
+use std::sync::Arc;
+
+/// What a run may end with.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Disaster {
+    /// Some partitions lose their majority; the catalog keeps its own.
+    Partitions,
+    /// The catalog loses its majority.
+    Catalog,
+    /// All nodes are lost, and the backups are left.
+    Everything,
+}
+
+/// The error is a broken rule, and what was seen.
+type Judged<T = ()> = Result<T, (Rule, String)>;
+
+/// Takes backups until the clients stop.
+pub fn take_backups(shared: &Arc<Shared>, seed: u64) -> JoinHandle<Option<Archive>> {
+    let shared = shared.clone();
+    as_administrator("archive", 2, move || async move {
+        let mut archive = Archive::new(shared.clone(), seed);
+        if let Err((rule, what)) = archive.keep_up().await {
+            shared.stage.broke(rule, what, &[]);
+        }
+        archive
+    })
+}
+
+/// Lets a disaster strike a cluster that is well, and recovers from it.
+pub async fn strike(disaster: Disaster, cast: Cast, archive: Option<Archive>) {
+    let stage = cast.shared.stage.clone();
+    stage.end_rules();
+    stage.event(0, "disaster", &[disaster as u64], || format!("{disaster:?}"));
+    let played = as_administrator("operator", 3, move || async move {
+        let mut scene = Scene::new(cast);
+        let played = play(disaster, &mut scene, archive).await;
+        scene.end();
+        played
+    });
+    if let Ok(Some(Err((rule, what)))) = played.await {
+        stage.broke(rule, what, &[]);
+    }
+}
+
+async fn play(disaster: Disaster, scene: &mut Scene, archive: Option<Archive>) -> Judged {
+    if !scene.open().await? {
+        scene.shared.stage.hit("disaster.none-while-nodes-leave");
+        return Ok(());
+    }
+    match (disaster, archive) {
+        (Disaster::Partitions, _) => partitions::lose(scene).await,
+        (Disaster::Everything, Some(archive)) => successor::restore(scene, archive).await,
+        (Disaster::Catalog | Disaster::Everything, _) => successor::recover(scene).await,
+    }
+}
+
+/// Runs work on a machine of its own. The work is made there, so it need not be able to move between threads.
+fn as_administrator<T: Send + 'static, F: Future<Output = T> + 'static>(
+    name: &str,
+    number: u8,
+    work: impl FnOnce() -> F + Send + 'static,
+) -> JoinHandle<Option<T>> {
+    let address = [10, 0, 2, number].into();
+    certify(address, Proof::Client(administrator::ADMINISTRATOR.to_owned()));
+    let machine = Handle::current().create_node().name(name).ip(address).build();
+    machine.spawn(async move {
+        let task = spawn_local(work());
+        task.await.ok()
+    })
+}

@@ -1,0 +1,128 @@
+//! A minority of the nodes is lost, and with it the majority of some partitions. The operator gives these nodes up, and
+//! recovers the partitions while all else goes on.
+
+use super::super::clients::fields::sent;
+use super::super::clients::stubs;
+use super::super::stage::now_us;
+use super::outcome::{self, Named, Promise};
+use super::scene::{ask, said, Scene};
+use super::Judged;
+use crate::rule;
+use balsa::client::NodeMark;
+use balsa::common::wire;
+use balsa::ids::NodeId;
+use std::collections::BTreeSet;
+
+pub async fn lose(scene: &mut Scene) -> Judged {
+    let given = outcome::give_out(scene).await?;
+    thin(scene).await?;
+    let log = scene.any_log();
+    let partition = scene.until("a partition is described", async || scene.describe(log).await).await?;
+    let mut dead = scene.shuffled(partition.replicas.iter().map(|node| node.0));
+    let leader = partition.leader.map(|leader| leader.node.0).filter(|_| dead.len() > 2 && scene.chance(0.4));
+    dead.retain(|node| Some(*node) != leader);
+    dead.truncate((scene.voters.len() - 1) / 2);
+    scene.busy().await?;
+    if let Some(leader) = leader {
+        scene.depose(log, leader).await?;
+    }
+    let struck_us = now_us();
+    scene.go_on_with(scene.nodes.clone().into_iter().filter(|(node, _)| !dead.contains(node)).collect());
+    let mut promise = Promise::of_survivors(scene, &scene.loaded, struck_us).await;
+
+    for node in &dead {
+        let replace = async || said(scene.client.mark_node(NodeId(*node), NodeMark::Lost, false, true).await);
+        scene.until(&format!("node {node} is given up"), replace).await?;
+    }
+    recover(scene, ":consumers", 0).await?;
+    promise.are_keys_recovered = recover(scene, ":keys", 0).await?.is_some();
+    for (at, log) in scene.shared.logs.iter().enumerate() {
+        let planned = recover(scene, &log.topic, log.partition).await?;
+        promise.named[at] = planned.and_then(|plan| end_in(&plan, &log.topic, log.partition));
+    }
+    let accounts = ask_accounts(scene).await?;
+    for (log, named) in scene.shared.logs.iter().zip(&mut promise.named) {
+        let kept = accounts.iter().find_map(|account| end_in(&account.text, &log.topic, log.partition));
+        if kept.is_some() != named.is_some() {
+            return Err((rule::LOSS_NAMED, format!("the plan of {} named {named:?}, its account {kept:?}", log.key)));
+        }
+        *named = kept.max(*named);
+    }
+    outcome::serves(scene).await?;
+    let given_up: BTreeSet<u32> = accounts.iter().flat_map(|account| given_up_in(&account.text)).collect();
+    scene.raise(&Vec::from_iter(given_up)).await?;
+    scene.busy().await?;
+    // Appends that were under way may have been agreed on since.
+    promise.ledger = scene.shared.stage.lock().ledger.clone();
+    outcome::judge(scene, &given, &promise).await
+}
+
+/// Topics get so few replicas that a minority of the nodes can hold half of them. At times they are still on their way.
+async fn thin(scene: &Scene) -> Judged {
+    let choice: &[u32] = if scene.voters.len() < 5 { &[1, 2, 2, 2, 2] } else { &[2, 3, 3, 4, 4] };
+    let topics: BTreeSet<&str> = scene.shared.logs.iter().map(|log| log.topic.as_str()).collect();
+    for topic in &topics {
+        let replicas = choice[scene.draw(0..choice.len() as u64) as usize];
+        let set = async || said(scene.client.set_replication(topic, replicas, false).await);
+        scene.until("a topic has fewer replicas", set).await?;
+    }
+    if scene.chance(0.25) {
+        return Ok(());
+    }
+    scene.pause(1_000).await?;
+    let at_rest = async || {
+        let moves = said(scene.client.layout().await)?.moves;
+        moves.iter().find(|it| topics.contains(it.topic.as_str())).map_or(Ok(()), |it| Err(format!("{it:?}")))
+    };
+    scene.until("nothing moves", at_rest).await
+}
+
+/// Recovers a partition, and returns the last plan for it; `None` if it has a majority, or is not there.
+async fn recover(scene: &Scene, topic: &str, partition: u32) -> Judged<Option<String>> {
+    let request = |group| sent(wire::RecoverPartitionRequest { topic: topic.to_owned(), partition, group });
+    let mut confirmed = None;
+    let attempt = async || {
+        let machine = scene.any();
+        let plan = match ask(stubs::nodes(machine).recover_partition(request(0))).await {
+            Ok(plan) => plan,
+            Err(why) if why.contains("has a majority") || why.contains("already") => return Ok(()),
+            Err(why) if topic.starts_with(':') && why.contains("no topic") => return Ok(()),
+            Err(why) => return Err(why),
+        };
+        scene.shared.stage.event(0, "plan", &[plan.group], || plan.account.clone());
+        confirmed = Some(plan.account);
+        ask(stubs::nodes(machine).recover_partition(request(plan.group))).await.map(drop)
+    };
+    scene.until(&format!("{topic}/{partition} is recovered"), attempt).await?;
+    let Some(plan) = confirmed else { return Ok(None) };
+    scene.shared.stage.hit(if topic.starts_with(':') { "disaster.state-recovered" } else { "disaster.log-recovered" });
+    if let Some(founder) = number_behind(&plan, "goes on at node ") {
+        while scene.chance(0.3) {
+            scene.crash(founder as u32).await?;
+        }
+    }
+    Ok(Some(plan))
+}
+
+async fn ask_accounts(scene: &Scene) -> Judged<Vec<wire::Account>> {
+    // To mark them as read takes a majority, so the answer is not stale.
+    let request = || sent(wire::ListAccountsRequest { read_through: u64::MAX });
+    let list = async || ask(stubs::cluster(scene.any()).list_accounts(request())).await;
+    Ok(scene.until("the accounts are read", list).await?.accounts)
+}
+
+fn number_behind(text: &str, words: &str) -> Option<u64> {
+    text.split_once(words)?.1.split(|it: char| !it.is_ascii_digit()).next()?.parse().ok()
+}
+
+/// Where an account says that a partition ends.
+fn end_in(account: &str, topic: &str, partition: u32) -> Option<Named> {
+    let is_empty = account.contains(&format!("{topic}/{partition} has nothing left"));
+    let tail = number_behind(account, &format!("{topic}/{partition} ends at offset ")).or(is_empty.then_some(0))?;
+    Some(Named { agreed: number_behind(account, "from offset ").unwrap_or(tail), tail })
+}
+
+fn given_up_in(account: &str) -> Vec<u32> {
+    let list = account.split_once("given up for good:").and_then(|(_, rest)| rest.split(['.', '\n']).next());
+    list.unwrap_or_default().split(|it: char| !it.is_ascii_digit()).filter_map(|number| number.parse().ok()).collect()
+}
