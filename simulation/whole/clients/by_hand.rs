@@ -239,7 +239,7 @@ async fn look_at_cluster(client: &mut Client) {
     let (log, node) = (client.log(), client.node());
     let (local_only, nodes_only) = (client.rng.gen(), client.rng.gen());
     client.began("operation.status", &[]);
-    let status = sent(wire::StatusRequest { local_only, nodes_only, with_work: false });
+    let status = sent(wire::StatusRequest { local_only, nodes_only, with_work: client.rng.gen() });
     let Ok(status) = ask(client, stubs::cluster(node).status(status)).await else { return };
     if client.rng.gen_bool(0.2) {
         let defaults = wire::TopicDefaults { create_topics: Some(false), topic_partitions: Some(2) };
