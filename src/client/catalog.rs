@@ -7,6 +7,7 @@ use super::{Client, ClientError, Outcome, Reason, Repeat, STATUS_BYTES_MAX};
 use crate::common::backoff::Backoff;
 use crate::common::ids::{GroupId, NodeId, Revision};
 use crate::common::wire::{self, cluster_client::ClusterClient, topics_client::TopicsClient};
+#[cfg(not(madsim))]
 use std::collections::BTreeMap;
 use tonic::Streaming;
 
@@ -38,6 +39,7 @@ impl From<Retention> for wire::Retention {
 
 /// What a topic holds, as far as its replicas answered.
 #[derive(Clone, Copy, Debug)]
+#[cfg(not(madsim))]
 pub(crate) struct TopicSize {
     pub records: u64,
     /// Of one replica of each partition.
@@ -124,6 +126,7 @@ impl Client {
     }
 
     /// The topics of whose partitions each has a replica that answers. A server of an older version tells of none.
+    #[cfg(not(madsim))]
     pub(crate) async fn topic_sizes(&self) -> Result<BTreeMap<String, TopicSize>, ClientError> {
         let call = |channel| async move {
             match topics(channel).measure_topics(wire::MeasureTopicsRequest {}).await {

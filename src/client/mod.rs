@@ -40,6 +40,7 @@ pub mod views;
 #[cfg(not(madsim))]
 pub mod wire;
 
+#[cfg(not(madsim))]
 pub(crate) use catalog::TopicSize;
 pub use catalog::{CatalogChange, CatalogWatch, Retention, TopicDefaults};
 pub use consumers::{ConsumerGroup, GroupMember, GroupPosition};
