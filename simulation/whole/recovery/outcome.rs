@@ -11,7 +11,7 @@ use super::restored::{trimmed, FAR_ABOVE};
 use super::scene::{ask, said, Scene, Sent};
 use super::Judged;
 use crate::rule;
-use balsa::client::GroupPosition;
+use balsa::client::{GroupPosition, Reason};
 use balsa::common::wire::etcd::etcdserverpb::PutRequest;
 use balsa::common::wire::{self, read_request::From};
 use balsa::ids::{GroupId, Offset};
@@ -31,7 +31,7 @@ const READ_PATIENCE: Duration = Duration::from_secs(5);
 /// What was given out right before the disaster.
 pub struct Given {
     /// For each of the run's logs.
-    producers: Vec<u64>,
+    producers: Vec<Option<u64>>,
     revision: Option<i64>,
 }
 
@@ -86,10 +86,14 @@ async fn put(scene: &Scene) -> Result<i64, String> {
     Ok(ask(stubs::keys(scene.any()).put(request)).await?.header.map_or(0, |header| header.revision))
 }
 
-async fn producer(scene: &Scene, log: usize) -> Judged<u64> {
+/// The id of a session; `None` if the log has all the sessions that it may have.
+async fn producer(scene: &Scene, log: usize) -> Judged<Option<u64>> {
     let log = &scene.shared.logs[log];
-    let open = async || said(scene.client.open_session(&log.topic, log.partition, "disaster").await);
-    Ok(scene.until("a session is opened", open).await?.producer_id)
+    let open = async || match scene.client.open_session(&log.topic, log.partition, "disaster").await {
+        Err(error) if error.reason() == Some(Reason::LimitReached) => Ok(None),
+        opened => said(opened).map(|session| Some(session.producer_id)),
+    };
+    scene.until("a session is opened", open).await
 }
 
 /// For each log, the end of the agreed records that one of these machines has synced.
@@ -215,10 +219,10 @@ fn judge_log(
 }
 
 /// Producers' ids leap, and no consumer stands beyond the end.
-async fn judge_counters(scene: &Scene, at: usize, tail: u64, before: u64) -> Judged {
+async fn judge_counters(scene: &Scene, at: usize, tail: u64, before: Option<u64>) -> Judged {
     let (log, after) = (&scene.shared.logs[at], producer(scene, at).await?);
     // A log of which nothing is left begins at a place that follows from its group's number, above or below.
-    if after.abs_diff(before) < FAR_ABOVE {
+    if let Some((before, after)) = before.zip(after).filter(|(before, after)| after.abs_diff(*before) < FAR_ABOVE) {
         return Err((rule::GOES_ON_ABOVE, format!("{} had producer {before}, and goes on with {after}", log.key)));
     }
     let group = scene.until("consumers are told of", async || said(scene.client.consumer_group(AHEAD).await)).await?;
