@@ -173,6 +173,12 @@ impl Taking<'_> {
         let end = source.base(LogPiece::Newest).await?;
         let before = self.previous.as_ref().and_then(|previous| previous.log(group));
         let mut files = self.kept_files(group, before).await?;
+        // A backup that broke off may have left later files of a log, and lost its first ones.
+        if let (None, Some((first, _))) = (before, files.first().copied()) {
+            if source.base(LogPiece::Oldest).await?.index.next() < first {
+                files.clear();
+            }
+        }
         let is_listed = |log: &&ListedLog| log.files.iter().copied().eq(files.iter().map(|(a, b)| (a.0, b.0)));
         if let Some(same) = before.filter(is_listed).filter(|log| log.ends == Place::of(&end)) {
             return Ok(same.clone());
