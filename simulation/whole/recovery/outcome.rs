@@ -97,7 +97,7 @@ async fn producer(scene: &Scene, log: usize) -> Judged<Option<u64>> {
 }
 
 /// For each log, the end of the agreed records that one of these machines has synced.
-async fn held_by(scene: &Scene, survivors: &[u32], ledger: &Ledger) -> Vec<u64> {
+pub async fn held_by(scene: &Scene, survivors: &[u32], ledger: &Ledger) -> Vec<u64> {
     let mut held = vec![0; scene.shared.logs.len()];
     for survivor in survivors {
         let disk = scene.machine(*survivor).disk().fork().crash_with(&mut |_| Survival::Lost);

@@ -29,6 +29,12 @@ pub async fn lose(scene: &mut Scene) -> Judged {
     let struck_us = now_us();
     scene.go_on_with(scene.nodes.clone().into_iter().filter(|(node, _)| !dead.contains(node)).collect());
     let mut promise = Promise::of_survivors(scene, &scene.loaded, struck_us).await;
+    // A replica that is moved away may be set aside at any moment, and a recovery does not look at such files.
+    for at in 0..promise.left.len() {
+        let wanted = scene.until("a partition is described", async || scene.describe(at).await).await?.replicas;
+        let staying: Vec<u32> = wanted.iter().map(|node| node.0).filter(|node| !dead.contains(node)).collect();
+        promise.left[at] = promise.left[at].min(outcome::held_by(scene, &staying, &promise.ledger).await[at]);
+    }
 
     for node in &dead {
         let replace = async || said(scene.client.mark_node(NodeId(*node), NodeMark::Lost, false, true).await);
