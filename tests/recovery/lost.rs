@@ -156,7 +156,8 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     let mut cluster = Cluster::start("lost-partition", 5).await;
     done(&cluster, "topic create orders");
     done(&cluster, "topic create others --replication 5");
-    append(&cluster, "orders", 0..100);
+    let long: String = (0..100).map(|number| format!("{number:050000}\n")).collect(); // so that segments are written
+    expect(&cluster.balsa_fed(&["append", "orders"], long.as_bytes()), 0, &[]);
     done(&cluster, "kv put colour green");
     done(&cluster, "read orders --as billing");
     let status = cluster.client().status(false).await.expect("the status");
@@ -171,7 +172,7 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     let (_, term) = append_one(&cluster.client(), 100).await.expect("it serves");
     let holds_all = || run(&cluster, &format!("read orders --stale --servers {}", cluster.servers()[survivor]));
     wait_for("the survivor to have all", || (printed(&holds_all()).lines().count() == 101).then_some(()));
-    cluster.nodes[survivor].signal(Signal::Terminate); // so that its segment is written
+    cluster.nodes[survivor].signal(Signal::Terminate);
     cluster.nodes[survivor].wait();
     append(&cluster, "orders", 101..150);
     // A reader that has seen it all, and stands still until the log has grown past it again.
@@ -196,7 +197,7 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     done(&cluster, "append others served");
     let has_orders = |file: &std::path::PathBuf| {
         let content = std::fs::read(file).ok().filter(|_| file.extension().is_some_and(|it| it == "seg"))?;
-        Some((content.windows(5).position(|it| it == b"\x01\x0498\0")?, content, file.clone()))
+        Some((content.windows(5).position(|it| it == b"00001")?, content, file.clone()))
     };
     let (at, mut content, segment) =
         wait_for("its segment", || files_below(&cluster.nodes[survivor].dir).iter().find_map(has_orders));
@@ -266,8 +267,8 @@ async fn keys_committed_offsets_and_a_partition_of_which_nothing_is_left_are_rec
 
     let is_named = || printed(&run(&cluster, "partition recover")).contains("committed offsets end");
     wait_for("both to be without a leader", || is_named().then_some(()));
-    let alone = format!("partition recover {topic}/0 --force --timeout 1s");
-    expect(&run(&cluster, &alone), 5, &["recover :consumers first"]);
+    let alone = format!("partition recover {topic}/0 --force");
+    expect(&run(&cluster, &alone), 2, &["recover :consumers first"]);
     let told = done(&cluster, "partition recover --force");
     assert!(told.contains(&format!("{topic}/0 has nothing left")) && told.contains("had read to 10"), "{told}");
     append(&cluster, topic, 20..23);

@@ -81,9 +81,15 @@ impl Service {
         let account = account(&head, &[Ending { set_back: set_back.clone().unwrap_or_default(), ..ending }]);
         if confirmed.is_some() {
             if set_back.is_none() {
-                let what =
-                    format!("the committed offsets of {name} can't be reached; recover :consumers first if it is lost");
-                return Err(Cause::Overloaded(what).into());
+                let is_gone = |it: Arc<CatalogPartition>| {
+                    let there = it.members.voters.iter().filter(|voter| self.is_there(&catalog, &it, **voter));
+                    there.count() <= it.members.voters.len() / 2
+                };
+                let what = format!("the committed offsets of {name} can't be reached");
+                return Err(match self.internal_partition(TopicKind::Consumers).is_some_and(is_gone) {
+                    true => Cause::Invalid(format!("{what}; recover :consumers first")).into(),
+                    false => Cause::Overloaded(what).into(),
+                });
             }
             let replace = RecoveryCommand::Replace {
                 group,
