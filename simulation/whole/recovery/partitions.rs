@@ -63,7 +63,7 @@ pub async fn lose(scene: &mut Scene) -> Judged {
     outcome::judge(scene, &given, &promise).await
 }
 
-/// Topics get so few replicas that a minority of the nodes can hold half of them. At times they are still on their way.
+/// Topics get so few replicas that a minority of the nodes can hold half of them.
 async fn thin(scene: &Scene) -> Judged {
     let choice: &[u32] = if scene.voters.len() < 5 { &[1, 2, 2, 2, 2] } else { &[2, 3, 3, 4, 4] };
     let topics: BTreeSet<&str> = scene.shared.logs.iter().map(|log| log.topic.as_str()).collect();
@@ -72,10 +72,7 @@ async fn thin(scene: &Scene) -> Judged {
         let set = async || said(scene.client.set_replication(topic, replicas, false).await);
         scene.until("a topic has fewer replicas", set).await?;
     }
-    if scene.chance(0.25) {
-        return Ok(());
-    }
-    scene.pause(1_000).await?;
+    scene.pause(if scene.chance(0.25) { 2_000 } else { 1_000 }).await?;
     let at_rest = async || {
         let moves = said(scene.client.layout().await)?.moves;
         moves.iter().find(|it| topics.contains(it.topic.as_str())).map_or(Ok(()), |it| Err(format!("{it:?}")))
