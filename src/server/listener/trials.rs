@@ -261,7 +261,7 @@ mod tests {
     use tokio::io::{duplex, AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     /// Bytes on their way to either end.
-    const PIPE_BYTES: usize = 64 << 10;
+    const PIPE_BYTES: usize = 2 * HTTP1_REQUEST_BYTES_MAX;
     /// Longer than a test lasts.
     const LONG: Duration = Duration::from_secs(600);
     const SHORT: Duration = Duration::from_millis(20);
