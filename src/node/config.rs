@@ -620,7 +620,7 @@ peer = "127.0.0.1:7401"
             ("node_id = 2", "node_id = 2\nelection_ticks = 2", "line 3: election_ticks = 2 lies outside 6 to 1000"),
             ("node_id = 2", "node_id = 2\nlevel_max = 0", "levels begin at 1"),
             ("node_id = 2", "node_id = 2\ntopic_partitions = 0", "topic_partitions = 0 lies outside 1 to 10000"),
-            ("node_id = 2", "node_id = 2\ncors_origins = [\"*\"]", "is no origin of pages"),
+            ("node_id = 2", "node_id = 2\norigins = [\"*\"]", "is no origin of pages"),
             ("node_id = 2", "node_id = 2\ntls = \"on\"", "tls = \"on\" is no mode of TLS; choose off, also or only"),
             ("node_id = 2", "node_id = 2\ntls = \"also\"", "line 3: tls = \"also\" needs a certificate and its key"),
             ("node_id = 2", "node_id = 2\ntls_key = \"k\"", "tls_key = \"k\" stands there without tls"),
