@@ -198,13 +198,13 @@ async fn what_was_read_is_valid_under_every_leader() {
     let cluster = Cluster::start("kafka-epochs", 1).await;
     let (client, anywhere) = (cluster.client(), AppendConditions::default());
     client.create_topic("read", &NewTopic::default()).await.expect("it is created");
-    client.append("read", 0, batch(10), &anywhere).await.expect("it is taken");
-    let partition = |partition| EpochPartition { partition, current_leader_epoch: 9, leader_epoch: 1 };
+    let leader_epoch = client.append("read", 0, batch(10), &anywhere).await.expect("it is taken").term.0 as i32;
+    let partition = |partition| EpochPartition { partition, current_leader_epoch: 9, leader_epoch };
     let topics = vec![EpochTopic { topic: "read".into(), partitions: vec![partition(0), partition(7)] }];
     let request = EpochEndsRequest { topics, ..EpochEndsRequest::default() };
     let told: EpochEndsResponse = ask(&mut connect(cluster.nodes[0].client), OFFSET_FOR_LEADER_EPOCH, &request);
     let ends = told.topics[0].partitions.iter().map(|end| (end.error_code, end.leader_epoch, end.end_offset));
-    assert_eq!(ends.collect::<Vec<_>>(), [(0, 1, 1), (3, -1, -1)]);
+    assert_eq!(ends.collect::<Vec<_>>(), [(0, leader_epoch, 1), (3, -1, -1)]);
 }
 
 /// Far more than a partition takes at a time, and none of it is refused: the producer would send it again, behind the rest.
