@@ -1,6 +1,6 @@
 //! Runs tests against mutants: each test once to learn what it reaches, and then with each of these switched on.
 //!
-//! Quick tests come first, for all mutants. So a run that ends early has judged most of them.
+//! All mutants get a little time first, and the survivors more. So a run that ends early has judged most of them.
 
 use crate::modules::module_of;
 use crate::plant::Mutant;
@@ -12,9 +12,8 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// Each round takes the tests that need at most so much processor time.
-const ROUNDS: [Duration; 4] =
-    [Duration::from_millis(50), Duration::from_millis(500), Duration::from_secs(3), Duration::MAX];
+/// By the end of each round a mutant has had at most so many milliseconds of processor time.
+const ROUNDS: [u64; 8] = [50, 300, 1_000, 3_000, 8_000, 20_000, 60_000, u64::MAX];
 
 /// Tests share a process until they take so long together.
 const BATCH_TIME: Duration = Duration::from_millis(100);
@@ -50,8 +49,8 @@ impl Hunt {
             self.tests.iter().filter(is_needed).filter(|test| self.results().reach(test).is_none()).collect();
         println!("{} mutants to look for; {} tests run once without one", open.len(), new.len());
         self.share(&new, |test| self.measure(test))?;
-        for longest in ROUNDS {
-            let time = |mutant: &Mutant| -> Duration { self.due(mutant, longest).iter().map(|(time, _)| *time).sum() };
+        for budget in ROUNDS.map(Duration::from_millis) {
+            let time = |mutant: &Mutant| -> Duration { self.due(mutant, budget).iter().map(|(time, _)| *time).sum() };
             let mut due: Vec<_> = self.open(&open).into_iter().map(|mutant| (time(mutant), mutant)).collect();
             due.retain(|(time, _)| !time.is_zero() && !self.time_left().is_zero());
             due.sort_by_key(|(time, _)| *time);
@@ -59,7 +58,7 @@ impl Hunt {
             if !due.is_empty() {
                 println!("a round of {} mutants: {seconds} s of processor time if all survive", due.len());
             }
-            self.share(&due, |(_, mutant)| self.judge(mutant, longest))?;
+            self.share(&due, |(_, mutant)| self.judge(mutant, budget))?;
         }
         Ok(())
     }
@@ -92,16 +91,23 @@ impl Hunt {
         mutants.iter().copied().filter(|mutant| !self.results().is_found(mutant, &self.tests)).collect()
     }
 
-    /// The tests that reach a mutant and have not run with it, quickest first.
-    fn due(&self, mutant: &Mutant, longest: Duration) -> Vec<(Duration, &Test)> {
+    /// The tests that reach a mutant, fit its budget, and have not run with it.
+    ///
+    /// Quick ones come first. The simulator's seeds come last and keep their order: in its quickest runs least happens.
+    fn due(&self, mutant: &Mutant, budget: Duration) -> Vec<(Duration, &Test)> {
         let results = self.results();
         let reaches = self.tests.iter().filter_map(|test| Some((results.reach(test)?, test)));
         let mut due: Vec<_> = reaches
-            .filter(|(reach, _)| reach.time <= longest && reach.numbers.contains(&mutant.number))
-            .filter(|(_, test)| looks_for(test, mutant) && !results.has_passed(mutant, test))
+            .filter(|(reach, test)| reach.numbers.contains(&mutant.number) && looks_for(test, mutant))
             .map(|(reach, test)| (reach.time, test))
             .collect();
-        due.sort_by_key(|(time, _)| *time);
+        due.sort_by_key(|(time, test)| if test.suite == Suite::Simulator { Duration::MAX } else { *time });
+        let mut spent = Duration::ZERO;
+        due.retain(|(time, test)| {
+            let fits = spent + *time <= budget;
+            spent += if fits { *time } else { Duration::ZERO };
+            fits && !results.has_passed(mutant, test)
+        });
         due
     }
 
@@ -130,8 +136,8 @@ impl Hunt {
         }
     }
 
-    fn judge(&self, mutant: &Mutant, longest: Duration) -> Result<()> {
-        let mut due = self.due(mutant, longest).into_iter().peekable();
+    fn judge(&self, mutant: &Mutant, budget: Duration) -> Result<()> {
+        let mut due = self.due(mutant, budget).into_iter().peekable();
         while let Some((mut time, first)) = due.next() {
             let mut batch = vec![first];
             let fits =

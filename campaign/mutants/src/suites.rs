@@ -14,8 +14,10 @@ pub enum Suite {
     Simulator,
 }
 
-/// The simulator's tests are runs of seeds: the world, how many runs, and the seeds of each.
-const SWEEPS: [(&str, u64, u64); 2] = [("core", 4, 25), ("whole", 20, 5)];
+/// The simulator's tests are single seeds, so that a rare branch is run by just those that reach it. These are the kinds of
+/// runs, and how many seeds each has in one turn.
+const WORLDS: [(&str, u64); 3] = [("core", 16), ("whole", 2), ("whole --restless", 1)];
+const TURNS: u64 = 16;
 
 pub struct Test {
     pub suite: Suite,
@@ -50,8 +52,10 @@ impl Suite {
 
     pub fn tests(self, program: &Path, copy: &Copy) -> Result<Vec<Test>> {
         let names: Vec<String> = if self == Suite::Simulator {
-            let runs = SWEEPS.iter().flat_map(|&(world, runs, seeds)| (0..runs).map(move |run| (world, run, seeds)));
-            runs.map(|(world, run, seeds)| format!("--world {world} --from {} --seeds {seeds}", 1 + run * seeds))
+            let turns =
+                (0..TURNS).flat_map(|turn| WORLDS.map(|(world, seeds)| (world, turn * seeds..(turn + 1) * seeds)));
+            turns
+                .flat_map(|(world, seeds)| seeds.map(move |seed| format!("--world {world} --seed {}", seed + 1)))
                 .collect()
         } else {
             let listed = String::from_utf8(Command::new(program).arg("--list").output()?.stdout)?;
