@@ -268,6 +268,8 @@ pub enum DriverRequest {
     Transfer {
         /// The group.
         group: GroupId,
+        /// If a leader decided it: its term. It is refused in any other.
+        term: Option<Term>,
         /// The node that shall lead.
         to: NodeId,
         /// Who waits: answered once asked, not once done.
@@ -560,27 +562,32 @@ impl<S: StateMachine> DriverHandle<S> {
         Ok(left)
     }
 
-    /// Asks the leader, if it is here, to hand over to the replica on `to`.
+    /// Asks the leader, if it is here, to hand over to the replica on `to`; in this term alone if one is named.
     ///
     /// # Errors
     /// If the leader isn't here.
-    pub async fn transfer(&self, group: GroupId, to: NodeId) -> Result<(), CommandError> {
-        self.of(group).ask(|reply| DriverRequest::Transfer { group, to, reply }).await?
+    pub async fn transfer(&self, group: GroupId, term: Option<Term>, to: NodeId) -> Result<(), CommandError> {
+        self.of(group).ask(|reply| DriverRequest::Transfer { group, term, to, reply }).await?
     }
 
-    /// The members of a group; `None` unless it is led here.
+    /// The members of a group; `None` unless it is led here in that term.
     ///
     /// # Errors
     /// If the node is shutting down.
-    pub async fn membership(&self, group: GroupId) -> Result<Option<Membership>, CommandError> {
-        self.of(group).ask(|reply| DriverRequest::Membership { group, reply }).await
+    pub async fn membership(&self, Leadership { group, term }: Leadership) -> Result<Option<Membership>, CommandError> {
+        let members = self.of(group).ask(|reply| DriverRequest::Membership { group, reply }).await?;
+        Ok(members.filter(|members| members.term == term))
     }
 
     /// Changes the members of a group that is led here in that term; returns once the change is applied.
     ///
     /// # Errors
     /// See [`CommandError`]; a change that is not allowed now did not happen.
-    pub async fn change_members(&self, group: GroupId, term: Term, changes: Vec<MemberChange>) -> CommitResult {
+    pub async fn change_members(
+        &self,
+        Leadership { group, term }: Leadership,
+        changes: Vec<MemberChange>,
+    ) -> CommitResult {
         self.of(group).ask(|reply| DriverRequest::ChangeMembers { group, term, changes, reply }).await?
     }
 

@@ -461,8 +461,7 @@ impl<S: StateMachine> Driver<S> {
     fn on_append(&mut self, append: Append) {
         let Append { group, term, commands, waiter } = append;
         let count = commands.count();
-        let in_term = term.map_or(Ok(()), |term| self.check_term(group, term));
-        if let Err(error) = in_term.and_then(|()| self.host.admit(group, &commands)) {
+        if let Err(error) = self.check_term(group, term).and_then(|()| self.host.admit(group, &commands)) {
             return waiter.answer(count, Err(error));
         }
         let token = self.shell.wait_for_commands(waiter, count);
@@ -470,7 +469,8 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// What a leader decided is void once another may have led, also if this node leads again.
-    fn check_term(&self, group: GroupId, decided_in: Term) -> Result<(), CommandError> {
+    fn check_term(&self, group: GroupId, decided_in: Option<Term>) -> Result<(), CommandError> {
+        let Some(decided_in) = decided_in else { return Ok(()) };
         let replica = &self.host.get(group).ok_or(CommandError::NotHosted(group))?.replica;
         if replica.term() != decided_in {
             return Err(replica.not_leader().into());
@@ -533,13 +533,15 @@ impl<S: StateMachine> Driver<S> {
                     }
                 }
             }
-            DriverRequest::Transfer { group, to, reply } => drop(reply.send(self.host.transfer(group, to))),
+            DriverRequest::Transfer { group, term, to, reply } => {
+                let _ = reply.send(self.check_term(group, term).and_then(|()| self.host.transfer(group, to)));
+            }
             DriverRequest::Membership { group, reply } => {
                 let _ = reply.send(self.host.serving(group).and_then(|hosted| hosted.replica.membership()));
             }
             DriverRequest::ChangeMembers { group, term, changes, reply } => {
                 let waiter = Waiter::Once(reply);
-                if let Err(error) = self.check_term(group, term) {
+                if let Err(error) = self.check_term(group, Some(term)) {
                     return waiter.answer(1, Err(error));
                 }
                 let token = self.shell.wait_for_commands(waiter, 1);

@@ -6,11 +6,12 @@
 //! speaks against that node, as a slow disk does: the group stays for a good while.
 
 use crate::common::ids::{GroupId, NodeId};
+use crate::group::driver::Leadership;
+use crate::server::coordinator::duty::{Duty, Next, Tick};
 use crate::server::router::Router;
-use crate::state::catalog::{Catalog, CatalogPartition, LEVEL_OF_PLANS};
+use crate::state::catalog::LEVEL_OF_PLANS;
 use slog::{debug, Logger};
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -26,54 +27,56 @@ const STAYS: Duration = Duration::from_secs(300);
 const LAG_ENTRIES_MAX: u64 = 64;
 
 pub(super) struct Leaders {
-    pub router: Router,
-    pub log: Logger,
+    router: Router,
+    log: Logger,
+    /// Since when nodes can be reached.
+    there: BTreeMap<NodeId, Instant>,
+    /// When groups were handed over.
+    given: BTreeMap<GroupId, Instant>,
+}
+
+impl Duty for Leaders {
+    const FIRST: Next = Next::Now;
+
+    async fn tick(&mut self, tick: &Tick) -> Next {
+        let (now, up) = (Instant::now(), self.router.up());
+        self.there.retain(|node, _| up.contains(node));
+        for node in up {
+            self.there.entry(node).or_insert(now);
+        }
+        self.given.retain(|_, at| now - *at < STAYS);
+        for (leader, to) in misplaced(tick, self.router.node()) {
+            let is_settled = self.there.get(&to).is_some_and(|since| now - *since >= SETTLED);
+            if is_settled && !self.given.contains_key(&leader.group) && self.hand_over(leader, to).await {
+                self.given.insert(leader.group, now);
+                return Next::After(PAUSE);
+            }
+        }
+        Next::After(LOOK_WHEN_QUIET)
+    }
 }
 
 impl Leaders {
-    /// Runs until the node stops.
-    pub async fn run(self) {
-        let mut there: BTreeMap<NodeId, Instant> = BTreeMap::new();
-        let mut given: BTreeMap<GroupId, Instant> = BTreeMap::new();
-        loop {
-            let now = Instant::now();
-            let up = self.router.up();
-            there.retain(|node, _| up.contains(node));
-            for node in up {
-                there.entry(node).or_insert(now);
-            }
-            given.retain(|_, at| now - *at < STAYS);
-            let settled = |node: NodeId| there.get(&node).is_some_and(|since| now - *since >= SETTLED);
-            let catalog = self.router.catalog();
-            let mut handed_over = false;
-            for (partition, to) in self.misplaced(&catalog) {
-                if settled(to) && !given.contains_key(&partition.group) && self.hand_over(partition.group, to).await {
-                    given.insert(partition.group, now);
-                    handed_over = true;
-                    break;
-                }
-            }
-            tokio::time::sleep(if handed_over { PAUSE } else { LOOK_WHEN_QUIET }).await;
-        }
+    pub fn new(router: Router, log: Logger) -> Leaders {
+        Leaders { router, log, there: BTreeMap::new(), given: BTreeMap::new() }
     }
 
-    /// Groups that are led here and should be led by another of their nodes.
-    fn misplaced<'a>(&'a self, catalog: &'a Catalog) -> impl Iterator<Item = (&'a Arc<CatalogPartition>, NodeId)> + 'a {
-        let me = self.router.node();
-        let partitions = catalog.partitions().filter(|_| catalog.level() >= LEVEL_OF_PLANS);
-        partitions.filter_map(move |partition| {
-            let to = partition.preferred().filter(|to| *to != me && partition.members.nodes().contains(to))?;
-            let is_led = self.router.leader(partition.group).is_here();
-            (is_led && partition.plan.wanted.is_none()).then_some((partition, to))
-        })
-    }
-
-    async fn hand_over(&self, group: GroupId, to: NodeId) -> bool {
-        let Ok(Some(now)) = self.router.driver().membership(group).await else { return false };
+    async fn hand_over(&self, leader @ Leadership { group, term }: Leadership, to: NodeId) -> bool {
+        let Ok(Some(now)) = self.router.driver().membership(leader).await else { return false };
         if !now.lags.iter().any(|(replica, lag)| replica.node() == to && *lag <= LAG_ENTRIES_MAX) {
             return false;
         }
         debug!(self.log, "hands leadership over to the node that should have it"; "group" => %group, "node" => %to);
-        self.router.driver().transfer(group, to).await.is_ok()
+        self.router.driver().transfer(group, Some(term), to).await.is_ok()
     }
+}
+
+/// Groups that are led here and should be led by another of their nodes.
+fn misplaced(tick: &Tick, me: NodeId) -> impl Iterator<Item = (Leadership, NodeId)> + '_ {
+    let partitions = tick.catalog.partitions().filter(|_| tick.catalog.level() >= LEVEL_OF_PLANS);
+    partitions.filter_map(move |partition| {
+        let to = partition.preferred().filter(|to| *to != me && partition.members.nodes().contains(to))?;
+        let leader = tick.leadership(partition.group)?;
+        partition.plan.wanted.is_none().then_some((leader, to))
+    })
 }

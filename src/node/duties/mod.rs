@@ -15,7 +15,7 @@ pub(super) use succession::{Founder, Successions};
 
 use crate::common::clock::Clock;
 use crate::group::driver::Leadership;
-use crate::server::coordinator::leases;
+use crate::server::coordinator::{duty, leases};
 use crate::server::service::Service;
 use leaders::Leaders;
 use moves::Moves;
@@ -40,10 +40,10 @@ impl Duties {
             tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
             tokio::spawn(reconciler.run(elected)),
             tokio::spawn(service.clone().follow_access()),
-            tokio::spawn(Moves::new(router.clone(), log.clone()).run()),
-            tokio::spawn(Leaders { router: router.clone(), log: log.clone() }.run()),
+            tokio::spawn(duty::run(router.clone(), Moves::new(router.clone(), log.clone()))),
+            tokio::spawn(duty::run(router.clone(), Leaders::new(router.clone(), log.clone()))),
             tokio::spawn(leases::run(router.clone(), log.clone())),
-            tokio::spawn(Retention { router, clock, log: log.clone() }.run()),
+            tokio::spawn(duty::run(router.clone(), Retention { router, clock, log: log.clone() })),
             tokio::spawn(service.clone().coordinate(log)),
         ])
     }

@@ -7,12 +7,13 @@
 //! A node whose replica is condemned asks that the partition go on without it. The partition has too few then, and is given
 //! a new one like any other.
 
-use crate::common::ids::{GroupId, NodeId, Revision, Term};
+use crate::common::ids::{GroupId, NodeId, Revision};
 use crate::common::results::CommandResult;
 use crate::group::driver::{DriverStatus, Leadership};
 use crate::group::host::Differing;
 use crate::group::membership::MemberChange;
 use crate::group::moving::{next_step, Membership, Step};
+use crate::server::coordinator::duty::{Duty, Next, Tick};
 use crate::server::router::Router;
 use crate::state::catalog::balance::{self, Room, Standing};
 use crate::state::catalog::{Catalog, CatalogCommand, CatalogGroup, CatalogPartition, Members, NodeMark, ReplicaPlan};
@@ -52,33 +53,26 @@ pub(super) struct Moves {
     sizes: BTreeMap<GroupId, (u64, Instant)>,
 }
 
+impl Duty for Moves {
+    const FIRST: Next = Next::Now;
+
+    async fn tick(&mut self, tick: &Tick) -> Next {
+        let DriverStatus { full, differing, .. } = self.router.driver().status().await.unwrap_or_default();
+        let nodes = self.look_at_nodes(&tick.catalog, &full);
+        self.take_out_condemned(&tick.catalog, &differing).await;
+        let planned = self.plan(tick, &nodes).await;
+        let (under_way, stepped) = self.take_steps(tick, &nodes.up).await;
+        if stepped {
+            return Next::Now;
+        }
+        // A thousand new leaders report one by one: they are looked at together.
+        Next::OnChange { earliest: LOOK_AGAIN, latest: if planned || under_way { LOOK_AGAIN } else { LOOK_WHEN_QUIET } }
+    }
+}
+
 impl Moves {
     pub fn new(router: Router, log: Logger) -> Moves {
         Moves { router, log, last: GroupId::CATALOG, missed: BTreeMap::new(), sizes: BTreeMap::new() }
-    }
-
-    /// Runs until the node stops.
-    pub async fn run(mut self) {
-        let mut catalog_view = self.router.catalog_view();
-        loop {
-            let catalog = self.router.catalog();
-            let DriverStatus { full, differing, .. } = self.router.driver().status().await.unwrap_or_default();
-            let nodes = self.look_at_nodes(&catalog, &full);
-            self.take_out_condemned(&catalog, &differing).await;
-            let planned = self.plan(&catalog, &nodes).await;
-            let (under_way, stepped) = self.take_steps(&catalog, &nodes.up).await;
-            if stepped {
-                tokio::task::yield_now().await;
-                continue;
-            }
-            let pause = if planned || under_way { LOOK_AGAIN } else { LOOK_WHEN_QUIET };
-            // A thousand new leaders report one by one: they are looked at together.
-            tokio::time::sleep(LOOK_AGAIN).await;
-            let changed = tokio::time::timeout(pause - LOOK_AGAIN, catalog_view.changed()).await;
-            if matches!(changed, Ok(Err(_))) {
-                return;
-            }
-        }
     }
 
     /// How the nodes are, and since when.
@@ -105,9 +99,9 @@ impl Moves {
     }
 
     /// Says which groups are to change, if the catalog's group is led here. Whether anything was said.
-    async fn plan(&mut self, catalog: &Catalog, nodes: &Standing) -> bool {
-        let Some(leader) = self.router.leadership(GroupId::CATALOG) else { return false };
-        let changes = self.changes(catalog, nodes).await;
+    async fn plan(&mut self, tick: &Tick, nodes: &Standing) -> bool {
+        let Some(leader) = tick.leadership(GroupId::CATALOG) else { return false };
+        let changes = self.changes(&tick.catalog, nodes).await;
         let proposed = changes.into_iter().map(|change| self.propose(Some(leader), change));
         join_all(proposed).await.contains(&true)
     }
@@ -146,36 +140,35 @@ impl Moves {
 
     /// One step for some of the groups that are led here and are to change: whether there are any, and whether one got on.
     /// While there are none, members are reported that were last reported by a leader of an earlier level.
-    async fn take_steps(&mut self, catalog: &Catalog, up: &BTreeSet<NodeId>) -> (bool, bool) {
-        let is_led = |group: GroupId| self.router.leader(group).is_here();
+    async fn take_steps(&mut self, tick: &Tick, up: &BTreeSet<NodeId>) -> (bool, bool) {
+        let catalog = &tick.catalog;
+        let led = |partition: &Arc<CatalogPartition>| tick.leadership(partition.group);
         // Those that wait for a voter to come, on a node which is away or full, hold up nobody.
-        let can = |partition: &&Arc<CatalogPartition>| {
-            partition.newcomers().all(|voter| up.contains(&voter.node())) && is_led(partition.group)
-        };
-        let moving = catalog.moving_behind(self.last).filter(can).map(|partition| partition.group);
-        let mut groups: Vec<GroupId> = moving.take(AT_ONCE).collect();
-        self.last = groups.last().copied().unwrap_or(self.last);
+        let can = |partition: &&Arc<CatalogPartition>| partition.newcomers().all(|voter| up.contains(&voter.node()));
+        let mut leaders: Vec<Leadership> =
+            catalog.moving_behind(self.last).filter(can).filter_map(led).take(AT_ONCE).collect();
+        self.last = leaders.last().map_or(self.last, |leader| leader.group);
         let CatalogGroup { plan, members, .. } = catalog.catalog_group();
         let mut coming = plan.wanted.iter().flat_map(|wanted| &wanted.voters).filter(|it| !members.voters.contains(it));
-        if plan.wanted.is_some() && coming.all(|voter| up.contains(&voter.node())) && is_led(GroupId::CATALOG) {
-            groups.push(GroupId::CATALOG);
+        if plan.wanted.is_some() && coming.all(|voter| up.contains(&voter.node())) {
+            leaders.extend(tick.leadership(GroupId::CATALOG));
         }
-        if groups.is_empty() && catalog.as_of().is_some() {
+        if leaders.is_empty() && catalog.as_of().is_some() {
             let unknown = catalog.partitions().filter(|partition| partition.plan.lacks_report());
-            groups = unknown.map(|partition| partition.group).filter(|group| is_led(*group)).take(AT_ONCE).collect();
+            leaders = unknown.filter_map(led).take(AT_ONCE).collect();
         }
-        let steps = groups.iter().map(|group| self.take_step(*group));
+        let steps = leaders.iter().map(|leader| self.take_step(*leader));
         let stepped = join_all(steps).await.contains(&true);
-        (!groups.is_empty(), stepped)
+        (!leaders.is_empty(), stepped)
     }
 
     /// What a group is to become is looked up anew once it is known that this node leads, and in which term. So a change
     /// that was decided by an earlier plan ends with an earlier leader, and a report that names a plan speaks for all that
     /// was done until then.
-    async fn take_step(&self, group: GroupId) -> bool {
-        let Ok(Some(now)) = self.router.driver().membership(group).await else { return false };
+    async fn take_step(&self, leader: Leadership) -> bool {
+        let Ok(Some(now)) = self.router.driver().membership(leader).await else { return false };
         let Ok(catalog) = self.router.fresh_catalog().await else { return false };
-        let Some((plan, known)) = plan_of(&catalog, group) else { return false };
+        let Some((plan, known)) = plan_of(&catalog, leader.group) else { return false };
         let is_known = known.has_same(&now.conf) && (catalog.as_of().is_none() || plan.is_reported());
         let (voters, learners) = match &plan.wanted {
             Some(wanted) => (&wanted.voters, &wanted.learners),
@@ -186,19 +179,17 @@ impl Moves {
         there.retain(|node| catalog.node(*node).is_none_or(|known| known.mark != NodeMark::Lost));
         match next_step(&now, voters, learners, &there) {
             // Nobody votes of whom the catalog does not know: what it says of members decides what becomes of files.
-            Step::Change(changes) if is_known || !changes.iter().any(promotes) => {
-                self.change(group, now.term, changes).await
-            }
+            Step::Change(changes) if is_known || !changes.iter().any(promotes) => self.change(leader, changes).await,
             Step::Wait(_) if is_known => false,
             Step::Change(_) | Step::Wait(_) | Step::Done => {
-                self.report(group, &now, (plan, known), catalog.as_of()).await
+                self.report(leader, &now, (plan, known), catalog.as_of()).await
             }
         }
     }
 
-    async fn change(&self, group: GroupId, term: Term, changes: Vec<MemberChange>) -> bool {
-        let text = crate::common::telemetry::listed(&changes);
-        match self.router.driver().change_members(group, term, changes).await {
+    async fn change(&self, leader: Leadership, changes: Vec<MemberChange>) -> bool {
+        let (group, text) = (leader.group, crate::common::telemetry::listed(&changes));
+        match self.router.driver().change_members(leader, changes).await {
             Ok(_) => {
                 info!(self.log, "members change"; "group" => %group, "changes" => text);
                 true
@@ -215,23 +206,23 @@ impl Moves {
     /// came in its place have to have all of it first.
     async fn report(
         &self,
-        group: GroupId,
+        leader: Leadership,
         before: &Membership,
         (plan, known): (&ReplicaPlan, &Members),
         as_of: Option<Revision>,
     ) -> bool {
-        if !before.settled || self.router.driver().tail(group).await.is_err() {
+        if !before.settled || self.router.driver().tail(leader.group).await.is_err() {
             return false;
         }
-        match self.router.driver().membership(group).await {
-            Ok(Some(now)) if now.term == before.term && now.settled => {
+        match self.router.driver().membership(leader).await {
+            Ok(Some(now)) if now.settled => {
                 let members = Members::from_conf_state(now.index, &now.conf);
                 let mut came = members.voters.iter().filter(|voter| !known.voters.contains(voter));
                 // One that is lost never will: until another has its place, nobody lets go what it had.
                 if !came.all(|voter| now.current.contains(voter) || plan.is_lost(*voter)) {
                     return false;
                 }
-                self.propose(None, CatalogCommand::ReportMembers { group, members, as_of }).await
+                self.propose(None, CatalogCommand::ReportMembers { group: leader.group, members, as_of }).await
             }
             _ => false,
         }

@@ -17,6 +17,7 @@ use crate::common::clock::Clock;
 use crate::common::ids::{Offset, ProducerId};
 use crate::common::results::CommandResult;
 use crate::group::driver::{Committed, Leadership};
+use crate::server::coordinator::duty::{Duty, Next, Tick};
 use crate::server::router::Router;
 use crate::state::catalog::{Topic, TopicKind, TopicSettings};
 use crate::state::partition::PartitionCommand;
@@ -34,24 +35,24 @@ pub(super) struct Retention {
     pub log: Logger,
 }
 
-impl Retention {
-    /// Runs until the node stops.
-    pub async fn run(self) {
-        loop {
-            tokio::time::sleep(ROUND).await;
-            let catalog = self.router.catalog();
-            let keeps_all = |settings: &TopicSettings| settings.retention_ms.or(settings.retention_bytes).is_none();
-            let topics = catalog.topics().filter(|topic| topic.kind() == TopicKind::Records);
-            for topic in topics.filter(|topic| !keeps_all(&topic.settings)) {
-                for leader in topic.groups.iter().filter_map(|group| self.router.leadership(*group)) {
-                    if let Some(offset) = self.expired(leader, topic.settings).await {
-                        self.trim(leader, topic, offset).await;
-                    }
+impl Duty for Retention {
+    const FIRST: Next = Next::After(ROUND);
+
+    async fn tick(&mut self, tick: &Tick) -> Next {
+        let keeps_all = |settings: &TopicSettings| settings.retention_ms.or(settings.retention_bytes).is_none();
+        let topics = tick.catalog.topics().filter(|topic| topic.kind() == TopicKind::Records);
+        for topic in topics.filter(|topic| !keeps_all(&topic.settings)) {
+            for leader in topic.groups.iter().filter_map(|group| tick.leadership(*group)) {
+                if let Some(offset) = self.expired(leader, topic.settings).await {
+                    self.trim(leader, topic, offset).await;
                 }
             }
         }
+        Next::After(ROUND)
     }
+}
 
+impl Retention {
     /// The first offset that is to be kept, if something is below it.
     async fn expired(&self, leader: Leadership, settings: TopicSettings) -> Option<Offset> {
         let (driver, group) = (self.router.driver(), leader.group);

@@ -1,17 +1,20 @@
-//! The runtime for what the leader of an internal topic does: it ends leases, or coordinates consumer groups.
+//! What leaders do by themselves. [`duty`] runs all of it; this file adds the memory of an internal topic's leader, which
+//! ends leases or coordinates consumer groups.
 //!
 //! A [`Shard`] is what such a leader keeps in memory, and lives for one [`Leadership`]. It is *loaded* once the replica has
 //! applied all entries of earlier terms, gets *ticks*, and is *unloaded* by being dropped. Its commands go to
 //! `Router::propose_as`, so they enter the log in the term in which they were decided, or not at all.
 //!
-//! Retention, moves and handovers remember nothing of a term. They need no shard, and propose in the same way.
+//! Retention, moves and handovers remember nothing of a term. They are duties without a shard.
 
+pub mod duty;
 pub mod leases;
 
 use super::router::Router;
 use crate::group::driver::{CommandError, Leadership};
 use crate::state::catalog::TopicKind;
 use crate::state::MachineView;
+use duty::{Duty, Next, Tick};
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -46,6 +49,23 @@ pub struct Coordinator<S> {
     shard: Mutex<Option<(Leadership, S)>>,
 }
 
+/// The duty of a shard. Requests load it too, so the coordinator itself asks who leads.
+struct ShardTicks<'a, S, T> {
+    coordinator: &'a Coordinator<S>,
+    tick: T,
+}
+
+impl<S: Shard, F: Future<Output = ()>, T: Fn(Loaded<S>) -> F> Duty for ShardTicks<'_, S, T> {
+    const FIRST: Next = Next::After(TICK);
+
+    async fn tick(&mut self, _: &Tick) -> Next {
+        if let Ok(Some(loaded)) = self.coordinator.load().await {
+            (self.tick)(loaded).await;
+        }
+        Next::After(TICK)
+    }
+}
+
 impl<S: Shard> Coordinator<S> {
     #[must_use]
     pub fn new(router: Router) -> Coordinator<S> {
@@ -54,12 +74,7 @@ impl<S: Shard> Coordinator<S> {
 
     /// Calls `tick` regularly while a shard is loaded. Runs until the node stops.
     pub async fn run<F: Future<Output = ()>>(&self, tick: impl Fn(Loaded<S>) -> F) {
-        loop {
-            tokio::time::sleep(TICK).await;
-            if let Ok(Some(loaded)) = self.load().await {
-                tick(loaded).await;
-            }
-        }
+        duty::run(self.router.clone(), ShardTicks { coordinator: self, tick }).await;
     }
 
     /// Unloads the shard of a leadership that is over, and loads that of a new one. `None` if this node does not lead.

@@ -286,7 +286,7 @@ impl KeysHere {
     /// # Errors
     /// If it does not lead here, or the other node has no replica.
     pub async fn hand_over(&self, to: NodeId) -> Result<(), ServiceError> {
-        let moved = self.service.router.driver().transfer(self.group, to).await;
+        let moved = self.service.router.driver().transfer(self.group, None, to).await;
         moved.map_err(|error| self.failed(RouteError::Here(error)))
     }
 

@@ -114,7 +114,7 @@ impl Service {
             // If the catalog can't be told, the node leads all the same, until it is another's turn.
             let _ = self.router.propose(GroupId::CATALOG, command.encode()).await;
         }
-        let moved = self.router.driver().transfer(target.group(), to).await;
+        let moved = self.router.driver().transfer(target.group(), None, to).await;
         moved.map_err(|error| self.route_failed(target.to_string(), target.group(), RouteError::Here(error)).into())
     }
 

@@ -1,0 +1,70 @@
+//! The one loop of all that leaders do by themselves: retention, moves, handovers, leases and consumer groups.
+//!
+//! A [`Duty`] says what a tick does and when it wants the next. It acts under the [`Leadership`]s that its [`Tick`] hands
+//! it. `Router::propose_as`, and the driver's `change_members` and `transfer`, take that term and refuse in any other.
+//!
+//! Each duty has a task of its own, so a slow one holds up no other.
+
+use crate::common::ids::GroupId;
+use crate::group::driver::Leadership;
+use crate::server::router::Router;
+use crate::state::catalog::Catalog;
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{sleep, timeout};
+
+/// Something that a node does for the Raft groups that it leads.
+pub trait Duty {
+    /// When the first tick comes.
+    const FIRST: Next;
+
+    fn tick(&mut self, tick: &Tick) -> impl Future<Output = Next>;
+}
+
+/// When a duty wants its next tick, counted from the end of the last one.
+pub enum Next {
+    /// Once other tasks have had their turn.
+    Now,
+    After(Duration),
+    /// When the catalog has changed, but within these bounds.
+    OnChange {
+        earliest: Duration,
+        latest: Duration,
+    },
+}
+
+/// What a duty acts on.
+pub struct Tick {
+    /// As applied here when the tick began.
+    pub catalog: Arc<Catalog>,
+    router: Router,
+}
+
+impl Tick {
+    /// The present leadership of a group, if this node has it. A duty asks only for the groups that need work: a node may
+    /// lead 20,000.
+    #[must_use]
+    pub fn leadership(&self, group: GroupId) -> Option<Leadership> {
+        self.router.leadership(group)
+    }
+}
+
+/// Runs until the node stops.
+pub async fn run<D: Duty>(router: Router, mut duty: D) {
+    let (mut next, mut catalog_view) = (D::FIRST, router.catalog_view());
+    loop {
+        match next {
+            Next::Now => tokio::task::yield_now().await,
+            Next::After(pause) => sleep(pause).await,
+            Next::OnChange { earliest, latest } => {
+                sleep(earliest).await;
+                if let Ok(Err(_)) = timeout(latest - earliest, catalog_view.changed()).await {
+                    return;
+                }
+            }
+        }
+        let tick = Tick { catalog: router.catalog(), router: router.clone() };
+        next = duty.tick(&tick).await;
+    }
+}
