@@ -78,23 +78,20 @@ async fn take(common: &Common, folder: &Path, keep: Option<Duration>) -> Result<
         };
         Failure::from(error).advised(advice)
     })?;
-    let mut out = Out::new();
-    match common.output {
-        Format::Json => {
-            let mut told = backup_json(&backup, &list);
-            told["copied_bytes"] = json!(copier.bytes());
-            out.json(&told)?;
-        }
-        Format::Table => out.line(&format!(
-            "backup of {}: {}, {}; {} copied in {:.1} s",
-            backup.taken(),
-            counted(partitions(&list).count() as u64, "partition"),
-            bytes_text(list.bytes()),
-            bytes_text(copier.bytes()),
-            began.elapsed().as_secs_f64()
-        ))?,
-    }
-    out.flush()?;
+    let json = || {
+        let mut told = backup_json(&backup, &list);
+        told["copied_bytes"] = json!(copier.bytes());
+        told
+    };
+    let text = format!(
+        "backup of {}: {}, {}; {} copied in {:.1} s",
+        backup.taken(),
+        counted(partitions(&list).count() as u64, "partition"),
+        bytes_text(list.bytes()),
+        bytes_text(copier.bytes()),
+        began.elapsed().as_secs_f64()
+    );
+    common.print(json, &text)?;
     if let Some(keep) = keep {
         let before = TimestampMs(backup.time.0.saturating_sub(keep.as_millis() as u64));
         let thinned = backup::thin_out(&*copier.disk, folder, &backup.cluster, before).await;

@@ -100,11 +100,6 @@ impl Failure {
         Failure::new(code.unwrap_or(FAILED), "")
     }
 
-    /// The same failure, with where it happened before the message, and what to do behind it.
-    pub(super) fn context(self, before: &str, advice: &str) -> Failure {
-        self.about(before).advised(advice)
-    }
-
     /// Says first what it is about.
     pub(super) fn about(self, what: &str) -> Failure {
         Failure { code: self.code, message: format!("{what}: {}", self.message) }

@@ -1,7 +1,7 @@
 //! `balsa leaders`: who leads which partition, and as it changes.
 
 use super::exit::Failure;
-use super::output::{reader_gone, Format, Out};
+use super::output::{Format, Out};
 use super::{signals, Common};
 use crate::client::{CatalogChange, Client, Leader, Topic};
 use crate::common::ids::Revision;
@@ -28,12 +28,7 @@ pub(super) struct LeadersArgs {
 pub(super) async fn run(common: &Common, args: LeadersArgs) -> Result<(), Failure> {
     let (client, mut out) = (common.client()?, Out::new());
     let json = common.output == Format::Json;
-    tokio::select! {
-        biased;
-        () = signals::stop_asked() => {}
-        () = reader_gone() => {}
-        ended = follow(&client, &args, &mut out, json) => ended?,
-    }
+    signals::while_wanted(follow(&client, &args, &mut out, json)).await?;
     Ok(out.flush()?)
 }
 

@@ -99,16 +99,13 @@ async fn enter(common: &Common, name: &str, value: &str, holding: &Holding) -> R
     (options.lease, options.wait) = (holding.lease, holding.wait);
     let keys = common.client()?.keys();
     let entered = keys.elect(name, value.as_bytes().to_vec(), &options);
-    tokio::select! {
-        biased;
-        () = signals::stop_asked() => Err(Failure::unavailable(format!("interrupted while {name} was waited for"))),
-        entered = entered => entered.map_err(|error| match error {
-            ClientError::TimedOut { outcome: Outcome::DidNotHappen, .. } if holding.wait.is_some() => {
-                Failure::precondition(format!("{name} is held by somebody else"))
-            }
-            error => error.into(),
-        }),
-    }
+    let interrupted = || Failure::unavailable(format!("interrupted while {name} was waited for"));
+    signals::unless_stopped(entered).await.ok_or_else(interrupted)?.map_err(|error| match error {
+        ClientError::TimedOut { outcome: Outcome::DidNotHappen, .. } if holding.wait.is_some() => {
+            Failure::precondition(format!("{name} is held by somebody else"))
+        }
+        error => error.into(),
+    })
 }
 
 /// Runs the command as long as the place is held, and gives it up behind it.

@@ -123,6 +123,16 @@ enum CliCommand {
 }
 
 impl Common {
+    /// Prints a command's one result, in the format that was asked for.
+    fn print(&self, json: impl FnOnce() -> serde_json::Value, text: &str) -> Result<(), Failure> {
+        let mut out = output::Out::new();
+        match self.output {
+            Format::Json => out.json(&json())?,
+            Format::Table => out.line(text)?,
+        }
+        Ok(out.flush()?)
+    }
+
     fn client(&self) -> Result<Client, Failure> {
         self.client_with(ClientOptions { timeout: self.timeout, ..ClientOptions::default() })
     }

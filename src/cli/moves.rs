@@ -54,19 +54,14 @@ where
             tokio::time::sleep(LOOK).await;
         }
     };
-    tokio::select! {
-        biased;
-        () = signals::stop_asked() => {
-            eprintln!("\nit goes on without this command; `balsa node list` shows how far it is, and {undo}");
-            false
-        }
-        moved = watching => {
-            if stderr_is_terminal() && moved > 0 {
-                eprintln!("\r{moved} of {moved} moved ");
-            }
-            true
-        }
+    let Some(moved) = signals::unless_stopped(watching).await else {
+        eprintln!("\nit goes on without this command; `balsa node list` shows how far it is, and {undo}");
+        return false;
+    };
+    if stderr_is_terminal() && moved > 0 {
+        eprintln!("\r{moved} of {moved} moved ");
     }
+    true
 }
 
 /// Looks on until each partition of a topic that `is_done` has its replicas where they are to be.

@@ -5,7 +5,7 @@ use super::moves;
 use super::output::{counted, Format, Out, Table};
 use super::tls;
 use super::Common;
-use crate::client::{Client, Layout, NodeEntry, NodeMark, NodeState};
+use crate::client::{Client, Layout, NodeEntry, NodeMark};
 use crate::common::ids::NodeId;
 use crate::node::config::ConfigFile;
 use clap::{Args, Subcommand};
@@ -179,7 +179,7 @@ fn list(common: &Common, out: &mut Out, layout: &Layout) -> Result<(), Failure> 
         table.row(vec![
             node.id.to_string(),
             node.address.clone(),
-            state_text(node.state).to_string(),
+            node.state.name().to_string(),
             node.replicas.to_string(),
             node.leads.to_string(),
             node.coming.to_string(),
@@ -189,14 +189,6 @@ fn list(common: &Common, out: &mut Out, layout: &Layout) -> Result<(), Failure> 
         ]);
     }
     Ok(table.print(out)?)
-}
-
-fn state_text(state: NodeState) -> &'static str {
-    match state {
-        NodeState::Unknown => "unknown",
-        NodeState::Up => "up",
-        NodeState::Down => "down",
-    }
 }
 
 fn mark_text(mark: NodeMark) -> &'static str {
@@ -223,7 +215,7 @@ fn doing(node: &NodeEntry) -> String {
 
 fn node_json(node: &NodeEntry) -> Value {
     json!({
-        "id": node.id.0, "address": node.address, "peer_address": node.peer_address, "state": state_text(node.state),
+        "id": node.id.0, "address": node.address, "peer_address": node.peer_address, "state": node.state.name(),
         "mark": mark_text(node.mark), "partitions": node.replicas, "leads": node.leads, "coming": node.coming,
         "going": node.going, "votes": node.votes,
     })

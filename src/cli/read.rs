@@ -3,7 +3,7 @@
 use super::exit::Failure;
 use super::json_record::JsonRecord;
 use super::newest::{ends, newest};
-use super::output::{reader_gone, Format, Out};
+use super::output::{Format, Out};
 use super::place::OffsetArgument;
 use super::progress::Progress;
 use super::{signals, Common};
@@ -77,12 +77,7 @@ pub(super) async fn run(common: &Common, args: ReadArgs) -> Result<(), Failure> 
         Some(group) => Some(Progress::of(&client, group, &args.topic, &partitions, from.at).await?),
         None => None,
     };
-    let ended = tokio::select! {
-        biased;
-        () = signals::stop_asked() => Ok(()),
-        () = reader_gone() => Ok(()),
-        ended = read(common, &client, &args, (&from, partitions), &mut progress) => ended,
-    };
+    let ended = signals::while_wanted(read(common, &client, &args, (&from, partitions), &mut progress)).await;
     if let Some(progress) = &mut progress {
         progress.commit(&client).await?;
     }

@@ -219,14 +219,13 @@ async fn have_leaders(client: &Client, partitions: &BTreeSet<(String, u32)>) -> 
             tokio::time::sleep(LOOK).await;
         }
     };
-    tokio::select! {
-        biased;
-        () = signals::stop_asked() => {
-            eprintln!("\nthe log is being copied; it goes on without this command, and `balsa status` shows when it is done");
-            false
-        }
-        () = led => true,
+    let are_led = signals::unless_stopped(led).await.is_some();
+    if !are_led {
+        eprintln!(
+            "\nthe log is being copied; it goes on without this command, and `balsa status` shows when it is done"
+        );
     }
+    are_led
 }
 
 /// Reads `orders/3`. A topic alone is its partition 0.

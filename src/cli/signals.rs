@@ -1,5 +1,9 @@
 //! Ctrl-C and SIGTERM, as futures.
 
+use super::exit::Failure;
+use super::output::reader_gone;
+use std::future::Future;
+
 /// Waits until the user or the system asks this process to stop.
 #[cfg(all(unix, not(madsim)))]
 pub(super) async fn stop_asked() {
@@ -20,5 +24,24 @@ pub(super) async fn stop_asked() {
 pub(super) async fn stop_asked() {
     if tokio::signal::ctrl_c().await.is_err() {
         std::future::pending().await
+    }
+}
+
+/// What `work` comes to, or `None` if the program is asked to stop first.
+pub(super) async fn unless_stopped<T>(work: impl Future<Output = T>) -> Option<T> {
+    tokio::select! {
+        biased;
+        () = stop_asked() => None,
+        done = work => Some(done),
+    }
+}
+
+/// Prints until that is done, the program is asked to stop, or nobody reads standard output. None of these is a failure.
+pub(super) async fn while_wanted(printing: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    tokio::select! {
+        biased;
+        () = stop_asked() => Ok(()),
+        () = reader_gone() => Ok(()),
+        ended = printing => ended,
     }
 }

@@ -221,7 +221,7 @@ pub(super) fn read_config(file: &Path, host: Option<&str>) -> Result<NodeConfig,
 fn alone(dir: &Path) -> Result<PathBuf, Failure> {
     let way_out = "stop what listens there, or start with other addresses in a --config";
     check_ports_of_new(dir, 1, None, way_out)?;
-    let cluster = ClusterDir::open(dir, None, None, 1)?;
+    let cluster = ClusterDir::open(dir, None, None, 1, false)?;
     if cluster.nodes() != 1 {
         return Err(Failure::usage(format!(
             "{} holds a cluster of {} nodes: `balsa up` starts them all, `balsa start --config {}` the first",

@@ -1,7 +1,7 @@
 //! `balsa status`: nodes, partitions, leaders, lag, and what is wrong, in words.
 
 use super::exit::Failure;
-use super::output::{counted, reader_gone, stdout_is_terminal, Format, Out, Table};
+use super::output::{counted, stdout_is_terminal, Format, Out, Table};
 use super::{signals, Common};
 use crate::client::{Client, ClusterStatus, NodeState, NodeStatus, PartitionStatus};
 use crate::common::level::{Level, Program};
@@ -48,11 +48,7 @@ pub(super) async fn run(common: &Common, args: StatusArgs) -> Result<(), Failure
         }
         return Ok(());
     }
-    tokio::select! {
-        () = signals::stop_asked() => Ok(()),
-        () = reader_gone() => Ok(()),
-        ended = watch(common, &client, args.local) => ended,
-    }
+    signals::while_wanted(watch(common, &client, args.local)).await
 }
 
 async fn watch(common: &Common, client: &Client, local: bool) -> Result<(), Failure> {
@@ -150,7 +146,7 @@ fn nodes_table(status: &ClusterStatus) -> Table {
         table.row(vec![
             node.id.to_string(),
             node.address.clone(),
-            state_text(node.state).to_string(),
+            node.state.name().to_string(),
             node.leads.to_string(),
             version(node).unwrap_or("-").to_string(),
             levels_text(node),
@@ -168,7 +164,7 @@ fn partitions_table(status: &ClusterStatus) -> Table {
             partition.partition.to_string(),
             leader.map_or("none".to_string(), |leader| format!("node {}", leader.node)),
             leader.map_or("-".to_string(), |leader| leader.term.to_string()),
-            partition.replicas.iter().map(ToString::to_string).collect::<Vec<String>>().join(","),
+            super::moves::nodes_text(&partition.replicas),
             partition.start.to_string(),
             partition.tail.map_or("?".to_string(), |tail| tail.to_string()),
             lag_text(partition),
@@ -207,14 +203,6 @@ fn lag_text(partition: &PartitionStatus) -> String {
         "-".to_string()
     } else {
         texts.join(", ")
-    }
-}
-
-fn state_text(state: NodeState) -> &'static str {
-    match state {
-        NodeState::Unknown => "unknown",
-        NodeState::Up => "up",
-        NodeState::Down => "down",
     }
 }
 
@@ -264,7 +252,7 @@ fn status_json<'a>((status, notes): Told<'a>) -> StatusJson<'a> {
     let nodes = status.nodes.iter().map(|node| NodeJson {
         id: node.id.0,
         address: &node.address,
-        state: state_text(node.state),
+        state: node.state.name(),
         leads: node.leads,
         version: version(node),
         level: program(node).written.0,

@@ -284,7 +284,14 @@ async fn describe(common: &Common, out: &mut Out, client: &Client, name: &str) -
         let leader = partition.leader.as_ref();
         let node = leader.map_or("-".to_string(), |leader| leader.node.to_string());
         let term = leader.map_or("-".to_string(), |leader| leader.term.to_string());
-        table.row(vec![partition.partition.to_string(), node, term, replicas_text(partition), start, tail]);
+        table.row(vec![
+            partition.partition.to_string(),
+            node,
+            term,
+            moves::nodes_text(&partition.replicas),
+            start,
+            tail,
+        ]);
     }
     let kept = retention_text(client.retention(name).await?);
     out.line(&format!("topic {}, id {}, batches up to {} bytes{kept}", topic.name, topic.id, topic.batch_bytes_max))?;
@@ -298,11 +305,6 @@ fn retention_text(retention: Retention) -> String {
     let age = retention.age_ms.map(|age| format!(", kept for {}", duration_text(age)));
     let bytes = retention.bytes.map(|bytes| format!(", {bytes} bytes of each partition kept"));
     [age, bytes].into_iter().flatten().collect()
-}
-
-fn replicas_text(partition: &Partition) -> String {
-    let nodes: Vec<String> = partition.replicas.iter().map(ToString::to_string).collect();
-    nodes.join(",")
 }
 
 fn topic_json(topic: &Topic) -> Value {

@@ -52,7 +52,7 @@ pub(super) struct UpArgs {
 pub(super) async fn run(common: &Common, args: UpArgs) -> Result<(), Failure> {
     args.faults.hold_nodes(args.nodes.unwrap_or(NODES_DEFAULT))?; // before a folder is made for them
     check_ports_of_new(&args.dir, args.nodes.unwrap_or(NODES_DEFAULT), args.port, WAY_OUT)?;
-    let cluster = ClusterDir::open_as(&args.dir, args.nodes, args.port, NODES_DEFAULT, args.secure)?;
+    let cluster = ClusterDir::open(&args.dir, args.nodes, args.port, NODES_DEFAULT, args.secure)?;
     args.faults.hold_nodes(cluster.nodes())?;
     let running = cluster.check_ports(WAY_OUT)?;
     let mut stop = std::pin::pin!(signals::stop_asked());

@@ -11,8 +11,8 @@ fn access(channel: Channel) -> AccessClient<Channel> {
 
 impl Client {
     pub(crate) async fn describe_access(&self) -> Result<wire::AccessRules, ClientError> {
-        let call = |channel| async move { access(channel).describe_access(wire::DescribeAccessRequest {}).await };
-        self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)
+        let call = |channel, request| async move { access(channel).describe_access(request).await };
+        self.ask(None, wire::DescribeAccessRequest {}, call).await
     }
 
     /// Never repeated: a grant that came again could undo a later revocation.
@@ -20,21 +20,19 @@ impl Client {
         &self,
         changes: &[AccessChange],
     ) -> Result<wire::ChangeAccessResponse, ClientError> {
-        let call = |channel| {
-            let request = wire::ChangeAccessRequest { changes: changes.iter().map(Into::into).collect() };
-            async move { access(channel).change_access(request).await }
-        };
-        self.call(None, Repeat::Harmful, call).await
+        let request = wire::ChangeAccessRequest { changes: changes.iter().map(Into::into).collect() };
+        let call = |channel, request| async move { access(channel).change_access(request).await };
+        self.call(None, Repeat::Harmful, request, call).await
     }
 
     pub(crate) async fn issue_token(&self, lasts_ms: u64) -> Result<wire::IssueTokenResponse, ClientError> {
-        let call = |channel| async move { access(channel).issue_token(wire::IssueTokenRequest { lasts_ms }).await };
-        self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)
+        let call = |channel, request| async move { access(channel).issue_token(request).await };
+        self.ask(None, wire::IssueTokenRequest { lasts_ms }, call).await
     }
 
     pub(crate) async fn refusals(&self) -> Result<Refusals, ClientError> {
         let request = wire::ListRefusalsRequest { local_only: false };
-        let call = |channel| async move { access(channel).list_refusals(request).await };
-        Ok(self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?.into())
+        let call = |channel, request| async move { access(channel).list_refusals(request).await };
+        Ok(self.ask(None, request, call).await?.into())
     }
 }

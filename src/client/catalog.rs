@@ -67,10 +67,10 @@ impl Client {
     pub async fn topic_defaults(&self, change: TopicDefaults) -> Result<TopicDefaults, ClientError> {
         let TopicDefaults { create_topics, topic_partitions } = change;
         let request = wire::TopicDefaults { create_topics, topic_partitions };
-        let call = |channel| async move { topics(channel).defaults(request).await };
+        let call = |channel, request| async move { topics(channel).defaults(request).await };
         // A cluster that may yet come to the level of this takes a while to refuse it: asked again, it may have happened.
         let repeat = if change == TopicDefaults::default() { Repeat::Harmless } else { Repeat::Harmful };
-        let wire::TopicDefaults { create_topics, topic_partitions } = self.call(None, repeat, call).await?;
+        let wire::TopicDefaults { create_topics, topic_partitions } = self.call(None, repeat, request, call).await?;
         Ok(TopicDefaults { create_topics, topic_partitions })
     }
 
@@ -99,11 +99,8 @@ impl Client {
             replication: new.replication.unwrap_or(0),
             batch_bytes_max: new.batch_bytes_max.unwrap_or(0),
         };
-        let call = |channel| {
-            let request = request.clone();
-            async move { topics(channel).create_topic(request).await }
-        };
-        self.remembered(self.call(None, Repeat::Harmful, call).await?)
+        let call = |channel, request| async move { topics(channel).create_topic(request).await };
+        self.remembered(self.call(None, Repeat::Harmful, request, call).await?)
     }
 
     /// All topics, by name.
@@ -126,8 +123,8 @@ impl Client {
 
     /// The same, each with its retention.
     pub(crate) async fn list_topics_kept(&self) -> Result<Vec<(Topic, Retention)>, ClientError> {
-        let call = |channel| async move { topics(channel).list_topics(wire::ListTopicsRequest {}).await };
-        let answer = self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?;
+        let call = |channel, request| async move { topics(channel).list_topics(request).await };
+        let answer = self.ask(None, wire::ListTopicsRequest {}, call).await?;
         let kept = |topic: wire::Topic| {
             let retention = topic.retention.unwrap_or_default().into();
             Ok((self.remembered(topic)?, retention))
@@ -138,15 +135,15 @@ impl Client {
     /// The topics of whose partitions each has a replica that answers. A server of an older version tells of none.
     #[cfg(not(madsim))]
     pub(crate) async fn topic_sizes(&self) -> Result<BTreeMap<String, TopicSize>, ClientError> {
-        let call = |channel| async move {
-            match topics(channel).measure_topics(wire::MeasureTopicsRequest {}).await {
+        let call = |channel, request| async move {
+            match topics(channel).measure_topics(request).await {
                 Err(status) if status.code() == tonic::Code::Unimplemented => {
                     Ok(tonic::Response::new(Default::default()))
                 }
                 answer => answer,
             }
         };
-        let answer = self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?;
+        let answer = self.ask(None, wire::MeasureTopicsRequest {}, call).await?;
         let whole = answer.topics.into_iter().filter(|topic| topic.silent_partitions == 0);
         let size =
             |wire::TopicSize { name, records, bytes, disk_bytes, .. }| (name, TopicSize { records, bytes, disk_bytes });
@@ -159,11 +156,8 @@ impl Client {
     /// If there is no such topic, or no server answers.
     pub async fn describe_topic(&self, name: &str) -> Result<Topic, ClientError> {
         let request = wire::DescribeTopicRequest { name: name.to_string() };
-        let call = |channel| {
-            let request = request.clone();
-            async move { topics(channel).describe_topic(request).await }
-        };
-        let answer = self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent);
+        let call = |channel, request| async move { topics(channel).describe_topic(request).await };
+        let answer = self.ask(None, request, call).await;
         if matches!(&answer, Err(error) if error.reason() == Some(Reason::UnknownTopic)) {
             self.shared.connections.forget_topic(name);
         }
@@ -182,11 +176,8 @@ impl Client {
     ) -> Result<Topic, ClientError> {
         let name = name.to_string();
         let request = wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention: None };
-        let call = |channel| {
-            let request = request.clone();
-            async move { topics(channel).alter_topic(request).await }
-        };
-        self.remembered(self.call(None, Repeat::Harmless, call).await?)
+        let call = |channel, request| async move { topics(channel).alter_topic(request).await };
+        self.remembered(self.call(None, Repeat::Harmless, request, call).await?)
     }
 
     /// How long the records of a topic are kept.
@@ -195,11 +186,8 @@ impl Client {
     /// If there is no such topic, or no server answers.
     pub async fn retention(&self, name: &str) -> Result<Retention, ClientError> {
         let request = wire::DescribeTopicRequest { name: name.to_string() };
-        let call = |channel| {
-            let request = request.clone();
-            async move { topics(channel).describe_topic(request).await }
-        };
-        let topic = self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?;
+        let call = |channel, request| async move { topics(channel).describe_topic(request).await };
+        let topic = self.ask(None, request, call).await?;
         Ok(topic.retention.unwrap_or_default().into())
     }
 
@@ -210,11 +198,8 @@ impl Client {
     pub async fn set_retention(&self, name: &str, retention: Retention) -> Result<(), ClientError> {
         let (name, retention) = (name.to_string(), Some(retention.into()));
         let request = wire::AlterTopicRequest { name, partitions: None, batch_bytes_max: None, retention };
-        let call = |channel| {
-            let request = request.clone();
-            async move { topics(channel).alter_topic(request).await }
-        };
-        self.call(None, Repeat::Harmless, call).await.map(drop)
+        let call = |channel, request| async move { topics(channel).alter_topic(request).await };
+        self.call(None, Repeat::Harmless, request, call).await.map(drop)
     }
 
     /// Deletes a topic and all its records, for good.
@@ -222,7 +207,7 @@ impl Client {
     /// # Errors
     /// If there is no such topic, or the outcome is unknown.
     pub async fn delete_topic(&self, name: &str) -> Result<(), ClientError> {
-        self.delete(wire::DeleteTopicRequest { name: name.to_string(), force: false }).await
+        self.delete(name, false).await
     }
 
     /// The same, also of what Balsa keeps for itself: `:keys` has all keys, leases and locks, `:consumers` the groups of
@@ -231,16 +216,14 @@ impl Client {
     /// # Errors
     /// If there is no such topic, or the outcome is unknown.
     pub async fn force_delete_topic(&self, name: &str) -> Result<(), ClientError> {
-        self.delete(wire::DeleteTopicRequest { name: name.to_string(), force: true }).await
+        self.delete(name, true).await
     }
 
-    async fn delete(&self, request: wire::DeleteTopicRequest) -> Result<(), ClientError> {
-        let call = |channel| {
-            let request = request.clone();
-            async move { topics(channel).delete_topic(request).await }
-        };
-        self.call(None, Repeat::Harmful, call).await?;
-        self.shared.connections.forget_topic(&request.name);
+    async fn delete(&self, name: &str, force: bool) -> Result<(), ClientError> {
+        let request = wire::DeleteTopicRequest { name: name.to_string(), force };
+        let call = |channel, request| async move { topics(channel).delete_topic(request).await };
+        self.call(None, Repeat::Harmful, request, call).await?;
+        self.shared.connections.forget_topic(name);
         Ok(())
     }
 

@@ -54,8 +54,8 @@ impl Client {
     /// # Errors
     /// If nobody coordinates them now.
     pub async fn consumer_groups(&self) -> Result<Vec<ConsumerGroup>, ClientError> {
-        let call = |channel| async move { consumers(channel).list_groups(wire::ListGroupsRequest {}).await };
-        let answer = self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?;
+        let call = |channel, request| async move { consumers(channel).list_groups(request).await };
+        let answer = self.ask(None, wire::ListGroupsRequest {}, call).await?;
         Ok(answer.groups.into_iter().map(ConsumerGroup::from).collect())
     }
 
@@ -65,11 +65,8 @@ impl Client {
     /// If nobody coordinates them now.
     pub async fn consumer_group(&self, name: &str) -> Result<Option<ConsumerGroup>, ClientError> {
         let request = wire::DescribeGroupRequest { name: name.to_string() };
-        let call = |channel| {
-            let request = request.clone();
-            async move { consumers(channel).describe_group(request).await }
-        };
-        let answer = self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?;
+        let call = |channel, request| async move { consumers(channel).describe_group(request).await };
+        let answer = self.ask(None, request, call).await?;
         Ok(answer.group.map(ConsumerGroup::from))
     }
 
@@ -85,11 +82,8 @@ impl Client {
         };
         let positions = positions.iter().map(position).collect();
         let request = wire::SetPositionsRequest { name: name.to_string(), positions };
-        let call = |channel| {
-            let request = request.clone();
-            async move { consumers(channel).set_positions(request).await }
-        };
-        self.call(None, Repeat::Harmless, call).await.map(drop)
+        let call = |channel, request| async move { consumers(channel).set_positions(request).await };
+        self.call(None, Repeat::Harmless, request, call).await.map(drop)
     }
 
     /// Forgets a group with its positions.
@@ -98,11 +92,8 @@ impl Client {
     /// If somebody is in it, or there is none.
     pub async fn delete_consumer_group(&self, name: &str) -> Result<(), ClientError> {
         let request = wire::DeleteGroupRequest { name: name.to_string() };
-        let call = |channel| {
-            let request = request.clone();
-            async move { consumers(channel).delete_group(request).await }
-        };
-        self.call(None, Repeat::Harmful, call).await.map(drop)
+        let call = |channel, request| async move { consumers(channel).delete_group(request).await };
+        self.call(None, Repeat::Harmful, request, call).await.map(drop)
     }
 }
 

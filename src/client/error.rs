@@ -264,12 +264,17 @@ impl ClientError {
     /// The same failure of something that left nothing behind, such as a read, or a session that nothing was sent in:
     /// whatever was meant to follow did not happen.
     #[must_use]
-    pub fn of_nothing_sent(mut self) -> ClientError {
+    pub fn of_nothing_sent(self) -> ClientError {
+        self.with_outcome(Outcome::DidNotHappen)
+    }
+
+    /// The same failure with another outcome, if it is one of a single try.
+    pub(super) fn with_outcome(mut self, new: Outcome) -> ClientError {
         match &mut self {
             ClientError::Refused { outcome, .. }
             | ClientError::Broken { outcome, .. }
             | ClientError::TimedOut { outcome, .. }
-            | ClientError::BadAnswer { outcome, .. } => *outcome = Outcome::DidNotHappen,
+            | ClientError::BadAnswer { outcome, .. } => *outcome = new,
             _ => {}
         }
         self

@@ -71,6 +71,7 @@ use crate::common::ids::{Digest, Offset, Term, TimestampMs};
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::tls::Connector;
 use crate::common::wire::{cluster_client::ClusterClient, log_client::LogClient, producers_client::ProducersClient};
+use crate::common::wire::{StatusRequest, StatusResponse};
 use bytes::Bytes;
 use channel::Channel;
 use connections::Connections;
@@ -133,6 +134,9 @@ enum Repeat {
     Harmful,
 }
 
+/// The partition whose leader is called, if it is known; refusals say who it is. With `None` any server will do.
+type Route<'a> = Option<(&'a str, u32)>;
+
 impl Client {
     /// A client of the cluster that `servers` (host:port each) belong to. Connections are made when first needed.
     ///
@@ -194,14 +198,9 @@ impl Client {
             expected_offset: conditions.expected_offset.map(|offset| offset.0),
             fence: conditions.fence.clone().map(|(name, token)| crate::common::wire::Fence { name, token }),
         };
-        let answer = self
-            .at_leader(topic, partition, repeat, |channel| {
-                let request = request.clone();
-                async move { log_client(channel).append(request).await }
-            })
-            .await;
+        let call = |channel, request| async move { log_client(channel).append(request).await };
         // Repeating it was harmless; whether it was done at all still matters to the caller.
-        let receipt = answer?;
+        let receipt = self.call(Some((topic, partition)), repeat, request, call).await?;
         self.learn(topic, partition, receipt.leader.as_ref());
         Receipt::from_wire(receipt, topic, partition)
     }
@@ -212,13 +211,8 @@ impl Client {
     /// Whatever the server refuses; never *may have happened*.
     pub async fn tail(&self, topic: &str, partition: u32, stale: bool) -> Result<Tail, ClientError> {
         let request = crate::common::wire::TailRequest { topic: topic.to_string(), partition, stale };
-        let answer = self
-            .at_leader(topic, partition, Repeat::Harmless, |channel| {
-                let request = request.clone();
-                async move { log_client(channel).tail(request).await }
-            })
-            .await
-            .map_err(ClientError::of_nothing_sent)?;
+        let call = |channel, request| async move { log_client(channel).tail(request).await };
+        let answer = self.ask(Some((topic, partition)), request, call).await?;
         self.learn(topic, partition, answer.leader.as_ref());
         let hash = Digest::from_slice(&answer.hash).unwrap_or_default();
         Ok(Tail { start: Offset(answer.start), tail: Offset(answer.tail), hash })
@@ -231,13 +225,8 @@ impl Client {
     pub async fn offset_for_time(&self, topic: &str, partition: u32, time: TimestampMs) -> Result<Offset, ClientError> {
         let request =
             crate::common::wire::OffsetForTimeRequest { topic: topic.to_string(), partition, time_ms: time.0 };
-        let answer = self
-            .at_leader(topic, partition, Repeat::Harmless, |channel| {
-                let request = request.clone();
-                async move { log_client(channel).offset_for_time(request).await }
-            })
-            .await
-            .map_err(ClientError::of_nothing_sent)?;
+        let call = |channel, request| async move { log_client(channel).offset_for_time(request).await };
+        let answer = self.ask(Some((topic, partition)), request, call).await?;
         Ok(Offset(answer.offset))
     }
 
@@ -248,11 +237,8 @@ impl Client {
     /// Whatever the server refuses: above all, the partition ends below `offset`.
     pub async fn trim(&self, topic: &str, partition: u32, offset: Offset) -> Result<Offset, ClientError> {
         let request = crate::common::wire::TrimRequest { topic: topic.to_string(), partition, offset: offset.0 };
-        let call = |channel| {
-            let request = request.clone();
-            async move { log_client(channel).trim(request).await }
-        };
-        let answer = self.at_leader(topic, partition, Repeat::Harmless, call).await?;
+        let call = |channel, request| async move { log_client(channel).trim(request).await };
+        let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
         Ok(Offset(answer.start))
     }
 
@@ -263,11 +249,8 @@ impl Client {
     pub async fn raise_fence(&self, topic: &str, partition: u32, name: &str, token: u64) -> Result<(), ClientError> {
         let fence = Some(crate::common::wire::Fence { name: name.to_string(), token });
         let request = crate::common::wire::RaiseFenceRequest { topic: topic.to_string(), partition, fence };
-        let call = |channel| {
-            let request = request.clone();
-            async move { log_client(channel).raise_fence(request).await }
-        };
-        self.at_leader(topic, partition, Repeat::Harmless, call).await.map(|_| ())
+        let call = |channel, request| async move { log_client(channel).raise_fence(request).await };
+        self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
     }
 
     /// Opens a producer's session in one partition. Opening a name again raises its epoch, which shuts out whoever held
@@ -278,12 +261,8 @@ impl Client {
     pub async fn open_session(&self, topic: &str, partition: u32, name: &str) -> Result<Session, ClientError> {
         let request =
             crate::common::wire::OpenSessionRequest { topic: topic.to_string(), partition, name: name.to_string() };
-        let answer = self
-            .at_leader(topic, partition, Repeat::Harmless, |channel| {
-                let request = request.clone();
-                async move { ProducersClient::new(channel).open_session(request).await }
-            })
-            .await?;
+        let call = |channel, request| async move { ProducersClient::new(channel).open_session(request).await };
+        let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
         let epoch = u16::try_from(answer.epoch).ok().filter(|epoch| *epoch <= i16::MAX as u16);
         let Some(epoch) = epoch else {
             let what = format!("session {name:?} has epoch {}; a batch can name at most {}", answer.epoch, i16::MAX);
@@ -311,11 +290,8 @@ impl Client {
             producer_id: session.producer_id,
             epoch: u32::from(session.epoch),
         };
-        let call = |channel| {
-            let request = request.clone();
-            async move { ProducersClient::new(channel).close_session(request).await }
-        };
-        self.at_leader(topic, partition, Repeat::Harmless, call).await.map(|_| ())
+        let call = |channel, request| async move { ProducersClient::new(channel).close_session(request).await };
+        self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
     }
 
     /// Nodes, partitions, leaders and tails, as any node that answers sees them.
@@ -331,7 +307,7 @@ impl Client {
         &self,
         local_only: bool,
     ) -> Result<(ClusterStatus, Vec<String>), ClientError> {
-        self.ask_status(crate::common::wire::StatusRequest { local_only, ..Default::default() }).await
+        self.ask_status(StatusRequest { local_only, ..Default::default() }).await
     }
 
     /// The nodes, and what they have used; of partitions nothing, not even how many each leads.
@@ -339,35 +315,25 @@ impl Client {
     /// # Errors
     /// If no server answers.
     pub async fn nodes(&self) -> Result<Vec<NodeStatus>, ClientError> {
-        Ok(self
-            .ask_status(crate::common::wire::StatusRequest { nodes_only: true, ..Default::default() })
-            .await?
-            .0
-            .nodes)
+        Ok(self.ask_status(StatusRequest { nodes_only: true, ..Default::default() }).await?.0.nodes)
     }
 
     /// Each node, and what it says of its TLS if it answers.
     #[cfg(not(madsim))]
     pub(crate) async fn tls_of_nodes(&self) -> Result<Vec<(u32, Option<crate::common::wire::NodeTls>)>, ClientError> {
-        let answer = self.whole_status(crate::common::wire::StatusRequest::default()).await?;
+        let answer = self.whole_status(StatusRequest::default()).await?;
         let of = |node: u32| answer.tls.iter().find(|told| told.node == node).cloned();
         Ok(answer.nodes.iter().map(|node| (node.id, of(node.id))).collect())
     }
 
-    async fn whole_status(
-        &self,
-        request: crate::common::wire::StatusRequest,
-    ) -> Result<crate::common::wire::StatusResponse, ClientError> {
-        let call = |channel| async move {
+    async fn whole_status(&self, request: StatusRequest) -> Result<StatusResponse, ClientError> {
+        let call = |channel, request| async move {
             ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).status(request).await
         };
-        self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)
+        self.ask(None, request, call).await
     }
 
-    async fn ask_status(
-        &self,
-        request: crate::common::wire::StatusRequest,
-    ) -> Result<(ClusterStatus, Vec<String>), ClientError> {
+    async fn ask_status(&self, request: StatusRequest) -> Result<(ClusterStatus, Vec<String>), ClientError> {
         let mut answer = self.whole_status(request).await?;
         let notes = std::mem::take(&mut answer.notes);
         let status = ClusterStatus::from(answer);
@@ -383,11 +349,8 @@ impl Client {
     /// Whatever the server refuses.
     pub async fn transfer_leader(&self, topic: &str, partition: u32, to_node: u32) -> Result<(), ClientError> {
         let request = crate::common::wire::TransferLeaderRequest { topic: topic.to_string(), partition, to_node };
-        let call = |channel| {
-            let request = request.clone();
-            async move { ClusterClient::new(channel).transfer_leader(request).await }
-        };
-        self.at_leader(topic, partition, Repeat::Harmless, call).await.map(|_| ())
+        let call = |channel, request| async move { ClusterClient::new(channel).transfer_leader(request).await };
+        self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
     }
 
     fn learn(&self, topic: &str, partition: u32, leader: Option<&crate::common::wire::Leader>) {
@@ -396,19 +359,25 @@ impl Client {
         }
     }
 
-    /// Calls the leader of a partition if it is known, and learns who it is from refusals.
-    async fn at_leader<T, F, Fut>(&self, topic: &str, partition: u32, repeat: Repeat, call: F) -> Result<T, ClientError>
+    /// Calls with a request that changes nothing.
+    async fn ask<Q: Clone, T, F, Fut>(&self, route: Route<'_>, request: Q, call: F) -> Result<T, ClientError>
     where
-        F: Fn(Channel) -> Fut,
+        F: Fn(Channel, Q) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        self.call(Some((topic, partition)), repeat, call).await
+        self.call(route, Repeat::Harmless, request, call).await.map_err(ClientError::of_nothing_sent)
     }
 
     /// Calls one server after another until one answers for good, or the deadline passes.
-    async fn call<T, F, Fut>(&self, route: Option<(&str, u32)>, repeat: Repeat, call: F) -> Result<T, ClientError>
+    async fn call<Q: Clone, T, F, Fut>(
+        &self,
+        route: Route<'_>,
+        repeat: Repeat,
+        request: Q,
+        call: F,
+    ) -> Result<T, ClientError>
     where
-        F: Fn(Channel) -> Fut,
+        F: Fn(Channel, Q) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let Shared { connections, options, jitter } = &*self.shared;
@@ -431,7 +400,8 @@ impl Client {
                     _ => std::future::pending().await,
                 }
             };
-            let error = match self.attempt(&address, timeout, &call, superseded).await {
+            let once = |channel| call(channel, request.clone());
+            let error = match self.attempt(&address, timeout, once, superseded).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
@@ -465,11 +435,11 @@ impl Client {
         &self,
         address: &str,
         timeout: Duration,
-        call: &F,
+        call: F,
         superseded: impl Future<Output = ()>,
     ) -> Result<T, ClientError>
     where
-        F: Fn(Channel) -> Fut,
+        F: FnOnce(Channel) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
         let channel = match tokio::time::timeout(timeout, self.shared.connections.channel(address)).await {
@@ -549,13 +519,8 @@ impl Tries {
 
     /// A definite answer to the last try settles the operation only if no earlier try may have done it.
     fn settle(&self, error: ClientError) -> ClientError {
-        if !self.open || error.outcome() == Outcome::MayHaveHappened {
-            return error;
-        }
         match error {
-            ClientError::Refused { reason, message, leader, wanted, limit, .. } => {
-                ClientError::Refused { reason, outcome: Outcome::MayHaveHappened, message, leader, wanted, limit }
-            }
+            ClientError::Refused { .. } if self.open => error.with_outcome(Outcome::MayHaveHappened),
             other => other,
         }
     }
@@ -564,9 +529,7 @@ impl Tries {
         let outcome = if self.open { Outcome::MayHaveHappened } else { Outcome::DidNotHappen };
         match self.last {
             None => ClientError::Unreachable { tried: self.unreachable },
-            Some(ClientError::Refused { reason, message, leader, wanted, limit, .. }) => {
-                ClientError::Refused { reason, outcome, message, leader, wanted, limit }
-            }
+            Some(refused @ ClientError::Refused { .. }) => refused.with_outcome(outcome),
             Some(last) => {
                 let after_ms = elapsed.as_millis() as u64;
                 let last = match last {

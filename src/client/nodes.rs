@@ -125,8 +125,8 @@ impl Client {
     /// # Errors
     /// If no server answers.
     pub async fn layout(&self) -> Result<Layout, ClientError> {
-        let call = |channel| async move { nodes(channel).list_nodes(wire::ListNodesRequest {}).await };
-        let answer = self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?;
+        let call = |channel, request| async move { nodes(channel).list_nodes(request).await };
+        let answer = self.ask(None, wire::ListNodesRequest {}, call).await?;
         Ok(Layout {
             nodes: answer.nodes.into_iter().map(NodeEntry::from).collect(),
             moves: answer.moves.into_iter().map(PlannedMove::from).collect(),
@@ -153,18 +153,13 @@ impl Client {
             force,
             incarnation,
         };
-        let mark = |request: wire::MarkNodeRequest| {
-            self.call(None, Repeat::Harmless, move |channel| {
-                let request = request.clone();
-                async move { nodes(channel).mark_node(request).await }
-            })
-        };
-        let planned = mark(request(Bytes::new(), true)).await?;
+        let call = |channel, request| async move { nodes(channel).mark_node(request).await };
+        let planned = self.call(None, Repeat::Harmless, request(Bytes::new(), true), call).await?;
         if dry_run {
             return Ok(planned.into());
         }
         // Repeated after a lost answer, it must not give up whoever took the node's place meanwhile.
-        Ok(mark(request(planned.incarnation, false)).await?.into())
+        Ok(self.call(None, Repeat::Harmless, request(planned.incarnation, false), call).await?.into())
     }
 
     /// Puts the replicas of a partition on these nodes, of which the first should lead.
@@ -180,11 +175,8 @@ impl Client {
     ) -> Result<PlannedMoves, ClientError> {
         let to = to.iter().map(|node| node.0).collect();
         let request = wire::MovePartitionRequest { topic: topic.to_string(), partition, to, dry_run };
-        let call = |channel| {
-            let request = request.clone();
-            async move { nodes(channel).move_partition(request).await }
-        };
-        Ok(self.call(None, Repeat::Harmless, call).await?.into())
+        let call = |channel, request| async move { nodes(channel).move_partition(request).await };
+        Ok(self.call(None, Repeat::Harmless, request, call).await?.into())
     }
 
     /// Changes how many replicas each partition of a topic has.
@@ -198,11 +190,8 @@ impl Client {
         dry_run: bool,
     ) -> Result<PlannedMoves, ClientError> {
         let request = wire::SetReplicationRequest { topic: topic.to_string(), replication, dry_run };
-        let call = |channel| {
-            let request = request.clone();
-            async move { nodes(channel).set_replication(request).await }
-        };
-        Ok(self.call(None, Repeat::Harmless, call).await?.into())
+        let call = |channel, request| async move { nodes(channel).set_replication(request).await };
+        Ok(self.call(None, Repeat::Harmless, request, call).await?.into())
     }
 
     /// Asks for a node's place in the cluster. Asking again gives the same answer.
@@ -217,11 +206,8 @@ impl Client {
             version: request.version.clone(),
             tls_nodes: request.tls_nodes as u32,
         };
-        let call = |channel| {
-            let request = request.clone();
-            async move { nodes(channel).join(request).await }
-        };
-        let answer = self.call(None, Repeat::Harmless, call).await?;
+        let call = |channel, request| async move { nodes(channel).join(request).await };
+        let answer = self.call(None, Repeat::Harmless, request, call).await?;
         if answer.replica == 0 && answer.level == 0 {
             let (address, what) = (answer.peer_address, "it gives the node no place".to_string());
             return Err(ClientError::BadAnswer { address, what, outcome: Outcome::MayHaveHappened });
@@ -257,14 +243,9 @@ impl NodeMark {
 
 impl From<wire::NodeEntry> for NodeEntry {
     fn from(node: wire::NodeEntry) -> NodeEntry {
-        let state = match node.state() {
-            wire::NodeState::Unknown => NodeState::Unknown,
-            wire::NodeState::Up => NodeState::Up,
-            wire::NodeState::Down => NodeState::Down,
-        };
         NodeEntry {
             id: NodeId(node.id),
-            state,
+            state: NodeState::from_wire(node.state()),
             mark: NodeMark::from_wire(node.mark()),
             address: node.address,
             peer_address: node.peer_address,

@@ -53,16 +53,17 @@ impl Client {
             LogPiece::Newest | LogPiece::Oldest => None,
         };
         let request = wire::CopyLogRequest { group: group.0, oldest: piece == LogPiece::Oldest, frames };
-        let call = |channel| async move {
+        let call = |channel, request| async move {
             ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).copy_log(request).await
         };
         if let Some(address) = at.take() {
-            if let Ok(answer) = self.attempt(&address, self.shared.options.attempt_timeout, &call, pending()).await {
+            let (timeout, once) = (self.shared.options.attempt_timeout, |channel| call(channel, request));
+            if let Ok(answer) = self.attempt(&address, timeout, once, pending()).await {
                 *at = Some(address);
                 return Ok(answer.piece);
             }
         }
-        Ok(self.call(None, Repeat::Harmless, call).await.map_err(of_older).map_err(ClientError::of_nothing_sent)?.piece)
+        Ok(self.ask(None, request, call).await.map_err(of_older)?.piece)
     }
 
     /// Plans the recovery of a partition, and carries it out if `group` is the one that an earlier plan named.
@@ -72,20 +73,20 @@ impl Client {
         (topic, partition): (&str, u32),
         group: u64,
     ) -> Result<wire::RecoverPartitionResponse, ClientError> {
-        let call = |channel| {
-            let request = wire::RecoverPartitionRequest { topic: topic.to_owned(), partition, group };
-            async move { wire::nodes_client::NodesClient::new(channel).recover_partition(request).await }
+        let request = wire::RecoverPartitionRequest { topic: topic.to_owned(), partition, group };
+        let call = |channel, request| async move {
+            wire::nodes_client::NodesClient::new(channel).recover_partition(request).await
         };
         match group {
-            0 => self.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent),
-            _ => self.call(None, Repeat::Harmful, call).await,
+            0 => self.ask(None, request, call).await,
+            _ => self.call(None, Repeat::Harmful, request, call).await,
         }
     }
 
     #[cfg(not(madsim))]
     pub(crate) async fn accounts(&self, read_through: u64) -> Result<Vec<wire::Account>, ClientError> {
         let request = wire::ListAccountsRequest { read_through };
-        let call = |channel| async move { ClusterClient::new(channel).list_accounts(request).await };
-        Ok(self.call(None, Repeat::Harmless, call).await?.accounts)
+        let call = |channel, request| async move { ClusterClient::new(channel).list_accounts(request).await };
+        Ok(self.call(None, Repeat::Harmless, request, call).await?.accounts)
     }
 }

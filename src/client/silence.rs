@@ -42,7 +42,7 @@ impl Client {
             let call = |channel| async move {
                 topics(channel).describe_topic(wire::DescribeTopicRequest { name: topic.to_owned() }).await
             };
-            if let Ok(answer) = self.attempt(&server, ASK_TIMEOUT, &call, std::future::pending()).await {
+            if let Ok(answer) = self.attempt(&server, ASK_TIMEOUT, call, std::future::pending()).await {
                 let _ = self.remembered(answer); // routes move forward in term alone
             }
         }

@@ -13,6 +13,7 @@ use crate::common::ids::{Offset, TimestampMs};
 use crate::common::wire;
 use bytes::Bytes;
 use std::collections::VecDeque;
+use std::future::Future;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tonic::Streaming;
@@ -343,14 +344,8 @@ impl Reader {
         address: &str,
         stream: &mut Streaming<wire::ReadResponse>,
     ) -> Result<Option<wire::ReadResponse>, ClientError> {
-        let silence = self.options.silence;
-        match tokio::time::timeout(silence, stream.message()).await {
-            Ok(answer) => answer.map_err(|status| ClientError::from_status(address, &status)),
-            Err(_) => {
-                let cause = format!("silent for {} ms", silence.as_millis());
-                Err(ClientError::Broken { address: address.to_string(), cause, outcome: Outcome::DidNotHappen })
-            }
-        }
+        let answer = unless_silent(address, self.options.silence, stream.message()).await?;
+        answer.map_err(|status| ClientError::from_status(address, &status))
     }
 
     async fn open(
@@ -373,14 +368,7 @@ impl Reader {
             let answer = log_client(channel).read(request).await;
             Ok(answer.map_err(|status| ClientError::from_status(address, &status))?.into_inner())
         };
-        match tokio::time::timeout(timeout, opened).await {
-            Ok(opened) => opened,
-            Err(_) => {
-                let cause = format!("silent for {} ms", timeout.as_millis());
-                let outcome = Outcome::DidNotHappen;
-                Err(ClientError::Broken { address: address.to_string(), cause, outcome })
-            }
-        }
+        unless_silent(address, timeout, opened).await?
     }
 
     /// What is wanted of a batch; checks that it continues what came before.
@@ -409,4 +397,12 @@ impl Reader {
         let timestamp = TimestampMs(batch.timestamp_ms);
         Ok(Some(Chunk { partition: self.partition, first, count, timestamp, batch: batch.batch }))
     }
+}
+
+/// Waits for a server, but no longer than `limit`.
+async fn unless_silent<T>(address: &str, limit: Duration, answer: impl Future<Output = T>) -> Result<T, ClientError> {
+    tokio::time::timeout(limit, answer).await.map_err(|_| {
+        let cause = format!("silent for {} ms", limit.as_millis());
+        ClientError::Broken { address: address.to_string(), cause, outcome: Outcome::DidNotHappen }
+    })
 }

@@ -29,10 +29,7 @@ impl Tls {
     /// # Errors
     /// If there is none in it.
     pub fn trusting(authorities: &[u8]) -> Result<Tls, TlsError> {
-        Ok(Tls {
-            connector: Connector::new(&certificates(authorities)?, None)?,
-            authorization: Authorization::default(),
-        })
+        Tls::of(authorities, None)
     }
 
     /// The same, and shows a certificate to servers that ask for one. All are PEM.
@@ -40,11 +37,12 @@ impl Tls {
     /// # Errors
     /// If one can't be read, or certificate and key don't belong together.
     pub fn with_certificate(authorities: &[u8], certificate: &[u8], key: &[u8]) -> Result<Tls, TlsError> {
-        let identity = Identity::new(certificate, key)?;
-        Ok(Tls {
-            connector: Connector::new(&certificates(authorities)?, Some(&identity))?,
-            authorization: Authorization::default(),
-        })
+        Tls::of(authorities, Some(&Identity::new(certificate, key)?))
+    }
+
+    fn of(authorities: &[u8], identity: Option<&Identity>) -> Result<Tls, TlsError> {
+        let connector = Connector::new(&certificates(authorities)?, identity)?;
+        Ok(Tls { connector, authorization: Authorization::default() })
     }
 
     /// The same, and comes as a user with a password.

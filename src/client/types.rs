@@ -189,6 +189,32 @@ pub enum NodeState {
     Down,
 }
 
+impl NodeState {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            NodeState::Unknown => "unknown",
+            NodeState::Up => "up",
+            NodeState::Down => "down",
+        }
+    }
+
+    pub(crate) fn to_wire(self) -> wire::NodeState {
+        match self {
+            NodeState::Unknown => wire::NodeState::Unknown,
+            NodeState::Up => wire::NodeState::Up,
+            NodeState::Down => wire::NodeState::Down,
+        }
+    }
+
+    pub(super) fn from_wire(state: wire::NodeState) -> NodeState {
+        match state {
+            wire::NodeState::Unknown => NodeState::Unknown,
+            wire::NodeState::Up => NodeState::Up,
+            wire::NodeState::Down => NodeState::Down,
+        }
+    }
+}
+
 /// One partition.
 #[derive(Clone, Debug)]
 pub struct PartitionStatus {
@@ -223,11 +249,7 @@ impl From<wire::StatusResponse> for ClusterStatus {
 
 impl From<wire::NodeStatus> for NodeStatus {
     fn from(node: wire::NodeStatus) -> NodeStatus {
-        let state = match node.state() {
-            wire::NodeState::Unknown => NodeState::Unknown,
-            wire::NodeState::Up => NodeState::Up,
-            wire::NodeState::Down => NodeState::Down,
-        };
+        let state = NodeState::from_wire(node.state());
         let usage = node.usage.map(|usage| Usage {
             cpu_us: usage.cpu_us,
             resident_bytes: usage.resident_bytes,

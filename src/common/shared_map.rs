@@ -192,30 +192,6 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         iter
     }
 
-    /// The entry with the highest key below `key`.
-    pub fn last_before<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
-    where
-        K: Borrow<Q>,
-    {
-        let (mut node, mut before) = (self.root.as_deref()?, None);
-        loop {
-            match node {
-                Node::Inner(children) => {
-                    let at = child_of(children, key);
-                    before = at.checked_sub(1).map(|before| &children[before].node).or(before);
-                    node = &children[at].node;
-                }
-                Node::Leaf(entries) => {
-                    let at = place_in(entries, key).unwrap_or_else(|at| at);
-                    return match at.checked_sub(1) {
-                        Some(at) => Some((&entries[at].0, &entries[at].1)),
-                        None => last(before?),
-                    };
-                }
-            }
-        }
-    }
-
     /// How many keys lie below `key`.
     pub fn count_before<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
@@ -499,7 +475,6 @@ mod tests {
                     assert!(map.after(&key).eq(model.range(key + 1..)), "after {key}");
                     assert!(map.from(&key).eq(model.range(key..)), "from {key}");
                     assert_eq!(map.from(&key).len(), model.range(key..).count());
-                    assert_eq!(map.last_before(&key), model.range(..key).next_back());
                     assert_eq!(map.count_before(&key), model.range(..key).count());
                     assert_eq!(map.get_mut(&key).copied(), model.get_mut(&key).copied());
                 }

@@ -78,3 +78,17 @@ pub fn listed<T: std::fmt::Display>(things: impl IntoIterator<Item = T>) -> Stri
     let things: Vec<String> = things.into_iter().map(|thing| thing.to_string()).collect();
     things.join(", ")
 }
+
+/// As [`listed`], but names only so many: "a, b and 3 more".
+pub fn listed_up_to<T: std::fmt::Display>(most: usize, things: impl ExactSizeIterator<Item = T>) -> String {
+    match things.len().saturating_sub(most) {
+        0 => listed(things),
+        more => format!("{} and {more} more", listed(things.take(most))),
+    }
+}
+
+/// "node 1", or "nodes 1, 2".
+#[must_use]
+pub fn nodes_text(nodes: &[super::ids::NodeId]) -> String {
+    format!("node{} {}", if nodes.len() == 1 { "" } else { "s" }, listed(nodes))
+}

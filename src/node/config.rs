@@ -12,7 +12,7 @@ pub use tls::TlsLines;
 use crate::common::ids::NodeId;
 use crate::common::level::Level;
 use crate::common::limits::{ADDRESS_BYTES_MAX, NODES_MAX, SEGMENT_BYTES, TOPIC_PARTITIONS_MAX};
-use crate::common::telemetry::LogFormat;
+use crate::common::telemetry::{listed, LogFormat};
 use crate::server::tls::{TlsMode, TlsOptions};
 use crate::state::catalog::TopicDefaults;
 use serde::{Deserialize, Serialize};
@@ -333,8 +333,8 @@ impl Checker<'_> {
             }
         }
         if !raw.nodes.iter().any(|node| node.id.get_ref() == node_id.get_ref()) {
-            let ids: Vec<String> = raw.nodes.iter().map(|node| node.id.get_ref().to_string()).collect();
-            let problem = format!("is not among the [[nodes]] ({})", ids.join(", "));
+            let problem =
+                format!("is not among the [[nodes]] ({})", listed(raw.nodes.iter().map(|node| node.id.get_ref())));
             let way_out = "add a [[nodes]] entry with its id, client and peer, or correct node_id";
             return Err(self.refuse("node_id", node_id, &problem, way_out));
         }
@@ -509,14 +509,11 @@ impl ConfigFile {
     #[must_use]
     pub fn joining(join: Vec<String>, client: SocketAddr, peer: SocketAddr) -> ConfigFile {
         ConfigFile {
-            node_id: None,
             data_dir: "data".to_string(),
             join,
-            create_topics: false,
             insecure_beyond_loopback: !client.ip().is_loopback(),
-            tls: None,
             listen: ListenSection { client: client.to_string(), peer: peer.to_string() },
-            nodes: Vec::new(),
+            ..ConfigFile::default()
         }
     }
 

@@ -376,11 +376,7 @@ impl DataDir {
     /// # Errors
     /// Those of the disk.
     pub async fn record_next(&mut self, next: Option<Incarnation>) -> Result<(), IdentityError> {
-        if self.identity.next == next {
-            return Ok(());
-        }
-        let changed = NodeIdentity { next, ..self.identity.clone() };
-        self.replace(changed).await
+        self.update(NodeIdentity { next, ..self.identity.clone() }).await
     }
 
     /// Ends this incarnation, whose journal can't be trusted any more: from here on the directory is that of another
@@ -415,11 +411,7 @@ impl DataDir {
     /// Those of the disk.
     pub async fn record_journal_created(&mut self) -> Result<(), IdentityError> {
         assert!(self.identity.genesis.is_some(), "the genesis is synced before the journal is created");
-        if self.identity.journal_created {
-            return Ok(());
-        }
-        let changed = NodeIdentity { journal_created: true, ..self.identity.clone() };
-        self.replace(changed).await
+        self.update(NodeIdentity { journal_created: true, ..self.identity.clone() }).await
     }
 
     /// Raises the level, if it is lower; durable when this returns. From then on no older program opens this directory.
@@ -438,11 +430,7 @@ impl DataDir {
     pub async fn keep_up(&mut self, level: Level, others: Vec<String>) -> Result<(), IdentityError> {
         let level = level.max(self.identity.level);
         let others = if level >= LEVEL_OF_LIVES { others } else { Vec::new() };
-        let changed = NodeIdentity { level, others, ..self.identity.clone() };
-        if changed == self.identity {
-            return Ok(());
-        }
-        self.replace(changed).await
+        self.update(NodeIdentity { level, others, ..self.identity.clone() }).await
     }
 
     /// Whether the node takes other nodes by TLS alone.
@@ -456,10 +444,14 @@ impl DataDir {
     /// # Errors
     /// Those of the disk.
     pub async fn record_tls_only(&mut self, is_tls_only: bool) -> Result<(), IdentityError> {
-        if self.identity.is_tls_only == is_tls_only {
+        self.update(NodeIdentity { is_tls_only, ..self.identity.clone() }).await
+    }
+
+    async fn update(&mut self, identity: NodeIdentity) -> Result<(), IdentityError> {
+        if identity == self.identity {
             return Ok(());
         }
-        self.replace(NodeIdentity { is_tls_only, ..self.identity.clone() }).await
+        self.replace(identity).await
     }
 
     async fn replace(&mut self, identity: NodeIdentity) -> Result<(), IdentityError> {
@@ -631,40 +623,28 @@ impl NodeIdentity {
         let mut lines = lines.peekable();
         let node = NodeId(lines.next()?.strip_prefix("node ")?.parse().ok()?);
         let incarnation = Incarnation(sixteen(lines.next()?.strip_prefix("incarnation ")?)?);
-        let mut told = |what: &str| {
-            let rest = lines.peek().and_then(|line| line.strip_prefix(what))?;
-            lines.next();
-            Some(rest)
-        };
-        let life = match told("life ") {
+        let life = match told(&mut lines, "life ") {
             Some(life) => life.parse().ok().filter(|life| *life > 1)?,
             None => 1,
         };
-        let former = match told("former ") {
+        let former = match told(&mut lines, "former ") {
             Some(former) => Some(Incarnation(sixteen(former)?)),
             None => None,
         };
-        let next = match told("next ") {
+        let next = match told(&mut lines, "next ") {
             Some(next) => Some(Incarnation(sixteen(next)?)),
             None => None,
         };
-        let joined = match told("joined ") {
+        let joined = match told(&mut lines, "joined ") {
             Some(joined) => Some(decode_joined(joined)?),
             None => None,
         };
-        let others = iter::from_fn(|| told("other ")).map(str::to_owned).collect();
+        let others = iter::from_fn(|| told(&mut lines, "other ")).map(str::to_owned).collect();
         let is_tls_only = lines.next_if_eq(&"tls only").is_some();
         let mut genesis = None;
-        if let Some(cluster) = lines.peek().and_then(|line| line.strip_prefix("cluster ")) {
-            let cluster_id = ClusterId(sixteen(cluster)?);
-            lines.next();
-            let mut founders = BTreeMap::new();
-            while let Some(line) = lines.peek().and_then(|line| line.strip_prefix("founder ")) {
-                let (node, founder) = decode_founder(line)?;
-                founders.insert(node, founder);
-                lines.next();
-            }
-            genesis = Some(Genesis { cluster_id, founders });
+        if let Some(cluster) = told(&mut lines, "cluster ") {
+            let founders = iter::from_fn(|| told(&mut lines, "founder ")).map(decode_founder).collect::<Option<_>>()?;
+            genesis = Some(Genesis { cluster_id: ClusterId(sixteen(cluster)?), founders });
         }
         let journal_created = lines.next_if_eq(&"journal created").is_some();
         lines.next().is_none().then_some(NodeIdentity {
@@ -686,6 +666,11 @@ impl NodeIdentity {
 fn decode_joined(line: &str) -> Option<Joined> {
     let (revision, replica) = line.split_once(' ')?;
     Some(Joined { revision: Revision(revision.parse().ok()?), replica: ReplicaId(replica.parse().ok()?) })
+}
+
+/// The rest of the next line, if it begins with `what`.
+fn told<'a>(lines: &mut iter::Peekable<impl Iterator<Item = &'a str>>, what: &str) -> Option<&'a str> {
+    lines.next_if(|line| line.starts_with(what))?.strip_prefix(what)
 }
 
 fn decode_founder(line: &str) -> Option<(NodeId, FoundingNode)> {

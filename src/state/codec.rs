@@ -40,6 +40,11 @@ pub enum DecodeError {
     Contradiction(String),
 }
 
+/// Refuses fields that contradict each other.
+pub(crate) fn ensure(holds: bool, or: impl FnOnce() -> String) -> Result<(), DecodeError> {
+    holds.then_some(()).ok_or_else(|| DecodeError::Contradiction(or()))
+}
+
 /// Reads fields one after another.
 pub(crate) struct Reader<'a> {
     bytes: &'a Bytes,
@@ -90,6 +95,15 @@ impl<'a> Reader<'a> {
 
     pub(crate) fn i64(&mut self, field: &'static str) -> Result<i64, DecodeError> {
         Ok(i64::from_le_bytes(self.array(field)?))
+    }
+
+    /// A byte that is 0 or 1.
+    pub(crate) fn flag(&mut self, field: &'static str) -> Result<bool, DecodeError> {
+        match self.u8(field)? {
+            0 => Ok(false),
+            1 => Ok(true),
+            value => Err(DecodeError::Forbidden { field, value: value.into() }),
+        }
     }
 
     /// A `u32` that says how many elements follow, each of at least `bytes_each` bytes. It is held against `limit` and

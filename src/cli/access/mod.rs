@@ -6,7 +6,6 @@ pub(super) mod role;
 pub(super) mod user;
 
 use super::exit::Failure;
-use super::output::{Format, Out};
 use super::Common;
 use crate::client::Client;
 use crate::common::access::AccessChange;
@@ -15,12 +14,8 @@ use serde_json::json;
 
 /// Makes changes, prints `done`, and names the nodes on which they don't hold yet.
 async fn change(common: &Common, client: &Client, changes: &[AccessChange], done: &str) -> Result<(), Failure> {
-    let (changed, mut out) = (client.change_access(changes).await?, Out::new());
-    match common.output {
-        Format::Json => out.json(&json!({ "revision": changed.revision, "lagging_nodes": changed.lagging_nodes }))?,
-        Format::Table => out.line(done)?,
-    }
-    out.flush()?;
+    let changed = client.change_access(changes).await?;
+    common.print(|| json!({ "revision": changed.revision, "lagging_nodes": changed.lagging_nodes }), done)?;
     if !changed.lagging_nodes.is_empty() {
         eprintln!(
             "balsa: these nodes have not heard of it, and serve by the earlier rights until they do: {}\n  \

@@ -115,10 +115,6 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
 }
 
 async fn token(common: &Common, client: &Client, lasts: Duration) -> Result<(), Failure> {
-    let (issued, mut out) = (client.issue_token((lasts.as_millis() as u64).max(1)).await?, Out::new());
-    match common.output {
-        Format::Json => out.json(&json!({ "token": issued.token, "ends_ms": issued.ends_ms }))?,
-        Format::Table => out.line(&issued.token)?,
-    }
-    Ok(out.flush()?)
+    let issued = client.issue_token((lasts.as_millis() as u64).max(1)).await?;
+    common.print(|| json!({ "token": issued.token, "ends_ms": issued.ends_ms }), &issued.token)
 }

@@ -36,11 +36,7 @@ pub(super) async fn append_expecting(
         tally: Tally::default(),
         printer: Printer::new(common, args),
     };
-    let end = tokio::select! {
-        biased;
-        () = signals::stop_asked() => End::Interrupted,
-        end = expecting.send_all(&mut feed, &mut input) => end,
-    };
+    let end = signals::unless_stopped(expecting.send_all(&mut feed, &mut input)).await.unwrap_or(End::Interrupted);
     // Interrupted with an append under way: nobody waits for its answer any more.
     if matches!(end, End::Interrupted) {
         expecting.tally.unknown = feed.sent - expecting.tally.acknowledged;

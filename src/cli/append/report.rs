@@ -179,7 +179,7 @@ pub(super) fn conclude(
     };
     if let Some(failure) = tally.failure {
         let line = feed.line;
-        let told = Failure::from(failure).context(&format!("appending stopped at or before line {line}"), again);
+        let told = Failure::from(failure).about(&format!("appending stopped at or before line {line}")).advised(again);
         return Err(if unknown > 0 { told.turned_unknown() } else { told });
     }
     match end {

@@ -1,6 +1,7 @@
 //! Appending: closed loops, or at a fixed rate.
 
 use super::measured::{used_within, Measured, Used, Window};
+use super::worker_failed;
 use super::{bytes_text, grouped, moment, Common, Failure, Format, Out};
 use crate::batch::{BatchBuilder, RecordRef};
 use crate::client::{
@@ -137,10 +138,10 @@ pub(super) async fn run(common: &Common, name: &str, load: Load) -> Result<(), F
     let workers: Vec<_> = workers.collect();
     let mut total = Measured::new()?;
     for worker in workers {
-        let measured = worker.await.map_err(|error| Failure::failed(format!("a worker failed: {error}")))??;
+        let measured = worker.await.map_err(worker_failed)??;
         total.add(&measured)?;
     }
-    let used = used.await.map_err(|error| Failure::failed(format!("a worker failed: {error}")))?;
+    let used = used.await.map_err(worker_failed)?;
     report(common, name, &load, partitions, &total, used)
 }
 
@@ -166,7 +167,7 @@ async fn unary(load: Load, client: Client, number: u32, partitions: u32, window:
     let unary = Arc::new(Unary { load, client, partitions, window, value, turn, schedule, measured });
     let mut workers: JoinSet<_> = (0..share).map(|_| unary.clone().append()).collect();
     while let Some(ended) = workers.join_next().await {
-        ended.map_err(|error| Failure::failed(format!("a worker failed: {error}")))??;
+        ended.map_err(worker_failed)??;
     }
     let unary = Arc::into_inner(unary).expect("all workers have ended");
     Ok(unary.measured.into_inner().expect("nobody panics while holding it"))
@@ -281,7 +282,7 @@ async fn stream(
     }
     let flushed = producer.flush().await;
     drop(producer);
-    let measured = counter.await.map_err(|error| Failure::failed(format!("a worker failed: {error}")))?;
+    let measured = counter.await.map_err(worker_failed)?;
     if let Some(error) = failed {
         return Err(error.into());
     }

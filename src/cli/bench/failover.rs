@@ -4,7 +4,8 @@
 //! left alone. Under a light load it kills or freezes the leader, and takes the time to the acknowledgement of an
 //! append that was *sent* after that.
 
-use super::{moment, signals, Common, Failure, Format, Out};
+use super::measure;
+use super::{moment, Common, Failure};
 use crate::batch::{BatchBuilder, RecordRef};
 use crate::cli::local::{check_ports_of_new, folder, ClusterDir, Nodes};
 use crate::client::{AppendConditions, Client, ClientOptions, NewTopic};
@@ -69,13 +70,9 @@ pub(super) async fn run(common: &Common, args: FailoverArgs) -> Result<(), Failu
     let dir = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let folder = Folder(dir.join(format!("balsa-failover-{}", std::process::id())));
     check_ports_of_new(&folder.0, args.nodes, Some(args.port), WAY_OUT)?;
-    let cluster = ClusterDir::open(&folder.0, Some(args.nodes), Some(args.port), args.nodes)?;
+    let cluster = ClusterDir::open(&folder.0, Some(args.nodes), Some(args.port), args.nodes, false)?;
     let mut nodes = Nodes::of(&cluster);
-    let result = tokio::select! {
-        biased;
-        () = signals::stop_asked() => Err(Failure::failed("interrupted before the measurement was over")),
-        result = strike(&mut nodes, &args) => result,
-    };
+    let result = measure(strike(&mut nodes, &args)).await;
     nodes.stop().await;
     report(common, &args, result?)
 }
@@ -164,18 +161,12 @@ fn report(common: &Common, args: &FailoverArgs, mut gaps: Vec<Duration>) -> Resu
     let (Some(least), Some(worst)) = (ms.first(), ms.last()) else { return Ok(()) };
     let median = ms[ms.len() / 2];
     let blow = if args.freeze { "freeze" } else { "kill" };
-    let mut out = Out::new();
-    if common.output == Format::Json {
-        out.json(&json!({
-            "bench": "failover", "blow": blow, "nodes": args.nodes, "times": args.times,
-            "median_ms": median, "least_ms": least, "worst_ms": worst, "all_ms": ms,
-        }))?;
-    } else {
-        let struck = if args.freeze { "frozen" } else { "killed" };
-        out.line(&format!("failover: {} leaders of {} nodes {struck}", args.times, args.nodes))?;
-        out.line(&format!(
-            "  to the next acknowledgement, ms: median {median:.0}, least {least:.0}, worst {worst:.0}"
-        ))?;
-    }
-    Ok(out.flush()?)
+    let json = json!({
+        "bench": "failover", "blow": blow, "nodes": args.nodes, "times": args.times,
+        "median_ms": median, "least_ms": least, "worst_ms": worst, "all_ms": ms,
+    });
+    let struck = if args.freeze { "frozen" } else { "killed" };
+    let head = format!("failover: {} leaders of {} nodes {struck}", args.times, args.nodes);
+    let gaps = format!("to the next acknowledgement, ms: median {median:.0}, least {least:.0}, worst {worst:.0}");
+    common.print(|| json, &format!("{head}\n  {gaps}"))
 }

@@ -64,23 +64,21 @@ Examples:
 }
 
 pub(super) async fn run(common: &Common, args: BenchArgs) -> Result<(), Failure> {
-    let what = match args.what {
-        // It has nodes to stop before it ends.
-        What::Failover(args) => return failover::run(common, args).await,
-        what => what,
-    };
-    let measured = async {
-        match what {
-            What::Append { flow, load } => append::run(common, "append", load.with(flow)).await,
-            What::Latency(load) => append::run(common, "latency", load).await,
-            What::Read(load) => read::run(common, load).await,
-            What::Idle(args) => idle::run(common, args).await,
-            What::Failover(_) => Ok(()),
-        }
-    };
-    tokio::select! {
-        biased;
-        () = signals::stop_asked() => Err(Failure::failed("interrupted before the measurement was over")),
-        result = measured => result,
+    match args.what {
+        What::Append { flow, load } => measure(append::run(common, "append", load.with(flow))).await,
+        What::Latency(load) => measure(append::run(common, "latency", load)).await,
+        What::Read(load) => measure(read::run(common, load)).await,
+        What::Idle(args) => measure(idle::run(common, args)).await,
+        What::Failover(args) => failover::run(common, args).await, // it stops its nodes when it is interrupted
     }
+}
+
+async fn measure<T>(measuring: impl std::future::Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    signals::unless_stopped(measuring)
+        .await
+        .ok_or_else(|| Failure::failed("interrupted before the measurement was over"))?
+}
+
+fn worker_failed(error: tokio::task::JoinError) -> Failure {
+    Failure::failed(format!("a worker failed: {error}"))
 }

@@ -1,6 +1,7 @@
 //! Reading a topic from its start.
 
-use super::{bytes_text, grouped, moment, Common, Failure, Format, Out};
+use super::worker_failed;
+use super::{bytes_text, grouped, moment, Common, Failure};
 use crate::client::{Client, ClientError, Subscription, SubscriptionOptions};
 use clap::Args;
 use serde_json::json;
@@ -29,24 +30,19 @@ pub(super) async fn run(common: &Common, load: ReadLoad) -> Result<(), Failure> 
     }
     let (mut records, mut bytes) = (0, 0);
     for worker in workers {
-        let (some_records, some_bytes) =
-            worker.await.map_err(|error| Failure::failed(format!("a worker failed: {error}")))??;
+        let (some_records, some_bytes) = worker.await.map_err(worker_failed)??;
         records += some_records;
         bytes += some_bytes;
     }
     let seconds = began.elapsed().as_secs_f64().max(0.001);
     let (per_second, bytes_per_second) = (records as f64 / seconds, bytes as f64 / seconds);
-    let mut out = Out::new();
-    if common.output == Format::Json {
-        out.json(&json!({
-            "bench": "read", "clients": load.clients, "seconds": seconds, "records": records,
-            "records_per_s": per_second, "bytes_per_s": bytes_per_second,
-        }))?;
-    } else {
-        out.line(&format!("read: {} records in {seconds:.2} s, {} clients", grouped(records), load.clients))?;
-        out.line(&format!("  {} records/s, {}/s", grouped(per_second as u64), bytes_text(bytes_per_second as u64)))?;
-    }
-    Ok(out.flush()?)
+    let json = json!({
+        "bench": "read", "clients": load.clients, "seconds": seconds, "records": records,
+        "records_per_s": per_second, "bytes_per_s": bytes_per_second,
+    });
+    let head = format!("read: {} records in {seconds:.2} s, {} clients", grouped(records), load.clients);
+    let rates = format!("{} records/s, {}/s", grouped(per_second as u64), bytes_text(bytes_per_second as u64));
+    common.print(|| json, &format!("{head}\n  {rates}"))
 }
 
 /// Records and bytes that one client read. Each record is looked at, as a consumer would.

@@ -10,7 +10,6 @@ pub(super) use folder::{place, Folder};
 use super::exit::Failure;
 use super::local::folder;
 use super::moment;
-use super::output::{Format, Out};
 use super::Common;
 use crate::common::clock::Clock;
 use clap::{Args, Subcommand};
@@ -86,13 +85,8 @@ pub(super) async fn run(common: &Common, args: CertificateArgs) -> Result<(), Fa
         CertificateCommand::Client { name } => folder.make_client(&name)?,
         CertificateCommand::Rotate(args) => return rotate::run(common, &folder, args).await,
     };
-    let mut out = Out::new();
-    if common.output == Format::Json {
-        out.json(&json!({ "certificate": certificate, "key": key }))?;
-    } else {
-        out.line(&format!("{} and {}", certificate.display(), key.display()))?;
-    }
-    Ok(out.flush()?)
+    let text = format!("{} and {}", certificate.display(), key.display());
+    common.print(|| json!({ "certificate": certificate, "key": key }), &text)
 }
 
 /// A name or number, without the port that belongs to addresses.

@@ -11,7 +11,6 @@
 
 use super::folder::{place, Folder, AUTHORITY, NEXT_AUTHORITY};
 use crate::cli::exit::Failure;
-use crate::cli::output::{Format, Out};
 use crate::cli::Common;
 use crate::common::tls::{self, fingerprint, Identity, Unfit};
 use crate::common::wire::{Authorities, NodeTls};
@@ -76,12 +75,7 @@ pub(super) async fn run(common: &Common, folder: &Folder, args: RotateArgs) -> R
         ask_nodes(common, &held).await?;
     }
     let to_do = held.take_step(folder)?;
-    let mut out = Out::new();
-    match common.output {
-        Format::Json => out.json(&json!({ "step": args.step.name(), "authorities": folder.file(AUTHORITY, "pem") }))?,
-        Format::Table => out.line(&to_do)?,
-    }
-    Ok(out.flush()?)
+    common.print(|| json!({ "step": args.step.name(), "authorities": folder.file(AUTHORITY, "pem") }), &to_do)
 }
 
 async fn ask_nodes(common: &Common, held: &Held) -> Result<(), Failure> {

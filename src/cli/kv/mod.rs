@@ -4,7 +4,7 @@ mod script;
 
 use super::exit::Failure;
 use super::json_record::texts;
-use super::output::{reader_gone, Format, Out};
+use super::output::{Format, Out};
 use super::{signals, Common};
 use crate::client::{KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
 use clap::{Args, Subcommand};
@@ -130,12 +130,7 @@ pub(super) async fn run(common: &Common, args: KvArgs) -> Result<(), Failure> {
         Verb::Txn => transact(&keys, &mut out, json).await?,
         Verb::Watch { key, prefix, revision } => {
             let range = range(&key, prefix)?;
-            tokio::select! {
-                biased;
-                () = signals::stop_asked() => {}
-                () = reader_gone() => {}
-                ended = watch(&keys, range, revision, &mut out, json) => ended?,
-            }
+            signals::while_wanted(watch(&keys, range, revision, &mut out, json)).await?;
         }
     }
     Ok(out.flush()?)

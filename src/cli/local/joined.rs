@@ -3,7 +3,6 @@
 use crate::cli::exit::Failure;
 use crate::node::config::ConfigFile;
 use crate::server::tls::TlsOptions;
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener, ToSocketAddrs, UdpSocket};
 use std::path::{Path, PathBuf};
 
@@ -39,14 +38,7 @@ pub(in crate::cli) fn write(
     let port = ports.find(|port| is_free(*port) && is_free(port + 1));
     let port = port.ok_or_else(|| Failure::failed(format!("no port from {PORT_DEFAULT} on is free on {ip}")))?;
     let config = ConfigFile::joining(servers, SocketAddr::from((ip, port)), SocketAddr::from((ip, port + 1)));
-    let text = config
-        .with_tls(tls)
-        .to_toml()
-        .map_err(|error| Failure::failed(format!("cannot write a configuration: {error}")))?;
-    let file = dir.join("node.toml");
-    let written = fs::create_dir_all(dir).and_then(|()| fs::write(&file, text));
-    written.map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))?;
-    Ok(file)
+    super::write_config(dir, &config.with_tls(tls))
 }
 
 /// The address of this machine on the way to the first server that has one.

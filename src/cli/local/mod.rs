@@ -46,18 +46,8 @@ pub(in crate::cli) struct ClusterDir {
 
 impl ClusterDir {
     /// Opens the folder, or makes it for `nodes` (or else `nodes_default`) nodes. What is asked for must agree with
-    /// what is there.
+    /// what is there. If `secure`, a new cluster gets certificates and credentials.
     pub(in crate::cli) fn open(
-        dir: &Path,
-        nodes: Option<u32>,
-        port: Option<u16>,
-        nodes_default: u32,
-    ) -> Result<ClusterDir, Failure> {
-        ClusterDir::open_as(dir, nodes, port, nodes_default, false)
-    }
-
-    /// The same, and a new cluster gets certificates and credentials if it is to be `secure`.
-    pub(in crate::cli) fn open_as(
         dir: &Path,
         nodes: Option<u32>,
         port: Option<u16>,
@@ -94,7 +84,7 @@ impl ClusterDir {
             (1..=nodes).map(|id| ConfigFile::on_loopback(id, nodes, port).listen.client).collect();
         let tls = secure.then(|| secure::make_files(dir, &servers)).transpose()?;
         for id in 1..=nodes {
-            write_config(dir, id, &ConfigFile::on_loopback(id, nodes, port).with_tls(tls.clone()))?;
+            write_config(&node_dir(dir, id), &ConfigFile::on_loopback(id, nodes, port).with_tls(tls.clone()))?;
         }
         ClusterDir::read(dir, nodes)
     }
@@ -282,11 +272,12 @@ fn config_file(dir: &Path, id: u32) -> PathBuf {
     node_dir(dir, id).join("node.toml")
 }
 
-fn write_config(dir: &Path, id: u32, config: &ConfigFile) -> Result<(), Failure> {
-    let file = config_file(dir, id);
+fn write_config(dir: &Path, config: &ConfigFile) -> Result<PathBuf, Failure> {
+    let file = dir.join("node.toml");
     let text = config.to_toml().map_err(|error| Failure::failed(format!("cannot write a configuration: {error}")))?;
-    let written = fs::create_dir_all(node_dir(dir, id)).and_then(|()| fs::write(&file, text));
-    written.map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))
+    let written = fs::create_dir_all(dir).and_then(|()| fs::write(&file, text));
+    written.map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))?;
+    Ok(file)
 }
 
 #[cfg(test)]
@@ -313,22 +304,22 @@ mod tests {
     #[test]
     fn a_second_up_goes_on_with_what_is_there() {
         let dir = TempDir::new("again");
-        let made = ClusterDir::open(&dir.0, Some(5), Some(9000), 3).ok().unwrap();
+        let made = ClusterDir::open(&dir.0, Some(5), Some(9000), 3, false).ok().unwrap();
         assert_eq!((made.nodes(), made.client_address(5)), (5, "127.0.0.1:9040".to_string()));
-        let again = ClusterDir::open(&dir.0, None, None, 3).ok().unwrap();
+        let again = ClusterDir::open(&dir.0, None, None, 3, false).ok().unwrap();
         assert_eq!((again.nodes(), again.client_address(1)), (5, "127.0.0.1:9000".to_string()));
     }
 
     #[test]
     fn contradicting_what_is_there_is_refused() {
         let dir = TempDir::new("contradiction");
-        assert!(ClusterDir::open(&dir.0, Some(3), Some(9000), 3).is_ok());
-        let nodes = ClusterDir::open(&dir.0, Some(5), None, 3).err().unwrap();
+        assert!(ClusterDir::open(&dir.0, Some(3), Some(9000), 3, false).is_ok());
+        let nodes = ClusterDir::open(&dir.0, Some(5), None, 3, false).err().unwrap();
         assert!(nodes.message().contains("a cluster of 3 nodes, not 5"), "{}", nodes.message());
-        let port = ClusterDir::open(&dir.0, None, Some(9100), 3).err().unwrap();
+        let port = ClusterDir::open(&dir.0, None, Some(9100), 3, false).err().unwrap();
         assert!(port.message().contains("first port is 9000, not 9100"), "{}", port.message());
         fs::remove_dir_all(node_dir(&dir.0, 3)).unwrap();
-        let missing = ClusterDir::open(&dir.0, None, None, 3).err().unwrap();
+        let missing = ClusterDir::open(&dir.0, None, None, 3, false).err().unwrap();
         assert!(missing.message().contains("made for 3 nodes but holds 2"), "{}", missing.message());
     }
 

@@ -8,6 +8,7 @@ use super::output::{bytes_text, clear, counted, show, Format, Out};
 use super::{signals, Common};
 use crate::client::{Finding, VerifiedPartition, VerifiedReplica, VerifyFinding, VerifyProgress, VerifyStep};
 use crate::common::ids::{NodeId, Offset};
+use crate::common::telemetry::nodes_text;
 use clap::Args;
 use serde_json::{json, Value};
 use std::ops::Range;
@@ -42,10 +43,7 @@ pub(super) async fn run(common: &Common, args: VerifyArgs) -> Result<(), Failure
             None => verify(common, args.topic.as_deref()).await,
         }
     };
-    tokio::select! {
-        () = signals::stop_asked() => Err(Failure::failed("interrupted: not all was looked at")),
-        ended = verifying => ended,
-    }
+    signals::unless_stopped(verifying).await.ok_or_else(|| Failure::failed("interrupted: not all was looked at"))?
 }
 
 async fn verify(common: &Common, topic: Option<&str>) -> Result<(), Failure> {
@@ -163,12 +161,6 @@ fn skipped(partition: &VerifiedPartition) -> impl Iterator<Item = String> + '_ {
     partition.replicas.iter().filter_map(move |VerifiedReplica { node, skipped, .. }| {
         Some(format!("{name}: node {node} is not compared: {}", skipped.as_ref()?))
     })
-}
-
-/// "node 2", "nodes 1, 2, 3".
-fn nodes_text(nodes: &[NodeId]) -> String {
-    let names: Vec<String> = nodes.iter().map(ToString::to_string).collect();
-    format!("node{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))
 }
 
 /// Programs rely on the names: add fields, change none.

@@ -63,8 +63,8 @@ impl Keys {
     pub async fn lease(&self, time: Duration) -> Result<Lease, ClientError> {
         let request = LeaseGrantRequest { ttl: time.as_secs().max(1) as i64, id: 0 };
         let asked = Moment::now();
-        let call = |channel| async move { LeaseClient::new(channel).lease_grant(request).await };
-        let granted = self.client.call(None, Repeat::Harmless, call).await?;
+        let call = |channel, request| async move { LeaseClient::new(channel).lease_grant(request).await };
+        let granted = self.client.call(None, Repeat::Harmless, request, call).await?;
         let (client, id) = (self.client.clone(), granted.id);
         let time = Duration::from_secs(granted.ttl.max(1) as u64);
         let granted = Standing { asked, time };
@@ -113,8 +113,8 @@ impl Lease {
     pub async fn revoke(self) -> Result<(), ClientError> {
         self.renewing.abort();
         let request = LeaseRevokeRequest { id: self.id };
-        let call = |channel| async move { LeaseClient::new(channel).lease_revoke(request).await };
-        match self.client.call(None, Repeat::Harmless, call).await {
+        let call = |channel, request| async move { LeaseClient::new(channel).lease_revoke(request).await };
+        match self.client.call(None, Repeat::Harmless, request, call).await {
             // It has ended, maybe by an earlier try of the same call.
             Err(ClientError::Refused { outcome: Outcome::DidNotHappen, message, .. }) if message.ends_with(GONE) => {
                 Ok(())
@@ -141,14 +141,15 @@ async fn renew(client: Client, id: i64, mut standing: Standing, told: watch::Sen
             tokio::time::sleep((next - asked.up).min(standing.pause())).await;
             continue;
         }
-        let call = |channel| async move {
-            let requests = stream::iter([LeaseKeepAliveRequest { id }]);
+        let call = |channel, request| async move {
+            let requests = stream::iter([request]);
             let mut answers = LeaseClient::new(channel).lease_keep_alive(requests).await?.into_inner();
             let answer: Option<LeaseKeepAliveResponse> = answers.message().await?;
             answer.map(Response::new).ok_or_else(|| Status::unavailable("the stream ended"))
         };
         let patience = if is_doubtful { left.min(time / 3) } else { left };
-        match tokio::time::timeout(patience, client.call(None, Repeat::Harmless, call)).await {
+        let renewed = client.call(None, Repeat::Harmless, LeaseKeepAliveRequest { id }, call);
+        match tokio::time::timeout(patience, renewed).await {
             Ok(Ok(answer)) if answer.ttl > 0 => {
                 (standing, next) = (Standing { asked, time }, asked.up + time / 3);
                 told.send_replace(Some(standing));

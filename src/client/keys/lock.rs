@@ -181,11 +181,8 @@ impl Campaign {
     /// Whatever the server refuses: above all, somebody else leads.
     pub async fn proclaim(&self, value: impl Into<Bytes>) -> Result<(), ClientError> {
         let request = ProclaimRequest { leader: Some(self.leader.clone()), value: value.into() };
-        let call = |channel| {
-            let request = request.clone();
-            async move { ElectionClient::new(channel).proclaim(request).await }
-        };
-        self.client.call(None, Repeat::Harmless, call).await.map(drop)
+        let call = |channel, request| async move { ElectionClient::new(channel).proclaim(request).await };
+        self.client.call(None, Repeat::Harmless, request, call).await.map(drop)
     }
 
     /// Gives it up.

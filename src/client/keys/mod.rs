@@ -15,6 +15,7 @@ pub use watch::{KeyEvent, KeyWatch};
 
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat};
+use crate::common::access::behind;
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::etcd::etcdserverpb::{kv_client::KvClient, DeleteRangeRequest, RangeRequest};
 use crate::common::wire::etcd::mvccpb;
@@ -77,13 +78,8 @@ impl KeyRange {
     #[must_use]
     pub fn prefix(prefix: impl Into<Bytes>) -> KeyRange {
         let start = prefix.into();
-        let mut end = start.to_vec();
-        while end.pop_if(|last| *last == u8::MAX).is_some() {}
-        match end.last_mut() {
-            Some(last) => *last += 1,
-            None => end.push(0),
-        }
-        KeyRange { start: if start.is_empty() { Bytes::from_static(&[0]) } else { start }, end: end.into() }
+        let end = behind(&start).unwrap_or(Bytes::from_static(&[0]));
+        KeyRange { start: if start.is_empty() { Bytes::from_static(&[0]) } else { start }, end }
     }
 
     /// The keys from one up to another, which does not belong to them.
@@ -130,11 +126,8 @@ impl Keys {
         let KeyRange { start, end } = range.clone();
         let (revision, limit) = (revision.unwrap_or(0), limit.map_or(0, i64::from));
         let request = RangeRequest { key: start, range_end: end, revision, limit, ..RangeRequest::default() };
-        let call = |channel| {
-            let request = request.clone();
-            async move { kv_client(channel).range(request).await }
-        };
-        let answer = self.client.call(None, Repeat::Harmless, call).await.map_err(ClientError::of_nothing_sent)?;
+        let call = |channel, request| async move { kv_client(channel).range(request).await };
+        let answer = self.client.ask(None, request, call).await?;
         Ok(KeysRead {
             keys: answer.kvs.into_iter().map(KeyEntry::from).collect(),
             count: answer.count as u64,
@@ -165,11 +158,9 @@ impl Keys {
     /// As for [`Keys::put`].
     pub async fn delete(&self, range: &KeyRange) -> Result<u64, ClientError> {
         let (key, range_end) = (range.start.clone(), range.end.clone());
-        let call = |channel| {
-            let request = DeleteRangeRequest { key: key.clone(), range_end: range_end.clone(), prev_kv: false };
-            async move { kv_client(channel).delete_range(request).await }
-        };
-        let deleted = self.client.call(None, Repeat::Harmful, call).await?.deleted;
+        let request = DeleteRangeRequest { key, range_end, prev_kv: false };
+        let call = |channel, request| async move { kv_client(channel).delete_range(request).await };
+        let deleted = self.client.call(None, Repeat::Harmful, request, call).await?.deleted;
         Ok(deleted.max(0) as u64)
     }
 

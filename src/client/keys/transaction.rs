@@ -169,11 +169,8 @@ impl Keys {
     /// # Errors
     /// Whatever the server refuses; an outcome of *may have happened* if the answer was lost.
     pub async fn transact(&self, transaction: &Transaction) -> Result<Transacted, ClientError> {
-        let call = |channel| {
-            let request = transaction.request.clone();
-            async move { kv_client(channel).txn(request).await }
-        };
-        let answer = self.client.call(None, Repeat::Harmful, call).await?;
+        let call = |channel, request| async move { kv_client(channel).txn(request).await };
+        let answer = self.client.call(None, Repeat::Harmful, transaction.request.clone(), call).await?;
         Ok(Transacted {
             succeeded: answer.succeeded,
             outcomes: answer.responses.into_iter().filter_map(outcome).collect(),

@@ -86,11 +86,8 @@ impl KeyWatch {
     async fn check_right(&mut self) -> Result<(), ClientError> {
         let (key, range_end) = (self.range.start.clone(), self.range.end.clone());
         let request = RangeRequest { key, range_end, count_only: true, serializable: true, ..RangeRequest::default() };
-        let call = |channel| {
-            let request = request.clone();
-            async move { KvClient::new(channel).range(request).await }
-        };
-        match self.client.call(None, Repeat::Harmless, call).await {
+        let call = |channel, request| async move { KvClient::new(channel).range(request).await };
+        match self.client.call(None, Repeat::Harmless, request, call).await {
             Err(error) if error.is_denied() || error.is_unauthenticated() => Err(error),
             _ => Ok(()),
         }

@@ -629,12 +629,10 @@ impl Driver {
 fn as_open(error: ClientError) -> ClientError {
     let open = Outcome::MayHaveHappened;
     match error {
-        ClientError::Refused { reason, message, leader, wanted, limit, .. } => {
-            ClientError::Refused { reason, outcome: open, message, leader, wanted, limit }
-        }
-        ClientError::Broken { address, cause, .. } => ClientError::Broken { address, cause, outcome: open },
-        ClientError::TimedOut { after_ms, last, .. } => ClientError::TimedOut { after_ms, outcome: open, last },
-        ClientError::BadAnswer { address, what, .. } => ClientError::BadAnswer { address, what, outcome: open },
+        ClientError::Refused { .. }
+        | ClientError::Broken { .. }
+        | ClientError::TimedOut { .. }
+        | ClientError::BadAnswer { .. } => error.with_outcome(open),
         other => ClientError::AfterFailure { first: other.to_string(), outcome: open },
     }
 }

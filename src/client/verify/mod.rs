@@ -229,12 +229,9 @@ impl Verification {
             after_tail: known.map_or(0, |place| place.tail.0),
             after_hash: known.map(|place| Bytes::copy_from_slice(&place.chain.0)).unwrap_or_default(),
         };
-        let call = |channel| {
-            let request = request.clone();
-            async move { ClusterClient::new(channel).verify(request).await }
-        };
+        let call = |channel| async move { ClusterClient::new(channel).verify(request).await };
         let timeout = self.client.shared.options.timeout;
-        match self.client.attempt(address, timeout, &call, pending()).await {
+        match self.client.attempt(address, timeout, call, pending()).await {
             Ok(answer) => answer_of(answer).ok_or_else(|| format!("node {node} gave a senseless answer")),
             Err(error) => {
                 if error.is_of_server() {

@@ -177,6 +177,8 @@ pub struct Append {
     pub waiter: Waiter,
 }
 
+type Look = Box<dyn FnOnce(Option<&Segments>) + Send>;
+
 /// Everything else the driver is asked.
 pub enum DriverRequest {
     /// A tail that is at least as new as every append acknowledged before the call.
@@ -197,53 +199,19 @@ pub enum DriverRequest {
         /// Who waits.
         reply: oneshot::Sender<Result<ReadOutcome, CommandError>>,
     },
-    /// The first offset whose log time is at or after a time.
+    /// Where in a log a time lies.
     OffsetForTime {
         /// The group.
         group: GroupId,
         /// The time.
         time: TimestampMs,
+        /// Where the search begins, if it is a time that producers gave and not the log's own.
+        made_from: Option<Offset>,
         /// Who waits.
         reply: oneshot::Sender<Result<Result<Offset, SegmentsError>, CommandError>>,
     },
-    /// Where to look for a time that producers gave.
-    OffsetForMade {
-        /// The group.
-        group: GroupId,
-        /// The time.
-        time: TimestampMs,
-        /// Where the search begins.
-        from: Offset,
-        /// Who waits.
-        reply: oneshot::Sender<Result<Result<Offset, SegmentsError>, CommandError>>,
-    },
-    /// How far a log can be trimmed if so many bytes are to be left.
-    OffsetLeaving {
-        /// The group.
-        group: GroupId,
-        /// What is to be left, at least.
-        bytes: u64,
-        /// Who waits.
-        reply: oneshot::Sender<Result<Offset, CommandError>>,
-    },
-    /// What a log takes on the disk.
-    StoredBytes {
-        /// The group.
-        group: GroupId,
-        /// Who waits.
-        reply: oneshot::Sender<Result<u64, CommandError>>,
-    },
-    /// What is there to be verified where a walk stands.
-    Verify {
-        /// The group.
-        group: GroupId,
-        /// Where the walk stands.
-        at: WalkAt,
-        /// About how many bytes to take out of memory.
-        bytes_max: u64,
-        /// Who waits.
-        reply: oneshot::Sender<Result<ToVerify, CommandError>>,
-    },
+    /// A look at a group's segments, which gets none if the group isn't hosted here.
+    Segments { group: GroupId, look: Look },
     /// A piece of a group's log.
     Copy { group: GroupId, wanted: CopyRequest },
     /// Start hosting a group, by the catalog's word. One that is hosted already is fine.
@@ -484,7 +452,7 @@ impl<S: StateMachine> DriverHandle<S> {
         group: GroupId,
         time: TimestampMs,
     ) -> Result<Result<Offset, SegmentsError>, CommandError> {
-        self.of(group).ask(|reply| DriverRequest::OffsetForTime { group, time, reply }).await?
+        self.of(group).ask(|reply| DriverRequest::OffsetForTime { group, time, made_from: None, reply }).await?
     }
 
     /// Where to look, from `from` on, for the first record whose producer gave it that time or a later one: none lies
@@ -498,7 +466,7 @@ impl<S: StateMachine> DriverHandle<S> {
         time: TimestampMs,
         from: Offset,
     ) -> Result<Result<Offset, SegmentsError>, CommandError> {
-        self.of(group).ask(|reply| DriverRequest::OffsetForMade { group, time, from, reply }).await?
+        self.of(group).ask(|reply| DriverRequest::OffsetForTime { group, time, made_from: Some(from), reply }).await?
     }
 
     /// How far a log can be trimmed if so many bytes are to be left, by whole segments; its start if there are no more.
@@ -506,7 +474,7 @@ impl<S: StateMachine> DriverHandle<S> {
     /// # Errors
     /// If the group isn't hosted here.
     pub async fn offset_leaving(&self, group: GroupId, bytes: u64) -> Result<Offset, CommandError> {
-        self.of(group).ask(|reply| DriverRequest::OffsetLeaving { group, bytes, reply }).await?
+        self.look_at_segments(group, move |segments| segments.offset_leaving(bytes)).await
     }
 
     /// Bytes of a log's segments on the disk.
@@ -514,7 +482,7 @@ impl<S: StateMachine> DriverHandle<S> {
     /// # Errors
     /// If the group isn't hosted here.
     pub async fn stored_bytes(&self, group: GroupId) -> Result<u64, CommandError> {
-        self.of(group).ask(|reply| DriverRequest::StoredBytes { group, reply }).await?
+        self.look_at_segments(group, Segments::bytes).await
     }
 
     /// What is there to be verified where a walk over a group's log stands.
@@ -522,7 +490,19 @@ impl<S: StateMachine> DriverHandle<S> {
     /// # Errors
     /// If the group isn't hosted here.
     pub async fn verify(&self, group: GroupId, at: WalkAt, bytes_max: u64) -> Result<ToVerify, CommandError> {
-        self.of(group).ask(|reply| DriverRequest::Verify { group, at, bytes_max, reply }).await?
+        self.look_at_segments(group, move |segments| segments.verify(at, bytes_max)).await
+    }
+
+    async fn look_at_segments<T: Send + 'static>(
+        &self,
+        group: GroupId,
+        look: impl FnOnce(&Segments) -> T + Send + 'static,
+    ) -> Result<T, CommandError> {
+        let request = |reply: oneshot::Sender<_>| {
+            let look: Look = Box::new(move |segments| drop(reply.send(segments.map(look))));
+            DriverRequest::Segments { group, look }
+        };
+        self.of(group).ask(request).await?.ok_or(CommandError::NotHosted(group))
     }
 
     /// Starts hosting a group. `segments` hold its log up to `base`, if that is on the disk already.

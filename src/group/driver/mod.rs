@@ -491,26 +491,11 @@ impl<S: StateMachine> Driver<S> {
                 Some(hosted) => reads::read(hosted, from, bytes_max, self.shell.damage_reports(), reply),
                 None => drop(reply.send(Err(CommandError::NotHosted(group)))),
             },
-            DriverRequest::OffsetForTime { group, time, reply } => match self.host.serving(group) {
-                Some(hosted) => reads::offset_for_time(hosted, time, self.shell.damage_reports(), reply),
+            DriverRequest::OffsetForTime { group, time, made_from, reply } => match self.host.serving(group) {
+                Some(hosted) => reads::offset_for_time(hosted, time, made_from, self.shell.damage_reports(), reply),
                 None => drop(reply.send(Err(CommandError::NotHosted(group)))),
             },
-            DriverRequest::OffsetForMade { group, time, from, reply } => match self.host.serving(group) {
-                Some(hosted) => reads::offset_for_made(hosted, time, from, self.shell.damage_reports(), reply),
-                None => drop(reply.send(Err(CommandError::NotHosted(group)))),
-            },
-            DriverRequest::OffsetLeaving { group, bytes, reply } => {
-                let hosted = self.host.get(group).ok_or(CommandError::NotHosted(group));
-                let _ = reply.send(hosted.map(|hosted| hosted.segments.offset_leaving(bytes)));
-            }
-            DriverRequest::StoredBytes { group, reply } => {
-                let hosted = self.host.get(group).ok_or(CommandError::NotHosted(group));
-                let _ = reply.send(hosted.map(|hosted| hosted.segments.bytes()));
-            }
-            DriverRequest::Verify { group, at, bytes_max, reply } => {
-                let hosted = self.host.get(group).ok_or(CommandError::NotHosted(group));
-                let _ = reply.send(hosted.map(|hosted| hosted.segments.verify(at, bytes_max)));
-            }
+            DriverRequest::Segments { group, look } => look(self.host.get(group).map(|hosted| &hosted.segments)),
             DriverRequest::Copy { group, wanted } => {
                 if let Some(hosted) = self.host.get(group).filter(|hosted| !hosted.is_condemned()) {
                     copies::answer(hosted, wanted);

@@ -52,27 +52,21 @@ pub(super) fn read<S: StateMachine>(
 pub(super) fn offset_for_time<S: StateMachine>(
     hosted: &Hosted<S>,
     time: TimestampMs,
+    made_from: Option<Offset>,
     damage: DamageReports,
     reply: oneshot::Sender<Result<Result<Offset, SegmentsError>, CommandError>>,
 ) {
-    match hosted.segments.offset_for_time(time) {
-        TimeLocated::Known(offset) => drop(reply.send(Ok(Ok(offset.max(hosted.start()))))),
-        TimeLocated::Cold(read) => answer_later(hosted, read.run(), damage, reply),
-    }
-}
-
-/// Answers where to look for a time that producers gave.
-pub(super) fn offset_for_made<S: StateMachine>(
-    hosted: &Hosted<S>,
-    time: TimestampMs,
-    from: Offset,
-    damage: DamageReports,
-    reply: oneshot::Sender<Result<Result<Offset, SegmentsError>, CommandError>>,
-) {
-    match hosted.segments.offset_for_made(time, from) {
-        MadeLocated::Known(offset) => drop(reply.send(Ok(Ok(offset.max(hosted.start()))))),
-        MadeLocated::Cold(read) => answer_later(hosted, read.run(), damage, reply),
-    }
+    let known = match made_from {
+        None => match hosted.segments.offset_for_time(time) {
+            TimeLocated::Known(offset) => offset,
+            TimeLocated::Cold(read) => return answer_later(hosted, read.run(), damage, reply),
+        },
+        Some(from) => match hosted.segments.offset_for_made(time, from) {
+            MadeLocated::Known(offset) => offset,
+            MadeLocated::Cold(read) => return answer_later(hosted, read.run(), damage, reply),
+        },
+    };
+    let _ = reply.send(Ok(Ok(known.max(hosted.start()))));
 }
 
 fn answer_later<S: StateMachine>(

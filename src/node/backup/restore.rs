@@ -6,7 +6,7 @@
 use super::list::{backups_in, holds_none, Backup, List, ListedLog, Place};
 use crate::common::clock::utc_text;
 use crate::common::ids::{GroupId, TimestampMs};
-use crate::common::telemetry::listed;
+use crate::common::telemetry::{listed, listed_up_to};
 use crate::group::machine::StateMachine;
 use crate::node::recovery::{RecoveryError, Remnant, StoredLog};
 use crate::state::catalog::{Catalog, TopicKind};
@@ -91,11 +91,7 @@ fn but_for(short: &[&String]) -> String {
 /// The first ones of a list, and how many more there are.
 fn named(all: &[impl std::fmt::Display]) -> String {
     const NAMED_MAX: usize = 20;
-    let named = listed(all.iter().take(NAMED_MAX));
-    match all.len() {
-        0..=NAMED_MAX => named,
-        count => format!("{named} and {} more", count - NAMED_MAX),
-    }
+    listed_up_to(NAMED_MAX, all.iter())
 }
 
 /// At least one backup, all of the same cluster.

@@ -8,13 +8,12 @@ use super::EtcdService;
 use crate::common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
 use crate::common::wire::etcd::authpb::{self, permission::Type};
 use crate::common::wire::etcd::etcdserverpb::{auth_server::Auth, *};
+use crate::server::rpc::Reply;
 use crate::server::service::{Cause, ServiceError};
 use crate::state::access::Access;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tonic::{Code, Request, Response, Status};
-
-type Answer<T> = Result<Response<T>, Status>;
 
 const NOT_ENABLED: EtcdError = EtcdError(Code::FailedPrecondition, "authentication is not enabled");
 const NO_ROOT: EtcdError = EtcdError(Code::FailedPrecondition, "root user does not exist");
@@ -24,7 +23,7 @@ const NO_PERMISSION: EtcdError = EtcdError(Code::InvalidArgument, "permission no
 
 #[tonic::async_trait]
 impl Auth for EtcdService {
-    async fn auth_enable(&self, _: Request<AuthEnableRequest>) -> Answer<AuthEnableResponse> {
+    async fn auth_enable(&self, _: Request<AuthEnableRequest>) -> Reply<AuthEnableResponse> {
         let access = self.access(Operation::Alter).await?;
         // As in etcd. A caller that has a name already shows by that which user it will go on with.
         if self.service.user().is_none() && !access.users().get(ROOT).ok_or(NO_ROOT)?.roles.contains(ROOT) {
@@ -33,7 +32,7 @@ impl Auth for EtcdService {
         Ok(Response::new(AuthEnableResponse { header: self.change([AccessChange::SwitchKeys(true)]).await? }))
     }
 
-    async fn auth_disable(&self, _: Request<AuthDisableRequest>) -> Answer<AuthDisableResponse> {
+    async fn auth_disable(&self, _: Request<AuthDisableRequest>) -> Reply<AuthDisableResponse> {
         let header = match self.access(Operation::Alter).await?.is_on_for(Kind::Keys) {
             true => self.change([AccessChange::SwitchKeys(false)]).await?,
             false => self.auth_header(),
@@ -41,13 +40,13 @@ impl Auth for EtcdService {
         Ok(Response::new(AuthDisableResponse { header }))
     }
 
-    async fn auth_status(&self, _: Request<AuthStatusRequest>) -> Answer<AuthStatusResponse> {
+    async fn auth_status(&self, _: Request<AuthStatusRequest>) -> Reply<AuthStatusResponse> {
         let (enabled, auth_revision) =
             (self.service.rights_are_on(Kind::Keys), self.service.access_revision().0.max(1));
         Ok(Response::new(AuthStatusResponse { header: self.auth_header(), enabled, auth_revision }))
     }
 
-    async fn authenticate(&self, request: Request<AuthenticateRequest>) -> Answer<AuthenticateResponse> {
+    async fn authenticate(&self, request: Request<AuthenticateRequest>) -> Reply<AuthenticateResponse> {
         let AuthenticateRequest { name, password } = request.into_inner();
         // A right password gets its token before rights are on, so that its client goes on working when they are.
         let user = self.service.log_in(&name, password.as_bytes()).await;
@@ -58,7 +57,7 @@ impl Auth for EtcdService {
         }
     }
 
-    async fn user_add(&self, request: Request<AuthUserAddRequest>) -> Answer<AuthUserAddResponse> {
+    async fn user_add(&self, request: Request<AuthUserAddRequest>) -> Reply<AuthUserAddResponse> {
         let AuthUserAddRequest { name, password, options, hashed_password } = request.into_inner();
         if name.is_empty() {
             return Err(USER_EMPTY.into());
@@ -71,19 +70,19 @@ impl Auth for EtcdService {
         Ok(Response::new(AuthUserAddResponse { header: self.change(changes).await? }))
     }
 
-    async fn user_get(&self, request: Request<AuthUserGetRequest>) -> Answer<AuthUserGetResponse> {
+    async fn user_get(&self, request: Request<AuthUserGetRequest>) -> Reply<AuthUserGetResponse> {
         let access = self.service.describe_access().await.map_err(to_status)?;
         let user = access.users().get(&*request.get_ref().name).ok_or_else(|| self.not_found(USER_NOT_FOUND))?;
         let roles = user.roles.iter().map(ToString::to_string).collect();
         Ok(Response::new(AuthUserGetResponse { header: self.auth_header(), roles }))
     }
 
-    async fn user_list(&self, _: Request<AuthUserListRequest>) -> Answer<AuthUserListResponse> {
+    async fn user_list(&self, _: Request<AuthUserListRequest>) -> Reply<AuthUserListResponse> {
         let users = self.access(Operation::Describe).await?.users().keys().map(ToString::to_string).collect();
         Ok(Response::new(AuthUserListResponse { header: self.auth_header(), users }))
     }
 
-    async fn user_delete(&self, request: Request<AuthUserDeleteRequest>) -> Answer<AuthUserDeleteResponse> {
+    async fn user_delete(&self, request: Request<AuthUserDeleteRequest>) -> Reply<AuthUserDeleteResponse> {
         let header = self.change([AccessChange::RemoveUser(request.into_inner().name.into())]).await?;
         Ok(Response::new(AuthUserDeleteResponse { header }))
     }
@@ -91,34 +90,31 @@ impl Auth for EtcdService {
     async fn user_change_password(
         &self,
         request: Request<AuthUserChangePasswordRequest>,
-    ) -> Answer<AuthUserChangePasswordResponse> {
+    ) -> Reply<AuthUserChangePasswordResponse> {
         let AuthUserChangePasswordRequest { name, password, .. } = request.into_inner();
         self.access(Operation::Alter).await?.users().get(&*name).ok_or(USER_NOT_FOUND)?;
         let header = self.change(self.new_password(name, password).await?).await?;
         Ok(Response::new(AuthUserChangePasswordResponse { header }))
     }
 
-    async fn user_grant_role(&self, request: Request<AuthUserGrantRoleRequest>) -> Answer<AuthUserGrantRoleResponse> {
+    async fn user_grant_role(&self, request: Request<AuthUserGrantRoleRequest>) -> Reply<AuthUserGrantRoleResponse> {
         let AuthUserGrantRoleRequest { user, role } = request.into_inner();
         let header = self.change([AccessChange::Assign { user: user.into(), role: role.into() }]).await?;
         Ok(Response::new(AuthUserGrantRoleResponse { header }))
     }
 
-    async fn user_revoke_role(
-        &self,
-        request: Request<AuthUserRevokeRoleRequest>,
-    ) -> Answer<AuthUserRevokeRoleResponse> {
+    async fn user_revoke_role(&self, request: Request<AuthUserRevokeRoleRequest>) -> Reply<AuthUserRevokeRoleResponse> {
         let AuthUserRevokeRoleRequest { name, role } = request.into_inner();
         let header = self.change([AccessChange::Unassign { user: name.into(), role: role.into() }]).await?;
         Ok(Response::new(AuthUserRevokeRoleResponse { header }))
     }
 
-    async fn role_add(&self, request: Request<AuthRoleAddRequest>) -> Answer<AuthRoleAddResponse> {
+    async fn role_add(&self, request: Request<AuthRoleAddRequest>) -> Reply<AuthRoleAddResponse> {
         let role = Some(request.into_inner().name).filter(|name| !name.is_empty()).ok_or(ROLE_EMPTY)?;
         Ok(Response::new(AuthRoleAddResponse { header: self.change([AccessChange::AddRole(role.into())]).await? }))
     }
 
-    async fn role_get(&self, request: Request<AuthRoleGetRequest>) -> Answer<AuthRoleGetResponse> {
+    async fn role_get(&self, request: Request<AuthRoleGetRequest>) -> Reply<AuthRoleGetResponse> {
         let access = self.service.describe_access().await.map_err(to_status)?;
         let role = access.roles().get(&*request.get_ref().role).ok_or_else(|| self.not_found(ROLE_NOT_FOUND))?;
         let mut types = BTreeMap::new();
@@ -134,12 +130,12 @@ impl Auth for EtcdService {
         Ok(Response::new(AuthRoleGetResponse { header: self.auth_header(), perm }))
     }
 
-    async fn role_list(&self, _: Request<AuthRoleListRequest>) -> Answer<AuthRoleListResponse> {
+    async fn role_list(&self, _: Request<AuthRoleListRequest>) -> Reply<AuthRoleListResponse> {
         let roles = self.access(Operation::Describe).await?.roles().iter().map(ToString::to_string).collect();
         Ok(Response::new(AuthRoleListResponse { header: self.auth_header(), roles }))
     }
 
-    async fn role_delete(&self, request: Request<AuthRoleDeleteRequest>) -> Answer<AuthRoleDeleteResponse> {
+    async fn role_delete(&self, request: Request<AuthRoleDeleteRequest>) -> Reply<AuthRoleDeleteResponse> {
         let header = self.change([AccessChange::RemoveRole(request.into_inner().role.into())]).await?;
         Ok(Response::new(AuthRoleDeleteResponse { header }))
     }
@@ -148,7 +144,7 @@ impl Auth for EtcdService {
     async fn role_grant_permission(
         &self,
         request: Request<AuthRoleGrantPermissionRequest>,
-    ) -> Answer<AuthRoleGrantPermissionResponse> {
+    ) -> Reply<AuthRoleGrantPermissionResponse> {
         let AuthRoleGrantPermissionRequest { name, perm } = request.into_inner();
         let wanted = perm.ok_or(NO_PERMISSION)?;
         let names = Names::from_range(&wanted.key, &wanted.range_end);
@@ -165,7 +161,7 @@ impl Auth for EtcdService {
     async fn role_revoke_permission(
         &self,
         request: Request<AuthRoleRevokePermissionRequest>,
-    ) -> Answer<AuthRoleRevokePermissionResponse> {
+    ) -> Reply<AuthRoleRevokePermissionResponse> {
         let AuthRoleRevokePermissionRequest { role, key, range_end } = request.into_inner();
         let changes = self.revocations(&role, &Names::from_range(&key, &range_end)).await?;
         if changes.is_empty() {

@@ -7,11 +7,12 @@ use crate::common::wire::etcd::etcdserverpb::{
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
     MemberUpdateResponse, ResponseHeader,
 };
+use crate::server::rpc::Reply;
 use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
 impl Cluster for EtcdService {
-    async fn member_list(&self, _: Request<MemberListRequest>) -> Result<Response<MemberListResponse>, Status> {
+    async fn member_list(&self, _: Request<MemberListRequest>) -> Reply<MemberListResponse> {
         let (cluster_id, members) = self.service.members();
         if members.is_empty() {
             return Err(NO_LEADER.into());
@@ -29,22 +30,19 @@ impl Cluster for EtcdService {
         Ok(Response::new(MemberListResponse { header: Some(header), members: members.collect() }))
     }
 
-    async fn member_add(&self, _: Request<MemberAddRequest>) -> Result<Response<MemberAddResponse>, Status> {
+    async fn member_add(&self, _: Request<MemberAddRequest>) -> Reply<MemberAddResponse> {
         Err(by_hand("`balsa start --join`"))
     }
 
-    async fn member_remove(&self, _: Request<MemberRemoveRequest>) -> Result<Response<MemberRemoveResponse>, Status> {
+    async fn member_remove(&self, _: Request<MemberRemoveRequest>) -> Reply<MemberRemoveResponse> {
         Err(by_hand("`balsa node remove`"))
     }
 
-    async fn member_update(&self, _: Request<MemberUpdateRequest>) -> Result<Response<MemberUpdateResponse>, Status> {
+    async fn member_update(&self, _: Request<MemberUpdateRequest>) -> Reply<MemberUpdateResponse> {
         Err(by_hand("its configuration"))
     }
 
-    async fn member_promote(
-        &self,
-        _: Request<MemberPromoteRequest>,
-    ) -> Result<Response<MemberPromoteResponse>, Status> {
+    async fn member_promote(&self, _: Request<MemberPromoteRequest>) -> Reply<MemberPromoteResponse> {
         Err(by_hand("nothing: nodes vote by themselves"))
     }
 }

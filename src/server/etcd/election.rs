@@ -1,10 +1,10 @@
 //! Elections that the server waits for: who stands first in a queue leads, and says something to all.
 
 use super::errors::{to_status, STOPPED};
-use super::queue::{created_at, Queue};
+use super::queue::{created_at, delete, Queue};
 use super::{header, EtcdService};
 use crate::common::wire::etcd::etcdserverpb::{
-    request_op::Request as Operation, DeleteRangeRequest, PutRequest, RequestOp, TxnRequest, TxnResponse,
+    request_op::Request as Operation, PutRequest, RequestOp, TxnRequest, TxnResponse,
 };
 use crate::common::wire::etcd::mvccpb::KeyValue;
 use crate::common::wire::etcd::v3electionpb::{
@@ -12,6 +12,7 @@ use crate::common::wire::etcd::v3electionpb::{
     ProclaimRequest, ProclaimResponse, ResignRequest, ResignResponse,
 };
 use crate::server::rpc::errors::in_other_words;
+use crate::server::rpc::Reply;
 use crate::server::service::{Cause, KeysHere};
 use futures::stream::{self, BoxStream, StreamExt};
 use std::collections::VecDeque;
@@ -29,7 +30,7 @@ fn refused(text: &str) -> Status {
 
 #[tonic::async_trait]
 impl Election for EtcdService {
-    async fn campaign(&self, request: Request<CampaignRequest>) -> Result<Response<CampaignResponse>, Status> {
+    async fn campaign(&self, request: Request<CampaignRequest>) -> Reply<CampaignResponse> {
         let CampaignRequest { name, lease, value } = request.into_inner();
         let (keys, queue) = (self.keys().await?, Queue::new(&name));
         let place = queue.enter(&keys, lease, &value).await?;
@@ -39,7 +40,7 @@ impl Election for EtcdService {
         Ok(Response::new(CampaignResponse { header, leader: Some(leader) }))
     }
 
-    async fn proclaim(&self, request: Request<ProclaimRequest>) -> Result<Response<ProclaimResponse>, Status> {
+    async fn proclaim(&self, request: Request<ProclaimRequest>) -> Reply<ProclaimResponse> {
         let ProclaimRequest { leader, value } = request.into_inner();
         let leader = leader.ok_or_else(missing_leader)?;
         let keys = self.keys().await?;
@@ -47,7 +48,7 @@ impl Election for EtcdService {
         Ok(Response::new(ProclaimResponse { header: header(&keys, answer.header, 0) }))
     }
 
-    async fn leader(&self, request: Request<LeaderRequest>) -> Result<Response<LeaderResponse>, Status> {
+    async fn leader(&self, request: Request<LeaderRequest>) -> Reply<LeaderResponse> {
         let queue = Queue::new(&request.into_inner().name);
         let keys = self.keys().await?;
         queue.permit(&keys).map_err(to_status)?;
@@ -58,7 +59,7 @@ impl Election for EtcdService {
 
     type ObserveStream = BoxStream<'static, Result<LeaderResponse, Status>>;
 
-    async fn observe(&self, request: Request<LeaderRequest>) -> Result<Response<Self::ObserveStream>, Status> {
+    async fn observe(&self, request: Request<LeaderRequest>) -> Reply<Self::ObserveStream> {
         let queue = Queue::new(&request.into_inner().name);
         let keys = self.keys().await?;
         queue.permit(&keys).map_err(to_status)?;
@@ -73,13 +74,11 @@ impl Election for EtcdService {
         Ok(Response::new(answers.boxed()))
     }
 
-    async fn resign(&self, request: Request<ResignRequest>) -> Result<Response<ResignResponse>, Status> {
+    async fn resign(&self, request: Request<ResignRequest>) -> Reply<ResignResponse> {
         let LeaderKey { key, rev, .. } = request.into_inner().leader.ok_or_else(missing_leader)?;
         let keys = self.keys().await?;
         let compare = vec![created_at(&key, rev)];
-        let delete = Operation::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() });
-        let success = vec![RequestOp { request: Some(delete) }];
-        let answer = keys.transact(TxnRequest { compare, success, failure: Vec::new() }).await.map_err(to_status)?;
+        let answer = delete(&keys, key, compare).await?;
         Ok(Response::new(ResignResponse { header: header(&keys, answer.header, 0) }))
     }
 }
@@ -122,7 +121,7 @@ impl Observing {
             tokio::select! {
                 biased;
                 changed = view.changed() => changed.map_err(|_| Status::from(STOPPED))?,
-                () = self.keys.service().is_stopping() => return Err(STOPPED.into()),
+                () = self.keys.service().stopped() => return Err(STOPPED.into()),
                 _ = self.keys.service().refused(|| self.queue.permit(&self.keys)) => {}
             }
         }

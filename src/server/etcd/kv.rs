@@ -11,15 +11,14 @@ use crate::common::wire::etcd::etcdserverpb::{
     CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse,
 };
-use crate::common::wire::etcd::mvccpb::KeyValue;
+use crate::server::rpc::Reply;
 use crate::server::service::KeysHere;
 use futures::stream::{self, BoxStream, StreamExt};
-use prost::Message;
 use tonic::{Request, Response, Status};
 
 #[tonic::async_trait]
 impl Kv for EtcdService {
-    async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
+    async fn range(&self, request: Request<RangeRequest>) -> Reply<RangeResponse> {
         let request = request.into_inner();
         checks::range(&request)?;
         let keys = self.keys().await?;
@@ -30,7 +29,7 @@ impl Kv for EtcdService {
 
     type RangeStreamStream = BoxStream<'static, Result<RangeStreamResponse, Status>>;
 
-    async fn range_stream(&self, request: Request<RangeRequest>) -> Result<Response<Self::RangeStreamStream>, Status> {
+    async fn range_stream(&self, request: Request<RangeRequest>) -> Reply<Self::RangeStreamStream> {
         let request = request.into_inner();
         checks::range(&request)?;
         let is_in_order = request.sort_order == SortOrder::None as i32
@@ -48,7 +47,7 @@ impl Kv for EtcdService {
         Ok(Response::new(stream::iter(in_parts(answer)).map(Ok).boxed()))
     }
 
-    async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
+    async fn put(&self, request: Request<PutRequest>) -> Reply<PutResponse> {
         let request = request.into_inner();
         checks::put(&request)?;
         let keys = self.keys().await?;
@@ -60,10 +59,7 @@ impl Kv for EtcdService {
         }
     }
 
-    async fn delete_range(
-        &self,
-        request: Request<DeleteRangeRequest>,
-    ) -> Result<Response<DeleteRangeResponse>, Status> {
+    async fn delete_range(&self, request: Request<DeleteRangeRequest>) -> Reply<DeleteRangeResponse> {
         let request = request.into_inner();
         checks::delete(&request)?;
         let keys = self.keys().await?;
@@ -75,7 +71,7 @@ impl Kv for EtcdService {
         }
     }
 
-    async fn txn(&self, request: Request<TxnRequest>) -> Result<Response<TxnResponse>, Status> {
+    async fn txn(&self, request: Request<TxnRequest>) -> Reply<TxnResponse> {
         let request = request.into_inner();
         checks::transaction(&request)?;
         let keys = self.keys().await?;
@@ -83,7 +79,7 @@ impl Kv for EtcdService {
         Ok(Response::new(TxnResponse { header: header(&keys, answer.header, 0), ..answer }))
     }
 
-    async fn compact(&self, request: Request<CompactionRequest>) -> Result<Response<CompactionResponse>, Status> {
+    async fn compact(&self, request: Request<CompactionRequest>) -> Reply<CompactionResponse> {
         let keys = self.keys().await?;
         let revision = keys.compact(request.into_inner().revision).await.map_err(to_status)?;
         Ok(Response::new(CompactionResponse { header: header(&keys, None, revision) }))
@@ -103,16 +99,8 @@ impl EtcdService {
 /// An answer in parts of a bounded size. The last one has all that is not a key.
 fn in_parts(answer: RangeResponse) -> Vec<RangeStreamResponse> {
     let RangeResponse { header, kvs, more, count } = answer;
-    let (mut parts, mut part, mut bytes): (_, Vec<KeyValue>, _) = (Vec::new(), Vec::new(), 0);
-    for key in kvs {
-        let added = key.encoded_len();
-        if bytes + added > READ_RESPONSE_BYTES_MAX && !part.is_empty() {
-            parts.push(RangeResponse { kvs: std::mem::take(&mut part), ..RangeResponse::default() });
-            bytes = 0;
-        }
-        bytes += added;
-        part.push(key);
-    }
-    parts.push(RangeResponse { header, kvs: part, more, count });
-    parts.into_iter().map(|part| RangeStreamResponse { range_response: Some(part) }).collect()
+    let (earlier, last) = super::divide(kvs, READ_RESPONSE_BYTES_MAX);
+    let earlier = earlier.into_iter().map(|kvs| RangeResponse { kvs, ..RangeResponse::default() });
+    let parts = earlier.chain([RangeResponse { header, kvs: last, more, count }]);
+    parts.map(|part| RangeStreamResponse { range_response: Some(part) }).collect()
 }

@@ -8,6 +8,7 @@ use crate::common::wire::etcd::etcdserverpb::{
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
+use crate::server::rpc::Reply;
 use crate::state::keys::Lease as Held;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tonic::{Request, Response, Status, Streaming};
@@ -21,7 +22,7 @@ const RENEWALS_AT_A_TIME: usize = 256;
 
 #[tonic::async_trait]
 impl Lease for EtcdService {
-    async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Result<Response<LeaseGrantResponse>, Status> {
+    async fn lease_grant(&self, request: Request<LeaseGrantRequest>) -> Reply<LeaseGrantResponse> {
         let LeaseGrantRequest { ttl, id } = request.into_inner();
         if ttl > SECONDS_MAX {
             return Err(LEASE_TOO_LONG.into());
@@ -33,10 +34,7 @@ impl Lease for EtcdService {
         Ok(Response::new(LeaseGrantResponse { header, id, ttl, error: String::new() }))
     }
 
-    async fn lease_revoke(
-        &self,
-        request: Request<LeaseRevokeRequest>,
-    ) -> Result<Response<LeaseRevokeResponse>, Status> {
+    async fn lease_revoke(&self, request: Request<LeaseRevokeRequest>) -> Reply<LeaseRevokeResponse> {
         let keys = self.keys().await?;
         let revision = keys.revoke(request.into_inner().id).await.map_err(to_status)?;
         Ok(Response::new(LeaseRevokeResponse { header: header(&keys, None, revision) }))
@@ -47,13 +45,13 @@ impl Lease for EtcdService {
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Self::LeaseKeepAliveStream>, Status> {
+    ) -> Reply<Self::LeaseKeepAliveStream> {
         let (service, requests) = (self.clone(), request.into_inner());
         let ids = stream::try_unfold((self.clone(), requests), |(service, mut requests)| async move {
             let request = tokio::select! {
                 biased;
                 request = requests.message() => request?,
-                () = service.service.is_stopping() => return Err(Status::from(STOPPED)),
+                () = service.service.stopped() => return Err(Status::from(STOPPED)),
             };
             Ok(request.map(|LeaseKeepAliveRequest { id }| (id, (service, requests))))
         });
@@ -64,10 +62,7 @@ impl Lease for EtcdService {
         Ok(Response::new(renewals.try_buffered(RENEWALS_AT_A_TIME).boxed()))
     }
 
-    async fn lease_time_to_live(
-        &self,
-        request: Request<LeaseTimeToLiveRequest>,
-    ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
+    async fn lease_time_to_live(&self, request: Request<LeaseTimeToLiveRequest>) -> Reply<LeaseTimeToLiveResponse> {
         let LeaseTimeToLiveRequest { id, keys: with_keys } = request.into_inner();
         let keys = self.keys().await?;
         let left_ms = match keys.left_of(id).await {
@@ -98,7 +93,7 @@ impl Lease for EtcdService {
         }))
     }
 
-    async fn lease_leases(&self, _: Request<LeaseLeasesRequest>) -> Result<Response<LeaseLeasesResponse>, Status> {
+    async fn lease_leases(&self, _: Request<LeaseLeasesRequest>) -> Reply<LeaseLeasesResponse> {
         let keys = self.keys().await?;
         let known = keys.newest().await.map_err(to_status)?;
         let mut leases: Vec<(i64, &Held)> = known.leases().collect();

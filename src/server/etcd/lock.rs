@@ -6,12 +6,13 @@ use super::{header, EtcdService};
 use crate::common::wire::etcd::v3lockpb::{
     lock_server::Lock, LockRequest, LockResponse, UnlockRequest, UnlockResponse,
 };
+use crate::server::rpc::Reply;
 use bytes::Bytes;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 #[tonic::async_trait]
 impl Lock for EtcdService {
-    async fn lock(&self, request: Request<LockRequest>) -> Result<Response<LockResponse>, Status> {
+    async fn lock(&self, request: Request<LockRequest>) -> Reply<LockResponse> {
         let LockRequest { name, lease } = request.into_inner();
         let (keys, queue) = (self.keys().await?, Queue::new(&name));
         let place = queue.enter(&keys, lease, &Bytes::new()).await?;
@@ -20,13 +21,13 @@ impl Lock for EtcdService {
         Ok(Response::new(LockResponse { header, key: place.key }))
     }
 
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Result<Response<UnlockResponse>, Status> {
+    async fn unlock(&self, request: Request<UnlockRequest>) -> Reply<UnlockResponse> {
         let key = request.into_inner().key;
         if key.is_empty() {
             return Err(EMPTY_KEY.into());
         }
         let keys = self.keys().await?;
-        let answer = delete(&keys, key).await?;
+        let answer = delete(&keys, key, Vec::new()).await?;
         Ok(Response::new(UnlockResponse { header: header(&keys, answer.header, 0) }))
     }
 }

@@ -12,6 +12,7 @@ use crate::common::wire::etcd::etcdserverpb::{
     SnapshotRequest, SnapshotResponse, StatusRequest, StatusResponse,
 };
 use crate::server::hop::{is_passed_on, Hop};
+use crate::server::rpc::Reply;
 use crate::server::service::{KeysAt, KeysHere};
 use crate::state::keys::Keys;
 use crate::state::stepped::SteppedSnapshot;
@@ -26,7 +27,7 @@ const EMPTY_BYTES: i64 = 1;
 #[tonic::async_trait]
 impl Maintenance for EtcdService {
     /// An alarm is there as long as what it tells of; nobody has to disarm it.
-    async fn alarm(&self, _: Request<AlarmRequest>) -> Result<Response<AlarmResponse>, Status> {
+    async fn alarm(&self, _: Request<AlarmRequest>) -> Reply<AlarmResponse> {
         let keys = self.keys().await?;
         let known = keys.local();
         let alarms = alarms(&keys, &known);
@@ -34,7 +35,7 @@ impl Maintenance for EtcdService {
     }
 
     /// Each node speaks for itself. One without the keys is a learner, as far as they go that have them.
-    async fn status(&self, request: Request<StatusRequest>) -> Result<Response<StatusResponse>, Status> {
+    async fn status(&self, request: Request<StatusRequest>) -> Reply<StatusResponse> {
         let status = match self.service.keys(is_passed_on(&request)).await.map_err(to_status)? {
             KeysAt::Here(keys) => status_of(&keys).await,
             KeysAt::There(hop) => self.status_as_learner(&hop).await,
@@ -43,13 +44,13 @@ impl Maintenance for EtcdService {
     }
 
     /// There is nothing to be defragmented.
-    async fn defragment(&self, _: Request<DefragmentRequest>) -> Result<Response<DefragmentResponse>, Status> {
+    async fn defragment(&self, _: Request<DefragmentRequest>) -> Reply<DefragmentResponse> {
         self.service.permit_all_keys(Operation::Write).map_err(to_status)?;
         self.keys().await?;
         Ok(Response::new(DefragmentResponse { header: None }))
     }
 
-    async fn hash(&self, _: Request<HashRequest>) -> Result<Response<HashResponse>, Status> {
+    async fn hash(&self, _: Request<HashRequest>) -> Reply<HashResponse> {
         self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
@@ -57,7 +58,7 @@ impl Maintenance for EtcdService {
         Ok(Response::new(HashResponse { header: header(&keys, None, newest.revision()), hash }))
     }
 
-    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Result<Response<HashKvResponse>, Status> {
+    async fn hash_kv(&self, request: Request<HashKvRequest>) -> Reply<HashKvResponse> {
         self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
         let revision = request.into_inner().revision;
         let keys = self.keys().await?;
@@ -73,14 +74,14 @@ impl Maintenance for EtcdService {
 
     type SnapshotStream = BoxStream<'static, Result<SnapshotResponse, Status>>;
 
-    async fn snapshot(&self, _: Request<SnapshotRequest>) -> Result<Response<Self::SnapshotStream>, Status> {
+    async fn snapshot(&self, _: Request<SnapshotRequest>) -> Reply<Self::SnapshotStream> {
         self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
         Ok(Response::new(super::backup::stream(&keys, &newest)))
     }
 
-    async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Result<Response<MoveLeaderResponse>, Status> {
+    async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Reply<MoveLeaderResponse> {
         self.service.permit_administration(Operation::Alter).map_err(to_status)?;
         let keys = self.keys().await?;
         if keys.leader() != Some(self.service.node()) {
@@ -91,7 +92,7 @@ impl Maintenance for EtcdService {
         Ok(Response::new(MoveLeaderResponse { header: None }))
     }
 
-    async fn downgrade(&self, _: Request<DowngradeRequest>) -> Result<Response<DowngradeResponse>, Status> {
+    async fn downgrade(&self, _: Request<DowngradeRequest>) -> Reply<DowngradeResponse> {
         Err(Status::unimplemented("a node of Balsa is taken back by starting the earlier version, see docs/running.md"))
     }
 }

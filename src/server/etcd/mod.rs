@@ -60,3 +60,18 @@ fn header(keys: &KeysHere, said: Option<ResponseHeader>, revision: i64) -> Optio
     let (cluster_id, member_id) = (keys.service().members().0, u64::from(keys.service().node().0));
     Some(ResponseHeader { cluster_id, member_id, revision, raft_term: keys.term().0 })
 }
+
+/// Divides messages into parts of at most so many bytes; a larger one is a part by itself. Returns the last part separately.
+fn divide<M: prost::Message>(messages: Vec<M>, bytes_max: usize) -> (Vec<Vec<M>>, Vec<M>) {
+    let (mut parts, mut part, mut bytes) = (Vec::new(), Vec::new(), 0);
+    for message in messages {
+        let added = message.encoded_len();
+        if bytes + added > bytes_max && !part.is_empty() {
+            parts.push(std::mem::take(&mut part));
+            bytes = 0;
+        }
+        bytes += added;
+        part.push(message);
+    }
+    (parts, part)
+}

@@ -117,7 +117,7 @@ impl Queue {
             let unable = tokio::select! {
                 biased;
                 changed = view.changed() => changed.err().map(|_| STOPPED),
-                () = keys.service().is_stopping() => Some(STOPPED),
+                () = keys.service().stopped() => Some(STOPPED),
                 _ = keys.service().refused(|| self.permit(keys)) => None,
                 () = tokio::time::sleep(LEADERLESS) => {
                     leaderless_since.filter(|since| since.elapsed() >= LEADERLESS).map(|_| NO_LEADER)
@@ -156,9 +156,7 @@ impl Drop for Waiting {
         let keys = self.keys.clone();
         let (target, given) = (CompareTarget::Mod as i32, Some(TargetUnion::ModRevision(taken)));
         let compare = vec![Compare { target, target_union: given, ..created_at(&key, 0) }];
-        let delete = Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() });
-        let success = vec![RequestOp { request: Some(delete) }];
-        tokio::spawn(async move { keys.transact(TxnRequest { compare, success, failure: Vec::new() }).await });
+        tokio::spawn(async move { delete(&keys, key, compare).await });
     }
 }
 
@@ -174,8 +172,8 @@ pub(super) fn created_at(key: &Bytes, revision: i64) -> Compare {
 }
 
 /// Deletes one key.
-pub(super) async fn delete(keys: &KeysHere, key: Bytes) -> Result<TxnResponse, Status> {
+pub(super) async fn delete(keys: &KeysHere, key: Bytes, compare: Vec<Compare>) -> Result<TxnResponse, Status> {
     let delete = Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() });
-    let request = TxnRequest { success: vec![RequestOp { request: Some(delete) }], ..TxnRequest::default() };
-    keys.transact(request).await.map_err(to_status)
+    let success = vec![RequestOp { request: Some(delete) }];
+    keys.transact(TxnRequest { compare, success, failure: Vec::new() }).await.map_err(to_status)
 }

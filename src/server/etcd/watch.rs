@@ -14,6 +14,7 @@ use crate::common::wire::etcd::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use crate::common::wire::etcd::mvccpb::{event::EventType, Event, KeyValue};
+use crate::server::rpc::Reply;
 use crate::server::service::{Cause, KeysHere, ServiceError};
 use crate::state::keys::store::is_deletion;
 use crate::state::keys::{Change, KeyRange, Keys};
@@ -75,7 +76,7 @@ struct Ended;
 impl Watch for EtcdService {
     type WatchStream = BoxStream<'static, Result<WatchResponse, Status>>;
 
-    async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
+    async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Reply<Self::WatchStream> {
         let (name, value) = REQUIRE_LEADER;
         let requires_leader = request.metadata().get(name).is_some_and(|given| given == value);
         let keys = self.keys().await?;
@@ -112,7 +113,7 @@ impl Watching {
                     Err(_) => Err(Ended),
                 },
                 () = self.answers.closed() => Err(Ended),
-                () = self.keys.service().is_stopping() => self.end(STOPPED.into()).await,
+                () = self.keys.service().stopped() => self.end(STOPPED.into()).await,
                 _ = rights.changed() => self.judge_all().await,
                 news = self.feed.news.recv() => match news {
                     Some(news) => self.tell(&news).await,
@@ -382,22 +383,11 @@ fn revision_of(event: &Event) -> i64 {
 }
 
 /// A large answer in parts, if its client can put them together.
-fn parts(answer: WatchResponse, in_fragments: bool) -> Vec<WatchResponse> {
+fn parts(mut answer: WatchResponse, in_fragments: bool) -> Vec<WatchResponse> {
     if !in_fragments || answer.encoded_len() < REQUEST_BYTES_MAX / 2 {
         return vec![answer];
     }
-    let WatchResponse { events, .. } = &answer;
-    let empty = WatchResponse { events: Vec::new(), ..answer.clone() };
-    let (mut parts, mut part, mut bytes) = (Vec::new(), Vec::new(), 0);
-    for event in events {
-        let added = event.encoded_len();
-        if bytes + added > ANSWER_BYTES && !part.is_empty() {
-            parts.push(WatchResponse { fragment: true, events: std::mem::take(&mut part), ..empty.clone() });
-            bytes = 0;
-        }
-        bytes += added;
-        part.push(event.clone());
-    }
-    parts.push(WatchResponse { events: part, ..empty });
-    parts
+    let (earlier, last) = super::divide(std::mem::take(&mut answer.events), ANSWER_BYTES);
+    let earlier = earlier.into_iter().map(|events| WatchResponse { fragment: true, events, ..answer.clone() });
+    earlier.chain([WatchResponse { events: last, ..answer.clone() }]).collect()
 }

@@ -4,14 +4,13 @@ use super::GrpcService;
 use crate::common::access::{AccessChange, Kind};
 use crate::common::ids::Revision;
 use crate::common::wire;
+use crate::server::rpc::Reply;
 use crate::server::service::{AccessChanged, Cause, ServiceError};
-use tonic::{Request, Response, Status};
-
-type Answer<T> = Result<Response<T>, Status>;
+use tonic::{Request, Response};
 
 #[tonic::async_trait]
 impl wire::access_server::Access for GrpcService {
-    async fn describe_access(&self, _: Request<wire::DescribeAccessRequest>) -> Answer<wire::AccessRules> {
+    async fn describe_access(&self, _: Request<wire::DescribeAccessRequest>) -> Reply<wire::AccessRules> {
         let access = self.service.describe_access().await?;
         let users = access.users().iter().map(|(name, user)| wire::access_rules::User {
             name: name.to_string(),
@@ -31,7 +30,7 @@ impl wire::access_server::Access for GrpcService {
         Ok(Response::new(rules))
     }
 
-    async fn change_access(&self, request: Request<wire::ChangeAccessRequest>) -> Answer<wire::ChangeAccessResponse> {
+    async fn change_access(&self, request: Request<wire::ChangeAccessRequest>) -> Reply<wire::ChangeAccessResponse> {
         let changes: Result<_, _> = request.into_inner().changes.into_iter().map(AccessChange::try_from).collect();
         let changes = changes.map_err(|why| ServiceError::from(Cause::Invalid(why)))?;
         let AccessChanged { revision, lagging } = self.service.change_access(changes).await?;
@@ -39,16 +38,16 @@ impl wire::access_server::Access for GrpcService {
         Ok(Response::new(wire::ChangeAccessResponse { revision: revision.0, lagging_nodes }))
     }
 
-    async fn issue_token(&self, request: Request<wire::IssueTokenRequest>) -> Answer<wire::IssueTokenResponse> {
+    async fn issue_token(&self, request: Request<wire::IssueTokenRequest>) -> Reply<wire::IssueTokenResponse> {
         let (token, ends) = self.service.issue_token(Some(request.get_ref().lasts_ms).filter(|ms| *ms > 0))?;
         Ok(Response::new(wire::IssueTokenResponse { token, ends_ms: ends.0 }))
     }
 
-    async fn list_refusals(&self, request: Request<wire::ListRefusalsRequest>) -> Answer<wire::ListRefusalsResponse> {
+    async fn list_refusals(&self, request: Request<wire::ListRefusalsRequest>) -> Reply<wire::ListRefusalsResponse> {
         Ok(Response::new(self.service.refusals(request.get_ref().local_only).await?.into()))
     }
 
-    async fn await_access(&self, request: Request<wire::AwaitAccessRequest>) -> Answer<wire::AwaitAccessResponse> {
+    async fn await_access(&self, request: Request<wire::AwaitAccessRequest>) -> Reply<wire::AwaitAccessResponse> {
         self.service.await_access(Revision(request.get_ref().revision)).await?;
         Ok(Response::new(wire::AwaitAccessResponse {}))
     }

@@ -1,11 +1,12 @@
 //! The service for the cluster itself: status, the watch of catalog and leaders, and the transfer of a leader.
 
 use super::{encode, GrpcService};
-use crate::client::{CatalogChange, ClusterStatus, NodeState, NodeStatus, PartitionStatus};
+use crate::client::{CatalogChange, ClusterStatus, NodeStatus, PartitionStatus};
 use crate::common::access::Operation;
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, Revision};
 use crate::common::telemetry::chain;
 use crate::common::wire;
+use crate::server::rpc::Reply;
 use crate::server::service::{VerifyAnswer, VerifyRequest};
 use crate::server::survey::{survey, Survey};
 use futures::stream::BoxStream;
@@ -18,15 +19,12 @@ use wire::catalog_event::Event;
 impl wire::cluster_server::Cluster for GrpcService {
     type WatchCatalogStream = BoxStream<'static, Result<wire::CatalogEvent, Status>>;
 
-    async fn status(&self, request: Request<wire::StatusRequest>) -> Result<Response<wire::StatusResponse>, Status> {
+    async fn status(&self, request: Request<wire::StatusRequest>) -> Reply<wire::StatusResponse> {
         let Survey { status: found, notes, tls, work } = survey(&self.service, request.into_inner(), true).await?;
         Ok(Response::new(wire::StatusResponse { notes, tls, work, ..status(found) }))
     }
 
-    async fn watch_catalog(
-        &self,
-        request: Request<wire::WatchCatalogRequest>,
-    ) -> Result<Response<Self::WatchCatalogStream>, Status> {
+    async fn watch_catalog(&self, request: Request<wire::WatchCatalogRequest>) -> Reply<Self::WatchCatalogStream> {
         let changes = self.service.watch_catalog(Revision(request.into_inner().after_revision));
         let events = ReceiverStream::new(changes).map(|changed| {
             let (revision, change) = changed?;
@@ -38,7 +36,7 @@ impl wire::cluster_server::Cluster for GrpcService {
     async fn transfer_leader(
         &self,
         request: Request<wire::TransferLeaderRequest>,
-    ) -> Result<Response<wire::TransferLeaderResponse>, Status> {
+    ) -> Reply<wire::TransferLeaderResponse> {
         let wire::TransferLeaderRequest { topic, partition, to_node } = request.into_inner();
         let target = self.service.target_in_cluster(Operation::Alter, &topic, partition).await?;
         self.service.transfer_leader(&target, NodeId(to_node)).await?;
@@ -48,11 +46,11 @@ impl wire::cluster_server::Cluster for GrpcService {
     async fn measure_replicas(
         &self,
         request: Request<wire::MeasureReplicasRequest>,
-    ) -> Result<Response<wire::MeasureReplicasResponse>, Status> {
+    ) -> Reply<wire::MeasureReplicasResponse> {
         Ok(Response::new(self.service.holdings(request.into_inner().with_consumers).await?.into()))
     }
 
-    async fn verify(&self, request: Request<wire::VerifyRequest>) -> Result<Response<wire::VerifyResponse>, Status> {
+    async fn verify(&self, request: Request<wire::VerifyRequest>) -> Reply<wire::VerifyResponse> {
         let request = request.into_inner();
         let wire::VerifyRequest { topic, partition, after_index, through_index, .. } = request;
         let group = match topic.is_empty() {
@@ -66,19 +64,13 @@ impl wire::cluster_server::Cluster for GrpcService {
         Ok(Response::new(verified(self.service.verify(group, wanted).await?)))
     }
 
-    async fn copy_log(
-        &self,
-        request: Request<wire::CopyLogRequest>,
-    ) -> Result<Response<wire::CopyLogResponse>, Status> {
+    async fn copy_log(&self, request: Request<wire::CopyLogRequest>) -> Reply<wire::CopyLogResponse> {
         let request = request.into_inner();
         let piece = self.service.copy_log(GroupId(request.group), (&request).into()).await?;
         Ok(Response::new(wire::CopyLogResponse { piece }))
     }
 
-    async fn list_accounts(
-        &self,
-        request: Request<wire::ListAccountsRequest>,
-    ) -> Result<Response<wire::ListAccountsResponse>, Status> {
+    async fn list_accounts(&self, request: Request<wire::ListAccountsRequest>) -> Reply<wire::ListAccountsResponse> {
         let accounts = self.service.accounts(request.into_inner().read_through).await?.into_iter().map(|account| {
             let (number, time_ms, text) = (account.number, account.at.0, account.text.to_string());
             wire::Account { number, time_ms, text, read: account.is_read }
@@ -102,11 +94,6 @@ fn status(status: ClusterStatus) -> wire::StatusResponse {
 }
 
 fn node_status(node: NodeStatus) -> wire::NodeStatus {
-    let state = match node.state {
-        NodeState::Unknown => wire::NodeState::Unknown,
-        NodeState::Up => wire::NodeState::Up,
-        NodeState::Down => wire::NodeState::Down,
-    };
     let usage = node.usage.map(|usage| wire::ProcessUsage {
         cpu_us: usage.cpu_us,
         resident_bytes: usage.resident_bytes,
@@ -115,7 +102,7 @@ fn node_status(node: NodeStatus) -> wire::NodeStatus {
     wire::NodeStatus {
         id: node.id.0,
         address: node.address,
-        state: state as i32,
+        state: node.state.to_wire() as i32,
         version: node.version,
         leads: node.leads,
         usage,

@@ -5,10 +5,11 @@ use crate::common::access::Operation;
 use crate::common::ids::Offset;
 use crate::common::wire::{self, consumers_client::ConsumersClient};
 use crate::server::hop::{is_passed_on, Hop};
+use crate::server::rpc::Reply;
 use crate::server::service::consumers::{check_name, PartitionOffset};
 use crate::server::service::ServiceError;
 use crate::server::survey::{consumer_group, group_to_wire, refused};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 impl GrpcService {
     /// The way to the node that coordinates consumers; `None` if that is this one, or the request was passed on already.
@@ -22,10 +23,7 @@ impl GrpcService {
 
 #[tonic::async_trait]
 impl wire::consumers_server::Consumers for GrpcService {
-    async fn list_groups(
-        &self,
-        request: Request<wire::ListGroupsRequest>,
-    ) -> Result<Response<wire::ListGroupsResponse>, Status> {
+    async fn list_groups(&self, request: Request<wire::ListGroupsRequest>) -> Reply<wire::ListGroupsResponse> {
         if let Some(hop) = self.coordinator(&request).await? {
             return hop
                 .for_read()
@@ -42,19 +40,13 @@ impl wire::consumers_server::Consumers for GrpcService {
         Ok(Response::new(wire::ListGroupsResponse { groups }))
     }
 
-    async fn describe_group(
-        &self,
-        request: Request<wire::DescribeGroupRequest>,
-    ) -> Result<Response<wire::DescribeGroupResponse>, Status> {
+    async fn describe_group(&self, request: Request<wire::DescribeGroupRequest>) -> Reply<wire::DescribeGroupResponse> {
         let is_passed_on = is_passed_on(&request);
         let group = consumer_group(&self.service, request.into_inner().name, is_passed_on).await?;
         Ok(Response::new(wire::DescribeGroupResponse { group }))
     }
 
-    async fn set_positions(
-        &self,
-        request: Request<wire::SetPositionsRequest>,
-    ) -> Result<Response<wire::SetPositionsResponse>, Status> {
+    async fn set_positions(&self, request: Request<wire::SetPositionsRequest>) -> Reply<wire::SetPositionsResponse> {
         check_name(&request.get_ref().name).map_err(refused)?;
         for position in &request.get_ref().positions {
             self.service.target_for(Operation::Read, &position.topic, position.partition).await?;
@@ -78,10 +70,7 @@ impl wire::consumers_server::Consumers for GrpcService {
         Ok(Response::new(wire::SetPositionsResponse {}))
     }
 
-    async fn delete_group(
-        &self,
-        request: Request<wire::DeleteGroupRequest>,
-    ) -> Result<Response<wire::DeleteGroupResponse>, Status> {
+    async fn delete_group(&self, request: Request<wire::DeleteGroupRequest>) -> Reply<wire::DeleteGroupResponse> {
         check_name(&request.get_ref().name).map_err(refused)?;
         if let Some(hop) = self.coordinator(&request).await? {
             return hop

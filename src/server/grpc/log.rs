@@ -8,6 +8,7 @@ use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::{self, log_client::LogClient};
 use crate::server::hop::is_passed_on;
 use crate::server::rpc::errors::stream_failure;
+use crate::server::rpc::Reply;
 use crate::server::service::{
     Acknowledgement, AppendRequest, Cause, ClientGone, NumberedAppend, NumberedOutcome, ReadAnswer, ReadRequest,
     ServiceError,
@@ -29,7 +30,7 @@ impl wire::log_server::Log for GrpcService {
     type AppendStreamStream = Answers<wire::AppendStreamResponse>;
     type ReadStream = Answers<wire::ReadResponse>;
 
-    async fn append(&self, request: Request<wire::AppendRequest>) -> Result<Response<wire::Receipt>, Status> {
+    async fn append(&self, request: Request<wire::AppendRequest>) -> Reply<wire::Receipt> {
         let append = append_request(request.into_inner());
         let topic = append.topic.clone();
         Ok(Response::new(encode::receipt(topic, self.service.append(append).await?)))
@@ -38,7 +39,7 @@ impl wire::log_server::Log for GrpcService {
     async fn append_stream(
         &self,
         request: Request<Streaming<wire::AppendStreamRequest>>,
-    ) -> Result<Response<Self::AppendStreamStream>, Status> {
+    ) -> Reply<Self::AppendStreamStream> {
         let (last_word, last_word_end) = oneshot::channel();
         let outcomes = self.service.append_stream(numbered(request.into_inner(), last_word));
         let answers = ReceiverStream::new(outcomes).flat_map(|outcomes| stream::iter(outcomes).map(stream_response));
@@ -46,96 +47,79 @@ impl wire::log_server::Log for GrpcService {
         Ok(Response::new(answers.chain(last_word).boxed()))
     }
 
-    async fn read(&self, request: Request<wire::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+    async fn read(&self, request: Request<wire::ReadRequest>) -> Reply<Self::ReadStream> {
         let asked = request.get_ref();
         let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
-        match self.service.replica_of(&target, is_passed_on(&request))? {
-            None => {
-                let from = match asked.from {
-                    Some(WireFrom::Offset(offset)) => ReadFrom::Offset(Offset(offset)),
-                    Some(WireFrom::Earliest(_)) => ReadFrom::Earliest,
-                    Some(WireFrom::Latest(_)) => ReadFrom::Latest,
-                    Some(WireFrom::TimeMs(time)) => ReadFrom::Time(TimestampMs(time)),
-                    None => {
-                        let what = "where to read from is missing: an offset, earliest, latest or a time";
-                        return Err(self.service.error_at(&target, Cause::Invalid(what.into())).into());
-                    }
-                };
-                let wire::ReadRequest { follow, count_max, stale, bytes_max, .. } = *asked;
-                let asked = ReadRequest { from, follow, count_max, stale, bytes_max };
-                let answers = self.service.read(target, asked).await?;
-                Ok(Response::new(ReceiverStream::new(answers).map(read_response).boxed()))
-            }
-            Some(hop) => {
-                let (service, topic) = (self.service.clone(), asked.topic.clone());
-                let answers = hop
-                    .call(request.into_inner(), |channel, asked| async move { log_of(channel).read(asked).await })
-                    .await??
-                    .into_inner();
-                // It ends with an error when the host is lost; the next one is served by another.
-                let answers = stream::try_unfold((hop, answers), |(hop, mut answers)| async move {
-                    let answer = hop.next(answers.message()).await??;
-                    Ok(answer.map(|answer| (answer, (hop, answers))))
-                });
-                // The host may be cut off from the catalog, and not hear that the right is gone.
-                let answers = answers.map(move |answer| {
-                    service.permit(Operation::Read, Kind::Topic, &topic)?;
-                    answer
-                });
-                Ok(Response::new(answers.boxed()))
-            }
+        if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
+            let (service, topic) = (self.service.clone(), asked.topic.clone());
+            let call = |channel, asked| async move { log_of(channel).read(asked).await };
+            let answers = hop.call(request.into_inner(), call).await??.into_inner();
+            // It ends with an error when the host is lost; the next one is served by another.
+            let answers = stream::try_unfold((hop, answers), |(hop, mut answers)| async move {
+                let answer = hop.next(answers.message()).await??;
+                Ok(answer.map(|answer| (answer, (hop, answers))))
+            });
+            // The host may be cut off from the catalog, and not hear that the right is gone.
+            let answers = answers.map(move |answer| {
+                service.permit(Operation::Read, Kind::Topic, &topic)?;
+                answer
+            });
+            return Ok(Response::new(answers.boxed()));
         }
+        let from = match asked.from {
+            Some(WireFrom::Offset(offset)) => ReadFrom::Offset(Offset(offset)),
+            Some(WireFrom::Earliest(_)) => ReadFrom::Earliest,
+            Some(WireFrom::Latest(_)) => ReadFrom::Latest,
+            Some(WireFrom::TimeMs(time)) => ReadFrom::Time(TimestampMs(time)),
+            None => {
+                let what = "where to read from is missing: an offset, earliest, latest or a time";
+                return Err(self.service.error_at(&target, Cause::Invalid(what.into())).into());
+            }
+        };
+        let wire::ReadRequest { follow, count_max, stale, bytes_max, .. } = *asked;
+        let asked = ReadRequest { from, follow, count_max, stale, bytes_max };
+        let answers = self.service.read(target, asked).await?;
+        Ok(Response::new(ReceiverStream::new(answers).map(read_response).boxed()))
     }
 
-    async fn tail(&self, request: Request<wire::TailRequest>) -> Result<Response<wire::TailResponse>, Status> {
+    async fn tail(&self, request: Request<wire::TailRequest>) -> Reply<wire::TailResponse> {
         let asked = request.get_ref();
         let target = self.service.target(&asked.topic, asked.partition).await?;
-        match self.service.replica_of(&target, is_passed_on(&request))? {
-            None => {
-                let point = self.service.tail(&target, asked.stale).await?;
-                Ok(Response::new(wire::TailResponse {
-                    start: point.start.0,
-                    tail: point.tail.0,
-                    hash: encode::digest(point.chain),
-                    leader: self.service.leader(&target).map(encode::leader),
-                }))
-            }
-            Some(hop) => {
-                hop.call(request.into_inner(), |channel, asked| async move { log_of(channel).tail(asked).await })
-                    .await?
-            }
+        if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
+            let call = |channel, asked| async move { log_of(channel).tail(asked).await };
+            return hop.call(request.into_inner(), call).await?;
         }
+        let point = self.service.tail(&target, asked.stale).await?;
+        Ok(Response::new(wire::TailResponse {
+            start: point.start.0,
+            tail: point.tail.0,
+            hash: encode::digest(point.chain),
+            leader: self.service.leader(&target).map(encode::leader),
+        }))
     }
 
     async fn offset_for_time(
         &self,
         request: Request<wire::OffsetForTimeRequest>,
-    ) -> Result<Response<wire::OffsetForTimeResponse>, Status> {
+    ) -> Reply<wire::OffsetForTimeResponse> {
         let asked = request.get_ref();
         let target = self.service.target(&asked.topic, asked.partition).await?;
-        match self.service.replica_of(&target, is_passed_on(&request))? {
-            None => {
-                let offset = self.service.offset_for_time(&target, TimestampMs(asked.time_ms)).await?;
-                Ok(Response::new(wire::OffsetForTimeResponse { offset: offset.0 }))
-            }
-            Some(hop) => {
-                hop.call(
-                    request.into_inner(),
-                    |channel, asked| async move { log_of(channel).offset_for_time(asked).await },
-                )
-                .await?
-            }
+        if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
+            let call = |channel, asked| async move { log_of(channel).offset_for_time(asked).await };
+            return hop.call(request.into_inner(), call).await?;
         }
+        let offset = self.service.offset_for_time(&target, TimestampMs(asked.time_ms)).await?;
+        Ok(Response::new(wire::OffsetForTimeResponse { offset: offset.0 }))
     }
 
-    async fn trim(&self, request: Request<wire::TrimRequest>) -> Result<Response<wire::TrimResponse>, Status> {
+    async fn trim(&self, request: Request<wire::TrimRequest>) -> Reply<wire::TrimResponse> {
         let asked = request.into_inner();
         let target = self.service.target_for(Operation::Delete, &asked.topic, asked.partition).await?;
         let start = self.service.trim(&target, Offset(asked.offset)).await?;
         Ok(Response::new(wire::TrimResponse { start: start.0 }))
     }
 
-    async fn raise_fence(&self, request: Request<wire::RaiseFenceRequest>) -> Result<Response<wire::Receipt>, Status> {
+    async fn raise_fence(&self, request: Request<wire::RaiseFenceRequest>) -> Reply<wire::Receipt> {
         let wire::RaiseFenceRequest { topic, partition, fence } = request.into_inner();
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;
         let missing = || self.service.error_at(&target, Cause::Invalid("the fence is missing".into()));

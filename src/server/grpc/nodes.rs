@@ -1,17 +1,18 @@
 //! The service for the cluster's nodes, and where replicas lie.
 
 use super::GrpcService;
-use crate::client::{JoinRequest, Layout, NodeEntry, NodeMark, NodeState, PlannedMove, PlannedMoves};
+use crate::client::{JoinRequest, Layout, NodeEntry, NodeMark, PlannedMove, PlannedMoves};
 use crate::common::access::Operation;
 use crate::common::ids::{GroupId, Incarnation, NodeId};
 use crate::common::tls::TlsMode;
 use crate::common::wire;
+use crate::server::rpc::Reply;
 use crate::server::service::{Cause, ServiceError};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 #[tonic::async_trait]
 impl wire::nodes_server::Nodes for GrpcService {
-    async fn join(&self, request: Request<wire::JoinRequest>) -> Result<Response<wire::JoinResponse>, Status> {
+    async fn join(&self, request: Request<wire::JoinRequest>) -> Reply<wire::JoinResponse> {
         let wire::JoinRequest { node, incarnation, former, client_address, peer_address, version, tls_nodes } =
             request.into_inner();
         let invalid = || ServiceError::from(Cause::Invalid("an incarnation has 16 bytes".to_owned()));
@@ -32,16 +33,13 @@ impl wire::nodes_server::Nodes for GrpcService {
         }))
     }
 
-    async fn list_nodes(
-        &self,
-        _: Request<wire::ListNodesRequest>,
-    ) -> Result<Response<wire::ListNodesResponse>, Status> {
+    async fn list_nodes(&self, _: Request<wire::ListNodesRequest>) -> Reply<wire::ListNodesResponse> {
         let Layout { nodes, moves, moving } = self.service.layout().await?;
         let (nodes, moves) = (nodes.into_iter().map(entry).collect(), moves.into_iter().map(planned_move).collect());
         Ok(Response::new(wire::ListNodesResponse { nodes, moves, moving }))
     }
 
-    async fn mark_node(&self, request: Request<wire::MarkNodeRequest>) -> Result<Response<wire::PlannedMoves>, Status> {
+    async fn mark_node(&self, request: Request<wire::MarkNodeRequest>) -> Reply<wire::PlannedMoves> {
         let request = request.into_inner();
         let (node, mark) = (NodeId(request.node), NodeMark::from_wire(request.mark()));
         let of = Incarnation::from_slice(&request.incarnation);
@@ -49,20 +47,14 @@ impl wire::nodes_server::Nodes for GrpcService {
         Ok(Response::new(planned(moves)))
     }
 
-    async fn move_partition(
-        &self,
-        request: Request<wire::MovePartitionRequest>,
-    ) -> Result<Response<wire::PlannedMoves>, Status> {
+    async fn move_partition(&self, request: Request<wire::MovePartitionRequest>) -> Reply<wire::PlannedMoves> {
         let wire::MovePartitionRequest { topic, partition, to, dry_run } = request.into_inner();
         let target = self.service.target_in_cluster(Operation::Alter, &topic, partition).await?;
         let to: Vec<NodeId> = to.into_iter().map(NodeId).collect();
         Ok(Response::new(planned(self.service.move_partition(&target, &to, dry_run).await?)))
     }
 
-    async fn set_replication(
-        &self,
-        request: Request<wire::SetReplicationRequest>,
-    ) -> Result<Response<wire::PlannedMoves>, Status> {
+    async fn set_replication(&self, request: Request<wire::SetReplicationRequest>) -> Reply<wire::PlannedMoves> {
         let wire::SetReplicationRequest { topic, replication, dry_run } = request.into_inner();
         Ok(Response::new(planned(self.service.set_replication(&topic, replication, dry_run).await?)))
     }
@@ -70,7 +62,7 @@ impl wire::nodes_server::Nodes for GrpcService {
     async fn recover_partition(
         &self,
         request: Request<wire::RecoverPartitionRequest>,
-    ) -> Result<Response<wire::RecoverPartitionResponse>, Status> {
+    ) -> Reply<wire::RecoverPartitionResponse> {
         let wire::RecoverPartitionRequest { topic, partition, group } = request.into_inner();
         let confirmed = (group != 0).then_some(GroupId(group));
         let plan = self.service.recover_partition((&topic, partition), confirmed).await?;
@@ -80,16 +72,11 @@ impl wire::nodes_server::Nodes for GrpcService {
 }
 
 fn entry(node: NodeEntry) -> wire::NodeEntry {
-    let state = match node.state {
-        NodeState::Unknown => wire::NodeState::Unknown,
-        NodeState::Up => wire::NodeState::Up,
-        NodeState::Down => wire::NodeState::Down,
-    };
     wire::NodeEntry {
         id: node.id.0,
         address: node.address,
         peer_address: node.peer_address,
-        state: state as i32,
+        state: node.state.to_wire() as i32,
         mark: node.mark.to_wire() as i32,
         replicas: node.replicas,
         leads: node.leads,

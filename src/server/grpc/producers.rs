@@ -4,15 +4,13 @@ use super::GrpcService;
 use crate::common::access::Operation;
 use crate::common::ids::ProducerId;
 use crate::common::wire;
+use crate::server::rpc::Reply;
 use crate::server::service::OpenedSession;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 #[tonic::async_trait]
 impl wire::producers_server::Producers for GrpcService {
-    async fn open_session(
-        &self,
-        request: Request<wire::OpenSessionRequest>,
-    ) -> Result<Response<wire::Session>, Status> {
+    async fn open_session(&self, request: Request<wire::OpenSessionRequest>) -> Reply<wire::Session> {
         let wire::OpenSessionRequest { topic, partition, name } = request.into_inner();
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;
         let OpenedSession { session, last_tail } = self.service.open_session(&target, name).await?;
@@ -27,10 +25,7 @@ impl wire::producers_server::Producers for GrpcService {
         }))
     }
 
-    async fn close_session(
-        &self,
-        request: Request<wire::CloseSessionRequest>,
-    ) -> Result<Response<wire::CloseSessionResponse>, Status> {
+    async fn close_session(&self, request: Request<wire::CloseSessionRequest>) -> Reply<wire::CloseSessionResponse> {
         let wire::CloseSessionRequest { topic, partition, producer_id, epoch } = request.into_inner();
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;
         self.service.close_session(&target, ProducerId(producer_id), epoch).await?;

@@ -8,20 +8,18 @@ use crate::common::ids::{Offset, ProducerId, TimestampMs};
 use crate::common::limits::{READ_RESPONSE_BYTES_MAX, REQUEST_BYTES_MAX};
 use crate::common::wire::{self, records_client::RecordsClient};
 use crate::server::hop::is_passed_on;
+use crate::server::rpc::Reply;
 #[cfg(not(madsim))]
 use crate::server::service::{Cause, ServiceError};
 use crate::server::service::{PlainRecord, ReadAnswer, SessionPosition};
 use prost::Message;
 use std::time::Duration;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 use wire::read_records_request::From as PlainFrom;
 
 #[tonic::async_trait]
 impl wire::records_server::Records for GrpcService {
-    async fn append_records(
-        &self,
-        request: Request<wire::AppendRecordsRequest>,
-    ) -> Result<Response<wire::Receipt>, Status> {
+    async fn append_records(&self, request: Request<wire::AppendRecordsRequest>) -> Reply<wire::Receipt> {
         let wire::AppendRecordsRequest { topic, partition, records, expected_offset, fence, session } =
             request.into_inner();
         let conditions = encode::conditions(expected_offset, fence);
@@ -35,32 +33,25 @@ impl wire::records_server::Records for GrpcService {
         Ok(Response::new(encode::receipt(topic, appended)))
     }
 
-    async fn read_records(
-        &self,
-        request: Request<wire::ReadRecordsRequest>,
-    ) -> Result<Response<wire::ReadRecordsResponse>, Status> {
+    async fn read_records(&self, request: Request<wire::ReadRecordsRequest>) -> Reply<wire::ReadRecordsResponse> {
         let asked = request.get_ref();
         let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
-        match self.service.replica_of(&target, is_passed_on(&request))? {
-            None => {
-                let from = match asked.from {
-                    None => ReadFrom::Earliest,
-                    Some(PlainFrom::Offset(offset)) => ReadFrom::Offset(Offset(offset)),
-                    Some(PlainFrom::TimeMs(time)) => ReadFrom::Time(TimestampMs(time)),
-                    Some(PlainFrom::Latest(_)) => ReadFrom::Latest,
-                };
-                let (wait, bytes_max) = (Duration::from_millis(asked.wait_ms.into()), asked.bytes_max);
-                let found = self.service.fetch(target, from, asked.stale, bytes_max, wait).await?;
-                Ok(Response::new(taken_apart(found, asked.count_max, bytes_max)))
-            }
-            Some(hop) => {
-                hop.call(request.into_inner(), |channel, asked| async move {
-                    let there = RecordsClient::new(channel).max_decoding_message_size(2 * REQUEST_BYTES_MAX);
-                    { there }.read_records(asked).await
-                })
-                .await?
-            }
+        if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
+            let call = |channel, asked| async move {
+                let there = RecordsClient::new(channel).max_decoding_message_size(2 * REQUEST_BYTES_MAX);
+                { there }.read_records(asked).await
+            };
+            return hop.call(request.into_inner(), call).await?;
         }
+        let from = match asked.from {
+            None => ReadFrom::Earliest,
+            Some(PlainFrom::Offset(offset)) => ReadFrom::Offset(Offset(offset)),
+            Some(PlainFrom::TimeMs(time)) => ReadFrom::Time(TimestampMs(time)),
+            Some(PlainFrom::Latest(_)) => ReadFrom::Latest,
+        };
+        let (wait, bytes_max) = (Duration::from_millis(asked.wait_ms.into()), asked.bytes_max);
+        let found = self.service.fetch(target, from, asked.stale, bytes_max, wait).await?;
+        Ok(Response::new(taken_apart(found, asked.count_max, bytes_max)))
     }
 }
 

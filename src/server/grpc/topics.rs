@@ -4,8 +4,9 @@ use super::{encode, GrpcService};
 use crate::client::{NewTopic, Topic};
 use crate::common::access::{Kind, Operation};
 use crate::common::wire;
+use crate::server::rpc::Reply;
 use crate::state::catalog::{SettingsChange, TopicDefaults, TopicSettings};
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 /// Zero leaves the choice to the cluster.
 fn chosen(number: u32) -> Option<u32> {
@@ -31,7 +32,7 @@ impl GrpcService {
 
 #[tonic::async_trait]
 impl wire::topics_server::Topics for GrpcService {
-    async fn create_topic(&self, request: Request<wire::CreateTopicRequest>) -> Result<Response<wire::Topic>, Status> {
+    async fn create_topic(&self, request: Request<wire::CreateTopicRequest>) -> Reply<wire::Topic> {
         let asked = request.into_inner();
         let new = NewTopic {
             partitions: chosen(asked.partitions),
@@ -43,18 +44,12 @@ impl wire::topics_server::Topics for GrpcService {
         Ok(Response::new(self.to_wire(created)))
     }
 
-    async fn list_topics(
-        &self,
-        _: Request<wire::ListTopicsRequest>,
-    ) -> Result<Response<wire::ListTopicsResponse>, Status> {
+    async fn list_topics(&self, _: Request<wire::ListTopicsRequest>) -> Reply<wire::ListTopicsResponse> {
         let topics = self.service.topics().await?.into_iter().map(|topic| self.to_wire(topic)).collect();
         Ok(Response::new(wire::ListTopicsResponse { topics }))
     }
 
-    async fn measure_topics(
-        &self,
-        _: Request<wire::MeasureTopicsRequest>,
-    ) -> Result<Response<wire::MeasureTopicsResponse>, Status> {
+    async fn measure_topics(&self, _: Request<wire::MeasureTopicsRequest>) -> Reply<wire::MeasureTopicsResponse> {
         let topics = self.service.topic_figures().await.into_iter().map(|topic| wire::TopicSize {
             name: topic.name.to_string(),
             records: topic.records,
@@ -65,15 +60,12 @@ impl wire::topics_server::Topics for GrpcService {
         Ok(Response::new(wire::MeasureTopicsResponse { topics: topics.collect() }))
     }
 
-    async fn describe_topic(
-        &self,
-        request: Request<wire::DescribeTopicRequest>,
-    ) -> Result<Response<wire::Topic>, Status> {
+    async fn describe_topic(&self, request: Request<wire::DescribeTopicRequest>) -> Reply<wire::Topic> {
         let described = self.service.topic(&request.into_inner().name).await?;
         Ok(Response::new(self.to_wire(described)))
     }
 
-    async fn alter_topic(&self, request: Request<wire::AlterTopicRequest>) -> Result<Response<wire::Topic>, Status> {
+    async fn alter_topic(&self, request: Request<wire::AlterTopicRequest>) -> Reply<wire::Topic> {
         let wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention } = request.into_inner();
         if partitions.is_some() {
             // Before the settings change: a refusal says that nothing happened.
@@ -90,16 +82,13 @@ impl wire::topics_server::Topics for GrpcService {
         Ok(Response::new(self.to_wire(altered)))
     }
 
-    async fn delete_topic(
-        &self,
-        request: Request<wire::DeleteTopicRequest>,
-    ) -> Result<Response<wire::DeleteTopicResponse>, Status> {
+    async fn delete_topic(&self, request: Request<wire::DeleteTopicRequest>) -> Reply<wire::DeleteTopicResponse> {
         let wire::DeleteTopicRequest { name, force } = request.into_inner();
         self.service.delete_topic(&name, force).await?;
         Ok(Response::new(wire::DeleteTopicResponse {}))
     }
 
-    async fn defaults(&self, request: Request<wire::TopicDefaults>) -> Result<Response<wire::TopicDefaults>, Status> {
+    async fn defaults(&self, request: Request<wire::TopicDefaults>) -> Reply<wire::TopicDefaults> {
         let wire::TopicDefaults { create_topics, topic_partitions } = request.into_inner();
         let said = TopicDefaults { create_topics, topic_partitions };
         let TopicDefaults { create_topics, topic_partitions } = match said == TopicDefaults::default() {

@@ -97,7 +97,7 @@ impl Slot {
             let ended = tokio::select! {
                 biased;
                 () = sink.chunks.closed() => Ok(()),
-                () = service.is_stopping() => Err(ServiceError::from(Cause::ShuttingDown).into()),
+                () = service.stopped() => Err(ServiceError::from(Cause::ShuttingDown).into()),
                 refused = service.refused(|| permit(&service)) => Err(refused.into()),
                 ended = writing => ended,
                 () = sink.beat(), if format == Format::Events => Ok(()),

@@ -163,7 +163,7 @@ impl Kafka {
             biased;
             ended = writing => ended,
             ended = reading => ended,
-            () = handlers.service.is_stopping() => Ok(()),
+            () = handlers.service.stopped() => Ok(()),
         }
     }
 }

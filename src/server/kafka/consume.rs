@@ -85,15 +85,15 @@ impl Handlers {
     }
 
     pub(super) async fn list_offsets(&self, header: &Header, request: ListOffsetsRequest) -> ListOffsetsResponse {
-        if self.passes_on(header) {
-            return self.list_offsets_anywhere(header, request).await;
-        }
-        self.list_offsets_here(request).await
+        let whole = |topics| ListOffsetsRequest { topics, ..request };
+        let (to_topics, here) = (|answer: ListOffsetsResponse| answer.topics, |topics| self.list_offsets_here(topics));
+        let topics = self.answer_anywhere(header, request.topics, whole, to_topics, here).await;
+        ListOffsetsResponse { topics, throttle_time_ms: 0 }
     }
 
-    pub(super) async fn list_offsets_here(&self, request: ListOffsetsRequest) -> ListOffsetsResponse {
+    async fn list_offsets_here(&self, asked: Vec<ListOffsetsTopic>) -> Vec<ListedOffsetsTopic> {
         let mut topics = Vec::new();
-        for ListOffsetsTopic { name, partitions } in request.topics {
+        for ListOffsetsTopic { name, partitions } in asked {
             let mut offsets = Vec::new();
             for ListOffsetsPartition { partition_index, timestamp, .. } in partitions {
                 offsets.push(match self.offset_of(&name, partition_index, timestamp).await {
@@ -103,21 +103,21 @@ impl Handlers {
             }
             topics.push(ListedOffsetsTopic { name, partitions: offsets });
         }
-        ListOffsetsResponse { topics, ..ListOffsetsResponse::default() }
+        topics
     }
 
     /// Consumers ask after each change of leader whether what they have read was cut off the log. Only a restore or a
     /// recovery does that.
     pub(super) async fn epoch_ends(&self, header: &Header, request: EpochEndsRequest) -> EpochEndsResponse {
-        if self.passes_on(header) {
-            return self.epoch_ends_anywhere(header, request).await;
-        }
-        self.epoch_ends_here(request).await
+        let whole = |topics| EpochEndsRequest { topics, ..request };
+        let (to_topics, here) = (|answer: EpochEndsResponse| answer.topics, |topics| self.epoch_ends_here(topics));
+        let topics = self.answer_anywhere(header, request.topics, whole, to_topics, here).await;
+        EpochEndsResponse { topics, throttle_time_ms: 0 }
     }
 
-    pub(super) async fn epoch_ends_here(&self, request: EpochEndsRequest) -> EpochEndsResponse {
+    async fn epoch_ends_here(&self, asked: Vec<EpochTopic>) -> Vec<EpochEndsTopic> {
         let mut topics = Vec::new();
-        for EpochTopic { topic, partitions } in request.topics {
+        for EpochTopic { topic, partitions } in asked {
             let mut ends = Vec::new();
             for EpochPartition { partition, leader_epoch, .. } in partitions {
                 // Whoever names no epoch is told the tail.
@@ -135,7 +135,7 @@ impl Handlers {
             }
             topics.push(EpochEndsTopic { topic, partitions: ends });
         }
-        EpochEndsResponse { topics, throttle_time_ms: 0 }
+        topics
     }
 
     async fn offset_of(&self, topic: &str, partition: i32, time: i64) -> Result<ListedOffset, i16> {
@@ -165,15 +165,16 @@ impl Handlers {
     }
 
     pub(super) async fn delete_records(&self, header: &Header, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
-        if self.passes_on(header) {
-            return self.delete_records_anywhere(header, request).await;
-        }
-        self.delete_records_here(request).await
+        let whole = |topics| DeleteRecordsRequest { topics, ..request };
+        let (to_topics, here) =
+            (|answer: DeleteRecordsResponse| answer.topics, |topics| self.delete_records_here(topics));
+        let topics = self.answer_anywhere(header, request.topics, whole, to_topics, here).await;
+        DeleteRecordsResponse { topics, throttle_time_ms: 0 }
     }
 
-    pub(super) async fn delete_records_here(&self, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
+    async fn delete_records_here(&self, asked: Vec<DeleteRecordsTopic>) -> Vec<DeletedRecordsTopic> {
         let mut topics = Vec::new();
-        for DeleteRecordsTopic { name, partitions } in request.topics {
+        for DeleteRecordsTopic { name, partitions } in asked {
             let mut deleted = Vec::new();
             for DeleteRecordsPartition { partition_index, offset: below } in partitions {
                 let trimmed = async {
@@ -198,7 +199,7 @@ impl Handlers {
             }
             topics.push(DeletedRecordsTopic { name, partitions: deleted });
         }
-        DeleteRecordsResponse { topics, ..DeleteRecordsResponse::default() }
+        topics
     }
 }
 

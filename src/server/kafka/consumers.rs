@@ -110,31 +110,18 @@ impl Handlers {
             claim.generation == Claim::NO_GENERATION && claim.member.is_empty() && claim.instance.is_empty();
         let claim = Some(claim).filter(|_| !is_nobody);
         let committed = self.service.commit_offsets(&request.group_id, claim, offsets).await;
-        let mut codes = match committed {
-            Ok(committed) => committed.into_iter().map(|one| match one {
-                Committed::Yes => NONE,
-                Committed::Denied => errors::TOPIC_AUTHORIZATION_FAILED,
-                Committed::TextTooLong => errors::OFFSET_METADATA_TOO_LARGE,
-                Committed::Unknown => errors::UNKNOWN_TOPIC_OR_PARTITION,
-                Committed::MadeAgain => errors::REBALANCE_IN_PROGRESS,
-            }),
-            Err(error) => {
-                let error_code = code_of_commit(&error);
-                let topics = request.topics.into_iter().map(|topic| OffsetCommittedTopic {
-                    name: topic.name,
-                    partitions: topic
-                        .partitions
-                        .into_iter()
-                        .map(|partition| PartitionError { partition_index: partition.partition_index, error_code })
-                        .collect(),
-                });
-                return OffsetCommitResponse { topics: topics.collect(), throttle_time_ms: 0 };
-            }
-        };
+        let failure = committed.as_ref().map_or_else(code_of_commit, |_| errors::UNKNOWN_SERVER_ERROR);
+        let mut codes = committed.unwrap_or_default().into_iter().map(|one| match one {
+            Committed::Yes => NONE,
+            Committed::Denied => errors::TOPIC_AUTHORIZATION_FAILED,
+            Committed::TextTooLong => errors::OFFSET_METADATA_TOO_LARGE,
+            Committed::Unknown => errors::UNKNOWN_TOPIC_OR_PARTITION,
+            Committed::MadeAgain => errors::REBALANCE_IN_PROGRESS,
+        });
         let topics = request.topics.into_iter().map(|topic| {
             let partition = |partition: OffsetCommitPartition| PartitionError {
                 partition_index: partition.partition_index,
-                error_code: codes.next().unwrap_or(errors::UNKNOWN_SERVER_ERROR),
+                error_code: codes.next().unwrap_or(failure),
             };
             OffsetCommittedTopic { name: topic.name, partitions: topic.partitions.into_iter().map(partition).collect() }
         });

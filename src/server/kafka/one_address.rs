@@ -20,6 +20,7 @@ use crate::server::service::Room;
 use bytes::Bytes;
 use futures::future::join_all;
 use std::collections::BTreeMap;
+use std::future::Future;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -90,7 +91,7 @@ pub(super) async fn read_caller<S: AsyncRead + Unpin>(connection: &mut S) -> io:
 }
 
 /// A topic in a request, with something for each of its partitions.
-trait Topic: Sized {
+pub(super) trait Topic: Sized {
     type Part;
     type Answer: TopicAnswer;
     fn parts(self) -> (String, Vec<(i32, Self::Part)>);
@@ -271,51 +272,20 @@ impl Handlers {
         (answer, rooms)
     }
 
-    pub(super) async fn list_offsets_anywhere(
+    /// Answers for the partitions of a request: `here`, or all at once by their leaders if this node passes requests on.
+    /// `request` makes what a leader is asked, and `to_topics` takes its answer apart.
+    pub(super) async fn answer_anywhere<T: Topic, Q: Field, A: Field, F: Future<Output = Vec<T::Answer>>>(
         &self,
         header: &Header,
-        mut request: ListOffsetsRequest,
-    ) -> ListOffsetsResponse {
-        let elsewhere = self.take_out(&mut request.topics);
-        let part = ListOffsetsRequest { topics: Vec::new(), ..request.clone() };
-        let whole = |topics| ListOffsetsRequest { topics, ..part.clone() };
-        let others = elsewhere
-            .into_iter()
-            .map(|(node, topics)| self.ask(header, node, topics, whole, |answer: ListOffsetsResponse| answer.topics));
-        let (mut answer, others) = futures::join!(self.list_offsets_here(request), join_all(others));
-        others.into_iter().flatten().for_each(|topic| add(&mut answer.topics, topic));
-        answer
-    }
-
-    pub(super) async fn epoch_ends_anywhere(
-        &self,
-        header: &Header,
-        mut request: EpochEndsRequest,
-    ) -> EpochEndsResponse {
-        let elsewhere = self.take_out(&mut request.topics);
-        let replica_id = request.replica_id;
-        let whole = |topics| EpochEndsRequest { topics, replica_id };
-        let others = elsewhere
-            .into_iter()
-            .map(|(node, topics)| self.ask(header, node, topics, whole, |answer: EpochEndsResponse| answer.topics));
-        let (mut answer, others) = futures::join!(self.epoch_ends_here(request), join_all(others));
-        others.into_iter().flatten().for_each(|topic| add(&mut answer.topics, topic));
-        answer
-    }
-
-    pub(super) async fn delete_records_anywhere(
-        &self,
-        header: &Header,
-        mut request: DeleteRecordsRequest,
-    ) -> DeleteRecordsResponse {
-        let elsewhere = self.take_out(&mut request.topics);
-        let timeout_ms = request.timeout_ms;
-        let whole = |topics| DeleteRecordsRequest { topics, timeout_ms };
-        let others = elsewhere
-            .into_iter()
-            .map(|(node, topics)| self.ask(header, node, topics, whole, |answer: DeleteRecordsResponse| answer.topics));
-        let (mut answer, others) = futures::join!(self.delete_records_here(request), join_all(others));
-        others.into_iter().flatten().for_each(|topic| add(&mut answer.topics, topic));
-        answer
+        mut topics: Vec<T>,
+        request: impl Fn(Vec<T>) -> Q,
+        to_topics: fn(A) -> Vec<T::Answer>,
+        here: impl FnOnce(Vec<T>) -> F,
+    ) -> Vec<T::Answer> {
+        let elsewhere = if self.passes_on(header) { self.take_out(&mut topics) } else { BTreeMap::new() };
+        let others = elsewhere.into_iter().map(|(node, topics)| self.ask(header, node, topics, &request, to_topics));
+        let (mut answers, others) = futures::join!(here(topics), join_all(others));
+        others.into_iter().flatten().for_each(|topic| add(&mut answers, topic));
+        answers
     }
 }

@@ -158,7 +158,7 @@ impl Handlers {
             LogDirTopic { partitions: partitions.filter(|one| is_asked(one.partition_index)).collect(), name }
         });
         let topics = topics.collect();
-        let usable_bytes = self.service.free_bytes().await.map_or(-1, |bytes| bytes as i64);
+        let usable_bytes = self.service.disk_space().await.map_or(-1, |disk| disk.free_bytes as i64);
         let dir = LogDir { log_dir: "balsa".into(), topics, usable_bytes, ..LogDir::default() };
         DescribeLogDirsResponse { results: vec![dir], ..DescribeLogDirsResponse::default() }
     }

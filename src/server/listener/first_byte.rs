@@ -61,7 +61,7 @@ impl Entry {
                         let mode = if self.port == Port::Nodes { self.tls.nodes() } else { self.tls.clients() };
                         let may_end = self.port == Port::Nodes && mode == TlsMode::Also;
                         let plain = Plain::new(stream, may_end.then(|| self.tls.enforcement()));
-                        let connection = self.connections.admit(Stream::Plain(plain, None), arrival);
+                        let connection = self.connections.admit(Stream::Left(plain), arrival);
                         drop(tokio::spawn(self.clone().receive(connection, mode, http.clone())));
                     }
                 }

@@ -6,7 +6,7 @@
 //! clients that speak HTTP/2 get in however many there are. Whatever it speaks, it is one of the `strangers` until it has a name.
 
 use super::strangers::Strangers;
-use super::stream::Stream;
+use super::stream::{poll_first_byte, Stream};
 use crate::common::limits::{HTTP1_CONNECTIONS_MAX, HTTP1_CONNECTION_MS_MAX, HTTP1_REQUEST_BYTES_MAX};
 use crate::common::metrics::Metrics;
 use crate::server::arrival::{Arrival, Port};
@@ -58,6 +58,8 @@ struct Stay {
     /// Completes when it has been without a name for too long. `None` once it has one.
     stranger: Option<BoxFuture<'static, ()>>,
     arrival: Arrival,
+    /// What names a client without TLS in a status.
+    plain_client: Option<PlainClient>,
     all: Connections,
 }
 
@@ -93,7 +95,10 @@ impl Connections {
         let ends = tokio::time::timeout(self.timeout, goes).map(drop);
         let trial = Trial { number, bytes: 0, is_preface: true, ends: Box::pin(ends), is_over: false };
         let stranger = Some(self.strangers.time_is_up());
-        Connection { stream, stay: Stay { trial: Some(trial), stranger, arrival, all: self.clone() } }
+        Connection {
+            stream,
+            stay: Stay { trial: Some(trial), stranger, arrival, plain_client: None, all: self.clone() },
+        }
     }
 
     fn trials(&self) -> MutexGuard<'_, Trials> {
@@ -152,7 +157,7 @@ impl Connection<Stream> {
     pub async fn first_byte(&mut self) -> io::Result<Option<u8>> {
         poll_fn(|context| {
             self.stay.poll_trial(context)?;
-            self.stream.poll_first_byte(context)
+            poll_first_byte(&mut self.stream, context)
         })
         .await
     }
@@ -160,7 +165,7 @@ impl Connection<Stream> {
     /// Goes on by TLS. The trial goes on, too.
     pub async fn secured(self, certificates: &Certificates, port: Port) -> io::Result<Connection<Stream>> {
         let Connection { stream, mut stay } = self;
-        let Stream::Plain(plain, _) = stream else { return Err(io::ErrorKind::InvalidData.into()) };
+        let Stream::Left(plain) = stream else { return Err(io::ErrorKind::InvalidData.into()) };
         let mut handshake = pin!(certificates.accept(port, plain.tcp));
         let tls = poll_fn(|context| {
             stay.poll_trial(context)?;
@@ -168,8 +173,7 @@ impl Connection<Stream> {
         });
         let (tls, proof) = tls.await?;
         stay.arrival = Arrival::new(stay.arrival.host().to_owned(), port, proof);
-        let stream = Stream::Tls(Box::new(tls));
-        Ok(Connection { stream, stay })
+        Ok(Connection { stream: Stream::Right(Box::new(tls)), stay })
     }
 
     /// It stays on trial whatever it speaks: it is refused.
@@ -179,9 +183,7 @@ impl Connection<Stream> {
 
     /// A status names its host for as long as it lasts.
     pub fn note_as(&mut self, client: Option<PlainClient>) {
-        if let Stream::Plain(_, noted) = &mut self.stream {
-            *noted = client;
-        }
+        self.stay.plain_client = client;
     }
 
     /// It speaks a protocol that bounds its connections by itself.

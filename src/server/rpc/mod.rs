@@ -11,3 +11,6 @@ pub mod request_size;
 pub mod transport;
 
 pub use entrance::{Entrance, Handler, Protocol};
+
+/// What the handler of a call returns.
+pub type Reply<T> = Result<tonic::Response<T>, tonic::Status>;

@@ -1,6 +1,7 @@
 //! Appending: one batch, answered once a majority holds it durably and it is applied. Fences and the log's start go the
 //! same way.
 
+use super::error::at_most;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::client::{AppendConditions, Leader, Receipt};
@@ -63,10 +64,7 @@ pub(super) fn check_name(what: &'static str, name: &str) -> Result<(), Cause> {
     if name.is_empty() {
         return Err(Cause::Invalid(format!("{what} is empty")));
     }
-    if name.len() > NAME_BYTES_MAX {
-        return Err(Cause::TooLarge { what, actual: name.len() as u64, limit: NAME_BYTES_MAX as u64 });
-    }
-    Ok(())
+    at_most(what, name.len(), NAME_BYTES_MAX)
 }
 
 /// Checks an append against its topic and turns it into a command. The only full check a batch gets on the server.
@@ -86,10 +84,7 @@ pub(super) fn commands(
     count: usize,
     entries: &mut Vec<Commands>,
 ) -> Result<(), Cause> {
-    if count > REQUEST_BATCHES_MAX {
-        let (actual, limit) = (count as u64, REQUEST_BATCHES_MAX as u64);
-        return Err(Cause::TooLarge { what: "the number of batches in a request", actual, limit });
-    }
+    at_most("the number of batches in a request", count, REQUEST_BATCHES_MAX)?;
     let AppendConditions { expected_offset, fence: fenced } = conditions;
     if count > 1 && expected_offset.is_some() {
         return Err(Cause::Invalid(format!("an expected offset goes with one batch; the request has {count}")));

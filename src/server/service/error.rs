@@ -10,6 +10,7 @@ use crate::common::access::Permission;
 use crate::common::ids::{NodeId, Offset};
 use crate::common::metrics::Failure;
 use crate::common::results::Rejection;
+use crate::common::telemetry::nodes_text;
 use crate::group::driver::CommandError;
 use crate::state::access::AccessFault;
 use crate::storage::segments::SegmentsError;
@@ -283,6 +284,14 @@ pub enum Cause {
     ShuttingDown,
 }
 
+/// Refuses `what` if it is above its limit.
+pub(super) fn at_most(what: &'static str, actual: usize, limit: usize) -> Result<(), Cause> {
+    if actual > limit {
+        return Err(Cause::TooLarge { what, actual: actual as u64, limit: limit as u64 });
+    }
+    Ok(())
+}
+
 fn rejection_text(rejection: &Rejection) -> String {
     match *rejection {
         Rejection::LimitReached { which, limit } => format!("the limit of {limit} {} is reached", bound_text(which)),
@@ -327,10 +336,4 @@ fn also_missing_text(missing: &[NodeId]) -> String {
         [] => String::new(),
         nodes => format!("; {} can't be reached", nodes_text(nodes)),
     }
-}
-
-/// "node 2", "nodes 2, 3".
-fn nodes_text(nodes: &[NodeId]) -> String {
-    let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-    format!("node{} {}", if names.len() == 1 { "" } else { "s" }, names.join(", "))
 }

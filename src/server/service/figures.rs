@@ -91,11 +91,6 @@ impl Service {
         stored
     }
 
-    /// Bytes that can still be written to this node's disk, if that is known.
-    pub async fn free_bytes(&self) -> Option<u64> {
-        Some(self.disk_space().await?.free_bytes)
-    }
-
     /// The same with its reserve.
     pub async fn disk_space(&self) -> Option<DiskSpace> {
         Some(timeout(ANSWER_TIMEOUT, self.router.driver().status()).await.ok()?.ok()?.disk)

@@ -13,7 +13,7 @@ use crate::common::watch;
 use crate::group::driver::GroupView;
 use crate::server::hop::Hop;
 use crate::server::router::{RouteError, View};
-use crate::state::catalog::{CatalogPartition, TopicKind};
+use crate::state::catalog::TopicKind;
 use crate::state::keys::command::Needs;
 use crate::state::keys::{Keys, KeysCommand, RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use crate::state::proposal::Proposal;
@@ -82,14 +82,12 @@ impl Service {
         }
     }
 
-    fn keys_partition(&self) -> Option<Arc<CatalogPartition>> {
-        self.internal_partition(TopicKind::Keys)
-    }
-
     /// The keys' revision and term, if they have a replica here. It waits for nothing.
     #[must_use]
     pub fn keys_revision(&self) -> Option<(i64, Term)> {
-        self.router.driver().look(self.keys_partition()?.group, |view| (keys_in(view).revision(), view.term))
+        self.router
+            .driver()
+            .look(self.internal_partition(TopicKind::Keys)?.group, |view| (keys_in(view).revision(), view.term))
     }
 
     /// The cluster's number and nodes, for clients that ask for members.
@@ -97,7 +95,7 @@ impl Service {
     pub fn members(&self) -> (u64, Vec<MemberEntry>) {
         let catalog = self.router.catalog();
         let cluster = catalog.cluster().and_then(|cluster| cluster.id.0.first_chunk().copied());
-        let partition = self.keys_partition();
+        let partition = self.internal_partition(TopicKind::Keys);
         let votes = |node: NodeId| {
             let voters = partition.as_ref().map(|partition| &partition.members.voters);
             voters.is_none_or(|voters| voters.iter().any(|voter| voter.node() == node))
@@ -116,11 +114,6 @@ impl Service {
     pub fn new_lease_id(&self) -> i64 {
         let [bytes @ .., _, _, _, _, _, _, _, _] = self.new_uuid();
         (i64::from_be_bytes(bytes) & i64::MAX).max(1)
-    }
-
-    /// Completes when the node is about to stop.
-    pub async fn is_stopping(&self) {
-        self.stopped().await;
     }
 }
 
@@ -218,7 +211,7 @@ impl KeysHere {
     pub async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ServiceError> {
         self.service.permit_keys(Operation::Read, &request.key, &request.range_end)?;
         let keys = if request.serializable { self.recent().await } else { self.newest().await? };
-        keys.range(request).map_err(refused)
+        keys.range(request).map_err(ServiceError::from)
     }
 
     /// Carries out a transaction. One that changes nothing does not go through the log.
@@ -233,7 +226,7 @@ impl KeysHere {
             Needs::Log => None,
         };
         if let Some(keys) = keys {
-            return keys.look(&request).map_err(refused);
+            return keys.look(&request).map_err(ServiceError::from);
         }
         self.change(KeysCommand::transact(request)).await
     }
@@ -313,16 +306,12 @@ impl KeysHere {
     }
 }
 
-fn refused(rejection: KeysRejection) -> ServiceError {
-    Cause::Rejected { what: KEYS.into(), rejection: Rejection::Keys(rejection) }.into()
-}
-
 fn keys_in(view: &GroupView<MachineView>) -> Arc<Keys> {
     view.machine.keys().cloned().unwrap_or_default()
 }
 
 impl From<KeysRejection> for ServiceError {
     fn from(rejection: KeysRejection) -> ServiceError {
-        refused(rejection)
+        Cause::Rejected { what: KEYS.into(), rejection: Rejection::Keys(rejection) }.into()
     }
 }

@@ -155,7 +155,7 @@ impl Service {
     }
 
     /// Completes when the node is about to stop.
-    async fn stopped(&self) {
+    pub async fn stopped(&self) {
         let mut stopping = self.stopping.clone();
         let _ = stopping.wait_for(|stopping| *stopping).await;
     }

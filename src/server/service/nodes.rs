@@ -3,6 +3,7 @@
 //! Here is decided what an operator may ask for, and told what follows from it. The catalog keeps it, and the nodes
 //! carry it out (`node::duties::moves`).
 
+use super::error::at_most;
 use super::{Cause, Service, ServiceError, Target};
 use crate::client::{self, JoinAnswer, JoinRequest, Layout, NodeEntry, NodeState, PlannedMove, PlannedMoves};
 use crate::common::access::Operation;
@@ -10,7 +11,7 @@ use crate::common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use crate::common::level::{Program, LEFT_BEHIND};
 use crate::common::limits::{REPLICAS_MAX, VERSION_BYTES_MAX};
 use crate::common::results::Rejection;
-use crate::common::telemetry::listed;
+use crate::common::telemetry::{listed, listed_up_to};
 use crate::common::tls::TlsMode;
 use crate::peers::is_address;
 use crate::state::catalog::{
@@ -328,10 +329,7 @@ impl Service {
         if to.is_empty() || distinct.len() < to.len() {
             return Err(Cause::Invalid("name each node that is to have a replica once".into()).into());
         }
-        if to.len() > REPLICAS_MAX {
-            let (actual, limit) = (to.len() as u64, REPLICAS_MAX as u64);
-            return Err(Cause::TooLarge { what: "the number of replicas", actual, limit }.into());
-        }
+        at_most("the number of replicas", to.len(), REPLICAS_MAX)?;
         let partition = catalog.partition(target.group()).unwrap_or(&target.partition);
         let present = partition.nodes();
         for node in to {
@@ -457,11 +455,7 @@ pub(super) fn named(catalog: &Catalog, groups: &[GroupId]) -> String {
         Some(partition) => format!("{}/{}", partition.topic_name, partition.number),
         None => "the catalog".to_owned(),
     };
-    let names = listed(groups.iter().take(NAMED_MAX).map(name));
-    match groups.len().saturating_sub(NAMED_MAX) {
-        0 => names,
-        more => format!("{names} and {more} more"),
-    }
+    listed_up_to(NAMED_MAX, groups.iter().map(name))
 }
 
 fn unknown_node(catalog: &Catalog, node: NodeId) -> ServiceError {

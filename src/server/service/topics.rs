@@ -1,5 +1,6 @@
 //! Topics: they are created, listed, described, altered and deleted through the catalog's log.
 
+use super::error::at_most;
 use super::{Cause, Service, ServiceError};
 use crate::client::{NewTopic, Partition, Topic};
 use crate::common::access::{Kind, Operation};
@@ -47,9 +48,9 @@ impl Service {
         let [partitions, replication, batch_bytes_max] =
             [new.partitions, new.replication, new.batch_bytes_max].map(Option::unwrap_or_default);
         validate_topic_name(name).map_err(|error| Cause::Invalid(error.to_string()))?;
-        at_most("the number of partitions", partitions, TOPIC_PARTITIONS_MAX)?;
-        at_most("the number of replicas", replication, REPLICAS_MAX)?;
-        at_most("the largest batch in bytes", batch_bytes_max, BATCH_BYTES_MAX)?;
+        at_most("the number of partitions", partitions as usize, TOPIC_PARTITIONS_MAX)?;
+        at_most("the number of replicas", replication as usize, REPLICAS_MAX)?;
+        at_most("the largest batch in bytes", batch_bytes_max as usize, BATCH_BYTES_MAX)?;
         let topic = TopicId(self.new_uuid());
         let command = CatalogCommand::CreateTopic {
             topic,
@@ -136,8 +137,8 @@ impl Service {
             self.permit(operation, Kind::Topic, name)?;
         }
         check_length(name)?;
-        at_most("the number of partitions", partitions.unwrap_or(0), TOPIC_PARTITIONS_MAX)?;
-        at_most("the largest batch in bytes", batch_bytes_max.unwrap_or(0), BATCH_BYTES_MAX)?;
+        at_most("the number of partitions", partitions.unwrap_or(0) as usize, TOPIC_PARTITIONS_MAX)?;
+        at_most("the largest batch in bytes", batch_bytes_max.unwrap_or(0) as usize, BATCH_BYTES_MAX)?;
         if partitions.is_none() && batch_bytes_max.is_none() {
             let what = "nothing is to be altered: name a number of partitions or a largest batch";
             return Err(Cause::Invalid(what.into()).into());
@@ -226,7 +227,7 @@ impl Service {
         self.permit(Operation::AlterConfigs, Kind::Topic, &configure.name)?;
         let name = configure.name.clone();
         check_length(&name)?;
-        at_most("the largest batch in bytes", configure.batch_bytes_max.unwrap_or(0), BATCH_BYTES_MAX)?;
+        at_most("the largest batch in bytes", configure.batch_bytes_max.unwrap_or(0) as usize, BATCH_BYTES_MAX)?;
         if self.router.catalog().level() >= LEVEL_OF_KEPT {
             return self.change_settings(&name, configure.change, configure.change()).await;
         }
@@ -361,13 +362,6 @@ fn check_length(name: &str) -> Result<(), Cause> {
         Err(error @ TopicNameError::TooLong { .. }) => Err(Cause::Invalid(error.to_string())),
         _ => Ok(()),
     }
-}
-
-fn at_most(what: &'static str, actual: u32, limit: usize) -> Result<(), Cause> {
-    if actual as usize > limit {
-        return Err(Cause::TooLarge { what, actual: u64::from(actual), limit: limit as u64 });
-    }
-    Ok(())
 }
 
 /// The two numbers that the catalog refused to bring together.

@@ -40,7 +40,6 @@
 use super::defaults::{self, TopicDefaults};
 use super::kinds::TopicKind;
 use super::settings::{SettingsChange, TopicSettings};
-use super::snapshot::decode_flag;
 use super::view::{Members, NodeMark};
 use crate::common::ids::{ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TopicId};
 use crate::common::level::Level;
@@ -464,7 +463,7 @@ impl CatalogCommand {
             KIND_GIVE_UP_NODE => CatalogCommand::GiveUpNode {
                 node: NodeId(reader.u32("node id")?),
                 incarnation: Incarnation(reader.array("incarnation")?),
-                forced: decode_flag("forced", &mut reader)?,
+                forced: reader.flag("forced")?,
             },
             KIND_MARK_NODE => CatalogCommand::MarkNode {
                 node: NodeId(reader.u32("node id")?),
@@ -540,7 +539,7 @@ fn read_as_of(reader: &mut Reader<'_>, follows: bool) -> Result<Option<Revision>
     follows.then(|| reader.u64("revision").map(Revision)).transpose()
 }
 
-fn put_list(into: &mut BytesMut, replicas: &[ReplicaId]) {
+pub(super) fn put_list(into: &mut BytesMut, replicas: &[ReplicaId]) {
     into.put_u32_le(replicas.len() as u32);
     replicas.iter().for_each(|replica| into.put_u64_le(replica.0));
 }

@@ -17,7 +17,7 @@ use crate::common::ids::TopicId;
 use crate::common::level::Level;
 use crate::common::limits::{KEPT_SETTINGS_BYTES_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX};
 use crate::common::results::Rejection;
-use crate::state::codec::{put_text, text_len, DecodeError, Reader};
+use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -70,11 +70,8 @@ impl ConfigureTopic {
         let mut kept = BTreeMap::new();
         for _ in 0..reader.count("settings", KEPT_SETTINGS_BYTES_MAX, text_len(0) + 1)? {
             let name = reader.text("setting", KEPT_SETTINGS_BYTES_MAX)?;
-            let value = match reader.u8("whether it has a value")? {
-                0 => None,
-                1 => Some(reader.text("value of a setting", KEPT_SETTINGS_BYTES_MAX)?),
-                value => return Err(DecodeError::Forbidden { field: "whether it has a value", value: value.into() }),
-            };
+            let has_value = reader.flag("whether it has a value")?;
+            let value = has_value.then(|| reader.text("value of a setting", KEPT_SETTINGS_BYTES_MAX)).transpose()?;
             kept.insert(name, value);
         }
         reader.finish()?;
@@ -182,14 +179,6 @@ impl Catalog {
 
 /// The one bound, as `Rejection::LimitReached` numbers it: the bytes of all that is kept.
 pub const BOUND_OF_KEPT: u64 = 48;
-
-fn ensure(holds: bool, or: impl FnOnce() -> String) -> Result<(), DecodeError> {
-    if holds {
-        Ok(())
-    } else {
-        Err(DecodeError::Contradiction(or()))
-    }
-}
 
 #[cfg(test)]
 mod tests {

@@ -16,7 +16,6 @@
 
 use super::placement;
 use super::plan::ReplicaPlan;
-use super::snapshot::decode_flag;
 use super::state::Bound;
 use super::view::{Catalog, CatalogPartition, Change, Members, Topic};
 use super::TopicKind;
@@ -306,7 +305,7 @@ impl Catalog {
         let mut read = Recoveries::default();
         for _ in 0..reader.count("accounts", ACCOUNTS_BYTES_MAX / ACCOUNT_LEN_MIN, ACCOUNT_LEN_MIN)? {
             let (number, at) = (reader.u64("account")?, TimestampMs(reader.u64("time of an account")?));
-            let (is_read, text) = (decode_flag("account read", reader)?, reader.text("account", ACCOUNT_BYTES_MAX)?);
+            let (is_read, text) = (reader.flag("account read")?, reader.text("account", ACCOUNT_BYTES_MAX)?);
             read.accounts.push_back(Account { number, at, text, is_read });
         }
         for _ in 0..reader.count("given up", GIVEN_UP_MAX, 16)? {

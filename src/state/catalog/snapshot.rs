@@ -34,7 +34,7 @@
 //! Numbers are little-endian, a text is a `u16` length and UTF-8. The events belong to the state, so that a watcher
 //! resumes at a restarted node too. Reading checks bounds, order and every reference, and says what does not hold.
 
-use super::command::{catalog_members, NodeRegistration, TOPIC_NAME_BYTES_FIRST};
+use super::command::{catalog_members, put_list, NodeRegistration, TOPIC_NAME_BYTES_FIRST};
 use super::defaults::TopicDefaults;
 use super::kinds::TopicKind;
 use super::names::validate_topic_name;
@@ -51,7 +51,7 @@ use crate::common::limits::{
     VERSION_BYTES_MAX,
 };
 use crate::common::telemetry::listed;
-use crate::state::codec::{put_text, text_len, DecodeError, Reader};
+use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -212,11 +212,11 @@ impl Catalog {
             into.put_u64_le(group.0);
             into.put_u32_le(*generation);
             into.put_u32_le(preferred.unwrap_or_default().0);
-            encode_replicas(lost, into);
+            put_list(into, lost);
             into.put_u8(wanted.is_some().into());
             if let Some(Wanted { voters, learners }) = wanted {
-                encode_replicas(voters, into);
-                encode_replicas(learners, into);
+                put_list(into, voters);
+                put_list(into, learners);
             }
         }
         into.put_u64_le(self.producers_given);
@@ -301,7 +301,7 @@ impl Catalog {
         let generation = reader.u32("generation")?;
         let preferred = Some(NodeId(reader.u32("preferred leader")?)).filter(|node| *node != NodeId::default());
         let lost = decode_replicas("lost replicas", 3 * limit, reader)?;
-        let wanted = match decode_flag("plan under way", reader)? {
+        let wanted = match reader.flag("plan under way")? {
             false => None,
             true => Some(Wanted {
                 voters: decode_replicas("wanted voters", limit, reader)?,
@@ -533,7 +533,7 @@ impl Names {
 }
 
 fn decode_cluster(reader: &mut Reader<'_>) -> Result<Option<Cluster>, DecodeError> {
-    if !decode_flag("founded", reader)? {
+    if !reader.flag("founded")? {
         return Ok(None);
     }
     let id = ClusterId(reader.array("cluster id")?);
@@ -557,7 +557,7 @@ fn encode_leader(leader: Option<Leader>, into: &mut BytesMut) {
 }
 
 fn decode_leader(reader: &mut Reader<'_>) -> Result<Option<Leader>, DecodeError> {
-    let known = decode_flag("leader known", reader)?;
+    let known = reader.flag("leader known")?;
     known.then(|| read_leader(reader)).transpose()
 }
 
@@ -579,11 +579,6 @@ fn decode_members(founding: Members, reader: &mut Reader<'_>) -> Result<Members,
         LogIndex::ZERO => Ok(founding),
         index => Members::decode_lists(index, reader),
     }
-}
-
-fn encode_replicas(replicas: &[ReplicaId], into: &mut BytesMut) {
-    into.put_u32_le(replicas.len() as u32);
-    replicas.iter().for_each(|replica| into.put_u64_le(replica.0));
 }
 
 fn decode_replicas(field: &'static str, limit: usize, reader: &mut Reader<'_>) -> Result<Vec<ReplicaId>, DecodeError> {
@@ -637,22 +632,6 @@ fn decode_change(reader: &mut Reader<'_>, names: &mut Names) -> Result<Change, D
         EVENT_NODE_SET => Change::NodeSet { node: NodeId(reader.u32("node id")?) },
         kind => return Err(DecodeError::Forbidden { field: "kind of event", value: kind.into() }),
     })
-}
-
-pub(super) fn decode_flag(field: &'static str, reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
-    match reader.u8(field)? {
-        0 => Ok(false),
-        1 => Ok(true),
-        value => Err(DecodeError::Forbidden { field, value: value.into() }),
-    }
-}
-
-fn ensure(holds: bool, or: impl FnOnce() -> String) -> Result<(), DecodeError> {
-    if holds {
-        Ok(())
-    } else {
-        Err(DecodeError::Contradiction(or()))
-    }
 }
 
 impl From<&Node> for NodeRegistration {

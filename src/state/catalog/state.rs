@@ -22,7 +22,6 @@ use crate::common::tls::TlsMode;
 use crate::group::machine::{Applied, EntryStamp, StateMachine};
 use crate::state::access;
 use bytes::Bytes;
-use std::fmt;
 use std::sync::Arc;
 
 /// Replicas of a partition whose topic does not say how many, if there are as many nodes.
@@ -74,20 +73,6 @@ impl Bound {
             return Ok(());
         }
         Err(Rejection::LimitReached { which: self as u64, limit: limit as u64 })
-    }
-}
-
-impl fmt::Display for Bound {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Bound::Topics => "topics of the cluster",
-            Bound::Partitions => "partitions of the cluster",
-            Bound::TopicPartitions => "partitions of one topic",
-            Bound::Replicas => "replicas of one partition",
-            Bound::Nodes => "nodes of the cluster",
-            Bound::BatchBytes => "bytes of one batch",
-            Bound::Producers => "producer ids given at once",
-        })
     }
 }
 

@@ -28,22 +28,10 @@ pub struct CommittedOffset {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConsumerGroup {
     pub generation: Arc<Generation>,
-    pub(super) offsets: OffsetsByPartition,
+    pub(super) offsets: SharedMap<(TopicId, u32), Arc<CommittedOffset>>,
     /// When it last began a generation or committed, by the log's time.
     pub used: TimestampMs,
 }
-
-/// Compares as what it holds.
-#[derive(Clone, Debug, Default)]
-pub(super) struct OffsetsByPartition(pub SharedMap<(TopicId, u32), Arc<CommittedOffset>>);
-
-impl PartialEq for OffsetsByPartition {
-    fn eq(&self, other: &Self) -> bool {
-        self.0.iter().eq(other.0.iter())
-    }
-}
-
-impl Eq for OffsetsByPartition {}
 
 /// All groups.
 #[derive(Clone, Debug, Default)]
@@ -60,12 +48,12 @@ pub type ConsumersMachine = SteppedMachine<Consumers>;
 impl ConsumerGroup {
     /// The offsets, by topic and partition.
     pub fn offsets(&self) -> impl Iterator<Item = (&(TopicId, u32), &Arc<CommittedOffset>)> + Clone {
-        self.offsets.0.iter()
+        self.offsets.iter()
     }
 
     #[must_use]
     pub fn committed_offset(&self, topic: TopicId, partition: u32) -> Option<&Arc<CommittedOffset>> {
-        self.offsets.0.get(&(topic, partition))
+        self.offsets.get(&(topic, partition))
     }
 
     /// The member of that id in the present generation.
@@ -85,7 +73,7 @@ impl ConsumerGroup {
         let Generation { kind, protocol, leader, members, .. } = &*self.generation;
         let fixed = text_len(name.len()) + 8 + 4 + 3 * text_len(0) + 8 + 4 + 4;
         let texts = kind.len() + protocol.len() + leader.len();
-        let offsets = self.offsets.0.values().map(|entry| OffsetCommit::LEN_MIN + 8 + entry.text.len());
+        let offsets = self.offsets.values().map(|entry| OffsetCommit::LEN_MIN + 8 + entry.text.len());
         fixed + texts + members.iter().map(member).sum::<usize>() + offsets.sum::<usize>()
     }
 
@@ -140,7 +128,7 @@ impl SteppedState for Consumers {
                 let mut changed = known.map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
                 for OffsetCommit { topic, partition, offset, epoch, text } in offsets {
                     let entry = CommittedOffset { offset, epoch, text, committed: self.timestamp };
-                    changed.offsets.0.insert((topic, partition), Arc::new(entry));
+                    changed.offsets.insert((topic, partition), Arc::new(entry));
                 }
                 self.put(group, changed)?;
             }
@@ -215,12 +203,12 @@ impl Consumers {
         let goes = |(topic, partition): &(TopicId, u32)| {
             offsets.iter().any(|(its, one)| its == topic && one.is_none_or(|one| one == *partition))
         };
-        let gone: Vec<(TopicId, u32)> = group.offsets.0.iter().map(|(at, _)| *at).filter(goes).collect();
+        let gone: Vec<(TopicId, u32)> = group.offsets.iter().map(|(at, _)| *at).filter(goes).collect();
         if gone.is_empty() {
             return;
         }
         let mut changed = ConsumerGroup::clone(group);
-        gone.iter().for_each(|at| drop(changed.offsets.0.remove(at)));
+        gone.iter().for_each(|at| drop(changed.offsets.remove(at)));
         self.bytes -= group.bytes(&name);
         self.bytes += changed.bytes(&name);
         self.groups.insert(name, Arc::new(changed));

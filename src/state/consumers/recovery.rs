@@ -25,7 +25,7 @@ impl Consumers {
             for (&(topic, partition), committed) in group.offsets().filter(|(_, it)| it.offset != NO_OFFSET) {
                 let Some(offset) = end_of(topic, partition).filter(|end| *end < committed.offset) else { continue };
                 let cut = CommittedOffset { offset, epoch: -1, ..CommittedOffset::clone(committed) };
-                changed.offsets.0.insert((topic, partition), Arc::new(cut));
+                changed.offsets.insert((topic, partition), Arc::new(cut));
                 set_back.push(SetBack { group: name.clone(), topic, partition, was: committed.offset });
             }
             if set_back.len() > before {

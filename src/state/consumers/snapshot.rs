@@ -13,7 +13,7 @@ use super::machine::{CommittedOffset, ConsumerGroup, Consumers};
 use crate::common::ids::TimestampMs;
 use crate::common::level::Level;
 use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, SNAPSHOT_BYTES_MAX};
-use crate::state::codec::{put_text, text_len, DecodeError, Reader};
+use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
 use crate::state::stepped::SteppedSnapshot;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
@@ -39,8 +39,8 @@ impl SteppedSnapshot for Consumers {
             put_text(into, name);
             into.put_u64_le(group.used.0);
             group.generation.encode(has_brought, into);
-            into.put_u32_le(group.offsets.0.len() as u32);
-            for ((topic, partition), entry) in group.offsets.0.iter() {
+            into.put_u32_le(group.offsets.len() as u32);
+            for ((topic, partition), entry) in group.offsets.iter() {
                 let CommittedOffset { offset, epoch, text, committed } = &**entry;
                 let (topic, partition, offset) = (*topic, *partition, *offset);
                 OffsetCommit { topic, partition, offset, epoch: *epoch, text: text.clone() }.encode(into);
@@ -100,17 +100,9 @@ fn decode_group(now: TimestampMs, has_brought: bool, reader: &mut Reader<'_>) ->
     for _ in 0..reader.count("positions", CONSUMERS_BYTES_MAX, OffsetCommit::LEN_MIN + 8)? {
         let OffsetCommit { topic, partition, offset, epoch, text } = OffsetCommit::decode(reader)?;
         let committed = TimestampMs(reader.u64("time of a position")?);
-        let last = group.offsets.0.last().map(|(last, _)| *last);
+        let last = group.offsets.last().map(|(last, _)| *last);
         ensure(last < Some((topic, partition)), || format!("the position in {topic}/{partition} is out of order"))?;
-        group.offsets.0.insert((topic, partition), Arc::new(CommittedOffset { offset, epoch, text, committed }));
+        group.offsets.insert((topic, partition), Arc::new(CommittedOffset { offset, epoch, text, committed }));
     }
     Ok(group)
-}
-
-fn ensure(holds: bool, or: impl FnOnce() -> String) -> Result<(), DecodeError> {
-    if holds {
-        Ok(())
-    } else {
-        Err(DecodeError::Contradiction(or()))
-    }
 }

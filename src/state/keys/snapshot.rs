@@ -18,7 +18,7 @@ use crate::common::ids::{Term, TimestampMs};
 use crate::common::level::Level;
 use crate::common::limits::{KEYS_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 use crate::common::wire::etcd::mvccpb::KeyValue;
-use crate::state::codec::{put_bytes, DecodeError, Reader};
+use crate::state::codec::{ensure, put_bytes, DecodeError, Reader};
 use crate::state::stepped::SteppedSnapshot;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
@@ -141,11 +141,4 @@ fn put_version(into: &mut BytesMut, version: &KeyValue) {
     }
     put_bytes(into, &version.key);
     put_bytes(into, &version.value);
-}
-
-fn ensure(holds: bool, what: impl FnOnce() -> String) -> Result<(), DecodeError> {
-    if holds {
-        return Ok(());
-    }
-    Err(DecodeError::Contradiction(what()))
 }

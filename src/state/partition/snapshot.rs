@@ -37,7 +37,7 @@ use crate::common::limits::{
     FENCES_MAX, NAME_BYTES_MAX, PRODUCERS_MAX, PRODUCERS_REMEMBERED_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES,
     SNAPSHOT_BYTES_MAX,
 };
-use crate::state::codec::{put_text, text_len, DecodeError, Reader};
+use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -352,12 +352,4 @@ fn decode_recent(records: u64, reader: &mut Reader<'_>) -> Result<VecDeque<Recen
 
 fn ends_before(batch: &Recent, offset: Offset) -> bool {
     batch.offset.0.checked_add(batch.count.into()).is_some_and(|end| end <= offset.0)
-}
-
-fn ensure(holds: bool, or: impl FnOnce() -> String) -> Result<(), DecodeError> {
-    if holds {
-        Ok(())
-    } else {
-        Err(DecodeError::Contradiction(or()))
-    }
 }

@@ -22,7 +22,6 @@ use crate::common::results::{CommandResult, Rejection};
 use crate::group::machine::{Applied, EntryStamp, StateMachine};
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 /// Bits of a producer id below the log index that opened the session.
@@ -81,18 +80,6 @@ impl Bound {
 
     pub(super) const fn reached(self, limit: u64) -> Rejection {
         Rejection::LimitReached { which: self as u64, limit }
-    }
-}
-
-impl fmt::Display for Bound {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Bound::Sessions => "producer sessions of the partition",
-            Bound::Fences => "fences of the partition",
-            Bound::Offsets => "offsets of the partition",
-            Bound::Producers => "producer ids of the partition",
-            Bound::NumberedProducers => "producers of the partition",
-        })
     }
 }
 

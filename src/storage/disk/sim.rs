@@ -496,6 +496,21 @@ impl SimFile {
         Operation { kind, path: self.path.clone(), position, len }
     }
 
+    /// Waits for the operation's turn, and says how it is to fail, if at all. One that is to hang never returns.
+    async fn fault(&self, operation: &Operation) -> io::Result<Option<io::ErrorKind>> {
+        self.disk.wait_for_turn(operation.kind).await;
+        let struck = {
+            let mut state = self.disk.state();
+            state.alive()?;
+            state.strike(operation)
+        };
+        match struck {
+            Some(FaultEffect::Hang) => std::future::pending().await,
+            Some(FaultEffect::Fail(kind)) => Ok(Some(kind)),
+            None => Ok(None),
+        }
+    }
+
     /// A change of content. A fault that makes it fail leaves its first half.
     fn change(&self, operation: Operation, changes: Vec<Change>) -> BoxFuture<io::Result<()>> {
         let (file, end) = (self.clone(), operation.position + operation.len);
@@ -503,28 +518,17 @@ impl SimFile {
             if !file.writable {
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
-            file.disk.wait_for_turn(operation.kind).await;
-            let struck = {
-                let mut state = file.disk.state();
-                state.alive()?;
-                state.strike(&operation)
-            };
-            match struck {
-                Some(FaultEffect::Hang) => std::future::pending().await,
-                Some(FaultEffect::Fail(kind)) => {
-                    if !is_no_room(&kind.into()) {
-                        let half = changes.into_iter().take(1).map(Change::first_half).collect();
-                        file.disk.state().change(file.inode, 0, half)?;
-                    }
-                    Err(injected(kind, &operation))
+            if let Some(kind) = file.fault(&operation).await? {
+                if !is_no_room(&kind.into()) {
+                    let half = changes.into_iter().take(1).map(Change::first_half).collect();
+                    file.disk.state().change(file.inode, 0, half)?;
                 }
-                None => {
-                    let mut state = file.disk.state();
-                    state.change(file.inode, end, changes)?;
-                    finish(state, operation);
-                    Ok(())
-                }
+                return Err(injected(kind, &operation));
             }
+            let mut state = file.disk.state();
+            state.change(file.inode, end, changes)?;
+            finish(state, operation);
+            Ok(())
         })
     }
 }
@@ -557,25 +561,14 @@ impl DiskFile for SimFile {
         let file = self.clone();
         let operation = self.operation(OperationKind::Sync, 0, 0);
         Box::pin(async move {
-            file.disk.wait_for_turn(operation.kind).await;
-            let struck = {
-                let mut state = file.disk.state();
-                state.alive()?;
-                state.strike(&operation)
-            };
-            match struck {
-                Some(FaultEffect::Hang) => std::future::pending().await,
-                Some(FaultEffect::Fail(kind)) => {
-                    file.disk.state().doubt(file.inode);
-                    Err(injected(kind, &operation))
-                }
-                None => {
-                    let mut state = file.disk.state();
-                    state.sync(file.inode)?;
-                    finish(state, operation);
-                    Ok(())
-                }
+            if let Some(kind) = file.fault(&operation).await? {
+                file.disk.state().doubt(file.inode);
+                return Err(injected(kind, &operation));
             }
+            let mut state = file.disk.state();
+            state.sync(file.inode)?;
+            finish(state, operation);
+            Ok(())
         })
     }
 

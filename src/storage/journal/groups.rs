@@ -11,6 +11,7 @@ use crate::common::ids::{Digest, GroupId, LogIndex};
 use crate::common::kept_bytes::Room;
 use raft::eraftpb::{Entry, HardState};
 use std::collections::{btree_map, vec_deque, BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
 
 /// A state that is too large to lie inline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -198,20 +199,19 @@ impl Groups {
 
     /// The first group after `after`.
     pub(super) fn next_after(&self, after: Option<GroupId>) -> Option<GroupId> {
-        next_above(after).and_then(|from| self.groups.range(from..).next()).map(|(id, _)| *id)
+        self.groups.range(above(after)).next().map(|(id, _)| *id)
     }
 
     /// The first tombstones after `after`, at most `count`.
     pub(super) fn tombstones_after(&self, after: Option<GroupId>, count: usize) -> Vec<(GroupId, u32)> {
         let of = |(group, generation): (&GroupId, &u32)| (*group, *generation);
-        next_above(after).map_or(Vec::new(), |from| self.removed.range(from..).take(count).map(of).collect())
+        self.removed.range(above(after)).take(count).map(of).collect()
     }
 
     /// Bytes that a restatement of all groups after `after`, and of the tombstones, takes.
     pub(super) fn bytes_after(&self, after: Option<GroupId>) -> u64 {
-        let groups = next_above(after).map(|from| self.groups.range(from..));
-        groups.into_iter().flatten().map(|(_, group)| group.bytes()).sum::<u64>()
-            + TOMBSTONE_LEN * self.removed.len() as u64
+        let groups: u64 = self.groups.range(above(after)).map(|(_, group)| group.bytes()).sum();
+        groups + TOMBSTONE_LEN * self.removed.len() as u64
     }
 
     /// Bytes that a restatement of everything takes.
@@ -380,9 +380,6 @@ impl Groups {
     }
 }
 
-fn next_above(after: Option<GroupId>) -> Option<GroupId> {
-    match after {
-        None => Some(GroupId(0)),
-        Some(id) => id.0.checked_add(1).map(GroupId),
-    }
+fn above(after: Option<GroupId>) -> (Bound<GroupId>, Bound<GroupId>) {
+    (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded)
 }

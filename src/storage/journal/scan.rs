@@ -78,12 +78,6 @@ impl FileScan {
     pub fn first_boundary(&self) -> Option<Boundary> {
         self.group_commits.first().map(|first| first.header.boundary)
     }
-
-    /// What the last group commit's header proves to be synced.
-    #[must_use]
-    pub fn last_named_boundary(&self) -> Option<Boundary> {
-        self.group_commits.last().map(|last| last.header.boundary)
-    }
 }
 
 #[must_use]

@@ -59,12 +59,7 @@ pub struct FlushJob {
 
 /// The outcome of a flush; goes to [`Segments::finish_flush`].
 pub struct FlushDone {
-    parts: Vec<Part>,
-    sync: bool,
-    sync_dir: bool,
-    through: LogIndex,
-    appended_bytes: u64,
-    life: u64,
+    job: FlushJob,
     result: Result<(), SegmentsError>,
 }
 
@@ -120,18 +115,19 @@ impl Segments {
     /// `NoSpace`: nothing is lost, flush again later, refuse appends meanwhile. `SyncFailed`, `WriteFailed`: the node
     /// stops; no further flush begins.
     pub fn finish_flush(&mut self, done: FlushDone) -> Result<LogIndex, SegmentsError> {
+        let FlushDone { job, result } = done;
         self.flushing = false;
-        self.failed |= done.result.as_ref().is_err_and(SegmentsError::must_stop);
-        if done.life != self.life {
+        self.failed |= result.as_ref().is_err_and(SegmentsError::must_stop);
+        if job.life != self.life {
             // A snapshot replaces these segments. What matters of it is only whether the disk failed for good.
-            return match done.result {
+            return match result {
                 Err(error) if error.must_stop() => Err(error),
                 _ => Ok(self.synced_through),
             };
         }
-        let succeeded = done.result.is_ok();
-        let newest = done.parts.last().map(|part| part.first_index);
-        for part in done.parts {
+        let succeeded = result.is_ok();
+        let newest = job.parts.last().map(|part| part.first_index);
+        for part in job.parts {
             let Ok(at) = self.segments.binary_search_by_key(&part.first_index, |s| s.summary.first_index()) else {
                 continue; // trimmed meanwhile
             };
@@ -139,21 +135,21 @@ impl Segments {
                 self.shelf.put(self.segments[at].summary.first_index(), Arc::new(index));
             }
         }
-        done.result?;
-        self.written_through = self.written_through.max(done.through);
-        if done.sync {
-            self.synced_through = self.synced_through.max(done.through);
-            self.synced_bytes = self.synced_bytes.max(done.appended_bytes);
-            if done.sync_dir || !self.names_unsynced {
+        result?;
+        self.written_through = self.written_through.max(job.through);
+        if job.sync {
+            self.synced_through = self.synced_through.max(job.through);
+            self.synced_bytes = self.synced_bytes.max(job.appended_bytes);
+            if job.sync_dir || !self.names_unsynced {
                 self.named_through = self.named_through.max(newest.unwrap_or_default());
             }
         }
-        if done.sync_dir && self.segments.iter().all(|segment| segment.header.is_none()) {
+        if job.sync_dir && self.segments.iter().all(|segment| segment.header.is_none()) {
             self.names_unsynced = false;
         }
         self.cache.shrink(self.options.tail_cache_bytes, self.written_through);
         self.cache.give_back_room();
-        Ok(done.through)
+        Ok(job.through)
     }
 }
 
@@ -214,15 +210,7 @@ impl FlushJob {
     /// Writes, and syncs if it was to. Never fails by itself: the result goes to [`Segments::finish_flush`].
     pub async fn run(mut self) -> FlushDone {
         let result = self.write_all().await;
-        FlushDone {
-            parts: self.parts,
-            sync: self.sync,
-            sync_dir: self.sync_dir,
-            through: self.through,
-            appended_bytes: self.appended_bytes,
-            life: self.life,
-            result,
-        }
+        FlushDone { job: self, result }
     }
 
     async fn write_all(&mut self) -> Result<(), SegmentsError> {

@@ -122,13 +122,8 @@ impl Look {
             NodeMark::Leaving => Some("leaving"),
             NodeMark::Lost => Some("lost"),
         };
-        let state = match node.state {
-            NodeState::Unknown => "unknown",
-            NodeState::Up => "up",
-            NodeState::Down => "down",
-        };
         json!({
-            "id": node.id.0, "address": node.address, "state": state, "mark": mark.filter(|_| self.is_whole),
+            "id": node.id.0, "address": node.address, "state": node.state.name(), "mark": mark.filter(|_| self.is_whole),
             "version": Program::registered(&node.version).version, "work": work,
             "leads": partitions().filter(|partition| partition.leader == Some(node.id)).count(),
             "replicas": partitions().filter(|partition| partition.replicas.contains(&node.id)).count(),

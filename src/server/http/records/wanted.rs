@@ -49,12 +49,16 @@ impl Wanted {
             (None, None) => None,
             (Some(count @ 0..=PICKED_RECORDS_MAX), None) => Some(Pick::First(count)),
             (None, Some(count @ 0..=PICKED_RECORDS_MAX)) => Some(Pick::Last(count)),
-            _ => return Err(invalid(format!("name first or last, with a number up to {PICKED_RECORDS_MAX}"))),
+            _ => {
+                return Err(Status::invalid_argument(format!(
+                    "name first or last, with a number up to {PICKED_RECORDS_MAX}"
+                )))
+            }
         };
         let has_end = until.is_some() || matches!(pick, Some(Pick::First(_)));
         let follows = query.flag("follow")?.unwrap_or(format == Format::Events && !has_end);
         if follows && has_end {
-            return Err(invalid("a stream with until or first has an end, and can't follow".into()));
+            return Err(Status::invalid_argument("a stream with until or first has an end, and can't follow"));
         }
         // A browser that comes again asks for the same address, and says where it was.
         if let Some(id) = head.headers.get("last-event-id").filter(|id| !id.is_empty()) {
@@ -84,7 +88,9 @@ impl Place {
             ("latest", _) => Place::Alike(ReadFrom::Latest),
             (_, Ok(offsets)) => Place::Offsets(offsets, mark),
             _ => Place::Alike(ReadFrom::Time(moment(text, &Clock::default()).map_err(|why| {
-                invalid(format!("{name} takes earliest, latest, an offset for each partition, or a time: {why:.600}"))
+                Status::invalid_argument(format!(
+                    "{name} takes earliest, latest, an offset for each partition, or a time: {why:.600}"
+                ))
             })?)),
         })
     }
@@ -94,10 +100,6 @@ fn partitions(text: &str) -> Result<RangeInclusive<u32>, Status> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.parse(), last.parse()) {
         (Ok(first), Ok(last)) if first <= last => Ok(first..=last),
-        _ => Err(invalid("partition takes a number, or the first and the last as in 0-7".into())),
+        _ => Err(Status::invalid_argument("partition takes a number, or the first and the last as in 0-7")),
     }
-}
-
-fn invalid(why: String) -> Status {
-    Status::invalid_argument(why)
 }

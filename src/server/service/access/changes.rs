@@ -10,6 +10,7 @@ use crate::common::limits::ACCESS_BYTES_MAX;
 use crate::common::telemetry::listed;
 use crate::server::hop::Hop;
 use crate::server::router::catalog_of;
+use crate::server::service::error::at_most;
 use crate::server::service::{Cause, Service, ServiceError};
 use crate::state::access::{Access, AccessCommand, AccessFault};
 use futures::future::join_all;
@@ -115,10 +116,7 @@ impl Service {
     async fn agree_on_access(&self, changes: Vec<AccessChange>) -> Result<(), Cause> {
         let command = AccessCommand { secret: self.new_secret(), changes };
         let proposal = command.change();
-        let (actual, limit) = (proposal.command.len() as u64, ACCESS_BYTES_MAX as u64);
-        if actual > limit {
-            return Err(Cause::TooLarge { what: "the size of these changes in bytes", actual, limit });
-        }
+        at_most("the size of these changes in bytes", proposal.command.len(), ACCESS_BYTES_MAX)?;
         self.change_catalog("users and rights", proposal).await.map_err(|cause| {
             let Cause::Rejected { rejection, .. } = cause else { return cause };
             let fault = AccessFault::from_rejection(rejection);
