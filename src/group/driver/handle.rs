@@ -136,17 +136,12 @@ pub type Directory<V> = SharedMap<GroupId, watch::Receiver<GroupView<V>>>;
 pub enum ReadOutcome {
     /// Batches from the wanted offset on.
     Batches(Vec<ReadBatch>),
-    /// Nothing is there yet.
-    AtTail(Offset),
+    /// Nothing is committed there yet.
+    NotYet,
     /// It was trimmed.
     Trimmed {
         /// The first offset that can be read.
         start: Offset,
-    },
-    /// It is not committed.
-    PastTail {
-        /// The first absent offset.
-        tail: Offset,
     },
     /// The file went while it was about to be read: ask again.
     Moved(SegmentsError),

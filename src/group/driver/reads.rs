@@ -18,15 +18,14 @@ pub(super) fn read<S: StateMachine>(
     damage: DamageReports,
     reply: oneshot::Sender<Result<ReadOutcome, CommandError>>,
 ) {
-    let (start, tail) = (hosted.start(), hosted.segments.tail());
+    let start = hosted.start();
     if from < start {
         let _ = reply.send(Ok(ReadOutcome::Trimmed { start }));
         return;
     }
     let outcome = match hosted.segments.locate(from, bytes_max) {
         Located::Cached(batches) => ReadOutcome::Batches(batches),
-        Located::AtTail if from > tail => ReadOutcome::PastTail { tail },
-        Located::AtTail => ReadOutcome::AtTail(tail),
+        Located::AtTail => ReadOutcome::NotYet,
         Located::Trimmed { start } => ReadOutcome::Trimmed { start },
         Located::Cold(read) => {
             let group = hosted.group;

@@ -33,8 +33,6 @@ pub struct Survivors {
     pub remnant: Remnant,
     /// The nodes whose directories are there.
     pub nodes: BTreeMap<NodeId, PathBuf>,
-    /// The other nodes of the cluster.
-    pub given_up: Vec<NodeId>,
     /// The directories are a majority of the catalog's voters: they could simply be started.
     pub has_majority: bool,
     /// Of all partitions, by topic and number.
@@ -133,7 +131,7 @@ impl Survivors {
             catalog,
         };
         let endings = remnant.take_in(disk, best, &nodes).await?;
-        Ok(Survivors { remnant, nodes, given_up, has_majority, endings, _locks: locks })
+        Ok(Survivors { remnant, nodes, has_majority, endings, _locks: locks })
     }
 
     /// Keeps the old directories from running again, once the new cluster stands. Returns those that can't be marked.

@@ -27,8 +27,6 @@ pub struct ClusterFigures {
     pub topics: Vec<TopicFigures>,
     /// By group, then by topic.
     pub lags: Vec<ConsumerLag>,
-    /// Nodes that did not answer.
-    pub silent: Vec<NodeId>,
 }
 
 pub struct TopicFigures {
@@ -142,11 +140,8 @@ impl Service {
         let (catalog, up) = (self.router.catalog(), self.up());
         let keeper = self.keeper_of_offsets().filter(|_| with_consumers);
         let asked = up.iter().map(|node| self.holdings_of(*node, Some(*node) == keeper));
-        let mut silent: Vec<NodeId> = catalog.nodes().map(|node| node.id).collect();
         let (mut replicas, mut consumers) = (Replicas::default(), Vec::new());
-        for (node, holdings) in up.iter().zip(join_all(asked).await) {
-            let Some(holdings) = holdings else { continue };
-            silent.retain(|other| other != node);
+        for holdings in join_all(asked).await.into_iter().flatten() {
             replicas.add(holdings.replicas);
             consumers.extend(holdings.consumers);
             tokio::task::yield_now().await;
@@ -158,7 +153,7 @@ impl Service {
             lags.extend(replicas.lags_of(group, &catalog).into_iter().filter(|lag| sees(&lag.topic)));
             tokio::task::yield_now().await;
         }
-        ClusterFigures { topics, lags, silent }
+        ClusterFigures { topics, lags }
     }
 
     /// Asks in this node's own name. What the caller may not see is left out afterwards.

@@ -134,7 +134,7 @@ impl Service {
             ReadOutcome::Trimmed { start } => Err(Cause::Trimmed { what: what(), wanted: position.offset, start }),
             ReadOutcome::Failed(source) => Err(Cause::Storage { what: what(), source }),
             // A file that moved is there at the next try.
-            ReadOutcome::Moved(_) | ReadOutcome::AtTail(_) | ReadOutcome::PastTail { .. } => Ok(nothing),
+            ReadOutcome::Moved(_) | ReadOutcome::NotYet => Ok(nothing),
         }
     }
 

@@ -287,7 +287,7 @@ impl Cursor {
             let outcome = self.service.router.driver().read(self.target.group(), self.next, self.bytes_max).await;
             match outcome.map_err(|source| Cause::Command { what: what(), source })? {
                 ReadOutcome::Batches(batches) => return Ok(Some((self.plain(batches), room))),
-                ReadOutcome::AtTail(_) | ReadOutcome::PastTail { .. } => return Ok(None),
+                ReadOutcome::NotYet => return Ok(None),
                 ReadOutcome::Moved(_) if tries.next().is_some() => {} // the file went meanwhile: locate the batch again
                 ReadOutcome::Trimmed { start } if self.may_start_later => self.next = start,
                 ReadOutcome::Trimmed { start } => {

@@ -153,11 +153,6 @@ impl PartitionMachine {
         }
     }
 
-    #[must_use]
-    pub fn group(&self) -> GroupId {
-        self.settings.group
-    }
-
     /// Where an open, unexpired session stands.
     #[must_use]
     pub fn session(&self, producer: ProducerId) -> Option<SessionStanding> {

@@ -5,7 +5,7 @@
 
 use super::base::Base;
 use super::error::JournalError;
-use super::files::{salt_of, FileEntry, Filled, IdentityFile, JournalIdentity, Marks};
+use super::files::{salt_of, FileEntry, Filled, IdentityFile, Marks};
 use super::format::{
     sector_up, Boundary, FrameDraft, FrameKind, GroupCommitBuilder, GroupCommitPlace, BASE_VOIDS_ENTRIES,
     GROUP_COMMIT_HEADER_LEN, SECTOR,
@@ -84,12 +84,6 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Whose journal it is.
-    #[must_use]
-    pub fn owner(&self) -> JournalIdentity {
-        self.identity.owner
-    }
-
     /// Writes large states beside the group commits.
     #[must_use]
     pub fn state_writer(&self) -> StateWriter {
