@@ -122,7 +122,7 @@ impl Reconciler {
             };
             tokio::select! {
                 biased;
-                changed = catalog_view.changed() => if changed.is_err() { return },
+                // First: a catalog that changes all the time would keep elections from being reported.
                 leads = led.recv() => match leads {
                     Some(first) => {
                         let others = iter::from_fn(|| led.try_recv().ok());
@@ -130,6 +130,7 @@ impl Reconciler {
                     }
                     None => return,
                 },
+                changed = catalog_view.changed() => if changed.is_err() { return },
                 () = pause => {}
             }
         }
