@@ -4,18 +4,28 @@
 //! partitions would have no majority without what this node held: if several nodes are damaged at once, one after the
 //! other begins anew. Every few seconds the old files are looked at again. They may be whole by then, as when a volume
 //! was mounted late or a copy was put back; the node goes on with them if its place is still its own.
+//!
+//! A request may still be under way then, and be granted at any later time. So the second incarnation is never forgotten,
+//! and a node that has one watches its place for as long as it runs.
 
 use super::identity::{DataDir, IdentityError};
 use super::joining::{ask_once, Asked, JoinOptions};
+use super::NodeError;
 use crate::client::{Client, ClientOptions, NodeMark};
-use crate::common::ids::Incarnation;
+use crate::common::ids::{GroupId, Incarnation, NodeId};
+use crate::server::router::Router;
 use slog::{info, warn, Logger};
+use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::Mutex;
 
-/// Between two looks at the old files. The simulator has no time to spare.
+/// Between two looks at the old files, or at the place. The simulator has no time to spare.
 const LOOK_AGAIN: Duration = if cfg!(madsim) { Duration::from_millis(500) } else { Duration::from_secs(5) };
 /// How long one question may take.
 const ASKED_FOR: Duration = Duration::from_secs(5);
+/// The same at a start: the others may be unable to answer without this node.
+const ASKED_AT_START: Duration = Duration::from_secs(2);
 
 /// Asks once whether the directory may begin anew, and has it do so. Otherwise this returns after a while, and the old
 /// files are to be looked at again. `told` is what was logged last.
@@ -31,7 +41,7 @@ pub(super) async fn ask(
     log: &Logger,
 ) -> Result<(), IdentityError> {
     let next = dir.next().unwrap_or(fresh);
-    dir.record_next(Some(next)).await?;
+    dir.record_next(next).await?;
     // Then an operator alone can say that it is lost.
     let is_away = dir.journal_is_away().await;
     let former = (!is_away).then(|| dir.incarnation());
@@ -63,8 +73,8 @@ pub(super) fn tell(dir: &DataDir, damage: &str, log: &Logger) {
         "advice" => "look at its disk; see docs/troubleshooting.md#damage");
 }
 
-/// The old files are whole again: whether the node's place is still its own. If nobody can tell, nobody can have given it
-/// away lately; should it be gone all the same, the others refuse this incarnation, and the next start asks again.
+/// The old files can be read: whether the node's place is still its own. If nobody can tell, it goes on with them, and
+/// [`Place::given_away`] asks again.
 ///
 /// # Errors
 /// Those of the disk.
@@ -74,21 +84,58 @@ pub(super) async fn is_still_ours(
     log: &Logger,
 ) -> Result<bool, IdentityError> {
     let Some(next) = dir.next() else { return Ok(true) };
-    let client_options = ClientOptions { timeout: ASKED_FOR, seed: options.seed, ..ClientOptions::default() };
-    let Ok(client) = Client::through(options.servers.clone(), client_options, options.tls.to_clients_port()) else {
-        return Ok(true);
-    };
-    let answer = client.mark_node(dir.node(), NodeMark::None, true, false).await;
-    match answer.ok().and_then(|planned| planned.incarnation) {
+    match known_as(dir.node(), options.servers.clone(), options, ASKED_AT_START).await {
         Some(now) if now == next => {
             dir.begin_anew(next).await?;
             Ok(false)
         }
         Some(_) => {
             info!(log, "what this node has stored is whole again, and its place is still its own");
-            dir.record_next(None).await?;
             Ok(true)
         }
         None => Ok(true),
     }
+}
+
+/// The place of a node that runs.
+pub(super) struct Place {
+    pub dir: Arc<Mutex<DataDir>>,
+    pub router: Router,
+    pub options: JoinOptions,
+}
+
+impl Place {
+    /// Returns once the cluster has granted a request that this directory made long ago. The old incarnation is over by
+    /// then, on the disk too.
+    pub async fn given_away(&self) -> NodeError {
+        let next = self.dir.lock().await.next();
+        let Some(next) = next else { return std::future::pending().await };
+        while self.known_as().await != Some(next) {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+        match self.dir.lock().await.begin_anew(next).await {
+            Ok(()) => NodeError::BeginsAnew,
+            Err(error) => error.into(),
+        }
+    }
+
+    /// Its own catalog tells, as long as that has a leader. But whoever knows of the new place refuses this node's links.
+    async fn known_as(&self) -> Option<Incarnation> {
+        let (me, catalog) = (self.router.node(), self.router.catalog());
+        let known = catalog.node(me).map(|node| node.incarnation);
+        let is_led = self.router.leaders_node(GroupId::CATALOG).is_some_and(|node| self.router.up().contains(&node));
+        if is_led {
+            return known;
+        }
+        let others = catalog.nodes().filter(|node| node.id != me).map(|node| node.client_address.to_string());
+        let servers: BTreeSet<String> = others.chain(self.options.servers.iter().cloned()).collect();
+        known_as(me, servers.into_iter().collect(), &self.options, ASKED_FOR).await.or(known)
+    }
+}
+
+/// The incarnation under which the cluster knows a node, if one of these servers can tell.
+async fn known_as(node: NodeId, servers: Vec<String>, options: &JoinOptions, timeout: Duration) -> Option<Incarnation> {
+    let client_options = ClientOptions { timeout, seed: options.seed, ..ClientOptions::default() };
+    let client = Client::through(servers, client_options, options.tls.to_clients_port()).ok()?;
+    client.mark_node(node, NodeMark::None, true, false).await.ok()?.incarnation
 }

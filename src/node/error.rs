@@ -32,6 +32,12 @@ pub enum NodeError {
          join that cluster"
     )]
     GivenUp(String),
+    /// A request of the days when its journal could not be read was granted late.
+    #[error(
+        "the cluster has given this node the new place that it asked for while its files were damaged; start it again: it \
+         begins anew, and learns from the others what it held"
+    )]
+    BeginsAnew,
     /// The clients' address can't be had, or its server failed.
     #[error(transparent)]
     Listen(#[from] ListenError),
@@ -60,6 +66,7 @@ impl NodeError {
             NodeError::Tls(_)
             | NodeError::TlsGivenUp
             | NodeError::GivenUp(_)
+            | NodeError::BeginsAnew
             | NodeError::Bind(_)
             | NodeError::Listen(_)
             | NodeError::Founding(_)

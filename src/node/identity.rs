@@ -11,7 +11,7 @@
 //! incarnation 5d1c...                                16 bytes in hex
 //! life 2                                             how many incarnations it has had, if there was more than one
 //! former 8be2...                                     the incarnation before, until the cluster knows this one
-//! next 31f0...                                       the incarnation for which it asks, as long as its journal can't be read
+//! next 31f0...                                       the incarnation for which it has asked, once its journal could not be read
 //! joined 712 8589934594                              if it did not found the cluster: revision, replica of the catalog
 //! other 10.0.0.1:7400                                of those who vote on the catalog, if they are a majority without it
 //! tls only                                           it takes other nodes by TLS alone, from the moment it listens
@@ -370,13 +370,13 @@ impl DataDir {
         self.identity.can_begin_anew()
     }
 
-    /// Keeps the incarnation under which a new place is asked for, or that none is asked for any more; durable when this
+    /// Keeps the incarnation under which a new place is asked for, until the directory begins anew; durable when this
     /// returns. It must come before the question: whoever asks again under another one is a stranger.
     ///
     /// # Errors
     /// Those of the disk.
-    pub async fn record_next(&mut self, next: Option<Incarnation>) -> Result<(), IdentityError> {
-        self.update(NodeIdentity { next, ..self.identity.clone() }).await
+    pub async fn record_next(&mut self, next: Incarnation) -> Result<(), IdentityError> {
+        self.update(NodeIdentity { next: Some(next), ..self.identity.clone() }).await
     }
 
     /// Ends this incarnation, whose journal can't be trusted any more: from here on the directory is that of another

@@ -160,7 +160,7 @@ struct Node {
     stopping: watch::Sender<bool>,
     log: Logger,
     /// Holds the directory's lock until the node has ended.
-    _dir: Arc<Mutex<DataDir>>,
+    place: anew::Place,
 }
 
 /// What lets clients in.
@@ -198,6 +198,7 @@ impl Node {
                     Ok(())
                 }
             },
+            ended = self.place.given_away() => Err(ended),
             () = shutdown => Ok(()),
         };
         self.duties.end();
@@ -263,8 +264,10 @@ async fn start(
         () = shutdown => return Ok(None),
     };
     let timeout = Duration::from_millis(2 * config.election_timeout_ms());
+    let options = join_options(&dir, &config, &tls, world.level, starting.random.next_u64());
     let router = Router::new(node, driver.clone(), peers.clone(), tls, catalog_view, timeout);
     let dir = Arc::new(Mutex::new(dir));
+    let place = anew::Place { dir: dir.clone(), router: router.clone(), options };
     let (segment_bytes, index_stride_bytes) = (segments.segment_bytes, segments.index_stride_bytes);
     let copier =
         Copier::new(world.disk.clone(), CopySizes { segment_bytes, index_stride_bytes, ..CopySizes::default() });
@@ -276,7 +279,7 @@ async fn start(
         left,
         leaving: BTreeMap::new(),
         me: registration(&config, node, incarnation),
-        dir: dir.clone(),
+        dir,
         level: world.level,
         level_max: config.level_max,
         topic_defaults: config.topic_defaults,
@@ -292,7 +295,7 @@ async fn start(
     let joined = joined.map_or(Revision::ZERO, |joined| joined.revision);
     let opening = Opening { service, kafka, joined, needs_rights: needs_rights(&config) };
 
-    Ok(Some(Node { clients, opening, duties, driver, failed, peers, journal, stopping, log: log.clone(), _dir: dir }))
+    Ok(Some(Node { clients, opening, duties, driver, failed, peers, journal, stopping, log: log.clone(), place }))
 }
 
 /// What each step of a start needs.
