@@ -112,6 +112,26 @@ named! {
     }
 }
 
+named! {
+    /// Rare things that the whole world makes meet, step by step, in runs that have the classes of faults for it.
+    Meeting {
+        LateGrant = "late-grant" =>
+            "a node asks for a new place and goes on with its files, which are whole again; then its request arrives",
+        VoterOutAtElection = "voter-out-at-election" =>
+            "a leader ends, and its successor finds a plan that takes a voter out",
+        LeadsBehindSnapshot = "leads-behind-snapshot" =>
+            "a replica has installed a snapshot; its clock jumps, and it is made the leader",
+        PlanChangedBehindVote = "plan-changed-behind-vote" =>
+            "a newcomer votes, and the plan is taken back before the catalog has heard of that",
+        TwoFilesDamaged = "two-files-damaged" => "two files of one node are damaged at once",
+        OldProgramLeaves = "old-program-leaves" => "all nodes but one are upgraded, and that one leaves the cluster",
+        BatchAtDeafLeader = "batch-at-deaf-leader" =>
+            "a Kafka batch comes to a leader that reaches its followers, and hears them no more",
+        ProgressBehindPause = "progress-behind-pause" =>
+            "a node stands still when it has applied a change of keys, and a watch there asks for progress",
+    }
+}
+
 /// Classes that are switched on.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FaultSet(pub BTreeSet<FaultClass>);

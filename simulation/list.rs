@@ -2,7 +2,7 @@
 //!
 //! One line for each where the output is piped; on a terminal the sentences are wrapped.
 
-use crate::faults::{FaultClass, Moment, Trigger};
+use crate::faults::{FaultClass, Meeting, Moment, Trigger};
 use crate::plants::PLANTS;
 use crate::rule::{self, Rule};
 use crate::run::{Registered, World};
@@ -52,9 +52,11 @@ fn sections(names: Names) -> Vec<(&'static str, Vec<Row>)> {
         Names::Triggers => {
             let row = |one: &Trigger| (one.name(), known(one.what(), |world| world.triggers.contains(one)));
             let moment = |one: &Moment| (one.name(), one.what().to_owned());
+            let meeting = |one: &Meeting| (one.name(), one.what().to_owned());
             vec![
                 ("Events that faults wait for", Trigger::ALL.iter().map(row).collect()),
                 ("Events that operators wait for who never rest", Moment::ALL.iter().map(moment).collect()),
+                ("Rare things that the whole world makes meet", Meeting::ALL.iter().map(meeting).collect()),
             ]
         }
         Names::Rules => vec![

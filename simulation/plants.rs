@@ -941,6 +941,35 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::ONE_DIVISION,
     },
+    Plant {
+        name: "deposed-leader-says-not-appended",
+        what: "a Kafka producer is told that a batch was refused, though the next leader may commit it",
+        incident: "Kafka itself: NOT_LEADER_OR_FOLLOWER may follow a write that stays (Jepsen, Redpanda 21.10.1, 2022)",
+        worlds: WHOLE,
+        found_by: rule::FAILED_NEVER_APPEARS,
+    },
+    Plant {
+        name: "progress-ahead-of-events",
+        what: "a watch is told of progress before the events up to that revision",
+        incident: "etcd #15220, 2023: Kubernetes resumed from there, and missed them",
+        worlds: WHOLE,
+        found_by: rule::AS_MODELLED,
+    },
+    // Nodes that come and go
+    Plant {
+        name: "request-for-a-place-forgotten",
+        what: "a node whose files are whole again forgets that it has asked for a new place, which is granted later",
+        incident: "Balsa itself: the node was refused for ever, until an operator replaced it",
+        worlds: WHOLE,
+        found_by: rule::REPLICAS_KEPT,
+    },
+    Plant {
+        name: "drained-node-keeps-its-replicas",
+        what: "replicas move away from a node that leaves, and not from one that is drained",
+        incident: "no known incident: one of two marks is left out of a condition",
+        worlds: WHOLE,
+        found_by: rule::SETTLES_UNDER_LOAD,
+    },
 ];
 
 /// Those that are hunted in short runs, each of which ends with a disaster.
@@ -966,5 +995,9 @@ pub const FOUND_BY_RESTLESS: &[(&str, &[FaultClass])] = &[
 ];
 
 /// Those that are hunted under these faults alone: among all classes theirs strike too seldom.
-pub const FOUND_UNDER_FEW_FAULTS: &[(&str, &[FaultClass])] =
-    &[("log-time-follows-any-clock", &[FaultClass::ClockStep, FaultClass::ClockDrift])];
+pub const FOUND_UNDER_FEW_FAULTS: &[(&str, &[FaultClass])] = &[
+    ("log-time-follows-any-clock", &[FaultClass::ClockStep, FaultClass::ClockDrift]),
+    ("deposed-leader-says-not-appended", &[FaultClass::LeaderFromFollowers]),
+    ("progress-ahead-of-events", &[FaultClass::Pause]),
+    ("request-for-a-place-forgotten", &[FaultClass::RotBit]),
+];

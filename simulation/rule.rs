@@ -172,6 +172,9 @@ rules! {
         REPLICAS_KEPT = "replicas-kept" =>
             "when all is healed and nothing moves, each partition has as many voters as its topic wants, on nodes that \
              are there; whole world only",
+        SETTLES_UNDER_LOAD = "settles-under-load" =>
+            "a replica catches up, a drained node empties and a consumer group settles, each within a bound, while appends \
+             go on and another node is struck again and again; whole world only",
         REFUSED_FULL = "refused-full" =>
             "with all disks full, appends are rejected with RESOURCE_EXHAUSTED and that reason while tails are \
              answered, and appends resume once there is room",

@@ -5,6 +5,7 @@
 
 use crate::command_line::{BROKEN, HELD, USAGE};
 use crate::coverage::Coverage;
+use crate::faults::Meeting;
 use crate::print;
 use crate::run::World;
 use crate::sweep::Swept;
@@ -42,7 +43,9 @@ pub fn tell(swept: &[Swept]) -> u8 {
         let faults = one.world.faults.iter().map(|class| format!("fault.{class}"));
         let triggers = one.world.triggers.iter().map(|trigger| format!("trigger.{trigger}"));
         let fields = whole::fields().filter(|_| one.world.world == World::Whole).map(str::to_owned);
-        let unseen = faults.chain(triggers).chain(fields).filter(|name| one.coverage.count(name) == 0);
+        let meetings =
+            Meeting::ALL.iter().filter(|_| one.world.world == World::Whole).map(|it| format!("meeting.{it}"));
+        let unseen = faults.chain(triggers).chain(meetings).chain(fields).filter(|name| one.coverage.count(name) == 0);
         never.extend(unseen.map(|name| format!("{name}, in the {} world", one.world.world)));
     }
     for mark in &marks {

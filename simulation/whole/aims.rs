@@ -2,20 +2,21 @@
 //! the event comes that a fault was armed for. Also knows who leads, and whether a node with a hung disk goes on
 //! leading.
 //!
-//! Operators may wait for an event as well, and do then what seldom meets it by chance.
+//! Operators and meetings may wait for an event as well, and do then what seldom meets it by chance.
 //!
 //! Strikes on the spot, on the task that does the thing: what it would have done next never happens. Some faults come a
 //! moment later instead, so that what was just sent gets out.
 
 use super::machine::{End, Happened, Machine, Watch};
 use super::stage::{now_us, Stage};
-use crate::faults::{Moment, Trigger};
+use crate::faults::{Meeting, Moment, Trigger};
 use crate::rule;
 use balsa::group::entry;
 use balsa::group::observe::Observed;
 use balsa::ids::{GroupId, ProducerId};
 use balsa::state::partition::PartitionCommand;
 use balsa::storage::disk::sim::{Operation, OperationKind};
+use balsa::storage::segments::EntryKind;
 use raft::eraftpb::{Entry, EntryType, MessageType};
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -54,6 +55,15 @@ pub struct Aim {
     pub until_us: u64,
 }
 
+/// A meeting that waits for its event.
+pub struct Ambush {
+    pub meeting: Meeting,
+    /// At this node and in this group; anywhere but in the catalog.
+    pub place: Option<(u32, GroupId)>,
+    /// Not any more after this moment.
+    pub until_us: u64,
+}
+
 /// How long a node whose disk answers no more may go on leading, from its first write that is not answered: the first
 /// bound of the node, and time to notice.
 const HUNG_LEADER: Duration = Duration::from_millis(3_500);
@@ -61,6 +71,7 @@ const HUNG_LEADER: Duration = Duration::from_millis(3_500);
 #[derive(Default)]
 struct Seen {
     armed: Vec<Aim>,
+    ambushes: Vec<Ambush>,
     /// Whom to tell of the next event at one of these groups.
     awaited: Vec<(Moment, Vec<GroupId>, oneshot::Sender<()>)>,
     /// Who leads a group, and since which term.
@@ -90,7 +101,34 @@ impl Aims {
     }
 
     pub fn disarm(&self) {
-        self.seen().armed.clear();
+        let mut seen = self.seen();
+        seen.armed.clear();
+        seen.ambushes.clear();
+    }
+
+    /// It takes the place of an earlier one for the same meeting.
+    pub fn lie_in_wait(&self, ambush: Ambush) {
+        let mut seen = self.seen();
+        seen.ambushes.retain(|other| other.meeting != ambush.meeting);
+        seen.ambushes.push(ambush);
+    }
+
+    /// The event of a meeting has come. Whether that was waited for; the world is told then.
+    fn springs(&self, meeting: Meeting, node: u32, group: GroupId) -> bool {
+        let is_this = |one: &mut Ambush| {
+            let is_here = one.place.map_or(group != GroupId::CATALOG, |place| place == (node, group));
+            one.meeting == meeting && is_here && one.until_us > now_us()
+        };
+        let is_awaited = self.seen().ambushes.extract_if(.., is_this).count() > 0;
+        is_awaited && self.told.send(Happened::Came { meeting, node, group }).is_ok()
+    }
+
+    /// Whether a partition has a voter that is none as far as the catalog has heard.
+    fn has_unreported_voter(&self, group: GroupId) -> bool {
+        let kept = self.stage.lock();
+        let Some((agreed, catalog)) = kept.rules.agreed(group).zip(kept.rules.catalog()) else { return false };
+        let Some(partition) = catalog.partition(group) else { return false };
+        agreed.configuration().voters.iter().any(|voter| partition.members.voters.iter().all(|known| known.0 != *voter))
     }
 
     /// Waits for the next event at one of these groups; it may never come.
@@ -217,6 +255,15 @@ impl Watch for Aims {
                 }
                 if effects.installed {
                     self.happened(machine, Trigger::SnapshotInstall);
+                    self.springs(Meeting::LeadsBehindSnapshot, machine.id, group);
+                }
+                let has_changed = effects.frames.iter().any(|frame| frame.kind == EntryKind::ConfChange);
+                if *leads && has_changed && self.has_unreported_voter(group) {
+                    self.springs(Meeting::PlanChangedBehindVote, machine.id, group);
+                }
+                // On the spot: the turn ends, and whom it wakes stands still.
+                if !effects.frames.is_empty() && self.springs(Meeting::ProgressBehindPause, machine.id, group) {
+                    machine.pause();
                 }
             }
             Observed::Sent { message } => match message.msg_type() {

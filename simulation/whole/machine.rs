@@ -7,6 +7,7 @@
 use super::options::Options;
 use super::stage::{now_us, Stage};
 use super::upgrades::PRESENT;
+use crate::faults::Meeting;
 use crate::rule;
 use crate::rules::Down;
 use balsa::common::clock::Clock;
@@ -72,6 +73,12 @@ pub enum Happened {
     Stays { node: u32 },
     /// A node that was damaged holds all again, in this life.
     Healed { node: u32, life: u32 },
+    /// A Kafka producer is about to send a batch that it will not send again.
+    Produces { group: u64 },
+    /// A watch at this node is about to ask for progress, again and again, while its keys change.
+    AsksProgress { node: u32 },
+    /// The event has come that a meeting waited for.
+    Came { meeting: Meeting, node: u32, group: GroupId },
 }
 
 struct State {

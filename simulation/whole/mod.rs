@@ -27,6 +27,7 @@ mod standing;
 mod status;
 mod strikes;
 mod trials;
+mod under_load;
 mod upgrades;
 mod world;
 

@@ -172,12 +172,17 @@ impl Options {
     /// How few replicas a topic may have. Of two voters one may be lost for good before anybody notices, and with it the
     /// majority.
     pub fn replicas_least(&self) -> u32 {
-        let damages = [FaultClass::Wipe, FaultClass::RotBit, FaultClass::RotBlock, FaultClass::RotFile];
-        if damages.into_iter().any(|class| self.has(class)) {
+        if self.damages() {
             3
         } else {
             1
         }
+    }
+
+    /// Whether synced bytes may be lost.
+    pub fn damages(&self) -> bool {
+        let damages = [FaultClass::Wipe, FaultClass::RotBit, FaultClass::RotBlock, FaultClass::RotFile];
+        damages.into_iter().any(|class| self.has(class))
     }
 
     pub fn has(&self, class: FaultClass) -> bool {

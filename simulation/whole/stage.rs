@@ -8,7 +8,7 @@ use super::rights::Rights;
 use super::set_aside::SetAside;
 use super::standing::{Ill, Standing};
 use crate::coverage::Coverage;
-use crate::faults::FaultClass;
+use crate::faults::{FaultClass, Meeting};
 use crate::history::{History, PartitionKey, Trim};
 use crate::rule::{self, Rule};
 use crate::rules::log_time::LogTimes;
@@ -98,6 +98,14 @@ impl Stage {
 
     pub fn hit(&self, name: &str) {
         self.lock().coverage.hit(name);
+    }
+
+    /// Rare things have met.
+    pub fn met(&self, meeting: Meeting, node: u32) {
+        let mut kept = self.lock();
+        kept.faults += 1;
+        kept.coverage.hit(&format!("meeting.{meeting}"));
+        kept.trace.event(now_us(), node, "met", &[meeting as u64], || meeting.to_string());
     }
 
     /// A rule was broken; only the first one counts.

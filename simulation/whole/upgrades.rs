@@ -7,11 +7,12 @@
 
 use super::ending::LIVENESS_BOUND;
 use super::machine::{End, Machine, DATA_DIR};
-use super::stage::now_us;
+use super::stage::{now_us, Stage};
 use balsa::client::{Client, NodeEntry, NodeMark, NodeState};
 use balsa::common::level::{Level, Program};
 use balsa::group::driver::DriverError;
 use balsa::group::host::HostError;
+use balsa::ids::{GroupId, NodeId};
 use balsa::node::identity::IdentityError;
 use balsa::node::joining::JoinError;
 use balsa::node::NodeError;
@@ -37,6 +38,8 @@ pub struct Upgrades {
     /// Nodes whose `IDENTITY` was put back, so that the present release opens what the next one wrote; until the next
     /// one writes it again.
     misled: BTreeSet<u32>,
+    /// The node that keeps the present release, since it is to leave.
+    pub kept_old: Option<u32>,
 }
 
 fn identity() -> PathBuf {
@@ -55,6 +58,14 @@ pub fn names_others(disk: &SimDisk) -> bool {
     String::from_utf8_lossy(&content).contains("\nother ")
 }
 
+/// The incarnation that a disk's `IDENTITY` has in the line of this name.
+pub fn incarnation(disk: &SimDisk, name: &str) -> Option<[u8; 16]> {
+    let content = disk.content(&identity())?;
+    let hex =
+        std::str::from_utf8(&content).ok()?.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
+    Some(u128::from_str_radix(hex, 16).ok()?.to_be_bytes())
+}
+
 /// Whether two disks hold the same life of a node, and both or none its journal. An `IDENTITY` of an earlier life would
 /// be refused by all others for good, and one that knows of no journal by the node itself, since there is one.
 pub fn same_life(one: &SimDisk, other: &SimDisk) -> bool {
@@ -70,19 +81,26 @@ impl Upgrades {
     /// Ends a node, and has it come back with the other program: the next one more often than not. Answers which, and
     /// in words what was done.
     pub fn exchange(&mut self, machines: &[Arc<Machine>], rng: &mut StdRng) -> Option<(u32, String)> {
-        let running = machines.iter().filter(|machine| machine.is_running());
+        let running = machines.iter().filter(|machine| machine.is_running() && self.kept_old != Some(machine.id));
         let (ahead, behind): (Vec<_>, Vec<_>) = running.partition(|machine| machine.program() == NEXT);
         let Some(last) = behind.choose(rng).filter(|_| ahead.is_empty() || rng.gen_bool(0.75)) else {
             let machine = ahead.choose(rng)?;
             return Some((machine.id, self.go_back(machine, rng)));
         };
-        last.end(End::Kill);
-        self.remember(last);
-        last.set_program(NEXT);
+        self.advance(last);
         // When all know the next level, one of them has not written it yet, and may still go back.
         let other = ahead.choose(rng).filter(|_| behind.len() == 1 && rng.gen_bool(0.6));
         let text = other.map_or(String::new(), |other| format!(", node {} {}", other.id, self.go_back(other, rng)));
         Some((last.id, format!("to the next release{text}")))
+    }
+
+    /// Ends a node that has the present release. It comes back with the next one.
+    pub fn advance(&mut self, machine: &Machine) {
+        if machine.program() != NEXT {
+            machine.end(End::Kill);
+            self.remember(machine);
+            machine.set_program(NEXT);
+        }
     }
 
     fn go_back(&mut self, machine: &Machine, rng: &mut StdRng) -> String {
@@ -152,8 +170,9 @@ impl Upgrades {
 }
 
 /// When all nodes run the next release, the cluster comes to its level. One that was to leave and is gone holds that up
-/// as long as something lies on it alone: a topic that a client made for itself.
-pub async fn rises(client: Client) -> Result<(), String> {
+/// as long as something lies on it alone: a topic that a client made for itself. So does the node that is still `old`, if it
+/// can't be emptied or stays after all.
+pub async fn rises(client: Client, stage: Stage, old: Option<u32>) -> Result<(), String> {
     let begun = now_us();
     loop {
         let versions: Vec<String> = match client.nodes().await {
@@ -164,13 +183,24 @@ pub async fn rises(client: Client) -> Result<(), String> {
             return Ok(());
         }
         if now_us() - begun > LIVENESS_BOUND.as_micros() as u64 {
-            let is_stuck =
-                |node: &NodeEntry| node.mark == NodeMark::Leaving && node.state != NodeState::Up && node.replicas > 0;
-            if client.layout().await.is_ok_and(|layout| layout.nodes.iter().any(is_stuck)) {
+            let naming = old.map(|old| groups_with(&stage, old)).unwrap_or_default();
+            let is_lost =
+                stage.lock().rules.standing().any(|(group, stands)| naming.contains(&group) && stands.leader.is_none());
+            let is_stuck = |node: &NodeEntry| match (node.mark, old == Some(node.id.0)) {
+                (NodeMark::Leaving, is_old) => node.replicas > 0 && (is_old || node.state != NodeState::Up),
+                (_, is_old) => is_old,
+            };
+            if is_lost || client.layout().await.is_ok_and(|layout| layout.nodes.iter().any(is_stuck)) {
                 return Ok(());
             }
-            return Err(format!("all nodes run the next release, and still register as {versions:?}"));
+            return Err(format!("nodes still register as {versions:?}; {naming:?} name the one that was not upgraded"));
         }
         madsim::time::sleep(Duration::from_millis(200)).await;
     }
+}
+
+/// The partitions that keep a node from leaving.
+fn groups_with(stage: &Stage, node: u32) -> Vec<GroupId> {
+    let groups = stage.lock().rules.catalog().map(|catalog| catalog.groups_with(NodeId(node)));
+    groups.into_iter().flatten().filter(|group| *group != GroupId::CATALOG).collect()
 }

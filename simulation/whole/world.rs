@@ -15,6 +15,7 @@ use super::stage::{now_us, Stage};
 use super::status;
 use super::strikes::{Machines, Stricken, Strikes};
 use super::trials::{self, Fared, Trial};
+use super::under_load;
 use super::upgrades;
 use crate::faults::FaultClass;
 use crate::history::PartitionKey;
@@ -107,6 +108,7 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     wait(&mut strikes, &mut told, enough).await;
     if options.settles_under_load && within_budget {
         settle(&mut strikes, &mut told, &shared, &desk, &desk_client).await;
+        settle_in_trouble(&mut strikes, &mut told, &shared, &desk, &desk_client).await;
     }
     shared.stop();
     let ended = desk.spawn(clients.ended());
@@ -160,7 +162,7 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         }
     }
     if options.has(FaultClass::Upgrade) && (within_budget || strikes.damaged().is_empty()) {
-        let rising = desk.spawn(upgrades::rises(desk_client.clone()));
+        let rising = desk.spawn(upgrades::rises(desk_client.clone(), stage.clone(), strikes.still_old()));
         let risen = wait(&mut strikes, &mut told, rising).await;
         judge(&stage, "after all nodes were upgraded", risen);
     }
@@ -273,6 +275,23 @@ async fn settle(
     if let Some(Err(what)) = wait(strikes, told, settling).await {
         shared.stage.broke(rule::REPLICAS_KEPT, what, &[]);
     }
+}
+
+/// One node is struck again and again, and the others have to get on with their work.
+async fn settle_in_trouble(
+    strikes: &mut Strikes,
+    told: &mut mpsc::UnboundedReceiver<Happened>,
+    shared: &Arc<Shared>,
+    desk: &NodeHandle,
+    client: &Client,
+) {
+    let Some(roles) = strikes.begin_troubles() else { return };
+    let asking = desk.spawn(under_load::settles(shared.clone(), client.clone(), roles));
+    if let Some(Err(what)) = wait(strikes, told, asking).await {
+        shared.stage.broke(rule::SETTLES_UNDER_LOAD, what, &[]);
+    }
+    strikes.heal();
+    settle(strikes, told, shared, desk, client).await;
 }
 
 /// One thing is wrong after the other, and the status has to tell.

@@ -29,6 +29,12 @@ impl Strikes {
                 | Action::EndHung { node, .. }
                 | Action::Restore(Rotten { node, .. }) => drop(ill.nodes.insert(*node)),
                 Action::Strike | Action::Mend(_) | Action::Drift { .. } | Action::ClockRight(_) => {}
+                // Nothing is wrong before these have struck.
+                Action::Meet
+                | Action::LateGrant { .. }
+                | Action::Upgrade(_)
+                | Action::OldOneLeaves(_)
+                | Action::Trouble(_) => {}
             }
         }
         let node_of = |sim| self.machines.iter().find(|machine| machine.sim == sim).map(|machine| machine.id);

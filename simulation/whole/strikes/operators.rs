@@ -5,7 +5,7 @@
 //! cluster never has fewer nodes than its topics have replicas.
 
 use super::restless::{self, Restless};
-use super::{Action, End, FaultClass, Happened, Machine, Process, Stage, Strikes};
+use super::{now_us, Action, End, FaultClass, Happened, Log, Machine, Process, Stage, Strikes, Struck};
 use balsa::client::{Client, NewTopic, NodeMark, NodeState};
 use balsa::ids::NodeId;
 use balsa::storage::disk::sim::OperationKind;
@@ -37,7 +37,7 @@ impl Strikes {
     }
 
     /// An operator's command, drawn. In words which, and the node concerned.
-    pub(super) fn operate(&mut self) -> Option<(u32, String)> {
+    pub(super) fn operate(&mut self) -> Option<Struck> {
         if self.joined == 0 && self.rng.gen_bool(0.5) {
             let spare = self.joins();
             if self.options.restless {
@@ -48,20 +48,7 @@ impl Strikes {
         let (node, client) = (self.any_node(), self.desk_client.clone());
         match self.rng.gen_range(0..4) {
             0 if (self.joined > 0 || self.options.restless) && self.leaves.is_none() && self.rng.gen_bool(0.5) => {
-                self.leaves = Some(node);
-                self.stage.hit("operator.removes");
-                let tell = self.tell.clone();
-                self.desk.spawn(async move {
-                    while let Err(error) = client.mark_node(NodeId(node), NodeMark::Leaving, false, false).await {
-                        if !error.is_passing() {
-                            if !error.to_string().contains("there is no node") {
-                                let _ = tell.send(Happened::Stays { node });
-                            }
-                            break;
-                        }
-                        madsim::time::sleep(PAUSE).await;
-                    }
-                });
+                self.removes(node);
                 Some((node, "leaves".to_owned()))
             }
             0 | 1 => {
@@ -83,34 +70,72 @@ impl Strikes {
             }
             2 => {
                 let log = self.logs.choose(&mut self.rng)?.clone();
-                let mut to: Vec<u32> = self.taking_part().collect();
-                to.shuffle(&mut self.rng);
-                to.truncate(self.options.nodes as usize);
-                let text = format!("{} moves to {to:?}", log.key);
-                self.stage.hit("operator.moves");
-                self.desk.spawn(async move {
-                    let to: Vec<NodeId> = to.into_iter().map(NodeId).collect();
-                    let _ = client.move_partition(&log.topic, log.partition, &to, false).await;
-                });
-                Some((0, text))
+                self.moves(log)
             }
             _ => {
-                let (log, most) = (self.logs.choose(&mut self.rng)?.clone(), self.options.nodes);
-                let (fewer, ms) =
-                    (self.rng.gen_range(self.options.replicas_least()..=most), self.rng.gen_range(2_000..15_000));
-                let text = format!("{} has {fewer} replicas for {ms} ms", log.topic);
-                self.stage.hit("operator.replicates");
-                self.desk.spawn(async move {
-                    if client.set_replication(&log.topic, fewer, false).await.is_ok() {
-                        madsim::time::sleep(Duration::from_millis(ms)).await;
-                    }
-                    while client.set_replication(&log.topic, most, false).await.is_err() {
-                        madsim::time::sleep(PAUSE).await;
-                    }
-                });
-                Some((0, text))
+                let log = self.logs.choose(&mut self.rng)?.clone();
+                self.has_fewer_replicas(log)
             }
         }
+    }
+
+    pub(super) fn removes(&mut self, node: u32) {
+        self.leaves = Some(node);
+        self.stage.hit("operator.removes");
+        let (client, tell) = (self.desk_client.clone(), self.tell.clone());
+        self.desk.spawn(async move {
+            while let Err(error) = client.mark_node(NodeId(node), NodeMark::Leaving, false, false).await {
+                if !error.is_passing() {
+                    if !error.to_string().contains("there is no node") {
+                        let _ = tell.send(Happened::Stays { node });
+                    }
+                    break;
+                }
+                madsim::time::sleep(PAUSE).await;
+            }
+        });
+    }
+
+    /// A partition goes to nodes that are drawn.
+    pub(super) fn moves(&mut self, log: Log) -> Option<Struck> {
+        let client = self.desk_client.clone();
+        let mut to: Vec<u32> = self.taking_part().collect();
+        to.shuffle(&mut self.rng);
+        to.truncate(self.options.nodes as usize);
+        let text = format!("{} moves to {to:?}", log.key);
+        self.stage.hit("operator.moves");
+        self.desk.spawn(async move {
+            let to: Vec<NodeId> = to.into_iter().map(NodeId).collect();
+            let _ = client.move_partition(&log.topic, log.partition, &to, false).await;
+        });
+        Some((0, text))
+    }
+
+    /// A topic has fewer replicas for a while.
+    pub(super) fn has_fewer_replicas(&mut self, log: Log) -> Option<Struck> {
+        let (client, most) = (self.desk_client.clone(), self.options.nodes);
+        let (fewer, ms) = (self.rng.gen_range(self.options.replicas_least()..=most), self.rng.gen_range(2_000..15_000));
+        let text = format!("{} has {fewer} replicas for {ms} ms", log.topic);
+        self.stage.hit("operator.replicates");
+        self.desk.spawn(async move {
+            if client.set_replication(&log.topic, fewer, false).await.is_ok() {
+                madsim::time::sleep(Duration::from_millis(ms)).await;
+            }
+            while client.set_replication(&log.topic, most, false).await.is_err() {
+                madsim::time::sleep(PAUSE).await;
+            }
+        });
+        Some((0, text))
+    }
+
+    pub(super) fn transfer(&mut self) -> Option<String> {
+        let log = self.logs.choose(&mut self.rng)?.clone();
+        let (client, to) = (self.desk_client.clone(), self.any_node());
+        let text = format!("{} to node {to}", log.key);
+        self.desk.spawn(async move {
+            let _ = client.transfer_leader(&log.topic, log.partition, to).await;
+        });
+        Some(text)
     }
 
     /// The next machine asks to be taken in.
@@ -287,6 +312,9 @@ impl Strikes {
 
     pub(super) fn healed(&mut self, node: u32, life: u32) {
         let machine = self.machine(node);
+        if machine.life() == life && now_us() < self.granted_by_us {
+            return self.watch_healing(node);
+        }
         if machine.life() == life && machine.is_running() && self.damaged.remove(&node) {
             self.restored.remove(&node);
             self.stage.hit("operator.sees-healed");

@@ -3,8 +3,9 @@
 
 use super::super::machine::{End, Machine};
 use super::super::upgrades::same_life;
-use super::{Action, FaultClass, Strikes};
-use rand::seq::SliceRandom;
+use super::{Action, FaultClass, Strikes, Struck};
+use crate::faults::Meeting;
+use rand::seq::{IteratorRandom, SliceRandom};
 use rand::Rng;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,7 +23,7 @@ pub struct Rotten {
 
 impl Strikes {
     /// Ends a node, if it runs, and damages one of its files, or two.
-    pub(super) fn rot(&mut self, class: FaultClass) -> Option<(u32, String)> {
+    pub(super) fn rot(&mut self, class: FaultClass, is_twice: bool) -> Option<Struck> {
         let node = self.may_be_damaged()?;
         let machine = self.machine(node);
         let disk = machine.disk();
@@ -41,16 +42,27 @@ impl Strikes {
         }
         let mut text = self.damage(&machine, &path, class)?;
         self.damaged.insert(node);
-        if self.options.restless && self.rng.gen_bool(0.4) {
-            // What one of them could be mended from the other may lack.
-            let other = if class_of(&path) == "journal" { "segment" } else { "journal" };
-            let other = classes.get(other).and_then(|paths| paths.choose(&mut self.rng)).cloned();
-            if let Some(more) = other.and_then(|other| self.damage(&machine, &other, class)) {
-                self.stage.hit("rot.two-files");
-                text = format!("{text}; {more}");
-            }
+        let other = is_twice.then(|| self.partner(&path, &disk.files())).flatten();
+        if let Some(more) = other.and_then(|other| self.damage(&machine, &other, class)) {
+            self.stage.met(Meeting::TwoFilesDamaged, node);
+            text = format!("{text}; {more}");
         }
         Some((node, text))
+    }
+
+    /// A file that may be needed to do without this one: one beside it, or a segment for the journal and the other way
+    /// round. Without the marks, or with too many damaged, rot in the journal may be taken for a torn write.
+    fn partner(&mut self, path: &Path, files: &[PathBuf]) -> Option<PathBuf> {
+        if class_of(path) == "marks" || self.options.over_budget {
+            return None;
+        }
+        let (is_beside, class) =
+            (self.rng.gen_bool(0.6), if class_of(path) == "journal" { "segment" } else { "journal" });
+        let fits = |other: &&PathBuf| match is_beside {
+            true => other.parent() == path.parent() && other.as_path() != path && class_of(other) != "marks",
+            false => class_of(other) == class,
+        };
+        files.iter().filter(fits).choose(&mut self.rng).cloned()
     }
 
     /// Damages a file of a machine that is down. In words what was done.
@@ -91,7 +103,7 @@ impl Strikes {
 
     /// The journals of several nodes are damaged, a majority's at times, and whole again a moment later: a volume was
     /// mounted late, or a copy put back. Nobody may have given up anything meanwhile that the others need.
-    pub(super) fn rot_for_now(&mut self) -> Option<(u32, String)> {
+    pub(super) fn rot_for_now(&mut self) -> Option<Struck> {
         if self.sparing || self.options.over_budget || !self.damaged.is_empty() || !self.restored.is_empty() {
             return None;
         }
@@ -109,21 +121,32 @@ impl Strikes {
             let disk = machine.disk();
             let journals: Vec<PathBuf> = disk.files().into_iter().filter(|path| class_of(path) == "journal").collect();
             let Some(path) = journals.choose(&mut self.rng).cloned() else { continue };
-            let position = self.rng.gen_range(0..used(&disk.content(&path)?));
-            let mask = 1 << self.rng.gen_range(0..8);
-            if !disk.flip(&path, position, mask) {
-                continue;
-            }
-            machine.rotted(&path);
-            self.damaged.insert(node);
-            self.restored.insert(node);
-            let content = blake3::hash(&disk.content(&path)?);
             let ms = self.rng.gen_range(100..8_000);
-            self.later(ms, Action::Restore(Rotten { node, path, position, mask, content }));
-            struck.push(node);
+            struck.extend(self.flip_for(&machine, path, ms).map(|()| node));
         }
         self.stage.hit(&format!("rot.of-{}-nodes-for-now", struck.len()));
         (!struck.is_empty()).then(|| (0, format!("journals of nodes {struck:?}, for now")))
+    }
+
+    /// Nobody can open the journal of a machine that is down, for so long.
+    pub(super) fn bars_journal(&mut self, machine: &Machine, ms: u64) {
+        for path in machine.disk().files().into_iter().filter(|path| class_of(path) == "journal-identity") {
+            self.flip_for(machine, path, ms);
+        }
+    }
+
+    /// A bit of a file is turned, and turned back after so long.
+    fn flip_for(&mut self, machine: &Machine, path: PathBuf, ms: u64) -> Option<()> {
+        let (node, disk) = (machine.id, machine.disk());
+        let position = self.rng.gen_range(0..used(&disk.content(&path)?));
+        let mask = 1 << self.rng.gen_range(0..8);
+        disk.flip(&path, position, mask).then_some(())?;
+        machine.rotted(&path);
+        self.damaged.insert(node);
+        self.restored.insert(node);
+        let content = blake3::hash(&disk.content(&path)?);
+        self.later(ms, Action::Restore(Rotten { node, path, position, mask, content }));
+        Some(())
     }
 
     /// A file is what it was, unless its node has begun anew meanwhile.

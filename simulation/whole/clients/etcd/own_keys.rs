@@ -109,7 +109,7 @@ impl Own<'_> {
         self.changed(&request, answer);
     }
 
-    async fn put(&mut self, key: Bytes) -> Option<()> {
+    pub async fn put(&mut self, key: Bytes) -> Option<()> {
         let request = self.draw_put(key);
         let answer = call!(change self.client, KvClient.put(request.clone()))?;
         self.changed_alone(Request::RequestPut(request), answer.map(|put| (put.header, Response::ResponsePut(put))));

@@ -1,6 +1,7 @@
 //! A watch by hand over keys whose changes the model knows. Kubernetes resumes from a notice of progress, so such a notice
 //! must come behind every event up to its revision.
 
+use super::super::super::machine::Happened;
 use super::super::fields::{called, sent};
 use super::super::{by_hand::ask, stubs};
 use super::model::key_of;
@@ -10,7 +11,8 @@ use balsa::common::wire::etcd::etcdserverpb::{
     watch_request::RequestUnion, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest, WatchRequest,
 };
 use balsa::common::wire::etcd::mvccpb::Event;
-use madsim::time::timeout;
+use futures::future::join;
+use madsim::time::{sleep, timeout};
 use rand::Rng;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -19,6 +21,9 @@ use tokio_stream::wrappers::ReceiverStream;
 const WATCH_ID: i64 = 7;
 const ASKS_MAX: usize = 8;
 const ANSWER_WAIT: Duration = Duration::from_millis(300);
+/// Questions for progress during one change, and the time between two of them.
+const ASKS_IN_A_ROW: usize = 16;
+const ASK_EVERY: Duration = Duration::from_millis(10);
 
 /// Begins in the past, changes keys meanwhile, and listens until it is level. `None` if a change had no answer.
 pub(super) async fn once(own: &mut Own<'_>) -> Option<()> {
@@ -45,6 +50,17 @@ pub(super) async fn once(own: &mut Own<'_>) -> Option<()> {
     };
     for _ in 0..own.client.rng.gen_range(0..4) {
         own.step().await?;
+    }
+    if own.client.rng.gen_bool(0.8) {
+        let _ = own.client.shared.tell.send(Happened::AsksProgress { node });
+        let asks = async {
+            for _ in 0..ASKS_IN_A_ROW {
+                send(RequestUnion::ProgressRequest(WatchProgressRequest {}));
+                sleep(ASK_EVERY).await;
+            }
+        };
+        let key = [&own.all.0[..], b"a"].concat().into();
+        join(own.put(key), asks).await.0?;
     }
     let (mut events, mut is_level) = (Vec::new(), false);
     for _ in 0..ASKS_MAX {

@@ -144,7 +144,7 @@ impl Member {
         Some(offset)
     }
 
-    async fn heartbeat(&self, at: &mut Connection) -> Option<i16> {
+    pub async fn heartbeat(&self, at: &mut Connection) -> Option<i16> {
         let Member { group, instance, id, generation, .. } = self.clone();
         let request =
             HeartbeatRequest { group_id: group, generation_id: generation, member_id: id, group_instance_id: instance };

@@ -1,6 +1,7 @@
 //! Clients that speak Kafka's protocol, each request in a version that is drawn anew.
 
 pub mod connection;
+pub mod crew;
 pub mod fields;
 pub mod groups;
 pub mod members;

@@ -1,6 +1,7 @@
 //! Producers as Kafka's are: each gets an id, numbers its records, has up to five batches of a partition under way, and
 //! sends again whatever was not acknowledged. One that gives up goes on under its next epoch.
 
+use super::super::super::machine::Happened;
 use super::super::super::stage::now_us;
 use super::super::{stubs, Client, Log};
 use super::{some_logs, to_any, to_leader};
@@ -11,9 +12,12 @@ use balsa::server::kafka::messages::*;
 use bytes::Bytes;
 use rand::Rng;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 const UNDER_WAY_MAX: usize = 5;
 const TRIES_MAX: usize = 10;
+/// Within so long a leader that hears nobody has given up a batch.
+const GIVEN_UP_WITHIN: Duration = Duration::from_secs(5);
 
 /// A batch that is not acknowledged.
 struct Batch {
@@ -111,6 +115,11 @@ fn new_batch(client: &mut Client, producer: Option<(u64, u16, &mut u64)>) -> Bat
 async fn send(client: &mut Client, queues: &mut Vec<Queue>, acks: i16) -> Option<()> {
     let Log { topic, partition, group, .. } = queues[0].log.clone();
     let Some(mut connection) = to_leader(client, &topic, partition).await else { return Some(()) };
+    // A batch that is sent once shows whether a refusal was true.
+    if queues[0].batches[0].session.is_none() && acks != 0 && client.rng.gen() {
+        connection.wait_max = GIVEN_UP_WITHIN;
+        let _ = client.shared.tell.send(Happened::Produces { group });
+    }
     let invoked_us = client.began("operation.kafka-produce", &[group, queues[0].batches[0].payload]);
     let requests = queues.iter().map(|queue| queue.batches.len()).max().unwrap_or_default();
     for at in 0..requests {
