@@ -169,9 +169,6 @@ impl MendJob {
         };
         let (pieces, link) = self.pieces(&*file, base.as_ref()).await?;
         let survey = Survey { file: Some(file), base, pieces, job: self };
-        if survey.pieces.iter().any(|piece| matches!(piece, Piece::Lost(_))) {
-            return Ok(Some(survey));
-        }
         match link {
             Some(link) if survey.job.leads_on(&link).await?.is_ok() => Ok(None),
             // It is whole, and another log's: nothing of it can be told from what was here.
@@ -204,7 +201,7 @@ impl MendJob {
         let (mut next, end) = (self.summary.first_index(), self.summary.last_index.next());
         let mut link = base.map(|base| Link::behind(self.group, base));
         let (mut pieces, mut at) = (Vec::new(), self.summary.frames_at);
-        while next < end {
+        loop {
             let begun = at;
             let mut reader = FrameReader::new(file, &self.path, at, len, SCAN_CHUNK_BYTES);
             while next < end {
@@ -224,14 +221,13 @@ impl MendJob {
                 pieces.push(Piece::Kept(begun..at, next));
             }
             if next == end {
-                break;
+                return Ok((pieces, link));
             }
             let found = self.next_good(file, at + 1, len, next..end).await?;
             let (position, index) = found.unwrap_or((len, end));
             pieces.push(Piece::Lost(index));
             (at, next, link) = (position, index, None);
         }
-        Ok((pieces, link))
     }
 
     /// The next good frame with one of these indexes, from a position on: where it lies, and its index.

@@ -2,6 +2,7 @@
 
 mod adopted;
 mod mending;
+mod rewriting;
 
 use super::inspect::{inspect, Ending, FrameReport, IndexStatus, SegmentReport};
 use super::*;

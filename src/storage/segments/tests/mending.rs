@@ -3,7 +3,7 @@
 use super::*;
 
 /// Entries 2 to 11 and 12 to 21 in two sealed segments, and an active one that is empty. Nothing is on disk yet.
-fn unflushed() -> (SimDisk, Segments) {
+pub(super) fn unflushed() -> (SimDisk, Segments) {
     let disk = SimDisk::new();
     let options = SegmentsOptions { segment_bytes: 1 << 14, tail_cache_bytes: 0, ..options() };
     let mut segments = open_with(&disk, options, &founding());
@@ -14,29 +14,30 @@ fn unflushed() -> (SimDisk, Segments) {
     (disk, segments)
 }
 
-fn sealed() -> (SimDisk, Segments) {
+pub(super) fn sealed() -> (SimDisk, Segments) {
     let (disk, mut segments) = unflushed();
     flush(&mut segments, true).expect("there is room");
     (disk, segments)
 }
 
 /// Where an entry of the first segment lies.
-fn position_of(segments: &Segments, index: u64) -> u64 {
+pub(super) fn position_of(segments: &Segments, index: u64) -> u64 {
     let Summary { frames_at, end, .. } = segments.oldest().summary;
     frames_at + (index - 2) * (end - frames_at) / 10
 }
 
-fn survey(segments: &Segments, first: u64) -> Option<Survey> {
+pub(super) fn survey(segments: &Segments, first: u64) -> Option<Survey> {
     now(segments.mend(LogIndex(first)).expect("it is sealed").survey()).expect("the disk reads")
 }
 
-fn indexes(range: std::ops::Range<u64>) -> std::ops::Range<LogIndex> {
+pub(super) fn indexes(range: std::ops::Range<u64>) -> std::ops::Range<LogIndex> {
     LogIndex(range.start)..LogIndex(range.end)
 }
 
-fn fail(disk: &SimDisk, kind: OperationKind, path: &Path) {
+/// One such operation fails, after `skip` have passed.
+pub(super) fn fail(disk: &SimDisk, kind: OperationKind, path: &Path, skip: u64) {
     let effect = FaultEffect::Fail(io::ErrorKind::Other);
-    disk.inject(Fault { kind, path_contains: path.display().to_string(), skip: 0, effect });
+    disk.inject(Fault { kind, path_contains: path.display().to_string(), skip, effect });
 }
 
 /// A warning names this range to whoever runs the node.
@@ -56,6 +57,7 @@ fn a_segment_lacks_its_damaged_entries_and_no_others() {
 fn a_suspect_that_is_whole_needs_nothing() {
     let (_, mut segments) = sealed();
     assert_eq!(segments.suspect(&segment(12)), Some(LogIndex(12)));
+    assert_eq!(segments.offsets_of(LogIndex(12)), Some(Offset(10)..Offset(20)));
     assert!(segments.damaged().eq([LogIndex(12)]) && survey(&segments, 12).is_none());
     segments.is_whole(LogIndex(12));
     assert_eq!(segments.damaged().count(), 0);
@@ -70,6 +72,17 @@ fn only_what_is_sealed_on_disk_is_mended_and_only_what_has_entries_is_sealed_for
     assert_eq!([12, 22].map(|first| segments.is_active(LogIndex(first))), [false, true]);
 }
 
+/// Nothing else could prove the new file.
+#[test]
+fn a_damaged_last_segment_is_mended_once_another_follows_it_on_disk() {
+    let (disk, segments) = sealed();
+    assert!(disk.lose_file(&segment(22)) && disk.flip(&segment(12), 0, 1));
+    let mut segments = open_with(&disk, options(), &Base { chain: chained(21)[19].chain, ..base_at(&segments) });
+    assert!(segments.mend(LogIndex(12)).is_none());
+    flush(&mut segments, true).expect("there is room");
+    assert!(survey(&segments, 12).is_some());
+}
+
 #[test]
 fn a_file_in_the_place_of_another_gives_neither_its_base_nor_its_entries() {
     let (disk, segments) = sealed();
@@ -77,6 +90,7 @@ fn a_file_in_the_place_of_another_gives_neither_its_base_nor_its_entries() {
     now(file.write_at(0, vec![disk.content(&segment(12)).expect("it is there")])).expect("there is room");
     let mut survey = survey(&segments, 2).expect("it is another one");
     assert_eq!((survey.first_lost(), survey.lost_base()), (indexes(2..12), Some(LogIndex(1))));
+    assert!(!survey.forget_kept(), "nothing was kept");
     assert!(!survey.set_base(Base { tail: Offset(1), ..founding() }) && survey.set_base(founding()));
 }
 
@@ -127,11 +141,65 @@ fn segments_below_the_start_go_once_the_journal_needs_them_no_more() {
     assert!(segments.drop_before(Offset(10)).is_none());
     segments.base_moved(LogIndex(11));
     let job = segments.drop_before(Offset(10)).expect("nothing needs it");
-    fail(&disk, OperationKind::Remove, &segment(2));
+    fail(&disk, OperationKind::Remove, &segment(2), 0);
     assert!(now(job.run()).is_err_and(|error| error.must_stop()));
 
     let aside = segment(2).with_extension(super::super::exchange::DAMAGED);
     now(disk.open(&aside, OpenMode::CreateNew, Lane::Bulk)).expect("there is room");
     now(segments.drop_files(Vec::new()).run()).expect("a later job takes what still waits");
     assert!(disk.content(&segment(2)).is_none() && disk.content(&aside).is_none());
+}
+
+/// After a crash the log has to end in a segment whose name is durable.
+#[test]
+fn a_segment_that_ends_at_the_journals_base_stays_until_the_next_one_is_durable() {
+    let (_, mut segments) = unflushed();
+    segments.base_moved(LogIndex(21));
+    assert!(segments.drop_before(Offset(20)).is_none(), "a flush has yet to write them");
+    flush(&mut segments, false).expect("there is room");
+    assert!(segments.drop_before(Offset(0)).is_some(), "the start never goes back");
+    assert_eq!(segments.first_index(), LogIndex(12));
+    flush(&mut segments, true).expect("there is room");
+    assert!(segments.drop_before(Offset(20)).is_some());
+    assert_eq!(segments.first_index(), LogIndex(22));
+}
+
+#[test]
+fn no_segment_goes_while_one_is_being_exchanged() {
+    let (_, mut segments) = sealed();
+    segments.base_moved(LogIndex(21));
+    segments.exchanging = true;
+    assert!(segments.could_drop_before(Offset(20)) == 0 && segments.drop_before(Offset(20)).is_none());
+}
+
+/// Opening takes a hole, or an index without its segment, for damage.
+#[test]
+fn a_crash_during_a_trim_leaves_the_newest_part_of_the_log_whole() {
+    let (disk, mut segments) = sealed();
+    segments.base_moved(LogIndex(21));
+    let files = [2, 12].map(|first| [segment(first).with_extension("idx"), segment(first)]).concat();
+    disk.record_forks();
+    now(segments.drop_before(Offset(20)).expect("nothing needs them").run()).expect("they go");
+    for fork in disk.take_forks() {
+        // Of the removals that are not synced, the first one is lost.
+        let mut fates = [Survival::Lost].into_iter();
+        let crashed = fork.crash_with(&mut |_| fates.next().unwrap_or(Survival::Kept));
+        let there: Vec<bool> = files.iter().map(|file| crashed.content(file).is_some()).collect();
+        assert!(there.is_sorted(), "{there:?}");
+    }
+    assert!(files.iter().all(|file| disk.content(file).is_none()));
+}
+
+#[tokio::test]
+async fn each_of_two_trims_at_a_time_ends_only_when_all_files_are_gone() {
+    let (disk, mut segments) = sealed();
+    segments.base_moved(LogIndex(21));
+    let jobs = [10, 20].map(|start| segments.drop_before(Offset(start)).expect("nothing needs it"));
+    disk.set_delay(OperationKind::SyncDir, std::time::Duration::from_millis(1));
+    let disk = &disk;
+    let trims = jobs.map(|job| async move {
+        job.run().await.expect("they go");
+        assert!(disk.content(&segment(2)).is_none() && disk.content(&segment(12)).is_none());
+    });
+    futures::future::join_all(trims).await;
 }

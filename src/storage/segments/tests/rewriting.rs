@@ -1,0 +1,176 @@
+//! A damaged segment is written anew: what is kept of it, what is taken from other nodes, and what proves the result.
+
+use super::mending::{fail, indexes, position_of, sealed, survey};
+use super::*;
+use std::ops::Range;
+
+fn content(disk: &SimDisk, first: u64) -> Bytes {
+    disk.content(&segment(first)).expect("it is there")
+}
+
+fn overwrite(disk: &SimDisk, position: u64, bytes: Bytes) {
+    let file = now(disk.open(&segment(2), OpenMode::Existing, Lane::Bulk)).expect("it is there");
+    now(file.write_at(position, vec![bytes])).expect("there is room");
+}
+
+fn damage(disk: &SimDisk, segments: &Segments, index: u64) {
+    assert!(disk.flip(&segment(2), position_of(segments, index) + 20, 1));
+}
+
+fn encoded(frames: &[Frame]) -> Bytes {
+    let frames = frames.iter().flat_map(|frame| frame::encode(frame, &mut Room::default(), 0).bytes);
+    frames.collect()
+}
+
+/// These entries, as another node sends them.
+fn sent(wanted: Range<usize>) -> Bytes {
+    encoded(&chained(21)[wanted.start - 2..wanted.end - 2])
+}
+
+/// An entry of another log, with checksums that hold.
+fn foreign(index: u64) -> Bytes {
+    encoded(&[one_record(index, index - 2)])
+}
+
+/// Mends a segment out of what another node has. Returns the indexes that it asked for.
+fn mend(segments: &mut Segments, survey: &Survey) -> Vec<Range<LogIndex>> {
+    let (mut rewriting, mut asked) = (now(survey.rewrite()).expect("there is room"), Vec::new());
+    while let Some(lost) = now(rewriting.next_lost()).expect("what is kept follows") {
+        // More than was asked for.
+        assert!(now(rewriting.add(sent(lost.start.0 as usize..22))).expect("there is room"));
+        asked.push(lost);
+    }
+    exchange(segments, rewriting);
+    asked
+}
+
+fn exchange(segments: &mut Segments, rewriting: Rewriting<'_>) {
+    let mended = now(rewriting.finish()).expect("it leads to what follows");
+    let done = now(segments.begin_exchange(mended).run());
+    assert!(segments.finish_exchange(done).expect("there is room"));
+}
+
+fn base_behind(index: u64) -> Base {
+    let (chain, timestamp) = (chained(index)[index as usize - 2].chain, TimestampMs(index * 10));
+    Base { index: LogIndex(index), tail: Offset(index - 1), timestamp, chain, ..founding() }
+}
+
+#[test]
+fn a_mended_segment_is_what_it_was_and_only_its_damaged_entries_are_fetched() {
+    let (disk, mut segments) = sealed();
+    let whole = content(&disk, 2);
+    [5, 6, 9].into_iter().for_each(|index| damage(&disk, &segments, index));
+    let survey = survey(&segments, 2).expect("it is damaged");
+    assert_eq!(mend(&mut segments, &survey), [indexes(5..7), indexes(9..10)]);
+    assert_eq!(content(&disk, 2), whole);
+}
+
+/// If it did, opening would remove the segments before it.
+#[test]
+fn a_lost_segment_in_the_middle_does_not_become_the_start_of_the_log() {
+    let (disk, mut segments) = sealed();
+    let whole = content(&disk, 12);
+    assert!(disk.lose_file(&segment(12)));
+    let mut survey = survey(&segments, 12).expect("it is lost");
+    assert!(survey.set_base(base_behind(11)));
+    assert_eq!(mend(&mut segments, &survey), [indexes(12..22)]);
+    assert_eq!(content(&disk, 12), whole);
+}
+
+/// If it did not, opening would look for the segment before it.
+#[test]
+fn a_segment_that_begins_later_keeps_nothing_of_the_old_file_and_starts_the_log() {
+    let (disk, mut segments) = sealed();
+    segments.base_moved(LogIndex(21));
+    now(segments.drop_before(Offset(15)).expect("the first one is trimmed").run()).expect("it goes");
+    assert!(disk.flip(&segment(12), 0, 1) && !segments.starts_log());
+    let mut survey = survey(&segments, 12).expect("it is damaged");
+    assert!(survey.begin_later(base_behind(15)));
+    assert_eq!(mend(&mut segments, &survey), [indexes(16..22)]);
+    assert!(segments.starts_log());
+}
+
+#[test]
+fn a_header_that_is_damaged_or_another_groups_costs_no_entry() {
+    let others = header::SegmentHeader { group: GroupId(4), starts_log: true, base: founding() }.encode();
+    for header in [Bytes::from_static(b"rot"), others] {
+        let (disk, mut segments) = sealed();
+        let whole = content(&disk, 2);
+        overwrite(&disk, 0, header);
+        let mut survey = survey(&segments, 2).expect("it is damaged");
+        assert_eq!((survey.lost_base(), survey.first_lost()), (Some(LogIndex(1)), indexes(2..2)));
+        assert!(survey.set_base(founding()) && mend(&mut segments, &survey).is_empty());
+        assert_eq!(content(&disk, 2), whole);
+    }
+}
+
+#[test]
+fn an_entry_of_another_log_is_neither_kept_nor_taken_from_another_node() {
+    let (disk, mut segments) = sealed();
+    let whole = content(&disk, 2);
+    overwrite(&disk, position_of(&segments, 5), foreign(5));
+    let survey = survey(&segments, 2).expect("the chain is broken");
+    let mut rewriting = now(survey.rewrite()).expect("there is room");
+    assert_eq!(now(rewriting.next_lost()).expect("the disk reads"), Some(indexes(5..6)));
+    assert!(!now(rewriting.add(foreign(5))).expect("there is room"));
+    assert!(now(rewriting.add(sent(5..6))).expect("there is room"));
+    assert_eq!(now(rewriting.next_lost()).expect("the rest follows"), None);
+    exchange(&mut segments, rewriting);
+    assert_eq!(content(&disk, 2), whole);
+}
+
+/// Behind a gap only the checksums speak for an entry, until the gap is filled.
+#[test]
+fn an_entry_of_another_log_behind_a_gap_is_found_out_and_then_all_is_fetched() {
+    let (disk, mut segments) = sealed();
+    let whole = content(&disk, 2);
+    damage(&disk, &segments, 4);
+    overwrite(&disk, position_of(&segments, 7), foreign(7));
+    let mut survey = survey(&segments, 2).expect("it is damaged");
+    let mut rewriting = now(survey.rewrite()).expect("there is room");
+    assert_eq!(now(rewriting.next_lost()).expect("the disk reads"), Some(indexes(4..5)));
+    assert!(now(rewriting.add(sent(4..5))).expect("there is room"));
+    assert!(matches!(now(rewriting.next_lost()), Err(MendError::Unproven(_))));
+
+    assert!(survey.forget_kept());
+    assert_eq!(mend(&mut segments, &survey), [indexes(2..12)]);
+    assert_eq!(content(&disk, 2), whole);
+}
+
+#[test]
+fn a_repair_that_is_given_up_leaves_no_file() {
+    let (disk, segments) = sealed();
+    damage(&disk, &segments, 4);
+    let (files, survey) = (disk.files(), survey(&segments, 2).expect("it is damaged"));
+    drop(now(survey.rewrite()).expect("there is room"));
+    now(survey.give_up());
+    assert_eq!(disk.files(), files);
+}
+
+#[test]
+fn entries_behind_a_segments_end_are_no_damage() {
+    let (disk, segments) = sealed();
+    overwrite(&disk, position_of(&segments, 12), sent(12..14));
+    assert!(survey(&segments, 2).is_none());
+}
+
+#[test]
+fn what_the_disk_cannot_read_is_lost_but_a_file_that_cannot_be_opened_is_not() {
+    let (disk, segments) = sealed();
+    fail(&disk, OperationKind::Read, &segment(2), 0);
+    assert!(now(segments.mend(LogIndex(2)).expect("it is sealed").survey()).is_err());
+
+    // The header and the length are read, and then neither the frames nor anything behind them.
+    [3, 4].into_iter().for_each(|skip| fail(&disk, OperationKind::Read, &segment(2), skip));
+    let survey = survey(&segments, 2).expect("it can't be read");
+    assert_eq!((survey.lost_base(), survey.first_lost()), (None, indexes(2..12)));
+}
+
+#[test]
+fn where_the_next_header_is_damaged_the_first_entry_behind_it_proves_a_segment() {
+    let (disk, segments) = sealed();
+    assert!(disk.flip(&segment(22), 0, 1));
+    assert!(now(segments.mend(LogIndex(12)).expect("it is sealed").survey()).is_err(), "nothing follows that tells");
+    assert!(disk.flip(&segment(12), 0, 1));
+    assert!(survey(&segments, 2).is_none());
+}
