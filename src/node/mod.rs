@@ -407,7 +407,8 @@ impl Starting<'_> {
             led,
             observer: world.observer.clone(),
         };
-        let left = Leftovers::of(world, &options, &recovered, log).await;
+        let left =
+            Leftovers::of(world.disk.clone(), options.groups_dir.clone(), options.segments, &recovered, log).await;
         let count = recovered.groups.len();
         let (driver, failed) = driver::start::<Machine>(options, connections, recovered, segments, log.clone()).await?;
         info!(log, "replicas are up"; "ms" => begun.elapsed().as_millis() as u64, "replicas" => count);

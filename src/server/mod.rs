@@ -11,5 +11,7 @@ pub mod listener;
 pub mod router;
 mod rpc;
 pub mod service;
+#[cfg(test)]
+pub(crate) mod stub;
 mod survey;
 pub mod tls;

@@ -20,6 +20,8 @@ mod shell;
 mod siblings;
 mod standstill;
 mod status;
+#[cfg(test)]
+pub(crate) mod stub;
 
 pub use super::host::CommandError;
 pub use copies::Frames;

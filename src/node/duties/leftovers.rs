@@ -10,8 +10,7 @@ use crate::common::ids::{GroupId, ReplicaId};
 use crate::common::telemetry::chain;
 use crate::group::driver::{lacking, DiskSpace};
 use crate::group::evidence::Evidence;
-use crate::group::host::{dir_name, replica_of_dir, HostOptions};
-use crate::node::World;
+use crate::group::host::{dir_name, replica_of_dir};
 use crate::state::catalog::{Catalog, GroupStanding};
 use crate::state::Machine;
 use crate::storage::disk::{Disk, Lane, OpenMode};
@@ -56,17 +55,15 @@ struct Left {
 
 impl Leftovers {
     /// What lies among the groups' directories and was not recovered. The catalog is small, and learnt anew.
-    pub async fn of(world: &World, options: &HostOptions, recovered: &Recovered, log: &Logger) -> Leftovers {
-        let (disk, groups_dir) = (world.disk.clone(), options.groups_dir.clone());
+    pub async fn of(
+        disk: Arc<dyn Disk>,
+        groups_dir: PathBuf,
+        options: SegmentsOptions,
+        recovered: &Recovered,
+        log: &Logger,
+    ) -> Leftovers {
         let removed = recovered.removed.clone();
-        let mut left = Leftovers {
-            disk,
-            groups_dir,
-            options: options.segments,
-            kept: BTreeMap::new(),
-            going: Vec::new(),
-            removed,
-        };
+        let mut left = Leftovers { disk, groups_dir, options, kept: BTreeMap::new(), going: Vec::new(), removed };
         for path in left.disk.list(&left.groups_dir).await.unwrap_or_default() {
             let replica = path.file_name().and_then(|name| name.to_str()).and_then(replica_of_dir);
             if let Some((group, _)) = replica.filter(|(group, _)| !recovered.groups.contains_key(group)) {

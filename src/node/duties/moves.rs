@@ -53,6 +53,15 @@ pub(super) struct Moves {
     sizes: BTreeMap<GroupId, (u64, Instant)>,
 }
 
+/// What a group's leader does next.
+#[derive(PartialEq, Eq, Debug)]
+enum Action {
+    Change(Vec<MemberChange>),
+    Wait,
+    /// The catalog is to hear of the members.
+    Report,
+}
+
 impl Duty for Moves {
     const FIRST: Next = Next::Now;
 
@@ -169,21 +178,10 @@ impl Moves {
         let Ok(Some(now)) = self.router.driver().membership(leader).await else { return false };
         let Ok(catalog) = self.router.fresh_catalog().await else { return false };
         let Some((plan, known)) = plan_of(&catalog, leader.group) else { return false };
-        let is_known = known.has_same(&now.conf) && (catalog.as_of().is_none() || plan.is_reported());
-        let (voters, learners) = match &plan.wanted {
-            Some(wanted) => (&wanted.voters, &wanted.learners),
-            None => (&known.voters, &known.learners),
-        };
-        let promotes = |change: &MemberChange| matches!(change, MemberChange::Promote(_));
-        let mut there = self.router.up();
-        there.retain(|node| catalog.node(*node).is_none_or(|known| known.mark != NodeMark::Lost));
-        match next_step(&now, voters, learners, &there) {
-            // Nobody votes of whom the catalog does not know: what it says of members decides what becomes of files.
-            Step::Change(changes) if is_known || !changes.iter().any(promotes) => self.change(leader, changes).await,
-            Step::Wait(_) if is_known => false,
-            Step::Change(_) | Step::Wait(_) | Step::Done => {
-                self.report(leader, &now, (plan, known), catalog.as_of()).await
-            }
+        match next_action(&catalog, (plan, known), &now, self.router.up()) {
+            Action::Change(changes) => self.change(leader, changes).await,
+            Action::Wait => false,
+            Action::Report => self.report(leader, &now, (plan, known), catalog.as_of()).await,
         }
     }
 
@@ -251,6 +249,28 @@ impl Moves {
     }
 }
 
+/// `known` are the members that the catalog has heard of, `up` the nodes that can be reached.
+fn next_action(
+    catalog: &Catalog,
+    (plan, known): (&ReplicaPlan, &Members),
+    now: &Membership,
+    mut up: BTreeSet<NodeId>,
+) -> Action {
+    let is_known = known.has_same(&now.conf) && (catalog.as_of().is_none() || plan.is_reported());
+    let (voters, learners) = match &plan.wanted {
+        Some(wanted) => (&wanted.voters, &wanted.learners),
+        None => (&known.voters, &known.learners),
+    };
+    let promotes = |change: &MemberChange| matches!(change, MemberChange::Promote(_));
+    up.retain(|node| catalog.node(*node).is_none_or(|known| known.mark != NodeMark::Lost));
+    match next_step(now, voters, learners, &up) {
+        // Nobody votes of whom the catalog does not know: what it says of members decides what becomes of files.
+        Step::Change(changes) if is_known || !changes.iter().any(promotes) => Action::Change(changes),
+        Step::Wait(_) if is_known => Action::Wait,
+        Step::Change(_) | Step::Wait(_) | Step::Done => Action::Report,
+    }
+}
+
 /// The partition that a change brings to a node that has none of it.
 fn has_newcomer(catalog: &Catalog, change: &CatalogCommand) -> Option<GroupId> {
     let CatalogCommand::PlaceReplicas { group, voters, .. } = change else { return None };
@@ -266,3 +286,6 @@ fn plan_of(catalog: &Catalog, group: GroupId) -> Option<(&ReplicaPlan, &Members)
     }
     catalog.partition(group).map(|partition| (&partition.plan, &*partition.members))
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,7 +7,9 @@
 
 use super::leftovers::{Leftovers, LOOK_EVERY};
 use super::succession::Successions;
-use crate::common::ids::{Digest, GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
+use crate::common::ids::{
+    Digest, GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Revision, Term, TimestampMs,
+};
 use crate::common::level::{self, Level, Program};
 use crate::common::telemetry::{some_groups, GroupNames};
 use crate::group::driver::{DiskSpace, Leadership};
@@ -67,6 +69,26 @@ pub(in crate::node) struct Reconciler {
     pub log: Logger,
 }
 
+/// What one round leaves to the next.
+struct Progress {
+    /// The revision that this node has followed; `None` if it has to look again.
+    seen: Option<Revision>,
+    /// Groups that the driver was told to host, and does not host yet.
+    opening: BTreeSet<GroupId>,
+    /// Elections that this node has won, of which the catalog has yet to hear.
+    to_report: BTreeMap<GroupId, Term>,
+    /// When it last looked whether the disk has room for what replicas left.
+    looked: Instant,
+    /// The catalog by which the log names groups.
+    named_by: Arc<Catalog>,
+}
+
+impl Progress {
+    fn new(named_by: Arc<Catalog>) -> Progress {
+        Progress { seen: None, opening: BTreeSet::new(), to_report: BTreeMap::new(), looked: Instant::now(), named_by }
+    }
+}
+
 /// The base that the founding replicas of a group start from.
 pub(in crate::node) fn first_base(voters: Vec<u64>, learners: Vec<u64>, state: Bytes) -> Base {
     Base {
@@ -91,33 +113,13 @@ impl Reconciler {
     /// Runs until the node stops.
     pub async fn run(mut self, mut led: mpsc::UnboundedReceiver<Leadership>) {
         let mut catalog_view = self.router.catalog_view();
-        let mut to_report: BTreeMap<GroupId, Term> = BTreeMap::new();
-        let (mut seen, mut opening) = (None, BTreeSet::new());
-        let (mut looked, mut named_by) = (Instant::now(), self.router.catalog());
+        let mut progress = Progress::new(self.router.catalog());
         loop {
-            let catalog = self.router.catalog();
-            let concerned = seen.is_none_or(|seen| catalog.changed_but_for_leaders(seen));
-            seen = Some(catalog.revision());
-            if concerned {
-                self.name_groups([catalog.clone(), std::mem::replace(&mut named_by, catalog.clone())]);
-            }
-            let mut busy = false;
-            if concerned && self.follow(&catalog, &mut opening).await {
-                // Another replica of a group may be to come here, which only the end of the old one lets in.
-                (seen, busy) = (None, true);
-            }
-            busy |= self.tell(&catalog, &mut to_report).await;
-            self.name_what_is_overruled(&catalog);
-            if !self.left.is_empty() && looked.elapsed() >= LOOK_EVERY {
-                let disk = self.router.driver().status().await.ok().map(|status| status.disk);
-                self.look_at_left(&catalog, disk).await;
-                looked = Instant::now();
-            }
+            let again = self.reconcile(&mut progress).await;
             let pause = async {
-                match busy {
-                    true => tokio::time::sleep(RETRY_PAUSE).await,
-                    false if !self.left.is_empty() => tokio::time::sleep(LOOK_EVERY).await,
-                    false => std::future::pending().await,
+                match again {
+                    Some(pause) => tokio::time::sleep(pause).await,
+                    None => std::future::pending().await,
                 }
             };
             tokio::select! {
@@ -126,13 +128,38 @@ impl Reconciler {
                 leads = led.recv() => match leads {
                     Some(first) => {
                         let others = iter::from_fn(|| led.try_recv().ok());
-                        to_report.extend(iter::once(first).chain(others).map(|led| (led.group, led.term)));
+                        progress.to_report.extend(iter::once(first).chain(others).map(|led| (led.group, led.term)));
                     }
                     None => return,
                 },
                 changed = catalog_view.changed() => if changed.is_err() { return },
                 () = pause => {}
             }
+        }
+    }
+
+    /// One round. Returns how soon the next one is due if nothing happens.
+    async fn reconcile(&mut self, progress: &mut Progress) -> Option<Duration> {
+        let Progress { seen, opening, to_report, looked, named_by } = progress;
+        let catalog = self.router.catalog();
+        let mut busy = false;
+        if seen.replace(catalog.revision()).is_none_or(|seen| catalog.changed_but_for_leaders(seen)) {
+            self.name_groups([catalog.clone(), std::mem::replace(named_by, catalog.clone())]);
+            if self.follow(&catalog, opening).await {
+                // Another replica of a group may be to come here, which only the end of the old one lets in.
+                (*seen, busy) = (None, true);
+            }
+        }
+        busy |= self.tell(&catalog, to_report).await;
+        self.name_what_is_overruled(&catalog);
+        if !self.left.is_empty() && looked.elapsed() >= LOOK_EVERY {
+            let disk = self.router.driver().status().await.ok().map(|status| status.disk);
+            self.look_at_left(&catalog, disk).await;
+            *looked = Instant::now();
+        }
+        match busy {
+            true => Some(RETRY_PAUSE),
+            false => (!self.left.is_empty()).then_some(LOOK_EVERY),
         }
     }
 
@@ -144,22 +171,11 @@ impl Reconciler {
         });
     }
 
-    /// Makes this node what the catalog says. `opening` are groups that the driver was told to host and does not host
-    /// yet: one that is deleted meanwhile need not come up first. Returns whether a replica was told to go.
+    /// Makes this node what the catalog says. A group that is deleted while it is `opening` need not come up first.
+    /// Returns whether a replica was told to go.
     async fn follow(&mut self, catalog: &Arc<Catalog>, opening: &mut BTreeSet<GroupId>) -> bool {
         let me = self.router.node();
-        let level = catalog.level();
-        let peers: BTreeMap<NodeId, PeerAddress> = catalog
-            .nodes()
-            .map(|node| {
-                let address = node.peer_address.to_string();
-                let known = node.program().known_if_silent();
-                // A link with a directory that was given up ends, as if another had its place.
-                let is_given_up = catalog.given_up().any(|id| id == node.incarnation.0);
-                let incarnation = if is_given_up { Incarnation::default() } else { node.incarnation };
-                (node.id, PeerAddress { incarnation: Some(incarnation), address, level, known })
-            })
-            .collect();
+        let peers = peers_in(catalog);
         self.router.peers().set_given_up(catalog.given_up().collect());
         if !peers.is_empty() {
             self.router.peers().set_peers(peers, catalog.revision());
@@ -324,6 +340,19 @@ impl Reconciler {
     }
 }
 
+/// Where the nodes are, and which of their directories may speak.
+fn peers_in(catalog: &Catalog) -> BTreeMap<NodeId, PeerAddress> {
+    let level = catalog.level();
+    let peers = catalog.nodes().map(|node| {
+        let (address, known) = (node.peer_address.to_string(), node.program().known_if_silent());
+        // A link with a directory that was given up ends, as if another had its place.
+        let is_given_up = catalog.given_up().any(|id| id == node.incarnation.0);
+        let incarnation = if is_given_up { Incarnation::default() } else { node.incarnation };
+        (node.id, PeerAddress { incarnation: Some(incarnation), address, level, known })
+    });
+    peers.collect()
+}
+
 /// The replica of a partition that a node is to begin to host: one that is to come, or a founding one of a group whose
 /// members never changed. Any other was hosted before, and is there.
 fn to_host(partition: &CatalogPartition, node: NodeId) -> Option<ReplicaId> {
@@ -350,3 +379,6 @@ fn who_decides_without(catalog: &Catalog, node: NodeId) -> Vec<String> {
 fn is_registered(catalog: &Catalog, me: &NodeRegistration) -> bool {
     catalog.node(me.id).is_some_and(|node| NodeRegistration::from(&**node) == *me)
 }
+
+#[cfg(test)]
+mod tests;

@@ -42,6 +42,11 @@ pub struct Tick {
 }
 
 impl Tick {
+    #[must_use]
+    pub fn now(router: &Router) -> Tick {
+        Tick { catalog: router.catalog(), router: router.clone() }
+    }
+
     /// The present leadership of a group, if this node has it. A duty asks only for the groups that need work: a node may
     /// lead 20,000.
     #[must_use]
@@ -64,7 +69,6 @@ pub async fn run<D: Duty>(router: Router, mut duty: D) {
                 }
             }
         }
-        let tick = Tick { catalog: router.catalog(), router: router.clone() };
-        next = duty.tick(&tick).await;
+        next = duty.tick(&Tick::now(&router)).await;
     }
 }

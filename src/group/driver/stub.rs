@@ -1,0 +1,189 @@
+//! A driver for the tests of what stands above it: real state machines, and no log, disk or other node.
+//!
+//! It answers at once. The test says who leads, which group has a majority, and what was agreed on without this node.
+
+use super::handle::{queues, Queues};
+use super::{Append, CommandError, CommitResult, Committed, Directory, DriverHandle, DriverRequest, DriverStatus};
+use super::{GroupView, TailPoint};
+use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
+use crate::common::watch;
+use crate::group::effects::ProposeError;
+use crate::group::machine::{Applied, EntryStamp, StateMachine};
+use crate::group::moving::Membership;
+use crate::group::replica::Role;
+use crate::storage::disk::sim::SimDisk;
+use crate::storage::journal::base::Base;
+use crate::storage::segments::{Segments, SegmentsOptions};
+use bytes::Bytes;
+use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+pub struct StubDriver<S: StateMachine> {
+    directory: watch::Sender<Directory<S::View>>,
+    pub groups: BTreeMap<GroupId, StubGroup<S>>,
+    /// What it was told to do to replicas and members, in words.
+    pub told: Vec<String>,
+    /// It does not come round to hosting and dropping replicas.
+    pub is_busy: bool,
+    /// The directory that the next replica leaves when it is set aside.
+    pub left: Option<PathBuf>,
+    pub status: DriverStatus,
+}
+
+pub struct StubGroup<S: StateMachine> {
+    /// Has all that was agreed on. The view may lag behind it.
+    machine: S,
+    view: watch::Sender<GroupView<S::View>>,
+    pub has_majority: bool,
+    /// The commands that reached it through a handle.
+    pub proposed: Vec<Bytes>,
+    /// Its members, one for each question. The last one stays.
+    pub memberships: VecDeque<Membership>,
+    /// What its log takes on the disk, beside a header.
+    pub stored_bytes: usize,
+}
+
+impl<S: StateMachine> StubDriver<S> {
+    /// Answers for as long as a handle lives.
+    pub fn start() -> (Arc<Mutex<StubDriver<S>>>, DriverHandle<S>) {
+        let (handle, Queues { mut appends, mut commands, directory }) = queues();
+        let (groups, told, is_busy, left, status) = Default::default();
+        let stub = Arc::new(Mutex::new(StubDriver { directory, groups, told, is_busy, left, status }));
+        let shared = stub.clone();
+        tokio::spawn(async move {
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(append) = appends.recv() => shared.lock().unwrap().append(append),
+                    Some(request) = commands.recv() => shared.lock().unwrap().answer(request),
+                    else => return,
+                }
+            }
+        });
+        (stub, DriverHandle::new(vec![handle]))
+    }
+
+    /// Hosts a replica, which leads.
+    pub fn host(&mut self, group: GroupId, id: ReplicaId, state: &Bytes) {
+        let machine = S::restore(state).expect("it is a snapshot");
+        let (view, seen) = watch::channel(GroupView {
+            role: Role::Leader,
+            id,
+            leader: Some(id),
+            term: Term(1),
+            applied: LogIndex(1),
+            durable_commit: LogIndex(1),
+            start: Offset::ZERO,
+            tail: machine.tail(),
+            chain: Digest::default(),
+            machine: machine.view(),
+            is_fenced: false,
+        });
+        let (proposed, memberships, stored_bytes) = Default::default();
+        self.groups.insert(group, StubGroup { machine, view, has_majority: true, proposed, memberships, stored_bytes });
+        self.directory.send_modify(|directory| drop(directory.insert(group, seen)));
+    }
+
+    pub fn drop_replica(&mut self, group: GroupId) {
+        self.groups.remove(&group);
+        self.directory.send_modify(|directory| drop(directory.remove(&group)));
+    }
+
+    pub fn group(&mut self, group: GroupId) -> &mut StubGroup<S> {
+        self.groups.get_mut(&group).expect("it is hosted")
+    }
+
+    fn with_majority(&mut self, group: GroupId) -> Result<&mut StubGroup<S>, CommandError> {
+        let hosted = self.groups.get_mut(&group).ok_or(CommandError::NotHosted(group))?;
+        let term = hosted.view.borrow().term;
+        hosted.has_majority.then_some(hosted).ok_or(ProposeError::NotLeader { leader: None, term }.into())
+    }
+
+    fn append(&mut self, Append { group, commands, waiter, .. }: Append) {
+        let command = commands.alone().expect("commands come one by one");
+        let outcome = self.with_majority(group).map(|hosted| {
+            hosted.proposed.push(command.clone());
+            let committed = hosted.agree(command);
+            hosted.catch_up();
+            committed
+        });
+        waiter.answer(1, outcome);
+    }
+
+    fn answer(&mut self, request: DriverRequest) {
+        match request {
+            DriverRequest::Tail { group, reply } => {
+                drop(reply.send(self.with_majority(group).map(StubGroup::catch_up)))
+            }
+            DriverRequest::Status { reply } => drop(reply.send(self.status.clone())),
+            DriverRequest::Segments { group, look } => {
+                look(self.groups.get(&group).map(|it| it.segments(group)).as_ref())
+            }
+            DriverRequest::Membership { group, reply } => {
+                let _ = reply.send(self.groups.get_mut(&group).and_then(StubGroup::membership));
+            }
+            DriverRequest::ChangeMembers { group, changes, reply, .. } => {
+                self.told.push(format!("{group}: {}", crate::common::telemetry::listed(changes)));
+                let outcome: CommitResult = self.with_majority(group).map(|hosted| hosted.agree(&Bytes::new()));
+                let _ = reply.send(outcome);
+            }
+            DriverRequest::Host { group, id, base, .. } => {
+                self.told.push(format!("host {group} as {id}"));
+                if !self.is_busy && !self.groups.contains_key(&group) {
+                    self.host(group, id, &base.state);
+                }
+            }
+            DriverRequest::Remove { group, heir } => {
+                self.told.push(format!("{} {group}", if heir.is_some() { "set aside" } else { "remove" }));
+                if !self.is_busy {
+                    self.drop_replica(group);
+                    if let Some((heir, dir)) = heir.zip(self.left.take()) {
+                        let _ = heir.send(dir);
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl<S: StateMachine> StubGroup<S> {
+    /// The group agrees on a command. This node has yet to hear of it.
+    pub fn agree(&mut self, command: &Bytes) -> Committed {
+        let (index, term, timestamp) = (LogIndex(2), self.view.borrow().term, TimestampMs(1));
+        let Applied { result, answer, .. } = self.machine.apply(EntryStamp { index, term, timestamp }, command);
+        Committed { index, term, timestamp, result, chain: Digest::default(), answer }
+    }
+
+    /// This node applies all that was agreed on.
+    pub fn catch_up(&mut self) -> TailPoint {
+        let tail = self.machine.tail();
+        if self.view.borrow().tail != tail {
+            self.view.send_modify(|view| (view.tail, view.machine) = (tail, self.machine.view()));
+        }
+        TailPoint { start: Offset::ZERO, tail, chain: Digest::default() }
+    }
+
+    /// The state with all that was agreed on.
+    pub fn agreed(&self) -> S::View {
+        self.machine.view()
+    }
+
+    /// A new term begins.
+    pub fn elect(&mut self, leader: Option<ReplicaId>) {
+        self.view.send_modify(|view| (view.leader, view.term) = (leader, Term(view.term.0 + 1)));
+    }
+
+    fn segments(&self, group: GroupId) -> Segments {
+        let base = Base { state: vec![0; self.stored_bytes].into(), ..Base::default() };
+        Segments::create(Arc::new(SimDisk::new()), PathBuf::new(), SegmentsOptions::of(group), &base)
+    }
+
+    fn membership(&mut self) -> Option<Membership> {
+        match self.memberships.len() {
+            0 | 1 => self.memberships.front().cloned(),
+            _ => self.memberships.pop_front(),
+        }
+    }
+}
