@@ -342,3 +342,6 @@ fn check_names<const N: usize>(names: [&str; N]) -> Result<(), GroupError> {
         false => Err(GroupError::BadName),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -214,6 +214,14 @@ impl Rebalance {
         self.to_store.take()
     }
 
+    /// If it could not be agreed on that the last member went, no member is left to bring about another try. The members that
+    /// are still `agreed` on would keep the group from being reset or deleted.
+    pub fn store_again_if_emptied(&mut self, agreed: Option<&Generation>) {
+        if self.is_empty() && !self.is_storing && agreed.is_some_and(|agreed| !agreed.members.is_empty()) {
+            self.to_store = Some(self.standing());
+        }
+    }
+
     /// What has happened since the last call.
     pub fn take_events(&mut self) -> Vec<Event> {
         std::mem::take(&mut self.events)
@@ -256,7 +264,7 @@ impl Rebalance {
         let comes_back = before.is_some() && known_as != id;
         let is_same = before.as_ref().is_some_and(|before| before.protocols == request.protocols);
         let led_by = self.leader.clone();
-        if comes_back && self.leader == known_as {
+        if self.leader == known_as {
             self.leader = id.clone();
         }
         self.kind = request.kind.clone();

@@ -132,10 +132,12 @@ impl ConsumerGroups {
         let (now, mut to_store) = (self.now_ms(), Vec::new());
         self.events.drain(..).for_each(|(name, event)| event.tell(&name, log));
         self.groups.retain(|name, group| {
+            let agreed = consumers.group(name).map(|group| &*group.generation);
             group.tick(now);
+            group.store_again_if_emptied(agreed);
             group.take_events().iter().for_each(|event| event.tell(name, log));
             to_store.extend(group.take_to_store().map(|generation| (name.clone(), generation)));
-            !group.is_as_agreed(consumers.group(name).map(|group| &*group.generation))
+            !group.is_as_agreed(agreed)
         });
         to_store
     }
@@ -319,37 +321,4 @@ impl Service {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::common::ids::Term;
-    use crate::server::service::consumers::{Claim, JoinRequest};
-
-    const LEADERSHIP: Leadership = Leadership { group: GroupId(1), term: Term(1) };
-
-    fn claim(member: &str, generation: u32) -> Claim<'_> {
-        Claim { member, instance: "", generation }
-    }
-
-    #[test]
-    fn groups_that_nobody_is_in_are_not_remembered() {
-        let mut shard = ConsumerGroups::loaded(LEADERSHIP, &Consumers::default());
-        for number in 0..100 {
-            let unknown = |group: &mut Rebalance| group.heartbeat(1, claim("nobody", number));
-            let (outcome, to_store) = shard.act(&format!("group-{number}"), None, unknown, 1);
-            assert!(matches!(outcome, Err(GroupError::UnknownMember)) && to_store.is_none());
-        }
-        assert!(shard.groups.is_empty());
-
-        let (reply, _joined) = oneshot::channel();
-        let protocols = vec![("range".into(), bytes::Bytes::new())];
-        let request = JoinRequest { kind: "consumer".into(), protocols, session_ms: 9, ..JoinRequest::default() };
-        shard.act("one", None, |group| group.join(1, request, "m".into(), reply), 1);
-        assert_eq!(shard.groups.len(), 1, "somebody is in it");
-        let (_, to_store) = shard.act("one", None, |group| group.leave(2, "m", ""), 2);
-        let empty = to_store.expect("it is agreed on that the group is empty");
-        assert_eq!(shard.groups.len(), 1, "that is not agreed on yet");
-        let stored = |group: &mut Rebalance| group.stored(3, empty.number, Ok(GroupId::default()));
-        shard.act("one", Some(&empty), stored, 3);
-        assert!(shard.groups.is_empty());
-    }
-}
+mod tests;

@@ -224,6 +224,14 @@ fn the_oldest_member_follows_a_leader_that_left() {
 }
 
 #[test]
+fn a_leader_that_joins_again_leads_on_though_another_member_is_older() {
+    let agreed = Generation { leader: "m2".into(), ..Story::with_two().0.group.standing() };
+    let mut story = Story { group: Rebalance::of(&agreed, 0), now: 0, ids: 9 };
+    let [leader, _] = ["m2", "m1"].map(|id| story.join(id));
+    assert_eq!(answered(leader).unwrap().members.len(), 2);
+}
+
+#[test]
 fn the_log_names_who_made_the_others_join_again() {
     let (mut story, ..) = Story::with_two();
     let told = |story: &mut Story| {
@@ -244,4 +252,12 @@ fn the_log_names_who_made_the_others_join_again() {
     let (mut story, first, _) = Story::syncing([1, 1]);
     let _ = (story.sync(&first, &[]), story.store(), told(&mut story), story.group.end_generation(0), story.tick(2));
     assert_eq!(told(&mut story), "topic, m1 late, m2 late");
+    let (mut story, ..) = Story::syncing([1, 1]);
+    let _ = (told(&mut story), story.tick(2));
+    assert_eq!(told(&mut story), "m1 late, m2 late");
+
+    let mut story = Story::new();
+    let first = answered(story.join_as(named("one", "", "topics", true))).unwrap();
+    let _ = (story.sync(&first, &[]), story.store(), story.join_as(named("one", "", "topics", true)), story.store());
+    assert_eq!(told(&mut story), "m1 came, 1 settled", "who comes back to its place is no news");
 }

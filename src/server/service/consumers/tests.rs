@@ -1,0 +1,290 @@
+//! What consumers and operators are told by a coordinator: names, rights, offsets, and groups that are deleted.
+
+use super::*;
+use crate::common::access::{AccessChange, Names, Permission, Right, Subject, ROOT};
+use crate::common::clock::Clock;
+use crate::common::ids::TopicId;
+use crate::common::level::Level;
+use crate::common::tls::TlsMode;
+use crate::common::watch;
+use crate::server::arrival::{Arrival, Port, Proof};
+use crate::server::stub::{at_once, registration, settle, StubNode, ME};
+use crate::state::access::AccessCommand;
+use crate::state::catalog::CatalogCommand;
+use crate::state::consumers::{Consumers, Member};
+use bytes::Bytes;
+
+/// The Raft group of the consumers' topic.
+pub(super) const OFFSETS: GroupId = GroupId(1);
+/// Partition 0 of topic `t`, as consumers of Kafka write it.
+pub(super) const READS_T: Bytes = Bytes::from_static(b"\0\x01\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\0");
+
+/// A node that coordinates consumers, in a cluster with the topic `t`. Its consumers are in the group `g`.
+pub(super) struct Story {
+    pub node: StubNode,
+    pub service: Service,
+    pub stopping: watch::Sender<bool>,
+}
+
+impl Story {
+    pub async fn new() -> Story {
+        Story::at(Level::NEWEST).await
+    }
+
+    pub async fn at(level: Level) -> Story {
+        let node = StubNode::among(1, level).await;
+        let (topic, kind) = (TopicId([99; 16]), TopicKind::Consumers);
+        node.change(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: false });
+        node.host(OFFSETS, kind);
+        node.create_topic("t", 1);
+        let (stopping, seen) = watch::channel(false);
+        let service =
+            Service::new(node.router.clone(), seen, [0; 32], Clock::default(), Arc::default(), node.log.clone());
+        Story { node, service, stopping }
+    }
+
+    pub async fn join(&self, request: JoinRequest) -> Result<Joined, GroupError> {
+        at_once(self.service.join_group("g", request)).await
+    }
+
+    /// A member that is alone gives itself a place.
+    pub async fn sync(&self, joined: &Joined, assignment: Bytes) -> Result<Synced, GroupError> {
+        at_once(self.service.sync_group("g", claim(joined), vec![(joined.member.clone(), assignment)])).await
+    }
+
+    /// The only member, which reads `t`.
+    pub async fn member(&self) -> Joined {
+        let joined = self.join(request()).await.unwrap();
+        assert_eq!(self.sync(&joined, READS_T).await.unwrap().assignment, READS_T);
+        joined
+    }
+
+    pub async fn leave(&self, joined: &Joined) {
+        self.service.leave_group("g", &joined.member, "").await.unwrap();
+        settle().await;
+    }
+
+    pub async fn commit(&self, claim: Option<Claim<'_>>, topic: &str) -> Result<Committed, GroupError> {
+        Ok(self.service.commit_offsets("g", claim, vec![offset(topic)]).await?[0])
+    }
+
+    /// The topics in which the group is told that it has an offset.
+    pub async fn topics(&self) -> Vec<String> {
+        self.service.committed_offsets("g").await.unwrap().into_iter().map(|offset| offset.topic).collect()
+    }
+
+    pub async fn state(&self) -> Option<&'static str> {
+        self.service.consumer_group("g").await.unwrap().map(|group| group.state)
+    }
+
+    pub fn agreed(&self) -> Arc<Consumers> {
+        self.node.driver().group(OFFSETS).agreed().consumers().unwrap().clone()
+    }
+
+    /// The topic `t` is deleted and created again, and this node has yet to hear of it.
+    pub fn make_t_again_elsewhere(&self) {
+        self.node.agree_elsewhere(GroupId::CATALOG, &CatalogCommand::DeleteTopic { name: "t".into() }.encode());
+        self.node.create_topic_elsewhere("t", 1);
+    }
+
+    pub fn make_t_again(&self) {
+        self.make_t_again_elsewhere();
+        self.node.driver().group(GroupId::CATALOG).catch_up();
+    }
+
+    /// Switches rights on, and returns the service of a user who has these.
+    async fn user_who_may(&self, rights: &[(Operation, Kind, &str)]) -> Service {
+        let incarnation = registration(1, Level::NEWEST).incarnation;
+        self.node.change(CatalogCommand::RegisterTls { node: ME, incarnation, mode: TlsMode::Only });
+        let mut changes = vec![AccessChange::AddUser("ann".into()), AccessChange::AddUser(ROOT.into())];
+        changes.extend([AccessChange::Assign { user: ROOT.into(), role: ROOT.into() }, AccessChange::SwitchRest(true)]);
+        changes.extend(rights.iter().map(|&(operation, kind, name)| {
+            let permission = Permission { kind, names: Names::one(name), operation };
+            AccessChange::Grant(Right { subject: Subject::User("ann".into()), permission, denies: false })
+        }));
+        self.node.agree(GroupId::CATALOG, &AccessCommand { secret: [1; 32], changes }.change().command);
+        let arrival = Arrival::new("127.0.0.1".into(), Port::Clients, Proof::Client("ann".into()));
+        self.service.enter(&arrival, None, None).await.unwrap()
+    }
+}
+
+pub(super) fn request() -> JoinRequest {
+    let protocols = vec![("range".into(), Bytes::from_static(b"topics"))];
+    JoinRequest { session_ms: 6_000, rebalance_ms: 60_000, kind: "consumer".into(), protocols, ..Default::default() }
+}
+
+pub(super) fn claim(joined: &Joined) -> Claim<'_> {
+    Claim { member: &joined.member, instance: "", generation: joined.generation }
+}
+
+pub(super) fn offset(topic: &str) -> PartitionOffset {
+    PartitionOffset { topic: topic.into(), partition: 0, offset: Some(Offset(5)), epoch: 3, text: "".into() }
+}
+
+const OUTSIDER: Claim<'static> = Claim { member: "", instance: "", generation: Claim::NO_GENERATION };
+
+fn is_denied<T>(outcome: Result<T, GroupError>) -> bool {
+    matches!(outcome, Err(GroupError::Service(error)) if error.is_denial())
+}
+
+/// No replica could decode the entry that held a longer name.
+#[tokio::test]
+async fn names_and_sessions_beyond_their_bounds_are_refused() {
+    let story = Story::new().await;
+    let long: Arc<str> = "n".repeat(CONSUMER_NAME_BYTES_MAX + 1).into();
+    for name in ["", &*long] {
+        assert!(matches!(at_once(story.service.join_group(name, request())).await, Err(GroupError::BadName)));
+        assert!(matches!(story.service.set_offsets(name, vec![offset("t")]).await, Err(GroupError::BadName)));
+    }
+    assert!(matches!(story.join(JoinRequest { client: long.clone(), ..request() }).await, Err(GroupError::BadName)));
+    assert!(matches!(story.join(JoinRequest { session_ms: 5_999, ..request() }).await, Err(GroupError::SessionTime)));
+
+    let longest = story.join(JoinRequest { client: long[1..].into(), ..request() }).await.unwrap();
+    story.sync(&longest, READS_T).await.expect("its id is short enough");
+}
+
+#[tokio::test]
+async fn a_members_id_begins_with_its_name_or_else_with_that_of_its_program() {
+    for (instance, begins) in [("", "billing-"), ("pod", "pod-")] {
+        let named = JoinRequest { client: "billing".into(), instance: instance.into(), ..request() };
+        let joined = Story::new().await.join(named).await.unwrap();
+        assert!(joined.member.starts_with(begins), "{}", joined.member);
+    }
+}
+
+#[tokio::test]
+async fn a_user_without_rights_on_a_group_neither_sees_nor_touches_it() {
+    let story = Story::new().await;
+    let member = story.member().await;
+    let ann = story.user_who_may(&[(Operation::Read, Kind::Topic, "t")]).await;
+    assert!(is_denied(at_once(ann.join_group("g", request())).await));
+    assert!(is_denied(at_once(ann.sync_group("g", claim(&member), Vec::new())).await));
+    assert!(is_denied(ann.heartbeat("g", claim(&member)).await));
+    assert!(is_denied(ann.leave_group("g", &member.member, "").await));
+    assert!(is_denied(ann.commit_offsets("g", Some(claim(&member)), vec![offset("t")]).await));
+    assert!(is_denied(ann.committed_offsets("g").await));
+    assert!(is_denied(ann.consumer_group("g").await));
+    assert!(is_denied(ann.delete_group("g").await));
+    assert!(is_denied(ann.delete_offsets("g", &[("t".into(), 0)]).await));
+    assert!(ann.consumer_groups().await.unwrap().is_empty());
+    assert_eq!(story.service.consumer_groups().await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn rights_on_a_group_give_none_on_its_topics() {
+    let story = Story::new().await;
+    story.commit(None, "t").await.unwrap();
+    let ann = story.user_who_may(&[(Operation::Read, Kind::Group, "g"), (Operation::Delete, Kind::Group, "g")]).await;
+    assert_eq!(ann.commit_offsets("g", None, vec![offset("t")]).await.unwrap(), [Committed::Denied]);
+    assert_eq!(ann.committed_offsets("g").await.unwrap(), []);
+    assert!(is_denied(ann.delete_offsets("g", &[("t".into(), 0)]).await));
+    assert_eq!(story.topics().await, ["t"]);
+}
+
+#[tokio::test]
+async fn each_offset_of_a_commit_has_its_own_outcome() {
+    let story = Story::new().await;
+    let with_text = |bytes: usize| PartitionOffset { text: "x".repeat(bytes).into(), ..offset("t") };
+    let refused = vec![offset("unknown"), with_text(OFFSET_METADATA_BYTES_MAX + 1)];
+    let outcomes = story.service.commit_offsets("g", None, refused.clone()).await.unwrap();
+    assert_eq!(outcomes, [Committed::Unknown, Committed::TextTooLong]);
+    assert_eq!(story.state().await, None, "that makes no group");
+
+    let good = with_text(OFFSET_METADATA_BYTES_MAX);
+    let outcomes = story.service.commit_offsets("g", None, [vec![good.clone()], refused].concat()).await.unwrap();
+    assert_eq!(outcomes, [Committed::Yes, Committed::Unknown, Committed::TextTooLong]);
+    assert_eq!(story.service.committed_offsets("g").await.unwrap(), [good]);
+}
+
+#[tokio::test]
+async fn an_outsider_commits_only_while_nobody_is_in_the_group() {
+    let story = Story::new().await;
+    assert_eq!(story.commit(Some(OUTSIDER), "t").await.unwrap(), Committed::Yes);
+    let joined = story.join(request()).await.unwrap();
+    assert!(matches!(story.commit(Some(OUTSIDER), "t").await, Err(GroupError::UnknownMember)));
+    story.sync(&joined, READS_T).await.unwrap();
+    assert!(matches!(story.service.set_offsets("g", vec![offset("t")]).await, Err(GroupError::NotEmpty)));
+    story.leave(&joined).await;
+    story.service.set_offsets("g", vec![offset("t")]).await.expect("nobody is in it");
+}
+
+#[tokio::test]
+async fn a_member_commits_from_when_it_has_its_place_until_it_leaves() {
+    let story = Story::new().await;
+    let joined = story.join(request()).await.unwrap();
+    assert!(matches!(story.commit(Some(claim(&joined)), "t").await, Err(GroupError::Rebalancing)));
+    story.sync(&joined, READS_T).await.unwrap();
+    assert_eq!(story.commit(Some(claim(&joined)), "t").await.unwrap(), Committed::Yes);
+    story.service.heartbeat("g", claim(&joined)).await.expect("a commit disturbs nobody");
+    story.leave(&joined).await;
+    assert!(matches!(story.commit(Some(claim(&joined)), "t").await, Err(GroupError::UnknownMember)));
+}
+
+#[tokio::test]
+async fn offsets_are_committed_and_told_while_the_catalog_has_no_majority() {
+    let story = Story::new().await;
+    let member = story.member().await;
+    story.node.set_majority(GroupId::CATALOG, false);
+    assert_eq!(story.commit(Some(claim(&member)), "t").await.unwrap(), Committed::Yes);
+    assert_eq!(story.topics().await, ["t"]);
+    story.service.set_offsets("other", vec![offset("t")]).await.expect("a group without members needs none either");
+}
+
+/// The consumer would skip as many records of the new topic as it has read of the old one.
+#[tokio::test]
+async fn an_offset_in_a_deleted_topic_does_not_count_for_the_next_one_of_its_name() {
+    let story = Story::new().await;
+    let member = story.member().await;
+    story.make_t_again();
+    assert_eq!(story.commit(Some(claim(&member)), "t").await.unwrap(), Committed::MadeAgain);
+    assert!(story.topics().await.is_empty());
+    assert!(matches!(story.service.heartbeat("g", claim(&member)).await, Err(GroupError::Rebalancing)));
+
+    let again = story.join(JoinRequest { member: member.member, ..request() }).await.unwrap();
+    story.sync(&again, READS_T).await.unwrap();
+    assert_eq!(story.commit(Some(claim(&again)), "t").await.unwrap(), Committed::Yes);
+}
+
+#[tokio::test]
+async fn a_new_coordinator_whose_catalog_lags_commits_for_the_topic_that_the_members_read() {
+    let story = Story::new().await;
+    story.make_t_again_elsewhere();
+    let members = vec![Member { id: "m".into(), session_ms: 6_000, ..Member::default() }];
+    let topics_below = story.node.catalog().next_group();
+    let generation = Generation { number: 1, topics_below, members, ..Generation::default() };
+    story.node.agree(OFFSETS, &ConsumersCommand::SetGeneration { group: "g".into(), generation }.encode());
+
+    let member = Claim { member: "m", instance: "", generation: 1 };
+    assert_eq!(story.commit(Some(member), "t").await.unwrap(), Committed::Yes);
+    story.node.driver().group(GroupId::CATALOG).catch_up();
+    assert_eq!(story.topics().await, ["t"]);
+}
+
+#[tokio::test]
+async fn a_coordinator_that_may_be_deposed_tells_no_offsets() {
+    let story = Story::new().await;
+    story.commit(None, "t").await.unwrap();
+    story.node.set_majority(OFFSETS, false);
+    assert!(story.service.committed_offsets("g").await.is_err());
+}
+
+#[tokio::test]
+async fn a_group_is_deleted_with_its_offsets_once_nobody_is_in_it() {
+    let story = Story::new().await;
+    story.commit(None, "t").await.unwrap();
+    let joined = story.join(request()).await.unwrap();
+    assert!(matches!(story.service.delete_group("g").await, Err(GroupError::NotEmpty)), "though none is agreed on");
+    story.leave(&joined).await;
+    story.service.delete_group("g").await.unwrap();
+    assert!(story.topics().await.is_empty() && story.state().await.is_none());
+    assert_eq!(story.join(request()).await.unwrap().generation, 1, "the next one of its name begins anew");
+}
+
+#[tokio::test]
+async fn only_the_offsets_that_are_named_are_deleted() {
+    let story = Story::new().await;
+    story.node.create_topic("u", 1);
+    story.service.set_offsets("g", vec![offset("t"), offset("u")]).await.unwrap();
+    story.service.delete_offsets("g", &[("t".into(), 0), ("u".into(), 1)]).await.unwrap();
+    assert_eq!(story.topics().await, ["u"]);
+}
