@@ -420,5 +420,10 @@ mod tests {
         let restored = CatalogMachine::restore(&story.machine.snapshot()).unwrap();
         let accounts: Vec<(u64, bool)> = restored.catalog().accounts().map(|it| (it.number, it.is_read)).collect();
         assert_eq!(accounts, [(3, true), (4, true), (5, false), (6, false)]);
+
+        let room = ACCOUNTS_BYTES_MAX - 4 * ACCOUNT_BYTES_MAX - 5 * ACCOUNT_LEN_MIN;
+        story.apply(&replace(7, 7, &"x".repeat(room)));
+        let restored = CatalogMachine::restore(&story.machine.snapshot()).expect("they may fill all their room");
+        assert_eq!(restored.catalog().accounts().count(), 5);
     }
 }

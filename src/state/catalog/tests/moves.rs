@@ -1,7 +1,7 @@
 //! Which replica is to go where next, one decision at a time.
 
 use super::*;
-use crate::state::catalog::balance::{is_stuck, needed_changes, next_changes, stuck_on, Room, Standing};
+use crate::state::catalog::balance::{is_stuck, needed_changes, next_changes, stuck_on, without, Room, Standing};
 use crate::state::catalog::TopicKind;
 use std::collections::BTreeSet;
 
@@ -127,6 +127,32 @@ fn a_plan_is_stuck_without_a_majority_or_its_newcomer() {
     let partition = story.machine.catalog().partition(GroupId(1)).unwrap();
     let away: [&[u32]; 4] = [&[5], &[1], &[1, 2], &[4]];
     assert_eq!(away.map(|away| is_stuck(partition, &set(away))), [false, false, true, true]);
+
+    let mut story = Story::with_replicas(4, &[&[1, 2, 3, 4]]);
+    story.done(place(1, &[1, 2]));
+    let partition = story.machine.catalog().partition(GroupId(1)).unwrap();
+    assert_eq!([&[4][..], &[3, 4]].map(|away| is_stuck(partition, &set(away))), [false, true], "they still vote");
+}
+
+#[test]
+fn a_condemned_replica_is_taken_out_once_and_its_node_gets_another_only_when_it_has_gone() {
+    let mut story = Story::with_replicas(3, &[&[3, 1, 2]]);
+    let take_out =
+        |story: &Story, generation| without(story.machine.catalog(), GroupId(1), ReplicaId::new(NodeId(1), generation));
+    assert_eq!(take_out(&story, 1), Some(place(1, &[3, 2])), "the leader stays");
+    story.done(place(1, &[3, 2]));
+    assert_eq!((take_out(&story, 1), story.moves(&[1, 2, 3])), (None, Vec::new()));
+    story.carry_out(1);
+    assert_eq!(story.moves(&[1, 2, 3]), [place(1, &[3, 1, 2])]);
+    story.done(place(1, &[3, 1, 2]));
+    assert_eq!(take_out(&story, 1), None, "the verdict was not on the new one");
+}
+
+#[test]
+fn a_replica_stays_where_it_was_if_the_node_that_it_was_to_go_to_is_gone() {
+    let mut story = Story::with_replicas(4, &[&[1, 2, 3]]);
+    story.done(place(1, &[1, 2, 4]));
+    assert_eq!(story.moves(&[1, 2, 3]), [place(1, &[1, 2, 3])]);
 }
 
 #[test]
