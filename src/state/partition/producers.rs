@@ -371,6 +371,12 @@ mod tests {
     }
 
     #[test]
+    fn a_stranger_that_cannot_have_outlived_a_topic_does_not_begin_in_the_middle() {
+        let mut story = Story { goes_on: false, ..Story::of_new_topic() };
+        assert_eq!(story.produce(9, 0, 70, 5), Err(Rejection::SessionUnknown { producer: 9 }));
+    }
+
+    #[test]
     fn whoever_may_have_been_forgotten_is_told_so() {
         let mut story = Story::of_new_topic();
         assert_eq!(story.produce(9, 0, 0, 5), Ok(0));
