@@ -47,6 +47,13 @@ pub struct Asked {
 }
 
 impl Asked {
+    /// A question, and where its answer arrives. It keeps its `turn` until it is answered or dropped.
+    #[must_use]
+    pub fn new(group: GroupId, piece: Piece, turn: OwnedSemaphorePermit) -> (Asked, oneshot::Receiver<Bytes>) {
+        let (answer, answered) = oneshot::channel();
+        (Asked { group, piece, answer, _turn: turn }, answered)
+    }
+
     /// Answers. Dropped without an answer, it says that there is no such piece here.
     pub fn answer(self, piece: Bytes) {
         let _ = self.answer.send(piece);
@@ -109,8 +116,7 @@ pub(super) async fn answer(
         true => Piece::Base { index: LogIndex(from.0.saturating_sub(1)) },
         false => Piece::Frames { from, end },
     };
-    let (answer, answered) = oneshot::channel();
-    let asked = Asked { group: GroupId(request.group), piece, answer, _turn: turn };
+    let (asked, answered) = Asked::new(GroupId(request.group), piece, turn);
     let stopping = |_| Status::unavailable("the node is stopping");
     shared.events.send(PeerEvent::Asked(asked)).await.map_err(stopping)?;
     Ok(wire::FetchReply { hello: Some(hello), piece: answered.await.unwrap_or_default() })

@@ -19,19 +19,24 @@ pub struct Copy {
     pub work: PathBuf,
     pub files: Vec<String>,
     pub mutants: Vec<Mutant>,
+    /// Also of the mutants in files that stay as they are.
+    pub keys: BTreeSet<String>,
+    /// If only the files with changes get mutants.
+    pub changed: Option<git::Changed>,
     places: BTreeMap<String, Vec<(Range<usize>, u32)>>,
     /// The mutants that the compiler refused, such as one that leaves a variable without a value.
     dropped: BTreeSet<String>,
 }
 
 impl Copy {
-    pub fn of(root: &Path) -> Result<Copy> {
+    pub fn of(root: &Path, changed: Option<git::Changed>) -> Result<Copy> {
         let (work, files) = (root.join(WORK), git::files(root)?);
         if let Some(path) = missing_path(&files) {
             return Err(format!("{path} is gone; name its new place in campaign/mutants/src/modules.rs").into());
         }
         let dropped = fs::read_to_string(work.join("dropped")).unwrap_or_default().lines().map(Into::into).collect();
-        let mut copy = Copy { root: root.into(), work, files, mutants: Vec::new(), places: BTreeMap::new(), dropped };
+        let (mutants, keys, places) = Default::default();
+        let mut copy = Copy { root: root.into(), work, files, mutants, keys, changed, places, dropped };
         for gone in fs::read_to_string(copy.work.join("files")).unwrap_or_default().lines() {
             if !copy.files.iter().any(|file| file == gone) {
                 fs::remove_file(copy.folder().join(gone)).ok();
@@ -46,6 +51,12 @@ impl Copy {
         self.work.join("copy")
     }
 
+    /// The mutants in files whose paths begin so, and in the lines that changed.
+    pub fn mutants_in<'a>(&'a self, paths: &'a [String]) -> impl Iterator<Item = &'a Mutant> {
+        let within = self.mutants.iter().filter(|mutant| paths.iter().any(|path| mutant.file.starts_with(path)));
+        within.filter(|mutant| self.changed.as_ref().is_none_or(|changed| changed.touches(mutant)))
+    }
+
     fn write(&mut self) -> Result<()> {
         let (folder, mut next) = (self.folder(), 1);
         self.mutants.clear();
@@ -55,9 +66,12 @@ impl Copy {
                 let is_dropped = |mutant: &Mutant| self.dropped.contains(&dropped_as(mutant));
                 let planted = plant(file, std::str::from_utf8(&bytes)?, &mut next, &is_dropped)
                     .map_err(|error| format!("{file}:{}: {error}", error.span().start().line))?;
-                self.mutants.extend(planted.mutants);
-                self.places.insert(file.clone(), planted.places);
-                bytes = planted.text.into();
+                self.keys.extend(planted.mutants.iter().map(Mutant::key));
+                if self.changed.as_ref().is_none_or(|changed| planted.mutants.iter().any(|one| changed.touches(one))) {
+                    self.mutants.extend(planted.mutants);
+                    self.places.insert(file.clone(), planted.places);
+                    bytes = planted.text.into();
+                }
             } else if file == "src/lib.rs" {
                 bytes = [b"#![allow(warnings)] ", &bytes[..], b"mod mutant;\n"].concat();
             } else if file.starts_with("simulation/probes/") && file.ends_with(".txt") {

@@ -74,15 +74,11 @@ fn run(options: &Options) -> Result<bool> {
     fs::create_dir_all(root.join(copy::WORK))?;
     let lock = fs::File::create(root.join(copy::WORK).join("lock"))?;
     lock.try_lock().map_err(|_| format!("another run works in {}", copy::WORK))?;
-    let mut copy = copy::Copy::of(root)?;
-    if let Some(path) = options.paths.iter().find(|path| !copy.mutants.iter().any(|one| one.file.starts_with(*path))) {
+    let mut copy = copy::Copy::of(root, changed)?;
+    if let Some(path) = options.paths.iter().find(|path| !copy.keys.iter().any(|key| key.starts_with(*path))) {
         return Err(format!("{path} has no mutants; campaign/mutants/src/modules.rs says what has").into());
     }
-    let is_wanted = |mutant: &&Mutant| {
-        options.paths.iter().any(|path| mutant.file.starts_with(path))
-            && changed.as_ref().is_none_or(|changed| changed.touches(mutant))
-    };
-    let modules = copy.mutants.iter().filter(is_wanted).filter_map(|mutant| module_of(&mutant.file));
+    let modules = copy.mutants_in(&options.paths).filter_map(|mutant| module_of(&mutant.file));
     let suites: BTreeSet<Suite> = modules.flat_map(|module| module.suites).copied().collect();
     let mut tests = Vec::new();
     for suite in suites.into_iter().filter(|suite| options.suites.contains(suite)) {
@@ -102,13 +98,12 @@ fn run(options: &Options) -> Result<bool> {
         jobs: options.jobs.map_or_else(std::thread::available_parallelism, Ok)?.get(),
         deadline: options.minutes.map(|minutes| Instant::now() + Duration::from_secs(60) * minutes),
     };
-    let wanted: Vec<&Mutant> = copy.mutants.iter().filter(is_wanted).collect();
+    let wanted: Vec<&Mutant> = copy.mutants_in(&options.paths).collect();
     hunt.run(&Vec::from_iter(wanted.iter().copied().filter(|mutant| !accepted.contains(&mutant.key()))))?;
 
     let survived = report::print(&hunt, &wanted, &accepted, options.not_run);
-    let keys: BTreeSet<String> = copy.mutants.iter().map(Mutant::key).collect();
-    accepted.difference(&keys).for_each(|key| println!("accepted.txt lists a mutant that is gone: {key}"));
-    Ok(survived == 0 && accepted.is_subset(&keys))
+    accepted.difference(&copy.keys).for_each(|key| println!("accepted.txt lists a mutant that is gone: {key}"));
+    Ok(survived == 0 && accepted.is_subset(&copy.keys))
 }
 
 fn main() -> ExitCode {

@@ -666,3 +666,6 @@ impl<S: StateMachine> Host<S> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

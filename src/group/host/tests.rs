@@ -1,0 +1,15 @@
+//! Hosts with real journals and segments on simulated disks. A test decides when each sync, job and message ends.
+
+mod admission;
+mod bases;
+mod cluster;
+mod comparing;
+mod feeding;
+mod fitness;
+mod healing;
+mod hosting;
+mod node;
+mod notes;
+mod reclaim;
+mod scrubbing;
+mod snapshots;

@@ -1,0 +1,88 @@
+//! How fast a replica that comes to a group learns its log.
+
+use super::cluster::{id, Cluster};
+use super::node::GROUP;
+use crate::common::ids::GroupId;
+use crate::group::membership::MemberChange;
+
+const RECORDS: u64 = 8;
+const OTHER: GroupId = GroupId(8);
+
+/// Node 1 leads a log that is in its files alone; a piece of it holds one record, and a tick has room for one piece.
+/// Node 2 is silent, and has none of it. Node 3 leads another group, which node 1 follows.
+fn with_cold_log(as_learner: bool) -> Cluster {
+    let mut cluster = Cluster::empty(3, |options| {
+        (options.feed_tick_bytes, options.replica.message_bytes_max) = (1, 1_000);
+        (options.segments.tail_cache_bytes, options.replica.log_cache_bytes_max) = (0, 0);
+    });
+    let voters: &[u32] = if as_learner { &[1] } else { &[1, 2, 3] };
+    cluster.found(GROUP, voters);
+    cluster.found(OTHER, &[3, 1]);
+    cluster.found(GroupId::CATALOG, &[3, 1]);
+    cluster.host(GROUP, id(2), voters);
+    cluster.cut(2);
+    cluster.append(RECORDS as usize);
+    if as_learner {
+        cluster.change(MemberChange::AddLearner(id(2)));
+    }
+    cluster.move_bases();
+    cluster.ticks(15);
+    cluster
+}
+
+/// In how many ticks node 2 gets records, while `meanwhile` happens before each.
+fn ticks_of_feeding(cluster: &mut Cluster, meanwhile: impl Fn(&mut Cluster)) -> usize {
+    meanwhile(cluster);
+    cluster.link(2);
+    let mut ticks = 0;
+    for _ in 0..50 {
+        let before = cluster[2].notes().tail;
+        meanwhile(cluster);
+        cluster.ticks(1);
+        ticks += usize::from(cluster[2].notes().tail > before);
+        if cluster[2].notes().tail >= RECORDS {
+            return ticks;
+        }
+    }
+    panic!("it never catches up");
+}
+
+fn small_append(cluster: &mut Cluster) {
+    cluster.propose_to(3, OTHER, "append x").unwrap();
+}
+
+#[test]
+fn a_newcomer_is_fed_at_once_while_no_client_appends() {
+    assert_eq!(ticks_of_feeding(&mut with_cold_log(true), |_| ()), 1);
+    let changes_catalog = |cluster: &mut Cluster| drop(cluster.propose_to(3, GroupId::CATALOG, "append x"));
+    assert_eq!(ticks_of_feeding(&mut with_cold_log(true), changes_catalog), 1);
+}
+
+#[test]
+fn beside_appends_to_any_group_a_newcomer_gets_a_piece_in_each_tick() {
+    assert!(ticks_of_feeding(&mut with_cold_log(true), small_append) >= RECORDS as usize - 2);
+    let own_append = |cluster: &mut Cluster| _ = cluster.commit("append x");
+    assert!(ticks_of_feeding(&mut with_cold_log(true), own_append) >= RECORDS as usize - 2);
+}
+
+#[test]
+fn a_newcomer_is_fed_faster_than_clients_append() {
+    assert!(ticks_of_feeding(&mut with_cold_log(true), |cluster| cluster.append(2)) <= 3);
+}
+
+#[test]
+fn a_voter_that_was_away_waits_for_nobody() {
+    assert_eq!(ticks_of_feeding(&mut with_cold_log(false), small_append), 1);
+}
+
+#[test]
+fn what_waited_is_read_at_once_when_the_appends_are_over() {
+    let mut cluster = with_cold_log(true);
+    cluster.commit("append x");
+    cluster.ticks(7);
+    cluster.link(2);
+    cluster.ticks(3);
+    assert!((1..RECORDS).contains(&cluster[2].notes().tail));
+    cluster.ticks(1);
+    assert_eq!(cluster[2].notes().tail, RECORDS + 1);
+}

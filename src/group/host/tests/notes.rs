@@ -1,0 +1,103 @@
+//! The state machine of these tests. Its commands are words: `append ...`, `trim 5`, `weigh 300000`.
+
+use crate::common::ids::{Offset, TimestampMs};
+use crate::common::level::Level;
+use crate::common::results::CommandResult;
+use crate::group::machine::{Applied, Command, EntryStamp, StateMachine};
+use bytes::Bytes;
+
+#[derive(Clone, Default, PartialEq, Debug)]
+pub struct Notes {
+    pub tail: u64,
+    pub start: u64,
+    /// Of all that was appended. A test changes it to make a state differ.
+    pub sum: u64,
+    /// How many bytes its snapshot has at least.
+    pub weight: u64,
+    /// Not zero if nobody reads its log.
+    pub unread: u64,
+    /// How often it was told that the log's time jumps.
+    pub jumps: u64,
+    /// The level of its snapshots, if that is not the first.
+    pub level: u64,
+}
+
+impl Command for Notes {
+    fn level_of(command: &Bytes) -> Option<Level> {
+        Some(if command.starts_with(b"level") { Level::NEWEST } else { Level::FIRST })
+    }
+
+    fn adds_data(command: &Bytes) -> bool {
+        command.starts_with(b"append")
+    }
+
+    fn is_vital(command: &Bytes) -> bool {
+        command.starts_with(b"trim")
+    }
+}
+
+impl StateMachine for Notes {
+    type View = ();
+    type Command = Notes;
+
+    fn apply(&mut self, _: EntryStamp, command: &Bytes) -> Applied {
+        let (word, rest) = std::str::from_utf8(command).unwrap().split_once(' ').unwrap();
+        let field = match word {
+            "append" => {
+                self.sum = self.sum.wrapping_mul(31).wrapping_add(rest.len() as u64);
+                self.tail += 1;
+                return CommandResult::Appended { offset: Offset(self.tail - 1), count: 1 }.into();
+            }
+            "trim" => &mut self.start,
+            "weigh" => &mut self.weight,
+            "unread" => &mut self.unread,
+            "jumped" => &mut self.jumps,
+            "level" => &mut self.level,
+            _ => panic!("{word} is no command"),
+        };
+        *field = rest.parse().unwrap();
+        CommandResult::Done { value: self.tail, extra: 0 }.into()
+    }
+
+    fn level_of_snapshot(snapshot: &Bytes) -> Level {
+        Notes::restore(snapshot).map_or(Level::FIRST, |notes| Level(notes.level as u32).max(Level::FIRST))
+    }
+
+    fn tail(&self) -> Offset {
+        Offset(self.tail)
+    }
+
+    fn log_start(&self) -> Offset {
+        Offset(self.start)
+    }
+
+    fn snapshot(&self) -> Bytes {
+        let fields = [self.tail, self.start, self.sum, self.weight, self.unread, self.jumps, self.level];
+        let mut bytes = vec![0; self.snapshot_bytes()];
+        bytes[..FIELDS_BYTES].copy_from_slice(&fields.map(u64::to_le_bytes).concat());
+        bytes.into()
+    }
+
+    fn snapshot_bytes(&self) -> usize {
+        FIELDS_BYTES.max(self.weight as usize)
+    }
+
+    fn has_readers(&self) -> bool {
+        self.unread == 0
+    }
+
+    fn jumped(&self, _: TimestampMs) -> Option<Bytes> {
+        Some(format!("jumped {}", self.jumps + 1).into())
+    }
+
+    fn restore(snapshot: &Bytes) -> Result<Notes, String> {
+        let fields = snapshot.get(..FIELDS_BYTES).ok_or("it is too short")?;
+        let field = |at: usize| u64::from_le_bytes(fields[8 * at..][..8].try_into().unwrap());
+        let [tail, start, sum, weight, unread, jumps, level] = std::array::from_fn(field);
+        Ok(Notes { tail, start, sum, weight, unread, jumps, level })
+    }
+
+    fn view(&self) {}
+}
+
+const FIELDS_BYTES: usize = 7 * 8;

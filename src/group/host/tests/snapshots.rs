@@ -1,0 +1,162 @@
+//! A follower that is behind the log's start gets a snapshot, which replaces its segments.
+
+use super::cluster::{Cluster, LARGE};
+use super::node::{Node, GROUP};
+use crate::common::ids::NodeId;
+use crate::group::host::HostError;
+use crate::storage::disk::sim::OperationKind;
+use raft::eraftpb::MessageType;
+use std::io::ErrorKind;
+
+/// Node 3 has two records, and is cut off. `prepare` acts on it, and the others go on and trim.
+fn left_behind(weight: usize, prepare: impl FnOnce(&mut Node)) -> Cluster {
+    let mut cluster = Cluster::of(3);
+    cluster.append(1);
+    cluster.move_bases();
+    cluster.commit(&format!("weigh {weight}"));
+    cluster.append(1);
+    cluster.cut(3);
+    prepare(&mut cluster[3]);
+    cluster.append(10);
+    cluster.commit("trim 11");
+    assert!(cluster[1].hosted().segments.first_index() > cluster[3].applied().next());
+    cluster
+}
+
+#[track_caller]
+fn assert_catches_up(cluster: &mut Cluster) {
+    cluster.until(|cluster| cluster[3].notes() == cluster[1].notes());
+    cluster.move_bases();
+    assert!(cluster[3].files("00002.seg").is_empty(), "the old log is gone");
+    assert_eq!(cluster[3].base(), cluster[1].applied());
+    cluster.restart(3);
+    assert_eq!(cluster[3].notes(), cluster[1].notes());
+}
+
+#[test]
+fn the_new_segment_comes_before_the_base_and_the_old_ones_go_behind_it() {
+    let mut cluster = left_behind(0, |node| node.holds_jobs = true);
+    let (old, base) = (cluster[3].files(".seg"), cluster[3].base());
+    cluster.link(3);
+    cluster.until(|cluster| cluster[3].hosted().is_held());
+    cluster.sent.clear();
+    cluster.ticks(3);
+    cluster[3].move_base();
+    assert_eq!((cluster[3].base(), cluster[3].wanted.jobs.len()), (base, 1));
+    assert!(cluster.sent.iter().all(|sent| sent.from != cluster[3].hosted().id.0), "it promises nothing yet");
+    (cluster[3].holds_jobs, cluster[3].is_slow) = (false, true);
+    cluster.settle();
+    cluster[3].move_base();
+    cluster.settle();
+    assert_eq!((cluster[3].files(".seg").len(), &cluster[3].files(".seg")[0]), (2, &old[0]));
+    cluster.release(3);
+    assert!(cluster[3].base() > base && !cluster[3].files(".seg").contains(&old[0]));
+    assert_catches_up(&mut cluster);
+}
+
+#[test]
+fn a_snapshot_waits_for_a_flush_under_way_whose_base_is_void_then() {
+    let mut cluster = left_behind(0, |node| {
+        node.holds_jobs = true;
+        node.move_base();
+    });
+    let base = cluster[3].base();
+    cluster.link(3);
+    cluster.until(|cluster| cluster[3].hosted().is_held());
+    assert_eq!(cluster[3].wanted.jobs.len(), 1);
+    cluster.run_jobs(3);
+    assert_eq!(cluster[3].base(), base);
+    cluster.release(3);
+    assert_catches_up(&mut cluster);
+}
+
+#[test]
+fn a_large_snapshot_is_read_aside_and_once() {
+    let mut cluster = left_behind(LARGE, |node| node.holds_jobs = true);
+    let before = (cluster[3].applied(), cluster[3].wanted.jobs.len());
+    cluster.link(3);
+    cluster.until(|cluster| cluster.count(MessageType::MsgSnapshot, 3) == 2);
+    assert_eq!((cluster[3].applied(), cluster[3].wanted.jobs.len()), (before.0, before.1 + 1));
+    cluster.release(3);
+    assert!(cluster[3].applied() > before.0);
+    assert_catches_up(&mut cluster);
+
+    cluster.cut(3);
+    cluster.append(2);
+    cluster.commit("trim 14");
+    cluster.link(3);
+    cluster.until(|cluster| cluster[3].notes() == cluster[1].notes());
+}
+
+#[test]
+fn a_large_state_that_a_snapshot_overtook_is_thrown_away() {
+    for error in [None, Some(ErrorKind::StorageFull)] {
+        let mut capture = None;
+        let mut cluster = left_behind(LARGE, |node| {
+            node.move_base();
+            capture = node.wanted.jobs.pop_front();
+        });
+        cluster.link(3);
+        cluster.until(|cluster| cluster[3].notes() == cluster[1].notes());
+        let before = (cluster[3].base(), cluster[3].files("state-"));
+        error.into_iter().for_each(|error| cluster[3].fail_next(OperationKind::Create, "state-", error));
+        cluster[3].wanted.jobs.extend(capture);
+        cluster.ticks(3);
+        assert_eq!((cluster[3].base(), cluster[3].files("state-")), before);
+        assert_catches_up(&mut cluster);
+    }
+}
+
+#[test]
+fn a_snapshot_for_a_replica_that_has_gone_does_not_reach_the_next_one() {
+    let mut cluster = left_behind(LARGE, |node| node.holds_jobs = true);
+    cluster.link(3);
+    cluster.until(|cluster| cluster.count(MessageType::MsgSnapshot, 3) == 1);
+    cluster.silent.insert(3);
+    let Node { host, wanted, .. } = &mut cluster[3];
+    host.remove(GROUP, 1, wanted);
+    cluster.host(GROUP, crate::common::ids::ReplicaId::new(NodeId(3), 2), &[1, 2, 3]);
+    cluster.release(3);
+    assert_eq!(cluster[3].notes().tail, 0);
+}
+
+#[test]
+fn a_snapshot_is_not_taken_while_the_disk_has_no_room_for_it() {
+    let mut cluster = left_behind(0, |_| ());
+    cluster.set_free(3, 1_000);
+    cluster.cut(2);
+    cluster.link(3);
+    cluster.until(|cluster| cluster.count(MessageType::MsgSnapshot, 3) == 1);
+    assert_eq!(cluster[3].notes().tail, 2);
+    cluster.set_free(3, 1 << 30);
+    cluster.link(2);
+    cluster.until(|cluster| cluster[3].notes() == cluster[1].notes());
+}
+
+#[test]
+fn a_snapshot_whose_segment_finds_no_room_is_installed_when_there_is_some() {
+    let mut cluster = left_behind(0, |node| node.fail_next(OperationKind::Create, "groups", ErrorKind::QuotaExceeded));
+    cluster.link(3);
+    cluster.until(|cluster| cluster[3].host.reserve_reached());
+    assert!(cluster[3].hosted().is_held());
+    cluster.until(|cluster| !cluster[3].host.reserve_reached());
+    assert_catches_up(&mut cluster);
+}
+
+#[test]
+fn a_snapshot_whose_segment_cannot_be_written_ends_the_node() {
+    let mut cluster = left_behind(0, |node| node.fail_next(OperationKind::Sync, "groups", ErrorKind::Other));
+    cluster.may_fail = true;
+    cluster.link(3);
+    cluster.until(|cluster| matches!(cluster[3].failure, Some(HostError::Segments { .. })));
+}
+
+#[test]
+fn a_leader_whose_oldest_base_is_damaged_mends_it_and_sends_it_then() {
+    let mut cluster = left_behind(0, |_| ());
+    let oldest = cluster[1].files(".seg").remove(0);
+    assert!(cluster[1].disk.flip(&oldest, 60, 1));
+    cluster.link(3);
+    cluster.until(|cluster| cluster[3].notes() == cluster[1].notes());
+    assert!(cluster[1].logged("snapshot unavailable") > 0 && cluster[1].host.healing_counts().mended == 1);
+}
