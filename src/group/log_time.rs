@@ -27,17 +27,6 @@ pub enum ClockTrust {
     Untrusted,
 }
 
-impl From<bool> for ClockTrust {
-    /// From whether the clock agrees with the majority's.
-    fn from(agrees: bool) -> ClockTrust {
-        if agrees {
-            ClockTrust::Trusted
-        } else {
-            ClockTrust::Untrusted
-        }
-    }
-}
-
 /// Since when a state is told where the log's time jumps.
 pub const LEVEL_OF_JUMPS: Level = Level(3);
 

@@ -59,3 +59,6 @@ pub mod status;
 pub mod terms;
 mod turn;
 pub mod untold;
+
+#[cfg(test)]
+mod tests;

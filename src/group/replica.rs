@@ -31,7 +31,7 @@ use crate::storage::journal::base::Base;
 use crate::storage::journal::RecoveredGroup;
 use bytes::Bytes;
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot};
-use raft::{RawNode, SnapshotStatus, StateRole, INVALID_ID};
+use raft::{RawNode, StateRole, INVALID_ID};
 use slog::{Drain, Logger};
 use std::collections::VecDeque;
 
@@ -198,8 +198,8 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// A tick has passed. `now` is the wall clock, used for stamping alone, and only if it can be trusted.
-    pub fn tick(&mut self, now: TimestampMs, trust: impl Into<ClockTrust>) {
-        self.time.tick(1, now, trust.into());
+    pub fn tick(&mut self, now: TimestampMs, trust: ClockTrust) {
+        self.time.tick(1, now, trust);
         if self.is_quiescent() {
             return;
         }
@@ -224,13 +224,13 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// So many ticks have passed while it was quiescent, and it was told of none of them: the log's time went on.
-    pub fn woke_after(&mut self, ticks: u64, now: TimestampMs, trust: impl Into<ClockTrust>) {
-        self.time.tick(ticks, now, trust.into());
+    pub fn woke_after(&mut self, ticks: u64, now: TimestampMs, trust: ClockTrust) {
+        self.time.tick(ticks, now, trust);
     }
 
     /// Whether the wall clock can be trusted changed since the last tick; `now` is what it says.
-    pub fn look_at_clock(&mut self, now: TimestampMs, trust: impl Into<ClockTrust>) {
-        self.time.look(now, trust.into());
+    pub fn look_at_clock(&mut self, now: TimestampMs, trust: ClockTrust) {
+        self.time.look(now, trust);
     }
 
     /// Whether the state can be told that the log's time jumps.
@@ -365,12 +365,6 @@ impl<S: StateMachine> Replica<S> {
     /// Messages to replica `to` could not be sent.
     pub fn report_unreachable(&mut self, to: ReplicaId) {
         self.raw_node.report_unreachable(to.0);
-    }
-
-    /// A snapshot to replica `to` was sent, or could not be.
-    pub fn report_snapshot(&mut self, to: ReplicaId, sent: bool) {
-        let status = if sent { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
-        self.raw_node.report_snapshot(to.0, status);
     }
 
     /// This node stops hosting the replica: what waits is answered now. The replica is to be dropped after it.

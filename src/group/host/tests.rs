@@ -9,7 +9,6 @@ mod fitness;
 mod healing;
 mod hosting;
 mod node;
-mod notes;
 mod reclaim;
 mod scrubbing;
 mod snapshots;

@@ -66,7 +66,8 @@ fn a_base_that_is_asked_for_at_a_bad_moment_moves_at_the_next_good_one() {
     cluster[1].move_base();
     cluster.append(1);
     cluster[1].move_base();
-    assert_eq!(cluster[1].wanted.jobs.len(), 1, "one flush at a time");
+    cluster.settle();
+    assert_eq!((cluster[1].wanted.jobs.len(), cluster[1].base()), (1, FOUNDING), "one flush at a time");
     cluster.release(1);
     assert_eq!(cluster[1].base(), cluster[1].applied());
 
@@ -195,8 +196,10 @@ fn a_large_state_is_written_aside_while_appends_go_on() {
     cluster.append(2);
     cluster[1].move_base();
     assert_eq!(cluster[1].wanted.begun, (1, 1));
+    cluster[1].run_jobs();
+    let written = cluster[1].files("state-");
     cluster.release(1);
-    assert_eq!((cluster[1].base(), cluster[1].files("state-").len()), (captured, 1));
+    assert_eq!((cluster[1].base(), cluster[1].files("state-")), (captured, written), "the journal takes that file");
     assert_eq!(cluster[1].files(".seg").len(), 1, "no segment was full");
     cluster.move_bases();
     assert_base_is_last(&mut cluster);
@@ -243,4 +246,58 @@ fn a_large_state_whose_flush_found_no_room_gives_its_own_room_back() {
     assert!(cluster[1].files("state-").is_empty());
     cluster.ticks(3);
     assert_base_is_last(&mut cluster);
+}
+
+#[test]
+fn a_replica_is_not_set_aside_while_its_files_are_about_to_change() {
+    let events: [fn(&mut Cluster); 3] = [
+        |cluster| cluster[1].move_base(),
+        |cluster| {
+            cluster.commit(&format!("weigh {LARGE}"));
+            cluster[1].move_base();
+        },
+        |cluster| {
+            cluster[1].fail_next(OperationKind::Create, "state-", ErrorKind::StorageFull);
+            cluster.commit(&format!("weigh {LARGE}"));
+            cluster[1].move_base();
+            cluster.run_jobs(1);
+        },
+    ];
+    for (number, event) in events.into_iter().enumerate() {
+        let mut cluster = Cluster::of(1);
+        cluster.append(2);
+        cluster[1].holds_jobs = true;
+        event(&mut cluster);
+        let Node { host, wanted, .. } = &mut cluster[1];
+        let before = (wanted.begun, host.get(GROUP).unwrap().segments.active_base());
+        assert!(!host.set_aside(GROUP, futures::channel::oneshot::channel().0, wanted));
+        assert_eq!((wanted.begun, host.get(GROUP).unwrap().segments.active_base()), before, "event {number}");
+        assert!(cluster[1].hosted().is_moving() && !cluster[1].hosted().roll_wanted, "event {number}");
+    }
+}
+
+#[test]
+fn a_large_state_whose_base_is_at_the_end_is_captured_again_to_seal_its_segment() {
+    let mut cluster = with_large_state();
+    cluster.append(1);
+    cluster.move_bases();
+    let (last, moved) = (cluster[1].applied(), cluster[1].observed("base"));
+    let Node { host, wanted, .. } = &mut cluster[1];
+    assert!(!host.set_aside(GROUP, futures::channel::oneshot::channel().0, wanted));
+    cluster.settle();
+    assert_eq!((cluster[1].hosted().segments.active_base(), cluster[1].files(".seg").len()), (last, 2));
+    assert_eq!((cluster[1].observed("base"), cluster[1].files("state-").len()), (moved, 1), "the journal has it");
+}
+
+#[test]
+fn a_state_that_shrinks_while_it_is_captured_seals_no_segment_behind_the_capture() {
+    let mut cluster = with_large_state();
+    cluster[1].holds_jobs = true;
+    cluster[1].move_base();
+    let captured = cluster[1].applied();
+    cluster.commit("weigh 0");
+    cluster.append(9);
+    assert_eq!(cluster[1].hosted().segments.active_base(), FOUNDING);
+    cluster.run_jobs(1);
+    assert_eq!(cluster[1].hosted().segments.active_base(), captured);
 }

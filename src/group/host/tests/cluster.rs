@@ -1,7 +1,6 @@
 //! Some nodes and the links between them. Nothing happens unless a test lets it.
 
 use super::node::{Node, Tune, GROUP};
-use super::notes::Notes;
 use crate::common::ids::{GroupId, LogIndex, NodeId, ReplicaId, Term, TimestampMs};
 use crate::group::digests::StateDigest;
 use crate::group::effects::{Answer, Token};
@@ -10,6 +9,7 @@ use crate::group::host::{CommandError, HostError, Present};
 use crate::group::log_time::ClockTrust;
 use crate::group::machine::StateMachine;
 use crate::group::membership::MemberChange;
+use crate::group::tests::notes::Notes;
 use crate::storage::disk::sim::{SimDisk, Survival};
 use crate::storage::journal::base::Base;
 use bytes::Bytes;

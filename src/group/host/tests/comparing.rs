@@ -285,8 +285,9 @@ fn a_learner_is_judged_by_the_voters_and_judges_nobody() {
     milestone(&mut cluster, GROUP);
     assert_eq!([1, 2, 3].map(|node| verdict(&cluster, node)), [None, None, Some(Condemned)]);
     let told_unasked =
-        |from| cluster.digests.iter().any(|told| (told.from, told.to) == (id(from), id(3)) && !told.asks);
-    assert!([1, 2].into_iter().all(told_unasked) && cluster[1].host.doubts().is_empty());
+        |from| cluster.digests.iter().filter(|told| (told.from, told.to) == (id(from), id(3)) && !told.asks).count();
+    assert_eq!([1, 2].map(told_unasked), [2, 2], "once unasked: it may have asked too early");
+    assert_eq!((cluster[1].host.doubts(), cluster[3].observed("fenced")), (Vec::new(), 1));
 }
 
 #[test]
@@ -301,9 +302,65 @@ fn a_node_whose_catalog_is_condemned_ends_once_the_verdict_is_on_disk() {
     cluster.release(3);
     assert!(matches!(cluster[3].failure, Some(HostError::CatalogDiffers { .. })));
     assert_eq!(cluster[3].files("evidence/0.condemned").len(), 1);
+}
 
+#[test]
+fn a_digest_that_a_broken_link_lost_is_told_again() {
+    let mut cluster = comparing(3);
+    cluster.commit("weigh 0");
+    cluster.cut(3);
+    cluster.ticks(2 * REST_TICKS);
+    cluster.digests.clear();
+    cluster[1].host.peer_up(NodeId(2));
+    cluster.ticks(REST_TICKS);
+    assert!(cluster.digests.is_empty(), "node 2 has told");
+    cluster.link(3);
+    cluster.ticks(1);
+    assert!(cluster.digests.iter().any(|told| (told.from, told.to, told.asks) == (id(1), id(3), true)));
+}
+
+#[test]
+fn a_leader_in_a_dispute_feeds_no_newcomer_with_its_state() {
+    let mut cluster = Cluster::empty(3, |_| ());
+    cluster.found(GROUP, &[1, 2]);
+    cluster.change(MemberChange::AddLearner(id(3)));
+    cluster.append(10);
+    cluster.commit("trim 9");
+    cluster.compares = true;
+    corrupt(&mut cluster[2], GROUP, 1);
+    milestone(&mut cluster, GROUP);
+    cluster.host(GROUP, id(3), &[1, 2]);
+    cluster.ticks(30);
+    assert_eq!((verdict(&cluster, 1), cluster.count(MessageType::MsgSnapshot, 3)), (Some(Disputed), 0));
+}
+
+#[test]
+fn a_doubt_ends_with_the_membership_of_the_voter_that_caused_it() {
+    let mut cluster = comparing(3);
+    cluster.silent.insert(3);
+    corrupt(&mut cluster[2], GROUP, 1);
+    milestone(&mut cluster, GROUP);
+    assert!(!cluster[1].host.doubts().is_empty());
+    cluster.silent.clear();
+    cluster.change(MemberChange::Remove(id(2)));
+    assert!(cluster[1].host.doubts().is_empty());
+}
+
+#[test]
+fn a_verdict_that_cannot_be_written_in_a_group_at_rest_is_tried_again() {
+    let mut cluster = comparing(3);
+    cluster.commit("weigh 0");
+    corrupt(&mut cluster[3], GROUP, 1);
+    cluster[3].fail_next(OperationKind::Create, "evidence", ErrorKind::StorageFull);
+    cluster.until(|cluster| verdict(cluster, 3).is_some());
+    assert_eq!(cluster.until(|cluster| cluster[3].host.differing()[0].is_to_go), REST_TICKS);
+}
+
+#[test]
+fn a_dispute_about_the_catalog_ends_no_node() {
+    let mut cluster = comparing(2);
+    cluster.found(GroupId::CATALOG, &[1, 2]);
     corrupt(&mut cluster[2], GroupId::CATALOG, 1);
-    cluster.found(GroupId(8), &[1]);
     milestone(&mut cluster, GroupId::CATALOG);
-    assert!(cluster[1].failure.is_none() && cluster[2].failure.is_none(), "a doubt ends nobody");
+    assert_eq!(cluster[1].files("evidence/0.disputed").len(), 1);
 }

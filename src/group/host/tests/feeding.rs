@@ -86,3 +86,25 @@ fn what_waited_is_read_at_once_when_the_appends_are_over() {
     cluster.ticks(1);
     assert_eq!(cluster[2].notes().tail, RECORDS + 1);
 }
+
+#[test]
+fn newcomers_of_two_groups_share_one_rate_in_the_order_in_which_they_asked() {
+    let mut cluster = with_cold_log(true);
+    let second = GroupId(9);
+    cluster.found(second, &[1]);
+    cluster.host(second, id(2), &[1]);
+    (0..RECORDS).for_each(|_| _ = cluster.propose_to(1, second, &super::cluster::record()).unwrap());
+    let (token, node) = (cluster.token(), &mut cluster[1]);
+    node.host.act(second, |hosted| hosted.replica.change_members(&[MemberChange::AddLearner(id(2))], token));
+    node.host.move_base(second, &mut node.wanted);
+    cluster.ticks(1);
+    cluster.link(2);
+    let tails =
+        |cluster: &Cluster| [GROUP, second].map(|group| cluster[2].host.get(group).unwrap().replica.machine().tail);
+    for _ in 0..RECORDS {
+        small_append(&mut cluster);
+        cluster.ticks(1);
+    }
+    let [one, other] = tails(&cluster);
+    assert!(one + other <= RECORDS + 1 && one.abs_diff(other) <= 2 && other > 0, "{one} {other}");
+}

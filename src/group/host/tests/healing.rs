@@ -35,7 +35,7 @@ pub fn rot(node: &Node, segment: usize) -> (PathBuf, Bytes) {
 }
 
 /// A reader can't read a file, and waits until it is mended.
-fn reader(node: &mut Node, file: PathBuf) -> oneshot::Receiver<()> {
+pub fn reader(node: &mut Node, file: PathBuf) -> oneshot::Receiver<()> {
     let (waiting, mended) = oneshot::channel();
     node.host.job_done(JobDone::Unreadable { group: GROUP, file, waiting: Some(waiting) }, &mut node.wanted);
     mended
@@ -255,4 +255,36 @@ fn the_counts_of_loops_add_up() {
     let mut counts = HealingCounts { damaged: 1, mended: 2, scrubbed_bytes: 3 };
     counts.add(counts);
     assert_eq!(counts, HealingCounts { damaged: 2, mended: 4, scrubbed_bytes: 6 });
+}
+
+#[test]
+fn a_lost_header_is_made_again_from_the_segment_before_without_any_other_node() {
+    let mut cluster = written(1);
+    let file = cluster[1].files(".seg").remove(1);
+    let content = cluster[1].disk.content(&file);
+    assert!(cluster[1].disk.flip(&file, 60, 1));
+    drop(reader(&mut cluster[1], file.clone()));
+    cluster.ticks(1);
+    assert_eq!(cluster[1].disk.content(&file), content);
+}
+
+#[test]
+fn a_repair_that_needs_a_damaged_neighbour_has_that_mended_first() {
+    let mut cluster = written(2);
+    let ((file, _), next) = (rot(&cluster[2], 0), cluster[2].files(".seg").remove(1));
+    assert!(cluster[2].disk.flip(&next, 60, 1));
+    drop(reader(&mut cluster[2], file));
+    cluster.until(|cluster| counts(cluster, 2) == (0, 2));
+}
+
+#[test]
+fn a_loss_in_the_oldest_segment_hurries_the_base_of_a_trim() {
+    for (segment, trim, hurries) in [(0, 4, true), (0, 0, false), (1, 4, false)] {
+        let mut cluster = written(1);
+        let (base, (file, _)) = (cluster[1].base(), rot(&cluster[1], segment));
+        cluster.commit(&format!("trim {trim}"));
+        drop(reader(&mut cluster[1], file));
+        cluster.ticks(1);
+        assert_eq!(cluster[1].base() > base, hurries, "{segment} {trim}");
+    }
 }

@@ -235,6 +235,7 @@ fn a_jump_of_the_clock_is_told_to_groups_that_are_there_and_to_those_that_come()
     for group in [GROUP, other] {
         cluster.propose_to(1, group, &record()).unwrap();
     }
+    cluster.ticks(2 * QUIET_TICKS);
     cluster.time = cluster.time.plus(3_600_000);
     let present = cluster.present();
     cluster[1].host.set_present(present);
@@ -326,4 +327,47 @@ fn the_log_tells_of_leaders_of_removals_and_of_messages_that_no_sound_peer_sends
     let Node { host, wanted, .. } = &mut cluster[1];
     host.step(NodeId(2), GROUP, Message { term: 0, ..message }, wanted);
     assert_eq!(cluster[1].logged("message refused"), 1);
+}
+
+/// The simulator's rules are blind to what an onlooker is not shown.
+#[test]
+fn an_onlooker_sees_each_step() {
+    let mut cluster = Cluster::of(2);
+    cluster.append(1);
+    cluster.move_bases();
+    remove(&mut cluster[1], 1);
+    let (node, from) = (&cluster[1], |node| cluster.sent.iter().filter(|sent| sent.from == id(node).0).count());
+    assert_eq!(
+        ["opened", "base", "removed", "sent", "received"].map(|step| node.observed(step)),
+        [1, 1, 1, from(1), from(2)]
+    );
+    assert!(node.observed("taken") > 0 && node.observed("taken") == node.observed("persisted"));
+}
+
+#[test]
+fn a_replica_that_learns_of_its_removal_says_so_and_stays() {
+    let mut cluster = Cluster::of(3);
+    cluster[2].is_slow = true;
+    cluster.change(MemberChange::Remove(id(3)));
+    let commit = cluster[1].applied().0;
+    let mut told = Message { from: id(1).0, to: id(3).0, term: 2, commit, ..Message::default() };
+    told.set_msg_type(MessageType::MsgHeartbeat);
+    let Node { host, wanted, .. } = &mut cluster[3];
+    host.step(NodeId(1), GROUP, told, wanted);
+    cluster.settle();
+    assert_eq!((cluster[3].logged("no longer a member"), cluster[3].applied().0), (1, commit));
+}
+
+#[test]
+fn a_write_is_made_only_of_what_must_be_durable() {
+    let mut cluster = Cluster::of(3);
+    cluster.append(1);
+    let written = [1, 2].map(|node| cluster[node].disk.operations());
+    cluster.ticks(10);
+    assert_eq!([1, 2].map(|node| cluster[node].disk.operations()), written, "heartbeats and commits are not");
+    for node in [1, 2] {
+        cluster[node].is_slow = true;
+    }
+    cluster.ticks(25);
+    assert!(!cluster[1].host.is_retired());
 }

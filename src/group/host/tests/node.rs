@@ -1,6 +1,5 @@
 //! One node of these tests: a host, its journal and disk, and a shell that keeps what the host wants done.
 
-use super::notes::Notes;
 use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::group::digests::StateDigest;
 use crate::group::driver;
@@ -11,6 +10,7 @@ use crate::group::jobs::Job;
 use crate::group::mend::Ask;
 use crate::group::observe::Observed;
 use crate::group::replica::ReplicaOptions;
+use crate::group::tests::notes::Notes;
 use crate::peers::Asked;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 use crate::storage::disk::Disk;
@@ -70,13 +70,25 @@ pub struct Wanted {
     pub answers: BTreeMap<Token, Answer>,
     pub asked: Arc<Mutex<Vec<(NodeId, Asked)>>>,
     pub commits_are_due: bool,
+    pub observed: Vec<&'static str>,
     views: BTreeMap<GroupId, View>,
 }
 
 impl Shell for Wanted {
     type Machine = Notes;
 
-    fn observe(&mut self, _: GroupId, _: Observed<'_>) {}
+    fn observe(&mut self, _: GroupId, what: Observed<'_>) {
+        self.observed.push(match what {
+            Observed::Opened { .. } => "opened",
+            Observed::Taken { .. } => "taken",
+            Observed::Persisted { .. } => "persisted",
+            Observed::Sent { .. } => "sent",
+            Observed::Received { .. } => "received",
+            Observed::BaseMoved { .. } => "base",
+            Observed::Fenced { .. } => "fenced",
+            Observed::Removed => "removed",
+        });
+    }
 
     fn send(&mut self, group: GroupId, message: Message) {
         self.messages.push((group, message));
@@ -277,6 +289,11 @@ impl Node {
     /// The next such operation on a path that contains `part` fails.
     pub fn fail_next(&self, kind: OperationKind, part: &str, error: ErrorKind) {
         self.disk.inject(Fault { kind, path_contains: part.into(), skip: 0, effect: FaultEffect::Fail(error) });
+    }
+
+    /// How often an onlooker saw such a step.
+    pub fn observed(&self, step: &str) -> usize {
+        self.wanted.observed.iter().filter(|seen| **seen == step).count()
     }
 
     /// How many lines of its log contain this.

@@ -86,3 +86,10 @@ fn nothing_is_read_while_the_journal_is_behind() {
     node.host.want_bases(Vec::new(), false, &mut node.wanted);
     assert!(reads(node));
 }
+
+#[test]
+fn a_node_without_groups_has_nothing_to_read() {
+    let mut cluster = Cluster::empty(1, |options| options.scrub_tick_bytes = PIECE_BYTES);
+    cluster.ticks(2);
+    assert_eq!(cluster[1].wanted.begun, (0, 0));
+}

@@ -49,8 +49,10 @@ fn the_new_segment_comes_before_the_base_and_the_old_ones_go_behind_it() {
     cluster[3].move_base();
     cluster.settle();
     assert_eq!((cluster[3].files(".seg").len(), &cluster[3].files(".seg")[0]), (2, &old[0]));
+    cluster.silent.insert(3);
     cluster.release(3);
     assert!(cluster[3].base() > base && !cluster[3].files(".seg").contains(&old[0]));
+    cluster.link(3);
     assert_catches_up(&mut cluster);
 }
 
@@ -82,10 +84,11 @@ fn a_large_snapshot_is_read_aside_and_once() {
     assert_catches_up(&mut cluster);
 
     cluster.cut(3);
-    cluster.append(2);
-    cluster.commit("trim 14");
+    cluster.append(3);
+    cluster.commit("trim 15");
+    assert!(cluster[1].hosted().segments.first_index() > cluster[3].applied().next());
     cluster.link(3);
-    cluster.until(|cluster| cluster[3].notes() == cluster[1].notes());
+    assert_catches_up(&mut cluster);
 }
 
 #[test]
@@ -139,7 +142,8 @@ fn a_snapshot_whose_segment_finds_no_room_is_installed_when_there_is_some() {
     cluster.link(3);
     cluster.until(|cluster| cluster[3].host.reserve_reached());
     assert!(cluster[3].hosted().is_held());
-    cluster.until(|cluster| !cluster[3].host.reserve_reached());
+    assert!(cluster.until(|cluster| !cluster[3].hosted().is_held()) <= 3);
+    assert!(cluster.until(|cluster| !cluster[3].host.reserve_reached()) <= 3);
     assert_catches_up(&mut cluster);
 }
 
@@ -159,4 +163,36 @@ fn a_leader_whose_oldest_base_is_damaged_mends_it_and_sends_it_then() {
     cluster.link(3);
     cluster.until(|cluster| cluster[3].notes() == cluster[1].notes());
     assert!(cluster[1].logged("snapshot unavailable") > 0 && cluster[1].host.healing_counts().mended == 1);
+}
+
+#[test]
+fn a_snapshot_that_waited_for_a_copy_or_a_repair_is_installed_behind_it() {
+    for is_damaged in [false, true] {
+        let mut cluster = Cluster::of(3);
+        cluster.append(10);
+        cluster.commit("trim 6");
+        cluster.move_bases();
+        cluster[3].holds_jobs = true;
+        let Node { host, wanted, .. } = &mut cluster[3];
+        if is_damaged {
+            let (file, _) = super::healing::rot(&cluster[3], 0);
+            drop(super::healing::reader(&mut cluster[3], file));
+            cluster.ticks(1);
+            while !cluster[3].run_jobs() {
+                cluster.settle();
+            }
+        } else {
+            host.node.lacks_space = true;
+            assert!(host.reclaim_trimmed(true, wanted));
+        }
+        cluster.cut(3);
+        cluster.append(10);
+        cluster.commit("trim 19");
+        cluster.link(3);
+        cluster.until(|cluster| cluster[3].hosted().is_held());
+        assert_eq!(cluster[3].wanted.jobs.len(), 1);
+        cluster.release(3);
+        assert!(!cluster[3].hosted().is_held());
+        assert_catches_up(&mut cluster);
+    }
 }

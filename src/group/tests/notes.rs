@@ -1,4 +1,4 @@
-//! The state machine of these tests. Its commands are words: `append ...`, `trim 5`, `weigh 300000`.
+//! The state machine of the tests of replicas and hosts. Its commands are words: `append ...`, `trim 5`, `weigh 300000`.
 
 use crate::common::ids::{Offset, TimestampMs};
 use crate::common::level::Level;
@@ -20,11 +20,14 @@ pub struct Notes {
     pub jumps: u64,
     /// The level of its snapshots, if that is not the first.
     pub level: u64,
+    /// Not zero if a restart must find it again without the other replicas.
+    pub kept: u64,
 }
 
 impl Command for Notes {
     fn level_of(command: &Bytes) -> Option<Level> {
-        Some(if command.starts_with(b"level") { Level::NEWEST } else { Level::FIRST })
+        let level = if command.starts_with(b"level") { Level::NEWEST } else { Level::FIRST };
+        Some(level).filter(|_| !command.starts_with(b"unknown"))
     }
 
     fn adds_data(command: &Bytes) -> bool {
@@ -48,6 +51,11 @@ impl StateMachine for Notes {
                 self.tail += 1;
                 return CommandResult::Appended { offset: Offset(self.tail - 1), count: 1 }.into();
             }
+            "say" => {
+                let result = CommandResult::Done { value: self.tail, extra: 0 };
+                return Applied { answer: rest.to_owned().into(), ..result.into() };
+            }
+            "keep" => &mut self.kept,
             "trim" => &mut self.start,
             "weigh" => &mut self.weight,
             "unread" => &mut self.unread,
@@ -72,7 +80,7 @@ impl StateMachine for Notes {
     }
 
     fn snapshot(&self) -> Bytes {
-        let fields = [self.tail, self.start, self.sum, self.weight, self.unread, self.jumps, self.level];
+        let fields = [self.tail, self.start, self.sum, self.weight, self.unread, self.jumps, self.level, self.kept];
         let mut bytes = vec![0; self.snapshot_bytes()];
         bytes[..FIELDS_BYTES].copy_from_slice(&fields.map(u64::to_le_bytes).concat());
         bytes.into()
@@ -86,6 +94,10 @@ impl StateMachine for Notes {
         self.unread == 0
     }
 
+    fn must_not_go_back(&self) -> bool {
+        self.kept > 0
+    }
+
     fn jumped(&self, _: TimestampMs) -> Option<Bytes> {
         Some(format!("jumped {}", self.jumps + 1).into())
     }
@@ -93,11 +105,11 @@ impl StateMachine for Notes {
     fn restore(snapshot: &Bytes) -> Result<Notes, String> {
         let fields = snapshot.get(..FIELDS_BYTES).ok_or("it is too short")?;
         let field = |at: usize| u64::from_le_bytes(fields[8 * at..][..8].try_into().unwrap());
-        let [tail, start, sum, weight, unread, jumps, level] = std::array::from_fn(field);
-        Ok(Notes { tail, start, sum, weight, unread, jumps, level })
+        let [tail, start, sum, weight, unread, jumps, level, kept] = std::array::from_fn(field);
+        Ok(Notes { tail, start, sum, weight, unread, jumps, level, kept })
     }
 
     fn view(&self) {}
 }
 
-const FIELDS_BYTES: usize = 7 * 8;
+const FIELDS_BYTES: usize = 8 * 8;

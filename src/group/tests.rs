@@ -1,0 +1,17 @@
+//! One replica, and messages that a test makes up: the edges that whole groups seldom come to. Groups are told of in
+//! `tests/scenarios`.
+
+mod elections;
+mod evidence;
+mod inbound;
+mod leading;
+mod log;
+mod lone;
+mod members;
+pub(super) mod notes;
+mod opening;
+mod proposals;
+mod reads;
+mod rebuild;
+mod resting;
+mod snapshots;

@@ -1,0 +1,147 @@
+//! What a leader tells its members and when, and how it gives up.
+
+use super::lone::*;
+use crate::common::ids::{LogIndex, NodeId, TimestampMs};
+use crate::group::effects::Answer;
+use crate::group::log_time::{ClockTrust, JumpsTold};
+use crate::group::replica::ReplicaOptions;
+use raft::eraftpb::Message;
+use raft::eraftpb::MessageType::*;
+
+fn stamp(lone: &mut Lone, token: u64) -> u64 {
+    lone.propose("trim 0", token);
+    lone.acknowledges(2);
+    match lone.answered(token) {
+        Some(Answer::Applied { timestamp, .. }) => timestamp.0,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn a_leader_serves_once_its_term_has_a_commit() {
+    let mut follower = Lone::follower();
+    follower.step(append(vec![command(6, "trim 0")], 6));
+    assert_eq!((follower.replica.serving_term(), follower.replica.commits_told()), (None, None));
+    assert_eq!(Lone::new().elected().replica.serving_term(), None);
+}
+
+#[test]
+fn a_commit_is_told_by_itself_only_if_no_append_has_told_it() {
+    let mut lone = Lone::leader();
+    lone.acknowledges(3);
+    lone.propose("trim 0", 1);
+    lone.acknowledges(2);
+    assert_eq!(lone.replica.commits_told(), Some(LogIndex(6)));
+    lone.propose("trim 0", 2);
+    lone.acknowledges(2);
+    lone.sent.clear();
+    lone.replica.tell_commits(LogIndex(6));
+    lone.settle();
+    assert!(lone.sent.is_empty(), "the moment began before the last append");
+    lone.replica.tell_commits(LogIndex(7));
+    lone.settle();
+    assert_eq!((lone.sent_to(2, MsgAppend)[0].commit, lone.replica.commits_told()), (8, None));
+}
+
+#[test]
+fn of_large_appends_fewer_are_in_flight_and_of_small_ones_more_again() {
+    let options = ReplicaOptions { inflight_bytes: 60_000, ..options() };
+    let mut lone = Lone::open(options, recovered(voters(&[1, 2, 3]))).unwrap().elected().served();
+    let mut in_flight = |text: &str| {
+        (0..20).for_each(|token| lone.propose(text, token));
+        let count = lone.replica.held().inflight_messages;
+        (0..3).for_each(|_| lone.acknowledges(2));
+        count
+    };
+    assert_eq!(in_flight(&format!("append {}", "x".repeat(9_900))), 6);
+    assert!((7..=20).contains(&in_flight("trim 0")));
+    assert_eq!([(); 3].map(|()| in_flight("trim 0"))[2], 20);
+}
+
+#[test]
+fn a_leader_that_may_not_lead_hands_over_to_a_member_that_it_hears_and_stops_in_any_case() {
+    let mut lone = Lone::leader();
+    lone.heard_ticks(&[3], ELECTION_TICKS + 1);
+    lone.replica.set_may_lead(false);
+    assert_eq!(lone.replica.status().transferring_to, Some(id(3)), "replica 2 has more, and is silent");
+    lone.heard_ticks(&[3], 5);
+    lone.replica.set_may_lead(false);
+    assert_eq!(lone.while_heard(&[3], |lone| !lone.replica.is_leader()), ELECTION_TICKS - 5);
+    assert!(lone.effects.last().unwrap().view_changed);
+}
+
+#[test]
+fn a_leader_that_may_lead_again_in_time_leads_on() {
+    let mut lone = Lone::leader();
+    lone.replica.set_may_lead(false);
+    lone.heard_ticks(&[2], 5);
+    lone.replica.set_may_lead(true);
+    lone.heard_ticks(&[2], 3 * ELECTION_TICKS);
+    assert!(lone.replica.is_leader());
+}
+
+#[test]
+fn a_follower_that_may_not_lead_stays_with_its_leader() {
+    let mut lone = Lone::open(options(), recovered(voters(&[1]))).unwrap();
+    lone.step(heartbeat(BASE));
+    lone.replica.set_may_lead(false);
+    assert_eq!(lone.replica.leader(), Some(id(2)));
+}
+
+#[test]
+fn a_leader_counts_silence_from_its_election_and_a_follower_minds_its_leader_alone() {
+    let mut lone = Lone::leader();
+    lone.heard_ticks(&[2], ELECTION_TICKS);
+    let silences = |lone: &Lone| [2, 3].map(|node| lone.replica.silent_ticks(id(node).0));
+    assert!(silences(&lone) == [Some(0), Some(ELECTION_TICKS)] && lone.replica.is_heard(id(3)));
+    lone.ticks(1);
+    assert!(!lone.replica.is_heard(id(3)));
+    lone.step(Message { term: TERM + 2, ..heartbeat(BASE) });
+    assert_eq!(silences(&lone), [Some(0), None]);
+    lone.replica.leader_lost(NodeId(2));
+    assert_eq!(silences(&lone), [Some(0), None], "it still knows when it heard it last");
+}
+
+#[test]
+fn each_leadership_may_catch_up_with_the_clock_once() {
+    let mut lone = Lone::leader();
+    let first = stamp(&mut lone, 1);
+    lone.time = TimestampMs(90_000);
+    lone.heard_ticks(&[2], 1);
+    assert!(stamp(&mut lone, 2) < first + 1_000);
+    lone.step(Message { term: TERM + 2, ..heartbeat(BASE) });
+    let mut lone = lone.elected().served();
+    assert_eq!(stamp(&mut lone, 3), lone.time.0);
+}
+
+#[test]
+fn a_leader_whose_clock_is_behind_stamps_no_earlier_than_what_it_applied_or_installed() {
+    let late = raft::eraftpb::Entry { index: 6, ..command(90_000, "trim 0") };
+    let base = crate::storage::journal::base::Base { timestamp: TimestampMs(90_000), ..base(9, voters(&[1, 2, 3])) };
+    for news in [append(vec![late], 6), snapshot(&base)] {
+        let mut lone = Lone::follower();
+        lone.step(news);
+        assert_eq!(lone.replica.time.stamp(), TimestampMs(90_000));
+    }
+}
+
+#[test]
+fn a_jump_is_told_once_and_only_where_all_programs_understand_it() {
+    for (jumps, told) in [(JumpsTold::Yes, 1), (JumpsTold::No, 0)] {
+        let mut lone = Lone::leader();
+        lone.replica.set_jumps(jumps);
+        stamp(&mut lone, 1);
+        lone.replica.look_at_clock(TimestampMs(90_000), ClockTrust::Steady);
+        assert_eq!([stamp(&mut lone, 2), stamp(&mut lone, 3)], [90_000; 2]);
+        assert_eq!((lone.replica.machine().jumps, lone.last()), (told, 9 + told));
+    }
+}
+
+#[test]
+fn while_it_is_unclear_who_understands_jumps_the_logs_time_follows_a_sound_clock() {
+    let mut lone = Lone::leader();
+    lone.replica.set_jumps(JumpsTold::Unclear);
+    assert_eq!(stamp(&mut lone, 1), lone.time.0);
+    lone.heard_ticks(&[2], 1);
+    assert_eq!(stamp(&mut lone, 2), lone.time.0);
+}
