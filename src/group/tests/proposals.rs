@@ -43,7 +43,7 @@ fn so_many_commands_wait_and_no_more() {
 
 #[test]
 fn behind_a_command_without_room_all_of_its_turn_are_refused_and_the_next_turn_begins_anew() {
-    let mut lone = leader_with(ReplicaOptions { uncommitted_bytes_max: 200, ..options() });
+    let mut lone = leader_with(ReplicaOptions { uncommitted_bytes_max: 200, message_bytes_max: 100, ..options() });
     for (token, len) in [(1, 96), (2, 101), (3, 8)] {
         lone.replica.propose(Bytes::from(of_len(len)), token);
     }
@@ -61,7 +61,7 @@ fn behind_a_command_without_room_all_of_its_turn_are_refused_and_the_next_turn_b
 
 #[test]
 fn a_command_that_raft_has_no_room_for_is_answered() {
-    let mut lone = leader_with(ReplicaOptions { uncommitted_bytes_max: 200, ..options() });
+    let mut lone = leader_with(ReplicaOptions { uncommitted_bytes_max: 200, message_bytes_max: 100, ..options() });
     lone.propose(&of_len(80), 1);
     lone.propose(&of_len(95), 2);
     assert!(matches!(lone.error(2), Some(ProposeError::UncommittedFull { .. })), "it fits, and its entry does not");

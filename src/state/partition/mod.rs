@@ -27,5 +27,5 @@ mod tests;
 
 pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON};
 pub use jumps::Jumps;
-pub use session::{SessionStanding, SEQUENCE_MODULUS};
+pub use session::SEQUENCE_MODULUS;
 pub use state::{Bound, PartitionMachine, PartitionSettings, PartitionView};

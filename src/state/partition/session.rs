@@ -9,7 +9,7 @@
 //! refused, in words that say whether it may have happened. It decides nothing about fences or expected offsets.
 
 use crate::batch::BatchProducer;
-use crate::common::ids::{Offset, ProducerId, TimestampMs};
+use crate::common::ids::{Offset, TimestampMs};
 use crate::common::limits::{BATCH_RECORDS_MAX, SESSION_WINDOW_BATCHES};
 use crate::common::results::Rejection;
 use std::collections::VecDeque;
@@ -54,24 +54,6 @@ pub(crate) struct Session {
     pub(crate) tail: Offset,
     /// Invariant: ascending, without gaps in `first`, and, unless empty, ends at `records`.
     pub(crate) window: VecDeque<Remembered>,
-}
-
-/// Where a session stands.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct SessionStanding {
-    pub producer: ProducerId,
-    /// If it was opened under one.
-    pub name: Option<Arc<str>>,
-    /// The present one.
-    pub epoch: u16,
-    /// Of its next record.
-    pub next_sequence: u32,
-    /// Records appended in its whole life.
-    pub records: u64,
-    /// The tail after its last append; zero if there was none.
-    pub tail: Offset,
-    /// When it was last used, by the log's time.
-    pub used: TimestampMs,
 }
 
 /// What a session decides about a batch.
@@ -140,18 +122,6 @@ impl Session {
         self.records += u64::from(count);
         self.tail = offset.plus(count.into());
         self.used = now;
-    }
-
-    pub(crate) fn standing(&self, producer: ProducerId) -> SessionStanding {
-        SessionStanding {
-            producer,
-            name: self.name.clone(),
-            epoch: self.epoch,
-            next_sequence: self.next_sequence(),
-            records: self.records,
-            tail: self.tail,
-            used: self.used,
-        }
     }
 }
 

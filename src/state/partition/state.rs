@@ -13,7 +13,7 @@
 use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON, PRODUCED_AT};
 use super::jumps::{Jump, Jumps};
 use super::producers::{Producer, Producers};
-use super::session::{Judgement, Session, SessionStanding, EPOCH_MAX};
+use super::session::{Judgement, Session, EPOCH_MAX};
 use crate::batch::{self, BatchProducer};
 use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, TimestampMs};
 use crate::common::level::Level;
@@ -151,12 +151,6 @@ impl PartitionMachine {
             settings_as_of: Revision::ZERO,
             jumps: Jumps::default(),
         }
-    }
-
-    /// Where an open, unexpired session stands.
-    #[must_use]
-    pub fn session(&self, producer: ProducerId) -> Option<SessionStanding> {
-        self.open_session(producer).map(|session| session.standing(producer))
     }
 
     fn open_session(&self, producer: ProducerId) -> Option<&Session> {

@@ -252,8 +252,7 @@ fn sequences_start_over_after_two_to_the_thirty_first() {
     assert_eq!(story.append(Some(last), count), repeated(sent, count), "remembered across the border");
     let long_ago = story.append_refused(Some((id, epoch, next + 5 * count)), count);
     assert!(matches!(long_ago, Rejection::SequenceGap { .. }), "further back than half the circle: {long_ago:?}");
-    let standing = story.partition.session(ProducerId(id)).unwrap();
-    assert_eq!((standing.next_sequence, standing.records), (next + 1, sent + u64::from(count) + 1));
+    assert_eq!(story.append(Some((id, epoch, next + 1)), 1), appended(sent + u64::from(count) + 1, 1));
 }
 
 #[test]

@@ -272,7 +272,7 @@ fn a_lost_header_is_made_again_from_the_segment_before_without_any_other_node() 
 fn a_repair_that_needs_a_damaged_neighbour_has_that_mended_first() {
     let mut cluster = written(2);
     let ((file, _), next) = (rot(&cluster[2], 0), cluster[2].files(".seg").remove(1));
-    assert!(cluster[2].disk.flip(&next, 60, 1));
+    assert!(cluster[2].disk.lose_file(&next));
     drop(reader(&mut cluster[2], file));
     cluster.until(|cluster| counts(cluster, 2) == (0, 2));
 }
