@@ -80,9 +80,13 @@ fn a_state_that_must_not_go_back_has_each_commit_written_once() {
     for (text, written) in [("keep 0", BASE), ("keep 1", 7)] {
         let mut lone = Lone::follower();
         lone.step(append(vec![command(6, text), command(7, "trim 0")], BASE));
+        lone.is_slow = true;
         lone.step(heartbeat(7));
         assert_eq!(lone.written_commit(), Some(written));
-        assert!(lone.effects.last().unwrap().view_changed, "others learn that it is durable");
+        let turns = lone.effects.len();
+        lone.sync();
+        assert_eq!(lone.replica.durable_commit(), written);
+        assert_eq!(lone.effects[turns..].iter().any(|it| it.view_changed), written > BASE, "others learn of it");
         lone.effects.clear();
         lone.step(heartbeat(7));
         assert_eq!((lone.written_commit(), lone.replica.durable_commit()), (None, written));

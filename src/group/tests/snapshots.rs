@@ -82,7 +82,8 @@ fn behind_a_snapshot_a_replica_knows_its_members_and_goes_on_with_the_log() {
     assert_eq!(lone.replica.raw_node.raft.raft_log.applied, 9);
     lone.step(append(vec![command(10, "append x")], 10));
     assert_eq!((lone.replica.machine().tail, lone.replica.held().applied_bytes), (1, 0));
-    let lone = lone.elected();
+    let mut lone = lone.elected();
+    lone.acknowledges_through(2, 8);
     assert_eq!([3, 4].map(|node| lone.replica.is_heard(id(node))), [false, true]);
     assert_eq!(lone.replica.membership().unwrap().current, [id(1)], "nobody is known to have what the snapshot covers");
 }

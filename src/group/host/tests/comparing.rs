@@ -313,7 +313,7 @@ fn a_digest_that_a_broken_link_lost_is_told_again() {
     cluster.digests.clear();
     cluster[1].host.peer_up(NodeId(2));
     cluster.ticks(REST_TICKS);
-    assert!(cluster.digests.is_empty(), "node 2 has told");
+    assert!(cluster.digests.is_empty() && cluster[1].logged(IN_DOUBT) == 0, "node 2 has told");
     cluster.link(3);
     cluster.ticks(1);
     assert!(cluster.digests.iter().any(|told| (told.from, told.to, told.asks) == (id(1), id(3), true)));
@@ -337,11 +337,11 @@ fn a_leader_in_a_dispute_feeds_no_newcomer_with_its_state() {
 #[test]
 fn a_doubt_ends_with_the_membership_of_the_voter_that_caused_it() {
     let mut cluster = comparing(3);
-    cluster.silent.insert(3);
+    cluster.compares = false;
+    cluster.restart(3); // it tells no digest from here on
     corrupt(&mut cluster[2], GROUP, 1);
     milestone(&mut cluster, GROUP);
     assert!(!cluster[1].host.doubts().is_empty());
-    cluster.silent.clear();
     cluster.change(MemberChange::Remove(id(2)));
     assert!(cluster[1].host.doubts().is_empty());
 }

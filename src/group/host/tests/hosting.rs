@@ -371,3 +371,22 @@ fn a_write_is_made_only_of_what_must_be_durable() {
     cluster.ticks(25);
     assert!(!cluster[1].host.is_retired());
 }
+
+#[test]
+fn the_first_command_after_a_quiet_time_is_stamped_with_the_present() {
+    let mut cluster = Cluster::of(1);
+    cluster.ticks(2 * QUIET_TICKS);
+    let (token, command) = (cluster.token(), super::cluster::commands("trim 0"));
+    let stamp = cluster[1].host.act(GROUP, |hosted| {
+        hosted.replica.propose(command, token);
+        hosted.replica.time.stamp()
+    });
+    assert_eq!(stamp, Some(cluster.time));
+}
+
+#[test]
+fn a_group_is_shown_from_the_moment_at_which_it_is_hosted() {
+    let mut cluster = Cluster::empty(1, |_| ());
+    cluster.host(GROUP, id(1), &[1]);
+    assert!(cluster[1].wanted.views.contains_key(&GROUP));
+}

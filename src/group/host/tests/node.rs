@@ -71,7 +71,7 @@ pub struct Wanted {
     pub asked: Arc<Mutex<Vec<(NodeId, Asked)>>>,
     pub commits_are_due: bool,
     pub observed: Vec<&'static str>,
-    views: BTreeMap<GroupId, View>,
+    pub views: BTreeMap<GroupId, View>,
 }
 
 impl Shell for Wanted {

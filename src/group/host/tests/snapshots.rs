@@ -81,7 +81,7 @@ fn a_large_snapshot_is_read_aside_and_once() {
     assert_eq!((cluster[3].applied(), cluster[3].wanted.jobs.len()), (before.0, before.1 + 1));
     cluster.release(3);
     assert!(cluster[3].applied() > before.0);
-    assert_catches_up(&mut cluster);
+    cluster.until(|cluster| cluster[3].notes() == cluster[1].notes());
 
     cluster.cut(3);
     cluster.append(3);
