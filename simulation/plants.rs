@@ -537,7 +537,7 @@ pub const PLANTS: &[Plant] = &[
         name: "named-session-forgotten-in-an-hour",
         what: "a session with a name is kept no longer than one without",
         incident: "Kafka, KAFKA-9144, 2020: the state of producers expired before its time",
-        worlds: WHOLE,
+        worlds: CORE,
         found_by: rule::SESSION_KEPT,
     },
     Plant {
@@ -1000,4 +1000,9 @@ pub const FOUND_UNDER_FEW_FAULTS: &[(&str, &[FaultClass])] = &[
     ("deposed-leader-says-not-appended", &[FaultClass::LeaderFromFollowers]),
     ("progress-ahead-of-events", &[FaultClass::Pause]),
     ("request-for-a-place-forgotten", &[FaultClass::RotBit]),
+    ("unknown-command-skipped", &[FaultClass::Upgrade]),
+    ("level-raised-before-it-is-written", &[FaultClass::Upgrade]),
+    ("deposed-coordinator-tells-positions", &[FaultClass::SplitBrain, FaultClass::Pause]),
+    ("last-try-speaks-for-all", &[FaultClass::LeaderFromFollowers, FaultClass::Kill]),
+    ("lease-expired-though-renewed", &[FaultClass::DiskSlow]),
 ];

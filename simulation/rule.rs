@@ -61,7 +61,7 @@ rules! {
         APPLIED_GAP = "applied-gap" =>
             "a replica applies entries one after the other, and only those that are durable on its own disk",
         STATE_DIFFERS = "state-differs" =>
-            "replicas have the same hash chain and state at the same index, and it is what the whole log gives when \
+            "replicas have the same hash chain, results and state at the same index, and it is what the whole log gives when \
              applied from the beginning",
         HEALTHY_FENCED = "healthy-fenced" =>
             "no replica is condemned or finds its group in dispute, unless its own state was forged; whole world only",
@@ -139,7 +139,8 @@ rules! {
         AS_MANY_AS_ASKED = "as-many-as-asked" =>
             "a read with a count ends with the batch that holds the last record wanted; an answer has no more bytes \
              than wanted, or one batch",
-        SESSION_KEPT = "session-kept" => "a named session that is opened again within its week goes on where it stood",
+        SESSION_KEPT = "session-kept" =>
+            "a session is kept for its time, and a named one that is opened again within it goes on where it stood",
         KEYS_LINEARIZABLE = "keys-linearizable" =>
             "all that clients are told of a key fits one order, in which nothing takes effect before it was asked for or \
              after it was answered",

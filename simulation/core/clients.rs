@@ -66,6 +66,8 @@ struct Client {
     node: u32,
     session: Option<(ProducerId, u16)>,
     sequence: u32,
+    /// The log's time at which its session was last known to be used.
+    used: TimestampMs,
     name: Option<Arc<str>>,
     operation: Option<Operation>,
     made: u64,
@@ -110,6 +112,7 @@ impl Clients {
                     node: 1 + chance.below(shared.options.nodes.into()) as u32,
                     session: None,
                     sequence: 0,
+                    used: TimestampMs::ZERO,
                     name: (number == 1).then(|| format!("producer {number}").into()),
                     operation: None,
                     made: 0,
@@ -366,8 +369,8 @@ impl Clients {
                 self.again_or_give_up(number, None, shared);
                 Ok(())
             }
-            Reply::Told(Answer::Applied { result, .. }) => {
-                let breach = on_verdict(client, *result, ledger);
+            Reply::Told(Answer::Applied { result, timestamp, .. }) => {
+                let breach = session_kept(client, *result, *timestamp, ledger).and(on_verdict(client, *result, ledger));
                 self.finish(number, shared);
                 breach
             }
@@ -497,6 +500,35 @@ fn begin_epoch(client: &mut Client) {
     }
     let again = numbered(payloads, vec![batch]);
     (operation.ask, operation.payloads, operation.first) = (again.ask, again.payloads, again.first);
+}
+
+/// A session is not forgotten before its time has passed since its last use, by the log's time.
+fn session_kept(
+    client: &mut Client,
+    result: CommandResult,
+    now: TimestampMs,
+    ledger: &Ledger,
+) -> Result<(), (Rule, String)> {
+    let opens = client.operation.as_ref().is_some_and(|operation| operation.opens);
+    match (result, &ledger.settings) {
+        (CommandResult::Appended { .. }, _) => client.used = now,
+        (CommandResult::Done { .. }, _) if opens => client.used = now,
+        (CommandResult::Rejected(Rejection::SessionUnknown { .. }), Some(settings))
+            if client.purpose == Purpose::Producer =>
+        {
+            let kept_ms =
+                if client.name.is_some() { settings.named_session_expiry_ms } else { settings.session_expiry_ms };
+            if now < client.used.plus(kept_ms) {
+                let what = format!(
+                    "its session is unknown at {now}; it was used at {}, and is kept for {kept_ms} ms",
+                    client.used
+                );
+                return Err((rule::SESSION_KEPT, what));
+            }
+        }
+        _ => {}
+    }
+    Ok(())
 }
 
 /// What an applied command came to.

@@ -21,6 +21,8 @@ pub struct Ledger {
     denied: BTreeSet<u64>,
     /// One past the highest offset that was acknowledged.
     pub acknowledged: u64,
+    /// How long the partition keeps sessions.
+    pub settings: Option<balsa::state::partition::PartitionSettings>,
 }
 
 type Breach = (Rule, String);

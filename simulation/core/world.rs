@@ -23,7 +23,6 @@ use balsa::state::Machine;
 use balsa::storage::disk::sim::SimDisk;
 use balsa::storage::disk::Disk;
 use balsa::storage::journal::base::Base;
-use bytes::Bytes;
 use futures::FutureExt;
 use raft::eraftpb::ConfState;
 use std::collections::{BTreeMap, VecDeque};
@@ -109,7 +108,11 @@ impl World {
             let nodes = draw_members(group, &options, &mut draws);
             let state = match group {
                 0 => Machine::initial_catalog(),
-                group => partition_state(GroupId(group), &mut draws),
+                group => {
+                    let settings = partition_settings(GroupId(group), &mut draws);
+                    shared.ledgers.entry(settings.group).or_default().settings = Some(settings);
+                    Machine::Partition(PartitionMachine::new(settings)).snapshot()
+                }
             };
             let voters: Vec<u64> = nodes.iter().map(|node| ReplicaId::founding(NodeId(*node)).0).collect();
             let conf_state = ConfState::from((voters, Vec::new()));
@@ -574,12 +577,11 @@ impl Node {
     }
 }
 
-/// The state of a new partition. Its sessions are forgotten soon, so that a run sees it happen.
-fn partition_state(group: GroupId, chance: &mut Chance) -> Bytes {
+/// Sessions are forgotten soon, so that a run sees it happen.
+fn partition_settings(group: GroupId, chance: &mut Chance) -> PartitionSettings {
     let session_expiry_ms = chance.within(4_000..40_000);
     let named_session_expiry_ms = session_expiry_ms * 2;
-    let settings = PartitionSettings { group, session_expiry_ms, named_session_expiry_ms };
-    Machine::Partition(PartitionMachine::new(settings)).snapshot()
+    PartitionSettings { group, session_expiry_ms, named_session_expiry_ms }
 }
 
 /// All nodes vote in the catalog's group; a partition has some of them.

@@ -22,8 +22,16 @@ pub struct Committed {
     pub term: u64,
     pub digest: u64,
     pub chain: Digest,
+    /// A digest of what its commands came to. The chain does not cover that.
+    results: u64,
     /// The term of whoever was first seen to apply it: it was committed in this one or before.
     pub seen_in: u64,
+}
+
+fn results_of(frame: &Frame) -> u64 {
+    let mut encoded = Vec::new();
+    frame.items.iter().for_each(|item| item.result.encode(&mut encoded));
+    digest_of(0, &encoded)
 }
 
 /// See the module's text.
@@ -51,7 +59,7 @@ pub struct Agreed {
 
 impl Agreed {
     pub fn new(base: &Base) -> Agreed {
-        let genesis = Committed { term: base.term.0, digest: 0, chain: base.chain, seen_in: base.term.0 };
+        let genesis = Committed { term: base.term.0, digest: 0, chain: base.chain, results: 0, seen_in: base.term.0 };
         Agreed {
             first: base.index.0,
             committed: vec![genesis],
@@ -144,7 +152,7 @@ impl Agreed {
             EntryKind::ConfChange => EntryType::EntryConfChangeV2,
         };
         let digest = digest_of(kind.into(), &frame.data);
-        let now = Committed { term: frame.term.0, digest, chain: frame.chain, seen_in };
+        let now = Committed { term: frame.term.0, digest, chain: frame.chain, results: results_of(frame), seen_in };
         if let Some(known) = self.at(index) {
             if (known.term, known.digest) != (now.term, now.digest) {
                 return Err(format!(
@@ -163,6 +171,18 @@ impl Agreed {
         self.committed.push(now);
         self.advance(frame);
         Ok(true)
+    }
+
+    /// One result for each command.
+    ///
+    /// # Errors
+    /// If another replica had others for this entry.
+    pub fn results(&self, frame: &Frame) -> Result<(), String> {
+        if self.at(frame.index.0).is_none_or(|known| known.results == results_of(frame)) {
+            return Ok(());
+        }
+        let results = Vec::from_iter(frame.items.iter().map(|item| item.result));
+        Err(format!("entry {} comes to {results:?}, and to something else on another replica", frame.index))
     }
 
     /// The reference applies an entry, and the configuration changes by it.

@@ -423,6 +423,9 @@ impl GroupModel {
             }
             model.applied = index;
             let is_new = self.agreed.apply(frame, term).map_err(|what| (rule::COMMITTED_CHANGED, what))?;
+            if self.forged.is_none() {
+                self.agreed.results(frame).map_err(|what| (rule::STATE_DIFFERS, what))?;
+            }
             if is_new {
                 self.check_majority(Some(model), index, frame.term.0)?;
                 if index.is_multiple_of(DIGEST_EVERY) {

@@ -1,7 +1,7 @@
 //! Backups and recoveries, for the command line. Other programs call `balsa.v1.Cluster` and `balsa.v1.Nodes`.
 
 use super::error::SERVES_NO_CLIENTS;
-use super::{Client, ClientError, Repeat, STATUS_BYTES_MAX};
+use super::{Client, ClientError, STATUS_BYTES_MAX};
 use crate::common::ids::{GroupId, LogIndex};
 use crate::common::wire::{self, cluster_client::ClusterClient};
 use bytes::Bytes;
@@ -79,7 +79,7 @@ impl Client {
         };
         match group {
             0 => self.ask(None, request, call).await,
-            _ => self.call(None, Repeat::Harmful, request, call).await,
+            _ => self.call(None, super::Repeat::Harmful, request, call).await,
         }
     }
 
@@ -87,6 +87,6 @@ impl Client {
     pub(crate) async fn accounts(&self, read_through: u64) -> Result<Vec<wire::Account>, ClientError> {
         let request = wire::ListAccountsRequest { read_through };
         let call = |channel, request| async move { ClusterClient::new(channel).list_accounts(request).await };
-        Ok(self.call(None, Repeat::Harmless, request, call).await?.accounts)
+        Ok(self.call(None, super::Repeat::Harmless, request, call).await?.accounts)
     }
 }

@@ -190,6 +190,7 @@ pub enum NodeState {
 }
 
 impl NodeState {
+    #[cfg_attr(madsim, allow(dead_code))]
     pub(crate) fn name(self) -> &'static str {
         match self {
             NodeState::Unknown => "unknown",

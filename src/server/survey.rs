@@ -101,8 +101,9 @@ pub async fn consumer_group(
         };
         return Ok(hop.for_read().call(wire::DescribeGroupRequest { name }, call).await??.into_inner().group);
     }
-    let Some(group) = service.consumer_group(&name).await.map_err(refused)? else { return Ok(None) };
-    Ok(Some(group_to_wire(group, service.committed_offsets(&name).await.map_err(refused)?)))
+    // First what a majority confirms: a deposed coordinator would say that there is no group which its successor has made.
+    let offsets = service.committed_offsets(&name).await.map_err(refused)?;
+    Ok(service.consumer_group(&name).await.map_err(refused)?.map(|group| group_to_wire(group, offsets)))
 }
 
 pub fn refused(error: GroupError) -> Status {

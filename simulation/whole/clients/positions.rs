@@ -5,7 +5,10 @@ use super::fields::sent;
 use super::{stubs, Client};
 use crate::history::{Outcome, PositionSeen};
 use balsa::common::wire;
+use futures::future::join_all;
+use madsim::time::timeout;
 use rand::Rng;
+use std::ops::RangeInclusive;
 
 pub async fn run(mut client: Client) {
     let (name, log) = (format!("readers {}", client.id), client.log());
@@ -14,12 +17,7 @@ pub async fn run(mut client: Client) {
         client.think().await;
         let node = client.node();
         if client.rng.gen_bool(0.4) {
-            client.began("operation.look-up-position", &[]);
-            let look = sent(wire::DescribeGroupRequest { name: name.clone() });
-            if let Ok(found) = ask(&mut client, stubs::consumers(node).describe_group(look)).await {
-                let position = found.group.and_then(|group| group.positions.first().map(|position| position.offset));
-                note(&client, position, None);
-            }
+            look_up(&mut client, &name, node..=node).await;
             continue;
         }
         if client.rng.gen_bool(0.1) {
@@ -41,6 +39,25 @@ pub async fn run(mut client: Client) {
             Err(status) => stubs::outcome(&status),
         };
         note(&client, Some(offset), Some(outcome));
+        // One of them may have been the coordinator, and not know yet that it is no more.
+        if client.rng.gen() {
+            let nodes = 1..=client.shared.options.nodes;
+            look_up(&mut client, &name, nodes).await;
+        }
+    }
+}
+
+/// Through these nodes at once.
+async fn look_up(client: &mut Client, name: &str, nodes: RangeInclusive<u32>) {
+    client.began("operation.look-up-position", &[]);
+    let wait_max = client.wait_max();
+    let look = |node| async move {
+        let look = sent(wire::DescribeGroupRequest { name: name.to_owned() });
+        timeout(wait_max, stubs::consumers(node).describe_group(look)).await.ok()?.ok()
+    };
+    for found in join_all(nodes.map(look)).await.into_iter().flatten() {
+        let group = found.into_inner().group;
+        note(client, group.and_then(|group| group.positions.first().map(|position| position.offset)), None);
     }
 }
 
