@@ -245,10 +245,12 @@ impl Segments {
     }
 
     /// Whether the active segment is full: the caller captures the state machine's state and calls [`Segments::roll`].
+    ///
+    /// It holds at least as much log as state. A state that fills a segment by itself would be written anew with each entry.
     #[must_use]
     pub fn wants_roll(&self) -> bool {
         let summary = &self.active().summary;
-        summary.end >= self.options.segment_bytes && summary.last_index > summary.base_index
+        summary.end >= self.options.segment_bytes.max(2 * summary.frames_at)
     }
 
     /// The index with which the active segment begins.

@@ -1,7 +1,7 @@
 //! When a group's base moves, and when files go.
 
 use super::cluster::{record, Cluster, LARGE};
-use super::node::{Node, GROUP, RESERVE_BYTES};
+use super::node::{Node, GROUP, RESERVE_BYTES, SEGMENT_BYTES};
 use crate::common::ids::{LogIndex, Offset};
 use crate::group::host::HostError;
 use crate::storage::disk::sim::OperationKind;
@@ -300,4 +300,14 @@ fn a_state_that_shrinks_while_it_is_captured_seals_no_segment_behind_the_capture
     assert_eq!(cluster[1].hosted().segments.active_base(), FOUNDING);
     cluster.run_jobs(1);
     assert_eq!(cluster[1].hosted().segments.active_base(), captured);
+}
+
+/// With segments of 4 MiB and 10 MB of keys, each put would begin a segment, and write all keys into it.
+#[test]
+fn a_state_that_is_larger_than_a_segment_is_followed_by_as_much_log() {
+    let mut cluster = Cluster::of(1);
+    cluster.commit(&format!("weigh {}", 2 * SEGMENT_BYTES));
+    cluster.append(8 + 2 * 16 + 4);
+    cluster.move_bases();
+    assert_eq!(cluster[1].files(".seg").len(), 4);
 }

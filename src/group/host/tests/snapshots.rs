@@ -85,6 +85,8 @@ fn a_large_snapshot_is_read_aside_and_once() {
 
     cluster.cut(3);
     cluster.append(3);
+    let Node { host, wanted, .. } = &mut cluster[1];
+    host.groups.get_mut(&GROUP).unwrap().roll(&mut host.node, wanted);
     cluster.commit("trim 15");
     assert!(cluster[1].hosted().segments.first_index() > cluster[3].applied().next());
     cluster.link(3);
