@@ -13,6 +13,7 @@ mod tests {
     use balsa::batch::{self, BatchBuilder, RecordRef};
     use balsa::common::results::CommandResult;
     use balsa::group::effects::Answer;
+    use balsa::group::log_time::ClockTrust;
     use balsa::group::machine::{EntryStamp, StateMachine};
     use balsa::group::options::ReplicaOptions;
     use balsa::group::replica::Replica;
@@ -76,7 +77,7 @@ mod tests {
         }
 
         fn tick(&mut self) {
-            self.replicas.values_mut().for_each(|replica| replica.tick(TimestampMs(1_000), true));
+            self.replicas.values_mut().for_each(|replica| replica.tick(TimestampMs(1_000), ClockTrust::Trusted));
             self.settle();
         }
 

@@ -251,7 +251,7 @@ pub async fn watch(mut client: Client) {
                 Err(error) => {
                     client.told(&[], || format!("watch of keys: {error}"));
                     // Behind a compaction it begins anew.
-                    let compacted = client.shared.given().compacted;
+                    let compacted = client.shared.compacted();
                     if compacted <= next {
                         return keep(&client, watched);
                     }

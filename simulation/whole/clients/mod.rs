@@ -25,7 +25,10 @@ use super::stage::{now_us, Stage};
 use crate::history::PartitionKey;
 use crate::rule::Rule;
 use balsa::client::{self, ClientOptions};
+use balsa::common::limits::KEYS_BYTES_MAX;
 use balsa::server::arrival::{simulated::certify, Proof};
+use balsa::state::catalog::TopicKind;
+use balsa::state::stepped::SteppedSnapshot;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
 use rand::rngs::StdRng;
@@ -77,6 +80,17 @@ impl Shared {
 
     pub fn given(&self) -> MutexGuard<'_, Given> {
         self.given.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The highest revision at which the keys may be compacted: by a client, or by themselves when they have no room.
+    pub fn compacted(&self) -> i64 {
+        let kept = self.stage.lock();
+        let keys = kept.rules.catalog().and_then(|catalog| kept.rules.agreed(catalog.internal_group(TopicKind::Keys)?));
+        let keys = keys.and_then(|agreed| agreed.view()?.keys().cloned());
+        let for_room = keys.filter(|keys| keys.bytes() > KEYS_BYTES_MAX / 2).map_or(0, |keys| keys.compacted());
+        let mut given = self.given();
+        given.compacted = given.compacted.max(for_room);
+        given.compacted
     }
 
     /// Numbers for so many records, never used before.

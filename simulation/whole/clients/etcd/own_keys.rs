@@ -164,12 +164,13 @@ impl Own<'_> {
 
     /// Below it the history may be gone.
     pub fn may_be_compacted(&self) -> i64 {
-        self.client.shared.given().compacted
+        self.client.shared.compacted()
     }
 
     async fn compact(&mut self) -> Option<()> {
         let request = CompactionRequest { revision: self.draw_revision(), physical: self.client.rng.gen() };
-        self.client.shared.given().compacted = request.revision.max(self.may_be_compacted());
+        let compacted = request.revision.max(self.may_be_compacted());
+        self.client.shared.given().compacted = compacted;
         if let Some(Ok(_)) = call!(change self.client, KvClient.compact(request)) {
             self.compacted = self.compacted.max(request.revision);
         }

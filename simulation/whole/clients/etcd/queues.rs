@@ -58,7 +58,7 @@ async fn elect(client: &mut Client, name: Bytes, leases: [i64; 2]) -> Option<()>
     let mut due = ["first", "again", "second"].into_iter();
     while let Ok(Ok(Some(told))) = timeout(client.wait_max(), observed.message()).await {
         let value = told.kv.map(|key| key.value).unwrap_or_default();
-        let mut next = due.by_ref().take(if client.shared.options.compacts { 3 } else { 1 });
+        let mut next = due.by_ref().take(if client.shared.compacted() > 0 { 3 } else { 1 });
         client.expect(rule::AS_MODELLED, next.any(|due| value == due), || format!("observes {value:?} in {name:?}"));
     }
     Some(())
