@@ -24,8 +24,10 @@ const STACK_BYTES: usize = 64 << 20;
 /// A run that takes longer hangs: it takes a second at most where nothing else is running.
 const RUN_MAX: Duration = Duration::from_secs(120);
 
-/// More than this no run holds at once, disks included: the most that was ever seen is a fraction of it.
+/// More than this no run holds at once, disks included.
 const RUN_BYTES_MAX: u64 = 128 << 20;
+/// The same where operators never rest: logs of large records lie on every node, and are set aside there too.
+const RESTLESS_BYTES_MAX: u64 = 384 << 20;
 
 /// How often those who wait for news look around.
 const PROGRESS: Duration = Duration::from_millis(250);
@@ -205,7 +207,7 @@ pub fn run_once(world: &Registered, request: &Request) -> Report {
             panics::keep_here();
             let outcome = catch_unwind(AssertUnwindSafe(|| run(&asked)));
             let outcome = outcome.map_err(|_| panics::take().unwrap_or_else(|| "a panic nobody noted".to_owned()));
-            let outcome = outcome.map(weighed);
+            let outcome = outcome.map(|report| weighed(report, &asked));
             drop(told.send(outcome));
         })
         .expect("the system grants a thread");
@@ -225,11 +227,12 @@ pub fn run_once(world: &Registered, request: &Request) -> Report {
 }
 
 /// Held against the bound of memory, too.
-fn weighed(mut report: Report) -> Report {
+fn weighed(mut report: Report, request: &Request) -> Report {
+    let bytes_max = if request.restless { RESTLESS_BYTES_MAX } else { RUN_BYTES_MAX };
     let bytes = memory::most();
     report.bytes = bytes;
-    if bytes > RUN_BYTES_MAX && report.violation.is_none() {
-        let what = format!("the run held {bytes} bytes at once; {RUN_BYTES_MAX} are far more than it needs");
+    if bytes > bytes_max && report.violation.is_none() {
+        let what = format!("the run held {bytes} bytes at once; {bytes_max} are more than it needs");
         report.violation = Some(Violation { rule: rule::MEMORY, what, events: Vec::new() });
     }
     report
