@@ -103,8 +103,8 @@ impl Round {
     }
 
     pub(super) fn finding(&self) -> Finding {
-        let has_majority = |digest: &Digest| self.told().filter(|told| told == digest).count() > self.voters.len() / 2;
-        match self.told().find(has_majority) {
+        let has_majority = |digest: &Digest| self.heard().filter(|told| told == digest).count() > self.voters.len() / 2;
+        match self.heard().find(has_majority) {
             Some(digest) if digest == self.own => Finding::Agreed,
             Some(_) => Finding::Condemned,
             None if self.silent().next().is_none() => Finding::Disputed,
@@ -114,7 +114,7 @@ impl Round {
 
     /// Whether a voter has another digest, and those that would decide have not told.
     pub(super) fn is_in_doubt(&self) -> bool {
-        self.finding() == Finding::Open && self.told().any(|told| told != self.own)
+        self.finding() == Finding::Open && self.heard().any(|told| told != self.own)
     }
 
     pub(super) fn votes(&self, replica: ReplicaId) -> bool {
@@ -131,7 +131,7 @@ impl Round {
         self.voters.iter_mut().filter(|(voter, _)| *voter == from).for_each(|(_, told)| *told = Some(digest));
     }
 
-    fn told(&self) -> impl Iterator<Item = Digest> + '_ {
+    fn heard(&self) -> impl Iterator<Item = Digest> + '_ {
         self.voters.iter().filter_map(|(_, told)| *told)
     }
 

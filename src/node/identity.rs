@@ -623,27 +623,28 @@ impl NodeIdentity {
         let mut lines = lines.peekable();
         let node = NodeId(lines.next()?.strip_prefix("node ")?.parse().ok()?);
         let incarnation = Incarnation(sixteen(lines.next()?.strip_prefix("incarnation ")?)?);
-        let life = match told(&mut lines, "life ") {
+        let life = match field(&mut lines, "life ") {
             Some(life) => life.parse().ok().filter(|life| *life > 1)?,
             None => 1,
         };
-        let former = match told(&mut lines, "former ") {
+        let former = match field(&mut lines, "former ") {
             Some(former) => Some(Incarnation(sixteen(former)?)),
             None => None,
         };
-        let next = match told(&mut lines, "next ") {
+        let next = match field(&mut lines, "next ") {
             Some(next) => Some(Incarnation(sixteen(next)?)),
             None => None,
         };
-        let joined = match told(&mut lines, "joined ") {
+        let joined = match field(&mut lines, "joined ") {
             Some(joined) => Some(decode_joined(joined)?),
             None => None,
         };
-        let others = iter::from_fn(|| told(&mut lines, "other ")).map(str::to_owned).collect();
+        let others = iter::from_fn(|| field(&mut lines, "other ")).map(str::to_owned).collect();
         let is_tls_only = lines.next_if_eq(&"tls only").is_some();
         let mut genesis = None;
-        if let Some(cluster) = told(&mut lines, "cluster ") {
-            let founders = iter::from_fn(|| told(&mut lines, "founder ")).map(decode_founder).collect::<Option<_>>()?;
+        if let Some(cluster) = field(&mut lines, "cluster ") {
+            let founders =
+                iter::from_fn(|| field(&mut lines, "founder ")).map(decode_founder).collect::<Option<_>>()?;
             genesis = Some(Genesis { cluster_id: ClusterId(sixteen(cluster)?), founders });
         }
         let journal_created = lines.next_if_eq(&"journal created").is_some();
@@ -669,7 +670,7 @@ fn decode_joined(line: &str) -> Option<Joined> {
 }
 
 /// The rest of the next line, if it begins with `what`.
-fn told<'a>(lines: &mut iter::Peekable<impl Iterator<Item = &'a str>>, what: &str) -> Option<&'a str> {
+fn field<'a>(lines: &mut iter::Peekable<impl Iterator<Item = &'a str>>, what: &str) -> Option<&'a str> {
     lines.next_if(|line| line.starts_with(what))?.strip_prefix(what)
 }
 

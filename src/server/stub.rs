@@ -152,7 +152,7 @@ impl StubNode {
     }
 
     /// What the driver was told to do since the last call.
-    pub async fn told(&self) -> Vec<String> {
+    pub async fn orders(&self) -> Vec<String> {
         settle().await;
         std::mem::take(&mut self.driver().told)
     }

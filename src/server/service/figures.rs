@@ -91,7 +91,7 @@ impl Service {
         stored
     }
 
-    /// The same with its reserve.
+    /// The space of this node's disk and its reserve, unless the driver fails to answer in time.
     pub async fn disk_space(&self) -> Option<DiskSpace> {
         Some(timeout(ANSWER_TIMEOUT, self.router.driver().status()).await.ok()?.ok()?.disk)
     }

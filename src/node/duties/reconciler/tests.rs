@@ -65,7 +65,7 @@ impl Story {
     async fn hosting() -> (Story, GroupId) {
         let mut story = Story::among(2).await;
         let group = story.node.create_topic("t", 1);
-        assert_eq!(story.told().await, ["host 1 as 1.1"]);
+        assert_eq!(story.orders().await, ["host 1 as 1.1"]);
         (story, group)
     }
 
@@ -74,9 +74,9 @@ impl Story {
     }
 
     /// What the driver is told in one round.
-    async fn told(&mut self) -> Vec<String> {
+    async fn orders(&mut self) -> Vec<String> {
         self.round().await;
-        self.node.told().await
+        self.node.orders().await
     }
 
     /// Goes round until it has nothing to propose.
@@ -214,9 +214,9 @@ async fn a_report_of_a_leader_causes_no_look_at_the_partitions() {
     let mut story = Story::among(1).await;
     story.node.driver().is_busy = true;
     let group = story.node.create_topic("t", 1);
-    assert_eq!(story.told().await, ["host 1 as 1.1"]);
+    assert_eq!(story.orders().await, ["host 1 as 1.1"]);
     story.node.change(CatalogCommand::ReportLeader { group, node: ME, term: Term(2) });
-    assert_eq!(story.told().await, NOTHING);
+    assert_eq!(story.orders().await, NOTHING);
 }
 
 #[tokio::test]
@@ -236,9 +236,9 @@ async fn links_follow_the_catalog_once_that_names_any_node() {
 async fn a_node_hosts_the_replicas_that_it_founds_or_that_are_to_come_to_it() {
     let (mut story, _) = Story::hosting().await;
     let others = story.node.create_topic("others", 1);
-    assert_eq!(story.told().await, NOTHING);
+    assert_eq!(story.orders().await, NOTHING);
     story.node.place(others, &[2, 1]);
-    assert_eq!(story.told().await, ["host 2 as 1.2"]);
+    assert_eq!(story.orders().await, ["host 2 as 1.2"]);
 }
 
 /// Hosted anew it would vote again, without the log and the votes that it had.
@@ -248,7 +248,7 @@ async fn a_member_that_the_journal_does_not_hold_is_not_founded_again() {
     let group = story.node.create_topic("t", 1);
     story.node.place(group, &[1, 2]);
     report(&story.node, group);
-    assert_eq!(story.told().await, NOTHING);
+    assert_eq!(story.orders().await, NOTHING);
 }
 
 #[tokio::test]
@@ -257,19 +257,19 @@ async fn a_new_directory_hosts_nothing_until_the_catalog_has_heard_of_it() {
     story.node.create_topic("t", 2);
     let (former, incarnation) = (story.reconciler.me.incarnation, Incarnation([9; 16]));
     story.reconciler.me.incarnation = incarnation;
-    assert_eq!(story.told().await, NOTHING, "the founding replica was the former directory's");
+    assert_eq!(story.orders().await, NOTHING, "the founding replica was the former directory's");
 
     let node = NodeRegistration { incarnation, ..registration(1, Level::NEWEST) };
     story.node.change(CatalogCommand::Join { node, former });
-    assert_eq!(story.told().await, NOTHING, "a copy of this directory may still take its place");
-    assert_eq!(story.told().await, ["host 1 as 1.2"]);
+    assert_eq!(story.orders().await, NOTHING, "a copy of this directory may still take its place");
+    assert_eq!(story.orders().await, ["host 1 as 1.2"]);
 }
 
 #[tokio::test]
 async fn the_replicas_of_a_deleted_topic_go_with_their_files() {
     let (mut story, _) = Story::hosting().await;
     story.delete_topic();
-    assert_eq!(story.told().await, ["remove 1"]);
+    assert_eq!(story.orders().await, ["remove 1"]);
     assert_eq!(story.node.logged("their topic was deleted").len(), 1);
     assert_eq!(story.round().await, None);
 }
@@ -279,10 +279,10 @@ async fn a_topic_that_is_deleted_before_its_replica_is_up_leaves_none() {
     let mut story = Story::among(1).await;
     story.node.driver().is_busy = true;
     story.node.create_topic("t", 1);
-    assert_eq!(story.told().await, ["host 1 as 1.1"]);
+    assert_eq!(story.orders().await, ["host 1 as 1.1"]);
     story.delete_topic();
-    assert_eq!(story.told().await, ["remove 1"]);
-    assert_eq!(story.told().await, NOTHING);
+    assert_eq!(story.orders().await, ["remove 1"]);
+    assert_eq!(story.orders().await, NOTHING);
 }
 
 #[tokio::test]
@@ -290,13 +290,13 @@ async fn a_replica_that_moves_away_stays_until_its_leader_has_reported_members_w
     let (mut story, group) = Story::hosting().await;
     for next in ["host 1 as 1.3", "host 1 as 1.5"] {
         story.node.place(group, &[2]);
-        assert_eq!(story.told().await, NOTHING);
+        assert_eq!(story.orders().await, NOTHING);
         report(&story.node, group);
-        assert_eq!(story.told().await, ["set aside 1"]);
+        assert_eq!(story.orders().await, ["set aside 1"]);
         assert_eq!(story.node.logged("other nodes have them now").len(), 1);
 
         story.node.place(group, &[1]);
-        assert_eq!(story.told().await, [next]);
+        assert_eq!(story.orders().await, [next]);
         report(&story.node, group);
     }
 }
@@ -310,8 +310,8 @@ async fn a_replica_that_comes_back_at_once_is_hosted_when_the_old_one_has_gone()
     let members = Members::clone(&catalog.partition(group).unwrap().members);
     story.node.change(CatalogCommand::ReportMembers { group, members, as_of: catalog.as_of() });
     assert_eq!(story.round().await, Some(RETRY_PAUSE));
-    assert_eq!(story.node.told().await, ["set aside 1"]);
-    assert_eq!(story.told().await, ["host 1 as 1.3"], "though the catalog has not changed");
+    assert_eq!(story.node.orders().await, ["set aside 1"]);
+    assert_eq!(story.orders().await, ["host 1 as 1.3"], "though the catalog has not changed");
 }
 
 #[tokio::test]
@@ -322,7 +322,7 @@ async fn a_replica_whose_files_never_come_to_rest_goes_with_them_in_the_end() {
     for _ in 0..=SET_ASIDE_TRIES {
         story.round().await;
     }
-    assert_eq!(story.node.told().await, [vec!["set aside 1"; SET_ASIDE_TRIES as usize], vec!["remove 1"]].concat());
+    assert_eq!(story.node.orders().await, [vec!["set aside 1"; SET_ASIDE_TRIES as usize], vec!["remove 1"]].concat());
     let logged = story.node.logged("replicas go from this node");
     assert!(matches!(&logged[..], [line] if line.contains("partitions=t/0")), "{logged:?}");
 }
@@ -332,7 +332,7 @@ async fn files_that_were_set_aside_count_as_room_and_go_when_the_disk_runs_low()
     let (mut story, group) = Story::hosting().await;
     let file = story.leave_a_file().await;
     move_to(&story.node, group, 2);
-    story.told().await;
+    story.orders().await;
     assert_eq!((story.round().await, story.node.router.peers().spare_bytes()), (Some(LOOK_EVERY), 100));
 
     story.progress.looked -= LOOK_EVERY;
@@ -387,7 +387,7 @@ async fn it_wakes_for_changes_elections_and_retries_and_ends_with_the_driver() {
     let running = tokio::spawn(reconciler.run(led));
     settle().await;
     let group = node.create_topic("t", 1);
-    assert_eq!(node.told().await, ["host 1 as 1.1"]);
+    assert_eq!(node.orders().await, ["host 1 as 1.1"]);
 
     node.set_majority(CATALOG, false);
     elected.send(Leadership { group, term: Term(2) }).unwrap();

@@ -82,7 +82,7 @@ impl Partitions {
     }
 
     /// From its start to its tail.
-    pub async fn kept(&self, partition: u32, stale: bool) -> Result<Range<Offset>, Status> {
+    pub async fn offsets(&self, partition: u32, stale: bool) -> Result<Range<Offset>, Status> {
         let (target, hop) = self.find(partition).await?;
         let Some(hop) = hop else {
             let point = self.service.tail(&target, stale).await?;

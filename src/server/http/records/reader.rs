@@ -192,13 +192,13 @@ impl Reader {
         let Span { partition, next, end, may_start_later, .. } = self.spans[place];
         // What was there at the start was asked for.
         if self.wanted.skips && next >= end {
-            let tail = self.partitions.kept(partition, true).await?.end;
+            let tail = self.partitions.offsets(partition, true).await?.end;
             self.skip_to(place, Offset(tail.0.saturating_sub(newest)));
         }
         let next = self.spans[place].next;
         match self.partitions.fetch(partition, next).await {
             Err(status) if status.code() == Code::OutOfRange => {
-                let kept = self.partitions.kept(partition, true).await?;
+                let kept = self.partitions.offsets(partition, true).await?;
                 if kept.start > next && !may_start_later && !self.wanted.skips {
                     return Err(spans::trimmed(&self.partitions, partition, next, kept.start));
                 }

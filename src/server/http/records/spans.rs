@@ -94,10 +94,10 @@ async fn span_of(
     let (from, until) = (of(&wanted.from), wanted.until.as_ref().map_or(ReadFrom::Latest, of));
     // A stream that follows from a known place comes to every record, whatever tail it begins with. It wakes no partition.
     let needs_tail = wanted.until.is_some() || wanted.pick.is_some() || from == ReadFrom::Latest;
-    let mut kept = partitions.kept(partition, wanted.stale || !needs_tail).await?;
+    let mut kept = partitions.offsets(partition, wanted.stale || !needs_tail).await?;
     if let ReadFrom::Offset(offset) = from {
         if offset > kept.end {
-            kept = partitions.kept(partition, false).await?;
+            kept = partitions.offsets(partition, false).await?;
         }
         if offset > kept.end {
             let why = format!("{}/{partition} ends at offset {}; {offset} is not there", partitions.topic, kept.end);
