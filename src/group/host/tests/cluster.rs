@@ -48,6 +48,8 @@ pub struct Cluster {
     /// Nodes from which nothing arrives, and which nothing reaches.
     pub silent: BTreeSet<u32>,
     pub compares: bool,
+    /// A node whose digests are lost, though all else that it sends arrives.
+    pub unheard: Option<u32>,
     /// Nodes that ended by themselves are a failure of the test unless this is set.
     pub may_fail: bool,
     pub time: TimestampMs,
@@ -72,9 +74,9 @@ impl Cluster {
     /// Linked nodes that host nothing.
     pub fn empty(nodes: u32, tune: Tune) -> Cluster {
         let nodes = (1..=nodes).map(|node| Node::start(node, SimDisk::new(), tune).unwrap()).collect();
-        let (sent, digests, silent, compares, may_fail, tokens) = Default::default();
+        let (sent, digests, silent, compares, unheard, may_fail, tokens) = Default::default();
         let time = TimestampMs(1_000_000);
-        let mut cluster = Cluster { nodes, tune, sent, digests, silent, compares, may_fail, time, tokens };
+        let mut cluster = Cluster { nodes, tune, sent, digests, silent, compares, unheard, may_fail, time, tokens };
         cluster.numbers().for_each(|node| cluster.link(node));
         cluster
     }
@@ -203,6 +205,9 @@ impl Cluster {
         }
         for (group, digest) in digests {
             self.digests.push(digest);
+            if self.unheard == Some(from) {
+                continue;
+            }
             if let Some(Node { host, wanted, .. }) = self.reached(from, digest.to.node()) {
                 host.hear_digest(group, digest, wanted);
             }

@@ -337,8 +337,7 @@ fn a_leader_in_a_dispute_feeds_no_newcomer_with_its_state() {
 #[test]
 fn a_doubt_ends_with_the_membership_of_the_voter_that_caused_it() {
     let mut cluster = comparing(3);
-    cluster.compares = false;
-    cluster.restart(3); // it tells no digest from here on
+    cluster.unheard = Some(3);
     corrupt(&mut cluster[2], GROUP, 1);
     milestone(&mut cluster, GROUP);
     assert!(!cluster[1].host.doubts().is_empty());

@@ -400,3 +400,18 @@ async fn it_wakes_for_changes_elections_and_retries_and_ends_with_the_driver() {
     node.driver().drop_replica(CATALOG);
     at_once(running).await.unwrap();
 }
+
+#[tokio::test]
+async fn an_election_is_reported_while_the_catalog_changes_in_every_round() {
+    let (Story { node, reconciler, .. }, group) = Story::hosting().await;
+    let (dir, (elected, led)) = (reconciler.dir.clone(), mpsc::unbounded_channel());
+    elected.send(Leadership { group, term: Term(2) }).unwrap();
+    tokio::spawn(reconciler.run(led));
+    // A round locks the directory twice, and the lock is fair. So the catalog changes within each round.
+    for topic in 0..20 {
+        let _locked = dir.lock().await;
+        node.create_topic(&format!("t{topic}"), 1);
+        settle().await;
+    }
+    assert_eq!(node.catalog().leader(group).map(|leader| leader.term), Some(Term(2)));
+}

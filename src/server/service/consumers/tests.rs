@@ -268,6 +268,16 @@ async fn a_coordinator_that_may_be_deposed_tells_no_offsets() {
     assert!(story.service.committed_offsets("g").await.is_err());
 }
 
+/// Its successor may have made the group.
+#[tokio::test]
+async fn a_coordinator_that_may_be_deposed_does_not_say_that_there_is_no_such_group() {
+    let story = Story::new().await;
+    let describe = || crate::server::survey::consumer_group(&story.service, "g".into(), true);
+    assert_eq!(describe().await.unwrap(), None);
+    story.node.set_majority(OFFSETS, false);
+    assert!(describe().await.is_err());
+}
+
 #[tokio::test]
 async fn a_group_is_deleted_with_its_offsets_once_nobody_is_in_it() {
     let story = Story::new().await;
