@@ -11,8 +11,10 @@ mod support;
 
 #[cfg(not(madsim))]
 mod tests {
-    use super::forge::Segment;
-    use super::support::{balsa_with, expect, journal_files, json_lines, noise, printed, said, wait_for, Cluster};
+    use super::forge::{base_index, Segment};
+    use super::support::{
+        balsa_with, expect, journal_files, json_lines, noise, printed, said, wait_for, wait_until, Cluster,
+    };
     use balsa::batch::{BatchBuilder, RecordRef};
     use balsa::client::{AppendConditions, NewTopic};
     use balsa::ids::Offset;
@@ -43,7 +45,11 @@ mod tests {
         cluster.client().create_topic(TOPIC, &new).await.expect("the topic is created");
         append(&cluster, 60).await;
         for node in 0..3 {
-            wait_for("three segments", || (segments(&cluster, node).len() >= 3).then_some(()));
+            let third = wait_for("three segments", || segments(&cluster, node).into_iter().nth(2));
+            let first: u64 = third.file_stem().and_then(|name| name.to_str()?.parse().ok()).expect("an index");
+            // A node that starts writes all behind the base anew from its journal, and so would undo a forgery.
+            let dir = &cluster.nodes[node].dir;
+            wait_until("a base behind two", || async { base_index(dir, 1).await.filter(|base| *base >= first) }).await;
         }
         cluster
     }

@@ -46,7 +46,7 @@ fn a_commit_is_told_by_itself_only_if_no_append_has_told_it() {
 #[test]
 fn of_large_appends_fewer_are_in_flight_and_of_small_ones_more_again() {
     let options = ReplicaOptions { inflight_bytes: 60_000, ..options() };
-    let mut lone = Lone::open(options, recovered(voters(&[1, 2, 3]))).unwrap().elected().served();
+    let mut lone = Lone::open(options, recovered(voters(&[1, 2, 3]))).unwrap().elected().serving();
     let mut in_flight = |text: &str| {
         (0..20).for_each(|token| lone.propose(text, token));
         let count = lone.replica.held().inflight_messages;
@@ -110,7 +110,7 @@ fn each_leadership_may_catch_up_with_the_clock_once() {
     lone.heard_ticks(&[2], 1);
     assert!(stamp(&mut lone, 2) < first + 1_000);
     lone.step(Message { term: TERM + 2, ..heartbeat(BASE) });
-    let mut lone = lone.elected().served();
+    let mut lone = lone.elected().serving();
     assert_eq!(stamp(&mut lone, 3), lone.time.0);
 }
 

@@ -117,7 +117,7 @@ impl Lone {
 
     /// It leads the next term, whose first entry replica 2 has, and replica 3 has not.
     pub fn leader() -> Lone {
-        Lone::new().elected().served()
+        Lone::new().elected().serving()
     }
 
     /// Replica 2 votes for it.
@@ -129,7 +129,7 @@ impl Lone {
         self
     }
 
-    pub fn served(mut self) -> Lone {
+    pub fn serving(mut self) -> Lone {
         self.acknowledges(2);
         assert!(self.replica.serving_term().is_some());
         self.sent.clear();

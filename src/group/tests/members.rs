@@ -14,7 +14,7 @@ use raft::eraftpb::{ConfState, Message};
 /// Leads the voters 1 to 3 and learner 4, in a group of five members at most.
 fn with_learner() -> Lone {
     let conf_state = ConfState { learners: ids(&[4]), ..voters(&[1, 2, 3]) };
-    Lone::open(ReplicaOptions { members_max: 5, ..options() }, recovered(conf_state)).unwrap().elected().served()
+    Lone::open(ReplicaOptions { members_max: 5, ..options() }, recovered(conf_state)).unwrap().elected().serving()
 }
 
 fn refusal(mut lone: Lone, changes: &[MemberChange]) -> Option<ChangeRejection> {
@@ -144,7 +144,7 @@ fn a_removed_replica_says_so_once_and_one_that_is_yet_to_be_added_never() {
 fn a_leader_that_an_earlier_one_took_out_leads_until_the_change_is_complete() {
     let entries = vec![change(6, &[Remove(id(1)), Promote(id(4))])];
     let recovered = crate::storage::journal::RecoveredGroup { entries, ..recovered(voters(&[1, 2, 3])) };
-    let mut lone = Lone::open(options(), recovered).unwrap().elected().served();
+    let mut lone = Lone::open(options(), recovered).unwrap().elected().serving();
     assert!(lone.replica.status().joint && lone.replica.is_leader());
     lone.heard_ticks(&[2, 3], 1);
     [2, 3].into_iter().for_each(|node| lone.acknowledges(node));

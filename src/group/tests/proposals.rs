@@ -22,7 +22,7 @@ fn empty_commands(count: usize) -> Commands {
 }
 
 fn leader_with(options: ReplicaOptions) -> Lone {
-    Lone::open(options, recovered(voters(&[1, 2, 3]))).unwrap().elected().served()
+    Lone::open(options, recovered(voters(&[1, 2, 3]))).unwrap().elected().serving()
 }
 
 #[test]

@@ -16,7 +16,7 @@ fn a_lost_leader_is_replaced_at_once_also_in_a_group_at_rest() {
     cluster.until(|cluster| rests(cluster, 2));
     cluster.cut(1);
     assert_eq!(cluster.until(|cluster| cluster.leader().is_some()), 1);
-    assert!(cluster.until(|cluster| !cluster[1].leads()) <= 20, "and it notices that it is alone");
+    assert!(cluster.until(|cluster| !cluster[1].is_leader()) <= 20, "and it notices that it is alone");
 }
 
 #[test]

@@ -268,7 +268,7 @@ impl Node {
         self.hosted().replica.applied_index()
     }
 
-    pub fn leads(&self) -> bool {
+    pub fn is_leader(&self) -> bool {
         self.hosted().replica.is_leader()
     }
 
