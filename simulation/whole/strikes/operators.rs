@@ -85,8 +85,10 @@ impl Strikes {
         let (client, tell) = (self.desk_client.clone(), self.tell.clone());
         self.desk.spawn(async move {
             while let Err(error) = client.mark_node(NodeId(node), NodeMark::Leaving, false, false).await {
-                if !error.is_passing() {
-                    if !error.to_string().contains("there is no node") {
+                // An earlier try may have counted, though this one is refused.
+                let layout = if error.is_passing() { None } else { client.layout().await.ok() };
+                if let Some(layout) = layout {
+                    if layout.nodes.iter().any(|entry| entry.id == NodeId(node) && entry.mark != NodeMark::Leaving) {
                         let _ = tell.send(Happened::Stays { node });
                     }
                     break;
