@@ -27,4 +27,6 @@ mod outcomes;
 #[cfg(not(madsim))]
 mod side_by_side;
 #[cfg(not(madsim))]
+mod under_load;
+#[cfg(not(madsim))]
 mod weblog;
