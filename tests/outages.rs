@@ -8,6 +8,7 @@ mod tests {
     use super::support::{detail, raw, wait_for, wait_until, Cluster, Signal, TIMEOUT};
     use balsa::batch::{BatchBuilder, RecordRef};
     use balsa::client::NewTopic;
+    use balsa::common::limits::CONNECTION_STREAMS_MAX;
     use balsa::common::wire::{
         self,
         consumers_client::ConsumersClient,
@@ -139,6 +140,25 @@ mod tests {
         })
         .await;
         assert!(next.tail > 1);
+    }
+
+    /// Together they have more streams than one connection may have.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn clients_whose_requests_are_passed_on_share_no_connection() {
+        let cluster = Cluster::start("outages-streams", 2).await;
+        let new = NewTopic { partitions: Some(1), replication: Some(1), ..NewTopic::default() };
+        cluster.client().create_topic(TOPIC, &new).await.expect("the topic is created");
+        let outside = 1 - cluster.leader_of(TOPIC, 0).await;
+        let from = Some(wire::read_request::From::Offset(0));
+        let read = wire::ReadRequest { topic: TOPIC.into(), from, follow: true, stale: true, ..Default::default() };
+        let mut open = Vec::new();
+        for _ in 0..2 {
+            let (mut log, _) = clients(&cluster, outside).await;
+            for _ in 0..=CONNECTION_STREAMS_MAX / 2 {
+                let answer = tokio::time::timeout(TIMEOUT, log.read(read.clone())).await;
+                open.push(answer.unwrap_or_else(|_| panic!("stream {} is held up", open.len())).expect("it opens"));
+            }
+        }
     }
 
     /// A call of some protocol: what it is, and how long it took to be answered, whatever the answer.

@@ -8,9 +8,33 @@ pub use real::{dial, Dialer, Stream};
 pub use tokio::net::TcpStream as Stream;
 
 use crate::common::tls::Connector;
-use std::io;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+use std::{fmt, io};
 use tonic::transport::{Channel, Endpoint, Error};
+
+/// Channels by address. They close when the last clone is dropped.
+#[derive(Clone, Default)]
+pub struct Channels(Arc<Mutex<BTreeMap<Arc<str>, Channel>>>);
+
+impl Channels {
+    /// # Errors
+    /// If there is none to this address yet, and `make` fails.
+    pub fn to<E>(&self, address: &Arc<str>, make: impl FnOnce() -> Result<Channel, E>) -> Result<Channel, E> {
+        let mut channels = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(channel) = channels.get(address) {
+            return Ok(channel.clone());
+        }
+        Ok(channels.entry(address.clone()).or_insert(make()?).clone())
+    }
+}
+
+impl fmt::Debug for Channels {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str("Channels")
+    }
+}
 
 /// Connects a channel.
 ///

@@ -2,6 +2,7 @@
 //!
 //! The listener makes one for each connection. It holds facts alone; `Service::enter` decides who the caller is.
 
+use crate::common::dial::Channels;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
@@ -37,12 +38,24 @@ struct Facts {
     proof: Proof,
     stays: AtomicBool,
     is_named: AtomicBool,
+    channels: Channels,
 }
 
 impl Arrival {
     #[must_use]
     pub fn new(host: String, port: Port, proof: Proof) -> Arrival {
-        Arrival(Arc::new(Facts { host, port, proof, stays: AtomicBool::new(false), is_named: AtomicBool::new(false) }))
+        Arrival::over(Channels::default(), host, port, proof)
+    }
+
+    fn over(channels: Channels, host: String, port: Port, proof: Proof) -> Arrival {
+        let (stays, is_named) = Default::default();
+        Arrival(Arc::new(Facts { host, port, proof, stays, is_named, channels }))
+    }
+
+    /// They carry what this node passes on for this connection.
+    #[must_use]
+    pub fn channels(&self) -> Channels {
+        self.0.channels.clone()
     }
 
     /// The IP address of the other end.
@@ -122,7 +135,7 @@ impl Arrival {
             Some(name) => Proof::Client(name),
             None => Proof::Anonymous,
         };
-        Arrival::new(host.to_owned(), Port::Clients, proof)
+        Arrival::over(self.channels(), host.to_owned(), Port::Clients, proof)
     }
 }
 

@@ -104,7 +104,7 @@ mod whole {
         let Some(hop) = shared.hops.to_any(&shared.others).await else {
             return Status::from(CallError::NotServing).into_http();
         };
-        pass_on(&hop, request).await
+        pass_on(hop, request).await
     }
 
     /// Gives a request back if this node is to answer it. Otherwise a node with the keys answers.
@@ -119,12 +119,12 @@ mod whole {
                 Break(Status::from(NO_LEADER).into_http())
             }
             Ok(KeysAt::Here(_)) => Continue(request),
-            Ok(KeysAt::There(hop)) => Break(pass_on(&hop, request).await),
+            Ok(KeysAt::There(hop)) => Break(pass_on(hop, request).await),
             Err(error) => Break(to_status(error).into_http()),
         }
     }
 
-    async fn pass_on(hop: &Hop, request: Request) -> Answer {
+    async fn pass_on(hop: Hop, request: Request) -> Answer {
         hop.pass(request).await.unwrap_or_else(|lost| {
             let error = if lost.may_have_happened { LOST } else { NO_LEADER };
             Status::from(error).into_http()

@@ -7,6 +7,9 @@
 //! It goes to the nodes' port, and names its caller there. A program before level 3 takes it at the clients' port, where
 //! a name never counts.
 //!
+//! Each connection of a client has connections of its own to the other nodes. On a shared one, a client that stops
+//! reading, hangs up on many calls or opens many streams would hold up or break the calls of all others.
+//!
 //! Where a request belongs is not decided here: the router knows.
 
 mod access;
@@ -19,18 +22,17 @@ pub use command::pass_on as pass_command_on;
 pub use figures::{GroupOffsets, Holdings};
 
 use crate::client::connections::for_much;
-use crate::common::dial::{self, Stream};
+use crate::common::dial::{self, Channels, Stream};
 use crate::common::ids::NodeId;
 use crate::common::level::Level;
 use crate::common::tls::Connector;
 use crate::peers::Peers;
 use crate::server::arrival::Port;
 use futures::future::{BoxFuture, FutureExt, Shared};
-use std::collections::BTreeMap;
 use std::error::Error;
 use std::future::Future;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
@@ -51,6 +53,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection that is silent for so long is asked whether anybody is there, and given up after as long again. That
 /// tells of a lost node where no link does: in answers that have begun, and before this node has links.
 const SILENCE_MAX: Duration = Duration::from_millis(900);
+/// What this node holds of an answer that its client does not read.
+const STREAM_WINDOW_BYTES: u32 = 512 << 10;
 
 /// The ways to all other nodes. Cheap to clone.
 #[derive(Clone)]
@@ -59,7 +63,8 @@ pub struct Hops {
     links: Option<Peers>,
     /// For the nodes' port if there are links, else for the clients'. `None`: without TLS.
     tls: Option<Connector>,
-    channels: Arc<Mutex<BTreeMap<Arc<str>, Channel>>>,
+    /// For the node's own requests.
+    channels: Channels,
 }
 
 /// The way to another node, for one request.
@@ -70,7 +75,7 @@ pub struct Hop {
     port: Port,
     caller: Option<Arc<str>>,
     tls: Option<Connector>,
-    channels: Arc<Mutex<BTreeMap<Arc<str>, Channel>>>,
+    channels: Channels,
     lost: Shared<BoxFuture<'static, ()>>,
     is_for_read: bool,
     /// Who has no links yet can't know where a request belongs: the server that it finds may pass it on again.
@@ -99,7 +104,7 @@ impl Hops {
     /// The ways that these links watch over, if there are any yet.
     #[must_use]
     pub fn new(links: Option<Peers>, tls: Option<Connector>) -> Hops {
-        Hops { links, tls, channels: Arc::default() }
+        Hops { links, tls, channels: Channels::default() }
     }
 
     /// The way to a node that listens for clients at this address.
@@ -138,6 +143,12 @@ impl Hop {
     #[must_use]
     pub fn on_behalf_of(self, caller: &str) -> Hop {
         Hop { caller: (self.port == Port::Nodes).then(|| caller.into()), ..self }
+    }
+
+    /// The same over the channels of a client's connection, if there is one.
+    #[must_use]
+    pub fn over(self, channels: Option<Channels>) -> Hop {
+        Hop { channels: channels.unwrap_or(self.channels), ..self }
     }
 
     /// What the other node is told of the caller.
@@ -212,18 +223,15 @@ impl Hop {
 
     fn channel(&self) -> Result<Channel, Lost> {
         let address = self.address.as_ref().ok_or_else(|| self.lost("it can't be reached", false))?;
-        let mut channels = self.channels.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(channel) = channels.get(address) {
-            return Ok(channel.clone());
-        }
-        let endpoint = Endpoint::from_shared(format!("http://{address}"));
-        let endpoint = for_much(endpoint.map_err(|error| self.lost(&error.to_string(), false))?)
-            .connect_timeout(CONNECT_TIMEOUT)
-            .http2_keep_alive_interval(SILENCE_MAX)
-            .keep_alive_timeout(SILENCE_MAX);
-        let channel = dial::channel(&endpoint, self.tls.as_ref());
-        channels.insert(address.clone(), channel.clone());
-        Ok(channel)
+        self.channels.to(address, || {
+            let endpoint = Endpoint::from_shared(format!("http://{address}"));
+            let endpoint = for_much(endpoint.map_err(|error| self.lost(&error.to_string(), false))?)
+                .initial_stream_window_size(STREAM_WINDOW_BYTES)
+                .connect_timeout(CONNECT_TIMEOUT)
+                .http2_keep_alive_interval(SILENCE_MAX)
+                .keep_alive_timeout(SILENCE_MAX);
+            Ok(dial::channel(&endpoint, self.tls.as_ref()))
+        })
     }
 
     fn lost(&self, reason: &str, was_sent: bool) -> Lost {

@@ -39,25 +39,26 @@ impl Hop {
     ///
     /// # Errors
     /// If it does not begin to answer.
-    pub async fn pass(&self, mut request: Request<Body>) -> Result<Response<Body>, Lost> {
+    pub async fn pass(self, mut request: Request<Body>) -> Result<Response<Body>, Lost> {
         let arrival = request.extensions_mut().remove::<Arrival>();
+        let hop = self.over(arrival.as_ref().map(Arrival::channels));
         let headers = request.headers_mut();
         // The other node believes these two, so they must not be the client's.
         headers.remove(ON_BEHALF_OF);
         headers.remove(ARRIVED);
-        match self.caller() {
-            Some(caller) => headers.insert(ON_BEHALF_OF, self.header(caller)?),
+        match hop.caller() {
+            Some(caller) => headers.insert(ON_BEHALF_OF, hop.header(caller)?),
             // A whole request is never this node's own: the other node judges the client's credentials.
-            None => headers.insert(ARRIVED, self.header(&arrival.map(|it| it.to_header()).unwrap_or_default())?),
+            None => headers.insert(ARRIVED, hop.header(&arrival.map(|it| it.to_header()).unwrap_or_default())?),
         };
-        if self.is_last {
+        if hop.is_last {
             headers.insert(PASSED_ON, HeaderValue::from_static("1"));
         }
-        let mut channel = self.channel()?;
-        let answered = self.while_reached(async move {
+        let mut channel = hop.channel()?;
+        let answered = hop.while_reached(async move {
             poll_fn(|context| channel.poll_ready(context)).await?;
             channel.call(request).await
         });
-        answered.await?.map_err(|error| self.lost(&error.to_string(), was_sent(&error)))
+        answered.await?.map_err(|error| hop.lost(&error.to_string(), was_sent(&error)))
     }
 }

@@ -35,7 +35,8 @@ impl Service {
     /// The way to another node, for a request that it has to answer. It speaks for the caller there.
     #[must_use]
     pub fn hop(&self, node: NodeId) -> Hop {
-        self.router.hops().to(node, self.client_address(node)).on_behalf_of(&self.caller_header())
+        let hop = self.router.hops().to(node, self.client_address(node));
+        hop.on_behalf_of(&self.caller_header()).over(self.caller.channels.clone())
     }
 
     /// Who leads a partition, as far as this node knows.

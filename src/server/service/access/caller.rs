@@ -1,15 +1,18 @@
 //! Who a request comes from, and how one node tells another.
 
+use crate::common::dial::Channels;
 use crate::common::ids::Revision;
 use crate::state::access::Access;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::Arc;
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub(in crate::server::service) struct Caller {
     pub(super) identity: Identity,
     pub(super) host: Arc<str>,
     pub(super) is_by_tls: bool,
+    /// Of its connection, if it has one to this node.
+    pub channels: Option<Channels>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -57,7 +60,12 @@ impl Caller {
     }
 
     pub(super) fn nobody() -> Caller {
-        Caller { identity: Identity::Nobody(Unproven::Anonymous), host: Arc::default(), is_by_tls: false }
+        Caller {
+            identity: Identity::Nobody(Unproven::Anonymous),
+            host: Arc::default(),
+            is_by_tls: false,
+            channels: None,
+        }
     }
 
     /// The user, if its proof still counts.
@@ -102,7 +110,7 @@ impl Caller {
             "token" => Identity::User(name()?, Credential::Token(Revision(number))),
             _ => Identity::Nobody(*Unproven::ALL.get(number as usize)?),
         };
-        Some((Caller { identity, host, is_by_tls }, known))
+        Some((Caller { identity, host, is_by_tls, channels: None }, known))
     }
 }
 
@@ -115,8 +123,12 @@ mod tests {
         let credentials = [Credential::Certificate, Credential::Password(Revision(7)), Credential::Token(Revision(8))];
         let users = credentials.map(|credential| Identity::User("é node 0".into(), credential));
         for identity in Unproven::ALL.map(Identity::Nobody).into_iter().chain(users).chain([Identity::Node]) {
-            let caller = Caller { identity, host: "::1".into(), is_by_tls: true };
-            assert_eq!(Caller::from_header(&caller.to_header(Revision(9))), Some((caller, Revision(9))));
+            let caller = Caller { identity, host: "::1".into(), is_by_tls: true, channels: None };
+            let (read, known) = Caller::from_header(&caller.to_header(Revision(9))).expect("it can be read");
+            assert_eq!(
+                (read.identity, read.host, read.is_by_tls, known),
+                (caller.identity, caller.host, true, Revision(9))
+            );
         }
     }
 }
