@@ -145,3 +145,18 @@ fn while_it_is_unclear_who_understands_jumps_the_logs_time_follows_a_sound_clock
     lone.heard_ticks(&[2], 1);
     assert_eq!(stamp(&mut lone, 2), lone.time.0);
 }
+
+#[test]
+fn lags_are_told_in_the_order_of_the_nodes() {
+    let members = raft::eraftpb::ConfState::from((ids(&[1, 2, 3]), ids(&[4, 5, 6, 7])));
+    let lone = Lone::open(options(), recovered(members)).unwrap().elected().serving();
+    assert!(lone.replica.lags().unwrap().iter().map(|(node, _)| node.0).eq(1..=7));
+}
+
+#[test]
+fn a_leader_that_retires_and_hears_nobody_does_not_choose_itself() {
+    let mut lone = Lone::leader();
+    lone.propose("trim 0", 1);
+    lone.until(|lone| !lone.replica.is_heard(id(2)) && !lone.replica.is_heard(id(3)) || !lone.replica.is_leader());
+    assert_eq!(lone.replica.best_successor().filter(|successor| *successor == id(1)), None);
+}

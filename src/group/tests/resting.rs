@@ -127,3 +127,12 @@ fn a_follower_rests_with_its_own_leader_if_nothing_is_left_to_do() {
     assert!(!rests(|lone| lone.step(append(vec![command(6, "trim 0")], BASE)), go_to_rest(6)), "it is not applied");
     assert!(!rests(|lone| lone.step(append(vec![change(6, &[MemberChange::Remove(id(1))])], 6)), go_to_rest(6)));
 }
+
+#[test]
+fn a_resting_leader_that_is_answered_from_a_later_term_leads_no_more() {
+    let mut lone = resting();
+    lone.step(lone.answer(MsgHeartbeatResponse, 2));
+    assert!(lone.replica.is_quiescent() && lone.replica.is_leader());
+    lone.step(message(MsgHeartbeatResponse, 2, TERM + 2));
+    assert!(!lone.replica.is_leader());
+}

@@ -269,6 +269,7 @@ mod tests {
         plan.replace(&founded, NodeId(2));
         plan.replace(&founded, NodeId(2)); // lost again on the way
         assert_eq!(plan.wanted.as_ref().unwrap().voters, ids(&[(1, 1), (3, 1), (2, 3)]));
+        assert_eq!(plan.voters(&founded), nodes(&[1, 2, 3]));
         assert_eq!(plan.lost, ids(&[(2, 2)]), "and what came before it");
         let half = Members { index: LogIndex(9), learners: ids(&[(2, 3)]), ..founded };
         plan.changed(&half);
@@ -304,6 +305,10 @@ mod tests {
         plan.reported = Revision(6);
         plan.change(Revision(7), |plan| plan.changed(&moved));
         assert!(!plan.has_left(&moved, old), "two nodes have the log, and it is the third");
+        let mut back = plan.clone();
+        back.change(Revision(8), |plan| plan.place(&moved, &nodes(&[1, 2, 3]), &[]));
+        back.reported = Revision(8);
+        assert!(back.has_left(&moved, old), "it stands in the way of its successor on that node");
         let healed = Members { voters: ids(&[(1, 1), (2, 1), (4, 3)]), ..founded.clone() };
         plan.change(Revision(8), |plan| plan.changed(&healed));
         assert!(plan.wanted.is_none() && plan.has_left(&healed, old));

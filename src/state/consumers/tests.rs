@@ -67,6 +67,16 @@ fn an_offset_beyond_a_cut_is_set_to_it_and_no_other_one() {
     }
 }
 
+/// It would cut the offsets of all other groups too.
+#[test]
+fn a_cut_that_names_a_group_is_no_command() {
+    let cut = ConsumersCommand::CutOffsets { topic: TopicId([7; 16]), partition: 0, end: Offset(1) }.encode();
+    let nameless = ConsumersCommand::DeleteGroup { group: "".into() }.encode().len();
+    let named = ConsumersCommand::DeleteGroup { group: "g".into() }.encode();
+    assert!(ConsumersCommand::decode(&cut).is_ok());
+    assert!(ConsumersCommand::decode(&[&cut[..1], &named[1..], &cut[nameless..]].concat().into()).is_err());
+}
+
 #[test]
 fn offsets_are_those_of_the_present_generations_members() {
     let mut story = Story::new();

@@ -363,3 +363,12 @@ fn a_dispute_about_the_catalog_ends_no_node() {
     milestone(&mut cluster, GroupId::CATALOG);
     assert_eq!(cluster[1].files("evidence/0.disputed").len(), 1);
 }
+
+#[test]
+fn only_a_comparison_that_agrees_is_counted() {
+    let mut cluster = comparing(3);
+    corrupt(&mut cluster[3], GROUP, 1);
+    let before = cluster[3].host.agreed();
+    milestone(&mut cluster, GROUP);
+    assert_eq!((verdict(&cluster, 3), cluster[3].host.agreed()), (Some(Condemned), before));
+}

@@ -288,3 +288,18 @@ fn a_loss_in_the_oldest_segment_hurries_the_base_of_a_trim() {
         assert_eq!(cluster[1].base() > base, hurries, "{segment} {trim}");
     }
 }
+
+#[test]
+fn the_end_of_another_job_lets_no_second_repair_begin() {
+    let mut cluster = written(3);
+    let files = [0, 1].map(|segment| rot(&cluster[1], segment).0);
+    let _waiting = files.clone().map(|file| reader(&mut cluster[1], file));
+    cluster[1].holds_jobs = true;
+    cluster.ticks(1);
+    let begun = cluster[1].wanted.begun;
+    drop(reader(&mut cluster[1], files[0].clone()));
+    cluster.ticks(3);
+    assert_eq!(cluster[1].wanted.begun, begun);
+    cluster.release(1);
+    cluster.until(|cluster| counts(cluster, 1) == (0, 2));
+}

@@ -42,6 +42,7 @@ fn the_new_segment_comes_before_the_base_and_the_old_ones_go_behind_it() {
     cluster.sent.clear();
     cluster.ticks(3);
     cluster[3].move_base();
+    cluster.settle();
     assert_eq!((cluster[3].base(), cluster[3].wanted.jobs.len()), (base, 1));
     assert!(cluster.sent.iter().all(|sent| sent.from != cluster[3].hosted().id.0), "it promises nothing yet");
     (cluster[3].holds_jobs, cluster[3].is_slow) = (false, true);
@@ -110,6 +111,25 @@ fn a_large_state_that_a_snapshot_overtook_is_thrown_away() {
         assert_eq!((cluster[3].base(), cluster[3].files("state-")), before);
         assert_catches_up(&mut cluster);
     }
+}
+
+#[test]
+fn a_large_state_that_is_ready_while_a_snapshot_waits_is_thrown_away() {
+    let mut capture = None;
+    let mut cluster = left_behind(LARGE, |node| {
+        node.move_base();
+        (capture, node.holds_jobs) = (node.wanted.jobs.pop_front(), true);
+    });
+    let before = (cluster[3].base(), cluster[3].files("state-"));
+    cluster.link(3);
+    cluster.until(|cluster| !cluster[3].wanted.jobs.is_empty());
+    cluster.run_jobs(3);
+    cluster.until(|cluster| cluster[3].hosted().is_held());
+    let reset = std::mem::replace(&mut cluster[3].wanted.jobs, capture.into_iter().collect());
+    cluster.release(3);
+    assert_eq!((cluster[3].base(), cluster[3].files("state-")), before);
+    cluster[3].wanted.jobs.extend(reset);
+    assert_catches_up(&mut cluster);
 }
 
 #[test]

@@ -376,3 +376,21 @@ fn while_rights_are_on_a_node_that_has_yet_to_register_its_tls_holds_up_no_chang
     story.done(CatalogCommand::RegisterNode(NodeRegistration { client_address: "moved:1".into(), ..newest(node(2)) }));
     assert_eq!(story.machine.catalog().nodes_without_tls(), []);
 }
+
+#[test]
+fn numbers_that_were_given_stay_given_in_a_snapshot_that_has_nothing_else_to_tell() {
+    let restored = |story: Story| CatalogMachine::restore(&story.machine.snapshot()).unwrap().catalog;
+    let mut story = Story::of(3);
+    Arc::make_mut(&mut story.machine.catalog).next_node = NodeId(7);
+    assert_eq!(restored(story).next_node, NodeId(7));
+    let mut story = Story::of(3);
+    Arc::make_mut(&mut Arc::make_mut(&mut story.machine.catalog).catalog_group).plan.generation = 4;
+    assert_eq!(restored(story).catalog_group.plan.generation, 4);
+}
+
+#[test]
+fn there_are_no_users_before_there_is_a_cluster() {
+    let mut story = Story { machine: CatalogMachine::new(), index: 1 };
+    let command = AccessCommand { secret: [1; 32], changes: vec![AccessChange::AddUser("ann".into())] };
+    assert_eq!(story.apply(&command.change().command), CommandResult::Rejected(Rejection::NotFound));
+}

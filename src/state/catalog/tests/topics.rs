@@ -5,7 +5,7 @@ use crate::common::limits::{
     GIVEN_UP_MAX, KEPT_SETTINGS_BYTES_MAX, NODES_MAX, SUCCESSIONS_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX,
 };
 use crate::group::machine::Command;
-use crate::state::catalog::command::PRODUCERS_GIVEN_MAX;
+use crate::state::catalog::command::{PRODUCERS_GIVEN_MAX, TOPIC_NAME_BYTES_FIRST};
 use crate::state::catalog::{ConfigureTopic, RecoveryCommand, TopicKind};
 
 fn set(name: &str, change: SettingsChange) -> CatalogCommand {
@@ -256,4 +256,15 @@ fn the_replicas_of_a_lost_group_stay_while_its_log_is_to_be_taken_over() {
     story.apply(&RecoveryCommand::Replace { group, source: Some(group), node, term, given_up, account }.encode());
     let catalog = story.machine.catalog();
     assert_eq!((catalog.partition(group), catalog.standing(group)), (None, GroupStanding::Present));
+}
+
+/// Replicas that run the first release refuse it, so all must.
+#[test]
+fn the_first_releases_command_takes_no_longer_name_than_it_did() {
+    let name = "n".repeat(TOPIC_NAME_BYTES_FIRST);
+    let (plain, longer) = (create(&name, 1, 1).encode(), create(&format!("{name}n"), 1, 1).encode());
+    let mut story = Story::of(1);
+    let forged = Bytes::from([&plain[..1], &longer[1..=plain.len()]].concat());
+    assert_eq!(story.apply(&forged), CommandResult::Rejected(Rejection::Malformed));
+    assert!(matches!(story.apply(&plain), CommandResult::Done { .. }));
 }
