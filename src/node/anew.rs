@@ -9,9 +9,9 @@
 //! and a node that has one watches its place for as long as it runs.
 
 use super::identity::{DataDir, IdentityError};
-use super::joining::{ask_once, Asked, JoinOptions};
+use super::joining::{ask_once, JoinOptions};
 use super::NodeError;
-use crate::client::{Client, ClientOptions, NodeMark};
+use crate::client::NodeMark;
 use crate::common::ids::{GroupId, Incarnation, NodeId};
 use crate::server::router::Router;
 use slog::{info, warn, Logger};
@@ -46,16 +46,16 @@ pub(super) async fn ask(
     let is_away = dir.journal_is_away().await;
     let former = (!is_away).then(|| dir.incarnation());
     let waits_for = match ask_once(dir, options, next, former).await {
-        Asked::Taken => {
+        Ok(()) => {
             tell(dir, damage, log);
             return dir.begin_anew(next).await;
         }
-        Asked::Refused(_) if is_away => format!(
+        Err(_) if is_away => format!(
             "{} is empty or missing: is its volume mounted? If it is lost: balsa node replace {}",
             dir.journal_path().display(),
             dir.node()
         ),
-        Asked::Refused(reason) => reason,
+        Err(reason) => reason,
     };
     if *told != waits_for {
         warn!(log, "what this node has stored can't be used; it looks again every few seconds"; "damage" => damage, "waits" => &waits_for,
@@ -135,7 +135,6 @@ impl Place {
 
 /// The incarnation under which the cluster knows a node, if one of these servers can tell.
 async fn known_as(node: NodeId, servers: Vec<String>, options: &JoinOptions, timeout: Duration) -> Option<Incarnation> {
-    let client_options = ClientOptions { timeout, seed: options.seed, ..ClientOptions::default() };
-    let client = Client::through(servers, client_options, options.tls.to_clients_port()).ok()?;
+    let client = options.client(servers, timeout).ok()?;
     client.mark_node(node, NodeMark::None, true, false).await.ok()?.incarnation
 }

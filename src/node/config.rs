@@ -17,11 +17,12 @@ use crate::server::tls::{TlsMode, TlsOptions};
 use crate::state::catalog::TopicDefaults;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use toml::Spanned;
 
 /// Sizes that a segment may be sealed at: larger than any entry, small enough to be scanned at a start.
-const SEGMENT_BYTES_RANGE: std::ops::RangeInclusive<u64> = (4 << 20)..=(1 << 30);
+const SEGMENT_BYTES_RANGE: RangeInclusive<u64> = (4 << 20)..=(1 << 30);
 
 /// A node's settings, checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -223,11 +224,11 @@ impl NodeConfig {
             tick_ms,
             election_ticks,
             reserve_bytes: raw.reserve_bytes.unwrap_or(NodeConfig::RESERVE_BYTES),
-            segment_bytes: checker.segment_bytes(raw.segment_bytes.as_ref())?,
+            segment_bytes: checker.segment_bytes(&raw.segment_bytes)?,
             level_max: checker.level_max(raw.level_max.as_ref())?,
             topic_defaults: TopicDefaults {
                 create_topics: raw.create_topics,
-                topic_partitions: checker.topic_partitions(raw.topic_partitions.as_ref())?,
+                topic_partitions: checker.topic_partitions(&raw.topic_partitions)?,
             },
             one_address: raw.one_address,
             origins: checker.origins(raw.origins.as_ref())?,
@@ -384,41 +385,38 @@ impl Checker<'_> {
         Ok(parsed)
     }
 
+    /// A number that may be left out, and has to lie in a range.
+    fn within<T: Copy + PartialOrd + std::fmt::Debug>(
+        &self,
+        key: &str,
+        number: &Option<Spanned<T>>,
+        range: RangeInclusive<T>,
+        way_out: &str,
+    ) -> Result<Option<T>, ConfigError> {
+        let Some(number) = number else { return Ok(None) };
+        let problem = format!("lies outside {:?} to {:?}", range.start(), range.end());
+        let is_within = range.contains(number.get_ref());
+        is_within.then_some(Some(*number.get_ref())).ok_or_else(|| self.refuse(key, number, &problem, way_out))
+    }
+
     fn ticks(&self, raw: &Raw) -> Result<(u64, usize), ConfigError> {
-        if let Some(tick) = raw.tick_ms.as_ref().filter(|tick| !(5..=1_000).contains(tick.get_ref())) {
-            return Err(self.refuse(
-                "tick_ms",
-                tick,
-                "lies outside 5 to 1000",
-                "leave it out: 100 suits most networks",
-            ));
-        }
+        let tick_ms = self.within("tick_ms", &raw.tick_ms, 5..=1_000, "leave it out: 100 suits most networks")?;
         // A follower must be able to miss a heartbeat, and to ask its leader, without calling an election.
         if let Some(ticks) = raw.election_ticks.as_ref().filter(|ticks| !(6..=1_000).contains(ticks.get_ref())) {
             let problem = "lies outside 6 to 1000: elections would come between two heartbeats, or never";
             return Err(self.refuse("election_ticks", ticks, problem, "leave it out: 8 suits most networks"));
         }
-        let tick_ms = raw.tick_ms.as_ref().map_or(NodeConfig::TICK_MS, |ticks| *ticks.get_ref());
         let election_ticks = raw.election_ticks.as_ref().map_or(NodeConfig::ELECTION_TICKS, |ticks| *ticks.get_ref());
-        Ok((tick_ms, election_ticks as usize))
+        Ok((tick_ms.unwrap_or(NodeConfig::TICK_MS), election_ticks as usize))
     }
 
-    fn segment_bytes(&self, bytes: Option<&Spanned<u64>>) -> Result<u64, ConfigError> {
-        let Some(bytes) = bytes else { return Ok(SEGMENT_BYTES) };
-        if SEGMENT_BYTES_RANGE.contains(bytes.get_ref()) {
-            return Ok(*bytes.get_ref());
-        }
-        let problem = "lies outside 4194304 to 1073741824";
-        Err(self.refuse("segment_bytes", bytes, problem, "leave it out: 134217728 suits most disks"))
+    fn segment_bytes(&self, bytes: &Option<Spanned<u64>>) -> Result<u64, ConfigError> {
+        let way_out = "leave it out: 134217728 suits most disks";
+        Ok(self.within("segment_bytes", bytes, SEGMENT_BYTES_RANGE, way_out)?.unwrap_or(SEGMENT_BYTES))
     }
 
-    fn topic_partitions(&self, partitions: Option<&Spanned<u32>>) -> Result<Option<u32>, ConfigError> {
-        let Some(partitions) = partitions else { return Ok(None) };
-        if (1..=TOPIC_PARTITIONS_MAX).contains(&(*partitions.get_ref() as usize)) {
-            return Ok(Some(*partitions.get_ref()));
-        }
-        let problem = format!("lies outside 1 to {TOPIC_PARTITIONS_MAX}");
-        Err(self.refuse("topic_partitions", partitions, &problem, "leave it out for one partition"))
+    fn topic_partitions(&self, partitions: &Option<Spanned<u32>>) -> Result<Option<u32>, ConfigError> {
+        self.within("topic_partitions", partitions, 1..=TOPIC_PARTITIONS_MAX as u32, "leave it out for one partition")
     }
 
     /// Browsers name a page's origin without anything behind the port.

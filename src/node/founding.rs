@@ -246,12 +246,7 @@ impl Founding {
         let Some(cluster) = said.cluster_id else {
             return Ok(said.founders.get(&node).and_then(to_founding_node).map_or(Heard::Nothing, Heard::Founder));
         };
-        let founders: BTreeMap<_, _> =
-            said.founders.iter().filter_map(|(node, founder)| Some((*node, to_founding_node(founder)?))).collect();
-        let genesis = Genesis::new(founders);
-        if genesis.cluster_id != cluster {
-            return Err(FoundingError::Forged { witness: node, cluster });
-        }
+        let genesis = genesis_of(&said, cluster)?;
         match genesis.founders.get(&self.me.node) {
             Some(me) if me.incarnation == self.incarnation => Ok(Heard::Founded(genesis)),
             Some(me) => {
@@ -261,6 +256,13 @@ impl Founding {
             None => Err(FoundingError::Forged { witness: node, cluster }),
         }
     }
+}
+
+/// The genesis that a node tells of, if its cluster follows from that.
+pub(super) fn genesis_of(said: &Introduction, cluster: ClusterId) -> Result<Genesis, FoundingError> {
+    let founders = said.founders.iter().filter_map(|(node, founder)| Some((*node, to_founding_node(founder)?)));
+    let genesis = Genesis::new(founders.collect());
+    (genesis.cluster_id == cluster).then_some(genesis).ok_or(FoundingError::Forged { witness: said.node, cluster })
 }
 
 /// A founder that is known in full.

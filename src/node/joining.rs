@@ -5,8 +5,8 @@
 //! under another incarnation, which only one of them can. From the answer on it is one of the cluster's nodes, and the
 //! others, which may not have heard of it yet, let it in by the revision that it was told (`peers::handshake`).
 
-use super::founding::FoundingError;
-use super::identity::{DataDir, FoundingNode, Genesis, IdentityError, Joined};
+use super::founding::genesis_of;
+use super::identity::{DataDir, Genesis, IdentityError, Joined};
 use crate::client::{Client, ClientError, ClientOptions, JoinAnswer, JoinRequest};
 use crate::common::ids::{Incarnation, NodeId, ReplicaId};
 use crate::common::level::{Level, Program};
@@ -56,9 +56,7 @@ pub enum JoinError {
 /// # Errors
 /// [`JoinError`]
 pub(super) async fn join(dir: &mut DataDir, options: &JoinOptions, log: &Logger) -> Result<Genesis, JoinError> {
-    let client_options = ClientOptions { timeout: ASKED_FOR, seed: options.seed, ..ClientOptions::default() };
-    let client = Client::through(options.servers.clone(), client_options, options.tls.to_clients_port())
-        .map_err(JoinError::Servers)?;
+    let client = options.client(options.servers.clone(), ASKED_FOR).map_err(JoinError::Servers)?;
     let mut told = None;
     loop {
         let asked = match ask(dir, options, &client).await {
@@ -87,35 +85,28 @@ pub(super) async fn join(dir: &mut DataDir, options: &JoinOptions, log: &Logger)
     }
 }
 
-/// What became of a question for a new place.
-pub(super) enum Asked {
-    /// The cluster knows the node under the new incarnation from here on.
-    Taken,
-    /// It does not, for this reason.
-    Refused(String),
-}
-
 /// Asks once whether a directory may have the place of `former` under the incarnation `next`, or the one that an operator
-/// gave up.
+/// gave up. If so, the cluster knows the node under that from here on; the error is why not.
 pub(super) async fn ask_once(
     dir: &DataDir,
     options: &JoinOptions,
     next: Incarnation,
     former: Option<Incarnation>,
-) -> Asked {
-    let client_options = ClientOptions { timeout: ASKED_FOR, seed: options.seed, ..ClientOptions::default() };
-    let client = match Client::through(options.servers.clone(), client_options, options.tls.to_clients_port()) {
-        Ok(client) => client,
-        Err(error) => return Asked::Refused(error.to_string()),
-    };
-    match client.join(&options.request(dir, next, former)).await {
-        Ok(answer) if answer.replica != ReplicaId::default() => Asked::Taken,
-        Ok(answer) => Asked::Refused(format!("the cluster is at level {}, and the directory is not", answer.level)),
-        Err(error) => Asked::Refused(error.to_string()),
+) -> Result<(), String> {
+    let client = options.client(options.servers.clone(), ASKED_FOR).map_err(|error| error.to_string())?;
+    let answer = client.join(&options.request(dir, next, former)).await.map_err(|error| error.to_string())?;
+    match answer.replica == ReplicaId::default() {
+        true => Err(format!("the cluster is at level {}, and the directory is not", answer.level)),
+        false => Ok(()),
     }
 }
 
 impl JoinOptions {
+    /// A client with which this node asks others.
+    pub fn client(&self, servers: Vec<String>, timeout: Duration) -> Result<Client, ClientError> {
+        let options = ClientOptions { timeout, seed: self.seed, ..ClientOptions::default() };
+        Client::through(servers, options, self.tls.to_clients_port())
+    }
     fn request(&self, dir: &DataDir, incarnation: Incarnation, former: Option<Incarnation>) -> JoinRequest {
         let program = Program { version: self.version, written: dir.level(), known: self.level };
         JoinRequest {
@@ -152,21 +143,9 @@ async fn ask(
     let me = Introduction { node: dir.node(), cluster_id: None, founders: Default::default() };
     let tls = options.tls.to_nodes_port();
     let said = introduce(&answer.peer_address, tls.as_ref(), NodeId::default(), &me, INTRODUCE_TIMEOUT).await;
-    let genesis = said.map_err(|error| chain(&error)).and_then(genesis_of);
+    let genesis = said.map_err(|error| chain(&error)).and_then(|said| {
+        let cluster = said.cluster_id.ok_or_else(|| format!("node {} belongs to no cluster yet", said.node))?;
+        genesis_of(&said, cluster).map_err(|error| error.to_string())
+    });
     Ok(genesis.map(|genesis| (answer, genesis)))
-}
-
-fn genesis_of(said: Introduction) -> Result<Genesis, String> {
-    let witness = said.node;
-    let known = |founder: crate::peers::Founder| {
-        let (client_address, peer_address) = (founder.client_address, founder.peer_address);
-        Some(FoundingNode { incarnation: founder.incarnation?, client_address, peer_address })
-    };
-    let founders = said.founders.into_iter().filter_map(|(node, founder)| Some((node, known(founder)?)));
-    let genesis = Genesis::new(founders.collect());
-    match said.cluster_id {
-        Some(cluster) if cluster == genesis.cluster_id => Ok(genesis),
-        Some(cluster) => Err(FoundingError::Forged { witness, cluster }.to_string()),
-        None => Err(format!("node {witness} belongs to no cluster yet")),
-    }
 }

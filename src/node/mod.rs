@@ -150,7 +150,11 @@ pub async fn run(
 /// The parts of a node that serves.
 struct Node {
     clients: Listener,
-    opening: Opening,
+    service: Service,
+    /// The catalog's revision that took this node in.
+    joined: Revision,
+    /// It listens beyond loopback on the strength of TLS, which asks nobody for a name.
+    needs_rights: bool,
     duties: Duties,
     driver: DriverHandle<Machine>,
     failed: Ended,
@@ -163,28 +167,17 @@ struct Node {
     place: anew::Place,
 }
 
-/// What lets clients in.
-struct Opening {
-    service: Service,
-    kafka: KafkaOptions,
-    /// The catalog's revision that took this node in.
-    joined: Revision,
-    /// It listens beyond loopback on the strength of TLS, which asks nobody for a name.
-    needs_rights: bool,
-}
-
 impl Node {
     /// Returns when the node has failed or is to stop. Its duties end then.
     async fn serve(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
         let serving = async {
-            let Opening { service, kafka, joined, needs_rights } = &self.opening;
             self.peers.first_word().await;
-            service.recall_access(*joined).await;
-            if *needs_rights && !service.rights_are_on(Kind::Cluster) {
+            self.service.recall_access(self.joined).await;
+            if self.needs_rights && !self.service.rights_are_on(Kind::Cluster) {
                 warn!(self.log, "rights are off: whoever reaches this node by TLS may do everything";
                     "advice" => "`balsa rights on`; see docs/security.md#switching-rights-on");
             }
-            self.clients.open(service.of_nobody(), *kafka).await;
+            self.clients.open(self.service.of_nobody()).await;
             self.clients.failed().await
         };
         let ended = tokio::select! {
@@ -233,7 +226,7 @@ async fn start(
     let names = telemetry::GroupNames::default();
     let log = names.logger(log);
     let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
-    let fresh = Incarnation(random_bytes(&mut starting.random));
+    let fresh = draw_incarnation(&mut starting.random);
     let mut dir = DataDir::open(world.disk.clone(), &config.data_dir, config.node_id, fresh, world.level).await?;
     // Addresses first: one that is in use must be reported before anything is founded.
     let metrics = Arc::new(Metrics::default());
@@ -264,7 +257,7 @@ async fn start(
         () = shutdown => return Ok(None),
     };
     let timeout = Duration::from_millis(2 * config.election_timeout_ms());
-    let options = join_options(&dir, &config, &tls, world.level, starting.random.next_u64());
+    let options = starting.join_options(&dir, &tls);
     let router = Router::new(node, driver.clone(), peers.clone(), tls, catalog_view, timeout);
     let dir = Arc::new(Mutex::new(dir));
     let place = anew::Place { dir: dir.clone(), router: router.clone(), options };
@@ -291,11 +284,22 @@ async fn start(
     let (stopping, stopping_seen) = watch::channel(false);
     let service = Service::new(router, stopping_seen, starting.random.gen(), world.clock.clone(), metrics, log.clone());
     let duties = Duties::start(reconciler, elected, &service, world.clock.clone());
-    let kafka = KafkaOptions { defaults: config.topic_defaults, one_address: config.one_address };
     let joined = joined.map_or(Revision::ZERO, |joined| joined.revision);
-    let opening = Opening { service, kafka, joined, needs_rights: needs_rights(&config) };
-
-    Ok(Some(Node { clients, opening, duties, driver, failed, peers, journal, stopping, log: log.clone(), place }))
+    let needs_rights = needs_rights(&config);
+    Ok(Some(Node {
+        clients,
+        service,
+        joined,
+        needs_rights,
+        duties,
+        driver,
+        failed,
+        peers,
+        journal,
+        stopping,
+        log,
+        place,
+    }))
 }
 
 /// What each step of a start needs.
@@ -325,20 +329,19 @@ impl Starting<'_> {
         tls: &Tls,
         mut shutdown: Pin<&mut impl Future<Output = ()>>,
     ) -> Result<Option<(Genesis, Stored)>, NodeError> {
-        let Starting { config, world, log, ref mut random } = *self;
-        let mut logged = String::new();
+        let (log, mut logged) = (self.log, String::new());
         loop {
             let genesis = tokio::select! {
                 biased;
-                placed = take_place(peer_server, dir, config, tls, world.level, random.next_u64(), log) => placed?,
+                placed = self.take_place(peer_server, dir, tls) => placed?,
                 () = &mut shutdown => return Ok(None),
             };
             // A node that waits looks again and again, and has said what it finds.
             let quiet = if logged.is_empty() { log.clone() } else { telemetry::silent_logger() };
-            match open_stored(dir, config, world, random, &quiet).await {
+            match self.open_stored(dir, &quiet).await {
                 Err(error) if error.is_corruption() && dir.can_begin_anew() && dir.asks_first() => {
-                    let options = join_options(dir, config, tls, world.level, random.next_u64());
-                    let (fresh, damage) = (Incarnation(random_bytes(random)), telemetry::chain(&error));
+                    let options = self.join_options(dir, tls);
+                    let (fresh, damage) = (draw_incarnation(&mut self.random), telemetry::chain(&error));
                     tokio::select! {
                         biased;
                         asked = anew::ask(dir, &options, fresh, &damage, &mut logged, log) => asked?,
@@ -347,12 +350,11 @@ impl Starting<'_> {
                 }
                 Err(error) if error.is_corruption() && dir.can_begin_anew() => {
                     anew::tell(dir, &telemetry::chain(&error), log);
-                    dir.begin_anew(Incarnation(random_bytes(random))).await?;
+                    dir.begin_anew(draw_incarnation(&mut self.random)).await?;
                 }
                 opened => {
                     let opened = opened?;
-                    let options = join_options(dir, config, tls, world.level, random.next_u64());
-                    if anew::is_still_ours(dir, &options, log).await? {
+                    if anew::is_still_ours(dir, &self.join_options(dir, tls), log).await? {
                         return Ok(Some((genesis, opened)));
                     }
                 }
@@ -414,52 +416,89 @@ impl Starting<'_> {
         info!(log, "replicas are up"; "ms" => begun.elapsed().as_millis() as u64, "replicas" => count);
         Ok(Groups { driver, failed, peers, journal, elected, left })
     }
-}
 
-/// Finds out which cluster this node belongs to, and has its directory keep that: it founds one together with others,
-/// or is taken in by one that is there.
-async fn take_place(
-    peer_server: &PeerServer,
-    dir: &mut DataDir,
-    config: &NodeConfig,
-    tls: &Tls,
-    level: Level,
-    seed: u64,
-    log: &Logger,
-) -> Result<Genesis, NodeError> {
-    let mut wiped = None;
-    if config.join.is_empty() && dir.joined().is_none() && dir.former().is_none() {
-        match found(peer_server, dir, &founding_options(config), log).await {
-            // The cluster knows another directory, and may have given that one up.
-            Err(error @ FoundingError::Wiped { .. }) => wiped = Some(error),
-            founded => return Ok(founded?),
-        }
-    }
-    let genesis = match dir.genesis().filter(|_| dir.joined().is_some() && dir.former().is_none()) {
-        Some(genesis) => genesis.clone(),
-        None => {
-            let options = join_options(dir, config, tls, level, seed);
-            match (join(dir, &options, log).await, wiped) {
-                (Err(JoinError::Refused(_) | JoinError::TooOld { .. }), Some(wiped)) => return Err(wiped.into()),
-                (joined, _) => joined?,
+    /// Finds out which cluster this node belongs to, and has its directory keep that: it founds one together with others,
+    /// or is taken in by one that is there.
+    async fn take_place(
+        &mut self,
+        peer_server: &PeerServer,
+        dir: &mut DataDir,
+        tls: &Tls,
+    ) -> Result<Genesis, NodeError> {
+        let (config, log, options) = (self.config, self.log, self.join_options(dir, tls));
+        let mut wiped = None;
+        if config.join.is_empty() && dir.joined().is_none() && dir.former().is_none() {
+            match found(peer_server, dir, &founding_options(config), log).await {
+                // The cluster knows another directory, and may have given that one up.
+                Err(error @ FoundingError::Wiped { .. }) => wiped = Some(error),
+                founded => return Ok(founded?),
             }
         }
-    };
-    peer_server.introduce_as(introduction(dir.node(), &genesis));
-    Ok(genesis)
-}
+        let genesis = match dir.genesis().filter(|_| dir.joined().is_some() && dir.former().is_none()) {
+            Some(genesis) => genesis.clone(),
+            None => match (join(dir, &options, log).await, wiped) {
+                (Err(JoinError::Refused(_) | JoinError::TooOld { .. }), Some(wiped)) => return Err(wiped.into()),
+                (joined, _) => joined?,
+            },
+        };
+        peer_server.introduce_as(introduction(dir.node(), &genesis));
+        Ok(genesis)
+    }
 
-/// Whom to ask for a place, and what for.
-fn join_options(dir: &DataDir, config: &NodeConfig, tls: &Tls, level: Level, seed: u64) -> JoinOptions {
-    JoinOptions {
-        tls: tls.clone(),
-        servers: other_servers(config, dir),
-        client_address: config.me.client.clone(),
-        peer_address: config.me.peer.clone(),
-        version: VERSION,
-        level: level.min(config.level_max),
-        seed,
-        fresh: Incarnation(random_bytes(&mut StdRng::seed_from_u64(seed))),
+    /// Whom to ask for a place, and what for.
+    fn join_options(&mut self, dir: &DataDir, tls: &Tls) -> JoinOptions {
+        let (config, seed) = (self.config, self.random.next_u64());
+        JoinOptions {
+            tls: tls.clone(),
+            servers: other_servers(config, dir),
+            client_address: config.me.client.clone(),
+            peer_address: config.me.peer.clone(),
+            version: VERSION,
+            level: self.world.level.min(config.level_max),
+            seed,
+            fresh: draw_incarnation(&mut StdRng::seed_from_u64(seed)),
+        }
+    }
+
+    /// Opens all that this directory holds of the groups' logs.
+    async fn open_stored(&mut self, dir: &mut DataDir, log: &Logger) -> Result<Stored, NodeError> {
+        let (mut journal, mut recovered) = open_journal(dir, self.world, log).await?;
+        tombstones::forget(&mut journal, &mut recovered);
+        let (options, begun) = (self.host_options(dir, &journal), Instant::now());
+        let segments = driver::open::<Machine>(&self.world.disk, &options, &recovered, log).await?;
+        Ok(Stored { journal, recovered, options, segments, begun })
+    }
+
+    fn host_options(&mut self, dir: &DataDir, journal: &Journal) -> HostOptions {
+        let (config, world, boot, seed) = (self.config, self.world, self.random.next_u64(), self.random.next_u64());
+        let segments = SegmentsOptions {
+            segment_bytes: config.segment_bytes,
+            index_stride_bytes: world.sizes.index_stride_bytes,
+            tail_cache_bytes: world.sizes.tail_cache_bytes,
+            ..SegmentsOptions::of(GroupId::CATALOG)
+        };
+        let mut replica = ReplicaOptions::new(GroupId::CATALOG, ReplicaId::founding(dir.node()), boot);
+        (replica.seed, replica.tick_ms, replica.level) = (seed, config.tick_ms, world.level);
+        replica.log_cache_bytes_max = world.sizes.tail_cache_bytes;
+        replica.set_election_ticks(config.election_ticks);
+        HostOptions {
+            node: dir.node(),
+            replica,
+            segments,
+            groups_dir: dir.path().join("groups"),
+            base_move_bytes: BASE_MOVE_BYTES,
+            states: journal.state_writer(),
+            reserve_bytes: config.reserve_bytes,
+            snapshot_room_bytes: SNAPSHOT_ROOM_BYTES,
+            sync_slow_ticks: SYNC_SLOW_MS / config.tick_ms,
+            sync_hung_ticks: SYNC_HUNG_MS / config.tick_ms,
+            reclaim_ticks: RECLAIM_TICKS.min(RECLAIM_MS_MAX / config.tick_ms),
+            feed_tick_bytes: FEED_SECOND_BYTES * config.tick_ms / 1_000,
+            scrub_tick_bytes: SCRUB_SECOND_BYTES * config.tick_ms / 1_000,
+            scrub_round_ticks: SCRUB_ROUND_MS / config.tick_ms,
+            journal_cap_bytes: world.sizes.journal.restated_bytes_max,
+            unsynced_bytes_max: world.sizes.unsynced_bytes_max,
+        }
     }
 }
 
@@ -499,6 +538,7 @@ fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> ListenerOpt
         others: other_servers(config, dir),
         origins: config.origins.clone(),
         names: config.nodes.iter().chain([&config.me]).map(|node| node.client.clone()).collect(),
+        kafka: KafkaOptions { defaults: config.topic_defaults, one_address: config.one_address },
     }
 }
 
@@ -510,22 +550,6 @@ struct Stored {
     segments: BTreeMap<GroupId, Segments>,
     /// When the segments began to be opened.
     begun: Instant,
-}
-
-/// Opens all that this directory holds of the groups' logs.
-async fn open_stored(
-    dir: &mut DataDir,
-    config: &NodeConfig,
-    world: &World,
-    random: &mut StdRng,
-    log: &Logger,
-) -> Result<Stored, NodeError> {
-    let (mut journal, mut recovered) = open_journal(dir, world, log).await?;
-    tombstones::forget(&mut journal, &mut recovered);
-    let options = host_options(config, dir, random.next_u64(), random.next_u64(), world, &journal);
-    let begun = Instant::now();
-    let segments = driver::open::<Machine>(&world.disk, &options, &recovered, log).await?;
-    Ok(Stored { journal, recovered, options, segments, begun })
 }
 
 /// Opens the journal, or creates the first one of this directory.
@@ -568,10 +592,10 @@ async fn host_catalog(
     }
 }
 
-fn random_bytes(random: &mut StdRng) -> [u8; 16] {
-    let mut bytes = [0; 16];
-    random.fill_bytes(&mut bytes);
-    bytes
+fn draw_incarnation(random: &mut StdRng) -> Incarnation {
+    let mut incarnation = Incarnation::default();
+    random.fill_bytes(&mut incarnation.0);
+    incarnation
 }
 
 fn founding_options(config: &NodeConfig) -> FoundingOptions {
@@ -614,42 +638,4 @@ fn bootstrap(genesis: &Genesis) -> Bootstrap {
         version: VERSION.into(),
     });
     Bootstrap { cluster_id: genesis.cluster_id, founders: founders.collect() }
-}
-
-fn host_options(
-    config: &NodeConfig,
-    dir: &DataDir,
-    boot: u64,
-    seed: u64,
-    world: &World,
-    journal: &Journal,
-) -> HostOptions {
-    let segments = SegmentsOptions {
-        segment_bytes: config.segment_bytes,
-        index_stride_bytes: world.sizes.index_stride_bytes,
-        tail_cache_bytes: world.sizes.tail_cache_bytes,
-        ..SegmentsOptions::of(GroupId::CATALOG)
-    };
-    let mut replica = ReplicaOptions::new(GroupId::CATALOG, ReplicaId::founding(dir.node()), boot);
-    (replica.seed, replica.tick_ms, replica.level) = (seed, config.tick_ms, world.level);
-    replica.log_cache_bytes_max = world.sizes.tail_cache_bytes;
-    replica.set_election_ticks(config.election_ticks);
-    HostOptions {
-        node: dir.node(),
-        replica,
-        segments,
-        groups_dir: dir.path().join("groups"),
-        base_move_bytes: BASE_MOVE_BYTES,
-        states: journal.state_writer(),
-        reserve_bytes: config.reserve_bytes,
-        snapshot_room_bytes: SNAPSHOT_ROOM_BYTES,
-        sync_slow_ticks: SYNC_SLOW_MS / config.tick_ms,
-        sync_hung_ticks: SYNC_HUNG_MS / config.tick_ms,
-        reclaim_ticks: RECLAIM_TICKS.min(RECLAIM_MS_MAX / config.tick_ms),
-        feed_tick_bytes: FEED_SECOND_BYTES * config.tick_ms / 1_000,
-        scrub_tick_bytes: SCRUB_SECOND_BYTES * config.tick_ms / 1_000,
-        scrub_round_ticks: SCRUB_ROUND_MS / config.tick_ms,
-        journal_cap_bytes: world.sizes.journal.restated_bytes_max,
-        unsynced_bytes_max: world.sizes.unsynced_bytes_max,
-    }
 }

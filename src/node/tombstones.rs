@@ -28,9 +28,11 @@ pub(super) fn forget(journal: &mut Journal, recovered: &mut Recovered) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{ClusterId, Incarnation, LogIndex, NodeId, Term, TimestampMs, TopicId};
+    use crate::common::ids::{Incarnation, LogIndex, NodeId, Term, TimestampMs, TopicId};
+    use crate::common::level::Level;
     use crate::group::machine::EntryStamp;
-    use crate::state::catalog::{Bootstrap, CatalogCommand, NodeRegistration, TopicSettings};
+    use crate::server::stub::genesis;
+    use crate::state::catalog::{CatalogCommand, TopicSettings};
     use crate::storage::disk::sim::SimDisk;
     use crate::storage::journal::base::Base;
     use crate::storage::journal::{JournalIdentity, JournalOptions, RecoveredGroup};
@@ -56,14 +58,7 @@ mod tests {
             batch_bytes_max: 0,
             settings: TopicSettings::default(),
         };
-        let founder = NodeRegistration {
-            id: NodeId(1),
-            incarnation: Incarnation([1; 16]),
-            client_address: "h:1".into(),
-            peer_address: "h:2".into(),
-            version: "1".into(),
-        };
-        apply(CatalogCommand::Bootstrap(Bootstrap { cluster_id: ClusterId([1; 16]), founders: vec![founder] }));
+        apply(CatalogCommand::Bootstrap(genesis(1, Level::FIRST)));
         apply(create("deleted"));
         let before = apply(create("present"));
         let group = |name: &str| before.partitions().find(|one| &*one.topic_name == name).expect("it is there").group;

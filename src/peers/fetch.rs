@@ -108,7 +108,7 @@ pub(super) async fn answer(
     turn: OwnedSemaphorePermit,
     request: wire::FetchRequest,
 ) -> Result<wire::FetchReply, Status> {
-    let (_, hello) = caller(&shared, request.hello)?;
+    let hello = shared.hello(caller(&shared, request.hello)?.0.node);
     let (from, end) = (LogIndex(request.from), LogIndex(request.end));
     let piece = match from == end {
         true if end == PAST_ALL => Piece::Size,

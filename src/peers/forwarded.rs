@@ -75,13 +75,12 @@ pub(super) async fn accept(
         Some(Frame::Hello(hello)) => Some(hello),
         _ => None,
     };
-    let (peer, hello) = caller(&shared, hello)?;
+    let node = caller(&shared, hello)?.0.node;
     drop(greeting);
-    let hello = wire::ForwardReply { reply: Some(Reply::Hello(hello)) };
+    let hello = wire::ForwardReply { reply: Some(Reply::Hello(shared.hello(node))) };
     let (answers, outgoing) = mpsc::unbounded_channel();
     let (ended, end) = watch::channel(false);
     let stage = shared.stage.clone();
-    let node = peer.node;
     tokio::spawn(async move {
         let mut stage = shared.stage.clone();
         tokio::select! {

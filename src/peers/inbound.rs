@@ -11,11 +11,11 @@
 //! busy one that it came with.
 
 use super::directory::{Peer, Whereabouts};
-use super::handshake::{check_caller, misattributed, HandshakeError};
+use super::handshake::{check_caller, misattributed, HandshakeError, Speaker};
 use super::outbox::weight_of;
 use super::wire::{self, link_frame::Frame, link_reply::Reply};
 use super::{closed, is_address, PeerAddress, PeerEvent, Shared, GREETING_TIMEOUT};
-use crate::common::ids::{Incarnation, TimestampMs};
+use crate::common::ids::TimestampMs;
 use crate::common::level::Level;
 use crate::common::limits;
 use bytes::Bytes;
@@ -59,7 +59,7 @@ pub(super) async fn first<T: Send + 'static>(frames: &mut Streaming<T>) -> Resul
 }
 
 /// Who calls, if it may.
-pub(super) fn caller(shared: &Arc<Shared>, hello: Option<wire::Hello>) -> Result<(Arc<Peer>, wire::Hello), Status> {
+pub(super) fn caller(shared: &Arc<Shared>, hello: Option<wire::Hello>) -> Result<(Arc<Peer>, Speaker), Status> {
     if let Some(reason) = hello.as_ref().and_then(|hello| shared.given_up.refusal(hello, &shared.me)) {
         shared.log_rejection(&reason);
         return Err(Status::not_found(reason)); // programs of all versions end on that
@@ -86,7 +86,7 @@ pub(super) fn caller(shared: &Arc<Shared>, hello: Option<wire::Hello>) -> Result
     if !peer.is_up() {
         peer.dial_now.notify_one();
     }
-    Ok((peer.clone(), shared.hello(speaker.node)))
+    Ok((peer, speaker))
 }
 
 /// Serves one incoming link.
@@ -99,15 +99,13 @@ pub(super) async fn accept(
         Some(Frame::Hello(hello)) => Some(hello),
         _ => None,
     };
-    let life = hello.as_ref().and_then(|hello| Incarnation::from_slice(&hello.incarnation));
-    let level = hello.as_ref().map(|hello| Level(hello.level)).filter(|level| *level >= Level::FIRST);
-    let (peer, hello) = caller(&shared, hello)?;
+    let (peer, speaker) = caller(&shared, hello)?;
     drop(greeting);
     let (replies, outgoing) = mpsc::channel(4);
-    let hello = wire::LinkReply { reply: Some(Reply::Hello(hello)) };
+    let hello = wire::LinkReply { reply: Some(Reply::Hello(shared.hello(peer.node))) };
     replies.try_send(Ok(hello)).expect("the channel is new");
     let (taken, unacknowledged, unacknowledged_bytes) = (0, 0, 0);
-    let inbound = Inbound { shared, peer, life, level, frames, replies, taken, unacknowledged, unacknowledged_bytes };
+    let inbound = Inbound { shared, peer, speaker, frames, replies, taken, unacknowledged, unacknowledged_bytes };
     tokio::spawn(inbound.run());
     Ok(ReceiverStream::new(outgoing))
 }
@@ -115,10 +113,8 @@ pub(super) async fn accept(
 struct Inbound {
     shared: Arc<Shared>,
     peer: Arc<Peer>,
-    /// The incarnation that was let in.
-    life: Option<Incarnation>,
-    /// What it said that its program knows.
-    level: Option<Level>,
+    /// Who was let in.
+    speaker: Speaker,
     frames: Streaming<wire::LinkFrame>,
     replies: mpsc::Sender<Result<wire::LinkReply, Status>>,
     taken: u64,
@@ -133,9 +129,9 @@ impl Inbound {
         newest.borrow_and_update();
         // The one before us ends at its next await; what it has in hand was delivered by then, or never is.
         let delivery = self.peer.delivery.clone().lock_owned().await;
-        let (mut known, node, life, level) = (self.peer.known.subscribe(), self.peer.node, self.life, self.level);
+        let (mut known, Speaker { node, incarnation, level, .. }) = (self.peer.known.subscribe(), self.speaker);
         let is_over = |now: &Whereabouts| {
-            now.incarnation().is_none_or(|known| known.is_some() && known != life)
+            now.incarnation().is_none_or(|known| known.is_some_and(|known| known != incarnation))
                 || now.hold_level(node, level).is_err()
         };
         let mut stage = self.shared.stage.clone();

@@ -61,25 +61,15 @@ pub async fn introduce(
     me: &Introduction,
     limit: Duration,
 ) -> Result<Introduction, IntroduceError> {
-    let asked = tokio::time::timeout(limit, ask(address, tls, to, me, limit)).await;
-    asked.unwrap_or_else(|_| Err(IntroduceError::TimedOut { address: address.to_owned(), limit }))
-}
-
-async fn ask(
-    address: &str,
-    tls: Option<&Connector>,
-    to: NodeId,
-    me: &Introduction,
-    limit: Duration,
-) -> Result<Introduction, IntroduceError> {
     let owned = || address.to_owned();
-    let connected = connect(address, tls, limit).await;
-    let mut client = connected.map_err(|source| IntroduceError::Unreachable { address: owned(), source })?;
-    let answer = client.introduce(me.to_wire(to)).await;
-    let answer = answer.map_err(|status| {
-        let reason = status.message().to_owned();
-        IntroduceError::Refused { address: owned(), reason }
-    })?;
+    let ask = async {
+        let connected = connect(address, tls, limit).await;
+        let mut client = connected.map_err(|source| IntroduceError::Unreachable { address: owned(), source })?;
+        let answer = client.introduce(me.to_wire(to)).await;
+        answer.map_err(|status| IntroduceError::Refused { address: owned(), reason: status.message().to_owned() })
+    };
+    let answer = tokio::time::timeout(limit, ask).await;
+    let answer = answer.map_err(|_| IntroduceError::TimedOut { address: owned(), limit })??;
     Introduction::from_wire(answer.into_inner()).map_err(|what| IntroduceError::Malformed { address: owned(), what })
 }
 

@@ -149,6 +149,10 @@ impl PeerService {
         let turn = self.state.greetings.clone().try_acquire_owned();
         turn.map_err(|_| Status::unavailable(format!("{GREETINGS_MAX} streams have yet to greet; come again")))
     }
+
+    fn log_ended(&self, what: &str, status: &Status) {
+        debug!(self.state.log, "stream not accepted"; "what" => what, "reason" => status.message());
+    }
 }
 
 #[tonic::async_trait]
@@ -183,11 +187,5 @@ impl Peers for PeerService {
         let introduction = self.state.introduction.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).clone();
         let ours = introduction.ok_or_else(|| Status::unavailable("the node is still starting"))?;
         Ok(Response::new(ours.to_wire(to)))
-    }
-}
-
-impl PeerService {
-    fn log_ended(&self, what: &str, status: &Status) {
-        debug!(self.state.log, "stream not accepted"; "what" => what, "reason" => status.message());
     }
 }

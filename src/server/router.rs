@@ -14,6 +14,7 @@ use crate::server::tls::Tls;
 use crate::state::catalog::{Catalog, CatalogPartition};
 use crate::state::{Machine, MachineView};
 use bytes::Bytes;
+use futures::future::{Either, TryFutureExt};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -279,12 +280,8 @@ impl Router {
         if wanted == Level::FIRST || self.catalog().level() >= wanted {
             return Ok(());
         }
-        let mut catalog_view = self.catalog_view();
-        let risen = async move { catalog_view.wait_for(|view| catalog_of(view).level() >= wanted).await.is_ok() };
-        match Box::pin(tokio::time::timeout(LEVEL_TIMEOUT, risen)).await {
-            Ok(true) => Ok(()),
-            _ => Err(RouteError::LevelTooLow { wanted, level: self.catalog().level() }),
-        }
+        let risen = Box::pin(self.catalog_when(LEVEL_TIMEOUT, |catalog| catalog.level() >= wanted)).await;
+        risen.map(drop).ok_or_else(|| RouteError::LevelTooLow { wanted, level: self.catalog().level() })
     }
 
     /// Proposes a command at one node, here or over one hop, once.
@@ -297,15 +294,11 @@ impl Router {
         group: GroupId,
         command: Bytes,
     ) -> impl std::future::Future<Output = Result<Committed, RouteError>> + Send + 'static {
-        let here = (node == self.node).then(|| self.driver.clone());
-        let there = (node != self.node).then(|| pass_command_on(&self.peers, node, group, command.clone()));
-        async move {
-            match (here, there) {
-                (Some(driver), _) => Ok(driver.propose(group, None, command).await?),
-                (None, Some(committed)) => Ok(committed.await?),
-                (None, None) => Err(RouteError::NoLeader),
-            }
+        if node == self.node {
+            let driver = self.driver.clone();
+            return Either::Left(async move { driver.propose(group, None, command).await.map_err(RouteError::from) });
         }
+        Either::Right(pass_command_on(&self.peers, node, group, command).err_into())
     }
 
     /// Waits until a leader may have become known: the group's own view or the catalog changed, or a moment passed.
@@ -339,13 +332,15 @@ impl Router {
     /// # Errors
     /// `NoLeader` if it takes longer than this node waits for a leader.
     pub async fn catalog_at(&self, revision: u64) -> Result<Arc<Catalog>, RouteError> {
-        let mut catalog_view = self.catalog_view.clone();
-        let reached = async {
-            let view = catalog_view.wait_for(|view| catalog_of(view).revision().0 >= revision).await;
-            view.ok().map(|view| catalog_of(&view))
-        };
-        let reached = tokio::time::timeout(self.timeout, reached).await;
-        reached.ok().flatten().ok_or(RouteError::NoLeader)
+        self.catalog_when(self.timeout, |catalog| catalog.revision().0 >= revision).await.ok_or(RouteError::NoLeader)
+    }
+
+    /// The catalog as applied here, once it is as wanted. `None` if that takes too long, or the node ends.
+    pub async fn catalog_when(&self, timeout: Duration, is_wanted: impl Fn(&Catalog) -> bool) -> Option<Arc<Catalog>> {
+        let mut catalog_view = self.catalog_view();
+        let reached = tokio::time::timeout(timeout, catalog_view.wait_for(|view| is_wanted(&catalog_of(view)))).await;
+        let view = reached.ok()?.ok()?;
+        Some(catalog_of(&view))
     }
 
     /// A catalog at least as new as every change acknowledged before the call.

@@ -2,7 +2,7 @@
 
 use super::hop::Hop;
 use super::service::consumers::{assigned, check_name, GroupDescription, GroupError, PartitionOffset};
-use super::service::{Service, ServiceError};
+use super::service::{Scope, Service, ServiceError};
 use super::tls;
 use crate::client::ClusterStatus;
 use crate::common::access::Operation;
@@ -35,12 +35,12 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
     let tls = Vec::from_iter((!nodes_only).then(|| service.tls().report(service.node())));
     let work = if with_work && !nodes_only { vec![work_here(service).await] } else { Vec::new() };
     let reports = Mutex::new((tls, work));
-    let ask = |hop| status_there(hop, asked, &reports);
-    let mut status = match (local_only, waits) {
-        (true, _) => service.status_here(nodes_only).await,
-        (false, true) => service.status(nodes_only, ask).await,
-        (false, false) => service.status_now(nodes_only, ask).await,
+    let scope = match (local_only, waits) {
+        (true, _) => Scope::Here,
+        (false, true) => Scope::Newest,
+        (false, false) => Scope::Now,
     };
+    let mut status = service.status(scope, nodes_only, |hop| status_there(hop, asked, &reports)).await;
     let (mut tls, work) = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
     tls.sort_by_key(|report| report.node);
     status.problems.extend(tls::problems(&tls));
@@ -94,7 +94,7 @@ pub async fn consumer_group(
     name: String,
     is_passed_on: bool,
 ) -> Result<Option<wire::ConsumerGroup>, Status> {
-    check_name(&name).map_err(refused)?;
+    check_name(&name)?;
     if let Some(hop) = if is_passed_on { None } else { service.coordinator_elsewhere().await? } {
         let call = |channel, asked| async move {
             ConsumersClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX).describe_group(asked).await
@@ -102,12 +102,14 @@ pub async fn consumer_group(
         return Ok(hop.for_read().call(wire::DescribeGroupRequest { name }, call).await??.into_inner().group);
     }
     // First what a majority confirms: a deposed coordinator would say that there is no group which its successor has made.
-    let offsets = service.committed_offsets(&name).await.map_err(refused)?;
-    Ok(service.consumer_group(&name).await.map_err(refused)?.map(|group| group_to_wire(group, offsets)))
+    let offsets = service.committed_offsets(&name).await?;
+    Ok(service.consumer_group(&name).await?.map(|group| group_to_wire(group, offsets)))
 }
 
-pub fn refused(error: GroupError) -> Status {
-    ServiceError::from(error).into()
+impl From<GroupError> for Status {
+    fn from(error: GroupError) -> Status {
+        ServiceError::from(error).into()
+    }
 }
 
 pub fn group_to_wire(group: GroupDescription, positions: Vec<PartitionOffset>) -> wire::ConsumerGroup {

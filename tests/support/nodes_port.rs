@@ -8,7 +8,8 @@ use std::net::SocketAddr;
 pub async fn bind(address: SocketAddr) -> Result<PeerServer, BindError> {
     let clients = SocketAddr::new(address.ip(), 0);
     let (others, origins, names) = Default::default();
-    let options = ListenerOptions { address: clients, tls: Default::default(), others, origins, names };
+    let (tls, kafka) = Default::default();
+    let options = ListenerOptions { address: clients, tls, others, origins, names, kafka };
     let listener = Listener::start(options, Default::default(), &silent_logger()).await.expect("a port");
     listener.for_nodes(address).await
 }

@@ -154,16 +154,11 @@ impl Copier {
         (group, dirs): (GroupId, Vec<PathBuf>),
         stored: &StoredLog,
     ) -> Result<LogCopy, RecoveryError> {
-        let mut copy = match (stored.files.first(), &stored.base) {
-            (Some((first, _)), _) => {
-                let base = SegmentSource::open(&*self.disk, first, stored.group).await?.base;
-                self.begin((group, Layout::Replicas, dirs), &base, first).await?
-            }
-            (None, base) => {
-                let base = base.clone().unwrap_or_default();
-                self.begin((group, Layout::Replicas, dirs), &base, Path::new("the journal")).await?
-            }
+        let (base, origin) = match stored.files.first() {
+            Some((first, _)) => (SegmentSource::open(&*self.disk, first, stored.group).await?.base, first.as_path()),
+            None => (stored.base.clone().unwrap_or_default(), Path::new("the journal")),
         };
+        let mut copy = self.begin((group, Layout::Replicas, dirs), &base, origin).await?;
         for (path, through) in &stored.files {
             let source = SegmentSource::open(&*self.disk, path, stored.group).await?;
             if !copy.add_file(source, *through, stored.until).await? {

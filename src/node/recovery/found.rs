@@ -14,7 +14,7 @@ use crate::group::machine::StateMachine;
 use crate::node::duties::first_base;
 use crate::node::identity::{self, FoundingNode, Genesis};
 use crate::node::{bootstrap, VERSION};
-use crate::state::catalog::{Catalog, CatalogPartition, TopicKind, LEAP, SMALL_LEAP};
+use crate::state::catalog::{Catalog, CatalogPartition, Members, TopicKind, LEAP, SMALL_LEAP};
 use crate::state::consumers::Consumers;
 use crate::state::keys::Keys;
 use crate::state::loss::{account, Ending};
@@ -122,7 +122,7 @@ pub async fn found(
             }
             Machine::Partition(_) | Machine::Catalog(_) => {}
         }
-        founding.state((partition.group, &partition.members.voters), &machine, &mut journals).await?;
+        founding.state((partition.group, &partition.members), &machine, &mut journals).await?;
         let ending = Ending { time: old.map(|old| old.timestamp), ..Ending::of_nothing(partition) };
         endings.insert((partition.topic, partition.number), ending);
     }
@@ -130,7 +130,9 @@ pub async fn found(
 
     let given_up = remnant.catalog.cluster().map(|old| old.id).filter(|_| remnant.gives_up);
     catalog.note_founding(&account(&remnant.head, &endings), given_up);
-    founding.catalog(catalog, &mut journals).await?;
+    // Every node has a replica of the catalog, though not all vote.
+    let members = catalog.catalog_group().members.clone();
+    founding.state((GroupId::CATALOG, &members), &Machine::Catalog(catalog.into()), &mut journals).await?;
     journals.finish().await?;
     for node in nodes {
         identity::write_founder(&*copier.disk, &node.dir, (node.id, genesis.clone()), node.is_tls_only).await?;
@@ -219,25 +221,15 @@ impl Founding<'_> {
 
     async fn state(
         &self,
-        (group, voters): (GroupId, &[ReplicaId]),
+        (group, members): (GroupId, &Members),
         machine: &Machine,
         journals: &mut Journals,
     ) -> Result<(), RecoveryError> {
-        let old = self.remnant.states.get(&group).cloned().unwrap_or_default();
-        let handover = self.handover(group, old.term, voters);
-        let base = self.copier.of_state((group, self.dirs(group, voters)), (&old, machine), &handover).await?;
-        journals.add(group, voters, base).await
-    }
-
-    /// Every node has a replica of the catalog, though not all vote.
-    async fn catalog(&self, catalog: Catalog, journals: &mut Journals) -> Result<(), RecoveryError> {
-        let (group, members) = (GroupId::CATALOG, catalog.catalog_group().members.clone());
         let replicas: Vec<ReplicaId> = members.replicas().collect();
         let old = self.remnant.states.get(&group).cloned().unwrap_or_default();
         let learners = members.learners.iter().map(|learner| learner.0).collect();
         let handover = Handover { learners, ..self.handover(group, old.term, &members.voters) };
-        let machine = Machine::Catalog(catalog.into());
-        let base = self.copier.of_state((group, self.dirs(group, &replicas)), (&old, &machine), &handover).await?;
+        let base = self.copier.of_state((group, self.dirs(group, &replicas)), (&old, machine), &handover).await?;
         journals.add(group, &replicas, base).await
     }
 

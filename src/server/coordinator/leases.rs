@@ -146,13 +146,13 @@ mod tests {
     use tokio::time::Instant;
 
     const TICKS_A_SECOND: usize = 10;
+    const STAMP: EntryStamp = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
 
     #[test]
     fn a_lease_has_its_full_time_after_each_renewal_and_is_then_ended_until_it_is_gone() {
         let mut machine = KeysMachine::default();
         let mut apply = |command: KeysCommand| {
-            let place = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
-            machine.apply(place, &command.encode());
+            machine.apply(STAMP, &command.encode());
             machine.view()
         };
         let granted = apply(KeysCommand::GrantLease { id: 7, seconds: 2 });
@@ -171,8 +171,7 @@ mod tests {
         const SECONDS: i64 = 3_600;
         let mut machine = KeysMachine::default();
         for id in 1..=LEASES {
-            let place = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
-            machine.apply(place, &KeysCommand::GrantLease { id, seconds: SECONDS }.encode());
+            machine.apply(STAMP, &KeysCommand::GrantLease { id, seconds: SECONDS }.encode());
         }
         let (keys, mut leases, began) = (machine.view(), Leases::new(Term(1)), Instant::now());
         let ended = (1..).map(|tick| (tick, leases.due(&keys))).find(|(_, commands)| commands.iter().any(names_lease));
@@ -185,10 +184,9 @@ mod tests {
     fn leases_that_are_gone_are_forgotten_before_their_time() {
         let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
         for id in 1..=3 * GONE_MAX as i64 {
-            let place = EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) };
-            machine.apply(place, &KeysCommand::GrantLease { id, seconds: 3_600 }.encode());
+            machine.apply(STAMP, &KeysCommand::GrantLease { id, seconds: 3_600 }.encode());
             leases.due(&machine.view());
-            machine.apply(place, &KeysCommand::RevokeLease { id }.encode());
+            machine.apply(STAMP, &KeysCommand::RevokeLease { id }.encode());
         }
         assert!(leases.renewals.len() <= GONE_MAX + 2 && leases.ends.len() == leases.renewals.len());
     }
@@ -205,7 +203,7 @@ mod tests {
         let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
         let mut compacted = Vec::new();
         for _ in 0..(NOTES_MAX as u64 + 2) * NOTE_TICKS {
-            machine.apply(EntryStamp { index: LogIndex(1), term: Term(1), timestamp: TimestampMs(1) }, &put);
+            machine.apply(STAMP, &put);
             compacted.extend(leases.due(&machine.view()));
         }
         let after = |minutes: i64| KeysCommand::Compact { revision: 1 + minutes * NOTE_TICKS as i64 };

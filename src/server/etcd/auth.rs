@@ -4,7 +4,7 @@
 //! words for them. `AuthEnable` and `AuthDisable` switch the rights on keys alone.
 
 use super::errors::{to_status, EtcdError, ROLE_NOT_FOUND, USER_EMPTY, USER_NOT_FOUND};
-use super::EtcdService;
+use super::{header_of, EtcdService};
 use crate::common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
 use crate::common::wire::etcd::authpb::{self, permission::Type};
 use crate::common::wire::etcd::etcdserverpb::{auth_server::Auth, *};
@@ -174,9 +174,8 @@ impl Auth for EtcdService {
 impl EtcdService {
     /// Logging in must work where the keys have no replica, or no majority.
     fn auth_header(&self) -> Option<ResponseHeader> {
-        let (cluster_id, member_id) = (self.service.members().0, self.service.node().0.into());
         let (revision, term) = self.service.keys_revision().unwrap_or((1, Default::default()));
-        Some(ResponseHeader { cluster_id, member_id, revision, raft_term: term.0 })
+        header_of(&self.service, revision, term.0)
     }
 
     async fn access(&self, operation: Operation) -> Result<Arc<Access>, Status> {

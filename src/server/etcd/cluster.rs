@@ -1,11 +1,11 @@
 //! The cluster's nodes, as members of an etcd cluster. They are changed with `balsa node`.
 
 use super::errors::NO_LEADER;
-use super::EtcdService;
+use super::{header_of, EtcdService};
 use crate::common::wire::etcd::etcdserverpb::{
     cluster_server::Cluster, Member, MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberPromoteResponse, MemberRemoveRequest, MemberRemoveResponse, MemberUpdateRequest,
-    MemberUpdateResponse, ResponseHeader,
+    MemberUpdateResponse,
 };
 use crate::server::rpc::Reply;
 use tonic::{Request, Response, Status};
@@ -13,21 +13,19 @@ use tonic::{Request, Response, Status};
 #[tonic::async_trait]
 impl Cluster for EtcdService {
     async fn member_list(&self, _: Request<MemberListRequest>) -> Reply<MemberListResponse> {
-        let (cluster_id, members) = self.service.members();
+        let members = self.service.members();
         if members.is_empty() {
             return Err(NO_LEADER.into());
         }
         let scheme = if self.service.is_by_tls() { "https" } else { "http" };
-        let members = members.into_iter().map(|member| Member {
-            id: member.node.0.into(),
-            name: format!("node-{}", member.node),
-            peer_ur_ls: vec![format!("http://{}", member.peer_address)],
-            client_ur_ls: vec![format!("{scheme}://{}", member.client_address)],
-            is_learner: member.is_learner,
+        let members = members.into_iter().map(|(node, votes)| Member {
+            id: node.id.0.into(),
+            name: format!("node-{}", node.id),
+            peer_ur_ls: vec![format!("http://{}", node.peer_address)],
+            client_ur_ls: vec![format!("{scheme}://{}", node.client_address)],
+            is_learner: !votes,
         });
-        let header =
-            ResponseHeader { cluster_id, member_id: self.service.node().0.into(), ..ResponseHeader::default() };
-        Ok(Response::new(MemberListResponse { header: Some(header), members: members.collect() }))
+        Ok(Response::new(MemberListResponse { header: header_of(&self.service, 0, 0), members: members.collect() }))
     }
 
     async fn member_add(&self, _: Request<MemberAddRequest>) -> Reply<MemberAddResponse> {

@@ -1,11 +1,10 @@
 //! Elections that the server waits for: who stands first in a queue leads, and says something to all.
 
 use super::errors::{to_status, STOPPED};
+use super::kv::only_if;
 use super::queue::{created_at, delete, Queue};
 use super::{header, EtcdService};
-use crate::common::wire::etcd::etcdserverpb::{
-    request_op::Request as Operation, PutRequest, RequestOp, TxnRequest, TxnResponse,
-};
+use crate::common::wire::etcd::etcdserverpb::{request_op::Request as Operation, PutRequest};
 use crate::common::wire::etcd::mvccpb::KeyValue;
 use crate::common::wire::etcd::v3electionpb::{
     election_server::Election, CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse,
@@ -14,6 +13,7 @@ use crate::common::wire::etcd::v3electionpb::{
 use crate::server::rpc::errors::in_other_words;
 use crate::server::rpc::Reply;
 use crate::server::service::{Cause, KeysHere};
+use crate::state::keys::Keys;
 use futures::stream::{self, BoxStream, StreamExt};
 use std::collections::VecDeque;
 use tonic::{Code, Request, Response, Status};
@@ -44,7 +44,12 @@ impl Election for EtcdService {
         let ProclaimRequest { leader, value } = request.into_inner();
         let leader = leader.ok_or_else(missing_leader)?;
         let keys = self.keys().await?;
-        let answer = proclaim(&keys, &leader, value).await?;
+        let compare = vec![created_at(&leader.key, leader.rev)];
+        let put = PutRequest { key: leader.key, value, lease: leader.lease, ..PutRequest::default() };
+        let answer = keys.transact(only_if(compare, Operation::RequestPut(put))).await.map_err(to_status)?;
+        if !answer.succeeded {
+            return Err(refused("not leader"));
+        }
         Ok(Response::new(ProclaimResponse { header: header(&keys, answer.header, 0) }))
     }
 
@@ -80,19 +85,6 @@ impl Election for EtcdService {
         let compare = vec![created_at(&key, rev)];
         let answer = delete(&keys, key, compare).await?;
         Ok(Response::new(ResignResponse { header: header(&keys, answer.header, 0) }))
-    }
-}
-
-/// A leader says something else.
-async fn proclaim(keys: &KeysHere, leader: &LeaderKey, value: bytes::Bytes) -> Result<TxnResponse, Status> {
-    let put = PutRequest { key: leader.key.clone(), value, lease: leader.lease, ..PutRequest::default() };
-    let success = vec![RequestOp { request: Some(Operation::RequestPut(put)) }];
-    let compare = vec![created_at(&leader.key, leader.rev)];
-    let answer = keys.transact(TxnRequest { compare, success, failure: Vec::new() }).await.map_err(to_status)?;
-    if answer.succeeded {
-        Ok(answer)
-    } else {
-        Err(refused("not leader"))
     }
 }
 
@@ -132,22 +124,21 @@ impl Observing {
         let keys = self.keys.local();
         if self.seen + 1 < keys.compacted() {
             // Some of it is forgotten: how it stood at the first revision that is kept has to do.
-            let first = self.queue.first(&keys, Some(keys.compacted()));
-            if let Some(first) = first.clone().filter(|_| first != self.last) {
-                self.due.push_back((keys.compacted(), first));
-            }
-            (self.last, self.seen) = (first, keys.compacted());
+            self.look_at(&keys, keys.compacted());
+            self.seen = keys.compacted();
         }
         let changes = keys.changes_from(self.seen + 1).filter(|change| self.queue.has(&change.key));
         let mut revisions: Vec<i64> = changes.map(|change| change.mod_revision).collect();
         revisions.dedup();
-        for revision in revisions {
-            let first = self.queue.first(&keys, Some(revision));
-            if let Some(first) = first.clone().filter(|_| first != self.last) {
-                self.due.push_back((revision, first));
-            }
-            self.last = first;
-        }
+        revisions.into_iter().for_each(|revision| self.look_at(&keys, revision));
         self.seen = self.seen.max(keys.revision());
+    }
+
+    fn look_at(&mut self, keys: &Keys, revision: i64) {
+        let first = self.queue.first(keys, Some(revision));
+        if first != self.last {
+            self.due.extend(first.clone().map(|first| (revision, first)));
+        }
+        self.last = first;
     }
 }

@@ -8,7 +8,7 @@ use crate::common::wire::etcd::etcdserverpb::{
     range_request::{SortOrder, SortTarget},
     request_op::Request as Operation,
     response_op::Response as Done,
-    CompactionRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
+    CompactionRequest, CompactionResponse, Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse,
     RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse,
 };
 use crate::server::rpc::Reply;
@@ -19,12 +19,8 @@ use tonic::{Request, Response, Status};
 #[tonic::async_trait]
 impl Kv for EtcdService {
     async fn range(&self, request: Request<RangeRequest>) -> Reply<RangeResponse> {
-        let request = request.into_inner();
-        checks::range(&request)?;
-        let keys = self.keys().await?;
-        let mut answer = keys.range(&request).await.map_err(to_status)?;
-        answer.header = header(&keys, answer.header, 0);
-        Ok(Response::new(answer))
+        checks::range(request.get_ref())?;
+        Ok(Response::new(self.read(request.get_ref()).await?))
     }
 
     type RangeStreamStream = BoxStream<'static, Result<RangeStreamResponse, Status>>;
@@ -41,10 +37,7 @@ impl Kv for EtcdService {
         if [min_mod_revision, max_mod_revision, min_create_revision, max_create_revision] != [0; 4] {
             return Err(Status::unimplemented("RangeStream does not support revision filters"));
         }
-        let keys = self.keys().await?;
-        let mut answer = keys.range(&request).await.map_err(to_status)?;
-        answer.header = header(&keys, answer.header, 0);
-        Ok(Response::new(stream::iter(in_parts(answer)).map(Ok).boxed()))
+        Ok(Response::new(stream::iter(in_parts(self.read(&request).await?)).map(Ok).boxed()))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Reply<PutResponse> {
@@ -87,13 +80,24 @@ impl Kv for EtcdService {
 }
 
 impl EtcdService {
+    async fn read(&self, request: &RangeRequest) -> Result<RangeResponse, Status> {
+        let keys = self.keys().await?;
+        let answer = keys.range(request).await.map_err(to_status)?;
+        Ok(RangeResponse { header: header(&keys, answer.header, 0), ..answer })
+    }
+
     /// A transaction of one operation.
     async fn alone(&self, keys: &KeysHere, operation: Operation) -> Result<Option<Done>, Status> {
-        let request = TxnRequest { success: vec![RequestOp { request: Some(operation) }], ..TxnRequest::default() };
+        let request = only_if(Vec::new(), operation);
         checks::transaction(&request)?;
         let mut answer = keys.transact(request).await.map_err(to_status)?;
         Ok(answer.responses.pop().and_then(|answer| answer.response))
     }
+}
+
+/// A transaction that does one thing if all comparisons hold.
+pub(super) fn only_if(compare: Vec<Compare>, operation: Operation) -> TxnRequest {
+    TxnRequest { compare, success: vec![RequestOp { request: Some(operation) }], failure: Vec::new() }
 }
 
 /// An answer in parts of a bounded size. The last one has all that is not a key.

@@ -1,7 +1,7 @@
 //! What operators and monitoring ask of an etcd server.
 
 use super::errors::{to_status, BAD_TRANSFEREE, NOT_LEADER, NO_LEADER};
-use super::{header, EtcdService, VERSION};
+use super::{header, header_of, EtcdService, VERSION};
 use crate::common::access::Operation;
 use crate::common::ids::NodeId;
 use crate::common::limits::KEYS_BYTES_MAX;
@@ -99,20 +99,16 @@ impl Maintenance for EtcdService {
 
 impl EtcdService {
     async fn status_as_learner(&self, hop: &Hop) -> StatusResponse {
-        let theirs = hop
-            .call(StatusRequest::default(), |channel, asked| async move {
-                MaintenanceClient::new(channel).status(asked).await.map(Response::into_inner)
-            })
-            .await;
-        let theirs = theirs.ok().and_then(Result::ok).unwrap_or_else(|| StatusResponse {
+        let call = |channel, asked| async move { MaintenanceClient::new(channel).status(asked).await };
+        let theirs = hop.call(StatusRequest::default(), call).await.ok().and_then(Result::ok);
+        let theirs = theirs.map(Response::into_inner).unwrap_or_else(|| StatusResponse {
             version: VERSION.to_owned(),
             db_size: EMPTY_BYTES,
             errors: vec![Status::from(NO_LEADER).message().to_owned()],
             ..StatusResponse::default()
         });
-        let (cluster_id, member_id) = (self.service.members().0, self.service.node().0.into());
-        let header = ResponseHeader { cluster_id, member_id, ..theirs.header.unwrap_or_default() };
-        StatusResponse { header: Some(header), is_learner: true, ..theirs }
+        let ResponseHeader { revision, raft_term, .. } = theirs.header.unwrap_or_default();
+        StatusResponse { header: header_of(&self.service, revision, raft_term), is_learner: true, ..theirs }
     }
 }
 

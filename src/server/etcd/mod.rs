@@ -57,8 +57,17 @@ impl EtcdService {
 /// A header, with the revision that the state machine put into it, or this one.
 fn header(keys: &KeysHere, said: Option<ResponseHeader>, revision: i64) -> Option<ResponseHeader> {
     let revision = said.map(|said| said.revision).filter(|revision| *revision != 0).unwrap_or(revision);
-    let (cluster_id, member_id) = (keys.service().members().0, u64::from(keys.service().node().0));
-    Some(ResponseHeader { cluster_id, member_id, revision, raft_term: keys.term().0 })
+    header_of(keys.service(), revision, keys.term().0)
+}
+
+/// The same of a node that need not have the keys.
+fn header_of(service: &Service, revision: i64, raft_term: u64) -> Option<ResponseHeader> {
+    Some(ResponseHeader {
+        cluster_id: service.cluster_number(),
+        member_id: service.node().0.into(),
+        revision,
+        raft_term,
+    })
 }
 
 /// Divides messages into parts of at most so many bytes; a larger one is a part by itself. Returns the last part separately.

@@ -4,6 +4,7 @@
 //! their create revisions. etcd's own clients do the same by themselves, and stand in the same queues.
 
 use super::errors::{is_lease_not_found, to_status, EtcdError, LEASE_NOT_FOUND, NO_LEADER, STOPPED};
+use super::kv::only_if;
 use super::watch::LEADERLESS;
 use crate::common::access::{behind, Operation};
 use crate::common::wire::etcd::etcdserverpb::{
@@ -75,13 +76,9 @@ impl Queue {
         let key: Bytes = [&self.prefix[..], format!("{lease:x}").as_bytes()].concat().into();
         let put = PutRequest { key: key.clone(), value: value.clone(), lease, ..PutRequest::default() };
         let present = RangeRequest { key: key.clone(), ..RangeRequest::default() };
-        let request = TxnRequest {
-            compare: vec![created_at(&key, 0)],
-            success: vec![RequestOp { request: Some(Request::RequestPut(put.clone())) }],
-            failure: [Request::RequestRange(present), Request::RequestPut(put)]
-                .map(|request| RequestOp { request: Some(request) })
-                .into(),
-        };
+        let again = [Request::RequestRange(present), Request::RequestPut(put.clone())];
+        let failure = again.map(|request| RequestOp { request: Some(request) }).into();
+        let request = TxnRequest { failure, ..only_if(vec![created_at(&key, 0)], Request::RequestPut(put)) };
         let answer = keys.transact(request).await.map_err(|error| match is_lease_not_found(&error) {
             // etcd asks itself here, and passes the words on without their code.
             true => in_other_words(&error, Code::Unknown, Status::from(LEASE_NOT_FOUND).message().to_owned()),
@@ -174,6 +171,5 @@ pub(super) fn created_at(key: &Bytes, revision: i64) -> Compare {
 /// Deletes one key.
 pub(super) async fn delete(keys: &KeysHere, key: Bytes, compare: Vec<Compare>) -> Result<TxnResponse, Status> {
     let delete = Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() });
-    let success = vec![RequestOp { request: Some(delete) }];
-    keys.transact(TxnRequest { compare, success, failure: Vec::new() }).await.map_err(to_status)
+    keys.transact(only_if(compare, delete)).await.map_err(to_status)
 }

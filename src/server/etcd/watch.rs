@@ -143,7 +143,7 @@ impl Watching {
         }
     }
 
-    async fn end(&self, status: Status) -> Result<(), Ended> {
+    async fn end<T>(&self, status: Status) -> Result<T, Ended> {
         let _ = self.answers.send(Err(status)).await;
         Err(Ended)
     }
@@ -254,7 +254,7 @@ impl Watching {
     async fn cancel_reason(&self, refused: ServiceError) -> Result<String, Ended> {
         let (has_user, status) = (matches!(refused.cause, Cause::Denied { .. }), to_status(refused));
         if !has_user {
-            self.end(Status::unavailable(status.message())).await?;
+            return self.end(Status::unavailable(status.message())).await;
         }
         Ok(format!("rpc error: code = PermissionDenied desc = {}", status.message()))
     }
@@ -269,10 +269,7 @@ impl Watching {
     /// Reads what the feed did not tell, since the client was too slow, and has it tell the rest. Returns the keys of which
     /// all is told.
     async fn read_missed(&mut self) -> Result<Arc<Keys>, Ended> {
-        let Some((told, keys)) = self.feed.come_back() else {
-            self.end(STOPPED.into()).await?;
-            return Err(Ended);
-        };
+        let Some((told, keys)) = self.feed.come_back() else { return self.end(STOPPED.into()).await };
         self.watchers.values_mut().for_each(|watcher| watcher.next = watcher.next.max(told + 1));
         let ids: Vec<i64> = self.watchers.keys().copied().collect();
         for id in ids {

@@ -1,7 +1,7 @@
 //! The service for the cluster itself: status, the watch of catalog and leaders, and the transfer of a leader.
 
 use super::{encode, GrpcService};
-use crate::client::{CatalogChange, ClusterStatus, NodeStatus, PartitionStatus};
+use crate::client::{CatalogChange, NodeStatus, PartitionStatus};
 use crate::common::access::Operation;
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, Revision};
 use crate::common::telemetry::chain;
@@ -20,8 +20,7 @@ impl wire::cluster_server::Cluster for GrpcService {
     type WatchCatalogStream = BoxStream<'static, Result<wire::CatalogEvent, Status>>;
 
     async fn status(&self, request: Request<wire::StatusRequest>) -> Reply<wire::StatusResponse> {
-        let Survey { status: found, notes, tls, work } = survey(&self.service, request.into_inner(), true).await?;
-        Ok(Response::new(wire::StatusResponse { notes, tls, work, ..status(found) }))
+        Ok(Response::new(status(survey(&self.service, request.into_inner(), true).await?)))
     }
 
     async fn watch_catalog(&self, request: Request<wire::WatchCatalogRequest>) -> Reply<Self::WatchCatalogStream> {
@@ -79,7 +78,7 @@ impl wire::cluster_server::Cluster for GrpcService {
     }
 }
 
-fn status(status: ClusterStatus) -> wire::StatusResponse {
+fn status(Survey { status, notes, tls, work }: Survey) -> wire::StatusResponse {
     wire::StatusResponse {
         cluster_id: status.cluster_id,
         nodes: status.nodes.into_iter().map(node_status).collect(),
@@ -87,9 +86,9 @@ fn status(status: ClusterStatus) -> wire::StatusResponse {
         revision: status.revision.0,
         problems: status.problems,
         answered_by: status.answered_by.0,
-        notes: Vec::new(),
-        tls: Vec::new(),
-        work: Vec::new(),
+        notes,
+        tls,
+        work,
     }
 }
 

@@ -8,7 +8,7 @@ use crate::server::hop::{is_passed_on, Hop};
 use crate::server::rpc::Reply;
 use crate::server::service::consumers::{check_name, PartitionOffset};
 use crate::server::service::ServiceError;
-use crate::server::survey::{consumer_group, group_to_wire, refused};
+use crate::server::survey::{consumer_group, group_to_wire};
 use tonic::{Request, Response};
 
 impl GrpcService {
@@ -25,16 +25,12 @@ impl GrpcService {
 impl wire::consumers_server::Consumers for GrpcService {
     async fn list_groups(&self, request: Request<wire::ListGroupsRequest>) -> Reply<wire::ListGroupsResponse> {
         if let Some(hop) = self.coordinator(&request).await? {
-            return hop
-                .for_read()
-                .call(request.into_inner(), |channel, asked| async move {
-                    ConsumersClient::new(channel).list_groups(asked).await
-                })
-                .await?;
+            let call = |channel, asked| async move { ConsumersClient::new(channel).list_groups(asked).await };
+            return hop.for_read().call(request.into_inner(), call).await?;
         }
         let mut groups = Vec::new();
-        for group in self.service.consumer_groups().await.map_err(refused)? {
-            let positions = self.service.committed_offsets(&group.name).await.map_err(refused)?;
+        for group in self.service.consumer_groups().await? {
+            let positions = self.service.committed_offsets(&group.name).await?;
             groups.push(group_to_wire(group, positions));
         }
         Ok(Response::new(wire::ListGroupsResponse { groups }))
@@ -47,16 +43,13 @@ impl wire::consumers_server::Consumers for GrpcService {
     }
 
     async fn set_positions(&self, request: Request<wire::SetPositionsRequest>) -> Reply<wire::SetPositionsResponse> {
-        check_name(&request.get_ref().name).map_err(refused)?;
+        check_name(&request.get_ref().name)?;
         for position in &request.get_ref().positions {
             self.service.target_for(Operation::Read, &position.topic, position.partition).await?;
         }
         if let Some(hop) = self.coordinator(&request).await? {
-            return hop
-                .call(request.into_inner(), |channel, asked| async move {
-                    ConsumersClient::new(channel).set_positions(asked).await
-                })
-                .await?;
+            let call = |channel, asked| async move { ConsumersClient::new(channel).set_positions(asked).await };
+            return hop.call(request.into_inner(), call).await?;
         }
         let wire::SetPositionsRequest { name, positions } = request.into_inner();
         let position = |position: wire::GroupPosition| PartitionOffset {
@@ -66,20 +59,17 @@ impl wire::consumers_server::Consumers for GrpcService {
             epoch: -1,
             text: "".into(),
         };
-        self.service.set_offsets(&name, positions.into_iter().map(position).collect()).await.map_err(refused)?;
+        self.service.set_offsets(&name, positions.into_iter().map(position).collect()).await?;
         Ok(Response::new(wire::SetPositionsResponse {}))
     }
 
     async fn delete_group(&self, request: Request<wire::DeleteGroupRequest>) -> Reply<wire::DeleteGroupResponse> {
-        check_name(&request.get_ref().name).map_err(refused)?;
+        check_name(&request.get_ref().name)?;
         if let Some(hop) = self.coordinator(&request).await? {
-            return hop
-                .call(request.into_inner(), |channel, asked| async move {
-                    ConsumersClient::new(channel).delete_group(asked).await
-                })
-                .await?;
+            let call = |channel, asked| async move { ConsumersClient::new(channel).delete_group(asked).await };
+            return hop.call(request.into_inner(), call).await?;
         }
-        self.service.delete_group(&request.into_inner().name).await.map_err(refused)?;
+        self.service.delete_group(&request.into_inner().name).await?;
         Ok(Response::new(wire::DeleteGroupResponse {}))
     }
 }

@@ -10,8 +10,8 @@ use crate::server::hop::is_passed_on;
 use crate::server::rpc::errors::stream_failure;
 use crate::server::rpc::Reply;
 use crate::server::service::{
-    Acknowledgement, AppendRequest, Cause, ClientGone, NumberedAppend, NumberedOutcome, ReadAnswer, ReadRequest,
-    ServiceError,
+    Acknowledgement, AppendRequest, BatchRange, Cause, ClientGone, NumberedAppend, NumberedOutcome, ReadAnswer,
+    ReadRequest, ServiceError,
 };
 use crate::storage::segments::ReadBatch;
 use futures::future::{ready, FutureExt};
@@ -84,7 +84,7 @@ impl wire::log_server::Log for GrpcService {
 
     async fn tail(&self, request: Request<wire::TailRequest>) -> Reply<wire::TailResponse> {
         let asked = request.get_ref();
-        let target = self.service.target(&asked.topic, asked.partition).await?;
+        let target = self.service.target_for(Operation::Describe, &asked.topic, asked.partition).await?;
         if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
             let call = |channel, asked| async move { log_of(channel).tail(asked).await };
             return hop.call(request.into_inner(), call).await?;
@@ -103,7 +103,7 @@ impl wire::log_server::Log for GrpcService {
         request: Request<wire::OffsetForTimeRequest>,
     ) -> Reply<wire::OffsetForTimeResponse> {
         let asked = request.get_ref();
-        let target = self.service.target(&asked.topic, asked.partition).await?;
+        let target = self.service.target_for(Operation::Describe, &asked.topic, asked.partition).await?;
         if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
             let call = |channel, asked| async move { log_of(channel).offset_for_time(asked).await };
             return hop.call(request.into_inner(), call).await?;
@@ -160,7 +160,7 @@ fn numbered(
 }
 
 fn stream_response(answer: NumberedOutcome) -> Result<wire::AppendStreamResponse, Status> {
-    let NumberedOutcome { number, first, batches, outcome } = answer;
+    let NumberedOutcome { place: BatchRange { number, first, batches }, outcome } = answer;
     let outcome = match outcome {
         Ok(Acknowledgement { receipt, leader }) => Outcome::Receipt(wire::StreamReceipt {
             offset: receipt.offset.0,

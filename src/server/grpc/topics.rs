@@ -40,7 +40,7 @@ impl wire::topics_server::Topics for GrpcService {
             batch_bytes_max: chosen(asked.batch_bytes_max),
         };
         let settings = TopicSettings::default().with(to_settings_change(asked.retention));
-        let created = self.service.set_up_topic(&asked.name, &new, settings).await?;
+        let created = self.service.create_topic(&asked.name, &new, settings).await?;
         Ok(Response::new(self.to_wire(created)))
     }
 
@@ -61,7 +61,7 @@ impl wire::topics_server::Topics for GrpcService {
     }
 
     async fn describe_topic(&self, request: Request<wire::DescribeTopicRequest>) -> Reply<wire::Topic> {
-        let described = self.service.topic(&request.into_inner().name).await?;
+        let described = self.service.topic_for(Operation::Describe, &request.into_inner().name).await?;
         Ok(Response::new(self.to_wire(described)))
     }
 
@@ -75,7 +75,7 @@ impl wire::topics_server::Topics for GrpcService {
             self.service.permit(Operation::Describe, Kind::Topic, &name)?;
             self.service.set_topic(&name, to_settings_change(retention)).await?;
             if partitions.or(batch_bytes_max).is_none() {
-                return Ok(Response::new(self.to_wire(self.service.topic(&name).await?)));
+                return Ok(Response::new(self.to_wire(self.service.topic_for(Operation::Describe, &name).await?)));
             }
         }
         let altered = self.service.alter_topic(&name, partitions, batch_bytes_max).await?;

@@ -64,26 +64,18 @@ impl Http {
 impl Shared {
     /// Why the node does not serve at all; `None` if it does.
     pub(super) fn absence(&self) -> Option<String> {
-        match self.service.get() {
+        match self.entrance.service() {
             _ if self.stopping.load(Ordering::Relaxed) => Some("the node is stopping".into()),
             Some(_) => None,
             None => Some("the node is starting: it waits for the other founders, or reads what it has stored".into()),
         }
     }
 
-    /// Why the node does not serve as it should; nothing if it does.
-    async fn complaints(&self) -> Vec<String> {
-        match (self.absence(), self.service.get()) {
-            (None, Some(service)) => service.complaints().await,
+    /// Why the node does not serve as it should; nothing if it does. Some of the [`CHECKS`] need no majority.
+    async fn complaints(&self, needs_majority: bool) -> Vec<String> {
+        match (self.absence(), self.entrance.service()) {
+            (None, Some(service)) if needs_majority => service.complaints().await,
             (absence, _) => absence.into_iter().collect(),
-        }
-    }
-
-    /// What is wrong with one of the [`CHECKS`].
-    async fn complaints_of(&self, needs_majority: bool) -> Vec<String> {
-        match needs_majority {
-            true => self.complaints().await,
-            false => self.absence().into_iter().collect(),
         }
     }
 }
@@ -105,7 +97,7 @@ async fn readiness(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
     let checks = CHECKS.iter().filter(|(name, _)| !asks(&uri, &format!("exclude={name}")));
     let (mut listed, mut complaints) = (String::new(), Vec::new());
     for (name, needs_majority) in checks {
-        let found = shared.complaints_of(*needs_majority).await;
+        let found = shared.complaints(*needs_majority).await;
         listed += &match found.is_empty() {
             true => format!("[+]{name} ok\n"),
             false => format!("[-]{name} failed: {}\n", found.join("; ")),
@@ -123,7 +115,7 @@ async fn check(State(shared): State<Arc<Shared>>, Path(wanted): Path<String>) ->
     let Some((_, needs_majority)) = CHECKS.iter().find(|(name, _)| *name == wanted) else {
         return (StatusCode::NOT_FOUND, format!("there is no check {wanted}\n")).into_response();
     };
-    let complaints = shared.complaints_of(*needs_majority).await;
+    let complaints = shared.complaints(*needs_majority).await;
     match complaints.is_empty() {
         true => "ok\n".into_response(),
         false => (StatusCode::SERVICE_UNAVAILABLE, complaints.join("\n") + "\n").into_response(),
@@ -132,7 +124,7 @@ async fn check(State(shared): State<Arc<Shared>>, Path(wanted): Path<String>) ->
 
 /// The same in the words of etcd's clients. Who asks for `serializable` needs no majority.
 async fn health(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
-    let complaints = shared.complaints_of(!asks(&uri, "serializable=true")).await;
+    let complaints = shared.complaints(!asks(&uri, "serializable=true")).await;
     let (code, health) = match complaints.is_empty() {
         true => (StatusCode::OK, "true"),
         false => (StatusCode::SERVICE_UNAVAILABLE, "false"),
@@ -146,11 +138,11 @@ async fn metrics(State(shared): State<Arc<Shared>>, head: Parts) -> Response {
     let format = table::Format::accepted_by(accepted);
     // Everybody gets the numbers. Rights decide which names they have.
     let caller = shared.enter(&head, "/metrics").await.ok();
-    let figures = match caller.or_else(|| shared.service.get().map(|service| service.of_nobody())) {
+    let figures = match caller.or_else(|| shared.entrance.service().map(|service| service.of_nobody())) {
         Some(service) => Some(service.figures().await),
         None => None,
     };
-    let ready = shared.complaints().await.is_empty();
+    let ready = shared.complaints(true).await.is_empty();
     let text = table::text(format, &shared.metrics, shared.started, ready, figures.as_ref());
     ([(CONTENT_TYPE, format.content_type())], text).into_response()
 }

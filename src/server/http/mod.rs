@@ -1,7 +1,7 @@
 //! Plain HTTP for people, pages and monitoring, at the address that gRPC has: `/metrics`, `/healthz`, `/readyz`, what etcd's
 //! probes ask (`answers`), topics as streams (`records`), and the page (`files`, `overview`). `origins` keeps foreign pages out.
 //!
-//! It only translates: what a node knows comes from the [`Service`], what it counts from [`Metrics`]. Nothing here changes
+//! It only translates: what a node knows comes from the service, what it counts from [`Metrics`]. Nothing here changes
 //! anything. The simulation has no such server.
 
 #[cfg(not(madsim))]
@@ -24,10 +24,10 @@ mod table;
 use crate::common::clock::Clock;
 use crate::common::ids::TimestampMs;
 use crate::common::metrics::Metrics;
-use crate::server::service::Service;
+use crate::server::rpc::Entrance;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 /// Answers HTTP from the moment the node has its address. Cheap to clone.
 #[derive(Clone)]
@@ -37,8 +37,7 @@ pub struct Http(Arc<Shared>);
 struct Shared {
     metrics: Arc<Metrics>,
     started: TimestampMs,
-    /// Set once the node serves.
-    service: OnceLock<Service>,
+    entrance: Entrance,
     stopping: AtomicBool,
     origins: Origins,
     /// How many streams are open.
@@ -68,16 +67,9 @@ impl Origins {
 impl Http {
     /// Of a node that starts now, and counts in `metrics`.
     #[must_use]
-    pub fn new(metrics: Arc<Metrics>, origins: Origins) -> Http {
-        let (started, service, stopping) = (Clock::default().now(), OnceLock::new(), AtomicBool::new(false));
-        let (streams, looking) = Default::default();
-        Http(Arc::new(Shared { metrics, started, service, stopping, origins, streams, looking }))
-    }
-
-    /// The node serves from now on.
-    pub fn open(&self, service: Service) {
-        let opened = self.0.service.set(service);
-        assert!(opened.is_ok(), "a node begins to serve once");
+    pub fn new(entrance: Entrance, metrics: Arc<Metrics>, origins: Origins) -> Http {
+        let (started, (stopping, streams, looking)) = (Clock::default().now(), Default::default());
+        Http(Arc::new(Shared { metrics, started, entrance, stopping, origins, streams, looking }))
     }
 
     /// The node is about to stop.

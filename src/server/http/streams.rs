@@ -53,7 +53,7 @@ impl Shared {
     /// The service as the caller of a request may use it. Credentials come in a header, never in the address: that is
     /// written into logs and histories.
     pub(super) async fn enter(&self, head: &Parts, path: &str) -> Result<Service, Status> {
-        let (service, arrival) = match (self.absence(), self.service.get(), head.extensions.get::<Arrival>()) {
+        let (service, arrival) = match (self.absence(), self.entrance.service(), head.extensions.get::<Arrival>()) {
             (None, Some(service), Some(arrival)) => (service, arrival),
             (absence, ..) => return Err(Status::unavailable(absence.unwrap_or_default())),
         };

@@ -7,7 +7,7 @@ use crate::common::clock::Clock;
 use crate::common::ids::{NodeId, TimestampMs};
 use crate::common::metrics::{Cause, Durations, Failure, Metrics, Requests};
 use crate::common::usage::Usage;
-use crate::group::host::HealingCounts;
+use crate::group::driver::DriverStatus;
 use crate::server::service::{Figures, NamedFigures, PartitionFigures, TopicHere};
 use prometheus_client::encoding::{prometheus_text, text, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
@@ -195,54 +195,33 @@ impl Table {
         self.gauge("balsa_catalog_has_leader", "Whether this node sees a leader of the catalog", figures.catalog_led);
         let help = "What groups of consumers and their positions take, if this node has a replica of their log";
         self.gauge("balsa_consumers_bytes", help, figures.consumers_bytes);
-        if let Some(disk) = figures.disk {
-            self.gauge("balsa_disk_free_bytes", "Bytes that can still be written to the node's disk", disk.free_bytes);
-            self.gauge(
-                "balsa_disk_reserve_bytes",
-                "Free bytes below which the node counts as full",
-                disk.reserve_bytes,
-            );
-            self.gauge("balsa_disk_full", "Whether the node counts as full", disk.reserve_reached);
-        }
-        if let Some(HealingCounts { damaged, mended, scrubbed_bytes }) = figures.healing {
-            self.gauge("balsa_damaged_segments", "Segments that are damaged and not mended yet", damaged);
-            self.counter("balsa_mended_segments", "Damaged segments that were mended from other nodes", mended);
-            let help = "Bytes of segments read in the background to find damage";
-            self.counter("balsa_scrubbed_bytes", help, scrubbed_bytes);
-        }
-        if let Some((differing, agreed)) = figures.comparisons {
-            let help = "Replicas whose state differs from that of others, or did: their evidence is still here";
-            self.gauge("balsa_differing_replicas", help, differing);
-            self.counter("balsa_equal_states", "Comparisons in which a replica had the state of a majority", agreed);
-        }
+        let Some(DriverStatus { disk, healing, differing, doubts, agreed, .. }) = &figures.status else { return };
+        self.gauge("balsa_disk_free_bytes", "Bytes that can still be written to the node's disk", disk.free_bytes);
+        self.gauge("balsa_disk_reserve_bytes", "Free bytes below which the node counts as full", disk.reserve_bytes);
+        self.gauge("balsa_disk_full", "Whether the node counts as full", disk.reserve_reached);
+        self.gauge("balsa_damaged_segments", "Segments that are damaged and not mended yet", healing.damaged);
+        self.counter("balsa_mended_segments", "Damaged segments that were mended from other nodes", healing.mended);
+        let help = "Bytes of segments read in the background to find damage";
+        self.counter("balsa_scrubbed_bytes", help, healing.scrubbed_bytes);
+        let help = "Replicas whose state differs from that of others, or did: their evidence is still here";
+        self.gauge("balsa_differing_replicas", help, (differing.len() + doubts.len()) as u64);
+        self.counter("balsa_equal_states", "Comparisons in which a replica had the state of a majority", *agreed);
     }
 
     fn partitions(&mut self, figures: &PartitionFigures) {
-        let PartitionFigures {
-            all,
-            without_leader,
-            without_majority,
-            unwritable,
-            short,
-            moving,
-            hosted,
-            led,
-            sessions,
-        } = *figures;
-        self.gauge("balsa_partitions", "Partitions of the cluster", all);
-        self.gauge("balsa_partitions_without_leader", "Those whose leader this node does not see", without_leader);
-        self.gauge(
-            "balsa_partitions_without_majority",
-            "Those with so many replicas out of this node's reach that the others are no majority",
-            without_majority,
-        );
+        self.gauge("balsa_partitions", "Partitions of the cluster", figures.all);
+        let help = "Those whose leader this node does not see";
+        self.gauge("balsa_partitions_without_leader", help, figures.without_leader);
+        let help = "Those with so many replicas out of this node's reach that the others are no majority";
+        self.gauge("balsa_partitions_without_majority", help, figures.without_majority);
         let help = "Those that take no appends: without a leader, or without a majority that has room";
-        self.gauge("balsa_partitions_unwritable", help, unwritable);
-        self.gauge("balsa_partitions_under_replicated", "Those with a replica out of this node's reach", short);
-        self.gauge("balsa_partitions_moving", "Those whose replicas are to change, and did not yet", moving);
-        self.gauge("balsa_partitions_hosted", "Those with a replica on this node", hosted);
-        self.gauge("balsa_partitions_led", "Those that this node leads", led);
-        self.gauge("balsa_producer_sessions", "Producer sessions in the partitions that this node leads", sessions);
+        self.gauge("balsa_partitions_unwritable", help, figures.unwritable);
+        self.gauge("balsa_partitions_under_replicated", "Those with a replica out of this node's reach", figures.short);
+        self.gauge("balsa_partitions_moving", "Those whose replicas are to change, and did not yet", figures.moving);
+        self.gauge("balsa_partitions_hosted", "Those with a replica on this node", figures.hosted);
+        self.gauge("balsa_partitions_led", "Those that this node leads", figures.led);
+        let help = "Producer sessions in the partitions that this node leads";
+        self.gauge("balsa_producer_sessions", help, figures.sessions);
     }
 
     fn topics(&mut self, figures: &NamedFigures) {

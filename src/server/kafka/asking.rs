@@ -3,7 +3,7 @@
 
 use super::apis::Api;
 use super::codec::{Field, Malformed, Reader, Writer};
-use super::connection::write_parts;
+use super::connection::{read_whole, write_parts};
 use super::messages::read;
 use crate::common::limits::KAFKA_REQUEST_BYTES_MAX;
 use bytes::Bytes;
@@ -58,7 +58,5 @@ where
     if len > KAFKA_REQUEST_BYTES_MAX {
         return Err(io::ErrorKind::InvalidData.into());
     }
-    let mut answer = vec![0; len];
-    connection.read_exact(&mut answer).await?;
-    Ok(answer.into())
+    read_whole(connection, len).await
 }

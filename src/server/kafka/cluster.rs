@@ -64,13 +64,13 @@ impl Handlers {
             let (error_code, topic_id) = (errors::UNKNOWN_TOPIC_ID, asked.topic_id);
             return MetadataTopic { error_code, topic_id, ..MetadataTopic::default() };
         };
-        let found = match self.service.topic(&name).await {
+        let found = match self.service.topic_for(Operation::Describe, &name).await {
             // It took the newest catalog to say so, which knows what the cluster has, too.
             Err(ServiceError { cause: Cause::UnknownTopic(_), .. })
                 if may_create && self.defaults().creates_topics() =>
             {
                 match self.make_with_first_use(&name).await {
-                    Ok(()) => self.service.topic(&name).await,
+                    Ok(()) => self.service.topic_for(Operation::Describe, &name).await,
                     Err(error) => Err(error),
                 }
             }
@@ -161,15 +161,11 @@ impl Handlers {
         };
         let permit =
             |group: &str| self.service.permit(Operation::Describe, Kind::Group, group).map_err(errors::to_refusal);
-        let of = |key: String| match &found.clone().and_then(|found| permit(&key).map(|()| found)) {
-            Ok((node_id, (host, port))) => {
-                let (node_id, host, port) = (*node_id, host.clone(), *port);
-                CoordinatorOf { key, node_id, host, port, error_code: NONE, error_message: None }
-            }
-            Err((error_code, text)) => {
-                let (error_code, error_message) = (*error_code, Some(text.clone()));
-                CoordinatorOf { key, node_id: -1, host: String::new(), port: -1, error_code, error_message }
-            }
+        let of = |key: String| {
+            let found = found.clone().and_then(|found| permit(&key).map(|()| found));
+            let (node_id, (host, port)) = found.clone().unwrap_or((-1, (String::new(), -1)));
+            let (error_code, error_message) = errors::to_fields(found.map(drop));
+            CoordinatorOf { key, node_id, host, port, error_code, error_message }
         };
         if header.version >= 4 {
             let coordinators = request.coordinator_keys.into_iter().map(of).collect();

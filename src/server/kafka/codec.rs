@@ -116,6 +116,13 @@ impl Writer {
         }
     }
 
+    fn text(&mut self, text: Option<&str>) {
+        let bytes_max = if self.is_flexible { usize::MAX } else { i16::MAX as usize };
+        let text = text.map(|text| &text.as_bytes()[..text.len().min(bytes_max)]);
+        self.len::<true>(text.map(<[u8]>::len));
+        self.open.put_slice(text.unwrap_or_default());
+    }
+
     pub fn no_tagged(&mut self) {
         if self.is_flexible {
             self.open.put_u8(0);
@@ -182,12 +189,7 @@ impl Field for Option<String> {
     }
 
     fn write(&self, into: &mut Writer) {
-        let text = self.as_ref().map(String::as_bytes).map(|text| match into.is_flexible {
-            true => text,
-            false => &text[..text.len().min(i16::MAX as usize)],
-        });
-        into.len::<true>(text.map(<[u8]>::len));
-        into.open.put_slice(text.unwrap_or_default());
+        into.text(self.as_deref());
     }
 }
 
@@ -197,11 +199,7 @@ impl Field for String {
     }
 
     fn write(&self, into: &mut Writer) {
-        // Lengths and bytes are those of an optional text that is there.
-        let text = self.as_bytes();
-        let text = if into.is_flexible { text } else { &text[..text.len().min(i16::MAX as usize)] };
-        into.len::<true>(Some(text.len()));
-        into.open.put_slice(text);
+        into.text(Some(self));
     }
 }
 

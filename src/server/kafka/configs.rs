@@ -4,15 +4,13 @@
 //! anyway, or better: they are kept, shown again, and change nothing. What would promise something else is refused.
 
 use super::connection::Header;
-use super::errors::{self, code_of, to_fields, to_refusal, Refusal, NONE};
+use super::errors::{self, to_fields, to_refusal, Refusal};
 use super::messages::*;
 use super::Handlers;
 use crate::common::access::Operation;
 use crate::common::limits::BATCH_BYTES_MAX;
 use crate::server::service::ServiceError;
 use crate::state::catalog::{ConfigureTopic, SettingsChange, TopicSettings};
-use std::collections::BTreeMap;
-use std::sync::Arc;
 
 const OF_TOPIC: i8 = 2;
 const OF_BROKER: i8 = 4;
@@ -69,32 +67,18 @@ const KEPT: [(&str, &str, i8); 29] = [
     ("cleanup.policy", "delete", LIST),
 ];
 
-/// What is to be changed about a topic.
-#[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Change {
-    pub batch_bytes_max: Option<u32>,
-    pub settings: SettingsChange,
-    /// `None` forgets one.
-    pub kept: BTreeMap<Arc<str>, Option<Arc<str>>>,
-}
-
-impl Change {
-    /// Everything goes back to its default.
-    fn to_defaults() -> Change {
-        Change {
-            batch_bytes_max: Some(BATCH_BYTES_MAX as u32),
-            settings: SettingsChange {
-                retention_ms: Some(None),
-                retention_bytes: Some(None),
-                has_log_time: Some(false),
-            },
-            kept: KEPT.iter().map(|(name, ..)| ((*name).into(), None)).collect(),
-        }
+/// Everything goes back to its default.
+fn to_defaults() -> ConfigureTopic {
+    ConfigureTopic {
+        batch_bytes_max: Some(BATCH_BYTES_MAX as u32),
+        change: SettingsChange { retention_ms: Some(None), retention_bytes: Some(None), has_log_time: Some(false) },
+        kept: KEPT.iter().map(|(name, ..)| ((*name).into(), None)).collect(),
+        ..ConfigureTopic::default()
     }
 }
 
 /// Adds a setting to a change; without a value it goes back to its default.
-pub fn change_of(name: &str, value: Option<&str>, change: &mut Change) -> Result<(), Refusal> {
+pub fn change_of(name: &str, value: Option<&str>, configure: &mut ConfigureTopic) -> Result<(), Refusal> {
     let value = value.map(str::trim);
     let invalid = |why: String| (errors::INVALID_CONFIG, why);
     let number = |value: &str| {
@@ -109,17 +93,17 @@ pub fn change_of(name: &str, value: Option<&str>, change: &mut Change) -> Result
         Some(number) => Ok(Some(number as u64)),
     };
     match name {
-        "retention.ms" => change.settings.retention_ms = Some(limit(value)?),
-        "retention.bytes" => change.settings.retention_bytes = Some(limit(value)?),
+        "retention.ms" => configure.change.retention_ms = Some(limit(value)?),
+        "retention.bytes" => configure.change.retention_bytes = Some(limit(value)?),
         "max.message.bytes" => {
             let bytes = value.map(number).transpose()?.unwrap_or(KAFKAS_BATCH_BYTES);
             if !(1..=KAFKAS_BATCH_BYTES).contains(&bytes) {
                 return Err(invalid(format!("max.message.bytes is {bytes}; 1 to {BATCH_BYTES_MAX} are allowed")));
             }
-            change.batch_bytes_max = Some((bytes as u32).min(BATCH_BYTES_MAX as u32));
+            configure.batch_bytes_max = Some((bytes as u32).min(BATCH_BYTES_MAX as u32));
         }
         "message.timestamp.type" => {
-            change.settings.has_log_time = Some(match value {
+            configure.change.has_log_time = Some(match value {
                 None | Some("CreateTime") => false,
                 Some("LogAppendTime") => true,
                 Some(other) => return Err(invalid(format!("{name} is CreateTime or LogAppendTime, not {other:?}"))),
@@ -134,7 +118,7 @@ pub fn change_of(name: &str, value: Option<&str>, change: &mut Change) -> Result
                 (Some(_), None) => {}
                 (None, Some(_)) => return Err(invalid(format!("there is no setting {name:?}"))),
             }
-            change.kept.insert(name.into(), value.map(Into::into));
+            configure.kept.insert(name.into(), value.map(Into::into));
         }
     }
     Ok(())
@@ -173,18 +157,13 @@ impl Handlers {
             let is_wanted = |config: &DescribedConfig| {
                 configuration_keys.as_ref().is_none_or(|keys| keys.is_empty() || keys.contains(&config.name))
             };
-            let (error_code, error_message, configs) = match resource_type {
-                OF_TOPIC => match self.configs_of(&resource_name).await {
-                    Ok(configs) => (NONE, None, configs),
-                    Err(error) => (code_of(&error), Some(error.to_string()), Vec::new()),
-                },
-                OF_BROKER => match self.service.permit_cluster(Operation::DescribeConfigs) {
-                    Ok(()) => (NONE, None, self.configs_of_nodes()),
-                    Err(error) => (code_of(&error), Some(error.to_string()), Vec::new()),
-                },
-                _ => (errors::INVALID_REQUEST, Some("only topics and nodes have a configuration".into()), Vec::new()),
+            let mut found = match resource_type {
+                OF_TOPIC => self.configs_of(&resource_name).await.map_err(to_refusal),
+                OF_BROKER => self.configs_of_nodes().map_err(to_refusal),
+                _ => Err((errors::INVALID_REQUEST, "only topics and nodes have a configuration".into())),
             };
-            let configs = configs.into_iter().filter(is_wanted).collect();
+            let configs = found.iter_mut().flat_map(std::mem::take).filter(is_wanted).collect();
+            let (error_code, error_message) = to_fields(found.map(drop));
             results.push(DescribedConfigs { error_code, error_message, resource_type, resource_name, configs });
         }
         DescribeConfigsResponse { results, throttle_time_ms: 0 }
@@ -211,24 +190,25 @@ impl Handlers {
         Ok(configs)
     }
 
-    fn configs_of_nodes(&self) -> Vec<DescribedConfig> {
+    fn configs_of_nodes(&self) -> Result<Vec<DescribedConfig>, ServiceError> {
+        self.service.permit_cluster(Operation::DescribeConfigs)?;
         let defaults = self.defaults();
         let creates_topics = if defaults.creates_topics() { "true" } else { "false" };
-        vec![
+        Ok(vec![
             fixed("auto.create.topics.enable", creates_topics, 1),
             // Without it kafka-ui changes settings by the older request, which resets what it does not name.
             fixed("inter.broker.protocol.version", "3.9", TEXT),
             fixed("num.partitions", &defaults.partitions().to_string(), INT),
             fixed("message.max.bytes", &BATCH_BYTES_MAX.to_string(), INT),
             fixed("log.retention.ms", "-1", LONG),
-        ]
+        ])
     }
 
     pub(super) async fn alter_configs(&self, _: &Header, request: AlterConfigsRequest) -> AlterConfigsResponse {
         let mut responses = Vec::new();
         for AlterConfigsResource { resource_type, resource_name, configs } in request.resources {
             // What is not named goes back to its default.
-            let mut change = Change::to_defaults();
+            let mut change = to_defaults();
             let read = configs.iter().try_for_each(|one| change_of(&one.name, one.value.as_deref(), &mut change));
             let altered = self.alter((resource_type, &resource_name), read.map(|()| change), request.validate_only);
             responses.push(to_response(altered.await, resource_type, resource_name));
@@ -243,7 +223,7 @@ impl Handlers {
     ) -> AlterConfigsResponse {
         let mut responses = Vec::new();
         for IncrementalResource { resource_type, resource_name, configs } in request.resources {
-            let mut change = Change::default();
+            let mut change = ConfigureTopic::default();
             let read = configs.iter().try_for_each(|one| match one.config_operation {
                 OP_SET => change_of(&one.name, one.value.as_deref(), &mut change),
                 OP_DELETE => change_of(&one.name, None, &mut change),
@@ -258,7 +238,7 @@ impl Handlers {
     async fn alter(
         &self,
         (resource_type, name): (i8, &str),
-        change: Result<Change, Refusal>,
+        change: Result<ConfigureTopic, Refusal>,
         validate_only: bool,
     ) -> Result<(), Refusal> {
         if resource_type != OF_TOPIC {
@@ -267,12 +247,11 @@ impl Handlers {
                 .to_owned();
             return Err((errors::INVALID_REQUEST, text));
         }
-        let Change { batch_bytes_max, settings, kept } = change?;
+        let configure = ConfigureTopic { name: name.into(), ..change? };
         self.service.topic_for(Operation::AlterConfigs, name).await.map_err(to_refusal)?;
         if validate_only {
             return Ok(());
         }
-        let configure = ConfigureTopic { name: name.into(), change: settings, batch_bytes_max, kept };
         self.service.configure_topic(configure).await.map_err(to_refusal)
     }
 }

@@ -46,24 +46,20 @@ pub struct Header {
     pub api: &'static Api,
     pub version: i16,
     pub client: String,
-    /// Where the client is.
-    pub host: String,
     correlation: i32,
-    known: Arc<Known>,
-    /// Where what this client wants is passed on.
-    pub others: Arc<Others>,
+    pub(super) caller: Arc<Caller>,
 }
 
-/// What the client of a connection was told.
+/// The client of a connection, and what it was told.
 #[derive(Default)]
-pub(super) struct Known {
+pub(super) struct Caller {
+    pub host: String,
+    /// Where what it wants is passed on.
+    pub others: Others,
     /// The partitions in which it knows where the log ends, and who led them then.
     leader_terms: Mutex<BTreeMap<GroupId, Term>>,
     retries: Mutex<Retries>,
 }
-
-/// Where a client is, what it knows, and where what it wants is passed on.
-pub(super) type Caller<'a> = (&'a str, &'a Arc<Known>, &'a Arc<Others>);
 
 /// An answer in pieces, and the room that it takes until they are written; `None` if the client wants none.
 pub(super) type Answer = Result<Option<(Vec<Bytes>, Vec<Room>)>, End>;
@@ -120,12 +116,12 @@ impl Kafka {
     /// # Errors
     /// If the connection fails.
     pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(&self, mut stream: S, arrival: Arrival) -> io::Result<()> {
-        let Some(Handlers { service, options }) = self.0.get() else { return Ok(()) };
+        let Some(service) = self.entrance.service() else { return Ok(()) };
         let on_behalf_of = if arrival.is_from_node() { one_address::read_caller(&mut stream).await? } else { None };
         let service = service.enter(&arrival, on_behalf_of.as_deref(), None).await.map_err(to_io)?;
-        let options = KafkaOptions { one_address: options.one_address && !arrival.is_from_node(), ..*options };
-        let (known, others) = (Arc::new(Known::default()), Arc::new(Others::default()));
-        let (mut handlers, caller) = (Handlers { service, options }, (arrival.host(), &known, &others));
+        let options = KafkaOptions { one_address: self.options.one_address && !arrival.is_from_node(), ..self.options };
+        let caller = &Arc::new(Caller { host: arrival.host().to_owned(), ..Caller::default() });
+        let mut handlers = Handlers { service, options };
         let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
         if handlers.service.user().is_some() {
             arrival.mark_as_named();
@@ -221,10 +217,7 @@ pub async fn write_parts<S: AsyncWrite + Unpin>(outgoing: &mut S, parts: Vec<Byt
 }
 
 impl Header {
-    pub(super) fn read(
-        request: &mut Bytes,
-        (host, known, others): Caller<'_>,
-    ) -> Result<Result<Header, NotServed>, Malformed> {
+    pub(super) fn read(request: &mut Bytes, caller: &Arc<Caller>) -> Result<Result<Header, NotServed>, Malformed> {
         if request.len() < 8 {
             return Err(Malformed("it is too short"));
         }
@@ -237,17 +230,11 @@ impl Header {
             return Ok(Err(NotServed { key, version, correlation, client }));
         };
         let client = client?;
-        others.heard(&client);
-        let rest = fields.rest();
-        if api.is_flexible(version) {
-            let mut tagged = Reader::new(rest, version, true);
-            tagged.skip_tagged()?;
-            *request = tagged.rest();
-        } else {
-            *request = rest;
-        }
-        let (known, others) = (known.clone(), others.clone());
-        Ok(Ok(Header { api, version, client, host: host.to_owned(), correlation, known, others }))
+        caller.others.heard(&client);
+        let mut tagged = Reader::new(fields.rest(), version, api.is_flexible(version));
+        tagged.skip_tagged()?;
+        *request = tagged.rest();
+        Ok(Ok(Header { api, version, client, correlation, caller: caller.clone() }))
     }
 
     pub(super) fn body<T: Field>(&self, body: Bytes) -> Result<T, End> {
@@ -257,22 +244,13 @@ impl Header {
         })
     }
 
-    /// Another request of this kind and version.
-    pub fn request(&self, message: &impl Field) -> Vec<Bytes> {
-        self.asked().request(message)
-    }
-
-    /// The answer to such a request.
-    pub fn answer_of<T: Field>(&self, answer: Bytes) -> Result<T, Malformed> {
-        self.asked().answer(answer)
-    }
-
-    fn asked(&self) -> Asked<'_> {
+    /// For another request of this kind and version, and its answer.
+    pub fn asked(&self) -> Asked<'_> {
         Asked { api: self.api, version: self.version, correlation: self.correlation, client: &self.client }
     }
 
     pub fn leader_terms(&self) -> MutexGuard<'_, BTreeMap<GroupId, Term>> {
-        self.known.leader_terms.lock().unwrap_or_else(PoisonError::into_inner)
+        self.caller.leader_terms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn answer(&self, message: &impl Field, rooms: Vec<Room>) -> Answer {
@@ -289,7 +267,7 @@ impl Header {
 
     /// The answer to a request to produce, if one is wanted.
     pub(super) fn produced(&self, mut response: ProduceResponse, wants_answer: bool) -> Answer {
-        self.known.retries.lock().unwrap_or_else(PoisonError::into_inner).correct(&mut response);
+        self.caller.retries.lock().unwrap_or_else(PoisonError::into_inner).correct(&mut response);
         match produce::refusal(&response).filter(|_| !wants_answer) {
             Some(refused) => Err(End::Unheard(refused.error_message.clone().unwrap_or_default())),
             None if wants_answer => self.answer(&response, Vec::new()),
@@ -309,7 +287,7 @@ impl Handlers {
     pub(super) async fn begin<'a>(
         &'a self,
         mut request: Bytes,
-        client: Caller<'_>,
+        client: &Arc<Caller>,
         room: Option<Room>,
     ) -> Result<BoxFuture<'a, Answer>, End> {
         let whole = request.clone();
@@ -319,10 +297,8 @@ impl Handlers {
                 let api = Api::of(apis::API_VERSIONS).expect("it is served");
                 let api_keys = vec![api.to_wire()];
                 let refused = ApiVersionsResponse { error_code: UNSUPPORTED_VERSION, api_keys, throttle_time_ms: 0 };
-                let mut into = Writer::new(0, false);
-                correlation.write(&mut into);
-                refused.write(&mut into);
-                return Ok(Box::pin(async move { Ok(Some((into.finish(), Vec::new()))) }));
+                let header = Header { api, version: 0, client: String::new(), correlation, caller: client.clone() };
+                return Ok(Box::pin(std::future::ready(header.answer(&refused, Vec::new()))));
             }
             Err(not_served) => return Err(End::NotServed(not_served)),
         };

@@ -86,65 +86,50 @@ impl Handlers {
 
     pub(super) async fn list_offsets(&self, header: &Header, request: ListOffsetsRequest) -> ListOffsetsResponse {
         let whole = |topics| ListOffsetsRequest { topics, ..request };
-        let (to_topics, here) = (|answer: ListOffsetsResponse| answer.topics, |topics| self.list_offsets_here(topics));
-        let topics = self.answer_anywhere(header, request.topics, whole, to_topics, here).await;
+        let here = |topic, asked| self.list_offset(topic, asked);
+        let topics =
+            self.answer_anywhere(header, request.topics, whole, |it: ListOffsetsResponse| it.topics, here).await;
         ListOffsetsResponse { topics, throttle_time_ms: 0 }
     }
 
-    async fn list_offsets_here(&self, asked: Vec<ListOffsetsTopic>) -> Vec<ListedOffsetsTopic> {
-        let mut topics = Vec::new();
-        for ListOffsetsTopic { name, partitions } in asked {
-            let mut offsets = Vec::new();
-            for ListOffsetsPartition { partition_index, timestamp, .. } in partitions {
-                offsets.push(match self.offset_of(&name, partition_index, timestamp).await {
-                    Ok(offset) => ListedOffset { partition_index, ..offset },
-                    Err(error_code) => ListedOffset { partition_index, error_code, ..ListedOffset::default() },
-                });
+    async fn list_offset(&self, topic: String, asked: ListOffsetsPartition) -> ListedOffset {
+        let ListOffsetsPartition { partition_index, timestamp, .. } = asked;
+        let found = match timestamp {
+            LATEST | EARLIEST | 0.. => {
+                self.offset_at(&topic, partition_index, timestamp).await.map_err(|error| code_of_read(&error))
             }
-            topics.push(ListedOffsetsTopic { name, partitions: offsets });
-        }
-        topics
+            // Later versions of the request have more of them.
+            _ => Err(errors::UNSUPPORTED_VERSION),
+        };
+        let failed = |error_code| ListedOffset { error_code, ..ListedOffset::default() };
+        ListedOffset { partition_index, ..found.unwrap_or_else(failed) }
     }
 
     /// Consumers ask after each change of leader whether what they have read was cut off the log. Only a restore or a
     /// recovery does that.
     pub(super) async fn epoch_ends(&self, header: &Header, request: EpochEndsRequest) -> EpochEndsResponse {
         let whole = |topics| EpochEndsRequest { topics, ..request };
-        let (to_topics, here) = (|answer: EpochEndsResponse| answer.topics, |topics| self.epoch_ends_here(topics));
-        let topics = self.answer_anywhere(header, request.topics, whole, to_topics, here).await;
+        let here = |topic, asked| self.epoch_end(topic, asked);
+        let topics = self.answer_anywhere(header, request.topics, whole, |it: EpochEndsResponse| it.topics, here).await;
         EpochEndsResponse { topics, throttle_time_ms: 0 }
     }
 
-    async fn epoch_ends_here(&self, asked: Vec<EpochTopic>) -> Vec<EpochEndsTopic> {
-        let mut topics = Vec::new();
-        for EpochTopic { topic, partitions } in asked {
-            let mut ends = Vec::new();
-            for EpochPartition { partition, leader_epoch, .. } in partitions {
-                // Whoever names no epoch is told the tail.
-                let asked = Term(u64::try_from(leader_epoch).unwrap_or(u64::MAX));
-                let end = async {
-                    self.service.term_end(&self.target(Operation::Describe, &topic, partition).await?, asked).await
-                };
-                ends.push(match end.await {
-                    Ok((term, end)) => {
-                        let leader_epoch = i32::try_from(term.0).unwrap_or(leader_epoch);
-                        EpochEnd { error_code: NONE, partition, leader_epoch, end_offset: end.0 as i64 }
-                    }
-                    Err(error) => EpochEnd { error_code: code_of_read(&error), partition, ..EpochEnd::default() },
-                });
+    async fn epoch_end(
+        &self,
+        topic: String,
+        EpochPartition { partition, leader_epoch, .. }: EpochPartition,
+    ) -> EpochEnd {
+        // Whoever names no epoch is told the tail.
+        let asked = Term(u64::try_from(leader_epoch).unwrap_or(u64::MAX));
+        let end =
+            async { self.service.term_end(&self.target(Operation::Describe, &topic, partition).await?, asked).await };
+        match end.await {
+            Ok((term, end)) => {
+                let leader_epoch = i32::try_from(term.0).unwrap_or(leader_epoch);
+                EpochEnd { error_code: NONE, partition, leader_epoch, end_offset: end.0 as i64 }
             }
-            topics.push(EpochEndsTopic { topic, partitions: ends });
+            Err(error) => EpochEnd { error_code: code_of_read(&error), partition, ..EpochEnd::default() },
         }
-        topics
-    }
-
-    async fn offset_of(&self, topic: &str, partition: i32, time: i64) -> Result<ListedOffset, i16> {
-        match time {
-            LATEST | EARLIEST | 0.. => {}
-            // Later versions of the request have more of them.
-            _ => return Err(errors::UNSUPPORTED_VERSION),
-        }
-        self.offset_at(topic, partition, time).await.map_err(|error| code_of_read(&error))
     }
 
     async fn offset_at(&self, topic: &str, partition: i32, time: i64) -> Result<ListedOffset, ServiceError> {
@@ -166,40 +151,33 @@ impl Handlers {
 
     pub(super) async fn delete_records(&self, header: &Header, request: DeleteRecordsRequest) -> DeleteRecordsResponse {
         let whole = |topics| DeleteRecordsRequest { topics, ..request };
-        let (to_topics, here) =
-            (|answer: DeleteRecordsResponse| answer.topics, |topics| self.delete_records_here(topics));
-        let topics = self.answer_anywhere(header, request.topics, whole, to_topics, here).await;
+        let here = |topic, asked| self.trim(topic, asked);
+        let topics =
+            self.answer_anywhere(header, request.topics, whole, |it: DeleteRecordsResponse| it.topics, here).await;
         DeleteRecordsResponse { topics, throttle_time_ms: 0 }
     }
 
-    async fn delete_records_here(&self, asked: Vec<DeleteRecordsTopic>) -> Vec<DeletedRecordsTopic> {
-        let mut topics = Vec::new();
-        for DeleteRecordsTopic { name, partitions } in asked {
-            let mut deleted = Vec::new();
-            for DeleteRecordsPartition { partition_index, offset: below } in partitions {
-                let trimmed = async {
-                    let target = self.target(Operation::Delete, &name, partition_index).await?;
-                    let below = match below {
-                        -1 => self.service.agreed_tail(&target).await?.tail,
-                        number => offset(number),
-                    };
-                    self.service.trim(&target, below).await
+    async fn trim(&self, topic: String, asked: DeleteRecordsPartition) -> DeletedRecords {
+        let partition_index = asked.partition_index;
+        let trimmed = async {
+            let target = self.target(Operation::Delete, &topic, partition_index).await?;
+            let below = match asked.offset {
+                -1 => self.service.agreed_tail(&target).await?.tail,
+                number => offset(number),
+            };
+            self.service.trim(&target, below).await
+        };
+        match trimmed.await {
+            Ok(start) => DeletedRecords { partition_index, low_watermark: start.0 as i64, error_code: NONE },
+            Err(error) => {
+                let error_code = match &error.cause {
+                    Cause::Rejected { .. } => errors::OFFSET_OUT_OF_RANGE,
+                    Cause::Invalid(_) => UNKNOWN_TOPIC_OR_PARTITION,
+                    _ => code_of(&error),
                 };
-                deleted.push(match trimmed.await {
-                    Ok(start) => DeletedRecords { partition_index, low_watermark: start.0 as i64, error_code: NONE },
-                    Err(error) => {
-                        let error_code = match &error.cause {
-                            Cause::Rejected { .. } => super::errors::OFFSET_OUT_OF_RANGE,
-                            Cause::Invalid(_) => UNKNOWN_TOPIC_OR_PARTITION,
-                            _ => code_of(&error),
-                        };
-                        DeletedRecords { partition_index, error_code, ..DeletedRecords::default() }
-                    }
-                });
+                DeletedRecords { partition_index, error_code, ..DeletedRecords::default() }
             }
-            topics.push(DeletedRecordsTopic { name, partitions: deleted });
         }
-        topics
     }
 }
 

@@ -36,7 +36,7 @@ impl Handlers {
             member: request.member_id.into(),
             instance: request.group_instance_id.unwrap_or_default().into(),
             client: header.client.as_str().into(),
-            host: header.host.as_str().into(),
+            host: header.caller.host.as_str().into(),
             session_ms: milliseconds(request.session_timeout_ms),
             rebalance_ms: milliseconds(rebalance_ms),
             kind: request.protocol_type.into(),
@@ -143,24 +143,9 @@ impl Handlers {
 
     /// The offsets in these topics, or in all where there is one.
     async fn offsets_of(&self, group: &str, topics: Option<Vec<OffsetFetchTopic>>) -> (Vec<OffsetFetchedTopic>, i16) {
-        let offsets = match self.service.committed_offsets(group).await {
-            Ok(offsets) => offsets,
-            Err(error) => {
-                let error_code = code_of_offset_fetch(&error);
-                let none = |topic: OffsetFetchTopic| OffsetFetchedTopic {
-                    name: topic.name,
-                    partitions: topic
-                        .partition_indexes
-                        .into_iter()
-                        .map(|partition_index| OffsetFetchedPartition {
-                            partition_index,
-                            error_code,
-                            ..OffsetFetchedPartition::default()
-                        })
-                        .collect(),
-                };
-                return (topics.unwrap_or_default().into_iter().map(none).collect(), error_code);
-            }
+        let (offsets, error_code) = match self.service.committed_offsets(group).await {
+            Ok(offsets) => (offsets, NONE),
+            Err(error) => (Vec::new(), code_of_offset_fetch(&error)),
         };
         let mut by_topic: BTreeMap<String, BTreeMap<i32, OffsetFetchedPartition>> = BTreeMap::new();
         for PartitionOffset { topic, partition, offset, epoch, text } in offsets {
@@ -174,31 +159,22 @@ impl Handlers {
             };
             by_topic.entry(topic).or_default().insert(partition_index, told);
         }
-        let topics: Vec<OffsetFetchedTopic> = match topics {
-            None => by_topic
+        let Some(topics) = topics else {
+            let all = by_topic
                 .into_iter()
-                .map(|(name, partitions)| OffsetFetchedTopic { name, partitions: partitions.into_values().collect() })
-                .collect(),
-            Some(topics) => topics
-                .into_iter()
-                .map(|OffsetFetchTopic { name, partition_indexes }| {
-                    let known = by_topic.get(&name);
-                    // Without an error its consumer would take it that it has no offset, and begin anew.
-                    let permitted = self.service.permit(Operation::Describe, Kind::Topic, &name);
-                    let error_code = permitted.map_or(errors::TOPIC_AUTHORIZATION_FAILED, |()| NONE);
-                    let none = |partition_index| OffsetFetchedPartition {
-                        partition_index,
-                        error_code,
-                        ..OffsetFetchedPartition::default()
-                    };
-                    let entry = |index: i32| known.and_then(|known| known.get(&index).cloned());
-                    let partitions =
-                        partition_indexes.into_iter().map(|index| entry(index).unwrap_or_else(|| none(index)));
-                    OffsetFetchedTopic { partitions: partitions.collect(), name }
-                })
-                .collect(),
+                .map(|(name, known)| OffsetFetchedTopic { name, partitions: known.into_values().collect() });
+            return (all.collect(), error_code);
         };
-        (topics, NONE)
+        let topics = topics.into_iter().map(|OffsetFetchTopic { name, partition_indexes }| {
+            // Without an error its consumer would take it that it has no offset, and begin anew.
+            let is_denied = error_code == NONE && self.service.permit(Operation::Describe, Kind::Topic, &name).is_err();
+            let error_code = if is_denied { errors::TOPIC_AUTHORIZATION_FAILED } else { error_code };
+            let none = |partition_index| OffsetFetchedPartition { partition_index, error_code, ..Default::default() };
+            let known = |index: i32| by_topic.get(&name)?.get(&index).cloned();
+            let partitions = partition_indexes.into_iter().map(|index| known(index).unwrap_or_else(|| none(index)));
+            OffsetFetchedTopic { partitions: partitions.collect(), name }
+        });
+        (topics.collect(), error_code)
     }
 
     pub(super) async fn describe_groups(

@@ -12,6 +12,7 @@ use crate::common::access::Mechanism;
 use crate::server::service::{Cause, Service, ServiceError};
 use bytes::Bytes;
 use std::io;
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::timeout;
 
@@ -21,7 +22,7 @@ const REQUEST_BYTES_MAX: usize = 16 << 10;
 /// The messages of one mechanism. After version 0 of the handshake they travel bare, else in requests.
 struct Exchange<'a, S> {
     stream: &'a mut S,
-    caller: Caller<'a>,
+    caller: &'a Arc<Caller>,
     is_bare: bool,
     /// Of the request that waits for its answer.
     header: Option<Header>,
@@ -33,7 +34,7 @@ impl Handlers {
     pub(super) async fn log_in<S: AsyncRead + AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
-        caller: Caller<'_>,
+        caller: &Arc<Caller>,
     ) -> io::Result<Option<Vec<u8>>> {
         while let Some(len) = next_len(stream).await? {
             let wanted = if len > REQUEST_BYTES_MAX { 0 } else { len };
@@ -140,7 +141,7 @@ async fn plain(service: &Service, message: &[u8]) -> Result<Service, ServiceErro
     }
 }
 
-fn read_header(request: &mut Bytes, caller: Caller<'_>) -> io::Result<Header> {
+fn read_header(request: &mut Bytes, caller: &Arc<Caller>) -> io::Result<Header> {
     Header::read(request, caller).map_err(to_io)?.map_err(|not_served| to_io(End::NotServed(not_served)))
 }
 

@@ -28,16 +28,19 @@ mod users;
 mod tests;
 
 use crate::common::ids::{NodeId, Offset};
+use crate::server::rpc::Entrance;
 use crate::server::service::Service;
 use crate::state::catalog::TopicDefaults;
-use std::sync::{Arc, OnceLock};
 
 /// Answers Kafka's clients. Cheap to clone.
-#[derive(Clone, Default)]
-pub struct Kafka(Arc<OnceLock<Handlers>>);
+#[derive(Clone)]
+pub struct Kafka {
+    pub(super) entrance: Entrance,
+    pub(super) options: KafkaOptions,
+}
 
 /// What an operator may choose.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct KafkaOptions {
     /// What this node's file says of topics that clients don't describe. It counts until the cluster has its own word.
     pub defaults: TopicDefaults,
@@ -49,14 +52,6 @@ pub struct KafkaOptions {
 struct Handlers {
     service: Service,
     options: KafkaOptions,
-}
-
-impl Kafka {
-    /// The node serves from now on.
-    pub fn open(&self, service: Service, options: KafkaOptions) {
-        let opened = self.0.set(Handlers { service, options });
-        assert!(opened.is_ok(), "a node begins to serve once");
-    }
 }
 
 /// Where clients reach a node: host and port.

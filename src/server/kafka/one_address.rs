@@ -93,11 +93,13 @@ pub(super) async fn read_caller<S: AsyncRead + Unpin>(connection: &mut S) -> io:
 /// A topic in a request, with something for each of its partitions.
 pub(super) trait Topic: Sized {
     type Part;
+    type Outcome;
     type Answer: TopicAnswer;
     fn parts(self) -> (String, Vec<(i32, Self::Part)>);
     fn of(name: &str, parts: Vec<Self::Part>) -> Self;
-    /// The answer where that of another node is missing.
-    fn refused(name: &str, numbers: Vec<i32>) -> Self::Answer;
+    fn answer(name: String, outcomes: Vec<Self::Outcome>) -> Self::Answer;
+    /// The outcome of a partition where the answer of another node is missing.
+    fn refused(number: i32) -> Self::Outcome;
 }
 
 /// A topic in an answer.
@@ -111,6 +113,7 @@ macro_rules! topics {
         or $missing:ident;)*) => { $(
         impl Topic for $asked {
             type Part = $part;
+            type Outcome = $outcome;
             type Answer = $answer;
 
             fn parts(self) -> (String, Vec<(i32, $part)>) {
@@ -121,11 +124,12 @@ macro_rules! topics {
                 $asked { $name: name.to_owned(), partitions }
             }
 
-            fn refused(name: &str, numbers: Vec<i32>) -> $answer {
-                let refused = |number| {
-                    $outcome { $place: number, error_code: $missing, ..$outcome::default() }
-                };
-                $answer { $name: name.to_owned(), partitions: numbers.into_iter().map(refused).collect() }
+            fn answer(name: String, partitions: Vec<$outcome>) -> $answer {
+                $answer { $name: name, partitions }
+            }
+
+            fn refused(number: i32) -> $outcome {
+                $outcome { $place: number, error_code: $missing, ..$outcome::default() }
             }
         }
 
@@ -164,7 +168,7 @@ pub(super) fn add<T: TopicAnswer>(topics: &mut Vec<T>, topic: T) {
 impl Handlers {
     /// Whether this node passes on for a client what other nodes lead.
     pub(super) fn passes_on(&self, header: &Header) -> bool {
-        self.options.one_address && !header.others.is_a_node.load(Ordering::Relaxed)
+        self.options.one_address && !header.caller.others.is_a_node.load(Ordering::Relaxed)
     }
 
     /// The answer of the node that coordinates consumers, if that is another.
@@ -173,7 +177,7 @@ impl Handlers {
             return None;
         }
         let hop = self.service.coordinator_elsewhere().await.ok()??;
-        hop.while_reached(header.others.ask(&hop, vec![request])).await.ok()?.ok()
+        hop.while_reached(header.caller.others.ask(&hop, vec![request])).await.ok()?.ok()
     }
 
     /// Takes out of a request what other nodes lead.
@@ -210,13 +214,13 @@ impl Handlers {
         let mut refused = Vec::new();
         let topics = topics.into_iter().map(|topic| {
             let (name, parts) = topic.parts();
-            refused.push(T::refused(&name, parts.iter().map(|(number, _)| *number).collect()));
+            refused.push(T::answer(name.clone(), parts.iter().map(|(number, _)| T::refused(*number)).collect()));
             T::of(&name, parts.into_iter().map(|(_, part)| part).collect())
         });
-        let request = header.request(&request(topics.collect()));
+        let request = header.asked().request(&request(topics.collect()));
         let hop = self.service.hop(node);
-        let answer = hop.while_reached(header.others.ask(&hop, request)).await;
-        match answer.ok().and_then(Result::ok).and_then(|answer| header.answer_of(answer).ok()) {
+        let answer = hop.while_reached(header.caller.others.ask(&hop, request)).await;
+        match answer.ok().and_then(Result::ok).and_then(|answer| header.asked().answer(answer).ok()) {
             Some(answer) => to_topics(answer),
             None => refused,
         }
@@ -272,19 +276,30 @@ impl Handlers {
         (answer, rooms)
     }
 
-    /// Answers for the partitions of a request: `here`, or all at once by their leaders if this node passes requests on.
-    /// `request` makes what a leader is asked, and `to_topics` takes its answer apart.
-    pub(super) async fn answer_anywhere<T: Topic, Q: Field, A: Field, F: Future<Output = Vec<T::Answer>>>(
+    /// Answers for the partitions of a request: one by one `here`, or all at once by their leaders if this node passes
+    /// requests on. `request` makes what a leader is asked, and `to_topics` takes its answer apart.
+    pub(super) async fn answer_anywhere<T: Topic, Q: Field, A: Field, F: Future<Output = T::Outcome>>(
         &self,
         header: &Header,
         mut topics: Vec<T>,
         request: impl Fn(Vec<T>) -> Q,
         to_topics: fn(A) -> Vec<T::Answer>,
-        here: impl FnOnce(Vec<T>) -> F,
+        here: impl Fn(String, T::Part) -> F,
     ) -> Vec<T::Answer> {
         let elsewhere = if self.passes_on(header) { self.take_out(&mut topics) } else { BTreeMap::new() };
         let others = elsewhere.into_iter().map(|(node, topics)| self.ask(header, node, topics, &request, to_topics));
-        let (mut answers, others) = futures::join!(here(topics), join_all(others));
+        let own = async move {
+            let mut answers = Vec::new();
+            for topic in topics {
+                let ((name, parts), mut outcomes) = (topic.parts(), Vec::new());
+                for (_, part) in parts {
+                    outcomes.push(here(name.clone(), part).await);
+                }
+                answers.push(T::answer(name, outcomes));
+            }
+            answers
+        };
+        let (mut answers, others) = futures::join!(own, join_all(others));
         others.into_iter().flatten().for_each(|topic| add(&mut answers, topic));
         answers
     }

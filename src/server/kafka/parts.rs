@@ -18,6 +18,7 @@ use futures::future::BoxFuture;
 use futures::FutureExt;
 use std::collections::VecDeque;
 use std::io;
+use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncReadExt, BufReader};
 use tokio::time::timeout;
 
@@ -113,7 +114,7 @@ impl Handlers {
         &self,
         incoming: &mut S,
         len: usize,
-        caller: Caller<'_>,
+        caller: &Arc<Caller>,
     ) -> io::Result<BoxFuture<'static, Answer>> {
         let mut head = timeout(BODY_TIMEOUT, read_whole(incoming, HEAD_BYTES)).await??;
         let header = Header::read(&mut head, caller).map_err(to_io)?.ok().filter(|one| one.api.key == apis::PRODUCE);

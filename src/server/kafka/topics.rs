@@ -1,6 +1,6 @@
 //! Topics: created, deleted, and given more partitions.
 
-use super::configs::{change_of, Change};
+use super::configs::change_of;
 use super::connection::Header;
 use super::errors::{self, code_of, to_fields, to_refusal, Refusal};
 use super::messages::*;
@@ -38,7 +38,7 @@ impl Handlers {
     pub(super) async fn make_with_first_use(&self, name: &str) -> Result<(), ServiceError> {
         let partitions = Some(self.defaults().partitions());
         let new = NewTopic { partitions, ..NewTopic::default() };
-        match self.service.create_topic(name, &new).await {
+        match self.service.create_topic(name, &new, TopicSettings::default()).await {
             Ok(_) | Err(ServiceError { cause: Cause::TopicExists(_), .. }) => Ok(()),
             Err(error) => Err(error),
         }
@@ -66,11 +66,11 @@ impl Handlers {
         };
         let replication =
             count(replication_factor.into(), errors::INVALID_REPLICATION_FACTOR, "the replication factor")?;
-        let mut change = Change::default();
+        let mut configure = ConfigureTopic::default();
         for ConfigValue { name, value } in configs {
-            change_of(&name, value.as_deref(), &mut change)?;
+            change_of(&name, value.as_deref(), &mut configure)?;
         }
-        let batch_bytes_max = change.batch_bytes_max;
+        let ConfigureTopic { change, batch_bytes_max, kept, .. } = configure;
         let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
         if validate_only {
             return match self.service.topic_for(Operation::Create, &name).await {
@@ -79,14 +79,13 @@ impl Handlers {
                 Err(error) => Err(to_refusal(error)),
             };
         }
-        let settings = TopicSettings::default().with(change.settings);
-        let topic = self.service.set_up_topic(&name, &new, settings).await.map_err(|error| match &error.cause {
+        let settings = TopicSettings::default().with(change);
+        let topic = self.service.create_topic(&name, &new, settings).await.map_err(|error| match &error.cause {
             Cause::TooLarge { .. } => (errors::INVALID_PARTITIONS, error.to_string()),
             _ => to_refusal(error),
         })?;
-        if !change.kept.is_empty() {
-            let configure =
-                ConfigureTopic { name: name.as_str().into(), kept: change.kept, ..ConfigureTopic::default() };
+        if !kept.is_empty() {
+            let configure = ConfigureTopic { name: name.as_str().into(), kept, ..ConfigureTopic::default() };
             self.service.configure_new_topic(configure).await.map_err(to_refusal)?;
         }
         let Topic { id, partitions, replication, .. } = topic;

@@ -10,6 +10,8 @@
 #[cfg(not(madsim))]
 mod first_byte;
 #[cfg(not(madsim))]
+mod places;
+#[cfg(not(madsim))]
 mod refusal;
 #[cfg(not(madsim))]
 mod serving;
@@ -66,6 +68,7 @@ pub struct ListenerOptions {
     pub origins: Vec<String>,
     /// The addresses for clients that the configuration names.
     pub names: Vec<String>,
+    pub kafka: KafkaOptions,
 }
 
 /// What answers at both ports. Clones share it.
@@ -98,12 +101,13 @@ impl Listener {
     pub async fn start(options: ListenerOptions, metrics: Arc<Metrics>, log: &Logger) -> Result<Listener, ListenError> {
         let address = options.address;
         let (address, socket) = serving::bind(address).await.map_err(|source| ListenError::Bind { address, source })?;
+        let (entrance, origins) = (Entrance::default(), Origins::new(address, options.origins, &options.names));
         let protocols = Protocols {
-            entrance: Entrance::default(),
             etcd: Etcd::new(options.others, Hops::new(None, options.tls.to_clients_port())),
             health: standard::Health::default(),
-            http: Http::new(metrics.clone(), Origins::new(address, options.origins, &options.names)),
-            kafka: Kafka::default(),
+            http: Http::new(entrance.clone(), metrics.clone(), origins),
+            kafka: Kafka { entrance: entrance.clone(), options: options.kafka },
+            entrance,
             tls: options.tls,
             metrics,
             log: log.clone(),
@@ -137,10 +141,8 @@ impl Listener {
     }
 
     /// Lets clients in.
-    pub async fn open(&self, service: Service, kafka: KafkaOptions) {
-        self.protocols.kafka.open(service.clone(), kafka);
-        self.protocols.entrance.open(service.clone());
-        self.protocols.http.open(service);
+    pub async fn open(&self, service: Service) {
+        self.protocols.entrance.open(service);
         self.protocols.health.set(true).await;
     }
 

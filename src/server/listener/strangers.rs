@@ -3,41 +3,26 @@
 //! While all rights are on, such a connection can ask nothing but to log in. It has so long for that, and the oldest gives way
 //! if there are too many. While some rights are off, a client without a name has work to do, and stays.
 
+use super::places::Places;
 use crate::common::limits::{STRANGERS_MAX, STRANGER_MS_MAX};
 use crate::common::watch;
 use crate::server::rpc::Entrance;
 use futures::future::{BoxFuture, FutureExt};
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
 
 /// Those of one port. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Strangers {
     are_bounded: Arc<watch::Sender<bool>>,
-    places: Arc<Mutex<Places>>,
-    places_max: usize,
-    timeout: Duration,
+    places: Places,
 }
-
-/// By age. A connection whose sender is dropped from here has to close.
-#[derive(Default)]
-struct Places {
-    next: u64,
-    taken: BTreeMap<u64, oneshot::Sender<()>>,
-}
-
-/// Frees its place when it is dropped.
-struct Place<'a>(&'a Strangers, u64);
 
 impl Default for Strangers {
     fn default() -> Strangers {
         Strangers {
             are_bounded: Arc::new(watch::Sender::new(false)),
-            places: Arc::default(),
-            places_max: STRANGERS_MAX,
-            timeout: Duration::from_millis(STRANGER_MS_MAX),
+            places: Places::new(STRANGERS_MAX, Duration::from_millis(STRANGER_MS_MAX)),
         }
     }
 }
@@ -60,36 +45,15 @@ impl Strangers {
         async move {
             loop {
                 let _ = are_bounded.wait_for(|bounded| *bounded).await.is_ok();
-                let (_place, gives_way) = all.take_place();
+                let (_place, ends) = all.places.take();
                 tokio::select! {
                     biased;
                     _ = are_bounded.wait_for(|bounded| !*bounded).map(drop) => {}
-                    _ = tokio::time::timeout(all.timeout, gives_way) => return,
+                    () = ends => return,
                 }
             }
         }
         .boxed()
-    }
-
-    fn take_place(&self) -> (Place<'_>, oneshot::Receiver<()>) {
-        let ((stays, gives_way), mut places) = (oneshot::channel(), self.places());
-        let number = places.next;
-        places.next += 1;
-        places.taken.insert(number, stays);
-        if places.taken.len() > self.places_max {
-            places.taken.pop_first();
-        }
-        (Place(self, number), gives_way)
-    }
-
-    fn places(&self) -> MutexGuard<'_, Places> {
-        self.places.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-impl Drop for Place<'_> {
-    fn drop(&mut self) {
-        self.0.places().taken.remove(&self.1);
     }
 }
 
@@ -103,15 +67,15 @@ mod tests {
 
     #[tokio::test]
     async fn the_oldest_gives_way_while_rights_are_on_and_one_with_a_name_leaves_its_place() {
-        let all = Strangers { places_max: 2, ..Strangers::default() };
+        let all = Strangers { places: Places::new(2, Duration::from_millis(STRANGER_MS_MAX)), ..Strangers::default() };
         let mut strangers: Vec<_> = (0..3).map(|_| all.time_is_up()).collect();
-        assert!(!strangers.iter_mut().any(is_up) && all.places().taken.is_empty());
+        assert!(!strangers.iter_mut().any(is_up) && all.places.queue().taken.is_empty());
         all.are_bounded.send_replace(true);
         assert!(!strangers.iter_mut().any(is_up));
         assert_eq!(strangers.iter_mut().map(is_up).collect::<Vec<_>>(), [true, false, false]);
         strangers.pop();
-        assert_eq!(all.places().taken.len(), 1);
+        assert_eq!(all.places.queue().taken.len(), 1);
         all.are_bounded.send_replace(false);
-        assert!(!is_up(&mut strangers[1]) && all.places().taken.is_empty());
+        assert!(!is_up(&mut strangers[1]) && all.places.queue().taken.is_empty());
     }
 }

@@ -5,6 +5,7 @@
 //! trial*: it has so long and so many bytes in all, and if there are too many of them the oldest gives way. So nobody holds up a node with them, and
 //! clients that speak HTTP/2 get in however many there are. Whatever it speaks, it is one of the `strangers` until it has a name.
 
+use super::places::{Place, Places};
 use super::strangers::Strangers;
 use super::stream::{poll_first_byte, Stream};
 use crate::common::limits::{HTTP1_CONNECTIONS_MAX, HTTP1_CONNECTION_MS_MAX, HTTP1_REQUEST_BYTES_MAX};
@@ -13,35 +14,23 @@ use crate::server::arrival::{Arrival, Port};
 use crate::server::tls::{Certificates, PlainClient};
 use futures::future::BoxFuture;
 use futures::FutureExt;
-use std::collections::BTreeMap;
 use std::future::{poll_fn, Future};
 use std::io::{self, IoSlice};
 use std::pin::{pin, Pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::sync::oneshot;
 use tonic::transport::server::Connected;
 
 /// What a connection of HTTP/2 begins with (RFC 9113, 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Those on trial, by age. Whoever is dropped from here is to close.
-#[derive(Default)]
-struct Trials {
-    next: u64,
-    under_way: BTreeMap<u64, oneshot::Sender<()>>,
-}
-
 /// All connections of a node's clients. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct Connections {
     metrics: Arc<Metrics>,
-    trials: Arc<Mutex<Trials>>,
-    trials_max: usize,
-    /// How long a trial may last.
-    timeout: Duration,
+    trials: Places,
     pub strangers: Strangers,
 }
 
@@ -60,11 +49,11 @@ struct Stay {
     arrival: Arrival,
     /// What names a client without TLS in a status.
     plain_client: Option<PlainClient>,
-    all: Connections,
+    metrics: Arc<Metrics>,
 }
 
 struct Trial {
-    number: u64,
+    _place: Place,
     /// How much has come.
     bytes: usize,
     /// Whether all of it belongs to the preface.
@@ -76,33 +65,17 @@ struct Trial {
 
 impl Connections {
     pub fn new(metrics: Arc<Metrics>) -> Connections {
-        let timeout = Duration::from_millis(HTTP1_CONNECTION_MS_MAX);
-        let (trials, strangers) = (Arc::default(), Strangers::default());
-        Connections { metrics, trials, trials_max: HTTP1_CONNECTIONS_MAX, timeout, strangers }
+        let trials = Places::new(HTTP1_CONNECTIONS_MAX, Duration::from_millis(HTTP1_CONNECTION_MS_MAX));
+        Connections { metrics, trials, strangers: Strangers::default() }
     }
 
     /// Takes in a new connection.
     pub fn admit<S>(&self, stream: S, arrival: Arrival) -> Connection<S> {
         self.metrics.connections.rise();
-        let (stays, goes) = oneshot::channel();
-        let mut trials = self.trials();
-        let number = trials.next;
-        trials.next += 1;
-        trials.under_way.insert(number, stays);
-        if trials.under_way.len() > self.trials_max {
-            trials.under_way.pop_first();
-        }
-        let ends = tokio::time::timeout(self.timeout, goes).map(drop);
-        let trial = Trial { number, bytes: 0, is_preface: true, ends: Box::pin(ends), is_over: false };
-        let stranger = Some(self.strangers.time_is_up());
-        Connection {
-            stream,
-            stay: Stay { trial: Some(trial), stranger, arrival, plain_client: None, all: self.clone() },
-        }
-    }
-
-    fn trials(&self) -> MutexGuard<'_, Trials> {
-        self.trials.lock().unwrap_or_else(PoisonError::into_inner)
+        let (_place, ends) = self.trials.take();
+        let trial = Trial { _place, bytes: 0, is_preface: true, ends: Box::pin(ends), is_over: false };
+        let (stranger, metrics) = (Some(self.strangers.time_is_up()), self.metrics.clone());
+        Connection { stream, stay: Stay { trial: Some(trial), stranger, arrival, plain_client: None, metrics } }
     }
 }
 
@@ -121,7 +94,7 @@ impl Stay {
     fn poll_trial(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         self.poll_name(context)?;
         if self.arrival.stays() {
-            self.end_trial();
+            self.trial = None;
         }
         let Some(trial) = &mut self.trial else { return Ok(()) };
         if trial.bytes > HTTP1_REQUEST_BYTES_MAX {
@@ -141,13 +114,7 @@ impl Stay {
         trial.is_preface &= came.iter().zip(expected).all(|(came, expected)| came == expected);
         trial.bytes += came.len();
         if trial.is_preface && trial.bytes >= PREFACE.len() {
-            self.end_trial();
-        }
-    }
-
-    fn end_trial(&mut self) {
-        if let Some(trial) = self.trial.take() {
-            self.all.trials().under_way.remove(&trial.number);
+            self.trial = None;
         }
     }
 }
@@ -188,7 +155,7 @@ impl Connection<Stream> {
 
     /// It speaks a protocol that bounds its connections by itself.
     pub fn accept(&mut self) {
-        self.stay.end_trial();
+        self.stay.trial = None;
     }
 
     pub fn arrival(&self) -> Arrival {
@@ -198,8 +165,7 @@ impl Connection<Stream> {
 
 impl Drop for Stay {
     fn drop(&mut self) {
-        self.end_trial();
-        self.all.metrics.connections.fall();
+        self.metrics.connections.fall();
     }
 }
 
@@ -269,7 +235,7 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
 
     fn connections(trials_max: usize, timeout: Duration) -> Connections {
-        Connections { trials_max, timeout, ..Connections::new(Arc::default()) }
+        Connections { trials: Places::new(trials_max, timeout), ..Connections::new(Arc::default()) }
     }
 
     /// A connection, and the client's end of it.
@@ -280,7 +246,7 @@ mod tests {
 
     /// How many are on trial, and how many are open.
     fn count(all: &Connections) -> (usize, u64) {
-        (all.trials().under_way.len(), all.metrics.connections.get())
+        (all.trials.queue().taken.len(), all.metrics.connections.get())
     }
 
     #[tokio::test]

@@ -59,7 +59,7 @@ pub trait Protocol: Clone + Send + Sync + 'static {
     }
 }
 
-/// The way in to all services. Clones share whether it is open.
+/// The way in to all services. Clones share whether it is open: Kafka's protocol and plain HTTP ask it too.
 #[derive(Clone, Default)]
 pub struct Entrance(Arc<Shared>);
 
@@ -89,11 +89,16 @@ impl Entrance {
         Guarded { entrance: self.clone(), port, protocol: protocol.clone(), handler }
     }
 
-    /// The service, once the node serves.
+    /// The service, if the node serves.
+    pub fn service(&self) -> Option<&Service> {
+        self.0.service.get()
+    }
+
+    /// The same, once it does.
     pub async fn serving(&self) -> &Service {
         loop {
             let opened = self.0.opened.notified();
-            match self.0.service.get() {
+            match self.service() {
                 Some(service) => return service,
                 None => opened.await,
             }
@@ -131,7 +136,7 @@ impl<P: Protocol, S: Handler> Guarded<P, S> {
             arrival = arrival.of_client(client);
         }
         transport::set_arrival(&mut request, arrival.clone());
-        let service = match self.entrance.0.service.get() {
+        let service = match self.entrance.service() {
             Some(service) => Some(service),
             None if is_passed_on => Box::pin(self.entrance.opened()).await, // the other node knows nobody better
             None => return self.protocol.answer_early(request).await,

@@ -37,34 +37,20 @@ pub enum CallError {
     Expired,
 }
 
-/// What the wire is told of an error.
-struct WireError {
-    code: Code,
-    reason: Reason,
-    outcome: Outcome,
-    wanted: u64,
-    limit: u64,
+/// A row of the table: code, reason, what was wanted, and its limit.
+type Row = (Code, Reason, u64, u64);
+
+fn to_detail((_, reason, wanted, limit): Row, may_have_happened: bool, leader: Option<&Leader>) -> wire::ErrorDetail {
+    let outcome = if may_have_happened { Outcome::MayHaveHappened } else { Outcome::DidNotHappen };
+    let leader = leader.cloned().map(leader_to_wire);
+    wire::ErrorDetail { outcome: outcome as i32, reason: reason as i32, leader, wanted, limit }
 }
 
-impl WireError {
-    fn detail(&self, leader: Option<&Leader>) -> wire::ErrorDetail {
-        wire::ErrorDetail {
-            outcome: self.outcome as i32,
-            reason: self.reason as i32,
-            leader: leader.cloned().map(leader_to_wire),
-            wanted: self.wanted,
-            limit: self.limit,
-        }
-    }
-
-    fn status(&self, message: String, leader: Option<&Leader>) -> Status {
-        let any = wire::AnyDetail {
-            type_url: "type.googleapis.com/balsa.v1.ErrorDetail".into(),
-            value: self.detail(leader).encode_to_vec().into(),
-        };
-        let status = wire::RpcStatus { code: self.code as i32, message: message.clone(), details: vec![any] };
-        Status::with_details(self.code, message, status.encode_to_vec().into())
-    }
+fn to_status(code: Code, message: String, detail: wire::ErrorDetail) -> Status {
+    let type_url = "type.googleapis.com/balsa.v1.ErrorDetail".into();
+    let details = vec![wire::AnyDetail { type_url, value: detail.encode_to_vec().into() }];
+    let status = wire::RpcStatus { code: code as i32, message: message.clone(), details };
+    Status::with_details(code, message, status.encode_to_vec().into())
 }
 
 pub fn leader_to_wire(leader: Leader) -> wire::Leader {
@@ -73,13 +59,14 @@ pub fn leader_to_wire(leader: Leader) -> wire::Leader {
 
 impl From<ServiceError> for Status {
     fn from(error: ServiceError) -> Status {
-        to_wire(&error).status(text(&error), error.leader.as_deref())
+        let (code, detail) = to_wire(&error);
+        to_status(code, text(&error), detail)
     }
 }
 
 impl From<CallError> for Status {
     fn from(error: CallError) -> Status {
-        let (code, reason, wanted, limit) = match error {
+        let row @ (code, ..) = match error {
             CallError::RequestTooLarge { actual, limit } => (Code::InvalidArgument, Reason::TooLarge, actual, limit),
             CallError::Lost(Lost { may_have_happened: false, .. }) => (Code::Unavailable, Reason::NoLeader, 0, 0),
             // Programs know no reason of its own for a node that starts; what they do about one that stops is right
@@ -87,9 +74,7 @@ impl From<CallError> for Status {
             CallError::NotServing => (Code::Unavailable, Reason::ShuttingDown, 0, 0),
             CallError::Lost(_) | CallError::Expired => (Code::DeadlineExceeded, Reason::TimedOut, 0, 0),
         };
-        let is_unknown = code == Code::DeadlineExceeded;
-        let outcome = if is_unknown { Outcome::MayHaveHappened } else { Outcome::DidNotHappen };
-        WireError { code, reason, outcome, wanted, limit }.status(text(&error), None)
+        to_status(code, text(&error), to_detail(row, code == Code::DeadlineExceeded, None))
     }
 }
 
@@ -101,14 +86,13 @@ impl From<Lost> for Status {
 
 /// The same error in another protocol's code and words, with the same details for clients that read them.
 pub fn in_other_words(error: &ServiceError, code: Code, message: String) -> Status {
-    WireError { code, ..to_wire(error) }.status(message, error.leader.as_deref())
+    to_status(code, message, to_wire(error).1)
 }
 
 /// An error of one append of a stream, which goes on.
 pub fn stream_failure(error: &ServiceError) -> wire::StreamFailure {
-    let on_wire = to_wire(error);
-    let detail = Some(on_wire.detail(error.leader.as_deref()));
-    wire::StreamFailure { code: on_wire.code as i32, message: text(error), detail }
+    let (code, detail) = to_wire(error);
+    wire::StreamFailure { code: code as i32, message: text(error), detail: Some(detail) }
 }
 
 /// The status of an answer over plain HTTP.
@@ -141,8 +125,8 @@ fn text(error: &impl ToString) -> String {
 }
 
 /// The table.
-fn to_wire(error: &ServiceError) -> WireError {
-    let (code, reason, wanted, limit) = match &error.cause {
+fn to_wire(error: &ServiceError) -> (Code, wire::ErrorDetail) {
+    let row @ (code, ..) = match &error.cause {
         Cause::TooLarge { actual, limit, .. } => (Code::InvalidArgument, Reason::TooLarge, *actual, *limit),
         Cause::Batch(error) | Cause::Packed(PackedError::Batch(error)) => {
             (Code::InvalidArgument, batch_reason(error), 0, 0)
@@ -173,8 +157,7 @@ fn to_wire(error: &ServiceError) -> WireError {
         | Cause::Storage { .. }
         | Cause::ShuttingDown => of_failure(error.failure()),
     };
-    let outcome = if error.may_have_happened() { Outcome::MayHaveHappened } else { Outcome::DidNotHappen };
-    WireError { code, reason, outcome, wanted, limit }
+    (code, to_detail(row, error.may_have_happened(), error.leader.as_deref()))
 }
 
 fn batch_reason(error: &BatchError) -> Reason {
@@ -188,7 +171,7 @@ fn batch_reason(error: &BatchError) -> Reason {
 }
 
 /// What has no numbers of its own.
-fn of_failure(failure: Failure) -> (Code, Reason, u64, u64) {
+fn of_failure(failure: Failure) -> Row {
     let (code, reason) = match failure {
         Failure::Refused => (Code::InvalidArgument, Reason::InvalidArgument),
         Failure::NoLeader => (Code::Unavailable, Reason::NoLeader),
@@ -214,7 +197,7 @@ fn of_keys(rejection: KeysRejection) -> Reason {
     }
 }
 
-fn of_rejection(rejection: &Rejection) -> (Code, Reason, u64, u64) {
+fn of_rejection(rejection: &Rejection) -> Row {
     match *rejection {
         Rejection::Malformed => (Code::InvalidArgument, Reason::InvalidArgument, 0, 0),
         Rejection::WrongExpectedOffset { expected, tail } => {

@@ -11,6 +11,7 @@ use crate::common::limits::{NAME_BYTES_MAX, REQUEST_BATCHES_MAX};
 use crate::common::results::CommandResult;
 use crate::group::driver::Committed;
 use crate::group::entry::{Commands, CommandsBuilder};
+use crate::server::router::RouteError;
 use crate::state::partition::{AppendCommand, Fence, PartitionCommand};
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -33,25 +34,6 @@ pub struct Acknowledgement {
     pub receipt: Receipt,
     /// Who leads the partition. On a stream it is left out while that is this node.
     pub leader: Option<Leader>,
-}
-
-/// What the log said of a command that was agreed on. `what` it is about is named in a rejection alone: most are none.
-pub(super) fn receipt(what: &Target, committed: &Committed) -> Result<Receipt, Cause> {
-    let (offset, count, repeated) = match committed.result {
-        CommandResult::Appended { offset, count } => (offset, count, false),
-        CommandResult::Repeated { offset, count } => (offset, count, true),
-        CommandResult::Done { value, .. } | CommandResult::Stepped { value, .. } => (Offset(value), 0, false),
-        CommandResult::Rejected(rejection) => return Err(Cause::Rejected { what: what.to_string(), rejection }),
-    };
-    Ok(Receipt {
-        partition: what.partition.number,
-        offset,
-        count,
-        term: committed.term,
-        hash: committed.chain,
-        timestamp: committed.timestamp,
-        repeated,
-    })
 }
 
 fn fence((name, token): (String, u64)) -> Result<Fence, Cause> {
@@ -112,16 +94,16 @@ impl Service {
     /// If the batch or a condition is refused, or no leader is found in time; `Unknown` if it may have happened.
     pub async fn append(&self, request: AppendRequest) -> Result<Acknowledgement, ServiceError> {
         let began = Instant::now();
-        self.count_append(&request);
+        self.count_append(&request.batch);
         let outcome = self.append_uncounted(request).await;
         self.count_outcome(&outcome, 1);
         outcome.inspect(|_| self.metrics.appends.durations.add(began.elapsed(), 1))
     }
 
     /// Counts an append that came.
-    pub(super) fn count_append(&self, request: &AppendRequest) {
+    pub(super) fn count_append(&self, batch: &Bytes) {
         self.metrics.appends.requests.add(1);
-        self.metrics.appends.bytes.add(request.batch.len() as u64);
+        self.metrics.appends.bytes.add(batch.len() as u64);
     }
 
     /// Counts what became of so many batches of an append.
@@ -157,24 +139,32 @@ impl Service {
     /// As for an append.
     pub async fn trim(&self, target: &Target, offset: Offset) -> Result<Offset, ServiceError> {
         self.permit_at(Operation::Delete, target)?;
-        let trim = async {
-            let committed = self.through_log(target, PartitionCommand::TrimTo { offset }.encode()).await;
-            let trimmed = committed.and_then(|committed| receipt(target, &committed));
-            trimmed.map(|receipt| receipt.offset).map_err(|cause| self.error_at(target, cause))
-        };
-        self.audited(format!("trim {target} to offset {offset}"), trim).await
-    }
-
-    async fn acknowledged(&self, target: &Target, command: Bytes) -> Result<Acknowledgement, ServiceError> {
-        let committed = self.through_log(target, command).await;
-        let receipt = committed.and_then(|committed| receipt(target, &committed));
-        let receipt = receipt.map_err(|cause| self.error_at(target, cause))?;
-        Ok(Acknowledgement { receipt, leader: self.leader(target) })
+        let trim = self.acknowledged(target, PartitionCommand::TrimTo { offset }.encode());
+        Ok(self.audited(format!("trim {target} to offset {offset}"), trim).await?.receipt.offset)
     }
 
     /// Has a command agreed on and applied by the partition.
-    pub(super) async fn through_log(&self, target: &Target, command: Bytes) -> Result<Committed, Cause> {
-        let proposed = self.router.propose(target.group(), command).await;
-        proposed.map_err(|error| self.route_failed(target.to_string(), target.group(), error))
+    async fn acknowledged(&self, target: &Target, command: Bytes) -> Result<Acknowledgement, ServiceError> {
+        let receipt = self.receipt(target, self.router.propose(target.group(), command).await)?;
+        Ok(Acknowledgement { receipt, leader: self.leader(target) })
+    }
+
+    /// What became of a command for a partition. Its name is written out for errors alone: most outcomes are none.
+    pub(super) fn receipt(
+        &self,
+        target: &Target,
+        outcome: Result<Committed, RouteError>,
+    ) -> Result<Receipt, ServiceError> {
+        let failed = |error| self.error_at(target, self.route_failed(target.to_string(), target.group(), error));
+        let Committed { result, term, chain: hash, timestamp, .. } = outcome.map_err(failed)?;
+        let (offset, count, repeated) = match result {
+            CommandResult::Appended { offset, count } => (offset, count, false),
+            CommandResult::Repeated { offset, count } => (offset, count, true),
+            CommandResult::Done { value, .. } | CommandResult::Stepped { value, .. } => (Offset(value), 0, false),
+            CommandResult::Rejected(rejection) => {
+                return Err(self.error_at(target, Cause::Rejected { what: target.to_string(), rejection }));
+            }
+        };
+        Ok(Receipt { partition: target.partition.number, offset, count, term, hash, timestamp, repeated })
     }
 }

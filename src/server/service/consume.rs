@@ -5,6 +5,7 @@
 //! reader up. So where the log ends is agreed on before the first answer to a reader, see [`Position::is_known`].
 
 use super::room::Room;
+use super::target::hold_within;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::common::access::Operation;
@@ -109,12 +110,7 @@ impl Service {
             (start, tail) = (agreed.start, agreed.tail);
         }
         let what = || target.to_string();
-        if position.offset < start {
-            return Err(Cause::Trimmed { what: what(), wanted: position.offset, start });
-        }
-        if position.offset > tail {
-            return Err(Cause::PastTail { what: what(), wanted: position.offset, tail });
-        }
+        hold_within(target, position.offset, start, tail)?;
         let nothing = Found { batches: Vec::new(), start, tail, term, room: None };
         if position.offset == tail || left == 0 {
             return Ok(nothing);

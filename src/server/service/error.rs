@@ -32,8 +32,6 @@ impl ServiceError {
     #[must_use]
     pub fn may_have_happened(&self) -> bool {
         match &self.cause {
-            Cause::Unknown { .. } => true,
-            Cause::Command { source, .. } => source.may_have_happened(),
             Cause::Rejected { rejection, .. } => match rejection {
                 // The session no longer knows what it appended; or the records are in the log, between other
                 // boundaries.
@@ -51,38 +49,16 @@ impl ServiceError {
                 | Rejection::Conflict { .. }
                 | Rejection::Keys(_) => false,
             },
-            Cause::Invalid(_)
-            | Cause::Unauthenticated(_)
-            | Cause::Denied { .. }
-            | Cause::Access { .. }
-            | Cause::TooLarge { .. }
-            | Cause::Batch(_)
-            | Cause::Packed(_)
-            | Cause::UnknownTopic(_)
-            | Cause::UnknownPartition { .. }
-            | Cause::TopicExists(_)
-            | Cause::TooFewNodes { .. }
-            | Cause::FewerPartitions { .. }
-            | Cause::Trimmed { .. }
-            | Cause::PastTail { .. }
-            | Cause::NoLeader { .. }
-            | Cause::NoQuorum { .. }
-            | Cause::Overloaded(_)
-            | Cause::Storage { .. }
-            | Cause::Compacted { .. }
-            | Cause::ShuttingDown => false,
+            _ => self.failure() == Failure::TimedOut,
         }
     }
-}
-
-impl ServiceError {
     /// Whether the caller lacks a name or a right.
     #[must_use]
     pub fn is_denial(&self) -> bool {
         matches!(self.cause, Cause::Unauthenticated(_) | Cause::Denied { .. })
     }
 
-    /// Why it failed, as far as it makes a difference to whoever runs the node.
+    /// Why it failed, as far as it makes a difference to whoever runs the node. `TimedOut` means that the outcome is unknown.
     #[must_use]
     pub fn failure(&self) -> Failure {
         match &self.cause {

@@ -7,7 +7,6 @@ use super::{NamedFigures, Service};
 use crate::common::ids::{ClusterId, GroupId, NodeId, ReplicaId};
 use crate::common::level::Level;
 use crate::group::driver::{DiskSpace, DriverStatus};
-use crate::group::host::HealingCounts;
 use crate::group::replica::Role;
 use crate::peers::PeerStatus;
 use crate::state::catalog::{Catalog, CatalogPartition};
@@ -39,12 +38,8 @@ pub struct Figures {
     pub peers: Vec<PeerStatus>,
     /// By how many entries each other node is behind where it is furthest behind, in the groups that are led here.
     pub behind: BTreeMap<NodeId, u64>,
-    /// `None` if the node's loops did not say.
-    pub disk: Option<DiskSpace>,
-    /// The same.
-    pub healing: Option<HealingCounts>,
-    /// The same: replicas whose state differs or did, and milestones at which a majority had the state of one here.
-    pub comparisons: Option<(u64, u64)>,
+    /// Disk, damage and comparisons; `None` if the node's loops did not say.
+    pub status: Option<DriverStatus>,
 }
 
 /// Partitions as a node sees them.
@@ -117,11 +112,7 @@ impl Service {
             consumers_bytes: self.consumer_groups.applied().map_or(0, |consumers| consumers.bytes() as u64),
             peers,
             behind,
-            disk: status.as_ref().map(|status| status.disk),
-            comparisons: status
-                .as_ref()
-                .map(|status| ((status.differing.len() + status.doubts.len()) as u64, status.agreed)),
-            healing: status.map(|status| status.healing),
+            status,
         }
     }
 

@@ -13,7 +13,7 @@ use crate::common::watch;
 use crate::group::driver::GroupView;
 use crate::server::hop::Hop;
 use crate::server::router::{RouteError, View};
-use crate::state::catalog::TopicKind;
+use crate::state::catalog::{Node, TopicKind};
 use crate::state::keys::command::Needs;
 use crate::state::keys::{Keys, KeysCommand, RangeRequest, RangeResponse, TxnRequest, TxnResponse};
 use crate::state::proposal::Proposal;
@@ -53,15 +53,6 @@ pub struct KeysHere {
     view: View,
 }
 
-/// A node, as clients that look for a cluster's members are told of it.
-pub struct MemberEntry {
-    pub node: NodeId,
-    pub client_address: String,
-    pub peer_address: String,
-    /// It learns the keys, or has none, and does not vote on them.
-    pub is_learner: bool,
-}
-
 impl Service {
     /// Where keys are served: here, or on another node, unless the request was passed on already.
     ///
@@ -90,23 +81,20 @@ impl Service {
             .look(self.internal_partition(TopicKind::Keys)?.group, |view| (keys_in(view).revision(), view.term))
     }
 
-    /// The cluster's number and nodes, for clients that ask for members.
+    /// The first half of the cluster's id; zero before it is founded.
     #[must_use]
-    pub fn members(&self) -> (u64, Vec<MemberEntry>) {
-        let catalog = self.router.catalog();
-        let cluster = catalog.cluster().and_then(|cluster| cluster.id.0.first_chunk().copied());
-        let partition = self.internal_partition(TopicKind::Keys);
-        let votes = |node: NodeId| {
-            let voters = partition.as_ref().map(|partition| &partition.members.voters);
-            voters.is_none_or(|voters| voters.iter().any(|voter| voter.node() == node))
-        };
-        let members = catalog.nodes().map(|node| MemberEntry {
-            node: node.id,
-            client_address: node.client_address.to_string(),
-            peer_address: node.peer_address.to_string(),
-            is_learner: !votes(node.id),
-        });
-        (u64::from_be_bytes(cluster.unwrap_or_default()), members.collect())
+    pub fn cluster_number(&self) -> u64 {
+        let half = self.router.catalog().cluster().and_then(|cluster| cluster.id.0.first_chunk().copied());
+        u64::from_be_bytes(half.unwrap_or_default())
+    }
+
+    /// The cluster's nodes, for clients that ask for members, each with whether it votes on the keys.
+    #[must_use]
+    pub fn members(&self) -> Vec<(Arc<Node>, bool)> {
+        let (catalog, partition) = (self.router.catalog(), self.internal_partition(TopicKind::Keys));
+        let voters = partition.as_ref().map(|partition| &partition.members.voters);
+        let votes = |node: NodeId| voters.is_none_or(|voters| voters.iter().any(|voter| voter.node() == node));
+        catalog.nodes().map(|node| (node.clone(), votes(node.id))).collect()
     }
 
     /// A number that nobody has drawn, for a lease.

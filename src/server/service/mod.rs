@@ -6,7 +6,7 @@
 //!
 //! A `Service` knows its caller, and each operation asks first whether that may do it (`access`).
 //!
-//! Most operations are about a partition, which [`Service::target`] finds first. Appends find it by themselves, since
+//! Most operations are about a partition, which [`Service::target_for`] finds first. Appends find it by themselves, since
 //! they take room in the node's memory before that.
 //!
 //! Leaders, topics, receipts and the like have the types that [`crate::client`] tells its users of. Those are promised
@@ -54,7 +54,7 @@ pub use consume::{Found, Position};
 pub use defaults::{command_for, defaults_text};
 pub use error::{Cause, ServiceError};
 pub use figures::{Figures, PartitionFigures, StoredTopic};
-pub use keys::{KeysAt, KeysHere, MemberEntry};
+pub use keys::{KeysAt, KeysHere};
 pub use named_figures::{NamedFigures, TopicHere};
 pub use placement::{PartitionPlacement, TopicPlacement};
 pub use read::{ReadAnswer, ReadRequest};
@@ -62,7 +62,8 @@ pub use records::{PlainRecord, SessionPosition};
 pub use recovery::RecoveryPlan;
 pub use room::Room;
 pub use sessions::OpenedSession;
-pub use stream::{ClientGone, NumberedAppend, NumberedOutcome};
+pub use status::Scope;
+pub use stream::{BatchRange, ClientGone, NumberedAppend, NumberedOutcome};
 pub use target::Target;
 pub use verify::{VerifyAnswer, VerifyDamage, VerifyRequest};
 
@@ -109,14 +110,14 @@ pub struct Shared {
     verify_pace: VerifyPace,
     copy_pace: CopyPace,
     /// Draws secrets, topics' ids, and partitions for records without a key.
-    random: Arc<Mutex<StdRng>>,
+    random: Mutex<StdRng>,
     /// Dates plain records that come without a time.
     clock: Clock,
     metrics: Arc<Metrics>,
-    producer_ids: Arc<ProducerIds>,
-    produced: Arc<UnderWay>,
+    producer_ids: ProducerIds,
+    produced: UnderWay,
     consumer_groups: Coordinator<ConsumerGroups>,
-    keys_caught_up: Arc<CaughtUp>,
+    keys_caught_up: CaughtUp,
     /// Scrapes take turns: older numbers behind newer ones would look like a restart.
     ledger: tokio::sync::Mutex<Ledger>,
     /// True once the node is about to stop: long streams end.
@@ -142,12 +143,12 @@ impl Service {
             read_room: Allowance::new(READS_HELD_BYTES_MAX, "answers that readers have not taken"),
             verify_pace: VerifyPace::default(),
             copy_pace: CopyPace::default(),
-            random: Arc::new(Mutex::new(StdRng::from_seed(seed))),
+            random: Mutex::new(StdRng::from_seed(seed)),
             clock,
             metrics,
-            producer_ids: Arc::default(),
-            produced: Arc::default(),
-            keys_caught_up: Arc::default(),
+            producer_ids: ProducerIds::default(),
+            produced: UnderWay::default(),
+            keys_caught_up: CaughtUp::default(),
             ledger: Default::default(),
             stopping,
         };

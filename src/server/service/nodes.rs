@@ -375,7 +375,7 @@ impl Service {
         dry_run: bool,
     ) -> Result<PlannedMoves, ServiceError> {
         self.permit_cluster(Operation::Alter)?;
-        self.of_node().topic(name).await?;
+        self.of_node().topic_for(Operation::Describe, name).await?;
         let catalog = self.newest_catalog().await?;
         if !(1..=REPLICAS_MAX as u32).contains(&replication) {
             let (actual, limit) = (replication.into(), REPLICAS_MAX as u64);

@@ -5,7 +5,6 @@
 //! its producer would send it again behind others. Only the leader takes one. Passed on over a hop it would be as safe, but
 //! its producer would never learn where to go.
 
-use super::append::receipt;
 use super::room::{Allowance, Room};
 use super::{Acknowledgement, Cause, Service, ServiceError, Target};
 use crate::batch;
@@ -65,25 +64,15 @@ impl Service {
     ) -> Result<impl Future<Output = Result<Acknowledgement, ServiceError>> + Send + 'static, ServiceError> {
         self.permit_at(Operation::Write, target)?;
         let began = Instant::now();
-        self.metrics.appends.requests.add(1);
-        self.metrics.appends.bytes.add(batch.len() as u64);
+        self.count_append(&batch);
         let handed_over = self.hand_over_produced(target, batch).await;
-        let outcome = handed_over.map_err(|cause| {
-            let refused = Err(self.error_at(target, cause));
-            self.count_outcome(&refused, 1);
-            refused.err().expect("it is one")
-        })?;
+        let outcome = handed_over.map_err(|cause| self.error_at(target, cause));
+        let outcome = outcome.inspect_err(|error| self.metrics.appends.failed(error.failure(), 1))?;
         let (service, target) = (self.clone(), target.clone());
         Ok(async move {
             let shut_down = || Err(CommandError::ShuttingDown { handed_over: true });
             let committed = outcome.await.unwrap_or_else(|_| shut_down()).map_err(RouteError::from);
-            let receipt = committed
-                .map_err(|error| service.route_failed(target.to_string(), target.group(), error))
-                .and_then(|committed| receipt(&target, &committed));
-            let outcome = match receipt {
-                Ok(receipt) => Ok(Acknowledgement { receipt, leader: None }),
-                Err(cause) => Err(service.error_at(&target, cause)),
-            };
+            let outcome = service.receipt(&target, committed).map(|receipt| Acknowledgement { receipt, leader: None });
             service.count_outcome(&outcome, 1);
             outcome.inspect(|_| service.metrics.appends.durations.add(began.elapsed(), 1))
         })

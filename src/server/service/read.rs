@@ -8,6 +8,7 @@
 
 use super::consume::unpacked;
 use super::room::Room;
+use super::target::hold_within;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::client::{Leader, ReadFrom};
@@ -119,35 +120,9 @@ impl Service {
         bytes_max: u32,
         wait: Duration,
     ) -> Result<ReadAnswer, ServiceError> {
-        let answer = self.fetch_uncounted(target, from, stale, bytes_max, wait).await;
-        answer.inspect(|answer| self.count_answer(&answer.batches)).inspect_err(|error| self.count_failure(error))
-    }
-
-    async fn fetch_uncounted(
-        &self,
-        target: Target,
-        from: ReadFrom,
-        stale: bool,
-        bytes_max: u32,
-        wait: Duration,
-    ) -> Result<ReadAnswer, ServiceError> {
         let until = Instant::now() + wait.min(FETCH_WAIT_MAX);
-        let mut cursor = self.cursor(target, from, stale, bytes_max).await?;
-        let (batches, room) = loop {
-            if let Some((batches, room)) = cursor.batches().await? {
-                break (batches, Some(room));
-            }
-            tokio::select! {
-                biased;
-                () = self.stopped() => return Err(self.error_at(&cursor.target, Cause::ShuttingDown)),
-                more = timeout(until.saturating_duration_since(Instant::now()), cursor.more()) => match more {
-                    Ok(more) => more?,
-                    Err(_) => break (Vec::new(), None),
-                },
-            }
-        };
-        let leader = self.leader(&cursor.target);
-        Ok(ReadAnswer { from: cursor.next, batches, tail: cursor.tail, leader, _room: room })
+        let answer = async { self.cursor(target, from, stale, bytes_max).await?.answer_by(until).await }.await;
+        answer.inspect(|answer| self.count_answer(&answer.batches)).inspect_err(|error| self.count_failure(error))
     }
 
     /// Completes once the replica here has the record at `offset`, or is gone. It takes no room: a reader of many partitions
@@ -198,13 +173,7 @@ impl Service {
             ReadFrom::Earliest => Ok(point.start),
             ReadFrom::Latest => Ok(point.tail),
             ReadFrom::Time(time) => self.located(target, time).await,
-            ReadFrom::Offset(wanted) if wanted < point.start => {
-                Err(Cause::Trimmed { what: target.to_string(), wanted, start: point.start })
-            }
-            ReadFrom::Offset(wanted) if wanted > point.tail => {
-                Err(Cause::PastTail { what: target.to_string(), wanted, tail: point.tail })
-            }
-            ReadFrom::Offset(wanted) => Ok(wanted),
+            ReadFrom::Offset(wanted) => hold_within(target, wanted, point.start, point.tail).map(|()| wanted),
         }
     }
 
@@ -267,6 +236,24 @@ impl Service {
 }
 
 impl Cursor {
+    /// One answer. It is empty if nothing has come by `until`.
+    async fn answer_by(mut self, until: Instant) -> Result<ReadAnswer, ServiceError> {
+        let service = self.service.clone();
+        let (batches, room) = loop {
+            if let Some((batches, room)) = self.batches().await? {
+                break (batches, Some(room));
+            }
+            tokio::select! {
+                biased;
+                () = service.stopped() => return Err(service.error_at(&self.target, Cause::ShuttingDown)),
+                more = timeout(until.saturating_duration_since(Instant::now()), self.more()) => match more {
+                    Ok(more) => more?,
+                    Err(_) => break (Vec::new(), None),
+                },
+            }
+        };
+        Ok(ReadAnswer { from: self.next, batches, tail: self.tail, leader: service.leader(&self.target), _room: room })
+    }
     /// The batches from `next` on, which the caller and room for them; `None` at the tail.
     async fn batches(&mut self) -> Result<Option<(Vec<ReadBatch>, Room)>, ServiceError> {
         let asked = self.asked.take().unwrap_or_else(Instant::now);

@@ -19,7 +19,7 @@ use crate::server::tls::Tls;
 use crate::state::catalog::{balance, Catalog, CatalogPartition, NodeMark};
 use futures::future::join_all;
 use std::collections::BTreeMap;
-use std::future::{ready, Future};
+use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -35,6 +35,17 @@ const NAMED_MAX: usize = 3;
 /// Partitions that are looked at before others have a turn: appends would wait for all of a thousand.
 const PARTITIONS_PER_TURN: usize = 128;
 
+/// Whose word a status takes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Scope {
+    /// This node's alone.
+    Here,
+    /// That of all nodes, by the newest catalog.
+    Newest,
+    /// The same by the catalog as this node has it: it does not wait for an election.
+    Now,
+}
+
 impl Service {
     /// How this node speaks TLS.
     #[must_use]
@@ -42,42 +53,20 @@ impl Service {
         self.router.tls()
     }
 
-    /// What this node sees. `nodes_only` leaves the partitions out, and what follows from them: that is cheap however
-    /// many there are.
-    pub async fn status_here(&self, nodes_only: bool) -> ClusterStatus {
-        self.status_of(&self.router.catalog(), nodes_only, false, |_| ready(None)).await
-    }
-
     /// What this node sees, and the others add. Nodes ask each other in a protocol, and this module knows none: `ask`
-    /// has another node answer with its [`Service::status_here`].
-    pub async fn status<F>(&self, nodes_only: bool, ask: impl Fn(Hop) -> F) -> ClusterStatus
+    /// has another node answer with [`Scope::Here`]. `nodes_only` leaves the partitions out, and what follows from them:
+    /// that is cheap however many there are.
+    pub async fn status<F>(&self, scope: Scope, nodes_only: bool, ask: impl Fn(Hop) -> F) -> ClusterStatus
     where
         F: Future<Output = Option<ClusterStatus>>,
     {
-        // Without a majority, what this node sees is what an operator needs to see.
-        let catalog = self.router.fresh_catalog().await.unwrap_or_else(|_| self.router.catalog());
-        self.status_of(&catalog, nodes_only, true, ask).await
-    }
-
-    /// The same by the catalog as this node has it: it does not wait for an election.
-    pub async fn status_now<F>(&self, nodes_only: bool, ask: impl Fn(Hop) -> F) -> ClusterStatus
-    where
-        F: Future<Output = Option<ClusterStatus>>,
-    {
-        self.status_of(&self.router.catalog(), nodes_only, true, ask).await
-    }
-
-    /// Where others are asked, they alone vouch for the leaders of what is not hosted here.
-    async fn status_of<F>(
-        &self,
-        catalog: &Catalog,
-        nodes_only: bool,
-        asks: bool,
-        ask: impl Fn(Hop) -> F,
-    ) -> ClusterStatus
-    where
-        F: Future<Output = Option<ClusterStatus>>,
-    {
+        let catalog = match scope {
+            // Without a majority, what this node sees is what an operator needs to see.
+            Scope::Newest => self.router.fresh_catalog().await.unwrap_or_else(|_| self.router.catalog()),
+            Scope::Here | Scope::Now => self.router.catalog(),
+        };
+        // Where others are asked, they alone vouch for the leaders of what is not hosted here.
+        let (catalog, asks) = (&*catalog, scope != Scope::Here);
         let up: BTreeMap<NodeId, bool> =
             self.router.peers().status().into_iter().map(|peer| (peer.node, peer.connected)).collect();
         let DriverStatus { lags, fed, full, lost, differing, doubts, .. } =
@@ -109,7 +98,7 @@ impl Service {
                 told.extend(self.without_room(catalog).await);
             }
         }
-        let reachable = up.iter().filter(|(_, up)| **up).map(|(node, _)| *node);
+        let reachable = up.iter().filter(|(_, up)| asks && **up).map(|(node, _)| *node);
         let asked = reachable.map(|node| timeout(OTHERS_TIMEOUT, ask(self.hop(node))));
         for other in join_all(asked).await.into_iter().flatten().flatten() {
             let only_it_knows = |problem: &&String| {

@@ -12,7 +12,7 @@
 //! Invariant: a client that does not take its answers holds up its own stream alone. A request gives its bytes back to
 //! the node's allowance when its last outcome arrives; only its small answers wait for the client.
 
-use super::append::{commands, receipt};
+use super::append::commands;
 use super::{Acknowledgement, AppendRequest, Cause, Room, Service, ServiceError, Target};
 use crate::batch;
 use crate::common::access::Operation;
@@ -44,12 +44,8 @@ pub struct NumberedAppend {
 
 /// The outcome of some batches of one request.
 pub struct NumberedOutcome {
-    /// The request's number.
-    pub number: u64,
-    /// The first of these batches, counted from 0.
-    pub first: u32,
-    /// How many there are: several are appended one behind the other, and the receipt has the records of all.
-    pub batches: u32,
+    /// Several are appended one behind the other, and the receipt has the records of all.
+    pub place: BatchRange,
     /// What became of them.
     pub outcome: Result<Acknowledgement, ServiceError>,
 }
@@ -63,11 +59,12 @@ type OverTheHop = Pin<Box<dyn Future<Output = (BatchRange, Result<Committed, Rou
 
 /// Some batches of one request.
 #[derive(Clone, Copy)]
-struct BatchRange {
-    number: u64,
+pub struct BatchRange {
+    /// The request's number.
+    pub number: u64,
     /// The first of them, counted from 0.
-    first: u32,
-    batches: u32,
+    pub first: u32,
+    pub batches: u32,
 }
 
 /// A request under way.
@@ -204,7 +201,7 @@ impl AppendStream {
     async fn take(&mut self, request: NumberedAppend) {
         let NumberedAppend { number, append } = request;
         if let Ok(append) = &append {
-            self.service.count_append(append);
+            self.service.count_append(&append.batch);
         }
         let batches = append.as_ref().map_or(1, |append| batch::split(&append.batch).count() as u32);
         if let Err(error) = self.hand_over(number, append, batches).await {
@@ -322,10 +319,7 @@ impl AppendStream {
     /// Answers batches of one request that have the same outcome.
     fn settle(&mut self, place: BatchRange, outcome: Result<Committed, RouteError>) {
         let Some((target, began)) = self.ended(place) else { return };
-        let receipt = outcome
-            .map_err(|error| self.service.route_failed(target.to_string(), target.group(), error))
-            .and_then(|committed| receipt(&target, &committed));
-        match receipt {
+        match self.service.receipt(&target, outcome) {
             Ok(receipt) => {
                 let here = self.leader(target.group()).is_here();
                 let leader = if here { None } else { self.service.leader(&target) };
@@ -333,7 +327,7 @@ impl AppendStream {
                 self.service.metrics.appends.durations.add(took, place.batches.into());
                 self.answer(place, Ok(Acknowledgement { receipt, leader }));
             }
-            Err(cause) => self.fail(place, &target, cause),
+            Err(error) => self.answer(place, Err(error)),
         }
     }
 
@@ -342,9 +336,8 @@ impl AppendStream {
     }
 
     fn answer(&mut self, place: BatchRange, outcome: Result<Acknowledgement, ServiceError>) {
-        let BatchRange { number, first, batches } = place;
-        self.service.count_outcome(&outcome, batches);
-        self.answers.queued.push(NumberedOutcome { number, first, batches, outcome });
+        self.service.count_outcome(&outcome, place.batches);
+        self.answers.queued.push(NumberedOutcome { place, outcome });
     }
 }
 
@@ -353,7 +346,7 @@ mod tests {
     use super::*;
 
     fn numbered(number: u64) -> NumberedOutcome {
-        NumberedOutcome { number, first: 0, batches: 1, outcome: Err(Cause::ShuttingDown.into()) }
+        NumberedOutcome { place: BatchRange { number, first: 0, batches: 1 }, outcome: Err(Cause::ShuttingDown.into()) }
     }
 
     #[tokio::test]
@@ -366,7 +359,7 @@ mod tests {
         }
         assert_eq!(answers.queued.len(), 3);
         let mut numbers = Vec::new();
-        let mut take = |answered: Answered| numbers.extend(answered.into_iter().map(|answer| answer.number));
+        let mut take = |answered: Answered| numbers.extend(answered.into_iter().map(|answer| answer.place.number));
         take(taken.recv().await.unwrap());
         assert!(answers.send_soon().await && answers.queued.is_empty());
         take(taken.recv().await.unwrap());

@@ -2,7 +2,7 @@
 
 use super::{Cause, Service, ServiceError};
 use crate::common::access::{Kind, Operation};
-use crate::common::ids::{GroupId, TopicId};
+use crate::common::ids::{GroupId, Offset, TopicId};
 use crate::state::catalog::{validate_topic_name, CatalogPartition, Topic};
 use std::fmt;
 use std::sync::Arc;
@@ -40,6 +40,15 @@ impl Target {
     }
 }
 
+/// Refuses an offset outside a partition's log.
+pub(super) fn hold_within(target: &Target, wanted: Offset, start: Offset, tail: Offset) -> Result<(), Cause> {
+    match wanted {
+        _ if wanted < start => Err(Cause::Trimmed { what: target.to_string(), wanted, start }),
+        _ if wanted > tail => Err(Cause::PastTail { what: target.to_string(), wanted, tail }),
+        _ => Ok(()),
+    }
+}
+
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{}", self.topic.name, self.partition.number)
@@ -53,17 +62,10 @@ impl Service {
     /// # Errors
     /// If there is none. Without a majority of the catalog's group nobody can tell that it does not exist: a definite
     /// *not found* would make a client give up on a topic that is there. Then it says that the catalog has no leader.
-    pub async fn target(&self, topic: &str, partition: u32) -> Result<Target, ServiceError> {
-        self.target_for(Operation::Describe, topic, partition).await
-    }
-
-    /// The same for a caller that wants to do more than to describe it.
-    ///
-    /// # Errors
-    /// As [`Service::target`]. A caller without the right does not learn whether it exists.
+    /// A caller without the right does not learn whether it exists.
     pub async fn target_for(&self, operation: Operation, topic: &str, partition: u32) -> Result<Target, ServiceError> {
         self.permit(operation, Kind::Topic, topic)?;
-        self.find_target(topic, partition).await
+        self.look_up(|| self.known_target(topic, partition)).await
     }
 
     /// The same for an operator, whose right is one on the cluster.
@@ -77,17 +79,18 @@ impl Service {
         partition: u32,
     ) -> Result<Target, ServiceError> {
         self.permit_cluster(operation)?;
-        self.find_target(topic, partition).await
+        self.look_up(|| self.known_target(topic, partition)).await
     }
 
-    async fn find_target(&self, topic: &str, partition: u32) -> Result<Target, ServiceError> {
-        match self.known_target(topic, partition) {
+    /// What `known` finds in this node's catalog, or else in the newest one.
+    pub(super) async fn look_up<T>(&self, known: impl Fn() -> Result<T, Cause>) -> Result<T, ServiceError> {
+        match known() {
             Err(Cause::UnknownTopic(_) | Cause::UnknownPartition { .. }) => {
                 let fresh = Box::pin(self.newest_catalog()).await;
                 // This node may have learnt of it meanwhile, even without a majority.
-                Ok(self.known_target(topic, partition).map_err(|unknown| fresh.err().unwrap_or(unknown))?)
+                Ok(known().map_err(|unknown| fresh.err().unwrap_or(unknown))?)
             }
-            known => Ok(known?),
+            found => Ok(found?),
         }
     }
 

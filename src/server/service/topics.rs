@@ -9,7 +9,7 @@ use crate::common::limits::{BATCH_BYTES_MAX, REPLICAS_MAX, TOPIC_PARTITIONS_MAX}
 use crate::common::results::Rejection;
 use crate::common::telemetry::listed;
 use crate::group::driver::CommandError;
-use crate::server::router::{catalog_of, RouteError};
+use crate::server::router::RouteError;
 use crate::state::catalog::{
     self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, ConfigureTopic, KeptSettings, SettingsChange,
     TopicKind, TopicNameError, TopicSettings, LEVEL_OF_KEPT,
@@ -30,15 +30,7 @@ impl Service {
     ///
     /// # Errors
     /// If there is one of that name, or the name or a number is not allowed; `Unknown` if it may have happened.
-    pub async fn create_topic(&self, name: &str, new: &NewTopic) -> Result<Topic, ServiceError> {
-        self.set_up_topic(name, new, TopicSettings::default()).await
-    }
-
-    /// The same with settings.
-    ///
-    /// # Errors
-    /// As without.
-    pub async fn set_up_topic(
+    pub async fn create_topic(
         &self,
         name: &str,
         new: &NewTopic,
@@ -87,19 +79,10 @@ impl Service {
         topics.map(|topic| self.to_client_topic(&catalog, topic)).collect()
     }
 
-    /// One topic.
+    /// One topic, for a caller that has this right on it.
     ///
     /// # Errors
     /// If there is none of that name, or no majority of the catalog's group can tell.
-    pub async fn topic(&self, name: &str) -> Result<Topic, ServiceError> {
-        self.permit(Operation::Describe, Kind::Topic, name)?;
-        self.find_topic(name).await
-    }
-
-    /// The same for a caller that has another right on it.
-    ///
-    /// # Errors
-    /// As [`Service::topic`].
     pub async fn topic_for(&self, operation: Operation, name: &str) -> Result<Topic, ServiceError> {
         match operation {
             Operation::Create => self.permit_creation(name)?,
@@ -110,13 +93,7 @@ impl Service {
 
     async fn find_topic(&self, name: &str) -> Result<Topic, ServiceError> {
         check_length(name)?;
-        match self.known_topic(name) {
-            Err(Cause::UnknownTopic(_)) => {
-                let fresh = self.newest_catalog().await;
-                Ok(self.known_topic(name).map_err(|unknown| fresh.err().unwrap_or(unknown))?)
-            }
-            known => Ok(known?),
-        }
+        self.look_up(|| self.known_topic(name)).await
     }
 
     /// Adds partitions to a topic, or changes its largest batch.
@@ -130,12 +107,8 @@ impl Service {
         partitions: Option<u32>,
         batch_bytes_max: Option<u32>,
     ) -> Result<Topic, ServiceError> {
-        for operation in [partitions.and(Some(Operation::Alter)), batch_bytes_max.and(Some(Operation::AlterConfigs))]
-            .into_iter()
-            .flatten()
-        {
-            self.permit(operation, Kind::Topic, name)?;
-        }
+        let needed = [partitions.and(Some(Operation::Alter)), batch_bytes_max.and(Some(Operation::AlterConfigs))];
+        needed.into_iter().flatten().try_for_each(|operation| self.permit(operation, Kind::Topic, name))?;
         check_length(name)?;
         at_most("the number of partitions", partitions.unwrap_or(0) as usize, TOPIC_PARTITIONS_MAX)?;
         at_most("the largest batch in bytes", batch_bytes_max.unwrap_or(0) as usize, BATCH_BYTES_MAX)?;
@@ -288,13 +261,8 @@ impl Service {
         if !goes.is_empty() && !force {
             return Err(Cause::Invalid(format!("with {name} go {goes}; give them up with --force")).into());
         }
-        Ok(self
-            .change_topic(
-                format!("delete topic {name}"),
-                name,
-                CatalogCommand::DeleteTopic { name: name.into() }.change(),
-            )
-            .await?)
+        let delete = CatalogCommand::DeleteTopic { name: name.into() }.change();
+        Ok(self.change_topic(format!("delete topic {name}"), name, delete).await?)
     }
 
     /// Changes a topic, and waits until this node knows it.
@@ -309,14 +277,10 @@ impl Service {
 
     /// Waits until every partition of a topic has a leader, so that the first append finds one.
     async fn wait_for_leaders(&self, name: &str) {
-        let mut catalog_view = self.router.catalog_view();
-        let led = catalog_view.wait_for(|view| {
-            let catalog = catalog_of(view);
-            let Some(topic) = catalog.topic(name) else { return true };
-            let led = catalog.partitions_of(topic).all(|partition| partition.leader.is_some());
-            led
-        });
-        let _ = tokio::time::timeout(LEADERS_TIMEOUT, led).await;
+        let is_led = |catalog: &Catalog| {
+            catalog.topic(name).is_none_or(|topic| catalog.partitions_of(topic).all(|it| it.leader.is_some()))
+        };
+        self.router.catalog_when(LEADERS_TIMEOUT, is_led).await;
     }
 
     fn known_topic(&self, name: &str) -> Result<Topic, Cause> {

@@ -34,66 +34,55 @@ impl Service {
 
 impl Watcher {
     async fn run(mut self) {
-        let mut catalog_view = self.service.router.catalog_view();
-        loop {
-            let catalog = catalog_of(&catalog_view.borrow_and_update());
-            if let Err(refused) = self.service.admit(Kind::Topic) {
-                let _ = self.changes.send(Err(refused)).await;
-                return;
-            }
-            let sent = match self.after {
-                Revision::ZERO => self.send_present(&catalog).await,
-                after => match catalog.events_after(after) {
-                    Ok(events) => self.send_changes(&catalog, events).await,
-                    Err(compacted) => {
-                        let error = Cause::Compacted { wanted: after.0, oldest: compacted.oldest.0 };
-                        let _ = self.changes.send(Err(error.into())).await;
-                        false
-                    }
-                },
-            };
-            if !sent {
-                return;
-            }
-            tokio::select! {
-                biased;
-                _ = self.changes.closed() => return,
-                () = self.service.stopped() => {
-                    let _ = self.changes.send(Err(Cause::ShuttingDown.into())).await;
-                    return;
-                }
-                changed = catalog_view.changed() => if changed.is_err() { return },
-            }
+        if let Err(last_word) = self.follow().await {
+            let _ = self.changes.send(Err(last_word)).await;
         }
     }
 
-    async fn send_present(&mut self, catalog: &Catalog) -> bool {
+    /// Sends changes until nobody listens.
+    async fn follow(&mut self) -> Result<(), ServiceError> {
+        let mut catalog_view = self.service.router.catalog_view();
+        while !self.changes.is_closed() {
+            let catalog = catalog_of(&catalog_view.borrow_and_update());
+            self.service.admit(Kind::Topic)?;
+            if self.after == Revision::ZERO {
+                self.send_present(&catalog).await;
+            } else {
+                let events = catalog.events_after(self.after);
+                let events = events.map_err(|gone| Cause::Compacted { wanted: self.after.0, oldest: gone.oldest.0 })?;
+                self.send_changes(&catalog, events).await;
+            }
+            tokio::select! {
+                biased;
+                _ = self.changes.closed() => {}
+                () = self.service.stopped() => return Err(Cause::ShuttingDown.into()),
+                changed = catalog_view.changed() => if changed.is_err() { break },
+            }
+        }
+        Ok(())
+    }
+
+    async fn send_present(&mut self, catalog: &Catalog) {
         let revision = catalog.revision();
         if revision == Revision::ZERO {
-            return true;
+            return;
         }
         let nodes = catalog.nodes().map(|node| node_set(node));
         let topics =
             catalog.topics().map(|topic| CatalogChange::TopicSet(self.service.to_client_topic(catalog, topic)));
         let changes: Vec<CatalogChange> = nodes.chain(topics).chain([CatalogChange::Synced]).collect();
         for change in changes {
-            if !self.send(revision, change).await {
-                return false;
-            }
+            self.send(revision, change).await;
         }
         self.after = revision;
-        true
     }
 
-    async fn send_changes(&mut self, catalog: &Catalog, events: Vec<CatalogEvent>) -> bool {
+    async fn send_changes(&mut self, catalog: &Catalog, events: Vec<CatalogEvent>) {
         for changed in events {
             self.after = changed.revision;
             let Some(change) = self.to_client_change(catalog, changed.change) else { continue };
-            if !self.send(changed.revision, change).await {
-                return false;
-            }
+            self.send(changed.revision, change).await;
         }
-        true
     }
 
     /// A change as clients are told of it; `None` if what it is about is gone by now, which a later one tells.
@@ -114,14 +103,15 @@ impl Watcher {
         })
     }
 
-    async fn send(&self, revision: Revision, change: CatalogChange) -> bool {
+    async fn send(&self, revision: Revision, change: CatalogChange) {
         let topic = match &change {
             CatalogChange::TopicSet(topic) => Some(&topic.name),
             CatalogChange::TopicDeleted(topic) | CatalogChange::LeaderChanged { topic, .. } => Some(topic),
             CatalogChange::NodeSet { .. } | CatalogChange::Synced => None,
         };
-        let is_hidden = topic.is_some_and(|topic| !self.service.may(Operation::Describe, Kind::Topic, topic));
-        is_hidden || self.changes.send(Ok((revision, change))).await.is_ok()
+        if topic.is_none_or(|topic| self.service.may(Operation::Describe, Kind::Topic, topic)) {
+            let _ = self.changes.send(Ok((revision, change))).await; // `follow` notices that nobody listens
+        }
     }
 }
 
