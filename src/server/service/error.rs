@@ -104,7 +104,8 @@ impl From<Cause> for ServiceError {
     }
 }
 
-/// What is wrong.
+/// What is wrong. `what` names the partition or topic that it is about, and `missing` the nodes of its replicas that this
+/// node can't reach.
 #[derive(Debug, thiserror::Error)]
 pub enum Cause {
     /// A field of the request is missing or senseless.
@@ -119,16 +120,9 @@ pub enum Cause {
     /// A change of users, roles or rights is refused.
     #[error("cannot {change}: {fault}")]
     Access { change: String, fault: AccessFault },
-    /// A size, count or length over its bound.
+    /// A size, count or length over its bound. `what` has its unit.
     #[error("{what} is {actual}; at most {limit} is allowed")]
-    TooLarge {
-        /// What is too large, with its unit.
-        what: &'static str,
-        /// Its value.
-        actual: u64,
-        /// Its bound.
-        limit: u64,
-    },
+    TooLarge { what: &'static str, actual: u64, limit: u64 },
     /// The record batch is refused.
     #[error("the record batch is refused: {0}")]
     Batch(#[from] BatchError),
@@ -140,14 +134,7 @@ pub enum Cause {
     UnknownTopic(String),
     /// The topic has fewer partitions.
     #[error("topic {topic:?} has partitions 0 to {}; there is no partition {partition}", partitions.saturating_sub(1))]
-    UnknownPartition {
-        /// The topic.
-        topic: String,
-        /// The partition that was asked for.
-        partition: u32,
-        /// How many there are.
-        partitions: u32,
-    },
+    UnknownPartition { topic: String, partition: u32, partitions: u32 },
     /// There is a topic of that name.
     #[error("topic {0:?} exists already")]
     TopicExists(String),
@@ -156,105 +143,40 @@ pub enum Cause {
         "topic {topic:?} wants {wanted} replicas of each partition, the cluster has {nodes} nodes; ask for {nodes} at most, \
          or add nodes"
     )]
-    TooFewNodes {
-        /// The topic.
-        topic: String,
-        /// Replicas wanted.
-        wanted: u64,
-        /// Nodes there are.
-        nodes: u64,
-    },
+    TooFewNodes { topic: String, wanted: u64, nodes: u64 },
     /// Partitions are never taken away.
     #[error("topic {topic:?} has {present} partitions, and none is ever taken away; ask for more than {present}, not {wanted}")]
-    FewerPartitions {
-        /// The topic.
-        topic: String,
-        /// Partitions wanted.
-        wanted: u64,
-        /// Partitions there are.
-        present: u64,
-    },
+    FewerPartitions { topic: String, wanted: u64, present: u64 },
     /// The state machine rejected it.
     #[error("{what}: {}", rejection_text(rejection))]
-    Rejected {
-        /// The partition or topic it is about.
-        what: String,
-        /// Why.
-        rejection: Rejection,
-    },
+    Rejected { what: String, rejection: Rejection },
     /// The records were trimmed.
     #[error("{what} starts at offset {start}; {wanted} was trimmed")]
-    Trimmed {
-        /// The partition.
-        what: String,
-        /// What was asked for.
-        wanted: Offset,
-        /// The first offset that can be read.
-        start: Offset,
-    },
+    Trimmed { what: String, wanted: Offset, start: Offset },
     /// The offset is not committed.
     #[error("{what} ends at offset {tail}; {wanted} is not committed")]
-    PastTail {
-        /// The partition.
-        what: String,
-        /// What was asked for.
-        wanted: Offset,
-        /// The first absent offset.
-        tail: Offset,
-    },
+    PastTail { what: String, wanted: Offset, tail: Offset },
     /// Nobody leads; nothing was handed over.
     #[error("{what} has no leader; {}", missing_text(missing))]
-    NoLeader {
-        /// The partition.
-        what: String,
-        /// Replicas' nodes that this node can't reach.
-        missing: Vec<NodeId>,
-    },
+    NoLeader { what: String, missing: Vec<NodeId> },
     /// Nobody leads, and nobody can: too many nodes can't be reached. Nothing was handed over.
     #[error("{what} has no leader: without {} there is no majority", nodes_text(missing))]
-    NoQuorum {
-        /// The partition.
-        what: String,
-        /// Replicas' nodes that this node can't reach.
-        missing: Vec<NodeId>,
-    },
+    NoQuorum { what: String, missing: Vec<NodeId> },
     /// The command was handed over and its end is not known.
     #[error("{what}: the outcome is unknown ({reason}); it may have happened{}", also_missing_text(missing))]
-    Unknown {
-        /// The partition.
-        what: String,
-        /// What is known.
-        reason: String,
-        /// Replicas' nodes that this node can't reach.
-        missing: Vec<NodeId>,
-    },
+    Unknown { what: String, reason: String, missing: Vec<NodeId> },
     /// The driver refused or lost it.
     #[error("{what}: {source}")]
-    Command {
-        /// The partition.
-        what: String,
-        /// Why.
-        source: CommandError,
-    },
+    Command { what: String, source: CommandError },
     /// Too much is under way.
     #[error("{0}; try again shortly")]
     Overloaded(String),
     /// Stored records are damaged or can't be read.
     #[error("{what}: {source}")]
-    Storage {
-        /// The partition.
-        what: String,
-        /// What is wrong.
-        source: SegmentsError,
-    },
+    Storage { what: String, source: SegmentsError },
     /// A watcher is too far behind.
     #[error("changes after revision {wanted} are no longer kept (the oldest is {oldest}); watch again from 0")]
-    Compacted {
-        /// The revision asked for.
-        wanted: u64,
-        /// The oldest kept.
-        oldest: u64,
-    },
+    Compacted { wanted: u64, oldest: u64 },
     /// The node is stopping.
     #[error("the node is shutting down; ask another")]
     ShuttingDown,
