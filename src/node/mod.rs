@@ -271,6 +271,7 @@ async fn start(
         successions: Successions::new(founder),
         left,
         leaving: BTreeMap::new(),
+        omitted: Default::default(),
         me: registration(&config, node, incarnation),
         dir,
         level: world.level,

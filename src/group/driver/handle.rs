@@ -124,7 +124,7 @@ pub struct GroupView<V> {
     pub chain: Digest,
     /// The state machine's own view.
     pub machine: V,
-    /// Its state may be wrong: a handle shows such a view to nobody.
+    /// Its state may be wrong, or stand still for ever: a handle shows such a view to nobody.
     pub(super) is_fenced: bool,
 }
 
@@ -227,6 +227,8 @@ pub enum DriverRequest {
         /// Who gets the directory of its files; without anybody they go.
         heir: Option<futures::channel::oneshot::Sender<PathBuf>>,
     },
+    /// See [`DriverHandle::set_omitted`].
+    SetOmitted { group: GroupId, is_omitted: bool },
     /// Hand leadership to another replica.
     Transfer {
         /// The group.
@@ -513,6 +515,15 @@ impl<S: StateMachine> DriverHandle<S> {
     ) -> Result<(), CommandError> {
         let segments = segments.map(Box::new);
         self.of(group).command(DriverRequest::Host { group, id, base, segments }).await
+    }
+
+    /// Says whether the catalog omits the replica here. Such a replica may still vote, but it may never get another entry:
+    /// unless it leads, it has no view, so that its readers go on elsewhere.
+    ///
+    /// # Errors
+    /// If the node is shutting down.
+    pub async fn set_omitted(&self, group: GroupId, is_omitted: bool) -> Result<(), CommandError> {
+        self.of(group).command(DriverRequest::SetOmitted { group, is_omitted }).await
     }
 
     /// Stops hosting a group, for good.

@@ -520,6 +520,11 @@ impl<S: StateMachine> Driver<S> {
                     }
                 }
             }
+            DriverRequest::SetOmitted { group, is_omitted } => {
+                if let Some(hosted) = self.host.get(group) {
+                    self.shell.set_omitted(hosted, is_omitted);
+                }
+            }
             DriverRequest::Transfer { group, term, to, reply } => {
                 let _ = reply.send(self.check_term(group, term).and_then(|()| self.host.transfer(group, to)));
             }

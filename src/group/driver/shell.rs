@@ -18,7 +18,7 @@ use crate::peers::wire::GroupMessage;
 use crate::peers::Peers;
 use crate::storage::disk::Disk;
 use raft::eraftpb::Message;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::io;
 use std::path::Path;
@@ -66,6 +66,8 @@ pub(super) struct LoopShell<S: StateMachine> {
     /// Who waits for which token.
     waiters: slab::Slab<Waiting>,
     published: BTreeMap<GroupId, Published<S::View>>,
+    /// The groups whose replica here the catalog omits.
+    omitted: BTreeSet<GroupId>,
     directory: Directory<S::View>,
     /// A group came or went since the directory was last taken.
     directory_changed: bool,
@@ -100,6 +102,7 @@ impl<S: StateMachine> LoopShell<S> {
             outboxes: BTreeMap::new(),
             waiters: slab::Slab::new(),
             published: BTreeMap::new(),
+            omitted: BTreeSet::new(),
             directory: Directory::default(),
             directory_changed: true,
             finished,
@@ -139,8 +142,15 @@ impl<S: StateMachine> LoopShell<S> {
     /// A group is hosted no more.
     pub fn forget(&mut self, group: GroupId) {
         self.published.remove(&group);
+        self.omitted.remove(&group);
         self.directory.remove(&group);
         self.directory_changed = true;
+    }
+
+    pub fn set_omitted(&mut self, hosted: &Hosted<S>, is_omitted: bool) {
+        self.omitted.remove(&hosted.group);
+        self.omitted.extend(is_omitted.then_some(hosted.group));
+        self.changed(hosted);
     }
 
     /// Looks at free space.
@@ -216,8 +226,10 @@ impl<S: StateMachine> Shell for LoopShell<S> {
 
     fn changed(&mut self, hosted: &Hosted<S>) {
         let (group, replica) = (hosted.group, &hosted.replica);
+        // A leader keeps its view: its duties tell the catalog who the members are.
+        let is_out = self.omitted.contains(&group) && !replica.is_leader();
         // A node can't be without a view of the catalog. It ends if its own is condemned.
-        let is_fenced = hosted.is_fenced() && group != GroupId::CATALOG;
+        let is_fenced = (hosted.is_fenced() || is_out) && group != GroupId::CATALOG;
         let view = GroupView {
             is_fenced,
             role: replica.role(),

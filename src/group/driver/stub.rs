@@ -143,6 +143,11 @@ impl<S: StateMachine> StubDriver<S> {
                     }
                 }
             }
+            DriverRequest::SetOmitted { group, is_omitted } => {
+                if let Some(hosted) = self.groups.get(&group) {
+                    hosted.view.send_modify(|view| view.is_fenced = is_omitted);
+                }
+            }
             _ => {}
         }
     }

@@ -52,6 +52,8 @@ pub(in crate::node) struct Reconciler {
     pub successions: Successions,
     /// How often replicas that go were told to.
     pub leaving: BTreeMap<GroupId, u32>,
+    /// The groups whose replica here the catalog omits, as the driver was told.
+    pub omitted: BTreeSet<GroupId>,
     /// This node, but for its levels.
     pub me: NodeRegistration,
     pub dir: Arc<Mutex<DataDir>>,
@@ -204,6 +206,7 @@ impl Reconciler {
         opening.retain(|group| !hosted.contains(group));
         let (mut goes, mut to_tell) = (false, BTreeMap::<&str, Vec<GroupId>>::new());
         self.leaving.retain(|group, _| hosted.contains(group));
+        self.omitted.retain(|group| hosted.contains(group));
         let may_go: Vec<GroupId> = hosted.into_iter().chain(opening.iter().copied()).collect();
         for group in may_go.into_iter().filter(|group| *group != GroupId::CATALOG) {
             let deleted = catalog.standing(group) == GroupStanding::Removed;
@@ -229,6 +232,13 @@ impl Reconciler {
                     None => _ = self.router.driver().remove(group).await,
                 }
                 goes = true;
+            } else if let Some((partition, replica)) = catalog.partition(group).zip(replica) {
+                // It stays until there is proof that it has left, which below level 3 there never is.
+                let is_omitted = partition.plan.omits(&partition.members, replica);
+                let is_news = if is_omitted { self.omitted.insert(group) } else { self.omitted.remove(&group) };
+                if is_news {
+                    _ = self.router.driver().set_omitted(group, is_omitted).await;
+                }
             }
         }
         for (reason, groups) in to_tell {

@@ -82,6 +82,14 @@ impl ReplicaPlan {
         to_come.or_else(|| self.alive(members).find(|replica| replica.node() == node))
     }
 
+    /// Whether a replica is no member, nor to become one, as far as the catalog has heard.
+    #[must_use]
+    pub fn omits(&self, members: &Members, replica: ReplicaId) -> bool {
+        let is_known = replica.generation() <= self.generation; // else this catalog is older than the replica
+        let mut named = members.replicas().chain(self.wanted.iter().flat_map(Wanted::replicas));
+        is_known && !named.any(|one| one == replica)
+    }
+
     /// Whether a replica is out for good, so that nobody will ever ask for its vote or its log.
     ///
     /// Silence is no proof, nor is what the replica itself knows: a leader may have made it a voter on the strength of an
@@ -89,13 +97,10 @@ impl ReplicaPlan {
     /// it, which are settled, and to have known the plan without it. No later plan names its id.
     #[must_use]
     pub fn has_left(&self, members: &Members, replica: ReplicaId) -> bool {
-        let is_known = replica.generation() <= self.generation; // else this catalog is older than the replica
-        let is_named =
-            members.replicas().chain(self.wanted.iter().flat_map(Wanted::replicas)).any(|one| one == replica);
         // As long as a member is lost, who went out before may have what that one had, unless its own place is wanted.
         let is_spare = members.voters.iter().any(|voter| self.is_lost(*voter));
         let is_kept = is_spare && self.replica_on(members, replica.node()).is_none();
-        is_known && !is_named && self.is_reported() && !is_kept
+        self.omits(members, replica) && self.is_reported() && !is_kept
     }
 
     /// Whether the last report of the members was made in knowledge of what is wanted now.

@@ -41,6 +41,7 @@ impl Story {
             left,
             successions: Successions::new(founder),
             leaving: BTreeMap::new(),
+            omitted: BTreeSet::new(),
             me,
             dir: Arc::new(Mutex::new(dir)),
             level: Level::NEWEST,
@@ -414,4 +415,15 @@ async fn an_election_is_reported_while_the_catalog_changes_in_every_round() {
         settle().await;
     }
     assert_eq!(node.catalog().leader(group).map(|leader| leader.term), Some(Term(2)));
+}
+
+#[tokio::test]
+async fn a_replica_that_the_catalog_omits_without_proof_stays_and_serves_nobody_until_it_is_named_again() {
+    let (mut story, group) = Story::hosting().await;
+    let serves = |story: &Story| story.node.router.driver().view(group).is_some();
+    for (index, voter, is_named) in [(9, replica(2, 1), false), (10, replica(1, 1), true)] {
+        let members = Members { index: LogIndex(index), voters: vec![voter], ..Members::default() };
+        story.node.change(CatalogCommand::ReportMembers { group, members, as_of: None });
+        assert_eq!((story.orders().await, serves(&story)), (Vec::new(), is_named));
+    }
 }
