@@ -559,13 +559,13 @@ fn is_recycled(report: &FileReport) -> bool {
 
 fn is_complete(report: &FileReport) -> bool {
     let mut frames = report.group_commits.iter().flat_map(|group_commit| &group_commit.frames);
-    frames.any(|frame| frame.kind == FrameKind::CheckpointComplete)
+    frames.any(|frame| frame.header.kind == FrameKind::CheckpointComplete)
 }
 
 /// What the group commits of a file name as synced, with the file's epoch.
 fn boundaries_named(report: &FileReport) -> impl Iterator<Item = (u64, Boundary)> + '_ {
     let epoch = epoch_of(report);
-    report.group_commits.iter().map(move |group_commit| (epoch, group_commit.boundary))
+    report.group_commits.iter().map(move |group_commit| (epoch, group_commit.header.boundary))
 }
 
 fn run(seed: u64, counts: &mut Counts) -> Outcome<()> {

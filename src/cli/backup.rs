@@ -3,7 +3,7 @@
 use super::copying::{copier, shown};
 use super::exit::Failure;
 use super::local::folder;
-use super::output::{bytes_text, counted, Format, Out, Table};
+use super::output::{bytes_text, cell, counted, Table};
 use super::{moment, Common};
 use crate::client::ClientOptions;
 use crate::common::clock::{utc_text, Clock};
@@ -78,11 +78,8 @@ async fn take(common: &Common, folder: &Path, keep: Option<Duration>) -> Result<
         };
         Failure::from(error).advised(advice)
     })?;
-    let json = || {
-        let mut told = backup_json(&backup, &list);
-        told["copied_bytes"] = json!(copier.bytes());
-        told
-    };
+    let mut json = backup_json(&backup, &list);
+    json["copied_bytes"] = json!(copier.bytes());
     let text = format!(
         "backup of {}: {}, {}; {} copied in {:.1} s",
         backup.taken(),
@@ -109,7 +106,7 @@ async fn take(common: &Common, folder: &Path, keep: Option<Duration>) -> Result<
 }
 
 async fn list(common: &Common, folder: &Path) -> Result<(), Failure> {
-    let (disk, mut out) = (copier()?.disk, Out::new());
+    let (disk, mut lines) = (copier()?.disk, Vec::new());
     let (mut table, mut damage) =
         (Table::new(&["TAKEN", "CLUSTER", "PARTITIONS", "RECORDS", "SIZE", "RECORDS FROM"]), None);
     let backups = backup::backups_in(&*disk, folder).await?;
@@ -121,41 +118,25 @@ async fn list(common: &Common, folder: &Path) -> Result<(), Failure> {
                 continue;
             }
         };
-        match common.output {
-            Format::Json => out.json(&backup_json(backup, &list))?,
-            Format::Table => table.row(vec![
-                backup.taken(),
-                backup.cluster.clone(),
-                partitions(&list).count().to_string(),
-                records(&list).to_string(),
-                bytes_text(list.bytes()),
-                oldest(&list).map_or("-".to_owned(), utc_text),
-            ]),
-        }
+        lines.push(backup_json(backup, &list));
+        let (size, from) = (bytes_text(list.bytes()), cell(oldest(&list).map(utc_text), "-"));
+        table.row(&[&backup.taken(), &backup.cluster, &partitions(&list).count(), &records(&list), &size, &from]);
     }
-    match (common.output, backups.is_empty()) {
-        (_, true) => eprintln!("{}", backup::holds_none(folder)),
-        (Format::Table, false) => table.print(&mut out)?,
-        (Format::Json, false) => {}
+    match backups.is_empty() {
+        true => eprintln!("{}", backup::holds_none(folder)),
+        false => common.print_list(lines, &table)?,
     }
-    out.flush()?;
     damage.map_or(Ok(()), |error| Err(error.into()))
 }
 
 async fn verify(common: &Common, folder: &Path) -> Result<(), Failure> {
-    let (copier, mut out) = (copier()?, Out::new());
+    let (copier, mut out) = (copier()?, common.out());
     let checked = shown(&copier, "read", backup::check(&copier, folder)).await?;
     for one in &checked {
-        let (time, cluster) = (one.backup.time, &one.backup.cluster);
-        match (common.output, one.damage.is_empty()) {
-            (Format::Json, _) => out.json(&json!({"time_ms": time.0, "cluster": cluster, "damage": one.damage}))?,
-            (Format::Table, true) => out.line(&format!("the backup of {} is whole", one.backup.taken()))?,
-            (Format::Table, false) => {
-                one.damage
-                    .iter()
-                    .try_for_each(|what| out.line(&format!("! the backup of {}: {what}", one.backup.taken())))?;
-            }
-        }
+        let (Backup { time, cluster, .. }, name) = (&one.backup, format!("the backup of {}", one.backup.taken()));
+        let damage: Vec<String> = one.damage.iter().map(|what| format!("! {name}: {what}")).collect();
+        let text = if damage.is_empty() { format!("{name} is whole") } else { damage.join("\n") };
+        out.print(json!({"time_ms": time.0, "cluster": cluster, "damage": one.damage}), &text)?;
     }
     out.flush()?;
     match (checked.len(), checked.iter().filter(|one| !one.damage.is_empty()).count()) {
@@ -187,7 +168,8 @@ fn oldest(list: &List) -> Option<TimestampMs> {
 /// Programs rely on the names: add fields, change none.
 fn backup_json(backup: &Backup, list: &List) -> Value {
     json!({
-        "time_ms": backup.time.0, "cluster": backup.cluster, "list": backup.path, "partitions": partitions(list).count(),
-        "records": records(list), "bytes": list.bytes(), "records_from_ms": oldest(list).map(|time| time.0),
+        "time_ms": backup.time.0, "cluster": backup.cluster, "list": backup.path.display().to_string(),
+        "partitions": partitions(list).count(), "records": records(list), "bytes": list.bytes(),
+        "records_from_ms": oldest(list).map(|time| time.0),
     })
 }

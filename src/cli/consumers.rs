@@ -1,7 +1,7 @@
 //! `balsa consumers`: groups that share topics, who is in them, how far behind they are; and their positions moved.
 
 use super::exit::Failure;
-use super::output::{counted, Format, Out, Table};
+use super::output::{cell, counted, Format, Table};
 use super::place;
 use super::Common;
 use crate::client::{Client, ConsumerGroup, GroupPosition, ReadFrom, Tail};
@@ -66,10 +66,10 @@ Examples:
 }
 
 pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Failure> {
-    let (client, mut out) = (common.client()?, Out::new());
+    let client = common.client()?;
     match args.verb {
-        Verb::List => list(common, &mut out, &client).await?,
-        Verb::Describe { group } => describe(common, &mut out, &client, &group).await?,
+        Verb::List => list(common, &client).await?,
+        Verb::Describe { group } => describe(common, &client, &group).await?,
         Verb::Reset { group, topic, to, partition } => {
             let to = place::OffsetArgument::parse("--to", &to)?;
             let members = client.consumer_group(&group).await?.map_or(0, |known| known.members.len());
@@ -90,35 +90,26 @@ pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Fail
             }
         }
         Verb::Delete { group } => {
-            if client.consumer_group(&group).await?.is_none() {
-                return Err(Failure::not_found(format!("there is no group {group}; `balsa consumers list` shows all")));
-            }
+            existing(&client, &group).await?;
             client.delete_consumer_group(&group).await?;
             eprintln!("deleted group {group}");
         }
     }
-    Ok(out.flush()?)
+    Ok(())
 }
 
-/// The offset that a place means in a partition.
-pub(super) async fn offset_at(
-    client: &Client,
-    topic: &str,
-    partition: u32,
-    place: ReadFrom,
-) -> Result<Offset, Failure> {
-    let ends = client.tail(topic, partition, false).await?;
-    Ok(match place {
-        ReadFrom::Earliest => ends.start,
-        ReadFrom::Latest => ends.tail,
-        ReadFrom::Time(time) => client.offset_for_time(topic, partition, time).await?,
-        ReadFrom::Offset(offset) if (ends.start..=ends.tail).contains(&offset) => offset,
-        ReadFrom::Offset(offset) => {
-            let (start, tail) = (ends.start, ends.tail);
-            let what = format!("{topic}/{partition} has offsets from {start} to {tail}, not {offset}");
-            return Err(Failure::usage(what));
-        }
-    })
+async fn existing(client: &Client, name: &str) -> Result<ConsumerGroup, Failure> {
+    let missing = || Failure::not_found(format!("there is no group {name}; `balsa consumers list` shows all"));
+    client.consumer_group(name).await?.ok_or_else(missing)
+}
+
+/// The offset that a place means in a partition; one that is given as a number must lie within it.
+pub(super) async fn offset_at(client: &Client, topic: &str, partition: u32, at: ReadFrom) -> Result<Offset, Failure> {
+    let (offset, Tail { start, tail, .. }) = place::find(client, topic, partition, at).await?;
+    if matches!(at, ReadFrom::Offset(_)) && !(start..=tail).contains(&offset) {
+        return Err(Failure::usage(format!("{topic}/{partition} has offsets from {start} to {tail}, not {offset}")));
+    }
+    Ok(offset)
 }
 
 /// A partition that a group reads, or has a position in.
@@ -153,75 +144,40 @@ async fn places(client: &Client, group: &ConsumerGroup) -> Vec<PartitionLag> {
     found.collect()
 }
 
-async fn list(common: &Common, out: &mut Out, client: &Client) -> Result<(), Failure> {
+async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     let groups = client.consumer_groups().await?;
     if groups.is_empty() && common.output != Format::Json {
         eprintln!("there are no groups of consumers");
         return Ok(());
     }
-    let mut table = Table::new(&["GROUP", "STATE", "MEMBERS", "PARTITIONS", "BEHIND"]);
-    for group in &groups {
+    let (mut table, mut lines) = (Table::new(&["GROUP", "STATE", "MEMBERS", "PARTITIONS", "BEHIND"]), Vec::new());
+    for group @ ConsumerGroup { name, state, .. } in &groups {
         let places = places(client, group).await;
-        let lags: Option<u64> = places.iter().map(PartitionLag::behind).sum();
+        let lag: Option<u64> = places.iter().map(PartitionLag::behind).sum();
         let (members, partitions) = (group.members.len(), places.len());
-        if common.output == Format::Json {
-            out.json(&json!({
-                "group": group.name, "state": group.state, "members": members, "partitions": partitions, "behind": lags
-            }))?;
-            continue;
-        }
-        let behind = lags.map_or("?".to_string(), |lag| lag.to_string());
-        table.row(vec![group.name.clone(), group.state.clone(), members.to_string(), partitions.to_string(), behind]);
+        table.row(&[name, state, &members, &partitions, &cell(lag, "?")]);
+        lines.push(json!({"group": name, "state": state, "members": members, "partitions": partitions, "behind": lag}));
     }
-    if common.output != Format::Json {
-        table.print(out)?;
-    }
-    Ok(())
+    common.print_list(lines, &table)
 }
 
-async fn describe(common: &Common, out: &mut Out, client: &Client, name: &str) -> Result<(), Failure> {
-    let group = client.consumer_group(name).await?;
-    let missing = || Failure::not_found(format!("there is no group {name}; `balsa consumers list` shows all"));
-    let group = group.ok_or_else(missing)?;
-    let places = places(client, &group).await;
-    let reader = |place: &PartitionLag| {
-        let reads = |one: &(String, u32)| one.0 == place.topic && one.1 == place.partition;
-        group.members.iter().find(|member| member.partitions.iter().any(reads))
-    };
-    if common.output == Format::Json {
-        let positions: Vec<Value> = places
-            .iter()
-            .map(|place| {
-                json!({
-                    "topic": place.topic, "partition": place.partition,
-                    "position": place.position.map(|position| position.0),
-                    "tail": place.ends.as_ref().map(|ends| ends.tail.0), "behind": place.behind(),
-                    "member": reader(place).map(|member| &member.id),
-                })
-            })
-            .collect();
-        let members: Vec<Value> = group
-            .members
-            .iter()
-            .map(|member| json!({"id": member.id, "client": member.client, "host": member.host}))
-            .collect();
-        let whole = json!({"group": group.name, "state": group.state, "members": members, "positions": positions});
-        return Ok(out.json(&whole)?);
-    }
-    out.line(&format!("group {}, {}, {}", group.name, group.state, counted(group.members.len() as u64, "member")))?;
+async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Failure> {
+    let group = existing(client, name).await?;
     let mut table = Table::new(&["TOPIC", "PARTITION", "POSITION", "TAIL", "BEHIND", "CLIENT", "HOST"]);
-    let text = |number: Option<u64>| number.map_or("?".to_string(), |number| number.to_string());
-    for place in &places {
-        let (client, host) = reader(place).map_or(("-", "-"), |member| (member.client.as_str(), member.host.as_str()));
-        table.row(vec![
-            place.topic.clone(),
-            place.partition.to_string(),
-            place.position.map_or("-".to_string(), |position| position.to_string()),
-            text(place.ends.as_ref().map(|ends| ends.tail.0)),
-            text(place.behind()),
-            client.to_string(),
-            host.to_string(),
-        ]);
+    let mut positions = Vec::new();
+    for place @ PartitionLag { topic, partition, position, ends } in &places(client, &group).await {
+        let reader = group.members.iter().find(|member| member.partitions.contains(&(topic.clone(), *partition)));
+        let (client, host) = reader.map_or(("-", "-"), |member| (member.client.as_str(), member.host.as_str()));
+        let (position, tail, behind) = (position.map(|at| at.0), ends.as_ref().map(|ends| ends.tail.0), place.behind());
+        table.row(&[topic, partition, &cell(position, "-"), &cell(tail, "?"), &cell(behind, "?"), &client, &host]);
+        positions.push(json!({
+            "topic": topic, "partition": partition, "position": position, "tail": tail, "behind": behind,
+            "member": reader.map(|member| &member.id),
+        }));
     }
-    Ok(table.print(out)?)
+    let members: Vec<Value> =
+        group.members.iter().map(|one| json!({"id": one.id, "client": one.client, "host": one.host})).collect();
+    let head = format!("group {}, {}, {}", group.name, group.state, counted(members.len() as u64, "member"));
+    let json = json!({"group": group.name, "state": group.state, "members": members, "positions": positions});
+    common.print(json, &format!("{head}\n{}", table.text()))
 }

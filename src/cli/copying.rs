@@ -5,7 +5,6 @@ use super::output::{bytes_text, clear, show};
 use crate::common::telemetry::chain;
 use crate::node::identity::IdentityError;
 use crate::node::recovery::{Copier, CopySizes, RecoveryError};
-use crate::storage::disk::real::RealDisk;
 use rustix::fs::Mode;
 use std::future::Future;
 use std::sync::Arc;
@@ -16,8 +15,7 @@ const LOOK: Duration = Duration::from_millis(500);
 /// From here on only the owner can read the files that this process makes: they hold verifiers of passwords.
 pub(super) fn copier() -> Result<Copier, Failure> {
     rustix::process::umask(Mode::RWXG | Mode::RWXO);
-    let disk = RealDisk::new().map_err(|error| Failure::failed(format!("cannot start the disk's threads: {error}")))?;
-    Ok(Copier::new(Arc::new(disk), CopySizes::default()))
+    Ok(Copier::new(Arc::new(super::disk()?), CopySizes::default()))
 }
 
 /// Shows how much is `done` while `work` goes on.

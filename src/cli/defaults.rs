@@ -1,7 +1,7 @@
 //! `balsa topic defaults`: what holds in the whole cluster for topics that Kafka's clients don't describe.
 
 use super::exit::Failure;
-use super::output::{Format, Out, Table};
+use super::output::{cell, Table};
 use super::Common;
 use crate::client::{Client, TopicDefaults};
 use clap::Args;
@@ -24,18 +24,12 @@ pub(super) struct DefaultsArgs {
     topic_partitions: Option<u32>,
 }
 
-pub(super) async fn run(common: &Common, out: &mut Out, client: &Client, args: DefaultsArgs) -> Result<(), Failure> {
+pub(super) async fn run(common: &Common, client: &Client, args: DefaultsArgs) -> Result<(), Failure> {
     let mut change = TopicDefaults::default();
     (change.create_topics, change.topic_partitions) = (args.create_topics, args.topic_partitions);
     let TopicDefaults { create_topics, topic_partitions } = client.topic_defaults(change).await?;
-    if common.output == Format::Json {
-        return Ok(out.json(&json!({ "create_topics": create_topics, "topic_partitions": topic_partitions }))?);
-    }
     let mut table = Table::new(&["CREATE-TOPICS", "TOPIC-PARTITIONS"]);
-    let by_file = || "each node's file says it".to_owned();
-    table.row(vec![
-        create_topics.map_or_else(by_file, |create| create.to_string()),
-        topic_partitions.map_or_else(by_file, |partitions| partitions.to_string()),
-    ]);
-    Ok(table.print(out)?)
+    let by_file = "each node's file says it";
+    table.row(&[&cell(create_topics, by_file), &cell(topic_partitions, by_file)]);
+    common.print(json!({ "create_topics": create_topics, "topic_partitions": topic_partitions }), &table.text())
 }

@@ -105,8 +105,11 @@ impl Failure {
         Failure { code: self.code, message: format!("{what}: {}", self.message) }
     }
 
-    pub(super) fn is_corruption(&self) -> bool {
-        self.code == CORRUPTION
+    pub(super) fn advised_if_corruption(self, advice: &str) -> Failure {
+        match self.code {
+            CORRUPTION => self.advised(advice),
+            _ => self,
+        }
     }
 
     /// The same failure, with what to do on a line of its own.

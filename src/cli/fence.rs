@@ -5,41 +5,25 @@ use super::lock::{OUTER_TOKEN_ENV, TOKEN_ENV};
 use super::output::counted;
 use crate::client::Client;
 use clap::Args;
-use std::str::FromStr;
 
 /// A fence's name with a token.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Fence {
-    name: String,
-    token: u64,
-}
+pub(super) type Fence = (String, u64);
 
-impl FromStr for Fence {
-    type Err = String;
-
-    /// `NAME=TOKEN`, or a name alone inside of `balsa lock`.
-    fn from_str(text: &str) -> Result<Fence, String> {
-        let number = |token: &str| token.parse().map_err(|_| format!("{token:?} is no token: a whole number"));
-        let (name, token) = match text.rsplit_once('=') {
-            Some((name, token)) => (name, number(token)?),
-            None if std::env::var_os(OUTER_TOKEN_ENV).is_some() => {
-                return Err(format!("two locks are held here: write {text}=TOKEN"));
-            }
-            None => {
-                let token = std::env::var(TOKEN_ENV).map_err(|_| {
-                    format!("there is no token: write {text}=TOKEN, or run this inside of `balsa lock`")
-                })?;
-                (text, number(&token)?)
-            }
-        };
-        Ok(Fence { name: name.to_owned(), token })
-    }
-}
-
-impl From<Fence> for (String, u64) {
-    fn from(Fence { name, token }: Fence) -> (String, u64) {
-        (name, token)
-    }
+/// Reads `NAME=TOKEN`, or a name alone inside of `balsa lock`.
+pub(super) fn parse(text: &str) -> Result<Fence, String> {
+    let number = |token: &str| token.parse().map_err(|_| format!("{token:?} is no token: a whole number"));
+    let (name, token) = match text.rsplit_once('=') {
+        Some((name, token)) => (name, number(token)?),
+        None if std::env::var_os(OUTER_TOKEN_ENV).is_some() => {
+            return Err(format!("two locks are held here: write {text}=TOKEN"));
+        }
+        None => {
+            let token = std::env::var(TOKEN_ENV)
+                .map_err(|_| format!("there is no token: write {text}=TOKEN, or run this inside of `balsa lock`"))?;
+            (text, number(&token)?)
+        }
+    };
+    Ok((name.to_owned(), token))
 }
 
 /// Shut out earlier holders of a lock: their appends are refused from here on
@@ -55,13 +39,13 @@ pub(super) struct FenceArgs {
     /// The topic
     topic: String,
     /// The fence: a name for the role that one holder has at a time
-    #[arg(value_name = "NAME[=TOKEN]")]
+    #[arg(value_name = "NAME[=TOKEN]", value_parser = parse)]
     fence: Fence,
 }
 
 pub(super) async fn raise(client: &Client, args: &FenceArgs) -> Result<(), Failure> {
     let partitions = client.describe_topic(&args.topic).await?.partitions;
-    let Fence { name, token } = &args.fence;
+    let (name, token) = &args.fence;
     for partition in &partitions {
         client.raise_fence(&args.topic, partition.partition, name, *token).await?;
     }

@@ -1,7 +1,6 @@
 //! `balsa inspect`: looks into the files of a node that is not running, and changes nothing.
 
 use super::exit::Failure;
-use super::output::{Format, Out};
 use super::Common;
 use crate::storage::inspect::Kind;
 use clap::{Args, Subcommand};
@@ -43,22 +42,17 @@ pub(super) async fn run(common: &Common, args: InspectArgs) -> Result<(), Failur
         What::Segment { path } => (Kind::Segment, path),
     };
     check(kind, path)?;
-    let mut out = Out::new();
+    let mut out = common.out();
     let mut printed = Ok(());
     let mut on_line = |line: crate::storage::inspect::Line| {
         if printed.is_ok() {
-            printed = match common.output {
-                Format::Table => out.line(&line.text),
-                Format::Json => out.json(&line.json),
-            };
+            printed = out.print(line.json, &line.text);
         }
     };
-    let damage = crate::storage::inspect::report(kind, path, &mut on_line).await.map_err(Failure::failed)?;
+    let damage =
+        crate::storage::inspect::report(&super::disk()?, kind, path, &mut on_line).await.map_err(Failure::failed)?;
     printed.and_then(|()| out.flush())?;
-    match damage {
-        None => Ok(()),
-        Some(damage) => Err(Failure::corruption(damage)),
-    }
+    damage.map_or(Ok(()), |damage| Err(Failure::corruption(damage)))
 }
 
 fn check(kind: Kind, path: &Path) -> Result<(), Failure> {

@@ -1,7 +1,7 @@
 //! `balsa leaders`: who leads which partition, and as it changes.
 
 use super::exit::Failure;
-use super::output::{Format, Out};
+use super::output::Out;
 use super::{signals, Common};
 use crate::client::{CatalogChange, Client, Leader, Topic};
 use crate::common::ids::Revision;
@@ -26,13 +26,12 @@ pub(super) struct LeadersArgs {
 }
 
 pub(super) async fn run(common: &Common, args: LeadersArgs) -> Result<(), Failure> {
-    let (client, mut out) = (common.client()?, Out::new());
-    let json = common.output == Format::Json;
-    signals::while_wanted(follow(&client, &args, &mut out, json)).await?;
+    let (client, mut out) = (common.client()?, common.out());
+    signals::while_wanted(follow(&client, &args, &mut out)).await?;
     Ok(out.flush()?)
 }
 
-async fn follow(client: &Client, args: &LeadersArgs, out: &mut Out, json: bool) -> Result<(), Failure> {
+async fn follow(client: &Client, args: &LeadersArgs, out: &mut Out) -> Result<(), Failure> {
     let mut watch = client.watch_catalog(Revision::ZERO);
     let mut known: BTreeMap<(String, u32), Leader> = BTreeMap::new();
     let mut is_there = args.topic.is_none();
@@ -43,12 +42,9 @@ async fn follow(client: &Client, args: &LeadersArgs, out: &mut Out, json: bool) 
             return Ok(());
         }
         let Leader { node, term, address } = leader;
-        match json {
-            true => out.json(&json!({
-                "topic": topic, "partition": partition, "leader": node.0, "term": term.0, "address": address
-            })),
-            false => out.line(&format!("{topic}/{partition}\t{node}\t{address}")),
-        }
+        let json =
+            json!({"topic": topic, "partition": partition, "leader": node.0, "term": term.0, "address": address});
+        out.print(json, &format!("{topic}/{partition}\t{node}\t{address}"))
     };
     loop {
         match watch.next().await?.1 {

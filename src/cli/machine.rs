@@ -4,7 +4,7 @@
 //! again and compared record by record in the first block that differs.
 
 use super::exit::Failure;
-use super::output::{self, counted, grouped, Format, Out};
+use super::output::{self, counted, grouped};
 use super::Common;
 use crate::client::{Chunk, ClientError, Reason};
 use crate::common::ids::Offset;
@@ -103,17 +103,14 @@ pub(super) async fn run(common: &Common, args: MachineArgs) -> Result<(), Failur
     if commands == 0 && what.is_none() {
         return Err(Failure::not_found(format!("there is no command to compare since {since}, at offset {start}")));
     }
-    let mut out = Out::new();
-    if common.output == Format::Json {
-        let (equal, from, to) = (what.is_none(), start.0, to.0);
-        out.json(&json!({"equal": equal, "commands": commands, "from": from, "to": to, "record": record, "difference": what}))?;
-    } else {
-        out.line(&format!("equal in {} since {since}, at offset {start}", counted(commands, "command")))?;
-        if parting.is_some() && what.is_none() {
-            out.line(&format!("at offset {to} a version begins that only the new program knows"))?;
-        }
+    let mut text = format!("equal in {} since {since}, at offset {start}", counted(commands, "command"));
+    if parting.is_some() && what.is_none() {
+        text += &format!("\nat offset {to} a version begins that only the new program knows");
     }
-    out.flush()?;
+    let json = json!({
+        "equal": what.is_none(), "commands": commands, "from": start.0, "to": to.0, "record": record, "difference": what,
+    });
+    common.print(json, &text)?;
     let place = record.map_or("from the beginning".into(), |record| format!("after offset {to}, {record}"));
     what.map_or(Ok(()), |what| Err(Failure::precondition(format!("they differ {place}: {what}"))))
 }

@@ -47,9 +47,10 @@ mod view;
 
 use crate::client::{json_record, Client, ClientOptions};
 use crate::common::moment;
+use crate::storage::disk::real::RealDisk;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use exit::Failure;
-use output::Format;
+use output::{Format, Out, Table};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -123,12 +124,23 @@ enum CliCommand {
 }
 
 impl Common {
+    fn out(&self) -> Out {
+        Out::new(self.output)
+    }
+
     /// Prints a command's one result, in the format that was asked for.
-    fn print(&self, json: impl FnOnce() -> serde_json::Value, text: &str) -> Result<(), Failure> {
-        let mut out = output::Out::new();
+    fn print(&self, json: serde_json::Value, text: &str) -> Result<(), Failure> {
+        let mut out = self.out();
+        out.print(json, text)?;
+        Ok(out.flush()?)
+    }
+
+    /// Prints a list: a line of JSON for each of its things, or their table.
+    fn print_list(&self, lines: Vec<serde_json::Value>, table: &Table) -> Result<(), Failure> {
+        let mut out = self.out();
         match self.output {
-            Format::Json => out.json(&json())?,
-            Format::Table => out.line(text)?,
+            Format::Json => lines.iter().try_for_each(|line| out.json(line))?,
+            Format::Table => out.line(&table.text())?,
         }
         Ok(out.flush()?)
     }
@@ -188,6 +200,10 @@ pub fn main() -> ExitCode {
         Ok(()) => ExitCode::from(exit::DONE),
         Err(failure) => failure.report(),
     }
+}
+
+fn disk() -> Result<RealDisk, Failure> {
+    RealDisk::new().map_err(|error| Failure::failed(format!("cannot start the disk's threads: {error}")))
 }
 
 fn workers() -> usize {

@@ -3,7 +3,7 @@
 //! The cluster moves by itself. Whoever waits here only looks on, and can stop that at any time.
 
 use super::exit::Failure;
-use super::output::{counted, stderr_is_terminal, Format, Out, Table};
+use super::output::{counted, stderr_is_terminal, Table};
 use super::{signals, Common};
 use crate::client::{Client, ClientError, Partition, PlannedMove, PlannedMoves};
 use crate::common::ids::NodeId;
@@ -14,21 +14,20 @@ use std::time::Duration;
 const LOOK: Duration = Duration::from_millis(300);
 
 /// Prints what moves, or would: a line each.
-pub(super) fn print(common: &Common, out: &mut Out, planned: &PlannedMoves) -> Result<(), Failure> {
-    if common.output == Format::Json {
-        planned.moves.iter().try_for_each(|planned| out.json(&move_json(planned)))?;
-    } else if !planned.moves.is_empty() {
-        let mut table = Table::new(&["TOPIC", "PARTITION", "FROM", "TO"]);
-        for PlannedMove { topic, partition, from, to } in &planned.moves {
-            table.row(vec![topic.clone(), partition.to_string(), nodes_text(from), nodes_text(to)]);
-        }
-        table.print(out)?;
+pub(super) fn print(common: &Common, planned: &PlannedMoves) -> Result<(), Failure> {
+    let (mut table, mut lines) = (Table::new(&["TOPIC", "PARTITION", "FROM", "TO"]), Vec::new());
+    for PlannedMove { topic, partition, from, to } in &planned.moves {
+        table.row(&[topic, partition, &nodes_text(from), &nodes_text(to)]);
+        lines.push(json!({"topic": topic, "partition": partition, "from": numbers(from), "to": numbers(to)}));
     }
     let untold = planned.moving as usize - planned.moves.len();
     if untold > 0 {
         eprintln!("... and {}", counted(untold as u64, "other partition"));
     }
-    Ok(out.flush()?)
+    match lines.is_empty() {
+        true => Ok(()),
+        false => common.print_list(lines, &table),
+    }
 }
 
 /// Looks on until `left` finds nothing left to do, and says whether it came to that. Ctrl-C ends the looking, not the
@@ -78,11 +77,9 @@ pub(super) async fn wait_for_topic(
     .await
 }
 
-fn move_json(planned: &PlannedMove) -> serde_json::Value {
-    let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<u32>>();
-    json!({
-        "topic": planned.topic, "partition": planned.partition, "from": ids(&planned.from), "to": ids(&planned.to),
-    })
+/// Nodes, for JSON.
+pub(super) fn numbers(nodes: &[NodeId]) -> Vec<u32> {
+    nodes.iter().map(|node| node.0).collect()
 }
 
 pub(super) fn nodes_text(nodes: &[NodeId]) -> String {

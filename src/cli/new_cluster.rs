@@ -4,8 +4,8 @@
 
 use super::copying::shown;
 use super::exit::Failure;
-use super::local::{folder, make_certificates, node_dir, PORT_DEFAULT};
-use super::output::{counted, Format, Out};
+use super::local::{config_file, folder, make_certificates, node_dir, PORT_DEFAULT};
+use super::output::{counted, Out};
 use super::start::read_config;
 use super::Common;
 use crate::common::clock::Clock;
@@ -49,10 +49,13 @@ struct Planned {
 }
 
 impl NewClusterArgs {
+    fn entries(&self) -> impl Iterator<Item = fs::DirEntry> {
+        fs::read_dir(&self.dir).into_iter().flatten().flatten().filter(|entry| entry.file_name() != "lost+found")
+    }
+
     /// Before anything is read.
     pub(super) fn check_dir(&self) -> Result<(), Failure> {
-        let mut names = fs::read_dir(&self.dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
-        match names.find(|name| name != "lost+found") {
+        match self.entries().next().map(|entry| entry.file_name()) {
             Some(name) => Err(Failure::precondition(format!(
                 "{} is not empty: it holds {name:?}; name another --dir",
                 self.dir.display()
@@ -69,9 +72,7 @@ impl NewClusterArgs {
         self.check_dir()?;
         let written = self.write(copier, remnant).await;
         if written.is_err() {
-            for entry in
-                fs::read_dir(&self.dir).into_iter().flatten().flatten().filter(|it| it.file_name() != "lost+found")
-            {
+            for entry in self.entries() {
                 // What stays starts nothing.
                 let _ = fs::remove_dir_all(entry.path()).or_else(|_| fs::remove_file(entry.path()));
             }
@@ -85,7 +86,7 @@ impl NewClusterArgs {
         let founding = recovery::found(copier, remnant, &nodes, (Clock::default().now(), rand::random()));
         let founded = shown(copier, "copied", founding).await?;
         for Planned { node, settings } in planned {
-            let file = node_dir(&self.dir, node.id.0).join("node.toml");
+            let file = config_file(&self.dir, node.id.0);
             let written =
                 crate::storage::disk::replace_file(&*copier.disk, &file, renumbered(settings, &node, &nodes).into());
             written.await.map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))?;
@@ -133,10 +134,10 @@ impl NewClusterArgs {
         head: &str,
         (founded, nodes): &(Founded, Vec<NewNode>),
     ) -> Result<(), Failure> {
-        let mut out = Out::new();
-        tell_endings(common, &mut out, head, &founded.endings)?;
-        let config = |node: &NewNode| node_dir(&self.dir, node.id.0).join("node.toml");
-        if common.output == Format::Json {
+        let mut out = common.out();
+        tell_endings(&mut out, head, &founded.endings)?;
+        let config = |node: &NewNode| config_file(&self.dir, node.id.0);
+        if out.is_json() {
             let node =
                 |node: &NewNode| json!({"id": node.id.0, "address": node.client_address, "config": config(node)});
             let nodes: Vec<Value> = nodes.iter().map(node).collect();
@@ -164,20 +165,17 @@ impl NewClusterArgs {
 }
 
 /// The first line of an account, and a line for each partition.
-pub(super) fn tell_endings(common: &Common, out: &mut Out, head: &str, endings: &[Ending]) -> Result<(), Failure> {
-    if common.output == Format::Table {
-        out.line(head)?;
-        return Ok(endings.iter().try_for_each(|ending| out.line(&format!("  {ending}")))?);
-    }
-    out.json(&json!({"what": "account", "text": head}))?;
+pub(super) fn tell_endings(out: &mut Out, head: &str, endings: &[Ending]) -> Result<(), Failure> {
+    out.print(json!({"what": "account", "text": head}), head)?;
     for ending in endings {
         let Ending { topic, partition, tail, agreed, time, lacking, set_back } = ending;
         let set_back: Vec<Value> = set_back.iter().map(|one| json!({"group": &*one.group, "was": one.was.0})).collect();
-        out.json(&json!({
+        let json = json!({
             "what": "partition", "topic": &**topic, "partition": partition, "tail": tail.0, "agreed": agreed.0,
             "time_ms": time.map(|time| time.0),
             "lacking": (!lacking.is_empty()).then_some([lacking.start.0, lacking.end.0]), "set_back": set_back,
-        }))?;
+        });
+        out.print(json, &format!("  {ending}"))?;
     }
     Ok(())
 }

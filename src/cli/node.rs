@@ -2,7 +2,7 @@
 
 use super::exit::Failure;
 use super::moves;
-use super::output::{counted, Format, Out, Table};
+use super::output::{counted, Table};
 use super::tls;
 use super::Common;
 use crate::client::{Client, Layout, NodeEntry, NodeMark};
@@ -96,16 +96,17 @@ Examples:
 
 pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> {
     let client = common.client()?;
-    let mut out = Out::new();
     match args.verb {
-        Verb::List => list(common, &mut out, &client.layout().await?)?,
+        Verb::List => list(common, &client.layout().await?)?,
         Verb::Add { client: at, peer, data_dir } => {
             let servers = client.layout().await?.nodes.into_iter().map(|node| node.address).collect();
             let data_dir = data_dir.unwrap_or_else(|| format!("/var/lib/balsa/node-{}", at.port()).into());
             let data_dir = data_dir.display().to_string();
             let tls = tls::like_others(&client, at.ip()).await?;
             let text = ConfigFile { data_dir, ..ConfigFile::joining(servers, at, peer) }.with_tls(tls).to_toml();
+            let mut out = common.out();
             out.bytes(text.map_err(|error| Failure::failed(error.to_string()))?.as_bytes())?;
+            out.flush()?;
         }
         Verb::Replace { node, force, dry_run, undo } => {
             let mark = if undo { NodeMark::None } else { NodeMark::Lost };
@@ -122,26 +123,19 @@ pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> 
         }
         Verb::Drain { node, dry_run, undo } => {
             let mark = if undo { NodeMark::None } else { NodeMark::Draining };
-            empty(common, &mut out, &client, NodeId(node), mark, dry_run).await?;
+            empty(common, &client, NodeId(node), mark, dry_run).await?;
         }
         Verb::Remove { node, dry_run } => {
-            empty(common, &mut out, &client, NodeId(node), NodeMark::Leaving, dry_run).await?;
+            empty(common, &client, NodeId(node), NodeMark::Leaving, dry_run).await?;
         }
     }
-    Ok(out.flush()?)
+    Ok(())
 }
 
-async fn empty(
-    common: &Common,
-    out: &mut Out,
-    client: &Client,
-    node: NodeId,
-    mark: NodeMark,
-    dry_run: bool,
-) -> Result<(), Failure> {
+async fn empty(common: &Common, client: &Client, node: NodeId, mark: NodeMark, dry_run: bool) -> Result<(), Failure> {
     let planned = client.mark_node(node, mark, dry_run, false).await?;
     if dry_run {
-        moves::print(common, out, &planned)?;
+        moves::print(common, &planned)?;
         eprintln!("{} would move; nothing was changed", counted(planned.moving.into(), "partition"));
         return Ok(());
     }
@@ -169,26 +163,14 @@ async fn empty(
     Ok(())
 }
 
-fn list(common: &Common, out: &mut Out, layout: &Layout) -> Result<(), Failure> {
-    if common.output == Format::Json {
-        return Ok(layout.nodes.iter().try_for_each(|node| out.json(&node_json(node)))?);
-    }
+fn list(common: &Common, layout: &Layout) -> Result<(), Failure> {
     let mut table =
         Table::new(&["NODE", "ADDRESS", "STATE", "PARTITIONS", "LEADS", "COMING", "GOING", "CATALOG", "DOING"]);
-    for node in &layout.nodes {
-        table.row(vec![
-            node.id.to_string(),
-            node.address.clone(),
-            node.state.name().to_string(),
-            node.replicas.to_string(),
-            node.leads.to_string(),
-            node.coming.to_string(),
-            node.going.to_string(),
-            if node.votes { "votes" } else { "learns" }.to_string(),
-            doing(node),
-        ]);
+    for node @ NodeEntry { id, address, state, replicas, leads, coming, going, .. } in &layout.nodes {
+        let catalog = if node.votes { "votes" } else { "learns" };
+        table.row(&[id, address, &state.name(), replicas, leads, coming, going, &catalog, &doing(node)]);
     }
-    Ok(table.print(out)?)
+    common.print_list(layout.nodes.iter().map(node_json).collect(), &table)
 }
 
 fn mark_text(mark: NodeMark) -> &'static str {

@@ -3,6 +3,7 @@
 use rustix::event::{poll, PollFd, PollFlags};
 use rustix::io::Errno;
 use serde::Serialize;
+use std::fmt::Display;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::time::{Duration, Instant};
 
@@ -16,11 +17,24 @@ pub(super) enum Format {
 /// Buffered standard output. What is buffered when it is dropped is lost: call `flush`.
 pub(super) struct Out {
     writer: BufWriter<io::Stdout>,
+    format: Format,
 }
 
 impl Out {
-    pub(super) fn new() -> Out {
-        Out { writer: BufWriter::with_capacity(64 << 10, io::stdout()) }
+    pub(super) fn new(format: Format) -> Out {
+        Out { writer: BufWriter::with_capacity(64 << 10, io::stdout()), format }
+    }
+
+    pub(super) fn is_json(&self) -> bool {
+        self.format == Format::Json
+    }
+
+    /// Prints one of the two, by the format that was asked for.
+    pub(super) fn print(&mut self, json: impl Serialize, text: &str) -> io::Result<()> {
+        match self.format {
+            Format::Json => self.json(&json),
+            Format::Table => self.line(text),
+        }
     }
 
     /// One JSON object on a line of its own.
@@ -30,7 +44,12 @@ impl Out {
     }
 
     pub(super) fn line(&mut self, text: &str) -> io::Result<()> {
-        self.bytes(text.as_bytes())?;
+        writeln!(self.writer, "{text}")
+    }
+
+    /// A line of any bytes, with tabs between its cells.
+    pub(super) fn cells(&mut self, cells: &[&[u8]]) -> io::Result<()> {
+        self.bytes(&cells.join(&b'\t'))?;
         self.bytes(b"\n")
     }
 
@@ -103,9 +122,9 @@ impl Table {
         Table { heads: heads.to_vec(), rows: Vec::new() }
     }
 
-    pub(super) fn row(&mut self, cells: Vec<String>) {
+    pub(super) fn row(&mut self, cells: &[&dyn Display]) {
         debug_assert_eq!(cells.len(), self.heads.len());
-        self.rows.push(cells);
+        self.rows.push(cells.iter().map(ToString::to_string).collect());
     }
 
     /// The table as lines: its heads, then one line per row.
@@ -123,25 +142,26 @@ impl Table {
         std::iter::once(&heads).chain(&self.rows).map(|cells| draw(cells, &shapes)).collect()
     }
 
-    pub(super) fn print(&self, out: &mut Out) -> io::Result<()> {
-        self.lines().iter().try_for_each(|line| out.line(line))
+    pub(super) fn text(&self) -> String {
+        self.lines().join("\n")
     }
 }
 
+/// A value for a table, or the sign for its absence.
+pub(super) fn cell(value: Option<impl Display>, absent: &str) -> String {
+    value.map_or_else(|| absent.to_owned(), |value| value.to_string())
+}
+
 fn draw(cells: &[String], shapes: &[(usize, bool)]) -> String {
-    let mut line = String::new();
-    for (cell, (width, right)) in cells.iter().zip(shapes) {
+    let padded = cells.iter().zip(shapes).map(|(cell, (width, right))| {
         let pad = " ".repeat(width - cell.chars().count());
         if *right {
-            line.push_str(&pad);
-            line.push_str(cell);
+            pad + cell
         } else {
-            line.push_str(cell);
-            line.push_str(&pad);
+            format!("{cell}{pad}")
         }
-        line.push_str("  ");
-    }
-    line.trim_end().to_string()
+    });
+    padded.collect::<Vec<_>>().join("  ").trim_end().to_string()
 }
 
 /// 1234567 as 1,234,567.
@@ -179,8 +199,8 @@ mod tests {
     #[test]
     fn columns_line_up_and_numbers_go_to_the_right() {
         let mut table = Table::new(&["TOPIC", "TAIL", "NOTE"]);
-        table.row(vec!["a".into(), "5".into(), "x".into()]);
-        table.row(vec!["access".into(), "1234".into(), String::new()]);
+        table.row(&[&"a", &5, &"x"]);
+        table.row(&[&"access", &1234, &""]);
         assert_eq!(table.lines(), ["TOPIC   TAIL  NOTE", "a          5  x", "access  1234"]);
     }
 

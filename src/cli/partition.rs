@@ -1,7 +1,6 @@
 //! `balsa partition`: puts one partition on other nodes, has another of its nodes lead, or recovers it.
 
 use super::exit::Failure;
-use super::output::Out;
 use super::{moves, recover, Common};
 use crate::client::Partition;
 use crate::common::ids::NodeId;
@@ -73,7 +72,7 @@ pub(super) async fn run(common: &Common, args: PartitionArgs) -> Result<(), Fail
         Verb::Move { topic, partition, to, dry_run } => {
             let to: Vec<NodeId> = to.into_iter().map(NodeId).collect();
             let planned = client.move_partition(&topic, partition, &to, dry_run).await?;
-            moves::print(common, &mut Out::new(), &planned)?;
+            moves::print(common, &planned)?;
             if dry_run {
                 eprintln!("nothing was changed");
                 return Ok(());

@@ -2,7 +2,7 @@
 
 use super::exit::Failure;
 use super::moment::{moment, moment_text};
-use crate::client::{Client, ReadFrom};
+use crate::client::{Client, ReadFrom, Tail};
 use crate::common::clock::Clock;
 use crate::common::ids::{Offset, TimestampMs};
 
@@ -67,6 +67,23 @@ impl OffsetArgument {
         let option = self.option;
         failure.advised(&format!("{offset} looks like a time in {unit}; if it is one, write {option} {time}"))
     }
+}
+
+/// The offset that a place means in a partition, and where that partition starts and ends.
+pub(super) async fn find(
+    client: &Client,
+    topic: &str,
+    partition: u32,
+    at: ReadFrom,
+) -> Result<(Offset, Tail), Failure> {
+    let ends = client.tail(topic, partition, false).await?;
+    let offset = match at {
+        ReadFrom::Earliest => ends.start,
+        ReadFrom::Latest => ends.tail,
+        ReadFrom::Offset(offset) => offset,
+        ReadFrom::Time(time) => client.offset_for_time(topic, partition, time).await?,
+    };
+    Ok((offset, ends))
 }
 
 /// The time from 2001 to 2099 that a number would be, and its unit.

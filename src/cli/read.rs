@@ -3,7 +3,7 @@
 use super::exit::Failure;
 use super::json_record::JsonRecord;
 use super::newest::{ends, newest};
-use super::output::{Format, Out};
+use super::output::Out;
 use super::place::OffsetArgument;
 use super::progress::Progress;
 use super::{signals, Common};
@@ -102,7 +102,7 @@ async fn read(
         }
         (None, None) => open(client, args, partitions, from.at, args.count).await?,
     };
-    let mut out = Out::new();
+    let mut out = common.out();
     let mut left = args.count.unwrap_or(u64::MAX);
     while left > 0 {
         let next = match records.next().now_or_never() {
@@ -120,7 +120,7 @@ async fn read(
             Some(Ok(mut chunk)) => {
                 chunk.count = chunk.count.min(left);
                 left -= chunk.count;
-                print(common, &mut out, args, &chunk)?;
+                print(&mut out, args, &chunk)?;
                 if let Some(progress) = progress {
                     progress.wrote(&chunk);
                 }
@@ -179,10 +179,10 @@ async fn open_last(client: &Client, args: &ReadArgs, partitions: &[u32], last: u
     Ok(stream::iter(newest.into_iter().map(Ok)).chain(stream::select_all(behind)).boxed())
 }
 
-fn print(common: &Common, out: &mut Out, args: &ReadArgs, chunk: &Chunk) -> Result<(), Failure> {
+fn print(out: &mut Out, args: &ReadArgs, chunk: &Chunk) -> Result<(), Failure> {
     for record in chunk.records() {
         let (key, value) = (record.key.as_ref(), record.value.as_ref());
-        if common.output == Format::Json {
+        if out.is_json() {
             out.json(&JsonRecord::of(&args.topic, chunk.partition, chunk.timestamp, &record))?;
             continue;
         }

@@ -5,11 +5,11 @@ use super::copying::copier;
 use super::exit::Failure;
 use super::local::folder;
 use super::new_cluster::{tell_endings, NewClusterArgs};
-use super::output::{Format, Out};
 use super::{signals, Common};
 use crate::client::{Client, Reason};
 use crate::common::clock::utc_text;
 use crate::common::ids::{NodeId, TimestampMs};
+use crate::common::wire::Account;
 use crate::node::recovery::{Copier, Survivors};
 use crate::state::catalog::TopicKind;
 use clap::{Args, Subcommand};
@@ -71,8 +71,8 @@ Example:
 pub(super) async fn run(common: &Common, args: RecoverArgs) -> Result<(), Failure> {
     match args.verb {
         Verb::Plan { dirs } => {
-            let (survivors, mut out) = (read(&copier()?, &dirs).await?, Out::new());
-            tell_endings(common, &mut out, &survivors.remnant.head, &survivors.endings)?;
+            let (survivors, mut out) = (read(&copier()?, &dirs).await?, common.out());
+            tell_endings(&mut out, &survivors.remnant.head, &survivors.endings)?;
             out.flush()?;
             let next =
                 if survivors.has_majority { HAS_MAJORITY } else { "`balsa recover apply` with --dir carries it out" };
@@ -89,13 +89,10 @@ async fn read(copier: &Copier, dirs: &[PathBuf]) -> Result<Survivors, Failure> {
 }
 
 fn advised(failure: Failure) -> Failure {
-    match failure.is_corruption() {
-        true => failure.advised(
-            "leave that directory out; or, of a segment, move it and the older ones of its folder away: the plan then names \
-             the records that are lacking",
-        ),
-        false => failure,
-    }
+    failure.advised_if_corruption(
+        "leave that directory out; or, of a segment, move it and the older ones of its folder away: the plan then names \
+         the records that are lacking",
+    )
 }
 
 async fn apply(common: &Common, dirs: &[PathBuf], new: &NewClusterArgs, force: bool) -> Result<(), Failure> {
@@ -113,13 +110,11 @@ async fn apply(common: &Common, dirs: &[PathBuf], new: &NewClusterArgs, force: b
 }
 
 async fn show(common: &Common) -> Result<(), Failure> {
-    let (client, mut out) = (common.client()?, Out::new());
+    let (client, mut out) = (common.client()?, common.out());
     let accounts = client.accounts(0).await?;
-    for account in &accounts {
-        match common.output {
-            Format::Json => out.json(&json!({"number": account.number, "time_ms": account.time_ms, "text": account.text, "read": account.read}))?,
-            Format::Table => out.line(&format!("{}: {}", utc_text(TimestampMs(account.time_ms)), indented(&account.text)))?,
-        }
+    for Account { number, time_ms, text, read } in &accounts {
+        let json = json!({"number": number, "time_ms": time_ms, "text": text, "read": read});
+        out.print(json, &format!("{}: {}", utc_text(TimestampMs(*time_ms)), indented(text)))?;
     }
     out.flush()?;
     match accounts.iter().rfind(|account| !account.read) {
@@ -141,7 +136,7 @@ fn indented(account: &str) -> String {
 
 /// `balsa partition recover`: of these partitions, or of all that are lost.
 pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, force: bool) -> Result<(), Failure> {
-    let (client, mut out, is_all) = (common.client()?, Out::new(), named.is_empty());
+    let (client, mut out, is_all) = (common.client()?, common.out(), named.is_empty());
     if is_all {
         let status = client.status(false).await?;
         named =
@@ -172,12 +167,8 @@ pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, f
         if force {
             plan = client.recover_partition((&topic, partition), plan.group).await?;
         }
-        match common.output {
-            Format::Json => {
-                out.json(&json!({"topic": topic, "partition": partition, "account": plan.account, "done": force}))?
-            }
-            Format::Table => out.line(&indented(&plan.account))?,
-        }
+        let json = json!({"topic": topic, "partition": partition, "account": plan.account, "done": force});
+        out.print(json, &indented(&plan.account))?;
         out.flush()?;
         let is_awaited = force && TopicKind::of(&topic) == TopicKind::Consumers;
         recovered.insert((topic, partition));

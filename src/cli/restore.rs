@@ -39,10 +39,7 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
     args.new.check_dir()?;
     let copier = copier()?;
     let remnant = remnant_of(&*copier.disk, &args.folder, &args.cluster.unwrap_or_default(), at).await?;
-    let founded = args.new.found(&copier, &remnant).await.map_err(|failure| match failure.is_corruption() {
-        true => failure
-            .advised("nothing was restored; `balsa backup verify` tells which backups are whole, --at chooses one"),
-        false => failure,
-    })?;
+    let advice = "nothing was restored; `balsa backup verify` tells which backups are whole, --at chooses one";
+    let founded = args.new.found(&copier, &remnant).await.map_err(|failure| failure.advised_if_corruption(advice))?;
     args.new.tell(common, &remnant.head, &founded)
 }

@@ -13,7 +13,6 @@ use crate::node::config::NodeConfig;
 use crate::node::{Sizes, World};
 use crate::server::tls::{TlsMode, TlsOptions};
 use crate::storage::disk::file_system::{caution, Caution};
-use crate::storage::disk::real::RealDisk;
 use clap::Args;
 use slog::{crit, warn, Logger};
 use std::net::SocketAddr;
@@ -66,10 +65,10 @@ pub(super) struct StartArgs {
     /// Whether clients come by TLS, whatever the configuration says: its files may be named by --tls-certificate,
     /// --tls-key and --tls-ca
     #[arg(long, value_name = "MODE", value_enum)]
-    tls: Option<Mode>,
+    tls: Option<TlsMode>,
     /// Whether other nodes do, whatever the configuration says
     #[arg(long, value_name = "MODE", value_enum)]
-    tls_nodes: Option<Mode>,
+    tls_nodes: Option<TlsMode>,
     /// Take TLS only from clients with a certificate of this authority (PEM)
     #[arg(long, value_name = "FILE")]
     tls_clients_ca: Option<PathBuf>,
@@ -84,24 +83,6 @@ fn host(name: &str) -> Result<String, &'static str> {
     }
 }
 
-/// As `tls` in the configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Mode {
-    Off,
-    Also,
-    Only,
-}
-
-impl From<Mode> for TlsMode {
-    fn from(mode: Mode) -> TlsMode {
-        match mode {
-            Mode::Off => TlsMode::Off,
-            Mode::Also => TlsMode::Also,
-            Mode::Only => TlsMode::Only,
-        }
-    }
-}
-
 pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure> {
     let file = match args.config.clone() {
         Some(file) => file,
@@ -110,7 +91,7 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
             None if args.join.is_empty() => alone(&args.dir)?,
             None => {
                 let tls = tls_of(&args, &common.tls, None)?;
-                let servers = servers::addresses(&args.join, args.tls.is_some_and(|mode| mode != Mode::Off))?;
+                let servers = servers::addresses(&args.join, args.tls.is_some_and(|mode| mode != TlsMode::Off))?;
                 refuse_cluster(&args.dir, "join")?;
                 joined::write(&args.dir, servers, tls, args.insecure_beyond_loopback)?
             }
@@ -127,7 +108,7 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
     thaw_without_parent();
     lift_file_size(&config)?;
     raise_open_files(&logger);
-    let disk = RealDisk::new().map_err(|error| Failure::failed(format!("cannot start the disk's threads: {error}")))?;
+    let disk = super::disk()?;
     refuse_huge_pages(); // the disk has its own by now
     let shutdown = async {
         tokio::select! {
@@ -170,7 +151,7 @@ fn logged(failure: Failure, format: LogFormat) -> Failure {
 /// How the node speaks TLS: as the configuration says, but for what options say.
 fn tls_of(args: &StartArgs, files: &TlsArgs, configured: Option<TlsOptions>) -> Result<Option<TlsOptions>, Failure> {
     let old = configured.unwrap_or_default();
-    let (clients, nodes) = (args.tls.map_or(old.clients, Into::into), args.tls_nodes.map_or(old.nodes, Into::into));
+    let (clients, nodes) = (args.tls.unwrap_or(old.clients), args.tls_nodes.unwrap_or(old.nodes));
     if clients.max(nodes) == TlsMode::Off {
         let names_files = files.names_any() || args.tls_clients_ca.is_some();
         return match names_files && args.tls.or(args.tls_nodes).is_none() {
@@ -195,7 +176,7 @@ fn refuse_less_tls(args: &StartArgs, config: &NodeConfig) -> Result<(), Failure>
     for (address, configured, wanted) in
         [(config.listen.client, clients, args.tls), (config.listen.peer, nodes, args.tls_nodes)]
     {
-        let is_opened = configured == TlsMode::Only && wanted.is_some_and(|wanted| wanted != Mode::Only);
+        let is_opened = configured == TlsMode::Only && wanted.is_some_and(|wanted| wanted != TlsMode::Only);
         if is_opened && !address.ip().is_loopback() && !args.insecure_beyond_loopback {
             return Err(Failure::usage(format!(
                 "{address} lies beyond this machine and would take callers without TLS; add --insecure-beyond-loopback if \

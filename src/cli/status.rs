@@ -1,7 +1,8 @@
 //! `balsa status`: nodes, partitions, leaders, lag, and what is wrong, in words.
 
 use super::exit::Failure;
-use super::output::{counted, stdout_is_terminal, Format, Out, Table};
+use super::moves::{nodes_text, numbers};
+use super::output::{cell, counted, stdout_is_terminal, Out, Table};
 use super::{signals, Common};
 use crate::client::{Client, ClusterStatus, NodeState, NodeStatus, PartitionStatus};
 use crate::common::level::{Level, Program};
@@ -39,8 +40,8 @@ pub(super) async fn run(common: &Common, args: StatusArgs) -> Result<(), Failure
     let client = common.client()?;
     if !args.watch {
         let (status, notes) = client.status_with_notes(args.local).await?;
-        let mut out = Out::new();
-        print(common, &mut out, (&status, &notes), usize::MAX)?;
+        let mut out = common.out();
+        print(&mut out, (&status, &notes), usize::MAX)?;
         out.flush()?;
         let problems = problems(&status);
         if args.check && !problems.is_empty() {
@@ -52,8 +53,8 @@ pub(super) async fn run(common: &Common, args: StatusArgs) -> Result<(), Failure
 }
 
 async fn watch(common: &Common, client: &Client, local: bool) -> Result<(), Failure> {
-    let mut out = Out::new();
-    let redraw = stdout_is_terminal() && common.output == Format::Table;
+    let mut out = common.out();
+    let redraw = stdout_is_terminal() && !out.is_json();
     loop {
         let answer = client.status_with_notes(local).await;
         if redraw {
@@ -61,13 +62,11 @@ async fn watch(common: &Common, client: &Client, local: bool) -> Result<(), Fail
             out.bytes(b"\x1b[H\x1b[J")?;
         }
         match answer {
-            Ok((status, notes)) => {
-                print(common, &mut out, (&status, &notes), if redraw { rows() } else { usize::MAX })?
-            }
+            Ok((status, notes)) => print(&mut out, (&status, &notes), if redraw { rows() } else { usize::MAX })?,
             Err(error) if redraw => out.line(&format!("{error}"))?,
             Err(error) => eprintln!("balsa: {error}"),
         }
-        if !redraw && common.output == Format::Table {
+        if !redraw && !out.is_json() {
             out.line("")?;
         }
         out.flush()?;
@@ -86,8 +85,8 @@ fn rows() -> usize {
 /// What a node answers: the status, and what is worth knowing, and no problem.
 type Told<'a> = (&'a ClusterStatus, &'a [String]);
 
-fn print(common: &Common, out: &mut Out, told: Told<'_>, rows: usize) -> Result<(), Failure> {
-    if common.output == Format::Json {
+fn print(out: &mut Out, told: Told<'_>, rows: usize) -> Result<(), Failure> {
+    if out.is_json() {
         return Ok(out.json(&status_json(told))?);
     }
     Ok(draw(told, rows).iter().try_for_each(|line| out.line(line))?)
@@ -112,12 +111,11 @@ fn draw((status, notes): Told<'_>, rows: usize) -> Vec<String> {
     lines.extend(notes.iter().map(|note| format!("note: {note}")));
     lines.push(String::new());
     lines.extend(nodes_table(status).lines());
+    lines.push(String::new());
     if status.partitions.is_empty() {
-        lines.push(String::new());
         lines.push("no topics yet: `balsa topic create NAME` makes one".to_string());
         return lines;
     }
-    lines.push(String::new());
     let partitions = partitions_table(status).lines();
     let room = rows.saturating_sub(lines.len() + 2).max(2);
     let hidden = partitions.len().saturating_sub(room);
@@ -142,33 +140,18 @@ fn problems(status: &ClusterStatus) -> Vec<String> {
 
 fn nodes_table(status: &ClusterStatus) -> Table {
     let mut table = Table::new(&["NODE", "ADDRESS", "STATE", "LEADS", "VERSION", "LEVEL"]);
-    for node in &status.nodes {
-        table.row(vec![
-            node.id.to_string(),
-            node.address.clone(),
-            node.state.name().to_string(),
-            node.leads.to_string(),
-            version(node).unwrap_or("-").to_string(),
-            levels_text(node),
-        ]);
+    for node @ NodeStatus { id, address, state, leads, .. } in &status.nodes {
+        table.row(&[id, address, &state.name(), leads, &cell(version(node), "-"), &levels_text(node)]);
     }
     table
 }
 
 fn partitions_table(status: &ClusterStatus) -> Table {
     let mut table = Table::new(&["TOPIC", "PARTITION", "LEADER", "TERM", "REPLICAS", "START", "TAIL", "BEHIND"]);
-    for partition in &status.partitions {
-        let leader = partition.leader.as_ref();
-        table.row(vec![
-            partition.topic.clone(),
-            partition.partition.to_string(),
-            leader.map_or("none".to_string(), |leader| format!("node {}", leader.node)),
-            leader.map_or("-".to_string(), |leader| leader.term.to_string()),
-            super::moves::nodes_text(&partition.replicas),
-            partition.start.to_string(),
-            partition.tail.map_or("?".to_string(), |tail| tail.to_string()),
-            lag_text(partition),
-        ]);
+    for one @ PartitionStatus { topic, partition, leader, replicas, start, tail, .. } in &status.partitions {
+        let node = cell(leader.as_ref().map(|leader| format!("node {}", leader.node)), "none");
+        let term = cell(leader.as_ref().map(|leader| leader.term), "-");
+        table.row(&[topic, partition, &node, &term, &nodes_text(replicas), start, &cell(*tail, "?"), &lag_text(one)]);
     }
     table
 }
@@ -263,7 +246,7 @@ fn status_json<'a>((status, notes): Told<'a>) -> StatusJson<'a> {
         partition: partition.partition,
         leader: partition.leader.as_ref().map(|leader| leader.node.0),
         term: partition.leader.as_ref().map(|leader| leader.term.0),
-        replicas: partition.replicas.iter().map(|node| node.0).collect(),
+        replicas: numbers(&partition.replicas),
         start: partition.start.0,
         tail: partition.tail.map(|tail| tail.0),
         lag: partition.lag.iter().map(|(node, entries)| LagJson { node: node.0, entries: *entries }).collect(),

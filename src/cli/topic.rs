@@ -2,9 +2,10 @@
 
 use super::exit::Failure;
 use super::moment::{duration, duration_text};
-use super::output::{bytes_text, counted, Format, Out, Table};
+use super::output::{bytes_text, cell, counted, Format, Out, Table};
 use super::{defaults, fence, moves, trim, Common};
-use crate::client::{Client, NewTopic, Partition, Reason, Retention, Topic, TopicSize};
+use crate::client::{Client, NewTopic, Partition, Reason, Retention, Topic};
+use crate::common::wire::TopicSize;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 
@@ -153,16 +154,16 @@ impl Kept {
 
 pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure> {
     let client = common.client()?;
-    let mut out = Out::new();
+    let mut out = common.out();
     match args.verb {
         Verb::Create { topic, partitions, replication, batch_bytes_max, kept } => {
             let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
             let retention = kept.with(Retention::default()).unwrap_or_default();
             let topic = client.create_topic_kept(&topic, &new, retention).await?;
-            done(common, &mut out, "created", &topic)?;
+            done(&mut out, "created", &topic)?;
         }
-        Verb::List => list(common, &mut out, &client).await?,
-        Verb::Describe { topic } => describe(common, &mut out, &client, &topic).await?,
+        Verb::List => list(common, &client).await?,
+        Verb::Describe { topic } => describe(common, &client, &topic).await?,
         Verb::Alter { topic, partitions, batch_bytes_max, replication, kept, dry_run } => {
             let limits = partitions.is_some() || batch_bytes_max.is_some();
             let keeps = kept.retention.or(kept.retention_bytes).is_some();
@@ -179,7 +180,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             if let Some(replication) = replication {
                 let planned = client.set_replication(&topic, replication, dry_run).await?;
                 if dry_run {
-                    moves::print(common, &mut out, &planned)?;
+                    moves::print(common, &planned)?;
                     eprintln!("nothing was changed");
                     return Ok(());
                 }
@@ -193,10 +194,10 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
                 true => client.alter_topic(&topic, partitions, batch_bytes_max).await?,
                 false => client.describe_topic(&topic).await?,
             };
-            done(common, &mut out, "altered", &topic)?;
+            done(&mut out, "altered", &topic)?;
         }
-        Verb::Defaults(args) => defaults::run(common, &mut out, &client, args).await?,
-        Verb::Trim(args) => trim::run(common, &mut out, &client, &args).await?,
+        Verb::Defaults(args) => defaults::run(common, &client, args).await?,
+        Verb::Trim(args) => trim::run(&mut out, &client, &args).await?,
         Verb::Fence(args) => fence::raise(&client, &args).await?,
         Verb::Delete { topic, force } => {
             let deleted = match force {
@@ -215,8 +216,8 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
     Ok(out.flush()?)
 }
 
-fn done(common: &Common, out: &mut Out, what: &str, topic: &Topic) -> Result<(), Failure> {
-    if common.output == Format::Json {
+fn done(out: &mut Out, what: &str, topic: &Topic) -> Result<(), Failure> {
+    if out.is_json() {
         out.json(&topic_json(topic))?;
     }
     let (partitions, replicas) = (counted(topic.partitions.len() as u64, "partition"), topic.replication);
@@ -224,26 +225,21 @@ fn done(common: &Common, out: &mut Out, what: &str, topic: &Topic) -> Result<(),
     Ok(())
 }
 
-async fn list(common: &Common, out: &mut Out, client: &Client) -> Result<(), Failure> {
+async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     let (topics, sizes) = (client.list_topics_kept().await?, client.topic_sizes().await?);
-    let topics = topics.into_iter().map(|(topic, retention)| (sizes.get(&topic.name).copied(), topic, retention));
-    if common.output == Format::Json {
-        let mut lines = topics.map(|(size, topic, retention)| listed_json(&topic, retention, size));
-        return Ok(lines.try_for_each(|line| out.json(&line))?);
-    }
-    if topics.len() == 0 {
+    if topics.is_empty() && common.output != Format::Json {
         eprintln!("there are no topics; `balsa topic create NAME` makes one");
         return Ok(());
     }
     let heads = ["TOPIC", "PARTITIONS", "REPLICAS", "SIZE", "ON-DISK", "RETENTION", "BATCH-BYTES-MAX", "ID"];
-    let mut table = Table::new(&heads);
-    for (size, topic, retention) in topics {
-        let (partitions, replicas) = (topic.partitions.len().to_string(), topic.replication.to_string());
+    let (mut table, mut lines) = (Table::new(&heads), Vec::new());
+    for (topic @ Topic { name, id, partitions, batch_bytes_max, replication, .. }, retention) in &topics {
+        let (size, kept) = (sizes.get(name), retention_cell(*retention));
+        lines.push(listed_json(topic, *retention, size));
         let [size, on_disk] = size.map_or(["?", "?"].map(String::from), |it| [it.bytes, it.disk_bytes].map(bytes_text));
-        let (kept, batch_bytes_max) = (retention_cell(retention), topic.batch_bytes_max.to_string());
-        table.row(vec![topic.name, partitions, replicas, size, on_disk, kept, batch_bytes_max, topic.id]);
+        table.row(&[name, &partitions.len(), replication, &size, &on_disk, &kept, batch_bytes_max, id]);
     }
-    Ok(table.print(out)?)
+    common.print_list(lines, &table)
 }
 
 fn retention_cell(retention: Retention) -> String {
@@ -255,7 +251,7 @@ fn retention_cell(retention: Retention) -> String {
     limits.join(", ")
 }
 
-fn listed_json(topic: &Topic, retention: Retention, size: Option<TopicSize>) -> Value {
+fn listed_json(topic: &Topic, retention: Retention, size: Option<&TopicSize>) -> Value {
     let mut line = topic_json(topic);
     line["records"] = json!(size.map(|size| size.records));
     line["bytes"] = json!(size.map(|size| size.bytes));
@@ -265,10 +261,12 @@ fn listed_json(topic: &Topic, retention: Retention, size: Option<TopicSize>) -> 
     line
 }
 
-async fn describe(common: &Common, out: &mut Out, client: &Client, name: &str) -> Result<(), Failure> {
+async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Failure> {
     let topic = client.describe_topic(name).await?;
-    if common.output == Format::Json {
-        return Ok(out.json(&topic_json(&topic))?);
+    let mut out = common.out();
+    if out.is_json() {
+        out.json(&topic_json(&topic))?;
+        return Ok(out.flush()?);
     }
     let mut table = Table::new(&["PARTITION", "LEADER", "TERM", "REPLICAS", "START", "TAIL"]);
     let tails = topic.partitions.iter().map(|partition| client.tail(name, partition.partition, false));
@@ -282,20 +280,12 @@ async fn describe(common: &Common, out: &mut Out, client: &Client, name: &str) -
             }
         };
         let leader = partition.leader.as_ref();
-        let node = leader.map_or("-".to_string(), |leader| leader.node.to_string());
-        let term = leader.map_or("-".to_string(), |leader| leader.term.to_string());
-        table.row(vec![
-            partition.partition.to_string(),
-            node,
-            term,
-            moves::nodes_text(&partition.replicas),
-            start,
-            tail,
-        ]);
+        let (node, term) = (cell(leader.map(|leader| leader.node), "-"), cell(leader.map(|leader| leader.term), "-"));
+        table.row(&[&partition.partition, &node, &term, &moves::nodes_text(&partition.replicas), &start, &tail]);
     }
     let kept = retention_text(client.retention(name).await?);
     out.line(&format!("topic {}, id {}, batches up to {} bytes{kept}", topic.name, topic.id, topic.batch_bytes_max))?;
-    table.print(out)?;
+    out.line(&table.text())?;
     out.flush()?;
     failure.map_or(Ok(()), |error| Err(error.into()))
 }
@@ -324,7 +314,7 @@ fn partition_json(partition: &Partition) -> Value {
         "partition": partition.partition,
         "leader": partition.leader.as_ref().map(|leader| leader.node.0),
         "term": partition.leader.as_ref().map(|leader| leader.term.0),
-        "replicas": partition.replicas.iter().map(|node| node.0).collect::<Vec<u32>>(),
+        "replicas": moves::numbers(&partition.replicas),
     })
 }
 

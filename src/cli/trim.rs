@@ -1,9 +1,8 @@
 //! `balsa topic trim`: moves the start of a topic's partitions forward, and prints what was dropped.
 
 use super::exit::Failure;
-use super::output::{counted, Format, Out};
-use super::place::OffsetArgument;
-use super::Common;
+use super::output::{counted, Out};
+use super::place::{self, OffsetArgument};
 use crate::client::{Client, ReadFrom};
 use crate::common::ids::Offset;
 use clap::Args;
@@ -34,13 +33,13 @@ pub(super) struct TrimArgs {
     dry_run: bool,
 }
 
-pub(super) async fn run(common: &Common, out: &mut Out, client: &Client, args: &TrimArgs) -> Result<(), Failure> {
+pub(super) async fn run(out: &mut Out, client: &Client, args: &TrimArgs) -> Result<(), Failure> {
     let before = OffsetArgument::parse("--before", &args.before)?;
     for partition in before.partitions(client, &args.topic, args.partition).await? {
         let (from, start) = trim(client, args, &before, partition).await?;
         let place = format!("{}/{partition}", args.topic);
         let trimmed = start.0 - from.0;
-        if common.output == Format::Json {
+        if out.is_json() {
             out.json(&json!({"topic": args.topic, "partition": partition, "start": start.0, "trimmed": trimmed}))?;
         }
         let goes = if args.dry_run { "would go" } else { "trimmed" };
@@ -60,13 +59,7 @@ async fn trim(
     partition: u32,
 ) -> Result<(Offset, Offset), Failure> {
     let topic = &args.topic;
-    let point = client.tail(topic, partition, false).await?;
-    let keep = match before.at {
-        ReadFrom::Earliest => point.start,
-        ReadFrom::Latest => point.tail,
-        ReadFrom::Offset(offset) => offset,
-        ReadFrom::Time(time) => client.offset_for_time(topic, partition, time).await?,
-    };
+    let (keep, point) = place::find(client, topic, partition, before.at).await?;
     if matches!(before.at, ReadFrom::Offset(_)) && keep > point.tail {
         let tail = point.tail;
         let failure = Failure::not_found(format!("{topic}/{partition} ends at offset {tail}; nothing was trimmed"));

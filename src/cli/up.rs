@@ -6,7 +6,7 @@
 
 use super::exit::Failure;
 use super::local::{check_ports_of_new, folder, ClusterDir, FaultArgs, Faults, Nodes, ADMINISTRATOR, PORT_DEFAULT};
-use super::output::{counted, Format, Out};
+use super::output::{counted, Out};
 use super::{credentials, signals, Common};
 use crate::common::limits::NODES_MAX;
 use clap::Args;
@@ -77,7 +77,7 @@ async fn live(nodes: &mut Nodes<'_>, running: &[u32], faults: Option<Faults>, co
     nodes.cluster().finish_securing().await?;
     tell(nodes, common, started.elapsed(), faults.as_ref().map(|faults| faults.seed))?;
     if let Some(mut faults) = faults {
-        faults.strike(nodes, common.output).await?;
+        faults.strike(nodes, common).await?;
     }
     while !nodes.are_gone() {
         tokio::time::sleep(LOOK).await;
@@ -87,12 +87,12 @@ async fn live(nodes: &mut Nodes<'_>, running: &[u32], faults: Option<Faults>, co
 }
 
 fn tell(nodes: &Nodes<'_>, common: &Common, took: Duration, seed: Option<u64>) -> Result<(), Failure> {
-    let mut out = Out::new();
+    let mut out = common.out();
     let cluster = nodes.cluster();
     // Nodes that somebody else started have no process id here.
     let started: BTreeMap<u32, u32> = nodes.pids().collect();
     let ids = cluster.ids().map(|id| (id, started.get(&id)));
-    if common.output == Format::Json {
+    if out.is_json() {
         let nodes: Vec<_> =
             ids.map(|(id, pid)| json!({"id": id, "address": cluster.client_address(id), "pid": pid})).collect();
         let mut told = json!({ "nodes": nodes });

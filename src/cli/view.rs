@@ -4,11 +4,10 @@
 
 use super::exit::Failure;
 use super::json_record::JsonRecord;
-use super::output::{counted, grouped, reader_gone, stderr_is_terminal, Format, Out, Table};
+use super::output::{counted, grouped, stderr_is_terminal, Out, Table};
 use super::{signals, Common};
 use crate::client::views::{Change, Changes, Newest, Standing, View, ViewError, ViewOptions};
 use clap::{Args, Subcommand};
-use futures::future;
 use serde_json::json;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -85,51 +84,41 @@ async fn answer(common: &Common, view: &View, args: &ViewArgs) -> Result<(), Fai
     if !args.now || view.built_anew().is_some() || matches!(args.action, Action::Rebuild) {
         reach_end(view).await?;
     }
-    let (json, mut out) = (common.output == Format::Json, Out::new());
+    let mut out = common.out();
     match &args.action {
         Action::Get { key } => {
             let entry = view.get(key.as_bytes())?;
             let entry = entry.ok_or_else(|| Failure::not_found(format!("{} has no key {key:?}", args.topic)))?;
-            match json {
+            match out.is_json() {
                 true => out.json(&JsonRecord::of_entry(&args.topic, key.as_bytes(), Some(&entry)))?,
-                false => {
-                    out.bytes(&entry.value)?;
-                    out.bytes(b"\n")?;
-                }
+                false => out.cells(&[&entry.value])?,
             }
         }
         Action::List { prefix, follow } => {
             let mut written = Ok(());
             let changes = view.list(prefix.as_bytes(), |key, entry| {
-                written = print(&mut out, json, &args.topic, &(key, Some(entry)));
+                written = print(&mut out, &args.topic, &(key, Some(entry)));
                 written.is_ok()
             })?;
             written?;
             if *follow {
-                go_on(&mut out, json, view, changes, &args.topic).await?;
+                signals::while_wanted(go_on(&mut out, view, changes, &args.topic)).await?;
             }
         }
-        Action::Describe | Action::Rebuild => describe(&mut out, json, &args.topic, &view.standing())?,
+        Action::Describe | Action::Rebuild => describe(&mut out, &args.topic, &view.standing())?,
     }
     Ok(out.flush()?)
 }
 
-/// Prints what changes, until Ctrl-C or until nobody reads.
-async fn go_on(out: &mut Out, json: bool, view: &View, mut changes: Changes, topic: &str) -> Result<(), Failure> {
-    let ended = future::select(Box::pin(signals::stop_asked()), Box::pin(reader_gone()));
-    tokio::pin!(ended);
+/// Prints what changes.
+async fn go_on(out: &mut Out, view: &View, mut changes: Changes, topic: &str) -> Result<(), Failure> {
     loop {
         out.flush()?;
-        let batch = tokio::select! {
-            biased;
-            _ = &mut ended => return Ok(()),
-            batch = changes.next() => batch,
-        };
-        let Some(batch) = batch else {
+        let Some(batch) = changes.next().await else {
             view.reach_end().await?; // says why it is written no more
             return Err(Failure::failed("too much changed since the last line was taken; list again"));
         };
-        batch.iter().try_for_each(|change| print(out, json, topic, change))?;
+        batch.iter().try_for_each(|change| print(out, topic, change))?;
     }
 }
 
@@ -157,30 +146,22 @@ async fn reach_end(view: &View) -> Result<(), Failure> {
     }
 }
 
-fn print(out: &mut Out, json: bool, topic: &str, (key, entry): &Change) -> io::Result<()> {
-    if json {
-        return out.json(&JsonRecord::of_entry(topic, key, entry.as_ref()));
+fn print(out: &mut Out, topic: &str, (key, entry): &Change) -> io::Result<()> {
+    match entry {
+        _ if out.is_json() => out.json(&JsonRecord::of_entry(topic, key, entry.as_ref())),
+        Some(entry) => out.cells(&[key, &entry.value]),
+        None => out.cells(&[key]),
     }
-    out.bytes(key)?;
-    if let Some(entry) = entry {
-        out.bytes(b"\t")?;
-        out.bytes(&entry.value)?;
-    }
-    out.bytes(b"\n")
 }
 
-fn describe(out: &mut Out, json: bool, topic: &str, standing: &Standing) -> io::Result<()> {
-    if json {
-        let partition = |(partition, span): &(u32, crate::client::views::Span)| json!({"partition": partition, "from": span.from.0, "next": span.next.0});
-        let partitions: Vec<_> = standing.partitions.iter().map(partition).collect();
-        return out.json(&json!({"topic": topic, "entries": standing.entries, "partitions": partitions}));
-    }
-    out.line(&format!("{} of {topic}", counted(standing.entries, "key")))?;
-    let mut table = Table::new(&["PARTITION", "FROM", "SEEN TO"]);
+fn describe(out: &mut Out, topic: &str, standing: &Standing) -> io::Result<()> {
+    let (mut table, mut partitions) = (Table::new(&["PARTITION", "FROM", "SEEN TO"]), Vec::new());
     for (partition, span) in &standing.partitions {
-        table.row(vec![partition.to_string(), grouped(span.from.0), grouped(span.next.0)]);
+        table.row(&[partition, &grouped(span.from.0), &grouped(span.next.0)]);
+        partitions.push(json!({"partition": partition, "from": span.from.0, "next": span.next.0}));
     }
-    table.print(out)
+    let text = format!("{} of {topic}\n{}", counted(standing.entries, "key"), table.text());
+    out.print(json!({"topic": topic, "entries": standing.entries, "partitions": partitions}), &text)
 }
 
 impl From<ViewError> for Failure {

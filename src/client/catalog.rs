@@ -1,7 +1,6 @@
 //! Topics: create, list, describe, alter, delete; and the catalog's changes as they come.
 
 use super::channel::Channel;
-use super::connections::Connections;
 use super::types::{Leader, NewTopic, Topic};
 use super::{Client, ClientError, Outcome, Reason, Repeat, STATUS_BYTES_MAX};
 use crate::common::backoff::Backoff;
@@ -35,17 +34,6 @@ impl From<Retention> for wire::Retention {
     fn from(retention: Retention) -> wire::Retention {
         wire::Retention { age_ms: retention.age_ms, bytes: retention.bytes }
     }
-}
-
-/// What a topic holds, as far as its replicas answered.
-#[derive(Clone, Copy, Debug)]
-#[cfg(not(madsim))]
-pub(crate) struct TopicSize {
-    pub records: u64,
-    /// Of one replica of each partition.
-    pub bytes: u64,
-    /// Of all replicas that answered.
-    pub disk_bytes: u64,
 }
 
 /// What holds in the whole cluster for topics that Kafka's clients don't describe. `None` in an answer: each node goes by its
@@ -116,9 +104,8 @@ impl Client {
         if self.list_topics().await?.iter().any(|topic| topic.name == name && topic.id == id) {
             return Ok(());
         }
-        let (reason, outcome) = (Reason::UnknownTopic, Outcome::DidNotHappen);
         let message = format!("topic {name} was deleted; if there is one of that name, it is another");
-        Err(ClientError::Refused { reason, outcome, message, leader: None, wanted: 0, limit: 0 })
+        Err(ClientError::refusal(Reason::UnknownTopic, message, 0, 0))
     }
 
     /// The same, each with its retention.
@@ -134,7 +121,7 @@ impl Client {
 
     /// The topics of whose partitions each has a replica that answers. A server of an older version tells of none.
     #[cfg(not(madsim))]
-    pub(crate) async fn topic_sizes(&self) -> Result<BTreeMap<String, TopicSize>, ClientError> {
+    pub(crate) async fn topic_sizes(&self) -> Result<BTreeMap<String, wire::TopicSize>, ClientError> {
         let call = |channel, request| async move {
             match topics(channel).measure_topics(request).await {
                 Err(status) if status.code() == tonic::Code::Unimplemented => {
@@ -145,9 +132,7 @@ impl Client {
         };
         let answer = self.ask(None, wire::MeasureTopicsRequest {}, call).await?;
         let whole = answer.topics.into_iter().filter(|topic| topic.silent_partitions == 0);
-        let size =
-            |wire::TopicSize { name, records, bytes, disk_bytes, .. }| (name, TopicSize { records, bytes, disk_bytes });
-        Ok(whole.map(size).collect())
+        Ok(whole.map(|size| (size.name.clone(), size)).collect())
     }
 
     /// One topic.
@@ -313,13 +298,11 @@ impl CatalogWatch {
             Some(open) => open,
             closed => {
                 let address = connections.any_server(None);
-                let opened = open(connections, &address, self.after).await.inspect_err(|error| {
-                    if error.is_of_server() {
-                        connections.shun(&address);
-                    }
-                    connections.next_turn(&address);
-                });
-                closed.insert((address, opened?))
+                let request = wire::WatchCatalogRequest { after_revision: self.after.0 };
+                let call = |channel| async move { ClusterClient::new(channel).watch_catalog(request).await };
+                let opened = connections.call(&address, call).await;
+                let opened = opened.inspect_err(|error| connections.turn_from(&address, error))?;
+                closed.insert((address, opened))
             }
         };
         let event = match stream.message().await {
@@ -328,11 +311,10 @@ impl CatalogWatch {
                 let address = address.clone();
                 self.stream = None;
                 connections.next_turn(&address);
-                let cause = match ended {
-                    Err(status) => return Err(ClientError::from_status(&address, &status)),
-                    Ok(_) => "the server ended it".to_string(),
-                };
-                return Err(ClientError::Broken { address, cause, outcome: Outcome::DidNotHappen });
+                return Err(match ended {
+                    Err(status) => ClientError::from_status(&address, &status),
+                    Ok(_) => ClientError::broken(&address, "the server ended it", Outcome::DidNotHappen),
+                });
             }
         };
         self.backoff.reset();
@@ -345,16 +327,6 @@ impl CatalogWatch {
         }
         Ok(Some((revision, change)))
     }
-}
-
-async fn open(
-    connections: &Connections,
-    address: &str,
-    after: Revision,
-) -> Result<Streaming<wire::CatalogEvent>, ClientError> {
-    let channel = connections.channel(address).await?;
-    let answer = ClusterClient::new(channel).watch_catalog(wire::WatchCatalogRequest { after_revision: after.0 }).await;
-    Ok(answer.map_err(|status| ClientError::from_status(address, &status))?.into_inner())
 }
 
 impl Client {

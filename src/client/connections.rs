@@ -12,10 +12,12 @@ use crate::common::ids::Term;
 use crate::common::tls::Connector;
 use futures::future::{BoxFuture, FutureExt, Shared};
 use std::collections::BTreeMap;
+use std::future::Future;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::transport::Endpoint;
+use tonic::{Response, Status};
 
 /// How long a server that could not be reached is passed over while there are others.
 const SHUNNED: Duration = Duration::from_millis(300);
@@ -129,6 +131,15 @@ impl Connections {
         connected
     }
 
+    /// One call to one server, for as long as it takes.
+    pub(super) async fn call<T, Fut>(&self, address: &str, call: impl FnOnce(Channel) -> Fut) -> Result<T, ClientError>
+    where
+        Fut: Future<Output = Result<Response<T>, Status>>,
+    {
+        let answer = call(self.channel(address).await?).await;
+        answer.map(Response::into_inner).map_err(|status| ClientError::from_status(address, &status))
+    }
+
     /// The channel to `address`, or else the attempt to open it that is under way, from now on if there was none.
     fn attempt(&self, address: &str) -> Result<Result<Channel, Attempt>, ClientError> {
         let mut known = self.lock();
@@ -199,6 +210,14 @@ impl Connections {
         if known.servers[known.turn % count] == failed {
             known.turn = (known.turn + 1) % count;
         }
+    }
+
+    /// Turns to the next server after this error.
+    pub(super) fn turn_from(&self, address: &str, error: &ClientError) {
+        if error.is_of_server() {
+            self.shun(address);
+        }
+        self.next_turn(address);
     }
 
     /// Who leads a partition, unless we know nobody or could not reach that node a moment ago.

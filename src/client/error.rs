@@ -183,6 +183,15 @@ impl ClientError {
         ClientError::TimedOut { after_ms: after.as_millis() as u64, outcome: Outcome::MayHaveHappened, last }
     }
 
+    /// A refusal that no server's detail describes. Nothing happened.
+    pub(super) fn refusal(reason: Reason, message: String, wanted: u64, limit: u64) -> ClientError {
+        ClientError::Refused { reason, outcome: Outcome::DidNotHappen, message, leader: None, wanted, limit }
+    }
+
+    pub(super) fn broken(address: &str, cause: impl Into<String>, outcome: Outcome) -> ClientError {
+        ClientError::Broken { address: address.to_string(), cause: cause.into(), outcome }
+    }
+
     /// Whether the thing asked for did not happen, or may have.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
@@ -300,8 +309,7 @@ impl ClientError {
                     "{address}{SERVES_NO_CLIENTS}: it may be a node's port for other nodes; that for clients is 7400 \
                      unless the node's configuration says otherwise"
                 );
-                let (reason, outcome) = (Reason::Unspecified, Outcome::DidNotHappen);
-                return ClientError::Refused { reason, outcome, message, leader: None, wanted: 0, limit: 0 };
+                return ClientError::refusal(Reason::Unspecified, message, 0, 0);
             }
             // An answer that is too large or packed in a way we can't undo ends as OutOfRange or Unimplemented after
             // the request was served, and HTTP's 401 and 404 are taken for answers, too. Another try would fare no
@@ -313,11 +321,9 @@ impl ClientError {
         };
         if let Some(outcome) = refused_with {
             let message = format!("{address} refused: {}", status.message());
-            let reason = Reason::Unspecified;
-            return ClientError::Refused { reason, outcome, message, leader: None, wanted: 0, limit: 0 };
+            return ClientError::refusal(Reason::Unspecified, message, 0, 0).with_outcome(outcome);
         }
-        let (cause, outcome) = (innermost(status), Outcome::MayHaveHappened);
-        ClientError::Broken { address: address.to_string(), cause, outcome }
+        ClientError::broken(address, innermost(status), Outcome::MayHaveHappened)
     }
 
     /// A refusal as the server's detail describes it.
@@ -354,6 +360,13 @@ pub(super) fn check_address(address: &str) -> Result<(), ClientError> {
     match port.parse::<u16>() {
         Ok(0) | Err(_) => bad(&format!("{port:?} is no port from 1 to 65535")),
         Ok(_) => Ok(()),
+    }
+}
+
+pub(crate) fn check_partition(topic: &str, partition: u32, count: u32) -> Result<(), ClientError> {
+    match partition < count {
+        true => Ok(()),
+        false => Err(ClientError::NoSuchPartition { topic: topic.to_string(), partition, count }),
     }
 }
 
@@ -396,8 +409,8 @@ fn never_connected(_status: &Status) -> bool {
     false
 }
 
-fn chain(status: &Status) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
-    std::iter::successors(std::error::Error::source(status), |error| error.source())
+fn chain(error: &dyn std::error::Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {
+    std::iter::successors(error.source(), |error| error.source())
 }
 
 /// The innermost cause: the outer ones only repeat "transport error".
@@ -411,13 +424,7 @@ fn innermost(status: &Status) -> String {
 
 /// The cause that says most about a connection that could not be made.
 pub(super) fn innermost_of(error: &dyn std::error::Error) -> String {
-    let mut last = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        last = error.to_string();
-        source = error.source();
-    }
-    last
+    chain(error).last().map_or_else(|| error.to_string(), ToString::to_string)
 }
 
 fn reason_of(reason: wire::Reason) -> Reason {

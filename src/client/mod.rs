@@ -40,10 +40,9 @@ pub mod views;
 #[cfg(not(madsim))]
 pub mod wire;
 
-#[cfg(not(madsim))]
-pub(crate) use catalog::TopicSize;
 pub use catalog::{CatalogChange, CatalogWatch, Retention, TopicDefaults};
 pub use consumers::{ConsumerGroup, GroupMember, GroupPosition};
+pub(crate) use error::check_partition;
 pub use error::{ClientError, Outcome, Reason};
 pub use keys::{
     Campaign, Condition, Is, KeyEntry, KeyEvent, KeyRange, KeyWatch, Keys, KeysRead, Lease, Lock, LockOptions,
@@ -71,7 +70,10 @@ use crate::common::ids::{Digest, Offset, Term, TimestampMs};
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::tls::Connector;
 use crate::common::wire::{cluster_client::ClusterClient, log_client::LogClient, producers_client::ProducersClient};
-use crate::common::wire::{StatusRequest, StatusResponse};
+use crate::common::wire::{
+    AppendRequest, CloseSessionRequest, Fence, OffsetForTimeRequest, OpenSessionRequest, RaiseFenceRequest,
+    StatusRequest, StatusResponse, TailRequest, TransferLeaderRequest, TrimRequest,
+};
 use bytes::Bytes;
 use channel::Channel;
 use connections::Connections;
@@ -191,12 +193,12 @@ impl Client {
         let in_session = batch::peek(&batch).is_some_and(|summary| summary.producer().is_some());
         let unconditional = conditions.expected_offset.is_none();
         let repeat = if in_session && unconditional { Repeat::Harmless } else { Repeat::Harmful };
-        let request = crate::common::wire::AppendRequest {
+        let request = AppendRequest {
             topic: topic.to_string(),
             partition,
             batch,
             expected_offset: conditions.expected_offset.map(|offset| offset.0),
-            fence: conditions.fence.clone().map(|(name, token)| crate::common::wire::Fence { name, token }),
+            fence: conditions.fence.clone().map(|(name, token)| Fence { name, token }),
         };
         let call = |channel, request| async move { log_client(channel).append(request).await };
         // Repeating it was harmless; whether it was done at all still matters to the caller.
@@ -210,7 +212,7 @@ impl Client {
     /// # Errors
     /// Whatever the server refuses; never *may have happened*.
     pub async fn tail(&self, topic: &str, partition: u32, stale: bool) -> Result<Tail, ClientError> {
-        let request = crate::common::wire::TailRequest { topic: topic.to_string(), partition, stale };
+        let request = TailRequest { topic: topic.to_string(), partition, stale };
         let call = |channel, request| async move { log_client(channel).tail(request).await };
         let answer = self.ask(Some((topic, partition)), request, call).await?;
         self.learn(topic, partition, answer.leader.as_ref());
@@ -223,8 +225,7 @@ impl Client {
     /// # Errors
     /// Whatever the server refuses; never *may have happened*.
     pub async fn offset_for_time(&self, topic: &str, partition: u32, time: TimestampMs) -> Result<Offset, ClientError> {
-        let request =
-            crate::common::wire::OffsetForTimeRequest { topic: topic.to_string(), partition, time_ms: time.0 };
+        let request = OffsetForTimeRequest { topic: topic.to_string(), partition, time_ms: time.0 };
         let call = |channel, request| async move { log_client(channel).offset_for_time(request).await };
         let answer = self.ask(Some((topic, partition)), request, call).await?;
         Ok(Offset(answer.offset))
@@ -236,7 +237,7 @@ impl Client {
     /// # Errors
     /// Whatever the server refuses: above all, the partition ends below `offset`.
     pub async fn trim(&self, topic: &str, partition: u32, offset: Offset) -> Result<Offset, ClientError> {
-        let request = crate::common::wire::TrimRequest { topic: topic.to_string(), partition, offset: offset.0 };
+        let request = TrimRequest { topic: topic.to_string(), partition, offset: offset.0 };
         let call = |channel, request| async move { log_client(channel).trim(request).await };
         let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
         Ok(Offset(answer.start))
@@ -247,8 +248,8 @@ impl Client {
     /// # Errors
     /// Whatever the server refuses: above all, a higher token was seen.
     pub async fn raise_fence(&self, topic: &str, partition: u32, name: &str, token: u64) -> Result<(), ClientError> {
-        let fence = Some(crate::common::wire::Fence { name: name.to_string(), token });
-        let request = crate::common::wire::RaiseFenceRequest { topic: topic.to_string(), partition, fence };
+        let fence = Some(Fence { name: name.to_string(), token });
+        let request = RaiseFenceRequest { topic: topic.to_string(), partition, fence };
         let call = |channel, request| async move { log_client(channel).raise_fence(request).await };
         self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
     }
@@ -259,8 +260,7 @@ impl Client {
     /// # Errors
     /// Whatever the server refuses. An open that may have happened leaves at most a session that expires unused.
     pub async fn open_session(&self, topic: &str, partition: u32, name: &str) -> Result<Session, ClientError> {
-        let request =
-            crate::common::wire::OpenSessionRequest { topic: topic.to_string(), partition, name: name.to_string() };
+        let request = OpenSessionRequest { topic: topic.to_string(), partition, name: name.to_string() };
         let call = |channel, request| async move { ProducersClient::new(channel).open_session(request).await };
         let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
         let epoch = u16::try_from(answer.epoch).ok().filter(|epoch| *epoch <= i16::MAX as u16);
@@ -284,12 +284,8 @@ impl Client {
     /// # Errors
     /// Whatever the server refuses. A session that stays open expires by itself.
     pub async fn close_session(&self, topic: &str, partition: u32, session: &Session) -> Result<(), ClientError> {
-        let request = crate::common::wire::CloseSessionRequest {
-            topic: topic.to_string(),
-            partition,
-            producer_id: session.producer_id,
-            epoch: u32::from(session.epoch),
-        };
+        let (producer_id, epoch) = (session.producer_id, u32::from(session.epoch));
+        let request = CloseSessionRequest { topic: topic.to_string(), partition, producer_id, epoch };
         let call = |channel, request| async move { ProducersClient::new(channel).close_session(request).await };
         self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
     }
@@ -348,7 +344,7 @@ impl Client {
     /// # Errors
     /// Whatever the server refuses.
     pub async fn transfer_leader(&self, topic: &str, partition: u32, to_node: u32) -> Result<(), ClientError> {
-        let request = crate::common::wire::TransferLeaderRequest { topic: topic.to_string(), partition, to_node };
+        let request = TransferLeaderRequest { topic: topic.to_string(), partition, to_node };
         let call = |channel, request| async move { ClusterClient::new(channel).transfer_leader(request).await };
         self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
     }

@@ -31,6 +31,14 @@ impl Deadline {
     }
 }
 
+/// Without a time it never ends.
+pub(super) async fn sleep_until(at: Option<Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
 /// Random numbers for all that a client does at the same time.
 #[derive(Debug)]
 pub(super) struct Jitter(Mutex<Random>);

@@ -6,7 +6,7 @@
 //! answers wait.
 
 use super::retry::Deadline;
-use super::{log_client, Client, ClientError, Outcome, Reason};
+use super::{check_partition, log_client, Client, ClientError, Outcome, Reason};
 use crate::batch::{self, Record};
 use crate::common::backoff::Backoff;
 use crate::common::ids::{Offset, TimestampMs};
@@ -105,17 +105,7 @@ impl Subscription {
     /// # Errors
     /// If there is no such topic or partition, or no server answers.
     pub async fn open(client: &Client, topic: &str, options: SubscriptionOptions) -> Result<Subscription, ClientError> {
-        Subscription::open_ahead(client, topic, options, ANSWERS_AHEAD).await
-    }
-
-    /// The same, with so many answers read ahead.
-    pub(super) async fn open_ahead(
-        client: &Client,
-        topic: &str,
-        options: SubscriptionOptions,
-        answers_ahead: usize,
-    ) -> Result<Subscription, ClientError> {
-        Subscription::start(client, (topic, None), options, answers_ahead).await
+        Subscription::start(client, (topic, None), options, ANSWERS_AHEAD).await
     }
 
     /// Reads the topic with this id alone. If it is deleted and another one gets its name while no stream is open, the
@@ -130,7 +120,8 @@ impl Subscription {
         Subscription::start(client, (topic, Some(id)), options, ANSWERS_AHEAD).await
     }
 
-    async fn start(
+    /// Reads so many answers ahead.
+    pub(super) async fn start(
         client: &Client,
         (topic, id): (&str, Option<&str>),
         options: SubscriptionOptions,
@@ -138,9 +129,7 @@ impl Subscription {
     ) -> Result<Subscription, ClientError> {
         let count = client.describe_topic(topic).await?.partitions.len() as u32;
         let partitions = options.partitions.clone().unwrap_or_else(|| (0..count).collect());
-        if let Some(partition) = partitions.iter().copied().find(|partition| *partition >= count) {
-            return Err(ClientError::NoSuchPartition { topic: topic.to_string(), partition, count });
-        }
+        partitions.iter().try_for_each(|partition| check_partition(topic, *partition, count))?;
         let (out, answers) = mpsc::channel(answers_ahead);
         for partition in partitions {
             let reader = Reader {
@@ -209,14 +198,6 @@ struct Reader {
     out: mpsc::Sender<Result<Vec<Chunk>, ClientError>>,
 }
 
-/// How one stream ended, when not by an error.
-enum Ended {
-    /// There is nothing more to read.
-    AtEnd,
-    /// Nobody listens any more.
-    Unheard,
-}
-
 impl Reader {
     async fn run(mut self) {
         if let Err(error) = self.read_to_end().await {
@@ -234,10 +215,7 @@ impl Reader {
             let connections = &self.client.shared.connections;
             let address = hint.take().unwrap_or_else(|| connections.any_server(None));
             let began = tokio::time::Instant::now();
-            let error = match self.read_from(&address).await {
-                Ok(Ended::AtEnd | Ended::Unheard) => return Ok(()),
-                Err(error) => error,
-            };
+            let Err(error) = self.read_from(&address).await else { return Ok(()) };
             if self.next > handed_on {
                 handed_on = self.next;
                 backoff.reset();
@@ -250,12 +228,8 @@ impl Reader {
             } else if !error.is_passing() || (!self.options.follow && deadline.passed()) {
                 return Err(error);
             }
-            let connections = &self.client.shared.connections;
-            connections.next_turn(&address);
+            self.client.shared.connections.turn_from(&address, &error);
             hint = error.leader().map(|leader| leader.address.clone());
-            if error.is_of_server() {
-                connections.shun(&address);
-            }
             if self.pinned.is_some() && began.elapsed() >= self.options.silence && !self.out.is_closed() {
                 continue; // a machine's callers wait for this stream, and it has waited already
             }
@@ -277,8 +251,8 @@ impl Reader {
         }
     }
 
-    /// Reads one stream until it ends or breaks.
-    async fn read_from(&mut self, address: &str) -> Result<Ended, ClientError> {
+    /// Reads one stream until it ends or breaks, or nobody listens any more.
+    async fn read_from(&mut self, address: &str) -> Result<(), ClientError> {
         let mut stream = self.open(address, (self.next, self.options.follow, self.left)).await?;
         // A stream stays with the topic in which it was opened.
         if let Some(id) = &self.pinned {
@@ -287,11 +261,9 @@ impl Reader {
         loop {
             let Some(answer) = self.answer(address, &mut stream).await? else {
                 if self.options.follow && self.left != Some(0) {
-                    let cause = "the server ended the stream".to_string();
-                    let outcome = Outcome::DidNotHappen;
-                    return Err(ClientError::Broken { address: address.to_string(), cause, outcome });
+                    return Err(ClientError::broken(address, "the server ended the stream", Outcome::DidNotHappen));
                 }
-                return Ok(Ended::AtEnd);
+                return Ok(());
             };
             self.may_start_later = false;
             self.client.learn(&self.topic, self.partition, answer.leader.as_ref());
@@ -303,10 +275,10 @@ impl Reader {
                 chunks.extend(self.take(address, batch)?);
             }
             if !chunks.is_empty() && self.out.send(Ok(chunks)).await.is_err() {
-                return Ok(Ended::Unheard);
+                return Ok(());
             }
             if self.left == Some(0) {
-                return Ok(Ended::AtEnd);
+                return Ok(());
             }
         }
     }
@@ -324,17 +296,13 @@ impl Reader {
         };
         match again.await.map(|answer| batch::epoch_of(&answer?.batches.first()?.batch)) {
             Err(error) if error.reason() != Some(Reason::OffsetTrimmed) => Err(error),
-            Ok(Some(there)) if there != last => Err(ClientError::Refused {
-                reason: Reason::OffsetPastTail,
-                outcome: Outcome::DidNotHappen,
-                message: format!(
+            Ok(Some(there)) if there != last => {
+                let message = format!(
                     "{}/{} was cut below offset {}, and has other records there now; `balsa recover show` says where",
                     self.topic, self.partition, self.next
-                ),
-                leader: None,
-                wanted: self.next.0,
-                limit: 0,
-            }),
+                );
+                Err(ClientError::refusal(Reason::OffsetPastTail, message, self.next.0, 0))
+            }
             _ => Ok(()),
         }
     }
@@ -363,12 +331,8 @@ impl Reader {
             stale: self.options.stale,
             bytes_max: 0,
         };
-        let opened = async {
-            let channel = self.client.shared.connections.channel(address).await?;
-            let answer = log_client(channel).read(request).await;
-            Ok(answer.map_err(|status| ClientError::from_status(address, &status))?.into_inner())
-        };
-        unless_silent(address, timeout, opened).await?
+        let call = |channel| async move { log_client(channel).read(request).await };
+        unless_silent(address, timeout, self.client.shared.connections.call(address, call)).await?
     }
 
     /// What is wanted of a batch; checks that it continues what came before.
@@ -401,8 +365,7 @@ impl Reader {
 
 /// Waits for a server, but no longer than `limit`.
 async fn unless_silent<T>(address: &str, limit: Duration, answer: impl Future<Output = T>) -> Result<T, ClientError> {
-    tokio::time::timeout(limit, answer).await.map_err(|_| {
-        let cause = format!("silent for {} ms", limit.as_millis());
-        ClientError::Broken { address: address.to_string(), cause, outcome: Outcome::DidNotHappen }
-    })
+    let silent =
+        |_| ClientError::broken(address, format!("silent for {} ms", limit.as_millis()), Outcome::DidNotHappen);
+    tokio::time::timeout(limit, answer).await.map_err(silent)
 }

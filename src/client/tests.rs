@@ -58,6 +58,7 @@ struct Partition {
 #[derive(Clone, Default)]
 struct Fake(Arc<Mutex<Partition>>);
 
+type Reply<T> = Result<Response<T>, Status>;
 type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 fn detail(reason: wire::Reason, outcome: wire::Outcome) -> wire::ErrorDetail {
@@ -156,25 +157,16 @@ impl Fake {
 
 #[tonic::async_trait]
 impl Topics for Fake {
-    async fn create_topic(&self, _: Request<wire::CreateTopicRequest>) -> Result<Response<wire::Topic>, Status> {
+    async fn create_topic(&self, _: Request<wire::CreateTopicRequest>) -> Reply<wire::Topic> {
         Err(Status::unimplemented("not here"))
     }
-    async fn list_topics(
-        &self,
-        _: Request<wire::ListTopicsRequest>,
-    ) -> Result<Response<wire::ListTopicsResponse>, Status> {
+    async fn list_topics(&self, _: Request<wire::ListTopicsRequest>) -> Reply<wire::ListTopicsResponse> {
         Err(Status::unimplemented("not here"))
     }
-    async fn measure_topics(
-        &self,
-        _: Request<wire::MeasureTopicsRequest>,
-    ) -> Result<Response<wire::MeasureTopicsResponse>, Status> {
+    async fn measure_topics(&self, _: Request<wire::MeasureTopicsRequest>) -> Reply<wire::MeasureTopicsResponse> {
         Err(Status::unimplemented("not here"))
     }
-    async fn describe_topic(
-        &self,
-        request: Request<wire::DescribeTopicRequest>,
-    ) -> Result<Response<wire::Topic>, Status> {
+    async fn describe_topic(&self, request: Request<wire::DescribeTopicRequest>) -> Reply<wire::Topic> {
         let leader = self.with(|partition| {
             partition.described += 1;
             partition.leader.clone()
@@ -183,23 +175,20 @@ impl Topics for Fake {
         let partitions = vec![wire::Partition { leader, ..Default::default() }];
         Ok(Response::new(wire::Topic { name: request.into_inner().name, partitions, ..Default::default() }))
     }
-    async fn alter_topic(&self, _: Request<wire::AlterTopicRequest>) -> Result<Response<wire::Topic>, Status> {
+    async fn alter_topic(&self, _: Request<wire::AlterTopicRequest>) -> Reply<wire::Topic> {
         Err(Status::unimplemented("not here"))
     }
-    async fn delete_topic(
-        &self,
-        _: Request<wire::DeleteTopicRequest>,
-    ) -> Result<Response<wire::DeleteTopicResponse>, Status> {
+    async fn delete_topic(&self, _: Request<wire::DeleteTopicRequest>) -> Reply<wire::DeleteTopicResponse> {
         Err(Status::unimplemented("not here"))
     }
-    async fn defaults(&self, _: Request<wire::TopicDefaults>) -> Result<Response<wire::TopicDefaults>, Status> {
+    async fn defaults(&self, _: Request<wire::TopicDefaults>) -> Reply<wire::TopicDefaults> {
         Err(Status::unimplemented("not here"))
     }
 }
 
 #[tonic::async_trait]
 impl Producers for Fake {
-    async fn open_session(&self, _: Request<wire::OpenSessionRequest>) -> Result<Response<wire::Session>, Status> {
+    async fn open_session(&self, _: Request<wire::OpenSessionRequest>) -> Reply<wire::Session> {
         if self.with(|partition| partition.full) {
             return Err(status(&detail(wire::Reason::LimitReached, wire::Outcome::DidNotHappen)));
         }
@@ -210,10 +199,7 @@ impl Producers for Fake {
         });
         Ok(Response::new(wire::Session { producer_id, window_batches: 8, ..Default::default() }))
     }
-    async fn close_session(
-        &self,
-        _: Request<wire::CloseSessionRequest>,
-    ) -> Result<Response<wire::CloseSessionResponse>, Status> {
+    async fn close_session(&self, _: Request<wire::CloseSessionRequest>) -> Reply<wire::CloseSessionResponse> {
         Ok(Response::new(wire::CloseSessionResponse {}))
     }
 }
@@ -223,7 +209,7 @@ impl Log for Fake {
     type AppendStreamStream = Answers<wire::AppendStreamResponse>;
     type ReadStream = Answers<wire::ReadResponse>;
 
-    async fn append(&self, request: Request<wire::AppendRequest>) -> Result<Response<wire::Receipt>, Status> {
+    async fn append(&self, request: Request<wire::AppendRequest>) -> Reply<wire::Receipt> {
         if self.with(|partition| partition.hangs) {
             std::future::pending::<()>().await;
         }
@@ -243,7 +229,7 @@ impl Log for Fake {
     async fn append_stream(
         &self,
         request: Request<Streaming<wire::AppendStreamRequest>>,
-    ) -> Result<Response<Self::AppendStreamStream>, Status> {
+    ) -> Reply<Self::AppendStreamStream> {
         let (out, answers) = mpsc::channel(64);
         let (fake, mut requests) = (self.clone(), request.into_inner());
         tokio::spawn(async move {
@@ -291,7 +277,7 @@ impl Log for Fake {
         Ok(Response::new(Box::pin(ReceiverStream::new(answers))))
     }
 
-    async fn read(&self, request: Request<wire::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+    async fn read(&self, request: Request<wire::ReadRequest>) -> Reply<Self::ReadStream> {
         let Some(wire::read_request::From::Offset(from)) = request.into_inner().from else {
             return Err(Status::invalid_argument("the client resolves where to start"));
         };
@@ -321,21 +307,18 @@ impl Log for Fake {
         Ok(Response::new(Box::pin(tokio_stream::iter(answers))))
     }
 
-    async fn tail(&self, _: Request<wire::TailRequest>) -> Result<Response<wire::TailResponse>, Status> {
+    async fn tail(&self, _: Request<wire::TailRequest>) -> Reply<wire::TailResponse> {
         let (start, tail) = self.with(|partition| (partition.start, partition.tail));
         Ok(Response::new(wire::TailResponse { start, tail, ..Default::default() }))
     }
-    async fn offset_for_time(
-        &self,
-        _: Request<wire::OffsetForTimeRequest>,
-    ) -> Result<Response<wire::OffsetForTimeResponse>, Status> {
+    async fn offset_for_time(&self, _: Request<wire::OffsetForTimeRequest>) -> Reply<wire::OffsetForTimeResponse> {
         Ok(Response::new(wire::OffsetForTimeResponse { offset: self.with(|partition| partition.start) }))
     }
-    async fn trim(&self, _: Request<wire::TrimRequest>) -> Result<Response<wire::TrimResponse>, Status> {
+    async fn trim(&self, _: Request<wire::TrimRequest>) -> Reply<wire::TrimResponse> {
         Err(Status::unimplemented("not asked for in these tests"))
     }
 
-    async fn raise_fence(&self, _: Request<wire::RaiseFenceRequest>) -> Result<Response<wire::Receipt>, Status> {
+    async fn raise_fence(&self, _: Request<wire::RaiseFenceRequest>) -> Reply<wire::Receipt> {
         Err(Status::unimplemented("not here"))
     }
 }
@@ -343,6 +326,12 @@ impl Log for Fake {
 fn client(address: &str) -> Client {
     let options = ClientOptions { timeout: Duration::from_secs(10), seed: 1, ..ClientOptions::default() };
     Client::connect(vec![address.to_string()], options).unwrap()
+}
+
+async fn served() -> (Fake, Client) {
+    let fake = Fake::default();
+    let client = client(&fake.serve().await);
+    (fake, client)
 }
 
 /// Small batches, so that many are in flight.
@@ -356,16 +345,16 @@ async fn send(producer: &Producer, value: &str) -> Result<(), ClientError> {
     producer.send(Outgoing { partition: None, record }).await
 }
 
-fn one(value: &str) -> Bytes {
+async fn append(client: &Client, value: &str) -> Result<Receipt, ClientError> {
     let mut builder = BatchBuilder::new();
     builder.push(RecordRef { value: Some(value.as_bytes()), ..RecordRef::default() }).unwrap();
-    builder.build()
+    client.append("t", 0, builder.build(), &AppendConditions::default()).await
 }
 
 #[tokio::test]
 async fn whatever_breaks_a_producer_in_a_session_appends_each_record_once_and_in_order() {
     for seed in 0..6 {
-        let fake = Fake::default();
+        let (fake, client) = served().await;
         let jitter = Jitter::new(seed);
         let no_leader = detail(wire::Reason::NoLeader, wire::Outcome::DidNotHappen);
         let lost = detail(wire::Reason::TimedOut, wire::Outcome::MayHaveHappened);
@@ -377,8 +366,7 @@ async fn whatever_breaks_a_producer_in_a_session_appends_each_record_once_and_in
             _ => Fault::None,
         });
         fake.with(|partition| partition.faults = faults.collect());
-        let (producer, mut deliveries) =
-            Producer::open(&client(&fake.serve().await), "t", small_batches()).await.unwrap();
+        let (producer, mut deliveries) = Producer::open(&client, "t", small_batches()).await.unwrap();
         let sent: Vec<String> = (0..500).map(|number| format!("record {number}")).collect();
         for value in &sent {
             send(&producer, value).await.unwrap();
@@ -398,10 +386,10 @@ async fn whatever_breaks_a_producer_in_a_session_appends_each_record_once_and_in
 
 #[tokio::test]
 async fn a_forgotten_session_is_not_opened_again_to_send_something_twice() {
-    let fake = Fake::default();
+    let (fake, client) = served().await;
     let unknown = detail(wire::Reason::SessionUnknown, wire::Outcome::MayHaveHappened);
     fake.with(|partition| partition.faults = VecDeque::from([Fault::LoseAnswer, Fault::Refuse(unknown)]));
-    let (producer, _deliveries) = Producer::open(&client(&fake.serve().await), "t", small_batches()).await.unwrap();
+    let (producer, _deliveries) = Producer::open(&client, "t", small_batches()).await.unwrap();
     send(&producer, "once").await.unwrap();
     let error = producer.flush().await.unwrap_err();
     assert_eq!((error.reason(), error.outcome()), (Some(Reason::SessionUnknown), Outcome::MayHaveHappened));
@@ -412,9 +400,9 @@ async fn a_forgotten_session_is_not_opened_again_to_send_something_twice() {
 
 #[tokio::test]
 async fn records_that_wait_for_a_session_that_is_refused_are_all_told_of() {
-    let fake = Fake::default();
+    let (fake, client) = served().await;
     fake.with(|partition| partition.full = true);
-    let (producer, mut deliveries) = Producer::open(&client(&fake.serve().await), "t", small_batches()).await.unwrap();
+    let (producer, mut deliveries) = Producer::open(&client, "t", small_batches()).await.unwrap();
     let mut given = 0;
     while given < 7 && send(&producer, "never").await.is_ok() {
         given += 1;
@@ -431,10 +419,9 @@ async fn records_that_wait_for_a_session_that_is_refused_are_all_told_of() {
 
 #[tokio::test]
 async fn without_a_session_a_lost_answer_is_reported_and_not_repeated() {
-    let fake = Fake::default();
-    let client = client(&fake.serve().await);
+    let (fake, client) = served().await;
     fake.with(|partition| partition.faults.push_back(Fault::LoseAnswer));
-    let error = client.append("t", 0, one("a"), &AppendConditions::default()).await.unwrap_err();
+    let error = append(&client, "a").await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::MayHaveHappened);
     assert_eq!(fake.values(), ["a"]);
     let options = ProducerOptions { session: SessionChoice::Off, ..small_batches() };
@@ -453,13 +440,13 @@ async fn a_producer_that_fails_tells_first_what_was_under_way_and_then_what_wait
     let ends = [(SessionChoice::Off, Fault::LoseAnswer), (SessionChoice::Anonymous, Fault::Refuse(unknown))];
     for (session, end) in ends {
         for before in 0..8 {
-            let fake = Fake::default();
+            let (fake, client) = served().await;
             let mut faults = vec![Fault::None; before];
             // In a session a lost answer alone would be made good by a second try.
             faults.extend([Fault::LoseAnswer, end.clone()]);
             fake.with(|partition| partition.faults = faults.into());
             let options = ProducerOptions { session: session.clone(), ..small_batches() };
-            let (producer, mut deliveries) = Producer::open(&client(&fake.serve().await), "t", options).await.unwrap();
+            let (producer, mut deliveries) = Producer::open(&client, "t", options).await.unwrap();
             let sent: Vec<String> = (0..60).map(|number| format!("record {number}")).collect();
             let mut given = 0;
             while given < sent.len() && send(&producer, &sent[given]).await.is_ok() {
@@ -492,11 +479,10 @@ async fn a_producer_that_fails_tells_first_what_was_under_way_and_then_what_wait
 
 #[tokio::test]
 async fn what_did_not_happen_is_tried_again_even_without_a_session() {
-    let fake = Fake::default();
+    let (fake, client) = served().await;
     let overloaded = Fault::Refuse(detail(wire::Reason::Overloaded, wire::Outcome::DidNotHappen));
     fake.with(|partition| partition.faults = VecDeque::from([overloaded.clone(), overloaded]));
-    let client = client(&fake.serve().await);
-    let receipt = client.append("t", 0, one("a"), &AppendConditions::default()).await.unwrap();
+    let receipt = append(&client, "a").await.unwrap();
     assert_eq!((receipt.offset, fake.values()), (Offset(0), vec!["a".to_string()]));
 }
 
@@ -509,12 +495,13 @@ async fn a_refusal_that_names_the_leader_is_followed_there() {
         wire::ErrorDetail { leader: Some(hint), ..detail(wire::Reason::NoLeader, wire::Outcome::DidNotHappen) };
     follower.with(|partition| partition.faults = vec![Fault::Refuse(refusal); 100].into());
     let client = client(&follower.serve().await);
-    client.append("t", 0, one("a"), &AppendConditions::default()).await.unwrap();
+    append(&client, "a").await.unwrap();
     assert_eq!(leader.values(), ["a"]);
     assert_eq!(client.shared.connections.leader_of("t", 0), Some(address));
 }
 
-async fn read_values(subscription: &mut Subscription) -> Result<Vec<String>, ClientError> {
+async fn read_values(client: &Client, options: SubscriptionOptions) -> Result<Vec<String>, ClientError> {
+    let mut subscription = Subscription::open(client, "t", options).await.unwrap();
     let mut values = Vec::new();
     while let Some(chunk) = subscription.next().await {
         let chunk_values = chunk?.records().filter_map(|record| record.value).collect::<Vec<Bytes>>();
@@ -524,8 +511,7 @@ async fn read_values(subscription: &mut Subscription) -> Result<Vec<String>, Cli
 }
 
 async fn fake_with_records(count: usize) -> (Fake, Client, Vec<String>) {
-    let fake = Fake::default();
-    let client = client(&fake.serve().await);
+    let (fake, client) = served().await;
     let (producer, _) = Producer::open(&client, "t", small_batches()).await.unwrap();
     let sent: Vec<String> = (0..count).map(|number| number.to_string()).collect();
     for value in &sent {
@@ -542,9 +528,8 @@ async fn a_subscription_survives_broken_streams_without_a_gap_or_a_double() {
         fake.with(|partition| partition.read_answers = Some(answers));
         for (from, count_max) in [(0, None), (1, None), (50, Some(10)), (98, Some(1))] {
             let options = SubscriptionOptions { from: ReadFrom::Offset(Offset(from)), count_max, ..Default::default() };
-            let mut subscription = Subscription::open(&client, "t", options).await.unwrap();
             let end = count_max.map_or(100, |count| from + count) as usize;
-            let values = read_values(&mut subscription).await.unwrap();
+            let values = read_values(&client, options).await.unwrap();
             assert_eq!(values, sent[from as usize..end], "from {from}, {count_max:?}, broken after {answers}");
         }
     }
@@ -575,9 +560,8 @@ async fn a_subscription_that_began_never_skips_what_was_trimmed_while_it_reconne
     }
 
     // An empty log was told of as well: what is appended from then on must come.
-    let fake = Fake::default();
+    let (fake, client) = served().await;
     fake.with(|partition| partition.trims = [0, 5].into());
-    let client = self::client(&fake.serve().await);
     let options = SubscriptionOptions { follow: true, ..Default::default() };
     let mut subscription = Subscription::open(&client, "t", options).await.unwrap();
     let error = subscription.next().await.expect("it does not end without a word").unwrap_err();
@@ -590,13 +574,11 @@ async fn a_subscription_that_was_told_nothing_yet_begins_behind_what_was_trimmed
     for from in UNNUMBERED {
         fake.with(|partition| (partition.start, partition.trims) = (0, [10].into()));
         let options = SubscriptionOptions { from, ..Default::default() };
-        let mut subscription = Subscription::open(&client, "t", options).await.unwrap();
-        assert_eq!(read_values(&mut subscription).await.unwrap(), sent[10..], "{from:?}");
+        assert_eq!(read_values(&client, options).await.unwrap(), sent[10..], "{from:?}");
     }
     for from in [ReadFrom::Offset(Offset(0)), ReadFrom::Offset(Offset(9))] {
         let options = SubscriptionOptions { from, ..Default::default() };
-        let mut subscription = Subscription::open(&client, "t", options).await.unwrap();
-        let error = read_values(&mut subscription).await.unwrap_err();
+        let error = read_values(&client, options).await.unwrap_err();
         assert_eq!(error.reason(), Some(Reason::OffsetTrimmed), "asked for by number: {error}");
     }
 }
@@ -605,8 +587,7 @@ async fn a_subscription_that_was_told_nothing_yet_begins_behind_what_was_trimmed
 async fn a_gap_in_what_a_server_sends_is_an_error_and_never_passed_over() {
     let (fake, client, _) = fake_with_records(30).await;
     fake.with(|partition| partition.hidden = Some(2));
-    let mut subscription = Subscription::open(&client, "t", SubscriptionOptions::default()).await.unwrap();
-    let error = read_values(&mut subscription).await.unwrap_err();
+    let error = read_values(&client, SubscriptionOptions::default()).await.unwrap_err();
     assert!(matches!(&error, ClientError::BadAnswer { what, .. } if what.contains("was next")), "{error}");
 }
 
@@ -617,7 +598,7 @@ async fn where_nobody_listens_nothing_happened() {
     drop(listener);
     let options = ClientOptions { unreachable_timeout: Duration::from_millis(50), ..ClientOptions::default() };
     let client = Client::connect(vec![address.clone()], options).unwrap();
-    let error = client.append("t", 0, one("a"), &AppendConditions::default()).await.unwrap_err();
+    let error = append(&client, "a").await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::DidNotHappen);
     assert!(error.to_string().contains(&address), "{error}");
 }
@@ -627,8 +608,7 @@ async fn where_nobody_listens_nothing_happened() {
 async fn a_server_that_stands_still_for_a_moment_is_waited_for() {
     let address = Fake::default().serve_after(Duration::from_secs(4)).await;
     let client = Client::connect(vec![address], ClientOptions::default()).unwrap();
-    let conditions = AppendConditions::default();
-    let (described, appended) = tokio::join!(client.describe_topic("t"), client.append("t", 0, one("a"), &conditions));
+    let (described, appended) = tokio::join!(client.describe_topic("t"), append(&client, "a"));
     assert!(described.is_ok() && appended.is_ok(), "{described:?}, {appended:?}");
 }
 
@@ -644,7 +624,7 @@ async fn an_append_that_waits_for_a_leader_of_before_may_have_happened_and_is_no
     let waiting: Vec<_> = (0..100)
         .map(|_| {
             let client = client.clone();
-            tokio::spawn(async move { client.append("t", 0, one("a"), &AppendConditions::default()).await })
+            tokio::spawn(async move { append(&client, "a").await })
         })
         .collect();
     let asked = || other.with(|partition| partition.described);
@@ -664,6 +644,6 @@ async fn an_append_that_waits_for_a_leader_of_before_may_have_happened_and_is_no
     }
     assert!(asked() < 50, "one asks for all, not each of a hundred: {}", asked());
     assert!(other.values().is_empty(), "nothing was sent twice");
-    client.append("t", 0, one("b"), &AppendConditions::default()).await.unwrap();
+    append(&client, "b").await.unwrap();
     assert_eq!(other.values(), ["b"]);
 }

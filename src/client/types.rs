@@ -1,6 +1,7 @@
 //! What the client's answers hold, in the project's own types: generated ones stop here.
 
 use crate::common::ids::{Digest, GroupId, NodeId, Offset, Revision, Term, TimestampMs};
+use crate::common::limits::BATCH_BYTES_MAX;
 use crate::common::usage::Usage;
 use crate::common::wire;
 
@@ -38,6 +39,16 @@ pub struct Topic {
     pub created: TimestampMs,
     /// Replicas each partition has.
     pub replication: u32,
+}
+
+impl Topic {
+    /// The largest batch that both the topic and this program take.
+    pub(crate) fn batch_bytes_allowed(&self) -> usize {
+        match self.batch_bytes_max as usize {
+            0 => BATCH_BYTES_MAX,
+            allowed => allowed.min(BATCH_BYTES_MAX),
+        }
+    }
 }
 
 impl From<wire::Topic> for Topic {

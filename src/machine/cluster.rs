@@ -11,7 +11,6 @@ use crate::client::{
 };
 use crate::common::clock::Clock;
 use crate::common::ids::{Offset, TimestampMs};
-use crate::common::limits::BATCH_BYTES_MAX;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -69,8 +68,7 @@ fn snapshots_of(topic: &str) -> String {
 }
 
 fn half_a_batch(topic: &client::Topic) -> usize {
-    let allowed = topic.batch_bytes_max as usize;
-    (if allowed == 0 { BATCH_BYTES_MAX } else { allowed.min(BATCH_BYTES_MAX) }) / 2
+    topic.batch_bytes_allowed() / 2
 }
 
 /// The topic, created if need be. Copies that start together all try that.

@@ -7,3 +7,5 @@ pub mod disk;
 pub mod inspect;
 pub mod journal;
 pub mod segments;
+#[cfg(test)]
+mod tests;

@@ -15,7 +15,7 @@ use serde_json::json;
 /// Makes changes, prints `done`, and names the nodes on which they don't hold yet.
 async fn change(common: &Common, client: &Client, changes: &[AccessChange], done: &str) -> Result<(), Failure> {
     let changed = client.change_access(changes).await?;
-    common.print(|| json!({ "revision": changed.revision, "lagging_nodes": changed.lagging_nodes }), done)?;
+    common.print(json!({ "revision": changed.revision, "lagging_nodes": changed.lagging_nodes }), done)?;
     if !changed.lagging_nodes.is_empty() {
         eprintln!(
             "balsa: these nodes have not heard of it, and serve by the earlier rights until they do: {}\n  \

@@ -2,7 +2,7 @@
 
 use super::{change, or_dash};
 use crate::cli::exit::Failure;
-use crate::cli::output::{grouped, Format, Out, Table};
+use crate::cli::output::{grouped, Out, Table};
 use crate::cli::Common;
 use crate::client::Client;
 use crate::common::access::{AccessChange, Permission, Refusals, Right, ROOT};
@@ -41,11 +41,11 @@ enum RightsCommand {
 }
 
 pub(in crate::cli) async fn run(common: &Common, args: RightsArgs) -> Result<(), Failure> {
-    let (client, mut out) = (common.client()?, Out::new());
+    let (client, mut out) = (common.client()?, common.out());
     let switch = |on| [AccessChange::SwitchKeys(on), AccessChange::SwitchRest(on)];
     match args.command {
-        None => show(common, &mut out, &client.describe_access().await?)?,
-        Some(RightsCommand::On { dry_run: true }) => show_refusals(common, &mut out, &client.refusals().await?)?,
+        None => show(&mut out, &client.describe_access().await?)?,
+        Some(RightsCommand::On { dry_run: true }) => show_refusals(&mut out, &client.refusals().await?)?,
         Some(RightsCommand::On { dry_run: false }) => {
             // Until now anybody could make one.
             let done =
@@ -76,10 +76,10 @@ fn with(mut row: Value, Permission { kind, names, operation }: &Permission) -> V
     row
 }
 
-fn show(common: &Common, out: &mut Out, rules: &AccessRules) -> Result<(), Failure> {
+fn show(out: &mut Out, rules: &AccessRules) -> Result<(), Failure> {
     let rights: Result<Vec<Right>, _> = rules.rights.iter().cloned().map(Right::try_from).collect();
     let rights = rights.map_err(|why| Failure::failed(format!("a right can't be read by this version: {why}")))?;
-    if common.output == Format::Json {
+    if out.is_json() {
         let row =
             |one: &Right| with(json!({ "subject": one.subject.to_string(), "denies": one.denies }), &one.permission);
         return Ok(out.json(&json!({
@@ -105,10 +105,10 @@ fn show(common: &Common, out: &mut Out, rules: &AccessRules) -> Result<(), Failu
     Ok(rights.iter().try_for_each(|right| out.line(&right.to_string()))?)
 }
 
-fn show_refusals(common: &Common, out: &mut Out, refusals: &Refusals) -> Result<(), Failure> {
+fn show_refusals(out: &mut Out, refusals: &Refusals) -> Result<(), Failure> {
     let Refusals { counts, unlisted, silent_nodes } = refusals;
     let silent: Vec<u32> = silent_nodes.iter().map(|node| node.0).collect();
-    if common.output == Format::Json {
+    if out.is_json() {
         let rows = counts.iter().map(|(one, count)| {
             with(json!({ "user": one.user.as_deref(), "host": &*one.host, "count": count }), &one.permission)
         });
@@ -118,13 +118,9 @@ fn show_refusals(common: &Common, out: &mut Out, refusals: &Refusals) -> Result<
     }
     let mut table = Table::new(&["USER", "HOST", "TIMES", "LACKS"]);
     for (one, count) in counts {
-        let user = one.user.as_deref().unwrap_or("(nobody)").to_owned();
-        table.row(vec![user, one.host.to_string(), grouped(*count), one.permission.to_string()]);
+        table.row(&[&one.user.as_deref().unwrap_or("(nobody)"), &one.host, &grouped(*count), &one.permission]);
     }
-    match counts.is_empty() {
-        true => out.line("nothing would have been refused")?,
-        false => table.print(out)?,
-    }
+    out.line(&if counts.is_empty() { "nothing would have been refused".to_owned() } else { table.text() })?;
     out.flush()?;
     eprintln!("Nodes keep count for a day, from their start and from the first user on.");
     if *unlisted > 0 {

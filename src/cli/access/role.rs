@@ -2,7 +2,7 @@
 
 use super::{change, or_dash};
 use crate::cli::exit::Failure;
-use crate::cli::output::{Format, Out, Table};
+use crate::cli::output::Table;
 use crate::cli::Common;
 use crate::client::Client;
 use crate::common::access::{check_name, AccessChange, ROOT};
@@ -79,19 +79,14 @@ pub(in crate::cli) async fn run(common: &Common, args: RoleArgs) -> Result<(), F
 }
 
 async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
-    let (rules, mut out) = (client.describe_access().await?, Out::new());
+    let rules = client.describe_access().await?;
     let names = rules.roles.iter().map(String::as_str).chain([ROOT]);
     let mut roles: BTreeMap<&str, Vec<&str>> = names.map(|role| (role, Vec::new())).collect();
     for user in &rules.users {
         user.roles.iter().for_each(|role| roles.entry(role).or_default().push(&user.name));
     }
-    if common.output == Format::Json {
-        let roles: Vec<_> = roles.iter().map(|(name, users)| json!({ "name": name, "users": users })).collect();
-        out.json(&json!({ "roles": roles }))?;
-    } else {
-        let mut table = Table::new(&["ROLE", "USERS"]);
-        roles.into_iter().for_each(|(name, users)| table.row(vec![name.into(), or_dash(&users)]));
-        table.print(&mut out)?;
-    }
-    Ok(out.flush()?)
+    let mut table = Table::new(&["ROLE", "USERS"]);
+    roles.iter().for_each(|(name, users)| table.row(&[name, &or_dash(users)]));
+    let roles: Vec<_> = roles.iter().map(|(name, users)| json!({ "name": name, "users": users })).collect();
+    common.print(json!({ "roles": roles }), &table.text())
 }

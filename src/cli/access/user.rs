@@ -3,7 +3,7 @@
 use super::{change, or_dash};
 use crate::cli::credentials::read_secret;
 use crate::cli::exit::Failure;
-use crate::cli::output::{Format, Out, Table};
+use crate::cli::output::Table;
 use crate::cli::{moment, Common};
 use crate::client::Client;
 use crate::common::access::{check_name, AccessChange};
@@ -99,22 +99,15 @@ fn set_password(name: &str, file: &Path) -> Result<[AccessChange; 2], Failure> {
 }
 
 async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
-    let (users, mut out) = (client.describe_access().await?.users, Out::new());
-    if common.output == Format::Json {
-        let users =
-            users.iter().map(|one| json!({ "name": one.name, "roles": one.roles, "has_password": one.has_password }));
-        out.json(&json!({ "users": users.collect::<Vec<_>>() }))?;
-    } else {
-        let mut table = Table::new(&["USER", "PASSWORD", "ROLES"]);
-        for user in users {
-            table.row(vec![user.name, if user.has_password { "yes" } else { "no" }.into(), or_dash(&user.roles)]);
-        }
-        table.print(&mut out)?;
+    let (mut table, mut users) = (Table::new(&["USER", "PASSWORD", "ROLES"]), Vec::new());
+    for user in client.describe_access().await?.users {
+        table.row(&[&user.name, &if user.has_password { "yes" } else { "no" }, &or_dash(&user.roles)]);
+        users.push(json!({ "name": user.name, "roles": user.roles, "has_password": user.has_password }));
     }
-    Ok(out.flush()?)
+    common.print(json!({ "users": users }), &table.text())
 }
 
 async fn token(common: &Common, client: &Client, lasts: Duration) -> Result<(), Failure> {
     let issued = client.issue_token((lasts.as_millis() as u64).max(1)).await?;
-    common.print(|| json!({ "token": issued.token, "ends_ms": issued.ends_ms }), &issued.token)
+    common.print(json!({ "token": issued.token, "ends_ms": issued.ends_ms }), &issued.token)
 }

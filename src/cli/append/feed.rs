@@ -4,8 +4,8 @@ use super::report::End;
 use super::AppendArgs;
 use crate::batch::RecordRef;
 use crate::cli::exit::Failure;
-use crate::cli::input::{Block, Input, Item};
-use crate::client::{partition_of_key, ClientError, Outgoing, Producer};
+use crate::cli::input::{Input, Item};
+use crate::client::{check_partition, partition_of_key, ClientError, Outgoing, Producer};
 use crate::common::clock::Clock;
 use crate::common::ids::TimestampMs;
 
@@ -37,10 +37,7 @@ pub(super) struct Feed<'a> {
 
 impl<'a> Feed<'a> {
     pub(super) fn new(args: &'a AppendArgs, partitions: u32) -> Result<Feed<'a>, Failure> {
-        if let Some(partition) = args.partition.filter(|partition| *partition >= partitions) {
-            let topic = args.topic.clone();
-            return Err(ClientError::NoSuchPartition { topic, partition, count: partitions }.into());
-        }
+        args.partition.map_or(Ok(()), |partition| check_partition(&args.topic, partition, partitions))?;
         Ok(Feed {
             key: args.key.as_deref().map(str::as_bytes),
             partition: args.partition,
@@ -89,33 +86,28 @@ impl<'a> Feed<'a> {
         Ok(())
     }
 
-    pub(super) async fn send_all(&mut self, producer: &Producer, mut input: Input) -> End {
+    /// Counts each record of the input and gives it to `send`, until the input or `send` ends that.
+    pub(super) async fn send_all(
+        &mut self,
+        mut input: Input,
+        mut send: impl AsyncFnMut(&mut Self, &Item<'_>) -> Result<(), End>,
+    ) -> End {
         while let Some(block) = input.next().await {
             let block = match block {
                 Ok(block) => block,
                 Err(failure) => return End::BadInput(failure),
             };
-            self.begin(&block);
+            self.now = self.clock.now();
+            self.blank += block.blank;
             for item in block.items() {
-                self.meet(&item);
-                if let Err(end) = self.send(producer, &item).await {
+                self.line = item.line;
+                self.records += 1;
+                if let Err(end) = send(self, &item).await {
                     return end;
                 }
             }
         }
         End::AtEof
-    }
-
-    /// Counts records that came together.
-    pub(super) fn begin(&mut self, block: &Block) {
-        self.now = self.clock.now();
-        self.blank += block.blank;
-    }
-
-    /// Counts the next record.
-    pub(super) fn meet(&mut self, item: &Item<'_>) {
-        self.line = item.line;
-        self.records += 1;
     }
 
     /// The record that is appended for an item.
@@ -132,7 +124,7 @@ impl<'a> Feed<'a> {
         self.bytes += item.len() as u64;
     }
 
-    async fn send(&mut self, producer: &Producer, item: &Item<'_>) -> Result<(), End> {
+    pub(super) async fn send(&mut self, producer: &Producer, item: &Item<'_>) -> Result<(), End> {
         let headers = item.headers();
         let record = self.record(item, &headers);
         let kept = item.extra.and_then(|extra| extra.partition_kept);

@@ -12,12 +12,12 @@ mod feed;
 mod report;
 
 use super::exit::Failure;
-use super::fence::Fence;
+use super::fence::{self, Fence};
 use super::input::{self, Form, Input, Item, JsonRules, LineKey, LineRules, Traces};
 use super::{signals, Common};
 use crate::batch::{BatchBuilder, RecordRef};
 use crate::client::{
-    partition_of_key, AppendConditions, Client, ClientError, Producer, ProducerOptions, SessionChoice,
+    check_partition, partition_of_key, AppendConditions, Client, ClientError, Producer, ProducerOptions, SessionChoice,
 };
 use crate::common::clock::Clock;
 use crate::common::ids::Offset;
@@ -90,7 +90,7 @@ pub(super) struct AppendArgs {
     expected_offset: Option<u64>,
     /// As the holder of a lock: refused if a later holder has raised this fence. The token is that of `balsa lock`, unless
     /// it is given
-    #[arg(long, value_name = "NAME[=TOKEN]")]
+    #[arg(long, value_name = "NAME[=TOKEN]", value_parser = fence::parse)]
     fence: Option<Fence>,
     /// Append in the sessions of this name: run again with the same input, it goes on where it stopped
     #[arg(long, value_name = "NAME", conflicts_with = "record")]
@@ -120,15 +120,25 @@ impl AppendArgs {
         JsonRules { partitions_kept: self.keep_partitions.then_some(partitions), repeatable: self.session.is_some() }
     }
 
+    fn check_expected_offset(&self, partitions: u32) -> Result<(), Failure> {
+        if self.expected_offset.is_none() || self.partition.is_some() || partitions <= 1 {
+            return Ok(());
+        }
+        Err(Failure::usage(format!(
+            "an expected offset belongs to one partition, and {} has {partitions}: add --partition N",
+            self.topic
+        )))
+    }
+
     /// How the bytes of standard input become records.
     fn form(&self, partitions: u32) -> Result<Form, Failure> {
         if self.json {
             return Ok(Form::Json(self.json_rules(partitions)));
         }
-        let separator = self.key_separator.as_ref().map(|text| text.replace("\\t", "\t").into_bytes());
-        if separator.as_ref().is_some_and(Vec::is_empty) {
+        if self.key_separator.as_deref() == Some("") {
             return Err(Failure::usage("--key-separator is empty; give the text that stands between key and value"));
         }
+        let separator = self.key_separator.as_ref().map(|text| input::separator(&text.replace("\\t", "\t")));
         let key = match (self.key_field, separator) {
             (Some(number), separator) => LineKey::Field { number: usize::from(number), separator },
             (None, Some(separator)) => LineKey::Before(separator),
@@ -155,8 +165,7 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
         ..ProducerOptions::default()
     };
     let started = Instant::now();
-    let fence = args.fence.clone().map(Into::into);
-    let (producer, deliveries) = Producer::open_fenced(client, &args.topic, options, fence).await?;
+    let (producer, deliveries) = Producer::open_fenced(client, &args.topic, options, args.fence.clone()).await?;
     let form = args.form(producer.partitions())?;
     let mut feed = Feed::new(args, producer.partitions())?;
     feed.skip_appended(args, &producer).await?;
@@ -166,7 +175,7 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let mut end = tokio::select! {
         biased;
         () = &mut stop => End::Interrupted,
-        end = feed.send_all(&producer, Input::open(form)) => end,
+        end = feed.send_all(Input::open(form), async |feed, item| feed.send(&producer, item).await) => end,
     };
     let grace = if matches!(end, End::Interrupted) { GRACE } else { common.timeout + GRACE };
     let mut first_failure = None;
@@ -203,17 +212,13 @@ async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &
     let (key, extra, headers) = (item.key, item.extra, item.headers());
     let timestamp = extra.and_then(|extra| extra.timestamp).unwrap_or_else(|| Clock::default().now());
     let record = RecordRef { key, value: item.value, headers: &headers, timestamp };
-    if args.expected_offset.is_some() && args.partition.is_none() && partitions > 1 {
-        return Err(needs_partition(args, partitions));
-    }
+    args.check_expected_offset(partitions)?;
     let kept = extra.and_then(|extra| extra.partition_kept);
     let partition = args.partition.or(kept).unwrap_or_else(|| match key {
         Some(key) => partition_of_key(key, partitions),
         None => (rand::random::<u32>()) % partitions.max(1),
     });
-    if partition >= partitions {
-        return Err(ClientError::NoSuchPartition { topic: args.topic.clone(), partition, count: partitions }.into());
-    }
+    check_partition(&args.topic, partition, partitions)?;
     let mut builder = BatchBuilder::new();
     let mut session = None;
     if args.expected_offset.is_none() {
@@ -223,7 +228,7 @@ async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &
     }
     builder.push(record).map_err(ClientError::Record)?;
     let expected_offset = args.expected_offset.map(Offset);
-    let conditions = AppendConditions { expected_offset, fence: args.fence.clone().map(Into::into) };
+    let conditions = AppendConditions { expected_offset, fence: args.fence.clone() };
     let receipt = client.append(&args.topic, partition, builder.build(), &conditions).await?;
     if let Some(session) = session {
         // Otherwise it expires by itself; the record is in the log either way.
@@ -236,14 +241,5 @@ async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &
             "there is a file {text}: its name was appended, not its lines; those are: balsa append {topic} < {text}"
         );
     }
-    let mut printer = Printer::new(common, args);
-    printer.print(&receipt)?;
-    Ok(printer.out.flush()?)
-}
-
-fn needs_partition(args: &AppendArgs, partitions: u32) -> Failure {
-    let topic = &args.topic;
-    Failure::usage(format!(
-        "an expected offset belongs to one partition, and {topic} has {partitions}: add --partition N"
-    ))
+    Ok(Printer::new(common, args).print(&receipt)?)
 }

@@ -4,7 +4,7 @@
 use super::feed::Feed;
 use super::AppendArgs;
 use crate::cli::exit::Failure;
-use crate::cli::output::{bytes_text, counted, grouped, stderr_is_terminal, Format, Out};
+use crate::cli::output::{bytes_text, counted, grouped, stderr_is_terminal, Out};
 use crate::cli::Common;
 use crate::client::{ClientError, Deliveries, Outcome, Receipt};
 use crate::common::ids::Offset;
@@ -28,36 +28,33 @@ struct Line<'a> {
 }
 
 pub(super) struct Printer {
-    pub(super) out: Out,
+    out: Out,
     topic: String,
-    format: Format,
     verbose: bool,
     single: bool,
 }
 
 impl Printer {
     pub(super) fn new(common: &Common, args: &AppendArgs) -> Printer {
-        let (format, verbose, single) = (common.output, args.verbose, args.record.is_some());
-        Printer { out: Out::new(), topic: args.topic.clone(), format, verbose, single }
+        Printer { out: common.out(), topic: args.topic.clone(), verbose: args.verbose, single: args.record.is_some() }
     }
 
     pub(super) fn print(&mut self, receipt: &Receipt) -> std::io::Result<()> {
         let Receipt { partition, offset, count, term, hash, .. } = receipt;
-        if self.format == Format::Json {
-            return self.out.json(&Line {
+        if self.out.is_json() {
+            self.out.json(&Line {
                 topic: &self.topic,
                 partition: *partition,
                 offset: offset.0,
                 term: term.0,
                 hash: hash.to_string(),
                 count: (!self.single).then_some(*count),
-            });
-        }
-        if self.verbose {
+            })?;
+        } else if self.verbose {
             let (topic, end) = (&self.topic, offset.plus(u64::from(*count)));
             self.out.line(&format!("{topic}/{partition} offsets {offset}..{end} term {term} hash {hash}"))?;
         }
-        Ok(())
+        self.out.flush()
     }
 }
 
@@ -76,10 +73,14 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn note(&mut self, count: u32, result: Result<Receipt, ClientError>) {
+    /// Counts what became of a batch, and prints its receipt.
+    pub(super) fn note(&mut self, printer: &mut Printer, count: u32, result: Result<Receipt, ClientError>) {
         let count = u64::from(count);
         match result {
             Ok(receipt) => {
+                if self.output.is_none() {
+                    self.output = printer.print(&receipt).err().map(Into::into);
+                }
                 self.acknowledged += count;
                 self.repeated += if receipt.repeated { count } else { 0 };
                 let end = receipt.offset.plus(count);
@@ -108,12 +109,7 @@ pub(super) async fn report(mut deliveries: Deliveries, mut printer: Printer, sha
     let progress = stderr_is_terminal() && !std::io::stdin().is_terminal();
     while let Some(delivery) = deliveries.next().await {
         let mut tally = shared.lock().unwrap_or_else(PoisonError::into_inner);
-        if let (Ok(receipt), None) = (&delivery.result, &tally.output) {
-            if let Err(error) = printer.print(receipt).and_then(|()| printer.out.flush()) {
-                tally.output = Some(error.into());
-            }
-        }
-        tally.note(delivery.count, delivery.result);
+        tally.note(&mut printer, delivery.count, delivery.result);
         if progress && shown.elapsed() >= PROGRESS {
             shown = Instant::now();
             eprint!(

@@ -1,13 +1,14 @@
 //! Appending: closed loops, or at a fixed rate.
 
-use super::measured::{used_within, Measured, Used, Window};
+use super::measured::{used_within, Measured, Window};
 use super::worker_failed;
-use super::{bytes_text, grouped, moment, Common, Failure, Format, Out};
+use super::{bytes_text, grouped, moment, Common, Failure};
 use crate::batch::{BatchBuilder, RecordRef};
 use crate::client::{
     AppendConditions, Client, ClientError, Deliveries, NewTopic, Outgoing, Producer, ProducerOptions, Reason,
 };
 use crate::common::clock::Clock;
+use crate::common::usage::Usage;
 use bytes::Bytes;
 use clap::Args;
 use futures::future::try_join_all;
@@ -197,7 +198,7 @@ impl Unary {
                 return Ok(());
             }
             let partition = self.turn.fetch_add(1, Ordering::Relaxed) % self.partitions;
-            let batch = batch(&self.load, &self.value, &clock)?;
+            let batch = batch(self.load.batch, &self.value, &clock)?;
             self.client.append(&self.load.topic, partition, batch, &AppendConditions::default()).await?;
             let acknowledged = Instant::now();
             if self.window.holds(acknowledged) {
@@ -208,10 +209,10 @@ impl Unary {
     }
 }
 
-fn batch(load: &Load, value: &[u8], clock: &Clock) -> Result<Bytes, Failure> {
+pub(super) fn batch(records: u32, value: &[u8], clock: &Clock) -> Result<Bytes, Failure> {
     let mut builder = BatchBuilder::new();
     let timestamp = clock.now();
-    for _ in 0..load.batch {
+    for _ in 0..records {
         let record = RecordRef { value: Some(value), timestamp, ..RecordRef::default() };
         builder.push(record).map_err(ClientError::Record)?;
     }
@@ -329,7 +330,7 @@ fn report(
     load: &Load,
     partitions: u32,
     total: &Measured,
-    used: Option<Used>,
+    used: Option<Usage>,
 ) -> Result<(), Failure> {
     let seconds = load.duration.as_secs_f64();
     let per_second = total.records as f64 / seconds;
@@ -342,29 +343,25 @@ fn report(
     let per_100k = |amount: u64| amount as f64 * 100_000.0 / total.records as f64;
     let cpu_s = used.map(|used| per_100k(used.cpu_us) / 1e6);
     let written = used.map(|used| per_100k(used.written_bytes));
-    let mut out = Out::new();
-    if common.output == Format::Json {
-        out.json(&json!({
-            "bench": name, "mode": mode, "clients": load.flow.clients, "in_flight": load.flow.in_flight,
-            "batch": load.batch, "linger_ms": load.linger, "record_bytes": load.record_bytes,
-            "partitions": partitions, "rate": load.flow.rate, "seconds": seconds, "records": total.records,
-            "records_per_s": per_second, "bytes_per_s": bytes_per_second,
-            "p50_ms": p50, "p99_ms": p99, "p999_ms": p999, "max_ms": max,
-            "server_cpu_s_per_100k": cpu_s, "server_written_bytes_per_100k": written,
-        }))?;
-        return Ok(out.flush()?);
-    }
+    let json = json!({
+        "bench": name, "mode": mode, "clients": load.flow.clients, "in_flight": load.flow.in_flight,
+        "batch": load.batch, "linger_ms": load.linger, "record_bytes": load.record_bytes,
+        "partitions": partitions, "rate": load.flow.rate, "seconds": seconds, "records": total.records,
+        "records_per_s": per_second, "bytes_per_s": bytes_per_second,
+        "p50_ms": p50, "p99_ms": p99, "p999_ms": p999, "max_ms": max,
+        "server_cpu_s_per_100k": cpu_s, "server_written_bytes_per_100k": written,
+    });
     let rate = load.flow.rate.map_or(String::new(), |rate| format!(", {} appends/s due", grouped(rate.into())));
     let batches = load.linger.map_or(format!("batches of {}", load.batch), |ms| format!("batches after {ms} ms"));
-    out.line(&format!(
+    let mut text = format!(
         "{name}: {mode}, {} in flight{rate}, {batches}, {} B records, {partitions} partitions, {} clients, {seconds} s",
         load.flow.in_flight, load.record_bytes, load.flow.clients
-    ))?;
-    out.line(&format!("  {} records/s, {}/s", grouped(per_second as u64), bytes_text(bytes_per_second as u64)))?;
-    out.line(&format!("  latency ms: p50 {p50:.2}, p99 {p99:.2}, p99.9 {p999:.2}, max {max:.2}"))?;
+    );
+    text += &format!("\n  {} records/s, {}/s", grouped(per_second as u64), bytes_text(bytes_per_second as u64));
+    text += &format!("\n  latency ms: p50 {p50:.2}, p99 {p99:.2}, p99.9 {p999:.2}, max {max:.2}");
     if let (Some(cpu_s), Some(written)) = (cpu_s, written) {
         let written = bytes_text(written as u64);
-        out.line(&format!("  all nodes, per 100,000 records: {cpu_s:.2} s of processor time, {written} written"))?;
+        text += &format!("\n  all nodes, per 100,000 records: {cpu_s:.2} s of processor time, {written} written");
     }
-    Ok(out.flush()?)
+    common.print(json, &text)
 }

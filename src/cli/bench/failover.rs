@@ -4,13 +4,11 @@
 //! left alone. Under a light load it kills or freezes the leader, and takes the time to the acknowledgement of an
 //! append that was *sent* after that.
 
-use super::measure;
+use super::{append, measure};
 use super::{moment, Common, Failure};
-use crate::batch::{BatchBuilder, RecordRef};
 use crate::cli::local::{check_ports_of_new, folder, ClusterDir, Nodes};
 use crate::client::{AppendConditions, Client, ClientOptions, NewTopic};
 use crate::common::clock::Clock;
-use bytes::Bytes;
 use clap::Args;
 use serde_json::json;
 use std::path::PathBuf;
@@ -137,7 +135,7 @@ async fn lane(client: Client, newest: Newest) {
     let clock = Clock::default();
     loop {
         let sent = Instant::now();
-        let Some(batch) = record(&clock) else { return };
+        let Ok(batch) = append::batch(1, b"under a light load", &clock) else { return };
         if client.append(TOPIC, 0, batch, &AppendConditions::default()).await.is_ok() {
             let mut newest = newest.lock().expect("nobody panics while holding it");
             if newest.is_none_or(|(before, _)| before < sent) {
@@ -146,13 +144,6 @@ async fn lane(client: Client, newest: Newest) {
         }
         tokio::time::sleep(PAUSE).await;
     }
-}
-
-fn record(clock: &Clock) -> Option<Bytes> {
-    let mut builder = BatchBuilder::new();
-    let record = RecordRef { value: Some(b"under a light load"), timestamp: clock.now(), ..RecordRef::default() };
-    builder.push(record).ok()?;
-    Some(builder.build())
 }
 
 fn report(common: &Common, args: &FailoverArgs, mut gaps: Vec<Duration>) -> Result<(), Failure> {
@@ -168,5 +159,5 @@ fn report(common: &Common, args: &FailoverArgs, mut gaps: Vec<Duration>) -> Resu
     let struck = if args.freeze { "frozen" } else { "killed" };
     let head = format!("failover: {} leaders of {} nodes {struck}", args.times, args.nodes);
     let gaps = format!("to the next acknowledgement, ms: median {median:.0}, least {least:.0}, worst {worst:.0}");
-    common.print(|| json, &format!("{head}\n  {gaps}"))
+    common.print(json, &format!("{head}\n  {gaps}"))
 }

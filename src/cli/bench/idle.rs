@@ -1,7 +1,7 @@
 //! What the nodes use while nobody asks them for anything.
 
 use super::measured::NodesUsage;
-use super::{bytes_text, moment, Common, Failure, Format, Out};
+use super::{bytes_text, moment, Common, Failure};
 use crate::cli::output::{counted, Table};
 use clap::Args;
 use serde_json::json;
@@ -26,28 +26,14 @@ pub(super) async fn run(common: &Common, args: IdleArgs) -> Result<(), Failure> 
     let seconds = args.duration.as_secs_f64();
     let share = |cpu_us: u64| cpu_us as f64 / 1e4 / seconds;
     let total = share(used.iter().map(|(_, used)| used.cpu_us).sum());
-    let mut out = Out::new();
-    if common.output == Format::Json {
-        let nodes: Vec<_> = (used.iter())
-            .map(|(node, used)| {
-                json!({
-                    "id": node.0, "cpu_percent": share(used.cpu_us), "resident_bytes": used.resident_bytes,
-                    "written_bytes": used.written_bytes,
-                })
-            })
-            .collect();
-        out.json(&json!({
-            "bench": "idle", "seconds": seconds, "partitions": partitions, "cpu_percent": total, "nodes": nodes,
-        }))?;
-        return Ok(out.flush()?);
-    }
-    out.line(&format!("idle: {}, {seconds} s", counted(partitions as u64, "partition")))?;
-    let mut table = Table::new(&["NODE", "CPU OF ONE CORE", "RESIDENT", "WRITTEN"]);
+    let (mut table, mut nodes) = (Table::new(&["NODE", "CPU OF ONE CORE", "RESIDENT", "WRITTEN"]), Vec::new());
     for (node, used) in &used {
-        let (resident, written) = (bytes_text(used.resident_bytes), bytes_text(used.written_bytes));
-        table.row(vec![node.to_string(), format!("{:.2} %", share(used.cpu_us)), resident, written]);
+        let (cpu, resident, written) = (share(used.cpu_us), used.resident_bytes, used.written_bytes);
+        table.row(&[node, &format!("{cpu:.2} %"), &bytes_text(resident), &bytes_text(written)]);
+        nodes.push(json!({"id": node.0, "cpu_percent": cpu, "resident_bytes": resident, "written_bytes": written}));
     }
-    table.print(&mut out)?;
-    out.line(&format!("all nodes together: {total:.2} % of one core"))?;
-    Ok(out.flush()?)
+    let json =
+        json!({"bench": "idle", "seconds": seconds, "partitions": partitions, "cpu_percent": total, "nodes": nodes});
+    let head = format!("idle: {}, {seconds} s", counted(partitions as u64, "partition"));
+    common.print(json, &format!("{head}\n{}\nall nodes together: {total:.2} % of one core", table.text()))
 }

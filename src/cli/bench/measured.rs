@@ -92,22 +92,15 @@ impl NodesUsage {
     }
 }
 
-/// What the nodes used together during a measurement.
-#[derive(Clone, Copy)]
-pub(super) struct Used {
-    pub(super) cpu_us: u64,
-    pub(super) written_bytes: u64,
-}
-
-/// Asks the nodes at both ends of a window.
-pub(super) async fn used_within(client: Client, window: Window) -> Option<Used> {
+/// The processor time and the writes of all nodes together, as they tell at both ends of a window.
+pub(super) async fn used_within(client: Client, window: Window) -> Option<Usage> {
     tokio::time::sleep_until(window.from).await;
     let before = NodesUsage::ask(&client).await.ok()?;
     tokio::time::sleep_until(window.to).await;
     let nodes = NodesUsage::ask(&client).await.ok()?.since(&before)?;
     let cpu_us = nodes.iter().map(|(_, used)| used.cpu_us).sum();
     let written_bytes = nodes.iter().map(|(_, used)| used.written_bytes).sum();
-    Some(Used { cpu_us, written_bytes })
+    Some(Usage { cpu_us, written_bytes, ..Usage::default() })
 }
 
 #[cfg(test)]

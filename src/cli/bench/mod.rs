@@ -12,7 +12,7 @@ mod measured;
 mod read;
 
 use super::exit::Failure;
-use super::output::{bytes_text, grouped, Format, Out};
+use super::output::{bytes_text, grouped};
 use super::{moment, signals, Common};
 use clap::{Args, Subcommand};
 

@@ -42,7 +42,7 @@ pub(super) async fn run(common: &Common, load: ReadLoad) -> Result<(), Failure> 
     });
     let head = format!("read: {} records in {seconds:.2} s, {} clients", grouped(records), load.clients);
     let rates = format!("{} records/s, {}/s", grouped(per_second as u64), bytes_text(bytes_per_second as u64));
-    common.print(|| json, &format!("{head}\n  {rates}"))
+    common.print(json, &format!("{head}\n  {rates}"))
 }
 
 /// Records and bytes that one client read. Each record is looked at, as a consumer would.

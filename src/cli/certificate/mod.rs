@@ -85,8 +85,8 @@ pub(super) async fn run(common: &Common, args: CertificateArgs) -> Result<(), Fa
         CertificateCommand::Client { name } => folder.make_client(&name)?,
         CertificateCommand::Rotate(args) => return rotate::run(common, &folder, args).await,
     };
-    let text = format!("{} and {}", certificate.display(), key.display());
-    common.print(|| json!({ "certificate": certificate, "key": key }), &text)
+    let [certificate, key] = [certificate, key].map(|file| file.display().to_string());
+    common.print(json!({ "certificate": certificate, "key": key }), &format!("{certificate} and {key}"))
 }
 
 /// A name or number, without the port that belongs to addresses.

@@ -74,8 +74,8 @@ pub(super) async fn run(common: &Common, folder: &Folder, args: RotateArgs) -> R
     if !args.force {
         ask_nodes(common, &held).await?;
     }
-    let to_do = held.take_step(folder)?;
-    common.print(|| json!({ "step": args.step.name(), "authorities": folder.file(AUTHORITY, "pem") }), &to_do)
+    let (to_do, authorities) = (held.take_step(folder)?, folder.file(AUTHORITY, "pem").display().to_string());
+    common.print(json!({ "step": args.step.name(), "authorities": authorities }), &to_do)
 }
 
 async fn ask_nodes(common: &Common, held: &Held) -> Result<(), Failure> {

@@ -25,10 +25,17 @@ pub(in crate::cli) enum LineKey {
     #[default]
     None,
     /// Before the first separator; the value is what follows it.
-    Before(Vec<u8>),
+    Before(Separator),
     /// In this field, counted from 1; the value is the whole line. Without a separator fields are words, divided by any
     /// number of blanks and tabs.
-    Field { number: usize, separator: Option<Vec<u8>> },
+    Field { number: usize, separator: Option<Separator> },
+}
+
+/// What stands between cells, with its search prepared.
+type Separator = Box<memmem::Finder<'static>>;
+
+pub(in crate::cli) fn separator(text: &str) -> Separator {
+    Box::new(memmem::Finder::new(text).into_owned())
 }
 
 /// What becomes of a byte-order mark and of `\r` before line ends.
@@ -46,7 +53,7 @@ pub(in crate::cli) enum Traces {
 /// Cuts a stream of bytes into lines.
 #[derive(Debug)]
 pub(super) struct Lines {
-    key: Finder,
+    key: LineKey,
     traces: Traces,
     line: u64,
     /// Said once, of the first line that has it.
@@ -58,12 +65,12 @@ pub(super) struct Lines {
 
 impl Lines {
     pub(super) fn new(rules: &LineRules) -> Lines {
-        let (key, traces) = (Finder::new(&rules.key), rules.traces);
+        let (key, traces) = (rules.key.clone(), rules.traces);
         Lines { key, traces, line: 0, told_of_cr: false, told_of_quotes: false, warnings: Vec::new() }
     }
 
     pub(super) fn is_keyed(&self) -> bool {
-        !matches!(self.key, Finder::None)
+        !matches!(self.key, LineKey::None)
     }
 
     /// Looks at the first bytes, which hold the mark if there is one.
@@ -135,12 +142,12 @@ impl Lines {
         let text = &bytes[start..end - usize::from(has_cr)];
         let end = if self.traces == Traces::Dropped { start + text.len() } else { end };
         let (key, value) = match &self.key {
-            Finder::None => (None, start..end),
+            LineKey::None => (None, start..end),
             _ if self.is_blank(text) => {
                 block.blank += 1;
                 return Ok(());
             }
-            Finder::Before(separator) => {
+            LineKey::Before(separator) => {
                 let needle = separator.needle();
                 let at = separator.find(&bytes[start..end]).ok_or_else(|| InputError::NoSeparator {
                     line: self.line,
@@ -149,8 +156,8 @@ impl Lines {
                 })?;
                 (Some(start..start + at), start + at + needle.len()..end)
             }
-            Finder::Field { number, separator } => {
-                let field = field(text, *number, separator.as_ref());
+            LineKey::Field { number, separator } => {
+                let field = field(text, *number, separator.as_deref());
                 let missing = || InputError::NoField { line: self.line, field: *number, text: beginning(text) };
                 let field = field.ok_or_else(missing)?;
                 (Some(start + field.start..start + field.end), start..end)
@@ -160,8 +167,8 @@ impl Lines {
         if len > RECORD_KEY_BYTES_MAX {
             return Err(InputError::KeyTooLong { line: self.line, len, max: RECORD_KEY_BYTES_MAX });
         }
-        let quoted =
-            key.clone().map(|key| &bytes[key]).filter(|key| key.starts_with(b"\"") && self.key.has_separator());
+        let are_cells = matches!(self.key, LineKey::Before(_) | LineKey::Field { separator: Some(_), .. });
+        let quoted = key.clone().map(|key| &bytes[key]).filter(|key| are_cells && key.starts_with(b"\""));
         if let Some(key) = quoted.filter(|_| self.traces != Traces::Meant && !self.told_of_quotes) {
             self.told_of_quotes = true;
             self.warn(&format!(
@@ -182,32 +189,6 @@ impl Lines {
 
 fn too_long(line: u64) -> InputError {
     InputError::LineTooLong { line, max: BATCH_BYTES_MAX }
-}
-
-/// [`LineKey`], with its search prepared.
-#[derive(Debug)]
-enum Finder {
-    None,
-    Before(memmem::Finder<'static>),
-    Field { number: usize, separator: Option<memmem::Finder<'static>> },
-}
-
-impl Finder {
-    /// Whether keys are cells, and no words.
-    fn has_separator(&self) -> bool {
-        matches!(self, Finder::Before(_) | Finder::Field { separator: Some(_), .. })
-    }
-
-    fn new(key: &LineKey) -> Finder {
-        let prepared = |separator: &Vec<u8>| memmem::Finder::new(separator).into_owned();
-        match key {
-            LineKey::None => Finder::None,
-            LineKey::Before(separator) => Finder::Before(prepared(separator)),
-            LineKey::Field { number, separator } => {
-                Finder::Field { number: *number, separator: separator.as_ref().map(prepared) }
-            }
-        }
-    }
 }
 
 /// Where the n-th field of a line stands.

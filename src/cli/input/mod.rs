@@ -12,7 +12,7 @@ mod stdin;
 
 pub(super) use block::{Block, Item};
 pub(super) use json::JsonRules;
-pub(super) use lines::{LineKey, LineRules, Traces};
+pub(super) use lines::{separator, LineKey, LineRules, Traces};
 
 use super::exit::Failure;
 use bytes::BytesMut;
@@ -104,9 +104,8 @@ pub(super) struct Input {
     is_file: bool,
     form: Form,
     blocks: mpsc::Receiver<Result<Block, InputError>>,
-    held: VecDeque<Block>,
-    /// What is wrong behind the blocks that are held.
-    broken: Option<InputError>,
+    /// The first blocks of a pipe, or else what is wrong in them.
+    held: VecDeque<Result<Block, InputError>>,
     begun: bool,
 }
 
@@ -119,7 +118,7 @@ impl Input {
         }
         let (is_file, ahead) = (ahead.is_some(), ahead.filter(|_| form.can_be_wrong()));
         let blocks = blocks_of(ahead, io::stdin(), form.clone());
-        Input { name, is_file, form, blocks, held: VecDeque::new(), broken: None, begun: false }
+        Input { name, is_file, form, blocks, held: VecDeque::new(), begun: false }
     }
 
     /// The next records; `None` at the end. Warns the user of what is odd about them.
@@ -127,13 +126,9 @@ impl Input {
         if !std::mem::replace(&mut self.begun, true) && !self.is_file && self.form.can_be_wrong() {
             self.hold().await;
         }
-        let block = match (self.held.pop_front(), self.broken.take()) {
-            (Some(block), broken) => {
-                self.broken = broken;
-                Ok(block)
-            }
-            (None, Some(error)) => Err(error),
-            (None, None) => self.blocks.recv().await?,
+        let block = match self.held.pop_front() {
+            Some(held) => held,
+            None => self.blocks.recv().await?,
         };
         if let Ok(block) = &block {
             for warning in &block.warnings {
@@ -152,11 +147,10 @@ impl Input {
             match block {
                 Ok(block) => {
                     weight += block.weight();
-                    self.held.push_back(block);
+                    self.held.push_back(Ok(block));
                 }
                 Err(error) => {
-                    self.held.clear();
-                    self.broken = Some(error);
+                    self.held = [Err(error)].into();
                     return;
                 }
             }
@@ -233,14 +227,14 @@ struct Reader {
 }
 
 enum Parser {
-    Lines(Box<Lines>),
+    Lines(Lines),
     Json(Json),
 }
 
 impl Reader {
     fn new(form: &Form) -> Reader {
         let parser = match form {
-            Form::Lines(rules) => Parser::Lines(Box::new(Lines::new(rules))),
+            Form::Lines(rules) => Parser::Lines(Lines::new(rules)),
             Form::Json(rules) => Parser::Json(Json::new(*rules)),
         };
         Reader { rest: BytesMut::new(), parser, raw: form.is_raw(), begun: false, ended: false }

@@ -60,11 +60,11 @@ fn lines_by(key: LineKey, traces: Traces) -> Form {
 }
 
 fn before(separator: &str) -> LineKey {
-    LineKey::Before(separator.as_bytes().to_vec())
+    LineKey::Before(super::separator(separator))
 }
 
 fn field(number: usize, separator: Option<&str>) -> LineKey {
-    LineKey::Field { number, separator: separator.map(|text| text.as_bytes().to_vec()) }
+    LineKey::Field { number, separator: separator.map(super::separator) }
 }
 
 fn json() -> Form {

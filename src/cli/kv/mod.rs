@@ -4,7 +4,7 @@ mod script;
 
 use super::exit::Failure;
 use super::json_record::texts;
-use super::output::{Format, Out};
+use super::output::Out;
 use super::{signals, Common};
 use crate::client::{KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
 use clap::{Args, Subcommand};
@@ -97,20 +97,14 @@ Example:
 
 pub(super) async fn run(common: &Common, args: KvArgs) -> Result<(), Failure> {
     let keys = common.client()?.keys();
-    let mut out = Out::new();
-    let json = common.output == Format::Json;
+    let mut out = common.out();
     match args.verb {
         Verb::Get { key, prefix, revision, limit } => {
             let read = keys.read(&range(&key, prefix)?, revision, limit).await?;
             if read.keys.is_empty() && !prefix {
                 return Err(Failure::not_found(format!("there is no key {key:?}")));
             }
-            for entry in &read.keys {
-                match json {
-                    true => out.json(&entry_json(entry))?,
-                    false => print(&mut out, entry, prefix)?,
-                }
-            }
+            read.keys.iter().try_for_each(|entry| print(&mut out, entry, prefix))?;
         }
         Verb::Put { key, value } => {
             let value = match value {
@@ -122,15 +116,15 @@ pub(super) async fn run(common: &Common, args: KvArgs) -> Result<(), Failure> {
         }
         Verb::Delete { key, prefix } => {
             let deleted = keys.delete(&range(&key, prefix)?).await?;
-            match json {
+            match out.is_json() {
                 true => out.json(&json!({ "deleted": deleted }))?,
                 false => eprintln!("deleted {}", super::output::counted(deleted, "key")),
             }
         }
-        Verb::Txn => transact(&keys, &mut out, json).await?,
+        Verb::Txn => transact(&keys, &mut out).await?,
         Verb::Watch { key, prefix, revision } => {
             let range = range(&key, prefix)?;
-            signals::while_wanted(watch(&keys, range, revision, &mut out, json)).await?;
+            signals::while_wanted(watch(&keys, range, revision, &mut out)).await?;
         }
     }
     Ok(out.flush()?)
@@ -153,12 +147,12 @@ fn from_stdin() -> Result<Vec<u8>, Failure> {
     Ok(value)
 }
 
-async fn transact(keys: &Keys, out: &mut Out, json: bool) -> Result<(), Failure> {
+async fn transact(keys: &Keys, out: &mut Out) -> Result<(), Failure> {
     let text = String::from_utf8(from_stdin()?)
         .map_err(|_| Failure::usage("standard input is not UTF-8; see `balsa kv txn --help`"))?;
     let transaction = script::read(&text).map_err(Failure::usage)?;
     let done = keys.transact(&transaction).await?;
-    if json {
+    if out.is_json() {
         let outcomes: Vec<Value> = done.outcomes.iter().map(outcome_json).collect();
         let (succeeded, revision) = (done.succeeded, done.revision);
         out.json(&json!({"succeeded": succeeded, "revision": revision, "outcomes": outcomes}))?;
@@ -178,35 +172,30 @@ async fn transact(keys: &Keys, out: &mut Out, json: bool) -> Result<(), Failure>
     }
 }
 
-async fn watch(keys: &Keys, range: KeyRange, revision: Option<i64>, out: &mut Out, json: bool) -> Result<(), Failure> {
+async fn watch(keys: &Keys, range: KeyRange, revision: Option<i64>, out: &mut Out) -> Result<(), Failure> {
     let mut watch = keys.watch(range, revision);
     loop {
         out.flush()?;
         for event in watch.next().await? {
-            match (event, json) {
-                (KeyEvent::Put { key, .. }, true) => out.json(&entry_json(&key))?,
-                (KeyEvent::Put { key, .. }, false) => print(out, &key, true)?,
-                (KeyEvent::Deleted { key, .. }, true) => {
+            match event {
+                KeyEvent::Put { key, .. } => print(out, &key, true)?,
+                KeyEvent::Deleted { key, .. } if out.is_json() => {
                     let mut told = entry_json(&key);
                     told["value"] = Value::Null;
                     out.json(&told)?;
                 }
-                (KeyEvent::Deleted { key, .. }, false) => {
-                    out.bytes(&key.key)?;
-                    out.bytes(b"\n")?;
-                }
+                KeyEvent::Deleted { key, .. } => out.cells(&[&key.key])?,
             }
         }
     }
 }
 
 fn print(out: &mut Out, entry: &KeyEntry, with_key: bool) -> io::Result<()> {
-    if with_key {
-        out.bytes(&entry.key)?;
-        out.bytes(b"\t")?;
+    match (out.is_json(), with_key) {
+        (true, _) => out.json(&entry_json(entry)),
+        (false, true) => out.cells(&[&entry.key, &entry.value]),
+        (false, false) => out.cells(&[&entry.value]),
     }
-    out.bytes(&entry.value)?;
-    out.bytes(b"\n")
 }
 
 fn entry_json(entry: &KeyEntry) -> Value {

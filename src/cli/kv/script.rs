@@ -65,19 +65,14 @@ fn condition(line: &str) -> Result<(Vec<u8>, Is, Condition), String> {
 fn operation(line: &str) -> Result<Operation, String> {
     let words = words(line)?;
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
-    let range = |key: &str, is_prefix: bool| match is_prefix {
-        true => KeyRange::prefix(key.as_bytes().to_vec()),
-        false => KeyRange::one(key.as_bytes().to_vec()),
-    };
+    let owned = str::to_owned;
     Ok(match words[..] {
-        ["put", key, value] => {
-            Operation::Put { key: key.as_bytes().to_vec().into(), value: value.as_bytes().to_vec().into(), lease: 0 }
-        }
-        ["get", key] => Operation::Get(range(key, false)),
-        ["get", key, "--prefix"] | ["get", "--prefix", key] => Operation::Get(range(key, true)),
-        ["delete" | "del", key] => Operation::Delete(range(key, false)),
+        ["put", key, value] => Operation::Put { key: owned(key).into(), value: owned(value).into(), lease: 0 },
+        ["get", key] => Operation::Get(KeyRange::one(owned(key))),
+        ["get", key, "--prefix"] | ["get", "--prefix", key] => Operation::Get(KeyRange::prefix(owned(key))),
+        ["delete" | "del", key] => Operation::Delete(KeyRange::one(owned(key))),
         ["delete" | "del", key, "--prefix"] | ["delete" | "del", "--prefix", key] => {
-            Operation::Delete(range(key, true))
+            Operation::Delete(KeyRange::prefix(owned(key)))
         }
         _ => return Err(format!("{line:?} is not known; there are put KEY VALUE, get KEY and delete KEY")),
     })

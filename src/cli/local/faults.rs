@@ -5,7 +5,7 @@
 
 use super::Nodes;
 use crate::cli::exit::Failure;
-use crate::cli::output::{Format, Out};
+use crate::cli::Common;
 use crate::common::clock::Clock;
 use crate::common::moment::{self, moment_text};
 use crate::common::random::Random;
@@ -101,14 +101,14 @@ impl FaultArgs {
 
 impl Faults {
     /// Strikes until it is dropped, or all nodes are gone. [`Nodes::stop`] thaws a node that is frozen then.
-    pub(in crate::cli) async fn strike(&mut self, nodes: &mut Nodes<'_>, format: Format) -> Result<(), Failure> {
+    pub(in crate::cli) async fn strike(&mut self, nodes: &mut Nodes<'_>, common: &Common) -> Result<(), Failure> {
         loop {
             let fault = self.draw(nodes.cluster().ids());
             if !await_turn(nodes, &fault).await? {
                 return Ok(());
             }
             if !nodes.pids().any(|(id, _)| id == fault.node) {
-                fault.tell(Event::Spared, format)?;
+                fault.tell(Event::Spared, common)?;
                 continue;
             }
             match fault.kind {
@@ -116,7 +116,7 @@ impl Faults {
                 Kind::Freeze => nodes.freeze(fault.node),
                 Kind::Stop => nodes.ask_to_stop(fault.node),
             }
-            fault.tell(Event::Struck, format)?;
+            fault.tell(Event::Struck, common)?;
             if fault.kind == Kind::Stop {
                 nodes.await_end(fault.node).await;
             }
@@ -125,7 +125,7 @@ impl Faults {
                 Kind::Kill | Kind::Stop => nodes.start(fault.node)?,
                 Kind::Freeze => nodes.thaw(fault.node),
             }
-            fault.tell(Event::Back, format)?;
+            fault.tell(Event::Back, common)?;
         }
     }
 
@@ -178,15 +178,9 @@ async fn watch(nodes: &mut Nodes<'_>, time: Duration) {
 }
 
 impl Fault {
-    fn tell(&self, event: Event, format: Format) -> Result<(), Failure> {
+    fn tell(&self, event: Event, common: &Common) -> Result<(), Failure> {
         let Fault { number, kind, node, lasts, .. } = self;
-        let (now, mut out) = (Clock::default().now(), Out::new());
-        if format == Format::Json {
-            let for_ms = lasts.as_millis() as u64;
-            out.json(&json!({"fault": number, "kind": kind, "node": node, "event": event, "for_ms": for_ms, "time_ms": now.0}))?;
-            return Ok(out.flush()?);
-        }
-        let seconds = lasts.as_secs_f64();
+        let (now, for_ms, seconds) = (Clock::default().now(), lasts.as_millis() as u64, lasts.as_secs_f64());
         let what = match (event, kind) {
             (Event::Struck, Kind::Kill) => format!("is killed for {seconds:.1} s"),
             (Event::Struck, Kind::Freeze) => format!("is frozen for {seconds:.1} s"),
@@ -195,7 +189,8 @@ impl Fault {
             (Event::Back, Kind::Freeze) => "goes on".to_owned(),
             (Event::Spared, _) => "is spared: another command started it".to_owned(),
         };
-        out.line(&format!("{:24}  fault {number}: node {node} {what}", moment_text(now).unwrap_or_default()))?;
-        Ok(out.flush()?)
+        let json =
+            json!({"fault": number, "kind": kind, "node": node, "event": event, "for_ms": for_ms, "time_ms": now.0});
+        common.print(json, &format!("{:24}  fault {number}: node {node} {what}", moment_text(now).unwrap_or_default()))
     }
 }

@@ -268,7 +268,7 @@ pub(in crate::cli) fn node_dir(dir: &Path, id: u32) -> PathBuf {
     dir.join(format!("node{id}"))
 }
 
-fn config_file(dir: &Path, id: u32) -> PathBuf {
+pub(in crate::cli) fn config_file(dir: &Path, id: u32) -> PathBuf {
     node_dir(dir, id).join("node.toml")
 }
 

@@ -5,6 +5,7 @@ use crate::cli::exit::Failure;
 use crate::cli::start::PARENT_ENV;
 use crate::cli::tls;
 use crate::client::{Client, ClientOptions, NodeState};
+use crate::common::telemetry::listed;
 use futures::future::join_all;
 use rustix::process::{kill_process, Pid, Signal};
 use std::fs;
@@ -141,8 +142,7 @@ impl<'a> Nodes<'a> {
     pub(in crate::cli) async fn wait_until_ready(&mut self) -> Result<(), Failure> {
         let began = Instant::now();
         let mut waiting: Vec<u32> = self.cluster.ids().collect();
-        let clients: Result<Vec<Client>, _> = self.cluster.ids().map(|id| self.client_of(id)).collect();
-        let clients = clients?;
+        let clients = self.clients()?;
         loop {
             let mut left = Vec::new();
             for id in waiting {
@@ -159,12 +159,9 @@ impl<'a> Nodes<'a> {
                 return Err(Failure::failed(format!("the cluster did not start; its logs are in {logs}")));
             }
             if began.elapsed() > READY_WITHIN {
-                let ids: Vec<String> = waiting.iter().map(ToString::to_string).collect();
+                let (ids, seconds, logs) = (listed(waiting), READY_WITHIN.as_secs(), self.cluster.logs());
                 return Err(Failure::failed(format!(
-                    "node {} not ready within {} s; the logs are in {}",
-                    ids.join(", "),
-                    READY_WITHIN.as_secs(),
-                    self.cluster.logs()
+                    "node {ids} not ready within {seconds} s; the logs are in {logs}"
                 )));
             }
             tokio::time::sleep(POLL).await;
@@ -173,19 +170,20 @@ impl<'a> Nodes<'a> {
 
     /// Those that don't serve now, or don't see all others.
     pub(in crate::cli) async fn unready(&self) -> Result<Vec<u32>, Failure> {
-        let clients: Vec<Client> = self.cluster.ids().map(|id| self.client_of(id)).collect::<Result<_, _>>()?;
-        let ready = join_all(clients.iter().map(is_ready)).await;
+        let ready = join_all(self.clients()?.iter().map(is_ready)).await;
         Ok(self.cluster.ids().zip(ready).filter(|(_, is_ready)| !is_ready).map(|(id, _)| id).collect())
     }
 
-    fn client_of(&self, id: u32) -> Result<Client, Failure> {
+    /// One for each node.
+    fn clients(&self) -> Result<Vec<Client>, Failure> {
         let options = ClientOptions {
             timeout: Duration::from_millis(500),
             unreachable_timeout: Duration::ZERO,
             attempt_timeout: Duration::from_millis(500),
             ..ClientOptions::default()
         };
-        tls::client_of(self.cluster.tls(id), vec![self.cluster.client_address(id)], options)
+        let client = |id| tls::client_of(self.cluster.tls(id), vec![self.cluster.client_address(id)], options.clone());
+        self.cluster.ids().map(client).collect()
     }
 
     /// Prints which nodes died since the last look. Returns whether any is dead.
@@ -223,11 +221,7 @@ impl<'a> Nodes<'a> {
 
 impl Drop for Nodes<'_> {
     fn drop(&mut self) {
-        for node in self.nodes.iter_mut().filter(|node| node.ended.is_none()) {
-            // Already gone is as good.
-            let _ = node.child.kill();
-            let _ = node.child.wait();
-        }
+        self.cluster.ids().for_each(|id| self.kill(id));
     }
 }
 

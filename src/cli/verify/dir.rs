@@ -2,19 +2,18 @@
 
 use super::{clear, name, show};
 use crate::cli::exit::Failure;
-use crate::cli::output::{bytes_text, counted, Format, Out};
+use crate::cli::output::{bytes_text, counted};
 use crate::cli::Common;
 use crate::common::ids::{GroupId, Offset};
 use crate::common::level::Level;
 use crate::node::verify::{self, StoredDamage, VerifiedDir, VerifyDirError};
 use crate::state::catalog::Catalog;
-use crate::storage::disk::real::RealDisk;
 use serde_json::{json, Value};
 use std::ops::Range;
 use std::path::Path;
 
 pub(super) async fn verify(common: &Common, dir: &Path) -> Result<(), Failure> {
-    let disk = RealDisk::new().map_err(|error| Failure::failed(format!("cannot start the disk's threads: {error}")))?;
+    let disk = crate::cli::disk()?;
     let mut shown = None;
     let verified = verify::verify(&disk, dir, Level::NEWEST, |so_far, groups| {
         let read = bytes_text(so_far.bytes);
@@ -27,14 +26,11 @@ pub(super) async fn verify(common: &Common, dir: &Path) -> Result<(), Failure> {
         VerifyDirError::Nothing { .. } => Failure::not_found(error.to_string()),
         VerifyDirError::Newer(_) | VerifyDirError::Unreadable(_) => Failure::failed(error.to_string()),
     })?;
-    let mut out = Out::new();
+    let mut out = common.out();
     for damage in &verified.damage {
-        match common.output {
-            Format::Json => out.json(&damage_json(damage, &verified.catalog))?,
-            Format::Table => out.line(&format!("! {}", damage_text(damage, &verified.catalog)))?,
-        }
+        out.print(damage_json(damage, &verified.catalog), &format!("! {}", damage_text(damage, &verified.catalog)))?;
     }
-    if common.output == Format::Json {
+    if out.is_json() {
         out.json(&json!({
             "what": "node", "node": verified.node.map(|node| node.0), "groups": verified.groups,
             "segments": verified.segments, "bytes": verified.bytes, "damage": verified.damage.len(),

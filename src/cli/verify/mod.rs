@@ -4,7 +4,8 @@
 mod dir;
 
 use super::exit::Failure;
-use super::output::{bytes_text, clear, counted, show, Format, Out};
+use super::moves::numbers;
+use super::output::{bytes_text, clear, counted, show, Format};
 use super::{signals, Common};
 use crate::client::{Finding, VerifiedPartition, VerifiedReplica, VerifyFinding, VerifyProgress, VerifyStep};
 use crate::common::ids::{NodeId, Offset};
@@ -48,7 +49,7 @@ pub(super) async fn run(common: &Common, args: VerifyArgs) -> Result<(), Failure
 
 async fn verify(common: &Common, topic: Option<&str>) -> Result<(), Failure> {
     let mut verification = common.client()?.verify(topic).await?;
-    let (mut out, mut outcome, mut shown) = (Out::new(), Totals::default(), None);
+    let (mut out, mut outcome, mut shown) = (common.out(), Totals::default(), None);
     while let Some(step) = verification.next().await {
         match step {
             VerifyStep::Progress(progress) => {
@@ -74,38 +75,26 @@ async fn verify(common: &Common, topic: Option<&str>) -> Result<(), Failure> {
 struct Totals {
     partitions: u64,
     bytes: u64,
-    /// Partitions with a finding, and the first finding in words.
-    bad: u64,
-    first: String,
-    /// Partitions that were not compared on all their nodes, and why the first was not.
-    partly: u64,
-    why: String,
+    /// For each partition with a finding the first one, in words.
+    bad: Vec<String>,
+    /// For each partition that was not compared on all its nodes, why not.
+    partly: Vec<String>,
 }
 
 impl Totals {
     fn add(&mut self, partition: &VerifiedPartition) {
         self.partitions += 1;
-        let findings: Vec<String> = findings(partition).collect();
-        let skipped: Vec<String> = skipped(partition).collect();
-        for (found, count, first) in
-            [(findings, &mut self.bad, &mut self.first), (skipped, &mut self.partly, &mut self.why)]
-        {
-            if let Some(text) = found.into_iter().next() {
-                *count += 1;
-                if first.is_empty() {
-                    *first = text;
-                }
-            }
-        }
+        self.bad.extend(findings(partition).next());
+        self.partly.extend(skipped(partition).next());
     }
 
     fn conclude(self) -> Result<(), Failure> {
-        let Totals { partitions, bytes, bad, first, partly, why } = self;
+        let Totals { partitions, bytes, bad, partly } = self;
         let of = format!("of {}", counted(partitions, "partition"));
-        if bad > 0 {
+        if let (bad, Some(first)) = (bad.len(), bad.first()) {
             return Err(Failure::corruption(format!("{bad} {of} not whole and equal on all replicas; {first}")));
         }
-        if partly > 0 {
+        if let (partly, Some(why)) = (partly.len(), partly.first()) {
             return Err(Failure::unavailable(format!("{partly} {of} not compared on all replicas; {why}")));
         }
         eprintln!("all is equal: {}, {} read", counted(partitions, "partition"), bytes_text(bytes));
@@ -166,10 +155,7 @@ fn skipped(partition: &VerifiedPartition) -> impl Iterator<Item = String> + '_ {
 /// Programs rely on the names: add fields, change none.
 fn partition_json(partition: &VerifiedPartition) -> Value {
     let replicas = partition.replicas.iter().map(|replica| {
-        let (start, tail) = match &replica.offsets {
-            Some(Range { start, end }) => (Some(start.0), Some(end.0)),
-            None => (None, None),
-        };
+        let (start, tail) = replica.offsets.as_ref().map(|offsets| (offsets.start.0, offsets.end.0)).unzip();
         let findings: Vec<Value> = replica.findings.iter().map(finding_json).collect();
         json!({
             "node": replica.node.0, "start": start, "tail": tail, "findings": findings, "skipped": replica.skipped,
@@ -183,10 +169,7 @@ fn partition_json(partition: &VerifiedPartition) -> Value {
 fn finding_json(VerifyFinding { offset: Offset(offset), what, .. }: &VerifyFinding) -> Value {
     match what {
         Finding::Damaged { reason } => json!({"what": "damage", "offset": offset, "reason": reason}),
-        Finding::Differs { others } => {
-            let others: Vec<u32> = others.iter().map(|node| node.0).collect();
-            json!({"what": "difference", "offset": offset, "others": others})
-        }
+        Finding::Differs { others } => json!({"what": "difference", "offset": offset, "others": numbers(others)}),
         Finding::Missing { end } => json!({"what": "missing", "offset": offset, "end": end.0}),
     }
 }

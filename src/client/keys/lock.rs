@@ -5,7 +5,7 @@
 //! seen (`AppendConditions::fence`), once the new holder has raised the fence (`Client::raise_fence`).
 
 use super::{KeyEntry, KeyRange, Keys, Lease};
-use crate::client::retry::Deadline;
+use crate::client::retry::sleep_until;
 use crate::client::{Client, ClientError, Outcome, Repeat};
 use crate::common::backoff::Backoff;
 use crate::common::wire::etcd::v3electionpb::{
@@ -63,7 +63,7 @@ impl Keys {
         value: impl Into<Bytes>,
         options: &LockOptions,
     ) -> Result<Campaign, ClientError> {
-        let deadline = options.wait.map(Deadline::after);
+        let deadline = options.wait.map(|wait| tokio::time::Instant::now() + wait);
         let (name, value) = (Bytes::copy_from_slice(name.as_bytes()), value.into());
         loop {
             let lease = self.lease(options.lease).await?;
@@ -74,7 +74,7 @@ impl Keys {
                 leader = won => leader?,
                 // The place in the queue has gone with it.
                 () = lease.lost() => continue,
-                () = over(deadline) => {
+                () = sleep_until(deadline) => {
                     let after_ms = options.wait.unwrap_or_default().as_millis() as u64;
                     let last = "somebody else holds it".to_owned();
                     return Err(match lease.revoke().await {
@@ -92,13 +92,9 @@ impl Keys {
         let (shared, mut backoff) = (&self.client.shared, Backoff::default());
         loop {
             let address = shared.connections.any_server(None);
-            let asked = async {
-                let channel = shared.connections.channel(&address).await?;
-                let answer = ElectionClient::new(channel).campaign(request.clone()).await;
-                answer.map_err(|status| ClientError::from_status(&address, &status))
-            };
-            let error = match asked.await {
-                Ok(answer) => match answer.into_inner().leader {
+            let call = |channel| async move { ElectionClient::new(channel).campaign(request.clone()).await };
+            let error = match shared.connections.call(&address, call).await {
+                Ok(answer) => match answer.leader {
                     Some(leader) => return Ok(leader),
                     None => ClientError::Closed,
                 },
@@ -120,13 +116,6 @@ impl Keys {
     pub async fn leader(&self, name: &str) -> Result<Option<KeyEntry>, ClientError> {
         let read = self.read(&KeyRange::prefix(format!("{name}/")), None, None).await?;
         Ok(read.keys.into_iter().min_by_key(|key| key.created))
-    }
-}
-
-async fn over(deadline: Option<Deadline>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep(deadline.remaining()).await,
-        None => std::future::pending().await,
     }
 }
 

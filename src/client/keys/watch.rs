@@ -1,7 +1,7 @@
 //! Changes to keys, as they happen: each once and in order, across reconnects.
 
 use super::{KeyEntry, KeyRange, Keys};
-use crate::client::{Client, ClientError, Outcome, Reason, Repeat};
+use crate::client::{Client, ClientError, Reason, Repeat};
 use crate::common::backoff::Backoff;
 use crate::common::wire::etcd::etcdserverpb::{
     kv_client::KvClient, watch_client::WatchClient, watch_request::RequestUnion, RangeRequest, WatchCreateRequest,
@@ -100,9 +100,8 @@ impl KeyWatch {
                 "changes from revision {} on are not kept any more, those from {} on are: read the keys again",
                 self.next, answer.compact_revision
             );
-            let (reason, outcome) = (Reason::RevisionCompacted, Outcome::DidNotHappen);
             let (wanted, limit) = (self.next as u64, answer.compact_revision as u64);
-            return Err(ClientError::Refused { reason, outcome, message, leader: None, wanted, limit });
+            return Err(ClientError::refusal(Reason::RevisionCompacted, message, wanted, limit));
         }
         if answer.created && self.next == 0 {
             self.next = revision + 1;
@@ -129,10 +128,10 @@ impl KeyWatch {
     /// One try at one server, after a pause unless it is the first. It fails only where no other would do better.
     async fn connect(&mut self) -> Result<(), ClientError> {
         let shared = &self.client.shared;
-        if self.answers.take().is_some() || self.backoff.tries() > 0 {
-            tokio::time::sleep(self.backoff.next(shared.jitter.next())).await;
-        } else {
-            self.backoff.next(shared.jitter.next());
+        let is_first = self.answers.take().is_none() && self.backoff.tries() == 0;
+        let pause = self.backoff.next(shared.jitter.next());
+        if !is_first {
+            tokio::time::sleep(pause).await;
         }
         let address = shared.connections.any_server(None);
         let create = WatchCreateRequest {
@@ -143,17 +142,16 @@ impl KeyWatch {
             ..WatchCreateRequest::default()
         };
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-        let opened = async {
-            let channel = shared.connections.channel(&address).await?;
+        let call = |channel| async move {
             let requests = stream::iter([request]).chain(stream::pending());
             let mut client = WatchClient::new(channel).max_decoding_message_size(super::ANSWER_BYTES_MAX);
             let mut request = Request::new(requests);
             // A server that is cut off says so, and does not keep silent.
             request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
-            client.watch(request).await.map_err(|status| ClientError::from_status(&address, &status))
+            client.watch(request).await
         };
-        match tokio::time::timeout(shared.options.timeout, opened).await {
-            Ok(Ok(answers)) => self.answers = Some(answers.into_inner()),
+        match tokio::time::timeout(shared.options.timeout, shared.connections.call(&address, call)).await {
+            Ok(Ok(answers)) => self.answers = Some(answers),
             Ok(Err(error)) if error.is_unauthenticated() => return Err(error),
             _ => {
                 shared.connections.shun(&address);

@@ -5,9 +5,10 @@
 //! so that an answer finds its way without a table; a number that no batch bears any more belongs to an earlier try,
 //! and its refusal is ignored (its receipt would be repeated to the later try).
 
+use super::super::retry::sleep_until;
 use super::super::types::Leader;
 use super::super::{Client, ClientError, Outcome, Reason, Receipt, Session, Topic};
-use super::lane::{Lane, SessionState};
+use super::lane::{Lane, Pending, SessionState};
 use super::link::{Event, Link};
 use super::{Delivered, Delivery, SessionChoice, Shared};
 use crate::common::ids::{Digest, Offset, Term, TimestampMs};
@@ -307,9 +308,7 @@ impl Driver {
         }
         if let SessionChoice::Named(name) = &self.shared.options.session {
             let message = format!("session {name:?} has appended {} records; use another name", lane.next_sequence);
-            let (reason, outcome) = (Reason::LimitReached, Outcome::DidNotHappen);
-            let (wanted, limit) = (lane.next_sequence, SEQUENCE_MAX);
-            let error = ClientError::Refused { reason, outcome, message, leader: None, wanted, limit };
+            let error = ClientError::refusal(Reason::LimitReached, message, lane.next_sequence, SEQUENCE_MAX);
             return self.fail(partition, error);
         }
         lane.session = SessionState::Closed;
@@ -444,7 +443,7 @@ impl Driver {
             let what = format!(
                 "a receipt for {said} records with a hash of {len} bytes; {count} records and 32 bytes were due"
             );
-            let (address, outcome) = (self.place(partition), Outcome::MayHaveHappened);
+            let (address, outcome) = (format!("{}/{partition}", self.shared.topic), Outcome::MayHaveHappened);
             return self.fail(partition, ClientError::BadAnswer { address, what, outcome });
         };
         if let Some(leader) = receipt.leader.as_ref().and_then(Leader::from_wire) {
@@ -466,13 +465,7 @@ impl Driver {
                 repeated: receipt.repeated_append,
             };
             offset = offset.plus(done.count.into());
-            delivered.charge += done.charge;
-            delivered.deliveries.push(Delivery {
-                partition,
-                count: done.count,
-                since: done.since,
-                result: Ok(receipt),
-            });
+            delivered.add(partition, &done, Ok(receipt));
         }
         self.hand_out(delivered);
     }
@@ -515,11 +508,7 @@ impl Driver {
 
     fn on_link_ended(&mut self, link: u64, address: &str, error: &ClientError) {
         self.links.remove(&link);
-        let connections = &self.client.shared.connections;
-        if error.is_of_server() {
-            connections.shun(address);
-        }
-        connections.next_turn(address);
+        self.client.shared.connections.turn_from(address, error);
         let now = Instant::now();
         let may_have = error.outcome() == Outcome::MayHaveHappened;
         for partition in 0..self.lanes.len() as u32 {
@@ -555,13 +544,7 @@ impl Driver {
         for failed in std::mem::take(&mut lane.queue) {
             let outcome = if unknown && failed.number != 0 { Outcome::MayHaveHappened } else { Outcome::DidNotHappen };
             let why = error.take().unwrap_or_else(|| ClientError::AfterFailure { first: first.clone(), outcome });
-            delivered.charge += failed.charge;
-            delivered.deliveries.push(Delivery {
-                partition,
-                count: failed.count,
-                since: failed.since,
-                result: Err(why),
-            });
+            delivered.add(partition, &failed, Err(why));
         }
         self.hand_out(delivered);
         self.mark_all();
@@ -570,15 +553,13 @@ impl Driver {
     /// Records that wait in a producer that has failed are not sent any more.
     fn fail_waiting(&mut self, partition: u32) {
         let first = self.shared.failed.get().map(ToString::to_string).unwrap_or_default();
-        let lane = &mut self.lanes[partition as usize];
-        for opener in lane.openers.drain(..) {
-            let outcome = Outcome::DidNotHappen;
-            let _ = opener.send(Err(ClientError::AfterFailure { first: first.clone(), outcome }));
+        let error = ClientError::AfterFailure { first, outcome: Outcome::DidNotHappen };
+        for opener in self.lanes[partition as usize].openers.drain(..) {
+            let _ = opener.send(Err(error.clone()));
         }
         while let Some(sealed) = self.shared.take(partition, None) {
             let count = sealed.builder.len() as u32;
-            let error = ClientError::AfterFailure { first: first.clone(), outcome: Outcome::DidNotHappen };
-            let delivery = Delivery { partition, count, since: sealed.since, result: Err(error) };
+            let delivery = Delivery { partition, count, since: sealed.since, result: Err(error.clone()) };
             self.hand_out(Delivered { deliveries: vec![delivery], charge: sealed.charge });
         }
     }
@@ -619,9 +600,12 @@ impl Driver {
             lane.timer = next;
         }
     }
+}
 
-    fn place(&self, partition: u32) -> String {
-        format!("{}/{partition}", self.shared.topic)
+impl Delivered {
+    fn add(&mut self, partition: u32, batch: &Pending, result: Result<Receipt, ClientError>) {
+        self.charge += batch.charge;
+        self.deliveries.push(Delivery { partition, count: batch.count, since: batch.since, result });
     }
 }
 
@@ -634,12 +618,5 @@ fn as_open(error: ClientError) -> ClientError {
         | ClientError::TimedOut { .. }
         | ClientError::BadAnswer { .. } => error.with_outcome(open),
         other => ClientError::AfterFailure { first: other.to_string(), outcome: open },
-    }
-}
-
-async fn sleep_until(at: Option<Instant>) {
-    match at {
-        Some(at) => tokio::time::sleep_until(at).await,
-        None => std::future::pending().await,
     }
 }

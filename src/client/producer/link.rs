@@ -58,15 +58,11 @@ async fn carry(
     queue: mpsc::UnboundedReceiver<Vec<wire::AppendStreamRequest>>,
     events: &mpsc::Sender<Event>,
 ) -> ClientError {
-    let connections = &client.shared.connections;
-    let channel = match connections.channel(address).await {
-        Ok(channel) => channel,
-        Err(error) => return error,
-    };
     let requests = UnboundedReceiverStream::new(queue).flat_map(futures::stream::iter);
-    let mut stream = match log_client(channel).append_stream(requests).await {
-        Ok(answer) => answer.into_inner(),
-        Err(status) => return ClientError::from_status(address, &status),
+    let call = |channel| async move { log_client(channel).append_stream(requests).await };
+    let mut stream = match client.shared.connections.call(address, call).await {
+        Ok(stream) => stream,
+        Err(error) => return error,
     };
     loop {
         let (mut next, mut answers) = (Some(stream.message().await), Vec::new());
@@ -75,9 +71,7 @@ async fn carry(
                 None => break None,
                 Some(Ok(Some(answer))) => answers.push(answer),
                 Some(Ok(None)) => {
-                    let cause = "the server ended the stream".to_string();
-                    let outcome = Outcome::MayHaveHappened;
-                    break Some(ClientError::Broken { address: address.to_string(), cause, outcome });
+                    break Some(ClientError::broken(address, "the server ended the stream", Outcome::MayHaveHappened));
                 }
                 Some(Err(status)) => break Some(ClientError::from_status(address, &status)),
             }

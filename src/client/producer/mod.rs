@@ -15,9 +15,9 @@ mod link;
 
 use super::partitioner::partition_of_key;
 use super::types::Receipt;
-use super::{Client, ClientError, Session};
+use super::{check_partition, Client, ClientError, Session};
 use crate::batch::{BatchBuilder, RecordRef};
-use crate::common::limits::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX};
+use crate::common::limits::BATCH_RECORDS_MAX;
 use driver::{Driver, ProducerRequest};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -201,8 +201,7 @@ impl Producer {
         fence: Option<(String, u64)>,
     ) -> Result<(Producer, Deliveries), ClientError> {
         let described = client.describe_topic(topic).await?;
-        let allowed = described.batch_bytes_max as usize;
-        let batch_bytes_max = if allowed == 0 { BATCH_BYTES_MAX } else { allowed.min(BATCH_BYTES_MAX) };
+        let batch_bytes_max = described.batch_bytes_allowed();
         let buffer_bytes = options.buffer_bytes.max(2 * batch_bytes_max).min(Semaphore::MAX_PERMITS >> 1);
         let shared = Arc::new(Shared {
             topic: topic.to_string(),
@@ -240,7 +239,7 @@ impl Producer {
     /// # Errors
     /// If the partition does not exist or the session cannot be opened.
     pub async fn session(&self, partition: u32) -> Result<Session, ClientError> {
-        self.check_partition(partition)?;
+        check_partition(&self.shared.topic, partition, self.partitions())?;
         let (answer, session) = oneshot::channel();
         self.commands.send(ProducerRequest::OpenSession { partition, answer }).map_err(|_| ClientError::Closed)?;
         session.await.map_err(|_| self.failure())?
@@ -257,7 +256,7 @@ impl Producer {
         }
         let partition = match outgoing.partition {
             Some(partition) => {
-                self.check_partition(partition)?;
+                check_partition(&self.shared.topic, partition, self.partitions())?;
                 partition
             }
             None => shared.partition_for(outgoing.record.key),
@@ -286,14 +285,6 @@ impl Producer {
         self.commands.send(ProducerRequest::Flush { done }).map_err(|_| self.failure())?;
         flushed.await.map_err(|_| self.failure())?;
         self.shared.failed.get().map_or(Ok(()), |failure| Err(failure.clone()))
-    }
-
-    fn check_partition(&self, partition: u32) -> Result<(), ClientError> {
-        let count = self.partitions();
-        if partition < count {
-            return Ok(());
-        }
-        Err(ClientError::NoSuchPartition { topic: self.shared.topic.clone(), partition, count })
     }
 
     fn failure(&self) -> ClientError {
@@ -337,14 +328,10 @@ impl Shared {
                 look = true;
             }
         }
-        let (builder, charged, since) = match filling.open.take() {
-            Some(open) => (open.builder, open.charge, open.since),
-            None => {
-                look = true;
-                (BatchBuilder::new(), 0, Instant::now())
-            }
-        };
-        let mut open = Sealed { builder, charge: charged, since };
+        let mut open = filling.open.take().unwrap_or_else(|| {
+            look = true;
+            Sealed { builder: BatchBuilder::new(), charge: 0, since: Instant::now() }
+        });
         let bytes = open.builder.bytes_with(&record);
         let pushed = if bytes > self.batch_bytes_max {
             let (topic, max) = (self.topic.clone(), self.batch_bytes_max);

@@ -56,14 +56,13 @@ impl Folders {
         let newest = self.numbers()?.last().copied();
         let mut reason = None;
         if let Some(number) = newest.filter(|_| !anew) {
-            let opened = Store::open(&self.database(number)).map_err(|damaged| damaged.0);
-            match opened.and_then(|store| without_gap(store, starts)) {
+            match Store::open(&self.database(number)).and_then(|store| without_gap(store, starts)) {
                 Ok(store) => return Ok((store, None)),
                 Err(why) => reason = Some(why),
             }
         }
         let path = self.database(newest.map_or(1, |number| number + 1));
-        let begun = Store::open(&path).map_err(|damaged| ViewError::Database(damaged.0)).and_then(|mut store| {
+        let begun = Store::open(&path).map_err(ViewError::Database).and_then(|mut store| {
             let mut state = store.state.clone();
             state.partitions = starts.iter().map(|(of, start)| (*of, Span { from: *start, next: *start })).collect();
             store.write(std::iter::empty(), state)?;

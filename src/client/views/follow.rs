@@ -3,7 +3,7 @@
 use super::folders::Folders;
 use super::store::{Span, State};
 use super::table::Table;
-use super::{newest, Change, Fold, View, ViewError};
+use super::{newest, tails, Change, Fold, View, ViewError};
 use crate::client::{Chunk, Client, ClientError, ReadFrom, Reason, Subscription, SubscriptionOptions};
 use crate::common::ids::Offset;
 use crate::common::watch;
@@ -27,22 +27,15 @@ const WRITES_BEHIND_MAX: usize = 256;
 /// Where a view stands, as its thread tells.
 #[derive(Clone, Default)]
 pub(super) struct Progress {
-    pub entries: u64,
-    pub partitions: BTreeMap<u32, Span>,
+    pub state: State,
     /// Why it does not go on.
     pub failure: Option<Arc<ViewError>>,
 }
 
 impl Progress {
     pub fn has_reached(&self, wanted: &[(u32, Offset)]) -> bool {
-        let next = |partition| self.partitions.get(partition).map_or(Offset::ZERO, |span| span.next);
+        let next = |partition| self.state.partitions.get(partition).map_or(Offset::ZERO, |span| span.next);
         wanted.iter().all(|(partition, tail)| next(partition) >= *tail)
-    }
-}
-
-impl From<State> for Progress {
-    fn from(state: State) -> Progress {
-        Progress { entries: state.entries, partitions: state.partitions, failure: None }
     }
 }
 
@@ -111,10 +104,8 @@ impl View {
     /// If the topic can't be read, another process has the view, or its files can't be had.
     pub async fn open(client: &Client, topic: &str, fold: impl Fold, options: ViewOptions) -> Result<View, ViewError> {
         let topic = newest(client, topic).await?;
-        let count = topic.partitions.len() as u32;
-        let tails = (0..count).map(|partition| client.tail(&topic.name, partition, false));
-        let tails = futures::future::try_join_all(tails).await?;
-        let starts: BTreeMap<u32, Offset> = (0..).zip(tails.iter().map(|tail| tail.start)).collect();
+        let starts: BTreeMap<u32, Offset> =
+            (0..).zip(tails(client, &topic).await?.iter().map(|tail| tail.start)).collect();
         let (described, name, definition) = (topic.clone(), fold.name().to_owned(), fold.definition());
         let opened = tokio::task::spawn_blocking(move || {
             let folders = Folders::take(&options.dir, &described.name, &described.id, &name, &definition)?;
@@ -122,14 +113,14 @@ impl View {
             Ok::<_, ViewError>((folders, store, reason))
         });
         let (folders, store, built_anew) = opened.await.map_err(|error| ViewError::Database(error.to_string()))??;
-        let (reader, state) = (store.reader(), store.state.clone());
+        let (reader, state) = (store.reader.clone(), store.state.clone());
         let (chunks, chunks_end) = mpsc::channel(CHUNKS_AHEAD);
         let (end, ended) = oneshot::channel();
         let client = client.clone();
         let readers = Mutex::default();
         let follower = Follower { client: client.clone(), topic: topic.name.clone(), readers, chunks, ended };
         follower.start(&state.partitions);
-        let (told, progress) = watch::channel(Progress::from(state));
+        let (told, progress) = watch::channel(Progress { state, failure: None });
         let (to_readers, _) = broadcast::channel(WRITES_BEHIND_MAX);
         let (changes, folders) = (to_readers.downgrade(), Arc::new(folders));
         let moment = Arc::<RwLock<()>>::default();
@@ -181,7 +172,7 @@ async fn read_on(
         follow: true,
         ..SubscriptionOptions::default()
     };
-    let mut records = Subscription::open_ahead(client, topic, options, ANSWERS_AHEAD).await?;
+    let mut records = Subscription::start(client, (topic, None), options, ANSWERS_AHEAD).await?;
     while let Some(chunk) = records.next().await.transpose()? {
         *next = chunk.first.plus(chunk.count);
         if to.send(Ok(chunk)).await.is_err() {
@@ -203,8 +194,7 @@ impl<F: Fold> Writer<F> {
     fn run(mut self, mut chunks: mpsc::Receiver<Result<Chunk, ViewError>>) {
         while let Some(first) = chunks.blocking_recv() {
             if let Err(failure) = self.take(first, &mut chunks) {
-                let stands = self.told.borrow().clone();
-                self.told.send_replace(Progress { failure: Some(Arc::new(failure)), ..stands });
+                self.told.send_modify(|progress| progress.failure = Some(Arc::new(failure)));
                 return;
             }
         }
@@ -233,7 +223,7 @@ impl<F: Fold> Writer<F> {
         if !changes.is_empty() {
             let _ = self.changes.send(Arc::new(changes)); // a reader that just went is fine
         }
-        self.told.send_replace(Progress::from(state));
+        self.told.send_replace(Progress { state, failure: None });
         failure.map_or(Ok(()), Err)
     }
 }

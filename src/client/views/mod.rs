@@ -19,7 +19,7 @@ mod table;
 pub use follow::ViewOptions;
 pub use store::{Entry, Span};
 
-use super::{Client, ClientError, Topic};
+use super::{Client, ClientError, Tail, Topic};
 use crate::batch::Record;
 use crate::common::ids::Offset;
 use crate::common::watch;
@@ -29,7 +29,7 @@ use follow::Progress;
 use std::io;
 use std::path::PathBuf;
 use std::sync::{Arc, PoisonError, RwLock};
-use store::Reader;
+use store::{Reader, State};
 use tokio::sync::broadcast;
 
 /// What a view makes of each record.
@@ -152,10 +152,8 @@ impl View {
         if topic.id != self.topic.id {
             return Err(ViewError::Replaced(topic.name));
         }
-        let count = topic.partitions.len() as u32;
-        self.follower.follow(count);
-        let tails = (0..count).map(|partition| self.client.tail(&topic.name, partition, false));
-        let tails = futures::future::try_join_all(tails).await?;
+        self.follower.follow(topic.partitions.len() as u32);
+        let tails = tails(&self.client, &topic).await?;
         let wanted: Vec<(u32, Offset)> = (0..).zip(tails.iter().map(|tail| tail.tail)).collect();
         let mut progress = self.progress.clone();
         let failure = match progress.wait_for(|now| now.failure.is_some() || now.has_reached(&wanted)).await {
@@ -176,9 +174,8 @@ impl View {
     /// Where it stands now.
     #[must_use]
     pub fn standing(&self) -> Standing {
-        let progress = self.progress.borrow();
-        let partitions = progress.partitions.iter().map(|(partition, span)| (*partition, *span));
-        Standing { entries: progress.entries, partitions: partitions.collect() }
+        let State { entries, partitions, .. } = self.progress.borrow().state.clone();
+        Standing { entries, partitions: partitions.into_iter().collect() }
     }
 
     /// Why the view was begun anew when it was opened, if it had been there and was of no use.
@@ -221,6 +218,11 @@ async fn newest(client: &Client, name: &str) -> Result<Topic, ClientError> {
         Some(topic) => Ok(topic),
         None => client.describe_topic(name).await, // which says what is wrong
     }
+}
+
+async fn tails(client: &Client, topic: &Topic) -> Result<Vec<Tail>, ClientError> {
+    futures::future::try_join_all(topic.partitions.iter().map(|one| client.tail(&topic.name, one.partition, false)))
+        .await
 }
 
 /// What changes in a view, behind a list of it.

@@ -71,7 +71,7 @@ pub(super) struct State {
 
 /// The database.
 pub(super) struct Store {
-    db: sled::Db,
+    pub reader: Reader,
     pub state: State,
 }
 
@@ -81,40 +81,27 @@ pub(super) struct Reader {
     db: sled::Db,
 }
 
-/// Why there is no database to go on with.
-#[derive(Debug)]
-pub(super) struct Damaged(pub String);
-
 impl Store {
     /// Opens a database, or makes a new one, and reads all of it.
     ///
     /// # Errors
-    /// If anything in it is not as it was written.
-    pub fn open(dir: &Path) -> Result<Store, Damaged> {
+    /// In words, if anything in it is not as it was written.
+    pub fn open(dir: &Path) -> Result<Store, String> {
         let opened = catch_unwind(AssertUnwindSafe(|| {
             let existed = dir.exists();
             let db = open(dir)?;
-            let state = match db.get(STATE_KEY).map_err(|error| Damaged(error.to_string()))? {
-                Some(bytes) => State::decode(&bytes).ok_or_else(|| Damaged("its state is damaged".into()))?,
-                None if existed => return Err(Damaged("it is empty".into())),
+            let state = match db.get(STATE_KEY).map_err(|error| error.to_string())? {
+                Some(bytes) => State::decode(&bytes).ok_or("its state is damaged")?,
+                None if existed => return Err("it is empty".into()),
                 None => State::default(),
             };
             let found = amount(&db)?;
             if found != (state.entries, state.digest) {
-                return Err(Damaged(format!("{} entries are there, {} were written", found.0, state.entries)));
+                return Err(format!("{} entries are there, {} were written", found.0, state.entries));
             }
-            Ok(Store { db, state })
+            Ok(Store { reader: Reader { db }, state })
         }));
-        opened.unwrap_or_else(|_| Err(Damaged("the database can't read its own files".into())))
-    }
-
-    pub fn reader(&self) -> Reader {
-        Reader { db: self.db.clone() }
-    }
-
-    /// Hands what was written to the system.
-    fn flush(&self) -> Result<(), ViewError> {
-        self.db.flush().map(drop).map_err(failed)
+        opened.unwrap_or_else(|_| Err("the database can't read its own files".into()))
     }
 
     /// Writes entries, and what all amount to with them, as one.
@@ -128,31 +115,31 @@ impl Store {
             batch.insert(entry_key(key), stored.encode(key));
         }
         batch.insert(&STATE_KEY, state.encode());
-        self.db.apply_batch(batch).map_err(failed)?;
+        self.reader.db.apply_batch(batch).map_err(failed)?;
         self.state = state;
-        self.flush() // or a process that is killed again and again would never get on
+        self.reader.db.flush().map(drop).map_err(failed) // or a process that is killed again and again would never get on
     }
 }
 
 /// A database that was closed a moment ago in this process may still hold its lock.
-fn open(dir: &Path) -> Result<sled::Db, Damaged> {
+fn open(dir: &Path) -> Result<sled::Db, String> {
     let deadline = Instant::now() + LOCK_TIMEOUT;
     loop {
         match sled::Config::new().path(dir).open() {
             Err(sled::Error::Io(error)) if error.to_string().contains("acquire lock") && Instant::now() < deadline => {
                 std::thread::sleep(LOCK_TIMEOUT / 100);
             }
-            opened => return opened.map_err(|error| Damaged(error.to_string())),
+            opened => return opened.map_err(|error| error.to_string()),
         }
     }
 }
 
 /// How many entries there are, and the digest over all.
-fn amount(db: &sled::Db) -> Result<(u64, u128), Damaged> {
+fn amount(db: &sled::Db) -> Result<(u64, u128), String> {
     let (mut entries, mut digest) = (0, 0u128);
     for item in db.scan_prefix([ENTRY_PREFIX]) {
-        let (key, value) = item.map_err(|error| Damaged(error.to_string()))?;
-        let stored = Stored::decode(&key[1..], &value).ok_or_else(|| Damaged("an entry is damaged".into()))?;
+        let (key, value) = item.map_err(|error| error.to_string())?;
+        let stored = Stored::decode(&key[1..], &value).ok_or("an entry is damaged")?;
         entries += u64::from(!stored.deleted);
         digest = digest.wrapping_add(hash(&key[1..], &value));
     }

@@ -1,6 +1,6 @@
 //! What records make of a view's entries, and what of that is not written yet.
 
-use super::store::{hash, Entry, Reader, Span, State, Store, Stored};
+use super::store::{hash, Entry, Span, State, Store, Stored};
 use super::{Change, Fold, ViewError};
 use crate::batch::Record;
 use crate::client::Chunk;
@@ -24,7 +24,6 @@ struct Touched {
 pub(super) struct Table<F> {
     fold: F,
     store: Store,
-    reader: Reader,
     touched: HashMap<Bytes, Touched>,
     state: State,
     /// Applied and not written, with the bytes of their batches, which stay in memory as long.
@@ -34,15 +33,7 @@ pub(super) struct Table<F> {
 
 impl<F: Fold> Table<F> {
     pub fn new(store: Store, fold: F) -> Table<F> {
-        Table {
-            reader: store.reader(),
-            state: store.state.clone(),
-            store,
-            fold,
-            touched: HashMap::new(),
-            records: 0,
-            bytes: 0,
-        }
+        Table { state: store.state.clone(), store, fold, touched: HashMap::new(), records: 0, bytes: 0 }
     }
 
     /// Whether so much is applied that it should be written. Where somebody hears of changes, many writes may wait for
@@ -67,7 +58,7 @@ impl<F: Fold> Table<F> {
 
     fn change(&mut self, key: Bytes, partition: u32, timestamp: TimestampMs, record: &Record) -> Result<(), ViewError> {
         if !self.touched.contains_key(&key) {
-            if let Some(stored) = self.reader.stored(&key)? {
+            if let Some(stored) = self.store.reader.stored(&key)? {
                 let written = (hash(&key, &stored.encode(&key)), !stored.deleted);
                 self.touched.insert(key.clone(), Touched { written, now: stored });
             }

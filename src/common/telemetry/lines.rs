@@ -67,24 +67,13 @@ pub fn message(record: &Record<'_>, values: &OwnedKVList) -> Result<String, slog
 }
 
 fn json_line(time: &Time, record: &Record<'_>, values: &OwnedKVList) -> Result<String, slog::Error> {
-    let (time, level, message) = (time.rfc3339(), level_name(record.level()), json!(record.msg().to_string()));
+    let level = record.level().as_str().to_lowercase(); // as `log_level` has it
+    let (time, message) = (time.rfc3339(), json!(record.msg().to_string()));
     let fields = Fields::of(record, values)?.0.into_iter().map(|(key, value)| match value {
         Value::Number(number) => format!(",{}:{number}", json!(key)),
         Value::Text(text) => format!(",{}:{}", json!(key), json!(text)),
     });
     Ok(format!(r#"{{"time":"{time}","level":"{level}","message":{message}{}}}"#, fields.collect::<String>()))
-}
-
-/// As `log_level` has it.
-fn level_name(level: Level) -> &'static str {
-    match level {
-        Level::Critical => "critical",
-        Level::Error => "error",
-        Level::Warning => "warning",
-        Level::Info => "info",
-        Level::Debug => "debug",
-        Level::Trace => "trace",
-    }
 }
 
 /// The code that terminals know for a level's colour.

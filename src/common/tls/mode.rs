@@ -1,16 +1,14 @@
 //! Whom a port takes: callers with TLS, without, or both.
 
-/// The numbers stand in the catalog and on the wire.
+/// Callers without TLS, `Also` those with it, or `Only` those. The numbers stand in the catalog and on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, serde::Serialize)]
+#[cfg_attr(feature = "server", derive(clap::ValueEnum))]
 #[serde(rename_all = "lowercase")]
 #[repr(u8)]
 pub enum TlsMode {
-    /// Callers without TLS.
     #[default]
     Off = 0,
-    /// Callers with TLS and without.
     Also = 1,
-    /// Callers with TLS.
     Only = 2,
 }
 

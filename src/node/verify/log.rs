@@ -3,7 +3,7 @@
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset};
 use crate::storage::inspect::FileDamage;
 use crate::storage::journal::base::Base;
-use crate::storage::segments::inspect::{Ending, HeaderReport, SegmentReport};
+use crate::storage::segments::inspect::{Ending, SegmentHeader, SegmentReport};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -47,7 +47,7 @@ impl LogCheck<'_> {
         self.before = Some((file, found));
     }
 
-    fn header(&mut self, file: &Path, header: &HeaderReport) {
+    fn header(&mut self, file: &Path, header: &SegmentHeader) {
         let from = header.base.tail;
         if header.starts_log {
             // Whatever lies before it is left over, and removed by the next start.

@@ -4,11 +4,11 @@ use super::real::RealDisk;
 use super::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
 use super::threads::{Pace, Threads, PIECE_BYTES_MAX, SLOW_PIECE_BYTES, SPREAD_MAX};
 use super::{memory, read_file, replace_file, Disk, DiskFile, Lane, OpenMode};
+use crate::storage::tests::{fail, now};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::FutureExt;
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -226,17 +226,13 @@ fn the_simulated_disk_conforms() {
     now(conform(Arc::new(SimDisk::new()), Path::new("/sim"))).expect("conforms");
 }
 
-fn now<T>(future: impl Future<Output = T>) -> T {
-    future.now_or_never().expect("the simulated disk answers at once")
-}
-
-fn sim_file(disk: &SimDisk) -> (PathBuf, Arc<dyn DiskFile>) {
-    let dir = Path::new("/d");
+fn sim_file() -> (SimDisk, PathBuf, Arc<dyn DiskFile>) {
+    let (disk, dir) = (SimDisk::new(), Path::new("/d"));
     now(disk.create_dir_all(dir)).expect("created");
     let path = dir.join("file");
     let file = now(disk.open(&path, OpenMode::CreateNew, Lane::Bulk)).expect("created");
     now(disk.sync_dir(dir)).expect("synced");
-    (path, file)
+    (disk, path, file)
 }
 
 fn content(disk: &SimDisk, path: &Path) -> Vec<u8> {
@@ -245,8 +241,7 @@ fn content(disk: &SimDisk, path: &Path) -> Vec<u8> {
 
 #[test]
 fn a_crash_takes_what_was_not_synced_and_a_restart_does_not() {
-    let disk = SimDisk::new();
-    let (path, file) = sim_file(&disk);
+    let (disk, path, file) = sim_file();
     now(file.write_and_sync(0, vec![Bytes::from_static(b"synced")])).expect("written");
     now(file.write_at(6, vec![Bytes::from_static(b" and not")])).expect("written");
     assert_eq!(content(&disk.fork().restart(), &path), b"synced and not");
@@ -257,8 +252,7 @@ fn a_crash_takes_what_was_not_synced_and_a_restart_does_not() {
 
 #[test]
 fn a_write_tears_at_the_edges_of_sectors() {
-    let disk = SimDisk::new();
-    let (path, file) = sim_file(&disk);
+    let (disk, path, file) = sim_file();
     now(file.write_and_sync(0, vec![Bytes::from(vec![1; 2_048])])).expect("written");
     now(file.write_at(100, vec![Bytes::from(vec![2; 1_900])])).expect("written");
     let torn = content(&disk.crash_with(&mut |_| Survival::Sectors(0b0101)), &path);
@@ -268,8 +262,7 @@ fn a_write_tears_at_the_edges_of_sectors() {
 
 #[test]
 fn an_unsynced_name_may_be_lost_and_a_renamed_file_without_sync_may_be_empty() {
-    let disk = SimDisk::new();
-    let (path, file) = sim_file(&disk);
+    let (disk, path, file) = sim_file();
     now(file.write_at(0, vec![Bytes::from_static(b"never synced")])).expect("written");
     let moved = Path::new("/d/moved");
     now(disk.rename(&path, moved)).expect("renamed");
@@ -284,8 +277,7 @@ fn an_unsynced_name_may_be_lost_and_a_renamed_file_without_sync_may_be_empty() {
 /// would read more than the one before.
 #[test]
 fn rot_in_what_is_not_synced_is_not_healed_by_a_crash() {
-    let disk = SimDisk::new();
-    let (path, file) = sim_file(&disk);
+    let (disk, path, file) = sim_file();
     now(file.write_and_sync(0, vec![Bytes::from_static(b"synced")])).expect("written");
     now(file.write_at(6, vec![Bytes::from_static(b" and not")])).expect("written");
     assert!(disk.flip(&path, 7, 0x20) && disk.zero_block(&path, 4, 3) && !disk.zero_block(&path, 10, 5));
@@ -296,8 +288,7 @@ fn rot_in_what_is_not_synced_is_not_healed_by_a_crash() {
 
 #[test]
 fn a_crashed_disk_is_frozen_and_its_files_with_it() {
-    let disk = SimDisk::new();
-    let (path, file) = sim_file(&disk);
+    let (disk, path, file) = sim_file();
     let next = disk.crash(1);
     assert!(now(file.write_at(0, vec![Bytes::from_static(b"late")])).is_err());
     assert!(now(disk.remove(&path)).is_err());
@@ -306,10 +297,8 @@ fn a_crashed_disk_is_frozen_and_its_files_with_it() {
 
 #[test]
 fn what_a_failed_sync_should_have_covered_stays_in_doubt() {
-    let disk = SimDisk::new();
-    let (path, file) = sim_file(&disk);
-    let effect = FaultEffect::Fail(ErrorKind::Other);
-    disk.inject(Fault { kind: OperationKind::Sync, path_contains: "file".to_owned(), skip: 0, effect });
+    let (disk, path, file) = sim_file();
+    fail(&disk, OperationKind::Sync, "file", 0);
     assert!(now(file.write_and_sync(0, vec![Bytes::from_static(b"in doubt")])).is_err());
     now(file.sync()).expect("reported as synced, as Linux does");
     assert_eq!(content(&disk.crash_with(&mut |_| Survival::Lost), &path), b"");
@@ -317,10 +306,8 @@ fn what_a_failed_sync_should_have_covered_stays_in_doubt() {
 
 #[test]
 fn what_is_written_and_synced_over_a_doubtful_write_is_certain() {
-    let disk = SimDisk::new();
-    let (path, file) = sim_file(&disk);
-    let effect = FaultEffect::Fail(ErrorKind::Other);
-    disk.inject(Fault { kind: OperationKind::Sync, path_contains: "file".to_owned(), skip: 0, effect });
+    let (disk, path, file) = sim_file();
+    fail(&disk, OperationKind::Sync, "file", 0);
     assert!(now(file.write_and_sync(0, vec![Bytes::from_static(b"in doubt")])).is_err());
     now(file.write_and_sync(3, vec![Bytes::from_static(b"sure")])).expect("synced");
     assert_eq!(content(&disk.fork().crash_with(&mut |_| Survival::Lost), &path), b"\0\0\0sure");
@@ -354,10 +341,8 @@ fn what_lies_in_a_directory_without_a_durable_name_is_lost_with_it() {
 
 #[test]
 fn faults_strike_the_nth_operation_once_and_a_capacity_refuses() {
-    let disk = SimDisk::new();
-    let (path, file) = sim_file(&disk);
-    let effect = FaultEffect::Fail(ErrorKind::Other);
-    disk.inject(Fault { kind: OperationKind::Write, path_contains: String::new(), skip: 1, effect });
+    let (disk, path, file) = sim_file();
+    fail(&disk, OperationKind::Write, "", 1);
     now(file.write_at(0, vec![Bytes::from_static(b"1234")])).expect("passes");
     assert!(now(file.write_at(4, vec![Bytes::from_static(b"5678")])).is_err());
     assert_eq!(content(&disk, &path), b"123456", "a failed write leaves its first half");
@@ -369,8 +354,7 @@ fn faults_strike_the_nth_operation_once_and_a_capacity_refuses() {
 
 #[tokio::test]
 async fn delays_delay_and_hangs_hang() {
-    let disk = SimDisk::new();
-    let (_, file) = sim_file(&disk);
+    let (disk, _, file) = sim_file();
     let delay = Duration::from_millis(2);
     disk.set_delay(OperationKind::Sync, delay);
     let started = tokio::time::Instant::now();
@@ -384,8 +368,7 @@ async fn delays_delay_and_hangs_hang() {
 
 #[test]
 fn the_disk_freezes_after_so_many_operations() {
-    let disk = SimDisk::new();
-    let (path, file) = sim_file(&disk);
+    let (disk, path, file) = sim_file();
     disk.freeze_after(1);
     now(file.write_at(0, vec![Bytes::from_static(b"1")])).expect("the last one");
     assert!(now(file.write_at(1, vec![Bytes::from_static(b"2")])).is_err());

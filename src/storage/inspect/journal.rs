@@ -2,11 +2,11 @@
 //! contradicts that.
 
 use super::Report;
-use crate::common::ids::GroupId;
 use crate::common::telemetry::chain;
 use crate::storage::disk::Disk;
-use crate::storage::journal::format::{Boundary, FrameKind};
-use crate::storage::journal::inspect::{inspect, FileReport, FileStatus, FrameReport, GroupCommitReport, Inspection};
+use crate::storage::journal::format::{Boundary, FrameHeader, FrameKind};
+use crate::storage::journal::inspect::{inspect, FileReport, FileStatus, Inspection};
+use crate::storage::journal::scan::{GroupCommit, JournalFrame};
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,7 +27,7 @@ pub(super) async fn report(disk: &dyn Disk, path: &Path, report: &mut Report<'_>
     let mut ends = Vec::new();
     for file in &journal.files {
         let found = journal.read_file(disk, file).await.map_err(|error| chain(&error))?;
-        for boundary in found.group_commits.iter().map(|one| one.boundary) {
+        for boundary in found.group_commits.iter().map(|one| one.header.boundary) {
             let known = proven.entry(boundary.epoch).or_insert(boundary);
             *known = (*known).max(boundary);
         }
@@ -112,35 +112,33 @@ fn file_lines(found: &FileReport, must_be_whole: bool, report: &mut Report<'_>) 
     }
 }
 
-fn group_commit_lines(group_commit: &GroupCommitReport, report: &mut Report<'_>) {
-    let GroupCommitReport { position, sequence, bytes, boundary, frames } = group_commit;
-    let count = frames.len();
+fn group_commit_lines(group_commit: &GroupCommit, report: &mut Report<'_>) {
+    let GroupCommit { position, header, frames, copies } = group_commit;
+    let (sequence, bytes, boundary) = (header.sequence, header.span(), header.boundary);
+    let count = frames.len() + copies.len();
     report.line(
         format!(
             "  {position:>10}  group commit {sequence}: {bytes} bytes, {count} frames; synced through epoch {} position {}",
             boundary.epoch, boundary.position
         ),
-        json!({"what": "round", "position": position, "sequence": sequence, "bytes": bytes, "synced": place(*boundary)}),
+        json!({"what": "round", "position": position, "sequence": sequence, "bytes": bytes, "synced": place(boundary)}),
     );
-    frames.iter().for_each(|frame| report.line(frame_text(frame), frame_json(frame)));
+    frames.iter().chain(copies).for_each(|frame| frame_line(frame, report));
 }
 
-fn frame_text(frame: &FrameReport) -> String {
-    let FrameReport { position, group, index, term, payload_bytes, .. } = frame;
-    let kind = kind_text(frame.kind);
-    let what = match frame.vote {
+fn frame_line(JournalFrame { position, header, payload }: &JournalFrame, report: &mut Report<'_>) {
+    let FrameHeader { kind, group, index, term, extra, .. } = *header;
+    let is_hard_state = matches!(kind, FrameKind::HardState | FrameKind::HardStateCopy | FrameKind::RestatedHardState);
+    let (kind, vote, bytes) = (kind_text(kind), is_hard_state.then_some(extra), payload.len());
+    let what = match vote {
         Some(vote) => format!("term {term} vote {vote} commit {index}"),
-        None => format!("index {index} term {term}, {payload_bytes} bytes"),
+        None => format!("index {index} term {term}, {bytes} bytes"),
     };
-    format!("  {position:>10}    {kind:<20} group {group}  {what}")
-}
-
-fn frame_json(frame: &FrameReport) -> Value {
-    let GroupId(group) = frame.group;
-    json!({
-        "what": "frame", "position": frame.position, "kind": kind_text(frame.kind), "group": group, "index": frame.index,
-        "term": frame.term, "vote": frame.vote, "bytes": frame.payload_bytes,
-    })
+    let json = json!({
+        "what": "frame", "position": position, "kind": kind, "group": group.0, "index": index, "term": term,
+        "vote": vote, "bytes": bytes,
+    });
+    report.line(format!("  {position:>10}    {kind:<20} group {group}  {what}"), json);
 }
 
 fn kind_text(kind: FrameKind) -> &'static str {

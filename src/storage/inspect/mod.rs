@@ -6,7 +6,6 @@
 mod journal;
 mod segments;
 
-use crate::storage::disk::real::RealDisk;
 use crate::storage::disk::Disk;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -64,12 +63,16 @@ impl Report<'_> {
 ///
 /// # Errors
 /// In words, if the files cannot be read at all, or are none of that kind.
-pub async fn report(kind: Kind, path: &Path, on_line: &mut (dyn FnMut(Line) + Send)) -> Result<Option<String>, String> {
-    let disk = RealDisk::new().map_err(|error| format!("cannot start the disk's threads: {error}"))?;
+pub async fn report(
+    disk: &dyn Disk,
+    kind: Kind,
+    path: &Path,
+    on_line: &mut (dyn FnMut(Line) + Send),
+) -> Result<Option<String>, String> {
     let mut report = Report { on_line, damage: Vec::new() };
     match kind {
-        Kind::Journal => journal::report(&disk, path, &mut report).await?,
-        Kind::Segment => segments::report(&disk, path, &mut report).await?,
+        Kind::Journal => journal::report(disk, path, &mut report).await?,
+        Kind::Segment => segments::report(disk, path, &mut report).await?,
     }
     Ok(report.damage.first().map(ToString::to_string))
 }

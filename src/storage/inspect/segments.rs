@@ -9,7 +9,7 @@ use crate::common::telemetry::chain;
 use crate::storage::disk::Disk;
 use crate::storage::journal::format::FrameKind;
 use crate::storage::journal::{self, newest_dir};
-use crate::storage::segments::inspect::{inspect, Ending, FrameReport, HeaderReport, IndexStatus, SegmentReport};
+use crate::storage::segments::inspect::{inspect, Ending, FrameReport, IndexStatus, SegmentHeader, SegmentReport};
 use crate::storage::segments::EntryKind;
 use serde_json::{json, Value};
 use std::path::{Path, PathBuf};
@@ -100,6 +100,7 @@ async fn recorded_base(disk: &dyn Disk, dir: &Path, group: GroupId) -> Result<Op
         let found = journal.read_file(disk, file).await.map_err(|error| chain(&error))?;
         let frames = found.group_commits.iter().filter(|_| found.named).flat_map(|one| &one.frames);
         let bases = frames
+            .map(|frame| frame.header)
             .filter(|frame| frame.group == group && matches!(frame.kind, FrameKind::Base | FrameKind::RestatedBase));
         base = base.max(bases.map(|frame| LogIndex(frame.index)).max());
     }
@@ -132,13 +133,13 @@ fn summary_lines(file: &Path, found: &SegmentReport, report: &mut Report<'_>) {
     );
 }
 
-fn header_text(header: &HeaderReport) -> String {
-    let HeaderReport { group, starts_log, base, .. } = header;
+fn header_text(header: &SegmentHeader) -> String {
+    let SegmentHeader { group, starts_log, base } = header;
     let start = if *starts_log { ", the log's first" } else { "" };
     format!("group {group} behind index {} term {} offset {}{start}", base.index, base.term, base.tail)
 }
 
-fn header_json(header: &HeaderReport) -> Value {
+fn header_json(header: &SegmentHeader) -> Value {
     let base = &header.base;
     json!({
         "group": header.group.0, "starts_log": header.starts_log, "index": base.index.0, "term": base.term.0,

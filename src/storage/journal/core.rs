@@ -5,9 +5,9 @@
 
 use super::base::Base;
 use super::error::JournalError;
-use super::files::{salt_of, FileEntry, Filled, IdentityFile, Marks};
+use super::files::{FileEntry, Filled, IdentityFile, Marks};
 use super::format::{
-    sector_up, Boundary, FrameDraft, FrameKind, GroupCommitBuilder, GroupCommitPlace, BASE_VOIDS_ENTRIES,
+    sector_up, Boundary, FrameDraft, FrameKind, GroupCommitBuilder, GroupCommitPlace, Salt, BASE_VOIDS_ENTRIES,
     GROUP_COMMIT_HEADER_LEN, SECTOR,
 };
 use super::frames::{base_draft, encode_generation, entry_draft, hard_state_draft};
@@ -229,19 +229,14 @@ impl Journal {
                 bases.push(None);
                 continue;
             };
-            if write.state.is_some() {
-                let base = Base { state: Bytes::new(), ..(**base).clone() };
-                bases.push(Some(StoredBase { base, file: write.state }));
-                continue;
+            let mut file = write.state;
+            if file.is_none() && base.state.len() > self.options.base_inline_bytes_max {
+                let id = self.states.take_id();
+                file = Some(write_state(&*self.disk, &self.dir, id, Lane::Journal, write.group, &base.state).await?);
+                named = true;
             }
-            if base.state.len() <= self.options.base_inline_bytes_max {
-                bases.push(Some(StoredBase { base: (**base).clone(), file: None }));
-                continue;
-            }
-            let id = self.states.take_id();
-            let file = write_state(&*self.disk, &self.dir, id, Lane::Journal, write.group, &base.state).await?;
-            named = true;
-            bases.push(Some(StoredBase { base: Base { state: Bytes::new(), ..(**base).clone() }, file: Some(file) }));
+            let state = if file.is_some() { Bytes::new() } else { base.state.clone() };
+            bases.push(Some(StoredBase { base: Base { state, ..(**base).clone() }, file }));
         }
         if named {
             self.disk.sync_dir(&self.dir).await.map_err(JournalError::io("sync", self.dir.clone()))?;
@@ -251,7 +246,7 @@ impl Journal {
 
     fn begin_group_commit(&mut self) -> GroupCommitBuilder {
         let place = GroupCommitPlace {
-            salt: salt_of(self.identity.owner, self.file.entry.epoch),
+            salt: Salt::new(self.identity.owner.incarnation, self.file.entry.epoch),
             epoch: self.file.entry.epoch,
             position: self.position,
             sequence: self.sequence_next,

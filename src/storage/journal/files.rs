@@ -12,7 +12,7 @@
 //! commits, so that damage at the end of the newest file can't take the record that the end was synced along with it.
 
 use super::error::{Corruption, JournalError};
-use super::format::{Boundary, FileHeader, Salt};
+use super::format::{Boundary, FileHeader};
 use crate::common::ids::{Incarnation, NodeId};
 use crate::storage::disk::{read_file, replace_file, Disk, DiskFile, Lane, OpenMode};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -176,6 +176,18 @@ pub(super) fn damage(file: PathBuf, position: u64, reason: impl Into<String>) ->
     Corruption { file, position, reason: reason.into(), groups: BTreeSet::new() }
 }
 
+/// Opens a file whose absence is damage.
+pub(super) async fn open_needed(
+    disk: &dyn Disk,
+    path: &Path,
+    mode: OpenMode,
+) -> Result<Arc<dyn DiskFile>, JournalError> {
+    disk.open(path, mode, Lane::Journal).await.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => damage(path.to_owned(), 0, "the file is missing").into(),
+        _ => JournalError::io("open", path)(error),
+    })
+}
+
 pub(super) fn file_path(dir: &Path, slot: u64) -> PathBuf {
     dir.join(format!("journal-{slot:06}"))
 }
@@ -280,13 +292,7 @@ impl Marks {
         mode: OpenMode,
     ) -> Result<Marks, JournalError> {
         let path = Self::path(dir);
-        let handle = match disk.open(&path, mode, Lane::Journal).await {
-            Ok(handle) => handle,
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(damage(path, 0, "the file is missing").into());
-            }
-            Err(error) => return Err(JournalError::io("open", path)(error)),
-        };
+        let handle = open_needed(disk, &path, mode).await?;
         let content = handle.read_at(0, MARKS_BYTES as usize).await.map_err(JournalError::io("read", path.clone()))?;
         let salt = crc32c(&owner.incarnation.0);
         match newest_mark(salt, &content) {
@@ -338,9 +344,4 @@ fn decode_mark(salt: u32, bytes: &[u8]) -> Option<(u64, Boundary)> {
 fn newest_mark(salt: u32, content: &[u8]) -> Option<(u64, Boundary)> {
     let marks = MARK_PLACES.iter().filter_map(|place| decode_mark(salt, content.get(*place as usize..)?));
     marks.max_by_key(|(count, _)| *count)
-}
-
-/// The salt of a file's headers.
-pub(super) fn salt_of(owner: JournalIdentity, epoch: u64) -> Salt {
-    Salt::new(owner.incarnation, epoch)
 }

@@ -2,10 +2,9 @@
 //! what is wrong where.
 
 use super::error::JournalError;
-use super::files::{read_mark, salt_of, slot_of, IdentityFile, JournalIdentity};
-use super::format::{Boundary, FileHeader, FrameKind};
-use super::scan::{scan_file, JournalFrame};
-use crate::common::ids::GroupId;
+use super::files::{read_mark, slot_of, IdentityFile};
+use super::format::{Boundary, FileHeader, Salt};
+use super::scan::{scan_file, GroupCommit};
 use crate::storage::disk::{Disk, Lane, OpenMode};
 use std::path::{Path, PathBuf};
 
@@ -26,7 +25,7 @@ pub struct FileReport {
     pub header: Result<FileHeader, &'static str>,
     /// Whether the identity names it, in this life.
     pub named: bool,
-    pub group_commits: Vec<GroupCommitReport>,
+    pub group_commits: Vec<GroupCommit>,
     /// Where the whole group commits end.
     pub end: u64,
     pub status: FileStatus,
@@ -47,29 +46,6 @@ pub enum FileStatus {
     },
     /// It can't be read as a journal file.
     Unreadable,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct GroupCommitReport {
-    pub position: u64,
-    pub sequence: u64,
-    pub bytes: u64,
-    /// Through where all was synced before it.
-    pub boundary: Boundary,
-    /// Its frames, copies included.
-    pub frames: Vec<FrameReport>,
-}
-
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FrameReport {
-    pub position: u64,
-    pub kind: FrameKind,
-    pub group: GroupId,
-    /// Entries and bases: the index. Hard states: the commit.
-    pub index: u64,
-    pub term: u64,
-    pub vote: Option<u64>,
-    pub payload_bytes: u64,
 }
 
 /// Looks at a journal's directory.
@@ -123,25 +99,17 @@ impl Inspection {
         let file = disk.open(path, OpenMode::ReadOnly, Lane::Bulk).await.map_err(io("open"))?;
         let len = file.len().await.map_err(io("examine"))?;
         let bytes = file.read_at(0, len as usize).await.map_err(io("read"))?;
-        let owner = JournalIdentity { node_id: header.node_id, incarnation: header.incarnation };
-        let scan = scan_file(salt_of(owner, header.epoch), header.epoch, &bytes);
+        let scan = scan_file(Salt::new(header.incarnation, header.epoch), header.epoch, &bytes);
         let reason = scan.defect.as_ref().map(|defect| format!("{} at position {}", defect.reason, defect.position));
         let status = match (self.synced_beyond(&header, scan.end, scan.proof), scan.torn, reason) {
             (Some(synced), _, reason) => FileStatus::Damaged { reason: reason.unwrap_or_default(), synced },
             (None, Some(sequence), Some(reason)) => FileStatus::Torn { sequence, reason },
             _ => FileStatus::Whole,
         };
-        let group_commits = scan.group_commits.iter().map(|one| GroupCommitReport {
-            position: one.position,
-            sequence: one.header.sequence,
-            bytes: one.header.span(),
-            boundary: one.header.boundary,
-            frames: one.frames.iter().chain(&one.copies).map(frame_report).collect(),
-        });
         let named = self.identity.as_ref().is_some_and(|identity| {
             identity.files.iter().any(|file| file.slot == header.slot && file.epoch == header.epoch)
         });
-        let group_commits = group_commits.collect();
+        let group_commits = scan.group_commits;
         Ok(FileReport { path: path.to_owned(), header: Ok(header), named, group_commits, end: scan.end, status })
     }
 
@@ -150,20 +118,5 @@ impl Inspection {
         let identity = self.identity.as_ref().map(|identity| identity.boundary);
         let recorded = proof.into_iter().chain(self.marked).chain(identity);
         recorded.filter(|boundary| boundary.epoch == header.epoch && boundary.position > end).max()
-    }
-}
-
-fn frame_report(frame: &JournalFrame) -> FrameReport {
-    let header = &frame.header;
-    let is_hard_state =
-        matches!(header.kind, FrameKind::HardState | FrameKind::HardStateCopy | FrameKind::RestatedHardState);
-    FrameReport {
-        position: frame.position,
-        kind: header.kind,
-        group: header.group,
-        index: header.index,
-        term: header.term,
-        vote: is_hard_state.then_some(header.extra),
-        payload_bytes: frame.payload.len() as u64,
     }
 }

@@ -10,11 +10,11 @@
 use super::core::{Journal, OpenFile};
 use super::error::{Corruption, JournalError};
 use super::files::{
-    begin_life, damage, file_path, fill_file, salt_of, slot_of, FileEntry, IdentityFile, JournalIdentity, Marks,
+    begin_life, damage, file_path, fill_file, open_needed, slot_of, FileEntry, IdentityFile, JournalIdentity, Marks,
 };
 use super::format::{
-    sector_up, Boundary, FileHeader, FrameDraft, FrameKind, GroupCommitBuilder, GroupCommitPlace, GROUP_COMMITS_START,
-    SECTOR,
+    sector_up, Boundary, FileHeader, FrameDraft, FrameKind, GroupCommitBuilder, GroupCommitPlace, Salt,
+    GROUP_COMMITS_START, SECTOR,
 };
 use super::replay::{Nonsense, Replay, Replayed};
 use super::restating::{Checkpoint, Progress};
@@ -27,7 +27,6 @@ use bytes::{Bytes, BytesMut};
 use futures::future::try_join_all;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -204,8 +203,7 @@ async fn clear_unborn(disk: &dyn Disk, dir: &Path) -> Result<(), JournalError> {
         let block = file.read_at(0, GROUP_COMMITS_START as usize).await.map_err(io("read"))?;
         let Ok(header) = FileHeader::decode_block(&block) else { continue };
         let bytes = file.read_at(0, header.bytes as usize).await.map_err(io("read"))?;
-        let owner = JournalIdentity { node_id: header.node_id, incarnation: header.incarnation };
-        let group_commits = scan_file(salt_of(owner, header.epoch), header.epoch, &bytes).group_commits;
+        let group_commits = scan_file(Salt::new(header.incarnation, header.epoch), header.epoch, &bytes).group_commits;
         // The founding itself writes one group commit: a complete checkpoint of nothing.
         if header.epoch != FIRST_EPOCH || group_commits.len() > 1 {
             return Err(JournalError::Exists { dir: dir.to_owned() });
@@ -241,11 +239,7 @@ async fn read_listed(
 ) -> Result<Read, JournalError> {
     let path = entry.path(dir);
     let bad = |reason: String| JournalError::Corrupt(damage(path.clone(), 0, reason));
-    let handle = match disk.open(&path, mode, Lane::Journal).await {
-        Ok(handle) => handle,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(bad("the file is missing".to_owned())),
-        Err(error) => return Err(JournalError::io("open", path.clone())(error)),
-    };
+    let handle = open_needed(disk, &path, mode).await?;
     let io = |action| JournalError::io(action, path.clone());
     let len = handle.len().await.map_err(io("examine"))?;
     if len < entry.bytes {
@@ -262,7 +256,7 @@ async fn read_listed(
             header.epoch, entry.epoch
         )));
     }
-    let scan = scan_file(salt_of(owner, entry.epoch), entry.epoch, &bytes);
+    let scan = scan_file(Salt::new(owner.incarnation, entry.epoch), entry.epoch, &bytes);
     Ok(Read { file: OpenFile { entry, handle }, scan })
 }
 
@@ -445,7 +439,7 @@ fn first_group_commit(owner: JournalIdentity, epoch: u64, continuation: &Continu
         return (Vec::new(), 0);
     }
     let place = GroupCommitPlace {
-        salt: salt_of(owner, epoch),
+        salt: Salt::new(owner.incarnation, epoch),
         epoch,
         position: GROUP_COMMITS_START,
         sequence: continuation.sequence,

@@ -1,7 +1,7 @@
 //! Divides what the groups want written among group commits. Pure.
 
 use super::format::FRAME_HEADER_LEN;
-use super::groups::STATE_REFERENCE_LEN;
+use super::groups::{entry_bytes, STATE_REFERENCE_LEN};
 use super::GroupWrite;
 use crate::common::ids::LogIndex;
 use raft::eraftpb::HardState;
@@ -9,8 +9,7 @@ use raft::eraftpb::HardState;
 /// Bytes that a write takes in a group commit, at most: its hard state counts twice.
 pub(super) fn encoded_len_max(write: &GroupWrite) -> u64 {
     let base = write.base.as_ref().map_or(0, |base| FRAME_HEADER_LEN + base.encoded_len() + STATE_REFERENCE_LEN);
-    let entries = write.entries.iter().map(|entry| FRAME_HEADER_LEN + entry.data.len() + entry.context.len());
-    (base + 3 * FRAME_HEADER_LEN + entries.sum::<usize>()) as u64
+    (base + 3 * FRAME_HEADER_LEN) as u64 + write.entry_bytes()
 }
 
 /// Divides writes among group commits of `bytes_max` each, unless a single entry or base is larger.
@@ -44,24 +43,15 @@ fn split_write(mut write: GroupWrite, bytes_max: u64) -> Vec<GroupWrite> {
     while encoded_len_max(&write) > bytes_max && write.entries.len() > 1 {
         let mut len = encoded_len_max(&GroupWrite { entries: Vec::new(), ..write.clone() });
         let fits = write.entries.iter().take_while(|entry| {
-            len += (FRAME_HEADER_LEN + entry.data.len() + entry.context.len()) as u64;
+            len += entry_bytes(entry);
             len <= bytes_max
         });
         let count = fits.count().clamp(1, write.entries.len() - 1);
         let rest = write.entries.split_off(count);
         let before = LogIndex(write.entries[0].index - 1);
-        let hard_state = write.hard_state;
+        let GroupWrite { group, generation, hard_state, .. } = write;
         let clamped = hard_state.map(|full| HardState { commit: full.commit.min(before.0), ..full });
-        let (group, generation, base, state) = (write.group, write.generation, write.base.take(), write.state.take());
-        pieces.push(GroupWrite {
-            group,
-            generation,
-            hard_state: clamped,
-            entries: write.entries,
-            base,
-            state,
-            removed: false,
-        });
+        pieces.push(GroupWrite { hard_state: clamped, removed: false, ..write });
         write = GroupWrite { group, generation, hard_state, entries: rest, ..GroupWrite::default() };
     }
     pieces.push(write);

@@ -162,11 +162,6 @@ impl StateFiles {
 
     /// Those that no replay can need, once the first file has this epoch.
     pub(super) fn take_unneeded(&mut self, first_epoch: u64) -> Vec<u64> {
-        let unneeded: Vec<u64> =
-            self.superseded.iter().filter(|(_, epoch)| **epoch < first_epoch).map(|(id, _)| *id).collect();
-        unneeded.iter().for_each(|id| {
-            self.superseded.remove(id);
-        });
-        unneeded
+        self.superseded.extract_if(.., |_, epoch| *epoch < first_epoch).map(|(id, _)| id).collect()
     }
 }

@@ -48,29 +48,18 @@ async fn remove(disk: &dyn Disk, paths: Vec<PathBuf>) -> Result<(), JournalError
     Ok(())
 }
 
-pub(super) enum UpkeepJob {
-    /// A file is being filled.
-    Fill(u64, BoxFuture<Result<Filled, JournalError>>),
-    /// The identity is being replaced: a filled file joins, or old ones leave, or both.
-    Identity(BoxFuture<Result<(IdentityFile, Option<OpenFile>), JournalError>>),
-    /// Files that nothing needs are being removed.
-    Remove(BoxFuture<Result<(), JournalError>>),
+pub(super) struct UpkeepJob {
+    replaces_identity: bool,
+    done: BoxFuture<UpkeepDone>,
 }
 
 enum UpkeepDone {
+    /// The file of this slot was filled.
     Filled(u64, Result<Filled, JournalError>),
+    /// The identity was replaced: a filled file joins, or old ones leave, or both.
     Named(Result<(IdentityFile, Option<OpenFile>), JournalError>),
+    /// Files that nothing needs were removed.
     Removed(Result<(), JournalError>),
-}
-
-impl UpkeepJob {
-    async fn run(&mut self) -> UpkeepDone {
-        match self {
-            UpkeepJob::Fill(slot, future) => UpkeepDone::Filled(*slot, future.await),
-            UpkeepJob::Identity(future) => UpkeepDone::Named(future.await),
-            UpkeepJob::Remove(future) => UpkeepDone::Removed(future.await),
-        }
-    }
 }
 
 impl Journal {
@@ -95,7 +84,7 @@ impl Journal {
 
     /// Goes on in the next file. If none is ready, one is made at once, for `span` bytes of group commits at least.
     pub(super) async fn roll(&mut self, span: u64) -> Result<(), JournalError> {
-        if matches!(self.job, Some(UpkeepJob::Identity(_))) {
+        if self.job.as_ref().is_some_and(|job| job.replaces_identity) {
             self.await_job().await?; // there must be one writer of the identity
         }
         let next = match self.next.take() {
@@ -204,14 +193,14 @@ impl Journal {
                 }
                 continue;
             };
-            let Some(done) = job.run().now_or_never() else { return Ok(()) };
+            let Some(done) = job.done.as_mut().now_or_never() else { return Ok(()) };
             self.finish_job(done)?;
         }
     }
 
     pub(super) async fn await_job(&mut self) -> Result<(), JournalError> {
         let Some(job) = &mut self.job else { return Ok(()) };
-        let done = job.run().await;
+        let done = job.done.as_mut().await;
         self.finish_job(done)
     }
 
@@ -223,7 +212,8 @@ impl Journal {
         let drops = restated && !self.older.is_empty();
         let joins = if self.next.is_none() { self.spare.take() } else { None };
         if drops || joins.is_some() {
-            return Some(UpkeepJob::Identity(self.name_files(joins, drops)));
+            let done = self.name_files(joins, drops).map(UpkeepDone::Named).boxed();
+            return Some(UpkeepJob { replaces_identity: true, done });
         }
         if !self.unneeded.is_empty() {
             return Some(self.remove_unneeded());
@@ -240,12 +230,16 @@ impl Journal {
         let slot = self.take_slot();
         let step_bytes = FILL_STEPS * self.options.step_bytes;
         let filled = fill_beside(self.disk.clone(), self.dir.clone(), slot, bytes, step_bytes, self.options);
-        Some(UpkeepJob::Fill(slot, Box::pin(filled)))
+        Some(UpkeepJob {
+            replaces_identity: false,
+            done: filled.map(move |done| UpkeepDone::Filled(slot, done)).boxed(),
+        })
     }
 
     fn remove_unneeded(&mut self) -> UpkeepJob {
         let (disk, paths) = (self.disk.clone(), std::mem::take(&mut self.unneeded));
-        UpkeepJob::Remove(Box::pin(async move { remove(&*disk, paths).await }))
+        let done = async move { UpkeepDone::Removed(remove(&*disk, paths).await) };
+        UpkeepJob { replaces_identity: false, done: done.boxed() }
     }
 
     fn finish_job(&mut self, done: UpkeepDone) -> Result<(), JournalError> {

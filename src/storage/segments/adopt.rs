@@ -8,9 +8,9 @@
 //! Files are moved one by one: a crash on the way leaves some in each directory, and the next attempt takes all of them.
 //! Where one is missing between others, a crash cut a removal short: the rest goes as well.
 
-use super::header::{first_index_of, read_header};
+use super::header::{first_index_of, open_segment};
 use super::{Segments, SegmentsError, SegmentsOptions};
-use crate::storage::disk::{Disk, Lane, OpenMode};
+use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -81,8 +81,7 @@ impl Segments {
 /// The base of the newest segment whose header can be read, unless it is the founding one.
 async fn newest_base(disk: &dyn Disk, files: &BTreeMap<OsString, PathBuf>, options: SegmentsOptions) -> Option<Base> {
     for path in files.values().rev().filter(|path| first_index_of(path).is_some()) {
-        let Ok(file) = disk.open(path, OpenMode::ReadOnly, Lane::Bulk).await else { continue };
-        let Ok((header, _)) = read_header(&*file, path).await else { continue };
+        let Ok((_, header, _)) = open_segment(disk, path).await else { continue };
         if header.group == options.group {
             return Some(header.base).filter(Segments::has_files);
         }

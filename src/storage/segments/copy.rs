@@ -4,14 +4,14 @@
 //! (`group/rebuild.rs`).
 
 use super::frame::{self, FrameView, Parsed};
-use super::header::{read_header, segment_path, SegmentHeader};
-use super::scan::{FrameReader, SCAN_CHUNK_BYTES};
+use super::header::{open_segment, segment_path, SegmentHeader};
+use super::scan::{write_index, FrameReader, SCAN_CHUNK_BYTES};
 use super::trim::remove;
 use super::writer::SegmentWriter;
 use super::{index, Frame, SegmentsError};
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::common::kept_bytes::Room;
-use crate::storage::disk::{self, Disk, DiskFile, Lane, OpenMode};
+use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
 use crate::storage::journal::base::Base;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
@@ -83,13 +83,11 @@ impl SegmentSource {
     /// # Errors
     /// `Removed` if it is not there; `Corrupt`, `OtherGroup`, `ReadFailed`.
     pub async fn open(disk: &dyn Disk, path: &Path, group: GroupId) -> Result<SegmentSource, SegmentsError> {
-        let failed = |error| SegmentsError::read(path, error);
-        let file = disk.open(path, OpenMode::ReadOnly, Lane::Bulk).await.map_err(failed)?;
-        let (SegmentHeader { group: found, starts_log, base }, position) = read_header(&*file, path).await?;
+        let (file, SegmentHeader { group: found, starts_log, base }, position) = open_segment(disk, path).await?;
         if found != group {
             return Err(SegmentsError::OtherGroup { file: path.to_owned(), found, wanted: group });
         }
-        let (file_bytes, last) = (file.len().await.map_err(failed)?, base.index);
+        let (file_bytes, last) = (file.len().await.map_err(|error| SegmentsError::read(path, error))?, base.index);
         Ok(SegmentSource { path: path.to_owned(), base, starts_log, file_bytes, file, position, last })
     }
 
@@ -122,11 +120,8 @@ impl SegmentSource {
                     frames.push(StoredFrame(view));
                 }
                 None if frames.is_empty() => {
-                    return Err(SegmentsError::corrupt(
-                        &self.path,
-                        self.position,
-                        "the file ends before its last entry",
-                    ));
+                    let what = "the file ends before its last entry";
+                    return Err(SegmentsError::corrupt(&self.path, self.position, what));
                 }
                 None => break,
             }
@@ -210,8 +205,6 @@ impl SegmentCopy {
         if !sealed {
             return Ok(());
         }
-        let beside = path.with_extension("idx");
-        let written = disk::replace_file(disk, &beside, index::encode(&summary, &sparse)).await;
-        written.map_err(|error| SegmentsError::write(&beside, error))
+        write_index(disk, &path, index::encode(&summary, &sparse)).await
     }
 }

@@ -53,6 +53,14 @@ pub async fn make_groups_dir(disk: &dyn Disk, path: &Path) -> Result<(), Segment
     disk.sync_dir(parent).await.map_err(|error| SegmentsError::sync(parent, error))
 }
 
+/// What a group's directory holds; nothing if it is not there.
+pub(super) async fn names_in(disk: &dyn Disk, dir: &Path) -> Result<Vec<PathBuf>, SegmentsError> {
+    match disk.list(dir).await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
+        names => names.map_err(|error| SegmentsError::read(dir, error)),
+    }
+}
+
 impl Deref for LogDir {
     type Target = Path;
 

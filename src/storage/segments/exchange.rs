@@ -14,9 +14,10 @@
 
 use super::index;
 use super::mend::Mended;
+use super::scan::write_index;
 use super::trim::remove;
 use super::{Segment, Segments, SegmentsError};
-use crate::storage::disk::{self, Disk};
+use crate::storage::disk::Disk;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -90,9 +91,7 @@ impl ExchangeJob {
         self.keep_damaged().await;
         disk.rename(at, path).await.map_err(|error| SegmentsError::write(path, error))?;
         disk.sync_dir(&self.dir).await.map_err(|error| SegmentsError::sync(&self.dir, error))?;
-        let index_path = path.with_extension("idx");
-        let written = disk::replace_file(disk, &index_path, index::encode(summary, index)).await;
-        match written.map_err(|error| SegmentsError::write(&index_path, error)) {
+        match write_index(disk, path, index::encode(summary, index)).await {
             Err(error) if error.is_no_space() => {} // it is built when it is needed
             written => written?,
         }

@@ -7,9 +7,10 @@
 
 use super::dir::LogDir;
 use super::index;
+use super::scan::write_index;
 use super::{Segment, Segments, SegmentsError};
 use crate::common::ids::LogIndex;
-use crate::storage::disk::{self, Disk, DiskFile, Lane, OpenMode};
+use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;
@@ -242,10 +243,7 @@ impl Part {
         if let Some(index) = self.seal.clone() {
             file.set_len(self.end).await.map_err(|error| SegmentsError::write(&path, error))?;
             file.sync().await.map_err(|error| SegmentsError::sync(&path, error))?;
-            let index_path = path.with_extension("idx");
-            disk::replace_file(disk, &index_path, index)
-                .await
-                .map_err(|error| SegmentsError::write(&index_path, error))?;
+            write_index(disk, &path, index).await?;
         } else if sync {
             file.sync().await.map_err(|error| SegmentsError::sync(&path, error))?;
             if let Some(index) = self.index_so_far.take() {

@@ -1,14 +1,15 @@
 //! A segment's name and its first bytes: whose it is, and the base it starts from.
 //!
-//! Pure, but for [`read_header`], which fetches the bytes.
+//! Pure, but for [`open_segment`] and [`read_header`], which fetch the bytes.
 
 use super::SegmentsError;
 use crate::common::ids::{GroupId, LogIndex};
 use crate::common::limits::SNAPSHOT_BYTES_MAX;
-use crate::storage::disk::DiskFile;
+use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
 use crate::storage::journal::base::Base;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 const MAGIC: &[u8; 8] = b"balsaseg";
 const VERSION: u32 = 1;
@@ -20,11 +21,12 @@ const CRC_AT: usize = 28;
 const BASE_BYTES_MAX: usize = SNAPSHOT_BYTES_MAX + (64 << 10);
 
 #[derive(Clone, PartialEq, Debug)]
-pub(super) struct SegmentHeader {
+pub struct SegmentHeader {
     pub group: GroupId,
     /// Whether the log starts here: the group was created, or a snapshot replaced what came before. Older files are
     /// then left over, and removed.
     pub starts_log: bool,
+    /// What came before the first frame.
     pub base: Base,
 }
 
@@ -54,12 +56,23 @@ fn checksum(header: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&header[..CRC_AT]), &header[FIXED_LEN..])
 }
 
+/// Opens a segment to be read, and reads its header and the position of its first frame.
+pub(super) async fn open_segment(
+    disk: &dyn Disk,
+    path: &Path,
+) -> Result<(Arc<dyn DiskFile>, SegmentHeader, u64), SegmentsError> {
+    let file =
+        disk.open(path, OpenMode::ReadOnly, Lane::Bulk).await.map_err(|error| SegmentsError::read(path, error))?;
+    let (header, frames_at) = read_header(&*file, path).await?;
+    Ok((file, header, frames_at))
+}
+
 /// Reads a segment's header and the position of its first frame.
 pub(super) async fn read_header(file: &dyn DiskFile, path: &Path) -> Result<(SegmentHeader, u64), SegmentsError> {
     // Most bases are small: one read is enough for them.
-    let first = read(file, path, 4096).await?;
+    let first = read(file, path, 0, 4096).await?;
     let len = header_len(&first).map_err(|what| SegmentsError::corrupt(path, 0, what))?;
-    let bytes = if first.len() < len { read(file, path, len).await? } else { first.slice(..len) };
+    let bytes = if first.len() < len { read(file, path, 0, len).await? } else { first.slice(..len) };
     let header = decode(&bytes).map_err(|what| SegmentsError::corrupt(path, 0, what))?;
     Ok((header, len as u64))
 }
@@ -96,8 +109,8 @@ fn decode(bytes: &Bytes) -> Result<SegmentHeader, &'static str> {
     Ok(SegmentHeader { group, starts_log, base })
 }
 
-async fn read(file: &dyn DiskFile, path: &Path, len: usize) -> Result<Bytes, SegmentsError> {
-    file.read_at(0, len).await.map_err(|error| SegmentsError::read(path, error))
+pub(super) async fn read(file: &dyn DiskFile, path: &Path, position: u64, len: usize) -> Result<Bytes, SegmentsError> {
+    file.read_at(position, len).await.map_err(|error| SegmentsError::read(path, error))
 }
 
 /// The segment whose first frame has this index.

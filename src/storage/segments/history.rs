@@ -1,11 +1,11 @@
 //! Reads a segment from its beginning, for whoever makes a later state out of the one that it begins with.
 
 use super::frame::FrameView;
-use super::header::read_header;
+use super::header::open_segment;
 use super::scan::{FrameReader, SCAN_CHUNK_BYTES};
 use super::{Frame, Segments, SegmentsError};
 use crate::common::ids::{LogIndex, Offset};
-use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
+use crate::storage::disk::{Disk, DiskFile};
 use crate::storage::journal::base::Base;
 use std::path::Path;
 use std::sync::Arc;
@@ -66,9 +66,7 @@ impl HistoryTo {
 
 impl History {
     pub(super) async fn open(disk: &dyn Disk, path: Arc<Path>, end: u64) -> Result<History, SegmentsError> {
-        let file = disk.open(&path, OpenMode::ReadOnly, Lane::Bulk).await;
-        let file = file.map_err(|error| SegmentsError::read(&path, error))?;
-        let (header, position) = read_header(&*file, &path).await?;
+        let (file, header, position) = open_segment(disk, &path).await?;
         Ok(History { file, path, base: header.base, position, end })
     }
 

@@ -4,15 +4,16 @@
 //! Frames go to the caller one by one, so that a large segment takes no memory. Behind damage it looks for the next
 //! good frame; between the two nothing is reported but the damage.
 
+use super::dir::names_in;
 use super::frame::FrameView;
-use super::header::{first_index_of, read_header, SegmentHeader};
+pub use super::header::SegmentHeader;
+use super::header::{first_index_of, read, read_header};
 use super::index::Summary;
 use super::scan::{add_frame, read_summary, FrameReader, SCAN_CHUNK_BYTES};
 use super::{frame, EntryKind, Item, SegmentsError, SparseIndex};
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
 use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
 use crate::storage::journal::base::Base;
-use bytes::Bytes;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -21,7 +22,7 @@ use std::path::{Path, PathBuf};
 pub struct SegmentReport {
     pub file_bytes: u64,
     /// Whose it is and what it starts with; or why that can't be told.
-    pub header: Result<HeaderReport, String>,
+    pub header: Result<SegmentHeader, String>,
     /// Good ones.
     pub frames: u64,
     /// Of the last good frame, if there is one.
@@ -34,17 +35,6 @@ pub struct SegmentReport {
     pub damage: Vec<Damage>,
     pub ending: Ending,
     pub index: IndexStatus,
-}
-
-#[derive(Clone, PartialEq, Debug)]
-pub struct HeaderReport {
-    pub group: GroupId,
-    /// Whether the log starts here: created, or replaced by a snapshot.
-    pub starts_log: bool,
-    /// What came before the first frame.
-    pub base: Base,
-    /// Position of the first frame.
-    pub frames_at: u64,
 }
 
 /// One good frame.
@@ -61,8 +51,6 @@ pub struct FrameReport {
     pub chain: Digest,
     /// The results of its commands.
     pub items: Vec<Item>,
-    /// Of the entry.
-    pub data_bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -103,11 +91,7 @@ pub enum IndexStatus {
 /// # Errors
 /// What the disk said. A folder that is not there has none.
 pub async fn segments_in(disk: &dyn Disk, dir: &Path) -> Result<Vec<(LogIndex, PathBuf)>, SegmentsError> {
-    let names = match disk.list(dir).await {
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-        names => names.map_err(|error| SegmentsError::read(dir, error))?,
-    };
-    Ok(names.into_iter().filter_map(|path| Some((first_index_of(&path)?, path))).collect())
+    Ok(names_in(disk, dir).await?.into_iter().filter_map(|path| Some((first_index_of(&path)?, path))).collect())
 }
 
 impl SegmentReport {
@@ -120,7 +104,7 @@ impl SegmentReport {
     /// Why the segment with this header does not go on where this one ends. One that starts the log anew need not: a
     /// crash may have left older files beside it, which opening removes.
     #[must_use]
-    pub fn broken_before(&self, next: &HeaderReport) -> Option<String> {
+    pub fn broken_before(&self, next: &SegmentHeader) -> Option<String> {
         let (Some(end), false) = (self.reaches(), next.starts_log) else { return None };
         let base = &next.base;
         if base.index != end {
@@ -149,7 +133,7 @@ pub async fn inspect(
     let (header, mut found) = match read_header(&*file, path).await {
         Ok((header, frames_at)) => {
             let found = Found::behind(&header.base, header.group, header.starts_log, frames_at, on_frame);
-            (Ok(report_of(header, frames_at)), found)
+            (Ok(header), found)
         }
         Err(SegmentsError::Corrupt { what, .. }) => {
             // No group has this number: what holds for the catalog alone is not looked for.
@@ -272,13 +256,8 @@ impl<F: FnMut(&FrameReport)> Found<F> {
             timestamp: view.timestamp,
             chain: view.chain(),
             items: view.items().collect(),
-            data_bytes: view.data().len() as u64,
         });
     }
-}
-
-fn report_of(header: SegmentHeader, frames_at: u64) -> HeaderReport {
-    HeaderReport { group: header.group, starts_log: header.starts_log, base: header.base, frames_at }
 }
 
 /// Where the next good frame starts, at or behind `from`.
@@ -313,8 +292,4 @@ async fn only_zeros(file: &dyn DiskFile, path: &Path, mut at: u64, end: u64) -> 
         at += chunk.len() as u64;
     }
     Ok(true)
-}
-
-async fn read(file: &dyn DiskFile, path: &Path, position: u64, len: usize) -> Result<Bytes, SegmentsError> {
-    file.read_at(position, len).await.map_err(|error| SegmentsError::read(path, error))
 }

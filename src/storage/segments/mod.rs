@@ -384,20 +384,10 @@ impl Segment {
     fn new(dir: &Path, group: GroupId, base: Base, starts_log: bool) -> Segment {
         let header = header::SegmentHeader { group, starts_log, base };
         let bytes = header.encode();
-        Segment {
-            path: header::segment_path(dir, header.base.index.next()).into(),
-            summary: Summary::empty(&header.base, starts_log, bytes.len() as u64),
-            index: Some(SparseIndex::default()),
-            header: Some(bytes),
-            handle: None,
-            written: 0,
-            allocated: 0,
-            indexed: 0,
-            sealed: false,
-            seal_written: false,
-            stays_whole: false,
-            is_damaged: false,
-        }
+        let path = header::segment_path(dir, header.base.index.next());
+        let summary = Summary::empty(&header.base, starts_log, bytes.len() as u64);
+        let on_disk = Segment::written(path.into(), summary, Some(SparseIndex::default()));
+        Segment { header: Some(bytes), written: 0, allocated: 0, indexed: 0, ..on_disk }
     }
 
     /// Takes back so many bytes of frames that were added behind `base` and not written.

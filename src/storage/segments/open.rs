@@ -12,7 +12,7 @@
 //! as sealed then.
 
 use super::cache::TailCache;
-use super::dir::LogDir;
+use super::dir::{names_in, LogDir};
 use super::header::{self, read_header};
 use super::index::{self, SparseIndex, Summary, TermRun};
 use super::inspect::next_frame;
@@ -22,7 +22,7 @@ use super::trim::remove;
 use super::{exchange, scan, Segment, Segments, SegmentsError, SegmentsOptions};
 use crate::common::ids::{GroupId, LogIndex};
 use crate::common::telemetry::listed;
-use crate::storage::disk::{self, Disk, DiskFile, Lane, OpenMode};
+use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
 use crate::storage::journal::base::Base;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -72,7 +72,7 @@ struct Opening<'a> {
     dir: &'a Path,
     options: SegmentsOptions,
     base: &'a Base,
-    /// By first index; those that are kept are taken out.
+    /// By first index.
     files: BTreeMap<LogIndex, PathBuf>,
     /// Segments that have an index file, whether they are there or not.
     indexed: BTreeMap<LogIndex, PathBuf>,
@@ -94,10 +94,7 @@ impl Segments {
         if !Segments::has_files(base) {
             return Ok(Segments::create(disk, dir, options, base));
         }
-        let names = match disk.list(&dir).await {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
-            names => names.map_err(|error| SegmentsError::read(&dir, error))?,
-        };
+        let names = names_in(&*disk, &dir).await?;
         let files = names.iter().filter_map(|path| Some((header::first_index_of(path)?, path.clone()))).collect();
         let of_index = |path: &PathBuf| {
             let is_index = path.extension().is_some_and(|extension| extension == "idx");
@@ -208,7 +205,6 @@ impl Opening<'_> {
                     (None, None) => break,
                 },
             };
-            self.files.remove(&segment.summary.first_index());
             kept.push_front(segment);
         }
         Ok(kept)
@@ -358,7 +354,7 @@ impl Opening<'_> {
         let mut refused = None;
         if let Some(path) = self.files.get(&next).cloned() {
             match self.scanned(&path, next).await {
-                Ok(segment) => return Ok(self.take_active(next, segment)),
+                Ok(segment) => return Ok(segment),
                 // A crash can leave a segment that was begun behind the base. If it was a snapshot's, nothing else
                 // reaches the base, and its damage is what to report.
                 Err(error @ (SegmentsError::Corrupt { .. } | SegmentsError::ReadFailed { .. })) => {
@@ -371,15 +367,7 @@ impl Opening<'_> {
             let missing = SegmentsError::Missing { dir: self.dir.into(), from: next, base: self.base.index };
             return Err(refused.unwrap_or(missing));
         };
-        match self.scanned(&path, first_index).await {
-            Ok(segment) => Ok(self.take_active(first_index, segment)),
-            Err(error) => Err(refused.unwrap_or(error)),
-        }
-    }
-
-    fn take_active(&mut self, first_index: LogIndex, segment: Segment) -> Segment {
-        self.files.remove(&first_index);
-        segment
+        self.scanned(&path, first_index).await.map_err(|error| refused.unwrap_or(error))
     }
 
     async fn scanned(&mut self, path: &Path, first_index: LogIndex) -> Result<Segment, SegmentsError> {
@@ -452,8 +440,7 @@ impl Opening<'_> {
             self.cut(&*file, path, summary.end).await?;
             file.sync().await.map_err(|error| SegmentsError::sync(path, error))?;
         }
-        let written = disk::replace_file(self.disk, &index_path, index::encode(&summary, &index)).await;
-        written.map_err(|error| SegmentsError::write(&index_path, error))?;
+        scan::write_index(self.disk, path, index::encode(&summary, &index)).await?;
         self.report.rebuilt.push(index_path);
         Ok(summary)
     }

@@ -6,7 +6,7 @@
 
 use super::cache::EntriesWithin;
 use super::frame::FrameView;
-use super::header::{self, read_header, SegmentHeader};
+use super::header::{self, open_segment, SegmentHeader};
 use super::index::{self, SparseIndex, Start, Summary, Wanted};
 use super::scan::{load_index, FrameReader, SCAN_CHUNK_BYTES};
 use super::{ReadBatch, Segment, Segments, SegmentsError};
@@ -190,11 +190,7 @@ impl Segments {
             return MadeLocated::Known(self.tail());
         };
         let summary = &segment.summary;
-        let known = match &segment.index {
-            Some(index) => Some(index.made(time, from, summary)),
-            None => self.shelf.get(summary.first_index()).map(|index| index.made(time, from, summary)),
-        };
-        match known {
+        match self.with_index(segment, |index| index.made(time, from, summary)) {
             Some(found) => MadeLocated::Known(found.unwrap_or(summary.tail)),
             None => MadeLocated::Cold(ColdMade {
                 disk: self.disk.clone(),
@@ -219,15 +215,19 @@ impl Segments {
         }
     }
 
+    /// Looks into a segment's index, if that is in memory.
+    fn with_index<T>(&self, segment: &Segment, look: impl FnOnce(&SparseIndex) -> T) -> Option<T> {
+        match &segment.index {
+            Some(index) => Some(look(index)),
+            None => self.shelf.get(segment.summary.first_index()).map(|index| look(&index)),
+        }
+    }
+
     pub(super) fn place(&self, segment: &Segment, wanted: Wanted) -> FileRange {
-        let first_index = segment.summary.first_index();
         let seek = |index: &SparseIndex| index.seek(wanted).unwrap_or(segment.summary.start());
-        let start = match &segment.index {
-            Some(index) => StartAt::Known(seek(index)),
-            None => match self.shelf.get(first_index) {
-                Some(index) => StartAt::Known(seek(&index)),
-                None => StartAt::ByIndex { summary: Box::new(segment.summary.clone()), shelf: self.shelf.clone() },
-            },
+        let start = match self.with_index(segment, seek) {
+            Some(start) => StartAt::Known(start),
+            None => StartAt::ByIndex { summary: Box::new(segment.summary.clone()), shelf: self.shelf.clone() },
         };
         let stride = self.options.index_stride_bytes;
         let (disk, path, is_damaged) = (self.disk.clone(), segment.path.clone(), segment.is_damaged);
@@ -284,9 +284,10 @@ impl FileRange {
         Ok((file.map_err(|error| SegmentsError::read(&self.path, error))?, start))
     }
 
-    /// A chunk that most reads of `bytes_max` are served from.
-    fn chunk_bytes(&self, bytes_max: u64) -> usize {
-        bytes_max.saturating_add(2 * self.stride).min(SCAN_CHUNK_BYTES as u64) as usize
+    /// Reads from `start` on, in chunks that most reads of `bytes_max` are served from.
+    fn frames<'a>(&'a self, file: &'a dyn DiskFile, start: Start, bytes_max: u64) -> FrameReader<'a> {
+        let chunk = bytes_max.saturating_add(2 * self.stride).min(SCAN_CHUNK_BYTES as u64) as usize;
+        FrameReader::new(file, &self.path, start.position, self.end, chunk)
     }
 
     fn not_found(&self, what: &'static str) -> SegmentsError {
@@ -308,8 +309,7 @@ impl ColdRead {
     /// `Corrupt`, `ReadFailed`, or `Removed` (locate again).
     pub async fn run(self) -> Result<Vec<ReadBatch>, SegmentsError> {
         let (file, start) = self.place.open().await?;
-        let chunk = self.place.chunk_bytes(self.bytes_max as u64);
-        let mut frames = FrameReader::new(&*file, &self.place.path, start.position, self.place.end, chunk);
+        let mut frames = self.place.frames(&*file, start, self.bytes_max as u64);
         let (mut out, mut bytes) = (Vec::new(), 0);
         while let Some(frame) = frames.next_if(out.is_empty()).await? {
             if !frame.read_into(self.from, self.bytes_max, &mut bytes, &mut out) {
@@ -338,8 +338,7 @@ impl ColdEntries {
     /// `Corrupt`, `ReadFailed`, or `Removed` (locate again).
     pub async fn run(self) -> Result<Vec<Entry>, SegmentsError> {
         let (file, start) = self.place.open().await?;
-        let chunk = self.place.chunk_bytes(self.bytes_max);
-        let mut frames = FrameReader::new(&*file, &self.place.path, start.position, self.place.end, chunk);
+        let mut frames = self.place.frames(&*file, start, self.bytes_max);
         let mut out = EntriesWithin::new(self.bytes_max);
         while let Some(frame) = frames.next_if(out.entries.is_empty()).await? {
             if frame.index >= self.hi || frame.index >= self.lo && !out.push(&frame) {
@@ -389,8 +388,7 @@ impl ColdFrames {
     /// `Corrupt`, `ReadFailed`, or `Removed` if not even the first can be had.
     pub async fn run(self) -> Result<Bytes, SegmentsError> {
         let (file, start) = self.place.open().await?;
-        let chunk = self.place.chunk_bytes(self.bytes_max as u64);
-        let mut frames = FrameReader::new(&*file, &self.place.path, start.position, self.place.end, chunk);
+        let mut frames = self.place.frames(&*file, start, self.bytes_max as u64);
         let mut out = FramesWithin::new(self.bytes_max);
         loop {
             match frames.next().await {
@@ -418,8 +416,7 @@ impl ColdTime {
     /// `Corrupt`, `ReadFailed`, or `Removed` (locate again).
     pub async fn run(self) -> Result<Offset, SegmentsError> {
         let (file, start) = self.place.open().await?;
-        let chunk = self.place.chunk_bytes(self.place.stride);
-        let mut frames = FrameReader::new(&*file, &self.place.path, start.position, self.place.end, chunk);
+        let mut frames = self.place.frames(&*file, start, self.place.stride);
         let mut tail = start.tail;
         while let Some(frame) = frames.next().await? {
             if frame.timestamp >= self.time {
@@ -464,9 +461,7 @@ pub struct ColdBase {
 
 impl ColdBase {
     pub async fn run(self) -> Result<Base, SegmentsError> {
-        let file = self.disk.open(&self.path, OpenMode::ReadOnly, Lane::Bulk).await;
-        let file = file.map_err(|error| SegmentsError::read(&self.path, error))?;
-        let (header, _) = read_header(&*file, &self.path).await?;
+        let (_, header, _) = open_segment(&*self.disk, &self.path).await?;
         match header::first_index_of(&self.path) == Some(header.base.index.next()) {
             true => Ok(header.base),
             false => Err(SegmentsError::corrupt(&self.path, 0, "the base is not the one before the name's index")),

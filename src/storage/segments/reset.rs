@@ -14,7 +14,6 @@
 //! the segment that starts the log was trimmed, it would be taken for a damaged part of the log.
 
 use super::dir::LogDir;
-use super::header::SegmentHeader;
 use super::trim::DropJob;
 use super::{Segment, Segments, SegmentsError};
 use crate::storage::disk::{self, Disk};
@@ -53,13 +52,12 @@ impl Segments {
     pub fn reset(&mut self, base: Base) {
         let unfinished = self.resetting.take().map(|reset| reset.old).unwrap_or_default();
         let old = self.segments.iter().map(|segment| segment.path.clone());
-        let segment = Segment::new(&self.dir, self.options.group, base.clone(), true);
-        let old = unfinished.into_iter().chain(old).filter(|path| *path != segment.path).collect();
-        let header = SegmentHeader { group: self.options.group, starts_log: true, base: base.clone() }.encode();
-        let path = segment.path.clone();
-        let summary = segment.summary.clone();
+        let Segment { path, summary, index, header, .. } =
+            Segment::new(&self.dir, self.options.group, base.clone(), true);
+        let header = header.expect("a new segment has its header in memory");
+        let old = unfinished.into_iter().chain(old).filter(|old| *old != path).collect();
         self.segments.clear();
-        self.segments.push_back(Segment::written(path.clone(), summary, segment.index));
+        self.segments.push_back(Segment::written(path.clone(), summary, index));
         self.cache.clear();
         self.shelf.clear();
         self.agreed_start = base.tail;

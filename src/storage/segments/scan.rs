@@ -8,7 +8,7 @@ use super::frame::{self, FrameView, Parsed, FIXED_LEN, FRAME_BYTES_MAX};
 use super::index::{self, IndexEntry, SparseIndex, Summary};
 use super::SegmentsError;
 use crate::common::ids::LogIndex;
-use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
+use crate::storage::disk::{replace_file, Disk, DiskFile, Lane, OpenMode};
 use bytes::Bytes;
 use std::path::Path;
 use std::sync::Arc;
@@ -170,6 +170,12 @@ pub(super) async fn load_index(
         }
         Err(error) => Err(error),
     }
+}
+
+/// Replaces the index file beside a segment.
+pub(super) async fn write_index(disk: &dyn Disk, segment: &Path, content: Bytes) -> Result<(), SegmentsError> {
+    let path = segment.with_extension("idx");
+    replace_file(disk, &path, content).await.map_err(|error| SegmentsError::write(&path, error))
 }
 
 /// What an index file holds; `None` as with [`read_summary`].

@@ -1,12 +1,12 @@
 //! Reads a sealed segment that nobody else may read for long, a piece at a time, and holds it against checksums and
 //! chain.
 
-use super::header::read_header;
+use super::header::open_segment;
 use super::link::Link;
 use super::scan::FrameReader;
 use super::{Segments, SegmentsError};
 use crate::common::ids::{GroupId, LogIndex};
-use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
+use crate::storage::disk::{Disk, DiskFile};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -43,7 +43,10 @@ impl Scrubbing {
     pub async fn run(mut self, bytes: usize) -> Result<Option<Scrubbing>, SegmentsError> {
         let (file, position, mut link) = match self.reached.take() {
             Some(reached) => reached,
-            None => self.begin().await?,
+            None => {
+                let (file, header, position) = open_segment(&*self.disk, &self.path).await?;
+                (file, position, Link::behind(self.group, &header.base))
+            }
         };
         let mut reader = FrameReader::new(&*file, &self.path, position, self.end, bytes);
         let mut has_read = false;
@@ -56,12 +59,5 @@ impl Scrubbing {
         let position = reader.position();
         self.reached = Some((file, position, link));
         Ok((position < self.end).then_some(self))
-    }
-
-    async fn begin(&self) -> Result<(Arc<dyn DiskFile>, u64, Link), SegmentsError> {
-        let file = self.disk.open(&self.path, OpenMode::ReadOnly, Lane::Bulk).await;
-        let file = file.map_err(|error| SegmentsError::read(&self.path, error))?;
-        let (header, position) = read_header(&*file, &self.path).await?;
-        Ok((file, position, Link::behind(self.group, &header.base)))
     }
 }

@@ -20,12 +20,12 @@
 use super::header::{segment_path, SegmentHeader};
 use super::history::History;
 use super::index::{self, SparseIndex, Summary};
-use super::scan::{FrameReader, SCAN_CHUNK_BYTES};
+use super::scan::{write_index, FrameReader, SCAN_CHUNK_BYTES};
 use super::trim::{remove, DropJob};
 use super::writer::SegmentWriter;
 use super::{Frame, Segment, Segments, SegmentsError};
 use crate::common::ids::{GroupId, Offset};
-use crate::storage::disk::{self, Disk, DiskFile};
+use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use std::path::Path;
 use std::sync::Arc;
@@ -205,13 +205,15 @@ impl Shortening {
         let part = path.with_extension("part");
         remove(&**disk, &part).await?;
         let written = async {
-            let (file, range) = (&*self.history.file, self.history.position..summary.end);
-            let written = copy(&**disk, &part, &header, file, old, range, *stride).await?;
-            let (summary, index) = &written;
-            let index_path = path.with_extension("idx");
-            let replaced = disk::replace_file(&**disk, &index_path, index::encode(summary, index)).await;
-            replaced.map_err(|error| SegmentsError::write(&index_path, error))?;
-            Ok::<_, SegmentsError>(written)
+            let mut writer = SegmentWriter::create(&**disk, &part, &header, *stride).await?;
+            let History { file, position, .. } = &self.history;
+            let mut reader = FrameReader::new(&**file, old, *position, summary.end, SCAN_CHUNK_BYTES);
+            while let Some(view) = reader.next().await? {
+                writer.add(view).await?;
+            }
+            let (summary, index) = writer.finish().await?;
+            write_index(&**disk, &path, index::encode(&summary, &index)).await?;
+            Ok::<_, SegmentsError>((summary, index))
         };
         let (summary, index) = match written.await {
             Err(error) => {
@@ -225,22 +227,4 @@ impl Shortening {
         disk.sync_dir(dir).await.map_err(|error| SegmentsError::sync(dir, error))?;
         Ok(Some(Shortened { path, summary, index }))
     }
-}
-
-/// Writes a segment with this header and the frames that lie in `range` of another one, and syncs it.
-async fn copy(
-    disk: &dyn Disk,
-    to: &Path,
-    header: &SegmentHeader,
-    from: &dyn DiskFile,
-    from_path: &Path,
-    range: std::ops::Range<u64>,
-    stride: u64,
-) -> Result<(Summary, SparseIndex), SegmentsError> {
-    let mut writer = SegmentWriter::create(disk, to, header, stride).await?;
-    let mut reader = FrameReader::new(from, from_path, range.start, range.end, SCAN_CHUNK_BYTES);
-    while let Some(view) = reader.next().await? {
-        writer.add(view).await?;
-    }
-    writer.finish().await
 }

@@ -11,16 +11,11 @@ use crate::common::kept_bytes::Room;
 use crate::common::results::Rejection;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
 use crate::storage::disk::{Lane, OpenMode};
-use futures::FutureExt;
-use std::future::Future;
+use crate::storage::tests::{fail, now};
 use std::io;
 use std::path::PathBuf;
 
 const DIR: &str = "/g";
-
-fn now<T>(job: impl Future<Output = T>) -> T {
-    job.now_or_never().expect("the simulated disk answers at once")
-}
 
 fn founding() -> Base {
     Base { index: LogIndex(1), term: Term(1), state: Bytes::from_static(b"state"), ..Base::default() }
@@ -32,6 +27,29 @@ fn options() -> SegmentsOptions {
 
 fn open_with(disk: &SimDisk, options: SegmentsOptions, base: &Base) -> Segments {
     now(Segments::open(Arc::new(disk.clone()), DIR.into(), options, base)).expect("it opens")
+}
+
+fn new_log(options: SegmentsOptions) -> (SimDisk, Segments) {
+    let disk = SimDisk::new();
+    let segments = open_with(&disk, options, &founding());
+    (disk, segments)
+}
+
+fn read_cold(segments: &Segments, from: u64, bytes_max: usize) -> Result<Vec<ReadBatch>, SegmentsError> {
+    let Located::Cold(read) = segments.locate(Offset(from), bytes_max) else { panic!("it is not cached") };
+    now(read.run())
+}
+
+/// Appends and rolls until there are so many segments. Returns the last index.
+fn grow_to(segments: &mut Segments, count: usize) -> u64 {
+    while segments.segments.len() < count {
+        let index = segments.last_index().next().0;
+        segments.append(one_record(index, index - 2));
+        if segments.wants_roll() {
+            segments.roll(base_at(segments));
+        }
+    }
+    segments.last_index().0
 }
 
 fn flush(segments: &mut Segments, sync: bool) -> Result<LogIndex, SegmentsError> {
@@ -123,8 +141,7 @@ fn a_frame_has_the_golden_bytes() {
 
 #[test]
 fn a_batch_lies_stamped_for_readers_and_comes_back_bare_for_raft() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, SegmentsOptions { tail_cache_bytes: 0, ..options() }, &founding());
+    let (_disk, mut segments) = new_log(SegmentsOptions { tail_cache_bytes: 0, ..options() });
     let sent = one_record(2, 0);
     segments.append(sent.clone());
     segments.append(one_record(3, 1));
@@ -168,8 +185,7 @@ fn no_room_is_an_error_that_passes() {
 }
 
 fn no_room_passes(limit: fn(&SimDisk, Option<u64>)) {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, options(), &founding());
+    let (disk, mut segments) = new_log(options());
     limit(&disk, Some(500));
     segments.append(one_record(2, 0));
     let refused = flush(&mut segments, true).expect_err("there is no room");
@@ -183,18 +199,10 @@ fn no_room_passes(limit: fn(&SimDisk, Option<u64>)) {
 
 #[test]
 fn a_file_that_lies_where_a_segment_begins_is_written_anew() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, options(), &founding());
+    let (disk, mut segments) = new_log(options());
     segments.append(one_record(2, 0));
     flush(&mut segments, true).expect("the first segment and the directory are there");
-    let mut index = 3;
-    while segments.segments.len() < 2 {
-        segments.append(one_record(index, index - 2));
-        if segments.wants_roll() {
-            segments.roll(base_at(&segments));
-        }
-        index += 1;
-    }
+    let index = grow_to(&mut segments, 2) + 1;
     segments.append(one_record(index, index - 2));
     let path = segments.active().path.clone();
     let left = now(disk.open(&path, OpenMode::CreateNew, Lane::Bulk)).expect("a file");
@@ -210,8 +218,7 @@ fn a_file_that_lies_where_a_segment_begins_is_written_anew() {
 
 #[test]
 fn a_new_log_has_no_files_before_its_first_flush() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, options(), &founding());
+    let (disk, mut segments) = new_log(options());
     segments.append(one_record(2, 0));
     assert_eq!(disk.operations(), 0);
     flush(&mut segments, true).expect("there is room");
@@ -222,9 +229,8 @@ fn a_new_log_has_no_files_before_its_first_flush() {
 /// power failure that takes everything it may.
 #[test]
 fn what_the_first_flush_syncs_lies_in_a_directory_with_a_durable_name() {
-    let first_life = SimDisk::new();
+    let (first_life, mut segments) = new_log(options());
     first_life.record_forks();
-    let mut segments = open_with(&first_life, options(), &founding());
     segments.append(one_record(2, 0));
     flush(&mut segments, true).expect("there is room");
     let crashed = first_life.take_forks();
@@ -253,8 +259,7 @@ fn what_the_first_flush_syncs_lies_in_a_directory_with_a_durable_name() {
 
 #[test]
 fn a_failed_sync_is_never_followed_by_another_flush() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, options(), &founding());
+    let (disk, mut segments) = new_log(options());
     let effect = FaultEffect::Fail(io::ErrorKind::StorageFull);
     disk.inject(Fault { kind: OperationKind::Sync, path_contains: "seg".into(), skip: 0, effect });
     segments.append(one_record(2, 0));
@@ -269,14 +274,8 @@ fn a_failed_sync_is_never_followed_by_another_flush() {
 /// for a part of the log.
 #[test]
 fn a_snapshot_waits_for_the_flush_that_it_overtakes() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, options(), &founding());
-    let mut index = 2;
-    while !segments.wants_roll() {
-        segments.append(one_record(index, index - 2));
-        index += 1;
-    }
-    segments.roll(base_at(&segments));
+    let (disk, mut segments) = new_log(options());
+    let index = grow_to(&mut segments, 2) + 1;
     segments.append(one_record(index, index - 2));
     let flushing = segments.begin_flush(true).expect("there is something to write");
     let snapshot =
@@ -321,9 +320,8 @@ fn reclaim(segments: &mut Segments, start: u64) -> Base {
 
 #[test]
 fn a_log_that_is_trimmed_from_many_records_to_few_takes_the_room_of_few() {
-    let disk = SimDisk::new();
     let options = SegmentsOptions { segment_bytes: 1 << 20, tail_cache_bytes: 0, ..options() };
-    let mut segments = open_with(&disk, options, &founding());
+    let (disk, mut segments) = new_log(options);
     (2..3_002).for_each(|index| segments.append(one_record(index, index - 2)));
     flush(&mut segments, true).expect("there is room");
     let before = disk.bytes_used();
@@ -335,8 +333,7 @@ fn a_log_that_is_trimmed_from_many_records_to_few_takes_the_room_of_few() {
     let disk = disk.crash(1);
     let mut segments = open_with(&disk, options, &base);
     assert_eq!((segments.tail(), segments.first_index()), (Offset(3_000), LogIndex(2_992)));
-    let Located::Cold(read) = segments.locate(Offset(2_990), 10_000) else { panic!("it is not cached") };
-    let batches = now(read.run()).expect("what is left is whole");
+    let batches = read_cold(&segments, 2_990, 10_000).expect("what is left is whole");
     assert_eq!((batches[0].base_offset, batches.len()), (Offset(2_990), 10));
 
     // The rest goes as whole segments do, and waits for no more appends.
@@ -350,8 +347,7 @@ fn a_log_that_is_trimmed_from_many_records_to_few_takes_the_room_of_few() {
 fn a_lost_segment_begins_where_another_replica_does_if_what_came_before_is_trimmed() {
     let options = SegmentsOptions { segment_bytes: 1 << 14, tail_cache_bytes: 0, ..options() };
     let replica = || {
-        let disk = SimDisk::new();
-        let mut segments = open_with(&disk, options, &founding());
+        let (disk, mut segments) = new_log(options);
         let frames = chained(51);
         let chain = frames[49].chain;
         frames.into_iter().for_each(|frame| segments.append(frame));
@@ -386,8 +382,7 @@ fn a_lost_segment_begins_where_another_replica_does_if_what_came_before_is_trimm
     assert!(segments.finish_exchange(done).expect("there is room"));
     let check = |segments: &Segments| {
         assert_eq!((segments.first_index(), segments.tail()), (begins.next(), Offset(50)));
-        let Located::Cold(read) = segments.locate(Offset(40), 10_000) else { panic!("it is not cached") };
-        assert_eq!(now(read.run()).expect("it is whole").len(), 10);
+        assert_eq!(read_cold(segments, 40, 10_000).expect("it is whole").len(), 10);
     };
     check(&segments);
     check(&open_with(&disk.crash(1), options, &end));
@@ -403,8 +398,7 @@ fn a_lost_segment_begins_where_another_replica_does_if_what_came_before_is_trimm
 
 #[test]
 fn a_snapshot_waits_for_the_segment_that_is_being_shortened() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, SegmentsOptions { segment_bytes: 1 << 14, ..options() }, &founding());
+    let (disk, mut segments) = new_log(SegmentsOptions { segment_bytes: 1 << 14, ..options() });
     (2..52).for_each(|index| segments.append(one_record(index, index - 2)));
     segments.roll(base_at(&segments));
     flush(&mut segments, true).expect("there is room");
@@ -425,8 +419,7 @@ fn a_snapshot_waits_for_the_segment_that_is_being_shortened() {
 
 #[test]
 fn rot_in_the_first_segment_behind_a_snapshot_is_named() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, options(), &founding());
+    let (disk, mut segments) = new_log(options());
     let snapshot = Base { index: LogIndex(9), tail: Offset(7), timestamp: TimestampMs(90), ..founding() };
     segments.reset(snapshot.clone());
     let done = now(segments.begin_reset().expect("nothing is under way").run()).expect("there is room");
@@ -439,8 +432,7 @@ fn rot_in_the_first_segment_behind_a_snapshot_is_named() {
 
 #[test]
 fn opening_reads_the_summaries_of_sealed_segments_and_rebuilds_a_lost_one() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, options(), &founding());
+    let (disk, mut segments) = new_log(options());
     for index in 2..20 {
         if segments.wants_roll() {
             segments.roll(base_at(&segments));
@@ -461,28 +453,21 @@ fn opening_reads_the_summaries_of_sealed_segments_and_rebuilds_a_lost_one() {
 
     // An index that went bad after opening is not believed either.
     assert!(next_life.flip(&segment(2).with_extension("idx"), 150, 1));
-    let Located::Cold(read) = reopened.locate(Offset(3), 1) else { panic!("it is not cached") };
-    assert_eq!(now(read.run()).expect("it is found by scanning")[0].base_offset, Offset(3));
+    assert_eq!(read_cold(&reopened, 3, 1).expect("it is found by scanning")[0].base_offset, Offset(3));
 
     // Nor does one that the disk can't read hold anything up.
-    let unreadable = |disk: &SimDisk| {
-        let effect = FaultEffect::Fail(io::ErrorKind::Other);
-        let path_contains = segment(2).with_extension("idx").display().to_string();
-        disk.inject(Fault { kind: OperationKind::Read, path_contains, skip: 0, effect });
-    };
+    let unreadable = |disk| fail(disk, OperationKind::Read, segment(2).with_extension("idx"), 0);
     unreadable(&next_life);
     assert_eq!(open_with(&next_life, options(), &base).open_report().rebuilt.len(), 1);
     let reopened = open_with(&next_life, options(), &base);
     unreadable(&next_life);
-    let Located::Cold(read) = reopened.locate(Offset(3), 1) else { panic!("it is not cached") };
-    assert_eq!(now(read.run()).expect("it is found by scanning")[0].base_offset, Offset(3));
+    assert_eq!(read_cold(&reopened, 3, 1).expect("it is found by scanning")[0].base_offset, Offset(3));
 }
 
 #[test]
 fn a_crash_before_the_first_byte_of_the_next_segment_does_not_hide_what_the_last_one_held() {
-    let disk = SimDisk::new();
     let options = SegmentsOptions { segment_bytes: 1 << 20, ..options() };
-    let mut segments = open_with(&disk, options, &founding());
+    let (disk, mut segments) = new_log(options);
     chained(9).into_iter().for_each(|frame| segments.append(frame));
     flush(&mut segments, true).expect("there is room");
     let (base, (_, frames)) = (base_at(&segments), report(&disk, &segment(2)));
@@ -496,9 +481,8 @@ fn a_crash_before_the_first_byte_of_the_next_segment_does_not_hide_what_the_last
 
 #[test]
 fn opening_scans_the_active_segment_from_where_its_index_ends() {
-    let disk = SimDisk::new();
     let options = SegmentsOptions { segment_bytes: 1 << 20, tail_cache_bytes: 0, ..options() };
-    let mut segments = open_with(&disk, options, &founding());
+    let (disk, mut segments) = new_log(options);
     (2..67).for_each(|index| segments.append(one_record(index, index - 2)));
     flush(&mut segments, true).expect("there is room");
     let indexed = base_at(&segments);
@@ -517,10 +501,8 @@ fn opening_scans_the_active_segment_from_where_its_index_ends() {
     assert!(disk.flip(&segment(2), frames[3].position + 100, 1));
     let mut reopened = open_with(&disk, options, &base);
     assert_eq!((reopened.last_index(), reopened.tail()), (base.index, base.tail));
-    let Located::Cold(read) = reopened.locate(Offset(67), 1) else { panic!("it is not cached") };
-    assert_eq!(now(read.run()).expect("it is whole")[0].base_offset, Offset(67));
-    let Located::Cold(read) = reopened.locate(Offset(3), 1) else { panic!("it is not cached") };
-    assert!(now(read.run()).expect_err("it is rotten").is_corruption());
+    assert_eq!(read_cold(&reopened, 67, 1).expect("it is whole")[0].base_offset, Offset(67));
+    assert!(read_cold(&reopened, 3, 1).expect_err("it is rotten").is_corruption());
     reopened.append(one_record(70, 68));
     flush(&mut reopened, true).expect("there is room");
 
@@ -529,10 +511,8 @@ fn opening_scans_the_active_segment_from_where_its_index_ends() {
         let opened = open_with(&disk, options, base);
         assert_eq!((opened.last_index(), opened.tail(), opened.first_index()), (base.index, base.tail, LogIndex(2)));
         assert_eq!(opened.damaged().collect::<Vec<_>>(), [LogIndex(2)], "{}", opened.open_report());
-        let Located::Cold(read) = opened.locate(Offset(1), 1) else { panic!("it is not cached") };
-        assert_eq!(now(read.run()).expect("it lies before the rot")[0].base_offset, Offset(1));
-        let Located::Cold(read) = opened.locate(Offset(30), 1) else { panic!("it is not cached") };
-        assert!(now(read.run()).expect_err("it can't be reached").is_unreadable());
+        assert_eq!(read_cold(&opened, 1, 1).expect("it lies before the rot")[0].base_offset, Offset(1));
+        assert!(read_cold(&opened, 30, 1).expect_err("it can't be reached").is_unreadable());
     };
     let earlier = Base { index: LogIndex(40), tail: Offset(39), ..indexed };
     noted(&earlier, disk.restart());
@@ -542,8 +522,7 @@ fn opening_scans_the_active_segment_from_where_its_index_ends() {
 
 #[test]
 fn inspection_names_damage_and_goes_on_behind_it() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, SegmentsOptions { segment_bytes: 1 << 20, ..options() }, &founding());
+    let (disk, mut segments) = new_log(SegmentsOptions { segment_bytes: 1 << 20, ..options() });
     chained(5).into_iter().for_each(|frame| segments.append(frame));
     flush(&mut segments, true).expect("there is room");
     let (whole, frames) = report(&disk, &segment(2));
@@ -578,9 +557,8 @@ fn walked(segments: &Segments, after: u64, through: u64) -> (WalkSum, Result<(),
 #[test]
 fn what_a_stretch_amounts_to_does_not_depend_on_where_it_lies() {
     let sums = |segment_bytes: u64, written: u64, tail_cache_bytes: usize| {
-        let disk = SimDisk::new();
         let options = SegmentsOptions { segment_bytes, tail_cache_bytes, ..options() };
-        let mut segments = open_with(&disk, options, &founding());
+        let (_disk, mut segments) = new_log(options);
         for frame in chained(40) {
             let (index, chain) = (frame.index, frame.chain);
             segments.append(frame);
@@ -608,8 +586,7 @@ fn what_a_stretch_amounts_to_does_not_depend_on_where_it_lies() {
 
 #[test]
 fn a_walk_ends_before_an_entry_that_is_not_the_agreed_one_though_its_checksums_hold() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, SegmentsOptions { tail_cache_bytes: 0, ..options() }, &founding());
+    let (_disk, mut segments) = new_log(SegmentsOptions { tail_cache_bytes: 0, ..options() });
     let mut frames = chained(9);
     frames[3].data = one_record(5, 4).data; // the record of another offset is the same: only the envelope tells
     let mut data = frames[3].data.to_vec();

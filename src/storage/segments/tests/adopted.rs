@@ -2,24 +2,10 @@
 
 use super::*;
 
-/// Four segments; and the last index in them.
-fn of_four(disk: &SimDisk) -> (Segments, u64) {
-    let mut segments = open_with(disk, options(), &founding());
-    let mut index = 1;
-    while segments.segments.len() < 4 {
-        index += 1;
-        segments.append(one_record(index, index - 2));
-        if segments.wants_roll() {
-            segments.roll(base_at(&segments));
-        }
-    }
-    (segments, index)
-}
-
 #[test]
 fn what_a_removal_left_that_was_cut_short_goes_as_well() {
-    let disk = SimDisk::new();
-    let (mut segments, _) = of_four(&disk);
+    let (disk, mut segments) = new_log(options());
+    grow_to(&mut segments, 4);
     flush(&mut segments, false).expect("there is room");
     now(disk.remove(&segments.segments[1].path)).expect("removed");
     drop(segments);
@@ -31,8 +17,8 @@ fn what_a_removal_left_that_was_cut_short_goes_as_well() {
 
 #[test]
 fn what_one_replica_left_another_takes_over_without_reading_all_of_it() {
-    let disk = SimDisk::new();
-    let (mut segments, index) = of_four(&disk);
+    let (disk, mut segments) = new_log(options());
+    let index = grow_to(&mut segments, 4);
     assert!(!segments.is_written());
     segments.append(one_record(index + 1, index - 1));
     flush(&mut segments, false).expect("there is room");

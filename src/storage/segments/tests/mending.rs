@@ -4,9 +4,8 @@ use super::*;
 
 /// Entries 2 to 11 and 12 to 21 in two sealed segments, and an active one that is empty. Nothing is on disk yet.
 pub(super) fn unflushed() -> (SimDisk, Segments) {
-    let disk = SimDisk::new();
     let options = SegmentsOptions { segment_bytes: 1 << 14, tail_cache_bytes: 0, ..options() };
-    let mut segments = open_with(&disk, options, &founding());
+    let (disk, mut segments) = new_log(options);
     for frames in chained(21).chunks(10) {
         frames.iter().for_each(|frame| segments.append(frame.clone()));
         segments.roll(Base { chain: frames[9].chain, ..base_at(&segments) });
@@ -32,12 +31,6 @@ pub(super) fn survey(segments: &Segments, first: u64) -> Option<Survey> {
 
 pub(super) fn indexes(range: std::ops::Range<u64>) -> std::ops::Range<LogIndex> {
     LogIndex(range.start)..LogIndex(range.end)
-}
-
-/// One such operation fails, after `skip` have passed.
-pub(super) fn fail(disk: &SimDisk, kind: OperationKind, path: &Path, skip: u64) {
-    let effect = FaultEffect::Fail(io::ErrorKind::Other);
-    disk.inject(Fault { kind, path_contains: path.display().to_string(), skip, effect });
 }
 
 /// A warning names this range to whoever runs the node.
@@ -96,8 +89,7 @@ fn a_file_in_the_place_of_another_gives_neither_its_base_nor_its_entries() {
 
 #[test]
 fn a_segment_that_does_not_lead_to_the_next_one_is_lost_as_a_whole() {
-    let disk = SimDisk::new();
-    let mut segments = open_with(&disk, SegmentsOptions { segment_bytes: 1 << 14, ..options() }, &founding());
+    let (disk, mut segments) = new_log(SegmentsOptions { segment_bytes: 1 << 14, ..options() });
     chained(11).into_iter().for_each(|frame| segments.append(frame));
     segments.roll(Base { chain: Digest([9; 32]), ..base_at(&segments) });
     flush(&mut segments, true).expect("there is room");
@@ -141,7 +133,7 @@ fn segments_below_the_start_go_once_the_journal_needs_them_no_more() {
     assert!(segments.drop_before(Offset(10)).is_none());
     segments.base_moved(LogIndex(11));
     let job = segments.drop_before(Offset(10)).expect("nothing needs it");
-    fail(&disk, OperationKind::Remove, &segment(2), 0);
+    fail(&disk, OperationKind::Remove, segment(2), 0);
     assert!(now(job.run()).is_err_and(|error| error.must_stop()));
 
     let aside = segment(2).with_extension(super::super::exchange::DAMAGED);

@@ -1,6 +1,6 @@
 //! A damaged segment is written anew: what is kept of it, what is taken from other nodes, and what proves the result.
 
-use super::mending::{fail, indexes, position_of, sealed, survey};
+use super::mending::{indexes, position_of, sealed, survey};
 use super::*;
 use std::ops::Range;
 
@@ -157,11 +157,11 @@ fn entries_behind_a_segments_end_are_no_damage() {
 #[test]
 fn what_the_disk_cannot_read_is_lost_but_a_file_that_cannot_be_opened_is_not() {
     let (disk, segments) = sealed();
-    fail(&disk, OperationKind::Read, &segment(2), 0);
+    fail(&disk, OperationKind::Read, segment(2), 0);
     assert!(now(segments.mend(LogIndex(2)).expect("it is sealed").survey()).is_err());
 
     // The header and the length are read, and then neither the frames nor anything behind them.
-    [3, 4].into_iter().for_each(|skip| fail(&disk, OperationKind::Read, &segment(2), skip));
+    [3, 4].into_iter().for_each(|skip| fail(&disk, OperationKind::Read, segment(2), skip));
     let survey = survey(&segments, 2).expect("it can't be read");
     assert_eq!((survey.lost_base(), survey.first_lost()), (None, indexes(2..12)));
 }
