@@ -361,3 +361,6 @@ pub fn catalog_of(view: &GroupView<MachineView>) -> Arc<Catalog> {
         _ => Arc::default(),
     }
 }
+
+#[cfg(test)]
+mod tests;

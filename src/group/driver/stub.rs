@@ -36,6 +36,8 @@ pub struct StubGroup<S: StateMachine> {
     machine: S,
     view: watch::Sender<GroupView<S::View>>,
     pub has_majority: bool,
+    /// Neither a command nor a read makes this node apply what was agreed on.
+    pub lags: bool,
     /// The commands that reached it through a handle.
     pub proposed: Vec<Bytes>,
     /// Its members, one for each question. The last one stays.
@@ -80,8 +82,9 @@ impl<S: StateMachine> StubDriver<S> {
             machine: machine.view(),
             is_fenced: false,
         });
-        let (proposed, memberships, stored_bytes) = Default::default();
-        self.groups.insert(group, StubGroup { machine, view, has_majority: true, proposed, memberships, stored_bytes });
+        let (lags, proposed, memberships, stored_bytes) = Default::default();
+        self.groups
+            .insert(group, StubGroup { machine, view, has_majority: true, lags, proposed, memberships, stored_bytes });
         self.directory.send_modify(|directory| drop(directory.insert(group, seen)));
     }
 
@@ -105,7 +108,7 @@ impl<S: StateMachine> StubDriver<S> {
         let outcome = self.with_majority(group).map(|hosted| {
             hosted.proposed.push(command.clone());
             let committed = hosted.agree(command);
-            hosted.catch_up();
+            hosted.confirm();
             committed
         });
         waiter.answer(1, outcome);
@@ -113,9 +116,7 @@ impl<S: StateMachine> StubDriver<S> {
 
     fn answer(&mut self, request: DriverRequest) {
         match request {
-            DriverRequest::Tail { group, reply } => {
-                drop(reply.send(self.with_majority(group).map(StubGroup::catch_up)))
-            }
+            DriverRequest::Tail { group, reply } => drop(reply.send(self.with_majority(group).map(StubGroup::confirm))),
             DriverRequest::Status { reply } => drop(reply.send(self.status.clone())),
             DriverRequest::Segments { group, look } => {
                 look(self.groups.get(&group).map(|it| it.segments(group)).as_ref())
@@ -162,12 +163,19 @@ impl<S: StateMachine> StubGroup<S> {
     }
 
     /// This node applies all that was agreed on.
-    pub fn catch_up(&mut self) -> TailPoint {
+    pub fn catch_up(&mut self) {
         let tail = self.machine.tail();
         if self.view.borrow().tail != tail {
             self.view.send_modify(|view| (view.tail, view.machine) = (tail, self.machine.view()));
         }
-        TailPoint { start: Offset::ZERO, tail, chain: Digest::default() }
+    }
+
+    /// Where the log ends. This node comes so far, unless it lags.
+    fn confirm(&mut self) -> TailPoint {
+        if !self.lags {
+            self.catch_up();
+        }
+        TailPoint { start: Offset::ZERO, tail: self.machine.tail(), chain: Digest::default() }
     }
 
     /// The state with all that was agreed on.

@@ -253,3 +253,6 @@ fn was_sent(error: &(dyn Error + 'static)) -> bool {
     #[cfg(madsim)]
     error.source().is_none()
 }
+
+#[cfg(test)]
+mod tests;

@@ -303,3 +303,6 @@ impl From<KeysRejection> for ServiceError {
         Cause::Rejected { what: KEYS.into(), rejection: Rejection::Keys(rejection) }.into()
     }
 }
+
+#[cfg(test)]
+mod tests;
