@@ -2,7 +2,7 @@
 
 use super::support::numbers::Numbers;
 use super::support::secure::Secure;
-use super::support::{expect, free_ports, json_lines, noise, printed, wait_for, Cluster};
+use super::support::{expect, free_ports, json_lines, noise, printed, said, wait_for, Cluster};
 use super::{alone, append, done, files_below, found, found_and_start, numbers, replicas_agree, run};
 use balsa::client::KeyRange;
 use std::collections::BTreeMap;
@@ -144,6 +144,49 @@ async fn a_restore_goes_back_to_a_moment_between_two_backups_also_behind_a_trim(
     fs::remove_file(&single.nodes[0].config).expect("it is gone");
     let up = format!("up --port {} --dir {}", free_ports(30), single.scratch.0.join("new").display());
     expect(&alone(&up), 4, &["did not finish"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_takes_the_earlier_backup_where_the_later_one_begins_behind_the_moment() {
+    let old = Cluster::start_with("backup-gap", 1, "segment_bytes = 4194304").await;
+    let folder = old.scratch.0.join("backups").display().to_string();
+    done(&old, "topic create orders");
+    append(&old, "orders", 0..100);
+    done(&old, &format!("backup {folder}"));
+    let moment = between();
+    let long = format!("{}\n", "x".repeat(50_000)).repeat(120);
+    expect(&old.balsa_fed(&["append", "orders"], long.as_bytes()), 0, &[]);
+    let is_full = |file: &std::path::PathBuf| {
+        file.extension().is_some_and(|it| it == "seg") && fs::metadata(file).is_ok_and(|it| it.len() > 3 << 20)
+    };
+    let first = wait_for("a full segment", || files_below(&old.nodes[0].dir).into_iter().find(is_full));
+    done(&old, "topic trim orders --before latest");
+    wait_for("that segment to go", || (!first.exists()).then_some(()));
+    done(&old, &format!("backup {folder}"));
+
+    let mut new = Cluster::laid_out("backup-gap-new", 1);
+    found_and_start(&format!("restore {folder} --at @{moment}"), &mut new).await;
+    assert_eq!(numbers(&new, "orders"), Vec::from_iter(0..100));
+    assert!(done(&new, "recover show").contains("but orders/0 only up to the backup"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn there_is_no_backup_while_a_partition_can_not_be_copied() {
+    let mut old = Cluster::start("backup-partial", 3).await;
+    let folder = old.scratch.0.join("backups");
+    done(&old, "topic create orders --replication 1");
+    append(&old, "orders", 0..10);
+    let host = old.leader_of("orders", 0).await;
+    old.nodes[host].kill();
+    wait_for("the catalog to go on", || run(&old, "topic list").status.success().then_some(()));
+    let failed = run(&old, &format!("backup {} --timeout 3s", folder.display()));
+    assert!(!failed.status.success() && said(&failed).contains("orders/0 can't be copied"), "{failed:?}");
+    assert!(files_below(&folder).iter().all(|file| file.extension().is_none_or(|it| it != "list")));
+
+    old.nodes[host].start();
+    old.wait_until_up().await;
+    done(&old, &format!("backup {}", folder.display()));
+    assert_eq!(printed(&alone(&format!("backup verify {}", folder.display()))).matches("is whole").count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -282,3 +282,6 @@ async fn files_through(
     files.reverse();
     Ok((files, first_tail))
 }
+
+#[cfg(test)]
+mod tests;
