@@ -252,3 +252,32 @@ async fn where_there_is_no_room_for_positions_everybody_is_told() {
     expect(&cluster.balsa(&["consumers", "delete", "group 0"]), 0, &[]);
     assert_eq!(fill(99), errors::NONE);
 }
+
+/// The code of the request if it has one, else that of partition 0.
+fn delete_position(connection: &mut TcpStream, group: &str) -> i16 {
+    let topics =
+        vec![OffsetDeleteTopic { name: "read".into(), partitions: vec![PartitionIndex { partition_index: 0 }] }];
+    let told: OffsetDeleteResponse =
+        ask(connection, apis::OFFSET_DELETE, &OffsetDeleteRequest { group_id: group.into(), topics });
+    told.topics.first().map_or(told.error_code, |topic| topic.partitions[0].error_code)
+}
+
+#[tokio::test]
+async fn a_deletion_that_is_refused_leaves_the_position() {
+    let (_cluster, mut connection) = with_topic("kafka-deletions").await;
+    let joined = join_for(&mut connection, "", None, LONG_MS);
+    assert_eq!(sync(&mut connection, &joined, all_of("read")).error_code, errors::NONE);
+    assert_eq!(commit(&mut connection, &joined.member_id, joined.generation_id, &[(0, 5)]), [errors::NONE]);
+
+    assert_eq!(delete_position(&mut connection, GROUP), errors::GROUP_SUBSCRIBED_TO_TOPIC);
+    assert_eq!(delete_position(&mut connection, "others"), errors::GROUP_ID_NOT_FOUND);
+    let whole = DeleteGroupsRequest { groups_names: vec![GROUP.into()] };
+    let told: DeleteGroupsResponse = ask(&mut connection, apis::DELETE_GROUPS, &whole);
+    assert_eq!(told.results[0].error_code, errors::NON_EMPTY_GROUP);
+    assert_eq!(position(&mut connection), 5);
+
+    // The member stays, and reads something else.
+    let joined = join_for(&mut connection, &joined.member_id, None, LONG_MS);
+    assert_eq!(sync(&mut connection, &joined, all_of("other")).error_code, errors::NONE);
+    assert_eq!((delete_position(&mut connection, GROUP), position(&mut connection)), (errors::NONE, -1));
+}

@@ -21,6 +21,8 @@ mod layouts;
 #[cfg(not(madsim))]
 mod logins;
 #[cfg(not(madsim))]
+mod offsets;
+#[cfg(not(madsim))]
 mod one_address;
 #[cfg(not(madsim))]
 mod outcomes;
