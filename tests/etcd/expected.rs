@@ -13,16 +13,16 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 
 /// One server, as a client that knows no other.
-struct Server(Channel);
+pub struct Server(pub Channel);
 
 impl Server {
-    async fn of(cluster: &Cluster, node: usize) -> Server {
+    pub async fn of(cluster: &Cluster, node: usize) -> Server {
         let endpoint = Endpoint::from_shared(format!("http://{}", cluster.nodes[node].client)).expect("an address");
         Server(wait_until("the server", || async { endpoint.connect().await.ok() }).await)
     }
 
     /// Puts a key, and returns the revision.
-    async fn put(&self, key: &str, value: &str) -> Result<i64, Status> {
+    pub async fn put(&self, key: &str, value: &str) -> Result<i64, Status> {
         let request =
             PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..PutRequest::default() };
         let answer = KvClient::new(self.0.clone()).put(request).await?.into_inner();
@@ -46,7 +46,7 @@ impl Server {
         status.expect("a status").into_inner()
     }
 
-    async fn watch(&self, request: WatchCreateRequest) -> Streaming<WatchResponse> {
+    pub async fn watch(&self, request: WatchCreateRequest) -> Streaming<WatchResponse> {
         let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(request)) };
         let requests = stream::iter([create]).chain(stream::pending());
         WatchClient::new(self.0.clone()).watch(requests).await.expect("a watch").into_inner()

@@ -20,3 +20,5 @@ mod logins;
 mod moving;
 #[cfg(not(madsim))]
 mod tools;
+#[cfg(not(madsim))]
+mod waiting;

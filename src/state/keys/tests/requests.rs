@@ -115,7 +115,10 @@ fn a_transaction_succeeds_if_every_comparison_holds_for_every_key() {
     ];
     let wrong = [
         compare("c", "", Of::Create, Equal, CreateRevision(0)),
+        // Of the three keys only the first, the second, or the last one fails.
         compare("a", "d", Of::Mod, Greater, ModRevision(3)),
+        compare("a", "d", Of::Mod, NotEqual, ModRevision(4)),
+        compare("a", "\0", Of::Mod, Less, ModRevision(5)),
         compare("x", "", Of::Version, Greater, Version(0)),
         compare("x", "", Of::Value, NotEqual, Value("1".into())),
     ];
