@@ -78,13 +78,42 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_position_belongs_to_one_group_topic_and_partition() {
+        let cluster = Cluster::start("consumers-apart", 1).await;
+        let run = |line: &str| {
+            let output = cluster.balsa(&line.split(' ').collect::<Vec<_>>());
+            expect(&output, 0, &[]);
+            printed(&output)
+        };
+        let places = ["first -p 0", "first -p 1", "second -p 0", "second -p 1"];
+        ["first", "second"].iter().for_each(|topic| drop(run(&format!("topic create {topic} --partitions 2"))));
+        for place in places {
+            let words: Vec<&str> = ["append"].into_iter().chain(place.split(' ')).collect();
+            expect(&cluster.balsa_fed(&words, numbers(5).as_bytes()), 0, &[]);
+        }
+        for (count, place) in (1..).zip(places) {
+            assert_eq!(run(&format!("read {place} --as billing --count {count}")), numbers(count), "{place}");
+        }
+        for (next, place) in (1..).zip(places) {
+            let read = run(&format!("read {place} --as billing --count 1 --from latest"));
+            assert_eq!(read, format!("{next}\n"), "{place}: --from counts only where the group has no position");
+        }
+        assert_eq!(run("read second -p 1 --as audit --from 3"), "3\n4\n");
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn records_past_their_retention_go_from_all_replicas_alike() {
         let cluster = Cluster::start_with("retention", 3, "segment_bytes = 4194304").await;
         expect(&cluster.balsa(&["topic", "create", "old", "--retention", "1s"]), 0, &[]);
         expect(&cluster.balsa(&["topic", "create", "large", "--retention-bytes", "5MB"]), 0, &[]);
         expect(&cluster.balsa(&["topic", "create", "kept"]), 0, &[]);
+        // With two bounds the one counts that is reached.
+        for (topic, age, bytes) in [("old-and-small", "1s", "10GB"), ("young-and-large", "7d", "5MB")] {
+            expect(&cluster.balsa(&["topic", "create", topic, "--retention", age, "--retention-bytes", bytes]), 0, &[]);
+        }
+        expect(&cluster.balsa(&["append", "old-and-small", "one"]), 0, &[]);
         let lines = format!("{}\n", "x".repeat(999)).repeat(16_000);
-        for topic in ["old", "large", "kept"] {
+        for topic in ["old", "large", "young-and-large", "kept"] {
             expect(&cluster.balsa_fed(&["append", topic], lines.as_bytes()), 0, &[]);
         }
         let start = |topic: &str, node: usize| {
@@ -94,12 +123,16 @@ mod tests {
             json_lines(&read).first().and_then(|record| record["offset"].as_u64())
         };
         // Nobody appends any more, and all of it gets old.
-        wait_for("the old ones to go", || (0..3).all(|node| start("old", node).is_none()).then_some(()));
-        let starts = wait_for("the first ones to go", || {
-            let starts = [0, 1, 2].map(|node| start("large", node).unwrap_or(0));
-            (starts[0] > 0 && starts.iter().all(|start| *start == starts[0])).then_some(starts)
-        });
-        assert!(starts[0] < 11_000, "5 MB are kept: {starts:?}");
+        for topic in ["old", "old-and-small"] {
+            wait_for(&format!("{topic} to go"), || (0..3).all(|node| start(topic, node).is_none()).then_some(()));
+        }
+        for topic in ["large", "young-and-large"] {
+            let starts = wait_for(&format!("the first records of {topic} to go"), || {
+                let starts = [0, 1, 2].map(|node| start(topic, node).unwrap_or(0));
+                (starts[0] > 0 && starts.iter().all(|start| *start == starts[0])).then_some(starts)
+            });
+            assert!(starts[0] < 11_000, "5 MB of {topic} are kept: {starts:?}");
+        }
         assert_eq!(start("kept", 0), Some(0));
         let described = printed(&cluster.balsa(&["topic", "describe", "large"]));
         assert!(described.contains("5000000 bytes of each partition kept"), "{described}");
