@@ -75,6 +75,31 @@ async fn a_token_counts_on_every_node_until_its_end_or_the_next_password() {
     assert_eq!(name_of(&nobody.as_user("ann")).await, "ann");
 }
 
+/// A node remembers the passwords that it has found right.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_password_that_was_right_counts_for_its_user_alone_and_only_until_it_changes() {
+    const WRONG: &str = "the name or the password is wrong";
+    let secure = Secure::start("rights-passwords", 1, "");
+    let (nobody, file) = (Caller::at(&secure, 0, "").await, secure.certificates.path("another-password"));
+    let with = |user: &str, password: &str| {
+        nobody.with_authorization(&format!("Basic {}", base64(format!("{user}:{password}"))))
+    };
+    std::fs::write(&file, "another").expect("a file");
+    secure.add_user("ann", &[]);
+    assert_eq!(name_of(&with("ann", PASSWORD)).await, "ann");
+    assert_eq!(name_of(&with("ann", "another")).await, WRONG);
+
+    secure.administer(&format!("user password ann --password-file {file}"));
+    assert_eq!(name_of(&with("ann", PASSWORD)).await, WRONG, "before anybody has used the new one");
+    assert_eq!(name_of(&with("ann", "another")).await, "ann");
+    assert_eq!(name_of(&with(ADMINISTRATOR, "another")).await, WRONG);
+
+    secure.administer("user remove ann");
+    assert_eq!(name_of(&with("ann", "another")).await, WRONG);
+    secure.administer("user add ann");
+    assert_eq!(name_of(&with("ann", "another")).await, WRONG, "the new user has no password");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wrong_passwords_those_in_clear_and_the_headers_of_nodes_make_nobody_a_user() {
     let mut secure = Secure::start("rights-wrong", 1, "");
