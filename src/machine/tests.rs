@@ -126,6 +126,30 @@ fn two_programs_are_equal_until_the_later_version_begins() {
     assert_eq!(Applier::<Sum<2, 2>>::restore(&new.saved()).unwrap().state.0, 506);
 }
 
+/// Notes the versions that begin, with their offsets.
+#[derive(Default, Serialize, Deserialize)]
+struct Begun(Vec<(u32, u64)>);
+
+impl StateMachine for Begun {
+    type Command = ();
+    type Reply = ();
+    const VERSION: u32 = 5;
+
+    fn apply(&mut self, _: &At, (): ()) {}
+
+    fn begin_version(&mut self, at: &At) {
+        self.0.push((at.version, at.offset.0));
+    }
+}
+
+#[test]
+fn each_version_begins_once_and_in_order_also_where_a_note_passes_over_some() {
+    let mut story = Applier::<Begun>::default();
+    story.open();
+    [4, 3, 4, 5].into_iter().for_each(|version| _ = story.noted(Note::Version(version)));
+    assert_eq!((story.version, story.state.0), (5, vec![(2, 1), (3, 1), (4, 1), (5, 4)]));
+}
+
 #[test]
 fn of_checkpoints_that_are_asked_for_at_once_the_first_counts() {
     let mut story = Story::default();
