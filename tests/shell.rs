@@ -113,11 +113,17 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn the_last_records_are_those_of_all_partitions() {
-        // The log's time moves with the ticks: so each of these records has a later one than the record before.
         let cluster = Cluster::start_with("shell-last", 1, "tick_ms = 5").await;
         expect(&cluster.balsa(&["topic", "create", "t", "--partitions", "3"]), 0, &[]);
+        expect(&cluster.balsa(&["topic", "create", "clock"]), 0, &[]);
+        let log_time = || {
+            expect(&cluster.balsa(&["append", "clock", "tick"]), 0, &[]);
+            json_lines(&cluster.balsa(&["read", "clock", "--last", "1", "-o", "json"]))[0]["timestamp"].as_u64()
+        };
         for (at, record) in ["a", "b", "c", "d", "e", "f", "g"].into_iter().enumerate() {
             expect(&cluster.balsa(&["append", "t", record, "--partition", &(at % 3).to_string()]), 0, &[]);
+            let before = log_time();
+            wait_for("the next record to get a later time", || (log_time() > before).then_some(()));
         }
         let last = |arguments: &[&str]| printed(&cluster.balsa(&[&["read", "t", "--last"], arguments].concat()));
         assert_eq!(last(&["4"]), "d\ne\nf\ng\n");

@@ -328,7 +328,7 @@ fn client(address: &str) -> Client {
     Client::connect(vec![address.to_string()], options).unwrap()
 }
 
-async fn served() -> (Fake, Client) {
+async fn fake_and_client() -> (Fake, Client) {
     let fake = Fake::default();
     let client = client(&fake.serve().await);
     (fake, client)
@@ -354,7 +354,7 @@ async fn append(client: &Client, value: &str) -> Result<Receipt, ClientError> {
 #[tokio::test]
 async fn whatever_breaks_a_producer_in_a_session_appends_each_record_once_and_in_order() {
     for seed in 0..6 {
-        let (fake, client) = served().await;
+        let (fake, client) = fake_and_client().await;
         let jitter = Jitter::new(seed);
         let no_leader = detail(wire::Reason::NoLeader, wire::Outcome::DidNotHappen);
         let lost = detail(wire::Reason::TimedOut, wire::Outcome::MayHaveHappened);
@@ -386,7 +386,7 @@ async fn whatever_breaks_a_producer_in_a_session_appends_each_record_once_and_in
 
 #[tokio::test]
 async fn a_forgotten_session_is_not_opened_again_to_send_something_twice() {
-    let (fake, client) = served().await;
+    let (fake, client) = fake_and_client().await;
     let unknown = detail(wire::Reason::SessionUnknown, wire::Outcome::MayHaveHappened);
     fake.with(|partition| partition.faults = VecDeque::from([Fault::LoseAnswer, Fault::Refuse(unknown)]));
     let (producer, _deliveries) = Producer::open(&client, "t", small_batches()).await.unwrap();
@@ -400,7 +400,7 @@ async fn a_forgotten_session_is_not_opened_again_to_send_something_twice() {
 
 #[tokio::test]
 async fn records_that_wait_for_a_session_that_is_refused_are_all_told_of() {
-    let (fake, client) = served().await;
+    let (fake, client) = fake_and_client().await;
     fake.with(|partition| partition.full = true);
     let (producer, mut deliveries) = Producer::open(&client, "t", small_batches()).await.unwrap();
     let mut given = 0;
@@ -419,7 +419,7 @@ async fn records_that_wait_for_a_session_that_is_refused_are_all_told_of() {
 
 #[tokio::test]
 async fn without_a_session_a_lost_answer_is_reported_and_not_repeated() {
-    let (fake, client) = served().await;
+    let (fake, client) = fake_and_client().await;
     fake.with(|partition| partition.faults.push_back(Fault::LoseAnswer));
     let error = append(&client, "a").await.unwrap_err();
     assert_eq!(error.outcome(), Outcome::MayHaveHappened);
@@ -440,7 +440,7 @@ async fn a_producer_that_fails_tells_first_what_was_under_way_and_then_what_wait
     let ends = [(SessionChoice::Off, Fault::LoseAnswer), (SessionChoice::Anonymous, Fault::Refuse(unknown))];
     for (session, end) in ends {
         for before in 0..8 {
-            let (fake, client) = served().await;
+            let (fake, client) = fake_and_client().await;
             let mut faults = vec![Fault::None; before];
             // In a session a lost answer alone would be made good by a second try.
             faults.extend([Fault::LoseAnswer, end.clone()]);
@@ -479,7 +479,7 @@ async fn a_producer_that_fails_tells_first_what_was_under_way_and_then_what_wait
 
 #[tokio::test]
 async fn what_did_not_happen_is_tried_again_even_without_a_session() {
-    let (fake, client) = served().await;
+    let (fake, client) = fake_and_client().await;
     let overloaded = Fault::Refuse(detail(wire::Reason::Overloaded, wire::Outcome::DidNotHappen));
     fake.with(|partition| partition.faults = VecDeque::from([overloaded.clone(), overloaded]));
     let receipt = append(&client, "a").await.unwrap();
@@ -511,7 +511,7 @@ async fn read_values(client: &Client, options: SubscriptionOptions) -> Result<Ve
 }
 
 async fn fake_with_records(count: usize) -> (Fake, Client, Vec<String>) {
-    let (fake, client) = served().await;
+    let (fake, client) = fake_and_client().await;
     let (producer, _) = Producer::open(&client, "t", small_batches()).await.unwrap();
     let sent: Vec<String> = (0..count).map(|number| number.to_string()).collect();
     for value in &sent {
@@ -560,7 +560,7 @@ async fn a_subscription_that_began_never_skips_what_was_trimmed_while_it_reconne
     }
 
     // An empty log was told of as well: what is appended from then on must come.
-    let (fake, client) = served().await;
+    let (fake, client) = fake_and_client().await;
     fake.with(|partition| partition.trims = [0, 5].into());
     let options = SubscriptionOptions { follow: true, ..Default::default() };
     let mut subscription = Subscription::open(&client, "t", options).await.unwrap();
