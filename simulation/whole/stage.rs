@@ -255,8 +255,6 @@ impl Stage {
         let mut kept = self.lock();
         kept.slept_ms += ms;
         kept.log_times.slept(now_us());
-        // What is appended right afterwards is stamped as of before, for a while: by the true time it goes too early.
-        kept.retentions.clock_is_wrong();
         kept.slept_ms
     }
 
