@@ -41,8 +41,10 @@ impl Strangers {
 
     /// Completes when a connection has to close. The connection drops it once it has a name.
     pub fn time_is_up(&self) -> BoxFuture<'static, ()> {
-        let (all, mut are_bounded) = (self.clone(), self.are_bounded.subscribe());
+        let all = self.clone();
         async move {
+            // A connection may outlive its server. It holds the sender, or neither wait below would wait any more.
+            let mut are_bounded = all.are_bounded.subscribe();
             loop {
                 let _ = are_bounded.wait_for(|bounded| *bounded).await.is_ok();
                 let (_place, ends) = all.places.take();
@@ -63,6 +65,15 @@ mod tests {
 
     fn is_up(stranger: &mut BoxFuture<'static, ()>) -> bool {
         stranger.now_or_never().is_some()
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_outlives_its_server_goes_on_waiting() {
+        let all = Strangers::default();
+        let (mut stranger, sender) = (all.time_is_up(), Arc::downgrade(&all.are_bounded));
+        drop(all);
+        assert!(sender.upgrade().is_some(), "without a sender its loop would never yield");
+        assert!(!is_up(&mut stranger));
     }
 
     #[tokio::test]
