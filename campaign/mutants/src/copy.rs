@@ -82,8 +82,8 @@ impl Copy {
         write(&folder.join("src/mutant.rs"), include_bytes!("switch.rs"))
     }
 
-    /// Returns the suite's program. Mutants that do not compile are left out, now and later.
-    pub fn build(&mut self, suite: Suite) -> Result<PathBuf> {
+    /// Returns the program of each of the suite's targets. Mutants that do not compile are left out, now and later.
+    pub fn build(&mut self, suite: Suite) -> Result<Vec<PathBuf>> {
         loop {
             let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
             cargo.current_dir(self.folder()).args(suite.build()).args(["--locked", "--quiet", "--message-format=json"]);
@@ -92,9 +92,12 @@ impl Copy {
             let lines = String::from_utf8(output.stdout)?;
             let messages: Vec<Value> = lines.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
             if output.status.success() {
-                let its = messages.iter().filter(|message| message["target"]["name"] == suite.target());
-                let program = its.filter_map(|message| message["executable"].as_str()).next_back();
-                return Ok(program.ok_or("cargo names no program")?.into());
+                let program = |target: &&str| {
+                    let its = messages.iter().filter(|message| message["target"]["name"] == *target);
+                    let program = its.filter_map(|message| message["executable"].as_str()).next_back();
+                    Ok(program.ok_or(format!("cargo names no program for {target}"))?.into())
+                };
+                return suite.targets().iter().map(program).collect();
             }
             let errors = messages.iter().map(|message| &message["message"]).filter(|error| error["level"] == "error");
             let refused: BTreeSet<String> = errors.clone().filter_map(|error| self.blamed(error)).collect();

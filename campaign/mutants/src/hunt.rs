@@ -3,11 +3,12 @@
 //! All mutants get a little time first, and the survivors more. So a run that ends early has judged most of them.
 
 use crate::modules::module_of;
-use crate::plant::Mutant;
+use crate::plant::{stamp, Mutant};
 use crate::process::{run, Ended};
 use crate::results::{Reach, Results};
 use crate::suites::{command, Suite, Test};
 use crate::Result;
+use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
@@ -42,16 +43,19 @@ fn looks_for(test: &Test, mutant: &Mutant) -> bool {
 }
 
 impl Hunt {
-    pub fn run(&self, mutants: &[&Mutant]) -> Result<()> {
+    pub fn measure_reach(&self, mutants: &[&Mutant]) -> Result<()> {
         let open = self.open(mutants);
         let is_needed = |test: &&Test| open.iter().any(|mutant| looks_for(test, mutant));
         let new: Vec<&Test> =
             self.tests.iter().filter(is_needed).filter(|test| self.results().reach(test).is_none()).collect();
         println!("{} mutants to look for; {} tests run once without one", open.len(), new.len());
-        self.share(&new, |test| self.measure(test))?;
+        self.share(&new, |test| self.measure(test))
+    }
+
+    pub fn run(&self, mutants: &[&Mutant]) -> Result<()> {
         for budget in ROUNDS.map(Duration::from_millis) {
             let time = |mutant: &Mutant| -> Duration { self.due(mutant, budget).iter().map(|(time, _)| *time).sum() };
-            let mut due: Vec<_> = self.open(&open).into_iter().map(|mutant| (time(mutant), mutant)).collect();
+            let mut due: Vec<_> = self.open(mutants).into_iter().map(|mutant| (time(mutant), mutant)).collect();
             due.retain(|(time, _)| !time.is_zero() && !self.time_left().is_zero());
             due.sort_by_key(|(time, _)| *time);
             let seconds = due.iter().map(|(time, _)| *time).sum::<Duration>().as_secs();
@@ -124,9 +128,8 @@ impl Hunt {
     fn measure(&self, test: &Test) -> Result<()> {
         let path = self.folder.with_file_name(format!("reached-{:x}", test.stamp));
         std::fs::write(&path, "")?;
-        let mut command = command(&[test], &self.folder);
-        command.env("BALSA_MUTANT", "count").env("BALSA_MUTANTS_REACHED", &path);
-        let ended = run(command, CLOCK_MAX, self.time_left())?;
+        let settings = [("BALSA_MUTANT", OsStr::new("count")), ("BALSA_MUTANTS_REACHED", path.as_os_str())];
+        let ended = self.run_tests(&[test], &settings, CLOCK_MAX)?;
         let numbers = std::fs::read_to_string(&path)?.lines().filter_map(|line| line.parse().ok()).collect();
         std::fs::remove_file(path)?;
         match ended {
@@ -141,20 +144,37 @@ impl Hunt {
         while let Some((mut time, first)) = due.next() {
             let mut batch = vec![first];
             let fits =
-                |test: &Test, time| test.suite == first.suite && test.suite != Suite::Simulator && time < BATCH_TIME;
+                |test: &Test, time| test.suite == first.suite && test.suite.shares_a_process() && time < BATCH_TIME;
             while let Some((more, test)) = due.next_if(|(more, test)| fits(test, time + *more)) {
                 time += more;
                 batch.push(test);
             }
-            let mut command = command(&batch, &self.folder);
-            command.env("BALSA_MUTANT", mutant.number.to_string());
-            match run(command, 5 * time + Duration::from_secs(1), self.time_left())? {
+            let number = mutant.number.to_string();
+            match self.run_tests(&batch, &[("BALSA_MUTANT", number.as_ref())], 5 * time + Duration::from_secs(1))? {
                 Ended::Passed(_) => self.results().add_passed(mutant, &batch)?,
                 Ended::Failed(printed) => return self.results().add_find(mutant, failed(&batch, &printed)),
                 Ended::Stopped => break,
             }
         }
         Ok(())
+    }
+
+    /// Real nodes have bounds in time, which a busy machine can break. So their tests fail only if they do so twice.
+    fn run_tests(&self, tests: &[&Test], settings: &[(&str, &OsStr)], processor: Duration) -> Result<Ended> {
+        // A test that fails leaves its files behind.
+        let scratch = std::env::temp_dir().join(format!("mutants-{:x}", stamp((std::process::id(), settings))));
+        let once = || -> Result<Ended> {
+            std::fs::create_dir_all(&scratch)?;
+            let mut command = command(tests, &self.folder);
+            command.envs(settings.iter().copied()).env("TMPDIR", &scratch);
+            let ended = run(command, processor, self.time_left())?;
+            std::fs::remove_dir_all(&scratch).ok();
+            Ok(ended)
+        };
+        match once()? {
+            Ended::Failed(_) if tests[0].suite == Suite::Processes => once(),
+            ended => Ok(ended),
+        }
     }
 }
 

@@ -37,6 +37,7 @@ Try it:
   cargo campaign --only mutants -- --in src/state/keys         one folder
   cargo campaign --only mutants -- --since main --minutes 5    the lines that a branch changes
   cargo campaign --only mutants -- --suites unit,simulator     with the simulator
+  cargo campaign --only mutants -- --suites unit,processes --jobs 6 --reach-only     what no test comes to
 
 Exit codes: 0 none survived, 1 one did or the list of accepted ones is out of date, 2 it could not run.";
 
@@ -61,6 +62,9 @@ struct Options {
     /// Forget what earlier runs found
     #[arg(long)]
     afresh: bool,
+    /// Run each test once, and name the mutants that none of them reaches
+    #[arg(long)]
+    reach_only: bool,
     /// Also name the mutants for which the time did not suffice
     #[arg(long)]
     not_run: bool,
@@ -82,9 +86,10 @@ fn run(options: &Options) -> Result<bool> {
     let suites: BTreeSet<Suite> = modules.flat_map(|module| module.suites).copied().collect();
     let mut tests = Vec::new();
     for suite in suites.into_iter().filter(|suite| options.suites.contains(suite)) {
-        println!("building {} with {} mutants", suite.target(), copy.mutants.len());
-        let program = copy.build(suite)?;
-        tests.extend(suite.tests(&program, &copy)?);
+        println!("building {} with {} mutants", suite.targets().join(", "), copy.mutants.len());
+        for (target, program) in suite.targets().iter().zip(copy.build(suite)?) {
+            tests.extend(suite.tests(target, &program, &copy)?);
+        }
     }
 
     let path = copy.work.join("results");
@@ -99,7 +104,11 @@ fn run(options: &Options) -> Result<bool> {
         deadline: options.minutes.map(|minutes| Instant::now() + Duration::from_secs(60) * minutes),
     };
     let wanted: Vec<&Mutant> = copy.mutants_in(&options.paths).collect();
-    hunt.run(&Vec::from_iter(wanted.iter().copied().filter(|mutant| !accepted.contains(&mutant.key()))))?;
+    let unlisted = Vec::from_iter(wanted.iter().copied().filter(|mutant| !accepted.contains(&mutant.key())));
+    hunt.measure_reach(&unlisted)?;
+    if !options.reach_only {
+        hunt.run(&unlisted)?;
+    }
 
     let survived = report::print(&hunt, &wanted, &accepted, options.not_run);
     accepted.difference(&copy.keys).for_each(|key| println!("accepted.txt lists a mutant that is gone: {key}"));

@@ -1,6 +1,6 @@
 //! Which parts of Balsa get mutants, and which tests look for them.
 
-use crate::suites::Suite::{self, Scenarios, Segments, Simulator, Unit};
+use crate::suites::Suite::{self, Processes, Scenarios, Segments, Simulator, Unit};
 
 pub struct Module {
     pub name: &'static str,
@@ -15,8 +15,13 @@ const fn state(name: &'static str, paths: &'static [&'static str]) -> Module {
     Module { name, paths, unit_tests: "state::", suites: &[Unit, Simulator] }
 }
 
-/// A file belongs to the first that has it.
-pub const MODULES: [Module; 11] = [
+/// What clients and operators meet.
+const fn outer(name: &'static str, paths: &'static [&'static str], unit_tests: &'static str) -> Module {
+    Module { name, paths, unit_tests, suites: &[Unit, Processes, Simulator] }
+}
+
+/// A file belongs to the first that has it. The command line has no mutants: it ends processes and removes folders.
+pub const MODULES: [Module; 18] = [
     state("state/access", &["src/state/access/"]),
     state("state/catalog", &["src/state/catalog/"]),
     state("state/consumers", &["src/state/consumers/"]),
@@ -48,17 +53,27 @@ pub const MODULES: [Module; 11] = [
         unit_tests: "storage::segments::",
         suites: &[Unit, Segments, Simulator],
     },
+    outer("server/etcd", &["src/server/etcd/"], "server::"),
+    outer("server/kafka", &["src/server/kafka/"], "server::"),
+    outer("server/service", &["src/server/service/"], "server::"),
+    outer("server/other", &["src/server/"], "server::"),
+    outer("node", &["src/node/"], "node::"),
+    outer("machine", &["src/machine/"], "machine::"),
+    outer("client", &["src/client/"], "client::"),
 ];
 
-/// Tests, what serves only tests, and the parts of `src/group` that are not pure.
-const APART: [&str; 7] = [
+/// Tests, what serves only tests, the parts of `src/group` that are not pure, and what says where a node listens and writes.
+const APART: [&str; 10] = [
     "/tests.rs",
     "/tests/",
     "/histories.rs",
     "/rehearsal.rs",
+    "/simulated.rs",
+    "/stub.rs",
     "src/group/driver/",
     "src/group/jobs.rs",
     "src/group/mend.rs",
+    "src/node/config",
 ];
 
 pub fn module_of(file: &str) -> Option<&'static Module> {

@@ -35,15 +35,23 @@ pub fn run(mut command: Command, processor: Duration, clock: Duration) -> io::Re
     };
     // SAFETY: between fork and exec, `bound` makes system calls and nothing else.
     unsafe { command.pre_exec(bound) };
-    let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    let mut printed = Vec::new();
-    child.stdout.take().expect("it is piped").read_to_end(&mut printed)?;
+    let mut child =
+        command.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
+    let mut output = child.stdout.take().expect("it is piped");
+    let reader = std::thread::spawn(move || {
+        let mut printed = Vec::new();
+        output.read_to_end(&mut printed).map(|_| printed)
+    });
     // SAFETY: `rusage` holds only numbers.
     let (mut status, mut usage) = (0, unsafe { std::mem::zeroed::<libc::rusage>() });
     // SAFETY: the pointers are valid for the call, and nobody else waits for this child.
     if unsafe { libc::wait4(child.id() as libc::pid_t, &mut status, 0, &mut usage) } < 0 {
         return Err(io::Error::last_os_error());
     }
+    // A test that was cut short leaves its nodes running.
+    // SAFETY: it takes numbers.
+    unsafe { libc::killpg(child.id() as libc::pid_t, libc::SIGKILL) };
+    let printed = reader.join().expect("reading does not panic")?;
     let time = |of: libc::timeval| Duration::from_secs(of.tv_sec as u64) + Duration::from_micros(of.tv_usec as u64);
     let from_outside = [libc::SIGALRM, libc::SIGHUP, libc::SIGINT, libc::SIGKILL, libc::SIGTERM];
     Ok(match status {
@@ -68,5 +76,10 @@ mod tests {
         assert_eq!(shell("echo a; while :; do :; done", 600), Ended::Failed("a\n".into()));
         assert_eq!(shell("exec tail -f /dev/null", 0), Ended::Stopped);
         assert!(matches!(shell("true", 600), Ended::Passed(_)));
+    }
+
+    #[test]
+    fn what_a_test_leaves_running_ends_with_it() {
+        assert_eq!(shell("echo a; tail -f /dev/null & exit 1", 600), Ended::Failed("a\n".into()));
     }
 }

@@ -11,8 +11,35 @@ pub enum Suite {
     Unit,
     Scenarios,
     Segments,
+    Processes,
     Simulator,
 }
+
+/// The test programs that run whole nodes. Those that judge speed or draw their faults at random are left out.
+const WITH_NODES: [&str; 22] = [
+    "append",
+    "bad_input",
+    "cli",
+    "consumers",
+    "coordination",
+    "etcd",
+    "founding",
+    "in_process",
+    "kafka",
+    "library",
+    "members",
+    "monitoring",
+    "outages",
+    "page",
+    "records",
+    "recovery",
+    "rights",
+    "service",
+    "shell",
+    "tls",
+    "verify",
+    "views",
+];
 
 /// The simulator's tests are single seeds, so that a rare branch is run by just those that reach it. These are the kinds of
 /// runs, and how many seeds each has in one turn.
@@ -22,19 +49,20 @@ const TURNS: u64 = 16;
 pub struct Test {
     pub suite: Suite,
     pub program: PathBuf,
-    /// For the simulator, its arguments.
+    /// For the simulator, its arguments. With processes, the program's name, a space, and the test's.
     pub name: String,
     /// Of its name and its files.
     pub stamp: u64,
 }
 
 impl Suite {
-    pub fn target(self) -> &'static str {
+    pub fn targets(self) -> &'static [&'static str] {
         match self {
-            Suite::Unit => "balsa",
-            Suite::Scenarios => "scenarios",
-            Suite::Segments => "segments_crash",
-            Suite::Simulator => "sim",
+            Suite::Unit => &["balsa"],
+            Suite::Scenarios => &["scenarios"],
+            Suite::Segments => &["segments_crash"],
+            Suite::Processes => &WITH_NODES,
+            Suite::Simulator => &["sim"],
         }
     }
 
@@ -43,14 +71,17 @@ impl Suite {
         let flags = "build.rustflags=['--cfg','madsim','--cfg','planted']";
         match self {
             Suite::Unit => vec!["test", "--no-run", "--lib"],
-            Suite::Scenarios | Suite::Segments => vec!["test", "--no-run", "--test", self.target()],
+            Suite::Scenarios | Suite::Segments | Suite::Processes => ["test", "--no-run"]
+                .into_iter()
+                .chain(self.targets().iter().flat_map(|name| ["--test", name]))
+                .collect(),
             Suite::Simulator => {
                 vec!["build", "--profile", "sim", "--features", "simulation", "--bin", "sim", "--config", flags]
             }
         }
     }
 
-    pub fn tests(self, program: &Path, copy: &Copy) -> Result<Vec<Test>> {
+    pub fn tests(self, target: &str, program: &Path, copy: &Copy) -> Result<Vec<Test>> {
         let names: Vec<String> = if self == Suite::Simulator {
             let turns =
                 (0..TURNS).flat_map(|turn| WORLDS.map(|(world, seeds)| (world, turn * seeds..(turn + 1) * seeds)));
@@ -59,7 +90,8 @@ impl Suite {
                 .collect()
         } else {
             let listed = String::from_utf8(Command::new(program).arg("--list").output()?.stdout)?;
-            listed.lines().filter_map(|line| line.strip_suffix(": test")).map(Into::into).collect()
+            let named = |test: &str| if self == Suite::Processes { format!("{target} {test}") } else { test.into() };
+            listed.lines().filter_map(|line| line.strip_suffix(": test")).map(named).collect()
         };
         let test = |name: String| {
             let files = copy.files.iter().filter(|file| self.holds(&name, file));
@@ -67,6 +99,11 @@ impl Suite {
             Ok(Test { suite: self, program: program.into(), stamp: stamp((&name, texts)), name })
         };
         names.into_iter().map(test).collect()
+    }
+
+    /// Whether several of its tests may run in one process.
+    pub fn shares_a_process(self) -> bool {
+        !matches!(self, Suite::Processes | Suite::Simulator)
     }
 
     /// Whether a change of this file may change what a test finds.
@@ -81,17 +118,22 @@ impl Suite {
             }
             Suite::Scenarios => file.starts_with("tests/scenarios"),
             Suite::Segments => file.starts_with("tests/segments_"),
+            Suite::Processes => {
+                test.split(' ').next() == file.strip_prefix("tests/").and_then(|path| path.split(['/', '.']).next())
+            }
             Suite::Simulator => file.starts_with("simulation/"),
         }
     }
 }
 
-/// Runs tests of one suite on one thread. Of the simulator's it takes only one.
+/// Runs tests of one suite on one thread. It takes several only if they may share a process.
 pub fn command(tests: &[&Test], folder: &Path) -> Command {
     let mut command = Command::new(&tests[0].program);
     match tests[0].suite {
         Suite::Simulator => command.args(tests[0].name.split(' ')).args(["--jobs", "1"]),
-        _ => command.args(["--test-threads", "1", "--exact"]).args(tests.iter().map(|test| &test.name)),
+        _ => command
+            .args(["--test-threads", "1", "--exact"])
+            .args(tests.iter().filter_map(|test| test.name.rsplit(' ').next())),
     };
     for setting in ["BALSA_SEED", "BALSA_SECONDS", "BALSA_REWRITE"] {
         command.env_remove(setting);
