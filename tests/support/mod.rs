@@ -31,6 +31,9 @@ const POLL: Duration = Duration::from_millis(20);
 /// How long anything in these tests may take before it counts as hung.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A node that says so gives up its leadership, which few tests reckon with. `.ci/run` runs those again that fail then.
+const STALLED_SYNC: &str = "a sync of the journal takes too long";
+
 pub const BALSA: &str = env!("CARGO_BIN_EXE_balsa");
 
 /// A directory of its own, removed at the end unless the test failed.
@@ -334,6 +337,9 @@ impl Drop for Cluster {
                 let tail: Vec<&str> = log.lines().rev().take(15).collect();
                 eprintln!("--- node {}, last lines of its log", node.id);
                 tail.iter().rev().for_each(|line| eprintln!("{line}"));
+                if log.contains(STALLED_SYNC) {
+                    eprintln!("--- the disk stalled under node {}", node.id);
+                }
             }
         }
     }
