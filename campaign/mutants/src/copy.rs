@@ -14,6 +14,9 @@ use std::process::{Command, Stdio};
 /// Holds the copy, its builds and all results.
 pub const WORK: &str = "target/mutants";
 
+/// Where each edit of a file stands, with the number of its first mutant.
+type Places = Vec<(Range<usize>, u32)>;
+
 pub struct Copy {
     pub root: PathBuf,
     pub work: PathBuf,
@@ -23,7 +26,7 @@ pub struct Copy {
     pub keys: BTreeSet<String>,
     /// If only the files with changes get mutants.
     pub changed: Option<git::Changed>,
-    places: BTreeMap<String, Vec<(Range<usize>, u32)>>,
+    places: BTreeMap<String, Places>,
     /// The mutants that the compiler refused, such as one that leaves a variable without a value.
     dropped: BTreeSet<String>,
 }
@@ -100,7 +103,7 @@ impl Copy {
                 return suite.targets().iter().map(program).collect();
             }
             let errors = messages.iter().map(|message| &message["message"]).filter(|error| error["level"] == "error");
-            let refused: BTreeSet<String> = errors.clone().filter_map(|error| self.blamed(error)).collect();
+            let refused: BTreeSet<String> = errors.clone().flat_map(|error| self.blamed(error)).collect();
             if refused.is_empty() {
                 let errors: String = errors.filter_map(|error| error["rendered"].as_str()).collect();
                 return Err(format!("the copy does not compile\n{errors}").into());
@@ -112,19 +115,36 @@ impl Copy {
         }
     }
 
-    /// The innermost edit at which an error points.
-    fn blamed(&self, error: &Value) -> Option<String> {
-        let mut spans: Vec<&Value> = error["spans"].as_array()?.iter().collect();
+    /// The innermost edit at which an error points. If it points at none, a statement between its places must not be left
+    /// out: one that drops a borrow, or fills a variable again.
+    fn blamed(&self, error: &Value) -> Vec<String> {
+        let own = self.spans(error);
+        let innermost = own.iter().find_map(|(places, span)| {
+            let around = places.iter().filter(|(place, _)| place.start <= span.start && span.end <= place.end);
+            around.min_by_key(|(place, _)| place.len()).map(|(_, number)| *number)
+        });
+        let Some((places, _)) = own.first() else { return Vec::new() };
+        let notes = error["children"].as_array().into_iter().flatten().flat_map(|note| self.spans(note));
+        let spans = own.iter().cloned().chain(notes).filter(|(of, _)| of == places).map(|(_, span)| span);
+        let all = spans.reduce(|a, b| a.start.min(b.start)..a.end.max(b.end)).unwrap_or_default();
+        let is_between = |mutant: &Mutant| {
+            let mut its = places.iter().filter(|(_, number)| *number == mutant.number);
+            mutant.name.contains(": left out: ") && its.any(|(place, _)| place.start < all.end && all.start < place.end)
+        };
+        let is_blamed = |mutant: &&Mutant| innermost.map_or_else(|| is_between(mutant), |it| it == mutant.number);
+        self.mutants.iter().filter(is_blamed).map(dropped_as).collect()
+    }
+
+    /// Where a message points, its chief place first, each with the edits of its file.
+    fn spans(&self, message: &Value) -> Vec<(&Places, Range<usize>)> {
+        let mut spans: Vec<&Value> = message["spans"].as_array().into_iter().flatten().collect();
         spans.sort_by_key(|span| span["is_primary"] != true);
-        let number = spans.into_iter().find_map(|span| {
-            let (start, end) = (span["byte_start"].as_u64()? as usize, span["byte_end"].as_u64()? as usize);
+        let located = |span: &Value| {
             // The simulator's build compiles a copy of the copy.
             let file = span["file_name"].as_str()?.rsplit("/out/probed/").next()?;
-            let places = self.places.get(file)?.iter();
-            let around = places.filter(|(place, _)| place.start <= start && end <= place.end);
-            around.min_by_key(|(place, _)| place.len()).map(|(_, number)| *number)
-        })?;
-        self.mutants.iter().find(|mutant| mutant.number == number).map(dropped_as)
+            Some((self.places.get(file)?, span["byte_start"].as_u64()? as usize..span["byte_end"].as_u64()? as usize))
+        };
+        spans.into_iter().filter_map(located).collect()
     }
 }
 
