@@ -33,7 +33,7 @@ pub struct Arrival(Arc<Facts>);
 
 #[derive(Debug)]
 struct Facts {
-    host: String,
+    host: Arc<str>,
     port: Port,
     proof: Proof,
     stays: AtomicBool,
@@ -49,7 +49,7 @@ impl Arrival {
 
     fn over(channels: Channels, host: String, port: Port, proof: Proof) -> Arrival {
         let (stays, is_named) = Default::default();
-        Arrival(Arc::new(Facts { host, port, proof, stays, is_named, channels }))
+        Arrival(Arc::new(Facts { host: host.into(), port, proof, stays, is_named, channels }))
     }
 
     /// They carry what this node passes on for this connection.
@@ -60,7 +60,7 @@ impl Arrival {
 
     /// The IP address of the other end.
     #[must_use]
-    pub fn host(&self) -> &str {
+    pub fn host(&self) -> &Arc<str> {
         &self.0.host
     }
 

@@ -120,7 +120,7 @@ impl Kafka {
         let on_behalf_of = if arrival.is_from_node() { one_address::read_caller(&mut stream).await? } else { None };
         let service = service.enter(&arrival, on_behalf_of.as_deref(), None).await.map_err(to_io)?;
         let options = KafkaOptions { one_address: self.options.one_address && !arrival.is_from_node(), ..self.options };
-        let caller = &Arc::new(Caller { host: arrival.host().to_owned(), ..Caller::default() });
+        let caller = &Arc::new(Caller { host: arrival.host().to_string(), ..Caller::default() });
         let mut handlers = Handlers { service, options };
         let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
         if handlers.service.user().is_some() {

@@ -139,7 +139,7 @@ impl Connection<Stream> {
             handshake.as_mut().poll(context)
         });
         let (tls, proof) = tls.await?;
-        stay.arrival = Arrival::new(stay.arrival.host().to_owned(), port, proof);
+        stay.arrival = Arrival::new(stay.arrival.host().to_string(), port, proof);
         Ok(Connection { stream: Stream::Right(Box::new(tls)), stay })
     }
 

@@ -131,11 +131,10 @@ impl<P: Protocol, S: Handler> Guarded<P, S> {
                 _ => return transport::refused(CallError::NotServing.into()),
             },
         };
-        let mut arrival = transport::arrival(&request, self.port);
-        if let Some(client) = transport::header(&request, ARRIVED) {
-            arrival = arrival.of_client(client);
+        let mut arrival = transport::arrival(&mut request, self.port);
+        if let Some(of_client) = transport::header(&request, ARRIVED).map(|client| arrival.of_client(client)) {
+            arrival = transport::set_arrival(&mut request, of_client);
         }
-        transport::set_arrival(&mut request, arrival.clone());
         let service = match self.entrance.service() {
             Some(service) => Some(service),
             None if is_passed_on => Box::pin(self.entrance.opened()).await, // the other node knows nobody better

@@ -23,14 +23,15 @@ pub fn header<'a>(request: &'a Request, name: &'static str) -> Option<&'a str> {
 }
 
 /// Each request is a connection of its own. Nobody listens in on it: it counts as one by TLS.
-pub fn arrival(request: &Request, port: Port) -> Arrival {
+pub fn arrival(request: &mut Request, port: Port) -> Arrival {
     let machine = request.1.remote_addr().map(|address| address.ip());
     let host = machine.map(|machine| machine.to_string()).unwrap_or_default();
-    Arrival::new(host, port, machine.and_then(proof_of).unwrap_or(Proof::Anonymous))
+    set_arrival(request, Arrival::new(host, port, machine.and_then(proof_of).unwrap_or(Proof::Anonymous)))
 }
 
-pub fn set_arrival(request: &mut Request, arrival: Arrival) {
-    request.1.extensions_mut().insert(arrival);
+pub fn set_arrival(request: &mut Request, arrival: Arrival) -> Arrival {
+    request.1.extensions_mut().insert(arrival.clone());
+    arrival
 }
 
 pub fn in_time<F>(request: Request, answer: impl FnOnce(Request) -> F) -> BoxFuture<Answer, Failure>

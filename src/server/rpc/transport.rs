@@ -13,19 +13,22 @@ pub type Request = http::Request<Body>;
 pub type Answer = http::Response<Body>;
 pub type Failure = std::convert::Infallible;
 
-/// A header that is no ASCII is empty: it must not count as absent.
+/// A header that is no ASCII is empty: it must not count as absent. The name is in lower case.
 pub fn header<'a>(request: &'a Request, name: &'static str) -> Option<&'a str> {
-    request.headers().get(name).map(|value| value.to_str().unwrap_or_default())
+    // A request has a handful of headers. To look at each is cheaper than to parse and hash the name.
+    let (_, value) = request.headers().iter().find(|(known, _)| known.as_str() == name)?;
+    Some(value.to_str().unwrap_or_default())
 }
 
 /// A request that lost its arrival on the way here is a stranger's.
-pub fn arrival(request: &Request, _: Port) -> Arrival {
-    let arrival = request.extensions().get::<Arrival>().cloned();
-    arrival.unwrap_or_else(|| Arrival::new(String::new(), Port::Clients, Proof::Plain))
+pub fn arrival(request: &mut Request, _: Port) -> Arrival {
+    let known = request.extensions().get::<Arrival>().cloned();
+    known.unwrap_or_else(|| set_arrival(request, Arrival::new(String::new(), Port::Clients, Proof::Plain)))
 }
 
-pub fn set_arrival(request: &mut Request, arrival: Arrival) {
-    request.extensions_mut().insert(arrival);
+pub fn set_arrival(request: &mut Request, arrival: Arrival) -> Arrival {
+    request.extensions_mut().insert(arrival.clone());
+    arrival
 }
 
 /// Has a request answered within the time that its client waits.

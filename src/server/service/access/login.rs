@@ -81,7 +81,7 @@ impl Service {
             Some(Ok(name)) => Identity::User(name, Credential::Certificate),
             _ => Identity::Nobody(Unproven::Anonymous),
         };
-        let (host, is_by_tls, channels) = (arrival.host().into(), arrival.is_by_tls(), Some(arrival.channels()));
+        let (host, is_by_tls, channels) = (arrival.host().clone(), arrival.is_by_tls(), Some(arrival.channels()));
         let mut service = self.of(Caller { identity, host, is_by_tls, channels });
         if let Some(header) = authorization.filter(|header| !header.is_empty() && self.access().is_in_use()) {
             service = service.with_identity(Box::pin(service.identify(header)).await?);
