@@ -955,6 +955,21 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::AS_MODELLED,
     },
+    // New keys
+    Plant {
+        name: "keys-made-before-the-founders",
+        what: "the keys get as many replicas as there are nodes in a catalog that has none yet",
+        incident: "Balsa 0.2.0: puts in a cluster's first half second were acknowledged on one replica",
+        worlds: WHOLE,
+        found_by: rule::KEYS_REPLICATED,
+    },
+    Plant {
+        name: "tokens-begin-again",
+        what: "keys that are made again count their revisions from the beginning",
+        incident: "Balsa 0.2.0: every fence refused the holders of locks from then on",
+        worlds: WHOLE,
+        found_by: rule::LOCK_EXCLUSIVE,
+    },
     // Nodes that come and go
     Plant {
         name: "request-for-a-place-forgotten",

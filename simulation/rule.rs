@@ -173,6 +173,8 @@ rules! {
         REPLICAS_KEPT = "replicas-kept" =>
             "when all is healed and nothing moves, each partition has as many voters as its topic wants, on nodes that \
              are there; whole world only",
+        KEYS_REPLICATED = "keys-replicated" =>
+            "keys that are asked for while the cluster is founded have three voters or more; whole world only",
         SETTLES_UNDER_LOAD = "settles-under-load" =>
             "a replica catches up, a drained node empties and a consumer group settles, each within a bound, while appends \
              go on and another node is struck again and again; whole world only",

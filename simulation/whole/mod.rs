@@ -18,6 +18,7 @@ mod forgery;
 mod log;
 mod machine;
 mod network;
+mod new_keys;
 mod options;
 mod recovery;
 mod rights;

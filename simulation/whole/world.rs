@@ -9,6 +9,7 @@ use super::clients::{self, administrator, Clients, Log, Shared};
 use super::ending::{self, LIVENESS_BOUND};
 use super::forgery;
 use super::machine::{client_address, End, Happened, Machine, Process, Watch};
+use super::new_keys;
 use super::options::Options;
 use super::recovery::{self, Cast};
 use super::stage::{now_us, Stage};
@@ -60,6 +61,9 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     // What the world itself asks of the cluster it asks from a machine like a client's.
     let desk = Handle::current().create_node().name("desk").ip(DESK_ADDRESS).build();
     let desk_client = clients::patient(clients::servers(&options), rng.gen());
+    if options.keys && seed % 3 == 0 {
+        let _ = desk.spawn(new_keys::ask_at_once(stage.clone(), options.nodes)).await;
+    }
     let making = make_topics(options.clone(), stage.clone(), desk_client.clone());
     let Ok(Some(logs)) = desk.spawn(making).await else {
         stage.broke(rule::LIVENESS, "no topic could be made, though nothing was wrong".to_owned(), &[]);
@@ -187,6 +191,10 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         let resuming = desk.spawn(ending::resumes(shared.clone(), desk_client.clone()));
         let resumed = wait(&mut strikes, &mut told, resuming).await;
         judge(&stage, "after a replica was made anew", resumed);
+        if options.keys && options.nodes == 3 {
+            let deleting = desk.spawn(new_keys::delete_and_ask_again(stage.clone(), desk_client.clone()));
+            wait(&mut strikes, &mut told, deleting).await;
+        }
     }
     if let Some(disaster) = options.disaster.filter(|_| !stage.is_broken()) {
         end_clients(&clients, &desk);
