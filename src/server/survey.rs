@@ -1,6 +1,6 @@
 //! What operators look at, gathered from the nodes that know it. gRPC and the page show the same, so it stands here once.
 
-use super::hop::Hop;
+use super::hop::{Hop, LISTING_BYTES_MAX};
 use super::service::consumers::{assigned, check_name, GroupDescription, GroupError, PartitionOffset};
 use super::service::{Scope, Service, ServiceError};
 use super::tls;
@@ -10,9 +10,6 @@ use crate::common::metrics::Failure;
 use crate::common::wire::{self, cluster_client::ClusterClient, consumers_client::ConsumersClient};
 use std::sync::{Mutex, PoisonError};
 use tonic::Status;
-
-/// Largest status or group that another node may answer with, in bytes.
-const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// A status, with all that `balsa status` adds to it.
 pub struct Survey {
@@ -56,7 +53,7 @@ async fn status_there(
 ) -> Option<ClusterStatus> {
     let status = hop
         .call(wire::StatusRequest { local_only: true, ..asked }, |channel, asked| async move {
-            ClusterClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX).status(asked).await
+            ClusterClient::new(channel).max_decoding_message_size(LISTING_BYTES_MAX).status(asked).await
         })
         .await;
     let mut status = status.ok()?.ok()?.into_inner();
@@ -97,7 +94,7 @@ pub async fn consumer_group(
     check_name(&name)?;
     if let Some(hop) = if is_passed_on { None } else { service.coordinator_elsewhere().await? } {
         let call = |channel, asked| async move {
-            ConsumersClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX).describe_group(asked).await
+            ConsumersClient::new(channel).max_decoding_message_size(LISTING_BYTES_MAX).describe_group(asked).await
         };
         return Ok(hop.for_read().call(wire::DescribeGroupRequest { name }, call).await??.into_inner().group);
     }

@@ -4,7 +4,7 @@ use super::GrpcService;
 use crate::common::access::Operation;
 use crate::common::ids::Offset;
 use crate::common::wire::{self, consumers_client::ConsumersClient};
-use crate::server::hop::{is_passed_on, Hop};
+use crate::server::hop::{is_passed_on, Hop, LISTING_BYTES_MAX};
 use crate::server::rpc::Reply;
 use crate::server::service::consumers::{check_name, PartitionOffset};
 use crate::server::service::ServiceError;
@@ -25,7 +25,9 @@ impl GrpcService {
 impl wire::consumers_server::Consumers for GrpcService {
     async fn list_groups(&self, request: Request<wire::ListGroupsRequest>) -> Reply<wire::ListGroupsResponse> {
         if let Some(hop) = self.coordinator(&request).await? {
-            let call = |channel, asked| async move { ConsumersClient::new(channel).list_groups(asked).await };
+            let call = |channel, asked| async move {
+                ConsumersClient::new(channel).max_decoding_message_size(LISTING_BYTES_MAX).list_groups(asked).await
+            };
             return hop.for_read().call(request.into_inner(), call).await?;
         }
         let mut groups = Vec::new();

@@ -46,6 +46,8 @@ pub const ON_BEHALF_OF: &str = "balsa-on-behalf-of";
 pub const ARRIVED: &str = "balsa-arrived";
 /// Marks a connection of Kafka's protocol: what a node calls itself there.
 pub const A_NODE: &str = "balsa, for a client";
+/// The largest list or description that another node may answer with: as much as clients take. gRPC's own bound is 4 MiB.
+pub const LISTING_BYTES_MAX: usize = 64 << 20;
 /// Programs that know this level take requests at the nodes' port.
 const LEVEL_OF_CALLERS: Level = Level(3);
 /// How long a connection to another node may take.
