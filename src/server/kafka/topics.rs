@@ -187,7 +187,10 @@ impl Handlers {
         }
         if !validate_only {
             let added = self.service.alter_topic(name, Some(count as u32), None).await;
-            added.map_err(|error| (errors::INVALID_PARTITIONS, error.to_string()))?;
+            added.map_err(|error| match &error.cause {
+                Cause::TooLarge { .. } | Cause::Rejected { .. } => (errors::INVALID_PARTITIONS, error.to_string()),
+                _ => to_refusal(error),
+            })?;
         }
         Ok(())
     }
