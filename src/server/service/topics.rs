@@ -125,6 +125,8 @@ impl Service {
             ],
         );
         self.change_topic(action, name, command.change()).await.map_err(|cause| match conflict(&cause) {
+            // New partitions need a node for each replica.
+            Some((wanted, nodes)) if wanted > nodes => Cause::TooFewNodes { topic: name.to_owned(), wanted, nodes },
             Some((wanted, present)) => Cause::FewerPartitions { topic: name.to_owned(), wanted, present },
             None => cause,
         })?;
