@@ -49,6 +49,8 @@ mod introduce;
 mod link;
 mod outbox;
 mod server;
+#[cfg(test)]
+pub(crate) mod stub;
 
 pub use events::{Events, PeerEvent};
 pub use fetch::{Asked, Piece};

@@ -2,6 +2,8 @@
 //!
 //! Nothing here waits for a disk, a socket or a timer. On a runtime of one thread each test takes the same course every time.
 
+pub mod serving;
+
 use super::router::Router;
 use super::tls::Tls;
 use crate::common::ids::{ClusterId, GroupId, Incarnation, NodeId, ReplicaId, Revision, TopicId};

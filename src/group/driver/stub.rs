@@ -2,10 +2,12 @@
 //!
 //! It answers at once. The test says who leads, which group has a majority, and what was agreed on without this node.
 
+mod records;
+
 use super::handle::{queues, Queues};
 use super::{Append, CommandError, CommitResult, Committed, Directory, DriverHandle, DriverRequest, DriverStatus};
 use super::{GroupView, TailPoint};
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
+use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term};
 use crate::common::watch;
 use crate::group::effects::ProposeError;
 use crate::group::machine::{Applied, EntryStamp, StateMachine};
@@ -44,6 +46,7 @@ pub struct StubGroup<S: StateMachine> {
     pub memberships: VecDeque<Membership>,
     /// What its log takes on the disk, beside a header.
     pub stored_bytes: usize,
+    pub records: records::StubRecords,
 }
 
 impl<S: StateMachine> StubDriver<S> {
@@ -82,9 +85,10 @@ impl<S: StateMachine> StubDriver<S> {
             machine: machine.view(),
             is_fenced: false,
         });
-        let (lags, proposed, memberships, stored_bytes) = Default::default();
-        self.groups
-            .insert(group, StubGroup { machine, view, has_majority: true, lags, proposed, memberships, stored_bytes });
+        let (lags, proposed, memberships, stored_bytes, records) = Default::default();
+        let hosted =
+            StubGroup { machine, view, has_majority: true, lags, proposed, memberships, stored_bytes, records };
+        self.groups.insert(group, hosted);
         self.directory.send_modify(|directory| drop(directory.insert(group, seen)));
     }
 
@@ -103,15 +107,10 @@ impl<S: StateMachine> StubDriver<S> {
         hosted.has_majority.then_some(hosted).ok_or(ProposeError::NotLeader { leader: None, term }.into())
     }
 
-    fn append(&mut self, Append { group, commands, waiter, .. }: Append) {
-        let command = commands.alone().expect("commands come one by one");
-        let outcome = self.with_majority(group).map(|hosted| {
-            hosted.proposed.push(command.clone());
-            let committed = hosted.agree(command);
-            hosted.confirm();
-            committed
-        });
-        waiter.answer(1, outcome);
+    fn append(&mut self, Append { group, commands, mut waiter, .. }: Append) {
+        let mut outcomes = commands.iter().map(|command| self.with_majority(group)?.commit(&command));
+        outcomes.by_ref().take(commands.count() as usize - 1).for_each(|outcome| waiter.answer_part(1, outcome));
+        waiter.answer(1, outcomes.next().expect("there is a last command"));
     }
 
     fn answer(&mut self, request: DriverRequest) {
@@ -149,7 +148,7 @@ impl<S: StateMachine> StubDriver<S> {
                     hosted.view.send_modify(|view| view.is_fenced = is_omitted);
                 }
             }
-            _ => {}
+            request => self.answer_reader(request),
         }
     }
 }
@@ -157,16 +156,17 @@ impl<S: StateMachine> StubDriver<S> {
 impl<S: StateMachine> StubGroup<S> {
     /// The group agrees on a command. This node has yet to hear of it.
     pub fn agree(&mut self, command: &Bytes) -> Committed {
-        let (index, term, timestamp) = (LogIndex(2), self.view.borrow().term, TimestampMs(1));
-        let Applied { result, answer, .. } = self.machine.apply(EntryStamp { index, term, timestamp }, command);
+        let (index, term, timestamp) = (LogIndex(2), self.view.borrow().term, self.records.time);
+        let Applied { result, answer, batch_at } = self.machine.apply(EntryStamp { index, term, timestamp }, command);
+        self.records.keep(command, batch_at, &result, term);
         Committed { index, term, timestamp, result, chain: Digest::default(), answer }
     }
 
     /// This node applies all that was agreed on.
     pub fn catch_up(&mut self) {
-        let tail = self.machine.tail();
-        if self.view.borrow().tail != tail {
-            self.view.send_modify(|view| (view.tail, view.machine) = (tail, self.machine.view()));
+        let (start, tail) = (self.start(), self.machine.tail());
+        if self.view.borrow().tail != tail || self.view.borrow().start != start {
+            self.view.send_modify(|view| (view.start, view.tail, view.machine) = (start, tail, self.machine.view()));
         }
     }
 
@@ -175,7 +175,7 @@ impl<S: StateMachine> StubGroup<S> {
         if !self.lags {
             self.catch_up();
         }
-        TailPoint { start: Offset::ZERO, tail: self.machine.tail(), chain: Digest::default() }
+        TailPoint { start: self.start(), tail: self.machine.tail(), chain: Digest::default() }
     }
 
     /// The state with all that was agreed on.

@@ -25,3 +25,6 @@ use crate::server::service::Service;
 struct GrpcService {
     service: Service,
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,18 @@
-//! Every message in every version that is served, and requests that make no sense.
+//! Every message in every version that is served, and requests that make no sense. What the handlers answer is in the files
+//! beside this one.
+
+mod acls;
+mod client;
+mod cluster;
+mod codes;
+mod configs;
+mod connection;
+mod consume;
+mod consumers;
+mod login;
+mod one_address;
+mod produce;
+mod topics;
 
 use super::apis::{self, SERVED};
 use super::codec::{Field, Reader, Writer};

@@ -168,3 +168,6 @@ impl Service {
         Ok(Receipt { partition: target.partition.number, offset, count, term, hash, timestamp, repeated })
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -344,3 +344,6 @@ fn name_of(catalog: &Catalog, group: GroupId) -> String {
         None => "a partition that is gone".to_owned(),
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,201 @@
+//! Topics, their retention, and what holds for all of them.
+
+use super::*;
+use crate::common::access::{Kind, Operation};
+use crate::common::ids::{Incarnation, NodeId};
+use crate::state::catalog::{CatalogCommand, NodeMark, TopicDefaults};
+use crate::state::partition::PartitionCommand;
+use wire::topics_server::Topics;
+
+fn new(name: &str, partitions: u32, replication: u32, batch_bytes_max: u32) -> Request<wire::CreateTopicRequest> {
+    Request::new(wire::CreateTopicRequest {
+        name: name.into(),
+        partitions,
+        replication,
+        batch_bytes_max,
+        retention: None,
+    })
+}
+
+fn alter(partitions: Option<u32>, batch_bytes_max: Option<u32>) -> wire::AlterTopicRequest {
+    wire::AlterTopicRequest { name: "t".into(), partitions, batch_bytes_max, retention: None }
+}
+
+fn retain(age_ms: Option<u64>, bytes: Option<u64>) -> wire::AlterTopicRequest {
+    wire::AlterTopicRequest { retention: Some(wire::Retention { age_ms, bytes }), ..alter(None, None) }
+}
+
+/// Partitions, largest batch and retention.
+fn shape(topic: wire::Topic) -> (usize, u32, Option<u64>, Option<u64>) {
+    let retention = topic.retention.expect("it is told");
+    (topic.partitions.len(), topic.batch_bytes_max, retention.age_ms, retention.bytes)
+}
+
+#[tokio::test]
+async fn a_creation_waits_for_all_leaders_and_everybody_is_told_the_same_topic() {
+    let node = ServingNode::among(2).await;
+    let calls = calls(&node);
+    let mut request = new("t", 2, 0, 700);
+    request.get_mut().retention = Some(wire::Retention { age_ms: Some(5), bytes: Some(6) });
+    node.lead_new_partitions();
+    let created = answer(calls.create_topic(request)).await;
+    let partition = |partition, group| wire::Partition { partition, group, replicas: vec![1, 2], leader: leader(1, 1) };
+    let expected = wire::Topic {
+        name: "t".into(),
+        id: uuid::Uuid::from_bytes(node.catalog().topic("t").unwrap().id.0).to_string(),
+        partitions: vec![partition(0, 1), partition(1, 2)],
+        batch_bytes_max: 700,
+        created_ms: 1,
+        replication: 2,
+        retention: Some(wire::Retention { age_ms: Some(5), bytes: Some(6) }),
+    };
+    assert_eq!(created, expected);
+    assert_eq!(
+        answer(calls.describe_topic(Request::new(wire::DescribeTopicRequest { name: "t".into() }))).await,
+        expected
+    );
+    let plain = answer(calls.create_topic(new(&"u".repeat(249), 0, 1, 0))).await;
+    assert_eq!((plain.replication, plain.id != expected.id, shape(plain)), (1, true, (1, 1 << 20, None, None)));
+
+    node.create_topic_elsewhere("v", 1);
+    let list = || calls.list_topics(Request::new(wire::ListTopicsRequest {}));
+    let listed = answer(list()).await.topics;
+    assert_eq!((listed.len(), &listed[0]), (3, &expected));
+    node.set_majority(CATALOG, false);
+    assert_eq!(refusal(list()).await.0, Reason::NoQuorum);
+}
+
+#[tokio::test]
+async fn a_topic_that_cannot_be_is_refused_with_its_numbers() {
+    let node = ServingNode::among(2).await;
+    let (_, calls) = (node.topic("t", 3, 2), calls(&node));
+    for (request, expected) in [
+        (new("t", 1, 1, 0), (Reason::TopicExists, 0, 0)),
+        (new("", 1, 1, 0), (Reason::InvalidArgument, 0, 0)),
+        (new(&"u".repeat(250), 1, 1, 0), (Reason::InvalidArgument, 0, 0)),
+        (new("u", 10_001, 1, 0), (Reason::TooLarge, 10_001, 10_000)),
+        (new("u", 1, 10, 0), (Reason::TooLarge, 10, 9)),
+        (new("u", 1, 9, 0), (Reason::InvalidArgument, 9, 2)),
+        (new("u", 1, 1, (1 << 20) + 1), (Reason::TooLarge, (1 << 20) + 1, 1 << 20)),
+    ] {
+        assert_eq!(refusal(calls.create_topic(request)).await, expected);
+    }
+    for (request, expected) in [
+        (alter(None, None), (Reason::InvalidArgument, 0, 0)),
+        (alter(Some(2), Some(700)), (Reason::InvalidArgument, 2, 3)),
+        (alter(Some(10_001), None), (Reason::TooLarge, 10_001, 10_000)),
+        (alter(None, Some((1 << 20) + 1)), (Reason::TooLarge, (1 << 20) + 1, 1 << 20)),
+        (wire::AlterTopicRequest { name: "u".into(), ..alter(Some(4), None) }, (Reason::UnknownTopic, 0, 0)),
+        (wire::AlterTopicRequest { name: "u".into(), ..retain(None, None) }, (Reason::UnknownTopic, 0, 0)),
+    ] {
+        assert_eq!(refusal(calls.alter_topic(Request::new(request))).await, expected);
+    }
+    assert_refused(
+        calls.alter_topic(Request::new(alter(Some(2), None))),
+        Reason::InvalidArgument,
+        "ask for more than 3, not 2",
+    )
+    .await;
+    assert_refused(calls.create_topic(new("u", 1, 3, 0)), Reason::InvalidArgument, "wants 3 replicas").await;
+    assert_eq!(node.catalog().partition_count(), 3);
+}
+
+#[tokio::test]
+async fn partitions_that_find_too_few_nodes_are_refused_for_that() {
+    let node = ServingNode::among(3).await;
+    node.topic("t", 1, 3);
+    node.change(CatalogCommand::MarkNode { node: NodeId(3), incarnation: Incarnation([3; 16]), mark: NodeMark::Lost });
+    let words = "wants 3 replicas of each partition, the cluster has 2 nodes";
+    assert_refused(calls(&node).alter_topic(Request::new(alter(Some(5), None))), Reason::InvalidArgument, words).await;
+}
+
+#[tokio::test]
+async fn an_alteration_changes_what_it_names_and_a_retention_replaces_both_bounds() {
+    let node = ServingNode::among(1).await;
+    let (_, calls) = (node.topic("t", 1, 1), calls(&node));
+    node.lead_new_partitions();
+    node.set_log_time("t");
+    for (request, expected) in [
+        (retain(Some(5), Some(6)), (1, 1 << 20, Some(5), Some(6))),
+        (alter(None, Some(700)), (1, 700, Some(5), Some(6))),
+        (alter(Some(2), None), (2, 700, Some(5), Some(6))),
+        (wire::AlterTopicRequest { partitions: Some(3), ..retain(None, Some(7)) }, (3, 700, None, Some(7))),
+        (wire::AlterTopicRequest { batch_bytes_max: Some(800), ..retain(Some(8), None) }, (3, 800, Some(8), None)),
+    ] {
+        let altered = answer(calls.alter_topic(Request::new(request))).await;
+        assert!(altered.partitions.iter().all(|partition| partition.leader.is_some()));
+        assert_eq!(shape(altered), expected);
+    }
+    assert!(node.catalog().topic("t").unwrap().settings.has_log_time);
+}
+
+#[tokio::test]
+async fn all_partitions_are_told_of_a_retention_unless_it_keeps_less() {
+    let node = ServingNode::among(1).await;
+    let (groups, calls) = (node.topic("t", 66, 1), calls(&node));
+    let set = |age_ms, bytes| calls.alter_topic(Request::new(retain(age_ms, bytes)));
+    for (age_ms, bytes, are_told) in [
+        (Some(5), None, false),
+        (Some(6), None, true),
+        (Some(6), None, true),
+        (Some(7), Some(1), true),
+        (Some(7), Some(0), false),
+    ] {
+        answer(set(age_ms, bytes)).await;
+        let hold = PartitionCommand::HoldSettings { as_of: node.catalog().revision() }.encode();
+        let expected = Vec::from_iter(are_told.then_some(hold));
+        assert!(groups.iter().all(|group| node.proposed(*group) == expected), "{age_ms:?} {bytes:?}");
+    }
+    [1, 65].into_iter().for_each(|number| node.set_majority(groups[number], false));
+    assert_refused(set(None, None), Reason::TimedOut, "by the earlier ones: 1, 65; repeat the change").await;
+    assert_eq!(node.catalog().topic("t").unwrap().settings.retention_ms, None);
+}
+
+#[tokio::test]
+async fn an_alteration_that_is_not_allowed_as_a_whole_changes_nothing() {
+    let node = ServingNode::among(1).await;
+    node.topic("t", 1, 1);
+    node.allow_ann(&[(Operation::AlterConfigs, Kind::Topic, "t"), (Operation::Describe, Kind::Topic, "t")]);
+    let ann = GrpcService { service: node.for_ann().await };
+    for request in [alter(Some(2), Some(700)), wire::AlterTopicRequest { partitions: Some(2), ..retain(Some(5), None) }]
+    {
+        assert_eq!(refusal(ann.alter_topic(Request::new(request))).await.0, Reason::PermissionDenied);
+    }
+    assert_eq!(node.proposed(CATALOG).len(), 0);
+}
+
+#[tokio::test]
+async fn the_topics_of_balsa_itself_are_deleted_by_force_alone() {
+    let node = ServingNode::among(1).await;
+    let (_, _, calls) = (node.coordinate(), node.topic("t", 1, 1), calls(&node));
+    let delete =
+        |name: &str, force| calls.delete_topic(Request::new(wire::DeleteTopicRequest { name: name.into(), force }));
+    assert_refused(delete(":consumers", false), Reason::InvalidArgument, "all groups of consumers").await;
+    assert_refused(delete(":keys", false), Reason::InvalidArgument, "all keys, leases and locks").await;
+    answer(delete("t", false)).await;
+    assert_eq!((refusal(delete("t", true)).await.0, node.catalog().partition_count()), (Reason::UnknownTopic, 1));
+    answer(delete(":consumers", true)).await;
+    assert_eq!(node.catalog().partition_count(), 0);
+}
+
+#[tokio::test]
+async fn defaults_change_one_by_one_and_a_file_that_says_otherwise_is_noted() {
+    let node = ServingNode::among(2).await;
+    let calls = calls(&node);
+    let said = |create_topics, topic_partitions| wire::TopicDefaults { create_topics, topic_partitions };
+    let set = |create, partitions| calls.defaults(Request::new(said(create, partitions)));
+    assert_eq!(answer(set(None, None)).await, said(None, None));
+    assert_eq!(answer(set(None, Some(10_000))).await, said(None, Some(10_000)));
+    assert_eq!(answer(set(Some(false), None)).await, said(Some(false), Some(10_000)));
+    for partitions in [0, 10_001] {
+        assert_refused(set(Some(true), Some(partitions)), Reason::InvalidArgument, "1 to 10000 are allowed").await;
+    }
+    let file = TopicDefaults { create_topics: Some(true), topic_partitions: Some(4) };
+    node.change(CatalogCommand::SetDefaults { node: NodeId(2), said: file });
+    let note = "the configuration of node 2 says create_topics = true, topic_partitions = 4, and the cluster has something else, \
+                which counts: take it out there, or `balsa topic defaults --create-topics true --topic-partitions 4` changes the cluster";
+    assert_eq!(node.service.notes(), [note]);
+    node.agree_elsewhere(CATALOG, &CatalogCommand::SetDefaults { node: NodeId(0), said: file }.encode());
+    assert_eq!(answer(set(None, None)).await, said(Some(true), Some(4)));
+    assert_eq!(node.service.notes().len(), 0);
+}

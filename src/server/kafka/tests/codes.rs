@@ -1,0 +1,124 @@
+//! Which code a client gets for which failure. The numbers are those of Kafka's protocol.
+
+use crate::batch::{BatchError, PackedError};
+use crate::common::access::{Kind, Names, Operation, Permission};
+use crate::common::ids::{GroupId, LogIndex, Offset, Term};
+use crate::common::results::Rejection;
+use crate::group::driver::CommandError;
+use crate::group::effects::ProposeError;
+use crate::server::kafka::errors::*;
+use crate::server::service::consumers::GroupError;
+use crate::server::service::{Cause, ServiceError, Unproven};
+use crate::storage::segments::SegmentsError;
+
+fn denied(kind: Kind) -> Cause {
+    Cause::Denied {
+        user: "ann".into(),
+        wanted: Box::new(Permission { kind, names: Names::ALL, operation: Operation::Read }),
+    }
+}
+
+#[test]
+fn what_clients_repeat_by_themselves_is_told_apart_from_what_ends_them() {
+    let (what, missing) = (String::new, Vec::new);
+    let command = |source| Cause::Command { what: what(), source };
+    let lost = ProposeError::LostLeadership { index: LogIndex(1), term: Term(1), leader: None };
+    for (cause, to_others, to_readers) in [
+        (Cause::Invalid(what()), 42, 3),
+        (denied(Kind::Topic), 29, 29),
+        (denied(Kind::Cluster), 31, 6),
+        (Cause::Unauthenticated(Unproven::Outdated), 31, 6),
+        (Cause::UnknownTopic(what()), 3, 3),
+        (Cause::UnknownPartition { topic: what(), partition: 1, partitions: 1 }, 3, 3),
+        (Cause::Trimmed { what: what(), wanted: Offset(0), start: Offset(1) }, 1, 1),
+        (Cause::PastTail { what: what(), wanted: Offset(1), tail: Offset(0) }, 1, 1),
+        (Cause::NoLeader { what: what(), missing: missing() }, 6, 6),
+        (Cause::ShuttingDown, 6, 6),
+        (Cause::NoQuorum { what: what(), missing: missing() }, 19, 6),
+        (Cause::Overloaded(what()), 19, 6),
+        (Cause::Unknown { what: what(), reason: what(), missing: missing() }, 7, 6),
+        (command(lost.into()), 7, 6),
+        (command(CommandError::ShuttingDown { handed_over: true }), 7, 6),
+        (command(CommandError::ShuttingDown { handed_over: false }), 6, 6),
+        (command(CommandError::NotHosted(GroupId(1))), 6, 6),
+        (command(CommandError::JournalFull), 19, 6),
+        (command(ProposeError::TooManyWaiting { waiting: 1, limit: 1 }.into()), 19, 6),
+        (command(CommandError::DiskFull { group: GroupId(1), full: missing() }), 56, 56),
+        (Cause::Storage { what: what(), source: SegmentsError::Removed { file: "f".into() } }, 56, 56),
+        (Cause::TooLarge { what: "", actual: 2, limit: 1 }, 10, -1),
+        (Cause::TopicExists(what()), 36, -1),
+        (Cause::FewerPartitions { topic: what(), wanted: 1, present: 2 }, 37, -1),
+        (Cause::TooFewNodes { topic: what(), wanted: 2, nodes: 1 }, 38, -1),
+    ] {
+        let error = ServiceError::from(cause);
+        assert_eq!(
+            (code_of(&error), code_of_produced(&error), code_of_read(&error)),
+            (to_others, to_others, to_readers),
+            "{error:?}"
+        );
+    }
+}
+
+#[test]
+fn a_producer_is_told_whether_to_divide_repeat_or_give_up_a_batch() {
+    let packed = |error: BatchError| Cause::Packed(error.into());
+    let rejected = |rejection| Cause::Rejected { what: String::new(), rejection };
+    for (cause, code) in [
+        (Cause::Batch(BatchError::ChecksumWrong { said: 1, actual: 2 }), 2),
+        (packed(BatchError::TooLong { len: 2, max: 1 }), 10),
+        (packed(BatchError::RecordsCount { count: 11, max: 10 }), 10),
+        (packed(BatchError::RecordsCount { count: 0, max: 10 }), 87),
+        (packed(BatchError::Transactional), 87),
+        (Cause::Packed(PackedError::UnpackedTooLong { max: 1 }), 10),
+        (Cause::Packed(PackedError::RecordTooLong { number: 0, len: 2, max: 1 }), 10),
+        (Cause::Packed(PackedError::CodecUnknown(5)), 76),
+        (Cause::Packed(PackedError::Broken(String::new())), 87),
+        (rejected(Rejection::SequenceGap { sequence: 1, expected: 0 }), 45),
+        (rejected(Rejection::SequenceOld { sequence: 0, oldest: 1 }), 46),
+        (rejected(Rejection::SessionEpochOld { epoch: 0, current: 1 }), 47),
+        (rejected(Rejection::SessionUnknown { producer: 1 }), 59),
+        (rejected(Rejection::LimitReached { which: 5, limit: 1 }), 19),
+        (rejected(Rejection::Conflict { wanted: 1, actual: 0 }), 6),
+        (rejected(Rejection::Malformed), -1),
+    ] {
+        let error = ServiceError::from(cause);
+        assert_eq!(code_of_produced(&error), code, "{error:?}");
+    }
+}
+
+#[test]
+fn a_consumer_is_told_the_same_in_a_commit_and_a_fetch_of_offsets_with_two_exceptions() {
+    let service = |cause: Cause| GroupError::Service(cause.into());
+    for (error, expected) in [
+        (GroupError::NotHere, [16; 3]),
+        (GroupError::OtherGeneration, [22; 3]),
+        (GroupError::OtherProtocol, [23; 3]),
+        (GroupError::BadName, [24; 3]),
+        (GroupError::UnknownMember, [25; 3]),
+        (GroupError::SessionTime, [26; 3]),
+        (GroupError::Rebalancing, [27; 3]),
+        (GroupError::NotEmpty, [68; 3]),
+        (GroupError::NotFound, [69; 3]),
+        (GroupError::NeedsId("m".into()), [79; 3]),
+        (GroupError::Replaced, [82; 3]),
+        (service(denied(Kind::Group)), [30; 3]),
+        (service(denied(Kind::Topic)), [29; 3]),
+        (GroupError::TooLarge, [81, 28, 81]),
+        (GroupError::Full, [81, 28, 81]),
+        (service(Cause::Overloaded(String::new())), [15, 15, 16]),
+    ] {
+        assert_eq!(
+            [code_of_group, code_of_commit, code_of_offset_fetch].map(|code| code(&error)),
+            expected,
+            "{error:?}"
+        );
+    }
+}
+
+#[test]
+fn the_codes_that_handlers_name_have_kafkas_numbers() {
+    assert_eq!([NONE, LEADER_NOT_AVAILABLE, OFFSET_METADATA_TOO_LARGE, COORDINATOR_LOAD_IN_PROGRESS], [0, 5, 12, 14]);
+    assert_eq!([INVALID_TOPIC, INVALID_REQUIRED_ACKS, ILLEGAL_SASL_STATE, UNSUPPORTED_VERSION], [17, 21, 34, 35]);
+    assert_eq!([INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, SASL_AUTHENTICATION_FAILED], [39, 40, 58]);
+    assert_eq!([GROUP_SUBSCRIBED_TO_TOPIC, UNKNOWN_TOPIC_ID], [86, 100]);
+}

@@ -1,0 +1,162 @@
+//! The order of answers, very long requests, and what ends a connection.
+
+use super::client::*;
+use crate::common::limits::{BATCH_BYTES_MAX, KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
+use crate::server::kafka::codec::{Field, Reader, Writer};
+use bytes::Bytes;
+use tokio::io::AsyncWriteExt;
+
+/// A batch of the largest size.
+fn largest() -> Bytes {
+    let overhead = large(1, 1_000_000).len() - 1_000_000;
+    large(1, BATCH_BYTES_MAX - overhead)
+}
+
+/// Too many bytes to be taken whole: 17 batches for `a/0`, one that is too large, and one for each other partition.
+fn very_long() -> ProduceRequest {
+    let too_large = ("a", 1, vec![0; BATCH_BYTES_MAX + 1].into());
+    let batches = std::iter::repeat_n(("a", 0, largest()), 17);
+    produce(batches.chain([too_large, ("a", 1, small(2)), ("x", 0, small(1)), ("b", 0, small(3))]))
+}
+
+#[tokio::test]
+async fn a_batch_is_stored_while_an_earlier_request_waits_and_is_answered_behind_it() {
+    let node = ServingNode::among(1).await;
+    let groups = node.topic("t", 2, 1);
+    let mut client = Client::of(&node);
+    client.send(fetch(&[("t", 0, 0)])).await;
+    client.send(produce([("t", 1, small(2))])).await;
+    assert!(client.hears_nothing().await);
+    assert_eq!(node.offsets(groups[1]), (0, 2));
+    node.append(groups[0], small(1));
+    assert_eq!(fetched(client.receive::<FetchRequest>().await), [Ok(vec![0])]);
+    assert_eq!(produced(&client.receive::<ProduceRequest>().await), [("t", 1, NONE, 0)]);
+}
+
+#[tokio::test]
+async fn a_very_long_request_has_the_outcomes_of_a_short_one_in_both_styles() {
+    for version in [2, 3, 9] {
+        let node = ServingNode::among(1).await;
+        node.topic("a", 2, 1);
+        node.topic("b", 1, 1);
+        let mut client = Client::of(&node);
+        let response = client.ask_in(version, very_long()).await;
+        let mut expected: Vec<_> = (0..17).map(|offset| ("a", 0, NONE, offset)).collect();
+        expected.extend([("a", 1, MESSAGE_TOO_LARGE, -1), ("a", 1, NONE, 0)]);
+        expected.extend([("x", 0, UNKNOWN_TOPIC_OR_PARTITION, -1), ("b", 0, NONE, 0)]);
+        assert_eq!((produced(&response), response.responses.len()), (expected, 3), "version {version}");
+        assert_eq!(client.produce("b", 0, small(1)).await.base_offset, 3, "the next request begins where it should");
+    }
+}
+
+#[tokio::test]
+async fn a_very_long_request_keeps_its_transaction_and_its_acks() {
+    let node = ServingNode::among(1).await;
+    let group = node.topic("a", 2, 1)[0];
+    let mut client = Client::of(&node);
+    let refused = client.ask(ProduceRequest { transactional_id: Some("tx".into()), ..very_long() }).await;
+    assert_eq!((produced(&refused)[0].2, node.offsets(group)), (INVALID_REQUEST, (0, 0)));
+    client.send(ProduceRequest { acks: 0, ..very_long() }).await;
+    assert!(client.end().await.starts_with("a batch was refused whose client wants no answer: batch is 1048577 bytes"));
+    assert_eq!(node.offsets(group), (0, 17));
+}
+
+#[tokio::test]
+async fn only_batches_may_make_a_request_very_long() {
+    let node = ServingNode::among(1).await;
+    // Metadata in version 1 about no topic, and bytes that nobody reads.
+    let padded = |len: usize| [&[0, 3, 0, 1, 0, 0, 0, 77, 255, 255][..], &vec![0; len - 10]].concat();
+    let mut client = Client::of(&node);
+    client.send_bytes(padded(KAFKA_REQUEST_BYTES_MAX)).await;
+    assert_eq!(client.receive_bytes().await[..4], [0, 0, 0, 77]);
+    client.send_bytes(padded(KAFKA_REQUEST_BYTES_MAX + 1)).await;
+    assert!(client.end().await.ends_with("it is too long"));
+
+    let [mut longest, mut too_long] = [(); 2].map(|()| Client::of(&node));
+    longest.stream.write_u32(KAFKA_PRODUCE_BYTES_MAX as u32).await.unwrap();
+    too_long.stream.write_u32(KAFKA_PRODUCE_BYTES_MAX as u32 + 1).await.unwrap();
+    assert!(longest.hears_nothing().await);
+    assert!(too_long.end().await.ends_with("it is too long"));
+}
+
+#[tokio::test]
+async fn what_is_not_served_or_cannot_be_read_ends_the_connection_with_its_name() {
+    let node = ServingNode::among(1).await;
+    for (request, reason) in [
+        (&b"\0\x01\0\x03\0\0\0\0\0\x03app"[..], "Fetch in version 3 is not served, 4 to 12 are; asked by \"app\""),
+        (b"\0\x01\0\x0d\0\0\0\0\xff\xff", "Fetch in version 13 is not served, 4 to 12 are"),
+        (b"\0\x1a\0\0\0\0\0\0\xff\xff", "EndTxn in version 0 is not served"),
+        (b"\0\x63\0\0\0\0\0\0", "request 99 in version 0 is not served"),
+        (b"\0\x01\0\x04\0\0\0", "it is too short"),
+        (b"\0\x01\0\x04\0\0\0\0\xff\xff\0", "Fetch in version 4 can't be read"),
+    ] {
+        let mut client = Client::of(&node);
+        client.send_bytes(request).await;
+        let end = client.end().await;
+        assert!(end.contains(reason), "{end}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_ends_when_its_node_stops() {
+    let node = ServingNode::among(1).await;
+    let mut client = Client::of(&node);
+    client.ask(metadata(&[])).await;
+    node.stopping.send_replace(true);
+    assert_eq!(at_once(client.end()).await, "");
+}
+
+#[test]
+fn tagged_fields_are_passed_over_and_lengths_have_as_many_bytes_as_they_need() {
+    let tagged = Bytes::from_static(b"\x02a\x02\x05\x02xy\x81\x01\x00rest");
+    let mut reader = Reader::new(tagged, 0, true);
+    assert_eq!(UserName::read(&mut reader), Ok(UserName { name: "a".into() }));
+    assert_eq!(reader.rest(), "rest");
+
+    for (len, is_flexible, head) in [
+        (126, true, &[0x7f][..]),
+        (127, true, &[0x80, 1]),
+        (40_000, true, &[0xc1, 0xb8, 2]),
+        (40_000, false, &[0x7f, 0xff]),
+    ] {
+        let mut writer = Writer::new(0, is_flexible);
+        "x".repeat(len).write(&mut writer);
+        let written = writer.finish().concat();
+        let kept = if is_flexible { len } else { 32_767 };
+        assert_eq!((&written[..head.len()], written.len()), (head, head.len() + kept));
+        assert_eq!(String::read(&mut Reader::new(written.into(), 0, is_flexible)), Ok("x".repeat(kept)));
+    }
+}
+
+#[test]
+fn all_lists_of_a_request_have_a_hundred_thousand_elements_together() {
+    for (second, is_read) in [(49_998, true), (49_999, false)] {
+        let mut writer = Writer::new(0, false);
+        vec![vec![0_i8; 50_000], vec![0; second]].write(&mut writer);
+        assert_eq!(Vec::<Vec<i8>>::read(&mut Reader::new(writer.finish().concat().into(), 0, false)).is_ok(), is_read);
+    }
+}
+
+#[tokio::test]
+async fn tagged_fields_in_a_very_long_request_are_passed_over() {
+    let node = ServingNode::among(1).await;
+    node.topic("a", 1, 1);
+    let (batch, tagged) = (small(2), b"\x01\x07\x02xy");
+    let partition = [&[0, 0, 0, 0, batch.len() as u8 + 1][..], &batch, tagged].concat();
+    let topic = [b"\x02a\x03", &partition[..], &partition, tagged].concat();
+    // Version 9 without a client's name or a transaction, all acks, two topics, and bytes that nobody reads.
+    let head = b"\0\0\0\x09\0\0\0\x4d\xff\xff\0\0\xff\xff\0\0\0\0\x03";
+    let mut client = Client::of(&node);
+    client.send_bytes([head, &topic[..], &topic, tagged, &vec![0; KAFKA_REQUEST_BYTES_MAX]].concat()).await;
+    assert_eq!(produced(&client.receive::<ProduceRequest>().await), [0, 2, 4, 6].map(|offset| ("a", 0, NONE, offset)));
+    assert_eq!(client.produce("a", 0, small(1)).await.base_offset, 8);
+}
+
+#[tokio::test]
+async fn a_request_that_breaks_off_ends_its_connection() {
+    let node = ServingNode::among(1).await;
+    let mut client = Client::of(&node);
+    client.stream.write_all(&[0, 0, 0, 20, 0, 0, 0, 3]).await.unwrap();
+    client.stream.shutdown().await.unwrap();
+    assert_eq!(client.end().await, "unexpected end of file");
+}

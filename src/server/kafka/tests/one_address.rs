@@ -1,0 +1,180 @@
+//! A node that is the only one that its clients know of.
+
+use super::client::*;
+use crate::common::access::{Kind, Operation};
+use crate::common::ids::GroupId;
+use crate::server::arrival::Proof;
+use crate::server::kafka::apis::{Api, API_VERSIONS};
+use crate::server::kafka::asking::Asked;
+use crate::server::kafka::one_address::read_caller;
+use crate::server::kafka::KafkaOptions;
+
+const ONE_ADDRESS: KafkaOptions = KafkaOptions {
+    defaults: crate::state::catalog::TopicDefaults { create_topics: None, topic_partitions: None },
+    one_address: true,
+};
+
+/// Of the topic `t` this node leads partition 0, `other` leads 1, and 2 is led by a node that does not answer. `other`
+/// coordinates.
+struct Story {
+    node: ServingNode,
+    other: ServingNode,
+    groups: Vec<GroupId>,
+    _ports: Ports,
+}
+
+impl Story {
+    async fn new() -> Story {
+        let (node, other) = (ServingNode::among(3).await, ServingNode::among(3).await);
+        let [groups, _] = [&node, &other].map(|node| node.topic("t", 3, 3));
+        let [offsets, _] = [&node, &other].map(ServingNode::coordinate);
+        [(groups[1], 2), (groups[2], 3), (offsets, 2)].into_iter().for_each(|(group, to)| node.give_away(group, to));
+        let _ports = node.link(2, &other).await;
+        Story { node, other, groups, _ports }
+    }
+
+    fn client(&self) -> Client {
+        Client::with(&self.node, ONE_ADDRESS, Proof::Plain)
+    }
+}
+
+#[tokio::test]
+async fn it_names_itself_as_the_only_node_the_leader_and_the_coordinator() {
+    let story = Story::new().await;
+    story.node.driver().group(story.groups[0]).step_down(None);
+    let mut client = story.client();
+    let told = client.ask(metadata(&["t"])).await;
+    assert_eq!(told.brokers, [Broker { node_id: 1, host: "127.0.0.1".into(), port: 1, rack: None }]);
+    let partitions = &told.topics[0].partitions;
+    assert_eq!(
+        partitions.iter().map(|it| (it.leader_id, it.leader_epoch)).collect::<Vec<_>>(),
+        [(-1, -1), (1, 7), (1, 7)]
+    );
+    assert!(partitions
+        .iter()
+        .all(|it| it.replica_nodes == [1] && it.isr_nodes == [1] && it.offline_replicas.is_empty()));
+    assert_eq!(client.ask(DescribeClusterRequest::default()).await.brokers.len(), 1);
+    let found = client.ask_in(3, FindCoordinatorRequest { key: "g".into(), ..Default::default() }).await;
+    assert_eq!((found.error_code, found.node_id, &*found.host, found.port), (NONE, 1, "127.0.0.1", 1));
+}
+
+#[tokio::test]
+async fn each_partition_is_answered_by_its_leader_and_a_silent_leader_leaves_changes_in_doubt() {
+    let story = Story::new().await;
+    story.other.append(story.groups[1], small(5));
+    let mut client = story.client();
+    let response = client.ask(produce([2, 1, 0].map(|partition| ("t", partition, small(2))))).await;
+    assert_eq!(produced(&response), [("t", 0, NONE, 0), ("t", 1, NONE, 5), ("t", 2, REQUEST_TIMED_OUT, -1)]);
+    assert_eq!(response.responses.len(), 1, "a topic is named once");
+    let everywhere = |number: i64| [0, 1, 2].map(|partition| ("t", partition, number));
+
+    let response = client.ask(fetch(&everywhere(1))).await;
+    assert_eq!(response.responses.len(), 1);
+    assert_eq!(fetched(response), [Ok(vec![0]), Ok(vec![0, 5]), Err(NOT_LEADER_OR_FOLLOWER)]);
+
+    let tails = client.ask(list_offsets(&everywhere(-1))).await.topics.remove(0).partitions;
+    let tails: Vec<_> = tails.iter().map(|it| (it.partition_index, it.error_code, it.offset)).collect();
+    assert_eq!(tails, [(0, NONE, 2), (1, NONE, 7), (2, NOT_LEADER_OR_FOLLOWER, -1)]);
+
+    let ends = client.ask(epoch_ends(&[("t", 0, 1), ("t", 1, 1), ("t", 2, 1)])).await.topics.remove(0).partitions;
+    assert_eq!(ends.iter().map(|it| (it.partition, it.error_code, it.end_offset)).collect::<Vec<_>>(), tails);
+
+    let starts = client.ask(delete_records(&everywhere(-1))).await.topics.remove(0).partitions;
+    let starts: Vec<_> = starts.iter().map(|it| (it.partition_index, it.error_code, it.low_watermark)).collect();
+    assert_eq!(starts, [(0, NONE, 2), (1, NONE, 7), (2, REQUEST_TIMED_OUT, -1)]);
+}
+
+#[tokio::test]
+async fn batches_are_passed_on_in_order_with_or_without_acks_unless_they_are_refused() {
+    let story = Story::new().await;
+    let (mut client, request) = (story.client(), produce([("t", 1, small(2))]));
+    let refused = client.ask(ProduceRequest { acks: 5, ..request.clone() }).await;
+    assert_eq!(produced(&refused), [("t", 1, INVALID_REQUIRED_ACKS, -1)]);
+    client.send(ProduceRequest { acks: 0, ..request.clone() }).await;
+    assert_eq!(produced(&client.ask_in(3, request.clone()).await), [("t", 1, NONE, 2)]);
+    assert_eq!(
+        produced(&Client::of(&story.node).ask(request).await),
+        [("t", 1, NOT_LEADER_OR_FOLLOWER, -1)],
+        "unless it is set"
+    );
+}
+
+#[tokio::test]
+async fn a_quiet_partition_does_not_hold_up_one_on_another_node_and_an_answer_of_another_node_is_bounded() {
+    let story = Story::new().await;
+    story.node.append(story.groups[0], small(1));
+    let mut client = story.client();
+    assert_eq!(fetched(client.ask(fetch(&[("t", 0, 0), ("t", 1, 0)])).await), [Ok(vec![0]), Ok(vec![])]);
+    (0..3).for_each(|_| story.other.append(story.groups[1], large(1, 400_000)));
+    assert_eq!(fetched(client.ask(fetch(&[("t", 0, 1), ("t", 1, 0)])).await), [Ok(vec![]), Ok(vec![0, 1])]);
+}
+
+#[tokio::test]
+async fn every_request_about_a_group_reaches_the_coordinator() {
+    let story = Story::new().await;
+    let (mut client, group_id) = (story.client(), || "g".to_owned());
+    assert_eq!(codes(&client.ask(commit("g", &[("t", 0, 4)])).await.topics), [("t", 0, NONE)]);
+    let offsets = client.ask_in(7, OffsetFetchRequest { group_id: group_id(), ..Default::default() }).await;
+    assert_eq!(offsets.topics[0].partitions[0].committed_offset, 4);
+    assert_eq!(client.ask(ListGroupsRequest::default()).await.groups[0].group_id, "g");
+    let protocols = vec![JoinProtocol { name: "range".into(), metadata: "x".into() }];
+    let join = JoinGroupRequest {
+        group_id: group_id(),
+        session_timeout_ms: 6_000,
+        protocol_type: "consumer".into(),
+        protocols,
+        ..Default::default()
+    };
+    let outcomes = [
+        client.ask(DescribeGroupsRequest { groups: vec![group_id()], ..Default::default() }).await.groups[0].error_code,
+        client.ask(OffsetDeleteRequest { group_id: group_id(), topics: vec![] }).await.error_code,
+        client.ask(DeleteGroupsRequest { groups_names: vec![group_id()] }).await.results[0].error_code,
+        client.ask(join).await.error_code,
+        client.ask(SyncGroupRequest { group_id: group_id(), ..Default::default() }).await.error_code,
+        client.ask(HeartbeatRequest { group_id: group_id(), ..Default::default() }).await.error_code,
+        client.ask_in(2, LeaveGroupRequest { group_id: group_id(), ..Default::default() }).await.error_code,
+    ];
+    assert_eq!(
+        outcomes,
+        [NONE, NONE, NONE, MEMBER_ID_REQUIRED, UNKNOWN_MEMBER_ID, UNKNOWN_MEMBER_ID, UNKNOWN_MEMBER_ID]
+    );
+}
+
+#[tokio::test]
+async fn the_other_node_judges_the_client_and_not_this_node() {
+    let story = Story::new().await;
+    for node in [&story.other, &story.node] {
+        node.allow_ann(&[(Operation::Write, Kind::Topic, "t")]);
+    }
+    // Its catalog has to be as new as this node's.
+    (0..3).for_each(|number| story.other.limit_batches("t", 1_000 + number));
+    let mut ann = Client::with(&story.node, ONE_ADDRESS, Proof::Client("ann".into()));
+    assert_eq!(ann.produce("t", 1, small(1)).await.error_code, NONE);
+    assert_eq!(fetched(ann.ask(fetch(&[("t", 1, 0)])).await), [Err(TOPIC_AUTHORIZATION_FAILED)]);
+    assert_eq!(codes(&ann.ask(commit("g", &[("t", 0, 4)])).await.topics), [("t", 0, GROUP_AUTHORIZATION_FAILED)]);
+}
+
+#[tokio::test]
+async fn what_an_older_node_has_passed_on_goes_no_further() {
+    let story = Story::new().await;
+    let mut older = story.client();
+    let introduction =
+        Asked { api: Api::of(API_VERSIONS).unwrap(), version: 0, correlation: 0, client: "balsa, for a client" };
+    older.send_bytes(introduction.request(&ApiVersionsRequest::default()).concat()).await;
+    older.receive_bytes().await;
+    assert_eq!(older.produce("t", 1, small(1)).await.error_code, NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(codes(&older.ask(commit("g", &[("t", 0, 4)])).await.topics), [("t", 0, NOT_COORDINATOR)]);
+}
+
+#[tokio::test]
+async fn a_connection_at_the_nodes_port_begins_with_a_mark() {
+    for (mark, caller) in [
+        ("balsa, for a client", Some(None)),
+        ("balsa, for a client:0 true ::1 nobody 0", Some(Some("0 true ::1 nobody 0"))),
+        ("something else", None),
+        ("something:else", None),
+    ] {
+        let bytes = [&(mark.len() as u32).to_be_bytes(), mark.as_bytes()].concat();
+        assert_eq!(read_caller(&mut &bytes[..]).await.ok(), caller.map(|caller| caller.map(String::from)), "{mark}");
+    }
+}

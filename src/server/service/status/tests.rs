@@ -1,0 +1,234 @@
+//! What a status says of nodes and partitions, and each problem in its words.
+
+use super::*;
+use crate::common::ids::{Incarnation, LogIndex, Offset, Term};
+use crate::server::stub::serving::{small, ServingNode};
+use crate::server::stub::{at_once, replica};
+use crate::state::catalog::CatalogCommand;
+use std::future::ready;
+
+/// The status of a node to which the others say this.
+async fn status(node: &ServingNode, scope: Scope, others: &[ClusterStatus]) -> ClusterStatus {
+    let ask = |hop: Hop| ready(others.iter().find(|other| other.answered_by == hop.node()).cloned());
+    at_once(node.service.status(scope, false, ask)).await
+}
+
+async fn problems(node: &ServingNode) -> Vec<String> {
+    status(node, Scope::Now, &[]).await.problems
+}
+
+/// Name, leader, offsets and lags of each.
+fn partitions(status: &ClusterStatus) -> Vec<String> {
+    let line = |it: &PartitionStatus| {
+        let (leader, tail) = (it.leader.as_ref().map(|leader| leader.node.0), it.tail.map(|tail| tail.0));
+        let lag: Vec<_> = it.lag.iter().map(|(node, entries)| (node.0, entries)).collect();
+        format!("{}/{} {leader:?} {}..{tail:?} {lag:?}", it.topic, it.partition, it.start)
+    };
+    status.partitions.iter().map(line).collect()
+}
+
+/// What a node says of one partition of `t`.
+fn word_of(node: u32, partition: u32, leader: (u32, u64), tail: Option<u64>, problems: &[&str]) -> ClusterStatus {
+    let lag = Vec::from_iter((leader.0 == node).then_some((NodeId(1), 4)));
+    let leader = Some(Leader { node: NodeId(leader.0), term: Term(leader.1), address: String::new() });
+    let (start, tail) = (Offset(node.into()), tail.map(Offset));
+    ClusterStatus {
+        cluster_id: String::new(),
+        nodes: Vec::new(),
+        partitions: vec![PartitionStatus {
+            topic: "t".into(),
+            partition,
+            leader,
+            replicas: Vec::new(),
+            start,
+            tail,
+            lag,
+        }],
+        revision: Default::default(),
+        problems: problems.iter().map(|problem| (*problem).into()).collect(),
+        answered_by: NodeId(node),
+    }
+}
+
+fn set_mark(node: &ServingNode, of: u32, mark: NodeMark) {
+    node.change(CatalogCommand::MarkNode { node: NodeId(of), incarnation: Incarnation([of as u8; 16]), mark });
+}
+
+#[tokio::test]
+async fn partitions_are_sorted_and_have_what_this_node_knows_of_them() {
+    let node = ServingNode::among(3).await;
+    let (t, a) = (node.topic("t", 3, 3), node.topic("a", 1, 3));
+    node.reach(&[2, 3]);
+    node.append(a[0], small(5));
+    node.trim(a[0], 2);
+    node.driver().group(t[1]).step_down(Some(replica(2, 1)));
+    node.give_away(t[2], 3);
+    node.driver().status.lags = [t[0], t[1]].map(|group| (group, vec![(NodeId(2), 9)])).into();
+    let here = status(&node, Scope::Here, &[]).await;
+    let expected = [
+        "a/0 Some(1) 2..Some(5) [(1, 0), (2, 0), (3, 0)]",
+        "t/0 Some(1) 0..Some(0) [(2, 9)]",
+        "t/1 Some(2) 0..Some(0) []",
+        "t/2 Some(3) 0..None []",
+    ];
+    assert_eq!(partitions(&here), expected);
+    let nodes: Vec<_> = here.nodes.iter().map(|it| (it.id.0, &*it.address, it.state, it.leads)).collect();
+    assert_eq!(
+        nodes,
+        [
+            (1, "127.0.0.1:1", NodeState::Up, 2),
+            (2, "127.0.0.2:1", NodeState::Up, 1),
+            (3, "127.0.0.3:1", NodeState::Up, 1)
+        ]
+    );
+    assert!(here.nodes[1..].iter().all(|other| other.usage.is_none()));
+    assert_eq!((here.problems, here.revision, here.answered_by), (vec![], node.catalog().revision(), NodeId(1)));
+
+    node.create_topic_elsewhere("new", 1);
+    assert_eq!(status(&node, Scope::Now, &[]).await.partitions.len(), 4);
+    assert_eq!(status(&node, Scope::Newest, &[]).await.partitions.len(), 5);
+}
+
+#[tokio::test]
+async fn the_longest_log_and_the_latest_leader_of_a_node_with_a_replica_count() {
+    let node = ServingNode::among(3).await;
+    let group = node.topic("t", 1, 3)[0];
+    node.reach(&[2, 3]);
+    node.give_away(group, 2);
+    for (second, third, expected) in [
+        (word_of(2, 1, (2, 7), Some(5), &[]), word_of(3, 0, (2, 7), None, &[]), "t/0 None 0..None []"),
+        (word_of(2, 0, (2, 7), Some(5), &[]), word_of(3, 0, (2, 7), Some(4), &[]), "t/0 Some(2) 2..Some(5) [(1, 4)]"),
+        (word_of(2, 0, (1, 7), Some(5), &[]), word_of(3, 0, (3, 8), Some(6), &[]), "t/0 Some(3) 3..Some(6) [(1, 4)]"),
+        (word_of(2, 0, (2, 8), Some(5), &[]), word_of(3, 0, (1, 7), Some(6), &[]), "t/0 Some(2) 3..Some(6) [(1, 4)]"),
+    ] {
+        let others = [second, third];
+        let merged = status(&node, Scope::Now, &others).await;
+        assert_eq!(partitions(&merged), [expected]);
+        let leading = merged.nodes.iter().find(|node| node.leads == 1).map(|node| node.id);
+        assert_eq!(leading, merged.partitions[0].leader.as_ref().map(|leader| leader.node));
+        assert_eq!(partitions(&status(&node, Scope::Here, &others).await), ["t/0 Some(2) 0..None []"]);
+    }
+}
+
+#[tokio::test]
+async fn nodes_that_are_down_or_full_are_named_with_what_follows_from_it() {
+    let node = ServingNode::among(3).await;
+    let groups = [node.topic("t", 3, 1), node.topic("u", 1, 3)].concat();
+    node.reach(&[2]);
+    node.driver().group(groups[3]).step_down(Some(replica(3, 1)));
+    node.driver().group(GroupId::CATALOG).step_down(None);
+    node.driver().drop_replica(groups[2]);
+    node.driver().status.full = vec![NodeId(2)];
+    let expected = [
+        "node 3 can't be reached from node 1",
+        "the disk of node 2 is full: its reserve is reached; make room, or delete topics",
+        "the catalog has no leader: no topic can be created or changed",
+        "2 of 4 partitions have no leader",
+        "2 of 4 partitions have a replica that is down",
+        "t/2 has no majority without what nodes 3 held: start them again with their directories; if these are gone for good, \
+         `balsa partition recover t/2` goes on with what is left",
+    ];
+    assert_eq!(status(&node, Scope::Here, &[]).await.problems, expected);
+    let nodes_only = node.service.status(Scope::Now, true, |_| ready(None)).await;
+    assert_eq!((&nodes_only.problems[..], nodes_only.partitions.len()), (&expected.map(String::from)[..3], 0));
+}
+
+#[tokio::test]
+async fn half_of_the_voters_are_no_majority_and_three_partitions_are_named() {
+    let node = ServingNode::among(2).await;
+    node.topic("t", 4, 2);
+    let named: Vec<String> =
+        problems(&node).await.iter().filter_map(|it| Some(it.split_once(NO_MAJORITY)?.0.to_owned())).collect();
+    assert_eq!(named, ["t/0", "t/1", "t/2"]);
+}
+
+#[tokio::test]
+async fn a_move_that_waits_says_for_which_node_and_why() {
+    let node = ServingNode::among(3).await;
+    let group = node.topic("t", 1, 1)[0];
+    node.reach(&[2, 3]);
+    node.place(group, &[2]);
+    let moving = "1 of 1 partitions have yet to get the replicas that they are to have";
+    assert_eq!(problems(&node).await, [moving]);
+    node.driver().status.full = vec![NodeId(2)];
+    assert_eq!(problems(&node).await[1..], [moving, "t/0 waits for node 2, whose disk is full"]);
+    node.router.peers().set_link(NodeId(2), None);
+    assert_eq!(problems(&node).await[3..], ["t/0 waits for node 2, which can't be reached"]);
+    node.place(GroupId::CATALOG, &[1, 3]);
+    set_mark(&node, 2, NodeMark::Lost);
+    let expected =
+        ["the catalog has yet to get the replicas that it is to have", "t/0 waits for node 2, which was given up"];
+    assert_eq!(problems(&node).await[3..], expected);
+}
+
+#[tokio::test]
+async fn a_partition_that_has_to_leave_and_finds_no_node_or_no_room_is_named() {
+    let node = ServingNode::among(2).await;
+    let group = node.topic("t", 1, 1)[0];
+    set_mark(&node, 1, NodeMark::Draining);
+    assert!(problems(&node).await[1].starts_with("t/0 needs another replica, and no other node is there for it"));
+    node.reach(&[2]);
+    assert_eq!(problems(&node).await.len(), 0, "a node that has not told of its disk may have room");
+    let size = node.router.driver().stored_bytes(group).await.unwrap();
+    node.driver().status.free = [(NodeId(2), size)].into();
+    assert_eq!(problems(&node).await.len(), 0);
+    node.driver().status.disk.reserve_bytes = 1;
+    assert_eq!(
+        problems(&node).await,
+        [format!("t/0 takes {size} bytes, and no other node has room for another replica of it")]
+    );
+    set_mark(&node, 1, NodeMark::None);
+    assert_eq!(problems(&node).await.len(), 0);
+}
+
+#[tokio::test]
+async fn what_one_node_alone_knows_reaches_every_status_once() {
+    let node = ServingNode::among(3).await;
+    let group = node.topic("t", 1, 3)[0];
+    node.reach(&[2, 3]);
+    let differing = |kind, is_hosted| {
+        let verdict = Verdict { kind, index: LogIndex(8), digests: "digests".into() };
+        Differing { group, replica: replica(1, 1), verdict, is_hosted, is_to_go: false }
+    };
+    node.driver().status = DriverStatus {
+        lost: [group, GroupId::CATALOG]
+            .map(|group| LostRange { group, offsets: Offset(3)..Offset(5), reason: "rot".into() })
+            .into(),
+        differing: vec![
+            differing(VerdictKind::Condemned, true),
+            differing(VerdictKind::Disputed, true),
+            differing(VerdictKind::Condemned, false),
+        ],
+        doubts: vec![(GroupId::CATALOG, NodeId(2))],
+        fed: [(NodeId(2), 6), (NodeId(4), 1)].into(),
+        ..DriverStatus::default()
+    };
+    let expected = [
+        "node 1 has lost records of t/0 between offsets 3 and 5: rot",
+        "node 1 has lost entries of the catalog's log: rot",
+        "node 1 has fenced its replica of t/0: its state differs from that of a majority at entry 8",
+        "t/0 serves nobody, says node 1: no majority has one state at entry 8 (digests)",
+        "node 1 keeps the evidence of a replica of t/0 whose state differed at entry 8: please report it, then empty the folder \
+         `evidence` in its data directory",
+        "the catalog has another state on node 1 than on node 2, and no third replica decides",
+        "node 2 is being fed what it lacks of 6 logs that node 1 leads",
+    ];
+    assert_eq!(problems(&node).await, expected);
+
+    node.driver().status = DriverStatus::default();
+    let theirs = [&expected[..], &[NO_ROOM_FOR_CONSUMERS, "node 3 can't be reached from node 2"]].concat();
+    let mut merged = status(&node, Scope::Now, &[2, 3].map(|other| word_of(other, 0, (1, 1), None, &theirs))).await;
+    assert_eq!(merged.problems, theirs[..8]);
+    assert_eq!((Service::take_notes(&mut merged), merged.problems.len()), (vec![expected[4].to_owned()], 7));
+}
+
+#[tokio::test]
+async fn a_partition_with_too_few_replicas_is_named_until_a_node_is_there_for_it() {
+    let node = ServingNode::among(2).await;
+    node.topic("t", 1, 1);
+    node.change(CatalogCommand::SetReplication { name: "t".into(), replication: 2 });
+    assert!(problems(&node).await[1].starts_with("t/0 needs another replica"));
+    assert_eq!(status(&node, Scope::Here, &[]).await.problems.len(), 1, "the node that gathers says it");
+    node.reach(&[2]);
+    assert_eq!(problems(&node).await.len(), 0);
+}

@@ -1,0 +1,244 @@
+//! A stub node with its service, for the tests of protocols: topics with records, other nodes, and a user with rights.
+
+use super::{settle, StubNode, ME};
+use crate::batch::{self, BatchBuilder, RecordRef, HEADER_LEN};
+use crate::common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
+use crate::common::clock::Clock;
+use crate::common::ids::{GroupId, NodeId, Offset, ProducerId, ReplicaId, Term, TimestampMs, TopicId};
+use crate::common::level::Level;
+use crate::common::tls::TlsMode;
+use crate::common::watch;
+use crate::peers::{PeerAddress, PeerServer};
+use crate::server::arrival::{Arrival, Port, Proof};
+use crate::server::listener::{Listener, ListenerOptions};
+use crate::server::router::catalog_of;
+use crate::server::service::Service;
+use crate::state::access::AccessCommand;
+use crate::state::catalog::{CatalogCommand, SettingsChange, TopicKind, TopicSettings};
+use crate::state::partition::PartitionCommand;
+use crate::state::Machine;
+use bytes::Bytes;
+use std::io::Write;
+use std::sync::Arc;
+
+pub struct ServingNode {
+    node: StubNode,
+    pub service: Service,
+    pub stopping: watch::Sender<bool>,
+}
+
+/// The ports of a node. They are served for as long as this lives.
+pub struct Ports {
+    _clients: Listener,
+    _nodes: PeerServer,
+}
+
+impl std::ops::Deref for ServingNode {
+    type Target = StubNode;
+
+    fn deref(&self) -> &StubNode {
+        &self.node
+    }
+}
+
+impl ServingNode {
+    pub async fn among(nodes: u32) -> ServingNode {
+        ServingNode::at(nodes, Level::NEWEST).await
+    }
+
+    /// The other nodes are down.
+    pub async fn at(nodes: u32, level: Level) -> ServingNode {
+        let node = StubNode::among(nodes, level).await;
+        let nowhere = PeerAddress { incarnation: None, address: String::new(), level, known: level };
+        let others = (2..=nodes).map(|node| (NodeId(node), nowhere.clone()));
+        node.router.peers().set_peers(others.collect(), node.catalog().revision());
+        settle().await;
+        let (stopping, seen) = watch::channel(false);
+        let service =
+            Service::new(node.router.clone(), seen, [0; 32], Clock::default(), Arc::default(), node.log.clone());
+        ServingNode { node, service, stopping }
+    }
+
+    /// These nodes count as up. They have no address, so whatever is passed on to them gets no answer.
+    pub fn reach(&self, nodes: &[u32]) {
+        nodes.iter().for_each(|node| self.router.peers().set_link(NodeId(*node), Some("")));
+    }
+
+    /// What is passed on to `node` goes to another stub, over a port of its own.
+    pub async fn link(&self, node: u32, to: &ServingNode) -> Ports {
+        let address = ([127, 0, 0, 1], 0).into();
+        let (tls, others, origins, names, kafka) = Default::default();
+        let options = ListenerOptions { address, tls, others, origins, names, kafka };
+        let clients = Listener::start(options, Arc::default(), &to.log).await.expect("a port is free");
+        let nodes = clients.for_nodes(address).await.expect("a port is free");
+        clients.open(to.service.of_nobody()).await;
+        self.router.peers().set_link(NodeId(node), Some(&nodes.local_address().to_string()));
+        Ports { _clients: clients, _nodes: nodes }
+    }
+
+    /// Creates a topic whose partitions are led here. Its id is its first letter, sixteen times.
+    pub fn topic(&self, name: &str, partitions: u32, replication: u32) -> Vec<GroupId> {
+        let groups = self.leaderless_topic(name, partitions, replication);
+        groups.iter().for_each(|group| self.host(*group, TopicKind::Records));
+        groups
+    }
+
+    /// The same, but this node has no replica of it and knows of no leader.
+    pub fn leaderless_topic(&self, name: &str, partitions: u32, replication: u32) -> Vec<GroupId> {
+        let (topic, settings) = (TopicId([name.as_bytes()[0]; 16]), TopicSettings::default());
+        self.change(CatalogCommand::CreateTopic {
+            topic,
+            name: name.into(),
+            partitions,
+            replication,
+            batch_bytes_max: 0,
+            settings,
+        });
+        self.catalog().topic(name).expect("it was created").groups.to_vec()
+    }
+
+    pub fn set_log_time(&self, topic: &str) {
+        let change = SettingsChange { has_log_time: Some(true), ..SettingsChange::default() };
+        self.change(CatalogCommand::SetTopic { name: topic.into(), change });
+    }
+
+    pub fn limit_batches(&self, topic: &str, bytes: usize) {
+        let batch_bytes_max = Some(bytes as u32);
+        self.change(CatalogCommand::AlterTopic { name: topic.into(), partitions: None, batch_bytes_max });
+    }
+
+    /// Another node leads a group in term 7, and this one has no replica of it.
+    pub fn give_away(&self, group: GroupId, node: u32) {
+        self.driver().drop_replica(group);
+        self.change(CatalogCommand::ReportLeader { group, node: NodeId(node), term: Term(7) });
+    }
+
+    /// This node coordinates consumers.
+    pub fn coordinate(&self) -> GroupId {
+        let (group, topic, kind) = (self.catalog().next_group(), TopicId([1; 16]), TopicKind::Consumers);
+        self.change(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: false });
+        self.host(group, kind);
+        group
+    }
+
+    /// With each change of the catalog this node takes the lead of all partitions that have reported no leader.
+    pub fn lead_new_partitions(&self) {
+        let (driver, mut view) = (self.driver.clone(), self.router.catalog_view());
+        tokio::spawn(async move {
+            while view.changed().await.is_ok() {
+                let catalog = catalog_of(&view.borrow());
+                let mut driver = driver.lock().unwrap();
+                for new in catalog.partitions().filter(|partition| partition.leader.is_none()) {
+                    if !driver.groups.contains_key(&new.group) {
+                        let state = Machine::initial_partition(new.group, new.kind(), 0);
+                        driver.host(new.group, ReplicaId::founding(ME), &state);
+                    }
+                    let report = CatalogCommand::ReportLeader { group: new.group, node: ME, term: Term(1) };
+                    driver.group(GroupId::CATALOG).agree(&report.encode());
+                    driver.group(GroupId::CATALOG).catch_up();
+                }
+            }
+        });
+    }
+
+    pub fn append(&self, group: GroupId, batch: Bytes) {
+        self.agree(group, &PartitionCommand::Produce { batch }.encode());
+    }
+
+    /// The same at a time of the log.
+    pub fn append_at(&self, group: GroupId, time: u64, batch: Bytes) {
+        self.driver().group(group).records.time = TimestampMs(time);
+        self.append(group, batch);
+    }
+
+    /// The same, and this node has yet to hear of it.
+    pub fn append_elsewhere(&self, group: GroupId, batch: Bytes) {
+        self.agree_elsewhere(group, &PartitionCommand::Produce { batch }.encode());
+    }
+
+    pub fn trim(&self, group: GroupId, offset: u64) {
+        self.agree(group, &PartitionCommand::TrimTo { offset: Offset(offset) }.encode());
+    }
+
+    /// Where a partition starts and ends.
+    pub fn offsets(&self, group: GroupId) -> (u64, u64) {
+        let partition = self.driver().group(group).agreed().partition().expect("it has records");
+        (partition.start.0, partition.tail.0)
+    }
+
+    pub fn change_access(&self, changes: Vec<AccessChange>) {
+        self.agree(GroupId::CATALOG, &AccessCommand { secret: [1; 32], changes }.change().command);
+    }
+
+    /// Switches rights on. The user `ann` has these, and `root` has all.
+    pub fn allow_ann(&self, rights: &[(Operation, Kind, &str)]) {
+        for node in self.catalog().nodes() {
+            let (node, incarnation) = (node.id, node.incarnation);
+            self.change(CatalogCommand::RegisterTls { node, incarnation, mode: TlsMode::Only });
+        }
+        let mut changes = vec![AccessChange::AddUser("ann".into()), AccessChange::AddUser(ROOT.into())];
+        changes.extend([AccessChange::Assign { user: ROOT.into(), role: ROOT.into() }, AccessChange::SwitchRest(true)]);
+        changes.extend(rights.iter().map(|&(operation, kind, name)| AccessChange::Grant(anns(operation, kind, name))));
+        self.change_access(changes);
+    }
+
+    /// The service for `ann`.
+    pub async fn for_ann(&self) -> Service {
+        let arrival = Arrival::new("127.0.0.1".into(), Port::Clients, Proof::Client("ann".into()));
+        self.service.enter(&arrival, None, None).await.expect("she has a certificate")
+    }
+}
+
+/// A right of the user `ann`.
+pub fn anns(operation: Operation, kind: Kind, name: &str) -> Right {
+    let names = if kind == Kind::Cluster { Names::ALL } else { Names::one(name) };
+    Right { subject: Subject::User("ann".into()), permission: Permission { kind, names, operation }, denies: false }
+}
+
+fn filled(mut builder: BatchBuilder, times: &[u64], value: &[u8]) -> Bytes {
+    for time in times {
+        let record = RecordRef { value: Some(value), timestamp: TimestampMs(*time), ..RecordRef::default() };
+        builder.push(record).expect("it fits");
+    }
+    builder.build()
+}
+
+/// A batch with a record of each of these times.
+pub fn timed(times: &[u64]) -> Bytes {
+    filled(BatchBuilder::new(), times, b"value")
+}
+
+/// A batch of so many small records.
+pub fn small(records: usize) -> Bytes {
+    timed(&vec![1; records])
+}
+
+/// A batch of so many records, each with a value of so many bytes.
+pub fn large(records: usize, bytes: usize) -> Bytes {
+    filled(BatchBuilder::new(), &vec![1; records], &vec![b'x'; bytes])
+}
+
+/// A batch of two records that a producer has numbered.
+pub fn numbered(producer: u64, epoch: u16, sequence: u32) -> Bytes {
+    let mut builder = BatchBuilder::new();
+    builder.producer(ProducerId(producer), epoch, sequence);
+    filled(builder, &[1, 1], b"value")
+}
+
+/// The same records, compressed by gzip.
+pub fn gzipped(plain: &Bytes) -> Bytes {
+    let mut encoder = flate2::write::GzEncoder::new(plain[..HEADER_LEN].to_vec(), flate2::Compression::fast());
+    encoder.write_all(&plain[HEADER_LEN..]).expect("memory takes it");
+    let mut packed = encoder.finish().expect("memory takes it");
+    let len = packed.len() as u32 - 12;
+    packed[8..12].copy_from_slice(&len.to_be_bytes());
+    packed[22] = 1;
+    let checksum = crc32c::crc32c(&packed[21..]);
+    packed[17..21].copy_from_slice(&checksum.to_be_bytes());
+    packed.into()
+}
+
+/// The offset that a stored batch begins with.
+pub fn first_offset(batch: &Bytes) -> u64 {
+    batch::peek(batch).expect("it is a batch").base_offset.0
+}
