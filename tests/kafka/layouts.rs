@@ -1,11 +1,12 @@
 //! Every message lies in its bytes as Apache Kafka defines it, in every version that is served. The definitions are in the
-//! jar of Kafka's clients; versions that newer ones have dropped are in that of 3.9.
+//! jar of Kafka's clients; versions that newer ones have dropped are in that of 3.9. `layouts.txt` has their gist, for runs
+//! without these jars.
 
 use balsa::server::kafka::apis::{self, SERVED};
 use balsa::server::kafka::codec::{Field, Reader, Writer};
 use balsa::server::kafka::messages::*;
 use bytes::{BufMut, Bytes};
-use serde_json::Value;
+use serde_json::{json, Value};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -79,6 +80,25 @@ fn has(range: &Value, version: i16) -> bool {
     }
 }
 
+/// What a field is called in Rust.
+fn name_of(field: &Value) -> String {
+    // Members of the newer kind of groups, which is not offered, have an epoch there.
+    let name = field["name"].as_str().expect("a name").trim_end_matches("OrMemberEpoch");
+    let name = match name {
+        "Match" => "Name",
+        "BatchIndexErrorMessage" => "Message",
+        same => same,
+    };
+    let mut snake = String::new();
+    for letter in name.chars() {
+        if letter.is_uppercase() && !snake.is_empty() {
+            snake.push('_');
+        }
+        snake.extend(letter.to_lowercase());
+    }
+    snake
+}
+
 /// A message as a definition has it, with something else in each field.
 struct Example<'a> {
     definition: &'a Value,
@@ -90,6 +110,8 @@ struct Example<'a> {
     count: u8,
     /// What the fields of numbers are called, and hold.
     numbers: Vec<String>,
+    /// The same of texts.
+    texts: Vec<String>,
 }
 
 impl Example<'_> {
@@ -113,17 +135,8 @@ impl Example<'_> {
         self.count = self.count % 120 + 1;
         self.bytes.extend(std::iter::repeat_n(0, bytes - 1));
         self.bytes.push(self.count);
-        // Members of the newer kind of groups, which is not offered, have an epoch there.
-        let name = field["name"].as_str().expect("a name").trim_end_matches("OrMemberEpoch");
-        let mut snake = String::new();
-        for letter in name.chars() {
-            if letter.is_uppercase() && !snake.is_empty() {
-                snake.push('_');
-            }
-            snake.extend(letter.to_lowercase());
-        }
         if !field["type"].as_str().expect("a type").starts_with("[]") {
-            self.numbers.push(format!("{snake}: {}", self.count));
+            self.numbers.push(format!("{}: {}", name_of(field), self.count));
         }
     }
 
@@ -152,13 +165,16 @@ impl Example<'_> {
                 self.count = self.count % 120 + 1;
                 let text = Some(format!("text {}", self.count)).filter(|_| !is_null);
                 self.len(text.as_ref().map(String::len), kind == "string");
+                if let Some(text) = text.as_ref().filter(|_| field["type"] == "string") {
+                    self.texts.push(format!("{}: {text:?}", name_of(field)));
+                }
                 self.bytes.extend(text.unwrap_or_default().as_bytes());
             }
             _ => match kind.strip_prefix("[]") {
                 Some(_) if is_null => self.len(None, false),
                 Some(element) => {
                     self.len(Some(2), false);
-                    let plain = serde_json::json!({ "name": field["name"], "type": kind });
+                    let plain = json!({ "name": field["name"], "type": kind });
                     (0..2).for_each(|_| match field["fields"].as_array() {
                         Some(fields) => self.fields(fields),
                         None => self.field(&plain, element),
@@ -181,8 +197,11 @@ fn resolve(fields: &mut Value, common: &[Value]) {
     }
 }
 
-/// The definitions in a jar, by key and whether they are requests.
-fn definitions(jar: &Path, scratch: &Path) -> BTreeMap<(i64, bool), Value> {
+/// By key and whether they are requests.
+type Definitions = BTreeMap<(i64, bool), Value>;
+
+/// Those in a jar.
+fn definitions(jar: &Path, scratch: &Path) -> Definitions {
     let unpacked = Command::new("python3").args(["-m", "zipfile", "-e"]).arg(jar).arg(scratch).status();
     assert!(unpacked.expect("python3 runs").success());
     let files = std::fs::read_dir(scratch.join("common/message")).expect("definitions");
@@ -202,6 +221,36 @@ fn definitions(jar: &Path, scratch: &Path) -> BTreeMap<(i64, bool), Value> {
     definitions
 }
 
+/// Those in `layouts.txt`.
+fn recorded() -> Definitions {
+    let mut messages = json!([]);
+    for line in include_str!("layouts.txt").lines().filter(|line| !line.starts_with('#')) {
+        let (words, depth): (Vec<&str>, _) =
+            (line.split_whitespace().collect(), (line.len() - line.trim_start().len()) / 2);
+        let item = match depth {
+            0 => json!({ "key": words[0], "name": words[1], "validVersions": words[2], "flexibleVersions": words[3] }),
+            _ => json!({ "name": words[0], "type": words[1], "versions": words[2], "nullableVersions": words.get(3) }),
+        };
+        let list = (0..depth).fold(&mut messages, |list, _| {
+            &mut list.as_array_mut().and_then(|list| list.last_mut()).expect("a line above")["fields"]
+        });
+        match list.as_array_mut() {
+            Some(list) => list.push(item),
+            None => *list = json!([item]),
+        }
+    }
+    let entry = |message: &Value| {
+        let [key, name] = ["key", "name"].map(|field| message[field].as_str().expect("a word"));
+        ((key.parse().expect("a key"), name.ends_with("Request")), message.clone())
+    };
+    messages.as_array().expect("a list").iter().map(entry).collect()
+}
+
+#[test]
+fn every_message_lies_as_recorded_from_kafkas_definitions() {
+    assert_layouts(&[recorded()]);
+}
+
 #[test]
 fn every_message_lies_as_kafka_defines_it_in_every_version() {
     let Some(installed) = std::env::var_os("BALSA_KAFKA_CLIENTS").map(PathBuf::from) else {
@@ -211,15 +260,18 @@ fn every_message_lies_as_kafka_defines_it_in_every_version() {
         (Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/kafka/original/run"), installed.join("definitions"));
     assert!(Command::new(program).arg(&work).arg("definitions").status().expect("it runs").success());
     let of = |version: &str| definitions(&work.join(format!("kafka-clients-{version}.jar")), &work.join(version));
-    let (newest, older) = (of("4.4.0"), of("3.9.1"));
+    assert_layouts(&[of("4.4.0"), of("3.9.1")]);
+}
 
+/// Each version is held against the first of these that has it.
+fn assert_layouts(definitions: &[Definitions]) {
     let mut wrong = Vec::new();
     for api in &SERVED {
         let (_, request, response) = MESSAGES.iter().find(|(key, ..)| *key == api.key).expect("it is in the list");
         for (is_request, check) in [(true, request), (false, response)] {
             for version in api.versions.clone() {
-                let known = [&newest, &older].map(|all| &all[&(api.key.into(), is_request)]);
-                let Some(definition) = known.into_iter().find(|one| has(&one["validVersions"], version)) else {
+                let mut known = definitions.iter().map(|all| &all[&(api.key.into(), is_request)]);
+                let Some(definition) = known.find(|one| has(&one["validVersions"], version)) else {
                     // Of produce, which is offered below its first version and refused.
                     assert!(api.key == apis::PRODUCE && version < 3, "Kafka has no version {version} of {}", api.key);
                     continue;
@@ -230,16 +282,17 @@ fn every_message_lies_as_kafka_defines_it_in_every_version() {
                     wrong.push(format!("{what}: flexible {is_flexible}"));
                 }
                 for with_nulls in [false, true] {
-                    let (bytes, numbers) = (Vec::new(), Vec::new());
+                    let (bytes, numbers, texts) = Default::default();
                     let mut example =
-                        Example { definition, version, is_flexible, with_nulls, bytes, count: 0, numbers };
+                        Example { definition, version, is_flexible, with_nulls, bytes, count: 0, numbers, texts };
                     example.fields(example.definition["fields"].as_array().expect("fields"));
                     let (written, told) = check(&Bytes::from(example.bytes.clone()), version, is_flexible);
                     if written != example.bytes {
                         wrong.push(format!("{what}: {told}\n  {:?}\n  {written:?}", example.bytes));
                     }
-                    let strange = example.numbers.iter().filter(|number| !told.contains(*number));
-                    wrong.extend(strange.map(|number| format!("{what}: no {number} in {told}")));
+                    let plain = told.replace("Some(", "");
+                    let strange = example.numbers.iter().chain(&example.texts).filter(|field| !plain.contains(*field));
+                    wrong.extend(strange.map(|field| format!("{what}: no {field} in {told}")));
                 }
             }
         }
