@@ -124,10 +124,32 @@ mod whole {
         }
     }
 
-    async fn pass_on(hop: Hop, request: Request) -> Answer {
+    pub async fn pass_on(hop: Hop, request: Request) -> Answer {
         hop.pass(request).await.unwrap_or_else(|lost| {
             let error = if lost.may_have_happened { LOST } else { NO_LEADER };
             Status::from(error).into_http()
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::ids::NodeId;
+    use crate::server::hop::Hop;
+    use crate::server::stub_callers::StubService;
+
+    #[tokio::test]
+    async fn a_request_that_gets_no_answer_has_timed_out_if_it_was_sent_and_found_no_leader_if_not() {
+        let (breaking, unlinked) =
+            (Hop::to_a_stub(Default::default()).await.0, StubService::among(2).await.service.hop(NodeId(2)));
+        for (hop, text) in [
+            (breaking, "etcdserver: request timed out, possibly due to connection lost"),
+            (unlinked, "etcdserver: no leader"),
+        ] {
+            let answer = whole::pass_on(hop, Request::default()).await;
+            let status = Status::from_header_map(answer.headers()).unwrap();
+            assert_eq!((status.code(), status.message()), (tonic::Code::Unavailable, text));
+        }
     }
 }

@@ -20,6 +20,8 @@ mod lease;
 mod lock;
 mod maintenance;
 mod queue;
+#[cfg(all(test, not(madsim)))]
+mod tests;
 mod watch;
 
 pub(super) use entrance::Etcd;

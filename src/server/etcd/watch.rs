@@ -388,3 +388,6 @@ fn parts(mut answer: WatchResponse, in_fragments: bool) -> Vec<WatchResponse> {
     let earlier = earlier.into_iter().map(|events| WatchResponse { fragment: true, events, ..answer.clone() });
     earlier.chain([WatchResponse { events: last, ..answer.clone() }]).collect()
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

@@ -257,4 +257,6 @@ fn was_sent(error: &(dyn Error + 'static)) -> bool {
 }
 
 #[cfg(test)]
+mod stub;
+#[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
-//! What a caller is told when the other node says nothing: whether its request may have happened.
+//! What the other node is told of a caller, and what that is told when the node says nothing.
 
 use super::*;
+use crate::server::arrival::{Arrival, Proof};
 use crate::server::stub::{at_once, StubNode};
 use std::future::{pending, ready};
 
@@ -44,4 +45,39 @@ async fn an_error_of_the_other_node_is_handed_on_and_a_broken_connection_is_in_d
     let broken = || ready(Err::<(), _>(Status::unknown("connection reset")));
     assert!(to_a_node().next(broken()).await.unwrap_err().may_have_happened);
     assert!(!to_a_node().for_read().next(broken()).await.unwrap_err().may_have_happened);
+}
+
+#[test]
+fn holdings_reach_another_node_whole() {
+    use crate::common::wire::measure_replicas_response::{Consumers, Position, Replica};
+    use crate::common::wire::MeasureReplicasResponse;
+    let replicas = vec![Replica { group: 1, id: 2, start: 3, tail: 4, bytes: 5, led_records: 6, led_bytes: 7 }];
+    let consumers = vec![Consumers { name: "g".into(), members: 8, offsets: vec![Position { group: 9, offset: 10 }] }];
+    let sent = MeasureReplicasResponse { replicas, consumers };
+    assert_eq!(MeasureReplicasResponse::from(Holdings::from(sent.clone())), sent);
+}
+
+#[tokio::test]
+async fn a_call_is_marked_and_names_its_caller_at_the_nodes_port_alone() {
+    for (port, caller) in [(Port::Nodes, Some("ann")), (Port::Clients, None)] {
+        let hop = Hop { port, ..Hop::to_a_stub(Channels::default()).await.0 }.on_behalf_of("ann");
+        let request = hop.call((), |_, request| ready(Ok(request))).await.unwrap().unwrap();
+        let named = request.metadata().get(ON_BEHALF_OF).map(|name| name.to_str().unwrap());
+        assert_eq!((is_passed_on(&request), named), (true, caller));
+    }
+}
+
+#[tokio::test]
+async fn a_whole_request_loses_what_its_client_says_in_a_nodes_name_and_is_marked_once_this_node_has_links() {
+    for (has_links, expected) in [(true, [Some("ann"), None, Some("1")]), (false, [None, Some("host tls"), None])] {
+        let arrival = Arrival::new("host".into(), Port::Clients, Proof::Anonymous);
+        let (hop, headers) = Hop::to_a_stub(arrival.channels()).await;
+        let hop = if has_links { Hop { port: Port::Nodes, is_last: true, ..hop }.on_behalf_of("ann") } else { hop };
+        let request = http::Request::post("/call").header(ON_BEHALF_OF, "forged").header(ARRIVED, "forged");
+        let request = request.header("authorization", "token").extension(arrival).body(Default::default());
+        assert!(hop.pass(request.unwrap()).await.unwrap_err().may_have_happened);
+        let headers = headers.await.unwrap();
+        assert_eq!([ON_BEHALF_OF, ARRIVED, PASSED_ON].map(|name| Some(headers.get(name)?.to_str().unwrap())), expected);
+        assert_eq!(headers["authorization"], "token");
+    }
 }

@@ -1,0 +1,114 @@
+//! What operators ask: members, status, alarms, hashes and handovers.
+
+use super::*;
+use crate::common::limits::KEYS_BYTES_MAX;
+use crate::server::etcd::kv::only_if;
+use crate::server::stub::{replica, StubNode};
+use crate::state::stepped::SteppedSnapshot;
+
+#[tokio::test]
+async fn members_are_the_nodes_with_the_scheme_of_the_caller_and_those_without_keys_are_learners() {
+    let stub = StubService::among(4).await;
+    let etcd = Client::of(&stub);
+    let listed = |scheme: &str, learners: &[u32]| {
+        let members = (1..=4).map(|id| {
+            let (peer, client) = (format!("http://127.0.0.{id}:2"), format!("{scheme}://127.0.0.{id}:1"));
+            let mut member =
+                json!({"ID": id, "name": format!("node-{id}"), "peerURLs": [peer], "clientURLs": [client]});
+            if learners.contains(&id) {
+                member["isLearner"] = true.into();
+            }
+            member
+        });
+        json!({"header": {"cluster_id": CLUSTER, "member_id": 1}, "members": members.collect::<Value>()})
+    };
+    assert_eq!(etcd.ask("MemberList", json!({})).await, listed("http", &[]));
+    assert!(!stub.service.has_keys(), "a list makes no keys");
+    stub.create_keys(3);
+    let voters = stub.node.catalog().partition(KEYS).unwrap().members.nodes();
+    let learners: Vec<u32> = (1..=4).filter(|id| voters.iter().all(|voter| voter.0 != *id)).collect();
+    assert_eq!(learners.len(), 1);
+    assert_eq!(etcd.proving(Proof::Anonymous).ask("MemberList", json!({})).await, listed("https", &learners));
+}
+
+/// A client that keeps its endpoints up to date would forget them all.
+#[tokio::test]
+async fn a_list_of_members_is_never_empty() {
+    let stub = StubService::of(StubNode::unfounded().await);
+    assert_eq!(Client::of(&stub).ask("MemberList", json!({})).await, NO_LEADER);
+}
+
+#[tokio::test]
+async fn members_and_versions_are_not_changed_here() {
+    let (_stub, etcd) = start().await;
+    for call in ["MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote", "Downgrade"] {
+        let answer = etcd.ask(call, json!({})).await;
+        assert!(answer.as_str().is_some_and(|text| text.starts_with("Unimplemented: a node of Balsa")), "{answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_status_names_the_leader_or_says_that_there_is_none() {
+    let stub = StubService::with_keys(3).await;
+    let etcd = Client::of(&stub);
+    etcd.put("key", "value").await;
+    (0..2).for_each(|_| stub.node.driver().group(KEYS).elect(Some(replica(2, 1))));
+    let bytes = stub.keys().await.local().bytes();
+    let status = json!({
+        "header": header(2, 3), "version": "3.7.0", "storageVersion": "3.7.0", "downgradeInfo": {},
+        "dbSize": bytes, "dbSizeInUse": bytes, "dbSizeQuota": (16 << 20) - (64 << 10),
+        "leader": 2, "raftTerm": 3, "raftIndex": 1, "raftAppliedIndex": 1,
+    });
+    assert_eq!(etcd.ask("Status", json!({})).await, status);
+    lose_leader(&stub);
+    let status = etcd.ask("Status", json!({})).await;
+    assert_eq!((&status["leader"], &status["errors"]), (&Value::Null, &json!(["etcdserver: no leader"])));
+}
+
+#[tokio::test]
+async fn an_alarm_stands_while_the_keys_alone_fill_all_room() {
+    let (stub, etcd) = start().await;
+    let keys = stub.keys().await;
+    let alarms = async || {
+        let (alarm, status) = (etcd.must("Alarm", json!({})).await, etcd.must("Status", json!({})).await);
+        json!([alarm["alarms"], status["errors"]])
+    };
+    etcd.must("Compact", json!({"revision": 1})).await;
+    assert_eq!(alarms().await, json!([null, null]));
+    while let room @ 1_000.. = KEYS_BYTES_MAX - keys.local().bytes() {
+        let (key, value) = (room.to_string().into(), vec![0; (room - 100).min(1_000_000)].into());
+        let put = Request::RequestPut(PutRequest { key, value, ..PutRequest::default() });
+        keys.transact(only_if(Vec::new(), put)).await.unwrap();
+    }
+    assert_eq!(alarms().await, json!([null, null]), "history may still make room");
+    etcd.must("Compact", json!({"revision": keys.local().revision()})).await;
+    assert_eq!(alarms().await, json!([[{"memberID": 1, "alarm": "NOSPACE"}], ["memberID:1 alarm:NOSPACE "]]));
+    etcd.must("DeleteRange", json!({"key": KEYS_BYTES_MAX.to_string()})).await;
+    assert_eq!(alarms().await, json!([null, null]));
+}
+
+#[tokio::test]
+async fn a_hash_is_of_the_keys_at_its_revision() {
+    let (stub, etcd) = start().await;
+    put_elsewhere(&stub, "a", "1", 0);
+    let first = etcd.must("Hash", json!({})).await["hash"].take();
+    let never_compacted = json!({"revision": 2, "hash": first, "hash_revision": 2, "compact_revision": -1});
+    assert_eq!(etcd.ask("HashKV", json!({})).await, never_compacted);
+    etcd.must("Compact", json!({"revision": 2})).await;
+    put_elsewhere(&stub, "a", "2", 0);
+    let earlier = json!({"revision": 3, "hash": first, "hash_revision": 2, "compact_revision": 2});
+    assert_eq!(etcd.ask("HashKV", json!({"revision": 2})).await, earlier);
+    assert_ne!(etcd.must("Hash", json!({})).await["hash"], first);
+    assert_eq!(etcd.ask("HashKV", json!({"revision": 1})).await, COMPACTED);
+    assert_eq!(etcd.ask("HashKV", json!({"revision": 4})).await, FUTURE);
+}
+
+#[tokio::test]
+async fn only_the_leader_hands_over_and_only_to_a_node() {
+    let stub = StubService::with_keys(3).await;
+    let etcd = Client::of(&stub);
+    let beyond_nodes = etcd.ask("MoveLeader", json!({"targetID": (1_u64 << 32) + 2})).await;
+    assert_eq!(beyond_nodes, "FailedPrecondition: etcdserver: bad leader transferee");
+    stub.node.driver().group(KEYS).elect(Some(replica(2, 1)));
+    assert_eq!(etcd.ask("MoveLeader", json!({"targetID": 3})).await, "FailedPrecondition: etcdserver: not leader");
+}
