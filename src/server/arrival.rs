@@ -161,3 +161,38 @@ pub mod simulated {
         PROOFS.with_borrow(|proofs| proofs.get(&machine).cloned())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_node_vouches_for_a_client_and_never_for_more_than_its_own_connection_proves() {
+        let ann = || Proof::Client("ann lee".into());
+        for (port, own, of_client, host, believed) in [
+            (Port::Nodes, Proof::Node, ann(), "client", ann()),
+            (Port::Nodes, Proof::Node, Proof::Anonymous, "client", Proof::Anonymous),
+            (Port::Nodes, Proof::Node, Proof::Plain, "client", Proof::Plain),
+            (Port::Nodes, Proof::Node, Proof::Node, "client", Proof::Anonymous),
+            (Port::Nodes, Proof::Plain, ann(), "client", Proof::Plain),
+            (Port::Clients, Proof::Node, ann(), "client", ann()),
+            (Port::Clients, Proof::Client("bob".into()), ann(), "sender", Proof::Anonymous),
+            (Port::Clients, Proof::Anonymous, ann(), "sender", Proof::Anonymous),
+            (Port::Clients, Proof::Plain, ann(), "sender", Proof::Plain),
+        ] {
+            let header = Arrival::new("client".into(), Port::Clients, of_client).to_header();
+            let arrival = Arrival::new("sender".into(), port, own.clone()).of_client(&header);
+            assert_eq!((arrival.host(), &arrival.0.proof), (host, &believed), "{port:?} {own:?}: {header}");
+            assert!(!arrival.is_from_node());
+        }
+    }
+
+    #[test]
+    fn a_certificate_names_a_connection_from_the_start() {
+        let proofs = [Proof::Plain, Proof::Anonymous, Proof::Client("ann".into()), Proof::Node];
+        assert_eq!(
+            proofs.map(|proof| Arrival::new(String::new(), Port::Clients, proof).is_named()),
+            [false, false, true, true]
+        );
+    }
+}

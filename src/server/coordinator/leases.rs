@@ -209,4 +209,47 @@ mod tests {
         let after = |minutes: i64| KeysCommand::Compact { revision: 1 + minutes * NOTE_TICKS as i64 };
         assert_eq!(compacted, [after(1), after(2)]);
     }
+
+    #[test]
+    fn a_new_leader_tells_the_log_once_when_it_began_and_a_renewal_ends_the_earlier_count() {
+        let mut machine = KeysMachine::default();
+        assert_eq!(Leases::new(Term(5)).due(&machine.view()), [], "without leases the log may sleep");
+        for (id, seconds) in [(7, 2), (8, 3)] {
+            machine.apply(STAMP, &KeysCommand::GrantLease { id, seconds }.encode());
+        }
+        let (mut leases, mut proposed) = (Leases::new(Term(5)), Vec::new());
+        for tick in 1..=37 {
+            if tick == 16 {
+                machine.apply(STAMP, &KeysCommand::RenewLease { id: 7 }.encode());
+            }
+            for command in leases.due(&machine.view()) {
+                machine.apply(EntryStamp { term: Term(5), ..STAMP }, &command.encode());
+                proposed.push((tick, command));
+            }
+        }
+        let expire = |leases: &[(i64, u64)]| KeysCommand::ExpireLeases { term: Term(5), leases: leases.into() };
+        assert_eq!(proposed, [(1, expire(&[])), (32, expire(&[(8, 2)])), (37, expire(&[(7, 4)]))]);
+    }
+
+    #[test]
+    fn a_lease_that_is_granted_again_under_its_id_has_its_new_time() {
+        let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
+        machine.apply(STAMP, &KeysCommand::GrantLease { id: 7, seconds: 2 }.encode());
+        leases.due(&machine.view());
+        machine.apply(STAMP, &KeysCommand::RevokeLease { id: 7 }.encode());
+        machine.apply(STAMP, &KeysCommand::GrantLease { id: 7, seconds: 5 }.encode());
+        let ends = (1..100).find(|_| leases.due(&machine.view()).iter().any(names_lease));
+        assert_eq!(ends, Some(5 * TICKS_A_SECOND + 2));
+    }
+
+    #[test]
+    fn a_lease_still_ends_after_those_that_are_gone_were_forgotten() {
+        let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
+        let ids = 0..=2 * GONE_MAX as i64;
+        ids.clone().for_each(|id| drop(machine.apply(STAMP, &KeysCommand::GrantLease { id, seconds: 2 }.encode())));
+        leases.due(&machine.view());
+        ids.skip(1).for_each(|id| drop(machine.apply(STAMP, &KeysCommand::RevokeLease { id }.encode())));
+        let ended = (0..100).flat_map(|_| leases.due(&machine.view())).next();
+        assert_eq!(ended, Some(KeysCommand::ExpireLeases { term: Term(1), leases: vec![(0, 1)] }));
+    }
 }

@@ -9,6 +9,8 @@
 
 pub mod duty;
 pub mod leases;
+#[cfg(test)]
+mod tests;
 
 use super::router::Router;
 use crate::group::driver::{CommandError, Leadership};

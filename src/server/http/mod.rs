@@ -20,6 +20,8 @@ mod records;
 mod streams;
 #[cfg(not(madsim))]
 mod table;
+#[cfg(all(test, not(madsim)))]
+mod tests;
 
 use crate::common::clock::Clock;
 use crate::common::ids::TimestampMs;

@@ -300,4 +300,15 @@ mod tests {
         let error = connection.read_to_end(&mut Vec::new()).await.expect_err("too long");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
+
+    #[tokio::test]
+    async fn a_connection_that_has_brought_a_request_of_an_api_is_bounded_no_more() {
+        let all = connections(9, LONG);
+        let (mut connection, mut client) = connect(&all);
+        connection.stay.arrival.stay();
+        client.write_all(&vec![b'a'; HTTP1_REQUEST_BYTES_MAX + 1]).await.unwrap();
+        drop(client);
+        assert_eq!(connection.read_to_end(&mut Vec::new()).await.unwrap(), HTTP1_REQUEST_BYTES_MAX + 1);
+        assert_eq!(count(&all), (0, 1));
+    }
 }

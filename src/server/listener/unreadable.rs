@@ -51,3 +51,22 @@ impl Unreadable {
         is_due
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::stub::StubNode;
+
+    #[tokio::test]
+    async fn a_client_is_named_once_a_node_once_for_each_reason_and_neither_for_a_broken_connection() {
+        let node = StubNode::unfounded().await;
+        for (port, lines) in [(Port::Clients, 2), (Port::Nodes, 3)] {
+            let unreadable = Unreadable::new(port, node.log.clone());
+            unreadable.tell("broken", &io::ErrorKind::ConnectionReset.into());
+            for (host, reason) in [("a", "one"), ("a", "one"), ("a", "another"), ("b", "one")] {
+                unreadable.tell(host, &io::Error::new(io::ErrorKind::InvalidData, reason));
+            }
+            assert_eq!(node.logged("is ended").len(), lines);
+        }
+    }
+}

@@ -1,7 +1,9 @@
-//! A catalog that lags is never taken for the newest.
+//! Who leads, when a command is tried again, and that a catalog that lags is never taken for the newest.
 
 use super::*;
-use crate::server::stub::StubNode;
+use crate::server::stub::{settle, StubNode};
+use crate::state::access::AccessCommand;
+use crate::state::catalog::{CatalogCommand, TopicKind};
 
 #[tokio::test]
 async fn a_fresh_catalog_has_the_last_change_or_there_is_none() {
@@ -29,4 +31,95 @@ async fn a_catalog_at_a_revision_has_come_so_far() {
     node.create_topic_elsewhere("t", 1);
     assert_eq!(node.router.catalog_at(known).await.unwrap().revision().0, known);
     assert!(matches!(node.router.catalog_at(known + 1).await, Err(RouteError::NoLeader)));
+}
+
+#[tokio::test]
+async fn the_leader_is_that_of_the_higher_term_by_the_replica_here_or_by_the_catalog() {
+    let at = |node, term| Leader::At(NodeId(node), Term(term));
+    // The replica here is in term 2, if there is one.
+    for (here, reported, leader) in [
+        (None, None, Leader::Nobody),
+        (None, Some((2, 1)), at(2, 1)),
+        (None, Some((1, 1)), Leader::Nobody),
+        (Some(Some(1)), None, Leader::Here(Term(2))),
+        (Some(Some(1)), Some((2, 2)), Leader::Here(Term(2))),
+        (Some(Some(1)), Some((2, 3)), at(2, 3)),
+        (Some(Some(3)), Some((2, 1)), at(3, 2)),
+        (Some(Some(3)), Some((1, 3)), at(3, 2)),
+        (Some(None), Some((2, 1)), Leader::Nobody),
+        (Some(None), Some((2, 3)), at(2, 3)),
+    ] {
+        let node = StubNode::among(3, Level::NEWEST).await;
+        let group = node.create_topic("t", 3);
+        if let Some(known) = here {
+            node.host(group, TopicKind::Records);
+            node.driver().group(group).elect(known.map(|known| ReplicaId::founding(NodeId(known))));
+        }
+        if let Some((other, term)) = reported {
+            node.change(CatalogCommand::ReportLeader { group, node: NodeId(other), term: Term(term) });
+        }
+        assert_eq!(node.router.leader(group), leader, "{here:?} {reported:?}");
+        assert_eq!(node.router.leadership(group), leader.is_here().then_some(Leadership { group, term: Term(2) }));
+    }
+}
+
+#[tokio::test]
+async fn half_of_a_groups_own_nodes_are_no_majority() {
+    let node = StubNode::among(4, Level::NEWEST).await;
+    for (replicas, fewest) in [(1, 1), (2, 1), (3, 2), (4, 2)] {
+        let group = node.create_topic(&format!("t{replicas}"), replicas);
+        let partition = node.catalog().partition(group).unwrap().clone();
+        let mut others = partition.members.nodes();
+        let lacks = |count: usize| node.router.lacks_majority(group, &others[..count]);
+        assert_eq!([lacks(fewest - 1), lacks(fewest)], [false, true], "of {replicas}");
+        others.retain(|other| *other != NodeId(1));
+        assert_eq!((node.router.missing(group), node.router.reachable_host(&partition)), (others, None));
+    }
+}
+
+#[tokio::test]
+async fn a_command_waits_for_a_leader_and_is_proposed_once() {
+    let node = StubNode::among(1, Level::NEWEST).await;
+    let router = Router { timeout: Duration::from_secs(600), ..node.router.clone() };
+    for (name, is_leader_known) in [("unknown", false), ("deposed", true)] {
+        node.create_topic(name, 1);
+        let leader = Some(ReplicaId::founding(NodeId(1)));
+        node.driver().group(GroupId::CATALOG).elect(leader.filter(|_| is_leader_known));
+        node.set_majority(GroupId::CATALOG, false);
+        let command = CatalogCommand::DeleteTopic { name: name.into() }.encode();
+        let hasty = node.router.propose(GroupId::CATALOG, command.clone()).await;
+        assert!(hasty.is_err_and(|error| !error.may_have_happened()));
+        let elected = async {
+            settle().await;
+            node.set_majority(GroupId::CATALOG, true);
+            node.driver().group(GroupId::CATALOG).elect(leader);
+        };
+        let (patient, ()) = tokio::join!(router.propose(GroupId::CATALOG, command.clone()), elected);
+        assert_eq!((patient.is_ok(), node.proposed(GroupId::CATALOG)), (true, vec![command]));
+    }
+}
+
+#[test]
+fn what_may_have_happened_is_never_tried_again() {
+    let broken = RouteError::There(ForwardError::Broken { node: NodeId(2) });
+    for error in [broken, RouteError::Here(CommandError::ShuttingDown { handed_over: true })] {
+        assert!(error.may_have_happened() && !error.is_worth_another_try(), "{error}");
+    }
+    let full = RouteError::Here(CommandError::JournalFull);
+    assert!(!full.may_have_happened() && !full.is_worth_another_try());
+}
+
+#[tokio::test]
+async fn no_command_is_proposed_below_its_level_not_even_by_a_leader() {
+    let node = StubNode::among(1, Level(2)).await;
+    let command = AccessCommand { secret: [0; 32], changes: Vec::new() }.change().command;
+    let leadership = node.router.leadership(GroupId::CATALOG).unwrap();
+    let (by_anybody, by_leader) = tokio::join!(
+        node.router.propose(GroupId::CATALOG, command.clone()),
+        node.router.propose_as(leadership, command)
+    );
+    for refused in [by_anybody, by_leader] {
+        assert!(matches!(refused, Err(RouteError::LevelTooLow { wanted: Level(3), level: Level(2) })));
+    }
+    assert!(node.proposed(GroupId::CATALOG).is_empty());
 }

@@ -224,7 +224,10 @@ fn of_rejection(rejection: &Rejection) -> Row {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::common::ids::{NodeId, Term};
+    use crate::common::ids::{GroupId, NodeId, Offset, Term};
+    use crate::group::driver::CommandError;
+    use crate::group::effects::ProposeError;
+    use crate::storage::segments::SegmentsError;
 
     #[test]
     fn an_error_fits_into_headers_whatever_it_quotes() {
@@ -243,5 +246,150 @@ mod tests {
                 assert_eq!(stream_failure(&error()).message, status.message());
             }
         }
+    }
+
+    /// Code, reason, what was wanted, its limit, and whether it may have happened: all as a client reads them.
+    fn read(status: Status) -> (Row, bool) {
+        let details = wire::RpcStatus::decode(status.details()).unwrap();
+        assert_eq!((details.code, &*details.message), (status.code() as i32, status.message()));
+        let detail = wire::ErrorDetail::decode(details.details[0].value.clone()).unwrap();
+        ((status.code(), detail.reason(), detail.wanted, detail.limit), detail.outcome() == Outcome::MayHaveHappened)
+    }
+
+    #[test]
+    fn a_rejection_has_its_numbers_and_may_have_happened_only_if_a_session_lost_track() {
+        use Rejection::*;
+        let failed = |reason, limit| (Code::FailedPrecondition, reason, 3, limit);
+        for (rejection, row, may_have_happened) in [
+            (Malformed, (Code::InvalidArgument, Reason::InvalidArgument, 0, 0), false),
+            (
+                WrongExpectedOffset { expected: Offset(3), tail: Offset(5) },
+                failed(Reason::WrongExpectedOffset, 5),
+                false,
+            ),
+            (Fenced { token: 3, highest: 5 }, failed(Reason::Fenced, 5), false),
+            (SessionUnknown { producer: 3 }, failed(Reason::SessionUnknown, 0), true),
+            (SessionEpochOld { epoch: 3, current: 5 }, failed(Reason::SessionEpochOld, 5), false),
+            (SequenceGap { sequence: 3, expected: 5 }, (Code::Aborted, Reason::SequenceGap, 3, 5), false),
+            (SequenceOld { sequence: 3, oldest: 5 }, failed(Reason::SequenceOld, 5), true),
+            (RetryDiffers { sequence: 3 }, failed(Reason::InvalidArgument, 0), true),
+            (LimitReached { which: 3, limit: 5 }, (Code::ResourceExhausted, Reason::LimitReached, 3, 5), false),
+            (Exists, (Code::AlreadyExists, Reason::TopicExists, 0, 0), false),
+            (NotFound, (Code::NotFound, Reason::UnknownTopic, 0, 0), false),
+            (Conflict { wanted: 3, actual: 5 }, failed(Reason::InvalidArgument, 5), false),
+            (Keys(KeysRejection::NoSpace), (Code::FailedPrecondition, Reason::LimitReached, 0, 0), false),
+            (Keys(KeysRejection::Compacted), (Code::FailedPrecondition, Reason::RevisionCompacted, 0, 0), false),
+            (Keys(KeysRejection::AnswerTooLarge), (Code::FailedPrecondition, Reason::TooLarge, 0, 0), false),
+        ] {
+            let error = ServiceError::from(Cause::Rejected { what: String::new(), rejection });
+            assert_eq!(read(error.into()), (row, may_have_happened), "{rejection:?}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_has_its_numbers_and_did_not_happen() {
+        let (what, [three, five]) = (String::new, [Offset(3), Offset(5)]);
+        let access = |fault| Cause::Access { change: what(), fault };
+        for (cause, code, reason, numbers) in [
+            (Cause::TooLarge { what: "", actual: 5, limit: 3 }, Code::InvalidArgument, Reason::TooLarge, (5, 3)),
+            (
+                Cause::UnknownPartition { topic: what(), partition: 5, partitions: 3 },
+                Code::NotFound,
+                Reason::UnknownPartition,
+                (5, 3),
+            ),
+            (
+                Cause::TooFewNodes { topic: what(), wanted: 5, nodes: 3 },
+                Code::FailedPrecondition,
+                Reason::InvalidArgument,
+                (5, 3),
+            ),
+            (
+                Cause::FewerPartitions { topic: what(), wanted: 3, present: 5 },
+                Code::FailedPrecondition,
+                Reason::InvalidArgument,
+                (3, 5),
+            ),
+            (
+                Cause::Trimmed { what: what(), wanted: three, start: five },
+                Code::OutOfRange,
+                Reason::OffsetTrimmed,
+                (3, 5),
+            ),
+            (
+                Cause::PastTail { what: what(), wanted: five, tail: three },
+                Code::OutOfRange,
+                Reason::OffsetPastTail,
+                (5, 3),
+            ),
+            (Cause::Compacted { wanted: 3, oldest: 5 }, Code::OutOfRange, Reason::RevisionCompacted, (3, 5)),
+            (Cause::TopicExists(what()), Code::AlreadyExists, Reason::TopicExists, (0, 0)),
+            (Cause::Invalid(what()), Code::InvalidArgument, Reason::InvalidArgument, (0, 0)),
+            (access(AccessFault::Full), Code::ResourceExhausted, Reason::LimitReached, (0, 0)),
+            (access(AccessFault::UserExists), Code::FailedPrecondition, Reason::InvalidArgument, (0, 0)),
+        ] {
+            let error = ServiceError::from(cause);
+            assert_eq!(error.failure(), Failure::Refused, "{error}");
+            assert_eq!(read(error.into()), ((code, reason, numbers.0, numbers.1), false));
+        }
+    }
+
+    /// Generic clients send again what is `UNAVAILABLE`.
+    #[test]
+    fn exactly_what_may_have_happened_is_deadline_exceeded() {
+        let (what, missing) = (String::new, Vec::new);
+        let of = |cause: Cause| Status::from(ServiceError::from(cause));
+        let command = |source| of(Cause::Command { what: what(), source });
+        let lost = |may_have_happened| Status::from(Lost { node: NodeId(2), reason: what(), may_have_happened });
+        let in_doubt = (Code::DeadlineExceeded, Reason::TimedOut);
+        let damage = SegmentsError::Removed { file: Default::default() };
+        for (status, (code, reason)) in [
+            (of(Cause::NoLeader { what: what(), missing: missing() }), (Code::Unavailable, Reason::NoLeader)),
+            (of(Cause::NoQuorum { what: what(), missing: missing() }), (Code::Unavailable, Reason::NoQuorum)),
+            (of(Cause::Unknown { what: what(), reason: what(), missing: missing() }), in_doubt),
+            (of(Cause::Overloaded(what())), (Code::ResourceExhausted, Reason::Overloaded)),
+            (of(Cause::Storage { what: what(), source: damage }), (Code::DataLoss, Reason::Corruption)),
+            (of(Cause::ShuttingDown), (Code::Unavailable, Reason::ShuttingDown)),
+            (command(CommandError::NotHosted(GroupId(1))), (Code::Unavailable, Reason::NoLeader)),
+            (
+                command(CommandError::DiskFull { group: GroupId(1), full: missing() }),
+                (Code::ResourceExhausted, Reason::DiskFull),
+            ),
+            (command(CommandError::JournalFull), (Code::ResourceExhausted, Reason::Overloaded)),
+            (
+                command(ProposeError::TooManyWaiting { waiting: 2, limit: 1 }.into()),
+                (Code::ResourceExhausted, Reason::Overloaded),
+            ),
+            (
+                command(ProposeError::NotLeader { leader: None, term: Term(1) }.into()),
+                (Code::Unavailable, Reason::NoQuorum),
+            ),
+            (command(CommandError::ShuttingDown { handed_over: false }), (Code::Unavailable, Reason::ShuttingDown)),
+            (command(CommandError::ShuttingDown { handed_over: true }), in_doubt),
+            (lost(false), (Code::Unavailable, Reason::NoLeader)),
+            (lost(true), in_doubt),
+            (CallError::NotServing.into(), (Code::Unavailable, Reason::ShuttingDown)),
+            (CallError::Expired.into(), in_doubt),
+        ] {
+            assert_eq!(read(status.clone()), ((code, reason, 0, 0), code == Code::DeadlineExceeded), "{status}");
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_leader_also_within_a_stream() {
+        let leader = Some(Box::new(Leader { node: NodeId(2), term: Term(7), address: "there".into() }));
+        let failure = stream_failure(&ServiceError { cause: Cause::ShuttingDown, leader });
+        assert_eq!(failure.code, Code::Unavailable as i32);
+        assert_eq!(failure.detail.unwrap().leader, Some(wire::Leader { node: 2, term: 7, address: "there".into() }));
+    }
+
+    /// As gRPC's gateway has them, in the order of the codes.
+    #[test]
+    fn each_code_has_its_status_over_http() {
+        let statuses = (2..=16).map(|code| http_status(&Status::new(code.into(), "")).as_u16());
+        assert_eq!(
+            statuses.collect::<Vec<_>>(),
+            [500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401]
+        );
     }
 }

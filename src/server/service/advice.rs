@@ -92,3 +92,23 @@ const KINDS: [(&str, Advice); 15] = [
     (NO_ROOM, MILD.saying("Make room on another node, or add one.")),
     (IS_FED, Advice { needs_lag: true, ..MILD }.saying("It catches up by itself. Stop no other node until it has.")),
 ];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_problem_is_grave_if_clients_feel_it_and_for_all_if_it_names_no_topic() {
+        let grave =
+            [HAS_LOST, IS_IN_DOUBT, SERVES_NOBODY, IS_FULL, NO_CATALOG, HAVE_NO_LEADER, NO_MAJORITY, NOT_FOUNDED];
+        let mild = [HAS_FENCED, IS_OUT_OF_REACH, ARE_SHORT, YET_TO_GET, WAITS_FOR, NO_ROOM, IS_FED, "something new"];
+        let for_all = [IS_OUT_OF_REACH, IS_FULL, NO_CATALOG, NOT_FOUNDED];
+        for phrase in grave.into_iter().chain(mild) {
+            let Advice { is_grave, is_for_all, needs_lag, .. } = Advice::on(&format!("node 2{phrase}t/0"));
+            let expected = (grave.contains(&phrase), for_all.contains(&phrase), phrase == IS_FED);
+            assert_eq!((is_grave, is_for_all, needs_lag), expected, "{phrase}");
+        }
+        let quoting = Advice::on(&format!("t/0{HAS_LOST}records: node 2{IS_OUT_OF_REACH}1"));
+        assert!(quoting.is_grave && !quoting.is_for_all);
+    }
+}

@@ -203,3 +203,57 @@ impl Service {
         seen.collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::level::Level;
+    use crate::server::stub::{replica, StubNode};
+    use crate::state::catalog::CatalogCommand;
+
+    /// Topic `t` has the Raft groups 1 to 3, and `u` has 4.
+    async fn catalog() -> Arc<Catalog> {
+        let node = StubNode::among(3, Level::NEWEST).await;
+        node.create_topic("t", 3);
+        node.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(3), batch_bytes_max: None });
+        node.create_topic("u", 3);
+        node.catalog()
+    }
+
+    /// Each with its Raft group, node, start, tail, bytes, and the records that it led.
+    fn replicas(rows: &[[u64; 6]]) -> Replicas {
+        let mut replicas = Replicas::default();
+        for [group, node, start, tail, bytes, records] in rows.iter().copied() {
+            let (group, id, led) = (GroupId(group), replica(node as u32, 1), Volume { records, bytes: 10 * records });
+            replicas.add(vec![ReplicaFigures { group, id, start: Offset(start), tail: Offset(tail), bytes, led }]);
+        }
+        replicas
+    }
+
+    #[tokio::test]
+    async fn a_topic_is_as_large_as_its_furthest_replicas_and_grows_by_what_nodes_led_that_answered_twice() {
+        let catalog = catalog().await;
+        let topic = catalog.topic("t").unwrap();
+        let before = replicas(&[[1, 1, 0, 5, 50, 5], [1, 2, 0, 5, 50, 0], [2, 3, 0, 1, 10, 1]]).of_topic(topic);
+        let rows =
+            [[1, 1, 0, 8, 80, 6], [1, 2, 2, 9, 70, 3], [1, 3, 0, 9, 90, 0], [2, 1, 0, 4, 40, 100], [4, 1, 0, 7, 7, 7]];
+        let now = replicas(&rows).of_topic(topic);
+        assert_eq!((now.records, now.bytes, now.disk_bytes, now.silent_partitions), (7 + 4, 70 + 40, 280, 1));
+        assert_eq!(now.appended_since(&before), Volume { records: 1 + 3, bytes: 40 });
+    }
+
+    #[tokio::test]
+    async fn a_lag_leaves_out_what_is_trimmed_silent_or_deleted() {
+        let offsets = [(1, 6), (2, 1), (3, 0), (4, 9), (99, 0)].map(|(group, offset)| (GroupId(group), Offset(offset)));
+        let group = GroupOffsets { name: "g".into(), members: 2, offsets: offsets.into() };
+        let replicas = replicas(&[[1, 1, 0, 10, 0, 0], [1, 2, 0, 7, 0, 0], [2, 1, 5, 25, 0, 0], [4, 1, 0, 8, 0, 0]]);
+        let lag = |topic: &str, records, silent_partitions| ConsumerLag {
+            group: "g".into(),
+            topic: topic.into(),
+            members: 2,
+            records,
+            silent_partitions,
+        };
+        assert_eq!(replicas.lags_of(&group, &*catalog().await), [lag("t", 4 + 20, 1), lag("u", 0, 0)]);
+    }
+}

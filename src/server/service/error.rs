@@ -235,3 +235,46 @@ fn also_missing_text(missing: &[NodeId]) -> String {
         nodes => format!("; {} can't be reached", nodes_text(nodes)),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::state::{catalog, consumers, partition};
+
+    #[test]
+    fn an_error_names_the_nodes_that_are_missing() {
+        let (what, reason) = (|| "t/0".to_owned(), "no answer".to_owned());
+        for (cause, text) in [
+            (
+                Cause::NoLeader { what: what(), missing: vec![] },
+                "t/0 has no leader; an election may be under way; try again shortly",
+            ),
+            (Cause::NoLeader { what: what(), missing: vec![NodeId(2)] }, "t/0 has no leader; node 2 can't be reached"),
+            (
+                Cause::Unknown { what: what(), reason, missing: vec![NodeId(2), NodeId(3)] },
+                "t/0: the outcome is unknown (no answer); it may have happened; nodes 2, 3 can't be reached",
+            ),
+        ] {
+            assert_eq!(cause.to_string(), text);
+        }
+    }
+
+    #[test]
+    fn a_limit_that_is_reached_says_what_it_counts() {
+        for (which, counted) in [
+            (partition::Bound::Sessions as u64, "producer sessions in a partition"),
+            (partition::Bound::Fences as u64, "fences in a partition"),
+            (catalog::Bound::Topics as u64, "topics"),
+            (catalog::Bound::Partitions as u64, "partitions in the cluster"),
+            (catalog::Bound::TopicPartitions as u64, "partitions in a topic"),
+            (catalog::Bound::Nodes as u64, "nodes"),
+            (catalog::BOUND_OF_KEPT, "bytes for settings without effect"),
+            (consumers::machine::BOUND_OF_BYTES, "bytes for groups of consumers"),
+        ] {
+            assert_eq!(
+                rejection_text(&Rejection::LimitReached { which, limit: 5 }),
+                format!("the limit of 5 {counted} is reached")
+            );
+        }
+    }
+}

@@ -185,7 +185,9 @@ fn has_majority(partition: &CatalogPartition, nodes: &BTreeSet<NodeId>) -> bool 
 mod tests {
     use super::*;
     use crate::common::ids::TopicId;
-    use crate::state::catalog::Members;
+    use crate::server::stub::replica;
+    use crate::server::stub_callers::StubService;
+    use crate::state::catalog::{Members, TopicKind};
     use std::sync::Arc;
 
     #[test]
@@ -213,5 +215,40 @@ mod tests {
         assert_eq!(figures(&[1, 2], &[], &[], &[1]), (1, 1), "half is no majority");
         assert_eq!(figures(&[1, 2, 3], &[], &[4], &[1, 2, 3]), (1, 0), "a learner has no vote");
         assert_eq!(figures(&[1, 2, 3], &[1, 4, 5], &[], &[1, 2, 3]), (1, 1));
+    }
+
+    #[tokio::test]
+    async fn partitions_are_counted_by_leader_majority_and_room() {
+        let stub = StubService::among(3).await;
+        let node = &stub.node;
+        let [alone, led, followed] =
+            [("alone", 1), ("led", 3), ("followed", 3)].map(|(name, replicas)| node.create_topic(name, replicas));
+        node.create_topic("not-here", 3);
+        [alone, led, followed].into_iter().for_each(|group| node.host(group, TopicKind::Records));
+        node.driver().group(followed).elect(Some(replica(2, 1)));
+        let counted = async || {
+            let PartitionFigures { all, hosted, without_leader, without_majority, unwritable, short, moving, .. } =
+                stub.service.figures().await.partitions;
+            [all, hosted, without_leader, without_majority, unwritable, short, moving]
+        };
+        assert_eq!(node.catalog().partition(alone).unwrap().members.nodes(), [NodeId(1)]);
+        assert_eq!(counted().await, [4, 3, 2, 3, 3, 3, 0]);
+        node.driver().status.full = vec![NodeId(1)];
+        node.place(led, &[1]);
+        assert_eq!(counted().await, [4, 3, 2, 3, 4, 3, 1]);
+    }
+
+    #[tokio::test]
+    async fn a_node_is_not_ready_while_its_journal_hangs_or_the_catalogs_leader_is_out_of_reach() {
+        let stub = StubService::among(3).await;
+        assert_eq!((stub.service.complaints().await.len(), stub.service.figures().await.catalog_led), (0, true));
+        stub.node.driver().status.retired = true;
+        stub.node.driver().group(GroupId::CATALOG).elect(Some(replica(2, 1)));
+        let complaints = [
+            "the catalog has no leader: without nodes 2, 3 there is no majority",
+            "a sync of the journal takes too long; the node leads nothing until it returns",
+        ];
+        assert_eq!(stub.service.complaints().await, complaints);
+        assert!(!stub.service.figures().await.catalog_led);
     }
 }

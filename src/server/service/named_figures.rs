@@ -120,3 +120,28 @@ impl Service {
         Some(self.of_node().cluster_figures().await.lags)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::ids::Offset;
+    use crate::server::stub::replica;
+
+    #[test]
+    fn a_topics_counter_neither_falls_when_a_replica_goes_nor_counts_twice() {
+        let mut ledger = Ledger::default();
+        // Each replica with its Raft group, its generation and the records that it led.
+        let mut look = |replicas: &[(u64, u32, u64)]| {
+            let replicas = replicas.iter().map(|&(group, generation, records)| {
+                let (group, id, led) = (GroupId(group), replica(1, generation), Volume { records, bytes: 0 });
+                ("t".into(), ReplicaFigures { group, id, start: Offset::ZERO, tail: Offset::ZERO, bytes: 100, led })
+            });
+            let topic = ledger.look(replicas).remove(0);
+            (topic.disk_bytes, topic.appended.records, ledger.all.records)
+        };
+        assert_eq!(look(&[(1, 1, 5), (2, 1, 7)]), (200, 12, 12));
+        assert_eq!(look(&[(1, 1, 6), (2, 1, 7)]), (200, 13, 13));
+        assert_eq!(look(&[(1, 1, 6)]), (100, 13, 13));
+        assert_eq!(look(&[(1, 2, 10)]), (100, 23, 23));
+    }
+}

@@ -227,3 +227,6 @@ impl Service {
         ))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -118,3 +118,6 @@ impl Watcher {
 fn node_set(node: &Node) -> CatalogChange {
     CatalogChange::NodeSet { node: node.id, address: node.client_address.to_string() }
 }
+
+#[cfg(test)]
+mod tests;

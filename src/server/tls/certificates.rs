@@ -208,3 +208,6 @@ impl Door {
         Ok(Door { acceptor: TlsAcceptor::from(Arc::new(config)), callers })
     }
 }
+
+#[cfg(test)]
+mod tests;

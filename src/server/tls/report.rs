@@ -97,3 +97,52 @@ pub fn notes(reports: &[wire::NodeTls]) -> Vec<String> {
     ];
     notes.into_iter().flatten().collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn notes_name_the_nodes_by_what_they_lack_unless_none_has_any_tls() {
+        let report = |(node, (clients, nodes)): (u32, &(TlsMode, TlsMode))| wire::NodeTls {
+            node,
+            clients: *clients as u32,
+            nodes: *nodes as u32,
+            ..Default::default()
+        };
+        let notes_of = |modes: &[(TlsMode, TlsMode)]| notes(&(1..).zip(modes).map(report).collect::<Vec<_>>());
+        let (off, also, only) = (TlsMode::Off, TlsMode::Also, TlsMode::Only);
+        assert_eq!([notes_of(&[(off, off), (off, off)]).len(), notes_of(&[(also, only), (only, only)]).len()], [0, 0]);
+        assert_eq!(notes_of(&[(off, only)]), ["these nodes have no TLS for clients: 1"]);
+        assert_eq!(notes_of(&[(only, off)]), ["these nodes speak no TLS with other nodes: 1"]);
+        let mixed = [
+            "these nodes have no TLS for clients: 1, 2",
+            "these nodes speak no TLS with other nodes: 1",
+            "these nodes still take other nodes without TLS: 2, 3",
+        ];
+        assert_eq!(notes_of(&[(off, off), (off, also), (also, also), (only, only)]), mixed);
+    }
+
+    #[test]
+    fn a_client_without_tls_is_named_also_after_it_has_gone_where_it_could_have_come_with_it() {
+        for clients in [TlsMode::Off, TlsMode::Also] {
+            let tls = Tls { clients, ..Tls::default() };
+            (0..HOSTS_MAX + 1).for_each(|host| drop(tls.note_plain_client(&format!("h{host:03}"))));
+            let report = tls.report(NodeId(1));
+            assert_eq!(report.plain_clients.len(), if clients == TlsMode::Also { HOSTS_MAX } else { 0 });
+            assert_eq!(
+                notes(&[report]).iter().any(|note| note.ends_with("h018, h019 and more")),
+                clients == TlsMode::Also
+            );
+        }
+    }
+
+    #[test]
+    fn a_node_says_that_it_takes_nodes_by_tls_alone_only_once_it_does() {
+        let tls = Tls { nodes: TlsMode::Only, ..Tls::default() };
+        for (is_enforced, mode) in [(false, TlsMode::Also), (true, TlsMode::Only), (false, TlsMode::Also)] {
+            tls.enforce(is_enforced);
+            assert_eq!(tls.report(NodeId(1)).nodes, mode as u32);
+        }
+    }
+}

@@ -202,3 +202,6 @@ fn numbers(nodes: &[NodeId]) -> Value {
 fn list(items: impl Iterator<Item = impl Into<Value>>) -> Value {
     items.collect()
 }
+
+#[cfg(test)]
+mod tests;

@@ -103,3 +103,65 @@ fn partitions(text: &str) -> Result<RangeInclusive<u32>, Status> {
         _ => Err(Status::invalid_argument("partition takes a number, or the first and the last as in 0-7")),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn wanted(format: Format, query: &str, last_id: &str) -> Result<Wanted, Status> {
+        let request = http::Request::get(format!("/?{query}")).header("last-event-id", last_id);
+        let (head, ()) = request.body(()).unwrap().into_parts();
+        Wanted::of(Query::of(&head.uri), &head, format)
+    }
+
+    #[test]
+    fn events_follow_unless_they_have_an_end_and_lines_only_if_asked() {
+        for (query, events_follow, lines_follow) in [
+            ("", true, false),
+            ("last=1000", true, false),
+            ("first=1000", false, false),
+            ("until=latest", false, false),
+            ("follow", true, true),
+            ("follow=false", false, false),
+        ] {
+            let follows =
+                [Format::Events, Format::Lines].map(|format| wanted(format, query, "").unwrap().until.is_none());
+            assert_eq!(follows, [events_follow, lines_follow], "{query}");
+        }
+    }
+
+    #[test]
+    fn a_browser_that_comes_again_goes_on_behind_its_id_and_not_with_the_last_records() {
+        let again = wanted(Format::Events, "from=latest&last=5", "3,4~mark").unwrap();
+        assert!(
+            matches!(&again.from, Place::Offsets(offsets, Some(mark)) if *offsets == [Offset(3), Offset(4)] && mark == "mark")
+        );
+        assert!(again.pick.is_none());
+        assert!(matches!(wanted(Format::Events, "last=5", "").unwrap().pick, Some(Pick::Last(5))));
+        assert!(matches!(wanted(Format::Events, "first=5", "3").unwrap().pick, Some(Pick::First(5))));
+    }
+
+    #[test]
+    fn each_parameter_is_taken_or_refused() {
+        let [skipping, stale] =
+            ["skip&key=&partition=3-3", "stale=true&key=%ff"].map(|query| wanted(Format::Lines, query, "").unwrap());
+        assert_eq!(
+            (skipping.skips, skipping.stale, skipping.key, skipping.partitions),
+            (true, false, Some(vec![]), Some(3..=3))
+        );
+        assert_eq!((stale.skips, stale.stale, stale.key, stale.partitions), (false, true, Some(vec![0xff]), None));
+        for query in [
+            "first=1001",
+            "first=1&last=1",
+            "last=-1",
+            "until=latest&follow",
+            "until=soon",
+            "partition=3-2",
+            "partition=3-",
+            "skip=yes",
+        ] {
+            let refusal = wanted(Format::Lines, query, "").err().map(|status| status.code());
+            assert_eq!(refusal, Some(tonic::Code::InvalidArgument), "{query}");
+        }
+    }
+}

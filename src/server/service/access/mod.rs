@@ -13,6 +13,8 @@ mod keys;
 mod login;
 mod scram;
 pub mod table;
+#[cfg(test)]
+mod tests;
 mod token;
 
 pub use caller::Unproven;

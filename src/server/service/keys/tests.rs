@@ -1,12 +1,14 @@
-//! What a node answers while its replica of the keys lags.
+//! What a node answers while its replica of the keys lags, and how their topic is made.
 
 use super::*;
 use crate::common::clock::Clock;
 use crate::common::ids::TopicId;
 use crate::common::level::Level;
-use crate::server::stub::{at_once, settle, StubNode};
+use crate::server::stub::{at_once, replica, settle, StubNode};
+use crate::server::stub_callers::StubService;
 use crate::state::catalog::CatalogCommand;
 use crate::state::keys::TxnOperation;
+use crate::state::Machine;
 use std::future::Future;
 
 const GROUP: GroupId = GroupId(1);
@@ -97,4 +99,79 @@ async fn a_serializable_read_waits_only_until_the_replica_has_caught_up_once() {
     assert_eq!(story.once_applied(story.keys.range(&get(true))).await.kvs[0].value, "1");
     story.put_elsewhere("2");
     assert_eq!(at_once(story.keys.range(&get(true))).await.unwrap().kvs[0].value, "1");
+}
+
+#[tokio::test]
+async fn a_new_replica_has_to_catch_up_once_too() {
+    let story = Story::lagging().await;
+    at_once(story.keys.range(&get(true))).await.unwrap();
+    story.node.driver().host(GROUP, replica(1, 9), &Machine::initial_partition(GROUP, TopicKind::Keys, 0));
+    story.node.driver().group(GROUP).lags = true;
+    story.put_elsewhere("1");
+    let Ok(KeysAt::Here(keys)) = at_once(story.keys.service().keys(false)).await else { panic!("they are here") };
+    assert_eq!(story.once_applied(keys.range(&get(true))).await.count, 1);
+}
+
+#[tokio::test]
+async fn a_replica_that_came_up_without_a_majority_waits_for_one_before_a_serializable_read() {
+    let story = Story::lagging().await;
+    story.node.set_majority(GROUP, false);
+    story.put_elsewhere("1");
+    let request = get(true);
+    let mut read = Box::pin(story.keys.range(&request));
+    tokio::select! {
+        biased;
+        _ = &mut read => panic!("it is answered with what is stored here"),
+        () = settle() => {}
+    }
+    story.node.set_majority(GROUP, true);
+    story.node.driver().group(GROUP).lags = false;
+    assert_eq!(read.await.unwrap().count, 1);
+}
+
+#[tokio::test]
+async fn a_change_that_is_agreed_on_may_have_happened_if_the_replica_goes_before_it_has_applied_it() {
+    let story = Story::lagging().await;
+    let request = get(false);
+    let gone = async {
+        settle().await;
+        story.node.driver().drop_replica(GROUP);
+    };
+    let (changed, read, ()) = tokio::join!(story.keys.transact(put("1")), story.keys.range(&request), gone);
+    assert_eq!([changed.unwrap_err().may_have_happened(), read.unwrap_err().may_have_happened()], [true, false]);
+}
+
+#[tokio::test]
+async fn the_keys_are_made_once_on_an_odd_number_of_nodes() {
+    for (nodes, level, replicas) in
+        [(2, Level::NEWEST, 1), (4, Level::NEWEST, 3), (6, Level::NEWEST, 5), (6, Level(2), 3)]
+    {
+        let stub = StubService::of(StubNode::among(nodes, level).await);
+        for proposed in [1, 0] {
+            let partition = at_once(stub.service.ensure_internal(TopicKind::Keys, KEYS)).await.unwrap();
+            assert_eq!(
+                (partition.members.voters.len(), stub.node.proposed(GroupId::CATALOG).len()),
+                (replicas, proposed)
+            );
+        }
+    }
+}
+
+/// It may not know all nodes, and would give the keys too few replicas.
+#[tokio::test]
+async fn a_catalog_that_lags_makes_no_keys() {
+    let stub = StubService::among(3).await;
+    stub.node.driver().group(GroupId::CATALOG).lags = true;
+    stub.node.create_topic_elsewhere("t", 1);
+    assert!(stub.service.ensure_internal(TopicKind::Keys, KEYS).await.is_err());
+    assert!(stub.node.proposed(GroupId::CATALOG).is_empty());
+}
+
+#[tokio::test]
+async fn a_change_of_the_catalog_may_have_happened_if_this_node_does_not_catch_up_with_it() {
+    let stub = StubService::among(1).await;
+    stub.node.create_topic("t", 1);
+    stub.node.driver().group(GroupId::CATALOG).lags = true;
+    let changed = stub.service.change_catalog("t", CatalogCommand::DeleteTopic { name: "t".into() }.change()).await;
+    assert!(ServiceError::from(changed.unwrap_err()).may_have_happened());
 }

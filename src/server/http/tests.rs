@@ -1,0 +1,240 @@
+//! Plain HTTP of a stub node: probes, tokens, pages from other origins, and the names of its numbers.
+
+use super::table::{self, Format};
+use super::*;
+use crate::common::access::{AccessChange, Kind, Operation};
+use crate::common::ids::{ClusterId, GroupId, NodeId};
+use crate::common::level::Level;
+use crate::common::metrics::{Cause, Failure};
+use crate::group::driver::{DiskSpace, DriverStatus};
+use crate::group::host::Volume;
+use crate::peers::PeerStatus;
+use crate::server::arrival::Proof;
+use crate::server::service::{ConsumerLag, Figures, NamedFigures, PartitionFigures, TopicHere};
+use crate::server::stub_callers::{client, grant, StubService};
+use axum::response::Response;
+use http_body_util::BodyExt;
+use serde_json::{json, Value};
+use std::time::Duration;
+use tonic::body::Body;
+use tonic::codegen::Service as _;
+
+const PAGE: &str = "https://console.example.org";
+
+/// A node on loopback that is advertised as `node.example.org`, and lets one page in.
+fn on_loopback(entrance: Entrance) -> Http {
+    let origins = Origins::new(([127, 0, 0, 1], 7400).into(), vec![PAGE.into()], &["node.example.org:7400".into()]);
+    Http::new(entrance, Arc::default(), origins)
+}
+
+fn serving(stub: &StubService) -> Http {
+    let entrance = Entrance::default();
+    entrance.open(stub.service.of_nobody());
+    on_loopback(entrance)
+}
+
+impl Http {
+    /// `line` has the method and the path.
+    async fn ask(&self, proof: Proof, line: &str, headers: &[(&str, &str)]) -> Response<Body> {
+        let (method, path) = line.split_once(' ').unwrap();
+        let request = http::Request::builder().method(method).uri(path).extension(client(proof));
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        self.routes(axum::Router::new()).call(request.body(Body::empty()).unwrap()).await.unwrap()
+    }
+
+    async fn get(&self, path: &str) -> (u16, String) {
+        whole(self.ask(Proof::Plain, &format!("GET {path}"), &[]).await).await
+    }
+}
+
+async fn whole(answer: Response<Body>) -> (u16, String) {
+    (
+        answer.status().as_u16(),
+        String::from_utf8(answer.into_body().collect().await.unwrap().to_bytes().into()).unwrap(),
+    )
+}
+
+#[tokio::test]
+async fn probes_fail_while_a_node_starts_or_stops_and_without_a_leader_only_those_that_need_one() {
+    let stub = StubService::among(1).await;
+    let linearizable = ["/readyz", "/readyz?exclude=non_learner", "/readyz/linearizable_read", "/health"];
+    let serializable = [
+        "/readyz?verbose&exclude=linearizable_read",
+        "/readyz/serializable_read",
+        "/readyz/data_corruption",
+        "/readyz/non_learner",
+        "/health?serializable=true",
+    ];
+    let expect = async |http: &Http, statuses: [u16; 2]| {
+        for (paths, status) in
+            [(&linearizable[..], statuses[0]), (&serializable, statuses[1]), (&["/healthz", "/livez"], 200)]
+        {
+            for path in paths {
+                assert_eq!(http.get(path).await.0, status, "{path}");
+            }
+        }
+    };
+    let (starting, stopping, http) = (on_loopback(Entrance::default()), serving(&stub), serving(&stub));
+    stopping.announce_stop();
+    expect(&starting, [503, 503]).await;
+    expect(&stopping, [503, 503]).await;
+    expect(&http, [200, 200]).await;
+    assert_eq!(http.get("/readyz").await.1, "the node serves\n");
+    assert_eq!(http.get("/health").await.1, r#"{"health":"true","reason":""}"#);
+    assert_eq!(stopping.get("/health").await.1, r#"{"health":"false","reason":"the node is stopping"}"#);
+    assert_eq!(stopping.get("/overview").await.0, 503);
+
+    stub.node.driver().group(GroupId::CATALOG).elect(None);
+    expect(&http, [503, 200]).await;
+    let why = "the catalog has no leader; an election may be under way; try again shortly";
+    let listed = format!("[+]data_corruption ok\n[-]linearizable_read failed: {why}\n[+]serializable_read ok\n{why}\n");
+    assert_eq!(http.get("/readyz?exclude=non_learner&verbose=").await.1, listed);
+    assert!(http.get("/metrics").await.1.contains("\nbalsa_ready 0\n"));
+}
+
+#[tokio::test]
+async fn a_password_gets_a_token_that_is_not_stored_and_no_browser_is_made_to_ask_for_one() {
+    let stub = StubService::among(1).await;
+    stub.node.create_topic("t", 1);
+    stub.administer([AccessChange::SwitchRest(true), grant("ann", Operation::Describe, Kind::Topic, "t")]).await;
+    stub.change_rights(AccessChange::set_password("admin", b"secret", [1; 16])).await;
+    let http = serving(&stub);
+    let issued = http.ask(Proof::Anonymous, "POST /token", &[("authorization", "Basic YWRtaW46c2VjcmV0")]).await;
+    assert_eq!(issued.headers()["cache-control"], "no-store");
+    let issued: Value = serde_json::from_str(&whole(issued).await.1).unwrap();
+    assert_eq!(stub.enter(Proof::Anonymous, issued["token"].as_str()).await.user().as_deref(), Some("admin"));
+    assert!(issued["ends_ms"].as_u64() > Some(stub.clock.now().0));
+
+    for line in ["POST /token", "GET /overview", "GET /topics/t/records"] {
+        let refused = http.ask(Proof::Anonymous, line, &[("accept", "text/event-stream")]).await;
+        assert_eq!(refused.headers()["www-authenticate"], "Bearer");
+        let error = json!({"error": "this needs a user, and the request names none", "status": 401});
+        assert_eq!(whole(refused).await, (401, format!("{error}\n")), "{line}");
+    }
+    assert_eq!(http.ask(Proof::Client("ann".into()), "GET /topics/t/records", &[]).await.status(), 403);
+    let with_wrong_token = http.ask(Proof::Anonymous, "GET /metrics", &[("authorization", "wrong")]).await;
+    assert!(whole(with_wrong_token).await.1.contains("\nbalsa_partitions 1\n"), "everybody gets the sums");
+}
+
+#[tokio::test]
+async fn a_page_is_the_nodes_own_by_scheme_and_name_and_tls_vouches_for_any_name() {
+    let http = on_loopback(Entrance::default());
+    for (proof, host, origin, status) in [
+        (Proof::Plain, "node.example.org:7400", "http://NODE.example.org:7400", 200),
+        (Proof::Plain, "[::ffff:127.0.0.1]:7400", "https://CONSOLE.example.org", 200),
+        (Proof::Plain, "other.example.org", PAGE, 403),
+        (Proof::Anonymous, "other.example.org", "https://other.example.org", 200),
+        (Proof::Anonymous, "other.example.org", "http://other.example.org", 403),
+        (Proof::Anonymous, "other.example.org", "https://other.example.org:8443", 403),
+    ] {
+        let answer = http.ask(proof, "GET /healthz", &[("host", host), ("origin", origin)]).await;
+        assert_eq!(answer.status(), status, "{host} {origin}");
+    }
+    let navigation = [("sec-fetch-site", "cross-site"), ("sec-fetch-dest", "document")];
+    assert_eq!(http.ask(Proof::Plain, "POST /token", &navigation).await.status(), 403, "a form is no link");
+}
+
+#[tokio::test]
+async fn answers_have_the_headers_that_browsers_go_by() {
+    let http = on_loopback(Entrance::default());
+    for (line, name, value) in [
+        ("GET /page/page.css", "content-type", "text/css; charset=utf-8"),
+        ("GET /page/icon.svg", "content-type", "image/svg+xml"),
+        ("GET /page/main.js", "content-type", "text/javascript; charset=utf-8"),
+        ("GET /page/main.js", "cache-control", "no-cache"),
+        ("GET /metrics", "x-content-type-options", "nosniff"),
+        ("GET /metrics", "cross-origin-resource-policy", "same-origin"),
+        ("GET /metrics", "vary", "origin"),
+        ("GET /metrics", "connection", "close"),
+        ("GET /", "vary", "accept"),
+        ("OPTIONS /token", "access-control-allow-origin", PAGE),
+        ("OPTIONS /token", "access-control-allow-methods", "POST, GET, OPTIONS"),
+        ("OPTIONS /token", "access-control-allow-headers", "accept, content-type, authorization, last-event-id"),
+    ] {
+        let answer = http.ask(Proof::Plain, line, &[("origin", PAGE)]).await;
+        assert_eq!((answer.status().as_u16(), answer.headers()[name].to_str().unwrap()), (200, value), "{line}");
+    }
+    let scraped = http.ask(Proof::Plain, "GET /metrics", &[("accept", "application/openmetrics-text;q=0.5")]).await;
+    assert_eq!(scraped.headers()["content-type"], "application/openmetrics-text; version=1.0.0; charset=utf-8");
+}
+
+/// All of its numbers differ.
+fn figures() -> Figures {
+    let disk = DiskSpace { free_bytes: 31, reserve_bytes: 32, reserve_reached: true };
+    let mut status =
+        DriverStatus { disk, agreed: 33, doubts: vec![(GroupId(1), NodeId(2)); 2], ..DriverStatus::default() };
+    (status.healing.damaged, status.healing.mended, status.healing.scrubbed_bytes) = (34, 35, 36);
+    let topic = |name: Option<&str>, disk_bytes| TopicHere {
+        name: name.map(Into::into),
+        disk_bytes,
+        appended: Volume { records: disk_bytes + 1, bytes: disk_bytes + 2 },
+    };
+    let lag = ConsumerLag { group: "g".into(), topic: "t".into(), members: 1, records: 46, silent_partitions: 0 };
+    Figures {
+        node: NodeId(1),
+        cluster: None::<ClusterId>,
+        level: Level(2),
+        catalog_led: true,
+        partitions: PartitionFigures {
+            all: 21,
+            without_leader: 22,
+            without_majority: 23,
+            unwritable: 24,
+            short: 25,
+            moving: 26,
+            hosted: 27,
+            led: 28,
+            sessions: 29,
+        },
+        named: NamedFigures {
+            topics: vec![topic(Some("t"), 40), topic(None, 43)],
+            lags: vec![lag],
+            other_lags: Some(47),
+        },
+        consumers_bytes: 30,
+        peers: vec![PeerStatus {
+            node: NodeId(2),
+            connected: true,
+            queued_bytes: 50,
+            dropped_messages: 51,
+            dropped_bytes: 52,
+        }],
+        behind: [(NodeId(2), 53)].into(),
+        status: Some(status),
+    }
+}
+
+#[test]
+fn each_number_stands_under_its_own_name() {
+    let metrics = Metrics::default();
+    let (appends, reads) = (&metrics.appends, &metrics.reads);
+    let counters = [&appends.requests, &appends.bytes, &appends.records, &reads.requests, &reads.bytes, &reads.records];
+    (2..).zip(counters).for_each(|(amount, counter)| counter.add(amount));
+    metrics.connections.set(8);
+    appends.failed(Failure::DiskFull, 9);
+    reads.failed(Failure::Corruption, 10);
+    metrics.stood_still_ms[Cause::Machine as usize].add(1_500);
+    for (times, durations) in (11..).zip([&appends.durations, &reads.durations, &metrics.journal_syncs]) {
+        durations.add(Duration::from_millis(500), times);
+    }
+    let text = table::text(Format::Prometheus, &metrics, TimestampMs(14_500), true, Some(&figures()));
+    let expected = r#"ready 1, append_requests_total 2, append_bytes_total 3, append_records_total 4, read_requests_total 5,
+        read_bytes_total 6, read_records_total 7, client_connections 8, append_failures_total{reason="disk_full"} 9,
+        read_failures_total{reason="corruption"} 10, standstill_seconds_total{cause="machine"} 1.5,
+        append_duration_seconds_count 11, append_duration_seconds_sum 5.5, append_duration_seconds_bucket{le="0.25"} 0,
+        append_duration_seconds_bucket{le="0.5"} 11, append_duration_seconds_bucket{le="+Inf"} 11,
+        read_duration_seconds_count 12, journal_sync_duration_seconds_count 13, catalog_has_leader 1, partitions 21,
+        partitions_without_leader 22, partitions_without_majority 23, partitions_unwritable 24,
+        partitions_under_replicated 25, partitions_moving 26, partitions_hosted 27, partitions_led 28,
+        producer_sessions 29, consumers_bytes 30, disk_free_bytes 31, disk_reserve_bytes 32, disk_full 1,
+        equal_states_total 33, differing_replicas 2, damaged_segments 34, mended_segments_total 35,
+        scrubbed_bytes_total 36, topic_disk_bytes{topic="t"} 40, topic_appended_records_total{topic="t"} 41,
+        topic_appended_bytes_total{topic="t"} 42, topic_disk_bytes{topic="(others)"} 43,
+        consumer_lag_records{group="g",topic="t"} 46, consumer_lag_records{group="(others)",topic="(others)"} 47,
+        peer_connected{peer="2"} 1, peer_queued_bytes{peer="2"} 50, peer_dropped_messages_total{peer="2"} 51,
+        follower_lag_entries{peer="2"} 53"#;
+    for series in expected.replace('\n', " ").split(", ") {
+        assert!(text.contains(&format!("\nbalsa_{}\n", series.trim())), "{series} is not in {text}");
+    }
+    assert!(text.contains("\nprocess_start_time_seconds 14.5\n") && text.contains(r#"level="2",node="1""#), "{text}");
+}

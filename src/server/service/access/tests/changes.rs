@@ -1,0 +1,113 @@
+//! Who may change and see users and rights, and what a change answers.
+
+use super::*;
+use crate::common::access::{Right, ROOT};
+use crate::common::ids::NodeId;
+use crate::server::stub_callers::right;
+
+fn assign(user: &str, role: &str) -> AccessChange {
+    AccessChange::Assign { user: user.into(), role: role.into() }
+}
+
+#[tokio::test]
+async fn a_change_answers_with_its_revision_and_the_nodes_that_have_not_heard() {
+    let stub = StubService::among(3).await;
+    let changed = stub.service.change_access(vec![AddUser("ann".into())]).await.unwrap();
+    assert_eq!((changed.revision, changed.lagging), (stub.node.catalog().revision(), vec![NodeId(2), NodeId(3)]));
+    stub.node.create_topic("t", 1);
+    stub.node.proposed(GroupId::CATALOG);
+    assert_eq!(stub.service.change_access(Vec::new()).await.unwrap().revision, changed.revision);
+    assert!(stub.node.proposed(GroupId::CATALOG).is_empty(), "no change only asks who has heard");
+}
+
+#[tokio::test]
+async fn a_refusal_names_the_change_that_is_at_fault_and_none_of_the_others_happens() {
+    let stub = guarded([]).await;
+    let (admin, before) = (stub.user("admin").await, stub.node.catalog().revision());
+    let on_keys = grant("ann", Operation::Delete, Kind::Keys, "a");
+    for (second, refusal) in [
+        (assign("ann", "none"), "cannot give role none to ann: there is no such role"),
+        (AddUser("admin".into()), "cannot add user admin: there is such a user already"),
+        (on_keys, "keys have the operations read and write"),
+        (AddRole("".into()), "the name of a user or role is empty"),
+    ] {
+        let refused =
+            admin.change_access(vec![AddUser("ann".into()), second, AddRole("last".into())]).await.err().unwrap();
+        assert_eq!((refused.to_string(), refused.may_have_happened()), (refusal.into(), false));
+    }
+    let many = outcome(admin.change_access(vec![AddUser("x".repeat(100).into()); 10_000]).await);
+    assert!(many.ends_with("at most 1048576 is allowed"), "{many}");
+    assert_eq!(stub.node.catalog().revision(), before);
+}
+
+#[tokio::test]
+async fn an_administrator_who_was_deposed_changes_nothing_at_a_node_that_has_not_heard() {
+    let stub = guarded([AddUser("old".into()), assign("old", ROOT)]).await;
+    let old = stub.user("old").await;
+    stub.change_rights_elsewhere([AccessChange::Unassign { user: "old".into(), role: ROOT.into() }]);
+    stub.node.driver().group(GroupId::CATALOG).lags = true;
+    assert!(outcome(old.change_access(vec![assign("old", ROOT)]).await).starts_with("the catalog has no leader"));
+    stub.node.driver().group(GroupId::CATALOG).lags = false;
+    assert_eq!(outcome(old.change_access(vec![assign("old", ROOT)]).await), "user old may not alter cluster");
+    assert!(stub.node.proposed(GroupId::CATALOG).is_empty());
+}
+
+#[tokio::test]
+async fn a_nodes_key_makes_users_with_roles_and_changes_nothing_else() {
+    let stub = guarded([]).await;
+    let holder = stub.enter(Proof::Node, None).await;
+    let [password, _] = AccessChange::set_password("new", b"secret", [1; 16]);
+    let user = vec![AddUser("new".into()), password, assign("new", ROOT)];
+    for more in [
+        SwitchKeys(false),
+        SwitchRest(false),
+        AddRole("role".into()),
+        AccessChange::RemoveUser("admin".into()),
+        AccessChange::Unassign { user: "admin".into(), role: ROOT.into() },
+        grant("new", Operation::Read, Kind::Keys, "*"),
+    ] {
+        assert_eq!(outcome(holder.change_access([user.clone(), vec![more]].concat()).await), NO_NAME);
+    }
+    assert_eq!(outcome(stub.service.of_nobody().change_access(user.clone()).await), NO_NAME);
+    assert_eq!(outcome(holder.change_access(user).await), "ok");
+}
+
+#[tokio::test]
+async fn neither_switch_goes_on_while_a_node_lacks_tls() {
+    let stub = StubService::among(2).await;
+    stub.change_rights([AddUser("admin".into()), assign("admin", ROOT)]).await;
+    let admin = stub.user("admin").await;
+    for switch in [SwitchKeys, SwitchRest] {
+        let refused = outcome(admin.change_access(vec![AddRole("role".into()), switch(true)]).await);
+        assert!(refused.starts_with("rights need TLS alone") && refused.contains("these lack it: 1, 2."), "{refused}");
+        assert_eq!(outcome(admin.change_access(vec![switch(false)]).await), "ok");
+    }
+}
+
+#[tokio::test]
+async fn rights_are_described_as_the_newest_if_possible_and_to_a_user_as_far_as_they_are_its_own() {
+    let (own, others) =
+        (right("ann", Operation::Read, Kind::Topic, "t"), right("bob", Operation::Describe, Kind::Cluster, "*"));
+    let stub = guarded([AccessChange::Grant(others.clone())]).await;
+    stub.change_rights_elsewhere([AccessChange::Grant(own.clone())]);
+    let seen =
+        async |name| stub.user(name).await.describe_access().await.unwrap().rights().cloned().collect::<Vec<Right>>();
+    stub.node.set_majority(GroupId::CATALOG, false);
+    assert_eq!(seen("ann").await, []);
+    stub.node.set_majority(GroupId::CATALOG, true);
+    assert_eq!(seen("ann").await, std::slice::from_ref(&own));
+    assert_eq!(seen("bob").await, [own, others]);
+    assert_eq!(outcome(stub.service.of_nobody().describe_access().await), NO_NAME);
+    stub.change_rights([SwitchKeys(false), SwitchRest(false)]).await;
+    assert_eq!(seen("ann").await.len(), 2);
+}
+
+#[tokio::test]
+async fn a_node_says_that_rights_hold_only_once_it_has_them() {
+    let stub = guarded([]).await;
+    stub.change_rights_elsewhere([AddUser("ann".into())]);
+    let mut holds = Box::pin(stub.service.await_access(stub.node.catalog().revision()));
+    assert!(futures::poll!(&mut holds).is_pending());
+    stub.node.driver().group(GroupId::CATALOG).catch_up();
+    assert_eq!(outcome(holds.await), "ok");
+}

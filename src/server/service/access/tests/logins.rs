@@ -1,0 +1,167 @@
+//! Certificates, passwords and tokens become callers.
+
+use super::*;
+use crate::common::access::Mechanism;
+use crate::common::ids::{Revision, TimestampMs};
+use crate::server::arrival::{Arrival, Port};
+use crate::server::service::access::token::Token;
+use crate::server::stub::at_once;
+use crate::server::stub_callers::client;
+use base64::prelude::{Engine, BASE64_STANDARD};
+
+const WRONG: &str = "the name or the password is wrong";
+const BAD_TOKEN: &str = "the token is not valid, or has ended; log in again";
+const IN_CLEAR: &str = "passwords and tokens are taken within TLS alone";
+const OUTDATED: &str = "the user was removed, or has another password now; log in again";
+const PASSWORD: &str = "pass:word";
+const HOUR_MS: u64 = 3_600_000;
+
+async fn with_ann() -> StubService {
+    guarded(
+        [vec![AddUser("ann".into())], AccessChange::set_password("ann", PASSWORD.as_bytes(), [1; 16]).into()].concat(),
+    )
+    .await
+}
+
+/// The caller's name, or why it has none.
+fn name_of(caller: &Service) -> String {
+    caller.user().map_or_else(|| outcome(caller.admit(Kind::Cluster)), |name| name.to_string())
+}
+
+fn basic(scheme: &str, user: &str, password: &str) -> String {
+    format!("{scheme} {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
+}
+
+#[tokio::test]
+async fn credentials_go_before_a_certificate_and_count_only_within_tls() {
+    let stub = with_ann().await;
+    let (token, _) =
+        stub.enter(Proof::Anonymous, Some(&basic("Basic", "ann", PASSWORD))).await.issue_token(None).unwrap();
+    let bob = || Proof::Client("bob".into());
+    for (proof, authorization, name) in [
+        (Proof::Plain, String::new(), NO_NAME),
+        (Proof::Anonymous, String::new(), NO_NAME),
+        (Proof::Client("*".into()), String::new(), NO_NAME),
+        (bob(), String::new(), "bob"),
+        (bob(), basic("Basic", "ann", PASSWORD), "ann"),
+        (bob(), basic("bASIC ", "ann", PASSWORD), "ann"),
+        (bob(), basic("Basic", "ann", "pass"), WRONG),
+        (bob(), basic("Basic", "admin", ""), WRONG),
+        (bob(), "Basic not-base64".into(), WRONG),
+        (bob(), token.clone(), "ann"),
+        (bob(), format!("Bearer  {token}"), "ann"),
+        (bob(), "Bearer nonsense".into(), BAD_TOKEN),
+        (Proof::Plain, basic("Basic", "ann", PASSWORD), IN_CLEAR),
+        (Proof::Plain, token.clone(), IN_CLEAR),
+    ] {
+        let arrival = client(proof);
+        let caller = stub.service.enter(&arrival, Some("0 true host node 0"), Some(&authorization)).await.unwrap();
+        assert_eq!(name_of(&caller), name, "{arrival:?} {authorization}");
+    }
+    assert_eq!(outcome(stub.enter(Proof::Plain, None).await.log_in("ann", PASSWORD.as_bytes()).await), IN_CLEAR);
+}
+
+#[tokio::test]
+async fn only_right_credentials_let_a_connection_stay() {
+    let stub = with_ann().await;
+    for (password, stays) in [("wrong", false), (PASSWORD, true)] {
+        let arrival = client(Proof::Anonymous);
+        stub.service.enter(&arrival, None, Some(&basic("Basic", "ann", password))).await.unwrap();
+        assert_eq!(arrival.is_named(), stays);
+    }
+}
+
+/// A proxy may have its own use for that header.
+#[tokio::test]
+async fn a_cluster_without_users_passes_over_credentials() {
+    let stub = StubService::among(1).await;
+    assert_eq!(name_of(&stub.enter(Proof::Client("bob".into()), Some("Bearer for-a-proxy")).await), "bob");
+}
+
+#[tokio::test]
+async fn a_token_is_given_for_a_password_and_lasts_a_day_or_as_asked_for_a_year_at_most() {
+    let stub = with_ann().await;
+    let ann = stub.enter(Proof::Anonymous, None).await.log_in("ann", PASSWORD.as_bytes()).await.unwrap();
+    for (asked, hours) in [(None, 24), (Some(2 * HOUR_MS), 2), (Some(366 * 24 * HOUR_MS), 366 * 24)] {
+        let (before, (token, ends), after) = (stub.clock.now().0, ann.issue_token(asked).unwrap(), stub.clock.now().0);
+        assert!((before..=after).contains(&(ends.0 - hours * HOUR_MS)));
+        for (later, name) in [(hours - 1, "ann"), (hours, BAD_TOKEN), (0, "ann")] {
+            stub.clock.set_skew_ms((later * HOUR_MS) as i64);
+            assert_eq!(name_of(&stub.enter(Proof::Anonymous, Some(&token)).await), name);
+        }
+    }
+    let too_long = outcome(ann.issue_token(Some(366 * 24 * HOUR_MS + 1)));
+    assert_eq!(too_long, "a token's time in ms is 31622400001; at most 31622400000 is allowed");
+    let holder = stub.enter(Proof::Anonymous, Some(&ann.issue_token(None).unwrap().0)).await;
+    for caller in [&holder, &stub.user("ann").await] {
+        assert_eq!(outcome(caller.issue_token(None)), "a token is given for a password alone");
+    }
+
+    stub.change_rights([AccessChange::RemoveVerifier("ann".into(), Mechanism::Sha256)]).await;
+    assert_eq!([name_of(&ann), name_of(&holder), outcome(ann.issue_token(None))], [OUTDATED; 3]);
+    assert_eq!(name_of(&ann.log_in("ann", PASSWORD.as_bytes()).await.unwrap()), "ann", "by its other verifier");
+}
+
+#[tokio::test]
+async fn a_token_of_another_cluster_or_for_a_password_that_never_was_names_nobody() {
+    let stub = with_ann().await;
+    let revision = stub.service.access_revision();
+    for (secret, password_revision, name) in
+        [(5, revision, "ann"), (6, revision, BAD_TOKEN), (5, Revision(revision.0 + 1), OUTDATED)]
+    {
+        let token = Token { user: "ann".into(), password_revision, ends: TimestampMs(u64::MAX) }.to_text(&[secret; 32]);
+        assert_eq!(name_of(&stub.enter(Proof::Anonymous, Some(&token)).await), name);
+    }
+}
+
+#[tokio::test]
+async fn a_password_has_1_to_1024_bytes_and_a_salt_of_its_own() {
+    let stub = guarded([AddUser("ann".into())]).await;
+    let (admin, longest) = (stub.user("admin").await, "x".repeat(1_024));
+    for password in [String::new(), longest.clone() + "x"] {
+        assert_eq!(outcome(admin.new_password("ann".into(), password).await), "a password has 1 to 1024 bytes");
+    }
+    let changes = admin.new_password("ann".into(), longest.clone()).await.unwrap();
+    assert_ne!(changes, admin.new_password("ann".into(), longest.clone()).await.unwrap());
+    stub.change_rights(changes).await;
+    assert_eq!(name_of(&admin.log_in("ann", longest.as_bytes()).await.unwrap()), "ann");
+}
+
+#[tokio::test]
+async fn scram_has_a_new_nonce_each_time_and_does_not_tell_which_users_there_are() {
+    let stub = with_ann().await;
+    let challenge = |user: &str| {
+        let first = format!("n,,n={user},r=nonce");
+        let challenge = stub.service.begin_scram(Mechanism::Sha512, first.as_bytes()).unwrap().challenge();
+        challenge.split_once(',').map(|(nonce, salting)| (nonce.to_owned(), salting.to_owned())).unwrap()
+    };
+    let [ann, eve, again, other] = ["ann", "eve", "eve", "other"].map(challenge);
+    assert!(eve.0.starts_with("r=nonce") && eve.0 != again.0);
+    assert_eq!(ann.1, "s=AQEBAQEBAQEBAQEBAQEBAQ==,i=8192");
+    assert!(eve.1 == again.1 && eve.1 != other.1 && eve.1.len() == ann.1.len() && eve.1.ends_with(",i=8192"));
+}
+
+#[tokio::test]
+async fn a_request_that_was_passed_on_is_never_judged_by_older_rights_than_where_it_entered() {
+    let (here, there) = (guarded([]).await, guarded([]).await);
+    let from_node = Arrival::new(String::new(), Port::Nodes, Proof::Node);
+    here.change_rights([AddRole("new".into())]).await;
+    let header = here.user("ann").await.caller_header();
+    let refused = outcome(there.service.enter(&from_node, Some(&header), None).await);
+    assert!(refused.starts_with("the catalog has no leader"), "{refused}");
+
+    there.change_rights([AddRole("new".into())]).await;
+    assert_eq!(name_of(&there.service.enter(&from_node, Some(&header), None).await.unwrap()), "ann");
+    let of_key_holder = here.enter(Proof::Node, None).await.caller_header();
+    assert_eq!(name_of(&there.service.enter(&from_node, Some(&of_key_holder), None).await.unwrap()), NO_NAME);
+}
+
+#[tokio::test]
+async fn a_node_that_joins_waits_for_the_rights_that_held_then() {
+    let stub = StubService::among(1).await;
+    stub.change_rights_elsewhere([AddUser("ann".into())]);
+    let mut recalled = Box::pin(stub.service.recall_access(stub.node.catalog().revision()));
+    assert!(futures::poll!(&mut recalled).is_pending());
+    stub.node.driver().group(GroupId::CATALOG).catch_up();
+    at_once(recalled).await;
+}

@@ -1,0 +1,27 @@
+//! Who a caller is, what it may do, and what is written down of it, on a stub node.
+
+mod audit;
+mod changes;
+mod judging;
+mod logins;
+
+use crate::common::access::{AccessChange, Kind, Operation};
+use crate::common::ids::GroupId;
+use crate::server::arrival::Proof;
+use crate::server::service::{Service, ServiceError};
+use crate::server::stub_callers::{grant, StubService};
+use AccessChange::{AddRole, AddUser, SwitchKeys, SwitchRest};
+
+const NO_NAME: &str = "this needs a user, and the request names none";
+
+/// A node alone with all rights on, the administrator `admin`, and these changes.
+async fn guarded(changes: impl Into<Vec<AccessChange>>) -> StubService {
+    let stub = StubService::among(1).await;
+    stub.administer([changes.into(), vec![SwitchKeys(true), SwitchRest(true)]].concat()).await;
+    stub
+}
+
+/// The words of an error, or `ok`.
+fn outcome<T>(result: Result<T, ServiceError>) -> String {
+    result.map_or_else(|error| error.to_string(), |_| "ok".into())
+}
