@@ -3,8 +3,8 @@
 use crate::support::{config_text, free_address, http, wait_until, Cluster, Signal, TIMEOUT};
 use balsa::common::wire::etcd::etcdserverpb::{
     cluster_client::ClusterClient, kv_client::KvClient, maintenance_client::MaintenanceClient,
-    watch_client::WatchClient, watch_request::RequestUnion, Member, MemberListRequest, PutRequest, RangeRequest,
-    StatusRequest, StatusResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    watch_client::WatchClient, watch_request::RequestUnion, Member, MemberListRequest, MoveLeaderRequest, PutRequest,
+    RangeRequest, StatusRequest, StatusResponse, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use futures::stream::{self, StreamExt};
 use std::collections::BTreeSet;
@@ -112,7 +112,7 @@ async fn a_node_that_comes_back_tells_nothing_older_than_what_was_told_before() 
 
 /// `etcdctl endpoint status` divides by the size, and people look for the leader in it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_node_speaks_for_itself_and_no_size_is_zero() {
+async fn each_node_speaks_for_itself_no_size_is_zero_and_the_leader_hands_over() {
     let cluster = Cluster::start("etcd-status", 4).await;
     let mut told = Vec::new();
     for node in 0..4 {
@@ -123,6 +123,21 @@ async fn each_node_speaks_for_itself_and_no_size_is_zero() {
     assert_eq!(ids.clone().collect::<Vec<_>>(), [1, 2, 3, 4]);
     let leaders: BTreeSet<u64> = ids.zip(&told).filter(|(id, status)| *id == status.leader).map(|(id, _)| id).collect();
     assert_eq!((leaders.len(), told.iter().filter(|status| status.is_learner).count()), (1, 1), "{told:?}");
+
+    let voters: Vec<usize> = (0..4).filter(|node| !told[*node].is_learner).collect();
+    let learner = Server::of(&cluster, (0..4).find(|node| !voters.contains(node)).expect("one")).await;
+    let revision = wait_until("a put that is passed on", || async { learner.put("k", "1").await.ok() }).await;
+    let target_id = voters.iter().map(|node| *node as u64 + 1).rfind(|id| !leaders.contains(id)).expect("a follower");
+    wait_until("a handover, as the learner tells it", || async {
+        let status = learner.status().await;
+        if status.leader == target_id {
+            return (status.header?.revision >= revision).then_some(());
+        }
+        let leader = Server::of(&cluster, status.leader.checked_sub(1)? as usize).await;
+        let _ = MaintenanceClient::new(leader.0).move_leader(MoveLeaderRequest { target_id }).await;
+        None
+    })
+    .await;
 }
 
 /// Kubernetes resumes watches of quiet resources from there; otherwise it lists everything again.

@@ -3,7 +3,7 @@
 use crate::stream::{Stream, EVENTS};
 use crate::support::{expect, json_lines, wait_for, Cluster};
 use balsa::common::limits::{EVENT_PARTITIONS_MAX, HTTP1_CONNECTIONS_MAX, HTTP_STREAMS_MAX};
-use serde_json::Value;
+use serde_json::{json, Value};
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::net::TcpStream;
@@ -53,7 +53,7 @@ async fn lines_are_the_records_that_were_asked_for_wherever_they_lie() {
     let from_then = printed.iter().position(|record| record["timestamp"] == *time).expect("it is there");
     let texts = |records: &[Value]| records.iter().map(Value::to_string).collect::<BTreeSet<_>>();
     for node in &cluster.nodes {
-        let ask = |query: &str| Stream::open(node.client, &format!("{PATH}?{query}"), "");
+        let ask = |query: &str| Stream::open(node.client, &format!("{PATH}?{query}"), "accept: */*\r\n");
         assert_eq!(texts(&ask("").json_lines()), texts(&printed));
         for (query, expected) in [
             ("partition=1", "238"),
@@ -77,6 +77,7 @@ async fn lines_are_the_records_that_were_asked_for_wherever_they_lie() {
         for (query, status, says) in [
             ("form=1", 400, "there is no parameter form"),
             ("from=7", 400, "take an offset each"),
+            ("from=0,0,0,0,0", 400, "take an offset each"),
             ("from=soon", 400, "from takes"),
             ("last=1001", 400, "up to 1000"),
             ("first=1&follow", 400, "has an end"),
@@ -150,6 +151,13 @@ async fn with_many_partitions_the_last_event_of_a_chunk_has_the_id() {
     let mut stream = Stream::resume(cluster.nodes[1].client, PATH, &longest);
     stream.expect("start");
     assert_eq!(sorted(stream.values(10)), numbers(300..310));
+
+    let mut of_one = Stream::open(cluster.nodes[0].client, &format!("{PATH}?partition=0&from=latest"), EVENTS);
+    of_one.expect("start");
+    for partition in [1, 0] {
+        run(&cluster, &format!("append t --partition {partition} in-{partition}"), "");
+    }
+    assert_eq!(of_one.values(1), ["in-0"], "a stream that follows one partition takes in no other");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -183,6 +191,27 @@ async fn records_are_never_missed_in_silence() {
     assert_eq!(stream.expect("failure")["status"], 404);
     run(&cluster, "topic create t", "");
     assert_eq!(Stream::resume(address, PATH, &at_zero).status, 410);
+}
+
+/// The records are far more than the connection holds while its client does not read.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_that_a_trim_overtakes_says_so_unless_it_skips() {
+    let cluster = Cluster::start("page-overtaken", 1).await;
+    let open = |query: &str| Stream::open(cluster.nodes[0].client, &format!("{PATH}?{query}"), "");
+    run(&cluster, "topic create t", "");
+    run(&cluster, "append t", &format!("{}\n", "x".repeat(500_000)).repeat(40));
+    let mut streams = [open(""), open("skip")];
+    assert!(streams.iter_mut().all(|stream| stream.line().is_some()));
+    run(&cluster, "topic trim t --before 39", "");
+
+    let offsets =
+        |lines: &[Value]| lines.iter().map(|line| line["offset"].as_u64().expect("a record")).collect::<Vec<_>>();
+    let [mut whole, skipping] = streams.map(Stream::json_lines);
+    let (failure, next) = (whole.pop().expect("a line"), whole.len() as u64 + 1);
+    assert_eq!(failure, json!({"status": 410, "error": format!("t/0 starts at offset 39; {next} was trimmed")}));
+    assert_eq!(offsets(&whole), Vec::from_iter(1..next));
+    assert_eq!(offsets(&skipping).last(), Some(&39));
+    assert_eq!(offsets(&open("from=3&skip").json_lines()), [39]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -252,4 +252,21 @@ mod tests {
         let ended = (0..100).flat_map(|_| leases.due(&machine.view())).next();
         assert_eq!(ended, Some(KeysCommand::ExpireLeases { term: Term(1), leases: vec![(0, 1)] }));
     }
+
+    #[test]
+    fn keys_at_rest_are_compacted_once_and_then_left_asleep() {
+        let put = PutRequest { key: "a".into(), ..PutRequest::default() };
+        let success = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
+        let put = KeysCommand::Transact(TxnRequest { success, ..TxnRequest::default() }).encode();
+        let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
+        (2..=3).for_each(|_| drop(machine.apply(STAMP, &put)));
+        let mut proposed = Vec::new();
+        for _ in 0..(NOTES_MAX as u64 + 5) * NOTE_TICKS {
+            for command in leases.due(&machine.view()) {
+                machine.apply(STAMP, &command.encode());
+                proposed.push(command);
+            }
+        }
+        assert_eq!(proposed, [KeysCommand::Compact { revision: 3 }]);
+    }
 }

@@ -3,7 +3,7 @@
 use super::table::{self, Format};
 use super::*;
 use crate::common::access::{AccessChange, Kind, Operation};
-use crate::common::ids::{ClusterId, GroupId, NodeId};
+use crate::common::ids::{GroupId, NodeId};
 use crate::common::level::Level;
 use crate::common::metrics::{Cause, Failure};
 use crate::group::driver::{DiskSpace, DriverStatus};
@@ -12,6 +12,7 @@ use crate::peers::PeerStatus;
 use crate::server::arrival::Proof;
 use crate::server::service::{ConsumerLag, Figures, NamedFigures, PartitionFigures, TopicHere};
 use crate::server::stub_callers::{client, grant, StubService};
+use crate::state::catalog::CatalogCommand;
 use axum::response::Response;
 use http_body_util::BodyExt;
 use serde_json::{json, Value};
@@ -172,7 +173,7 @@ fn figures() -> Figures {
     let lag = ConsumerLag { group: "g".into(), topic: "t".into(), members: 1, records: 46, silent_partitions: 0 };
     Figures {
         node: NodeId(1),
-        cluster: None::<ClusterId>,
+        cluster: None,
         level: Level(2),
         catalog_led: true,
         partitions: PartitionFigures {
@@ -237,4 +238,22 @@ fn each_number_stands_under_its_own_name() {
         assert!(text.contains(&format!("\nbalsa_{}\n", series.trim())), "{series} is not in {text}");
     }
     assert!(text.contains("\nprocess_start_time_seconds 14.5\n") && text.contains(r#"level="2",node="1""#), "{text}");
+}
+
+/// Nobody hosts these partitions: a request that is not refused for their number finds no leader.
+#[tokio::test]
+async fn events_cover_4096_partitions_at_most_and_lines_any_number() {
+    let stub = StubService::among(1).await;
+    stub.node.create_topic("t", 1);
+    stub.node.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(4_097), batch_bytes_max: None });
+    let http = serving(&stub);
+    for (accepted, query, status, says) in [
+        ("text/event-stream", "", 400, "these are 4097 of t: add partition=0-4095"),
+        ("text/event-stream", "partition=1-4096", 200, "has no leader"),
+        ("*/*", "", 503, "has no leader"),
+    ] {
+        let answer = http.ask(Proof::Plain, &format!("GET /topics/t/records?{query}"), &[("accept", accepted)]).await;
+        let answer = whole(answer).await;
+        assert!(answer.0 == status && answer.1.contains(says), "{answer:?}");
+    }
 }

@@ -165,3 +165,15 @@ impl Tls {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_is_by_tls_only_if_both_ports_take_nothing_else() {
+        let (also, only) = (TlsMode::Also, TlsMode::Only);
+        let is_all_only = |(clients, nodes)| TlsOptions { clients, nodes, ..TlsOptions::default() }.is_all_only();
+        assert_eq!([(only, only), (only, also), (also, only)].map(is_all_only), [true, false, false]);
+    }
+}

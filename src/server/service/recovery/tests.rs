@@ -1,7 +1,9 @@
 //! When a partition may be recovered, that a plan changes nothing, and who has read the accounts.
 
 use super::*;
+use crate::client::LogPiece;
 use crate::common::access::{AccessChange, Kind};
+use crate::common::ids::TopicId;
 use crate::server::stub_callers::{grant, StubService};
 use crate::state::catalog::CatalogCommand;
 
@@ -99,5 +101,26 @@ async fn recoveries_and_copies_need_an_administrator_as_soon_as_any_rights_are_o
     stub.administer([grant("ann", Operation::Describe, Kind::Cluster, "*"), AccessChange::SwitchKeys(true)]).await;
     let ann = stub.user("ann").await;
     assert!(ann.recover_partition((":keys", 0), None).await.unwrap_err().is_denial());
-    assert!(ann.copy_log(GroupId(1), crate::client::LogPiece::Oldest).await.unwrap_err().is_denial());
+    assert!(ann.copy_log(GroupId(1), LogPiece::Oldest).await.unwrap_err().is_denial());
+}
+
+#[tokio::test]
+async fn a_recovery_waits_for_committed_offsets_that_only_lack_a_leader() {
+    let stub = StubService::among(3).await;
+    let (topic, kind) = (TopicId([99; 16]), TopicKind::Consumers);
+    stub.node.change(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: false });
+    let group = stub.node.create_topic("t", 3);
+    [2, 3].into_iter().for_each(|node| give_up(&stub, node));
+    assert_eq!(
+        refusal(&stub, ("t", 0), Some(group)).await,
+        "the committed offsets of t/0 can't be reached; try again shortly"
+    );
+}
+
+#[tokio::test]
+async fn the_log_of_a_recovered_partition_is_not_copied_any_more() {
+    let (stub, [group, _]) = after_a_loss().await;
+    stub.service.recover_partition(("t", 0), Some(group)).await.unwrap();
+    let refusal = stub.service.copy_log(group, LogPiece::Oldest).await.unwrap_err();
+    assert!(matches!(refusal.cause, Cause::Invalid(_)), "{refusal}");
 }

@@ -3,7 +3,8 @@
 use super::*;
 use crate::common::access::AccessChange;
 use crate::common::ids::{GroupId, NodeId, Term};
-use crate::server::stub::settle;
+use crate::common::level::Level;
+use crate::server::stub::{genesis, settle, StubNode};
 use crate::server::stub_callers::{grant, StubService, KEYS};
 use crate::state::catalog::CatalogCommand;
 
@@ -76,4 +77,13 @@ async fn a_user_hears_only_of_topics_that_it_may_describe_and_nobody_hears_nothi
     groups.into_iter().for_each(|group| report(&stub, group));
     ["hers", "hidden"].into_iter().for_each(|name| delete(&stub, name));
     assert_eq!(heard(&mut changes).await.0, ["hers/0 in group 1: node 1 at 127.0.0.1:1 in term 5", "no topic hers"]);
+}
+
+#[tokio::test]
+async fn a_watcher_is_not_told_that_it_has_all_before_the_cluster_is_founded() {
+    let stub = StubService::of(StubNode::unfounded().await);
+    let mut changes = stub.service.watch_catalog(Revision::ZERO);
+    assert_eq!(heard(&mut changes).await, (Vec::new(), Revision::ZERO));
+    stub.node.change(CatalogCommand::Bootstrap(genesis(1, Level::NEWEST)));
+    assert_eq!(heard(&mut changes).await.0, ["node 1 at 127.0.0.1:1", "synced"]);
 }

@@ -84,3 +84,15 @@ async fn while_rights_are_off_refusals_are_counted_and_not_logged_and_silent_nod
     }
     assert_eq!(lines(&stub), json!([]));
 }
+
+#[tokio::test]
+async fn the_log_names_256_callers_a_minute_and_counts_the_others_as_one() {
+    let stub = guarded([]).await;
+    for number in 0..260 {
+        assert!(stub.user(&number.to_string()).await.permit_cluster(Operation::Alter).is_err());
+    }
+    assert_eq!(stub.node.logged("refused").len(), 256);
+    assert!(futures::poll!(Box::pin(stub.service.sum_up_refusals())).is_pending());
+    let counts = stub.node.logged("refused");
+    assert!(counts.len() == 1 && counts[0].contains(r#""more":4,"#), "{counts:?}");
+}

@@ -152,6 +152,8 @@ async fn a_request_that_was_passed_on_is_never_judged_by_older_rights_than_where
 
     there.change_rights([AddRole("new".into())]).await;
     assert_eq!(name_of(&there.service.enter(&from_node, Some(&header), None).await.unwrap()), "ann");
+    let for_itself = there.service.of_nobody().enter(&from_node, None, None).await.unwrap();
+    assert_eq!(outcome(for_itself.permit_cluster(Operation::Alter)), "ok");
     let of_key_holder = here.enter(Proof::Node, None).await.caller_header();
     assert_eq!(name_of(&there.service.enter(&from_node, Some(&of_key_holder), None).await.unwrap()), NO_NAME);
 }
