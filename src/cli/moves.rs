@@ -5,7 +5,7 @@
 use super::exit::Failure;
 use super::output::{counted, stderr_is_terminal, Table};
 use super::{signals, Common};
-use crate::client::{Client, ClientError, Partition, PlannedMove, PlannedMoves};
+use crate::client::{Client, ClientError, PlannedMove, PlannedMoves, Reason};
 use crate::common::ids::NodeId;
 use serde_json::json;
 use std::future::Future;
@@ -30,51 +30,69 @@ pub(super) fn print(common: &Common, planned: &PlannedMoves) -> Result<(), Failu
     }
 }
 
-/// Looks on until `left` finds nothing left to do, and says whether it came to that. Ctrl-C ends the looking, not the
+/// How far a change has come.
+pub(super) enum Standing {
+    /// So many things have yet to move.
+    Left(usize),
+    /// Another change has taken its place; says which.
+    Replaced(String),
+}
+
+/// Looks on until `look` finds nothing left to do, and says whether it came to that. Ctrl-C ends the looking, not the
 /// work.
-pub(super) async fn wait<F>(undo: &str, left: impl Fn() -> F) -> bool
+///
+/// # Errors
+/// If another change has replaced this one, its topic is deleted, or the caller may look no more.
+pub(super) async fn wait<F>(client: &Client, undo: &str, look: impl Fn() -> F) -> Result<bool, Failure>
 where
-    F: Future<Output = Result<usize, ClientError>>,
+    F: Future<Output = Result<Standing, ClientError>>,
 {
     let watching = async {
         let (mut most, mut shown) = (0, None);
         loop {
-            // A server that is away for a moment is no reason to give up: the cluster goes on without it.
-            if let Ok(left) = left().await {
-                most = most.max(left);
-                if left == 0 {
-                    return most;
+            match confirmed(client, &look).await {
+                Ok(Standing::Left(0)) => return Ok(most),
+                Ok(Standing::Left(left)) => {
+                    most = most.max(left);
+                    if stderr_is_terminal() && shown != Some(left) {
+                        eprint!("\r{} of {most} moved ", most - left);
+                        shown = Some(left);
+                    }
                 }
-                if stderr_is_terminal() && shown != Some(left) {
-                    eprint!("\r{} of {most} moved ", most - left);
-                    shown = Some(left);
+                Ok(Standing::Replaced(how)) => {
+                    return Err(Failure::precondition(format!("another change has replaced this one: {how}")));
                 }
+                Err(error) if error.reason() == Some(Reason::UnknownTopic) => return Err(error.into()),
+                Err(error) if error.is_denied() || error.is_unauthenticated() => {
+                    return Err(Failure::from(error).about("it goes on, and can't be watched"));
+                }
+                // A server that is away for a moment is no reason to give up: the cluster goes on without it.
+                Err(_) => {}
             }
             tokio::time::sleep(LOOK).await;
         }
     };
-    let Some(moved) = signals::unless_stopped(watching).await else {
+    let Some(moved) = signals::unless_stopped(watching).await.transpose()? else {
         eprintln!("\nit goes on without this command; `balsa node list` shows how far it is, and {undo}");
-        return false;
+        return Ok(false);
     };
     if stderr_is_terminal() && moved > 0 {
         eprintln!("\r{moved} of {moved} moved ");
     }
-    true
+    Ok(true)
 }
 
-/// Looks on until each partition of a topic that `is_done` has its replicas where they are to be.
-pub(super) async fn wait_for_topic(
-    client: &Client,
-    topic: &str,
-    undo: &str,
-    is_done: impl Fn(&Partition) -> bool + Copy,
-) -> bool {
-    wait(undo, || async move {
-        let topic = client.describe_topic(topic).await?;
-        Ok(topic.partitions.iter().filter(|partition| !is_done(partition)).count())
-    })
-    .await
+/// One look. To a server that has not heard of the change yet it seems replaced. So that counts only at a second look,
+/// behind a list of the topics, for which the server catches up with a majority.
+async fn confirmed<F>(client: &Client, look: &impl Fn() -> F) -> Result<Standing, ClientError>
+where
+    F: Future<Output = Result<Standing, ClientError>>,
+{
+    if let left @ Standing::Left(_) = look().await? {
+        return Ok(left);
+    }
+    client.list_topics().await?;
+    look().await
 }
 
 /// Nodes, for JSON.

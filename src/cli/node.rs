@@ -1,11 +1,11 @@
 //! `balsa node`: which nodes there are and what they hold; nodes are added, emptied, removed and replaced.
 
 use super::exit::Failure;
-use super::moves;
+use super::moves::{self, Standing};
 use super::output::{counted, Table};
 use super::tls;
 use super::Common;
-use crate::client::{Client, Layout, NodeEntry, NodeMark};
+use crate::client::{Client, ClientError, Layout, NodeEntry, NodeMark};
 use crate::common::ids::NodeId;
 use crate::node::config::ConfigFile;
 use clap::{Args, Subcommand};
@@ -139,28 +139,31 @@ async fn empty(common: &Common, client: &Client, node: NodeId, mark: NodeMark, d
         eprintln!("{} would move; nothing was changed", counted(planned.moving.into(), "partition"));
         return Ok(());
     }
-    // A node that leaves is there until it was forgotten.
-    let is_left = |last: usize| {
-        move || async move {
-            let layout = client.layout().await?;
-            Ok(layout.nodes.iter().find(|entry| entry.id == node).map_or(0, |entry| entry.replicas as usize + last))
-        }
-    };
+    if mark == NodeMark::None {
+        eprintln!("node {node} takes partitions again");
+        return Ok(());
+    }
     let undo = format!("`balsa node drain {node} --undo` takes it back");
-    match mark {
-        NodeMark::Draining => {
-            if moves::wait(&undo, is_left(0)).await {
-                eprintln!("node {node} holds no partitions");
-            }
+    if moves::wait(client, &undo, || standing(client, node, mark)).await? {
+        match mark {
+            NodeMark::Leaving => eprintln!("node {node} has left the cluster and ends; its directory can go"),
+            _ => eprintln!("node {node} holds no partitions"),
         }
-        NodeMark::Leaving => {
-            if moves::wait(&undo, is_left(1)).await {
-                eprintln!("node {node} has left the cluster and ends; its directory can go");
-            }
-        }
-        _ => eprintln!("node {node} takes partitions again"),
     }
     Ok(())
+}
+
+/// How far a node is that was marked as draining or leaving.
+async fn standing(client: &Client, node: NodeId, mark: NodeMark) -> Result<Standing, ClientError> {
+    let layout = client.layout().await?;
+    let Some(entry) = layout.nodes.iter().find(|entry| entry.id == node) else { return Ok(Standing::Left(0)) };
+    // A node that leaves is there until it was forgotten.
+    let left = entry.replicas as usize + usize::from(mark == NodeMark::Leaving);
+    // One that leaves drains too.
+    Ok(match left == 0 || entry.mark == mark || entry.mark == NodeMark::Leaving {
+        true => Standing::Left(left),
+        false => Standing::Replaced(format!("node {node} is not {} any more", mark_text(mark))),
+    })
 }
 
 fn list(common: &Common, layout: &Layout) -> Result<(), Failure> {

@@ -1,8 +1,9 @@
 //! `balsa partition`: puts one partition on other nodes, has another of its nodes lead, or recovers it.
 
 use super::exit::Failure;
-use super::{moves, recover, Common};
-use crate::client::Partition;
+use super::moves::{self, Standing};
+use super::{recover, Common};
+use crate::client::{Client, ClientError};
 use crate::common::ids::NodeId;
 use clap::{Args, Subcommand};
 
@@ -78,10 +79,7 @@ pub(super) async fn run(common: &Common, args: PartitionArgs) -> Result<(), Fail
                 return Ok(());
             }
             let undo = "moving it to other nodes takes it back";
-            let mut wanted = to.clone();
-            wanted.sort_unstable();
-            let is_done = |one: &Partition| one.partition != partition || one.replicas == wanted;
-            if moves::wait_for_topic(&client, &topic, undo, &is_done).await {
+            if moves::wait(&client, undo, || standing(&client, &topic, partition, &to)).await? {
                 eprintln!("{topic}/{partition} lies on nodes {}", moves::nodes_text(&to));
             }
         }
@@ -92,4 +90,25 @@ pub(super) async fn run(common: &Common, args: PartitionArgs) -> Result<(), Fail
         }
     }
     Ok(())
+}
+
+/// How far a partition is on its way to these nodes.
+async fn standing(client: &Client, topic: &str, partition: u32, to: &[NodeId]) -> Result<Standing, ClientError> {
+    let are_wanted = |nodes: &[NodeId]| nodes.len() == to.len() && nodes.iter().all(|node| to.contains(node));
+    // The plans first: a move that ends between the two answers must not seem to be without one.
+    let layout = client.layout().await;
+    let described = client.describe_topic(topic).await?;
+    let replicas = described.partitions.get(partition as usize).map_or(&[][..], |one| &one.replicas[..]);
+    if are_wanted(replicas) {
+        return Ok(Standing::Left(0));
+    }
+    let Ok(layout) = layout else { return Ok(Standing::Left(1)) };
+    let replaced =
+        |nodes| Standing::Replaced(format!("{topic}/{partition} is to lie on nodes {}", moves::nodes_text(nodes)));
+    Ok(match layout.moves.iter().find(|planned| planned.topic == topic && planned.partition == partition) {
+        Some(planned) if are_wanted(&planned.to) => Standing::Left(1),
+        Some(planned) => replaced(&planned.to[..]),
+        None if layout.moves.len() < layout.moving as usize => Standing::Left(1), // not all moves are told
+        None => replaced(replicas),
+    })
 }

@@ -2,9 +2,10 @@
 
 use super::exit::Failure;
 use super::moment::{duration, duration_text};
+use super::moves::Standing;
 use super::output::{bytes_text, cell, counted, Format, Out, Table};
 use super::{defaults, fence, moves, trim, Common};
-use crate::client::{Client, NewTopic, Partition, Reason, Retention, Topic};
+use crate::client::{Client, ClientError, NewTopic, Partition, Reason, Retention, Topic};
 use crate::common::wire::TopicSize;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
@@ -184,15 +185,21 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
                     eprintln!("nothing was changed");
                     return Ok(());
                 }
+            }
+            // Before the wait, which Ctrl-C may end.
+            let altered = match limits {
+                true => Some(client.alter_topic(&topic, partitions, batch_bytes_max).await?),
+                false => None,
+            };
+            if let Some(replication) = replication {
                 let undo = "asking for the former number takes it back";
-                let is_done = |partition: &Partition| partition.replicas.len() == replication as usize;
-                if !moves::wait_for_topic(&client, &topic, undo, is_done).await {
+                if !moves::wait(&client, undo, || standing(&client, &topic, replication)).await? {
                     return Ok(());
                 }
             }
-            let topic = match limits {
-                true => client.alter_topic(&topic, partitions, batch_bytes_max).await?,
-                false => client.describe_topic(&topic).await?,
+            let topic = match altered.filter(|_| replication.is_none()) {
+                Some(topic) => topic,
+                None => client.describe_topic(&topic).await?,
             };
             done(&mut out, "altered", &topic)?;
         }
@@ -214,6 +221,16 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
         }
     }
     Ok(out.flush()?)
+}
+
+/// How far a topic's partitions are from having so many replicas.
+async fn standing(client: &Client, name: &str, replication: u32) -> Result<Standing, ClientError> {
+    let topic = client.describe_topic(name).await?;
+    let left = topic.partitions.iter().filter(|partition| partition.replicas.len() != replication as usize);
+    Ok(match topic.replication == replication {
+        true => Standing::Left(left.count()),
+        false => Standing::Replaced(format!("{name} is to have {}", counted(topic.replication.into(), "replica"))),
+    })
 }
 
 fn done(out: &mut Out, what: &str, topic: &Topic) -> Result<(), Failure> {
