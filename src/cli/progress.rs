@@ -7,6 +7,7 @@ use super::exit::Failure;
 use crate::client::{Chunk, Client, ClientError, GroupPosition, ReadFrom};
 use crate::common::ids::Offset;
 use std::collections::BTreeMap;
+use std::future::Future;
 use std::time::{Duration, Instant};
 
 /// Time between two commits.
@@ -74,12 +75,20 @@ impl Progress {
         self.printed.clone_from(&self.written);
     }
 
-    /// Commits what was printed, if that is due.
-    pub(super) async fn keep(&mut self, client: &Client) -> Result<(), ClientError> {
-        match self.last_commit.elapsed() >= COMMIT_INTERVAL {
-            true => self.commit(client).await,
-            false => Ok(()),
+    /// Waits for `next`, and commits what was printed when that is due: no further record may ever come.
+    pub(super) async fn keep_until<T>(
+        &mut self,
+        client: &Client,
+        next: impl Future<Output = T>,
+    ) -> Result<T, ClientError> {
+        let mut next = std::pin::pin!(next);
+        if let Some(left) = COMMIT_INTERVAL.checked_sub(self.last_commit.elapsed()) {
+            if let Ok(next) = tokio::time::timeout(left, &mut next).await {
+                return Ok(next);
+            }
         }
+        self.commit(client).await?;
+        Ok(next.await)
     }
 
     pub(super) async fn commit(&mut self, client: &Client) -> Result<(), ClientError> {

@@ -109,11 +109,13 @@ async fn read(
             Some(next) => next,
             None => {
                 out.flush()?;
-                if let Some(progress) = progress {
-                    progress.flushed();
-                    progress.keep(client).await?;
+                match progress {
+                    Some(progress) => {
+                        progress.flushed();
+                        progress.keep_until(client, records.next()).await?
+                    }
+                    None => records.next().await,
                 }
-                records.next().await
             }
         };
         match next {
