@@ -27,7 +27,17 @@ pub(super) struct LeadersArgs {
 
 pub(super) async fn run(common: &Common, args: LeadersArgs) -> Result<(), Failure> {
     let (client, mut out) = (common.client()?, common.out());
-    signals::while_wanted(follow(&client, &args, &mut out)).await?;
+    let printing = async {
+        let following = follow(&client, &args, &mut out);
+        if args.follow {
+            return following.await;
+        }
+        // A watch connects again for as long as it takes.
+        tokio::time::timeout(common.timeout, following).await.map_err(|_| {
+            Failure::unavailable(format!("no server told the leaders within {} ms", common.timeout.as_millis()))
+        })?
+    };
+    signals::while_wanted(printing).await?;
     Ok(out.flush()?)
 }
 
