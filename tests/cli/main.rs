@@ -2,7 +2,17 @@
 //! codes and JSON that scripts can rely on.
 
 #[cfg(not(madsim))]
+mod backups;
+#[cfg(not(madsim))]
+mod certificates;
+#[cfg(not(madsim))]
+#[path = "../support/stand_in/mod.rs"]
+mod stand_in;
+#[cfg(not(madsim))]
+#[path = "../support/mod.rs"]
 mod support;
+#[cfg(not(madsim))]
+mod transcripts;
 
 #[cfg(not(madsim))]
 mod tests {
