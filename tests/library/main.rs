@@ -62,6 +62,9 @@ mod batch;
 mod client;
 mod ids;
 mod proto;
+mod scripted;
+#[path = "../support/stand_in/mod.rs"]
+mod stand_in;
 #[path = "../support/mod.rs"]
 mod support;
 mod wire;

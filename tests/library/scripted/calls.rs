@@ -1,0 +1,133 @@
+//! Single calls: where they go, when they give up, and what they make of an answer.
+
+use super::{client_of, in_time, patient, scripted};
+use crate::stand_in::StandIn;
+use crate::support::TIMEOUT;
+use balsa::batch::{BatchBuilder, RecordRef};
+use balsa::client::{AppendConditions, CatalogChange, ClientError, ClientOptions, Outcome, Reason, Receipt};
+use balsa::ids::{Digest, Offset, ProducerId, Revision, Term, TimestampMs};
+use bytes::Bytes;
+use std::time::Duration;
+
+fn batch_in_a_session() -> Bytes {
+    let mut builder = BatchBuilder::new();
+    builder.producer(ProducerId(7), 0, 0);
+    builder.push(RecordRef { value: Some(b"a"), ..RecordRef::default() }).expect("a record");
+    builder.build()
+}
+
+#[tokio::test]
+async fn a_receipt_and_a_refusal_reach_the_caller_whole() {
+    let (_, client) = scripted(
+        "Append: offset=40 count=1 term=6 hash=$HASH timestamp_ms=99 repeated_append=true | hash=short
+         Append expected_offset=3: refuse WRONG_EXPECTED_OFFSET wanted=3 limit=41",
+    )
+    .await;
+    let append = async |expected: Option<u64>| {
+        let conditions = AppendConditions { expected_offset: expected.map(Offset), fence: None };
+        client.append("t", 2, batch_in_a_session(), &conditions).await
+    };
+    let (offset, term, hash, timestamp) = (Offset(40), Term(6), Digest([b'a'; 32]), TimestampMs(99));
+    let expected = Receipt { partition: 2, offset, count: 1, term, hash, timestamp, repeated: true };
+    assert_eq!(append(None).await.unwrap(), expected);
+    assert!(matches!(append(None).await, Err(ClientError::BadAnswer { outcome: Outcome::MayHaveHappened, .. })));
+    let refused = append(Some(3)).await.unwrap_err();
+    assert!(matches!(refused, ClientError::Refused { reason: Reason::WrongExpectedOffset, wanted: 3, limit: 41, .. }));
+}
+
+#[tokio::test]
+async fn an_append_with_an_expected_offset_is_not_repeated_even_in_a_session() {
+    let (server, client) = scripted("Append: break | hash=$HASH").await;
+    let conditions = AppendConditions { expected_offset: Some(Offset(0)), fence: None };
+    let error = client.append("t", 0, batch_in_a_session(), &conditions).await.unwrap_err();
+    assert_eq!((error.outcome(), server.asked("Append").len()), (Outcome::MayHaveHappened, 1));
+}
+
+#[tokio::test]
+async fn a_session_is_refused_whose_epoch_no_batch_can_name() {
+    let (_, client) =
+        scripted("OpenSession: epoch=32767 next_sequence=4 records=9 expires_after_ms=50 | epoch=32768").await;
+    let it = client.open_session("t", 0, "s").await.unwrap();
+    assert_eq!((it.epoch, it.next_sequence, it.records, it.window_batches, it.expires_after_ms), (32_767, 4, 9, 1, 50));
+    assert!(matches!(client.open_session("t", 0, "s").await, Err(ClientError::BadAnswer { .. })));
+}
+
+#[tokio::test]
+async fn a_wanted_number_is_not_taken_for_a_missing_right() {
+    let (_, client) = scripted("Tail: refuse OFFSET_TRIMMED wanted=24 | refuse OFFSET_TRIMMED wanted=25").await;
+    for _ in 0..2 {
+        let error = client.tail("t", 0, false).await.unwrap_err();
+        assert!(!error.is_denied() && !error.is_unauthenticated());
+    }
+}
+
+#[tokio::test]
+async fn a_call_gives_up_early_only_if_no_server_sees_a_majority() {
+    let (first, second) = (StandIn::start("Tail: refuse NO_QUORUM").await, StandIn::start("Tail: tail=5").await);
+    let hasty = || ClientOptions { timeout: 2 * TIMEOUT, unreachable_timeout: Duration::ZERO, ..patient() };
+    let tail = async || in_time(client_of(&[&first, &second], hasty()).tail("t", 0, false)).await;
+    assert_eq!(tail().await.unwrap().tail, Offset(5), "each server is asked");
+    second.on("Tail: refuse NO_LEADER | refuse NO_LEADER | tail=6");
+    assert_eq!(tail().await.unwrap().tail, Offset(6), "an election may end");
+    second.on("Tail: refuse NO_LEADER | refuse NO_QUORUM");
+    assert_eq!(tail().await.unwrap_err().reason(), Some(Reason::NoQuorum));
+}
+
+#[tokio::test]
+async fn a_call_that_gives_up_remembers_a_try_that_may_have_happened() {
+    let server = StandIn::start("Trim: break | refuse NO_QUORUM").await;
+    let client = client_of(&[&server], ClientOptions { unreachable_timeout: Duration::ZERO, ..patient() });
+    assert_eq!(client.trim("t", 0, Offset(1)).await.unwrap_err().outcome(), Outcome::MayHaveHappened);
+    assert_eq!(client.trim("t", 0, Offset(1)).await.unwrap_err().outcome(), Outcome::DidNotHappen);
+}
+
+#[tokio::test]
+async fn a_silent_server_is_left_for_one_that_a_status_told_of() {
+    let other = StandIn::start("Tail: tail=5").await;
+    let silent = StandIn::start(&format!("Tail: hang\nStatus: nodes=[{{address={}}}]", other.address)).await;
+    let client = client_of(&[&silent], ClientOptions { attempt_timeout: Duration::from_millis(50), ..patient() });
+    other.on("Status: -");
+    client.status(false).await.unwrap();
+    assert_eq!(client.tail("t", 0, false).await.unwrap().tail, Offset(5));
+}
+
+#[tokio::test]
+async fn calls_go_to_the_leader_that_was_named_last_until_its_topic_is_gone() {
+    let leader = StandIn::start("Tail: tail=2").await;
+    let named = format!("Tail: tail=1 leader={{node=2 term=9 address={}}}", leader.address);
+    let (_, client) = scripted(&format!("{named}\nDeleteTopic: -\nDescribeTopic: refuse UNKNOWN_TOPIC")).await;
+    let tail = async |partition| client.tail("t", partition, false).await.unwrap().tail.0;
+    assert_eq!([tail(0).await, tail(0).await, tail(1).await], [1, 2, 1]);
+    client.delete_topic("t").await.unwrap();
+    assert_eq!([tail(0).await, tail(0).await], [1, 2]);
+    client.describe_topic("t").await.unwrap_err();
+    assert_eq!(tail(0).await, 1);
+}
+
+#[tokio::test]
+async fn a_watch_of_the_catalog_resumes_only_behind_a_whole_state() {
+    let (server, client) = scripted(
+        "WatchCatalog: revision=5 topic_set={name=t} ; break | revision=6 synced=true ; revision=7 topic_deleted=t
+         WatchCatalog after_revision=7: revision=8 node_set={id=4 address=d} ; break
+         WatchCatalog after_revision=8: refuse REVISION_COMPACTED",
+    )
+    .await;
+    let (mut watch, mut seen) = (client.watch_catalog(Revision::ZERO), Vec::new());
+    while let Ok((revision, change)) = in_time(watch.next()).await {
+        let what = match change {
+            CatalogChange::TopicSet(topic) => format!("set {}", topic.name),
+            CatalogChange::TopicDeleted(name) => format!("deleted {name}"),
+            CatalogChange::NodeSet { node, address } => format!("node {node} at {address}"),
+            other => format!("{other:?}"),
+        };
+        seen.push(format!("{} {what}, resumes at {}", revision.0, watch.revision().0));
+    }
+    let expected =
+        ["5 set t, resumes at 0", "6 Synced, resumes at 6", "7 deleted t, resumes at 7", "8 node 4 at d, resumes at 8"];
+    assert_eq!(seen, expected);
+    assert_eq!(server.asked("").len(), 4);
+
+    let mut resumed = client.watch_catalog(Revision(7));
+    resumed.next().await.unwrap();
+    assert_eq!(resumed.revision(), Revision(8));
+}

@@ -1,0 +1,105 @@
+//! Where a subscription begins, goes on and ends.
+
+use super::{client_of, in_time, patient, scripted};
+use crate::stand_in::StandIn;
+use balsa::client::{Client, ClientOptions, Outcome, ReadFrom, Subscription, SubscriptionOptions};
+use balsa::ids::Offset;
+use std::time::Duration;
+
+const TOPIC: &str = "DescribeTopic: name=t partitions=[{}]\nTail: tail=2";
+
+/// The values to the end, and each failure by its reason.
+async fn read(client: &Client, options: SubscriptionOptions) -> Vec<String> {
+    let (mut subscription, mut seen) = (Subscription::open(client, "t", options).await.unwrap(), Vec::new());
+    while let Some(chunk) = in_time(subscription.next()).await {
+        match chunk {
+            Ok(chunk) => seen.extend(chunk.records().map(|it| it.value.unwrap_or_default().escape_ascii().to_string())),
+            Err(error) => {
+                assert_eq!(error.outcome(), Outcome::DidNotHappen, "a read changes nothing");
+                seen.push(error.reason().map_or("failure".to_owned(), |reason| format!("{reason:?}")));
+            }
+        }
+    }
+    seen
+}
+
+fn following(count: u64) -> SubscriptionOptions {
+    SubscriptionOptions { follow: true, count_max: Some(count), ..SubscriptionOptions::default() }
+}
+
+#[tokio::test]
+async fn a_follower_goes_on_behind_its_last_record_whether_a_stream_ends_breaks_or_is_silent() {
+    let (server, client) = scripted(&format!(
+        r#"{TOPIC}
+        Tail: tail=2 | tail=100
+        Read offset=2: break | batches=[{{batch="0@1: x x a"}}]
+        Read offset=3: batches=[{{batch="0@1: x x a"}} {{batch="3@1: b"}}] ; hang
+        Read offset=4: refuse NO_LEADER | batches=[{{batch="4@1: c x"}}]"#
+    ))
+    .await;
+    let options = SubscriptionOptions { from: ReadFrom::Latest, silence: Duration::from_millis(100), ..following(3) };
+    assert_eq!(read(&client, options).await, ["a", "b", "c"]);
+    assert_eq!(server.asked("Read").pop().unwrap(), "Read topic=t offset=4 follow=true count_max=1");
+}
+
+#[tokio::test]
+async fn a_count_holds_for_all_partitions_together_and_a_failure_for_its_own() {
+    let (server, client) = scripted(
+        r#"DescribeTopic: name=t partitions=[{} {partition=1}]
+        Tail: tail=2
+        Read: batches=[{batch="0@1: a b"}]"#,
+    )
+    .await;
+    assert_eq!(read(&client, SubscriptionOptions { count_max: Some(3), ..Default::default() }).await, ["a", "b", "a"]);
+    server.on("Read partition=1: refuse CORRUPTION outcome=MAY_HAVE_HAPPENED");
+    let mut seen = read(&client, SubscriptionOptions::default()).await;
+    seen.sort();
+    assert_eq!(seen, ["Corruption", "a", "b"]);
+}
+
+#[tokio::test]
+async fn only_a_follower_outlasts_the_timeout() {
+    let server = StandIn::start(&format!("{TOPIC}\nRead: refuse NO_LEADER")).await;
+    // Opening it has the same short time, so that is tried until it succeeds.
+    let client = client_of(&[&server], ClientOptions { timeout: Duration::from_millis(100), ..patient() });
+    let first = async |follow| loop {
+        let options = SubscriptionOptions { from: ReadFrom::Offset(Offset(0)), follow, ..Default::default() };
+        if let Ok(mut subscription) = Subscription::open(&client, "t", options).await {
+            return subscription.next().await.expect("a word");
+        }
+    };
+    assert!(in_time(first(false)).await.is_err());
+    server.on(&format!("Read: {}batches=[{{batch=\"0@1: a\"}}]", "refuse NO_LEADER | ".repeat(8)));
+    assert!(in_time(first(true)).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_log_that_was_cut_and_has_grown_again_is_not_taken_for_the_same() {
+    for (term_behind, looked_at_again, expected) in [
+        (9, "refuse CORRUPTION", "c"),
+        (1005, r#"batches=[{batch="0@5: a b"}]"#, "c"),
+        (1005, "refuse OFFSET_TRIMMED", "c"),
+        (1005, "refuse CORRUPTION", "Corruption"),
+        (1005, r#"batches=[{batch="1@1005: x"}]"#, "OffsetPastTail"),
+        (4, r#"batches=[{batch="1@4: x"}]"#, "OffsetPastTail"),
+    ] {
+        let (_, client) = scripted(&format!(
+            r#"{TOPIC}
+            Read offset=0: batches=[{{batch="0@5: a b"}}] ; break
+            Read offset=1: {looked_at_again}
+            Read offset=2: batches=[{{batch="2@{term_behind}: c"}}]"#
+        ))
+        .await;
+        assert_eq!(read(&client, following(3)).await, ["a", "b", expected], "{term_behind}, {looked_at_again}");
+    }
+}
+
+#[tokio::test]
+async fn a_reader_is_sent_on_to_the_leader_and_begins_at_the_tail_only_once() {
+    let leader = StandIn::start(r#"Read offset=2: batches=[{batch="2@1: a"}] | refuse OFFSET_TRIMMED"#).await;
+    let (_, client) = scripted(&format!("{TOPIC}\nRead: refuse NO_LEADER leader={{address={}}}", leader.address)).await;
+    let latest = || SubscriptionOptions { from: ReadFrom::Latest, ..following(1) };
+    assert_eq!(read(&client, latest()).await, ["a"]);
+    assert_eq!(read(&client, latest()).await, ["OffsetTrimmed"]);
+    assert_eq!(leader.asked("Read").len(), 2);
+}

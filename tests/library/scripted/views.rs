@@ -1,0 +1,94 @@
+//! A view while its topic grows, is trimmed and is replaced.
+
+use super::{in_time, scripted};
+use crate::support::Scratch;
+use balsa::batch::Record;
+use balsa::client::views::{Fold, Newest, View, ViewError, ViewOptions};
+use bytes::Bytes;
+
+const TOPIC: &str = r#"ListTopics: topics=[{name=t id=first partitions=[{}]}]
+    DescribeTopic: name=t partitions=[{} {partition=1}]
+    Tail: tail=4
+    Read: - ; hang
+    Read offset=0: batches=[{batch="0@1: a=1 b=1 b= a=2" timestamp_ms=20}] ; hang"#;
+
+/// Joins the values of a key. The text is its definition.
+struct Joined(&'static str);
+
+impl Fold for Joined {
+    fn name(&self) -> &str {
+        "joined"
+    }
+
+    fn definition(&self) -> String {
+        self.0.to_owned()
+    }
+
+    fn key(&self, record: &Record) -> Option<Bytes> {
+        record.key.clone()
+    }
+
+    fn value(&self, before: Option<&[u8]>, record: &Record) -> Option<Bytes> {
+        Some([before.unwrap_or(self.0.as_bytes()), record.value.as_ref()?].concat().into())
+    }
+}
+
+fn entries(view: &View) -> Vec<String> {
+    let mut all = Vec::new();
+    let each = |key: Bytes, entry: balsa::client::views::Entry| {
+        all.push(format!("{}={}", key.escape_ascii(), entry.value.escape_ascii()));
+        true
+    };
+    view.list(b"", each).unwrap();
+    all
+}
+
+#[tokio::test]
+async fn a_fold_takes_every_record_of_a_new_partition_and_a_deleted_entry_begins_anew() {
+    let (dir, (server, client)) = (Scratch::new("view-grows"), scripted(TOPIC).await);
+    let view = View::open(&client, "t", Joined(">"), ViewOptions::new(&dir.0)).await.unwrap();
+    in_time(view.reach_end()).await.unwrap();
+    let mut changes = view.list(b"b", |_, _| true).unwrap();
+    server.on(r#"ListTopics: topics=[{name=t id=first partitions=[{} {partition=1}]}]
+        Tail partition=1: tail=2
+        Read partition=1 offset=0: batches=[{batch="0@1: a=3 b=3" timestamp_ms=10}] ; hang"#);
+    in_time(view.reach_end()).await.unwrap();
+    assert_eq!((entries(&view), view.standing().entries), (vec!["a=>123".into(), "b=>3".into()], 2));
+    let changed: Vec<Bytes> = in_time(changes.next()).await.unwrap().into_iter().map(|(key, _)| key).collect();
+    assert_eq!(changed, ["b"]);
+    let mut listed = 0;
+    let only_one = |_, _| {
+        listed += 1;
+        false
+    };
+    view.list(b"", only_one).unwrap();
+    assert_eq!(listed, 1);
+
+    server.on("ListTopics: topics=[{name=t id=second partitions=[{}]}]");
+    assert!(matches!(view.reach_end().await, Err(ViewError::Replaced(_))));
+}
+
+#[tokio::test]
+async fn another_definition_is_built_beside_the_old_one_and_then_takes_its_place() {
+    let (dir, (_, client)) = (Scratch::new("view-defined"), scripted(TOPIC).await);
+    let databases = || std::fs::read_dir(dir.0.join("t/joined")).unwrap().count() - 1; // beside the lock
+    for (definition, beside) in [(">", 0), ("<", 1)] {
+        let view = View::open(&client, "t", Joined(definition), ViewOptions::new(&dir.0)).await.unwrap();
+        assert_eq!(databases(), 1 + beside);
+        in_time(view.reach_end()).await.unwrap();
+        assert_eq!((entries(&view), databases()), (vec![format!("a={definition}12")], 1));
+        view.close().await;
+    }
+}
+
+#[tokio::test]
+async fn a_view_that_a_trim_overtakes_stops_and_says_where() {
+    let (dir, (server, client)) = (Scratch::new("view-overtaken"), scripted(TOPIC).await);
+    // A node that is behind does not know the partition at first.
+    server.on("DescribeTopic: name=t | name=t partitions=[{}]");
+    server.on(r#"Read: batches=[{batch="0@1: a=1 a=2"}] ; refuse OFFSET_TRIMMED"#);
+    let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
+    let failure = in_time(view.reach_end()).await.unwrap_err().to_string();
+    assert_eq!(failure, "partition 0 of t was trimmed while the view followed it at offset 2: build it anew");
+    assert_eq!(entries(&view), ["a=2"], "of two records of one time the later counts");
+}
