@@ -14,7 +14,7 @@ mod sqlite_table;
 
 #[cfg(not(madsim))]
 mod tests {
-    use super::support::{weblog, Cluster, BALSA};
+    use super::support::{send_signal, wait_for, weblog, Cluster, Signal, BALSA};
     use balsa::client::views::{Entry, Newest, View, ViewError, ViewOptions};
     use balsa::client::NewTopic;
     use rand::rngs::StdRng;
@@ -191,6 +191,29 @@ mod tests {
         assert!(bystander.exists());
         assert_eq!(view(&cluster, &["get", "user12"]).stdout, b"new\n");
         assert_eq!(view(&cluster, &["get", "user13"]).status.code(), Some(3));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_list_that_follows_prints_what_changes_and_a_deleted_key_without_a_tab() {
+        let cluster = Cluster::start("views-follow", 1).await;
+        cluster.client().create_topic("users", &NewTopic::default()).await.expect("the topic is created");
+        append(&cluster, "users", "ann\t1\n");
+        let out = cluster.scratch.0.join("followed");
+        let mut following = Command::new(BALSA)
+            .args(["view", "users", "list", "--follow", "--dir"])
+            .arg(dir(&cluster))
+            .env("BALSA_SERVERS", cluster.servers().join(","))
+            .stdout(fs::File::create(&out).expect("a file"))
+            .spawn()
+            .expect("the program runs");
+        let shows = |text: &str| wait_for(text, || (fs::read_to_string(&out).expect("text") == text).then_some(()));
+        shows("ann\t1\n");
+        append(&cluster, "users", "bob\t2\n");
+        shows("ann\t1\nbob\t2\n");
+        assert!(cluster.balsa(&["append", "users", "--json", r#"{"key":"ann","value":null}"#]).status.success());
+        shows("ann\t1\nbob\t2\nann\n");
+        send_signal(following.id(), Signal::Interrupt);
+        assert!(following.wait().expect("it ends").success());
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -214,3 +214,25 @@ fn renumbered(mut settings: Table, node: &NewNode, all: &[NewNode]) -> String {
     settings.insert("nodes".into(), toml::Value::Array(all.iter().map(section).collect()));
     settings.to_string()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_founder_keeps_its_settings_but_for_those_of_its_former_life() {
+        let node = |id: u32| NewNode {
+            id: NodeId(id),
+            dir: PathBuf::new(),
+            client_address: format!("client{id}"),
+            peer_address: format!("peer{id}"),
+            is_tls_only: false,
+        };
+        let old =
+            "node_id = 2\ndata_dir = '/old'\njoin = ['a']\nlevel_max = 3\ntick_ms = 5\nadvertise = { client = 'b' }";
+        let new = "node_id = 8\ndata_dir = 'data'\ntick_ms = 5\n\
+            nodes = [{ id = 7, client = 'client7', peer = 'peer7' }, { id = 8, client = 'client8', peer = 'peer8' }]";
+        let written = renumbered(old.parse().unwrap(), &node(8), &[node(7), node(8)]);
+        assert_eq!(written.parse::<Table>().unwrap(), new.parse::<Table>().unwrap());
+    }
+}

@@ -151,3 +151,20 @@ impl Held {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_takes_clients_of_the_old_authority_must_take_those_of_the_new_one_before_the_switch() {
+        let [old, new, foreign] = [1, 2, 3].map(|byte| CertificateDer::from(vec![byte]));
+        let held = Held { trusted: vec![old.clone(), new.clone()], issuer: old.clone(), next: Some(new.clone()) };
+        let lack = |of_clients: &[&CertificateDer<'_>]| {
+            let of_clients = of_clients.iter().map(|one| fingerprint(one)).collect();
+            held.lack_of(&Authorities { of_nodes: vec![fingerprint(&new)], of_clients, ..Authorities::default() })
+        };
+        assert_eq!(lack(&[&old]), Some("lacks the new authority in its tls_clients_ca"));
+        assert_eq!([lack(&[&old, &new]), lack(&[&foreign]), lack(&[])], [None; 3]);
+    }
+}

@@ -324,6 +324,29 @@ mod tests {
     }
 
     #[test]
+    fn a_folder_whose_nodes_do_not_fit_together_is_refused() {
+        let refusal = |name: &str, spoil: fn(&Path)| {
+            let dir = TempDir::new(name);
+            assert!(ClusterDir::open(&dir.0, Some(2), Some(9000), 3, false).is_ok());
+            spoil(&node_dir(&dir.0, 2));
+            ClusterDir::open(&dir.0, None, None, 3, false).err().unwrap().message().to_owned()
+        };
+        let copied = refusal("copied", |second| drop(write_config(second, &ConfigFile::on_loopback(1, 2, 9000))));
+        assert!(copied.contains("is of node 1; node2 belongs there"), "{copied}");
+        let foreign = refusal("foreign", |second| drop(write_config(second, &ConfigFile::on_loopback(2, 2, 9100))));
+        assert!(foreign.contains("name different [[nodes]]"), "{foreign}");
+    }
+
+    #[test]
+    fn no_cluster_is_made_over_half_a_restore_or_beyond_the_last_port() {
+        let dir = TempDir::new("half");
+        assert!(ClusterDir::open(&dir.0, Some(2), Some(65_525), 3, false).err().unwrap().message().contains("65536"));
+        fs::create_dir_all(node_dir(&dir.0, SMALL_LEAP as u32 + 1)).unwrap();
+        assert!(ClusterDir::open(&dir.0, None, None, 3, false).err().unwrap().message().contains("did not finish"));
+        assert!(!config_file(&dir.0, 1).exists());
+    }
+
+    #[test]
     fn a_port_in_use_is_found_before_anything_starts() {
         let dir = TempDir::new("port");
         let taken = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -180,4 +180,20 @@ mod tests {
         assert_eq!(seen(at(105, 9_000)), (5, true), "a virtual machine, or somebody set the clock");
         assert_eq!(seen(at(105, 4_000)), (5, false));
     }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn a_lease_in_doubt_is_lost_unless_the_cluster_confirms_it_soon() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let servers = vec![silent.local_addr().unwrap().to_string()];
+        let options = crate::client::ClientOptions { timeout: Duration::from_millis(10), ..Default::default() };
+        let client = Client::connect(servers, options).unwrap();
+        let before_a_sleep = Moment { wall: TimestampMs(0), ..Moment::now() };
+        let doubtful = Standing { asked: before_a_sleep, time: Duration::from_secs(3_600) };
+        let (told, standing) = watch::channel(Some(doubtful));
+        let renewing = tokio::spawn(renew(client.clone(), 1, doubtful, told));
+        let lease = Lease { client, id: 1, standing, renewing };
+        assert!(lease.is_lost());
+        tokio::time::timeout(Duration::from_secs(60), lease.lost()).await.expect("it does not wait for its hour");
+    }
 }

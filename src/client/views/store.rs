@@ -245,3 +245,44 @@ impl State {
         rest.is_empty().then_some(State { partitions, entries, digest })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored(value: &'static str) -> Stored {
+        let entry = Entry { value: value.into(), partition: 1, offset: Offset(2), timestamp: TimestampMs(3) };
+        Stored { entry, deleted: false }
+    }
+
+    #[test]
+    fn any_flipped_bit_of_an_entry_or_of_the_state_is_noticed() {
+        let flipped = |bytes: Vec<u8>| {
+            (0..8 * bytes.len()).map(move |bit| {
+                let mut bytes = bytes.clone();
+                bytes[bit / 8] ^= 1 << (bit % 8);
+                bytes
+            })
+        };
+        let entry = stored("value");
+        assert_eq!(Stored::decode(b"key", &entry.encode(b"key")).as_ref(), Some(&entry));
+        assert_eq!(Stored::decode(b"kex", &entry.encode(b"key")), None);
+        assert!(flipped(entry.encode(b"key")).all(|bytes| Stored::decode(b"key", &bytes).is_none()));
+        let state =
+            State { partitions: [(1, Span { from: Offset(2), next: Offset(3) })].into(), entries: 4, digest: 5 };
+        assert_eq!(State::decode(&state.encode()).as_ref(), Some(&state));
+        assert!(flipped(state.encode()).all(|bytes| State::decode(&bytes).is_none()));
+    }
+
+    #[test]
+    fn a_database_that_has_lost_a_write_is_not_opened() {
+        let dir = std::env::temp_dir().join(format!("balsa-view-store-{}", std::process::id()));
+        let _ = std::fs::remove_dir_all(&dir);
+        let key = Bytes::from("key");
+        let state = State { entries: 1, digest: hash(&key, &stored("new").encode(&key)), ..State::default() };
+        Store::open(&dir).unwrap().write([(&key, &stored("old"))], state).unwrap();
+        let refusal = Store::open(&dir).err();
+        let _ = std::fs::remove_dir_all(&dir);
+        assert!(refusal.is_some_and(|why| why.contains("were written")));
+    }
+}
