@@ -76,3 +76,29 @@ impl Folder {
         File::open(&self.path)?.sync_all()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_folder_keeps_its_name_and_its_snapshot_until_that_is_set_aside() {
+        let path = std::env::temp_dir().join(format!("balsa-copy-{}", std::process::id()));
+        let _ = fs::remove_dir_all(&path);
+        let folder = Folder::take(&path, "first".into()).unwrap();
+        assert_eq!((&*folder.name, folder.load().unwrap()), ("first", None));
+        assert!(File::open(path.join("lock")).unwrap().try_lock().is_err(), "it is this copy's alone");
+        folder.store(b"the older one").unwrap();
+        folder.store(b"newer").unwrap();
+        drop(folder);
+
+        let folder = Folder::take(&path, "second".into()).unwrap();
+        assert_eq!((&*folder.name, folder.load().unwrap()), ("first", Some(b"newer".to_vec())));
+        for offset in [7, 9] {
+            folder.set_aside(offset, b"wrong").unwrap();
+            assert_eq!(fs::read(path.join(format!("differed-at-{offset}"))).unwrap(), b"wrong");
+            assert_eq!(folder.load().unwrap(), None);
+        }
+        fs::remove_dir_all(path).unwrap();
+    }
+}

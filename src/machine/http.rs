@@ -139,3 +139,26 @@ impl IntoResponse for Refusal {
         (status, Json(body)).into_response()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_status_says_whether_the_same_number_is_to_be_sent_again() {
+        for (kind, in_doubt, status) in [
+            (ErrorKind::NotUnderstood, false, 400),
+            (ErrorKind::Disputed, false, 409),
+            (ErrorKind::Disputed, true, 504),
+            (ErrorKind::Forgotten, true, 410),
+            (ErrorKind::TooLarge, false, 413),
+            (ErrorKind::Cluster, false, 503),
+            (ErrorKind::Cluster, true, 504),
+            (ErrorKind::TimedOut, false, 503),
+            (ErrorKind::TimedOut, true, 504),
+        ] {
+            let Refusal(answered, _) = MachineError::new(kind, "").doubted(in_doubt).into();
+            assert_eq!(answered.as_u16(), status, "{kind:?}, in doubt: {in_doubt}");
+        }
+    }
+}

@@ -129,3 +129,66 @@ impl<M: StateMachine> Replay<M> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::applier::Books;
+    use super::super::snapshot::{canonical, Head};
+    use super::super::At;
+    use super::*;
+    use crate::batch::{BatchBuilder, RecordRef};
+
+    /// Adds numbers, and replies with the log's time and so much more.
+    #[derive(Default, Serialize, Deserialize)]
+    struct Sum<const MORE: u64>(u64);
+
+    impl<const MORE: u64> StateMachine for Sum<MORE> {
+        type Command = u64;
+        type Reply = u64;
+
+        fn apply(&mut self, at: &At, number: u64) -> u64 {
+            assert_ne!(number, 13);
+            self.0 += number;
+            at.time.0 + MORE
+        }
+    }
+
+    /// All commands but the first and the last one, at the time 7.
+    fn inner(commands: &[&str]) -> Ask {
+        let mut batch = BatchBuilder::new();
+        for command in commands {
+            batch.push(RecordRef { value: Some(command.as_bytes()), ..RecordRef::default() }).unwrap();
+        }
+        let (count, timestamp) = (commands.len() as u64 - 2, TimestampMs(7));
+        Ask::apply(&Chunk { partition: 0, first: Offset(1), count, timestamp, batch: batch.build() })
+    }
+
+    fn after<M: StateMachine>(asks: impl IntoIterator<Item = Ask>) -> Told {
+        let mut replay = Replay::<M>::default();
+        asks.into_iter().for_each(|ask| assert!(replay.take(ask).unwrap().is_none()));
+        replay.take(Ask::Tell { whole: true }).unwrap().unwrap()
+    }
+
+    #[test]
+    fn a_replay_goes_on_from_a_snapshot_and_counts_the_commands_that_were_applied() {
+        let snapshot = Snapshot::of(Head::new("t", 0, 0, 1), &canonical(&Books::default()).unwrap(), b"40");
+        let end = after::<Sum<0>>([Ask::restore(&snapshot), inner(&["100", "1", "junk", "2", "100"])]);
+        assert_eq!((end.commands, &*end.answer, end.stopped), (2, "7", None));
+        assert_eq!(BASE64_STANDARD.decode(end.state).unwrap(), b"43");
+    }
+
+    #[test]
+    fn programs_differ_by_a_reply_or_by_their_state() {
+        let adding = |number| [inner(&["0", number, "0"])];
+        let digest = after::<Sum<0>>(adding("1")).digest;
+        assert_eq!(after::<Sum<0>>(adding("1")).digest, digest);
+        assert_ne!(after::<Sum<1>>(adding("1")).digest, digest);
+        assert_ne!(after::<Sum<0>>(adding("2")).digest, digest);
+    }
+
+    #[test]
+    fn nothing_is_applied_after_a_panic() {
+        let end = after::<Sum<0>>([inner(&["0", "1", "13", "1", "0"]), inner(&["0", "1", "0"])]);
+        assert_eq!((end.commands, end.stopped.map(|(kind, _)| kind)), (1, Some(ErrorKind::Panicked)));
+    }
+}

@@ -1,5 +1,9 @@
 //! The rules of a machine's log, without a cluster. `examples/ledger` has the tests with nodes, real and simulated.
 
+mod calls;
+mod copies;
+mod stage;
+
 use super::applier::{Applier, Step};
 use super::record::{session_of, Call, CallId, Entry, Note, Report};
 use super::sessions::{Answer, ANSWERS_MAX, SESSIONS_MAX};
@@ -148,6 +152,71 @@ fn each_version_begins_once_and_in_order_also_where_a_note_passes_over_some() {
     story.open();
     [4, 3, 4, 5].into_iter().for_each(|version| _ = story.noted(Note::Version(version)));
     assert_eq!((story.version, story.state.0), (5, vec![(2, 1), (3, 1), (4, 1), (5, 4)]));
+}
+
+#[test]
+fn the_first_record_sets_the_version_and_no_earlier_one_begins() {
+    let open = |version| Entry::Note(Note::Open { version, salt: 0 });
+    let command = Entry::Command { call: None, json: "null".into() };
+    for (first, version) in [(open(3), 3), (open(0), 1), (Entry::Note(Note::Version(4)), 4), (command, 1)] {
+        let mut story = Applier::<Begun>::default();
+        story.take(first).unwrap();
+        story.take(open(5)).unwrap();
+        assert_eq!((story.version, story.state.0), (version, vec![]));
+    }
+    assert_eq!(Applier::<Begun>::default().take(open(6)).unwrap_err().kind(), ErrorKind::Version);
+    assert_eq!(Applier::<Sum<2, 2>>::default().take(open(1)).unwrap_err().kind(), ErrorKind::Version);
+}
+
+#[test]
+fn a_caller_is_done_with_no_number_beyond_the_one_that_it_sends() {
+    let mut story = Story::default();
+    let session = story.open();
+    assert_eq!(story.add((session, 5, 9), "1"), Ok(1));
+    let answers = [4, 5, 6].map(|number| story.add((session, number, 0), "1"));
+    assert_eq!(answers, [Err(Answer::TooOld), Ok(1), Ok(2)]);
+}
+
+#[test]
+fn the_session_that_gives_way_is_the_one_that_was_used_longest_ago() {
+    let mut story = Story::default();
+    let [used, idle, next] = [(); 3].map(|()| story.open());
+    (3..SESSIONS_MAX).for_each(|_| _ = story.open());
+    assert_eq!(story.add((used, 0, 0), "1"), Ok(1), "there is room for all so far");
+    story.open();
+    let answers = [idle, next, used].map(|session| story.add((session, 1, 0), "1"));
+    assert_eq!(answers, [Err(Answer::NoSession), Ok(2), Ok(3)]);
+}
+
+#[test]
+fn a_new_version_is_worth_a_checkpoint_and_the_last_eight_wait_for_reports() {
+    let mut story = Story::default();
+    let checkpoints = [(); 9].map(|()| story.checkpoint());
+    for checkpoint in &checkpoints[..2] {
+        assert!(story.books.checkpoints.newest_agreed().is_none());
+        ["one", "two"].into_iter().for_each(|copy| story.report(*checkpoint, copy, "a", true));
+    }
+    assert_eq!(story.books.checkpoints.newest_agreed().map(|agreed| agreed.offset), Some(checkpoints[1]));
+    assert!(!story.books.checkpoints.is_wanted());
+    story.noted(Note::Version(2));
+    assert!(story.books.checkpoints.is_wanted());
+}
+
+#[test]
+fn the_first_digest_that_two_copies_report_stands_and_a_later_agreement_ends_a_dispute() {
+    let mut story = Story::default();
+    let (first, second) = (story.checkpoint(), story.checkpoint());
+    story.report(first, "one", "a", true);
+    story.report(first, "two", "b", true);
+    story.report(second, "one", "c", true);
+    assert_eq!(story.books.checkpoints.disputed(), Some(first));
+    for (copy, digest) in [("two", "c"), ("three", "d"), ("four", "d")] {
+        story.report(second, copy, digest, true);
+    }
+    story.noted(Note::Shared { checkpoint: second, digest: "d".into(), from: 0 });
+    let checkpoints = &story.books.checkpoints;
+    assert_eq!((checkpoints.disputed(), checkpoints.at(second).unwrap().agreed.as_deref()), (None, Some("c")));
+    assert!(checkpoints.shared.is_none(), "that is not the agreed snapshot");
 }
 
 #[test]

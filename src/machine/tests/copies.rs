@@ -1,0 +1,249 @@
+//! What copies do among themselves: checkpoints, verdicts, shared snapshots, trims, and where a copy begins.
+
+use super::stage::{Biased, Plain, Stage, TOPIC_ID};
+use crate::client::Outcome;
+use crate::common::ids::Offset;
+use crate::machine::snapshot::{Head, Snapshot};
+use crate::machine::surroundings::Topic;
+use crate::machine::{ErrorKind, Machine, MachineOptions};
+use bytes::Bytes;
+use std::path::Path;
+use std::time::Duration;
+
+/// The first checkpoint, behind a session and a command.
+const FIRST: u64 = 2;
+
+fn in_folder(name: &str) -> MachineOptions {
+    MachineOptions::default().folder(name)
+}
+
+fn trimming(options: MachineOptions) -> MachineOptions {
+    options.trim_log(Duration::from_secs(60))
+}
+
+/// Copies `a` and `b`, whose sum is 1.
+async fn pair(a: MachineOptions, b: MachineOptions) -> (Stage, [Machine<Plain>; 2]) {
+    let stage = Stage::default();
+    let copies = [stage.copy::<Plain>("a", a), stage.copy("b", b)];
+    stage.at_once(copies[0].call(1)).await.unwrap();
+    (stage, copies)
+}
+
+async fn sum_of<const MORE: u64>(stage: &Stage, copy: &Machine<Biased<MORE>>) -> Result<u64, ErrorKind> {
+    stage.timed(copy.query(|sum| sum.0)).await.0.map_err(|error| error.kind())
+}
+
+fn file_in(stage: &Stage, folder: &str) -> Option<Bytes> {
+    stage.world().files.get(Path::new(folder)).cloned()
+}
+
+#[tokio::test]
+async fn copies_take_a_checkpoint_in_their_interval_and_only_while_the_state_changes() {
+    let every = MachineOptions::default().checkpoint_every(Duration::from_secs(4));
+    for (options, seconds) in [(MachineOptions::default(), 10), (every, 4)] {
+        let (stage, [a, b]) = pair(options.clone(), options).await;
+        stage.pass(seconds - 1).await;
+        assert_eq!((a.status().await.agreed_at, a.status().await.oldest_version_needed), (None, None));
+        stage.pass(1).await;
+        let (status, tail) = (b.status().await, stage.span(Topic::Log).end);
+        assert_eq!((&*status.copy, status.offset, status.copies.len()), ("b", tail, 2));
+        assert_eq!((status.agreed_at, status.disputed_at, status.trouble), (Some(FIRST), None, None));
+
+        stage.at_once(a.call(1)).await.unwrap();
+        stage.pass(seconds - 1).await;
+        assert_eq!(a.status().await.agreed_at, Some(FIRST));
+        stage.pass(1).await;
+        assert_eq!(a.status().await.agreed_at, Some(tail + 1));
+        let span = stage.span(Topic::Log);
+        stage.pass(3 * seconds).await;
+        assert_eq!(stage.span(Topic::Log), span);
+    }
+}
+
+#[tokio::test]
+async fn one_copy_shares_what_two_agree_on_and_by_default_only_older_snapshots_go() {
+    let (stage, [a, _b]) = pair(in_folder("a"), in_folder("b")).await;
+    stage.pass(11).await;
+    let pieces = stage.span(Topic::Snapshots).end;
+    assert_eq!(stage.shared(), [0]);
+    stage.at_once(a.call(1)).await.unwrap();
+    stage.pass(12).await;
+    assert_eq!(stage.shared(), [0, pieces]);
+    assert_eq!((stage.span(Topic::Log).start, stage.span(Topic::Snapshots).start), (0, pieces));
+}
+
+#[tokio::test]
+async fn nothing_is_shared_by_a_copy_alone_or_by_copies_that_are_told_not_to() {
+    let silent = |name| trimming(in_folder(name)).share_snapshots(false);
+    let (stage, [a, _b]) = pair(silent("a"), silent("b")).await;
+    stage.pass(75).await;
+    assert_eq!(a.status().await.agreed_at, Some(FIRST));
+    assert_eq!((stage.span(Topic::Snapshots), stage.span(Topic::Log).start), (0..0, 0));
+
+    let (stage, [a, b]) = pair(in_folder("a"), in_folder("b")).await;
+    drop(b);
+    stage.pass(12).await;
+    assert_eq!((a.status().await.copies.len(), stage.span(Topic::Snapshots)), (1, 0..0));
+}
+
+#[tokio::test]
+async fn the_log_is_trimmed_below_a_snapshot_that_is_old_enough_and_snapshots_are_shared_twice_in_that_time() {
+    let (stage, [a, _b]) = pair(trimming(in_folder("a")), trimming(in_folder("b"))).await;
+    let mut shared = Vec::new();
+    for _ in 0..3 {
+        stage.pass(23).await;
+        shared.push(stage.shared().len());
+        stage.at_once(a.call(1)).await.unwrap();
+    }
+    assert_eq!((shared, stage.span(Topic::Log).start), (vec![1, 2, 2], 0), "the first one is 59 seconds old");
+    stage.pass(3).await;
+    assert_eq!((stage.span(Topic::Log).start, stage.span(Topic::Snapshots).start), (FIRST, 0));
+    stage.pass(31).await;
+    assert!(stage.span(Topic::Log).start > FIRST);
+    assert_eq!(stage.span(Topic::Snapshots).start, stage.shared()[1]);
+    assert_eq!(sum_of(&stage, &stage.copy::<Plain>("new", MachineOptions::default())).await, Ok(4));
+}
+
+#[tokio::test]
+async fn the_log_stays_until_a_second_copy_has_the_snapshot_in_its_folder() {
+    let (stage, _copies) = pair(trimming(in_folder("a")), trimming(MachineOptions::default())).await;
+    stage.pass(75).await;
+    assert_eq!((stage.shared(), stage.span(Topic::Log).start), (vec![0], 0));
+    let _third = stage.copy::<Plain>("c", in_folder("c"));
+    stage.pass(2).await;
+    assert_eq!(stage.span(Topic::Log).start, FIRST);
+}
+
+#[tokio::test]
+async fn a_copy_whose_disk_is_full_is_compared_all_the_same_says_so_and_tries_again() {
+    let (stage, [_a, b]) = pair(trimming(in_folder("a")), trimming(in_folder("b"))).await;
+    stage.change(|world| world.full.insert("b".into()));
+    stage.pass(75).await;
+    let status = b.status().await;
+    assert_eq!(status.trouble.as_deref(), Some("the snapshot can't be kept: the disk is full"));
+    assert_eq!((status.agreed_at, stage.span(Topic::Log).start), (Some(FIRST), 0));
+    stage.change(|world| world.full.clear());
+    stage.pass(2).await;
+    assert_eq!((b.status().await.trouble, file_in(&stage, "b")), (None, file_in(&stage, "a")));
+}
+
+#[tokio::test]
+async fn a_dispute_stops_the_machine_until_a_copy_with_a_folder_settles_it() {
+    let stage = Stage::default();
+    let (a, b) = (stage.copy::<Plain>("a", in_folder("a")), stage.copy::<Biased<1>>("b", in_folder("b")));
+    stage.at_once(a.call(1)).await.unwrap();
+    stage.pass(11).await;
+    let (wrong, tail) = (file_in(&stage, "b").unwrap(), stage.span(Topic::Log).end);
+    let _without_folder = stage.copy::<Plain>("late", MachineOptions::default());
+    let (called, took) = stage.timed(a.call(1)).await;
+    let refused = called.unwrap_err();
+    assert_eq!((refused.kind(), refused.outcome(), took.as_secs()), (ErrorKind::Disputed, Outcome::DidNotHappen, 3));
+    assert_eq!(sum_of(&stage, &b).await, Err(ErrorKind::Disputed));
+    assert_eq!(a.query_stale(|_| ()).await.unwrap_err().kind(), ErrorKind::Disputed);
+    assert_eq!((a.status().await.disputed_at, stage.span(Topic::Log).end), (Some(FIRST), tail));
+    let numbered = stage.timed(a.call_numbered(&1, Some((3, 9)))).await.0.unwrap_err();
+    assert_eq!((numbered.kind(), numbered.outcome()), (ErrorKind::Disputed, Outcome::DidNotHappen), "the log says so");
+
+    let third = async {
+        stage.pass(2).await;
+        let _c = stage.copy::<Plain>("c", in_folder("c"));
+        stage.pass(2).await;
+    };
+    let (called, ()) = tokio::join!(a.call(1), third);
+    assert_eq!(called.unwrap(), 2, "a call waits for that");
+    let verdict = stage.at_once(b.stopped()).await;
+    assert_eq!(verdict.kind(), ErrorKind::Differs);
+    assert!(verdict.to_string().starts_with("copy b differs at offset 2 from a and c, which agree"), "{verdict}");
+    assert_eq!((file_in(&stage, "b"), stage.world().evidence.get(&FIRST)), (None, Some(&wrong)));
+    stage.pass(1).await;
+    let again = stage.copy::<Biased<1>>("b", in_folder("b"));
+    assert_eq!(sum_of(&stage, &again).await, Ok(2), "it begins from their state; its own would be 4");
+}
+
+#[tokio::test]
+async fn copies_under_one_name_are_compared_and_a_copy_that_starts_again_is_not_compared_with_itself() {
+    let stage = Stage::default();
+    let first = stage.copy::<Plain>("a", in_folder("a"));
+    stage.at_once(first.call(1)).await.unwrap();
+    stage.pass(11).await;
+    drop(first);
+    let again = stage.copy::<Plain>("a", in_folder("a"));
+    stage.pass(2).await;
+    let status = again.status().await;
+    assert_eq!((&*status.copy, status.copies.len(), status.agreed_at), ("a", 1, None));
+
+    let _clone = stage.copy::<Plain>("a", in_folder("clone"));
+    stage.pass(1).await;
+    stage.at_once(again.call(1)).await.unwrap();
+    stage.pass(12).await;
+    let status = again.status().await;
+    assert!(status.copies.len() == 2 && status.agreed_at > Some(FIRST), "{status:?}");
+}
+
+#[tokio::test]
+async fn a_copy_that_a_trim_overtakes_jumps_to_a_snapshot_and_finds_its_answer_there() {
+    let hasty = |name| in_folder(name).trim_log(Duration::from_secs(1));
+    let (stage, _copies) = pair(hasty("a"), hasty("b")).await;
+    let slow = stage.copy::<Plain>("slow", MachineOptions::default());
+    stage.at_once(slow.call(1)).await.unwrap();
+    stage.change(|world| world.deaf.insert("slow".into()));
+    let overtaken = async {
+        stage.pass(15).await;
+        assert_eq!(stage.span(Topic::Log).start, 5);
+        stage.change(|world| world.deaf.clear());
+        stage.pass(1).await;
+    };
+    let call = async {
+        tokio::select! {
+            biased;
+            called = slow.call(5) => called,
+            () = overtaken => panic!("it is not answered"),
+        }
+    };
+    assert_eq!((call.await.unwrap(), sum_of(&stage, &slow).await), (7, Ok(7)));
+}
+
+#[tokio::test]
+async fn a_copy_begins_from_its_file_only_if_that_is_whole_and_its_checkpoint_is_in_this_log() {
+    let stage = Stage::default();
+    let first = stage.copy::<Plain>("a", in_folder("a"));
+    stage.at_once(first.call(1)).await.unwrap();
+    stage.pass(11).await;
+    drop(first);
+    let taken = Snapshot::from_file(&file_in(&stage, "a").unwrap()).unwrap();
+    let file = |topic, offset, time| Snapshot::of(Head::new(topic, offset, time, 1), taken.parts().0, b"77").to_file();
+    let (time, fitting) = (taken.head.time, file(TOPIC_ID, FIRST, taken.head.time));
+    for (what, file, start, sum) in [
+        ("it fits", fitting.clone(), 0, Ok(77)),
+        ("it is cut", fitting[..fitting.len() - 1].to_vec(), 0, Ok(1)),
+        ("another topic", file("another id", FIRST, time), 0, Ok(1)),
+        ("another time", file(TOPIC_ID, FIRST, time + 1), 0, Ok(1)),
+        ("no checkpoint", file(TOPIC_ID, FIRST + 1, time), 0, Ok(1)),
+        ("the log ends there", file(TOPIC_ID, stage.span(Topic::Log).end, time), 0, Ok(1)),
+        ("the log begins there", fitting.clone(), FIRST, Ok(77)),
+        ("the log begins later", fitting.clone(), FIRST + 1, Err(ErrorKind::Snapshot)),
+    ] {
+        stage.pass(0).await;
+        stage.change(|world| {
+            world.logs[0].start = Offset(start);
+            world.files.insert("a".into(), file.into());
+        });
+        assert_eq!(sum_of(&stage, &stage.copy::<Plain>("a", in_folder("a"))).await, sum, "{what}");
+    }
+}
+
+#[tokio::test]
+async fn a_new_copy_begins_from_the_newest_shared_snapshot_that_is_whole() {
+    let keeping = |name| in_folder(name).trim_log(Duration::from_secs(20));
+    let (stage, [a, b]) = pair(keeping("a"), keeping("b")).await;
+    stage.pass(11).await;
+    stage.at_once(a.call(1)).await.unwrap();
+    stage.pass(12).await;
+    drop((a, b));
+    assert_eq!((stage.shared().len(), stage.span(Topic::Snapshots).start), (2, 0));
+    // Each command that such a copy applies itself shows in its sum.
+    assert_eq!(sum_of(&stage, &stage.copy::<Biased<10>>("c", MachineOptions::default())).await, Ok(2));
+    stage.change(|world| world.logs[1].chunks.pop());
+    let older = stage.copy::<Biased<10>>("d", MachineOptions::default());
+    assert_eq!(stage.at_once(older.stopped()).await.kind(), ErrorKind::Differs, "it has applied the second one");
+}
