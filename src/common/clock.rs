@@ -90,3 +90,23 @@ pub fn utc_text(time: TimestampMs) -> String {
     let (year, month, day) = utc_date(time);
     format!("{year}-{month:02}-{day:02} {} UTC", utc_time_of_day(time))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_written_by_the_calendar_with_its_leap_years() {
+        for (ms, text) in [
+            (0, "1970-01-01 00:00:00"),
+            (951_868_799_999, "2000-02-29 23:59:59"),
+            (1_709_251_200_000, "2024-03-01 00:00:00"),
+            (1_797_861_737_000, "2026-12-21 14:02:17"),
+            (1_798_761_600_000, "2027-01-01 00:00:00"),
+            (4_107_542_399_000, "2100-02-28 23:59:59"),
+            (4_107_542_400_000, "2100-03-01 00:00:00"),
+        ] {
+            assert_eq!(utc_text(TimestampMs(ms)), format!("{text} UTC"));
+        }
+    }
+}

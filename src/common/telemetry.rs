@@ -92,3 +92,66 @@ pub fn listed_up_to<T: std::fmt::Display>(most: usize, things: impl ExactSizeIte
 pub fn nodes_text(nodes: &[super::ids::NodeId]) -> String {
     format!("node{} {}", if nodes.len() == 1 { "" } else { "s" }, listed(nodes))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::ids::GroupId;
+    use fields::Fields;
+    use slog::{debug, info, warn};
+    use std::sync::{Arc, Mutex};
+
+    #[derive(Clone, Default)]
+    struct Kept(Arc<Mutex<Vec<String>>>);
+
+    impl Drain for Kept {
+        type Ok = ();
+        type Err = Never;
+
+        fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), Never> {
+            let fields =
+                Fields::of(record, values).unwrap().0.into_iter().map(|(key, value)| format!(" {key}={value}"));
+            self.0.lock().unwrap().push(format!("{}{}", record.msg(), String::from_iter(fields)));
+            Ok(())
+        }
+    }
+
+    /// The lines that a node of this level writes. It knows group 1 as `orders/3`.
+    fn lines(level: Level, log: impl FnOnce(&Logger)) -> Vec<String> {
+        let (kept, names) = (Kept::default(), GroupNames::default());
+        names.set(|group| (group == GroupId(1)).then(|| ("orders".into(), 3)));
+        log(&names.logger(Logger::root(AtLeast { level, drain: kept.clone() }, o!())));
+        let lines = kept.0.lock().unwrap().clone();
+        lines
+    }
+
+    #[test]
+    fn lines_below_the_level_are_dropped_but_for_those_of_the_audit() {
+        let log = |log: &Logger| {
+            debug!(log, "debug");
+            info!(log, "info");
+            info!(log, #AUDIT, "audit");
+            warn!(log, "warning");
+        };
+        assert_eq!(lines(Level::Info, log), ["info", "audit", "warning"]);
+        assert_eq!(lines(Level::Error, log), ["audit"]);
+    }
+
+    #[test]
+    fn groups_are_named_where_their_names_are_known() {
+        let named = lines(Level::Info, |log| {
+            (0..3).for_each(|group| info!(log, "one"; "group" => %GroupId(group), "term" => 7));
+            for count in [5_u32, 6] {
+                info!(log, "many"; "partitions" => some_groups((0..count).map(|group| GroupId(group.into()))));
+            }
+        });
+        let many = "many partitions=(catalog), orders/3, group 2, group 3, group 4";
+        let one = ["one topic=(catalog) term=7", "one topic=orders partition=3 term=7", "one group=2 term=7"];
+        assert_eq!(named, [&one[..], &[many, &format!("{many}, ...")]].concat());
+    }
+
+    #[test]
+    fn a_long_list_says_how_many_it_leaves_out() {
+        assert_eq!([2, 3].map(|count| listed_up_to(2, 0..count)), ["0, 1", "0, 1 and 1 more"]);
+    }
+}

@@ -12,3 +12,6 @@ pub use change::AccessChange;
 pub use names::{behind, Names};
 pub use right::{check_name, Kind, Operation, Permission, Refusal, Refusals, Right, Subject, ROOT};
 pub use verifier::{Mechanism, Verifier, ITERATIONS, ITERATIONS_ALLOWED};
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,174 @@
+//! Which names a right covers, which operations it implies, and what can't be granted or kept.
+
+use super::*;
+use crate::common::limits::{RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
+use base64::prelude::{Engine, BASE64_STANDARD};
+use bytes::Bytes;
+use Operation::{All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
+
+fn prefix(prefix: &'static [u8]) -> Names {
+    Names::Prefix(Bytes::from_static(prefix))
+}
+
+fn range(start: &'static str, end: Option<&'static str>) -> Names {
+    Names::Range(start.into(), end.map(Bytes::from))
+}
+
+#[test]
+fn a_range_of_etcd_has_one_form_and_is_given_back_as_it_came() {
+    let cases: [(&[u8], &[u8], Names); 7] = [
+        (b"a", b"", Names::one("a")),
+        (b"\0", b"\0", Names::ALL),
+        (b"a/", b"a0", prefix(b"a/")),
+        (b"a\xff", b"b", prefix(b"a\xff")),
+        (b"\xff", b"\0", prefix(b"\xff")),
+        (b"a", b"\0", range("a", None)),
+        (b"a", b"c", range("a", Some("c"))),
+    ];
+    for (start, end, names) in cases {
+        assert_eq!(names.to_range(), (start.into(), end.into()));
+        assert_eq!(Names::from_range(start, end), names);
+    }
+}
+
+#[test]
+fn ranges_are_half_open() {
+    let names = range("b", Some("d"));
+    assert_eq!(["a~", "b", "c~", "d"].map(|name| names.contains(name.as_bytes())), [false, true, true, false]);
+    for (other, overlaps) in [
+        (range("a", Some("b")), false),
+        (range("a", None), true),
+        (prefix(b"c"), true),
+        (prefix(b"d"), false),
+        (Names::one("b"), true),
+    ] {
+        assert_eq!([names.overlaps(&other), other.overlaps(&names)], [overlaps; 2], "{other}");
+    }
+}
+
+#[test]
+fn names_are_covered_by_parts_that_leave_no_gap() {
+    let wanted = range("b", Some("e"));
+    for (names, parts, is_covered) in [
+        (&wanted, vec![range("c", Some("e")), prefix(b"b")], true),
+        (&wanted, vec![range("a", Some("d")), prefix(b"b"), range("c", None)], true),
+        (&wanted, vec![prefix(b"b"), prefix(b"d")], false),
+        (&wanted, vec![range("b", Some("d~"))], false),
+        (&wanted, vec![range("b\0", None)], false),
+        (&wanted, vec![range("b\0", None), Names::one("b")], true),
+        (&range("b", None), vec![range("a", Some("z"))], false),
+        (&Names::ALL, vec![range("\0", Some("m")), range("m", None)], true),
+        (&prefix(b"b"), vec![Names::one("b")], false),
+        (&Names::one("b"), vec![], false),
+    ] {
+        assert_eq!(names.is_covered_by(parts.iter()), is_covered, "{names} by {parts:?}");
+    }
+}
+
+#[test]
+fn operations_imply_each_other_as_in_kafka_and_denials_do_not() {
+    let all = [Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs];
+    for (operation, allowed) in [
+        (All, &all[..]),
+        (Read, &[Read, Describe]),
+        (Write, &[Write, Describe]),
+        (Create, &[Create]),
+        (Delete, &[Delete, Describe]),
+        (Alter, &[Alter, Describe]),
+        (Describe, &[Describe]),
+        (DescribeConfigs, &[DescribeConfigs]),
+        (AlterConfigs, &[DescribeConfigs, AlterConfigs]),
+    ] {
+        let right = |denies| Right { subject: Subject::AllUsers, permission: Permission::cluster(operation), denies };
+        for wanted in all {
+            let expected = [allowed.contains(&wanted), false, false, operation == All || operation == wanted];
+            let [allowing, denying] = [false, true].map(right);
+            let found =
+                [allowing.allows(wanted), allowing.forbids(wanted), denying.allows(wanted), denying.forbids(wanted)];
+            assert_eq!(found, expected, "{operation} for {wanted}");
+        }
+    }
+}
+
+#[test]
+fn a_right_that_means_nothing_can_not_be_granted() {
+    let long = |bytes| Bytes::from(vec![b'x'; bytes]);
+    for (kind, names, operation, fault) in [
+        (Kind::Topic, Names::One(long(RIGHT_NAME_BYTES_MAX)), Read, ""),
+        (Kind::Topic, Names::One(long(RIGHT_NAME_BYTES_MAX + 1)), Read, "bytes at most"),
+        (Kind::Keys, Names::Range("a".into(), Some(long(RIGHT_NAME_BYTES_MAX + 1))), Read, "bytes at most"),
+        (Kind::Unspecified, Names::ALL, Read, "needs a kind and an operation"),
+        (Kind::Topic, Names::ALL, Operation::Unspecified, "needs a kind and an operation"),
+        (Kind::Cluster, Names::ALL, Alter, ""),
+        (Kind::Cluster, prefix(b"c"), Alter, "the cluster has no name"),
+        (Kind::Group, Names::one(""), Read, "the name in a right is empty"),
+        (Kind::Keys, range("b", Some("b")), Read, "the range in a right is empty"),
+        (Kind::Keys, range("b", Some("d")), Write, ""),
+        (Kind::Keys, prefix(b"\xff"), Read, ""),
+        (Kind::Keys, Names::ALL, All, "keys have the operations read and write"),
+        (Kind::Topic, range("b", Some("d")), Read, "only keys have ranges"),
+        (Kind::Topic, prefix(b"\xff"), Read, "is no UTF-8"),
+    ] {
+        let right =
+            Right { subject: Subject::AllUsers, permission: Permission { kind, names, operation }, denies: false };
+        let found = AccessChange::Grant(right).check().err().unwrap_or_default();
+        assert!(found.contains(fault) && found.is_empty() == fault.is_empty(), "{fault:?}: {found:?}");
+    }
+}
+
+#[test]
+fn every_name_in_a_change_is_checked() {
+    let (longest, good) = ("x".repeat(USER_NAME_BYTES_MAX), || "good".into());
+    for name in [&*longest, &format!("{longest}x"), "", "*", "a\nb"] {
+        for change in [
+            AccessChange::AddUser(name.into()),
+            AccessChange::RemoveUser(name.into()),
+            AccessChange::RemoveVerifier(name.into(), Mechanism::Sha512),
+            AccessChange::AddRole(name.into()),
+            AccessChange::RemoveRole(name.into()),
+            AccessChange::Assign { user: name.into(), role: good() },
+            AccessChange::Assign { user: good(), role: name.into() },
+            AccessChange::Unassign { user: name.into(), role: good() },
+            AccessChange::Unassign { user: good(), role: name.into() },
+        ] {
+            assert_eq!(change.check().is_ok(), name == longest, "{change}");
+        }
+    }
+    let subjects = ["User:*", "User:a:b", "Role:r", "Role:*", "Group:g", "ann"].map(|text| text.parse().ok());
+    let known = [Subject::AllUsers, Subject::User("a:b".into()), Subject::Role("r".into())].map(Some);
+    assert_eq!(subjects[..], [known, [None, None, None]].concat());
+}
+
+#[test]
+fn a_verifier_is_kept_only_within_kafkas_bounds() {
+    for (iterations, salt_bytes, is_kept) in [
+        (4_095, 16, false),
+        (4_096, 1, true),
+        (16_384, 128, true),
+        (16_385, 16, false),
+        (4_096, 0, false),
+        (4_096, 129, false),
+    ] {
+        let verifier = Verifier::from_salted_password(Mechanism::Sha512, b"salted", &vec![1; salt_bytes], iterations);
+        assert!(Verifier::from_wire(Mechanism::Sha256, &verifier.to_wire()).is_err(), "its keys are too long");
+        assert_eq!(
+            AccessChange::SetVerifier("ann".into(), verifier).check().is_ok(),
+            is_kept,
+            "{iterations}, {salt_bytes}"
+        );
+    }
+}
+
+/// RFC 7677, 3.
+#[test]
+fn a_proof_is_answered_as_in_the_standard_and_only_if_it_is_exact() {
+    let bytes = |text: &str| BASE64_STANDARD.decode(text).unwrap();
+    let (salt, nonce) = ("W22ZaJ0SNY7soEsUEjb6gQ==", "rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0");
+    let messages = format!("n=user,r=rOprNGfwEbeRWgbNEkqO,r={nonce},s={salt},i=4096,c=biws,r={nonce}");
+    let verifier = Verifier::from_password(Mechanism::Sha256, b"pencil", &bytes(salt), 4_096);
+    let proof = bytes("dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=");
+    let answer = |proof: &[u8]| verifier.answer_proof(messages.as_bytes(), proof);
+    assert_eq!(answer(&proof).unwrap(), bytes("6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="));
+    assert_eq!([answer(&[&proof[..], &[0]].concat()), answer(&proof[..31]), answer(&[0; 32])], [None, None, None]);
+    assert!(verifier.accepts_password(b"pencil") && !verifier.accepts_password(b"Pencil"));
+}
