@@ -95,3 +95,59 @@ pub fn is_not_leader(error: &ForwardError) -> bool {
 pub fn is_disk_full(error: &ForwardError) -> bool {
     matches!(error, ForwardError::Failure { failure, .. } if failure.code == FailureCode::DiskFull as u32)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
+
+    const NODE: NodeId = NodeId(2);
+
+    /// All that the sender makes of it. Nothing: it did not happen, and another try is of no use.
+    fn meaning(error: &ForwardError) -> String {
+        let all = [
+            (may_have_happened(error), "in doubt"),
+            (is_not_leader(error), "elsewhere"),
+            (is_overload(error), "later"),
+            (is_disk_full(error), "full"),
+        ];
+        all.into_iter().filter_map(|(holds, word)| holds.then_some(word)).collect()
+    }
+
+    #[test]
+    fn a_failure_keeps_its_meaning_and_its_code_between_nodes() {
+        let (group, leader) = (GroupId(1), Some(ReplicaId(5)));
+        let not_leader = CommandError::from(ProposeError::NotLeader { leader, term: Term(7) });
+        assert_eq!(failure(&not_leader), wire::Failure { code: 1, leader_replica: 5, term: 7, detail: 0 });
+        for (error, code, expected) in [
+            (not_leader, 1, "elsewhere"),
+            (ProposeError::TransferUnderWay { to: ReplicaId(5) }.into(), 1, "elsewhere"),
+            (CommandError::NotHosted(group), 1, "elsewhere"),
+            (CommandError::ShuttingDown { handed_over: false }, 1, "elsewhere"),
+            (CommandError::JournalFull, 2, "later"),
+            (ProposeError::TooManyWaiting { waiting: 2, limit: 1 }.into(), 2, "later"),
+            (ProposeError::UncommittedFull { bytes: 2, limit: 1 }.into(), 2, "later"),
+            (CommandError::DiskFull { group, full: vec![NODE] }, 3, "full"),
+            (ProposeError::CommandTooLarge { bytes: 2, limit: 1 }.into(), 4, ""),
+            (CommandError::ShuttingDown { handed_over: true }, 5, "in doubt"),
+        ] {
+            let failure = failure(&error);
+            assert_eq!((failure.code, &*meaning(&ForwardError::Failure { node: NODE, failure })), (code, expected));
+        }
+    }
+
+    #[test]
+    fn only_what_was_never_sent_or_was_refused_in_known_words_did_not_happen() {
+        let coded = |code| ForwardError::Failure { node: NODE, failure: wire::Failure { code, ..Default::default() } };
+        for (error, expected) in [
+            (NotSent::Unknown { node: NODE }.into(), "elsewhere"),
+            (NotSent::NotConnected { node: NODE }.into(), "elsewhere"),
+            (NotSent::Overloaded { node: NODE, held: 2, limit: 1 }.into(), "later"),
+            (ForwardError::Broken { node: NODE }, "in doubt"),
+            (coded(0), "in doubt"),
+            (coded(6), "in doubt"),
+        ] {
+            assert_eq!(meaning(&error), expected, "{error}");
+        }
+    }
+}

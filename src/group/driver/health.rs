@@ -188,6 +188,31 @@ mod tests {
     }
 
     #[test]
+    fn clocks_agree_up_to_five_seconds_apart() {
+        for (theirs, time) in [(105_000, 100_000), (105_001, 105_001), (95_000, 100_000), (94_999, 94_999)] {
+            let mut health = Health::new(TICK_MS);
+            [2, 3].into_iter().for_each(|peer| health.heard(NodeId(peer), TimestampMs(theirs), false));
+            assert_eq!(present(&mut health, 100_000).time.0, time);
+        }
+    }
+
+    #[test]
+    fn what_a_peer_said_of_its_disk_counts_until_it_says_otherwise_or_has_long_been_silent() {
+        let mut health = Health::new(TICK_MS);
+        for (peer, is_full, free_bytes) in [(2, true, 20), (3, true, 30), (3, false, 300)] {
+            health.heard(NodeId(peer), TimestampMs(1), is_full);
+            health.heard_of_room(NodeId(peer), free_bytes);
+        }
+        (0..REPORT_AGE_TICKS_MAX).for_each(|_| health.tick());
+        assert_eq!(
+            (health.full_nodes(None), health.free()),
+            (vec![NodeId(2)], [(NodeId(2), 20), (NodeId(3), 300)].into())
+        );
+        health.tick();
+        assert_eq!((health.full_nodes(None), health.free()), (vec![], BTreeMap::new()));
+    }
+
+    #[test]
     fn nodes_below_their_reserve_are_named() {
         let mut health = Health::new(TICK_MS);
         let now = TimestampMs(1);

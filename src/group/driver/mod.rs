@@ -586,7 +586,20 @@ fn shares(groups: usize) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::shares;
+    use super::*;
+    use crate::common::telemetry::silent_logger;
+    use crate::storage::disk::sim::SimDisk;
+
+    #[tokio::test]
+    async fn a_start_removes_the_other_directories_of_groups_that_it_hosts_and_of_no_others() {
+        let (disk, groups_dir) = (SimDisk::new(), Path::new("/groups"));
+        for name in ["1", "1.2", "2", "3", "notes"] {
+            disk.create_dir_all(&groups_dir.join(name)).await.unwrap();
+        }
+        let (known, with_files) = ([GroupId(1), GroupId(2)].into(), [(GroupId(1), 2)].into());
+        remove_leftovers(&disk, groups_dir, &known, &with_files, &silent_logger()).await;
+        assert_eq!(disk.list(groups_dir).await.unwrap(), ["1.2", "3", "notes"].map(|name| groups_dir.join(name)));
+    }
 
     #[test]
     fn the_shares_are_enough_and_seldom_change() {

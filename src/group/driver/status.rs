@@ -65,3 +65,27 @@ impl DriverStatus {
         whole
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_status_of_a_node_has_the_groups_of_all_its_loops_and_each_node_once() {
+        let of_loop = |number: u32| DriverStatus {
+            lags: [(GroupId(number.into()), Vec::new())].into(),
+            fed: [(NodeId(9), number)].into(),
+            full: vec![NodeId(9), NodeId(number)],
+            free: [(NodeId(number), 5)].into(),
+            retired: true,
+            healing: HealingCounts { mended: 2, ..HealingCounts::default() },
+            doubts: vec![(GroupId(number.into()), NodeId(9))],
+            agreed: 3,
+            ..DriverStatus::default()
+        };
+        let whole = DriverStatus::of_all(vec![of_loop(2), of_loop(1)]);
+        assert_eq!((whole.lags.len(), whole.free.len(), whole.doubts.len()), (2, 2, 2));
+        assert_eq!((whole.fed[&NodeId(9)], whole.healing.mended, whole.agreed, whole.retired), (3, 4, 6, true));
+        assert_eq!(whole.full, [1, 2, 9].map(NodeId));
+    }
+}
