@@ -270,3 +270,58 @@ fn to_founding_node(founder: &Founder) -> Option<FoundingNode> {
     let Founder { incarnation, client_address, peer_address } = founder.clone();
     Some(FoundingNode { incarnation: incarnation?, client_address, peer_address })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::level::Level;
+    use crate::node::tests::stored::genesis;
+    use crate::storage::disk::sim::SimDisk;
+    use std::sync::Arc;
+
+    /// The directory of node 1, as [`genesis`] knows it.
+    async fn first() -> DataDir {
+        DataDir::open(Arc::new(SimDisk::new()), "/1".as_ref(), NodeId(1), Incarnation([1; 16]), Level::NEWEST)
+            .await
+            .unwrap()
+    }
+
+    fn options(founders: &[u32]) -> FoundingOptions {
+        let founders = founders.iter().map(|node| (NodeId(*node), format!("moved{node}:2"))).collect();
+        FoundingOptions { founders, client_address: "moved1:1".into(), peer_address: "moved1:2".into() }
+    }
+
+    #[tokio::test]
+    async fn founders_may_move_and_a_configuration_that_names_others_is_refused() {
+        let dir = first().await;
+        let check = |founders: &[u32]| check_founders(&dir, &genesis(3), &options(founders));
+        assert!(check(&[1, 2, 3]).is_ok());
+        for (founders, named) in [(&[1, 2][..], "[1, 2]"), (&[1, 2, 4], "[1, 2, 4]"), (&[1, 2, 3, 4], "[1, 2, 3, 4]")] {
+            let error = check(founders).unwrap_err().to_string();
+            assert!(error.contains(&format!("nodes [1, 2, 3]; this node's configuration names {named};")), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn nobody_founds_with_an_address_that_its_identity_could_not_hold() {
+        let (dir, bad) = (first().await, "a b:1".to_owned());
+        for options in [
+            FoundingOptions { client_address: bad.clone(), ..options(&[1]) },
+            FoundingOptions { peer_address: bad.clone(), ..options(&[1]) },
+        ] {
+            assert!(
+                matches!(Founding::new(&dir, &options), Err(FoundingError::BadAddress { address }) if address == bad)
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn a_genesis_is_adopted_only_if_its_id_follows_from_its_founders() {
+        let founding = Founding::new(&first().await, &options(&[1, 2])).unwrap();
+        let weigh = |said| founding.weigh(NodeId(2), "moved2:2", said);
+        let mut said = introduction(NodeId(2), &genesis(2));
+        assert!(matches!(weigh(said.clone()), Ok(Heard::Founded(adopted)) if adopted == genesis(2)));
+        said.founders.get_mut(&NodeId(2)).unwrap().client_address.push('0');
+        assert!(matches!(weigh(said), Err(FoundingError::Forged { witness: NodeId(2), .. })));
+    }
+}

@@ -640,3 +640,6 @@ fn bootstrap(genesis: &Genesis) -> Bootstrap {
     });
     Bootstrap { cluster_id: genesis.cluster_id, founders: founders.collect() }
 }
+
+#[cfg(test)]
+mod tests;

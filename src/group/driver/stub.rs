@@ -7,7 +7,7 @@ mod records;
 use super::handle::{queues, Queues};
 use super::{Append, CommandError, CommitResult, Committed, Directory, DriverHandle, DriverRequest, DriverStatus};
 use super::{GroupView, TailPoint};
-use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term};
+use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
 use crate::common::watch;
 use crate::group::effects::ProposeError;
 use crate::group::machine::{Applied, EntryStamp, StateMachine};
@@ -21,6 +21,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
+pub use super::copies::CopyRequest;
+
+/// Sees each request first, and gives back those that it does not answer.
+pub type Script = Box<dyn FnMut(DriverRequest) -> Option<DriverRequest> + Send>;
+
 pub struct StubDriver<S: StateMachine> {
     directory: watch::Sender<Directory<S::View>>,
     pub groups: BTreeMap<GroupId, StubGroup<S>>,
@@ -31,6 +36,7 @@ pub struct StubDriver<S: StateMachine> {
     /// The directory that the next replica leaves when it is set aside.
     pub left: Option<PathBuf>,
     pub status: DriverStatus,
+    pub script: Option<Script>,
 }
 
 pub struct StubGroup<S: StateMachine> {
@@ -53,8 +59,8 @@ impl<S: StateMachine> StubDriver<S> {
     /// Answers for as long as a handle lives.
     pub fn start() -> (Arc<Mutex<StubDriver<S>>>, DriverHandle<S>) {
         let (handle, Queues { mut appends, mut commands, directory }) = queues();
-        let (groups, told, is_busy, left, status) = Default::default();
-        let stub = Arc::new(Mutex::new(StubDriver { directory, groups, told, is_busy, left, status }));
+        let (groups, told, is_busy, left, status, script) = Default::default();
+        let stub = Arc::new(Mutex::new(StubDriver { directory, groups, told, is_busy, left, status, script }));
         let shared = stub.clone();
         tokio::spawn(async move {
             loop {
@@ -114,6 +120,11 @@ impl<S: StateMachine> StubDriver<S> {
     }
 
     fn answer(&mut self, request: DriverRequest) {
+        let unanswered = match &mut self.script {
+            Some(script) => script(request),
+            None => Some(request),
+        };
+        let Some(request) = unanswered else { return };
         match request {
             DriverRequest::Tail { group, reply } => drop(reply.send(self.with_majority(group).map(StubGroup::confirm))),
             DriverRequest::Status { reply } => drop(reply.send(self.status.clone())),
@@ -181,6 +192,12 @@ impl<S: StateMachine> StubGroup<S> {
     /// The state with all that was agreed on.
     pub fn agreed(&self) -> S::View {
         self.machine.view()
+    }
+
+    /// Entries get this stamp from now on, and count as applied here.
+    pub fn set_time(&mut self, time: TimestampMs) {
+        self.records.time = time;
+        self.view.send_modify(|view| view.applied = LogIndex(2));
     }
 
     /// A new term begins.

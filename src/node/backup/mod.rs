@@ -26,3 +26,6 @@ pub use check::{check, Checked};
 pub use list::{backups_in, holds_none, thin_out, Backup, List, ListedLog, Place, Thinned};
 pub use restore::remnant_of;
 pub use take::take;
+
+#[cfg(test)]
+mod tests;

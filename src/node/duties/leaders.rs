@@ -11,7 +11,7 @@ use crate::server::coordinator::duty::{Duty, Next, Tick};
 use crate::server::router::Router;
 use crate::state::catalog::LEVEL_OF_PLANS;
 use slog::{debug, Logger};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -39,7 +39,16 @@ impl Duty for Leaders {
     const FIRST: Next = Next::Now;
 
     async fn tick(&mut self, tick: &Tick) -> Next {
-        let (now, up) = (Instant::now(), self.router.up());
+        self.look(tick, Instant::now(), self.router.up()).await
+    }
+}
+
+impl Leaders {
+    pub fn new(router: Router, log: Logger) -> Leaders {
+        Leaders { router, log, there: BTreeMap::new(), given: BTreeMap::new() }
+    }
+
+    async fn look(&mut self, tick: &Tick, now: Instant, up: BTreeSet<NodeId>) -> Next {
         self.there.retain(|node, _| up.contains(node));
         for node in up {
             self.there.entry(node).or_insert(now);
@@ -53,12 +62,6 @@ impl Duty for Leaders {
             }
         }
         Next::After(LOOK_WHEN_QUIET)
-    }
-}
-
-impl Leaders {
-    pub fn new(router: Router, log: Logger) -> Leaders {
-        Leaders { router, log, there: BTreeMap::new(), given: BTreeMap::new() }
     }
 
     async fn hand_over(&self, leader @ Leadership { group, term }: Leadership, to: NodeId) -> bool {
@@ -80,3 +83,6 @@ fn misplaced(tick: &Tick, me: NodeId) -> impl Iterator<Item = (Leadership, NodeI
         partition.plan.wanted.is_none().then_some((leader, to))
     })
 }
+
+#[cfg(test)]
+mod tests;

@@ -196,3 +196,6 @@ impl Leftovers {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -112,3 +112,6 @@ impl NodesTls {
         true
     }
 }
+
+#[cfg(test)]
+mod tests;

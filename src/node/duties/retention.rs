@@ -104,3 +104,6 @@ impl Retention {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

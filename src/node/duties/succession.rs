@@ -200,3 +200,6 @@ impl Founder {
         committed.is_ok_and(|committed| !matches!(committed.result, CommandResult::Rejected(_)))
     }
 }
+
+#[cfg(test)]
+mod tests;

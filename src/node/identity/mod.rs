@@ -491,3 +491,6 @@ fn refuse_strangers(path: &Path, names: &[PathBuf]) -> Result<(), IdentityError>
     }
     Err(IdentityError::NotEmpty { path: path.to_owned(), found: listed_up_to(3, strangers.iter()) })
 }
+
+#[cfg(test)]
+mod tests;

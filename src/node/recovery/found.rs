@@ -290,3 +290,6 @@ impl Journals {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -245,3 +245,6 @@ impl VerifiedDir {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

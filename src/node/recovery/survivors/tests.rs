@@ -1,9 +1,15 @@
-//! Which of several survivors' replicas a recovery goes on with, and that none of their directories runs again.
+//! Which of several survivors' replicas a recovery goes on with, what its plan says, which directories it refuses, and
+//! that none of them runs again.
 
 use super::*;
 use crate::common::ids::TimestampMs;
+use crate::group::evidence::{Evidence, Verdict, VerdictKind};
+use crate::node::recovery::copy::Layout;
+use crate::node::tests::stored::{genesis, segment, write_dir, Held, Logs, KEYS, TERM};
+use crate::state::catalog::RecoveryCommand;
 use crate::storage::disk::sim::SimDisk;
 use raft::eraftpb::{Entry, HardState};
+use std::sync::Arc;
 
 const GROUP: GroupId = GroupId(1);
 
@@ -74,4 +80,134 @@ async fn every_directory_is_given_up_and_those_are_named_that_can_not_be() {
         assert!(reason.is_some_and(|reason| reason.contains(&successor.to_string())), "{dir:?}");
     }
     assert_eq!(unmarked, [dirs[2].clone()]);
+}
+
+async fn plan(disk: &SimDisk, dirs: &[&str]) -> Result<Survivors, RecoveryError> {
+    Survivors::read(disk, &Vec::from_iter(dirs.iter().map(PathBuf::from))).await
+}
+
+/// The agreed offset and the tail of both partitions of `orders`.
+async fn ends(disk: &SimDisk, dirs: &[&str]) -> Vec<(u64, u64)> {
+    let endings = plan(disk, dirs).await.unwrap().endings;
+    endings[2..].iter().map(|ending| (ending.agreed.0, ending.tail.0)).collect()
+}
+
+async fn refusal(disk: &SimDisk, dirs: &[&str]) -> String {
+    match plan(disk, dirs).await.map(drop).unwrap_err() {
+        RecoveryError::Refused(text) => format!("refused: {text}"),
+        RecoveryError::NotFound(text) => format!("not found: {text}"),
+        other => format!("failed: {other}"),
+    }
+}
+
+#[tokio::test]
+async fn the_plan_names_all_that_may_be_lost_and_changes_nothing() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    let orders = Held { log: &logs.orders[0], from: 3, based: 4, commit: 5, last: 6 };
+    logs.write_node(&disk, 2, &[orders, logs.consumers.in_journal()]).await;
+    let contents = || {
+        let files = disk.files().into_iter().filter(|file| !file.ends_with(LOCK));
+        Vec::from_iter(files.map(|file| (disk.content(&file), file)))
+    };
+    let (before, survivors) = (contents(), plan(&disk, &["/2"]).await.unwrap());
+    assert!(survivors.remnant.head.contains("left on nodes: 2; given up: 1, 3, 4."), "{}", survivors.remnant.head);
+    assert_eq!(
+        Vec::from_iter(survivors.endings.iter().map(ToString::to_string)),
+        [
+            "committed offsets end with the last known one, of 1970-01-01 00:00:03 UTC",
+            "no key is left",
+            "orders/0 ends at offset 4, of 1970-01-01 00:00:40 UTC; from offset 3 on, other records than these may have \
+             been acknowledged; it lacks offsets 0 to 0; consumer group \"billing\" had read to 5, and is set back",
+            "orders/1 has nothing left, and begins at offset 0 again; consumer group \"billing\" had read to 1, and is set \
+             back",
+        ]
+    );
+    assert!(contents() == before);
+}
+
+#[tokio::test]
+async fn each_log_comes_from_the_directory_that_has_most_of_it_and_half_of_the_voters_are_no_majority() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    let short = |log| Held { log, from: 1, based: 1, commit: 2, last: 2 };
+    logs.write_node(&disk, 1, &[logs.orders[0].in_segments(), short(&logs.orders[1]), short(&logs.keys)]).await;
+    logs.write_node(&disk, 2, &[short(&logs.orders[0]), logs.orders[1].in_segments(), logs.keys.in_journal()]).await;
+    logs.write_node(&disk, 3, &[]).await;
+    assert_eq!(ends(&disk, &["/1", "/2"]).await, [(6, 6), (2, 2)]);
+    let Survivors { remnant, has_majority, .. } = plan(&disk, &["/2", "/1"]).await.unwrap();
+    let is_in = |group, dir| remnant.logs[&GroupId(group)].files.iter().all(|(path, _)| path.starts_with(dir));
+    assert!(is_in(1, "/1") && is_in(2, "/2") && !has_majority);
+    assert_eq!(remnant.states[&KEYS], Base { term: Term(TERM), ..logs.keys.base(3).clone() });
+    assert!(plan(&disk, &["/1", "/2", "/3"]).await.unwrap().has_majority);
+}
+
+#[tokio::test]
+async fn a_partition_whose_recovery_was_under_way_is_taken_from_its_old_replica() {
+    let (disk, mut logs) = (SimDisk::new(), Logs::default());
+    let (source, given_up, account) = (Some(GROUP), Vec::new(), "".into());
+    let replace = RecoveryCommand::Replace { group: GROUP, source, node: NodeId(1), term: Term(2), given_up, account };
+    logs.catalog.add(4, replace.encode());
+    logs.write_node(&disk, 1, &[logs.orders[0].in_segments()]).await;
+    assert_eq!(ends(&disk, &["/1"]).await, [(6, 6), (0, 0)]);
+    assert_eq!(plan(&disk, &["/1"]).await.unwrap().remnant.logs[&GroupId(5)].group, GROUP);
+}
+
+#[tokio::test]
+async fn a_condemned_replica_is_never_the_one_that_counts() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    logs.write_node(&disk, 1, &[Held { commit: 4, last: 6, ..logs.orders[0].in_journal() }]).await;
+    logs.write_node(&disk, 2, &[Held { based: 5, commit: 7, ..logs.orders[0].in_journal() }]).await;
+    let verdict = Verdict { kind: VerdictKind::Condemned, index: LogIndex(5), digests: String::new() };
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    Evidence::beside(&shared, Path::new("/2/groups")).record((GROUP, 1), Some(&verdict)).await.unwrap();
+    assert_eq!(ends(&disk, &["/2", "/1"]).await[0], (5, 6));
+    assert_eq!(
+        plan(&disk, &["/2", "/1"]).await.unwrap().remnant.logs[&GROUP].files,
+        [],
+        "those are the condemned one's"
+    );
+    assert!(refusal(&disk, &["/2"]).await.starts_with("refused: the replica that /2/evidence/1.condemned condemns"));
+}
+
+#[tokio::test]
+async fn a_log_is_taken_from_its_last_beginning_on() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    logs.orders[0].write(&disk, (Layout::Replicas, "/1/groups/1".into()), (1, 3)).await;
+    logs.write_node(&disk, 1, &[Held { from: 6, ..logs.orders[0].in_segments() }]).await;
+    let Survivors { remnant, endings, .. } = plan(&disk, &["/1"]).await.unwrap();
+    assert_eq!(remnant.logs[&GROUP].files, [(segment(&disk, "/1/groups/1", 7), LogIndex(8))]);
+    assert_eq!(endings[2].lacking, Offset(0)..Offset(4));
+}
+
+#[tokio::test]
+async fn a_segment_that_a_crash_left_half_made_behind_the_base_is_passed_over_and_no_other() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    logs.write_node(&disk, 1, &[Held { based: 6, ..logs.orders[0].in_journal() }]).await;
+    assert!(disk.flip(&segment(&disk, "/1/groups/1", 7), 20, 1));
+    assert_eq!(ends(&disk, &["/1"]).await[0], (6, 6));
+    let needed = segment(&disk, "/1/groups/1", 5);
+    assert!(disk.flip(&needed, 20, 1));
+    assert!(refusal(&disk, &["/1"]).await.starts_with(&format!("failed: {}: damaged", needed.display())));
+}
+
+#[tokio::test]
+async fn directories_are_refused_that_are_not_of_different_nodes_of_one_cluster_or_are_damaged() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    logs.write_node(&disk, 1, &[]).await;
+    write_dir(&disk, Path::new("/copy/data"), (1, genesis(4)), &[]).await;
+    write_dir(&disk, Path::new("/stranger"), (2, genesis(3)), &[]).await;
+    for (dirs, expected) in [
+        (&["/1", "/1"][..], "refused: /1 is in use, or named twice; stop its node first"),
+        (&["/1", "/copy/data"], "refused: /1 and /copy/data are both of node 1; name the newer one"),
+        (&["/1", "/stranger"], "refused: /1 and /stranger belong to different clusters"),
+        (&["/1", "/copy"], "not found: /copy holds no journal of a node; name /copy/data"),
+        (&["/1", "/nothing"], "not found: /nothing holds no journal of a node"),
+        (&["/stranger"], "not found: none of these directories holds the catalog"),
+    ] {
+        assert_eq!(refusal(&disk, dirs).await, expected);
+    }
+    logs.write_node(&disk, 2, &[logs.orders[0].in_journal(), logs.keys.in_journal()]).await;
+    let record_in = |file: PathBuf| Some((disk.content(&file)?.windows(99).position(|it| it == [7; 99])?, file));
+    let (position, journal) = disk.files().into_iter().find_map(record_in).unwrap();
+    assert!(disk.flip(&journal, position as u64, 1));
+    assert!(matches!(plan(&disk, &["/1", "/2"]).await, Err(RecoveryError::Journal(_))));
 }

@@ -1,0 +1,247 @@
+//! Which backups a restore takes for a time, which ones are thinned out, and what a check calls damaged.
+//! `tests/in_process` takes backups of a node.
+
+use super::list::{group_dir, lock};
+use super::*;
+use crate::common::ids::{GroupId, TimestampMs};
+use crate::node::recovery::copy::Layout;
+use crate::node::recovery::{RecoveryError, Remnant};
+use crate::node::tests::stored::{copier, Log, Logs, KEYS};
+use crate::state::keys::command::KeysCommand;
+use crate::storage::disk::sim::SimDisk;
+use crate::storage::disk::{replace_file, Disk};
+use std::path::{Path, PathBuf};
+
+const CLUSTER: &str = "aaaaaaaaaaaaaaaaaaaaaaaaaaaaaaaa";
+const OTHER: &str = "abbbbbbbbbbbbbbbbbbbbbbbbbbbbbbb";
+
+struct Story {
+    disk: SimDisk,
+    logs: Logs,
+}
+
+fn folder() -> &'static Path {
+    Path::new("/backups")
+}
+
+impl Story {
+    /// Backups at these seconds, each with `orders/0` behind one entry through another. The keys change after each.
+    async fn of(backups: &[(u64, (u64, u64))]) -> Story {
+        let mut story = Story { disk: SimDisk::new(), logs: Logs::default() };
+        for (second, entries) in backups {
+            story.back_up(CLUSTER, *second, *entries).await;
+            story.logs.keys.add(*second, KeysCommand::RenewLease { id: 7 }.encode());
+        }
+        story
+    }
+
+    async fn back_up(&self, cluster: &str, second: u64, entries: (u64, u64)) {
+        let (Logs { catalog, orders, keys, consumers }, dir) = (&self.logs, folder().join(cluster));
+        let state = |log: &Log| (log.last(), log.last());
+        let mut list = List::new(cluster.into(), TimestampMs(second * 1_000));
+        for (log, name, (after, through)) in [
+            (catalog, "the catalog", state(catalog)),
+            (&orders[0], "orders/0", entries),
+            (&orders[1], "orders/1", (1, 3)),
+            (keys, ":keys", state(keys)),
+            (consumers, ":consumers", state(consumers)),
+        ] {
+            let files = log.write(&self.disk, (Layout::Backup, group_dir(&dir, log.group)), (after, through)).await;
+            let files = files.into_iter().map(|(first, last)| (first.0, last.0)).collect();
+            let (group, name, [begins, ends]) =
+                (log.group.0, name.into(), [after, through].map(|at| Place::of(log.base(at))));
+            list.logs.push(ListedLog { group, name, start: 0, since_ms: None, begins, ends, files, bytes: 0 });
+        }
+        list.write(&self.disk, &dir).await.unwrap();
+    }
+
+    async fn backups(&self) -> Vec<Backup> {
+        backups_in(&self.disk, folder()).await.unwrap()
+    }
+
+    /// Writes the oldest list anew, with a digest that fits.
+    async fn alter_list(&self, alter: impl FnOnce(&mut List)) {
+        let mut list = self.backups().await[0].list(&self.disk).await.unwrap();
+        alter(&mut list);
+        list.write(&self.disk, &folder().join(CLUSTER)).await.unwrap();
+    }
+
+    async fn restore(&self, cluster: &str, at: Option<u64>) -> Result<Remnant, RecoveryError> {
+        remnant_of(&self.disk, folder(), cluster, at.map(TimestampMs)).await
+    }
+
+    /// How many records of `orders/0` a restore copies.
+    async fn records(&self, remnant: &Remnant) -> u64 {
+        let log = &remnant.logs[&GroupId(1)];
+        copier(&self.disk).of_stored((log.group, Vec::new()), log).await.unwrap().at().tail.0
+    }
+
+    async fn damage(&self) -> Vec<Vec<String>> {
+        let checked = check(&copier(&self.disk), folder()).await.unwrap();
+        let short = |text: String| text.replace(&format!("/backups/{CLUSTER}/"), "").replace("00000000000", "");
+        checked.into_iter().map(|one| one.damage.into_iter().map(short).collect()).collect()
+    }
+
+    async fn thin_out(&self, before_ms: u64) -> Result<(usize, usize), RecoveryError> {
+        let thinned = thin_out(&self.disk, folder(), CLUSTER, TimestampMs(before_ms)).await?;
+        Ok((thinned.backups, thinned.files))
+    }
+}
+
+/// A file of `orders/0`.
+fn file(first: u64, last: u64) -> PathBuf {
+    folder().join(format!("{CLUSTER}/1/{first:012}-{last:012}.seg"))
+}
+
+#[tokio::test]
+async fn states_come_from_the_last_backup_before_a_time_and_records_from_the_first_one_after_it() {
+    let story = Story::of(&[(35, (1, 5)), (55, (1, 7)), (65, (7, 8))]).await;
+    for (at, records, keys_at, time) in [
+        (Some(35_000), 3, 3, 35_000),
+        (Some(39_999), 3, 3, 39_999),
+        (Some(40_000), 4, 3, 40_000),
+        (Some(54_999), 5, 3, 54_999),
+        (Some(55_000), 5, 4, 55_000),
+        (Some(60_000), 6, 4, 60_000),
+        (Some(99_000), 6, 5, 65_000),
+        (None, 6, 5, 65_000),
+    ] {
+        let remnant = story.restore("", at).await.unwrap();
+        let restored = (story.records(&remnant).await, remnant.states[&KEYS].index.0, remnant.time.0, remnant.gives_up);
+        assert_eq!(restored, (records, keys_at, time, false), "{at:?}");
+    }
+    let too_early = story.restore("", Some(34_999)).await.map(drop).unwrap_err();
+    assert!(matches!(too_early, RecoveryError::NotFound(text) if text.contains("name 1970-01-01 00:00:35 UTC or")));
+}
+
+#[tokio::test]
+async fn the_account_says_which_backup_was_taken_and_where_records_end_early() {
+    let story = Story::of(&[(35, (1, 5)), (65, (6, 8))]).await;
+    let rest = "topics, keys, committed offsets and users as in the backup of 00:00:35:";
+    for (at, records, head) in [
+        (Some(39_999), 3, format!("cluster C: records up to 00:00:39, but orders/0 only up to the backup; {rest}")),
+        (Some(40_000), 4, format!("cluster C: records up to 00:00:40; {rest}")),
+        (None, 6, "the backup of cluster C of 00:01:05; what came later is lost:".to_owned()),
+        (
+            Some(70_000),
+            6,
+            "the backup of cluster C of 00:01:05, which is the last one before 00:01:10; what came later is lost:"
+                .into(),
+        ),
+    ] {
+        let remnant = story.restore("", at).await.unwrap();
+        let said = remnant.head.replace(CLUSTER, "C").replace("1970-01-01 ", "").replace(" UTC", "");
+        assert_eq!((story.records(&remnant).await, said), (records, format!("restored from {head}")));
+    }
+}
+
+#[tokio::test]
+async fn what_is_damaged_behind_the_time_does_not_hold_up_a_restore() {
+    let story = Story::of(&[(15, (1, 3)), (65, (1, 8))]).await;
+    assert!(story.disk.lose_file(&file(7, 8)));
+    assert_eq!(story.records(&story.restore("", Some(30_000)).await.unwrap()).await, 3);
+}
+
+#[tokio::test]
+async fn a_topic_that_was_deleted_while_the_backup_was_taken_is_left_out_and_named() {
+    let story = Story::of(&[(35, (1, 5))]).await;
+    story.alter_list(|list| drop(list.logs.remove(2))).await;
+    assert_eq!(story.damage().await, [["0000000035000.list: it names no file of group 2"]]);
+    story.alter_list(|list| list.deleted.push("orders".into())).await;
+    let remnant = story.restore("", None).await.unwrap();
+    assert!(remnant.head.contains("deleted while it was taken: orders)"), "{}", remnant.head);
+    assert_eq!((remnant.catalog.topic("orders").is_none(), remnant.logs.len()), (true, 0));
+    assert!(story.damage().await[0].is_empty());
+}
+
+#[tokio::test]
+async fn a_cluster_is_chosen_by_a_beginning_of_its_id_that_no_other_has() {
+    let story = Story::of(&[(35, (1, 5))]).await;
+    story.back_up(OTHER, 25, (1, 4)).await;
+    for (cluster, time) in [("aa", 35_000), ("ab", 25_000), (OTHER, 25_000)] {
+        assert_eq!(story.restore(cluster, None).await.unwrap().time.0, time);
+    }
+    assert!(matches!(story.restore("a", None).await, Err(RecoveryError::Refused(_))));
+    assert!(matches!(story.restore("bb", None).await, Err(RecoveryError::NotFound(_))));
+}
+
+#[tokio::test]
+async fn backups_are_the_lists_in_folders_of_clusters_oldest_first() {
+    let story = Story::of(&[(35, (1, 5))]).await;
+    story.back_up(OTHER, 25, (1, 4)).await;
+    for stray in ["notes/1.list".to_owned(), format!("{CLUSTER}/2.new"), format!("{CLUSTER}/old.list")] {
+        story.disk.create_dir_all(folder().join(&stray).parent().unwrap()).await.unwrap();
+        replace_file(&story.disk, &folder().join(stray), "".into()).await.unwrap();
+    }
+    let backups = story.backups().await;
+    assert_eq!(
+        Vec::from_iter(backups.iter().map(|it| (it.time.0, &*it.cluster))),
+        [(25_000, OTHER), (35_000, CLUSTER)]
+    );
+    let taken = [35_000, 35_001].map(|time| Backup { time: TimestampMs(time), ..backups[0].clone() }.taken());
+    assert_eq!(taken, ["1970-01-01 00:00:35 UTC", "1970-01-01 00:00:36 UTC"], "a restore to that time takes it");
+    assert!(matches!(backups_in(&story.disk, Path::new("/nothing")).await, Err(RecoveryError::NotFound(_))));
+}
+
+#[tokio::test]
+async fn older_backups_go_with_the_files_that_only_they_need_and_the_newest_stays() {
+    let story = Story::of(&[(35, (1, 5)), (55, (1, 7)), (65, (6, 8))]).await;
+    story.back_up(OTHER, 25, (1, 4)).await;
+    story.back_up(OTHER, 75, (1, 8)).await;
+    let of_other = || Vec::from_iter(story.disk.files().into_iter().filter(|it| it.starts_with(folder().join(OTHER))));
+    let before = of_other();
+    assert_eq!(story.thin_out(35_000).await.unwrap(), (0, 0));
+    assert_eq!(story.thin_out(35_001).await.unwrap(), (1, 2), "its keys, and its last file of records");
+    assert!(story.disk.content(&file(2, 4)).is_some() && story.disk.content(&file(5, 5)).is_none());
+    assert_eq!(story.thin_out(99_000).await.unwrap(), (1, 4));
+    assert_eq!(Vec::from_iter(story.backups().await.iter().map(|it| it.time.0)), [25_000, 65_000, 75_000]);
+    assert_eq!((story.damage().await.concat(), of_other()), (vec![], before));
+}
+
+#[tokio::test]
+async fn nothing_is_thinned_out_while_a_backup_writes_or_a_list_that_stays_is_damaged() {
+    let story = Story::of(&[(35, (1, 5)), (55, (1, 7)), (65, (1, 8))]).await;
+    let writing = lock(&story.disk, folder()).await.unwrap();
+    let files = story.disk.files();
+    assert!(matches!(story.thin_out(40_000).await, Err(RecoveryError::Refused(_))));
+    drop(writing);
+    assert!(story.disk.flip(&story.backups().await[1].path, 30, 1));
+    assert!(matches!(story.thin_out(40_000).await, Err(RecoveryError::Damaged { .. })));
+    assert_eq!(story.disk.files(), files);
+    assert_eq!(story.thin_out(60_000).await.unwrap().0, 2, "a damaged one can go");
+}
+
+#[tokio::test]
+async fn a_check_names_each_damaged_file_in_each_backup_that_needs_it() {
+    let story = Story::of(&[(15, (1, 3)), (55, (1, 7)), (65, (1, 8))]).await;
+    assert_eq!(story.damage().await, [[""; 0]; 3]);
+    assert!(story.disk.lose_file(&file(2, 4)) && story.disk.lose_file(&file(9, 8)));
+    let [first, last] = ["2-4", "9-8"].map(|name| format!("orders/0: 1/{name}.seg: the file is missing"));
+    assert_eq!(story.damage().await, [vec![], vec![first.clone()], vec![first, last]]);
+
+    let oldest = story.backups().await.remove(0).path;
+    story.disk.rename(&oldest, &oldest.with_file_name("16000.list")).await.unwrap();
+    assert_eq!(story.damage().await[0], ["16000.list: it is the list of another backup than its name says"]);
+}
+
+#[tokio::test]
+async fn whole_files_that_are_not_the_log_of_their_list_are_damage() {
+    type Alter = fn(&mut List);
+    let cases: [(Alter, &str); 4] = [
+        (|list| list.logs[1].begins.term += 1, "orders/0: 1/2-4.seg"),
+        (|list| list.logs[1].files.retain(|file| file.0 != 5), "orders/0: 1/7-7.seg"),
+        (|list| list.logs[1].ends.chain = "00".repeat(32), "orders/0: 1/7-7.seg"),
+        (|list| list.logs[3].ends.term += 1, ":keys: 3/4-3.seg"),
+    ];
+    for (number, (alter, file)) in cases.into_iter().enumerate() {
+        let story = Story::of(&[(55, (1, 7))]).await;
+        story.alter_list(alter).await;
+        assert_eq!(story.damage().await, [[format!("{file}: it is whole, and of another log than the list says")]]);
+        let restored = async {
+            let log = &story.restore("", None).await?.logs[&GroupId(1)];
+            copier(&story.disk).of_stored((log.group, Vec::new()), log).await.map(drop)
+        };
+        // Where a log begins, a restore takes from its first file.
+        assert_eq!(matches!(restored.await, Err(RecoveryError::Damaged { .. })), number > 0, "{file}");
+    }
+}

@@ -1,0 +1,328 @@
+//! What a file says arrives in the settings, and what is not allowed is refused with its line and a way out.
+
+use super::*;
+
+const GOOD: &str = r#"
+node_id = 2
+data_dir = "data"
+[listen]
+client = "127.0.0.1:7410"
+peer = "127.0.0.1:7411"
+[[nodes]]
+id = 2
+client = "127.0.0.1:7410"
+peer = "127.0.0.1:7411"
+[[nodes]]
+id = 1
+client = "127.0.0.1:7400"
+peer = "127.0.0.1:7401"
+"#;
+
+fn rejection(from: &str, to: &str) -> String {
+    assert!(GOOD.contains(from), "{from}");
+    let text = GOOD.replacen(from, to, 1);
+    NodeConfig::from_toml(&text, Path::new("dir/node.toml")).unwrap_err().to_string()
+}
+
+#[test]
+fn a_good_file_is_read_and_its_data_lies_beside_it() {
+    let config = NodeConfig::from_toml(GOOD, Path::new("some/dir/node.toml")).unwrap();
+    assert_eq!(config.node_id, NodeId(2));
+    assert_eq!(config.data_dir, Path::new("some/dir/data"));
+    assert_eq!(config.nodes.iter().map(|node| node.id.0).collect::<Vec<_>>(), [1, 2], "sorted by id");
+}
+
+#[test]
+fn what_up_writes_is_read_back() {
+    let text = ConfigFile::on_loopback(3, 3, 7400).to_toml().unwrap();
+    let config = NodeConfig::from_toml(&text, Path::new("node3/node.toml")).unwrap();
+    assert_eq!(config.listen.client.to_string(), "127.0.0.1:7420");
+    assert_eq!(config.listen.peer.to_string(), "127.0.0.1:7421");
+    assert_eq!(config.nodes.len(), 3);
+}
+
+#[test]
+fn an_unknown_key_is_refused_with_its_line() {
+    let text = rejection("data_dir", "data_dri = 1\ndata_dir");
+    assert!(text.contains("dir/node.toml") && text.contains("line 3") && text.contains("data_dri"), "{text}");
+    let text = rejection("id = 1", "id = 1\nweight = 3");
+    assert!(text.contains("weight"), "{text}");
+}
+
+#[test]
+fn contradictions_are_refused_with_line_key_and_way_out() {
+    for (from, to, expected) in [
+        ("id = 1", "id = 2", "line 12: nodes.id = 2 stands there twice"),
+        ("node_id = 2", "node_id = 3", "line 2: node_id = 3 is not among the [[nodes]] (2, 1)"),
+        ("client = \"127.0.0.1:7400\"", "client = \"127.0.0.1:7410\"", "is an address of node 2 already"),
+        ("peer = \"127.0.0.1:7401\"", "peer = \"7401\"", "is no host:port"),
+        ("peer = \"127.0.0.1:7401\"", "peer = \"0.0.0.0:7401\"", "line 14: nodes.peer"),
+        ("client = \"127.0.0.1:7400\"", "client = \"[::]:7400\"", "no address that others can reach"),
+        ("peer = \"127.0.0.1:7411\"", "peer = \"127.0.0.1:7410\"", "line 6: listen.peer"),
+        ("client = \"127.0.0.1:7410\"", "client = \"0.0.0.0:7410\"", "insecure_beyond_loopback = true"),
+        ("client = \"127.0.0.1:7410\"", "client = \"localhost\"", "is no address to listen on"),
+        ("node_id = 2", "node_id = 2\nelection_ticks = 2", "line 3: election_ticks = 2 lies outside 6 to 1000"),
+        ("node_id = 2", "node_id = 2\nlevel_max = 0", "levels begin at 1"),
+        ("node_id = 2", "node_id = 2\ntopic_partitions = 0", "topic_partitions = 0 lies outside 1 to 10000"),
+        ("node_id = 2", "node_id = 2\norigins = [\"*\"]", "is no origin of pages"),
+        ("node_id = 2", "node_id = 2\ntls = \"on\"", "tls = \"on\" is no mode of TLS; choose off, also or only"),
+        ("node_id = 2", "node_id = 2\ntls = \"also\"", "line 3: tls = \"also\" needs a certificate and its key"),
+        ("node_id = 2", "node_id = 2\ntls_key = \"k\"", "tls_key = \"k\" stands there without tls"),
+        ("node_id = 2", "node_id = 2\ntick_ms = 0", "tick_ms = 0 lies outside 5 to 1000"),
+        ("node_id = 2", "node_id = 2\nlog_level = \"loud\"", "critical, error"),
+        ("data_dir = \"data\"", "data_dir = \"~/x\"", "line 3: data_dir = \"~/x\" is a path that only a shell"),
+    ] {
+        let text = rejection(from, to);
+        assert!(text.contains(expected), "{to}: {text}");
+    }
+}
+
+#[test]
+fn a_node_that_joins_names_servers_instead_of_founders() {
+    let [client, peer] = [7430, 7431].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+    let text = ConfigFile::joining(vec!["db1:7400".to_string()], client, peer).to_toml().unwrap();
+    let read = |text: &str| NodeConfig::from_toml(text, Path::new("node.toml"));
+    let config = read(&text).unwrap();
+    assert_eq!((config.node_id, &config.join[..]), (NodeId(0), &["db1:7400".to_string()][..]));
+    assert_eq!(config.me.peer, "127.0.0.1:7431");
+    let elsewhere = format!("{text}\n[advertise]\nclient = \"a:1\"\npeer = \"a:2\"\n");
+    assert_eq!(read(&elsewhere).unwrap().me.client, "a:1");
+    for (text, expected) in [
+        (format!("{text}\n[[nodes]]\nid = 1\nclient = \"a:1\"\npeer = \"a:2\"\n"), "stands beside [[nodes]]"),
+        (text.replace("db1:7400", "db1"), "names no servers"),
+        (
+            text.replace("127.0.0.1:7430", "0.0.0.0:7430").replace("join", "insecure_beyond_loopback = true\njoin"),
+            "say where others reach",
+        ),
+        (text.replace("join = [\"db1:7400\"]", ""), "stands there without a node_id"),
+    ] {
+        let error = read(&text).unwrap_err().to_string();
+        assert!(error.contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
+fn beyond_loopback_must_be_asked_for_by_name() {
+    let text = GOOD.replacen("127.0.0.1:7410", "0.0.0.0:7410", 1);
+    let text = format!("insecure_beyond_loopback = true\n{text}");
+    assert!(NodeConfig::from_toml(&text, Path::new("node.toml")).is_ok());
+}
+
+#[test]
+fn a_port_that_takes_tls_alone_may_lie_beyond_loopback() {
+    let read = |modes: &str| {
+        let listen = GOOD.replacen("127.0.0.1:7410", "0.0.0.0:7410", 1).replacen("127.0.0.1:7411", "0.0.0.0:7411", 1);
+        let text = format!("{modes}\ntls_certificate = 'c'\ntls_key = 'k'\n{listen}");
+        NodeConfig::from_toml(&text, Path::new("node.toml")).map_err(|error| error.to_string())
+    };
+    assert!(read("tls = 'only'\ntls_nodes = 'only'").is_ok());
+    assert!(read("tls = 'only'\ntls_nodes = 'also'").unwrap_err().contains("set tls_nodes = \"only\""));
+    assert!(read("tls = 'also'\ntls_nodes = 'only'").unwrap_err().contains("set tls = \"only\""));
+}
+
+#[test]
+fn only_paths_that_need_a_shell_are_refused() {
+    for path in ["~", "~bob/balsa", "$HOME/balsa", "${HOME}/balsa", "/data/$HOST/x"] {
+        assert!(shell_path_advice(Path::new(path)).is_some(), "{path}");
+    }
+    for path in ["/var/lib/balsa", "a/~/b", "./~/balsa", "./$HOME", "a$-b", "$1", "${}", "100$/x"] {
+        assert_eq!(shell_path_advice(Path::new(path)), None, "{path}");
+    }
+}
+
+/// With these lines at the top.
+fn read_with(lines: &str) -> Result<NodeConfig, String> {
+    NodeConfig::from_toml(&format!("{lines}\n{GOOD}"), Path::new("dir/node.toml")).map_err(|error| error.to_string())
+}
+
+fn addresses(id: u32, client: &str, peer: &str) -> NodeAddresses {
+    NodeAddresses { id: NodeId(id), client: client.into(), peer: peer.into() }
+}
+
+#[test]
+fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
+    let me = addresses(2, "127.0.0.1:7410", "127.0.0.1:7411");
+    let defaults = NodeConfig {
+        node_id: NodeId(2),
+        data_dir: "dir/data".into(),
+        listen: Listen { client: me.client.parse().unwrap(), peer: me.peer.parse().unwrap() },
+        nodes: vec![addresses(1, "127.0.0.1:7400", "127.0.0.1:7401"), me.clone()],
+        join: Vec::new(),
+        me,
+        log_level: slog::Level::Info,
+        log_format: LogFormat::Text,
+        tick_ms: 100,
+        election_ticks: 8,
+        reserve_bytes: 268_435_456,
+        segment_bytes: 134_217_728,
+        level_max: Level(u32::MAX),
+        topic_defaults: TopicDefaults { create_topics: None, topic_partitions: None },
+        one_address: false,
+        origins: Vec::new(),
+        tls: None,
+    };
+    assert_eq!(read_with(""), Ok(defaults.clone()));
+    let all = read_with(
+        "log_level = 'warning'\nlog_format = 'json'\ntick_ms = 50\nelection_ticks = 20\nreserve_bytes = 0\n\
+         segment_bytes = 5000000\nlevel_max = 2\ncreate_topics = false\ntopic_partitions = 12\none_address = true\n\
+         origins = ['https://a.example', 'http://b:3000']",
+    );
+    let set = NodeConfig {
+        log_level: slog::Level::Warning,
+        log_format: LogFormat::Json,
+        tick_ms: 50,
+        election_ticks: 20,
+        reserve_bytes: 0,
+        segment_bytes: 5_000_000,
+        level_max: Level(2),
+        topic_defaults: TopicDefaults { create_topics: Some(false), topic_partitions: Some(12) },
+        one_address: true,
+        origins: vec!["https://a.example".into(), "http://b:3000".into()],
+        ..defaults
+    };
+    assert_eq!(set.election_timeout_ms(), 2_000);
+    assert_eq!(all, Ok(set));
+}
+
+#[test]
+fn numbers_are_taken_up_to_their_bounds_and_no_further() {
+    for (key, least, most) in [
+        ("tick_ms", 5, 1_000),
+        ("election_ticks", 6, 1_000),
+        ("segment_bytes", 4_194_304, 1_073_741_824),
+        ("topic_partitions", 1, 10_000),
+        ("level_max", 1, 4_294_967_295_u64),
+    ] {
+        let taken = [least - 1, least, most, most + 1].map(|value| read_with(&format!("{key} = {value}")).is_ok());
+        assert_eq!(taken, [false, true, true, false], "{key}");
+    }
+    let founders = |count| ConfigFile::on_loopback(1, count, 7400).to_toml().unwrap();
+    let taken = [64, 65].map(|count| NodeConfig::from_toml(&founders(count), Path::new("node.toml")).is_ok());
+    assert_eq!(taken, [true, false]);
+    let far = |bytes: usize| GOOD.replace("127.0.0.1:7401", &format!("{}:7401", "h".repeat(bytes - 5)));
+    let taken = [300, 301].map(|bytes| NodeConfig::from_toml(&far(bytes), Path::new("node.toml")).is_ok());
+    assert_eq!(taken, [true, false]);
+}
+
+#[test]
+fn what_names_nothing_that_can_be_used_is_refused() {
+    for (from, to, expected) in [
+        ("id = 1", "id = 0", "line 12: nodes.id = 0 is no node id"),
+        ("127.0.0.1:7401", "127.0.0.1:0", "line 14: nodes.peer = \"127.0.0.1:0\" is no host:port"),
+        ("127.0.0.1:7401", ":7401", "line 14: nodes.peer = \":7401\" is no host:port"),
+        ("127.0.0.1:7401", "127.0.0.1:7400", "line 14: nodes.peer = \"127.0.0.1:7400\" is an address of node 1"),
+        ("127.0.0.1:7411", "127.0.0.1:0", "line 6: listen.peer = \"127.0.0.1:0\" has no port"),
+        ("127.0.0.1:7411", "0.0.0.0:7411", "line 6: listen.peer = \"0.0.0.0:7411\" lies beyond this machine"),
+        ("\"data\"", "\"\"", "line 3: data_dir = \"\" is empty"),
+    ] {
+        let text = rejection(from, to);
+        assert!(text.contains(expected), "{to}: {text}");
+    }
+    for origin in ["https://", "https://a/", "https://*.a", "https://a b", "ftp://a", "a"] {
+        assert!(read_with(&format!("origins = ['https://good', '{origin}']")).is_err(), "{origin}");
+    }
+}
+
+#[test]
+fn every_server_and_both_addresses_of_a_node_that_joins_are_checked() {
+    let read = |join: &str, listen_peer: &str, rest: &str| {
+        let text = format!(
+            "node_id = 4\ndata_dir = 'd'\ninsecure_beyond_loopback = true\njoin = [{join}]\n\
+             [listen]\nclient = '127.0.0.1:1'\npeer = '{listen_peer}'\n{rest}"
+        );
+        NodeConfig::from_toml(&text, Path::new("node.toml")).map(|config| config.me).map_err(|error| error.to_string())
+    };
+    let advertise = |client, peer| format!("[advertise]\nclient = '{client}'\npeer = '{peer}'");
+    assert_eq!(read("'a:1', 'b:1'", "127.0.0.1:2", ""), Ok(addresses(4, "127.0.0.1:1", "127.0.0.1:2")));
+    assert_eq!(read("'a:1'", "0.0.0.0:2", &advertise("me:3", "me:4")), Ok(addresses(4, "me:3", "me:4")));
+    for (refused, key) in [
+        (read("", "127.0.0.1:2", ""), "join = "),
+        (read("'a:1', ':1'", "127.0.0.1:2", ""), "join = "),
+        (read("'a:1', 'b:65536'", "127.0.0.1:2", ""), "join = "),
+        (read("'a:1'", "0.0.0.0:2", ""), "listen.peer = "),
+        (read("'a:1'", "0.0.0.0:2", &advertise("me", "me:4")), "advertise.client = "),
+        (read("'a:1'", "0.0.0.0:2", &advertise("me:3", "0.0.0.0:4")), "advertise.peer = "),
+    ] {
+        assert!(refused.as_ref().is_err_and(|text| text.contains(key)), "{key}{refused:?}");
+    }
+}
+
+#[test]
+fn with_one_file_for_all_the_host_for_peers_tells_the_founder_and_any_other_host_joins() {
+    let all = "data_dir = 'd'\n[listen]\nclient = '127.0.0.1:1'\npeer = '127.0.0.1:2'\n\
+               [[nodes]]\nid = 1\nclient = 'out1:7'\npeer = 'db1:8'\n\
+               [[nodes]]\nid = 2\nclient = 'out2:7'\npeer = 'db2:8'\n";
+    let at = |text: &str, host| NodeConfig::from_toml_at(text, Path::new("all.toml"), Some(host));
+    let founder = at(all, "DB2").unwrap();
+    assert_eq!((founder.me, founder.nodes.len(), founder.join.len()), (addresses(2, "out2:7", "db2:8"), 2, 0));
+    for host in ["db", "out1"] {
+        let other = at(all, host).unwrap();
+        assert_eq!(other.me, addresses(0, &format!("{host}:1"), &format!("{host}:2")));
+        assert_eq!((other.join, other.nodes), (vec!["out1:7".to_owned(), "out2:7".to_owned()], vec![]));
+    }
+    for (text, expected) in [
+        (format!("node_id = 1\n{all}"), "node_id = 1 is one node's"),
+        (format!("join = ['a:1']\n{all}"), "join = [\"a:1\"] is one node's"),
+        (format!("{all}[advertise]\nclient = 'a:1'\npeer = 'a:2'"), "advertise.client = \"a:1\" is one node's"),
+        (all.split("[[").next().unwrap().to_owned(), "stands there without [[nodes]]"),
+        (all.replace("db2:8", "db1:9"), "line 12: nodes.peer = \"db1:9\" has the host of another node"),
+    ] {
+        let error = at(&text, "db1").unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn each_setting_of_tls_is_read_and_written_and_its_files_lie_beside_the_configuration() {
+    let options = TlsOptions {
+        clients: TlsMode::Only,
+        nodes: TlsMode::Also,
+        certificate: "dir/c".into(),
+        key: "/k".into(),
+        ca: Some("dir/nodes".into()),
+        clients_ca: Some("dir/clients".into()),
+        is_clients_certificate_optional: true,
+        clients_names: vec!["CN=*.a".parse().unwrap(), "CN=b.*".parse().unwrap()],
+    };
+    let read = read_with(
+        "tls = 'only'\ntls_nodes = 'also'\ntls_certificate = 'c'\ntls_key = '/k'\ntls_ca = 'nodes'\n\
+         tls_clients_ca = 'clients'\ntls_clients_certificate = 'optional'\ntls_clients_names = ['CN=*.a', 'CN=b.*']",
+    );
+    assert_eq!(read.unwrap().tls, Some(options.clone()));
+    let text = ConfigFile::on_loopback(1, 1, 7400).with_tls(Some(options.clone())).to_toml().unwrap();
+    assert_eq!(NodeConfig::from_toml(&text, Path::new("node.toml")).unwrap().tls, Some(options.clone()));
+
+    let open = || ConfigFile::joining(Vec::new(), ([0, 0, 0, 0], 1).into(), ([0, 0, 0, 0], 2).into());
+    let secure = TlsOptions { nodes: TlsMode::Only, ..options.clone() };
+    let is_insecure = [None, Some(options), Some(secure)].map(|tls| open().with_tls(tls).insecure_beyond_loopback);
+    assert_eq!(is_insecure, [true, true, false]);
+}
+
+#[test]
+fn settings_of_tls_that_would_have_no_effect_are_refused() {
+    let brief = |lines: &str| {
+        let tls = read_with(&format!("tls_certificate = 'c'\ntls_key = 'k'\n{lines}"))?.tls;
+        Ok::<_, String>(tls.map(|tls| (tls.clients, tls.nodes, tls.is_clients_certificate_optional)))
+    };
+    assert_eq!(brief("tls = 'off'"), Ok(None));
+    assert_eq!(brief("tls = 'off'\ntls_nodes = 'also'"), Ok(Some((TlsMode::Off, TlsMode::Also, false))));
+    for required in ["", "tls_clients_certificate = 'required'"] {
+        let read = brief(&format!("tls = 'also'\ntls_clients_ca = 'a'\n{required}"));
+        assert_eq!(read, Ok(Some((TlsMode::Also, TlsMode::Off, false))));
+    }
+    for (lines, expected) in [
+        ("tls_clients_certificate = 'required'", "has no effect by itself; add tls_clients_ca"),
+        ("tls_clients_names = ['CN=*']", "has no effect by itself; add tls_clients_ca"),
+        ("tls_clients_ca = 'a'\ntls_clients_certificate = 'maybe'", "choose required or optional"),
+        ("tls_clients_ca = 'a'\ntls_clients_names = ['CN=*', 'CN']", "\"CN\" is no rule"),
+        ("tls_nodes = 'on'", "tls_nodes = \"on\" is no mode of TLS"),
+    ] {
+        let error = brief(&format!("tls = 'also'\n{lines}")).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+    for key in ["tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"] {
+        assert!(read_with(&format!("{key} = 'f'")).unwrap_err().contains("stands there without tls"), "{key}");
+        let error = read_with(&format!("tls_nodes = 'only'\n{key} = 'f'")).unwrap_err();
+        assert!(error.contains("tls_nodes = \"only\" needs a certificate and its key"), "{error}");
+    }
+}

@@ -1,0 +1,97 @@
+//! When a leader hands a group over to the node that should lead it, and when it keeps it.
+
+use super::*;
+use crate::common::ids::{LogIndex, Term};
+use crate::common::level::Level;
+use crate::group::driver::DriverRequest;
+use crate::group::moving::Membership;
+use crate::server::stub::{at_once, replica, StubNode};
+use crate::state::catalog::TopicKind;
+use std::sync::mpsc;
+
+const ALL: &[u32] = &[1, 2, 3];
+
+struct Story {
+    node: StubNode,
+    leaders: Leaders,
+    began: Instant,
+    transfers: mpsc::Receiver<(u64, u32)>,
+}
+
+impl Story {
+    /// The first of three nodes leads groups 1 to 3. Each should be led by the node of its number.
+    async fn at(level: Level) -> Story {
+        let (node, (transferred, transfers)) = (StubNode::among(3, level).await, mpsc::channel());
+        node.driver().script = Some(Box::new(move |request| {
+            let DriverRequest::Transfer { group, term: Some(Term(1)), to, reply } = request else {
+                return Some(request);
+            };
+            transferred.send((group.0, to.0)).unwrap();
+            reply.send(Ok(())).unwrap();
+            None
+        }));
+        let leaders = Leaders::new(node.router.clone(), node.log.clone());
+        let story = Story { node, leaders, began: Instant::now(), transfers };
+        for name in ["a", "b", "c"] {
+            let group = story.node.create_topic(name, 3);
+            assert_eq!(story.node.catalog().partition(group).unwrap().preferred(), Some(NodeId(group.0 as u32)));
+            story.node.host(group, TopicKind::Records);
+            story.set_lags(group.0, [0; 3]);
+        }
+        story
+    }
+
+    fn set_lags(&self, group: u64, lags: [u64; 3]) {
+        let (lags, (conf, level, current)) =
+            ((1..).map(|node| replica(node, 1)).zip(lags).collect(), Default::default());
+        let members = Membership { conf, index: LogIndex(1), term: Term(1), settled: true, lags, level, current };
+        self.node.driver().group(GroupId(group)).memberships = [members].into();
+    }
+
+    /// The groups that are handed over at this second, each with its new leader.
+    async fn handed(&mut self, second: u64, up: &[u32]) -> Vec<(u64, u32)> {
+        let (tick, now) = (Tick::now(&self.node.router), self.began + Duration::from_secs(second));
+        let next = at_once(self.leaders.look(&tick, now, up.iter().copied().map(NodeId).collect())).await;
+        let handed: Vec<_> = self.transfers.try_iter().collect();
+        assert!(matches!(next, Next::After(pause) if pause.as_secs() == if handed.is_empty() { 2 } else { 5 }));
+        handed
+    }
+}
+
+#[tokio::test]
+async fn groups_go_one_at_a_time_and_one_that_comes_back_stays_for_five_minutes() {
+    let mut story = Story::at(Level::NEWEST).await;
+    for (second, handed) in [(0, None), (9, None), (10, Some(2)), (15, Some(3)), (309, None), (310, Some(2))] {
+        let expected = Vec::from_iter(handed.map(|node: u32| (node.into(), node)));
+        assert_eq!(story.handed(second, ALL).await, expected, "at {second}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_must_have_been_there_for_ten_seconds_without_a_break() {
+    let mut story = Story::at(Level::NEWEST).await;
+    for (second, up) in [(0, &[1, 2][..]), (10, &[1]), (12, &[1, 2]), (21, &[1, 2])] {
+        assert_eq!(story.handed(second, up).await, [], "at {second}");
+    }
+    assert_eq!(story.handed(22, ALL).await, [(2, 2)]);
+}
+
+#[tokio::test]
+async fn a_node_that_lags_is_passed_over_until_it_has_caught_up() {
+    let mut story = Story::at(Level::NEWEST).await;
+    story.set_lags(2, [0, 65, 0]);
+    story.handed(0, ALL).await;
+    assert_eq!(story.handed(10, ALL).await, [(3, 3)]);
+    story.set_lags(2, [0, 64, 999]);
+    assert_eq!(story.handed(15, ALL).await, [(2, 2)]);
+}
+
+#[tokio::test]
+async fn nothing_is_handed_over_that_moves_is_led_elsewhere_or_belongs_to_a_cluster_without_plans() {
+    let (mut newest, mut first) = (Story::at(Level::NEWEST).await, Story::at(Level::FIRST).await);
+    newest.node.place(GroupId(2), &[2, 1]);
+    newest.node.driver().group(GroupId(3)).elect(Some(replica(2, 1)));
+    for second in [0, 10] {
+        assert_eq!((newest.handed(second, ALL).await, first.handed(second, ALL).await), (vec![], vec![]));
+    }
+}

@@ -1,0 +1,142 @@
+//! A node takes others by TLS alone once they all speak it, and the catalog never says more of that than holds.
+
+use super::*;
+use crate::common::access::{AccessChange, ROOT};
+use crate::common::level::Level;
+use crate::common::tls::{authority, certificate, Holder, Span};
+use crate::node::tests::stored::genesis;
+use crate::server::stub::{at_once, settle, StubNode, ME};
+use crate::server::tls::{Advertised, TlsOptions};
+use crate::state::access::AccessCommand;
+use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use std::sync::atomic::{AtomicU32, Ordering};
+use TlsMode::{Also, Off, Only};
+
+struct Story {
+    node: StubNode,
+    duty: NodesTls,
+    disk: SimDisk,
+}
+
+/// Its files are gone once they are read.
+fn tls_with(nodes: TlsMode, log: &Logger) -> Tls {
+    static MADE: AtomicU32 = AtomicU32::new(0);
+    let name = format!("balsa-nodes-tls-{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
+    let (file, span) = (std::env::temp_dir().join(name), Span { from: 0, until: 1 << 33 });
+    let (ca, names) = (authority("nodes", span).unwrap(), ["localhost".to_owned()]);
+    let own = certificate((ca.certificate.as_bytes(), ca.key.as_bytes()), &Holder::Node(&names), span).unwrap();
+    std::fs::write(&file, [own.certificate, ca.certificate, own.key].concat()).unwrap();
+    let options = TlsOptions { nodes, certificate: file.clone(), key: file.clone(), ..TlsOptions::default() };
+    let at = Advertised { client: "localhost:1".into(), peer: "localhost:2".into() };
+    let tls = Tls::new(options, at, Arc::default(), log);
+    std::fs::remove_file(file).unwrap();
+    tls.unwrap()
+}
+
+impl Story {
+    /// The first of three nodes starts with this setting. Before, it took others by TLS alone or did not.
+    async fn start(level: Level, configured: TlsMode, was_only: bool) -> Story {
+        let (node, disk, incarnation) = (StubNode::among(3, level).await, SimDisk::new(), Incarnation([1; 16]));
+        let mut dir = DataDir::open(Arc::new(disk.clone()), "/1".as_ref(), ME, incarnation, level).await.unwrap();
+        dir.record_genesis(genesis(3)).await.unwrap();
+        dir.record_tls_only(was_only).await.unwrap();
+        let (tls, old) = (tls_with(configured, &node.log), &node.router);
+        enforce_from_start(&tls, &mut dir).await.unwrap();
+        let router =
+            Router::new(ME, old.driver().clone(), old.peers().clone(), tls, old.catalog_view(), Duration::ZERO);
+        let duty = NodesTls { router, dir: Arc::new(Mutex::new(dir)), incarnation, log: node.log.clone() };
+        Story { node, duty, disk }
+    }
+
+    fn register(&self, node: u8, mode: TlsMode) {
+        let (node, incarnation) = (NodeId(node.into()), Incarnation([node; 16]));
+        self.node.change(CatalogCommand::RegisterTls { node, incarnation, mode });
+    }
+
+    /// This node has yet to hear of it.
+    fn switch_rights_on(&self) {
+        (1..=3).for_each(|node| self.register(node, Only));
+        let root = AccessChange::Assign { user: "ann".into(), role: ROOT.into() };
+        let changes = vec![AccessChange::AddUser("ann".into()), root, AccessChange::SwitchRest(true)];
+        self.node.agree_elsewhere(GroupId::CATALOG, &AccessCommand { secret: [1; 32], changes }.change().command);
+    }
+
+    /// Whether it is done; then what the directory keeps, what the node enforces, and what the catalog says.
+    async fn round(&self) -> (bool, bool, TlsMode, TlsMode) {
+        let catalog = self.duty.router.catalog();
+        let is_done = at_once(self.duty.come_to(self.duty.wanted(&catalog).0, &catalog)).await;
+        let is_kept = self.duty.dir.lock().await.is_tls_only();
+        (is_done, is_kept, self.duty.router.tls().nodes(), self.node.catalog().tls_of(ME))
+    }
+}
+
+#[tokio::test]
+async fn a_new_directory_takes_tls_alone_from_its_first_moment_if_it_is_to() {
+    for (configured, is_only) in [(Also, false), (Only, true)] {
+        let (disk, incarnation) = (Arc::new(SimDisk::new()), Incarnation([1; 16]));
+        let mut dir = DataDir::open(disk, "/1".as_ref(), ME, incarnation, Level::NEWEST).await.unwrap();
+        let tls = tls_with(configured, &crate::common::telemetry::silent_logger());
+        enforce_from_start(&tls, &mut dir).await.unwrap();
+        assert_eq!((tls.nodes(), dir.is_tls_only()), (configured, is_only));
+    }
+}
+
+#[tokio::test]
+async fn a_node_waits_until_every_other_one_speaks_tls_and_says_once_for_whom() {
+    let story = Story::start(Level::NEWEST, Only, false).await;
+    let NodesTls { router, dir, incarnation, log } = &story.duty;
+    tokio::spawn(
+        NodesTls { router: router.clone(), dir: dir.clone(), incarnation: *incarnation, log: log.clone() }.run(),
+    );
+    for (awaited, next) in [("2, 3", 2), ("3", 3)] {
+        settle().await;
+        let logged = story.node.logged("does not take effect yet");
+        assert!(logged.len() == 1 && logged[0].ends_with(&format!("speak TLS: {awaited}")), "{logged:?}");
+        assert_eq!((router.tls().nodes(), story.node.catalog().tls_of(ME)), (Also, Also));
+        story.register(next, Also);
+    }
+    settle().await;
+    story.node.proposed(GroupId::CATALOG);
+    assert_eq!((story.round().await, story.node.proposed(GroupId::CATALOG)), ((true, true, Only, Only), vec![]));
+}
+
+#[tokio::test]
+async fn a_node_that_took_tls_alone_waits_for_nobody_and_an_older_cluster_is_told_nothing() {
+    assert_eq!(Story::start(Level::NEWEST, Only, true).await.round().await, (true, true, Only, Only));
+    let old = Story::start(Level(2), Only, false).await;
+    assert_eq!(old.duty.wanted(&old.node.catalog()).1.unwrap(), "it needs level 3, the cluster is at 2");
+    assert_eq!(old.round().await, (true, false, Also, Off));
+}
+
+#[tokio::test]
+async fn tls_alone_is_neither_enforced_nor_registered_before_it_is_on_the_disk() {
+    let story = Story::start(Level::NEWEST, Only, false).await;
+    (2..=3).for_each(|node| story.register(node, Also));
+    let effect = FaultEffect::Fail(std::io::ErrorKind::Other);
+    story.disk.inject(Fault { kind: OperationKind::Write, path_contains: "IDENTITY".into(), skip: 0, effect });
+    assert_eq!(story.round().await, (false, false, Also, Off));
+    assert_eq!(story.round().await, (true, true, Only, Only));
+}
+
+#[tokio::test]
+async fn a_node_ceases_only_once_the_catalogs_group_has_agreed() {
+    let story = Story::start(Level::NEWEST, Also, true).await;
+    story.register(1, Also);
+    story.node.set_majority(GroupId::CATALOG, false);
+    assert_eq!(story.round().await, (false, true, Only, Also), "its own catalog may be old");
+    story.node.set_majority(GroupId::CATALOG, true);
+    assert_eq!(story.round().await, (true, false, Also, Also));
+}
+
+#[tokio::test]
+async fn while_rights_are_on_a_node_takes_tls_alone_whatever_its_file_says() {
+    let story = Story::start(Level::NEWEST, Also, true).await;
+    story.switch_rights_on();
+    assert_eq!(story.round().await, (false, true, Only, Only), "it had not heard of them");
+    assert_eq!(story.round().await, (true, true, Only, Only));
+
+    let story = Story::start(Level::NEWEST, Also, false).await;
+    story.switch_rights_on();
+    story.node.driver().group(GroupId::CATALOG).catch_up();
+    assert_eq!(story.round().await, (true, true, Only, Only));
+}

@@ -1,0 +1,120 @@
+//! Which records go by their age, by whose clock and under which settings. `tests/consumers.rs` has those by size.
+
+use super::*;
+use crate::common::ids::{GroupId, TimestampMs};
+use crate::common::level::Level;
+use crate::group::driver::DriverRequest;
+use crate::node::tests::stored::one_record;
+use crate::server::stub::{at_once, replica, StubNode};
+use crate::state::catalog::{CatalogCommand, SettingsChange};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+const HOUR: u64 = 3_600_000;
+const QUESTION: PartitionCommand = PartitionCommand::QuerySession { producer: ProducerId(u64::MAX) };
+
+struct Story {
+    node: StubNode,
+    duty: Retention,
+    now: u64,
+    /// The stamps of each group's records.
+    stamps: Arc<Mutex<BTreeMap<GroupId, Vec<TimestampMs>>>>,
+}
+
+fn keeping(name: &str, hours: Option<u64>) -> CatalogCommand {
+    let change = SettingsChange { retention_ms: Some(hours.map(|hours| hours * HOUR)), ..SettingsChange::default() };
+    CatalogCommand::SetTopic { name: name.into(), change }
+}
+
+impl Story {
+    async fn at(level: Level) -> Story {
+        let node = StubNode::among(2, level).await;
+        let duty = Retention { router: node.router.clone(), clock: Clock::default(), log: node.log.clone() };
+        let story = Story { now: duty.clock.now().0, node, duty, stamps: Arc::default() };
+        let stamps = story.stamps.clone();
+        story.node.driver().script = Some(Box::new(move |request| {
+            let DriverRequest::OffsetForTime { group, time, reply, .. } = request else { return Some(request) };
+            let older = stamps.lock().unwrap()[&group].partition_point(|stamp| *stamp < time);
+            let _ = reply.send(Ok(Ok(Offset(older as u64))));
+            None
+        }));
+        story
+    }
+
+    /// A topic that keeps records for 80 hours, and has some that are so many hours old.
+    fn topic(&self, name: &str, ages: &[u64]) -> GroupId {
+        let group = self.node.create_topic(name, 1);
+        self.node.change(keeping(name, Some(80)));
+        self.node.host(group, TopicKind::Records);
+        let stamps = Vec::from_iter(ages.iter().map(|age| TimestampMs(self.now - age * HOUR)));
+        for stamp in &stamps {
+            self.node.driver().group(group).set_time(*stamp);
+            self.node.agree(group, &one_record());
+        }
+        self.node.driver().group(group).set_time(TimestampMs(self.now));
+        self.stamps.lock().unwrap().insert(group, stamps);
+        group
+    }
+
+    async fn tick(&mut self) {
+        at_once(self.duty.tick(&Tick::now(&self.node.router))).await;
+    }
+
+    fn proposed(&self, group: GroupId) -> Vec<PartitionCommand> {
+        self.node.proposed(group).iter().map(|command| PartitionCommand::decode(command).unwrap()).collect()
+    }
+
+    fn let_go(&self, offset: u64) -> PartitionCommand {
+        PartitionCommand::LetGo { as_of: self.node.catalog().as_of().unwrap(), offset: Offset(offset) }
+    }
+}
+
+#[tokio::test]
+async fn what_is_older_than_its_topic_keeps_goes_in_every_partition_that_is_led_here() {
+    let mut story = Story::at(Level::NEWEST).await;
+    let groups = ["a", "kept", "elsewhere", "z"].map(|name| story.topic(name, &[90, 81, 80, 1]));
+    story.node.change(keeping("kept", None));
+    story.node.driver().group(groups[2]).elect(Some(replica(2, 1)));
+    story.tick().await;
+    let trimmed = vec![QUESTION, story.let_go(2)];
+    assert_eq!(groups.map(|group| story.proposed(group)), [trimmed.clone(), vec![], vec![], trimmed]);
+}
+
+#[tokio::test]
+async fn a_partition_in_which_nothing_is_old_gets_an_entry_only_after_an_eighth_of_its_retention() {
+    let mut story = Story::at(Level::NEWEST).await;
+    let groups = [story.topic("empty", &[]), story.topic("busy", &[79, 9]), story.topic("silent", &[79, 11])];
+    story.tick().await;
+    assert_eq!(groups.map(|group| story.proposed(group)), [vec![], vec![], vec![QUESTION]]);
+}
+
+#[tokio::test]
+async fn neither_this_nodes_clock_nor_a_jump_of_the_logs_time_makes_a_record_older() {
+    let mut story = Story::at(Level::NEWEST).await;
+    let (young, rested) = (story.topic("young", &[79]), story.topic("rested", &[200, 100]));
+    story.node.agree(rested, &PartitionCommand::Jump { from: TimestampMs(story.now - 99 * HOUR) }.encode());
+    story.node.agree(rested, &one_record());
+    story.duty.clock.set_skew_ms(1_000 * HOUR as i64);
+    story.tick().await;
+    assert_eq!((story.proposed(young), story.proposed(rested)), (vec![QUESTION], vec![QUESTION, story.let_go(1)]));
+}
+
+#[tokio::test]
+async fn nothing_goes_unless_the_newest_catalog_has_the_same_settings() {
+    let mut story = Story::at(Level::NEWEST).await;
+    let group = story.topic("t", &[90]);
+    story.node.set_majority(GroupId::CATALOG, false);
+    story.tick().await;
+    story.node.set_majority(GroupId::CATALOG, true);
+    story.node.agree_elsewhere(GroupId::CATALOG, &keeping("t", Some(100)).encode());
+    story.tick().await;
+    assert_eq!(story.proposed(group), [QUESTION, QUESTION]);
+}
+
+#[tokio::test]
+async fn a_cluster_of_level_2_trims_with_the_command_that_it_knows() {
+    let mut story = Story::at(Level(2)).await;
+    let group = story.topic("t", &[90]);
+    story.tick().await;
+    assert_eq!(story.proposed(group), [QUESTION, PartitionCommand::TrimTo { offset: Offset(1) }]);
+}

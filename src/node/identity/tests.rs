@@ -1,0 +1,142 @@
+//! What a directory remembers of its lives, its level and its place. `tests/founding.rs` has its first start.
+
+use super::*;
+use crate::node::tests::stored::genesis;
+use crate::storage::disk::sim::{SimDisk, Survival};
+
+const JOINED: Joined = Joined { revision: Revision(712), replica: ReplicaId(5) };
+
+fn life(number: u8) -> Incarnation {
+    Incarnation([number; 16])
+}
+
+async fn open(disk: &SimDisk, node: u32) -> Result<DataDir, IdentityError> {
+    DataDir::open(Arc::new(disk.clone()), Path::new("/data"), NodeId(node), life(1), Level::NEWEST).await
+}
+
+/// The directory after a loss of power.
+async fn reopened(disk: &SimDisk) -> DataDir {
+    open(&disk.fork().crash_with(&mut |_| Survival::Lost), 0).await.unwrap()
+}
+
+async fn create_journal(disk: &SimDisk, dir: &mut DataDir) {
+    disk.create_dir_all(&dir.journal_path()).await.unwrap();
+    dir.record_journal_created().await.unwrap();
+}
+
+/// Node 1, which has a journal.
+async fn founder(disk: &SimDisk) -> DataDir {
+    let mut dir = open(disk, 1).await.unwrap();
+    dir.record_genesis(genesis(1)).await.unwrap();
+    create_journal(disk, &mut dir).await;
+    dir
+}
+
+#[test]
+fn an_identity_has_its_golden_text_and_tells_of_tls_only_from_level_3_on() {
+    let identity = NodeIdentity {
+        level: Level(3),
+        life: 2,
+        former: Some(life(3)),
+        next: Some(life(4)),
+        joined: Some(JOINED),
+        others: vec!["a:1".into(), "b:1".into()],
+        is_tls_only: true,
+        genesis: Some(Genesis { cluster_id: ClusterId([7; 16]), ..genesis(1) }),
+        journal_created: true,
+        ..NodeIdentity::fresh(NodeId(2), life(2))
+    };
+    let [one, two, three, four, seven] = ["01", "02", "03", "04", "07"].map(|byte| byte.repeat(16));
+    let golden = format!(
+        "balsa identity 3\nnode 2\nincarnation {two}\nlife 2\nformer {three}\nnext {four}\njoined 712 5\nother a:1\n\
+         other b:1\ntls only\ncluster {seven}\nfounder 1 {one} host1:1 host1:2\njournal created\ncrc32c "
+    );
+    assert!(identity.encode().starts_with(golden.as_bytes()), "{:?}", identity.encode());
+    let read_back = |identity: &NodeIdentity| NodeIdentity::decode(&identity.encode(), Level(3)).ok().unwrap();
+    assert_eq!(read_back(&identity), identity);
+    assert!(!read_back(&NodeIdentity { level: Level(2), ..identity }).is_tls_only);
+}
+
+#[tokio::test]
+async fn the_level_only_rises_and_says_whether_a_directory_may_begin_anew_and_has_to_ask() {
+    let (disk, others) = (SimDisk::new(), || vec!["a:1".to_owned()]);
+    let mut dir = founder(&disk).await;
+    for (level, others, expected) in [
+        (1, others(), (1, 0, false, false)),
+        (2, others(), (2, 1, true, false)),
+        (1, others(), (2, 1, true, false)),
+        (3, Vec::new(), (3, 0, false, true)),
+        (3, others(), (3, 1, true, true)),
+    ] {
+        dir.keep_up(Level(level), others).await.unwrap();
+        dir.raise_level(Level(level)).await.unwrap();
+        let kept = reopened(&disk).await;
+        assert_eq!((kept.level().0, kept.others().len(), kept.can_begin_anew(), kept.asks_first()), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_missing_journal_is_waited_for_only_where_others_can_decide_without_this_node() {
+    let disk = SimDisk::new();
+    let mut dir = founder(&disk).await;
+    let journal = dir.journal_path();
+    disk.create_dir_all(&journal.join("lost+found")).await.unwrap();
+    assert!(dir.journal_is_away().await);
+    disk::replace_file(&disk, &journal.join("file"), "".into()).await.unwrap();
+    assert!(!dir.journal_is_away().await);
+    disk.remove_dir_all(&journal).await.unwrap();
+    dir.raise_level(Level(3)).await.unwrap();
+    assert!(matches!(open(&disk.fork(), 1).await, Err(IdentityError::JournalMissing { .. })));
+    dir.keep_up(Level(3), vec!["a:1".into()]).await.unwrap();
+    assert!(open(&disk.fork(), 1).await.unwrap().journal_is_away().await);
+}
+
+#[tokio::test]
+async fn each_life_has_a_journal_of_its_own_and_the_one_before_stays_as_evidence() {
+    let disk = SimDisk::new();
+    let mut dir = founder(&disk).await;
+    let mut journals = vec![dir.journal_path()];
+    for number in [2, 3] {
+        dir.record_next(life(number)).await.unwrap();
+        assert_eq!(reopened(&disk).await.next(), Some(life(number)));
+        dir.begin_anew(life(number)).await.unwrap();
+        let anew = reopened(&disk).await;
+        assert_eq!((anew.incarnation(), anew.former(), anew.next()), (life(number), Some(life(number - 1)), None));
+        assert_eq!(
+            (anew.joined(), anew.journal_created(), anew.claims(), anew.may_have_copies()),
+            (None, false, false, false)
+        );
+
+        dir.record_joined(NodeId(1), JOINED, vec!["a:1".into()], genesis(1)).await.unwrap();
+        create_journal(&disk, &mut dir).await;
+        journals.push(dir.journal_path());
+        let placed = reopened(&disk).await;
+        assert_eq!((placed.former(), placed.joined(), placed.others()), (None, Some(JOINED), &["a:1".to_owned()][..]));
+        let names = disk.list(Path::new("/data")).await.unwrap();
+        let there = journals.iter().filter(|journal| names.contains(journal));
+        assert!(there.eq(&journals[journals.len() - 2..]), "{names:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_directory_that_may_have_been_copied_claims_its_place_under_an_incarnation_of_its_own() {
+    let disk = SimDisk::new();
+    assert!(!open(&disk, 0).await.unwrap().may_have_copies());
+    let mut dir = open(&disk, 4).await.unwrap();
+    assert_eq!((dir.may_have_copies(), dir.claims()), (true, false));
+    dir.claim(NodeId(4), life(2)).await.unwrap();
+    let claiming = reopened(&disk).await;
+    assert_eq!((claiming.node(), claiming.incarnation(), claiming.former()), (NodeId(4), life(2), Some(life(1))));
+    assert_eq!((claiming.may_have_copies(), claiming.claims()), (false, true));
+    dir.record_joined(NodeId(4), JOINED, Vec::new(), genesis(1)).await.unwrap();
+    let placed = reopened(&disk).await;
+    assert_eq!((placed.may_have_copies(), placed.claims(), placed.genesis()), (false, false, Some(&genesis(1))));
+}
+
+#[tokio::test]
+async fn a_fresh_file_system_and_a_first_start_that_broke_off_count_as_empty() {
+    let disk = SimDisk::new();
+    disk.create_dir_all(Path::new("/data/lost+found")).await.unwrap();
+    disk::replace_file(&disk, Path::new("/data/IDENTITY.new"), "half".into()).await.unwrap();
+    assert_eq!(open(&disk, 1).await.unwrap().incarnation(), life(1));
+}

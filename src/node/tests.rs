@@ -1,0 +1,107 @@
+//! Each setting of a node reaches the part that it is for.
+
+mod starts;
+pub(super) mod stored;
+
+use super::*;
+use crate::storage::disk::sim::SimDisk;
+use identity::IdentityError;
+use std::path::Path;
+use stored::genesis;
+
+/// Node 2 of two, with these lines at the top of its file.
+fn config(lines: &str) -> NodeConfig {
+    let text = format!(
+        "{lines}\nnode_id = 2\ndata_dir = '/2'\n[listen]\nclient = '127.0.0.1:1'\npeer = '127.0.0.1:2'\n\
+         [[nodes]]\nid = 1\nclient = 'new1:1'\npeer = 'new1:2'\n[[nodes]]\nid = 2\nclient = 'new2:1'\npeer = 'new2:2'"
+    );
+    NodeConfig::from_toml(&text, Path::new("node.toml")).unwrap()
+}
+
+fn world() -> World {
+    let (disk, clock, sizes) = (Arc::new(SimDisk::new()), Clock::default(), Sizes::default());
+    World { disk, clock, seed: [1; 32], observer: None, sizes, level: Level::NEWEST, loops: 1 }
+}
+
+async fn dir_in(world: &World) -> DataDir {
+    DataDir::open(world.disk.clone(), Path::new("/2"), NodeId(2), Incarnation([2; 16]), Level::NEWEST).await.unwrap()
+}
+
+#[tokio::test]
+async fn replicas_get_the_sizes_of_the_file_and_count_all_times_in_its_ticks() {
+    let config = config("tick_ms = 500\nelection_ticks = 20\nreserve_bytes = 7\nsegment_bytes = 5000000");
+    let (world, log) = (world(), telemetry::silent_logger());
+    let mut dir = dir_in(&world).await;
+    dir.record_genesis(genesis(2)).await.unwrap();
+    let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
+    let options = starting.open_stored(&mut dir, &log).await.unwrap().options;
+    assert!(dir.journal_created());
+    assert_eq!((options.reserve_bytes, options.segments.segment_bytes), (7, 5_000_000));
+    assert_eq!((options.replica.tick_ms, options.replica.election_ticks), (500, 20));
+    assert_eq!((options.sync_slow_ticks, options.sync_hung_ticks, options.reclaim_ticks), (4, 60, 20));
+    assert_eq!((options.feed_tick_bytes, options.scrub_tick_bytes), (FEED_SECOND_BYTES / 2, SCRUB_SECOND_BYTES / 2));
+    assert_eq!(options.scrub_round_ticks, SCRUB_ROUND_MS / 500);
+    let next = starting.open_stored(&mut dir, &log).await.unwrap().options;
+    assert_ne!(next.replica.boot, options.replica.boot);
+}
+
+#[tokio::test]
+async fn a_node_asks_all_others_that_it_knows_of_and_offers_no_level_beyond_its_operators() {
+    let (config, world, log) = (config("level_max = 2"), world(), telemetry::silent_logger());
+    let mut dir = dir_in(&world).await;
+    dir.keep_up(Level(2), vec!["later:1".into(), "new1:1".into()]).await.unwrap();
+    let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
+    let options = starting.join_options(&dir, &Tls::default());
+    assert_eq!((options.servers, options.level), (vec!["later:1".to_owned(), "new1:1".to_owned()], Level(2)));
+    assert_eq!((&*options.client_address, &*options.peer_address), ("new2:1", "new2:2"));
+}
+
+#[tokio::test]
+async fn the_listener_gets_what_the_file_says_of_pages_and_of_kafka() {
+    let config = config("origins = ['https://page']\none_address = true\ntopic_partitions = 4");
+    let options = listener_options(&config, &dir_in(&world()).await, Tls::default());
+    assert_eq!((options.origins, options.others), (vec!["https://page".to_owned()], vec!["new1:1".to_owned()]));
+    assert_eq!(BTreeSet::from_iter(options.names), ["new1:1".to_owned(), "new2:1".to_owned()].into());
+    assert_eq!((options.kafka.one_address, options.kafka.defaults.topic_partitions), (true, Some(4)));
+}
+
+#[test]
+fn founders_are_dialled_where_the_file_says_or_else_where_they_were() {
+    let dialled = founders(&genesis(3), &config("")).into_values().map(|peer| (peer.address, peer.incarnation));
+    let expected = [("new1:2", 1), ("new2:2", 2), ("host3:2", 3)];
+    assert_eq!(Vec::from_iter(dialled), expected.map(|(at, life)| (at.to_owned(), Some(Incarnation([life; 16])))));
+}
+
+#[test]
+fn rights_are_missed_where_anybody_beyond_this_machine_gets_in_by_tls() {
+    for (lines, is_local, needs) in [
+        ("tls = 'only'", false, true),
+        ("tls = 'only'", true, false),
+        ("tls = 'also'", false, false),
+        ("tls = 'only'\ntls_clients_ca = 'a'", false, false),
+        ("tls = 'only'\ntls_clients_ca = 'a'\ntls_clients_certificate = 'optional'", false, true),
+    ] {
+        let mut config = config(&format!("tls_certificate = 'c'\ntls_key = 'k'\n{lines}"));
+        if !is_local {
+            config.listen.client.set_ip([0, 0, 0, 0].into());
+        }
+        assert_eq!(needs_rights(&config), needs, "{lines}");
+    }
+}
+
+#[test]
+fn only_damage_counts_as_corruption() {
+    let path = || Path::new("/2").to_owned();
+    for (error, is_damage) in [
+        (IdentityError::Damaged { path: path(), what: "" }, true),
+        (IdentityError::JournalMissing { path: path(), node: NodeId(2) }, true),
+        (IdentityError::InUse { path: path() }, false),
+        (IdentityError::NotEmpty { path: path(), found: String::new() }, false),
+        (IdentityError::OtherVersion { path: path(), found: "9".into(), known: Level(3) }, false),
+    ] {
+        assert_eq!(NodeError::from(error).is_corruption(), is_damage);
+    }
+    for error in [NodeError::TlsGivenUp, NodeError::GivenUp(String::new()), NodeError::BeginsAnew] {
+        assert!(!error.is_corruption(), "{error}");
+    }
+}
