@@ -1,7 +1,13 @@
 //! Nodes inside the test's process, for what can't be done from outside: several loops on several threads, as where
 //! there are cores for them, and a disk that fails or is slow at a given moment. Nodes that move are here too, because
-//! they start sooner.
+//! they start sooner; and so are backups and users' state machines, which need no more than one node.
 
+#[cfg(not(madsim))]
+#[path = "in_process/backups.rs"]
+mod backups;
+#[cfg(not(madsim))]
+#[path = "in_process/machines.rs"]
+mod machines;
 #[cfg(not(madsim))]
 mod support;
 
@@ -35,7 +41,7 @@ mod tests {
     use tokio::sync::oneshot;
     use tokio::task::JoinHandle;
 
-    const TOPIC: &str = "spread";
+    pub const TOPIC: &str = "spread";
     const PARTITIONS: u32 = 7;
     const RECORDS_EACH: u64 = 200;
     const LARGE_BYTES: usize = 100_000;
@@ -44,13 +50,13 @@ mod tests {
     const PRODUCERS: usize = 32;
 
     /// A node inside this process.
-    struct Running {
+    pub struct Running {
         stop: oneshot::Sender<()>,
         ended: JoinHandle<Result<(), NodeError>>,
     }
 
     impl Running {
-        async fn stop(self) {
+        pub async fn stop(self) {
             drop(self.stop);
             self.ended.await.expect("it does not panic").expect("it stops cleanly");
         }
@@ -91,6 +97,15 @@ mod tests {
         start(disk.clone(), Path::new("/"), node, std::slice::from_ref(node), 1)
     }
 
+    /// A cluster of one on a disk of its own, once it serves.
+    pub async fn serving_alone() -> (Running, Client) {
+        let node = sections().remove(0);
+        let running = start_alone(&(Arc::new(SimDisk::new()) as Arc<dyn Disk>), &node);
+        let client = client_of(&[node]);
+        make_topic(&client, 1).await;
+        (running, client)
+    }
+
     fn client_of(nodes: &[NodeSection]) -> Client {
         let servers = nodes.iter().map(|node| node.client.clone()).collect();
         Client::connect(servers, ClientOptions::default()).expect("addresses")
@@ -102,7 +117,7 @@ mod tests {
     }
 
     /// Appends so many large records, and notes the highest offset.
-    async fn append_large(client: Client, count: usize, highest: Arc<AtomicU64>) {
+    pub async fn append_large(client: Client, count: usize, highest: Arc<AtomicU64>) {
         let mut builder = BatchBuilder::new();
         builder.push(RecordRef { value: Some(&[7; LARGE_BYTES]), ..RecordRef::default() }).expect("it fits");
         let batch = builder.build();
