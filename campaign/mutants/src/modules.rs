@@ -69,7 +69,7 @@ const APART: [&str; 10] = [
     "/histories.rs",
     "/rehearsal.rs",
     "/simulated.rs",
-    "/stub.rs",
+    "/stub",
     "src/group/driver/",
     "src/group/jobs.rs",
     "src/group/mend.rs",
