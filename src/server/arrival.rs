@@ -182,7 +182,7 @@ mod tests {
         ] {
             let header = Arrival::new("client".into(), Port::Clients, of_client).to_header();
             let arrival = Arrival::new("sender".into(), port, own.clone()).of_client(&header);
-            assert_eq!((arrival.host(), &arrival.0.proof), (host, &believed), "{port:?} {own:?}: {header}");
+            assert_eq!((&**arrival.host(), &arrival.0.proof), (host, &believed), "{port:?} {own:?}: {header}");
             assert!(!arrival.is_from_node());
         }
     }
