@@ -13,7 +13,5 @@ mod rpc;
 pub mod service;
 #[cfg(test)]
 pub(crate) mod stub;
-#[cfg(test)]
-mod stub_callers;
 mod survey;
 pub mod tls;

@@ -2,6 +2,7 @@
 //!
 //! Nothing here waits for a disk, a socket or a timer. On a runtime of one thread each test takes the same course every time.
 
+pub mod callers;
 pub mod serving;
 
 use super::router::Router;

@@ -1,8 +1,9 @@
 //! A shard lives for one leadership, and begins with all that earlier leaders committed.
 
 use super::*;
+use crate::server::stub::callers::KEYS;
+use crate::server::stub::serving::ServingNode;
 use crate::server::stub::{at_once, replica, settle};
-use crate::server::stub_callers::{StubService, KEYS};
 use crate::state::keys::{Keys, KeysCommand};
 
 /// The leases that there were when it was loaded.
@@ -27,7 +28,7 @@ fn grant(id: i64) -> bytes::Bytes {
 
 #[tokio::test]
 async fn a_shard_stays_for_its_term_and_goes_with_it() {
-    let StubService { node, .. } = StubService::with_keys(3).await;
+    let ServingNode { node, .. } = ServingNode::with_keys(3).await;
     let coordinator = Coordinator::<Counted>::new(node.router.clone());
     let counted = |leadership| coordinator.with(leadership, |shard| shard.0);
     let first = coordinator.load().await.unwrap().unwrap().leadership;
@@ -49,7 +50,7 @@ async fn a_shard_stays_for_its_term_and_goes_with_it() {
 #[tokio::test]
 async fn a_shard_is_loaded_once_the_replica_has_caught_up_unless_its_term_is_over_by_then() {
     for is_deposed in [false, true] {
-        let StubService { node, .. } = StubService::with_keys(3).await;
+        let ServingNode { node, .. } = ServingNode::with_keys(3).await;
         let coordinator = Coordinator::<Counted>::new(node.router.clone());
         node.driver().group(KEYS).lags = true;
         node.agree_elsewhere(KEYS, &grant(1));
@@ -71,7 +72,7 @@ async fn a_shard_is_loaded_once_the_replica_has_caught_up_unless_its_term_is_ove
 
 #[tokio::test]
 async fn a_request_that_loads_late_does_not_replace_the_shard() {
-    let StubService { node, .. } = StubService::with_keys(1).await;
+    let ServingNode { node, .. } = ServingNode::with_keys(1).await;
     let coordinator = Coordinator::<Counted>::new(node.router.clone());
     let mut late = Box::pin(coordinator.load());
     assert!(futures::poll!(&mut late).is_pending());

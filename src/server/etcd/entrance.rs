@@ -137,12 +137,12 @@ mod tests {
     use super::*;
     use crate::common::ids::NodeId;
     use crate::server::hop::Hop;
-    use crate::server::stub_callers::StubService;
+    use crate::server::stub::serving::ServingNode;
 
     #[tokio::test]
     async fn a_request_that_gets_no_answer_has_timed_out_if_it_was_sent_and_found_no_leader_if_not() {
         let (breaking, unlinked) =
-            (Hop::to_a_stub(Default::default()).await.0, StubService::among(2).await.service.hop(NodeId(2)));
+            (Hop::to_a_stub(Default::default()).await.0, ServingNode::among(2).await.service.hop(NodeId(2)));
         for (hop, text) in [
             (breaking, "etcdserver: request timed out, possibly due to connection lost"),
             (unlinked, "etcdserver: no leader"),

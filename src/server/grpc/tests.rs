@@ -11,6 +11,7 @@ use super::GrpcService;
 use crate::common::ids::GroupId;
 use crate::common::wire::{self, Reason};
 use crate::server::rpc::Reply;
+use crate::server::stub::callers::right;
 use crate::server::stub::serving::*;
 use crate::server::stub::{at_once, settle};
 use prost::Message;

@@ -11,7 +11,8 @@ use crate::group::host::Volume;
 use crate::peers::PeerStatus;
 use crate::server::arrival::Proof;
 use crate::server::service::{ConsumerLag, Figures, NamedFigures, PartitionFigures, TopicHere};
-use crate::server::stub_callers::{client, grant, StubService};
+use crate::server::stub::callers::{client, grant};
+use crate::server::stub::serving::ServingNode;
 use crate::state::catalog::CatalogCommand;
 use axum::response::Response;
 use http_body_util::BodyExt;
@@ -28,7 +29,7 @@ fn on_loopback(entrance: Entrance) -> Http {
     Http::new(entrance, Arc::default(), origins)
 }
 
-fn serving(stub: &StubService) -> Http {
+fn serving(stub: &ServingNode) -> Http {
     let entrance = Entrance::default();
     entrance.open(stub.service.of_nobody());
     on_loopback(entrance)
@@ -57,7 +58,7 @@ async fn whole(answer: Response<Body>) -> (u16, String) {
 
 #[tokio::test]
 async fn probes_fail_while_a_node_starts_or_stops_and_without_a_leader_only_those_that_need_one() {
-    let stub = StubService::among(1).await;
+    let stub = ServingNode::among(1).await;
     let linearizable = ["/readyz", "/readyz?exclude=non_learner", "/readyz/linearizable_read", "/health"];
     let serializable = [
         "/readyz?verbose&exclude=linearizable_read",
@@ -95,7 +96,7 @@ async fn probes_fail_while_a_node_starts_or_stops_and_without_a_leader_only_thos
 
 #[tokio::test]
 async fn a_password_gets_a_token_that_is_not_stored_and_no_browser_is_made_to_ask_for_one() {
-    let stub = StubService::among(1).await;
+    let stub = ServingNode::among(1).await;
     stub.node.create_topic("t", 1);
     stub.administer([AccessChange::SwitchRest(true), grant("ann", Operation::Describe, Kind::Topic, "t")]).await;
     stub.change_rights(AccessChange::set_password("admin", b"secret", [1; 16])).await;
@@ -243,7 +244,7 @@ fn each_number_stands_under_its_own_name() {
 /// Nobody hosts these partitions: a request that is not refused for their number finds no leader.
 #[tokio::test]
 async fn events_cover_4096_partitions_at_most_and_lines_any_number() {
-    let stub = StubService::among(1).await;
+    let stub = ServingNode::among(1).await;
     stub.node.create_topic("t", 1);
     stub.node.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(4_097), batch_bytes_max: None });
     let http = serving(&stub);

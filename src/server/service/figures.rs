@@ -186,7 +186,7 @@ mod tests {
     use super::*;
     use crate::common::ids::TopicId;
     use crate::server::stub::replica;
-    use crate::server::stub_callers::StubService;
+    use crate::server::stub::serving::ServingNode;
     use crate::state::catalog::{Members, TopicKind};
     use std::sync::Arc;
 
@@ -219,7 +219,7 @@ mod tests {
 
     #[tokio::test]
     async fn partitions_are_counted_by_leader_majority_and_room() {
-        let stub = StubService::among(3).await;
+        let stub = ServingNode::among(3).await;
         let node = &stub.node;
         let [alone, led, followed] =
             [("alone", 1), ("led", 3), ("followed", 3)].map(|(name, replicas)| node.create_topic(name, replicas));
@@ -240,7 +240,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_is_not_ready_while_its_journal_hangs_or_the_catalogs_leader_is_out_of_reach() {
-        let stub = StubService::among(3).await;
+        let stub = ServingNode::among(3).await;
         assert_eq!((stub.service.complaints().await.len(), stub.service.figures().await.catalog_led), (0, true));
         stub.node.driver().status.retired = true;
         stub.node.driver().group(GroupId::CATALOG).elect(Some(replica(2, 1)));

@@ -1,19 +1,16 @@
-//! A stub node with its service, for the tests of protocols: topics with records, other nodes, and a user with rights.
+//! A stub node with its service, for the tests of protocols: topics with records, and other nodes.
 
 use super::{settle, StubNode, ME};
 use crate::batch::{self, BatchBuilder, RecordRef, HEADER_LEN};
-use crate::common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
 use crate::common::clock::Clock;
 use crate::common::ids::{GroupId, NodeId, Offset, ProducerId, ReplicaId, Term, TimestampMs, TopicId};
 use crate::common::level::Level;
-use crate::common::tls::TlsMode;
+use crate::common::metrics::Metrics;
 use crate::common::watch;
 use crate::peers::{PeerAddress, PeerServer};
-use crate::server::arrival::{Arrival, Port, Proof};
 use crate::server::listener::{Listener, ListenerOptions};
 use crate::server::router::catalog_of;
 use crate::server::service::Service;
-use crate::state::access::AccessCommand;
 use crate::state::catalog::{CatalogCommand, SettingsChange, TopicKind, TopicSettings};
 use crate::state::partition::PartitionCommand;
 use crate::state::Machine;
@@ -22,8 +19,11 @@ use std::io::Write;
 use std::sync::Arc;
 
 pub struct ServingNode {
-    node: StubNode,
+    pub node: StubNode,
+    /// It speaks for the node.
     pub service: Service,
+    pub clock: Clock,
+    pub metrics: Arc<Metrics>,
     pub stopping: watch::Sender<bool>,
 }
 
@@ -53,10 +53,19 @@ impl ServingNode {
         let others = (2..=nodes).map(|node| (NodeId(node), nowhere.clone()));
         node.router.peers().set_peers(others.collect(), node.catalog().revision());
         settle().await;
-        let (stopping, seen) = watch::channel(false);
+        ServingNode::of(node)
+    }
+
+    pub fn of(node: StubNode) -> ServingNode {
+        let ((stopping, seen), clock, metrics) = (watch::channel(false), Clock::default(), Arc::<Metrics>::default());
         let service =
-            Service::new(node.router.clone(), seen, [0; 32], Clock::default(), Arc::default(), node.log.clone());
-        ServingNode { node, service, stopping }
+            Service::new(node.router.clone(), seen, [0; 32], clock.clone(), metrics.clone(), node.log.clone());
+        tokio::spawn(service.clone().follow_access());
+        ServingNode { node, service, clock, metrics, stopping }
+    }
+
+    pub fn stop(&self) {
+        self.stopping.send_replace(true);
     }
 
     /// These nodes count as up. They have no address, so whatever is passed on to them gets no answer.
@@ -165,34 +174,6 @@ impl ServingNode {
         let partition = self.driver().group(group).agreed().partition().expect("it has records");
         (partition.start.0, partition.tail.0)
     }
-
-    pub fn change_access(&self, changes: Vec<AccessChange>) {
-        self.agree(GroupId::CATALOG, &AccessCommand { secret: [1; 32], changes }.change().command);
-    }
-
-    /// Switches rights on. The user `ann` has these, and `root` has all.
-    pub fn allow_ann(&self, rights: &[(Operation, Kind, &str)]) {
-        for node in self.catalog().nodes() {
-            let (node, incarnation) = (node.id, node.incarnation);
-            self.change(CatalogCommand::RegisterTls { node, incarnation, mode: TlsMode::Only });
-        }
-        let mut changes = vec![AccessChange::AddUser("ann".into()), AccessChange::AddUser(ROOT.into())];
-        changes.extend([AccessChange::Assign { user: ROOT.into(), role: ROOT.into() }, AccessChange::SwitchRest(true)]);
-        changes.extend(rights.iter().map(|&(operation, kind, name)| AccessChange::Grant(anns(operation, kind, name))));
-        self.change_access(changes);
-    }
-
-    /// The service for `ann`.
-    pub async fn for_ann(&self) -> Service {
-        let arrival = Arrival::new("127.0.0.1".into(), Port::Clients, Proof::Client("ann".into()));
-        self.service.enter(&arrival, None, None).await.expect("she has a certificate")
-    }
-}
-
-/// A right of the user `ann`.
-pub fn anns(operation: Operation, kind: Kind, name: &str) -> Right {
-    let names = if kind == Kind::Cluster { Names::ALL } else { Names::one(name) };
-    Right { subject: Subject::User("ann".into()), permission: Permission { kind, names, operation }, denies: false }
 }
 
 fn filled(mut builder: BatchBuilder, times: &[u64], value: &[u8]) -> Bytes {

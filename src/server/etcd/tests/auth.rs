@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::common::access::{AccessChange, Kind, Operation, Right, Subject};
-use crate::server::stub_callers::{grant, right};
+use crate::server::stub::callers::{grant, right};
 
 const NO_SUCH_USER: &str = "FailedPrecondition: etcdserver: user name not found";
 const NO_SUCH_ROLE: &str = "FailedPrecondition: etcdserver: role name not found";
@@ -14,7 +14,7 @@ fn done() -> Value {
 }
 
 /// Rights are off, and the client comes by TLS without a name.
-async fn by_tls() -> (StubService, Client) {
+async fn by_tls() -> (ServingNode, Client) {
     let (stub, etcd) = start().await;
     stub.require_tls();
     (stub, etcd.proving(Proof::Anonymous))

@@ -10,7 +10,7 @@ const PAGE: usize = 4_096;
 type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// The file of a snapshot, without the checksum behind it.
-async fn save(stub: &StubService) -> Vec<u8> {
+async fn save(stub: &ServingNode) -> Vec<u8> {
     let keys = stub.keys().await;
     let answers = crate::server::etcd::backup::stream(&keys, &keys.local()).map(Result::unwrap);
     let mut answers: Vec<_> = answers.collect().await;

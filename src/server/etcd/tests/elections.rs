@@ -18,7 +18,7 @@ fn leading(revision: i64, lease: i64, value: &str, revisions: [i64; 3]) -> Value
 }
 
 /// Lease 9 leads `e` since revision 2 and says `one`. Leases 1 and 2 are free.
-async fn elected() -> (StubService, Client) {
+async fn elected() -> (ServingNode, Client) {
     let (stub, etcd) = start().await;
     etcd.grant(&[1, 2, 9]).await;
     assert_eq!(etcd.ask("Leader", json!({"name": "e"})).await, "Unknown: election: no leader");

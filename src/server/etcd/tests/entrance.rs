@@ -4,7 +4,7 @@ use super::*;
 use crate::common::access::{AccessChange, Kind, Operation};
 use crate::server::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
 use crate::server::stub::at_once;
-use crate::server::stub_callers::grant;
+use crate::server::stub::callers::grant;
 
 const STARTING: &str =
     "Unavailable: the node is starting: it waits for the other founders, or reads what it has stored; ask another";
@@ -15,7 +15,7 @@ fn get() -> Value {
 
 #[tokio::test]
 async fn a_node_that_starts_refuses_clients_at_once_and_lets_other_nodes_wait() {
-    let (stub, entrance) = (StubService::with_keys(1).await, Entrance::default());
+    let (stub, entrance) = (ServingNode::with_keys(1).await, Entrance::default());
     assert_eq!(Client::at(&entrance, Port::Clients).begin("Range", get()).heard().await, [STARTING]);
     let mut passed_on = Client::at(&entrance, Port::Nodes).with(PASSED_ON, "1").begin("Range", get());
     assert_eq!(passed_on.heard().await, NOTHING);
@@ -25,7 +25,7 @@ async fn a_node_that_starts_refuses_clients_at_once_and_lets_other_nodes_wait() 
 
 #[tokio::test]
 async fn the_nodes_port_takes_what_was_passed_on_until_it_is_drained_and_draining_waits_for_that() {
-    let (stub, entrance) = (StubService::with_keys(1).await, Entrance::default());
+    let (stub, entrance) = (ServingNode::with_keys(1).await, Entrance::default());
     entrance.open(stub.service.of_nobody());
     let astray = Client::at(&entrance, Port::Nodes);
     assert_eq!(astray.ask("Range", get()).await, "Unimplemented: ");
@@ -45,7 +45,7 @@ async fn the_nodes_port_takes_what_was_passed_on_until_it_is_drained_and_drainin
 
 #[tokio::test]
 async fn a_request_that_was_passed_on_has_the_rights_of_its_client() {
-    let (stub, entrance) = (StubService::with_keys(1).await, Entrance::default());
+    let (stub, entrance) = (ServingNode::with_keys(1).await, Entrance::default());
     stub.administer([grant("ann", Operation::Read, Kind::Keys, "a"), AccessChange::SwitchKeys(true)]).await;
     entrance.open(stub.service.of_nobody());
     let mut node = Client::at(&entrance, Port::Nodes).with(PASSED_ON, "1");
@@ -79,7 +79,7 @@ async fn a_client_that_demands_a_leader_gets_no_answer_without_one() {
 
 #[tokio::test]
 async fn a_node_that_reaches_no_keys_still_speaks_of_users_and_members() {
-    let stub = StubService::among(4).await;
+    let stub = ServingNode::among(4).await;
     stub.node.create_topic("before", 1);
     stub.create_keys(1);
     let etcd = Client::of(&stub);

@@ -16,7 +16,7 @@ impl Client {
 }
 
 /// Lease 9 holds the lock `l` since revision 2. Leases 1 to 3 are free.
-async fn held() -> (StubService, Client) {
+async fn held() -> (ServingNode, Client) {
     let (stub, etcd) = start().await;
     etcd.grant(&[1, 2, 3, 9]).await;
     assert_eq!(etcd.ask("Lock", json!({"name": "l", "lease": 9})).await, json!({"revision": 2, "key": "l/9"}));

@@ -8,7 +8,7 @@ use crate::state::stepped::SteppedSnapshot;
 
 #[tokio::test]
 async fn members_are_the_nodes_with_the_scheme_of_the_caller_and_those_without_keys_are_learners() {
-    let stub = StubService::among(4).await;
+    let stub = ServingNode::among(4).await;
     let etcd = Client::of(&stub);
     let listed = |scheme: &str, learners: &[u32]| {
         let members = (1..=4).map(|id| {
@@ -34,7 +34,7 @@ async fn members_are_the_nodes_with_the_scheme_of_the_caller_and_those_without_k
 /// A client that keeps its endpoints up to date would forget them all.
 #[tokio::test]
 async fn a_list_of_members_is_never_empty() {
-    let stub = StubService::of(StubNode::unfounded().await);
+    let stub = ServingNode::of(StubNode::unfounded().await);
     assert_eq!(Client::of(&stub).ask("MemberList", json!({})).await, NO_LEADER);
 }
 
@@ -49,7 +49,7 @@ async fn members_and_versions_are_not_changed_here() {
 
 #[tokio::test]
 async fn a_status_names_the_leader_or_says_that_there_is_none() {
-    let stub = StubService::with_keys(3).await;
+    let stub = ServingNode::with_keys(3).await;
     let etcd = Client::of(&stub);
     etcd.put("key", "value").await;
     (0..2).for_each(|_| stub.node.driver().group(KEYS).elect(Some(replica(2, 1))));
@@ -105,7 +105,7 @@ async fn a_hash_is_of_the_keys_at_its_revision() {
 
 #[tokio::test]
 async fn only_the_leader_hands_over_and_only_to_a_node() {
-    let stub = StubService::with_keys(3).await;
+    let stub = ServingNode::with_keys(3).await;
     let etcd = Client::of(&stub);
     let beyond_nodes = etcd.ask("MoveLeader", json!({"targetID": (1_u64 << 32) + 2})).await;
     assert_eq!(beyond_nodes, "FailedPrecondition: etcdserver: bad leader transferee");

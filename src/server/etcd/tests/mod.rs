@@ -21,8 +21,9 @@ use crate::common::wire::etcd::DESCRIPTORS;
 use crate::server::arrival::{Arrival, Port, Proof};
 use crate::server::hop::Hops;
 use crate::server::rpc::Entrance;
+use crate::server::stub::callers::{client, KEYS};
+use crate::server::stub::serving::ServingNode;
 use crate::server::stub::settle;
-use crate::server::stub_callers::{client, StubService, KEYS};
 use crate::state::keys::KeysCommand;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -76,14 +77,14 @@ struct Call {
 }
 
 /// A node alone that leads the keys, and a client without TLS.
-async fn start() -> (StubService, Client) {
-    let stub = StubService::with_keys(1).await;
+async fn start() -> (ServingNode, Client) {
+    let stub = ServingNode::with_keys(1).await;
     let etcd = Client::of(&stub);
     (stub, etcd)
 }
 
 impl Client {
-    fn of(stub: &StubService) -> Client {
+    fn of(stub: &ServingNode) -> Client {
         let entrance = Entrance::default();
         entrance.open(stub.service.of_nobody());
         Client::at(&entrance, Port::Clients)
@@ -251,20 +252,20 @@ fn leased(lease: i64, mut kv: Value) -> Value {
 }
 
 /// The keys agree on a command, and this node has yet to hear of it.
-fn agree_elsewhere(stub: &StubService, command: KeysCommand) {
+fn agree_elsewhere(stub: &ServingNode, command: KeysCommand) {
     stub.node.agree_elsewhere(KEYS, &command.encode());
 }
 
-fn put_elsewhere(stub: &StubService, key: &str, value: &str, lease: i64) {
+fn put_elsewhere(stub: &ServingNode, key: &str, value: &str, lease: i64) {
     let put = PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), lease, ..PutRequest::default() };
     agree_elsewhere(stub, KeysCommand::Transact(super::kv::only_if(Vec::new(), Request::RequestPut(put))));
 }
 
-fn catch_up(stub: &StubService) {
+fn catch_up(stub: &ServingNode) {
     stub.node.driver().group(KEYS).catch_up();
 }
 
-fn lose_leader(stub: &StubService) {
+fn lose_leader(stub: &ServingNode) {
     stub.node.driver().group(KEYS).elect(None);
     stub.node.set_majority(KEYS, false);
 }

@@ -2,12 +2,12 @@
 
 use super::*;
 use crate::common::access::{AccessChange, Kind, Operation};
-use crate::server::stub_callers::{grant, right};
+use crate::server::stub::callers::{grant, right};
 
 const REASON: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
 
 /// Rights on keys are on. Ann may read `r/*`, write `w/*`, and do both to `own/*`. Returns her client, and the administrator's.
-async fn with_rights() -> (StubService, Client, Client) {
+async fn with_rights() -> (ServingNode, Client, Client) {
     let (stub, etcd) = start().await;
     let rights =
         [(Operation::Read, "r/*"), (Operation::Write, "w/*"), (Operation::Read, "own/*"), (Operation::Write, "own/*")];

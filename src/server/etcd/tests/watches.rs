@@ -36,7 +36,7 @@ fn revisions(answers: &[Value], watch: i64) -> Vec<i64> {
 }
 
 /// Changes that the node applies one by one. More than 33 are too many for a stream whose client does not read.
-async fn put_often(stub: &StubService, times: usize) {
+async fn put_often(stub: &ServingNode, times: usize) {
     for _ in 0..times {
         put_elsewhere(stub, "a", "", 0);
         catch_up(stub);

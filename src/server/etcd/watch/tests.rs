@@ -3,11 +3,11 @@
 use super::*;
 use crate::common::wire::etcd::etcdserverpb::{request_op, PutRequest};
 use crate::server::etcd::kv::only_if;
-use crate::server::stub_callers::StubService;
+use crate::server::stub::serving::ServingNode;
 
 #[tokio::test]
 async fn progress_is_for_watches_that_asked_have_begun_and_were_told_nothing_since_the_last_time() {
-    let stub = StubService::with_keys(1).await;
+    let stub = ServingNode::with_keys(1).await;
     let (keys, (answers, mut heard)) = (stub.keys().await, mpsc::channel(ANSWERS_QUEUED_MAX));
     let (feed, watchers) = (Feed::subscribe(&Default::default(), &keys), BTreeMap::new());
     let mut stream = Watching { keys: keys.clone(), feed, watchers, next_id: 0, answers, requires_leader: false };

@@ -78,7 +78,7 @@ async fn the_rules_name_users_switches_and_the_nodes_that_lag_or_lack_tls() {
     });
     assert_eq!(answer(calls.describe_access(describe())).await.nodes_without_tls, [2]);
 
-    let right = anns(Operation::Describe, Kind::Cluster, "");
+    let right = right("ann", Operation::Describe, Kind::Cluster, "");
     node.allow_ann(&[]);
     let verifier = Verifier::from_salted_password(Mechanism::Sha256, b"salted", b"salt", 4_096);
     let changes = [AccessChange::SetVerifier("ann".into(), verifier), AccessChange::Grant(right.clone())];
@@ -88,7 +88,7 @@ async fn the_rules_name_users_switches_and_the_nodes_that_lag_or_lack_tls() {
 
     let ann = wire::access_rules::User { name: "ann".into(), roles: vec![], has_password: true };
     let root = wire::access_rules::User { name: "root".into(), roles: vec!["root".into()], has_password: false };
-    let rules = answer(GrpcService { service: node.for_ann().await }.describe_access(describe())).await;
+    let rules = answer(GrpcService { service: node.user("ann").await }.describe_access(describe())).await;
     assert_eq!((rules.users, rules.rights, &*rules.caller), (vec![ann, root], vec![(&right).into()], "ann"));
     assert_eq!((rules.is_on_for_keys, rules.is_on_for_rest, rules.revision), (false, true, changed.revision));
 }
@@ -114,6 +114,6 @@ async fn the_readable_prefixes_are_those_that_the_user_may_read() {
             denies,
         })
     });
-    node.change_access(grants.into());
-    assert_eq!(node.for_ann().await.readable_prefixes(), ["a/".to_owned()].into());
+    node.change_rights_at_once(grants);
+    assert_eq!(node.user("ann").await.readable_prefixes(), ["a/".to_owned()].into());
 }

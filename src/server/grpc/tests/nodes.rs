@@ -290,7 +290,7 @@ async fn the_placement_shows_a_user_its_topics_and_no_leader_that_is_out_of_reac
         service.placement().iter().map(|it| it.topic.name.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(names(&node.service), ["t", "u", ":consumers"]);
-    assert_eq!(names(&node.for_ann().await), ["t"]);
+    assert_eq!(names(&node.user("ann").await), ["t"]);
     let of_t = || {
         node.service
             .placement()

@@ -164,9 +164,9 @@ async fn a_follower_gets_no_batch_once_its_right_is_gone() {
     let (node, group) = filled().await;
     node.allow_ann(&[(Operation::Read, Kind::Topic, "t")]);
     let request = Request::new(wire::ReadRequest { follow: true, ..read(From::Latest(true)) });
-    let mut answers = answer(GrpcService { service: node.for_ann().await }.read(request)).await;
+    let mut answers = answer(GrpcService { service: node.user("ann").await }.read(request)).await;
     assert_eq!(arrived(&mut answers).await, ["[] of 9, leader"]);
-    node.change_access(vec![AccessChange::Revoke(anns(Operation::Read, Kind::Topic, "t"))]);
+    node.change_rights_at_once(vec![AccessChange::Revoke(right("ann", Operation::Read, Kind::Topic, "t"))]);
     node.append(group, small(2));
     assert_eq!(arrived(&mut answers).await, ["PERMISSION_DENIED", "end"]);
 }

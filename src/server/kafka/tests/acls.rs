@@ -79,7 +79,7 @@ async fn with_acls() -> (ServingNode, Client) {
     let node = ServingNode::among(1).await;
     let permission = Permission::keys(Operation::Read, Names::one("logs"));
     let on_keys = AccessChange::Grant(Right { subject: Subject::User("bob".into()), permission, denies: false });
-    node.change_access(vec![AccessChange::AddUser("bob".into()), AccessChange::AddRole("ops".into()), on_keys]);
+    node.change_rights_at_once(vec![AccessChange::AddUser("bob".into()), AccessChange::AddRole("ops".into()), on_keys]);
     let mut client = Client::of(&node);
     assert_eq!(create(&mut client, ACLS.map(creation).into()).await, [NONE; 7]);
     (node, client)

@@ -18,6 +18,7 @@ use tokio::task::JoinHandle;
 
 pub use crate::server::kafka::errors::*;
 pub use crate::server::kafka::messages::*;
+pub use crate::server::stub::callers::right;
 pub use crate::server::stub::serving::*;
 pub use crate::server::stub::{at_once, settle};
 

@@ -158,7 +158,7 @@ async fn a_fetch_that_waits_ends_with_the_lead_or_the_right() {
 
     ann.send(fetch(&[("t", 1, 6)])).await;
     assert!(ann.hears_nothing().await);
-    node.change_access(vec![AccessChange::Revoke(anns(Operation::Read, Kind::Topic, "t"))]);
+    node.change_rights_at_once(vec![AccessChange::Revoke(right("ann", Operation::Read, Kind::Topic, "t"))]);
     node.append(groups[1], small(1));
     assert_eq!(fetched(at_once(ann.receive::<FetchRequest>()).await), [Err(TOPIC_AUTHORIZATION_FAILED)]);
 }

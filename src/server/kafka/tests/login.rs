@@ -152,7 +152,7 @@ async fn a_salted_password_logs_in_by_scram_after_either_handshake_until_it_chan
 async fn plain_is_offered_within_tls_alone_and_acts_for_nobody_else() {
     let node = guarded().await;
     let verifier = Verifier::from_password(Mechanism::Sha256, b"secret", b"salt", 4_096);
-    node.change_access(vec![AccessChange::SetVerifier("ann".into(), verifier)]);
+    node.change_rights_at_once(vec![AccessChange::SetVerifier("ann".into(), verifier)]);
     let (mut clear, offered) = (Client::of(&node), texts(&["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"]));
     let refused = SaslHandshakeResponse { error_code: UNSUPPORTED_SASL_MECHANISM, mechanisms: offered[..2].into() };
     assert_eq!(shake(&mut clear, 1, "PLAIN").await, refused);

@@ -9,7 +9,8 @@ use crate::peers::{ForwardError, NotSent};
 use crate::server::service::{
     AppendRequest, Cause, ClientGone, NumberedAppend, NumberedOutcome, Service, ServiceError,
 };
-use crate::server::stub::serving::{anns, large, small, ServingNode};
+use crate::server::stub::callers::right;
+use crate::server::stub::serving::{large, small, ServingNode};
 use crate::server::stub::{at_once, settle};
 use crate::state::catalog::{CatalogCommand, TopicKind};
 use bytes::Bytes;
@@ -128,7 +129,7 @@ async fn a_refused_request_leaves_the_stream_and_its_number_in_use() {
 async fn a_stream_notices_that_its_leader_its_topic_or_its_right_is_gone() {
     let (node, groups, _) = with_topic().await;
     node.allow_ann(&[(Operation::Write, Kind::Topic, "t")]);
-    let mut stream = Stream::of(&node.for_ann().await);
+    let mut stream = Stream::of(&node.user("ann").await);
     let mut append = async || {
         stream.send(1, to(0, &[small(1)]));
         stream.outcomes().await.remove(0)
@@ -140,7 +141,7 @@ async fn a_stream_notices_that_its_leader_its_topic_or_its_right_is_gone() {
     assert!(append().await.starts_with("1 0+1: there is no topic"));
     node.host(node.create_topic("t", 1), TopicKind::Records);
     assert_eq!(append().await, "1 0+1: 0@0");
-    node.change_access(vec![AccessChange::Revoke(anns(Operation::Write, Kind::Topic, "t"))]);
+    node.change_rights_at_once(vec![AccessChange::Revoke(right("ann", Operation::Write, Kind::Topic, "t"))]);
     assert_eq!(append().await, "1 0+1: user ann may not write topic 't'");
 }
 

@@ -4,8 +4,8 @@ use super::*;
 use crate::common::clock::Clock;
 use crate::common::ids::TopicId;
 use crate::common::level::Level;
+use crate::server::stub::serving::ServingNode;
 use crate::server::stub::{at_once, replica, settle, StubNode};
-use crate::server::stub_callers::StubService;
 use crate::state::catalog::CatalogCommand;
 use crate::state::keys::TxnOperation;
 use crate::state::Machine;
@@ -146,7 +146,7 @@ async fn the_keys_are_made_once_on_an_odd_number_of_nodes() {
     for (nodes, level, replicas) in
         [(2, Level::NEWEST, 1), (4, Level::NEWEST, 3), (6, Level::NEWEST, 5), (6, Level(2), 3)]
     {
-        let stub = StubService::of(StubNode::among(nodes, level).await);
+        let stub = ServingNode::of(StubNode::among(nodes, level).await);
         for proposed in [1, 0] {
             let partition = at_once(stub.service.ensure_internal(TopicKind::Keys, KEYS)).await.unwrap();
             assert_eq!(
@@ -160,7 +160,7 @@ async fn the_keys_are_made_once_on_an_odd_number_of_nodes() {
 /// It may not know all nodes, and would give the keys too few replicas.
 #[tokio::test]
 async fn a_catalog_that_lags_makes_no_keys() {
-    let stub = StubService::among(3).await;
+    let stub = ServingNode::among(3).await;
     stub.node.driver().group(GroupId::CATALOG).lags = true;
     stub.node.create_topic_elsewhere("t", 1);
     assert!(stub.service.ensure_internal(TopicKind::Keys, KEYS).await.is_err());
@@ -169,7 +169,7 @@ async fn a_catalog_that_lags_makes_no_keys() {
 
 #[tokio::test]
 async fn a_change_of_the_catalog_may_have_happened_if_this_node_does_not_catch_up_with_it() {
-    let stub = StubService::among(1).await;
+    let stub = ServingNode::among(1).await;
     stub.node.create_topic("t", 1);
     stub.node.driver().group(GroupId::CATALOG).lags = true;
     let changed = stub.service.change_catalog("t", CatalogCommand::DeleteTopic { name: "t".into() }.change()).await;

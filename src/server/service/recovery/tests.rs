@@ -4,23 +4,24 @@ use super::*;
 use crate::client::LogPiece;
 use crate::common::access::{AccessChange, Kind};
 use crate::common::ids::TopicId;
-use crate::server::stub_callers::{grant, StubService};
+use crate::server::stub::callers::grant;
+use crate::server::stub::serving::ServingNode;
 use crate::state::catalog::CatalogCommand;
 
-fn give_up(stub: &StubService, node: u32) {
+fn give_up(stub: &ServingNode, node: u32) {
     let incarnation = stub.node.catalog().node(NodeId(node)).unwrap().incarnation;
     stub.node.change(CatalogCommand::GiveUpNode { node: NodeId(node), incarnation, forced: true });
 }
 
-async fn refusal(stub: &StubService, partition: (&str, u32), confirmed: Option<GroupId>) -> String {
+async fn refusal(stub: &ServingNode, partition: (&str, u32), confirmed: Option<GroupId>) -> String {
     let refusal = stub.service.recover_partition(partition, confirmed).await.unwrap_err().to_string();
     assert!(stub.node.proposed(GroupId::CATALOG).is_empty(), "{refusal}");
     refusal
 }
 
 /// Nothing is left of `t` and `u`: nodes 2 and 3 are given up, and this one has no replica.
-async fn after_a_loss() -> (StubService, [GroupId; 2]) {
-    let stub = StubService::among(3).await;
+async fn after_a_loss() -> (ServingNode, [GroupId; 2]) {
+    let stub = ServingNode::among(3).await;
     let groups = ["t", "u"].map(|name| stub.node.create_topic(name, 3));
     [2, 3].into_iter().for_each(|node| give_up(&stub, node));
     (stub, groups)
@@ -28,7 +29,7 @@ async fn after_a_loss() -> (StubService, [GroupId; 2]) {
 
 #[tokio::test]
 async fn each_node_with_a_replica_has_to_say_what_it_has_or_be_given_up() {
-    let stub = StubService::among(3).await;
+    let stub = ServingNode::among(3).await;
     let group = stub.node.create_topic("t", 3);
     for node in [2, 3] {
         let expected = format!("node {node} has a replica of t/0 and does not answer; start it, or give it up: balsa node replace {node} --force");
@@ -42,7 +43,7 @@ async fn each_node_with_a_replica_has_to_say_what_it_has_or_be_given_up() {
 
 #[tokio::test]
 async fn a_partition_that_was_just_made_or_is_not_there_is_not_recovered() {
-    let stub = StubService::with_keys(1).await;
+    let stub = ServingNode::with_keys(1).await;
     let group = stub.node.create_topic("t", 1);
     assert_eq!(refusal(&stub, ("t", 0), Some(group)).await, "t/0 has a majority; there is nothing to recover");
     assert!(refusal(&stub, ("t", 1), None).await.ends_with("there is no partition 1"));
@@ -68,7 +69,7 @@ async fn a_plan_changes_nothing_and_is_carried_out_only_for_the_raft_group_that_
 
 #[tokio::test]
 async fn a_partition_is_not_recovered_before_the_offsets_of_its_readers() {
-    let stub = StubService::among(3).await;
+    let stub = ServingNode::among(3).await;
     let group = stub.node.create_topic("t", 3);
     stub.service.ensure_internal(TopicKind::Consumers, "").await.unwrap();
     stub.node.proposed(GroupId::CATALOG);
@@ -97,7 +98,7 @@ async fn a_status_points_to_accounts_until_an_administrator_has_read_all() {
 /// Both reach the keys, whose rights are all that is on here.
 #[tokio::test]
 async fn recoveries_and_copies_need_an_administrator_as_soon_as_any_rights_are_on() {
-    let stub = StubService::with_keys(1).await;
+    let stub = ServingNode::with_keys(1).await;
     stub.administer([grant("ann", Operation::Describe, Kind::Cluster, "*"), AccessChange::SwitchKeys(true)]).await;
     let ann = stub.user("ann").await;
     assert!(ann.recover_partition((":keys", 0), None).await.unwrap_err().is_denial());
@@ -106,7 +107,7 @@ async fn recoveries_and_copies_need_an_administrator_as_soon_as_any_rights_are_o
 
 #[tokio::test]
 async fn a_recovery_waits_for_committed_offsets_that_only_lack_a_leader() {
-    let stub = StubService::among(3).await;
+    let stub = ServingNode::among(3).await;
     let (topic, kind) = (TopicId([99; 16]), TopicKind::Consumers);
     stub.node.change(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: false });
     let group = stub.node.create_topic("t", 3);

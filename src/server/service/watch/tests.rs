@@ -4,8 +4,9 @@ use super::*;
 use crate::common::access::AccessChange;
 use crate::common::ids::{GroupId, NodeId, Term};
 use crate::common::level::Level;
+use crate::server::stub::callers::{grant, KEYS};
+use crate::server::stub::serving::ServingNode;
 use crate::server::stub::{genesis, settle, StubNode};
-use crate::server::stub_callers::{grant, StubService, KEYS};
 use crate::state::catalog::CatalogCommand;
 
 /// All that has come, in words, and the last revision among it.
@@ -26,17 +27,17 @@ async fn heard(changes: &mut mpsc::Receiver<Watched>) -> (Vec<String>, Revision)
     (std::iter::from_fn(|| changes.try_recv().ok()).map(words).collect(), last)
 }
 
-fn report(stub: &StubService, group: GroupId) {
+fn report(stub: &ServingNode, group: GroupId) {
     stub.node.change(CatalogCommand::ReportLeader { group, node: NodeId(1), term: Term(5) });
 }
 
-fn delete(stub: &StubService, name: &str) {
+fn delete(stub: &ServingNode, name: &str) {
     stub.node.change(CatalogCommand::DeleteTopic { name: name.into() });
 }
 
 #[tokio::test]
 async fn a_watcher_hears_the_present_state_and_then_each_change_once_and_may_resume_behind_any() {
-    let stub = StubService::with_keys(1).await;
+    let stub = ServingNode::with_keys(1).await;
     let group = stub.node.create_topic("old", 1);
     let mut changes = stub.service.watch_catalog(Revision::ZERO);
     let (present, synced) = heard(&mut changes).await;
@@ -65,7 +66,7 @@ async fn a_watcher_hears_the_present_state_and_then_each_change_once_and_may_res
 
 #[tokio::test]
 async fn a_user_hears_only_of_topics_that_it_may_describe_and_nobody_hears_nothing() {
-    let stub = StubService::among(1).await;
+    let stub = ServingNode::among(1).await;
     let groups = ["hers", "hidden"].map(|name| stub.node.create_topic(name, 1));
     let mut nameless = stub.service.of_nobody().watch_catalog(stub.node.catalog().revision());
     settle().await;
@@ -81,7 +82,7 @@ async fn a_user_hears_only_of_topics_that_it_may_describe_and_nobody_hears_nothi
 
 #[tokio::test]
 async fn a_watcher_is_not_told_that_it_has_all_before_the_cluster_is_founded() {
-    let stub = StubService::of(StubNode::unfounded().await);
+    let stub = ServingNode::of(StubNode::unfounded().await);
     let mut changes = stub.service.watch_catalog(Revision::ZERO);
     assert_eq!(heard(&mut changes).await, (Vec::new(), Revision::ZERO));
     stub.node.change(CatalogCommand::Bootstrap(genesis(1, Level::NEWEST)));

@@ -4,14 +4,17 @@ use super::*;
 use crate::client::Leader;
 use crate::common::access::AccessChange;
 use crate::common::ids::{Offset, Term};
+use crate::common::level::Level;
 use crate::common::metrics::Failure;
 use crate::group::driver::DiskSpace;
-use crate::server::stub_callers::{grant, StubService};
+use crate::server::stub::callers::grant;
+use crate::server::stub::serving::ServingNode;
+use crate::server::stub::StubNode;
 use crate::state::catalog::TopicKind;
 
 /// Node 1 leads `t` and reaches neither of the two others. Nobody leads `u`, which is to move.
-async fn cluster() -> StubService {
-    let stub = StubService::among(3).await;
+async fn cluster() -> ServingNode {
+    let stub = ServingNode::of(StubNode::among(3, Level::NEWEST).await);
     let [t, u] = ["t", "u"].map(|name| stub.node.create_topic(name, 3));
     stub.node.host(t, TopicKind::Records);
     stub.node.place(u, &[2]);

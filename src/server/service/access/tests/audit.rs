@@ -3,12 +3,12 @@
 use super::*;
 use crate::common::ids::{Incarnation, NodeId};
 use crate::server::service::Cause;
-use crate::server::stub_callers::HOST;
+use crate::server::stub::callers::HOST;
 use serde_json::{json, Value};
 use std::future::{pending, ready};
 
 /// Outcome, user and action of each line since the last call.
-fn lines(stub: &StubService) -> Value {
+fn lines(stub: &ServingNode) -> Value {
     let lines = stub.node.logged("\"audit\"").into_iter().map(|line| serde_json::from_str::<Value>(&line).unwrap());
     lines.map(|line| json!([line["audit"], line["user"], line["action"]])).collect()
 }
@@ -66,7 +66,7 @@ async fn the_first_refusal_of_each_caller_has_a_line_and_a_name_that_is_no_users
 
 #[tokio::test]
 async fn while_rights_are_off_refusals_are_counted_and_not_logged_and_silent_nodes_are_named() {
-    let stub = StubService::among(3).await;
+    let stub = ServingNode::among(3).await;
     stub.administer([]).await;
     let ann = stub.user("ann").await;
     for key in ["a", "b", "a", &"long".repeat(1_000)] {

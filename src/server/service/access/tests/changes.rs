@@ -3,7 +3,7 @@
 use super::*;
 use crate::common::access::{Right, ROOT};
 use crate::common::ids::NodeId;
-use crate::server::stub_callers::right;
+use crate::server::stub::callers::right;
 
 fn assign(user: &str, role: &str) -> AccessChange {
     AccessChange::Assign { user: user.into(), role: role.into() }
@@ -11,7 +11,7 @@ fn assign(user: &str, role: &str) -> AccessChange {
 
 #[tokio::test]
 async fn a_change_answers_with_its_revision_and_the_nodes_that_have_not_heard() {
-    let stub = StubService::among(3).await;
+    let stub = ServingNode::among(3).await;
     let changed = stub.service.change_access(vec![AddUser("ann".into())]).await.unwrap();
     assert_eq!((changed.revision, changed.lagging), (stub.node.catalog().revision(), vec![NodeId(2), NodeId(3)]));
     stub.node.create_topic("t", 1);
@@ -74,7 +74,7 @@ async fn a_nodes_key_makes_users_with_roles_and_changes_nothing_else() {
 
 #[tokio::test]
 async fn neither_switch_goes_on_while_a_node_lacks_tls() {
-    let stub = StubService::among(2).await;
+    let stub = ServingNode::among(2).await;
     stub.change_rights([AddUser("admin".into()), assign("admin", ROOT)]).await;
     let admin = stub.user("admin").await;
     for switch in [SwitchKeys, SwitchRest] {

@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::common::access::Right;
-use crate::server::stub_callers::right;
+use crate::server::stub::callers::right;
 
 #[tokio::test]
 async fn each_switch_guards_its_own_kinds_and_either_guards_administration() {
-    let stub = StubService::among(1).await;
+    let stub = ServingNode::among(1).await;
     stub.administer([]).await;
     let (nobody, ann) = (stub.service.of_nobody(), stub.user("ann").await);
     for (keys, rest) in [(false, false), (true, false), (false, true), (true, true)] {

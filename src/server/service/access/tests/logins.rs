@@ -6,7 +6,7 @@ use crate::common::ids::{Revision, TimestampMs};
 use crate::server::arrival::{Arrival, Port};
 use crate::server::service::access::token::Token;
 use crate::server::stub::at_once;
-use crate::server::stub_callers::client;
+use crate::server::stub::callers::client;
 use base64::prelude::{Engine, BASE64_STANDARD};
 
 const WRONG: &str = "the name or the password is wrong";
@@ -16,7 +16,7 @@ const OUTDATED: &str = "the user was removed, or has another password now; log i
 const PASSWORD: &str = "pass:word";
 const HOUR_MS: u64 = 3_600_000;
 
-async fn with_ann() -> StubService {
+async fn with_ann() -> ServingNode {
     guarded(
         [vec![AddUser("ann".into())], AccessChange::set_password("ann", PASSWORD.as_bytes(), [1; 16]).into()].concat(),
     )
@@ -74,7 +74,7 @@ async fn only_right_credentials_let_a_connection_stay() {
 /// A proxy may have its own use for that header.
 #[tokio::test]
 async fn a_cluster_without_users_passes_over_credentials() {
-    let stub = StubService::among(1).await;
+    let stub = ServingNode::among(1).await;
     assert_eq!(name_of(&stub.enter(Proof::Client("bob".into()), Some("Bearer for-a-proxy")).await), "bob");
 }
 
@@ -160,7 +160,7 @@ async fn a_request_that_was_passed_on_is_never_judged_by_older_rights_than_where
 
 #[tokio::test]
 async fn a_node_that_joins_waits_for_the_rights_that_held_then() {
-    let stub = StubService::among(1).await;
+    let stub = ServingNode::among(1).await;
     stub.change_rights_elsewhere([AddUser("ann".into())]);
     let mut recalled = Box::pin(stub.service.recall_access(stub.node.catalog().revision()));
     assert!(futures::poll!(&mut recalled).is_pending());

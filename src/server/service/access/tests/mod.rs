@@ -9,14 +9,15 @@ use crate::common::access::{AccessChange, Kind, Operation};
 use crate::common::ids::GroupId;
 use crate::server::arrival::Proof;
 use crate::server::service::{Service, ServiceError};
-use crate::server::stub_callers::{grant, StubService};
+use crate::server::stub::callers::grant;
+use crate::server::stub::serving::ServingNode;
 use AccessChange::{AddRole, AddUser, SwitchKeys, SwitchRest};
 
 const NO_NAME: &str = "this needs a user, and the request names none";
 
 /// A node alone with all rights on, the administrator `admin`, and these changes.
-async fn guarded(changes: impl Into<Vec<AccessChange>>) -> StubService {
-    let stub = StubService::among(1).await;
+async fn guarded(changes: impl Into<Vec<AccessChange>>) -> ServingNode {
+    let stub = ServingNode::among(1).await;
     stub.administer([changes.into(), vec![SwitchKeys(true), SwitchRest(true)]].concat()).await;
     stub
 }

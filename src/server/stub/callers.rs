@@ -1,51 +1,25 @@
-//! The service of a stub node, with its keys, its users and its callers.
+//! The keys, the users and the callers of a serving stub node.
 
-use super::arrival::{Arrival, Port, Proof};
-use super::service::{KeysAt, KeysHere, Service};
-use super::stub::{at_once, settle, StubNode};
-use super::tls::TlsMode;
+use super::serving::ServingNode;
+use super::{at_once, settle};
 use crate::common::access::{AccessChange, Kind, Names, Operation, Permission, Right, Subject, ROOT};
-use crate::common::clock::Clock;
 use crate::common::ids::{GroupId, TopicId};
-use crate::common::level::Level;
-use crate::common::metrics::Metrics;
-use crate::common::watch;
+use crate::common::tls::TlsMode;
+use crate::server::arrival::{Arrival, Port, Proof};
+use crate::server::service::{KeysAt, KeysHere, Service};
 use crate::state::access::AccessCommand;
 use crate::state::catalog::{CatalogCommand, TopicKind};
 use bytes::Bytes;
-use std::sync::Arc;
 
 /// Where all callers come from.
 pub const HOST: &str = "192.0.2.1";
 /// The Raft group of the keys, if they are the first topic.
 pub const KEYS: GroupId = GroupId(1);
 
-pub struct StubService {
-    pub node: StubNode,
-    /// It speaks for the node.
-    pub service: Service,
-    pub clock: Clock,
-    pub metrics: Arc<Metrics>,
-    stopping: watch::Sender<bool>,
-}
-
-impl StubService {
-    pub fn of(node: StubNode) -> StubService {
-        let ((stopping, seen), clock, metrics) = (watch::channel(false), Clock::default(), Arc::<Metrics>::default());
-        let service =
-            Service::new(node.router.clone(), seen, [0; 32], clock.clone(), metrics.clone(), node.log.clone());
-        tokio::spawn(service.clone().follow_access());
-        StubService { node, service, clock, metrics, stopping }
-    }
-
-    /// Node 1 of so many. It reaches no other.
-    pub async fn among(nodes: u32) -> StubService {
-        StubService::of(StubNode::among(nodes, Level::NEWEST).await)
-    }
-
-    /// The same with keys on all nodes, led here.
-    pub async fn with_keys(nodes: u32) -> StubService {
-        let stub = StubService::among(nodes).await;
+impl ServingNode {
+    /// It leads the keys, which lie on all nodes.
+    pub async fn with_keys(nodes: u32) -> ServingNode {
+        let stub = ServingNode::among(nodes).await;
         stub.create_keys(nodes);
         stub.node.host(KEYS, TopicKind::Keys);
         stub
@@ -59,10 +33,6 @@ impl StubService {
     pub async fn keys(&self) -> KeysHere {
         let Ok(KeysAt::Here(keys)) = at_once(self.service.keys(false)).await else { panic!("they are here") };
         keys
-    }
-
-    pub fn stop(&self) {
-        self.stopping.send_replace(true);
     }
 
     /// All nodes take other nodes by TLS alone, as rights need it.
@@ -79,10 +49,15 @@ impl StubService {
         self.node.agree_elsewhere(GroupId::CATALOG, &command.change().command);
     }
 
-    /// The same, and this node and its open streams hear of them.
-    pub async fn change_rights(&self, changes: impl Into<Vec<AccessChange>>) {
+    /// The same, and this node applies them.
+    pub fn change_rights_at_once(&self, changes: impl Into<Vec<AccessChange>>) {
         self.change_rights_elsewhere(changes);
         self.node.driver().group(GroupId::CATALOG).catch_up();
+    }
+
+    /// The same, and its open streams hear of them.
+    pub async fn change_rights(&self, changes: impl Into<Vec<AccessChange>>) {
+        self.change_rights_at_once(changes);
         settle().await;
     }
 
@@ -92,6 +67,15 @@ impl StubService {
         let admin =
             [AccessChange::AddUser("admin".into()), AccessChange::Assign { user: "admin".into(), role: ROOT.into() }];
         self.change_rights([admin.into(), changes.into()].concat()).await;
+    }
+
+    /// Switches rights on. The user `ann` has these, and `root` has all.
+    pub fn allow_ann(&self, rights: &[(Operation, Kind, &str)]) {
+        self.require_tls();
+        let mut changes = vec![AccessChange::AddUser("ann".into()), AccessChange::AddUser(ROOT.into())];
+        changes.extend([AccessChange::Assign { user: ROOT.into(), role: ROOT.into() }, AccessChange::SwitchRest(true)]);
+        changes.extend(rights.iter().map(|&(operation, kind, name)| grant("ann", operation, kind, name)));
+        self.change_rights_at_once(changes);
     }
 
     /// The service for a client with this proof.
@@ -110,12 +94,13 @@ pub fn client(proof: Proof) -> Arrival {
 }
 
 /// A user's right on one name, or on all that begin with what stands before a `*`.
-pub fn right(user: &str, operation: Operation, kind: Kind, names: &'static str) -> Right {
-    let prefix = names.strip_suffix('*').map(|prefix| Names::Prefix(Bytes::from(prefix)));
-    let permission = Permission { kind, names: prefix.unwrap_or_else(|| Names::one(names)), operation };
+pub fn right(user: &str, operation: Operation, kind: Kind, names: &str) -> Right {
+    let prefix = names.strip_suffix('*').map(|prefix| Names::Prefix(Bytes::copy_from_slice(prefix.as_bytes())));
+    let names = if kind == Kind::Cluster { Names::ALL } else { prefix.unwrap_or_else(|| Names::one(names)) };
+    let permission = Permission { kind, names, operation };
     Right { subject: Subject::User(user.into()), permission, denies: false }
 }
 
-pub fn grant(user: &str, operation: Operation, kind: Kind, names: &'static str) -> AccessChange {
+pub fn grant(user: &str, operation: Operation, kind: Kind, names: &str) -> AccessChange {
     AccessChange::Grant(right(user, operation, kind, names))
 }
