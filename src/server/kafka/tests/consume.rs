@@ -268,3 +268,12 @@ async fn records_are_deleted_up_to_an_offset_or_to_the_agreed_tail() {
     );
     assert_eq!([0, 1, 2].map(|partition| node.offsets(groups[partition])), [(3, 6), (8, 8), (0, 6)]);
 }
+
+#[tokio::test]
+async fn a_time_that_only_a_trimmed_record_has_finds_nothing() {
+    let node = ServingNode::among(1).await;
+    let group = node.topic("t", 1, 1)[0];
+    node.append(group, timed(&[40, 20]));
+    node.trim(group, 1);
+    assert_eq!(offsets_at(&mut Client::of(&node), &[30]).await, [(-1, -1)]);
+}

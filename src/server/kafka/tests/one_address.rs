@@ -178,3 +178,10 @@ async fn a_connection_at_the_nodes_port_begins_with_a_mark() {
         assert_eq!(read_caller(&mut &bytes[..]).await.ok(), caller.map(|caller| caller.map(String::from)), "{mark}");
     }
 }
+
+#[tokio::test]
+async fn of_two_other_nodes_a_quiet_one_does_not_hold_up_the_answer() {
+    let story = Story::new().await;
+    let response = story.client().ask(fetch(&[("t", 1, 0), ("t", 2, 0)])).await;
+    assert_eq!(fetched(response), [Ok(vec![]), Err(NOT_LEADER_OR_FOLLOWER)]);
+}

@@ -199,3 +199,13 @@ async fn what_a_leader_elsewhere_says_of_a_command_keeps_its_meaning() {
         assert!(error.failure() == expected, "{error:?}");
     }
 }
+
+#[tokio::test]
+async fn batches_share_an_entry_only_as_long_as_it_has_room() {
+    let (node, ..) = with_topic().await;
+    let target = node.service.target_for(Operation::Write, "t", 0).await.unwrap();
+    let batches = [100_000, 100_000, 100_000, 1_000_000, 1].map(|bytes| large(1, bytes)).concat();
+    let mut entries = Vec::new();
+    super::commands(&target, batches.into(), AppendConditions::default(), 5, &mut entries).unwrap();
+    assert_eq!(entries.iter().map(|entry| entry.count()).collect::<Vec<_>>(), [2, 1, 1, 1]);
+}

@@ -232,3 +232,15 @@ async fn a_partition_with_too_few_replicas_is_named_until_a_node_is_there_for_it
     node.reach(&[2]);
     assert_eq!(problems(&node).await.len(), 0);
 }
+
+#[tokio::test]
+async fn each_node_tells_its_own_usage() {
+    let node = ServingNode::among(3).await;
+    node.reach(&[2, 3]);
+    let mut nodes = status(&node, Scope::Here, &[]).await.nodes;
+    for (cpu_us, node) in (1..).zip(&mut nodes) {
+        node.usage = Some(Usage { cpu_us, resident_bytes: 0, written_bytes: 0 });
+    }
+    let merged = status(&node, Scope::Now, &[ClusterStatus { nodes, ..word_of(3, 0, (1, 1), None, &[]) }]).await;
+    assert_eq!([1, 2].map(|at| merged.nodes[at].usage.map(|usage| usage.cpu_us)), [None, Some(3)]);
+}
