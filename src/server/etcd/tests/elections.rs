@@ -90,6 +90,8 @@ async fn an_observer_hears_the_present_leader_and_then_each_change_of_it_alone()
     let changes =
         [leading(6, 9, "three", [2, 6, 3]), leading(7, 1, "waits", [5, 5, 1]), leading(9, 2, "last", [9, 9, 1])];
     assert_eq!(observer.heard().await, changes);
+    etcd.put("e/waits", "").await;
+    assert_eq!(observer.heard().await, NOTHING);
     stub.stop();
     assert_eq!(observer.heard().await, [STOPPED]);
 }

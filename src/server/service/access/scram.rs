@@ -129,8 +129,10 @@ mod tests {
     }
 
     #[test]
-    fn a_name_is_unescaped_and_nobody_acts_for_another() {
+    fn a_first_message_has_a_nonce_binds_no_channel_escapes_its_name_and_acts_for_no_other() {
         let user = |message: &str| ClientFirst::parse(message.as_bytes()).map(|first| first.user);
+        assert_eq!([user("p=tls-unique,,n=ann,r=x"), user("n,,n=ann,r=")], [None, None]);
+        assert_eq!(user("y,,n=ann,r=x").unwrap(), "ann");
         assert_eq!(user("n,,n=a=2Cb=3D2C,r=x").unwrap(), "a,b=2C");
         assert_eq!((user("n,a=ann,n=ann,r=x"), user("n,a=root,n=ann,r=x")), (Some("ann".into()), None));
     }

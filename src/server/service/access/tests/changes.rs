@@ -85,6 +85,19 @@ async fn neither_switch_goes_on_while_a_node_lacks_tls() {
 }
 
 #[tokio::test]
+async fn the_rights_on_the_rest_are_switched_on_only_by_who_could_switch_them_off_again() {
+    let stub = ServingNode::among(1).await;
+    stub.administer([]).await;
+    for (name, expected) in [("ann", "user ann may not alter cluster"), ("admin", "ok")] {
+        assert_eq!(outcome(stub.user(name).await.change_access(vec![SwitchRest(true)]).await), expected);
+    }
+    let ann = stub.user("ann").await;
+    let asked = [outcome(ann.refusals(true).await), outcome(ann.await_access(ann.access_revision()).await)];
+    assert_eq!(asked, ["user ann may not describe cluster"; 2]);
+    assert!(!ann.may_describe_cluster() && stub.user("admin").await.may_describe_cluster());
+}
+
+#[tokio::test]
 async fn rights_are_described_as_the_newest_if_possible_and_to_a_user_as_far_as_they_are_its_own() {
     let (own, others) =
         (right("ann", Operation::Read, Kind::Topic, "t"), right("bob", Operation::Describe, Kind::Cluster, "*"));
