@@ -131,9 +131,9 @@ mod tests {
             debug!(log, "debug");
             info!(log, "info");
             info!(log, #AUDIT, "audit");
-            warn!(log, "warning");
+            warn!(log, "warning"; "advice" => "none");
         };
-        assert_eq!(lines(Level::Info, log), ["info", "audit", "warning"]);
+        assert_eq!(lines(Level::Info, log), ["info", "audit", "warning advice=none"]);
         assert_eq!(lines(Level::Error, log), ["audit"]);
     }
 
