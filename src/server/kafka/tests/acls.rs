@@ -184,6 +184,21 @@ async fn each_filter_deletes_what_it_finds_and_rights_on_keys_stay() {
 }
 
 #[tokio::test]
+async fn every_field_of_a_filter_narrows_what_is_deleted() {
+    for (filter, left) in [
+        (AclFilter { permission_type: ALLOW, ..any() }, &[3][..]),
+        (AclFilter { permission_type: DENY, ..any() }, &[0, 1, 2, 4, 5, 6]),
+        (AclFilter { resource_type_filter: TOPIC, ..any() }, &[5, 6]),
+        (AclFilter { pattern_type_filter: LITERAL, ..any() }, &[1, 4]),
+        (AclFilter { principal_filter: Some("User:bob".into()), ..any() }, &[0, 3, 6]),
+    ] {
+        let (_node, mut client) = with_acls().await;
+        client.ask(DeleteAclsRequest { filters: vec![filter.clone()] }).await;
+        assert_eq!(found(&mut client, any()).await, left, "{filter:?}");
+    }
+}
+
+#[tokio::test]
 async fn a_change_that_is_not_agreed_on_or_not_allowed_is_refused() {
     let (node, mut client) = with_acls().await;
     let delete = || DeleteAclsRequest { filters: vec![any()] };
