@@ -121,11 +121,7 @@ fn run(server: &StandIn, dir: &Path, command: &str, interrupted_at: Option<&str>
     let path = format!("{}:{}", BALSA.trim_end_matches("/balsa"), std::env::var("PATH").expect("a path"));
     let mut bash = Command::new("bash");
     bash.args(["--norc", "-o", "pipefail", "-c", command]).current_dir(dir).process_group(0);
-    bash.env_clear()
-        .env("PATH", path)
-        .env("TRANSCRIPTS", TRANSCRIPTS)
-        .env("BALSA_SERVERS", &server.address)
-        .stdin(Stdio::null());
+    bash.env("PATH", path).env("TRANSCRIPTS", TRANSCRIPTS).env("BALSA_SERVERS", &server.address).stdin(Stdio::null());
     bash.stdout(File::create(&out).expect("a file")).stderr(File::create(&err).expect("a file"));
     let mut shell = Shell(bash.spawn().expect("bash runs"));
     if let Some(pattern) = interrupted_at {
