@@ -2,7 +2,7 @@
 
 use super::{encode, GrpcService};
 use crate::client::{NewTopic, Topic};
-use crate::common::access::{Kind, Operation};
+use crate::common::access::Operation;
 use crate::common::wire;
 use crate::server::rpc::Reply;
 use crate::state::catalog::{SettingsChange, TopicDefaults, TopicSettings};
@@ -67,18 +67,13 @@ impl wire::topics_server::Topics for GrpcService {
 
     async fn alter_topic(&self, request: Request<wire::AlterTopicRequest>) -> Reply<wire::Topic> {
         let wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention } = request.into_inner();
-        if partitions.is_some() {
-            // Before the settings change: a refusal says that nothing happened.
-            self.service.permit(Operation::Alter, Kind::Topic, &name)?;
-        }
-        if retention.is_some() {
-            self.service.permit(Operation::Describe, Kind::Topic, &name)?;
-            self.service.set_topic(&name, to_settings_change(retention)).await?;
-            if partitions.or(batch_bytes_max).is_none() {
-                return Ok(Response::new(self.to_wire(self.service.topic_for(Operation::Describe, &name).await?)));
+        let altered = match retention {
+            None => self.service.alter_topic(&name, partitions, batch_bytes_max).await?,
+            Some(_) => {
+                let change = to_settings_change(retention);
+                self.service.alter_and_set_topic(&name, partitions, batch_bytes_max, change).await?
             }
-        }
-        let altered = self.service.alter_topic(&name, partitions, batch_bytes_max).await?;
+        };
         Ok(Response::new(self.to_wire(altered)))
     }
 

@@ -144,6 +144,34 @@ impl Service {
         self.change_settings(name, change, CatalogCommand::SetTopic { name: name.into(), change }.change()).await
     }
 
+    /// [`Service::alter_topic`], if it has something to do, and then [`Service::set_topic`]. The first can be refused for its
+    /// numbers; then the settings stay, and no record goes by them.
+    ///
+    /// # Errors
+    /// As for those two; `Unknown` if only the first was done.
+    pub async fn alter_and_set_topic(
+        &self,
+        name: &str,
+        partitions: Option<u32>,
+        batch_bytes_max: Option<u32>,
+        change: SettingsChange,
+    ) -> Result<Topic, ServiceError> {
+        self.permit(Operation::Describe, Kind::Topic, name)?;
+        self.permit(Operation::AlterConfigs, Kind::Topic, name)?;
+        let alters = partitions.or(batch_bytes_max).is_some();
+        if alters {
+            self.alter_topic(name, partitions, batch_bytes_max).await?;
+        }
+        match self.set_topic(name, change).await {
+            Ok(()) => Ok(self.known_topic(name)?),
+            Err(error) if alters && !error.may_have_happened() => {
+                let reason = format!("it is altered, but keeps its retention: {error}; repeat the change");
+                Err(Cause::Unknown { what: format!("topic {name:?}"), reason, missing: Vec::new() }.into())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
     /// Carries out a command that changes a topic's settings among others.
     async fn change_settings(
         &self,

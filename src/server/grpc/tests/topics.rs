@@ -165,6 +165,21 @@ async fn an_alteration_that_is_not_allowed_as_a_whole_changes_nothing() {
 }
 
 #[tokio::test]
+async fn a_retention_stays_if_the_numbers_beside_it_are_refused() {
+    let node = ServingNode::among(1).await;
+    node.topic("t", 2, 1);
+    for (partitions, batch_bytes_max, reason) in [
+        (Some(1), None, Reason::InvalidArgument),
+        (Some(10_001), None, Reason::TooLarge),
+        (None, Some(2 << 20), Reason::TooLarge),
+    ] {
+        let request = wire::AlterTopicRequest { partitions, batch_bytes_max, ..retain(Some(5), None) };
+        assert_eq!(refusal(calls(&node).alter_topic(Request::new(request))).await.0, reason);
+        assert_eq!(node.catalog().topic("t").unwrap().settings.retention_ms, None);
+    }
+}
+
+#[tokio::test]
 async fn the_topics_of_balsa_itself_are_deleted_by_force_alone() {
     let node = ServingNode::among(1).await;
     let (_, _, calls) = (node.coordinate(), node.topic("t", 1, 1), calls(&node));
