@@ -7,11 +7,20 @@ use super::messages::*;
 use super::Handlers;
 use crate::client::{NewTopic, Topic};
 use crate::common::access::Operation;
+use crate::common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use crate::server::service::{Cause, ServiceError, StoredTopic};
 use crate::state::catalog::{validate_topic_name, ConfigureTopic, TopicDefaults, TopicSettings, REPLICATION_DEFAULT};
 
 /// Left to the cluster.
 const ANY: i32 = -1;
+
+/// A bound that a dry run holds too.
+fn at_most(count: u32, limit: usize, code: i16, what: &str) -> Result<(), Refusal> {
+    match count as usize > limit {
+        true => Err((code, format!("a topic has {limit} {what} at most, not {count}"))),
+        false => Ok(()),
+    }
+}
 
 impl Handlers {
     pub(super) async fn create_topics(&self, _: &Header, request: CreateTopicsRequest) -> CreateTopicsResponse {
@@ -66,6 +75,8 @@ impl Handlers {
         };
         let replication =
             count(replication_factor.into(), errors::INVALID_REPLICATION_FACTOR, "the replication factor")?;
+        at_most(partitions, TOPIC_PARTITIONS_MAX, errors::INVALID_PARTITIONS, "partitions")?;
+        at_most(replication.unwrap_or(0), REPLICAS_MAX, errors::INVALID_REPLICATION_FACTOR, "replicas")?;
         let mut configure = ConfigureTopic::default();
         for ConfigValue { name, value } in configs {
             change_of(&name, value.as_deref(), &mut configure)?;
@@ -80,10 +91,7 @@ impl Handlers {
             };
         }
         let settings = TopicSettings::default().with(change);
-        let topic = self.service.create_topic(&name, &new, settings).await.map_err(|error| match &error.cause {
-            Cause::TooLarge { .. } => (errors::INVALID_PARTITIONS, error.to_string()),
-            _ => to_refusal(error),
-        })?;
+        let topic = self.service.create_topic(&name, &new, settings).await.map_err(to_refusal)?;
         if !kept.is_empty() {
             let configure = ConfigureTopic { name: name.as_str().into(), kept, ..ConfigureTopic::default() };
             self.service.configure_new_topic(configure).await.map_err(to_refusal)?;
@@ -185,10 +193,11 @@ impl Handlers {
             let text = format!("topic {name:?} has {present} partitions; ask for more than that, not {count}");
             return Err((errors::INVALID_PARTITIONS, text));
         }
+        at_most(count as u32, TOPIC_PARTITIONS_MAX, errors::INVALID_PARTITIONS, "partitions")?;
         if !validate_only {
             let added = self.service.alter_topic(name, Some(count as u32), None).await;
             added.map_err(|error| match &error.cause {
-                Cause::TooLarge { .. } | Cause::Rejected { .. } => (errors::INVALID_PARTITIONS, error.to_string()),
+                Cause::Rejected { .. } => (errors::INVALID_PARTITIONS, error.to_string()),
                 _ => to_refusal(error),
             })?;
         }

@@ -57,6 +57,8 @@ async fn a_dry_run_says_what_a_creation_does_and_creates_nothing() {
         (new(":keys", 1, 1), refused(INVALID_TOPIC)),
         (new("x", 0, 1), refused(INVALID_PARTITIONS)),
         (new("x", -2, 1), refused(INVALID_PARTITIONS)),
+        (new("x", 10_001, 1), refused(INVALID_PARTITIONS)),
+        (new("x", 1, 10), refused(INVALID_REPLICATION_FACTOR)),
         (new("x", 1, 0), refused(INVALID_REPLICATION_FACTOR)),
         (new("x", 1, 5), refused(INVALID_REPLICATION_FACTOR)),
         (CreatableTopic { assignments, ..new("x", -1, -1) }, refused(INVALID_REPLICA_ASSIGNMENT)),
@@ -70,7 +72,7 @@ async fn a_dry_run_says_what_a_creation_does_and_creates_nothing() {
     assert_eq!(create(&mut client, topics.clone(), true).await, expected);
     assert_eq!(node.proposed(CATALOG).len(), 0);
     assert_eq!(create(&mut client, topics, false).await, expected);
-    assert_eq!(create(&mut client, vec![new("x", 10_001, 1)], false).await, [refused(INVALID_PARTITIONS)]);
+    assert_eq!(create(&mut client, vec![new("x", 10_000, 1)], true).await, [(NONE, 10_000, 1)]);
     assert_eq!(there(&node), ["a 1x3", "b 2x4", "c 1x1", "old 1x1"]);
 }
 
@@ -123,6 +125,7 @@ async fn partitions_are_added_and_never_taken_away_or_placed() {
     let placed = CreatePartitionsTopic { name: "a".into(), count: 3, assignments: Some(vec![Default::default()]) };
     let placed = client.ask(CreatePartitionsRequest { topics: vec![placed], ..Default::default() }).await;
     assert_eq!(placed.results[0].error_code, INVALID_REPLICA_ASSIGNMENT);
+    assert_eq!(grow(&mut client, &[("a", 10_000), ("a", 10_001)], true).await, [NONE, INVALID_PARTITIONS]);
     assert_eq!(grow(&mut client, &[("a", 10_001)], false).await, [INVALID_PARTITIONS]);
     assert_eq!(there(&node), ["a 2x1", "b 2x1"]);
 
