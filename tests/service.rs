@@ -313,13 +313,15 @@ mod tests {
         };
         let refused = direct.read(refused).await.expect_err("it was trimmed");
         assert_eq!((refused.code(), detail(&refused).limit), (Code::OutOfRange, start));
-        let segments = |node: usize| {
-            let files = std::fs::read_dir(cluster.nodes[node].dir.join("groups/1")).ok()?;
-            let is_segment = |file: &std::fs::DirEntry| file.path().extension().is_some_and(|e| e == "seg");
-            Some(files.flatten().filter(is_segment).count())
-        };
-        let few = || segments(leader).filter(|segments| *segments < 8);
-        wait_until("segments below the start to go", || async { few() }).await;
+        // Either of the two may lead when the third is back. Segments are written a while after their entries.
+        for node in (0..3).filter(|node| *node != behind) {
+            let first_entry = || {
+                let files = std::fs::read_dir(cluster.nodes[node].dir.join("groups/1")).ok()?;
+                files.flatten().filter_map(|file| file.file_name().to_str()?.strip_suffix(".seg")?.parse().ok()).min()
+            };
+            wait_until("segments below the start to go", || async { first_entry().filter(|entry: &u64| *entry > 10) })
+                .await;
+        }
 
         cluster.nodes[behind].start();
         let mut late = wait_until("the late node to answer", || async {
@@ -337,7 +339,7 @@ mod tests {
             direct.tail(asked.clone()).await.expect("a tail").into_inner(),
         );
         assert_eq!((seen.start, seen.tail, &seen.hash), (start, tail, &expected.hash), "the chain is the same");
-        assert!(cluster.nodes[behind].logged().contains("snapshot installed"), "it came by snapshot");
+        cluster.nodes[behind].wait_to_log("snapshot installed");
         assert_eq!(read_all(&mut late, None).await.first().map(|(offset, _)| *offset), Some(start));
 
         // What was installed survives the next start, and the node goes on from there.

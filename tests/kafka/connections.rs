@@ -1,6 +1,6 @@
 //! Requests by hand: what makes no sense ends its connection, and nothing else.
 
-use crate::support::{json_lines, noise, wait_for, Cluster};
+use crate::support::{json_lines, noise, wait_for, wait_until, Cluster, Node};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, NewTopic};
 use balsa::ids::TimestampMs;
@@ -211,28 +211,46 @@ async fn what_was_read_is_valid_under_every_leader() {
 #[tokio::test]
 async fn batches_wait_for_room_and_keep_their_order() {
     let cluster = Cluster::start("kafka-much", 3).await;
-    let new = NewTopic { replication: Some(3), ..NewTopic::default() };
-    cluster.client().create_topic("much", &new).await.expect("it is created");
-    let leader = cluster.leader_of("much", 0).await;
+    let (client, new) = (cluster.client(), NewTopic { replication: Some(3), ..NewTopic::default() });
+    // So much can cost a busy machine the leadership. That is another reason to refuse, and such a round shows nothing.
+    for topic in ["much-1", "much-2", "much-3"] {
+        client.create_topic(topic, &new).await.expect("it is created");
+        let leader = || {
+            wait_until("a leader", || async { client.describe_topic(topic).await.ok()?.partitions[0].leader.clone() })
+        };
+        let before = leader().await;
+        let Err(refusal) = produce_much(&cluster.nodes[before.node.0 as usize - 1], topic) else { return };
+        let what = format!("a new leadership, which would explain this: {refusal}");
+        wait_until(&what, || async { (leader().await.term != before.term).then_some(()) }).await;
+    }
+    panic!("each round lost its leader");
+}
+
+/// Sends 150 large batches without waiting for an answer, and gives the first refusal.
+fn produce_much(node: &Node, topic: &'static str) -> Result<(), String> {
+    const BATCHES: i32 = 150;
     let records = Some(batch(900_000));
-    let mut sending = connect(cluster.nodes[leader].client);
+    let mut sending = connect(node.client);
     let mut answers = sending.try_clone().expect("another handle");
     let api = Api::of(PRODUCE).expect("it is served");
-    const BATCHES: i64 = 150;
+    let asked = move |correlation| Asked { api, version: 9, correlation, client: "test" };
     std::thread::spawn(move || {
-        for correlation in 0..BATCHES as i32 {
+        (0..BATCHES).try_for_each(|correlation| {
             let partitions = vec![ProducePartition { index: 0, records: records.clone() }];
-            let topics = vec![ProduceTopic { name: "much".into(), partitions }];
+            let topics = vec![ProduceTopic { name: topic.into(), partitions }];
             let request = ProduceRequest { acks: 1, timeout_ms: 9_000, topics, transactional_id: None };
-            let asked = Asked { api, version: 9, correlation, client: "test" };
-            sending.write_all(&framed(&asked.request(&request).concat())).expect("it is taken");
-        }
+            sending.write_all(&framed(&asked(correlation).request(&request).concat()))
+        })
     });
-    for offset in 0..BATCHES {
+    for number in 0..BATCHES {
         let answer = answer(&mut answers).expect("an answer");
-        let asked = Asked { api, version: 9, correlation: offset as i32, client: "test" };
-        let told: ProduceResponse = asked.answer(answer.into()).expect("it makes sense");
+        let told: ProduceResponse = asked(number).answer(answer.into()).expect("it makes sense");
         let told = &told.responses[0].partitions[0];
-        assert_eq!((told.error_code, told.base_offset), (0, offset), "{:?}", told.error_message);
+        if told.error_code != 0 {
+            answers.shutdown(std::net::Shutdown::Both).expect("it is open");
+            return Err(format!("batch {number} got {}: {:?}", told.error_code, told.error_message));
+        }
+        assert_eq!(told.base_offset, i64::from(number));
     }
+    Ok(())
 }

@@ -205,7 +205,12 @@ async fn a_replica_in_doubt_gives_nobody_its_state_until_the_other_is_stopped() 
     let mut cluster = with_balance("states-doubt").await;
     cluster.nodes[2].kill();
     let keys = cluster.client().keys();
-    wait_until("a put that the third lacks", || async { keys.put("count", "", 0).await.ok() }).await;
+    // With a majority of two, a stall of either costs the leadership, and leaves a put in doubt.
+    let put = |key: &'static str, value: Vec<u8>| {
+        let keys = &keys;
+        async move { wait_until("both to serve", || async { keys.put(key, value.clone(), 0).await.ok() }).await }
+    };
+    put("count", Vec::new()).await;
     forge_balance(&mut cluster.nodes[1]).await;
     let doubt = ":keys/0 has another state on node 1 than on node 2, and no third replica decides";
     wait_for_status(&cluster, "problems", doubt);
@@ -214,18 +219,18 @@ async fn a_replica_in_doubt_gives_nobody_its_state_until_the_other_is_stopped() 
     let first_segment = |node: &Node| node.dir.join(format!("groups/{FIRST}/{:020}.seg", 2));
     assert!(first_segment(&cluster.nodes[2]).exists());
     wait_until("the log to be trimmed", || async {
-        keys.put("ballast 0", noise(0, 500_000), 0).await.expect("both serve");
+        put("ballast 0", noise(0, 500_000)).await;
         cluster.nodes[..2].iter().all(|node| !first_segment(node).exists()).then_some(())
     })
     .await;
     cluster.nodes[2].start();
     cluster.wait_until_serving().await;
     let mut stale = KvClient::connect(format!("http://{}", cluster.nodes[2].client)).await.expect("it serves");
-    keys.put("last", "", 0).await.expect("both serve");
+    put("last", Vec::new()).await;
     let request = RangeRequest { key: "last".into(), serializable: true, ..RangeRequest::default() };
     // Had it been fed, that would take a fraction of the time of these puts.
     for number in 0..200 {
-        keys.put("count", number.to_string(), 0).await.expect("both serve");
+        put("count", number.to_string().into()).await;
     }
     let there = stale.range(request).await.map(|answer| answer.into_inner().count).unwrap_or_default();
     // A milestone may lie among the entries that it has, and then it decides by its own state.
