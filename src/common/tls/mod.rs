@@ -44,3 +44,6 @@ pub fn provider() -> Arc<CryptoProvider> {
     static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
     PROVIDER.clone()
 }
+
+#[cfg(all(test, feature = "server"))]
+mod tests;
