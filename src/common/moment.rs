@@ -295,4 +295,22 @@ mod tests {
             assert!(duration(text).is_err(), "{text}");
         }
     }
+
+    #[test]
+    fn each_unit_has_its_length_and_a_duration_is_written_in_the_largest_that_fits() {
+        for (text, ms) in
+            [("1500ms", 1_500), ("90s", 90_000), ("61m", 3_660_000), ("25h", 90_000_000), ("7d", 604_800_000)]
+        {
+            assert_eq!((duration(text), duration_text(ms).as_str()), (Ok(Duration::from_millis(ms)), text));
+        }
+        assert_eq!(duration_text(0), "0ms");
+        assert_eq!(["36600d", "36601d"].map(|text| duration(text).is_ok()), [true, false]);
+    }
+
+    #[test]
+    fn today_and_yesterday_begin_at_midnight_in_utc() {
+        let now: Timestamp = "2026-03-01T00:30:00Z".parse().unwrap();
+        let read = ["today", "yesterday", "1h"].map(|text| relative(text, now).unwrap().to_string());
+        assert_eq!(read, ["2026-03-01T00:00:00Z", "2026-02-28T00:00:00Z", "2026-02-28T23:30:00Z"]);
+    }
 }

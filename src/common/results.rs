@@ -277,4 +277,45 @@ mod tests {
         }
         assert_eq!(CommandResult::decode(&mut &[99u8; 24][..]), None);
     }
+
+    /// As in `docs/formats.md`: segments of every release hold these.
+    #[test]
+    fn each_result_has_the_code_and_the_numbers_of_the_format() {
+        use {KeysRejection as K, Rejection as R};
+        let (one, two) = (Offset(1), Offset(2));
+        let accepted = [
+            (CommandResult::Appended { offset: one, count: 9 }, [1, 9, 1, 0]),
+            (CommandResult::Repeated { offset: one, count: 9 }, [2, 9, 1, 0]),
+            (CommandResult::Done { value: 1, extra: 2 }, [3, 0, 1, 2]),
+            (CommandResult::Stepped { value: 1, tail: two }, [4, 0, 1, 2]),
+        ];
+        let refused = [
+            (R::Malformed, [16, 0, 0, 0]),
+            (R::WrongExpectedOffset { expected: one, tail: two }, [17, 0, 1, 2]),
+            (R::Fenced { token: 1, highest: 2 }, [18, 0, 1, 2]),
+            (R::SessionUnknown { producer: 1 }, [19, 0, 1, 0]),
+            (R::SessionEpochOld { epoch: 1, current: 2 }, [20, 0, 1, 2]),
+            (R::SequenceGap { sequence: 1, expected: 2 }, [21, 0, 1, 2]),
+            (R::SequenceOld { sequence: 1, oldest: 2 }, [22, 0, 1, 2]),
+            (R::RetryDiffers { sequence: 1 }, [23, 0, 1, 0]),
+            (R::LimitReached { which: 1, limit: 2 }, [24, 0, 1, 2]),
+            (R::Exists, [25, 0, 0, 0]),
+            (R::NotFound, [26, 0, 0, 0]),
+            (R::Conflict { wanted: 1, actual: 2 }, [27, 0, 1, 2]),
+            (R::Keys(K::KeyNotFound), [28, 0, 1, 0]),
+            (R::Keys(K::LeaseNotFound), [28, 0, 2, 0]),
+            (R::Keys(K::LeaseExists), [28, 0, 3, 0]),
+            (R::Keys(K::Compacted), [28, 0, 4, 0]),
+            (R::Keys(K::FutureRevision), [28, 0, 5, 0]),
+            (R::Keys(K::NoSpace), [28, 0, 6, 0]),
+            (R::Keys(K::AnswerTooLarge), [28, 0, 7, 0]),
+        ];
+        let refused = refused.map(|(rejection, fields)| (CommandResult::Rejected(rejection), fields));
+        for (result, fields) in accepted.into_iter().chain(refused) {
+            let (mut bytes, mut expected) = (Vec::new(), [0; 24]);
+            result.encode(&mut bytes);
+            [expected[0], expected[4], expected[8], expected[16]] = fields;
+            assert_eq!(bytes, expected, "{result}");
+        }
+    }
 }

@@ -154,4 +154,14 @@ mod tests {
     fn a_long_list_says_how_many_it_leaves_out() {
         assert_eq!([2, 3].map(|count| listed_up_to(2, 0..count)), ["0, 1", "0, 1 and 1 more"]);
     }
+
+    #[test]
+    fn an_error_is_told_with_each_cause_once() {
+        #[derive(Debug, thiserror::Error)]
+        #[error("{0}")]
+        struct Link(&'static str, #[source] Option<Box<Link>>);
+        let links = ["it failed", "no answer: refused", "refused", "no route"].into_iter().rev();
+        let error = links.fold(None, |cause, text| Some(Box::new(Link(text, cause))));
+        assert_eq!(chain(&error.unwrap()), "it failed: no answer: refused: no route");
+    }
 }

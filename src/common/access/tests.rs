@@ -1,7 +1,9 @@
 //! Which names a right covers, which operations it implies, and what can't be granted or kept.
 
 use super::*;
+use crate::common::ids::NodeId;
 use crate::common::limits::{RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
+use crate::common::wire;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use bytes::Bytes;
 use Operation::{All, Alter, AlterConfigs, Create, Delete, Describe, DescribeConfigs, Read, Write};
@@ -171,4 +173,56 @@ fn a_proof_is_answered_as_in_the_standard_and_only_if_it_is_exact() {
     assert_eq!(answer(&proof).unwrap(), bytes("6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4="));
     assert_eq!([answer(&[&proof[..], &[0]].concat()), answer(&proof[..31]), answer(&[0; 32])], [None, None, None]);
     assert!(verifier.accepts_password(b"pencil") && !verifier.accepts_password(b"Pencil"));
+}
+
+fn right(names: Names, denies: bool) -> Right {
+    Right { subject: Subject::Role("r".into()), permission: Permission::keys(Write, names), denies }
+}
+
+#[test]
+fn a_change_is_the_same_behind_the_wire_and_says_what_it_does() {
+    let (user, role) = (|| "u".into(), || "r".into());
+    let verifier = Verifier::from_salted_password(Mechanism::Sha512, b"salted", b"salt", 4_096);
+    for (change, text) in [
+        (AccessChange::AddUser(user()), "add user u"),
+        (AccessChange::RemoveUser(user()), "remove user u"),
+        (AccessChange::SetVerifier(user(), verifier), "set password of u for SCRAM-SHA-512"),
+        (AccessChange::RemoveVerifier(user(), Mechanism::Sha256), "remove password of u for SCRAM-SHA-256"),
+        (AccessChange::AddRole(role()), "add role r"),
+        (AccessChange::RemoveRole(role()), "remove role r"),
+        (AccessChange::Assign { user: user(), role: role() }, "give role r to u"),
+        (AccessChange::Unassign { user: user(), role: role() }, "take role r from u"),
+        (AccessChange::Grant(right(prefix(b"a"), true)), "grant that Role:r may not write keys 'a*'"),
+        (AccessChange::Grant(right(Names::one("a\x1b"), false)), r"grant that Role:r may write keys 'a\x1b'"),
+        (AccessChange::Revoke(right(range("a", None), false)), "revoke that Role:r may write keys '[a,)'"),
+        (AccessChange::Revoke(right(range("a", Some("c")), true)), "revoke that Role:r may not write keys '[a,c)'"),
+        (AccessChange::SwitchKeys(true), "switch rights on keys on"),
+        (AccessChange::SwitchRest(false), "switch rights on topics, groups and the cluster off"),
+    ] {
+        assert_eq!(change.to_string(), text);
+        assert_eq!(wire::AccessChange::from(&change).try_into(), Ok(change));
+    }
+}
+
+#[test]
+fn a_password_is_set_for_both_mechanisms() {
+    let changes = AccessChange::set_password("u", b"secret", [3; 16]);
+    let told = changes.map(|change| match change {
+        AccessChange::SetVerifier(_, new) => (new.mechanism, new.iterations, new.accepts_password(b"secret"), new.salt),
+        other => panic!("{other}"),
+    });
+    assert_eq!(told, Mechanism::ALL.map(|mechanism| (mechanism, 8_192, true, Bytes::from_static(&[3; 16]))));
+}
+
+#[test]
+fn refusals_are_the_same_behind_the_wire() {
+    let refusal = |user: Option<&str>| Refusal {
+        user: user.map(Into::into),
+        host: "h".into(),
+        permission: Permission::cluster(Alter),
+    };
+    let counts = [(refusal(None), 2), (refusal(Some("u")), 3)].into();
+    let sent = Refusals { counts, unlisted: 4, silent_nodes: vec![NodeId(5)] };
+    let came = Refusals::from(wire::ListRefusalsResponse::from(sent.clone()));
+    assert_eq!((came.counts, came.unlisted, came.silent_nodes), (sent.counts, sent.unlisted, sent.silent_nodes));
 }

@@ -132,4 +132,22 @@ mod tests {
             assert_eq!((time.short().as_str(), time.rfc3339().as_str()), (short, whole));
         }
     }
+
+    #[test]
+    fn a_record_is_one_line_whatever_its_values_hold_and_only_numbers_are_numbers() {
+        let values = slog::OwnedKVList::from(slog::o!("node" => 1));
+        let check = |record: &Record<'_>| {
+            assert_eq!(
+                message(record, &values).unwrap(),
+                r#"it came, node: 1, name: a\n"b", digits: 7, id: 8, hex: 09"#
+            );
+            let json = concat!(
+                r#"{"time":"1970-01-01T00:00:00.000Z","level":"info","message":"it came","#,
+                r#""node":1,"name":"a\n\"b\"","digits":"7","id":8,"hex":"09"}"#,
+            );
+            assert_eq!(json_line(&Time::at(TimestampMs(0)), record, &values).unwrap(), json);
+        };
+        let fields = slog::kv!("name" => "a\n\"b\"", "digits" => "7", "id" => 8, "none" => None::<u32>);
+        check(&slog::record!(Level::Info, "", &format_args!("it came"), slog::b!(fields, "hex" => %"09")));
+    }
 }
