@@ -493,3 +493,38 @@ impl Window {
         self.progress.map_or(Duration::ZERO, |since| now.saturating_duration_since(since))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_window_closes_at_either_bound_and_opens_as_batches_are_taken() {
+        let now = Instant::now();
+        for (batches, bytes) in [(limits::LINK_WINDOW_BATCHES, 0), (2, limits::LINK_WINDOW_BYTES / 2)] {
+            let mut window = Window::default();
+            for _ in 0..batches {
+                assert!(window.is_open());
+                window.sent(bytes, now);
+            }
+            assert!(!window.is_open());
+            assert!(window.taken(1, now) && window.is_open() && !window.is_empty());
+            assert!(window.taken(batches as u64, now) && window.is_empty());
+            assert!(!window.taken(batches as u64 + 1, now), "no more were sent");
+        }
+    }
+
+    #[test]
+    fn silence_counts_from_the_last_batch_that_was_taken_or_the_first_that_waits() {
+        let (mut window, began) = (Window::default(), Instant::now());
+        let at = |second| began + Duration::from_secs(second);
+        window.sent(1, at(1));
+        window.sent(1, at(2));
+        assert_eq!(window.silence(at(9)).as_secs(), 8);
+        assert!(window.taken(1, at(3)) && window.taken(1, at(4)));
+        assert_eq!(window.silence(at(9)).as_secs(), 6, "the same word twice is no progress");
+        assert!(window.taken(2, at(5)));
+        window.sent(1, at(8));
+        assert_eq!(window.silence(at(9)).as_secs(), 1);
+    }
+}

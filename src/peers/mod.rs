@@ -412,3 +412,6 @@ async fn connect(
         .max_decoding_message_size(limits::PEER_MESSAGE_BYTES_MAX)
         .max_encoding_message_size(limits::PEER_MESSAGE_BYTES_MAX))
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

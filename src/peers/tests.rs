@@ -1,0 +1,234 @@
+//! Who is let in, what is known of a peer, and what founders say to each other. Links on sockets are in `tests/peers.rs`.
+
+use super::directory::Peer;
+use super::handshake::check_answerer;
+use super::inbound::caller;
+use super::*;
+use crate::common::ids::{ClusterId, LogIndex};
+use futures::FutureExt;
+use tokio::sync::{mpsc, Semaphore};
+use tonic::Code;
+
+const ME: NodeId = NodeId(1);
+
+/// The catalog's word on a node in this life, in a cluster of level 2.
+fn at(life: u8, address: &str) -> PeerAddress {
+    let incarnation = Some(Incarnation([life; 16]));
+    PeerAddress { incarnation, address: address.to_owned(), level: Level(2), known: Level(2) }
+}
+
+fn catalog(nodes: &[u8]) -> BTreeMap<NodeId, PeerAddress> {
+    nodes.iter().map(|node| (NodeId((*node).into()), at(*node, &format!("node{node}")))).collect()
+}
+
+/// Node 1 of nodes 1 to 3, as of revision 10. It dials nobody.
+async fn node() -> (Peers, mpsc::Receiver<PeerEvent>) {
+    let (events, taken) = mpsc::channel(4);
+    let peers = Peers::closed(PeerIdentity::founder(1), events).await;
+    peers.set_peers(catalog(&[1, 2, 3]), Revision(10));
+    (peers, taken)
+}
+
+fn hello(node: u32) -> wire::Hello {
+    PeerIdentity::founder(node).hello(ME)
+}
+
+fn call(peers: &Peers, hello: wire::Hello) -> Result<(), Code> {
+    caller(&peers.shared, Some(hello)).map(drop).map_err(|status| status.code())
+}
+
+fn known(peers: &Peers) -> Vec<u32> {
+    peers.status().iter().map(|status| status.node.0).collect()
+}
+
+fn addresses(peer: &Peer) -> Vec<String> {
+    peer.known.borrow().addresses().into_iter().map(String::from).collect()
+}
+
+#[tokio::test]
+async fn a_node_is_let_in_as_long_as_the_newest_catalog_has_it_in_that_life() {
+    let (peers, _events) = node().await;
+    assert_eq!((known(&peers), call(&peers, hello(2))), (vec![2, 3], Ok(())));
+    let replaced = [(NodeId(3), at(33, "node3"))].into();
+    peers.set_peers(replaced, Revision(11));
+    peers.set_peers(catalog(&[1, 2, 3]), Revision(10));
+    assert_eq!(known(&peers), [3], "an older catalog changes nothing");
+    assert_eq!([2, 3].map(|node| call(&peers, hello(node))), [Err(Code::NotFound), Err(Code::FailedPrecondition)]);
+    assert_eq!(call(&peers, wire::Hello { joined: 11, ..hello(2) }), Err(Code::NotFound), "the revision stays, too");
+    assert_eq!(call(&peers, wire::Hello { incarnation: vec![33; 16].into(), ..hello(3) }), Ok(()));
+}
+
+#[tokio::test]
+async fn a_node_that_joined_later_than_is_known_here_stays_until_a_catalog_that_knew_it_drops_it() {
+    let (peers, _events) = node().await;
+    assert_eq!(call(&peers, wire::Hello { joined: 12, address: "node4".into(), ..hello(4) }), Ok(()));
+    peers.set_peers(catalog(&[1, 2, 3]), Revision(11));
+    assert_eq!(known(&peers), [2, 3, 4]);
+    assert_eq!(addresses(&peers.shared.directory.find(NodeId(4)).unwrap()), ["node4"]);
+    peers.set_peers(catalog(&[1, 2, 3]), Revision(13));
+    assert_eq!(known(&peers), [2, 3]);
+}
+
+#[tokio::test]
+async fn only_a_caller_that_is_let_in_is_believed_where_it_is() {
+    let (peers, _events) = node().await;
+    let peer = peers.shared.directory.find(NodeId(2)).unwrap();
+    let from = |address: &str| wire::Hello { address: address.into(), ..hello(2) };
+    assert!(call(&peers, wire::Hello { incarnation: vec![9; 16].into(), ..from("wiped") }).is_err());
+    assert!(call(&peers, wire::Hello { level: 1, ..from("old") }).is_err());
+    assert!(peer.dial_now.notified().now_or_never().is_none());
+    for no_address in ["", "with space", &"x".repeat(limits::ADDRESS_BYTES_MAX + 1)] {
+        assert_eq!(call(&peers, from(no_address)), Ok(()));
+    }
+    assert_eq!(addresses(&peer), ["node2"]);
+    assert_eq!(call(&peers, from("moved")), Ok(()));
+    assert_eq!(addresses(&peer), ["moved", "node2"]);
+    assert!(peer.dial_now.notified().now_or_never().is_some(), "it is called back at once");
+}
+
+#[test]
+fn each_address_of_a_peer_is_tried_once_its_own_word_first() {
+    let (peer, _ends) = Peer::new(NodeId(2), Some("configured".into()));
+    peer.learn(Some(at(2, "catalog")), Revision(1));
+    peer.hear("said".into());
+    assert_eq!(addresses(&peer), ["said", "catalog", "configured"]);
+    peer.hear("configured".into());
+    assert_eq!(addresses(&peer), ["configured", "catalog"]);
+}
+
+#[tokio::test]
+async fn the_clusters_level_is_the_catalogs_word_and_never_falls() {
+    let peers = Peers::closed(PeerIdentity::founder(1), mpsc::channel::<PeerEvent>(1).0).await;
+    for (revision, level, expected) in [(0, 3, None), (1, 2, Some(2)), (2, 3, Some(3)), (3, 1, Some(3))] {
+        peers.set_peers([(ME, PeerAddress { level: Level(level), ..at(1, "me") })].into(), Revision(revision));
+        assert_eq!(peers.cluster_level(), expected.map(Level));
+    }
+}
+
+#[tokio::test]
+async fn a_directory_or_cluster_that_was_given_up_is_told_so_and_never_serves() {
+    let (peers, _events) = node().await;
+    peers.set_given_up(vec![[3; 16], [8; 16]]);
+    assert_eq!(call(&peers, hello(2)), Ok(()));
+    let of_the_old_cluster = wire::Hello { cluster_id: vec![8; 16].into(), ..hello(2) };
+    for hello in [hello(3), wire::Hello { joined: 99, ..hello(3) }, of_the_old_cluster] {
+        let refused = caller(&peers.shared, Some(hello)).err().unwrap();
+        assert_eq!(refused.code(), Code::NotFound);
+
+        let theirs = Peers::closed(PeerIdentity::founder(3), mpsc::channel::<PeerEvent>(1).0).await;
+        theirs.shared.given_up.hear("node 3 is not a node of this cluster");
+        assert_eq!((theirs.given_up(), theirs.first_word().now_or_never()), (None, Some(())));
+        theirs.shared.given_up.hear(refused.message());
+        assert!(theirs.given_up().is_some_and(|why| why.contains("was recovered without this directory of node")));
+        assert_eq!(theirs.first_word().now_or_never(), None);
+    }
+}
+
+#[test]
+fn whoever_answers_must_be_of_this_cluster_and_in_the_life_that_the_catalog_knows() {
+    let answer = |hello| {
+        check_answerer(&PeerIdentity::founder(1), Some(hello), NodeId(2), Some(Incarnation([2; 16])), Revision(10))
+    };
+    let wiped = || wire::Hello { incarnation: vec![9; 16].into(), ..hello(2) };
+    assert_eq!(answer(hello(2)).map(|speaker| speaker.level), Ok(Some(Level::NEWEST)));
+    assert_eq!(answer(wire::Hello { level: 0, ..hello(2) }).map(|speaker| speaker.level), Ok(None));
+    assert!(matches!(answer(wire::Hello { joined: 10, ..wiped() }), Err(HandshakeError::Incarnation { .. })));
+    assert!(answer(wire::Hello { joined: 11, ..wiped() }).is_ok());
+    let foreign = wire::Hello { cluster_id: vec![8; 16].into(), joined: 11, ..hello(2) };
+    assert!(matches!(answer(foreign), Err(HandshakeError::Cluster { .. })));
+}
+
+#[tokio::test]
+async fn a_question_for_a_piece_keeps_its_meaning_and_reaches_the_driver_only_from_a_member() {
+    let (peers, mut events) = node().await;
+    let ask = |node, (from, end)| {
+        let turn = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+        fetch::answer(peers.shared.clone(), turn, wire::FetchRequest { hello: Some(hello(node)), group: 5, from, end })
+    };
+    for (range, piece) in [
+        ((7, 9), Piece::Frames { from: LogIndex(7), end: LogIndex(9) }),
+        ((7, 7), Piece::Base { index: LogIndex(6) }),
+        ((u64::MAX, u64::MAX), Piece::Size),
+        ((u64::MAX - 1, u64::MAX - 1), Piece::End),
+    ] {
+        let answer = async {
+            let Some(PeerEvent::Asked(asked)) = events.recv().await else { panic!("it is asked") };
+            assert_eq!((asked.group, asked.piece), (GroupId(5), piece));
+            asked.answer("piece".into());
+        };
+        assert_eq!(futures::join!(ask(2, range), answer).0.unwrap().piece, "piece");
+    }
+    assert!(ask(4, (7, 9)).now_or_never().is_some_and(|refused| refused.is_err()) && events.is_empty());
+}
+
+#[tokio::test]
+async fn a_question_goes_to_the_loop_of_its_group_and_all_loops_hear_who_is_up() {
+    let (takers, mut ends): (Vec<_>, Vec<_>) = (0..3).map(|_| mpsc::channel(4)).unzip();
+    let events = Events::new(takers, |group, loops| group.0 as usize % loops);
+    let turn = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
+    events.send(PeerEvent::Asked(Asked::new(GroupId(4), Piece::Size, turn).0)).await.unwrap();
+    events.send(PeerEvent::Up(NodeId(2))).await.unwrap();
+    assert!(matches!(ends[1].try_recv(), Ok(PeerEvent::Asked(_))));
+    assert!(ends.iter_mut().all(|end| matches!(end.try_recv(), Ok(PeerEvent::Up(NodeId(2)))) && end.is_empty()));
+}
+
+#[test]
+fn messages_take_room_while_they_wait_and_are_counted_if_they_are_dropped() {
+    let (peer, mut ends) = Peer::new(NodeId(2), None);
+    peer.learn(Some(at(2, "node2")), Revision(1));
+    let messages = || vec![wire::GroupMessage::default(); 3];
+    let bytes = outbox::weight_of(&messages());
+    let counts = || peer.status().map(|status| (status.queued_bytes, status.dropped_messages, status.dropped_bytes));
+    (0..2).for_each(|_| peer.queue(messages()));
+    assert_eq!(counts(), Some((2 * bytes, 0, 0)));
+    peer.drop_queued(&ends.mailbox.try_recv().unwrap());
+    assert_eq!(counts(), Some((bytes, 3, bytes as u64)));
+    drop(ends);
+    peer.queue(messages());
+    assert_eq!(counts(), Some((bytes, 6, 2 * bytes as u64)));
+}
+
+#[tokio::test]
+async fn a_node_is_reached_where_its_link_stands_until_it_is_lost() {
+    let (peers, _events) = node().await;
+    assert_eq!([2, 9].map(|node| peers.lost(NodeId(node)).now_or_never()), [Some(()); 2]);
+    peers.set_link(NodeId(2), Some("moved"));
+    assert_eq!([2, 3].map(|node| peers.reached_at(NodeId(node))), [Some(("moved".into(), Level::NEWEST)), None]);
+    let mut lost = peers.lost(NodeId(2)).boxed();
+    assert_eq!((&mut lost).now_or_never(), None);
+    peers.set_link(NodeId(2), None);
+    assert_eq!(lost.now_or_never(), Some(()));
+}
+
+fn introduction(founders: u32) -> Introduction {
+    let founder = |node: u32| Founder {
+        incarnation: (node > 1).then_some(Incarnation([node as u8; 16])),
+        client_address: format!("client{node}"),
+        peer_address: format!("{node:0width$}", width = limits::ADDRESS_BYTES_MAX),
+    };
+    let founders = (1..=founders).map(|node| (NodeId(node), founder(node))).collect();
+    Introduction { node: NodeId(2), cluster_id: Some(ClusterId([7; 16])), founders }
+}
+
+#[test]
+fn an_introduction_arrives_as_it_was_unless_it_breaks_a_rule() {
+    let most = limits::NODES_MAX as u32;
+    for said in [introduction(most), Introduction { cluster_id: None, ..introduction(1) }] {
+        assert_eq!(Introduction::from_wire(said.to_wire(ME)), Ok(said));
+    }
+    assert!(Introduction::from_wire(introduction(most + 1).to_wire(ME)).is_err());
+    type Case = (fn(&mut wire::Introduction), &'static str);
+    let cases: [Case; 6] = [
+        (|said| said.founders[1].peer_address.push('x'), "an address is too long"),
+        (|said| said.founders[1].client_address.push('\n'), "an address holds what no address holds"),
+        (|said| said.founders[1].peer_address = "a b".into(), "an address holds what no address holds"),
+        (|said| said.founders[1].incarnation.truncate(15), "an incarnation is not 16 bytes"),
+        (|said| said.founders[1].node_id = 1, "it names a founder twice"),
+        (|said| said.cluster_id.truncate(15), "the cluster id is not 16 bytes"),
+    ];
+    for (spoil, why) in cases {
+        let mut said = introduction(2).to_wire(ME);
+        spoil(&mut said);
+        assert_eq!(Introduction::from_wire(said), Err(why));
+    }
+}
