@@ -35,6 +35,7 @@ async fn conform(disk: Arc<dyn Disk>, root: &Path) -> io::Result<()> {
     blocks_and_bytes_are_one_file(&*disk, &dir).await?;
     long_writes_replace_what_was_read(&*disk, &dir).await?;
     names_move_and_go(&*disk, &dir).await?;
+    a_link_is_a_second_name(&*disk, &dir).await?;
     locks_exclude(&*disk, &dir).await?;
     assert!(disk.free_bytes(&dir).await? > 0);
     disk.remove_dir_all(root).await?;
@@ -167,6 +168,17 @@ async fn names_move_and_go(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     disk.remove(&new).await?;
     assert_eq!(kind(disk.remove(&new).await), Some(ErrorKind::NotFound));
     assert_eq!(&open.read_at(0, 100).await?[..], b"second", "an open file outlives its name");
+    Ok(())
+}
+
+async fn a_link_is_a_second_name(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
+    let (first, second) = (dir.join("first"), dir.join("second"));
+    disk.open(&first.with_extension("new"), OpenMode::CreateNew, Lane::Bulk).await?; // as a crash leaves it
+    replace_file(disk, &first, Bytes::from_static(b"shared")).await?;
+    disk.link(&first, &second).await?;
+    assert_eq!(kind(disk.link(&first, &second).await), Some(ErrorKind::AlreadyExists));
+    disk.remove(&first).await?;
+    assert_eq!(&read_file(disk, &second, 100).await?[..], b"shared");
     Ok(())
 }
 

@@ -1,5 +1,7 @@
 //! What a journal owes when nothing is damaged. Crashes and rot are in `tests/journal_crash.rs`.
 
+mod damage;
+
 use super::base::Base;
 use super::inspect::inspect;
 use super::{

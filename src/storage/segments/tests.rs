@@ -1,8 +1,10 @@
 //! Single segments: bytes, caches, flushes that fail. Random histories and crashes are in `tests/segments_crash.rs`.
 
 mod adopted;
+mod copies;
 mod mending;
 mod rewriting;
+mod walks;
 
 use super::inspect::{inspect, Ending, FrameReport, IndexStatus, SegmentReport};
 use super::*;

@@ -1,0 +1,60 @@
+//! Whole files, as backups and recoveries read and write them.
+
+use super::*;
+
+/// A copy that holds these entries behind the founding base, and has no name yet.
+fn copied(disk: &SimDisk, frames: &[Frame]) -> SegmentCopy {
+    now(disk.create_dir_all(Path::new(DIR))).expect("a directory");
+    let copy = SegmentCopy::create(disk, Path::new(DIR), (GroupId(3), founding()), true, 100);
+    let mut copy = now(copy).expect("there is room");
+    let stored = Vec::from_iter(frames.iter().map(StoredFrame::of));
+    now(copy.add(&stored)).expect("there is room");
+    assert_eq!((copy.first(), copy.bytes()), (LogIndex(2), stored.iter().map(StoredFrame::bytes).sum()));
+    copy
+}
+
+#[test]
+fn a_copy_is_read_back_through_the_entry_that_is_asked_for_and_by_its_group_alone() {
+    let (disk, frames) = (SimDisk::new(), chained(9));
+    drop(copied(&disk, &chained(20))); // an attempt that came to nothing
+    now(copied(&disk, &frames).finish_in_replica(&disk, Path::new(DIR), true)).expect("there is room");
+    now(disk.sync_dir(Path::new(DIR))).expect("it syncs");
+    let disk = disk.crash_with(&mut |_| Survival::Lost);
+    assert_eq!(disk.files(), [segment(2).with_extension("idx"), segment(2)]);
+
+    let other = now(SegmentSource::open(&disk, &segment(2), GroupId(4))).err();
+    assert!(matches!(other, Some(SegmentsError::OtherGroup { found: GroupId(3), wanted: GroupId(4), .. })));
+    let mut source = now(SegmentSource::open(&disk, &segment(2), GroupId(3))).expect("it is whole");
+    assert_eq!((&source.base, source.starts_log), (&founding(), true));
+    let mut next =
+        |through| now(source.next(LogIndex(through))).map(|read| Vec::from_iter(read.iter().map(StoredFrame::frame)));
+    assert_eq!([5, 5, 9].map(|through| next(through).expect("it is whole")), [&frames[..4], &[], &frames[4..]]);
+    assert!(next(10).expect_err("it ends too early").is_corruption());
+}
+
+#[test]
+fn a_copy_never_takes_the_place_of_a_file_that_has_its_name() {
+    let (disk, name) = (SimDisk::new(), Path::new(DIR).join("kept"));
+    now(copied(&disk, &chained(9)).finish_as(&disk, &name)).expect("there is room");
+    let first = disk.content(&name);
+    now(copied(&disk, &chained(3)).finish_as(&disk, &name)).expect("there is room");
+    assert_eq!((disk.content(&name), disk.files()), (first, vec![name]));
+}
+
+#[test]
+fn the_time_of_a_segments_first_record_is_not_that_of_an_entry_without_records() {
+    let (disk, mut frames) = (SimDisk::new(), vec![one_record(2, 0), one_record(3, 0), one_record(4, 1)]);
+    (frames[0].kind, frames[0].items, frames[0].data) = (EntryKind::Empty, Vec::new(), Bytes::new());
+    now(copied(&disk, &frames).finish_as(&disk, &segment(2))).expect("there is room");
+    let source = now(SegmentSource::open(&disk, &segment(2), GroupId(3))).expect("it is whole");
+    let times = [2, 3, 4].map(|through| now(source.first_record(LogIndex(through))).expect("it is whole"));
+    assert_eq!(times, [None, Some(TimestampMs(30)), Some(TimestampMs(30))]);
+}
+
+#[test]
+fn frames_that_came_from_another_node_must_all_be_whole() {
+    let bytes = frame::encode(&one_record(2, 0), &mut Room::default(), 0).bytes.repeat(2);
+    let count = |bytes: &[u8]| StoredFrame::all_in(Bytes::copy_from_slice(bytes)).map(|frames| frames.len()).ok();
+    let cut = &bytes[..bytes.len() - 1];
+    assert_eq!([count(&bytes), count(cut), count(&[cut, &[0xff]].concat())], [Some(2), None, None]);
+}
