@@ -340,4 +340,54 @@ mod tests {
         check_header(&header, &timed, BATCH_BYTES_MAX, HAS_LOG_TIME).unwrap();
         assert_eq!(peek(&timed).unwrap().count, 3);
     }
+
+    #[test]
+    fn what_is_inside_and_around_compressed_records_is_checked_like_a_plain_batch() {
+        let snappy = |records: &[u8]| snap::raw::Encoder::new().compress_vec(records).unwrap();
+        let (two, three) = (plain(2, 10), plain(3, 10));
+        let one = &two[HEADER_LEN..][..(two.len() - HEADER_LEN) / 2];
+        let good = packed(&two, 2, snappy(&two[HEADER_LEN..]));
+        for (batch, bytes_max, expected) in [
+            (packed(&two, 2, snappy(&three[HEADER_LEN..])), 999, BatchError::BytesLeft { len: one.len() }),
+            (packed(&two, 2, snappy(one)), 999, BatchError::RecordBroken { number: 1, what: "length" }),
+            (packed(&two, 2, snappy(&one.repeat(2))), 999, BatchError::OffsetDeltaWrong { number: 1, delta: 0 }),
+            (packed(&two, 0, one.repeat(2)), 999, BatchError::OffsetDeltaWrong { number: 1, delta: 0 }),
+            (packed(&two, 0x12, good[HEADER_LEN..].to_vec()), 999, BatchError::Transactional),
+            (packed(&two, 0x22, good[HEADER_LEN..].to_vec()), 999, BatchError::Control),
+            (good.clone(), good.len() - 1, BatchError::TooLong { len: good.len(), max: good.len() - 1 }),
+        ] {
+            assert_eq!(validate_packed(&batch, bytes_max), Err(expected.into()));
+        }
+        let mut stamped = good.to_vec();
+        stamp(&mut stamped, Offset(70), Term(5));
+        assert_eq!(validate_packed(&stamped.into(), good.len()).unwrap().base_offset, Offset::ZERO);
+        assert!(all_codecs(&two).iter().all(|batch| is_packed(batch)) && !is_packed(&log_timed(&two, TimestampMs(1))));
+    }
+
+    #[test]
+    fn unpacked_records_keep_their_headers_and_their_leaders_epoch() {
+        let mut plain = BytesMut::from(&plain(3, 10)[..]);
+        stamp(&mut plain, Offset(70), Term(5));
+        let plain = plain.freeze();
+        for packed in all_codecs(&plain) {
+            assert_eq!(unpack(&packed).unwrap(), [&plain[..]]);
+        }
+    }
+
+    /// RFC 8878, 3.1.1.1: behind the magic, the descriptor; then the window, or a dictionary and the content's size.
+    #[test]
+    fn the_window_of_a_zstd_frame_is_read_from_its_header() {
+        let cases: [(&[u8], Option<u64>); 7] = [
+            (&[0x00, 0x00], Some(1 << 10)),
+            (&[0x00, 0x6c], Some(12 << 20)),
+            (&[0x20, 200], Some(200)),
+            (&[0x61, 9, 1, 1], Some(256 + 257)),
+            (&[0xa3, 9, 9, 9, 9, 0, 0, 0, 1], Some(1 << 24)),
+            (&[0xe0, 0, 0, 0, 0, 0, 1, 0, 0], Some(1 << 40)),
+            (&[0xe0, 0], None),
+        ];
+        for (header, window) in cases {
+            assert_eq!(zstd_window(&[&[0x28, 0xb5, 0x2f, 0xfd], header].concat()), window, "{header:x?}");
+        }
+    }
 }
