@@ -244,3 +244,6 @@ impl Changes {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

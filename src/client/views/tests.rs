@@ -1,0 +1,149 @@
+//! What records make of a view, and which of its folders is used, kept or removed. Views on a cluster are in
+//! `tests/views.rs`.
+
+use super::store::Store;
+use super::table::Table;
+use super::*;
+use crate::batch::{stamp, BatchBuilder, RecordRef};
+use crate::client::Chunk;
+use crate::common::ids::{Term, TimestampMs};
+use std::fs;
+
+/// A folder of its own for one test, gone afterwards.
+struct ViewsDir(PathBuf);
+
+impl ViewsDir {
+    fn new(name: &str) -> ViewsDir {
+        let dir = std::env::temp_dir().join(format!("balsa-views-{name}-{}", std::process::id()));
+        let _ = fs::remove_dir_all(&dir);
+        ViewsDir(dir)
+    }
+
+    fn take(&self, identity: &str, definition: &str) -> Folders {
+        Folders::take(&self.0, "t", identity, "../v", definition).unwrap()
+    }
+
+    /// The numbers of the view's databases, with their endings.
+    fn databases(&self) -> Vec<String> {
+        let names = fs::read_dir(self.0.join("t/---v")).unwrap().map(|entry| entry.unwrap().file_name());
+        let mut numbers = Vec::from_iter(names.filter_map(|name| Some(name.to_str()?.split_once('-')?.1.to_owned())));
+        numbers.sort();
+        numbers
+    }
+}
+
+impl Drop for ViewsDir {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Joins all values of a key; a record without a value deletes it.
+struct Joined;
+
+impl Fold for Joined {
+    fn name(&self) -> &str {
+        "joined"
+    }
+
+    fn definition(&self) -> String {
+        "all values".into()
+    }
+
+    fn key(&self, record: &Record) -> Option<Bytes> {
+        record.key.clone()
+    }
+
+    fn value(&self, before: Option<&[u8]>, record: &Record) -> Option<Bytes> {
+        Some([before.unwrap_or(b"^"), record.value.as_ref()?].concat().into())
+    }
+}
+
+/// Records written as `a=1`, or as `a` without a value.
+fn chunk(partition: u32, first: u64, time: u64, records: &str) -> Chunk {
+    let mut builder = BatchBuilder::new();
+    for record in records.split(' ') {
+        let (key, value) = record.split_once('=').map_or((record, None), |(key, value)| (key, Some(value.as_bytes())));
+        builder.push(RecordRef { key: Some(key.as_bytes()), value, ..RecordRef::default() }).unwrap();
+    }
+    let (first, count) = (Offset(first), builder.len() as u64);
+    let mut batch = builder.build().to_vec();
+    stamp(&mut batch, first, Term(1));
+    Chunk { partition, first, count, timestamp: TimestampMs(time), batch: batch.into() }
+}
+
+/// Applies and writes. Returns how many entries there are, and the changes in the same words.
+fn write(table: &mut Table<impl Fold>, chunks: &[Chunk]) -> (u64, String) {
+    chunks.iter().for_each(|chunk| table.apply(chunk).unwrap());
+    let (state, changes) = table.write(true).unwrap();
+    let words = changes.iter().map(|(key, entry)| match entry {
+        Some(entry) => format!("{}={}", key.escape_ascii(), entry.value.escape_ascii()),
+        None => key.escape_ascii().to_string(),
+    });
+    (state.entries, Vec::from_iter(words).join(" "))
+}
+
+#[test]
+fn an_older_record_of_another_partition_neither_replaces_a_value_nor_brings_a_deleted_key_back() {
+    let dir = ViewsDir::new("newest");
+    let mut table = Table::new(Store::open(&dir.0).unwrap(), Newest);
+    assert_eq!(write(&mut table, &[chunk(0, 0, 20, "b=1 a=1 a=2 c=1 c d=")]), (3, "a=2 b=1 c d=".into()));
+    assert_eq!(write(&mut table, &[chunk(1, 7, 19, "a=old b c=old e=1")]).0, 4);
+    assert_eq!(write(&mut table, &[chunk(1, 11, 20, "b")]), (3, "b".into()));
+    drop(table);
+
+    let Store { reader, state } = Store::open(&dir.0).expect("all entries add up");
+    let spans = Vec::from_iter(state.partitions.iter().map(|(partition, span)| (*partition, span.from.0, span.next.0)));
+    assert_eq!(spans, [(0, 0, 6), (1, 7, 12)]);
+    assert_eq!(Vec::from_iter(reader.scan(b"").map(|entry| entry.unwrap().0)), ["a", "d", "e"]);
+    let entry = Entry { value: "2".into(), partition: 0, offset: Offset(2), timestamp: TimestampMs(20) };
+    assert_eq!([b"a", b"c"].map(|key| reader.get(key).unwrap()), [Some(entry), None]);
+}
+
+#[test]
+fn a_fold_gets_every_record_with_the_value_before_it_and_none_behind_a_deletion() {
+    let dir = ViewsDir::new("fold");
+    let mut table = Table::new(Store::open(&dir.0).unwrap(), Joined);
+    assert_eq!(write(&mut table, &[chunk(0, 0, 20, "a=1 a=2 b=1 b")]), (1, "a=^12 b".into()));
+    assert_eq!(write(&mut table, &[chunk(1, 0, 10, "a=3 b=2")]), (2, "a=^123 b=^2".into()));
+    let seen_in_part = Chunk { first: Offset(4), count: 1, ..chunk(0, 3, 30, "a=seen a=4 a=later") };
+    assert_eq!(write(&mut table, &[seen_in_part]), (2, "a=^1234".into()));
+}
+
+#[test]
+fn a_database_goes_on_unless_the_log_starts_behind_it_and_stays_until_the_next_is_complete() {
+    let dir = ViewsDir::new("gap");
+    let folders = dir.take("id", "d");
+    let open = |starts: [u64; 2], anew| {
+        let (store, reason) = folders.open(&(0..).zip(starts.map(Offset)).collect(), anew).unwrap();
+        (store.state.partitions[&1].from.0, reason)
+    };
+    assert_eq!([open([0, 5], false), open([0, 5], false)], [(5, None), (5, None)]);
+    let gap = "partition 1 was trimmed to offset 6; the view had seen it to 5";
+    assert_eq!((open([0, 6], false), dir.databases()), ((6, Some(gap.into())), vec!["1".into(), "2".into()]));
+    folders.settle(true).unwrap();
+    assert_eq!(open([0, 6], true), (6, None));
+    assert_eq!(dir.databases(), ["1.kept", "2", "3"]);
+    folders.settle(false).unwrap();
+    assert_eq!(dir.databases(), ["1.kept", "3"], "what was set aside stays");
+}
+
+#[test]
+fn another_definition_or_topic_has_another_database_which_takes_the_place_of_the_first() {
+    let dir = ViewsDir::new("what");
+    for (identity, definition) in [("id", "d"), ("id", "other"), ("other", "d")] {
+        dir.take(identity, definition).open(&[(0, Offset(0))].into(), false).unwrap();
+    }
+    assert_eq!(dir.databases(), ["1", "1", "1"]);
+    dir.take("id", "other").settle(false).unwrap();
+    assert_eq!(dir.databases(), ["1"]);
+}
+
+#[test]
+fn a_view_has_reached_the_end_once_each_partition_has() {
+    let span = Span { from: Offset(0), next: Offset(5) };
+    let progress = Progress { state: State { partitions: [(0, span)].into(), ..State::default() }, failure: None };
+    let reached =
+        [(5, 0), (6, 0), (5, 1)].map(|(first, new)| progress.has_reached(&[(0, Offset(first)), (1, Offset(new))]));
+    assert_eq!(reached, [true, false, false]);
+}
