@@ -164,3 +164,14 @@ fn quoted(path: &Path) -> String {
         false => format!("'{}'", text.replace('\'', "'\\''")),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_path_is_quoted_where_a_shell_would_change_it() {
+        let quoted = ["/a-1/b_c.toml", "/a b", "/$a", "/it's"].map(|path| quoted(Path::new(path)));
+        assert_eq!(quoted, ["/a-1/b_c.toml", "'/a b'", "'/$a'", r"'/it'\''s'"]);
+    }
+}

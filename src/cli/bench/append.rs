@@ -365,3 +365,31 @@ fn report(
     }
     common.print(json, &text)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::{Command, FromArgMatches};
+
+    fn load(clients: u32, in_flight: u32, rate: Option<u32>) -> Load {
+        let defaults = Load::augment_args(Command::new("bench")).get_matches_from(["bench"]);
+        Load::from_arg_matches(&defaults).unwrap().with(Flow { clients, in_flight, rate })
+    }
+
+    #[test]
+    fn clients_share_what_may_be_in_flight_and_those_that_have_a_share_the_rate() {
+        for (in_flight, shares, pace_ms) in [(7, [3, 2, 2], 750), (6, [2, 2, 2], 750), (2, [1, 1, 0], 500)] {
+            let load = load(3, in_flight, Some(4));
+            assert_eq!([0, 1, 2].map(|client| load.share(client)), shares);
+            assert_eq!(load.pace(), Some(Duration::from_millis(pace_ms)));
+        }
+    }
+
+    #[tokio::test]
+    async fn an_append_that_is_late_counts_from_when_it_was_due() {
+        let (began, pace) = (Instant::now() - Duration::from_secs(1), Duration::from_millis(250));
+        let mut schedule = Schedule { next: began, ..Schedule::of(&load(1, 1, Some(4))) };
+        assert_eq!([schedule.due().await, schedule.due().await], [Some(began), Some(began + pace)]);
+        assert_eq!(Schedule::of(&load(1, 1, None)).due().await, None);
+    }
+}

@@ -120,4 +120,25 @@ mod tests {
         assert!(usage(&[(1, 15)]).since(&before).is_none() && usage(&[(1, 15), (2, 19)]).since(&before).is_none());
         assert!(NodesUsage(None).since(&before).is_none() && before.since(&NodesUsage(None)).is_none());
     }
+
+    #[test]
+    fn what_workers_measured_adds_up_in_milliseconds() {
+        let [mut total, mut other] = [(); 2].map(|()| Measured::new().ok().unwrap());
+        (1..=50).for_each(|tens| total.note(Duration::from_micros(10 * tens), 2));
+        (51..=100).for_each(|tens| other.note(Duration::from_micros(10 * tens), 3));
+        assert!(total.add(&other).is_ok());
+        assert_eq!(
+            (total.records, total.quantile_ms(0.5), total.quantile_ms(0.25), total.max_ms()),
+            (250, 0.5, 0.25, 1.0)
+        );
+    }
+
+    #[test]
+    fn neither_the_warm_up_nor_what_comes_after_the_end_is_measured() {
+        let (began, hour) = (Instant::now(), Duration::from_secs(3_600));
+        let window = Window::after(hour, 2 * hour);
+        let held =
+            [began + hour / 2, window.from, window.from + hour, window.from + 2 * hour].map(|at| window.holds(at));
+        assert_eq!(held, [false, true, true, false]);
+    }
 }

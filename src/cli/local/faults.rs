@@ -194,3 +194,31 @@ impl Fault {
         common.print(json, &format!("{:24}  fault {number}: node {node} {what}", moment_text(now).unwrap_or_default()))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn args(faults: &[Kind]) -> FaultArgs {
+        let [fault_every, fault_for] = [10, 1].map(Duration::from_secs);
+        FaultArgs { faults: faults.to_vec(), seed: Some(1), fault_every, fault_for }
+    }
+
+    #[test]
+    fn faults_need_a_majority_that_stays() {
+        assert_eq!([2, 3].map(|nodes| args(&[Kind::Kill]).hold_nodes(nodes).is_ok()), [false, true]);
+        assert!(args(&[]).hold_nodes(1).is_ok() && args(&[]).faults().is_none());
+    }
+
+    #[test]
+    fn faults_are_of_the_kinds_and_about_the_times_that_were_asked_for_and_strike_every_node() {
+        let mut faults = args(&[Kind::Stop, Kind::Kill]).faults().unwrap();
+        let drawn = Vec::from_iter((0..200).map(|_| faults.draw(11..14)));
+        assert!(drawn.iter().map(|fault| fault.number).eq(1..=200));
+        assert_eq!(BTreeSet::from_iter(drawn.iter().map(|fault| fault.kind)), [Kind::Kill, Kind::Stop].into());
+        assert_eq!(BTreeSet::from_iter(drawn.iter().map(|fault| fault.node)), [11, 12, 13].into());
+        for Fault { after, lasts, .. } in drawn {
+            assert!((5_000..=15_000).contains(&after.as_millis()) && (500..=1_500).contains(&lasts.as_millis()));
+        }
+    }
+}

@@ -283,6 +283,7 @@ fn write_config(dir: &Path, config: &ConfigFile) -> Result<PathBuf, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::os::unix::fs::PermissionsExt;
 
     /// A folder of its own for one test, gone afterwards.
     struct TempDir(PathBuf);
@@ -354,5 +355,44 @@ mod tests {
         let failure = check_ports_of_new(&dir.0, 1, Some(port), "choose another --port").err().unwrap();
         assert!(failure.message().contains(&format!("127.0.0.1:{port}, wanted by node 1, is in use")));
         assert!(!dir.0.exists(), "no folder holds on to that port");
+    }
+
+    #[test]
+    fn secure_makes_nodes_that_take_tls_alone_and_is_refused_for_a_cluster_that_is_not() {
+        let (plain, dir) = (TempDir::new("plain"), TempDir::new("secure"));
+        assert!(ClusterDir::open(&plain.0, None, None, 2, false).ok().unwrap().tls(1).is_none());
+        let refused = ClusterDir::open(&plain.0, None, None, 2, true).err().unwrap();
+        assert!(refused.message().contains("made without --secure"), "{}", refused.message());
+
+        for secure in [true, true, false] {
+            let cluster = ClusterDir::open(&dir.0, None, None, 2, secure).ok().unwrap();
+            assert_eq!(cluster.servers(), ["127.0.0.1:7400", "127.0.0.1:7410"]);
+            assert!(cluster.ids().all(|id| cluster.tls(id).is_some_and(|tls| tls.is_all_only() && tls.key.exists())));
+            assert_eq!(cluster.credentials(), None, "rights are not on yet");
+        }
+        let mode = fs::metadata(dir.0.join("credentials.pending")).unwrap().permissions().mode();
+        assert_eq!(mode & 0o077, 0, "it holds the administrator's password");
+    }
+
+    #[test]
+    fn a_node_runs_while_its_directory_is_locked_and_a_cluster_that_runs_is_not_started() {
+        let dir = TempDir::new("running");
+        let cluster = ClusterDir::open(&dir.0, Some(2), Some(9000), 3, false).ok().unwrap();
+        let [first, second] = [1, 2].map(|id| {
+            fs::create_dir_all(&cluster.config(id).data_dir).unwrap();
+            File::create(cluster.config(id).data_dir.join(LOCK)).unwrap()
+        });
+        assert!(cluster.running().is_empty(), "the file alone says nothing");
+        second.lock().unwrap();
+        assert_eq!(cluster.running(), [2]);
+        first.lock().unwrap();
+        assert!(cluster.check_ports("").err().unwrap().message().contains("runs already"));
+    }
+
+    #[test]
+    fn the_last_port_can_be_used() {
+        let dir = TempDir::new("last");
+        let cluster = ClusterDir::open(&dir.0, Some(2), Some(65_524), 3, false).ok().unwrap();
+        assert_eq!(cluster.config(2).listen.peer.port(), 65_535);
     }
 }
