@@ -62,4 +62,12 @@ mod tests {
         assert!(loops[2].any_slow(false) && loops[0].any_slow(false) && loops[1].any_slow(true));
         assert!(!loops[1].any_slow(false) && !loops[0].any_slow(false));
     }
+
+    #[test]
+    fn one_loop_at_a_time_has_a_segment_copied() {
+        let loops = siblings(2);
+        assert!(loops[1].may_copy() && !loops[0].may_copy() && !loops[1].may_copy());
+        loops[1].copied();
+        assert!(loops[0].may_copy());
+    }
 }

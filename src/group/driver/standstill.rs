@@ -84,3 +84,26 @@ fn used_processor() -> Duration {
     #[cfg(any(not(unix), madsim))]
     Duration::ZERO
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+    use crate::common::telemetry::silent_logger;
+
+    /// Milliseconds that were counted by cause, if the last tick was so long ago and the process had used so much then.
+    fn counted(tick: Duration, ago: Option<Duration>, used: Duration) -> [u64; 2] {
+        let mut standstills = Standstills::new(tick, Arc::default());
+        (standstills.last_tick, standstills.used) = (ago.map(|ago| Instant::now() - ago), used);
+        standstills.ticked(&silent_logger());
+        standstills.metrics.stood_still_ms.each_ref().map(|ms| ms.get())
+    }
+
+    #[test]
+    fn only_what_lies_beyond_a_tick_counts_and_against_the_machine_if_nothing_was_computed() {
+        let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3_600));
+        assert_eq!(counted(Duration::ZERO, None, Duration::ZERO), [0, 0], "the first tick");
+        assert_eq!(counted(hour, Some(second), Duration::MAX), [0, 0]);
+        let counted = counted(second, Some(2 * second), Duration::MAX);
+        assert!(counted[Cause::Work as usize] == 0 && counted[Cause::Machine as usize] >= 1_000, "{counted:?}");
+    }
+}

@@ -1,0 +1,103 @@
+//! Disks that are full, slow or broken, and files that keep a node from starting.
+
+use super::nodes::{alone, found, three, until, Node, EVEN, GROUP, ON_DISK, RESERVE_BYTES, TICK_MS};
+use super::records::append;
+use crate::common::ids::{GroupId, Offset};
+use crate::common::level::Level;
+use crate::group::driver::{CommandError, DriverError};
+use crate::group::evidence::VerdictKind;
+use crate::group::host::HostError;
+use crate::storage::disk::sim::OperationKind;
+use crate::storage::segments::Segments;
+use std::time::Duration;
+
+fn fill_disk(node: &Node) {
+    node.disk.set_capacity(Some(node.disk.bytes_used() + RESERVE_BYTES - 1));
+}
+
+#[tokio::test]
+async fn appends_stop_while_a_majority_of_the_disks_is_full_and_trims_go_on() {
+    let [leader, second, third] = three(Level::FIRST).await;
+    fill_disk(&third);
+    for node in [&leader, &third] {
+        until("it knows who is full", async || node.status().await.full == [third.id]).await;
+    }
+    let (own, free) = (third.status().await.disk, leader.status().await.free);
+    assert_eq!((own.reserve_reached, own.reserve_bytes), (true, RESERVE_BYTES));
+    assert!(own.free_bytes.max(free[&third.id]) < RESERVE_BYTES && free[&second.id] > RESERVE_BYTES, "{free:?}");
+    assert!(!leader.status().await.disk.reserve_reached);
+    leader.fill(1).await;
+
+    fill_disk(&second);
+    let propose = async || leader.driver.propose(GROUP, None, append(0)).await;
+    let refused = Err(CommandError::DiskFull { group: GROUP, full: vec![second.id, third.id] });
+    until("a refusal", async || propose().await == refused).await;
+    leader.trim(1).await;
+    second.disk.set_capacity(None);
+    until("room", async || propose().await.is_ok()).await;
+}
+
+#[tokio::test]
+async fn a_node_that_starts_on_a_full_disk_knows_it_at_once() {
+    let node = alone(|_| ()).await;
+    let disk = node.disk.restart();
+    disk.set_capacity(Some(RESERVE_BYTES));
+    disk.set_delay(OperationKind::Read, Duration::from_millis(TICK_MS)); // no later look comes first
+    let node = Node::start(1, disk, |_| ()).await.unwrap();
+    assert!(node.status().await.disk.reserve_reached);
+}
+
+#[tokio::test]
+async fn a_slow_sync_retires_all_loops_and_one_that_hangs_ends_the_node() {
+    let node = alone(|options| (options.sync_slow_ticks, options.sync_hung_ticks) = (30, 130)).await;
+    found(&[&node], EVEN).await;
+    assert!(!node.status().await.retired);
+    node.disk.set_delay(OperationKind::Sync, Duration::from_secs(3_600));
+    let retired = until("it retires", async || node.status().await.retired);
+    let (unsynced, ()) = futures::join!(node.driver.propose(EVEN, None, append(0)), retired);
+    assert!(unsynced.unwrap_err().may_have_happened());
+    let ended = node.ended.await;
+    assert!(matches!(ended, DriverError::Host(HostError::SyncHung { waited_ms: 260 })), "{ended}");
+    assert!(!ended.is_corruption());
+}
+
+#[tokio::test]
+async fn a_journal_that_fails_ends_the_node_and_nothing_is_acknowledged() {
+    let node = alone(|_| ()).await;
+    node.disk.freeze();
+    assert!(node.driver.propose(GROUP, None, append(0)).await.is_err());
+    let ended = node.ended.await;
+    assert!(matches!(ended, DriverError::Journal(_)) && !ended.is_corruption(), "{ended}");
+}
+
+#[tokio::test]
+async fn a_node_does_not_start_with_a_condemned_catalog_but_with_a_disputed_one() {
+    let restarted = async |kind| {
+        let node = alone(|_| ()).await;
+        found(&[&node], GroupId::CATALOG).await;
+        node.judge(GroupId::CATALOG, kind).await;
+        node.restart(|_| ()).await
+    };
+    let refused = restarted(VerdictKind::Condemned).await.err().unwrap();
+    assert!(refused.is_corruption() && refused.to_string().contains("catalog differs"), "{refused}");
+    assert!(restarted(VerdictKind::Disputed).await.unwrap().driver.view(GroupId::CATALOG).is_some());
+}
+
+#[tokio::test]
+async fn an_oldest_segment_that_is_gone_is_a_trim_only_if_one_was_agreed() {
+    let node = alone(ON_DISK).await;
+    node.fill(40).await;
+    node.until_written(20).await;
+    let second = node.segments(|segments: &Segments| segments.offset_leaving(segments.bytes() - 2_500)).await;
+    assert!(second > Offset(0), "one segment has less than that");
+    let (disk, oldest) = (node.disk.fork(), node.files(".seg").remove(0));
+    assert!(disk.lose_file(&oldest));
+    disk.lose_file(&oldest.with_extension("idx"));
+    let refused = Node::start(1, disk, ON_DISK).await.err().unwrap();
+    assert!(refused.is_corruption() && refused.to_string().contains("put them back"), "{refused}");
+
+    node.trim(second.0).await;
+    node.fill(60).await;
+    until("it goes", async || !node.files(".seg").contains(&oldest)).await;
+    assert_eq!(node.restart(ON_DISK).await.unwrap().view(GROUP).start, second);
+}

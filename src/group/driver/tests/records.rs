@@ -1,0 +1,94 @@
+//! The state machine of these tests: it appends batches of one record, and trims.
+
+use crate::batch::{BatchBuilder, RecordRef};
+use crate::common::ids::{Offset, TimestampMs};
+use crate::common::level::Level;
+use crate::common::results::{CommandResult, Rejection};
+use crate::group::machine::{Applied, Command, EntryStamp, StateMachine};
+use bytes::{Buf, Bytes};
+
+const APPEND: u8 = 1;
+const TRIM: u8 = 2;
+
+#[derive(Clone, Default)]
+pub struct Records {
+    start: u64,
+    tail: u64,
+}
+
+/// One record, `record 3` for instance, which its producer made at so many seconds.
+pub fn append(number: u64) -> Bytes {
+    let (mut builder, value) = (BatchBuilder::new(), format!("record {number}"));
+    let timestamp = TimestampMs(1_000 * number);
+    builder.push(RecordRef { value: Some(value.as_bytes()), timestamp, ..RecordRef::default() }).unwrap();
+    [&[APPEND], &builder.build()[..]].concat().into()
+}
+
+pub fn trim(offset: u64) -> Bytes {
+    [&[TRIM], &offset.to_be_bytes()[..]].concat().into()
+}
+
+impl Command for Records {
+    fn level_of(_: &Bytes) -> Option<Level> {
+        Some(Level::FIRST)
+    }
+
+    fn adds_data(command: &Bytes) -> bool {
+        command[0] == APPEND
+    }
+
+    fn is_vital(command: &Bytes) -> bool {
+        command[0] == TRIM
+    }
+}
+
+impl StateMachine for Records {
+    type View = ();
+    type Command = Records;
+
+    fn apply(&mut self, _: EntryStamp, command: &Bytes) -> Applied {
+        match command[0] {
+            APPEND => {
+                self.tail += 1;
+                let result = CommandResult::Appended { offset: Offset(self.tail - 1), count: 1 };
+                Applied { batch_at: Some(1), ..result.into() }
+            }
+            TRIM => {
+                self.start = command.slice(1..).get_u64();
+                CommandResult::Done { value: self.start, extra: 0 }.into()
+            }
+            _ => CommandResult::Rejected(Rejection::Malformed).into(),
+        }
+    }
+
+    fn level_of_snapshot(_: &Bytes) -> Level {
+        Level::FIRST
+    }
+
+    fn tail(&self) -> Offset {
+        Offset(self.tail)
+    }
+
+    fn log_start(&self) -> Offset {
+        Offset(self.start)
+    }
+
+    fn snapshot(&self) -> Bytes {
+        [self.start, self.tail].map(u64::to_be_bytes).concat().into()
+    }
+
+    fn snapshot_bytes(&self) -> usize {
+        16
+    }
+
+    fn has_readers(&self) -> bool {
+        true
+    }
+
+    fn restore(snapshot: &Bytes) -> Result<Records, String> {
+        let mut fields = &snapshot[..];
+        Ok(Records { start: fields.get_u64(), tail: fields.get_u64() })
+    }
+
+    fn view(&self) {}
+}
