@@ -86,3 +86,6 @@ pub async fn journal_damage(disk: &dyn Disk, dir: &Path) -> Result<Vec<FileDamag
     journal::report(disk, dir, &mut report).await?;
     Ok(report.damage)
 }
+
+#[cfg(test)]
+mod tests;
