@@ -310,3 +310,58 @@ fn no_bytes_make_the_check_or_the_reader_panic() {
         _ = peek(&batch);
     }
 }
+
+/// Built by hand: the builder makes no such records. Each part is given as it lies in the record.
+#[test]
+fn the_check_holds_records_that_no_builder_made_to_the_same_rules() {
+    let varint = |number: usize| {
+        let mut bytes = Vec::new();
+        prost::encoding::encode_varint(2 * number as u64, &mut bytes);
+        bytes
+    };
+    let check = |key: usize, headers: usize, rest: &[u8]| {
+        let body = [&[0, 0, 0], &varint(key)[..], &vec![b'k'; key], &[0], &varint(headers), rest].concat();
+        let batch = [&bytes_of(ONE_RECORD)[..61], &varint(body.len()), &body].concat();
+        validate(&resealed(batch[..].into()), BATCH_BYTES_MAX).err()
+    };
+    let (len, count) = (RECORD_KEY_BYTES_MAX + 1, RECORD_HEADERS_MAX + 1);
+    assert_eq!(check(1, 1, &[2, b'h', 1]), None);
+    let too_much = [check(len, 0, &[]), check(1, count, &[0, 1].repeat(count))].map(Option::unwrap);
+    assert_eq!(too_much[0], BatchError::KeyTooLong { number: 0, len, max: len - 1 });
+    assert_eq!(too_much[1], BatchError::HeadersTooMany { number: 0, count, max: count - 1 });
+    assert!(too_much.iter().all(|error| error.is_size() && !error.is_checksum()));
+    for (what, headers, rest) in [
+        ("a header without a name", 1, &[1, 1][..]),
+        ("a header too few", 2, &[2, b'h', 1]),
+        ("a header too many", 1, &[2, b'h', 1, 2, b'h', 1]),
+        ("a value beyond the record", 1, &[2, b'h', 4, b'v']),
+        ("a length below -1", 1, &[2, b'h', 3]),
+    ] {
+        assert!(matches!(check(1, headers, rest), Some(BatchError::RecordBroken { number: 0, .. })), "{what}");
+    }
+}
+
+#[test]
+fn each_field_of_a_session_and_each_time_is_checked_by_itself() {
+    let good = bytes_of(THREE_RECORDS);
+    let check = |at: usize, field: &[u8]| {
+        validate(&changed(&good, |b| b[at..at + field.len()].copy_from_slice(field)), BATCH_BYTES_MAX).unwrap_err()
+    };
+    let incomplete = |id, epoch, sequence| BatchError::ProducerIncomplete { id, epoch, sequence };
+    assert_eq!(check(43, &(-2_i64).to_be_bytes()), incomplete(-2, 2, 40));
+    assert_eq!(check(51, &[0xff; 2]), incomplete(7, -1, 40));
+    assert_eq!(check(53, &[0xff; 4]), incomplete(7, 2, -1));
+    assert_eq!(check(35, &(-2_i64).to_be_bytes()), BatchError::TimestampNegative { timestamp: -2 });
+    assert_eq!(
+        check(27, &i64::MAX.to_be_bytes()),
+        BatchError::RecordTimestamp { number: 1, base: i64::MAX, delta: 200 }
+    );
+    assert_eq!(check(57, &100_001_i32.to_be_bytes()), BatchError::RecordsCount { count: 100_001, max: 100_000 });
+
+    let mut builder = BatchBuilder::new();
+    builder.producer(ProducerId(7), 0x8001, 0x8000_0002);
+    assert!(builder.push(RecordRef { timestamp: TimestampMs(1 << 63), ..record(b"") }).is_err());
+    builder.push(record(b"")).unwrap();
+    let wrapped = BatchProducer { id: ProducerId(7), epoch: 1, base_sequence: 2 };
+    assert_eq!(validate(&builder.build(), BATCH_BYTES_MAX).unwrap().producer(), Some(wrapped));
+}

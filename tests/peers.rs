@@ -182,7 +182,8 @@ async fn messages_arrive_whole_and_in_order_with_what_the_sender_says_of_itself(
     let (mut one, mut two) = pair(64).await;
     one.up(2).await;
     two.up(1).await;
-    one.peers.set_local_report(TimestampMs(77), 1 << 40, true);
+    one.peers.set_local_report(TimestampMs(77), (1 << 40) - 5, true);
+    one.peers.set_spare_bytes(5); // they count as free
     for turn in 0..500 {
         one.peers.send(NodeId(2), (0..20).map(|i| message(1, 2, turn * 20 + i, (i * 100) as usize)).collect());
     }
@@ -500,6 +501,38 @@ async fn peers_come_and_go_with_the_catalog() {
     one.up(2).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_hears_that_it_was_removed_or_given_up_and_takes_no_other_refusal_for_that() {
+    for is_given_up in [false, true] {
+        let (mut one, mut two) = pair(64).await;
+        one.up(2).await;
+        two.up(1).await;
+        let mut other_life = addresses(&[(1, one.address)]);
+        other_life.values_mut().for_each(|peer| peer.incarnation = Some(Incarnation([5; 16])));
+        two.peers.set_peers(other_life, Revision(1));
+        one.lost(2).await;
+        assert!(futures::poll!(std::pin::pin!(one.peers.left())).is_pending());
+
+        match is_given_up {
+            true => two.peers.set_given_up(vec![[1; 16]]),
+            false => two.peers.set_peers(BTreeMap::new(), Revision(2)),
+        }
+        within(one.peers.left()).await;
+        assert_eq!(one.peers.given_up().is_some(), is_given_up);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_link_ends_once_the_catalog_knows_its_node_in_another_life() {
+    let mut one = lone_node().await;
+    let (_frames, answer) = raw_link(one.address, vec![hello(|_| {}), batch(vec![message(2, 1, 1, 0)])]).await;
+    assert_eq!(one.sequences_through(1).await, [1]);
+    let mut peers = addresses(&[(2, one.address)]);
+    peers.values_mut().for_each(|peer| peer.incarnation = Some(Incarnation([5; 16])));
+    one.peers.set_peers(peers, Revision(1));
+    assert!(end_of(answer.unwrap()).await.is_none());
+}
+
 /// It would pass over commands that it does not know, and go on in another state than the others.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_program_that_is_older_than_the_cluster_is_shut_out_also_where_it_was_let_in_before() {
@@ -650,7 +683,7 @@ async fn a_lost_piece_of_a_log_is_had_from_a_node_that_has_it_and_given_to_nobod
     one.up(2).await;
     two.up(1).await;
     let lost = Piece::Frames { from: LogIndex(7), end: LogIndex(9) };
-    for piece in [lost, Piece::Base { index: LogIndex(6) }] {
+    for piece in [lost, Piece::Base { index: LogIndex(6) }, Piece::Size, Piece::End] {
         for has_it in [true, false] {
             let asking = tokio::spawn(one.peers.fetch(NodeId(2), GroupId(3), piece));
             let asked = loop {

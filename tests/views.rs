@@ -217,6 +217,29 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn an_open_view_takes_up_new_partitions_and_knows_another_topic_of_its_name() {
+        let cluster = Cluster::start("views-grown", 1).await;
+        let client = cluster.client();
+        client.create_topic("users", &NewTopic::default()).await.expect("the topic is created");
+        let open = View::open(&client, "users", Newest, ViewOptions::new(dir(&cluster))).await.expect("it opens");
+        client.alter_topic("users", Some(3), None).await.expect("it grows");
+        append(&cluster, "users", &String::from_iter((0..30).map(|key| format!("user{key}\tvalue\n"))));
+        open.reach_end().await.expect("it reaches the end");
+        assert_eq!((open.standing().entries, open.standing().partitions.len()), (30, 3));
+        let mut listed = 0;
+        let list = open.list(b"", |_, _| {
+            listed += 1;
+            listed < 2
+        });
+        assert_eq!((list.is_ok(), listed), (true, 2), "a list ends when it is told to");
+
+        client.delete_topic("users").await.expect("it goes");
+        client.create_topic("users", &NewTopic::default()).await.expect("another one comes");
+        assert!(matches!(open.reach_end().await, Err(ViewError::Replaced(_))));
+        open.close().await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn behind_a_gap_a_view_says_what_it_counts_and_keeps_what_the_log_has_no_more() {
         let (cluster, _) = with_table("views-trimmed").await;
         list(&cluster);
