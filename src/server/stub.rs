@@ -7,12 +7,11 @@ pub mod serving;
 
 use super::router::Router;
 use super::tls::Tls;
-use crate::common::ids::{ClusterId, GroupId, Incarnation, NodeId, ReplicaId, Revision, TopicId};
+use crate::common::ids::{ClusterId, GroupId, Incarnation, NodeId, ReplicaId, TopicId};
 use crate::common::level::{Level, Program};
 use crate::common::results::CommandResult;
-use crate::common::telemetry::silent_logger;
 use crate::group::driver::stub::StubDriver;
-use crate::peers::{PeerIdentity, PeerServer, Peers, PeersOptions};
+use crate::peers::{PeerEvent, PeerIdentity, Peers};
 use crate::state::catalog::{Bootstrap, Catalog, CatalogCommand, NodeRegistration, TopicKind, TopicSettings};
 use crate::state::Machine;
 use bytes::Bytes;
@@ -77,7 +76,8 @@ impl StubNode {
         let (driver, handle) = StubDriver::start();
         driver.lock().unwrap().host(GroupId::CATALOG, ReplicaId::founding(ME), &Machine::initial_catalog());
         let catalog_view = handle.view(GroupId::CATALOG).expect("it is hosted");
-        let router = Router::new(ME, handle, closed_links().await, Tls::default(), catalog_view, Duration::ZERO);
+        let links = Peers::closed(PeerIdentity::founder(ME.0), mpsc::channel::<PeerEvent>(1).0).await;
+        let router = Router::new(ME, handle, links, Tls::default(), catalog_view, Duration::ZERO);
         let lines = Lines::default();
         StubNode { router, log: Logger::root(lines.clone(), o!()), driver, lines }
     }
@@ -164,21 +164,6 @@ impl StubNode {
     pub fn logged(&self, text: &str) -> Vec<String> {
         self.lines.0.lock().unwrap().drain(..).filter(|line| line.contains(text)).collect()
     }
-}
-
-/// They note which nodes there are, and dial none.
-async fn closed_links() -> Peers {
-    let server = PeerServer::start(([127, 0, 0, 1], 0).into(), None, silent_logger(), |_, stopping| async {
-        stopping.await;
-        Ok(())
-    });
-    let (cluster_id, incarnation) = (ClusterId([7; 16]), Incarnation([1; 16]));
-    let me =
-        PeerIdentity { cluster_id, node_id: ME, incarnation, boot: 1, joined: Revision::ZERO, level: Level::NEWEST };
-    let options = PeersOptions { me, address: String::new(), peers: Default::default(), seed: 0, log: silent_logger() };
-    let peers = Peers::start(server, options, mpsc::channel::<crate::peers::PeerEvent>(1).0);
-    peers.shutdown().await;
-    peers
 }
 
 #[derive(Clone, Default)]
