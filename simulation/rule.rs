@@ -192,6 +192,16 @@ rules! {
              whole world only",
         OLDER_PROGRAM_REFUSED = "older-program-refused" =>
             "a node whose program knows less than the cluster's level gets no message from the others; whole world only",
+        REPLICA_IN_ONE_PLACE = "replica-in-one-place" =>
+            "no two directories are opened as the same replica, though one be a copy of the other; whole world only",
+        DELETED_LEAVES_NOTHING = "deleted-leaves-nothing" =>
+            "a node that goes on working, and is restarted at times, comes to hold nothing of a deleted partition; whole \
+             world only",
+        VERIFY_TRUE = "verify-true" =>
+            "no replica passes a verification while its disk lacks a record, and no whole one is blamed; whole world only",
+        WHOLE_OR_NOT_AT_ALL = "whole-or-not-at-all" =>
+            "an operator's request that is broken off happens whole or not at all; a replacement that stays half done keeps \
+             the old directory out, and can be finished; whole world only",
         FILES_SET_ASIDE = "files-set-aside" =>
             "the segments of a replica that was moved away stay on its node, unless the topic is deleted, the partition \
              comes back, or the disk runs low; whole world only",

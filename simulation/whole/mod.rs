@@ -17,6 +17,7 @@ mod ending;
 mod forgery;
 mod log;
 mod machine;
+mod maintenance;
 mod network;
 mod new_keys;
 mod options;

@@ -9,6 +9,7 @@ use super::clients::{self, administrator, Clients, Log, Shared};
 use super::ending::{self, LIVENESS_BOUND};
 use super::forgery;
 use super::machine::{client_address, End, Happened, Machine, Process, Watch};
+use super::maintenance;
 use super::new_keys;
 use super::options::Options;
 use super::recovery::{self, Cast};
@@ -202,6 +203,7 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     }
     let took_ms = now_us() / 1_000;
     end_all(&machines, &clients, &desk);
+    maintenance::run(&options, &stage, seed).await;
     madsim::time::sleep(Duration::from_millis(5)).await;
     took_ms
 }

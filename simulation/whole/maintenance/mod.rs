@@ -1,0 +1,79 @@
+//! Maintenance: what operators do now and then, and what goes wrong while they do it.
+//!
+//! Each task has a small cluster of its own, founded when the run's cluster has ended. So it can begin with an earlier
+//! release, nothing else is wrong with it, and the simulator knows all that its disks should hold. The rules of each
+//! step have ended by then.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `cluster` | the machines, their operator, and who looks on |
+//! | `broken_off` | a request ends half way |
+//! | `copies` | machines start from an image of one that is joining |
+//! | `deleted` | topics come and go |
+//! | `verified` | a replica's files are damaged, and the replicas are verified |
+
+mod broken_off;
+mod cluster;
+mod copies;
+mod deleted;
+mod verified;
+
+use super::options::Options;
+use super::stage::Stage;
+use crate::rule::Rule;
+use cluster::Cluster;
+use madsim::runtime::Handle;
+use madsim::task::spawn_local;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+
+const SALT: u64 = 0x3a1_47e4;
+
+#[derive(Clone, Copy, Debug)]
+enum Task {
+    BrokenOff,
+    Copies,
+    Deleted,
+    Verified,
+}
+
+/// Each with the share of runs that have it.
+const TASKS: [(Task, f64); 4] =
+    [(Task::BrokenOff, 0.15), (Task::Copies, 0.1), (Task::Deleted, 0.05), (Task::Verified, 0.15)];
+
+/// The error is a broken rule, and what was seen.
+type Judged<T = ()> = Result<T, (Rule, String)>;
+
+/// Does the tasks that this seed draws, if any.
+pub async fn run(options: &Options, stage: &Stage, seed: u64) {
+    let mut rng = StdRng::seed_from_u64(seed ^ SALT);
+    for (task, share) in TASKS {
+        let (is_drawn, seed) = (rng.gen_bool(share), rng.gen());
+        if !is_drawn || stage.is_broken() {
+            continue;
+        }
+        stage.end_rules();
+        stage.event(0, "maintenance", &[task as u64], || format!("{task:?}"));
+        let operator = Handle::current().create_node().name("operator").ip([10, 0, 3, 1 + task as u8].into()).build();
+        let cluster = Cluster::new(options, stage, task as u32, seed);
+        let played = operator.spawn(async move {
+            let playing = spawn_local(play(task, cluster));
+            playing.await
+        });
+        if let Ok(Ok(Err((rule, what)))) = played.await {
+            stage.broke(rule, what, &[]);
+        }
+        Handle::current().kill(operator.id());
+    }
+}
+
+async fn play(task: Task, mut cluster: Cluster) -> Judged {
+    let played = match task {
+        Task::BrokenOff => broken_off::play(&mut cluster).await,
+        Task::Copies => copies::play(&mut cluster).await,
+        Task::Deleted => deleted::play(&mut cluster).await,
+        Task::Verified => verified::play(&mut cluster).await,
+    };
+    cluster.end();
+    played
+}
