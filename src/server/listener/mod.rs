@@ -165,3 +165,6 @@ impl Listener {
         let _ = tokio::time::timeout(STOP_TIMEOUT, answered).await;
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

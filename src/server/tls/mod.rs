@@ -15,6 +15,8 @@ mod renewal;
 #[path = "simulated.rs"]
 mod renewal;
 mod report;
+#[cfg(all(test, not(madsim)))]
+pub mod stub;
 
 pub use crate::common::tls::TlsMode;
 #[cfg(not(madsim))]

@@ -27,6 +27,15 @@ pub(super) struct Renewal {
     metrics: Arc<Metrics>,
 }
 
+/// What earlier looks have found.
+#[derive(Default)]
+struct Noted {
+    /// Why the files were not taken, and at how many looks in a row.
+    refused: Option<(TlsError, u32)>,
+    /// The last day on which the log warned of the end.
+    warned_on: u64,
+}
+
 impl Renewal {
     /// Reads them for the first time; `None` if neither port speaks TLS.
     pub fn open(
@@ -75,34 +84,40 @@ impl Renewal {
 
     /// Reads them again and again, for as long as it is polled.
     pub async fn keep_current(self: &Arc<Self>, log: &Logger) {
-        let (mut refused, mut warned_on) = (None::<(TlsError, u32)>, 0);
+        let mut noted = Noted::default();
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             let renewal = self.clone();
             let Ok(looked) = tokio::task::spawn_blocking(move || renewal.look()).await else { return };
-            match looked {
-                Ok(None) => refused = None,
-                Ok(Some(end)) => {
-                    refused = None;
-                    info!(log, "new certificates are in use"; "days_left" => days_until(end));
-                }
-                // Whoever puts several files in place does so one by one: it counts once it has lasted.
-                Err(error) => {
-                    let before = refused.take().filter(|(before, _)| *before == error).map_or(0, |(_, looks)| looks);
-                    if before == 1 {
-                        warn!(log, "the new certificates are not taken, the old ones stay in use"; "reason" => %error,
-                            "advice" => "correct the files before the node restarts; see docs/tls.md#changing-certificates");
-                    }
-                    refused = Some((error, before + 1));
-                }
+            self.note(looked, &mut noted, log);
+        }
+    }
+
+    /// Tells the log and the status what a look has found.
+    fn note(&self, looked: Result<Option<TimestampMs>, TlsError>, noted: &mut Noted, log: &Logger) {
+        let Noted { refused, warned_on } = noted;
+        match looked {
+            Ok(None) => *refused = None,
+            Ok(Some(end)) => {
+                *refused = None;
+                info!(log, "new certificates are in use"; "days_left" => days_until(end));
             }
-            let lasting = refused.as_ref().filter(|(_, looks)| *looks > 1).map(|(error, _)| error.to_string());
-            *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = lasting;
-            let (today, days_left) = (Clock::default().now().0 / DAY_MS, days_until(self.current().end));
-            if days_left < WARN_DAYS && std::mem::replace(&mut warned_on, today) != today {
-                warn!(log, "this node's certificate ends soon"; "days_left" => days_left,
-                    "advice" => "renew it; see docs/tls.md#changing-certificates");
+            // Whoever puts several files in place does so one by one: it counts once it has lasted.
+            Err(error) => {
+                let before = refused.take().filter(|(before, _)| *before == error).map_or(0, |(_, looks)| looks);
+                if before == 1 {
+                    warn!(log, "the new certificates are not taken, the old ones stay in use"; "reason" => %error,
+                        "advice" => "correct the files before the node restarts; see docs/tls.md#changing-certificates");
+                }
+                *refused = Some((error, before + 1));
             }
+        }
+        let lasting = refused.as_ref().filter(|(_, looks)| *looks > 1).map(|(error, _)| error.to_string());
+        *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = lasting;
+        let (today, days_left) = (Clock::default().now().0 / DAY_MS, days_until(self.current().end));
+        if days_left < WARN_DAYS && std::mem::replace(warned_on, today) != today {
+            warn!(log, "this node's certificate ends soon"; "days_left" => days_left,
+                "advice" => "renew it; see docs/tls.md#changing-certificates");
         }
     }
 }
@@ -130,3 +145,6 @@ impl Renewal {
         Ok(Some(end))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -145,4 +145,19 @@ mod tests {
             assert_eq!(tls.report(NodeId(1)).nodes, mode as u32);
         }
     }
+
+    #[test]
+    fn a_host_is_named_until_an_hour_after_its_last_connection_has_ended() {
+        let tls = Tls { clients: TlsMode::Also, ..Tls::default() };
+        let is_named_after = |minutes: u64| {
+            tls.plain_clients.hosts().values_mut().for_each(|(_, ended)| *ended -= Duration::from_secs(60 * minutes));
+            tls.report(NodeId(1)).plain_clients == ["h"]
+        };
+        let [first, second] = [(); 2].map(|()| tls.note_plain_client("h"));
+        drop(first);
+        assert!(is_named_after(61));
+        assert_eq!(notes(&[tls.report(NodeId(1))])[0], "clients came without TLS within the last hour from: h");
+        drop(second);
+        assert_eq!([is_named_after(50), is_named_after(10)], [true, false]);
+    }
 }

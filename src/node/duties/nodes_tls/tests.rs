@@ -3,34 +3,17 @@
 use super::*;
 use crate::common::access::{AccessChange, ROOT};
 use crate::common::level::Level;
-use crate::common::tls::{authority, certificate, Holder, Span};
 use crate::node::tests::stored::genesis;
 use crate::server::stub::{at_once, settle, StubNode, ME};
-use crate::server::tls::{Advertised, TlsOptions};
+use crate::server::tls::stub::{CertificateFile, LASTING};
 use crate::state::access::AccessCommand;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
-use std::sync::atomic::{AtomicU32, Ordering};
 use TlsMode::{Also, Off, Only};
 
 struct Story {
     node: StubNode,
     duty: NodesTls,
     disk: SimDisk,
-}
-
-/// Its files are gone once they are read.
-fn tls_with(nodes: TlsMode, log: &Logger) -> Tls {
-    static MADE: AtomicU32 = AtomicU32::new(0);
-    let name = format!("balsa-nodes-tls-{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
-    let (file, span) = (std::env::temp_dir().join(name), Span { from: 0, until: 1 << 33 });
-    let (ca, names) = (authority("nodes", span).unwrap(), ["localhost".to_owned()]);
-    let own = certificate((ca.certificate.as_bytes(), ca.key.as_bytes()), &Holder::Node(&names), span).unwrap();
-    std::fs::write(&file, [own.certificate, ca.certificate, own.key].concat()).unwrap();
-    let options = TlsOptions { nodes, certificate: file.clone(), key: file.clone(), ..TlsOptions::default() };
-    let at = Advertised { client: "localhost:1".into(), peer: "localhost:2".into() };
-    let tls = Tls::new(options, at, Arc::default(), log);
-    std::fs::remove_file(file).unwrap();
-    tls.unwrap()
 }
 
 impl Story {
@@ -40,7 +23,7 @@ impl Story {
         let mut dir = DataDir::open(Arc::new(disk.clone()), "/1".as_ref(), ME, incarnation, level).await.unwrap();
         dir.record_genesis(genesis(3)).await.unwrap();
         dir.record_tls_only(was_only).await.unwrap();
-        let (tls, old) = (tls_with(configured, &node.log), &node.router);
+        let (tls, old) = (CertificateFile::new(LASTING).tls(Off, configured, &node.log), &node.router);
         enforce_from_start(&tls, &mut dir).await.unwrap();
         let router =
             Router::new(ME, old.driver().clone(), old.peers().clone(), tls, old.catalog_view(), Duration::ZERO);
@@ -75,7 +58,7 @@ async fn a_new_directory_takes_tls_alone_from_its_first_moment_if_it_is_to() {
     for (configured, is_only) in [(Also, false), (Only, true)] {
         let (disk, incarnation) = (Arc::new(SimDisk::new()), Incarnation([1; 16]));
         let mut dir = DataDir::open(disk, "/1".as_ref(), ME, incarnation, Level::NEWEST).await.unwrap();
-        let tls = tls_with(configured, &crate::common::telemetry::silent_logger());
+        let tls = CertificateFile::new(LASTING).tls(Off, configured, &crate::common::telemetry::silent_logger());
         enforce_from_start(&tls, &mut dir).await.unwrap();
         assert_eq!((tls.nodes(), dir.is_tls_only()), (configured, is_only));
     }
