@@ -5,6 +5,7 @@ mod cluster;
 mod forwarding;
 mod nodes;
 mod read;
+mod replicas;
 mod topics;
 
 use super::GrpcService;
