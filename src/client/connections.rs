@@ -369,4 +369,16 @@ mod tests {
             assert!(error.to_string().contains("host:port"), "{error}");
         }
     }
+
+    #[test]
+    fn a_leader_that_moved_is_followed_in_its_term_and_an_address_that_cannot_be_used_is_not() {
+        let connections = connections(&["a:1"]);
+        for (term, address) in [(5, "b:1"), (5, "c:1"), (6, ""), (6, &*format!("{}:1", "x".repeat(300)))] {
+            connections.learn_leader("t", 0, &leader(term, address));
+            connections.learn_server(address);
+        }
+        assert_eq!(connections.leader_of("t", 0).as_deref(), Some("c:1"));
+        assert_eq!(connections.servers(), ["a:1", "b:1", "c:1"]);
+        assert!(matches!(Connections::new(vec![], Duration::ZERO, None), Err(ClientError::BadAddress { .. })));
+    }
 }

@@ -493,4 +493,19 @@ mod tests {
         let error = ClientError::from_status("here:1", &status);
         assert_eq!((error.reason(), error.outcome()), (Some(Reason::Overloaded), Outcome::DidNotHappen));
     }
+
+    #[test]
+    fn each_reason_keeps_its_name_and_only_those_of_the_moment_are_worth_another_try() {
+        use wire::Reason::*;
+        let passing = [NoLeader, NoQuorum, Overloaded, DiskFull, TimedOut, ShuttingDown];
+        for reason in (0..).map_while(|number| wire::Reason::try_from(number).ok()) {
+            let error = ClientError::refused("no", &wire::ErrorDetail { reason: reason as i32, ..Default::default() });
+            let newer = [reason == Unauthenticated, reason == PermissionDenied];
+            let named = if newer.contains(&true) { Unspecified } else { reason };
+            assert_eq!(format!("{:?}", error.reason().unwrap()), format!("{named:?}"));
+            assert_eq!([error.is_unauthenticated(), error.is_denied()], newer);
+            assert_eq!((error.is_passing(), error.is_of_server()), (passing.contains(&reason), reason == ShuttingDown));
+            assert_eq!(error.outcome(), Outcome::MayHaveHappened, "a server that does not say leaves it open");
+        }
+    }
 }

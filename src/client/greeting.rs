@@ -111,3 +111,22 @@ impl AsyncWrite for Listened {
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::io::AsyncWriteExt;
+
+    #[tokio::test]
+    async fn a_program_that_closes_the_connection_without_a_word_is_no_server() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        let closing = async {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            stream.shutdown().await.unwrap();
+            stream
+        };
+        let (connected, _half_open) = tokio::join!(connect(endpoint, None), closing);
+        assert_eq!(connected.unwrap_err(), "it closed the connection without a word: no Balsa answers there");
+    }
+}

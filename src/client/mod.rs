@@ -96,7 +96,7 @@ pub struct ClientOptions {
     /// up after so long, if that is sooner.
     pub unreachable_timeout: Duration,
     /// A request that may be repeated and has no answer for so long is asked of another server; after each silence,
-    /// twice as long. One that must not be repeated goes on waiting, while the others are asked who leads.
+    /// three times as long. One that must not be repeated goes on waiting, while the others are asked who leads.
     pub attempt_timeout: Duration,
     /// Seed of the jitter in retries.
     pub seed: u64,

@@ -4,7 +4,10 @@ use super::{client_of, in_time, patient, scripted};
 use crate::stand_in::StandIn;
 use crate::support::TIMEOUT;
 use balsa::batch::{BatchBuilder, RecordRef};
-use balsa::client::{AppendConditions, CatalogChange, ClientError, ClientOptions, Outcome, Reason, Receipt};
+use balsa::client::{
+    AppendConditions, CatalogChange, ClientError, ClientOptions, KeyRange, NewTopic, Outcome, Reason, Receipt,
+    Retention, TopicDefaults, VerifyStep,
+};
 use balsa::ids::{Digest, Offset, ProducerId, Revision, Term, TimestampMs};
 use bytes::Bytes;
 use std::time::Duration;
@@ -130,4 +133,78 @@ async fn a_watch_of_the_catalog_resumes_only_behind_a_whole_state() {
     let mut resumed = client.watch_catalog(Revision(7));
     resumed.next().await.unwrap();
     assert_eq!(resumed.revision(), Revision(8));
+}
+
+#[tokio::test]
+async fn after_a_lost_answer_only_what_does_no_harm_twice_is_asked_again() {
+    let (server, client) = scripted("").await;
+    let (keys, mut change) = (client.keys(), TopicDefaults::default());
+    change.create_topics = Some(false);
+    // Whether it is asked again, and what its refusal then says.
+    let (harmful, harmless, read) =
+        ((1, Outcome::MayHaveHappened), (2, Outcome::MayHaveHappened), (2, Outcome::DidNotHappen));
+    macro_rules! check {
+        ($name:literal, $call:expr, $expected:expr) => {
+            server.forget_requests();
+            server.on(concat!($name, ": break | refuse INVALID_ARGUMENT"));
+            let outcome = $call.await.err().expect($name).outcome();
+            assert_eq!((server.asked($name).len(), outcome), $expected, $name);
+        };
+    }
+    check!("CreateTopic", client.create_topic("t", &NewTopic::default()), harmful);
+    check!("DeleteTopic", client.delete_topic("t"), harmful);
+    check!("DeleteGroup", client.delete_consumer_group("g"), harmful);
+    check!("Defaults", client.topic_defaults(change), harmful);
+    check!("Txn", keys.put("k", "v", 0), harmful);
+    check!("DeleteRange", keys.delete(&KeyRange::one("k")), harmful);
+    check!("Append", client.append("t", 0, batch_in_a_session(), &AppendConditions::default()), harmless);
+    check!("AlterTopic", client.alter_topic("t", Some(2), None), harmless);
+    check!("AlterTopic", client.set_retention("t", Retention::default()), harmless);
+    check!("Defaults", client.topic_defaults(TopicDefaults::default()), harmless);
+    check!("RaiseFence", client.raise_fence("t", 0, "f", 1), harmless);
+    check!("OpenSession", client.open_session("t", 0, "s"), harmless);
+    check!("TransferLeader", client.transfer_leader("t", 0, 2), harmless);
+    check!("SetPositions", client.set_positions("g", &[]), harmless);
+    check!("MovePartition", client.move_partition("t", 0, &[], false), harmless);
+    check!("SetReplication", client.set_replication("t", 3, false), harmless);
+    check!("Tail", client.tail("t", 0, false), read);
+    check!("OffsetForTime", client.offset_for_time("t", 0, TimestampMs(1)), read);
+    check!("ListTopics", client.list_topics(), read);
+    check!("DescribeTopic", client.describe_topic("t"), read);
+    check!("DescribeTopic", client.retention("t"), read);
+    check!("Status", client.status(false), read);
+    check!("ListNodes", client.layout(), read);
+    check!("ListGroups", client.consumer_groups(), read);
+    check!("DescribeGroup", client.consumer_group("g"), read);
+    check!("Range", keys.get("k"), read);
+}
+
+#[tokio::test]
+async fn a_verification_counts_on_across_partitions_and_passes_over_a_node_only_if_it_did_not_answer() {
+    let (broken, refusing) = (StandIn::start("Verify: break").await, StandIn::start("Verify: refuse NO_LEADER").await);
+    let kept = "first_index=2 end_index=5 hash=$HASH results=$HASH";
+    let (server, client) = scripted(&format!(
+        "Status: nodes=[{{id=1 address=$HERE}} {{id=2 address={}}} {{id=3 address={}}}]
+         ListTopics: topics=[{{name=t partitions=[{{replicas=[1 2 3 4]}}]}}]
+         Verify: {kept}
+         Verify through_index=4: {kept} through_index=4 tail=9 bytes=100",
+        broken.address, refusing.address
+    ))
+    .await;
+    let (mut verification, mut steps) = (client.verify(None).await.unwrap(), Vec::new());
+    while let Some(step) = verification.next().await {
+        steps.push(match step {
+            VerifyStep::Progress(it) => {
+                format!("{:?} at {}, {} of {}, {} bytes", it.topic, it.offset, it.done, it.partitions, it.bytes)
+            }
+            VerifyStep::Partition(it) => {
+                let skipped = it.replicas.iter().filter(|replica| replica.skipped.is_some());
+                format!("{:?} without {:?}", it.topic, skipped.map(|replica| replica.node.0).collect::<Vec<_>>())
+            }
+            other => panic!("{other:?}"),
+        });
+    }
+    let catalog = [r#""" at 9, 0 of 2, 100 bytes"#, r#""" without [2, 3]"#];
+    assert_eq!(steps, [catalog, [r#""t" at 9, 1 of 2, 200 bytes"#, r#""t" without [2, 3, 4]"#]].concat());
+    assert_eq!([&server, &broken, &refusing].map(|node| node.asked("Verify").len()), [4, 1, 2]);
 }

@@ -2,7 +2,7 @@
 
 use super::{client_of, in_time, patient, scripted};
 use crate::stand_in::StandIn;
-use balsa::client::{KeyEvent, KeyRange, KeyWatch, LockOptions};
+use balsa::client::{Condition, Is, KeyEvent, KeyRange, KeyWatch, LockOptions, Operation, Transaction};
 use std::time::Duration;
 
 /// The changes of the next revision, as `+key` or `-key`, with the value before.
@@ -127,4 +127,24 @@ async fn a_watch_and_a_candidate_leave_a_server_without_a_leader() {
     let keys = || client_of(&[&cut_off, &well], patient()).keys();
     assert_eq!(next_changes(&mut keys().watch(KeyRange::one("a"), None)).await, "+a()");
     assert_eq!(in_time(keys().lock("l", &LockOptions::default())).await.unwrap().token(), 42);
+}
+
+#[tokio::test]
+async fn each_condition_and_each_branch_of_a_transaction_is_sent_as_etcd_names_it() {
+    let (server, client) = scripted("Txn: header={revision=9}").await;
+    let when = |is, condition| Transaction::new().when("k", is, condition);
+    let (get, delete) = (Operation::Get(KeyRange::prefix("a")), Operation::Delete(KeyRange::between("b", "d")));
+    for (transaction, sent) in [
+        (when(Is::Equal, Condition::Version(2)), "compare=[{key=k version=2}]"),
+        (when(Is::Greater, Condition::Created(3)), "compare=[{result=GREATER target=CREATE key=k create_revision=3}]"),
+        (when(Is::Less, Condition::Modified(4)), "compare=[{result=LESS target=MOD key=k mod_revision=4}]"),
+        (when(Is::NotEqual, Condition::Lease(5)), "compare=[{result=NOT_EQUAL target=LEASE key=k lease=5}]"),
+        (when(Is::Equal, Condition::Value("v".into())), "compare=[{target=VALUE key=k value=v}]"),
+        (Transaction::new().then(get), "success=[{request_range={key=a range_end=b}}]"),
+        (Transaction::new().otherwise(delete), "failure=[{request_delete_range={key=b range_end=d prev_kv=true}}]"),
+    ] {
+        server.forget_requests();
+        let done = client.keys().transact(&transaction).await.unwrap();
+        assert_eq!((server.asked("Txn"), done.succeeded, done.revision), (vec![format!("Txn {sent}")], false, 9));
+    }
 }

@@ -186,6 +186,8 @@ async fn a_batch_is_sent_again_only_where_that_can_help_and_doubles_nothing() {
         (Anonymous, "refuse SESSION_EPOCH_OLD", Err(DidNotHappen)),
         (Anonymous, "refuse SEQUENCE_OLD outcome=MAY_HAVE_HAPPENED", Err(MayHaveHappened)),
         (Anonymous, "refuse TIMED_OUT outcome=MAY_HAVE_HAPPENED | refuse FENCED", Err(MayHaveHappened)),
+        (Anonymous, "break | refuse FENCED", Err(MayHaveHappened)),
+        (Anonymous, "receipt={offset=18446744073709551615 hash=$HASH}", Err(MayHaveHappened)),
         (Anonymous, "refuse NO_LEADER | refuse FENCED", Err(DidNotHappen)),
         (Anonymous, "status 9 the whole stream is refused", Err(DidNotHappen)),
         (Anonymous, "receipt={count=2 hash=$HASH}", Err(MayHaveHappened)),

@@ -92,3 +92,15 @@ async fn a_view_that_a_trim_overtakes_stops_and_says_where() {
     assert_eq!(failure, "partition 0 of t was trimmed while the view followed it at offset 2: build it anew");
     assert_eq!(entries(&view), ["a=2"], "of two records of one time the later counts");
 }
+
+#[tokio::test]
+async fn the_newest_record_counts_by_the_logs_time_whichever_partition_is_read_first() {
+    let (dir, (server, client)) = (Scratch::new("view-newest"), scripted(TOPIC).await);
+    let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
+    in_time(view.reach_end()).await.unwrap();
+    server.on(r#"ListTopics: topics=[{name=t id=first partitions=[{} {partition=1}]}]
+        Tail partition=1: tail=3
+        Read partition=1 offset=0: batches=[{batch="0@1: a=3 b=3 c=3" timestamp_ms=19}] ; hang"#);
+    in_time(view.reach_end()).await.unwrap();
+    assert_eq!(entries(&view), ["a=2", "c=3"]);
+}
