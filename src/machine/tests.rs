@@ -5,6 +5,7 @@ mod copies;
 mod stage;
 
 use super::applier::{Applier, Step};
+use super::checkpoints::Checkpoints;
 use super::record::{session_of, Call, CallId, Entry, Note, Report};
 use super::sessions::{Answer, ANSWERS_MAX, SESSIONS_MAX};
 use super::snapshot::{difference, Snapshot};
@@ -296,4 +297,20 @@ fn a_difference_is_named_by_its_path() {
     assert_eq!(named(r#"{"a":1,"b":[1,{"c":2}]}"#, r#"{"a":1,"b":[1,{"c":3}]}"#), "state.b[1].c is 2 here and 3 there");
     assert_eq!(named("{}", r#"{"a":[]}"#), "state.a is missing here and [] there");
     assert_eq!(named("abc", "abd"), "the snapshots differ at byte 2");
+}
+
+#[test]
+fn a_checkpoint_keeps_32_reports_and_the_first_two_that_are_equal_among_them() {
+    let mut checkpoints = Checkpoints::default();
+    checkpoints.changed();
+    assert!(checkpoints.begin(5, 1, None));
+    let mut report = |copy: u32, digest: u32| {
+        checkpoints
+            .report(5, Report { copy: copy.to_string(), life: 0, digest: digest.to_string(), stored: true, knows: 1 });
+        checkpoints.changed();
+        let newest = checkpoints.newest().unwrap();
+        (newest.reports.len(), newest.agreeing().count(), checkpoints.is_wanted())
+    };
+    assert_eq!((0..40).fold(None, |_, copy| Some(report(copy, copy))), Some((32, 0, false)));
+    assert_eq!([report(40, 8), report(41, 8)], [(32, 2, true); 2]);
 }

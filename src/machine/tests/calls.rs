@@ -10,6 +10,7 @@ use crate::machine::sessions::SESSIONS_MAX;
 use crate::machine::surroundings::Topic;
 use crate::machine::{ErrorKind, Machine, MachineError, MachineOptions};
 use futures::future::join_all;
+use futures::FutureExt;
 use std::time::Duration;
 
 type Failure = (ErrorKind, Outcome);
@@ -205,7 +206,8 @@ async fn an_upgrade_is_written_once_and_stops_the_copies_that_do_not_know_it() {
         let status = new.status().await;
         assert_eq!((status.version, status.offset, status.oldest_version_needed), (2, tail + 1, Some(1)));
     }
-    assert_eq!(stage.at_once(old.stopped()).await.kind(), ErrorKind::Version);
+    let stopped = stage.at_once(old.stopped()).await;
+    assert!(stopped.kind() == ErrorKind::Version && stopped.to_string().ends_with("run a newer one"), "{stopped}");
     assert_eq!(stage.at_once(new.call(500)).await.unwrap(), 506);
 
     let old_file = stage.world().files.clone();
@@ -215,4 +217,11 @@ async fn an_upgrade_is_written_once_and_stops_the_copies_that_do_not_know_it() {
     stage.change(|world| world.files = old_file);
     let newest = stage.copy::<Sum<2, 2>>("newest", MachineOptions::default().folder("new"));
     assert_eq!(stage.at_once(newest.query(|sum| sum.0)).await.unwrap(), 506, "it passes over a file of version 1");
+}
+
+#[tokio::test]
+async fn a_call_that_is_given_up_before_it_leaves_is_not_sent() {
+    let (stage, copy) = begun().await;
+    assert!(copy.call(5).now_or_never().is_none());
+    assert_eq!(stage.at_once(copy.call(1)).await.unwrap(), 2);
 }

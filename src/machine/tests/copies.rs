@@ -1,8 +1,11 @@
 //! What copies do among themselves: checkpoints, verdicts, shared snapshots, trims, and where a copy begins.
 
 use super::stage::{Biased, Plain, Stage, TOPIC_ID};
+use crate::batch::{BatchBuilder, RecordRef};
 use crate::client::Outcome;
 use crate::common::ids::Offset;
+use crate::machine::record::{Entry, Note, Unsent};
+use crate::machine::sessions::SESSIONS_MAX;
 use crate::machine::snapshot::{Head, Snapshot};
 use crate::machine::surroundings::Topic;
 use crate::machine::{ErrorKind, Machine, MachineOptions};
@@ -140,6 +143,7 @@ async fn a_dispute_stops_the_machine_until_a_copy_with_a_folder_settles_it() {
     assert_eq!((refused.kind(), refused.outcome(), took.as_secs()), (ErrorKind::Disputed, Outcome::DidNotHappen, 3));
     assert_eq!(sum_of(&stage, &b).await, Err(ErrorKind::Disputed));
     assert_eq!(a.query_stale(|_| ()).await.unwrap_err().kind(), ErrorKind::Disputed);
+    assert_eq!(stage.timed(a.begin_version(2)).await.0.unwrap_err().kind(), ErrorKind::Disputed);
     assert_eq!((a.status().await.disputed_at, stage.span(Topic::Log).end), (Some(FIRST), tail));
     let numbered = stage.timed(a.call_numbered(&1, Some((3, 9)))).await.0.unwrap_err();
     assert_eq!((numbered.kind(), numbered.outcome()), (ErrorKind::Disputed, Outcome::DidNotHappen), "the log says so");
@@ -246,4 +250,54 @@ async fn a_new_copy_begins_from_the_newest_shared_snapshot_that_is_whole() {
     stage.change(|world| world.logs[1].chunks.pop());
     let older = stage.copy::<Biased<10>>("d", MachineOptions::default());
     assert_eq!(stage.at_once(older.stopped()).await.kind(), ErrorKind::Differs, "it has applied the second one");
+}
+
+#[tokio::test]
+async fn a_late_copy_without_a_folder_confirms_one_that_was_alone() {
+    let (stage, [a, b]) = pair(in_folder("a"), in_folder("b")).await;
+    drop(b);
+    stage.pass(11).await;
+    let _late = stage.copy::<Plain>("late", MachineOptions::default());
+    stage.pass(2).await;
+    assert_eq!(a.status().await.agreed_at, Some(FIRST));
+}
+
+#[tokio::test]
+async fn a_snapshot_that_never_came_into_two_folders_holds_up_no_later_trim() {
+    let (stage, [a, _b]) = pair(trimming(in_folder("a")), trimming(MachineOptions::default())).await;
+    stage.pass(11).await;
+    stage.at_once(a.call(1)).await.unwrap();
+    stage.pass(35).await;
+    let _third = stage.copy::<Plain>("c", trimming(in_folder("c")));
+    stage.pass(60).await;
+    assert_eq!((stage.shared().len(), Some(stage.span(Topic::Log).start)), (2, a.status().await.agreed_at));
+}
+
+/// The call is applied, its session is forgotten, and the copy sees neither. Then a late repetition of the call is refused.
+#[tokio::test]
+async fn a_copy_that_has_jumped_over_its_call_does_not_take_a_forgotten_session_for_proof_that_nothing_happened() {
+    let hasty = |name| in_folder(name).trim_log(Duration::from_secs(1));
+    let (stage, [a, _b]) = pair(hasty("a"), hasty("b")).await;
+    let slow = stage.copy::<Plain>("slow", MachineOptions::default());
+    stage.at_once(slow.call(1)).await.unwrap();
+    stage.change(|world| world.deaf.insert("slow".into()));
+    let produce = |Unsent { header: (key, text), value }: Unsent, times| {
+        let (mut batch, headers) = (BatchBuilder::new(), [(key, Some(text.as_bytes()))]);
+        let record = RecordRef { value: Some(&value), headers: &headers, ..RecordRef::default() };
+        (0..times).for_each(|_| batch.push(record).unwrap());
+        stage.produce(batch);
+    };
+    let overtaken = async {
+        stage.pass(1).await;
+        let Some(Entry::Command { call: Some(call), json }) = stage.entries().pop() else { panic!("it is the last") };
+        produce(Unsent::note(&Note::Open { version: 1, salt: 0 }), SESSIONS_MAX);
+        stage.pass(14).await;
+        assert!(stage.span(Topic::Log).start > SESSIONS_MAX as u64);
+        produce(Unsent::command(call, json), 1);
+        stage.change(|world| world.deaf.clear());
+        stage.pass(14).await;
+    };
+    let error = tokio::join!(slow.call(5), overtaken).0.unwrap_err();
+    assert_eq!((error.kind(), error.outcome()), (ErrorKind::Forgotten, Outcome::MayHaveHappened));
+    assert_eq!(sum_of(&stage, &a).await, Ok(7));
 }
