@@ -1,7 +1,8 @@
 //! Who leads, when a command is tried again, and that a catalog that lags is never taken for the newest.
 
 use super::*;
-use crate::server::stub::{settle, StubNode};
+use crate::server::stub::serving::ServingNode;
+use crate::server::stub::{at_once, settle, StubNode};
 use crate::state::access::AccessCommand;
 use crate::state::catalog::{CatalogCommand, TopicKind};
 
@@ -122,4 +123,24 @@ async fn no_command_is_proposed_below_its_level_not_even_by_a_leader() {
         assert!(matches!(refused, Err(RouteError::LevelTooLow { wanted: Level(3), level: Level(2) })));
     }
     assert!(node.proposed(GroupId::CATALOG).is_empty());
+}
+
+#[tokio::test]
+async fn a_command_that_may_have_happened_fails_at_once_however_much_time_is_left() {
+    let node = StubNode::among(1, Level::NEWEST).await;
+    let router = Router { timeout: Duration::from_secs(600), ..node.router.clone() };
+    node.driver().group(GroupId::CATALOG).records.refusals.push_back(CommandError::ShuttingDown { handed_over: true });
+    let proposed = at_once(router.propose(GroupId::CATALOG, CatalogCommand::GiveProducers { count: 1 }.encode())).await;
+    assert!(proposed.is_err_and(|error| error.may_have_happened()));
+}
+
+#[tokio::test]
+async fn a_read_is_passed_on_to_the_leader_or_else_to_any_host_that_can_be_reached() {
+    let node = ServingNode::among(4).await;
+    let group = node.topic("t", 1, 3)[0];
+    node.give_away(group, 3);
+    for (reached, host) in [(4, None), (2, Some(NodeId(2))), (3, Some(NodeId(3)))] {
+        node.reach(&[reached]);
+        assert_eq!(node.router.reachable_host(node.catalog().partition(group).unwrap()), host);
+    }
 }

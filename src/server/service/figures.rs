@@ -186,8 +186,9 @@ mod tests {
     use super::*;
     use crate::common::ids::TopicId;
     use crate::server::stub::replica;
-    use crate::server::stub::serving::ServingNode;
+    use crate::server::stub::serving::{small, ServingNode};
     use crate::state::catalog::{Members, TopicKind};
+    use crate::state::partition::PartitionCommand;
     use std::sync::Arc;
 
     #[test]
@@ -250,5 +251,20 @@ mod tests {
         ];
         assert_eq!(stub.service.complaints().await, complaints);
         assert!(!stub.service.figures().await.catalog_led);
+    }
+
+    #[tokio::test]
+    async fn sessions_count_at_their_leader_and_a_partition_without_one_is_unwritable() {
+        let stub = ServingNode::among(3).await;
+        stub.reach(&[2, 3]);
+        let groups = stub.topic("t", 4, 3);
+        for group in groups.iter().chain(&groups[..1]) {
+            stub.agree(*group, &PartitionCommand::OpenSession { name: None }.encode());
+            stub.append(*group, small(1));
+        }
+        stub.driver().group(groups[2]).step_down(Some(replica(2, 1)));
+        stub.driver().group(groups[3]).step_down(None);
+        let it = stub.service.figures().await.partitions;
+        assert_eq!([it.led, it.sessions, it.unwritable, it.without_majority], [2, 3, 1, 0]);
     }
 }

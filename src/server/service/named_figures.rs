@@ -125,7 +125,11 @@ impl Service {
 mod tests {
     use super::*;
     use crate::common::ids::Offset;
+    use crate::group::driver::DriverRequest;
+    use crate::server::service::consumers::PartitionOffset;
+    use crate::server::stub::callers::grant;
     use crate::server::stub::replica;
+    use crate::server::stub::serving::ServingNode;
 
     #[test]
     fn a_topics_counter_neither_falls_when_a_replica_goes_nor_counts_twice() {
@@ -143,5 +147,56 @@ mod tests {
         assert_eq!(look(&[(1, 1, 6), (2, 1, 7)]), (200, 13, 13));
         assert_eq!(look(&[(1, 1, 6)]), (100, 13, 13));
         assert_eq!(look(&[(1, 2, 10)]), (100, 23, 23));
+    }
+
+    /// It has led so many records, which take ten bytes each.
+    fn figures(group: u64, records: u64) -> ReplicaFigures {
+        let (group, id, led) = (GroupId(group), replica(1, 1), Volume { records, bytes: 0 });
+        ReplicaFigures { group, id, start: Offset::ZERO, tail: Offset(records), bytes: 10 * records, led }
+    }
+
+    #[test]
+    fn the_200_largest_topics_are_named_and_one_that_changes_sides_makes_no_counter_jump() {
+        let mut ledger = Ledger::default();
+        // Topic N has N records, but for the first. Gives the largest topic, and the others.
+        let mut look = |first: u64| {
+            let topics = (1..=202).map(|it| (it.to_string().into(), figures(it, if it == 1 { first } else { it })));
+            let told = ledger.look(topics);
+            assert_eq!(told.len(), 201);
+            [&told[0], &told[200]].map(|it| (it.name.clone(), it.disk_bytes, it.appended.records))
+        };
+        assert_eq!(look(1), [(Some("202".into()), 2_020, 202), (None, 10 + 20, 1 + 2)]);
+        assert_eq!(look(500), [(Some("1".into()), 5_000, 499), (None, 20 + 30, 1 + 2)]);
+    }
+
+    #[tokio::test]
+    async fn the_200_largest_lags_are_named_as_far_as_the_caller_may_know_them_and_the_others_are_summed() {
+        let node = ServingNode::among(1).await;
+        let (group, _) = (node.topic("t", 2, 1)[0], node.coordinate());
+        node.driver().script = Some(Box::new(move |request| {
+            let DriverRequest::Figures { reply } = request else { return Some(request) };
+            let _ = reply.send(vec![figures(group.0, 1_000), figures(group.0 + 1, 7)]);
+            None
+        }));
+        for lag in 1..=202 {
+            let at =
+                |partition, offset| PartitionOffset { topic: "t".into(), partition, offset, epoch: 0, text: "".into() };
+            let offsets = vec![at(0, Some(Offset(1_000 - lag))), at(1, None)];
+            node.service.commit_offsets(&lag.to_string(), None, offsets).await.unwrap();
+        }
+        let all = node.service.named_figures().await;
+        assert_eq!((all.lags.len(), all.lags[0].records, all.other_lags), (200, 202, Some(1 + 2)));
+
+        let (group, sum) = ((Operation::Describe, Kind::Group, "5"), (1..=202).sum::<u64>());
+        node.allow_ann(&[group]);
+        let ann = node.user("ann").await;
+        let sums = ann.named_figures().await;
+        assert_eq!((sums.lags.len(), sums.other_lags), (0, Some(sum)));
+        assert!(matches!(sums.topics[..], [TopicHere { name: None, disk_bytes: 10_070, .. }]));
+        assert_eq!(ann.cluster_figures().await.lags, [], "they name a topic");
+        node.change_rights([Kind::Cluster, Kind::Topic].map(|kind| grant("ann", Operation::Describe, kind, "t"))).await;
+        let hers = ann.named_figures().await;
+        assert_eq!((hers.lags.len(), hers.other_lags, hers.topics.len()), (1, Some(sum - 5), 2));
+        assert_eq!(ann.cluster_figures().await.lags, hers.lags);
     }
 }

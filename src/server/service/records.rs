@@ -129,3 +129,26 @@ fn partition_of_keys(batch: &Bytes, partitions: u32) -> Result<Option<u32>, Caus
     }
     Ok(chosen)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_batch_can_not_hold_is_refused_and_never_cut_to_fit() {
+        let (max, half) = (i64::MAX as u64, BATCH_BYTES_MAX / 2);
+        for (producer, epoch, time, bytes, fits) in [
+            (max, 32_767, max, half - 100, true),
+            (max + 1, 0, 0, 0, false),
+            (1, 32_768, 0, 0, false),
+            (1, 0, max + 1, 0, false),
+            (1, 0, 0, half, false),
+        ] {
+            let (value, timestamp) = (Some(Bytes::from(vec![0; bytes])), Some(TimestampMs(time)));
+            let records = (0..2).map(|_| PlainRecord { key: None, value: value.clone(), headers: vec![], timestamp });
+            let session = SessionPosition { producer: ProducerId(producer), epoch, sequence: 0 };
+            let built = batch_of(records, Some(&session), TimestampMs(1));
+            assert_eq!(built.is_ok(), fits, "{producer} {epoch} {time} {bytes}");
+        }
+    }
+}

@@ -58,6 +58,16 @@ fn a_condemned_replica_lends_the_entries_that_join_the_best_log() {
     assert_eq!(with(log(&[1, 1], 0), log(&[1, 2, 2], 2)), None, "entry 2 is another one");
 }
 
+#[test]
+fn the_terms_and_the_commit_of_a_condemned_replica_count() {
+    for (heard_of, terms, expected) in [(9, &[1][..], (9, 0)), (2, &[1, 7], (7, 1)), (2, &[1, 2], (5, 1))] {
+        let mut best = Best { node: NodeId(1), stored: log(&[1], 0), term: Term(5) };
+        let hard_state = HardState { term: heard_of, commit: 1, vote: 0 };
+        assert!(best.take_entries(RecoveredGroup { hard_state, ..log(terms, 0) }));
+        assert_eq!((best.term.0, best.stored.hard_state.commit), expected);
+    }
+}
+
 #[tokio::test]
 async fn every_directory_is_given_up_and_those_are_named_that_can_not_be() {
     let (disk, dirs) = (SimDisk::new(), ["/one", "/two", "/missing", "/four"].map(PathBuf::from));

@@ -101,6 +101,7 @@ impl Service {
 mod tests {
     use super::*;
     use rand::{rngs::StdRng, Rng, SeedableRng};
+    use ring::{digest, hmac};
 
     #[test]
     fn the_exchange_of_rfc_7677_succeeds_and_no_changed_one_does() {
@@ -135,5 +136,25 @@ mod tests {
         assert_eq!(user("y,,n=ann,r=x").unwrap(), "ann");
         assert_eq!(user("n,,n=a=2Cb=3D2C,r=x").unwrap(), "a,b=2C");
         assert_eq!((user("n,a=ann,n=ann,r=x"), user("n,a=root,n=ann,r=x")), (Some("ann".into()), None));
+    }
+
+    #[test]
+    fn a_right_proof_counts_only_with_the_header_and_the_nonce_of_its_exchange() {
+        let sign = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
+        let verifier = Verifier::from_salted_password(Mechanism::Sha256, b"salted", b"salt", 4_096);
+        let first = ClientFirst::parse(b"n,,n=ann,r=abc").unwrap();
+        let scram = Scram { first, verifier, password_revision: None, nonce: "abc123".into() };
+        for (last, counts) in [
+            ("c=biws,r=abc123", true),
+            ("c=biws,r=abcabc123", true),
+            ("c=eSws,r=abc123", false),
+            ("c=biws,r=abc", false),
+        ] {
+            let (all, key) = (format!("n=ann,r=abc,{},{last}", scram.challenge()), sign(b"salted", "Client Key"));
+            let signature = sign(digest::digest(&digest::SHA256, key.as_ref()).as_ref(), &all);
+            let proof: Vec<u8> = key.as_ref().iter().zip(signature.as_ref()).map(|(one, other)| one ^ other).collect();
+            let message = format!("{last},p={}", BASE64_STANDARD.encode(proof));
+            assert_eq!(scram.answer(message.as_bytes()).is_some(), counts, "{last}");
+        }
     }
 }

@@ -244,3 +244,16 @@ async fn each_node_tells_its_own_usage() {
     let merged = status(&node, Scope::Now, &[ClusterStatus { nodes, ..word_of(3, 0, (1, 1), None, &[]) }]).await;
     assert_eq!([1, 2].map(|at| merged.nodes[at].usage.map(|usage| usage.cpu_us)), [None, Some(3)]);
 }
+
+#[tokio::test]
+async fn a_move_waits_also_for_a_node_that_stays_and_without_which_there_is_no_majority() {
+    let node = ServingNode::among(3).await;
+    node.place(node.topic("t", 1, 2)[0], &[2, 3]);
+    let waits = async || Vec::from_iter(problems(&node).await.into_iter().filter(|it| it.contains(WAITS_FOR)));
+    node.reach(&[3]);
+    assert_eq!(waits().await, ["t/0 waits for node 2, which can't be reached"]);
+    node.reach(&[2]);
+    assert_eq!(waits().await, [""; 0]);
+    set_mark(&node, 2, NodeMark::Lost);
+    assert_eq!(waits().await, ["t/0 waits for node 2, which was given up"]);
+}
