@@ -1,5 +1,7 @@
 //! Plain HTTP of a stub node: probes, tokens, pages from other origins, and the names of its numbers.
 
+mod records;
+
 use super::table::{self, Format};
 use super::*;
 use crate::common::access::{AccessChange, Kind, Operation};

@@ -1,6 +1,7 @@
 //! Calls that another node has to answer.
 
 use super::*;
+use crate::common::access::{AccessChange, Kind, Operation};
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::server::hop::PASSED_ON;
 use futures::StreamExt;
@@ -99,4 +100,21 @@ async fn a_change_of_a_group_that_could_not_be_sent_did_not_happen() {
     node.topic("t", 1, 1);
     node.give_away(node.coordinate(), 2);
     assert_eq!(refusal(calls(&node).set_positions(positions("g", "t", 0..1))).await.0, Reason::NoLeader);
+}
+
+#[tokio::test]
+async fn a_read_ends_with_its_right_even_if_the_node_that_serves_it_has_not_heard_of_that() {
+    let (node, other, group, _ports) = two_nodes("t", 1).await;
+    // The other's catalog must not be older than the rights that a request is passed on with.
+    ["u", "v"].into_iter().for_each(|name| drop(other.leaderless_topic(name, 1, 1)));
+    [&node, &other].into_iter().for_each(|node| node.allow_ann(&[(Operation::Read, Kind::Topic, "t")]));
+    other.append(group, small(1));
+    let from = Some(wire::read_request::From::Offset(0));
+    let read = wire::ReadRequest { topic: "t".into(), from, follow: true, ..Default::default() };
+    let mut answers =
+        GrpcService { service: node.user("ann").await }.read(Request::new(read)).await.unwrap().into_inner();
+    assert_eq!(answers.next().await.unwrap().unwrap().batches.len(), 1);
+    node.change_rights([AccessChange::Revoke(right("ann", Operation::Read, Kind::Topic, "t"))]).await;
+    other.append(group, small(1));
+    assert_eq!(detail(&answers.next().await.unwrap().unwrap_err()).reason(), Reason::PermissionDenied);
 }

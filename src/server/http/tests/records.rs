@@ -1,0 +1,136 @@
+//! Streams of records: where they begin, what their ids say, and what a trim or a lost majority does to them.
+
+use super::*;
+use crate::common::ids::Offset;
+use crate::group::driver::ReadOutcome;
+use crate::server::stub::serving::small;
+
+const LINES: &str = "*/*";
+const EVENTS: &str = "text/event-stream";
+
+/// Nothing is read yet when it returns.
+async fn open(stub: &ServingNode, accepted: &str, query: &str) -> Response<Body> {
+    serving(stub).ask(Proof::Plain, &format!("GET /topics/t/records?{query}"), &[("accept", accepted)]).await
+}
+
+/// Each record as `partition/offset`, each failure by its status, each id without its mark, and the names of events.
+async fn brief(answer: Response<Body>) -> String {
+    let (_, text) = whole(answer).await;
+    let word = |line: &str| match line.split_once(": ").filter(|_| !line.starts_with('{')).unwrap_or(("data", line)) {
+        ("id", id) => Some(format!("#{}", id.split_once('~')?.0)),
+        ("event", name) => Some(name.to_owned()),
+        ("data", json) => match serde_json::from_str::<Value>(json).ok()? {
+            record if record["offset"].is_u64() => Some(format!("{}/{}", record["partition"], record["offset"])),
+            other => other.get("status").or(other.get("records")).map(Value::to_string),
+        },
+        _ => None,
+    };
+    text.lines().filter_map(word).collect::<Vec<_>>().join(" ")
+}
+
+/// Each partition has batches of these seconds and so many records.
+async fn topic_of(partitions: &[&[(u64, usize)]]) -> (ServingNode, Vec<GroupId>) {
+    let stub = ServingNode::among(1).await;
+    let groups = stub.topic("t", partitions.len() as u32, 1);
+    for (group, batches) in groups.iter().zip(partitions) {
+        batches.iter().for_each(|(second, records)| stub.append_at(*group, second * 1_000, small(*records)));
+    }
+    (stub, groups)
+}
+
+#[tokio::test]
+async fn records_are_picked_by_the_logs_time_and_then_by_partition_also_within_a_batch() {
+    let (stub, groups) = topic_of(&[&[(10, 2), (40, 2)], &[(20, 1), (40, 1)], &[], &[(5, 2), (30, 1)]]).await;
+    stub.trim(groups[3], 1);
+    for (query, expected) in [
+        ("first=1", "3/1"),
+        ("first=2", "0/0 3/1"),
+        ("first=6", "0/0 0/1 0/2 1/0 3/1 3/2"),
+        ("last=1", "1/1"),
+        ("last=2", "0/3 1/1"),
+        ("last=5", "0/2 0/3 1/0 1/1 3/2"),
+        ("last=99", "0/0 0/1 0/2 0/3 1/0 1/1 3/1 3/2"),
+        ("from=@20&until=@40", "1/0 3/2"),
+        ("from=@40&until=@20", ""),
+        ("from=@11&first=2", "1/0 3/2"),
+        ("until=@40&last=1", "3/2"),
+        ("partition=0&from=3&until=99", "0/3"),
+        ("partition=3&until=0", ""),
+        ("partition=3&from=0", "410"),
+        ("partition=3&from=3", ""),
+        ("partition=3&from=4", "410"),
+    ] {
+        assert_eq!(brief(open(&stub, LINES, query).await).await, expected, "{query}");
+    }
+    stub.driver().group(groups[0]).records.faults.push_back(ReadOutcome::Trimmed { start: Offset(1) });
+    assert_eq!(
+        brief(open(&stub, LINES, "first=1").await).await,
+        "503",
+        "a trim during the search is worth another try"
+    );
+}
+
+#[tokio::test]
+async fn an_id_names_the_offsets_behind_what_was_sent_or_not_wanted() {
+    let (stub, _) = topic_of(&[&[(1, 2)], &[(1, 1)]]).await;
+    for (query, expected) in [
+        ("", "#0,0 start 3 #1,0 0/0 #2,0 0/1 #2,1 1/0 #2,1 end"),
+        ("key=k", "#0,0 start 3 #2,1 #2,1 end"),
+        ("from=1~74747475", "#1,0 start 2 #2,0 0/1 #2,1 1/0 #2,1 end"),
+        ("from=1,1~74747475", "410"),
+        ("from=1,1,0~74747476", "400"),
+    ] {
+        assert_eq!(brief(open(&stub, EVENTS, &format!("follow=false&{query}")).await).await, expected, "{query}");
+    }
+    for (accepted, kind) in [(EVENTS, EVENTS), (LINES, "application/x-ndjson")] {
+        assert_eq!(open(&stub, accepted, "").await.headers()["content-type"], kind);
+    }
+}
+
+#[tokio::test]
+async fn each_event_has_an_id_up_to_64_partitions() {
+    for (partitions, ids) in [(64, 5), (65, 3)] {
+        let stub = ServingNode::among(1).await;
+        stub.append(stub.topic("t", partitions, 1)[0], small(3));
+        assert_eq!(brief(open(&stub, EVENTS, "follow=false").await).await.matches('#').count(), ids);
+    }
+}
+
+#[tokio::test]
+async fn a_trim_before_the_first_record_fails_only_a_stream_that_named_its_offset_and_does_not_skip() {
+    for (query, expected) in [
+        ("from=earliest", [true, false, false]),
+        ("from=@1", [true, false, false]),
+        ("from=0", [false, false, true]),
+        ("from=0&skip", [true, true, false]),
+    ] {
+        let (stub, groups) = topic_of(&[&[(1, 3)]]).await;
+        let answer = open(&stub, EVENTS, &format!("follow=false&{query}")).await;
+        stub.trim(groups[0], 2);
+        let told = brief(answer).await;
+        assert!(told.starts_with("#0 start 3") && !told.contains("0/1"), "{told}");
+        assert_eq!(["#3 0/2", "skipped 2", "failure 410"].map(|part| told.contains(part)), expected, "{query}: {told}");
+    }
+}
+
+#[tokio::test]
+async fn a_stream_asks_a_majority_only_where_it_needs_the_tail() {
+    let (stub, groups) = topic_of(&[&[(1, 1)]]).await;
+    stub.set_majority(groups[0], false);
+    for (query, status) in [
+        ("", 503),
+        ("follow&last=1", 503),
+        ("follow&from=latest", 503),
+        ("stale&from=2", 503),
+        ("stale&last=1", 200),
+        ("follow", 200),
+        ("follow&from=1", 200),
+    ] {
+        assert_eq!(open(&stub, LINES, query).await.status(), status, "{query}");
+    }
+    stub.set_majority(groups[0], true);
+    for (query, expected) in [("stale", "0/0"), ("stale&from=2", "0/2"), ("from=2", "0/2 0/3")] {
+        stub.append_elsewhere(groups[0], small(1));
+        assert_eq!(brief(open(&stub, LINES, query).await).await, expected, "{query}");
+    }
+}
