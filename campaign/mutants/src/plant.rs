@@ -1,13 +1,15 @@
 //! Finds the mutants of one file, and writes its text with all of them behind the switch. It touches no file.
 //!
-//! Constants, patterns and the arguments of macros stay as they are, and so does code for tests and for the simulator.
+//! Constants and the arguments of macros other than `matches!` stay as they are, and so does code for tests and for the
+//! simulator.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::{Range, RangeInclusive};
+use syn::parse::ParseStream;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
-use syn::{Attribute, BinOp, Block, Expr, Signature, Stmt};
+use syn::{Attribute, BinOp, Block, Expr, Pat, Signature, Stmt, Token};
 
 /// So much of its code names a mutant.
 const CODE_CHARS_MAX: usize = 100;
@@ -173,6 +175,29 @@ impl Finder<'_> {
         self.add(all.clone(), all, &[change], vec![text("(match (&("), left, text("), &("), right, end]);
     }
 
+    /// Each alternative in the pattern of a `matches!` matches no more.
+    fn alternatives(&mut self, call: &syn::ExprMacro) {
+        let Ok((matched, pattern, guard)) = call.mac.parse_body_with(parts_of_matches) else { return };
+        let mut choices = Choices::default();
+        choices.visit_pat(&pattern);
+        let (source, pattern) = (self.source, pattern.span().byte_range());
+        let guard = guard.map_or("true", |guard| &source[guard.span().byte_range()]);
+        let (mut changes, mut arms) = (Vec::new(), String::new());
+        for (choice, alternative) in choices.0 {
+            let alone = [pattern.start..choice.start, alternative.clone(), choice.end..pattern.end];
+            let alone = alone.map(|part| &source[part]).concat();
+            arms += &format!("{alone} if ({guard}) && crate::mutant::on(@N + {}) => false, ", changes.len());
+            changes.push(format!("without {}", source[alternative].split_whitespace().collect::<Vec<_>>().join(" ")));
+        }
+        if !changes.is_empty() {
+            let (matched, pattern) = (matched.span().byte_range(), &source[pattern]);
+            let all =
+                format!("(match {} {{ {arms}{pattern} if {guard} => true, _ => false }})", &source[matched.clone()]);
+            let changes: Vec<&str> = changes.iter().map(String::as_str).collect();
+            self.add(call.span().byte_range(), call.span().byte_range(), &changes, vec![Piece::Text(all)]);
+        }
+    }
+
     fn step(&mut self, binary: &syn::ExprBinary, change: &str) {
         let Expr::Lit(syn::ExprLit { lit: syn::Lit::Int(one), .. }) = &*binary.right else { return };
         if one.base10_digits() == "1" {
@@ -228,6 +253,22 @@ impl<'ast> Visit<'ast> for Finder<'_> {
         visit::visit_expr_while(self, repeat);
     }
 
+    /// An arm can be left out where the last one takes everything. One with a guard has that guard's mutants.
+    fn visit_expr_match(&mut self, choice: &'ast syn::ExprMatch) {
+        if let Some((_, others)) = choice.arms.split_last().filter(|(last, _)| takes_everything(last)) {
+            for arm in others.iter().filter(|arm| arm.guard.is_none()) {
+                self.wrap(arm.pat.span().byte_range(), &["arm left out"], "", " if !@ON");
+            }
+        }
+        visit::visit_expr_match(self, choice);
+    }
+
+    fn visit_expr_macro(&mut self, call: &'ast syn::ExprMacro) {
+        if call.mac.path.is_ident("matches") {
+            self.alternatives(call);
+        }
+    }
+
     fn visit_arm(&mut self, arm: &'ast syn::Arm) {
         if let Some((_, guard)) = &arm.guard {
             self.condition(guard);
@@ -273,6 +314,33 @@ impl<'ast> Visit<'ast> for Finder<'_> {
         }
         visit::visit_stmt(self, statement);
     }
+}
+
+/// Where each `a | b` of a pattern stands, with each of its alternatives.
+#[derive(Default)]
+struct Choices(Vec<(Range<usize>, Range<usize>)>);
+
+impl<'ast> Visit<'ast> for Choices {
+    fn visit_pat_or(&mut self, choice: &'ast syn::PatOr) {
+        self.0.extend(choice.cases.iter().map(|case| (choice.span().byte_range(), case.span().byte_range())));
+    }
+}
+
+/// What is matched, the pattern and its guard.
+fn parts_of_matches(input: ParseStream) -> syn::Result<(Expr, Pat, Option<Expr>)> {
+    let matched = input.parse()?;
+    input.parse::<Token![,]>()?;
+    let pattern = Pat::parse_multi_with_leading_vert(input)?;
+    let guard = input.parse::<Option<Token![if]>>()?.map(|_| input.parse()).transpose()?;
+    input.parse::<Option<Token![,]>>()?;
+    Ok((matched, pattern, guard))
+}
+
+fn takes_everything(arm: &syn::Arm) -> bool {
+    let is_variable =
+        |name: &syn::PatIdent| name.subpat.is_none() && name.ident.to_string().starts_with(char::is_lowercase);
+    arm.guard.is_none()
+        && (matches!(&arm.pat, Pat::Wild(_)) || matches!(&arm.pat, Pat::Ident(name) if is_variable(name)))
 }
 
 const BUILDS_APART: [&str; 3] = ["test", "planted", "madsim"];
@@ -334,6 +402,23 @@ mod tests {
     fn tests_and_the_simulators_code_have_no_mutants() {
         let source = "fn f() { #[cfg(planted)] g(); #[cfg(test)] g(); } #[cfg(test)] mod t { fn f() { g(); } }";
         assert_eq!(names(source), [""; 0]);
+    }
+
+    #[test]
+    fn an_arm_is_left_out_only_where_another_takes_its_place() {
+        let source = "fn f() { match a { 1 => b, other => c } match a { Some(_) => b, None => c } }";
+        assert_eq!(names(source), ["f: arm left out: 1"]);
+        assert!(planted(source).text.contains("{ 1 if !crate::mutant::on(1) => b, other => c }"));
+    }
+
+    #[test]
+    fn each_alternative_of_a_pattern_is_taken_away() {
+        let source = "fn f() -> bool { matches!(a, B); matches!(a, Some(B | C) if d) }";
+        assert_eq!(names(source), ["B", "C"].map(|gone| format!("f: without {gone}: matches!(a, Some(B | C) if d)")));
+        let arms =
+            "Some(B) if (d) && on(1 + 0) => false, Some(C) if (d) && on(1 + 1) => false, Some(B | C) if d => true";
+        let text = planted(source).text.replace("crate::mutant::", "");
+        assert_eq!(text, format!("fn f() -> bool {{ matches!(a, B); (match a {{ {arms}, _ => false }}) }}"));
     }
 
     #[test]
