@@ -10,6 +10,7 @@ use std::cell::Cell;
 thread_local! {
     static HELD: Cell<i64> = const { Cell::new(0) };
     static MOST: Cell<i64> = const { Cell::new(0) };
+    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
 }
 
 /// The system's allocator, counting.
@@ -20,6 +21,7 @@ fn count(bytes: i64) {
     let _ = HELD.try_with(|held| {
         let now = held.get() + bytes;
         held.set(now);
+        let _ = ALLOCATIONS.try_with(|count| count.set(count.get() + u64::from(bytes > 0)));
         let _ = MOST.try_with(|most| most.set(most.get().max(now)));
     });
 }
@@ -45,6 +47,16 @@ unsafe impl GlobalAlloc for Counting {
         count(size as i64 - layout.size() as i64);
         unsafe { System.realloc(held, layout, size) }
     }
+}
+
+/// The bytes that this thread holds now.
+pub fn held() -> i64 {
+    HELD.get()
+}
+
+/// How often this thread has asked for memory.
+pub fn allocations() -> u64 {
+    ALLOCATIONS.get()
 }
 
 /// The most bytes that this thread ever held at once; zero where another allocator is at work.

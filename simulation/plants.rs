@@ -983,6 +983,35 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::AS_MODELLED,
     },
+    Plant {
+        name: "generations-stored-side-by-side",
+        what: "a group's next generation does not wait for the one before, and each first asks the catalog",
+        incident: "Balsa 0.2.0: of static members that came back at once, one was on record under its old id",
+        worlds: WHOLE,
+        found_by: rule::GENERATIONS_IN_ORDER,
+    },
+    Plant {
+        name: "holder-trusts-its-uptime",
+        what: "a lock's holder is sure of it though its wall clock has passed the lease's end",
+        incident: "Balsa 0.2.0: a holder whose machine was suspended took the lock for held",
+        worlds: WHOLE,
+        found_by: rule::SLEEPER_KNOWS,
+    },
+    // What is idle
+    Plant {
+        name: "unknown-groups-remembered",
+        what: "the coordinator remembers each consumer group that it ever heard of",
+        incident: "Balsa 0.2.0: 400,000 heartbeats for unknown groups cost 160 MiB",
+        worlds: WHOLE,
+        found_by: rule::IDLE_IS_FREE,
+    },
+    Plant {
+        name: "idle-leases-gone-through",
+        what: "the leader of the keys goes through all leases at each tick",
+        incident: "Balsa 0.2.0: 74,000 leases cost 13 % of a core at rest",
+        worlds: WHOLE,
+        found_by: rule::IDLE_IS_FREE,
+    },
     // New keys
     Plant {
         name: "keys-made-before-the-founders",
@@ -1047,5 +1076,8 @@ pub const FOUND_UNDER_FEW_FAULTS: &[(&str, &[FaultClass])] = &[
     ("level-raised-before-it-is-written", &[FaultClass::Upgrade]),
     ("deposed-coordinator-tells-positions", &[FaultClass::SplitBrain, FaultClass::Pause]),
     ("last-try-speaks-for-all", &[FaultClass::LeaderFromFollowers, FaultClass::Kill]),
+    ("holder-trusts-its-uptime", &[FaultClass::Pause]),
+    ("unknown-groups-remembered", &[FaultClass::Pause]),
+    ("idle-leases-gone-through", &[FaultClass::Pause]),
     ("lease-expired-though-renewed", &[FaultClass::DiskSlow]),
 ];

@@ -92,6 +92,9 @@ rules! {
         MAJORITY_GIVEN_UP = "majority-given-up" =>
             "no node begins anew or is given up while a group has no majority without it, unless an operator forces \
              that; whole world only",
+        GENERATIONS_IN_ORDER = "generations-in-order" =>
+            "no generation of a consumer group overwrites a later one: a member that has gone or was replaced is in none that \
+             is agreed on afterwards; whole world only",
         SLEEP_UNMATCHED = "sleep-unmatched" =>
             "a group becomes quiescent only when every member has all entries on its disk",
     }
@@ -184,6 +187,11 @@ rules! {
         REFUSED_ALONE = "refused-alone" =>
             "a node that is cut off answers appends and tails with UNAVAILABLE, with nothing done, within two \
              election timeouts",
+        SLEEPER_KNOWS = "sleeper-knows" =>
+            "a lock's holder whose machine slept beyond its lease is not sure of the lock when it wakes, and is told so within \
+             seconds; whole world only",
+        IDLE_IS_FREE = "idle-is-free" =>
+            "idle leases and unknown consumer groups add no work to a cluster at rest, and such groups no memory; whole world only",
         LEADS_ALONE = "leads-alone" => "a leader that reaches no majority steps down; core world only",
         HUNG_DISK_LEADS = "hung-disk-leads" =>
             "a node whose disk has answered no write for long leads no group; whole world only",

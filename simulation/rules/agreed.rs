@@ -1,6 +1,7 @@
 //! What a group has agreed on: the committed prefix, the configurations, the leaders; and a state machine that applies
 //! the prefix once, from the beginning, without a restart or a snapshot ever.
 
+use super::generations::Generations;
 use super::kept::{digest_of, EntryMark};
 use super::majorities::Majorities;
 use super::plans::Plans;
@@ -52,6 +53,7 @@ pub struct Agreed {
     /// What groups are to become, if this is the catalog's.
     pub plans: Plans,
     pub majorities: Majorities,
+    pub generations: Generations,
     timestamp: TimestampMs,
     /// A leader was seen to send this commit, and it was found on a majority.
     pub commit_checked: u64,
@@ -71,6 +73,7 @@ impl Agreed {
             reference: Machine::restore(&base.state).ok(),
             plans: Plans::default(),
             majorities: Majorities::default(),
+            generations: Generations::default(),
             timestamp: base.timestamp,
             commit_checked: base.index.0,
         }
@@ -207,6 +210,7 @@ impl Agreed {
                 for command in payload.commands {
                     let before = catalog_of(machine);
                     machine.apply(place, &command.bytes);
+                    self.generations.applied(&command.bytes, machine);
                     if let Some((before, after)) = before.zip(catalog_of(machine)) {
                         self.plans.applied(&command.bytes, &before, &after);
                         self.majorities.applied(&command.bytes, &before, &after);

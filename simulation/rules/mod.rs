@@ -9,6 +9,7 @@
 
 pub mod agreed;
 mod campaigns;
+mod generations;
 mod gone;
 pub mod kept;
 pub mod log_time;
@@ -18,7 +19,7 @@ mod replica;
 pub mod retention;
 mod stands;
 
-use crate::simulation::rule::Rule;
+use crate::simulation::rule::{self, Rule};
 use agreed::Agreed;
 use balsa::group::observe::Observed;
 use balsa::ids::{GroupId, ReplicaId};
@@ -167,6 +168,9 @@ impl Rules {
             Observed::Taken { effects, term, leads, digest } => {
                 let changes = model.agreed.changes();
                 model.taken(id, effects, term.0, *leads, *digest)?;
+                if let Some(what) = model.agreed.generations.overtaken.take().filter(|_| self.has_catalog) {
+                    return Err((rule::GENERATIONS_IN_ORDER, what));
+                }
                 if group == GroupId::CATALOG {
                     self.check_plans()?;
                 }

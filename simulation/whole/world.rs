@@ -8,11 +8,13 @@ use super::aims::Aims;
 use super::clients::{self, administrator, Clients, Log, Shared};
 use super::ending::{self, LIVENESS_BOUND};
 use super::forgery;
+use super::idle;
 use super::machine::{client_address, End, Happened, Machine, Process, Watch};
 use super::maintenance;
 use super::new_keys;
 use super::options::Options;
 use super::recovery::{self, Cast};
+use super::sleeper;
 use super::stage::{now_us, Stage};
 use super::status;
 use super::strikes::{Machines, Stricken, Strikes};
@@ -196,6 +198,10 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
             let deleting = desk.spawn(new_keys::delete_and_ask_again(stage.clone(), desk_client.clone()));
             wait(&mut strikes, &mut told, deleting).await;
         }
+        if options.nodes == 3 && !stage.is_broken() {
+            wait(&mut strikes, &mut told, desk.spawn(sleeper::run(shared.clone(), seed))).await;
+            wait(&mut strikes, &mut told, desk.spawn(idle::run(shared.clone(), seed))).await;
+        }
     }
     if let Some(disaster) = options.disaster.filter(|_| !stage.is_broken()) {
         end_clients(&clients, &desk);
@@ -212,6 +218,7 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
 async fn switch_rights_on(shared: &Arc<Shared>, desk: &NodeHandle) -> bool {
     (1..=shared.options.machines()).for_each(|node| certify(client_address(node).ip(), Proof::Node));
     certify(DESK_ADDRESS, Proof::Client(administrator::ADMINISTRATOR.to_owned()));
+    certify(sleeper::ADDRESS, Proof::Client(administrator::WORKER.to_owned()));
     desk.spawn(administrator::switch_on(shared.clone())).await.unwrap_or(false)
 }
 

@@ -4,6 +4,11 @@
 //! branch* is one that is rarely taken and matters; the simulator counts how often it was. Both stand in
 //! `simulation/probes/`, and that build inserts them into the code. `simulation/plants.rs` describes the bugs.
 
+#[path = "../../simulation/probes/sleep.rs"]
+pub mod sleep;
+#[path = "../../simulation/probes/visits.rs"]
+pub mod visits;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

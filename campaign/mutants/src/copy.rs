@@ -77,7 +77,8 @@ impl Copy {
                 }
             } else if file == "src/lib.rs" {
                 bytes = [b"#![allow(warnings)] ", &bytes[..], b"mod mutant;\n"].concat();
-            } else if file.starts_with("simulation/probes/") && file.ends_with(".txt") {
+            } else if file.starts_with("simulation/probes/") && file.ends_with(".txt") && !file.ends_with("/common.txt")
+            {
                 bytes.clear(); // their snippets do not fit code with mutants, and the sweeps plant no bug
             }
             write(&folder.join(file), &bytes)?;

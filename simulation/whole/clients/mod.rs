@@ -232,6 +232,7 @@ enum Kind {
     OwnKeys,
     Queues,
     Members,
+    Fleet,
     OwnGroups,
     KafkaProducer,
     KafkaReader,
@@ -301,10 +302,11 @@ impl Clients {
         let usual = [Kind::Unary, Kind::Unary, Kind::Reads, Kind::Reads].into_iter().chain(others);
         let of_keys = KINDS_OF_KEYS.iter().copied().filter(|_| shared.options.keys);
         let members = MEMBERS.iter().copied().filter(|_| shared.options.members);
+        let fleet = (shared.options.members && seed.is_multiple_of(3)).then_some(Kind::Fleet);
         let Options { rights, keys, .. } = *shared.options;
         let of_rights = KINDS_OF_RIGHTS.iter().copied().filter(|kind| rights && (keys || *kind != Kind::GuestWatches));
         let of_kafka = KINDS_OF_KAFKA.iter().copied().filter(|_| shared.options.kafka);
-        for (id, kind) in (1..).zip(usual.chain(of_keys).chain(members).chain(of_rights).chain(of_kafka)) {
+        for (id, kind) in (1..).zip(usual.chain(of_keys).chain(members).chain(of_rights).chain(of_kafka).chain(fleet)) {
             let address = [10, 0, 1, id as u8].into();
             let machine = Handle::current().create_node().name(format!("c{id}")).ip(address).build();
             if let Some(name) = kind.certified_as().filter(|_| rights) {
@@ -329,6 +331,7 @@ impl Clients {
                 Kind::OwnKeys => machine.spawn(etcd::own_keys(client)),
                 Kind::Queues => machine.spawn(etcd::queues(client)),
                 Kind::Members => machine.spawn(kafka::members::run(client)),
+                Kind::Fleet => machine.spawn(kafka::fleet::run(client)),
                 Kind::OwnGroups => machine.spawn(kafka::groups::run(client)),
                 Kind::KafkaProducer => machine.spawn(kafka::producer::run(client)),
                 Kind::KafkaReader => machine.spawn(kafka::reader::run(client)),

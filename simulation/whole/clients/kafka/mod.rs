@@ -3,6 +3,7 @@
 pub mod connection;
 pub mod crew;
 pub mod fields;
+pub mod fleet;
 pub mod groups;
 pub mod members;
 pub mod producer;
@@ -37,7 +38,7 @@ async fn to_leader(client: &mut Client, topic: &str, partition: u32) -> Option<C
 }
 
 /// Connects to the node that some node names as the coordinator.
-async fn to_coordinator(client: &mut Client, group: &str) -> Option<Connection> {
+pub async fn to_coordinator(client: &mut Client, group: &str) -> Option<Connection> {
     client.began("operation.find-coordinator", &[]);
     let wanted = FindCoordinatorRequest { key: group.into(), coordinator_keys: vec![group.into()], key_type: 0 };
     let found = to_any(client).await?.ask(&wanted).await?;
