@@ -61,11 +61,14 @@ pub async fn run(shared: Arc<Shared>, seed: u64) -> Option<()> {
     Some(())
 }
 
+/// Waits until no log grows, and no replica or disk does anything. A partition that has lost its majority never rests.
 async fn until_at_rest(stage: &Stage) -> Option<()> {
     for _ in 0..TRIES_MAX {
         let before = entries(stage);
         sleep(REST).await;
-        if entries(stage) == before {
+        let events = stage.lock().trace.hash();
+        sleep(Duration::from_secs(1)).await;
+        if entries(stage) == before && stage.lock().trace.hash() == events {
             return Some(());
         }
     }
