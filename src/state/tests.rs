@@ -42,6 +42,14 @@ fn a_full_disk_refuses_what_adds_data_and_keeps_room_for_what_frees_some() {
 }
 
 #[test]
+fn a_full_disk_refuses_a_batch_whichever_protocol_brought_it() {
+    let batch = Bytes::from(vec![0; 100]);
+    for command in [PartitionCommand::Produce { batch: batch.clone() }, PartitionCommand::ProduceOn { batch }] {
+        assert!(Machine::adds_data(&command.encode()), "{command:?}");
+    }
+}
+
+#[test]
 fn only_a_transaction_that_older_programs_would_refuse_needs_level_3() {
     let fits = COMMAND_BYTES_MAX - (put(COMMAND_BYTES_MAX).len() - COMMAND_BYTES_MAX);
     for (command, level) in [(put(fits), Level(2)), (put(fits + 1), Level(3))] {

@@ -17,6 +17,10 @@ use std::sync::Arc;
 
 const GROUP: GroupId = GroupId(3);
 
+fn small_files() -> JournalOptions {
+    JournalOptions { file_bytes: 64 << 10, first_file_bytes: 64 << 10, ..JournalOptions::default() }
+}
+
 /// A node's directory. Its files lie on a simulated disk; its folders are real as well, since a report asks the system
 /// whether a path is one.
 struct Stopped {
@@ -64,8 +68,7 @@ impl Stopped {
         segments.finish_flush(now(flush.run())).unwrap();
 
         let owner = JournalIdentity { node_id: NodeId(5), incarnation: Incarnation([7; 16]) };
-        let small = JournalOptions { file_bytes: 64 << 10, first_file_bytes: 64 << 10, ..JournalOptions::default() };
-        let mut journal = now(Journal::create(disk, node.journal(), small, owner)).unwrap();
+        let mut journal = now(Journal::create(disk, node.journal(), small_files(), owner)).unwrap();
         let write = GroupWrite {
             entries: vec![Entry { index: recorded + 1, term: 2, data: "four".into(), ..Entry::default() }],
             hard_state: Some(HardState { term: 4, vote: 6, commit: recorded }),
@@ -183,4 +186,29 @@ fn a_journal_file_must_be_whole_if_the_identity_names_it_and_need_not_otherwise(
             json!([named, position])
         );
     }
+}
+
+#[test]
+fn the_end_of_a_journal_file_is_damage_once_a_later_file_says_that_it_was_synced() {
+    let node = Stopped::new("older", "data", 9);
+    let (mut journal, _) = now(Journal::open(Arc::new(node.disk.clone()), node.journal(), small_files())).unwrap();
+    let in_use = || {
+        let files = node.lines(Kind::Journal, &node.journal(), "file", &["/epoch", "/file", "/end", "/rounds"]);
+        let mut files: Vec<(u64, PathBuf, u64, u64)> = serde_json::from_value(files).unwrap();
+        files.retain(|(.., group_commits)| *group_commits > 0);
+        files.sort();
+        files
+    };
+    let (before, mut index) = (in_use().len(), 10);
+    while in_use().len() == before {
+        index += 1;
+        let entries = vec![Entry { index, term: 2, data: vec![1; 9_000].into(), ..Entry::default() }];
+        now(journal.write_group_commit(vec![GroupWrite { group: GROUP, entries, ..GroupWrite::default() }])).unwrap();
+    }
+    let (_, older, end, _) = in_use().swap_remove(before - 1);
+    let rounds = node.lines(Kind::Journal, &older, "round", &["/position"]);
+    let last = rounds.as_array().unwrap().last().unwrap()[0].as_u64().unwrap();
+    assert!(node.disk.flip(&older, last + 20, 1));
+    let synced = format!("group commits through position {end} were synced");
+    assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[older, synced]]));
 }

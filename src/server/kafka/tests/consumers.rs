@@ -4,6 +4,7 @@ use super::client::*;
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::GroupId;
 use crate::state::catalog::CatalogCommand;
+use crate::state::consumers::ConsumersCommand;
 use bytes::Bytes;
 
 /// Partition 0 of topic `t`, as consumers write it.
@@ -173,6 +174,19 @@ async fn a_second_member_makes_the_first_join_again_and_the_leader_alone_hears_o
     assert_eq!((leader.generation_id, instances), (2, vec![None, Some("two")]));
     let follower = other.receive::<JoinGroupRequest>().await;
     assert_eq!((follower.generation_id, follower.leader, follower.members), (2, first.member_id, vec![]));
+}
+
+#[tokio::test]
+async fn a_member_has_both_its_timeouts_and_in_the_first_version_that_of_its_session_twice() {
+    for (version, expected) in [(0, (20_000, 20_000)), (1, (20_000, 300_000))] {
+        let (node, offsets, mut client) = coordinator().await;
+        let request = JoinGroupRequest { session_timeout_ms: 20_000, rebalance_timeout_ms: 300_000, ..join("", None) };
+        let joined = client.ask_in(version, request).await;
+        assert_eq!(client.ask(sync(&joined)).await.error_code, NONE);
+        let stored = ConsumersCommand::decode(node.proposed(offsets).last().unwrap());
+        let Ok(ConsumersCommand::SetGeneration { generation, .. }) = stored else { panic!("{stored:?}") };
+        assert_eq!((generation.members[0].session_ms, generation.members[0].rebalance_ms), expected);
+    }
 }
 
 #[tokio::test]
