@@ -26,6 +26,8 @@ pub struct Taken {
     pub backup: Backup,
     pub before: Truth,
     pub after: Truth,
+    /// Otherwise its process ended behind the list, and a power failure may still take that.
+    is_acknowledged: bool,
 }
 
 /// See the module's text.
@@ -102,12 +104,12 @@ impl Archive {
             Err(RecoveryError::Cluster { .. } | RecoveryError::Refused(_)) => stage.hit("backup.failed"),
             Err(error) => return broken(format!("no backup is taken, with a disk that is well: {}", chain(error))),
         }
-        let listed = self.after_crash().await?;
+        let (listed, is_acknowledged) = (self.after_crash().await?, took.is_ok());
         if let Some((backup, _)) = took.ok().filter(|(backup, _)| !listed.contains(backup)) {
             return broken(format!("{} was taken, and is not there", backup.path.display()));
         }
         let new = listed.last().filter(|last| self.taken.last().is_none_or(|known| known.backup < **last));
-        self.taken.extend(new.cloned().map(|backup| Taken { backup, before, after }));
+        self.taken.extend(new.cloned().map(|backup| Taken { backup, before, after, is_acknowledged }));
         self.kept(&listed, TimestampMs::ZERO)?;
         Ok(new.is_some())
     }
@@ -141,10 +143,11 @@ impl Archive {
         }
     }
 
-    /// The newest backup is still there, and so are all from a time on.
+    /// The newest acknowledged backup or a later one is still there, and so are all acknowledged ones from a time on.
     fn kept(&mut self, listed: &[Backup], from: TimestampMs) -> Judged {
-        let from = from.min(self.taken.last().map_or(from, |newest| newest.backup.time));
-        if let Some(gone) = self.taken.iter().find(|one| one.backup.time >= from && !listed.contains(&one.backup)) {
+        let from = from.min(listed.last().map_or(TimestampMs::ZERO, |newest| newest.time));
+        let mut owed = self.taken.iter().filter(|one| one.is_acknowledged && one.backup.time >= from);
+        if let Some(gone) = owed.find(|one| !listed.contains(&one.backup)) {
             return broken(format!("{} is gone", gone.backup.path.display()));
         }
         self.taken.retain(|one| listed.contains(&one.backup));

@@ -234,6 +234,8 @@ pub async fn thin_out(
     for backup in &kept {
         needed.extend(backup.list(disk).await?.logs.iter().flat_map(|log| log.paths(&dir)).map(|(path, _)| path));
     }
+    // A backup that was killed at its end leaves a list whose name a power failure can still take.
+    disk.sync_dir(&dir).await.map_err(RecoveryError::disk(&dir, "synced"))?;
     for backup in &old {
         disk.remove(&backup.path).await.map_err(RecoveryError::disk(&backup.path, "removed"))?;
     }

@@ -199,6 +199,25 @@ async fn older_backups_go_with_the_files_that_only_they_need_and_the_newest_stay
 }
 
 #[tokio::test]
+async fn no_backup_goes_for_the_sake_of_one_that_a_power_failure_can_still_take() {
+    let story = Story::of(&[(35, (1, 5)), (55, (1, 7))]).await;
+    let list = story.backups().await.remove(1).path;
+    let unfinished = list.with_extension("part");
+    story.disk.rename(&list, &unfinished).await.unwrap();
+    story.disk.sync_dir(list.parent().unwrap()).await.unwrap();
+    story.disk.rename(&unfinished, &list).await.unwrap();
+    for operations in 0..8 {
+        let disk = story.disk.fork();
+        disk.freeze_after(operations);
+        let _ = thin_out(&disk, folder(), CLUSTER, TimestampMs(99_000)).await;
+        for seed in 0..32 {
+            let left = backups_in(&disk.crash(seed), folder()).await.unwrap_or_default();
+            assert!(!left.is_empty(), "after {operations} operations, with seed {seed}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn nothing_is_thinned_out_while_a_backup_writes_or_a_list_that_stays_is_damaged() {
     let story = Story::of(&[(35, (1, 5)), (55, (1, 7)), (65, (1, 8))]).await;
     let writing = lock(&story.disk, folder()).await.unwrap();
