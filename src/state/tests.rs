@@ -14,6 +14,7 @@ use crate::common::results::{CommandResult, Rejection};
 use crate::common::wire::etcd::etcdserverpb::{PutRequest, RequestOp};
 use crate::group::machine::{Command, EntryStamp, StateMachine};
 use bytes::Bytes;
+use std::ops::RangeInclusive;
 
 fn transact(operation: TxnOperation) -> Bytes {
     let failure = vec![RequestOp { request: Some(operation) }];
@@ -41,11 +42,59 @@ fn a_full_disk_refuses_what_adds_data_and_keeps_room_for_what_frees_some() {
     assert_eq!(judged(ConsumersCommand::DeleteGroup { group: "g".into() }.encode()), (false, false));
 }
 
+/// The first bytes of the commands for which something holds.
+fn kinds(holds: impl Fn(&Bytes) -> bool) -> Vec<u8> {
+    (0..=u8::MAX).filter(|kind| holds(&vec![*kind].into())).collect()
+}
+
+fn all_of<const N: usize>(ranges: [RangeInclusive<u8>; N]) -> Vec<u8> {
+    ranges.into_iter().flatten().collect()
+}
+
 #[test]
-fn a_full_disk_refuses_a_batch_whichever_protocol_brought_it() {
-    let batch = Bytes::from(vec![0; 100]);
-    for command in [PartitionCommand::Produce { batch: batch.clone() }, PartitionCommand::ProduceOn { batch }] {
-        assert!(Machine::adds_data(&command.encode()), "{command:?}");
+fn a_full_disk_knows_every_kind_of_command() {
+    // Appends of each protocol and sessions; new topics and partitions; puts and leases.
+    let adding = [1, 2, 7, 10, 67, 68, 77, 78, 86, 129, 132, 137];
+    assert_eq!(kinds(Machine::adds_data), adding);
+    // Trims and what retention needs; nodes, plans and reports; deletions of keys and the rest of leases.
+    let vital = [6..=6, 8..=9, 65..=66, 69..=76, 79..=85, 130..=131, 133..=136];
+    assert_eq!(kinds(Machine::is_vital), all_of(vital));
+
+    let success = vec![RequestOp { request: Some(TxnOperation::RequestPut(PutRequest::default())) }];
+    let nested = TxnRequest { success, ..TxnRequest::default() };
+    assert!(Machine::adds_data(&transact(TxnOperation::RequestTxn(nested))));
+}
+
+/// Those of levels 1 and 2 are the commands that the releases 0.1.0 and 0.2.0 know.
+#[test]
+fn each_kind_of_command_needs_the_level_that_brought_it() {
+    let of = |level| kinds(|command| Machine::level_of(command) == Some(Level(level)));
+    assert_eq!(of(1), all_of([1..=6, 65..=71]));
+    assert_eq!(of(2), all_of([7..=7, 72..=80, 129..=136, 193..=196]));
+    assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
+}
+
+#[test]
+fn each_version_of_a_snapshot_needs_the_level_that_brought_it() {
+    let (partition, catalog, keys, consumers) = (1, 2, 3, 4);
+    for (machine, versions, level) in [
+        (partition, &[1][..], 1),
+        (partition, &[2], 2),
+        (partition, &[3], 3),
+        (catalog, &[1], 1),
+        (catalog, &[2], 2),
+        (catalog, &[3, 85, 86, 87, 92, 96, 100, 104], 3),
+        (keys, &[1], 2),
+        (consumers, &[1], 2),
+        (consumers, &[2], 3),
+    ] {
+        for version in versions {
+            assert_eq!(
+                Machine::level_of_snapshot(&vec![machine, *version].into()),
+                Level(level),
+                "{machine}, {version}"
+            );
+        }
     }
 }
 
