@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn an_option_for_tls_replaces_its_own_setting_and_no_other() {
-        let old = only_tls;
+        let old = || TlsOptions { clients_ca: Some("/old-clients.pem".into()), ..only_tls() };
         let file = std::path::absolute("new").unwrap();
         for (options, expected) in [
             ("", old()),

@@ -147,3 +147,16 @@ fn a_view_has_reached_the_end_once_each_partition_has() {
         [(5, 0), (6, 0), (5, 1)].map(|(first, new)| progress.has_reached(&[(0, Offset(first)), (1, Offset(new))]));
     assert_eq!(reached, [true, false, false]);
 }
+
+#[tokio::test]
+async fn a_reader_of_changes_gets_those_of_its_prefix_and_is_told_when_it_has_missed_some() {
+    let (writer, batches) = broadcast::channel(2);
+    let mut changes = Changes { batches, prefix: b"a".to_vec() };
+    let deleted = |keys: &[&'static str]| Vec::from_iter(keys.iter().map(|key| (Bytes::from(*key), None)));
+    let write = |keys| writer.send(Arc::new(deleted(keys))).map(drop).unwrap();
+    write(&["b"]);
+    write(&["a1", "b", "a2"]);
+    assert_eq!(changes.next().await, Some(deleted(&["a1", "a2"])));
+    (0..3).for_each(|_| write(&["a"]));
+    assert_eq!(changes.next().await, None);
+}

@@ -106,4 +106,11 @@ mod tests {
         let counted = counted(second, Some(2 * second), Duration::MAX);
         assert!(counted[Cause::Work as usize] == 0 && counted[Cause::Machine as usize] >= 1_000, "{counted:?}");
     }
+
+    #[test]
+    fn what_was_computed_before_a_tick_does_not_count_behind_it() {
+        let (mut standstills, before) = (Standstills::new(Duration::ZERO, Arc::default()), used_processor());
+        standstills.ticked(&silent_logger());
+        assert!((before..=used_processor()).contains(&standstills.used));
+    }
 }
