@@ -54,7 +54,9 @@ async fn compare_hashes(client: &mut Client, revision: i64) -> Option<()> {
     let one = call!(read client, MaintenanceClient.hash_kv(HashKvRequest { revision }))?.ok()?;
     client.near = client.node();
     let other = call!(read client, MaintenanceClient.hash_kv(HashKvRequest { revision }))?.ok()?;
-    let is_same = one.hash == other.hash || one.compact_revision != other.compact_revision;
+    // Revision 0 asks for the newest, which may have moved on.
+    let is_same = one.hash == other.hash
+        || (one.compact_revision, one.hash_revision) != (other.compact_revision, other.hash_revision);
     client.expect(rule::STATE_DIFFERS, is_same, || format!("is told {one:?} and {other:?}"));
     Some(())
 }
