@@ -26,7 +26,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn appends_are_measured_closed_and_open_and_all_of_them_are_there() {
-        let cluster = Cluster::start("bench-append", 3).await;
+        let cluster = Cluster::start("bench-append-on-disk", 3).await;
         let mut least = 0.0;
         for how in [&["--unary"][..], &["--batch", "10"], &["--clients", "3", "--in-flight", "7", "--unary"]] {
             let measured = measured(&cluster, &[&["--partitions", "2"], how].concat());

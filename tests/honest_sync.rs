@@ -50,7 +50,7 @@ mod tests {
         if !trace::can_trace("the test of honest syncs") {
             return;
         }
-        let mut cluster = Cluster::laid_out("honest", 3);
+        let mut cluster = Cluster::laid_out("honest-on-disk", 3);
         let traces: Vec<_> = (1..=3).map(|id| cluster.scratch.0.join(format!("trace{id}"))).collect();
         for (node, file) in cluster.nodes.iter_mut().zip(&traces) {
             node.wrapped_in = trace::tracing_writes_to(file);

@@ -78,7 +78,7 @@ fn consumer(cluster: &Cluster, number: u32) -> Option<Running> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_catches_up_a_node_empties_and_a_group_settles() {
-    let mut cluster = Cluster::start_with("under-load", 5, "segment_bytes = 4194304").await;
+    let mut cluster = Cluster::start_with("under-load-on-disk", 5, "segment_bytes = 4194304").await;
     expect(&cluster.balsa(&["topic", "create", "cold", "--partitions", "1", "--replication", "3"]), 0, &[]);
     expect(&cluster.balsa(&["partition", "move", "cold", "--to", "1,2,3"]), 0, &[]);
     expect(&cluster.balsa(&["topic", "create", "hot", "--partitions", "5", "--replication", "3"]), 0, &[]);

@@ -42,7 +42,7 @@ const WHOLE_EVERY: usize = 10;
 async fn no_acknowledged_record_is_lost_whatever_happens_to_the_processes_and_their_files() {
     let (seed, time, began) = (seeds::first().unwrap_or(1), seeds::time(), Instant::now());
     println!("seed {seed}");
-    let mut ring = Ring::start("ring", seed).await;
+    let mut ring = Ring::start("ring-on-disk", seed).await;
     let (mut deck, mut checked) = (Vec::new(), 0);
     for cycle in 1.. {
         if time.map_or(cycle > Fault::DECK.len(), |time| began.elapsed() >= time) {

@@ -40,8 +40,11 @@ pub const BALSA: &str = env!("CARGO_BIN_EXE_balsa");
 pub struct Scratch(pub PathBuf);
 
 impl Scratch {
+    /// In `BALSA_TEST_DIR`, which may lie in memory. A test that is about the disk ends its name with `-on-disk`.
     pub fn new(name: &str) -> Scratch {
-        let dir = std::env::temp_dir().join(format!("balsa-{name}-{}", std::process::id()));
+        let chosen = std::env::var_os("BALSA_TEST_DIR").filter(|_| !name.ends_with("-on-disk"));
+        let parent = chosen.map_or_else(std::env::temp_dir, PathBuf::from);
+        let dir = parent.join(format!("balsa-{name}-{}", std::process::id()));
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).expect("a directory for the test");
         Scratch(dir)
