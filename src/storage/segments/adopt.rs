@@ -30,9 +30,12 @@ impl Segments {
         self.segments.iter().all(|segment| segment.header.is_none() && segment.sealed == segment.seal_written)
     }
 
+    /// Whether each segment that counts as damaged is there with its index. Without an index, a whole segment before a
+    /// missing one looks like one that was cut short.
     fn are_among(&self, names: &BTreeSet<OsString>) -> bool {
         let is_there = |path: &Path| path.file_name().is_some_and(|name| names.contains(name));
-        self.segments.iter().filter(|segment| segment.is_damaged).all(|segment| is_there(&segment.path))
+        let mut damaged = self.segments.iter().filter(|segment| segment.is_damaged);
+        damaged.all(|segment| is_there(&segment.path) && is_there(&segment.path.with_extension("idx")))
     }
 
     /// Opens in `dir` what lies in the directories `left`, which are removed. `None` if there is nothing of use.

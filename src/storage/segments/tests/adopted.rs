@@ -35,3 +35,36 @@ fn what_one_replica_left_another_takes_over_without_reading_all_of_it() {
     let crashed = now(Segments::open(Arc::new(disk.crash(0)), later.into(), options(), &base)).expect("it is durable");
     assert_eq!((crashed.first_index(), crashed.open_report().damaged.len()), (LogIndex(2), 0));
 }
+
+/// A log of five segments on a disk of its own, and its files.
+fn left_behind() -> (SimDisk, Vec<PathBuf>) {
+    let (disk, mut segments) = new_log(options());
+    grow_to(&mut segments, 5);
+    flush(&mut segments, true).expect("there is room");
+    let files = now(disk.list(Path::new(DIR))).expect("it is there");
+    (disk, files)
+}
+
+fn damage_when_adopted(disk: SimDisk) -> Option<usize> {
+    let adopted = now(Segments::adopt(Arc::new(disk), &[DIR.into()], Path::new("/later"), options()));
+    adopted.expect("the disk works").map(|(_, segments)| segments.open_report().damaged.len())
+}
+
+/// A removal is not synced, so a power failure can bring back any of its files.
+#[test]
+fn whichever_files_a_removal_left_none_counts_as_damaged() {
+    for gone in 0..1 << left_behind().1.len() {
+        let (disk, files) = left_behind();
+        let gone: Vec<_> = files.iter().enumerate().filter(|(at, _)| gone >> at & 1 == 1).collect();
+        gone.iter().for_each(|(_, file)| now(disk.remove(file)).expect("removed"));
+        assert_eq!(damage_when_adopted(disk).unwrap_or(0), 0, "without {gone:?}");
+    }
+}
+
+#[test]
+fn a_segment_that_is_shorter_than_its_index_says_is_taken_over_to_be_mended() {
+    let (disk, _) = left_behind();
+    let file = now(disk.open(&segment(2), OpenMode::Existing, Lane::Bulk)).expect("it is there");
+    now(file.set_len(500)).expect("cut");
+    assert_eq!(damage_when_adopted(disk), Some(1));
+}
