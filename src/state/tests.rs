@@ -57,7 +57,7 @@ fn a_full_disk_knows_every_kind_of_command() {
     let adding = [1, 2, 7, 10, 67, 68, 77, 78, 86, 129, 132, 137];
     assert_eq!(kinds(Machine::adds_data), adding);
     // Trims and what retention needs; nodes, plans and reports; deletions of keys and the rest of leases.
-    let vital = [6..=6, 8..=9, 65..=66, 69..=76, 79..=85, 130..=131, 133..=136];
+    let vital = [6..=6, 8..=9, 65..=66, 69..=76, 79..=85, 92..=92, 130..=131, 133..=136];
     assert_eq!(kinds(Machine::is_vital), all_of(vital));
 
     let success = vec![RequestOp { request: Some(TxnOperation::RequestPut(PutRequest::default())) }];

@@ -275,7 +275,7 @@ impl Command for CatalogCommand {
 
     /// What frees room, or reports to the catalog what is so.
     fn is_vital(command: &Bytes) -> bool {
-        command.first().is_some_and(|kind| (KIND_BOOTSTRAP..=KIND_SET_DEFAULTS).contains(kind))
+        matches!(command.first(), Some(KIND_BOOTSTRAP..=KIND_SET_DEFAULTS | &KIND_REGISTER_TLS))
             && !Self::adds_data(command)
     }
 }
