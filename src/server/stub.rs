@@ -11,6 +11,7 @@ use crate::common::ids::{ClusterId, GroupId, Incarnation, NodeId, ReplicaId, Top
 use crate::common::level::{Level, Program};
 use crate::common::results::CommandResult;
 use crate::group::driver::stub::StubDriver;
+use crate::group::driver::DriverRequest;
 use crate::peers::{PeerEvent, PeerIdentity, Peers};
 use crate::state::catalog::{Bootstrap, Catalog, CatalogCommand, NodeRegistration, TopicKind, TopicSettings};
 use crate::state::Machine;
@@ -147,6 +148,16 @@ impl StubNode {
 
     pub fn set_majority(&self, group: GroupId, has_majority: bool) {
         self.driver().group(group).has_majority = has_majority;
+    }
+
+    /// Such requests to the driver come to the test instead. One that it drops fails.
+    pub fn hold(&self, is_held: fn(&DriverRequest) -> bool) -> mpsc::UnboundedReceiver<DriverRequest> {
+        let (to_test, held) = mpsc::unbounded_channel();
+        self.driver().script = Some(Box::new(move |request| match is_held(&request) {
+            true => to_test.send(request).err().map(|unheld| unheld.0),
+            false => Some(request),
+        }));
+        held
     }
 
     /// What this node has proposed to a group since the last call.

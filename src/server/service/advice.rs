@@ -111,4 +111,26 @@ mod tests {
         let quoting = Advice::on(&format!("t/0{HAS_LOST}records: node 2{IS_OUT_OF_REACH}1"));
         assert!(quoting.is_grave && !quoting.is_for_all);
     }
+
+    #[test]
+    fn each_problem_has_the_advice_that_mends_it() {
+        for (phrase, words) in [
+            (HAS_LOST, "`balsa verify`"),
+            (HAS_FENCED, "memory tested"),
+            (IS_IN_DOUBT, "the node that you don't trust"),
+            (SERVES_NOBODY, "Restart the nodes"),
+            (IS_OUT_OF_REACH, "`balsa node replace`"),
+            (IS_FULL, "`balsa topic trim`"),
+            (NO_CATALOG, "Appends and reads don't need it"),
+            (HAVE_NO_LEADER, "they lack a majority"),
+            (ARE_SHORT, "Stop no other node"),
+            (YET_TO_GET, "on their way"),
+            (WAITS_FOR, "`balsa partition move`"),
+            (NOT_FOUNDED, "founding nodes"),
+            (NO_ROOM, "Make room on another node"),
+            (IS_FED, "catches up by itself"),
+        ] {
+            assert!(Advice::on(phrase).text.contains(words), "{phrase}");
+        }
+    }
 }

@@ -264,7 +264,11 @@ mod tests {
         for (which, counted) in [
             (partition::Bound::Sessions as u64, "producer sessions in a partition"),
             (partition::Bound::Fences as u64, "fences in a partition"),
+            (partition::Bound::Offsets as u64, "appends to a partition"),
+            (partition::Bound::NumberedProducers as u64, "producers of a partition within an hour"),
             (catalog::Bound::Topics as u64, "topics"),
+            (catalog::Bound::Replicas as u64, "replicas of a partition"),
+            (catalog::Bound::BatchBytes as u64, "bytes in a batch"),
             (catalog::Bound::Partitions as u64, "partitions in the cluster"),
             (catalog::Bound::TopicPartitions as u64, "partitions in a topic"),
             (catalog::Bound::Nodes as u64, "nodes"),

@@ -185,6 +185,8 @@ fn has_majority(partition: &CatalogPartition, nodes: &BTreeSet<NodeId>) -> bool 
 mod tests {
     use super::*;
     use crate::common::ids::TopicId;
+    use crate::group::driver::DriverRequest;
+    use crate::server::service::consumers::PartitionOffset;
     use crate::server::stub::replica;
     use crate::server::stub::serving::{small, ServingNode};
     use crate::state::catalog::{Members, TopicKind};
@@ -266,5 +268,31 @@ mod tests {
         stub.driver().group(groups[3]).step_down(None);
         let it = stub.service.figures().await.partitions;
         assert_eq!([it.led, it.sessions, it.unwritable, it.without_majority], [2, 3, 1, 0]);
+    }
+
+    #[tokio::test]
+    async fn a_node_is_as_far_behind_as_its_worst_replica_and_consumers_take_room_where_they_are_kept() {
+        let stub = ServingNode::at(4, Level(2)).await;
+        let lags = |second, third| vec![(NodeId(1), 0), (NodeId(2), second), (NodeId(3), third)];
+        stub.driver().status.lags = [(GroupId(1), lags(9, 1)), (GroupId(2), lags(4, 7))].into();
+        let figures = stub.service.figures().await;
+        assert_eq!(figures.behind, [(NodeId(2), 9), (NodeId(3), 7), (NodeId(4), 0)].into());
+        assert_eq!((figures.cluster, figures.level, figures.consumers_bytes), (Some(ClusterId([7; 16])), Level(2), 0));
+
+        stub.topic("t", 1, 1);
+        stub.coordinate();
+        let text = "x".repeat(4_000).into();
+        let at = PartitionOffset { topic: "t".into(), partition: 0, offset: None, epoch: 0, text };
+        stub.service.commit_offsets("g", None, vec![at]).await.unwrap();
+        assert!((4_000..5_000).contains(&stub.service.figures().await.consumers_bytes));
+    }
+
+    #[tokio::test]
+    async fn a_node_is_not_ready_while_its_driver_does_not_answer() {
+        let stub = ServingNode::among(1).await;
+        let mut held = stub.hold(|request| matches!(request, DriverRequest::Status { .. }));
+        let (ended, ()) = tokio::join!(stub.service.complaints(), async { drop(held.recv().await) });
+        assert_eq!(ended.len(), 1);
+        assert_eq!(stub.service.complaints().await, ["the node is too busy to say how it stands"]);
     }
 }

@@ -151,4 +151,14 @@ mod tests {
             assert_eq!(built.is_ok(), fits, "{producer} {epoch} {time} {bytes}");
         }
     }
+
+    #[test]
+    fn a_session_begins_its_sequences_anew_behind_31_bits() {
+        for (sequence, expected) in [((1 << 31) - 1, i32::MAX), (1 << 31, 0), ((3 << 31) + 5, 5)] {
+            let record = PlainRecord { key: None, value: None, headers: vec![], timestamp: None };
+            let session = SessionPosition { producer: ProducerId(7), epoch: 3, sequence };
+            let built = batch::peek(&batch_of([record].into_iter(), Some(&session), TimestampMs(1)).unwrap()).unwrap();
+            assert_eq!((built.producer_id, built.producer_epoch, built.base_sequence), (7, 3, expected));
+        }
+    }
 }

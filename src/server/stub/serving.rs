@@ -6,8 +6,9 @@ use crate::common::clock::Clock;
 use crate::common::ids::{GroupId, NodeId, Offset, ProducerId, ReplicaId, Term, TimestampMs, TopicId};
 use crate::common::level::Level;
 use crate::common::metrics::Metrics;
+use crate::common::telemetry::silent_logger;
 use crate::common::watch;
-use crate::peers::{PeerAddress, PeerServer};
+use crate::peers::{PeerAddress, PeerEvent, PeerIdentity, PeerServer, Peers, PeersOptions, Piece};
 use crate::server::listener::{Listener, ListenerOptions};
 use crate::server::router::catalog_of;
 use crate::server::service::Service;
@@ -15,8 +16,10 @@ use crate::state::catalog::{CatalogCommand, SettingsChange, TopicKind, TopicSett
 use crate::state::partition::PartitionCommand;
 use crate::state::Machine;
 use bytes::Bytes;
+use slog::Logger;
 use std::io::Write;
 use std::sync::Arc;
+use tokio::sync::mpsc;
 
 pub struct ServingNode {
     pub node: StubNode,
@@ -49,8 +52,7 @@ impl ServingNode {
     /// The other nodes are down.
     pub async fn at(nodes: u32, level: Level) -> ServingNode {
         let node = StubNode::among(nodes, level).await;
-        let nowhere = PeerAddress { incarnation: None, address: String::new(), level, known: level };
-        let others = (2..=nodes).map(|node| (NodeId(node), nowhere.clone()));
+        let others = (2..=nodes).map(|node| (NodeId(node), nowhere(level)));
         node.router.peers().set_peers(others.collect(), node.catalog().revision());
         settle().await;
         ServingNode::of(node)
@@ -75,14 +77,35 @@ impl ServingNode {
 
     /// What is passed on to `node` goes to another stub, over a port of its own.
     pub async fn link(&self, node: u32, to: &ServingNode) -> Ports {
+        let (clients, nodes) = self.listen_as(node, &to.log).await;
+        clients.open(to.service.of_nobody()).await;
+        Ports { _clients: clients, _nodes: nodes }
+    }
+
+    /// `node` is up, and answers questions about its logs for as long as the result lives.
+    pub async fn answer_as(&self, node: u32, answer: impl Fn(GroupId, Piece) -> Bytes + Send + 'static) -> impl Sized {
+        let ((clients, nodes), (events, mut heard)) = (self.listen_as(node, &self.log).await, mpsc::channel(1));
+        let (me, peers) = (PeerIdentity::founder(node), [(ME, nowhere(Level::NEWEST))].into());
+        let options = PeersOptions { me, address: String::new(), peers, seed: 0, log: silent_logger() };
+        tokio::spawn(async move {
+            while let Some(event) = heard.recv().await {
+                if let PeerEvent::Asked(asked) = event {
+                    let piece = answer(asked.group, asked.piece);
+                    asked.answer(piece);
+                }
+            }
+        });
+        (clients, Peers::start(nodes, options, events))
+    }
+
+    async fn listen_as(&self, node: u32, log: &Logger) -> (Listener, PeerServer) {
         let address = ([127, 0, 0, 1], 0).into();
         let (tls, others, origins, names, kafka) = Default::default();
         let options = ListenerOptions { address, tls, others, origins, names, kafka };
-        let clients = Listener::start(options, Arc::default(), &to.log).await.expect("a port is free");
+        let clients = Listener::start(options, Arc::default(), log).await.expect("a port is free");
         let nodes = clients.for_nodes(address).await.expect("a port is free");
-        clients.open(to.service.of_nobody()).await;
         self.router.peers().set_link(NodeId(node), Some(&nodes.local_address().to_string()));
-        Ports { _clients: clients, _nodes: nodes }
+        (clients, nodes)
     }
 
     /// Creates a topic whose partitions are led here. Its id is its first letter, sixteen times.
@@ -174,6 +197,20 @@ impl ServingNode {
         let partition = self.driver().group(group).agreed().partition().expect("it has records");
         (partition.start.0, partition.tail.0)
     }
+}
+
+fn nowhere(level: Level) -> PeerAddress {
+    PeerAddress { incarnation: None, address: String::new(), level, known: level }
+}
+
+/// Asks until a linked node has answered in time. On a busy machine it may miss the moment that it is given.
+pub async fn once_answered<T>(ask: impl AsyncFn() -> Option<T>) -> T {
+    for _ in 0..30 {
+        if let Some(answer) = ask().await {
+            return answer;
+        }
+    }
+    panic!("the other node is never heard")
 }
 
 fn filled(mut builder: BatchBuilder, times: &[u64], value: &[u8]) -> Bytes {

@@ -230,4 +230,26 @@ mod tests {
         tables.thin_out(&Access::default(), now + KEPT);
         assert_eq!((tables.len, tables.refusals.len(), tables.unlisted), (0, 0, None));
     }
+
+    #[test]
+    fn a_refusal_that_is_listed_is_counted_on_though_there_is_no_room_and_kept_for_a_day_from_its_last_time() {
+        let (mut tables, now) = (Tables::default(), Instant::now());
+        let key = |number: usize| Permission::keys(Operation::Read, Names::one(&number.to_string()));
+        (0..REFUSALS_OF_ONE_MAX).for_each(|number| tables.count(Who::default(), &key(number), now));
+        tables.count(Who::default(), &key(0), now + KEPT / 2);
+        tables.thin_out(&Access::default(), now + KEPT);
+        assert_eq!(tables.refusals[&Who::default()], [(key(0), (2, now + KEPT / 2))].into());
+    }
+
+    #[test]
+    fn a_directory_gets_a_line_again_after_ten_silent_minutes_and_always_if_256_others_have_asked() {
+        let (mut tables, now) = (Tables::default(), Instant::now());
+        let mut is_told = |directory: u128, seconds| {
+            let asked = (Who::default(), Incarnation(directory.to_le_bytes()), "failed");
+            tables.is_told(asked, now + Duration::from_secs(seconds))
+        };
+        assert_eq!([0, 599, 1_198, 1_798].map(|seconds| is_told(0, seconds)), [false, true, true, false]);
+        assert!((1..=256).all(|directory| !is_told(directory, 1_798)));
+        assert_eq!([0, 255, 256].map(|directory| is_told(directory, 1_798)), [true, true, false]);
+    }
 }

@@ -175,3 +175,22 @@ async fn a_change_of_the_catalog_may_have_happened_if_this_node_does_not_catch_u
     let changed = stub.service.change_catalog("t", CatalogCommand::DeleteTopic { name: "t".into() }.change()).await;
     assert!(ServiceError::from(changed.unwrap_err()).may_have_happened());
 }
+
+#[tokio::test]
+async fn a_change_is_refused_while_other_requests_hold_all_room() {
+    let stub = ServingNode::with_keys(1).await;
+    let (keys, all_room) = (stub.keys().await, stub.service.room_for(256 << 20).await.unwrap());
+    assert!(matches!(at_once(keys.transact(put("1"))).await.unwrap_err().cause, Cause::Overloaded(_)));
+    drop(all_room);
+    assert_eq!(keys.transact(put("1")).await.unwrap().header.unwrap().revision, 2);
+}
+
+#[tokio::test]
+async fn a_node_without_the_keys_passes_on_once_to_one_that_has_them() {
+    let stub = ServingNode::among(3).await;
+    stub.create_topic("before", 1);
+    stub.create_keys(1);
+    stub.reach(&[2, 3]);
+    assert!(matches!(at_once(stub.service.keys(false)).await, Ok(KeysAt::There(hop)) if hop.node() == NodeId(2)));
+    assert!(matches!(at_once(stub.service.keys(true)).await, Err(ServiceError { cause: Cause::NoLeader { .. }, .. })));
+}

@@ -1,5 +1,7 @@
 //! When a partition may be recovered, that a plan changes nothing, and who has read the accounts.
 
+mod survivors;
+
 use super::*;
 use crate::client::LogPiece;
 use crate::common::access::{AccessChange, Kind};

@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::common::ids::{Incarnation, LogIndex, Offset, Term};
+use crate::common::level::Level;
 use crate::server::stub::serving::{small, ServingNode};
-use crate::server::stub::{at_once, replica};
-use crate::state::catalog::CatalogCommand;
+use crate::server::stub::{at_once, registration, replica, StubNode};
+use crate::state::catalog::{CatalogCommand, NodeRegistration};
 use std::future::ready;
 
 /// The status of a node to which the others say this.
@@ -256,4 +257,69 @@ async fn a_move_waits_also_for_a_node_that_stays_and_without_which_there_is_no_m
     assert_eq!(waits().await, [""; 0]);
     set_mark(&node, 2, NodeMark::Lost);
     assert_eq!(waits().await, ["t/0 waits for node 2, which was given up"]);
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_not_founded_says_so() {
+    let node = ServingNode::of(StubNode::unfounded().await);
+    let status = status(&node, Scope::Now, &[]).await;
+    assert_eq!(status.problems, ["the cluster is not founded yet: a majority of its nodes has not been reached"]);
+    assert_eq!((&*status.cluster_id, status.nodes.len()), ("", 0));
+}
+
+#[tokio::test]
+async fn a_status_of_the_nodes_alone_names_no_state_that_differs_and_nothing_that_moves() {
+    let node = ServingNode::among(2).await;
+    let group = node.topic("t", 2, 1)[0];
+    node.reach(&[2]);
+    node.place(group, &[2]);
+    node.change(CatalogCommand::SetReplication { name: "t".into(), replication: 2 });
+    let verdict = Verdict { kind: VerdictKind::Condemned, index: LogIndex(8), digests: "".into() };
+    node.driver().status = DriverStatus {
+        differing: vec![Differing { group, replica: replica(1, 1), verdict, is_hosted: true, is_to_go: false }],
+        doubts: vec![(GroupId(99), NodeId(2))],
+        fed: [(NodeId(2), 1)].into(),
+        free: [(NodeId(2), 0)].into(),
+        ..DriverStatus::default()
+    };
+    let gone = "a partition that is gone has another state on node 1 than on node 2, and no third replica decides";
+    assert!(problems(&node).await.iter().any(|problem| problem == gone));
+    assert_eq!(node.service.status(Scope::Now, true, |_| ready(None)).await.problems, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_replica_that_is_no_member_any_more_says_nothing_of_its_partition() {
+    let node = ServingNode::among(2).await;
+    let groups = node.topic("t", 2, 1);
+    groups.iter().for_each(|group| node.append(*group, small(5)));
+    let tails: Vec<_> = status(&node, Scope::Here, &[]).await.partitions.iter().map(|it| it.tail).collect();
+    assert_eq!(tails, [Some(Offset(5)), None], "the second one lies on node 2");
+}
+
+#[tokio::test]
+async fn a_voter_whose_directory_is_gone_is_missing_though_its_node_is_up() {
+    let node = ServingNode::among(3).await;
+    node.topic("t", 1, 2);
+    node.reach(&[2, 3]);
+    node.change(CatalogCommand::GiveUpNode { node: NodeId(2), incarnation: Incarnation([2; 16]), forced: true });
+    let anew = NodeRegistration { incarnation: Incarnation([99; 16]), ..registration(2, Level::NEWEST) };
+    node.change(CatalogCommand::BeginAnew { node: anew, former: Incarnation::default() });
+    let problems = problems(&node).await;
+    assert!(problems.iter().any(|it| it.starts_with("t/0 has no majority without what nodes 2 held")), "{problems:?}");
+}
+
+#[tokio::test]
+async fn three_partitions_are_named_that_find_no_node_and_three_that_wait() {
+    let node = ServingNode::among(2).await;
+    let groups = node.topic("t", 4, 2);
+    let named = async |phrase| -> Vec<String> {
+        problems(&node).await.iter().filter_map(|it| Some(it.split_once(phrase)?.0.to_owned())).collect()
+    };
+    set_mark(&node, 2, NodeMark::Leaving);
+    assert_eq!(named(" needs another replica").await, ["t/0", "t/1", "t/2"]);
+    groups.iter().for_each(|group| node.place(*group, &[1]));
+    assert_eq!(named(" needs another replica").await, [""; 0], "they are on their way");
+    set_mark(&node, 2, NodeMark::None);
+    groups.iter().for_each(|group| node.place(*group, &[2]));
+    assert_eq!(named(WAITS_FOR).await, ["t/0", "t/1", "t/2"]);
 }

@@ -4,6 +4,7 @@ use super::*;
 use crate::common::access::AccessChange;
 use crate::common::ids::{GroupId, NodeId, Term};
 use crate::common::level::Level;
+use crate::common::limits::CATALOG_EVENTS_MAX;
 use crate::server::stub::callers::{grant, KEYS};
 use crate::server::stub::serving::ServingNode;
 use crate::server::stub::{genesis, settle, StubNode};
@@ -87,4 +88,20 @@ async fn a_watcher_is_not_told_that_it_has_all_before_the_cluster_is_founded() {
     assert_eq!(heard(&mut changes).await, (Vec::new(), Revision::ZERO));
     stub.node.change(CatalogCommand::Bootstrap(genesis(1, Level::NEWEST)));
     assert_eq!(heard(&mut changes).await.0, ["node 1 at 127.0.0.1:1", "synced"]);
+}
+
+#[tokio::test]
+async fn a_watcher_that_is_too_far_behind_is_told_from_where_it_could_go_on() {
+    let stub = ServingNode::among(1).await;
+    let (group, long_ago) = (stub.node.create_topic("t", 1), stub.node.catalog().revision());
+    for term in 1..=CATALOG_EVENTS_MAX as u64 + 3 {
+        let report = CatalogCommand::ReportLeader { group, node: NodeId(1), term: Term(term) };
+        stub.node.agree_elsewhere(GroupId::CATALOG, &report.encode());
+    }
+    stub.node.driver().group(GroupId::CATALOG).catch_up();
+    let oldest = long_ago.0 + 3;
+    let gone =
+        format!("changes after revision {long_ago} are no longer kept (the oldest is {oldest}); watch again from 0");
+    assert_eq!(heard(&mut stub.service.watch_catalog(long_ago)).await.0, [gone]);
+    assert!(heard(&mut stub.service.watch_catalog(Revision(oldest))).await.0[0].ends_with("in term 4"));
 }

@@ -1,9 +1,11 @@
 //! What the log and the list of refusals say.
 
 use super::*;
-use crate::common::ids::{Incarnation, NodeId};
+use crate::client::{NewTopic, NodeMark};
+use crate::common::ids::{Incarnation, NodeId, Offset};
 use crate::server::service::Cause;
 use crate::server::stub::callers::HOST;
+use crate::state::catalog::{SettingsChange, TopicDefaults};
 use serde_json::{json, Value};
 use std::future::{pending, ready};
 
@@ -95,4 +97,71 @@ async fn the_log_names_256_callers_a_minute_and_counts_the_others_as_one() {
     assert!(futures::poll!(Box::pin(stub.service.sum_up_refusals())).is_pending());
     let counts = stub.node.logged("refused");
     assert!(counts.len() == 1 && counts[0].contains(r#""more":4,"#), "{counts:?}");
+}
+
+#[tokio::test]
+async fn a_line_says_who_asked_from_where_at_which_node_and_when_and_repeated_refusals_are_counted() {
+    let stub = guarded([]).await;
+    let (ann, bob, before) = (stub.user("ann").await, stub.user("bob").await, stub.clock.now().0);
+    for caller in [&ann, &ann, &ann, &bob] {
+        assert!(caller.permit(Operation::Read, Kind::Topic, "t").is_err());
+    }
+    assert!(futures::poll!(Box::pin(stub.service.sum_up_refusals())).is_pending());
+    assert!(ann.permit_keys(Operation::Read, &[b'k'; 2_000], b"").is_err());
+    let mut lines: Vec<Value> =
+        stub.node.logged("\"audit\"").iter().map(|line| serde_json::from_str(line).unwrap()).collect();
+    for line in &mut lines {
+        let time = line.as_object_mut().unwrap().remove("time_ms").unwrap().as_u64().unwrap();
+        assert!((before..=stub.clock.now().0).contains(&time));
+    }
+    let first = |user| {
+        let reason = format!("user {user} may not read topic 't'");
+        json!({"audit": "refused", "user": user, "host": HOST, "node": 1, "action": "read topic 't'", "reason": reason})
+    };
+    let counted = json!({"audit": "refused", "user": "ann", "host": HOST, "node": 1, "more": 2});
+    assert_eq!(lines[..3], [first("ann"), first("bob"), counted]);
+    assert!(["action", "reason"].iter().all(|text| lines[3][text].as_str().unwrap().len() <= 1_024), "{}", lines[3]);
+}
+
+#[tokio::test]
+async fn each_change_of_an_operator_has_a_line_and_a_dry_run_has_none() {
+    let stub = ServingNode::among(3).await;
+    stub.reach(&[2]);
+    stub.lead_new_partitions();
+    let service = &stub.service;
+    let new = NewTopic { replication: Some(1), ..NewTopic::default() };
+    service.create_topic("t", &new, Default::default()).await.unwrap();
+    service.alter_topic("t", Some(2), Some(700)).await.unwrap();
+    let change = SettingsChange { retention_ms: Some(Some(5)), retention_bytes: Some(None), has_log_time: None };
+    service.set_topic("t", change).await.unwrap();
+    service.set_topic_defaults(TopicDefaults { create_topics: Some(true), topic_partitions: None }).await.unwrap();
+    let target = service.target_for(Operation::Alter, "t", 0).await.unwrap();
+    service.trim(&target, Offset(1)).await.unwrap_err();
+    service.transfer_leader(&target, NodeId(1)).await.unwrap();
+    for dry_run in [true, false] {
+        service.move_partition(&target, &[NodeId(2)], dry_run).await.unwrap();
+    }
+    for dry_run in [true, false] {
+        service.set_replication("t", 2, dry_run).await.unwrap();
+        service.mark_node(NodeId(3), None, NodeMark::Lost, dry_run, true).await.unwrap();
+    }
+    service.mark_node(NodeId(3), None, NodeMark::None, false, false).await.unwrap();
+    service.accounts(1).await.unwrap();
+    service.delete_topic("t", false).await.unwrap();
+    let expected = [
+        "create topic t",
+        "alter topic t, partitions = 2, batch_bytes_max = 700",
+        "alter topic t, retention_ms = 5, retention_bytes = none",
+        "set the defaults of topics: create_topics = true",
+        "trim t/0 to offset 1",
+        "let node 1 lead t/0",
+        "move t/0 to nodes 2",
+        "give topic t 2 replicas",
+        "mark node 3 as lost, by force",
+        "mark node 3 as none",
+        "mark accounts as read, through 1",
+        "delete topic t",
+    ];
+    let line = |action: &str| json!([if action.starts_with("trim") { "failed" } else { "done" }, "(a node)", action]);
+    assert_eq!(lines(&stub), json!(expected.map(line)));
 }
