@@ -156,3 +156,21 @@ fn event(change: CatalogChange) -> Event {
         CatalogChange::Synced => Event::Synced(true),
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+    use crate::client::NodeState;
+    use crate::common::usage::Usage;
+
+    #[test]
+    fn a_node_is_told_with_what_its_process_uses() {
+        let usage = Some(Usage { cpu_us: 1, resident_bytes: 2, written_bytes: 3 });
+        let (address, version) = Default::default();
+        let node = NodeStatus { id: NodeId(1), address, state: NodeState::Up, version, leads: 0, usage };
+        assert_eq!(
+            node_status(node).usage,
+            Some(wire::ProcessUsage { cpu_us: 1, resident_bytes: 2, written_bytes: 3 })
+        );
+    }
+}

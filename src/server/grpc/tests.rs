@@ -1,11 +1,14 @@
 //! The calls of `balsa.v1` on a stub node, and through them the operations of the service.
 
+mod access;
 mod append;
 mod cluster;
+mod figures;
 mod forwarding;
 mod nodes;
 mod read;
 mod replicas;
+mod stream;
 mod topics;
 
 use super::GrpcService;

@@ -299,3 +299,22 @@ async fn plain_records_may_fill_a_batch_to_the_last_byte() {
     assert_eq!(refusal(append(most + 1)).await.0, Reason::TooLarge);
     assert_eq!(answer(append(most)).await.offset, 0);
 }
+
+#[tokio::test]
+async fn a_refused_batch_fence_trim_or_session_names_the_leader() {
+    let node = ServingNode::among(1).await;
+    let (_, calls, topic) = (node.topic("t", 1, 1), calls(&node), || "t".to_owned());
+    let open = wire::OpenSessionRequest { topic: topic(), partition: 0, name: "n".repeat(129) };
+    let close = wire::CloseSessionRequest { topic: topic(), partition: 0, producer_id: 1, epoch: 1 << 16 };
+    let raise = |fence| Request::new(wire::RaiseFenceRequest { topic: topic(), partition: 0, fence });
+    for refused in [
+        failure(calls.append(Request::new(wire::AppendRequest { partition: 0, ..append("no batch".into()) }))).await,
+        failure(calls.raise_fence(raise(None))).await,
+        failure(calls.raise_fence(raise(fence("", 1)))).await,
+        failure(calls.trim(Request::new(wire::TrimRequest { topic: topic(), partition: 0, offset: 1 }))).await,
+        failure(calls.open_session(Request::new(open))).await,
+        failure(calls.close_session(Request::new(close))).await,
+    ] {
+        assert_eq!(detail(&refused).leader, leader(1, 1), "{refused}");
+    }
+}

@@ -118,3 +118,20 @@ async fn a_read_ends_with_its_right_even_if_the_node_that_serves_it_has_not_hear
     other.append(group, small(1));
     assert_eq!(detail(&answers.next().await.unwrap().unwrap_err()).reason(), Reason::PermissionDenied);
 }
+
+#[tokio::test]
+async fn a_position_that_an_operator_sets_has_no_epoch_and_no_request_about_groups_is_passed_on_twice() {
+    let (node, other, _, _ports) = two_nodes("t", 1).await;
+    answer(calls(&other).set_positions(positions("g", "t", 0..1))).await;
+    let set = other.service.committed_offsets("g").await.unwrap().remove(0);
+    assert_eq!((set.offset.map(|offset| offset.0), set.epoch, &*set.text), (Some(7), -1, ""));
+
+    let (calls, name) = (calls(&node), || "g".to_owned());
+    let refusals = [
+        refusal(calls.describe_group(passed_on(wire::DescribeGroupRequest { name: name() }))).await,
+        refusal(calls.delete_group(passed_on(wire::DeleteGroupRequest { name: name() }))).await,
+    ];
+    assert_eq!(refusals, [(Reason::NoLeader, 0, 0); 2]);
+    let nameless = Request::new(wire::DeleteGroupRequest::default());
+    assert_eq!(refusal(calls.delete_group(nameless)).await.0, Reason::InvalidArgument);
+}

@@ -2,11 +2,14 @@
 
 use super::*;
 use crate::common::access::{Kind, Operation};
-use crate::common::ids::{Incarnation, NodeId, Term};
+use crate::common::ids::{Incarnation, LogIndex, NodeId, Term};
 use crate::common::level::{Level, Program};
 use crate::common::tls::TlsMode;
+use crate::group::driver::DriverRequest;
+use crate::peers::Piece;
+use crate::server::arrival::Proof;
 use crate::server::stub::registration;
-use crate::state::catalog::{CatalogCommand, NodeMark, NodeRegistration, RecoveryCommand};
+use crate::state::catalog::{CatalogCommand, Members, NodeMark, NodeRegistration, RecoveryCommand};
 use wire::cluster_server::Cluster;
 use wire::nodes_server::Nodes;
 use wire::NodeMark::{Draining, Leaving, Lost};
@@ -89,6 +92,7 @@ async fn a_node_that_cannot_join_is_told_why() {
         (wire::JoinRequest { version: "1".repeat(65), ..newcomer(7) }, INVALID, "too long"),
         (wire::JoinRequest { node: 2, ..newcomer(2) }, INVALID, "known under another incarnation"),
         (wire::JoinRequest { node: 5, ..newcomer(5) }, INVALID, "the number 5 can't be given"),
+        (wire::JoinRequest { former: vec![9; 16].into(), ..anew(3) }, INVALID, "known under another incarnation"),
         (anew(3), Reason::Overloaded, "has the directory of which this one is a copy"),
         (anew(2), Reason::Overloaded, "t/1 would have no majority without what node 2 held"),
     ] {
@@ -393,4 +397,183 @@ async fn a_known_directory_keeps_its_number_at_the_address_of_a_lost_node() {
         answer(calls(&node).join(Request::new(wire::JoinRequest { node: 4, ..newcomer(2) }))).await.replica as u32,
         4
     );
+}
+
+fn move_to(to: &[u32], dry_run: bool) -> Request<wire::MovePartitionRequest> {
+    Request::new(wire::MovePartitionRequest { topic: "t".into(), partition: 0, to: to.into(), dry_run })
+}
+
+#[tokio::test]
+async fn what_a_node_would_take_with_it_is_named_once_and_the_catalog_first() {
+    let node = ServingNode::among(3).await;
+    node.topic("t", 4, 3);
+    set_mark(&node, 3, NodeMark::Lost);
+    let words = "the catalog, t/0, t/1 and 2 more would have no majority without node 2";
+    assert_refused(calls(&node).mark_node(Request::new(mark(2, Lost))), INVALID, words).await;
+}
+
+#[tokio::test]
+async fn a_node_is_given_up_whatever_others_lack_and_a_mark_that_it_has_is_not_set_again() {
+    let node = ServingNode::among(5).await;
+    let (groups, calls) = (node.topic("t", 2, 1), calls(&node));
+    node.reach(&[3, 4]);
+    assert_eq!(plan(&node, groups[1]).0, [2], "it lies on a node that is down");
+    // Only the loss of a node is tied to one life of it.
+    let drain = wire::MarkNodeRequest { incarnation: vec![9; 16].into(), ..mark(4, Draining) };
+    for request in [mark(5, Lost), drain] {
+        for proposed in [1, 0] {
+            answer(calls.mark_node(Request::new(request.clone()))).await;
+            assert_eq!(node.proposed(CATALOG).len(), proposed, "{request:?}");
+        }
+    }
+    assert_eq!([4, 5].map(|of| mark_of(&node, of)), [NodeMark::Draining, NodeMark::Lost]);
+}
+
+#[tokio::test]
+async fn a_nodes_key_may_ask_what_a_mark_would_do_and_sets_none() {
+    let node = ServingNode::among(2).await;
+    node.administer([crate::common::access::AccessChange::SwitchKeys(true)]).await;
+    let (holder, ann) = (node.enter(Proof::Node, None).await, node.user("ann").await);
+    for (service, dry_run, is_permitted) in [(&holder, true, true), (&holder, false, false), (&ann, true, false)] {
+        let request = Request::new(wire::MarkNodeRequest { dry_run, ..mark(2, Draining) });
+        assert_eq!(GrpcService { service: service.clone() }.mark_node(request).await.is_ok(), is_permitted);
+    }
+    assert_eq!(mark_of(&node, 2), NodeMark::None);
+}
+
+#[tokio::test]
+async fn nodes_are_listed_and_judged_by_the_newest_catalog() {
+    let node = ServingNode::among(3).await;
+    let (_, calls) = (node.topic("t", 1, 1), calls(&node));
+    node.reach(&[2, 3]);
+    let mark_elsewhere = |of: u32, mark| {
+        let command = CatalogCommand::MarkNode { node: NodeId(of), incarnation: Incarnation([of as u8; 16]), mark };
+        node.agree_elsewhere(CATALOG, &command.encode());
+    };
+    mark_elsewhere(2, NodeMark::Draining);
+    assert_refused(calls.move_partition(move_to(&[2], false)), INVALID, "node 2 is being emptied").await;
+    mark_elsewhere(3, NodeMark::Draining);
+    let twice = wire::SetReplicationRequest { topic: "t".into(), replication: 2, dry_run: false };
+    assert_eq!(refusal(calls.set_replication(Request::new(twice))).await, (INVALID, 2, 1));
+    mark_elsewhere(3, NodeMark::None);
+    assert_eq!(answer(calls.mark_node(Request::new(mark(1, Draining)))).await.moves, [moved(&[1], &[3])]);
+    mark_elsewhere(3, NodeMark::Leaving);
+    assert_eq!(answer(calls.list_nodes(Request::new(wire::ListNodesRequest {}))).await.nodes[2].mark(), Leaving);
+    assert_eq!(refusal(calls.move_partition(move_to(&Vec::from_iter(1..=10), true))).await, (Reason::TooLarge, 10, 9));
+}
+
+#[tokio::test]
+async fn a_move_that_crosses_others_is_tried_five_times() {
+    for (crossings, lies_on) in [(4, 2), (5, 3)] {
+        let node = ServingNode::among(4).await;
+        let (group, calls) = (node.topic("t", 1, 1)[0], calls(&node));
+        node.reach(&[2]);
+        // Each try looks at the disks between reading the catalog and changing it.
+        let mut looks = node.hold(|request| matches!(request, DriverRequest::Status { .. }));
+        let others_move = async {
+            for turn in 0..crossings {
+                let _look = looks.recv().await;
+                node.place(group, &[3 + turn % 2]);
+            }
+            looks.close();
+        };
+        let (moved, ()) =
+            at_once(async { tokio::join!(calls.move_partition(move_to(&[2], false)), others_move) }).await;
+        assert_eq!((moved.is_ok(), plan(&node, group).0), (lies_on == 2, vec![lies_on]));
+    }
+}
+
+#[tokio::test]
+async fn the_size_of_a_partition_that_is_to_move_is_asked_of_its_leader() {
+    let node = ServingNode::among(3).await;
+    let (group, calls) = (node.topic("t", 1, 1)[0], calls(&node));
+    node.give_away(group, 2);
+    node.reach(&[3]);
+    node.driver().status.free = [(NodeId(3), 4_999)].into();
+    let size = move |asked, piece| match (asked, piece) == (group, Piece::Size) {
+        true => 5_000_u64.to_le_bytes().to_vec().into(),
+        false => bytes::Bytes::new(),
+    };
+    let _leader = node.answer_as(2, size).await;
+    let refused = once_answered(async || calls.move_partition(move_to(&[3], true)).await.err()).await;
+    assert!(
+        refused.message().starts_with("t/0 takes 5000 bytes, and the disk of node 3 has room for 4999"),
+        "{refused}"
+    );
+}
+
+#[tokio::test]
+async fn an_outgoing_replica_still_counts_and_one_whose_directory_is_gone_has_yet_to_come() {
+    let node = ServingNode::at(4, Level(2)).await; // later reports name no outgoing voters
+    let (group, calls) = (node.topic("t", 1, 3)[0], calls(&node));
+    // Replicas, coming and going of nodes 2 to 4.
+    let counts = async || {
+        let nodes = answer(calls.list_nodes(Request::new(wire::ListNodesRequest {}))).await.nodes;
+        nodes[1..].iter().map(|it| [it.replicas, it.coming, it.going]).collect::<Vec<_>>()
+    };
+    answer(calls.join(Request::new(anew(2)))).await;
+    assert_eq!(counts().await, [[1, 1, 0], [1, 0, 0], [0, 0, 0]]);
+
+    node.place(group, &[1, 3, 4]);
+    let partition = node.catalog().partition(group).unwrap().clone();
+    let (mut voters, outgoing) = (partition.plan.wanted.clone().unwrap().voters, partition.members.voters.clone());
+    voters.sort_unstable();
+    let members = Members { index: LogIndex(5), voters, outgoing, learners: Vec::new() };
+    node.change(CatalogCommand::ReportMembers { group, members, as_of: None });
+    let counted = counts().await;
+    assert_eq!(([counted[0][0], counted[0][2]], &counted[1..]), ([1, 1], &[[1, 0, 0]; 2][..]));
+}
+
+#[tokio::test]
+async fn an_answer_names_a_thousand_moves_and_counts_all() {
+    let node = ServingNode::among(2).await;
+    let (groups, calls) = (node.leaderless_topic("t", 1_001, 1), calls(&node));
+    node.reach(&[2]);
+    let request = wire::SetReplicationRequest { topic: "t".into(), replication: 2, dry_run: true };
+    let planned = answer(calls.set_replication(Request::new(request))).await;
+    assert_eq!((planned.moves.len(), planned.moving), (1_000, 1_001));
+    groups.into_iter().for_each(|group| node.place(group, &[1, 2]));
+    let listed = answer(calls.list_nodes(Request::new(wire::ListNodesRequest {}))).await;
+    assert_eq!((listed.moves.len(), listed.moving), (1_000, 1_001));
+}
+
+#[tokio::test]
+async fn a_handover_to_the_preferred_leader_or_to_a_replica_that_leaves_changes_no_plan() {
+    let node = ServingNode::among(3).await;
+    let (group, calls) = (node.topic("t", 1, 2)[0], calls(&node));
+    node.place(group, &[1, 3]);
+    for to_node in [1, 2] {
+        let request = wire::TransferLeaderRequest { topic: "t".into(), partition: 0, to_node };
+        answer(calls.transfer_leader(Request::new(request))).await;
+        assert_eq!((node.orders().await, node.proposed(CATALOG)), (vec![format!("hand {group} to {to_node}")], vec![]));
+    }
+}
+
+#[tokio::test]
+async fn a_cluster_of_the_first_level_hands_over_without_waiting_for_a_plan() {
+    let node = ServingNode::at(2, Level::FIRST).await;
+    let group = node.topic("t", 1, 2)[0];
+    let request = wire::TransferLeaderRequest { topic: "t".into(), partition: 0, to_node: 2 };
+    answer(calls(&node).transfer_leader(Request::new(request))).await;
+    assert_eq!(node.orders().await, [format!("hand {group} to 2")]);
+}
+
+/// Two nodes may be given up at once, each through a node that has not heard of the other.
+#[tokio::test]
+async fn the_catalog_judges_again_whether_a_node_may_be_given_up_unless_that_is_forced() {
+    for force in [false, true] {
+        let node = ServingNode::among(3).await;
+        answer(calls(&node).mark_node(Request::new(wire::MarkNodeRequest { force, ..mark(3, Lost) }))).await;
+        let expected = CatalogCommand::GiveUpNode { node: NodeId(3), incarnation: Incarnation([3; 16]), forced: force };
+        assert_eq!(node.proposed(CATALOG), [expected.encode()]);
+    }
+}
+
+#[tokio::test]
+async fn the_placement_shows_all_topics_to_who_may_describe_the_cluster() {
+    let node = ServingNode::with_keys(1).await;
+    node.topic("t", 1, 1);
+    node.allow_ann(&[(Operation::Describe, Kind::Cluster, "")]);
+    let placement = node.user("ann").await.placement();
+    assert_eq!(placement.iter().map(|it| &*it.topic.name).collect::<Vec<_>>(), ["t", ":keys"]);
 }

@@ -320,3 +320,40 @@ async fn a_file_may_move_three_times_under_a_search_by_time() {
     node.driver().group(group).records.searches_in_vain = 4;
     assert_eq!(refusal(calls(&node).offset_for_time(Request::new(request))).await.0, Reason::Corruption);
 }
+
+#[tokio::test]
+async fn small_compressed_batches_share_an_answer_as_far_as_their_plain_bytes_fit() {
+    let (node, group) = filled().await;
+    (0..3).for_each(|_| node.append(group, gzipped(&large(1, 10_000))));
+    let two = 2 * large(1, 10_000).len() as u32;
+    for (bytes_max, expected) in
+        [(two, &["[9, 10] of 12, leader", "[11] of 12"][..]), (0, &["[9, 10, 11] of 12, leader"])]
+    {
+        let mut answers = open(&node, wire::ReadRequest { bytes_max, ..read(From::Offset(9)) }).await;
+        assert_eq!(arrived(&mut answers).await, [expected, &["end"]].concat());
+    }
+}
+
+#[tokio::test]
+async fn an_answer_that_waits_for_its_reader_takes_only_the_room_of_its_batches() {
+    let (node, _) = filled().await;
+    let mut answers = open(&node, read(From::Offset(1))).await;
+    settle().await;
+    drop(at_once(node.service.room_for_answer((256 << 20) - 1_024)).await.unwrap());
+    assert!(node.service.room_for_answer(256 << 20).now_or_never().is_none());
+    arrived(&mut answers).await;
+    assert!(at_once(node.service.room_for_answer(256 << 20)).await.is_ok());
+}
+
+#[tokio::test]
+async fn a_wait_for_a_record_ends_with_that_record_or_with_the_replica() {
+    let (node, group) = filled().await;
+    let target = node.service.target_for(Operation::Read, "t", 1).await.unwrap();
+    let [mut next, mut later] = [9, 10].map(|offset| Box::pin(node.service.await_record(&target, Offset(offset))));
+    assert!(futures::poll!(&mut next).is_pending());
+    node.append(group, small(1));
+    at_once(next).await;
+    assert!(futures::poll!(&mut later).is_pending());
+    node.driver().drop_replica(group);
+    at_once(later).await;
+}

@@ -125,6 +125,8 @@ async fn a_stretch_must_go_on_with_the_hash_that_the_one_before_ended_with() {
     let behind = |hash_of| wire::VerifyRequest { after_tail: 4, after_hash: replica.hash(hash_of), ..stretch(5, 9) };
     let whole = replica.verify(behind(5)).await;
     assert_eq!((whole.from_offset, whole.through_index, whole.damage), (4, 9, None));
+    let longer = replica.verify(stretch(1, 9)).await;
+    assert!(longer.hash == whole.hash && longer.results != whole.results, "results are those of the stretch alone");
     let broken = replica.verify(behind(4)).await;
     assert_eq!((broken.through_index, broken.damage.map(|damage| damage.next_after_index)), (5, Some(7)));
 }
@@ -210,4 +212,20 @@ async fn pieces_are_small_and_have_pauses_for_a_while_behind_a_sync_of_the_journ
         pieces.next().expect("the journal counts as idle again");
     }
     assert!(began.elapsed() >= Duration::from_millis(200));
+}
+
+#[tokio::test]
+async fn a_term_ends_at_the_first_offset_of_the_next_one_that_the_log_has() {
+    let replica = Replica::through(9, 10).await;
+    let (node, group) = (&replica.node, replica.group);
+    node.driver().group(group).records.terms =
+        [(1, 2), (4, 3), (8, 6)].map(|(at, term)| (LogIndex(at), Term(term))).into();
+    let target = node.service.target_for(crate::common::access::Operation::Read, "t", 0).await.unwrap();
+    let end = async |term| node.service.term_end(&target, Term(term)).await.map(|(term, end)| (term.0, end.0));
+    for (asked, expected) in [(2, (2, 2)), (3, (3, 6)), (5, (3, 6)), (6, (6, 8))] {
+        assert_eq!(end(asked).await.unwrap(), expected, "term {asked}");
+    }
+    let files = replica.disk.files().into_iter().filter(|file| file.extension().is_some_and(|it| it == "seg"));
+    assert!(replica.disk.lose_file(&files.collect::<Vec<_>>()[0]));
+    assert!(end(2).await.unwrap_err().failure() == crate::common::metrics::Failure::Corruption);
 }

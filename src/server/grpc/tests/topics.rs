@@ -1,8 +1,9 @@
 //! Topics, their retention, and what holds for all of them.
 
 use super::*;
-use crate::common::access::{Kind, Operation};
-use crate::common::ids::{Incarnation, NodeId};
+use crate::common::access::{AccessChange, Kind, Operation};
+use crate::common::ids::{Incarnation, NodeId, Term};
+use crate::group::driver::CommandError;
 use crate::state::catalog::{CatalogCommand, NodeMark, TopicDefaults};
 use crate::state::partition::PartitionCommand;
 use wire::topics_server::Topics;
@@ -213,4 +214,75 @@ async fn defaults_change_one_by_one_and_a_file_that_says_otherwise_is_noted() {
     node.agree_elsewhere(CATALOG, &CatalogCommand::SetDefaults { node: NodeId(0), said: file }.encode());
     assert_eq!(answer(set(None, None)).await, said(Some(true), Some(4)));
     assert_eq!(node.service.notes().len(), 0);
+}
+
+/// Lets a call wait for the leaders of these new partitions, which report one after the other.
+async fn once_led<T>(node: &ServingNode, groups: &[u64], call: &mut (impl Future<Output = T> + Unpin)) {
+    for group in groups.iter().copied().map(GroupId) {
+        tokio::select! {
+            biased;
+            _ = &mut *call => panic!("it is answered before Raft group {group} has a leader"),
+            () = settle() => node.change(CatalogCommand::ReportLeader { group, node: NodeId(1), term: Term(1) }),
+        }
+    }
+}
+
+#[tokio::test]
+async fn new_partitions_are_answered_for_once_each_has_a_leader() {
+    let node = ServingNode::among(1).await;
+    let calls = calls(&node);
+    let mut created = calls.create_topic(new("t", 2, 1, 0));
+    once_led(&node, &[1, 2], &mut created).await;
+    answer(created).await;
+    let mut grown = calls.alter_topic(Request::new(alter(Some(4), None)));
+    once_led(&node, &[4, 3], &mut grown).await;
+    assert_eq!(answer(grown).await.partitions.len(), 4);
+}
+
+#[tokio::test]
+async fn a_retention_that_fails_behind_new_partitions_leaves_the_change_in_doubt() {
+    let half_done = "it is altered, but keeps its retention: topic \"t\": ";
+    for (partitions, refused, outcome, says_half_done) in [
+        (Some(2), CommandError::JournalFull, wire::Outcome::MayHaveHappened, true),
+        (Some(2), CommandError::ShuttingDown { handed_over: true }, wire::Outcome::MayHaveHappened, false),
+        (None, CommandError::JournalFull, wire::Outcome::DidNotHappen, false),
+    ] {
+        let node = ServingNode::among(1).await;
+        let (_, calls) = (node.topic("t", 1, 1), calls(&node));
+        let mut call = calls.alter_topic(Request::new(wire::AlterTopicRequest { partitions, ..retain(Some(5), None) }));
+        if partitions.is_some() {
+            once_led(&node, &[1, 2], &mut call).await;
+        }
+        node.driver().group(CATALOG).records.refusals.push_back(refused);
+        let status = failure(call).await;
+        assert_eq!(
+            (detail(&status).outcome(), status.message().contains(half_done)),
+            (outcome, says_half_done),
+            "{status}"
+        );
+        let topic = node.catalog().topic("t").unwrap().clone();
+        assert_eq!((topic.groups.len() as u32, topic.settings.retention_ms), (partitions.unwrap_or(1), None));
+    }
+}
+
+#[tokio::test]
+async fn a_name_that_is_too_long_for_a_topic_never_comes_to_the_catalog() {
+    let node = ServingNode::among(1).await;
+    let (calls, name) = (calls(&node), || "t".repeat(250));
+    for request in [alter(Some(2), None), retain(Some(5), None)] {
+        let request = Request::new(wire::AlterTopicRequest { name: name(), ..request });
+        assert_refused(calls.alter_topic(request), Reason::InvalidArgument, "249").await;
+    }
+    let delete = Request::new(wire::DeleteTopicRequest { name: name(), force: false });
+    assert_refused(calls.delete_topic(delete), Reason::InvalidArgument, "249").await;
+    assert_eq!(node.proposed(CATALOG).len(), 0);
+}
+
+#[tokio::test]
+async fn the_keys_are_deleted_by_an_administrator_alone_though_only_their_own_rights_are_on() {
+    let node = ServingNode::with_keys(1).await;
+    node.administer([AccessChange::SwitchKeys(true)]).await;
+    assert!(node.user("ann").await.delete_topic(":keys", true).await.unwrap_err().is_denial());
+    node.user("admin").await.delete_topic(":keys", true).await.unwrap();
+    assert!(!node.service.has_keys());
 }
