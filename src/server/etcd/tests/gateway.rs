@@ -99,3 +99,14 @@ async fn a_call_has_the_certificate_and_the_credentials_of_its_request_whose_con
         assert_eq!((answer.status().as_u16(), arrival.stays()), (status, true), "{user}");
     }
 }
+
+#[tokio::test]
+async fn a_request_has_four_mebibytes_of_text_at_most_and_a_large_answer_comes_whole() {
+    let (_stub, etcd) = start().await;
+    etcd.put("a", &"x".repeat(900_000)).await;
+    let router = Gateway::new(etcd.routes).router();
+    let padded = |len: usize| format!(r#"{{"key": "YQ=="}}{}"#, " ".repeat(len - 15));
+    let (status, answer) = whole(&router, "POST", "/v3/kv/range", &padded(4 << 20)).await;
+    assert_eq!((status, answer["kvs"][0]["value"].as_str().map(str::len)), (200, Some(1_200_000)));
+    assert_eq!(whole(&router, "POST", "/v3/kv/range", &padded((4 << 20) + 1)).await.0, 400);
+}

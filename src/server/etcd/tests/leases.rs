@@ -97,3 +97,16 @@ async fn a_renewal_names_a_revision_from_before_it() {
     put_elsewhere(&stub, "a", "", 0);
     assert_eq!(etcd.ask("LeaseKeepAlive", json!({"ID": 7})).await, json!({"revision": 1, "ID": 7, "TTL": 600}));
 }
+
+#[tokio::test]
+async fn a_lease_runs_down_with_the_logs_time_and_a_renewal_puts_it_behind_longer_ones() {
+    let (stub, etcd) = start().await;
+    for (id, seconds) in [(1, 20), (2, 30)] {
+        etcd.must("LeaseGrant", json!({"ID": id, "TTL": seconds})).await;
+    }
+    stub.node.driver().group(KEYS).records.time = crate::common::ids::TimestampMs(12_500);
+    let left = json!({"revision": 1, "ID": 1, "TTL": 7, "grantedTTL": 20});
+    assert_eq!(etcd.ask("LeaseTimeToLive", json!({"ID": 1})).await, left);
+    etcd.must("LeaseKeepAlive", json!({"ID": 1})).await;
+    assert_eq!(etcd.ask("LeaseLeases", json!({})).await["leases"], json!([{"ID": 2}, {"ID": 1}]));
+}

@@ -3,6 +3,7 @@
 use super::*;
 use crate::common::limits::KEYS_BYTES_MAX;
 use crate::server::etcd::kv::only_if;
+use crate::server::stub::serving::once_answered;
 use crate::server::stub::{replica, StubNode};
 use crate::state::stepped::SteppedSnapshot;
 
@@ -111,4 +112,35 @@ async fn only_the_leader_hands_over_and_only_to_a_node() {
     assert_eq!(beyond_nodes, "FailedPrecondition: etcdserver: bad leader transferee");
     stub.node.driver().group(KEYS).elect(Some(replica(2, 1)));
     assert_eq!(etcd.ask("MoveLeader", json!({"targetID": 3})).await, "FailedPrecondition: etcdserver: not leader");
+}
+
+#[tokio::test]
+async fn a_handover_goes_to_the_named_member_and_one_that_fails_is_told() {
+    let stub = ServingNode::with_keys(3).await;
+    let etcd = Client::of(&stub);
+    etcd.must("MoveLeader", json!({"targetID": 3})).await;
+    assert_eq!(stub.orders().await, [format!("hand {KEYS} to 3")]);
+    stub.set_majority(KEYS, false);
+    let failed = etcd.ask("MoveLeader", json!({"targetID": 2})).await;
+    assert_eq!(failed, "FailedPrecondition: etcdserver: bad leader transferee");
+}
+
+#[tokio::test]
+async fn a_node_without_the_keys_is_a_learner_with_the_status_of_one_that_has_them_or_without_a_leader() {
+    let (stub, other) = (ServingNode::among(2).await, ServingNode::with_keys(1).await);
+    stub.create_topic("before", 1);
+    stub.create_keys(1);
+    stub.reach(&[2]);
+    let etcd = Client::of(&stub);
+    let alone = json!({
+        "header": {"cluster_id": CLUSTER, "member_id": 1}, "version": "3.7.0", "dbSize": 1, "isLearner": true,
+        "errors": ["etcdserver: no leader"],
+    });
+    assert_eq!(etcd.ask("Status", json!({})).await, alone);
+
+    Client::of(&other).put("a", "").await;
+    let (_ports, mut theirs) = (stub.link(2, &other).await, Client::of(&other).must("Status", json!({})).await);
+    theirs["isLearner"] = true.into();
+    let status = async || Some(etcd.must("Status", json!({})).await).filter(|status| *status != alone);
+    assert_eq!(once_answered(status).await, theirs);
 }

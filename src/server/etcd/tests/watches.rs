@@ -334,3 +334,11 @@ async fn watches_end_with_their_replica_and_new_ones_follow_the_next() {
     assert_eq!(revisions(&new.heard().await, 1), [2]);
     assert_eq!(slow.heard().await.last(), Some(&json!(STOPPED)));
 }
+
+#[tokio::test]
+async fn a_watch_without_a_key_is_one_on_the_smallest() {
+    let (_stub, etcd) = start().await;
+    let mut stream = etcd.watch([json!({"watch_id": 1})]).await;
+    etcd.put("\0", "").await;
+    assert_eq!(revisions(&stream.heard().await, 1), [2]);
+}

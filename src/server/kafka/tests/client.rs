@@ -110,10 +110,14 @@ impl Client {
     }
 
     pub fn with(node: &ServingNode, options: KafkaOptions, proof: Proof) -> Client {
+        Client::at(Port::Clients, node, options, proof)
+    }
+
+    pub fn at(port: Port, node: &ServingNode, options: KafkaOptions, proof: Proof) -> Client {
         let (kafka, (stream, far_end)) =
             (Kafka { entrance: Entrance::default(), options }, tokio::io::duplex(64 << 20));
         kafka.entrance.open(node.service.of_nobody());
-        let arrival = Arrival::new("127.0.0.9".into(), Port::Clients, proof);
+        let arrival = Arrival::new("127.0.0.9".into(), port, proof);
         let its_arrival = arrival.clone();
         Client { stream, arrival, served: tokio::spawn(async move { kafka.serve(far_end, its_arrival).await }) }
     }

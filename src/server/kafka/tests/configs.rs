@@ -88,6 +88,33 @@ async fn a_new_topic_shows_defaults_with_their_types() {
     assert!(describe(&mut client, TOPIC, "t", None).await.configs.iter().map(line).eq(lines));
 }
 
+/// As in the list of a topic's settings in Kafka's documentation.
+#[tokio::test]
+async fn settings_without_an_effect_show_kafkas_defaults() {
+    const BY_TYPE: [(i8, &str); 4] = [
+        (1, "preallocate=false remote.log.copy.disable=false remote.log.delete.on.disable=false remote.storage.enable=false"),
+        (
+            3,
+            "compression.gzip.level=-1 compression.lz4.level=9 compression.zstd.level=3 index.interval.bytes=4096
+             segment.index.bytes=10485760",
+        ),
+        (
+            5,
+            "delete.retention.ms=86400000 file.delete.delay.ms=60000 flush.messages=MAX flush.ms=MAX local.retention.bytes=-2
+             local.retention.ms=-2 max.compaction.lag.ms=MAX message.timestamp.after.max.ms=3600000
+             message.timestamp.before.max.ms=MAX min.compaction.lag.ms=0 segment.jitter.ms=0 segment.ms=604800000",
+        ),
+        (7, "follower.replication.throttled.replicas= leader.replication.throttled.replicas="),
+    ];
+    let (_node, mut client) = with_topics().await;
+    let all = describe(&mut client, TOPIC, "t", None).await.configs;
+    for (kind, settings) in BY_TYPE {
+        for setting in settings.replace("MAX", &i64::MAX.to_string()).split_whitespace() {
+            assert!(all.iter().any(|config| line(config) == setting && config.config_type == kind), "{setting}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn a_value_is_taken_or_refused_with_all_others_of_its_request() {
     for (wanted, shown) in [

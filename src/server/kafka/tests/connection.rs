@@ -160,3 +160,57 @@ async fn a_request_that_breaks_off_ends_its_connection() {
     client.stream.shutdown().await.unwrap();
     assert_eq!(client.end().await, "unexpected end of file");
 }
+
+#[test]
+fn a_field_that_is_missing_or_has_a_senseless_length_is_not_taken_for_an_empty_one() {
+    fn why<T: Field>(is_flexible: bool, bytes: &'static [u8]) -> Option<&'static str> {
+        T::read(&mut Reader::new(bytes.into(), 0, is_flexible)).err().map(|malformed| malformed.0)
+    }
+    assert_eq!(why::<String>(false, b"\xff\xff"), Some("a text is missing"));
+    assert_eq!(why::<Bytes>(true, b"\0"), Some("bytes are missing"));
+    assert_eq!(why::<Vec<i8>>(false, b"\xff\xff\xff\xff"), Some("a list is missing"));
+    assert_eq!(why::<Option<String>>(false, b"\xff\xfe"), Some("a length is below zero"));
+    assert_eq!(why::<String>(true, b"\x02\xff"), Some("a text is not UTF-8"));
+    assert_eq!(why::<String>(true, b"\x81\x80\x80\x80\x10"), Some("a length is too large"));
+    assert_eq!(why::<String>(true, b"\x81\x80\x80\x80\x80\0"), Some("a length is too long"));
+    assert_eq!(why::<String>(true, b"\x81\x80\x80\x80\0"), None);
+    assert_eq!(bool::read(&mut Reader::new(b"\x02"[..].into(), 0, false)), Ok(true));
+}
+
+#[tokio::test]
+async fn a_very_long_request_that_cannot_be_read_ends_its_connection_too() {
+    let node = ServingNode::among(1).await;
+    // Version 9 without a client's name or a transaction, all acks, and one topic.
+    let head = b"\0\0\0\x09\0\0\0\x4d\xff\xff\0\0\xff\xff\0\0\0\0\x02";
+    for (topic, reason) in [
+        (&b"\x02\xff"[..], "a text is not UTF-8"),
+        (b"\x81\x80\x02", "a text is too long"),
+        (b"\x81\x80\x80\x80\x10", "a length is too large"),
+        (b"\x81\x80\x80\x80\x80", "a length is too long"),
+    ] {
+        let mut client = Client::of(&node);
+        client.send_bytes([head, topic, &vec![0; KAFKA_REQUEST_BYTES_MAX]].concat()).await;
+        let end = client.end().await;
+        assert!(end.ends_with(reason), "{end}");
+    }
+}
+
+#[tokio::test]
+async fn a_very_long_request_takes_room_for_sixteen_mebibytes_at_a_time() {
+    let node = ServingNode::among(1).await;
+    node.topic("a", 1, 1);
+    let _all_other_room = node.service.room_for((256 - 16) << 20).await.unwrap();
+    let response = Client::of(&node).ask(produce(vec![("a", 0, largest()); 20])).await;
+    assert_eq!(produced(&response), Vec::from_iter((0..20).map(|offset| ("a", 0, NONE, offset))));
+}
+
+#[tokio::test]
+async fn a_request_is_not_read_before_there_is_room_for_it() {
+    let node = ServingNode::among(1).await;
+    let group = node.topic("t", 1, 1)[0];
+    let (mut client, all_room) = (Client::of(&node), node.service.room_for(256 << 20).await.unwrap());
+    client.send(produce([("t", 0, small(1))])).await;
+    assert!(client.hears_nothing().await && node.offsets(group) == (0, 0));
+    drop(all_room);
+    assert_eq!(produced(&client.receive::<ProduceRequest>().await), [("t", 0, NONE, 0)]);
+}

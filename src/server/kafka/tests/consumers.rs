@@ -371,3 +371,18 @@ async fn a_user_without_rights_on_a_topic_is_not_told_that_it_has_no_offset() {
     let described = ann.ask(DescribeGroupsRequest { include_authorized_operations: true, ..describe(&["g"]) }).await;
     assert_eq!(described.groups[0].authorized_operations, 1 << 3 | 1 << 8);
 }
+
+#[tokio::test]
+async fn a_user_without_any_right_is_told_of_the_group_and_not_of_the_topic() {
+    let (node, ..) = coordinator().await;
+    let told = Client::who_may(&node, &[]).ask_in(1, offsets_in(&["t"])).await;
+    assert_eq!(offsets(&told.topics), [1, 0].map(|partition| ("t", partition, -1, GROUP_AUTHORIZATION_FAILED)));
+}
+
+#[tokio::test]
+async fn a_commit_that_names_only_the_instance_of_a_member_is_fenced() {
+    let (_node, _, mut client) = coordinator().await;
+    member(&mut client, Some("one")).await;
+    let request = OffsetCommitRequest { group_instance_id: Some("one".into()), ..commit("g", &[("t", 0, 1)]) };
+    assert_eq!(codes(&client.ask(request).await.topics), [("t", 0, FENCED_INSTANCE_ID)]);
+}

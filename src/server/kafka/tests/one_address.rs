@@ -1,11 +1,11 @@
 //! A node that is the only one that its clients know of.
 
 use super::client::*;
-use crate::common::access::{Kind, Operation};
+use crate::common::access::{AccessChange, Kind, Operation};
 use crate::common::ids::GroupId;
-use crate::server::arrival::Proof;
+use crate::server::arrival::{Port, Proof};
 use crate::server::kafka::apis::{Api, API_VERSIONS};
-use crate::server::kafka::asking::Asked;
+use crate::server::kafka::asking::{exchange, Asked};
 use crate::server::kafka::one_address::read_caller;
 use crate::server::kafka::KafkaOptions;
 
@@ -184,4 +184,49 @@ async fn of_two_other_nodes_a_quiet_one_does_not_hold_up_the_answer() {
     let story = Story::new().await;
     let response = story.client().ask(fetch(&[("t", 1, 0), ("t", 2, 0)])).await;
     assert_eq!(fetched(response), [Ok(vec![]), Err(NOT_LEADER_OR_FOLLOWER)]);
+}
+
+#[tokio::test]
+async fn what_comes_to_the_nodes_port_goes_no_further() {
+    let story = Story::new().await;
+    let mut node = Client::at(Port::Nodes, &story.node, ONE_ADDRESS, Proof::Node);
+    node.send_bytes("balsa, for a client").await;
+    assert_eq!(node.produce("t", 1, small(1)).await.error_code, NOT_LEADER_OR_FOLLOWER);
+}
+
+#[tokio::test]
+async fn a_fetch_that_one_node_answers_waits_as_long_as_its_client_wants() {
+    let story = Story::new().await;
+    let [mut here, mut there] = [(); 2].map(|()| story.client());
+    here.send(fetch(&[("t", 0, 0)])).await;
+    there.send(fetch(&[("t", 1, 0)])).await;
+    let shorter = FetchRequest { max_wait_ms: 300, ..fetch(&[("t", 1, 0)]) };
+    assert_eq!(fetched(Client::of(&story.other).ask(shorter).await), [Ok(vec![])]);
+    story.node.append(story.groups[0], small(1));
+    story.other.append(story.groups[1], small(1));
+    for client in [&mut here, &mut there] {
+        assert_eq!(fetched(client.receive::<FetchRequest>().await), [Ok(vec![0])]);
+    }
+}
+
+#[tokio::test]
+async fn an_open_connection_to_the_other_node_does_not_outlast_the_rights_that_it_began_with() {
+    let story = Story::new().await;
+    for node in [&story.other, &story.node] {
+        node.allow_ann(&[(Operation::Write, Kind::Topic, "t")]);
+    }
+    (0..3).for_each(|number| story.other.limit_batches("t", 1_000 + number));
+    let mut ann = Client::with(&story.node, ONE_ADDRESS, Proof::Client("ann".into()));
+    assert_eq!(ann.produce("t", 1, small(1)).await.error_code, NONE);
+    story.node.change_rights([AccessChange::Revoke(right("ann", Operation::Write, Kind::Topic, "t"))]).await;
+    assert_eq!(ann.produce("t", 1, small(1)).await.error_code, REQUEST_TIMED_OUT, "the other has not heard of it");
+    assert_eq!(story.other.offsets(story.groups[1]), (0, 1));
+}
+
+#[tokio::test]
+async fn neither_a_mark_nor_an_answer_is_waited_for_on_the_word_of_a_senseless_length() {
+    let mark = format!("balsa, for a client:{}", "x".repeat(16 << 10));
+    assert!(read_caller(&mut &[&(mark.len() as u32).to_be_bytes(), mark.as_bytes()].concat()[..]).await.is_err());
+    let mut connection = tokio::io::join(&[1_u8, 0, 0, 0][..], tokio::io::sink());
+    assert_eq!(exchange(&mut connection, Vec::new()).await.unwrap_err().kind(), std::io::ErrorKind::InvalidData);
 }
