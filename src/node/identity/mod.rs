@@ -477,7 +477,7 @@ fn check(path: &Path, found: &NodeIdentity, node: NodeId, has_journal: bool) -> 
         return Err(IdentityError::OtherNode { path: path.to_owned(), found: found.node, wanted: node });
     }
     if found.journal_created && !has_journal && !found.can_begin_anew() {
-        return Err(IdentityError::JournalMissing { path: journal::dir_of(path, found.life), node });
+        return Err(IdentityError::JournalMissing { path: journal::dir_of(path, found.life), node: found.node });
     }
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::node::tests::stored::genesis;
-use crate::storage::disk::sim::{SimDisk, Survival};
+use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
 
 const JOINED: Joined = Joined { revision: Revision(712), replica: ReplicaId(5) };
 
@@ -139,4 +139,38 @@ async fn a_fresh_file_system_and_a_first_start_that_broke_off_count_as_empty() {
     disk.create_dir_all(Path::new("/data/lost+found")).await.unwrap();
     disk::replace_file(&disk, Path::new("/data/IDENTITY.new"), "half".into()).await.unwrap();
     assert_eq!(open(&disk, 1).await.unwrap().incarnation(), life(1));
+}
+
+#[tokio::test]
+async fn a_missing_journal_names_the_directorys_node_also_where_the_configuration_names_none() {
+    let disk = SimDisk::new();
+    let mut dir = open(&disk, 0).await.unwrap();
+    dir.record_joined(NodeId(4), JOINED, Vec::new(), genesis(1)).await.unwrap();
+    assert_eq!(owner_of(&disk, dir.path(), Level::NEWEST).await.unwrap(), NodeId(4), "it has had no journal yet");
+    dir.record_journal_created().await.unwrap();
+    let refusal = open(&disk.fork(), 0).await.map(drop).unwrap_err().to_string();
+    assert!(refusal.contains("`balsa node replace 4`"), "{refusal}");
+}
+
+#[tokio::test]
+async fn an_identity_that_is_too_large_is_damaged_and_one_that_can_not_be_read_is_not() {
+    let disk = SimDisk::new();
+    drop(founder(&disk).await);
+    let effect = FaultEffect::Fail(io::ErrorKind::PermissionDenied);
+    disk.inject(Fault { kind: OperationKind::Read, path_contains: "IDENTITY".into(), skip: 0, effect });
+    assert!(matches!(open(&disk, 1).await, Err(IdentityError::Disk { action: "read", .. })));
+    disk::replace_file(&disk, Path::new("/data/IDENTITY"), vec![b'x'; 1 << 20].into()).await.unwrap();
+    assert!(matches!(open(&disk, 1).await, Err(IdentityError::Damaged { what: "it is too large", .. })));
+}
+
+#[tokio::test]
+async fn the_identity_of_the_largest_cluster_with_the_longest_addresses_is_read_back() {
+    let (disk, address) = (SimDisk::new(), || "h".repeat(300));
+    let founder = || FoundingNode { incarnation: life(1), client_address: address(), peer_address: address() };
+    let genesis = Genesis::new((1..=64).map(|node| (NodeId(node), founder())).collect());
+    let mut dir = open(&disk, 1).await.unwrap();
+    dir.record_genesis(genesis.clone()).await.unwrap();
+    dir.keep_up(Level::NEWEST, vec![address(); 64]).await.unwrap();
+    let kept = reopened(&disk).await;
+    assert_eq!((kept.genesis(), kept.others().len()), (Some(&genesis), 64));
 }
