@@ -206,3 +206,38 @@ impl Surroundings for Cluster {
         tokio::time::sleep(time).boxed()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::ClientOptions;
+
+    #[tokio::test]
+    async fn a_copy_has_a_name_of_its_own_the_clients_timeout_and_files_only_in_a_folder() {
+        let unasked = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let options = ClientOptions { timeout: Duration::from_secs(77), ..ClientOptions::default() };
+        let client = Client::connect(vec![unasked.local_addr().unwrap().to_string()], options).unwrap();
+        let (name, id, partitions, created) = ("log".into(), "its id".into(), Vec::new(), TimestampMs::ZERO);
+        let log = client::Topic { name, id, partitions, batch_bytes_max: 4_096, created, replication: 1 };
+        let [mut one, other] = [(); 2].map(|()| Cluster::new(&client, &log));
+        assert_ne!(one.setting.copy, other.setting.copy);
+        let Setting { topic_id, batch_bytes, command_bytes_max, timeout, .. } = one.setting();
+        assert_eq!((&**topic_id, *batch_bytes, *command_bytes_max, timeout.as_secs()), ("its id", 2_048, 3_840, 77));
+        assert_eq!((one.store(b"state".into()).await.unwrap(), one.load().await.unwrap()), (false, None));
+
+        let path = std::env::temp_dir().join(format!("balsa-cluster-folder-{}", std::process::id()));
+        one.folder = Some(Arc::new(Folder::take(&path, "one".into()).unwrap()));
+        assert_eq!(
+            (one.store(b"state".into()).await.unwrap(), one.load().await.unwrap()),
+            (true, Some("state".into()))
+        );
+        one.set_aside(7, b"wrong".into()).await.unwrap();
+        assert_eq!(
+            (one.load().await.unwrap(), std::fs::read(path.join("differed-at-7")).unwrap()),
+            (None, b"wrong".into())
+        );
+        std::fs::remove_dir_all(&path).unwrap();
+        let failed = one.store(b"state".into()).await.unwrap_err().to_string();
+        assert!(failed.starts_with(&format!("{}: ", path.display())), "{failed}");
+    }
+}

@@ -81,10 +81,16 @@ impl Folder {
 mod tests {
     use super::*;
 
+    /// A path at which nothing is.
+    fn scratch(test: &str) -> PathBuf {
+        let path = std::env::temp_dir().join(format!("balsa-{test}-{}", std::process::id()));
+        let _ = fs::remove_dir_all(&path);
+        path
+    }
+
     #[test]
     fn a_folder_keeps_its_name_and_its_snapshot_until_that_is_set_aside() {
-        let path = std::env::temp_dir().join(format!("balsa-copy-{}", std::process::id()));
-        let _ = fs::remove_dir_all(&path);
+        let path = scratch("copy");
         let folder = Folder::take(&path, "first".into()).unwrap();
         assert_eq!((&*folder.name, folder.load().unwrap()), ("first", None));
         assert!(File::open(path.join("lock")).unwrap().try_lock().is_err(), "it is this copy's alone");
@@ -99,6 +105,47 @@ mod tests {
             assert_eq!(fs::read(path.join(format!("differed-at-{offset}"))).unwrap(), b"wrong");
             assert_eq!(folder.load().unwrap(), None);
         }
+        fs::remove_dir_all(path).unwrap();
+    }
+
+    #[test]
+    fn a_name_is_what_its_file_holds_without_white_space_and_an_empty_file_holds_none() {
+        let path = scratch("copy-name");
+        let name = |fresh: &str| Folder::take(&path.join("nested"), fresh.into()).unwrap().name;
+        assert_eq!(name("first"), "first");
+        for (file, expected) in [(" by hand\n", "by hand"), ("", "second")] {
+            fs::write(path.join("nested/name"), file).unwrap();
+            assert_eq!([name("second"), name("third")], [expected; 2]);
+        }
+        fs::remove_dir_all(path).unwrap();
+    }
+
+    #[test]
+    fn a_second_copy_waits_a_moment_for_the_first_to_let_go_and_is_refused_then() {
+        let path = scratch("copy-lock");
+        let first = Folder::take(&path, "first".into()).unwrap();
+        let began = std::time::Instant::now();
+        let refused = Folder::take(&path, "second".into()).map(drop).unwrap_err();
+        assert!(began.elapsed() >= Duration::from_secs(1), "it has waited");
+        assert_eq!(refused.to_string(), "another copy uses it; give each its own");
+        drop(first);
+        assert_eq!(Folder::take(&path, "second".into()).unwrap().name, "first");
+        fs::remove_dir_all(path).unwrap();
+    }
+
+    #[test]
+    fn a_snapshot_stays_if_the_next_one_or_the_evidence_can_not_be_written_and_one_that_can_not_be_read_is_not_absent()
+    {
+        let path = scratch("copy-faults");
+        let folder = Folder::take(&path, "first".into()).unwrap();
+        folder.store(b"old").unwrap();
+        ["snapshot.new", "differed-at-7.new"].iter().for_each(|name| fs::create_dir(path.join(name)).unwrap());
+        assert!(folder.store(b"new").is_err() && folder.set_aside(7, b"wrong").is_err());
+        assert_eq!(folder.load().unwrap(), Some(b"old".to_vec()));
+
+        fs::remove_file(path.join("snapshot")).unwrap();
+        fs::create_dir(path.join("snapshot")).unwrap();
+        assert!(folder.load().is_err() && folder.set_aside(9, b"wrong").is_err());
         fs::remove_dir_all(path).unwrap();
     }
 }

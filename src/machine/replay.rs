@@ -191,4 +191,20 @@ mod tests {
         let end = after::<Sum<0>>([inner(&["0", "1", "13", "1", "0"]), inner(&["0", "1", "0"])]);
         assert_eq!((end.commands, end.stopped.map(|(kind, _)| kind)), (1, Some(ErrorKind::Panicked)));
     }
+
+    #[test]
+    fn a_refusal_is_told_and_counts_and_the_state_is_sent_only_when_it_is_asked_for() {
+        let mut replay = Replay::<Sum<0>>::default();
+        replay.take(inner(&["0", "junk", "0"])).unwrap();
+        let end = replay.take(Ask::Tell { whole: false }).unwrap().unwrap();
+        assert_eq!((end.commands, &*end.answer, &*end.state), (0, "a refusal", ""));
+        assert_ne!(end.digest, after::<Sum<0>>([]).digest);
+    }
+
+    #[test]
+    fn a_snapshot_of_a_version_that_the_program_does_not_know_stops_the_replay() {
+        let snapshot = Snapshot::of(Head::new("t", 0, 0, 2), &canonical(&Books::default()).unwrap(), b"40");
+        let end = after::<Sum<0>>([Ask::restore(&snapshot), inner(&["0", "1", "0"])]);
+        assert_eq!((end.commands, end.stopped.map(|(kind, _)| kind)), (0, Some(ErrorKind::Version)));
+    }
 }

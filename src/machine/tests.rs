@@ -2,6 +2,8 @@
 
 mod calls;
 mod copies;
+mod faults;
+mod formats;
 mod stage;
 
 use super::applier::{Applier, Step};

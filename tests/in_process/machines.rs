@@ -79,6 +79,9 @@ async fn copies_keep_to_the_batches_of_both_topics_and_stop_when_their_log_is_de
     let new = client.machine::<Text>("text").await.expect("it begins from the shared snapshot");
     assert_eq!(new.query_stale(|text| text.0.len()).await.expect("it runs").value, 7_900);
 
+    let no_folder = open("a/name").await.map(drop).expect_err("it is a file");
+    assert!(no_folder.kind() == ErrorKind::Unfit && no_folder.to_string().contains("a/name: "), "{no_folder}");
+
     let name = b.status().await.copy;
     drop(b);
     let b = wait_until("its folder", || async { open("b").await.ok() }).await;

@@ -54,6 +54,8 @@ pub struct Stage(Arc<watch::Sender<World>>);
 pub struct World {
     now: Duration,
     lives: u32,
+    /// Six, unless this says otherwise.
+    command_bytes_max: Option<usize>,
     /// By [`Topic`].
     pub logs: [Log; 2],
     /// The next appends fail so. One that may have happened is in the log.
@@ -62,6 +64,8 @@ pub struct World {
     pub is_down: bool,
     /// These copies get no records.
     pub deaf: BTreeSet<String>,
+    /// These copies can neither read nor remove their files.
+    pub locked_out: BTreeSet<String>,
     /// These copies can't write their files.
     pub full: BTreeSet<String>,
     /// By folder.
@@ -118,7 +122,12 @@ impl World {
 }
 
 impl Stage {
-    /// Starts a copy. It takes commands of six digits.
+    /// Its copies take commands of so many bytes.
+    pub fn taking(command_bytes_max: usize) -> Stage {
+        Stage(Arc::new(watch::Sender::new(World { command_bytes_max: Some(command_bytes_max), ..World::default() })))
+    }
+
+    /// Starts a copy.
     pub fn copy<M: StateMachine>(&self, name: &str, options: MachineOptions) -> Machine<M> {
         self.change(|world| world.lives += 1);
         let setting = Setting {
@@ -126,7 +135,7 @@ impl Stage {
             life: self.world().lives,
             topic_id: TOPIC_ID.into(),
             batch_bytes: BATCH_BYTES,
-            command_bytes_max: 6,
+            command_bytes_max: self.world().command_bytes_max.unwrap_or(6),
             timeout: TIMEOUT,
         };
         let seat = Seat { stage: self.clone(), setting, folder: options.folder.clone() };
@@ -199,6 +208,15 @@ impl Stage {
     }
 }
 
+impl Seat {
+    fn may_use_files(&self) -> io::Result<()> {
+        match self.stage.world().locked_out.contains(&self.setting.copy) {
+            true => Err(io::Error::other("no permission")),
+            false => Ok(()),
+        }
+    }
+}
+
 impl Surroundings for Seat {
     fn setting(&self) -> &Setting {
         &self.setting
@@ -240,7 +258,8 @@ impl Surroundings for Seat {
     }
 
     fn load(&self) -> BoxFuture<'_, io::Result<Option<Bytes>>> {
-        ready(Ok(self.folder.as_ref().and_then(|folder| self.stage.world().files.get(folder).cloned()))).boxed()
+        let file = self.folder.as_ref().and_then(|folder| self.stage.world().files.get(folder).cloned());
+        ready(self.may_use_files().map(|()| file)).boxed()
     }
 
     fn store(&self, file: Vec<u8>) -> BoxFuture<'_, io::Result<bool>> {
@@ -256,11 +275,11 @@ impl Surroundings for Seat {
     }
 
     fn set_aside(&self, offset: u64, evidence: Vec<u8>) -> BoxFuture<'_, io::Result<()>> {
-        self.stage.change(|world| {
+        let set_aside = |world: &mut World| {
             world.evidence.insert(offset, evidence.into());
             world.files.retain(|folder, _| Some(folder) != self.folder.as_ref());
-        });
-        ready(Ok(())).boxed()
+        };
+        ready(self.may_use_files().map(|()| self.stage.change(set_aside))).boxed()
     }
 
     fn aside(&self, work: Box<dyn FnOnce() + Send>) {
