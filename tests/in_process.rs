@@ -359,6 +359,27 @@ mod tests {
         }
     }
 
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_that_comes_back_is_given_partitions_to_lead_again() {
+        let (sections, disks) = (sections(), [(); 3].map(|()| SimDisk::new()));
+        let start = |(node, disk): (_, &SimDisk)| start(Arc::new(disk.clone()), Path::new("/"), node, &sections, 1);
+        let mut nodes: Vec<Running> = sections.iter().zip(&disks).map(start).collect();
+        let others = client_of(&sections[1..]);
+        let leaders = || async {
+            let partitions = others.status(false).await.ok()?.partitions;
+            partitions.iter().map(|partition| Some(partition.leader.as_ref()?.node)).collect::<Option<Vec<_>>>()
+        };
+        make_topic(&others, 12).await;
+        wait_until("leaders", || async { leaders().await.filter(|all| all.len() == 12) }).await;
+        nodes.remove(0).stop().await;
+        wait_until("the others to lead", || async { leaders().await.filter(|all| !all.contains(&NodeId(1))) }).await;
+        nodes.push(start((&sections[0], &disks[0].restart())));
+        wait_until("it to lead", || async { leaders().await.filter(|all| all.contains(&NodeId(1))) }).await;
+        for node in nodes {
+            node.stop().await;
+        }
+    }
+
     /// Only whole segments went, and of a partition that nobody appended to none.
     #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
     async fn a_partition_that_is_trimmed_to_few_records_soon_takes_the_room_of_few() {

@@ -149,3 +149,23 @@ async fn ask(
     });
     Ok(genesis.map(|genesis| (answer, genesis)))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::ids::GroupId;
+    use crate::node::tests::served::Served;
+    use crate::storage::disk::sim::SimDisk;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn a_cluster_without_a_majority_is_waited_for() {
+        let (cluster, disk) = (Served::among(3).await, Arc::new(SimDisk::new()));
+        cluster.node.set_majority(GroupId::CATALOG, false);
+        let options = cluster.join_options();
+        let mut dir = DataDir::open(disk, "/4".as_ref(), NodeId(0), options.fresh, Level::NEWEST).await.unwrap();
+        let client = options.client(options.servers.clone(), Duration::from_millis(50)).unwrap();
+        let asked = ask(&mut dir, &options, &client).await;
+        assert!(matches!(asked, Ok(Err(_))), "{asked:?}");
+    }
+}

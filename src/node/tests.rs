@@ -1,10 +1,14 @@
 //! Each setting of a node reaches the part that it is for.
 
+mod places;
+pub(super) mod served;
 mod starts;
 pub(super) mod stored;
 
 use super::*;
+use crate::group::driver::DriverError;
 use crate::storage::disk::sim::SimDisk;
+use crate::storage::journal::JournalError;
 use identity::IdentityError;
 use std::path::Path;
 use stored::genesis;
@@ -101,7 +105,18 @@ fn only_damage_counts_as_corruption() {
     ] {
         assert_eq!(NodeError::from(error).is_corruption(), is_damage);
     }
-    for error in [NodeError::TlsGivenUp, NodeError::GivenUp(String::new()), NodeError::BeginsAnew] {
+    let missing = || JournalError::Missing { dir: path() };
+    assert!(NodeError::from(missing()).is_corruption());
+    assert!(NodeError::from(DriverError::Journal(missing().into())).is_corruption());
+    for error in [
+        NodeError::TlsGivenUp,
+        NodeError::GivenUp(String::new()),
+        NodeError::BeginsAnew,
+        JournalError::Stopped { reason: String::new() }.into(),
+        DriverError::JournalGone.into(),
+        FoundingError::BadAddress { address: String::new() }.into(),
+        JoinError::TooOld { cluster: Level(3), known: Level(2) }.into(),
+    ] {
         assert!(!error.is_corruption(), "{error}");
     }
 }

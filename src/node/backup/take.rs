@@ -306,3 +306,6 @@ impl Taking<'_> {
         self.up.get(spread.or(leaders.first())?).cloned()
     }
 }
+
+#[cfg(test)]
+mod tests;

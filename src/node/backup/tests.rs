@@ -8,7 +8,7 @@ use crate::node::recovery::copy::Layout;
 use crate::node::recovery::{RecoveryError, Remnant};
 use crate::node::tests::stored::{copier, Log, Logs, KEYS};
 use crate::state::keys::command::KeysCommand;
-use crate::storage::disk::sim::SimDisk;
+use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival, Unsynced};
 use crate::storage::disk::{replace_file, Disk};
 use std::path::{Path, PathBuf};
 
@@ -263,4 +263,99 @@ async fn whole_files_that_are_not_the_log_of_their_list_are_damage() {
         // Where a log begins, a restore takes from its first file.
         assert_eq!(matches!(restored.await, Err(RecoveryError::Damaged { .. })), number > 0, "{file}");
     }
+}
+
+#[tokio::test]
+async fn a_folder_without_backups_is_not_found_and_one_inside_a_backup_names_the_right_one() {
+    let story = Story::of(&[(35, (1, 5))]).await;
+    let no_id = folder().join(format!("{CLUSTER}/{}", "x".repeat(32)));
+    story.disk.create_dir_all(&no_id).await.unwrap();
+    replace_file(&story.disk, &no_id.join("1.list"), "".into()).await.unwrap();
+    let hint = "holds no backup; name the folder that `balsa backup` was given:";
+    for inside in [format!("/backups/{CLUSTER}"), format!("/backups/{CLUSTER}/1")] {
+        let refused = remnant_of(&story.disk, Path::new(&inside), "", None).await.map(drop).unwrap_err();
+        assert!(
+            matches!(&refused, RecoveryError::NotFound(text) if *text == format!("{inside} {hint} /backups")),
+            "{refused}"
+        );
+    }
+    assert_eq!(holds_none(Path::new(CLUSTER)), format!("{CLUSTER} {hint} ."));
+    assert_eq!(holds_none(Path::new("/other")), "/other holds no backup");
+}
+
+#[tokio::test]
+async fn files_that_no_list_names_go_with_their_folder_and_what_is_no_backups_stays() {
+    let story = Story::of(&[(35, (1, 5))]).await;
+    let (dir, notes) = (folder().join(CLUSTER), folder().join(CLUSTER).join("notes"));
+    story.disk.create_dir_all(&notes).await.unwrap();
+    replace_file(&story.disk, &notes.join("why"), "".into()).await.unwrap();
+    let before = story.disk.list(&dir).await.unwrap();
+    Log::of_records(GroupId(9), 3).write(&story.disk, (Layout::Backup, dir.join("9")), (1, 5)).await;
+    assert_eq!(thin_out(&story.disk, folder(), OTHER, TimestampMs(99_000)).await.unwrap(), Thinned::default());
+    assert_eq!(story.thin_out(0).await.unwrap(), (0, 2));
+    assert_eq!((story.disk.list(&dir).await.unwrap(), story.damage().await.concat()), (before, vec![]));
+}
+
+#[tokio::test]
+async fn a_power_failure_while_backups_are_thinned_out_leaves_no_list_without_its_files() {
+    let story = Story::of(&[(35, (1, 5)), (65, (6, 8))]).await;
+    story.disk.record_forks();
+    story.thin_out(99_000).await.unwrap();
+    for fork in story.disk.take_forks() {
+        let is_list = |path: &Path| path.extension().is_some_and(|extension| extension == "list");
+        let disk = fork.crash_with(&mut |change| match change {
+            Unsynced::Name(path) if is_list(path) => Survival::Lost,
+            _ => Survival::Kept,
+        });
+        let checked = check(&copier(&disk), folder()).await.unwrap();
+        assert_eq!(Vec::from_iter(checked.into_iter().flat_map(|one| one.damage)), [""; 0]);
+    }
+}
+
+#[tokio::test]
+async fn a_restore_fails_for_a_damaged_list_on_either_side_of_its_time_and_for_no_other() {
+    for (damaged, fails) in [(0, false), (1, true), (2, true), (3, false)] {
+        let story = Story::of(&[(15, (1, 3)), (35, (1, 5)), (55, (1, 7)), (65, (1, 8))]).await;
+        let list = story.backups().await.remove(damaged).path;
+        assert!(story.disk.flip(&list, 30, 1));
+        let restored = story.restore("", Some(40_000)).await;
+        assert_eq!(matches!(&restored, Err(RecoveryError::Damaged { path, .. }) if *path == list), fails);
+        assert_eq!(restored.is_ok(), !fails);
+    }
+}
+
+#[tokio::test]
+async fn what_the_disk_refuses_to_read_is_no_damage_and_no_missing_backup() {
+    for path in ["/backups", CLUSTER, ".list", ".seg"] {
+        let story = Story::of(&[(35, (1, 5))]).await;
+        let effect = FaultEffect::Fail(std::io::ErrorKind::PermissionDenied);
+        story.disk.inject(Fault { kind: OperationKind::Read, path_contains: path.into(), skip: 0, effect });
+        let refused = story.restore("", None).await.map(drop);
+        assert!(matches!(refused, Err(RecoveryError::Disk { action: "read", .. })), "{path}: {refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_partition_that_the_later_backup_lacks_comes_from_the_earlier_one_with_its_last_term() {
+    let story = Story::of(&[(35, (1, 5)), (65, (1, 8))]).await;
+    let mut later = story.backups().await[1].list(&story.disk).await.unwrap();
+    later.logs.drain(1..3);
+    later.write(&story.disk, &folder().join(CLUSTER)).await.unwrap();
+    let remnant = story.restore("", Some(60_000)).await.unwrap();
+    assert!(remnant.head.contains(", but orders/0, orders/1 only up to the backup;"), "{}", remnant.head);
+    assert_eq!((story.records(&remnant).await, remnant.logs[&GroupId(1)].term.0), (3, 2));
+}
+
+#[tokio::test]
+async fn a_check_reads_each_record_once_and_names_rot_and_a_list_without_files() {
+    let story = Story::of(&[(45, (1, 6)), (65, (1, 8))]).await;
+    let reader = copier(&story.disk);
+    check(&reader, folder()).await.unwrap();
+    assert_eq!(reader.bytes() / 10_000, 6 + 1);
+
+    assert!(story.disk.flip(&file(7, 8), 15_000, 1));
+    story.alter_list(|list| list.logs[3].files.clear()).await;
+    let damage = story.damage().await;
+    assert_eq!(damage[0], ["0000000045000.list: it names no file of group 3"]);
+    assert!(damage[1].len() == 1 && damage[1][0].starts_with("orders/0: 1/7-8.seg: damaged at position"), "{damage:?}");
 }

@@ -326,3 +326,62 @@ fn settings_of_tls_that_would_have_no_effect_are_refused() {
         assert!(error.contains("tls_nodes = \"only\" needs a certificate and its key"), "{error}");
     }
 }
+
+#[test]
+fn a_misspelt_key_is_refused_in_every_section() {
+    assert!(rejection("[listen]", "[listen]\nhttp = 'a:1'").contains("unknown field `http`"));
+    let advertise = "[advertise]\nclient = 'a:1'\npeer = 'a:2'\nkafka = 'a:3'\n[listen]";
+    assert!(rejection("[listen]", advertise).contains("unknown field `kafka`"));
+    assert!(read_with("log_format = 'xml'").unwrap_err().contains("xml"));
+}
+
+#[test]
+fn every_level_of_the_log_that_the_advice_names_is_taken() {
+    use slog::Level::{Critical, Debug, Error, Info, Trace, Warning};
+    let level = |name| read_with(&format!("log_level = '{name}'")).unwrap().log_level;
+    let names = ["critical", "error", "warning", "info", "debug", "trace"];
+    assert_eq!(names.map(level), [Critical, Error, Warning, Info, Debug, Trace]);
+}
+
+#[test]
+fn addresses_of_ipv6_are_taken_wherever_others_are() {
+    let all = GOOD.replace("node_id = 2", "").replace("127.0.0.1:741", "[::1]:741");
+    let at = |host| NodeConfig::from_toml_at(&all, Path::new("all.toml"), Some(host)).unwrap();
+    assert_eq!(at("[::1]").me, addresses(2, "[::1]:7410", "[::1]:7411"));
+    let other = at("[fd00::5]");
+    assert_eq!(other.me, addresses(0, "[fd00::5]:7410", "[fd00::5]:7411"));
+    assert_eq!(other.join, ["[::1]:7410", "127.0.0.1:7400"]);
+    for beyond in ["[::]:7411", "[fd00::5]:7411", "10.0.0.5:7411"] {
+        assert!(rejection("127.0.0.1:7411", beyond).contains("lies beyond this machine"), "{beyond}");
+    }
+}
+
+#[test]
+fn a_full_path_is_taken_as_it_is_and_only_a_relative_one_is_advised_to_begin_with_a_dot() {
+    let config = NodeConfig::from_toml(&GOOD.replace("\"data\"", "\"/var/data\""), Path::new("dir/node.toml"));
+    assert_eq!(config.unwrap().data_dir, Path::new("/var/data"));
+    assert_eq!(shell_path_advice(Path::new("/data/$1/$_x")).unwrap(), "write the path in full");
+    let relative = "write the path in full, or \"./~/x\" if the folder's name is really that";
+    assert_eq!(shell_path_advice(Path::new("~/x")).unwrap(), relative);
+}
+
+#[test]
+fn files_that_are_written_for_loopback_open_nothing_beyond_it_and_only_founders_say_that_topics_are_created() {
+    let joining = ConfigFile::joining(vec!["a:1".into()], ([127, 0, 0, 1], 1).into(), ([127, 0, 0, 1], 2).into());
+    for (file, create_topics) in [(ConfigFile::on_loopback(2, 3, 7400), Some(true)), (joining, None)] {
+        let text = file.with_tls(None).to_toml().unwrap();
+        let config = NodeConfig::from_toml(&text, Path::new("node/node.toml")).unwrap();
+        assert_eq!((config.topic_defaults.create_topics, &*config.data_dir), (create_topics, Path::new("node/data")));
+        assert!(!text.contains("insecure"), "{text}");
+    }
+}
+
+#[test]
+fn a_certificate_that_clients_must_show_is_not_written_as_optional() {
+    let lines = "tls = 'also'\ntls_nodes = 'only'\ntls_certificate = '/c'\ntls_key = '/k'\ntls_clients_ca = '/a'";
+    let tls = read_with(lines).unwrap().tls;
+    let text = ConfigFile::on_loopback(1, 1, 7400).with_tls(tls.clone()).to_toml().unwrap();
+    assert_eq!(NodeConfig::from_toml(&text, Path::new("node.toml")).unwrap().tls, tls);
+    let open = ConfigFile::joining(Vec::new(), ([0, 0, 0, 0], 1).into(), ([0, 0, 0, 0], 2).into());
+    assert!(open.with_tls(tls).insecure_beyond_loopback, "clients may still come without TLS");
+}

@@ -353,3 +353,6 @@ impl LogCopy {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests;

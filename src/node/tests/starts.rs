@@ -1,7 +1,9 @@
-//! Whole nodes on simulated disks: what a start makes of a journal that can't be read, and what a cluster answers to a
-//! directory that asks for a place.
+//! Whole nodes on simulated disks: what a start refuses and warns of, what it makes of a journal that can't be read, what
+//! a cluster answers to a directory that asks for a place, and what a stop leaves.
 
+use super::served::{until, DEADLINE};
 use super::*;
+use crate::client::{Client, ClientOptions};
 use crate::common::telemetry::silent_logger;
 use crate::group::effects::ProposeError;
 use crate::group::host::CommandError;
@@ -9,14 +11,13 @@ use crate::group::membership::MemberChange;
 use crate::server::router::RouteError;
 use crate::server::stub::{at_once, settle, StubNode, ME};
 use crate::state::catalog::CatalogCommand;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind};
+use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, Survival};
 use futures::FutureExt;
 use std::future::{pending, ready};
 use std::pin::pin;
 
 /// Nobody is asked there.
 const NOWHERE: &str = "127.0.0.1:0";
-const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Node 2, on ports that are free, among so many founders.
 fn local(founders: usize) -> NodeConfig {
@@ -141,4 +142,72 @@ async fn what_a_leader_decided_in_another_term_is_refused() {
     assert!(is_refusal(&driver.change_members(other, promotion).await.unwrap_err()));
     assert!(is_refusal(&driver.transfer(group, Some(other.term), NodeId(2)).await.unwrap_err()));
     assert_eq!(driver.membership(other).await, Ok(None));
+}
+
+#[tokio::test]
+async fn a_start_warns_of_a_reserve_below_four_files_of_the_journal() {
+    for (reserve_bytes, warnings) in [(268_435_455, 1), (268_435_456, 0)] {
+        let (config, lines) = (NodeConfig { reserve_bytes, ..local(1) }, StubNode::unfounded().await);
+        start(config, world(), lines.log.clone(), pin!(pending())).await.unwrap().unwrap();
+        let logged = lines.logged("the reserve of disk space is small");
+        assert_eq!(logged.len(), warnings);
+        assert!(logged.iter().all(|line| line.contains("set reserve_bytes to 268435456 or more")), "{logged:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_node_warns_that_rights_are_off_only_where_it_needs_them() {
+    for needs_rights in [true, false] {
+        let lines = StubNode::unfounded().await;
+        let node = start(local(1), world(), lines.log.clone(), pin!(pending())).await.unwrap().unwrap();
+        let mut node = Node { needs_rights, ..node };
+        let options = ClientOptions { timeout: DEADLINE, ..ClientOptions::default() };
+        let client = Client::connect(vec![node.clients.address().to_string()], options).unwrap();
+        node.serve(async { drop(client.list_topics().await.unwrap()) }).await.unwrap();
+        assert_eq!(lines.logged("rights are off: whoever reaches this node").len(), usize::from(needs_rights));
+    }
+}
+
+#[tokio::test]
+async fn a_stop_ends_duties_and_streams_and_frees_the_directory_for_the_same_cluster() {
+    let disk = SimDisk::new();
+    let on_disk = || World { disk: Arc::new(disk.clone()), ..world() };
+    let mut node = start(local(1), on_disk(), silent_logger(), pin!(pending())).await.unwrap().unwrap();
+    let (stopping, router) = (node.stopping.subscribe(), node.place.router.clone());
+    let founded = async { drop(router.catalog_when(DEADLINE, |it| it.level() == Level::NEWEST).await.unwrap()) };
+    node.serve(founded).await.unwrap();
+    assert!(!*stopping.borrow(), "streams go on until leadership is handed over");
+    until(|| (Arc::strong_count(&node.place.dir) == 1).then_some(())).await;
+    node.stop().await.unwrap();
+    assert!(*stopping.borrow());
+    let dir = dir_in(&on_disk()).await;
+    assert_eq!(dir.genesis().unwrap().cluster_id, router.catalog().cluster().unwrap().id);
+}
+
+#[tokio::test]
+async fn a_directory_that_was_given_up_is_left_untouched() {
+    let disk = SimDisk::new();
+    disk.create_dir_all(Path::new("/2")).await.unwrap();
+    given_up::write(&disk, Path::new("/2"), "others go on").await.unwrap();
+    let disk = disk.crash_with(&mut |_| Survival::Lost);
+    let ended = run(local(1), World { disk: Arc::new(disk.clone()), ..world() }, silent_logger(), ready(())).await;
+    assert!(matches!(&ended, Err(NodeError::GivenUp(reason)) if reason == "others go on"), "{ended:?}");
+    assert_eq!(disk.files(), [Path::new("/2/GIVEN_UP")]);
+}
+
+#[tokio::test]
+async fn a_start_is_refused_with_other_founders_or_without_the_tls_that_its_directory_requires() {
+    for is_tls_only in [false, true] {
+        let world = world();
+        let mut dir = dir_in(&world).await;
+        dir.record_genesis(genesis(3)).await.unwrap();
+        dir.raise_level(Level::NEWEST).await.unwrap();
+        dir.record_tls_only(is_tls_only).await.unwrap();
+        drop(dir);
+        match start(local(1), world, silent_logger(), pin!(ready(()))).await.map(|node| node.is_some()) {
+            Err(NodeError::TlsGivenUp) if is_tls_only => {}
+            Err(NodeError::Founding(FoundingError::OtherFounders { .. })) if !is_tls_only => {}
+            other => panic!("{is_tls_only}: {other:?}"),
+        }
+    }
 }

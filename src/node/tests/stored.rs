@@ -8,7 +8,7 @@ use crate::group::entry;
 use crate::group::rebuild::Rebuilding;
 use crate::node::duties::first_base;
 use crate::node::identity::{write_founder, FoundingNode, Genesis};
-use crate::node::recovery::copy::Layout;
+use crate::node::recovery::copy::{backup_file, Layout};
 use crate::node::recovery::{Copier, CopySizes};
 use crate::server::stub;
 use crate::state::catalog::{CatalogCommand, TopicKind, TopicSettings};
@@ -20,6 +20,7 @@ use crate::storage::disk::sim::SimDisk;
 use crate::storage::journal::base::Base;
 use crate::storage::journal::{GroupWrite, IdleProgress, Journal, JournalIdentity, JournalOptions};
 use bytes::Bytes;
+use futures::FutureExt;
 use raft::eraftpb::{Entry, HardState};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -132,6 +133,16 @@ impl Log {
 
     pub fn entries(&self, after: u64, through: u64) -> &[Entry] {
         &self.entries[after as usize - 1..through as usize - 1]
+    }
+
+    /// An entry as it lies in a segment.
+    pub fn frame(&self, index: u64) -> Bytes {
+        let file_through = |through| {
+            let disk = SimDisk::new();
+            let written = self.write(&disk, (Layout::Backup, "/log".into()), (index - 1, through)).now_or_never();
+            disk.content(&backup_file(Path::new("/log"), written.unwrap()[0])).unwrap()
+        };
+        file_through(index).slice(file_through(index - 1).len()..)
     }
 
     pub fn in_journal(&self) -> Held<'_> {

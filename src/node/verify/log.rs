@@ -103,3 +103,6 @@ impl LogCheck<'_> {
         self.damage.push((FileDamage { file: file.to_owned(), position, what }, offsets));
     }
 }
+
+#[cfg(test)]
+mod tests;

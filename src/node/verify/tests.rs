@@ -1,10 +1,14 @@
 //! What is called damaged in a stopped node's directory, with which records, and what is nobody's loss.
 
 use super::*;
+use crate::common::ids::Incarnation;
+use crate::node::identity::DataDir;
 use crate::node::recovery::copy::Layout;
-use crate::node::tests::stored::{segment, Held, Log, Logs};
+use crate::node::tests::stored::{copier, segment, Held, Log, Logs};
 use crate::state::partition::PartitionCommand;
-use crate::storage::disk::sim::SimDisk;
+use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use crate::storage::journal::base::Base;
+use crate::storage::journal::{GroupWrite, JournalIdentity, JournalOptions};
 
 /// The segments of `orders/0`. They begin with entries 3, 5, 7 and 9; the last one is empty.
 const DIR: &str = "/1/groups/1";
@@ -130,4 +134,104 @@ async fn a_directory_that_is_in_use_of_a_later_version_or_none_at_all_is_not_cal
     for (dir, hint) in [("/node", "; name /node/data"), ("/node/data", ""), ("/nothing", "")] {
         assert_eq!(verified(&disk, dir).await.unwrap_err().to_string(), format!("{dir} holds nothing of a node{hint}"));
     }
+}
+
+#[tokio::test]
+async fn segments_that_a_start_would_remove_are_not_looked_at() {
+    for (based, segments) in [(1, 0), (3, 1), (4, 2)] {
+        let log = orders();
+        let disk = node_with(Held { based, ..log.in_journal() }).await;
+        log.write(&disk, (Layout::Replicas, DIR.into()), (1, 8)).await;
+        assert!(disk.flip(&segment(&disk, DIR, 7), 20, 1));
+        let verified = verified(&disk, "/1").await.unwrap();
+        assert_eq!((verified.damage, verified.segments), (vec![], segments));
+    }
+}
+
+#[tokio::test]
+async fn a_log_that_nobody_reads_may_begin_late_on_a_voter_too() {
+    let logs = Logs::default();
+    let disk = node_with(Held { from: 4, ..logs.consumers.in_segments() }).await;
+    assert_eq!(damage(&disk, "/1").await, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_directory_that_was_never_founded_is_whole_and_a_damaged_identity_names_no_node() {
+    let disk = SimDisk::new();
+    DataDir::open(Arc::new(disk.clone()), "/1".as_ref(), NodeId(7), Incarnation([7; 16]), Level::NEWEST).await.unwrap();
+    let new = verified(&disk, "/1").await.unwrap();
+    assert_eq!((new.node, new.groups, new.damage), (Some(NodeId(7)), 0, vec![]));
+    assert!(disk.flip(Path::new("/1/IDENTITY"), 20, 1));
+    assert_eq!(damage(&disk, "/1").await, ["IDENTITY: its checksum does not match (0..0)"]);
+    assert_eq!(verified(&disk, "/1").await.unwrap().node, None);
+}
+
+#[tokio::test]
+async fn what_the_disk_refuses_to_read_is_neither_damaged_nor_whole() {
+    for path in ["/1", "IDENTITY", "/journal/", "/groups/1", ".seg"] {
+        let disk = node_with(orders().in_segments()).await;
+        let effect = FaultEffect::Fail(io::ErrorKind::PermissionDenied);
+        disk.inject(Fault { kind: OperationKind::Read, path_contains: path.into(), skip: 0, effect });
+        let refused = verified(&disk, "/1").await.map(|verified| verified.damage);
+        assert!(matches!(refused, Err(VerifyDirError::Unreadable(_))), "{path}: {refused:?}");
+    }
+}
+
+/// Node 1 begins anew. Its second journal has these bases, of replicas of the third generation, each state in a file.
+async fn begin_anew(disk: &SimDisk, bases: &[(u64, &Base)]) {
+    let (shared, owner) =
+        (copier(disk).disk, JournalIdentity { node_id: NodeId(1), incarnation: Incarnation([9; 16]) });
+    let dir = DataDir::open(shared.clone(), "/1".as_ref(), NodeId(1), Incarnation::default(), Level::NEWEST);
+    let mut dir = dir.await.unwrap();
+    dir.begin_anew(owner.incarnation).await.unwrap();
+    let options = JournalOptions { base_inline_bytes_max: 0, ..copier(disk).sizes.journal };
+    let mut journal = Journal::create(shared, dir.journal_path(), options, owner).await.unwrap();
+    dir.record_journal_created().await.unwrap();
+    let write = |&(group, base): &(u64, &Base)| GroupWrite {
+        generation: 3,
+        ..GroupWrite::of_base(GroupId(group), base.clone())
+    };
+    journal.write_group_commit(bases.iter().map(write).collect()).await.unwrap();
+}
+
+#[tokio::test]
+async fn the_newest_journal_says_which_replicas_a_directory_has() {
+    let log = orders();
+    let disk = node_with(log.in_segments()).await;
+    lose(&disk, &[5]);
+    log.write(&disk, (Layout::Replicas, "/1/groups/1.3".into()), (1, 5)).await;
+    begin_anew(&disk, &[(1, log.base(5))]).await;
+    let verified = verified(&disk, "/1").await.unwrap();
+    assert_eq!((verified.damage, verified.groups, verified.segments), (vec![], 1, 2));
+}
+
+#[tokio::test]
+async fn each_state_that_a_journal_has_lost_is_named_with_its_group() {
+    let (log, disk) = (orders(), node_with(orders().in_journal()).await);
+    begin_anew(&disk, &[(1, log.base(1)), (2, log.base(1))]).await;
+    let is_state = |file: &PathBuf| file.starts_with("/1/journal-2") && file.to_string_lossy().contains("state");
+    let states = Vec::from_iter(disk.files().into_iter().filter(is_state));
+    states.iter().for_each(|file| assert!(disk.lose_file(file)));
+    let found = verified(&disk, "/1").await.unwrap().damage.into_iter().map(|it| (it.at.file, it.at.what, it.groups));
+    let expected =
+        |at: usize, group| (states[at].clone(), "the state's file is missing".to_owned(), [GroupId(group)].into());
+    assert_eq!(Vec::from_iter(found), [expected(0, 1), expected(1, 2)]);
+}
+
+#[tokio::test]
+async fn a_journal_that_is_rotten_or_empty_is_named_once_and_the_segments_are_read_all_the_same() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    logs.write_node(&disk, 1, &[logs.orders[1].in_journal(), logs.orders[0].in_segments()]).await;
+    let in_journal = Vec::from_iter(disk.files().into_iter().filter(|file| file.starts_with("/1/journal")));
+    let record_in =
+        |file: &PathBuf| Some((disk.content(file)?.windows(99).position(|it| it == [7; 99])?, file.clone()));
+    let (position, rotten) = in_journal.iter().find_map(record_in).unwrap();
+    let found = async || {
+        let VerifiedDir { damage, segments, .. } = verified(&disk, "/1").await.unwrap();
+        (Vec::from_iter(damage.into_iter().map(|it| it.at.file)), segments)
+    };
+    assert!(disk.flip(&rotten, position as u64, 1));
+    assert_eq!(found().await, (vec![rotten], 4));
+    in_journal.iter().for_each(|file| assert!(disk.lose_file(file)));
+    assert_eq!(found().await, (vec!["/1/journal".into()], 4));
 }

@@ -95,3 +95,15 @@ async fn nothing_is_handed_over_that_moves_is_led_elsewhere_or_belongs_to_a_clus
         assert_eq!((newest.handed(second, ALL).await, first.handed(second, ALL).await), (vec![], vec![]));
     }
 }
+
+#[tokio::test]
+async fn groups_are_handed_over_from_level_2_on_and_one_whose_handover_fails_is_tried_again() {
+    let mut story = Story::at(Level(2)).await;
+    story.handed(0, ALL).await;
+    let script = story.node.driver().script.take();
+    (2..=3).for_each(|group| story.node.set_majority(GroupId(group), false));
+    assert_eq!(story.handed(10, ALL).await, []);
+    assert_eq!(story.node.orders().await, ["hand 2 to 2", "hand 3 to 3"]);
+    story.node.driver().script = script;
+    assert_eq!(story.handed(12, ALL).await, [(2, 2)]);
+}

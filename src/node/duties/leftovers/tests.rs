@@ -96,3 +96,46 @@ async fn files_go_once_their_topic_is_deleted_their_group_is_hosted_a_day_is_ove
         assert_eq!(dirs(&disk).await, kept);
     }
 }
+
+#[tokio::test]
+async fn files_stay_while_the_disk_tells_nothing_and_go_when_its_reserve_is_reached() {
+    let (node, disk) = (StubNode::among(1, Level::NEWEST).await, disk_with(&[1, 2]).await);
+    let mut left = start(&disk, &Recovered::default()).await;
+    let reached = DiskSpace { free_bytes: 1 << 40, reserve_bytes: 100, reserve_reached: true };
+    for (space, kept, lines) in [(None, 2, 0), (Some(reached), 0, 1), (Some(reached), 0, 0)] {
+        left.look(&node.catalog(), |_| false, space, &node.log).await;
+        assert_eq!((dirs(&disk).await.len(), node.logged("the disk runs low").len()), (kept, lines));
+        assert_eq!(left.bytes(), disk.bytes_used());
+    }
+}
+
+#[tokio::test]
+async fn a_replica_waits_for_what_its_own_group_leaves_and_a_look_takes_in_what_has_come() {
+    let (node, disk) = (StubNode::among(1, Level::NEWEST).await, disk_with(&[1, 2]).await);
+    let groups = [1, 2].map(|group| (GroupId(group), Default::default())).into();
+    let mut left = start(&disk, &Recovered { groups, ..Recovered::default() }).await;
+    let [removed, other, own] = [3, 2, 1].map(|group| {
+        let (heir, comes) = oneshot::channel();
+        left.expect(GroupId(group), replica(1, 1), comes);
+        heir
+    });
+    let hands_on = async { own.send("/groups/1".into()).unwrap() };
+    assert_eq!(futures::join!(adopted(&mut left, 2), hands_on).0, Some(8));
+
+    drop(removed);
+    other.send("/groups/2".into()).unwrap();
+    left.look(&node.catalog(), |group| group == GroupId(2), None, &node.log).await;
+    assert_eq!((dirs(&disk).await, left.is_empty()), (vec!["1.2".to_owned()], true));
+}
+
+#[tokio::test]
+async fn what_several_replicas_of_a_group_have_left_counts_and_serves_together() {
+    let disk = disk_with(&[1]).await;
+    disk.create_dir_all("/groups/1.2".as_ref()).await.unwrap();
+    for file in [7, 9].map(|first| segment(&disk, "/groups/1", first)) {
+        disk.rename(&file, &PathBuf::from("/groups/1.2").join(file.file_name().unwrap())).await.unwrap();
+    }
+    let mut left = start(&disk, &Recovered::default()).await;
+    assert_eq!(left.bytes(), disk.bytes_used());
+    assert_eq!((adopted(&mut left, 3).await, dirs(&disk).await), (Some(8), vec!["1.3".to_owned()]));
+}

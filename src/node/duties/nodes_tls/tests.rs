@@ -3,6 +3,7 @@
 use super::*;
 use crate::common::access::{AccessChange, ROOT};
 use crate::common::level::Level;
+use crate::node::tests::served::until;
 use crate::node::tests::stored::genesis;
 use crate::server::stub::{at_once, settle, StubNode, ME};
 use crate::server::tls::stub::{CertificateFile, LASTING};
@@ -122,4 +123,37 @@ async fn while_rights_are_on_a_node_takes_tls_alone_whatever_its_file_says() {
     story.switch_rights_on();
     story.node.driver().group(GroupId::CATALOG).catch_up();
     assert_eq!(story.round().await, (true, true, Only, Only));
+}
+
+#[tokio::test]
+async fn a_node_waits_for_nobody_once_rights_are_on() {
+    let story = Story::start(Level::NEWEST, Only, false).await;
+    story.switch_rights_on();
+    story.node.driver().group(GroupId::CATALOG).catch_up();
+    assert_eq!(story.round().await, (true, true, Only, Only));
+}
+
+#[tokio::test]
+async fn a_node_that_can_not_write_that_it_ceases_goes_on_and_tries_again_by_itself() {
+    let story = Story::start(Level::NEWEST, Also, true).await;
+    story.register(1, Also);
+    let effect = FaultEffect::Fail(std::io::ErrorKind::Other);
+    story.disk.inject(Fault { kind: OperationKind::Write, path_contains: "IDENTITY".into(), skip: 0, effect });
+    assert_eq!(story.round().await, (false, true, Only, Also));
+
+    // Nothing changes in the catalog that would wake it.
+    story.node.set_majority(GroupId::CATALOG, false);
+    let router = story.duty.router.clone();
+    tokio::spawn(story.duty.run());
+    settle().await;
+    story.node.set_majority(GroupId::CATALOG, true);
+    until(|| (router.tls().nodes() == Also).then_some(())).await;
+}
+
+#[tokio::test]
+async fn a_directory_that_the_catalog_does_not_know_yet_registers_nothing() {
+    let Story { node, duty, .. } = Story::start(Level::NEWEST, Also, false).await;
+    tokio::spawn(NodesTls { incarnation: Incarnation([9; 16]), ..duty }.run());
+    settle().await;
+    assert!(node.proposed(GroupId::CATALOG).is_empty());
 }

@@ -1,12 +1,15 @@
-//! Which records go by their age, by whose clock and under which settings. `tests/consumers.rs` has those by size.
+//! Which records go by their age and by their size, by whose clock and under which settings.
 
 use super::*;
 use crate::common::ids::{GroupId, TimestampMs};
 use crate::common::level::Level;
 use crate::group::driver::DriverRequest;
-use crate::node::tests::stored::one_record;
+use crate::node::recovery::copy::Layout;
+use crate::node::tests::stored::{one_record, Log};
 use crate::server::stub::{at_once, replica, StubNode};
 use crate::state::catalog::{CatalogCommand, SettingsChange};
+use crate::storage::disk::sim::SimDisk;
+use crate::storage::segments::{Segments, SegmentsOptions};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
@@ -117,4 +120,36 @@ async fn a_cluster_of_level_2_trims_with_the_command_that_it_knows() {
     let group = story.topic("t", &[90]);
     story.tick().await;
     assert_eq!(story.proposed(group), [QUESTION, PartitionCommand::TrimTo { offset: Offset(1) }]);
+}
+
+#[tokio::test]
+async fn of_size_and_age_the_one_counts_that_keeps_less() {
+    for (hours, bytes, start) in
+        [(None, 30_000, 2), (None, 70_000, 0), (Some(80), 30_000, 2), (Some(50), 30_000, 3), (Some(80), 70_000, 1)]
+    {
+        let (mut story, disk) = (Story::at(Level::NEWEST).await, SimDisk::new());
+        let group = story.topic("t", &[90, 70, 60, 1, 1, 1]);
+        story.node.change(keeping("t", hours));
+        let change = SettingsChange { retention_bytes: Some(Some(bytes)), ..SettingsChange::default() };
+        story.node.change(CatalogCommand::SetTopic { name: "t".into(), change });
+
+        // Three segments, each of two records and 20 KB.
+        let log = Log::of_records(group, 6);
+        log.write(&disk, (Layout::Replicas, "/t".into()), (1, 8)).await;
+        let segments =
+            Segments::open(Arc::new(disk), "/t".into(), SegmentsOptions::of(group), log.base(8)).await.unwrap();
+        let mut by_time = story.node.driver().script.take().unwrap();
+        story.node.driver().script = Some(Box::new(move |request| {
+            let DriverRequest::Segments { look, .. } = request else { return by_time(request) };
+            look(Some(&segments));
+            None
+        }));
+        story.tick().await;
+        let trims = story.proposed(group).into_iter().filter(|command| *command != QUESTION);
+        assert_eq!(
+            Vec::from_iter(trims),
+            Vec::from_iter((start > 0).then(|| story.let_go(start))),
+            "{hours:?}, {bytes}"
+        );
+    }
 }

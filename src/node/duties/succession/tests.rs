@@ -6,11 +6,12 @@ use crate::common::level::Level;
 use crate::group::driver::stub::CopyRequest;
 use crate::group::driver::DriverRequest;
 use crate::group::rebuild::LogEnd;
+use crate::node::tests::served::until;
 use crate::node::tests::stored::{copier, Log, Logs, CONSUMERS, KEYS, ORDERS};
 use crate::server::stub::{registration, replica, StubNode, ME};
 use crate::state::catalog::{CatalogCommand, NodeRegistration, RecoveryCommand};
 use crate::state::MachineView;
-use crate::storage::disk::sim::SimDisk;
+use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 
 const SUCCESSOR: GroupId = GroupId(5);
 
@@ -33,18 +34,22 @@ impl Story {
         Story { founder: Founder { router, copier, groups_dir, segments, clock, log, turns }, node, disk }
     }
 
-    /// A group is lost. This node may have a replica, which has applied none of these entries behind the second.
+    /// A group is lost. This node may have a replica, which has applied all of these entries but the last.
     fn lose(&self, group: GroupId, left: Option<&Log>) {
         let (source, given_up, account) = (left.map(|_| group), Vec::new(), "".into());
         let replace = RecoveryCommand::Replace { group, source, node: ME, term: Term(7), given_up, account };
         self.node.agree(GroupId::CATALOG, &replace.encode());
         let Some(log) = left.cloned() else { return };
+        let applied = log.last() - 1;
         self.node.driver().script = Some(Box::new(move |request| {
             let DriverRequest::Copy { wanted, .. } = request else { return Some(request) };
             let end = || LogEnd { replica: replica(1, 1), agreed: Offset::ZERO, base: log.base(log.last()).clone() };
             match wanted {
                 CopyRequest::Oldest(reply) => drop(reply.send(Ok(log.base(2).clone()))),
-                CopyRequest::Rest(reply) => drop(reply.send((LogIndex(2), log.entries(2, log.last()).to_vec()))),
+                CopyRequest::Frames { from, reply, .. } => drop(reply.send(Ok(Frames::Stored(log.frame(from.0))))),
+                CopyRequest::Rest(reply) => {
+                    drop(reply.send((LogIndex(applied), log.entries(applied, log.last()).to_vec())))
+                }
                 CopyRequest::End(reply) => drop(reply.send(Ok(end()))),
                 _ => {}
             }
@@ -150,4 +155,25 @@ async fn a_founding_begins_once_at_its_founder_and_ends_when_the_catalog_no_long
 
     story.node.change(CatalogCommand::DeleteTopic { name: "orders".into() });
     assert!(begun(&mut successions).is_empty() && successions.under_way.is_empty());
+}
+
+#[tokio::test]
+async fn a_founding_that_fails_is_tried_again_and_begins_in_the_catalogs_term_with_its_founder_alone() {
+    let story = Story::new(&Logs::default()).await;
+    story.lose(GroupId(2), None);
+    let (hosted, bases) = std::sync::mpsc::channel();
+    story.node.driver().script = Some(Box::new(move |request| {
+        if let DriverRequest::Host { base, segments, .. } = &request {
+            hosted.send((base.term, base.conf_state.voters.clone(), segments.is_some())).unwrap();
+        }
+        Some(request)
+    }));
+    let effect = FaultEffect::Fail(std::io::ErrorKind::StorageFull);
+    story.disk.inject(Fault { kind: OperationKind::Write, path_contains: "/groups/5.2".into(), skip: 0, effect });
+    let catalog = story.node.catalog();
+    let succession = catalog.succession(SUCCESSOR).unwrap();
+    story.founder.run(catalog.partition(SUCCESSOR).unwrap(), succession).await;
+    assert_eq!(until(|| bases.try_recv().ok()).await, (succession.term, vec![replica(1, 2).0], true));
+    let logged = story.node.logged("partition=orders/1");
+    assert!(logged.len() == 2 && logged[0].starts_with("a lost partition can't be taken over yet"), "{logged:?}");
 }

@@ -6,7 +6,7 @@ use crate::node::identity::DataDir;
 use crate::node::recovery::Survivors;
 use crate::node::tests::stored::{copier, segment, Held, Logs, CONSUMERS, KEYS, ORDERS, TERM};
 use crate::node::verify::verify;
-use crate::state::catalog::CatalogCommand;
+use crate::state::catalog::{CatalogCommand, RecoveryCommand};
 use crate::state::MachineView;
 use crate::storage::disk::sim::{SimDisk, Survival};
 use crate::storage::journal::RecoveredGroup;
@@ -126,4 +126,78 @@ async fn no_directory_gets_an_identity_if_a_log_is_damaged_or_is_another_one() {
         let identities = disk.files().into_iter().filter(|file| file.iter().count() == 3 && file.ends_with("IDENTITY"));
         assert_eq!(Vec::from_iter(identities), [Path::new("/1/IDENTITY")]);
     }
+}
+
+#[tokio::test]
+async fn the_leap_has_its_bounds_whatever_the_clock_says() {
+    for (now, leap) in [(0, 1 << 44), (1 << 45, 1 << 49)] {
+        let disk = SimDisk::new();
+        let remnant = remnant(&disk).await;
+        found(&copier(&disk), &remnant, &nodes(1), (TimestampMs(now), [1; 32])).await.unwrap();
+        let catalog = verify(&disk, Path::new("/1001"), Level::NEWEST, |_, _| {}).await.unwrap().catalog;
+        assert_eq!(catalog.revision().0 - remnant.catalog.revision().0, leap);
+    }
+}
+
+#[tokio::test]
+async fn two_foundings_at_the_same_addresses_are_two_clusters_and_damage_to_a_journal_is_no_torn_end() {
+    let mut clusters = Vec::new();
+    for seed in [1, 2] {
+        let disk = SimDisk::new();
+        clusters
+            .push(found(&copier(&disk), &remnant(&disk).await, &nodes(1), (NOW, [seed; 32])).await.unwrap().cluster);
+        let mut in_journal = disk.files().into_iter().filter(|file| file.starts_with("/1001/journal"));
+        let catalog_in = |file: PathBuf| Some((disk.content(&file)?.windows(7).position(|it| it == b"new1001")?, file));
+        let (position, file) = in_journal.find_map(catalog_in).unwrap();
+        assert!(disk.flip(&file, position as u64, 1));
+        assert_ne!(verify(&disk, Path::new("/1001"), Level::NEWEST, |_, _| {}).await.unwrap().damage, []);
+    }
+    assert_ne!(clusters[0], clusters[1]);
+}
+
+/// The remnant of a catalog as it was behind an entry, and of nothing else.
+fn catalog_alone(logs: &Logs, index: u64) -> Remnant {
+    let base = logs.catalog.base(index).clone();
+    let catalog = Catalog::clone(Machine::restore(&base.state).unwrap().view().catalog().unwrap());
+    let (states, logs, head) = ([(GroupId::CATALOG, base)].into(), BTreeMap::new(), String::new());
+    Remnant { catalog, states, logs, head, time: NOW, gives_up: false }
+}
+
+#[tokio::test]
+async fn keys_that_are_made_later_begin_above_those_that_the_old_cluster_may_have_made() {
+    let states = states(&SimDisk::new(), &catalog_alone(&Logs::default(), 4)).await;
+    let catalog = states[&GroupId::CATALOG].catalog().unwrap();
+    assert!(catalog.internal_group(TopicKind::Keys).is_none());
+    assert!(Keys::made_again(catalog.keys_made_again()).revision() > 2 << 44);
+}
+
+#[tokio::test]
+async fn a_partition_whose_recovery_was_under_way_goes_on_above_the_term_of_that() {
+    let (disk, mut logs, given_up, account) = (SimDisk::new(), Logs::default(), Vec::new(), "".into());
+    let replace = RecoveryCommand::Replace {
+        group: GroupId(1),
+        source: None,
+        node: NodeId(1),
+        term: Term(5_000),
+        given_up,
+        account,
+    };
+    logs.catalog.add(1, replace.encode());
+    let remnant = catalog_alone(&logs, logs.catalog.last());
+    states(&disk, &remnant).await;
+    let under_way = remnant.catalog.succession(GroupId(5)).unwrap().term;
+    assert_eq!(groups_of(&disk, 1003).await[&GroupId(5)].base.term, under_way.plus(1_000));
+}
+
+#[tokio::test]
+async fn states_that_fill_more_than_one_group_commit_are_all_in_the_journal() {
+    let disk = SimDisk::new();
+    let (copier, nodes) = (copier(&disk), nodes(1));
+    let mut journals = Journals::create(&copier, &nodes, &genesis_of(&nodes, [1; 32])).await.unwrap();
+    for number in 1..=5 {
+        let base = first_base(vec![1], Vec::new(), vec![7; GATHERED_BYTES_MAX / 2].into());
+        journals.add(GroupId(number), &[ReplicaId::founding(nodes[0].id)], base).await.unwrap();
+    }
+    journals.finish().await.unwrap();
+    assert_eq!(Vec::from_iter(groups_of(&disk, 1001).await.into_keys()), [1, 2, 3, 4, 5].map(GroupId));
 }

@@ -1,0 +1,205 @@
+//! What a backup asks a cluster for, and what it makes of logs that are trimmed, change or are other ones.
+
+use super::*;
+use crate::common::ids::{Offset, Term};
+use crate::group::driver::stub::CopyRequest;
+use crate::group::driver::{DriverRequest, Frames};
+use crate::node::backup::check;
+use crate::node::tests::served::Served;
+use crate::node::tests::stored::{copier, one_record, Log, Logs, CONSUMERS, KEYS};
+use crate::state::catalog::Leader;
+use crate::state::partition::PartitionCommand;
+use crate::storage::disk::sim::SimDisk;
+use crate::storage::disk::Disk;
+use std::sync::{Mutex, MutexGuard};
+
+/// `orders/0`.
+const ORDERS: GroupId = GroupId(1);
+const FOLDER: &str = "/backups";
+
+/// The logs that the cluster hands out, one entry at a time.
+struct Offered {
+    logs: BTreeMap<GroupId, Log>,
+    /// `orders/0` says that it begins behind the first entry, and has no frames through the second.
+    trimmed: (u64, u64),
+    /// The catalog ends there for the next question.
+    catalog_end: Option<u64>,
+    /// The groups whose ends were asked for.
+    asked: Vec<GroupId>,
+}
+
+struct Story {
+    cluster: Served,
+    offered: Arc<Mutex<Offered>>,
+    disk: SimDisk,
+}
+
+impl Offered {
+    fn answer(&mut self, group: GroupId, wanted: CopyRequest) {
+        let (log, (oldest, gone)) = (&self.logs[&group], if group == ORDERS { self.trimmed } else { (1, 1) });
+        match wanted {
+            CopyRequest::Agreed(reply) => {
+                self.asked.push(group);
+                let end = self.catalog_end.take_if(|_| group == GroupId::CATALOG).unwrap_or(log.last());
+                drop(reply.send(log.base(end).clone()));
+            }
+            CopyRequest::Oldest(reply) => drop(reply.send(Ok(log.base(oldest).clone()))),
+            CopyRequest::Frames { from, reply, .. } if from.0 <= gone => drop(reply.send(Ok(Frames::Trimmed))),
+            CopyRequest::Frames { from, reply, .. } => drop(reply.send(Ok(Frames::Stored(log.frame(from.0))))),
+            _ => {}
+        }
+    }
+}
+
+impl Story {
+    /// The cluster of [`Logs`], with so many records in `orders/0`.
+    async fn new(records: u64) -> Story {
+        let (cluster, Logs { catalog, orders: [_, second], keys, consumers }) =
+            (Served::among(1).await, Logs::default());
+        let partitions = [Log::of_records(ORDERS, records), second, keys, consumers];
+        partitions.iter().for_each(|log| cluster.node.host(log.group, TopicKind::Records));
+        let logs = partitions.into_iter().chain([catalog]).map(|log| (log.group, log)).collect();
+        let offered = Arc::new(Mutex::new(Offered { logs, trimmed: (1, 1), catalog_end: None, asked: Vec::new() }));
+        let scripted = offered.clone();
+        cluster.node.driver().script = Some(Box::new(move |request| {
+            let DriverRequest::Copy { group, wanted } = request else { return Some(request) };
+            scripted.lock().unwrap().answer(group, wanted);
+            None
+        }));
+        Story { cluster, offered, disk: SimDisk::new() }
+    }
+
+    fn offered(&self) -> MutexGuard<'_, Offered> {
+        self.offered.lock().unwrap()
+    }
+
+    /// A backup that was taken passes a check. One that fails leaves no list.
+    async fn take(&self) -> Result<List, RecoveryError> {
+        let (copier, folder) = (copier(&self.disk), Path::new(FOLDER));
+        let before = backups_in(&self.disk, folder).await.unwrap_or_default();
+        let taken = take(&self.cluster.client(), &copier, folder, &Clock::default()).await;
+        let mut checked = check(&copier, folder).await.unwrap();
+        checked.retain(|one| !before.contains(&one.backup));
+        let new = Vec::from_iter(checked.into_iter().map(|one| (one.backup, one.damage)));
+        assert_eq!(new, Vec::from_iter(taken.iter().map(|(backup, _)| (backup.clone(), vec![]))));
+        taken.map(|(_, list)| list)
+    }
+
+    async fn take_orders(&self) -> ListedLog {
+        self.take().await.unwrap().log(ORDERS).unwrap().clone()
+    }
+}
+
+#[tokio::test]
+async fn a_list_names_each_log_with_its_files_and_committed_offsets_are_taken_before_any_records() {
+    let story = Story::new(3).await;
+    let list = story.take().await.unwrap();
+    let logs = list.logs.iter().map(|log| (log.group, &*log.name, &log.files[..], log.since_ms));
+    let expected: [(_, _, &[_], _); 5] = [
+        (0, "the catalog", &[(7, 6)], None),
+        (1, "orders/0", &[(2, 4), (5, 5)], Some(10_000)),
+        (2, "orders/1", &[(2, 4), (5, 4)], Some(10_000)),
+        (3, ":keys", &[(4, 3)], None),
+        (4, ":consumers", &[(5, 4)], None),
+    ];
+    assert_eq!(Vec::from_iter(logs), expected);
+    let segments = story.disk.files().into_iter().filter(|file| file.extension().is_some_and(|it| it == "seg"));
+    assert_eq!(list.bytes(), segments.map(|file| story.disk.content(&file).unwrap().len() as u64).sum::<u64>());
+
+    // A question that takes long is asked again.
+    let mut asked = story.offered().asked.clone();
+    asked.dedup();
+    assert_eq!(asked[..4], [GroupId::CATALOG, CONSUMERS, KEYS, GroupId::CATALOG]);
+}
+
+#[tokio::test]
+async fn an_internal_topic_that_is_made_meanwhile_is_in_the_backup() {
+    for catalog_end in [4, 5] {
+        let story = Story::new(0).await;
+        story.offered().catalog_end = Some(catalog_end);
+        assert_eq!(Vec::from_iter(story.take().await.unwrap().logs.iter().map(|log| log.group)), [0, 1, 2, 3, 4]);
+    }
+}
+
+#[tokio::test]
+async fn a_log_begins_anew_in_the_backup_only_if_the_cluster_has_trimmed_what_follows_the_last_one() {
+    for (trimmed, files, begins) in [(5, &[(2, 4), (5, 6), (7, 8), (9, 8)][..], 0), (6, &[(7, 8), (9, 8)], 4)] {
+        let story = Story::new(3).await;
+        story.take().await.unwrap();
+        story.offered().logs.insert(ORDERS, Log::of_records(ORDERS, 6));
+        story.offered().trimmed = (trimmed, trimmed);
+        let log = story.take_orders().await;
+        assert_eq!((&log.files[..], log.begins.offset, log.ends.offset), (files, begins, 6));
+    }
+}
+
+#[tokio::test]
+async fn there_is_no_backup_of_a_log_whose_frames_are_always_gone() {
+    let story = Story::new(3).await;
+    story.offered().trimmed = (1, 2);
+    let refused = story.take().await.unwrap_err();
+    assert!(
+        matches!(&refused, RecoveryError::Refused(text) if text.starts_with("orders/0 is trimmed faster")),
+        "{refused}"
+    );
+}
+
+#[tokio::test]
+async fn files_that_hold_trimmed_records_alone_are_left_out_from_the_next_backup_on() {
+    let files = [(2, 4), (5, 6), (7, 8), (9, 9)];
+    for (start, left_out, since_ms) in [(1, 0, 10_000), (2, 1, 30_000), (3, 1, 30_000), (4, 2, 50_000)] {
+        let story = Story::new(6).await;
+        story
+            .offered()
+            .logs
+            .get_mut(&ORDERS)
+            .unwrap()
+            .add(70, PartitionCommand::TrimTo { offset: Offset(start) }.encode());
+        assert_eq!(story.take_orders().await.files, files, "a restore may go back behind the trim");
+        for _ in 0..2 {
+            let log = story.take_orders().await;
+            assert_eq!((&log.files[..], log.start, log.since_ms), (&files[left_out..], start, Some(since_ms)));
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_folder_that_holds_another_log_than_the_cluster_is_not_built_on() {
+    for records in [3, 4] {
+        let (story, mut other) = (Story::new(3).await, Log::of_records(ORDERS, 2));
+        story.take().await.unwrap();
+        (2..records).for_each(|_| other.add(99, one_record()));
+        story.offered().logs.insert(ORDERS, other);
+        let refused = story.take().await;
+        assert!(matches!(refused, Err(RecoveryError::Damaged { .. })), "{refused:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_backup_of_another_cluster_in_the_folder_does_not_move_the_time() {
+    let (story, cluster, far) = (Story::new(0).await, "a".repeat(32), TimestampMs(9_000_000_000_000));
+    let dir = Path::new(FOLDER).join(&cluster);
+    story.disk.create_dir_all(&dir).await.unwrap();
+    List::new(cluster, far).write(&story.disk, &dir).await.unwrap();
+    assert!(story.take().await.unwrap().time_ms < far.0);
+}
+
+#[tokio::test]
+async fn copies_are_spread_over_the_followers_that_are_up_and_come_from_the_leader_last() {
+    let (story, logs) = (Story::new(0).await, Logs::default());
+    let (client, copier) = (story.cluster.client(), copier(&story.disk));
+    let catalog = Machine::restore(&logs.catalog.base(logs.catalog.last()).state).unwrap().view();
+    let orders = catalog.catalog().unwrap().partition(ORDERS).unwrap();
+    assert_eq!(Vec::from_iter(orders.members.voters.iter().map(|voter| voter.node().0)), [1, 2, 3]);
+    let sources = |up: &[u32]| {
+        let up = up.iter().map(|node| (NodeId(*node), node.to_string())).collect();
+        let taking = Taking { client: &client, copier: &copier, dir: PathBuf::new(), up, previous: None };
+        let leader = Some(Leader { node: NodeId(2), term: Term(1) });
+        let of = |group| taking.follower_of(&CatalogPartition { group, leader, ..CatalogPartition::clone(orders) });
+        Vec::from_iter([GroupId(2), GroupId(3)].into_iter().filter_map(of))
+    };
+    assert_eq!(sources(&[1, 2, 3, 4]), ["1", "3"]);
+    assert_eq!(sources(&[2, 3, 4]), ["3", "3"]);
+    assert_eq!(sources(&[2, 4]), ["2", "2"]);
+    assert_eq!(sources(&[4]), [""; 0]);
+}

@@ -1,0 +1,78 @@
+//! A stub node behind real ports, for the parts of a node that ask a cluster as its clients do.
+
+use crate::client::{Client, ClientOptions};
+use crate::common::ids::Incarnation;
+use crate::common::level::Level;
+use crate::node::joining::JoinOptions;
+use crate::node::VERSION;
+use crate::peers::PeerServer;
+use crate::server::listener::{Listener, ListenerOptions};
+use crate::server::stub::serving::ServingNode;
+use crate::server::stub::{genesis, StubNode};
+use crate::server::tls::Tls;
+use crate::state::catalog::CatalogCommand;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub const DEADLINE: Duration = Duration::from_secs(60);
+const POLL: Duration = Duration::from_millis(2);
+
+pub struct Served {
+    pub node: ServingNode,
+    /// Where it serves clients.
+    pub address: String,
+    pub peer_server: PeerServer,
+    _clients: Listener,
+}
+
+impl Served {
+    /// The first of so many founders. Its ports are the addresses of all, so that nobody is sent elsewhere.
+    pub async fn among(nodes: u32) -> Served {
+        let (node, address) = (StubNode::unfounded().await, ([127, 0, 0, 1], 0).into());
+        let (tls, others, origins, names, kafka) = Default::default();
+        let options = ListenerOptions { address, tls, others, origins, names, kafka };
+        let clients = Listener::start(options, Arc::default(), &node.log).await.unwrap();
+        let peer_server = clients.for_nodes(address).await.unwrap();
+        let (address, mut genesis) = (clients.address().to_string(), genesis(nodes, Level::NEWEST));
+        for founder in &mut genesis.founders {
+            founder.client_address = address.as_str().into();
+            founder.peer_address = peer_server.local_address().to_string().into();
+        }
+        node.change(CatalogCommand::Bootstrap(genesis));
+        let node = ServingNode::of(node);
+        clients.open(node.service.of_nobody()).await;
+        Served { node, address, peer_server, _clients: clients }
+    }
+
+    pub fn client(&self) -> Client {
+        Client::connect(vec![self.address.clone()], ClientOptions { timeout: DEADLINE, ..ClientOptions::default() })
+            .unwrap()
+    }
+
+    /// How a directory asks this cluster for a place.
+    pub fn join_options(&self) -> JoinOptions {
+        JoinOptions {
+            servers: vec![self.address.clone()],
+            tls: Tls::default(),
+            client_address: self.address.clone(),
+            peer_address: self.peer_server.local_address().to_string(),
+            version: VERSION,
+            level: Level::NEWEST,
+            seed: 1,
+            fresh: Incarnation([9; 16]),
+        }
+    }
+}
+
+/// Waits until `look` finds something.
+pub async fn until<T>(mut look: impl FnMut() -> Option<T>) -> T {
+    let looking = async {
+        loop {
+            match look() {
+                Some(found) => return found,
+                None => tokio::time::sleep(POLL).await,
+            }
+        }
+    };
+    tokio::time::timeout(DEADLINE, looking).await.expect("it comes about")
+}
