@@ -4,6 +4,7 @@
 //! does neither is not seen. Steps and bytes are those of the whole run, the simulator's own too, and differ where the trace
 //! is kept as text. So they decide the verdict alone, never what happens next.
 
+use super::clients::kafka::connection::Connection;
 use super::clients::kafka::to_coordinator;
 use super::clients::{Client, Shared};
 use super::ending::DESK;
@@ -40,7 +41,7 @@ pub async fn run(shared: Arc<Shared>, seed: u64) -> Option<()> {
     // The first request may bring an internal topic into being.
     match are_leases {
         true => grant_leases(&mut client, 1).await?,
-        false => ask_for_groups(&mut client, 1).await.map(drop)?,
+        false => connect(&mut client).await.map(drop)?,
     }
     until_at_rest(&shared.stage).await?;
     let before = steps_a_second().await;
@@ -112,30 +113,33 @@ async fn grant_leases(client: &mut Client, count: u64) -> Option<()> {
 
 /// Returns the bytes that a group leaves behind. Each request leaves some, since the runtime keeps cancelled timers until they
 /// are due. So requests for many groups are held against as many for one. Nothing is known if a log has grown meanwhile.
+/// All take one connection: how much they leave depends on their path, too.
 async fn bring_groups(client: &mut Client) -> Option<i64> {
+    let mut at = connect(client).await?;
     let (mut one, mut many, before) = ([0; ROUNDS], [0; ROUNDS], entries(&client.shared.stage));
     for (one, many) in one.iter_mut().zip(&mut many) {
-        *one = ask_for_groups(client, 1).await?;
-        *many = ask_for_groups(client, AT_ONCE).await?;
+        *one = ask_for_groups(client, &mut at, 1).await?;
+        *many = ask_for_groups(client, &mut at, AT_ONCE).await?;
     }
     let median = |mut bytes: [i64; ROUNDS]| *bytes.select_nth_unstable(ROUNDS / 2).1;
     (entries(&client.shared.stage) == before).then(|| (median(many) - median(one)) / AT_ONCE as i64)
 }
 
-/// Sends a round of requests for so many groups that nobody is in. Returns how many more bytes the run holds then.
-async fn ask_for_groups(client: &mut Client, groups: u64) -> Option<i64> {
-    client.began("operation.ask-for-unknown-groups", &[groups]);
-    let (held, first) = (memory::held(), client.shared.payloads(groups as u32));
-    let mut at = None;
+async fn connect(client: &mut Client) -> Option<Connection> {
     for _ in 0..TRIES_MAX {
-        at = to_coordinator(client, "any").await;
-        if at.is_some() {
-            break;
+        if let Some(mut at) = to_coordinator(client, "any").await {
+            at.wait_max = SETTLE / 2;
+            return Some(at);
         }
         client.think().await;
     }
-    let mut at = at?;
-    at.wait_max = SETTLE / 2;
+    None
+}
+
+/// Sends a round of requests for so many groups that nobody is in. Returns how many more bytes the run holds then.
+async fn ask_for_groups(client: &mut Client, at: &mut Connection, groups: u64) -> Option<i64> {
+    client.began("operation.ask-for-unknown-groups", &[groups]);
+    let (held, first) = (memory::held(), client.shared.payloads(groups as u32));
     for number in 0..AT_ONCE {
         let (group_id, member_id) = (format!("{:->NAME_BYTES$}", first + number % groups), "nobody".to_owned());
         if client.rng.gen_bool(0.5) {
@@ -144,7 +148,6 @@ async fn ask_for_groups(client: &mut Client, groups: u64) -> Option<i64> {
             at.ask_from(0, &SyncGroupRequest { group_id, member_id, ..SyncGroupRequest::default() }).await?;
         }
     }
-    drop(at);
     sleep(SETTLE).await;
     Some(memory::held() - held)
 }
