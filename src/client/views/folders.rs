@@ -55,7 +55,8 @@ impl Folders {
     pub fn open(&self, starts: &BTreeMap<u32, Offset>, anew: bool) -> Result<(Store, Option<String>), ViewError> {
         let newest = self.numbers()?.last().copied();
         let mut reason = None;
-        if let Some(number) = newest.filter(|_| !anew) {
+        // The newest was set aside if another definition has taken its place meanwhile.
+        if let Some(number) = newest.filter(|number| !anew && self.database(*number).exists()) {
             match Store::open(&self.database(number)).and_then(|store| without_gap(store, starts)) {
                 Ok(store) => return Ok((store, None)),
                 Err(why) => reason = Some(why),
@@ -124,10 +125,9 @@ fn is_database(name: &str) -> bool {
 
 /// Refuses a database that misses records which were trimmed meanwhile.
 fn without_gap(store: Store, starts: &BTreeMap<u32, Offset>) -> Result<Store, String> {
-    for (partition, span) in &store.state.partitions {
-        let start = starts.get(partition).copied().unwrap_or_default();
-        if span.next < start {
-            let next = span.next;
+    for (partition, start) in starts {
+        let next = store.state.partitions.get(partition).map_or(Offset::ZERO, |span| span.next);
+        if next < *start {
             return Err(format!("partition {partition} was trimmed to offset {start}; the view had seen it to {next}"));
         }
     }

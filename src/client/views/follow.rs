@@ -43,7 +43,7 @@ impl Progress {
 pub(super) struct Follower {
     client: Client,
     topic: String,
-    /// One for each partition.
+    /// Invariant: one for each partition from 0 on, so their number says which are read.
     readers: Mutex<JoinSet<()>>,
     /// Where they put what they read. The thread ends once nobody can put anything there.
     chunks: mpsc::Sender<Result<Chunk, ViewError>>,
@@ -52,11 +52,11 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Reads partitions from where the view stands.
+    /// Reads partitions from where the view stands. One that was added to the topic has no span before its first record.
     fn start(&self, spans: &BTreeMap<u32, Span>) {
         let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
-        for (partition, span) in spans {
-            readers.spawn(self.read(*partition, span.next));
+        for partition in 0..spans.keys().last().map_or(0, |last| last + 1) {
+            readers.spawn(self.read(partition, spans.get(&partition).map_or(Offset::ZERO, |span| span.next)));
         }
     }
 

@@ -160,3 +160,48 @@ async fn a_reader_of_changes_gets_those_of_its_prefix_and_is_told_when_it_has_mi
     (0..3).for_each(|_| write(&["a"]));
     assert_eq!(changes.next().await, None);
 }
+
+#[test]
+fn a_partition_that_was_added_and_trimmed_unseen_is_a_gap() {
+    let dir = ViewsDir::new("added");
+    let folders = dir.take("id", "d");
+    let reason =
+        |starts: &[u64]| folders.open(&(0..).zip(starts.iter().copied().map(Offset)).collect(), false).unwrap().1;
+    assert_eq!([reason(&[0]), reason(&[0, 0])], [None, None]);
+    assert_eq!(reason(&[0, 3]).as_deref(), Some("partition 1 was trimmed to offset 3; the view had seen it to 0"));
+}
+
+#[test]
+fn a_definition_that_comes_back_begins_beside_what_was_set_aside_of_it() {
+    let dir = ViewsDir::new("back");
+    for definition in ["first", "second", "first", "second"] {
+        let folders = dir.take("id", definition);
+        let (store, reason) = folders.open(&[(0, Offset(5))].into(), false).unwrap();
+        assert_eq!((store.state.partitions.get(&0).map(|span| span.next), reason), (Some(Offset(5)), None));
+        drop(store);
+        folders.settle(true).unwrap();
+    }
+    assert_eq!(dir.databases(), ["1.kept", "1.kept", "2", "2.kept"]);
+}
+
+#[test]
+fn a_database_without_its_state_is_not_taken_for_an_empty_view() {
+    let dir = ViewsDir::new("empty");
+    fs::create_dir_all(&dir.0).unwrap();
+    assert_eq!(Store::open(&dir.0).err().as_deref(), Some("it is empty"));
+}
+
+#[test]
+fn a_write_is_due_sooner_where_somebody_hears_of_it_and_not_behind_the_last() {
+    let dir = ViewsDir::new("full");
+    let mut table = Table::new(Store::open(&dir.0).unwrap(), Newest);
+    let is_full = |table: &Table<Newest>| [true, false].map(|heard| table.is_full(heard));
+    // The batch and its value take 0.6 MB each.
+    table.apply(&chunk(0, 0, 1, &format!("a={}", "x".repeat(600_000)))).unwrap();
+    assert_eq!(is_full(&table), [true, false]);
+    assert_eq!(table.write(false).unwrap().1, [], "nobody wants the changes");
+    table.apply(&Chunk { count: 99_999, ..chunk(0, 1, 1, "a=1") }).unwrap();
+    assert_eq!(is_full(&table), [false, false]);
+    table.apply(&chunk(0, 100_000, 1, "a=2")).unwrap();
+    assert_eq!(is_full(&table), [true, true]);
+}

@@ -104,3 +104,36 @@ async fn the_newest_record_counts_by_the_logs_time_whichever_partition_is_read_f
     in_time(view.reach_end()).await.unwrap();
     assert_eq!(entries(&view), ["a=2", "c=3"]);
 }
+
+#[tokio::test]
+async fn a_view_that_is_opened_again_reads_each_added_partition_once_also_one_that_was_empty() {
+    let (dir, (server, client)) = (Scratch::new("view-sparse"), scripted(TOPIC).await);
+    let open = async || View::open(&client, "t", Joined(">"), ViewOptions::new(&dir.0)).await.unwrap();
+    let view = open().await;
+    in_time(view.reach_end()).await.unwrap();
+    server.on(r#"ListTopics: topics=[{name=t id=first partitions=[{} {partition=1} {partition=2}]}]
+        DescribeTopic: name=t partitions=[{} {partition=1} {partition=2}]
+        Tail partition=1: -
+        Read partition=1: - ; hang
+        Tail partition=2: tail=1
+        Read partition=2 offset=0: batches=[{batch="0@1: c=1"}] ; hang"#);
+    in_time(view.reach_end()).await.unwrap();
+    view.close().await;
+
+    server.on("Tail partition=1: tail=1\nRead partition=1 offset=0: batches=[{batch=\"0@1: b=1\"}] ; hang");
+    let view = open().await;
+    in_time(view.reach_end()).await.unwrap();
+    assert_eq!(entries(&view), ["a=>12", "b=>1", "c=>1"]);
+}
+
+#[tokio::test]
+async fn a_view_whose_reader_fails_goes_on_behind_its_last_record_and_one_that_stopped_has_no_changes() {
+    let (dir, (server, client)) = (Scratch::new("view-stops"), scripted(TOPIC).await);
+    server.on(r#"Read offset=0: batches=[{batch="0@1: a=1 a=2"}] ; break
+        Read offset=2: batches=[{batch="2@1: a=3"}] ; refuse PERMISSION_DENIED"#);
+    let view = View::open(&client, "t", Joined(">"), ViewOptions::new(&dir.0)).await.unwrap();
+    let Err(ViewError::Stopped(why)) = in_time(view.reach_end()).await else { panic!("it goes on") };
+    assert!(matches!(&*why, ViewError::Client(error) if error.is_denied()), "{why}");
+    assert_eq!((entries(&view), view.standing().partitions[0].1.next.0), (vec!["a=>123".into()], 3));
+    assert_eq!(in_time(view.list(b"", |_, _| true).unwrap().next()).await, None);
+}
