@@ -13,7 +13,7 @@ use bytes::Bytes;
 use clap::Args;
 use futures::future::try_join_all;
 use futures::{FutureExt, StreamExt};
-use serde_json::json;
+use serde_json::{json, Value};
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
@@ -143,7 +143,8 @@ pub(super) async fn run(common: &Common, name: &str, load: Load) -> Result<(), F
         total.add(&measured)?;
     }
     let used = used.await.map_err(worker_failed)?;
-    report(common, name, &load, partitions, &total, used)
+    let (json, text) = report(name, &load, partitions, &total, used);
+    common.print(json, &text)
 }
 
 async fn topic_partitions(client: &Client, load: &Load) -> Result<u32, Failure> {
@@ -192,7 +193,13 @@ impl Unary {
     async fn append(self: Arc<Self>) -> Result<(), Failure> {
         let clock = Clock::default();
         loop {
-            let due = self.schedule.lock().await.due().await;
+            let mut schedule = self.schedule.lock().await;
+            // Otherwise each worker would wait for one more moment of its own, long after the end.
+            if schedule.next >= self.window.to {
+                return Ok(());
+            }
+            let due = schedule.due().await;
+            drop(schedule);
             let now = Instant::now();
             if now >= self.window.to {
                 return Ok(());
@@ -324,14 +331,7 @@ fn filler(bytes: u32) -> Vec<u8> {
     (0..bytes).map(|at| b'a' + (at % 26) as u8).collect()
 }
 
-fn report(
-    common: &Common,
-    name: &str,
-    load: &Load,
-    partitions: u32,
-    total: &Measured,
-    used: Option<Usage>,
-) -> Result<(), Failure> {
+fn report(name: &str, load: &Load, partitions: u32, total: &Measured, used: Option<Usage>) -> (Value, String) {
     let seconds = load.duration.as_secs_f64();
     let per_second = total.records as f64 / seconds;
     let bytes_per_second = per_second * f64::from(load.record_bytes);
@@ -363,7 +363,7 @@ fn report(
         let written = bytes_text(written as u64);
         text += &format!("\n  all nodes, per 100,000 records: {cpu_s:.2} s of processor time, {written} written");
     }
-    common.print(json, &text)
+    (json, text)
 }
 
 #[cfg(test)]
@@ -391,5 +391,29 @@ mod tests {
         let mut schedule = Schedule { next: began, ..Schedule::of(&load(1, 1, Some(4))) };
         assert_eq!([schedule.due().await, schedule.due().await], [Some(began), Some(began + pace)]);
         assert_eq!(Schedule::of(&load(1, 1, None)).due().await, None);
+    }
+
+    #[test]
+    fn figures_are_of_the_measured_time_and_of_a_hundred_thousand_records() {
+        let mut total = Measured::new().unwrap();
+        let used = Some(Usage { cpu_us: 3_000_000, written_bytes: 4_000_000, resident_bytes: 9 });
+        let load = Load { batch: 50, unary: true, ..load(2, 8, Some(70)) };
+        assert!(report("append", &load, 4, &total, used).0["server_cpu_s_per_100k"].is_null(), "no record has a cost");
+        (1..=1_000).for_each(|us| total.note(Duration::from_micros(2 * us), 50));
+        let (json, text) = report("append", &load, 4, &total, used);
+        let expected = json!({
+            "bench": "append", "mode": "unary", "clients": 2, "in_flight": 8, "batch": 50, "linger_ms": null,
+            "record_bytes": 100, "partitions": 4, "rate": 70, "seconds": 10.0,
+            "records": 50_000, "records_per_s": 5_000.0, "bytes_per_s": 500_000.0,
+            "p50_ms": 1.0, "p99_ms": 1.98, "p999_ms": 1.998, "max_ms": 2.0,
+            "server_cpu_s_per_100k": 6.0, "server_written_bytes_per_100k": 8_000_000.0,
+        });
+        assert_eq!(json, expected);
+        let expected = "\
+append: unary, 8 in flight, 70 appends/s due, batches of 50, 100 B records, 4 partitions, 2 clients, 10 s
+  5,000 records/s, 500.0 kB/s
+  latency ms: p50 1.00, p99 1.98, p99.9 2.00, max 2.00
+  all nodes, per 100,000 records: 6.00 s of processor time, 8.0 MB written";
+        assert_eq!(text, expected);
     }
 }

@@ -10,7 +10,7 @@ use crate::cli::local::{check_ports_of_new, folder, ClusterDir, Nodes};
 use crate::client::{AppendConditions, Client, ClientOptions, NewTopic};
 use crate::common::clock::Clock;
 use clap::Args;
-use serde_json::json;
+use serde_json::{json, Value};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -72,7 +72,7 @@ pub(super) async fn run(common: &Common, args: FailoverArgs) -> Result<(), Failu
     let mut nodes = Nodes::of(&cluster);
     let result = measure(strike(&mut nodes, &args)).await;
     nodes.stop().await;
-    report(common, &args, result?)
+    report(&args, result?).map_or(Ok(()), |(json, text)| common.print(json, &text))
 }
 
 /// When the newest acknowledged append was sent, and when it was acknowledged.
@@ -146,10 +146,10 @@ async fn lane(client: Client, newest: Newest) {
     }
 }
 
-fn report(common: &Common, args: &FailoverArgs, mut gaps: Vec<Duration>) -> Result<(), Failure> {
+fn report(args: &FailoverArgs, mut gaps: Vec<Duration>) -> Option<(Value, String)> {
     gaps.sort_unstable();
     let ms: Vec<f64> = gaps.iter().map(|gap| gap.as_secs_f64() * 1e3).collect();
-    let (Some(least), Some(worst)) = (ms.first(), ms.last()) else { return Ok(()) };
+    let (least, worst) = (ms.first()?, ms.last()?);
     let median = ms[ms.len() / 2];
     let blow = if args.freeze { "freeze" } else { "kill" };
     let json = json!({
@@ -159,5 +159,32 @@ fn report(common: &Common, args: &FailoverArgs, mut gaps: Vec<Duration>) -> Resu
     let struck = if args.freeze { "frozen" } else { "killed" };
     let head = format!("failover: {} leaders of {} nodes {struck}", args.times, args.nodes);
     let gaps = format!("to the next acknowledgement, ms: median {median:.0}, least {least:.0}, worst {worst:.0}");
-    common.print(json, &format!("{head}\n  {gaps}"))
+    Some((json, format!("{head}\n  {gaps}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gaps_are_told_by_their_median_and_both_ends() {
+        let args = FailoverArgs { times: 3, freeze: true, nodes: 5, pause: Duration::ZERO, dir: None, port: 1 };
+        let (json, text) = report(&args, [500, 2_000, 250].map(Duration::from_millis).into()).unwrap();
+        let expected = json!({
+            "bench": "failover", "blow": "freeze", "nodes": 5, "times": 3,
+            "median_ms": 500.0, "least_ms": 250.0, "worst_ms": 2_000.0, "all_ms": [250.0, 500.0, 2_000.0],
+        });
+        assert_eq!(json, expected);
+        let gaps = "to the next acknowledgement, ms: median 500, least 250, worst 2000";
+        assert_eq!(text, format!("failover: 3 leaders of 5 nodes frozen\n  {gaps}"));
+    }
+
+    #[tokio::test]
+    async fn an_append_that_was_sent_before_the_blow_does_not_end_the_gap() {
+        let (sent, ms) = (Instant::now(), Duration::from_millis(1));
+        let newest = Arc::new(Mutex::new(Some((sent, sent + 5 * ms))));
+        assert!(futures::poll!(std::pin::pin!(after(&newest, sent + ms))).is_pending());
+        *newest.lock().unwrap() = Some((sent + 2 * ms, sent + 9 * ms));
+        assert_eq!(after(&newest, sent + ms).await.unwrap(), sent + 9 * ms);
+    }
 }

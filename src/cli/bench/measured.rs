@@ -141,4 +141,14 @@ mod tests {
             [began + hour / 2, window.from, window.from + hour, window.from + 2 * hour].map(|at| window.holds(at));
         assert_eq!(held, [false, true, true, false]);
     }
+
+    #[test]
+    fn writes_count_from_the_first_look_and_memory_as_it_is_at_the_second() {
+        let of = |id, written_bytes, resident_bytes| {
+            NodesUsage(Some([(NodeId(id), Usage { cpu_us: 0, written_bytes, resident_bytes })].into()))
+        };
+        let used = of(1, 25, 70).since(&of(1, 10, 90)).unwrap()[0].1;
+        assert_eq!((used.written_bytes, used.resident_bytes), (15, 70));
+        assert!(of(1, 9, 0).since(&of(1, 10, 0)).is_none() && of(2, 10, 0).since(&of(1, 10, 0)).is_none());
+    }
 }
