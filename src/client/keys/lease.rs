@@ -196,4 +196,29 @@ mod tests {
         assert!(lease.is_lost());
         tokio::time::timeout(Duration::from_secs(60), lease.lost()).await.expect("it does not wait for its hour");
     }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn a_lease_whose_time_is_up_is_lost_before_anybody_says_so_and_a_dropped_one_is_not_renewed() {
+        let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = Client::connect(vec![silent.local_addr().unwrap().to_string()], Default::default()).unwrap();
+        // The wall clock was set back, so it raises no doubt.
+        let asked = Moment { wall: TimestampMs(u64::MAX), ..Moment::now() };
+        let (_told, standing) = watch::channel(Some(Standing { asked, time: Duration::ZERO }));
+        let (is_renewing, ended) = tokio::sync::oneshot::channel::<()>();
+        let renewing = tokio::spawn(async move {
+            let _held = is_renewing;
+            std::future::pending().await
+        });
+        let lease = Lease { client, id: 1, standing, renewing };
+        assert!(lease.is_lost() && futures::poll!(std::pin::pin!(lease.lost())).is_ready());
+        drop(lease);
+        assert!(tokio::time::timeout(Duration::from_secs(60), ended).await.is_ok());
+    }
+
+    #[test]
+    fn the_clocks_are_looked_at_twenty_times_in_a_lease_and_at_least_each_second() {
+        let pause = |seconds| Standing { asked: Moment::now(), time: Duration::from_secs(seconds) }.pause().as_millis();
+        assert_eq!([2, 600].map(pause), [100, 1_000]);
+    }
 }

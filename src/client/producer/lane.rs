@@ -165,3 +165,71 @@ impl Lane {
         self.sent > 0 || self.queue.front().is_some_and(|pending| pending.open)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::{BatchBuilder, RecordRef};
+
+    /// With a batch of one record for each of these sizes of values.
+    fn lane_with(sizes: &[usize]) -> Lane {
+        let session = Session {
+            producer_id: 7,
+            epoch: 0,
+            next_sequence: 0,
+            records: 0,
+            window_batches: 4,
+            expires_after_ms: 60_000,
+        };
+        let mut lane = Lane { session: SessionState::Open(session), ..Lane::default() };
+        for size in sizes {
+            let mut builder = BatchBuilder::new();
+            builder.push(RecordRef { value: Some(&vec![0; *size]), ..RecordRef::default() }).unwrap();
+            lane.push(Sealed { builder, charge: 0, since: Instant::now() }, Duration::ZERO);
+        }
+        lane
+    }
+
+    #[test]
+    fn small_batches_share_a_request_and_a_large_one_travels_alone() {
+        let requests = |sizes: &[usize]| {
+            let mut lane = lane_with(sizes);
+            Vec::from_iter((1..).map_while(|number| Some(crate::batch::split(&lane.next_request(number)?).count())))
+        };
+        assert_eq!(requests(&[30_000, 30_000, 30_000, 100_000, 1, 1]), [2, 1, 1, 2]);
+    }
+
+    #[test]
+    fn an_answer_finds_its_batch_by_the_latest_request_alone() {
+        let mut lane = lane_with(&[1, 1, 1]);
+        lane.next_request(1);
+        lane.acknowledge(1, Instant::now());
+        assert_eq!([0, 1, 2].map(|place| lane.position(1, place)), [None, Some(0), Some(1)]);
+        lane.rewind(Duration::ZERO, false, Instant::now());
+        lane.next_request(2);
+        assert_eq!([lane.position(1, 1), lane.position(2, 1)], [None, Some(1)]);
+    }
+
+    #[test]
+    fn a_batch_may_have_happened_while_it_is_out_and_for_good_once_a_try_was_lost() {
+        let mut lane = lane_with(&[100_000, 100_000]);
+        assert!(!lane.first_is_open());
+        for (is_lost, is_open) in [(false, false), (true, true), (false, true)] {
+            lane.next_request(1);
+            assert!(lane.first_is_open());
+            lane.rewind(Duration::ZERO, is_lost, Instant::now());
+            assert_eq!((lane.first_is_open(), lane.queue[1].open), (is_open, false), "the second was never out");
+        }
+    }
+
+    #[test]
+    fn a_session_is_stale_half_its_time_after_its_last_acknowledgement() {
+        let (mut lane, began) = (lane_with(&[1]), Instant::now());
+        let at = |seconds| began + Duration::from_secs(seconds);
+        (lane.used_at, lane.stalls) = (Some(began), 3);
+        assert_eq!([29, 31].map(|now| lane.session_is_stale(at(now))), [false, true]);
+        lane.acknowledge(1, at(20));
+        assert_eq!([49, 51].map(|now| lane.session_is_stale(at(now))), [false, true]);
+        assert_eq!((lane.stalls, lane.silent_since), (0, Some(at(20))), "its leader is not silent either");
+    }
+}

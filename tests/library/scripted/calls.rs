@@ -2,13 +2,15 @@
 
 use super::{client_of, in_time, patient, scripted};
 use crate::stand_in::StandIn;
+use crate::support::secure::Certificates;
 use crate::support::TIMEOUT;
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{
-    AppendConditions, CatalogChange, ClientError, ClientOptions, KeyRange, NewTopic, Outcome, Reason, Receipt,
-    Retention, TopicDefaults, VerifyStep,
+    AppendConditions, CatalogChange, ClientError, ClientOptions, KeyRange, Leader, LockOptions, NewTopic, Outcome,
+    Outgoing, Producer, ProducerOptions, Reason, Receipt, Retention, Subscription, SubscriptionOptions, Tls,
+    TopicDefaults, VerifyStep,
 };
-use balsa::ids::{Digest, Offset, ProducerId, Revision, Term, TimestampMs};
+use balsa::ids::{Digest, GroupId, NodeId, Offset, ProducerId, Revision, Term, TimestampMs};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -167,6 +169,7 @@ async fn after_a_lost_answer_only_what_does_no_harm_twice_is_asked_again() {
     check!("SetPositions", client.set_positions("g", &[]), harmless);
     check!("MovePartition", client.move_partition("t", 0, &[], false), harmless);
     check!("SetReplication", client.set_replication("t", 3, false), harmless);
+    check!("LeaseGrant", keys.lease(TIMEOUT), harmless);
     check!("Tail", client.tail("t", 0, false), read);
     check!("OffsetForTime", client.offset_for_time("t", 0, TimestampMs(1)), read);
     check!("ListTopics", client.list_topics(), read);
@@ -207,4 +210,126 @@ async fn a_verification_counts_on_across_partitions_and_passes_over_a_node_only_
     let catalog = [r#""" at 9, 0 of 2, 100 bytes"#, r#""" without [2, 3]"#];
     assert_eq!(steps, [catalog, [r#""t" at 9, 1 of 2, 200 bytes"#, r#""t" without [2, 3, 4]"#]].concat());
     assert_eq!([&server, &broken, &refusing].map(|node| node.asked("Verify").len()), [4, 1, 2]);
+}
+
+#[tokio::test]
+async fn each_call_about_a_partition_goes_to_its_leader_whichever_answer_has_named_it() {
+    let leader = StandIn::start("Tail: -").await;
+    let named = format!("leader={{node=2 term=9 address={}}}", leader.address);
+    let topic = format!("name=t partitions=[{{}} {{partition=1 {named}}}]");
+    let (_, client) = scripted(&format!("CreateTopic: {topic}")).await;
+    client.create_topic("t", &NewTopic::default()).await.unwrap();
+    leader.on("OpenSession: producer_id=7 epoch=2");
+    // The leader refuses the others: it has no rule for them.
+    let session = client.open_session("t", 1, "s").await.unwrap();
+    client.append("t", 1, batch_in_a_session(), &AppendConditions::default()).await.unwrap_err();
+    client.offset_for_time("t", 1, TimestampMs(5)).await.unwrap_err();
+    client.trim("t", 1, Offset(6)).await.unwrap_err();
+    client.raise_fence("t", 1, "f", 7).await.unwrap_err();
+    client.close_session("t", 1, &session).await.unwrap_err();
+    client.transfer_leader("t", 1, 3).await.unwrap_err();
+    assert_eq!(leader.asked("partition=1").len(), 7);
+
+    for (call, answer) in [
+        ("Append", format!("hash=$HASH {named}")),
+        ("Tail", format!("refuse NO_LEADER {named}")),
+        ("ListTopics", format!("topics=[{{{topic}}}]")),
+        ("WatchCatalog", format!("topic_set={{{topic}}}")),
+        ("WatchCatalog", format!("leader_changed={{topic=t partition=1 {named}}}")),
+    ] {
+        let (server, client) = scripted(&format!("{call}: {answer}")).await;
+        match call {
+            "Append" => drop(client.append("t", 1, batch_in_a_session(), &AppendConditions::default()).await),
+            "Tail" => drop(client.tail("t", 1, false).await),
+            "ListTopics" => drop(client.list_topics().await),
+            _ => drop(client.watch_catalog(Revision::ZERO).next().await),
+        }
+        server.on("Tail: refuse INVALID_ARGUMENT");
+        assert!(client.tail("t", 1, false).await.is_ok(), "{call}: {answer}");
+    }
+}
+
+#[tokio::test]
+async fn a_watch_of_the_catalog_tells_of_nodes_and_forgets_the_leaders_of_a_deleted_topic() {
+    let other = StandIn::start("Tail: tail=2\nListTopics: -").await;
+    let (_, client) = scripted(&format!(
+        "WatchCatalog: - ; leader_changed={{topic=t partition=1 group=8 leader={{node=2 term=9 address={}}}}} ; topic_deleted=t
+         Tail: tail=1",
+        other.address
+    ))
+    .await;
+    let mut watch = client.watch_catalog(Revision::ZERO);
+    let (_, CatalogChange::LeaderChanged { topic, partition, group, leader }) = watch.next().await.unwrap() else {
+        panic!("an event of a later version is passed over")
+    };
+    let named = Leader { node: NodeId(2), term: Term(9), address: other.address.clone() };
+    assert_eq!((&*topic, partition, group, leader), ("t", 1, GroupId(8), Some(named)));
+    watch.next().await.unwrap();
+    assert_eq!(client.tail("t", 1, false).await.unwrap().tail, Offset(1));
+
+    let (_, client) =
+        scripted(&format!("WatchCatalog: node_set={{address={}}}\nListTopics: refuse OVERLOADED", other.address)).await;
+    client.watch_catalog(Revision::ZERO).next().await.unwrap();
+    in_time(client.list_topics()).await.unwrap();
+}
+
+#[tokio::test]
+async fn fields_that_no_command_prints_reach_the_caller() {
+    let (server, client) = scripted(
+        "Tail: hash=$HASH
+         CreateTopic: partitions=[{group=8 leader={term=3}}]
+         Status: revision=12 nodes=[{usage={cpu_us=1 resident_bytes=2 written_bytes=3}} {}]",
+    )
+    .await;
+    assert_eq!(client.tail("t", 0, false).await.unwrap().hash, Digest([b'a'; 32]));
+    let partition = client.create_topic("t", &NewTopic::default()).await.unwrap().partitions.remove(0);
+    assert_eq!(server.asked("CreateTopic"), ["CreateTopic name=t"], "the cluster chooses");
+    assert_eq!((partition.group, partition.leader), (GroupId(8), None), "a term alone names nobody");
+    let status = client.status(false).await.unwrap();
+    let used = status.nodes.iter().map(|node| node.usage.map(|it| [it.cpu_us, it.resident_bytes, it.written_bytes]));
+    assert_eq!((status.revision, used.collect()), (Revision(12), vec![Some([1, 2, 3]), None]));
+}
+
+#[tokio::test]
+async fn answers_about_a_large_cluster_may_exceed_what_grpc_takes_by_default() {
+    let (server, client) = scripted("").await;
+    let large = "x".repeat(4 << 20);
+    macro_rules! check {
+        ($rule:literal, $call:expr) => {
+            server.on(&format!($rule, large));
+            assert!(in_time($call).await.is_ok(), $rule, "");
+        };
+    }
+    check!("Status: cluster_id={}", client.status(false));
+    check!("ListTopics: topics=[{{name={}}}]", client.list_topics());
+    check!("ListGroups: groups=[{{name={}}}]", client.consumer_groups());
+    check!("Range: kvs=[{{value={}}}]", client.keys().get("k"));
+    check!("Watch: events=[{{kv={{value={}}}}}]", client.keys().watch(KeyRange::one("k"), None).next());
+}
+
+#[test]
+fn what_tls_shows_of_itself_holds_no_secret() {
+    let tls = Tls::trusting(&Certificates::new("library-secret").read("ca.pem")).unwrap();
+    assert!(!format!("{:?}", tls.clone().with_token("hunter2").unwrap()).contains("hunter2"));
+    assert!(tls.clone().with_token(" hunter2\n").is_ok() && tls.with_token("hun\nter2").is_err());
+    assert!(Tls::trusting(b"no certificate").is_err());
+}
+
+#[tokio::test]
+async fn whoever_is_refused_for_the_moment_pauses_before_asking_again() {
+    let calls = ["ListTopics", "WatchCatalog", "Watch", "Campaign", "Read", "AppendStream"];
+    let (server, client) =
+        scripted("DescribeTopic: partitions=[{}]\nTail: -\nLeaseGrant: ID=5 TTL=600\nOpenSession: producer_id=7").await;
+    calls.iter().for_each(|call| server.on(&format!("{call}: refuse OVERLOADED")));
+    let began = std::time::Instant::now();
+    let _reading = Subscription::open(&client, "t", SubscriptionOptions::default()).await.unwrap();
+    let (producer, _) = Producer::open(&client, "t", ProducerOptions::default()).await.unwrap();
+    producer.send(Outgoing::default()).await.unwrap();
+    let (keys, options) = (client.keys(), LockOptions::default());
+    let (mut catalog, mut watch) = (client.watch_catalog(Revision::ZERO), keys.watch(KeyRange::one("k"), None));
+    let asking = async { tokio::join!(client.list_topics(), catalog.next(), watch.next(), keys.lock("l", &options)) };
+    assert!(tokio::time::timeout(Duration::from_millis(500), asking).await.is_err());
+    // Each pause from the fourth on has 30 ms at least.
+    let counts = calls.map(|call| server.asked(call).len() as u128);
+    assert!(counts.iter().all(|count| *count <= 6 + began.elapsed().as_millis() / 30), "{counts:?}");
 }

@@ -2,8 +2,11 @@
 
 use super::{client_of, in_time, patient, scripted};
 use crate::stand_in::StandIn;
-use balsa::client::{Condition, Is, KeyEvent, KeyRange, KeyWatch, LockOptions, Operation, Transaction};
-use std::time::Duration;
+use crate::support::wait_until;
+use balsa::client::{
+    ClientError, Condition, Is, KeyEvent, KeyRange, KeyWatch, LockOptions, Operation, Outcome, Reason, Transaction,
+};
+use std::time::{Duration, Instant};
 
 /// The changes of the next revision, as `+key` or `-key`, with the value before.
 async fn next_changes(watch: &mut KeyWatch) -> String {
@@ -147,4 +150,54 @@ async fn each_condition_and_each_branch_of_a_transaction_is_sent_as_etcd_names_i
         let done = client.keys().transact(&transaction).await.unwrap();
         assert_eq!((server.asked("Txn"), done.succeeded, done.revision), (vec![format!("Txn {sent}")], false, 9));
     }
+}
+
+#[tokio::test]
+async fn a_lease_that_is_renewed_outlasts_its_time() {
+    let (server, client) = scripted("LeaseGrant: ID=5 TTL=1\nLeaseKeepAlive: ID=5 TTL=1").await;
+    // A busy machine may miss a renewal; then another lease is taken.
+    let is_kept = async || {
+        let (began, lease) = (Instant::now(), client.keys().lease(Duration::from_secs(1)).await.unwrap());
+        server.forget_requests();
+        let has_six = || async { (server.asked("LeaseKeepAlive ID=5").len() >= 6).then_some(()) };
+        tokio::select! {
+            () = lease.lost() => false,
+            () = wait_until("six renewals", has_six) => !lease.is_lost() && began.elapsed() > Duration::from_secs(1),
+        }
+    };
+    in_time(async { while !is_kept().await {} }).await;
+}
+
+#[tokio::test]
+async fn a_lock_that_is_released_or_not_won_in_time_gives_up_its_lease() {
+    let (server, client) = scripted("LeaseGrant: ID=5 TTL=600\nLeaseRevoke: -\nCampaign: leader={rev=42}").await;
+    let (keys, mut options) = (client.keys(), LockOptions::default());
+    keys.lock("l", &options).await.unwrap().release().await.unwrap();
+    assert_eq!(server.asked(""), ["LeaseGrant TTL=10", "Campaign name=l lease=5", "LeaseRevoke ID=5"]);
+
+    options.wait = Some(Duration::from_millis(20));
+    server.on("Campaign: hang");
+    let late = in_time(keys.lock("l", &options)).await.unwrap_err();
+    assert!(matches!(late, ClientError::TimedOut { after_ms: 20, outcome: Outcome::DidNotHappen, .. }), "{late:?}");
+    server.on("LeaseRevoke: refuse LIMIT_REACHED");
+    let queued = in_time(keys.lock("l", &options)).await.unwrap_err();
+    assert_eq!(queued.reason(), Some(Reason::LimitReached), "its place in the queue may stay");
+}
+
+#[tokio::test]
+async fn a_watch_goes_on_behind_a_cancellation_unless_its_history_is_gone() {
+    let (server, client) = scripted(
+        "Watch start_revision=4: created=true header={revision=20} ; header={revision=21} ; canceled=true \
+            | events=[{kv={key=a mod_revision=6}}] ; canceled=true compact_revision=9
+         Range: refuse LIMIT_REACHED",
+    )
+    .await;
+    let mut watch = client.keys().watch(KeyRange::one("a"), Some(4));
+    assert_eq!(next_changes(&mut watch).await, "+a()");
+    let gone = in_time(watch.next()).await.unwrap_err();
+    assert!(
+        matches!(gone, ClientError::Refused { reason: Reason::RevisionCompacted, wanted: 7, limit: 9, .. }),
+        "{gone:?}"
+    );
+    assert_eq!(server.asked("Watch"), ["Watch create_request={key=a start_revision=4 prev_kv=true} hasleader"; 2]);
 }

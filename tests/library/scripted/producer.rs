@@ -255,3 +255,57 @@ async fn batches_behind_one_that_is_refused_share_its_fate_and_an_earlier_one_do
     assert!(matches!(next().await, Err(ClientError::Refused { outcome: Outcome::DidNotHappen, .. })));
     assert!(matches!(next().await, Err(ClientError::AfterFailure { outcome: Outcome::DidNotHappen, .. })));
 }
+
+#[tokio::test]
+async fn a_failure_in_one_partition_ends_what_waits_in_the_others_and_whoever_waits_for_memory() {
+    let rules = "DescribeTopic: batch_bytes_max=250 partitions=[{} {partition=1}]\nAppendStream: refuse FENCED";
+    let options = ProducerOptions { buffer_bytes: 0, batch_records: 2, ..unhurried() };
+    let (server, producer, mut deliveries) = producing(rules, options).await;
+    let send = async |partition, bytes| {
+        let value = vec![b'x'; bytes];
+        let record = RecordRef { value: Some(&value), ..RecordRef::default() };
+        in_time(producer.send(Outgoing { partition: Some(partition), record })).await
+    };
+    producer.session(1).await.unwrap();
+    let began = tokio::time::Instant::now();
+    for (partition, bytes) in [(1, 180), (0, 80), (0, 80)] {
+        send(partition, bytes).await.unwrap();
+    }
+    assert_eq!(producer.unresolved(), 3);
+    for bytes in [180, 0] {
+        assert_eq!(send(1, bytes).await.unwrap_err().reason(), Some(Reason::Fenced));
+    }
+    let [refused, behind] = [in_time(deliveries.next()).await.unwrap(), in_time(deliveries.next()).await.unwrap()];
+    assert_eq!([&refused, &behind].map(|it| (it.partition, it.count)), [(0, 2), (1, 1)]);
+    assert!(began <= behind.since && behind.since <= refused.since, "each tells when its first record came");
+    assert!(matches!(behind.result, Err(ClientError::AfterFailure { outcome: Outcome::DidNotHappen, .. })));
+    assert_eq!((producer.unresolved(), server.asked("AppendStream partition=1").len()), (0, 0));
+}
+
+#[tokio::test]
+async fn a_session_is_told_only_of_a_partition_that_is_there_and_by_a_producer_that_has_sessions() {
+    let (server, producer, _) = producing("", ProducerOptions { session: SessionChoice::Off, ..unhurried() }).await;
+    assert!(matches!(producer.session(1).await, Err(ClientError::NoSuchPartition { partition: 1, count: 1, .. })));
+    assert!(matches!(in_time(producer.session(0)).await, Err(ClientError::Closed)));
+    send_and_flush(&producer, "a").await.unwrap();
+    assert_eq!((batches(&server), server.asked("OpenSession").len()), (vec!["a".into()], 0));
+
+    let (_, producer, _) = producing("OpenSession: refuse LIMIT_REACHED", unhurried()).await;
+    assert_eq!(in_time(producer.session(0)).await.unwrap_err().reason(), Some(Reason::LimitReached));
+}
+
+#[tokio::test]
+async fn a_batch_that_is_sent_again_keeps_its_fence_and_a_refused_record_takes_no_memory() {
+    let rules = "DescribeTopic: batch_bytes_max=100 partitions=[{}]\nAppendStream: break | receipt={hash=$HASH}";
+    let (server, client) = scripted(&format!("{WELL}\n{rules}")).await;
+    let options = ProducerOptions { buffer_bytes: 0, ..unhurried() };
+    let (producer, _) = Producer::open_fenced(&client, "t", options, Some(("job".into(), 9))).await.unwrap();
+    for _ in 0..3 {
+        let record = RecordRef { headers: &[("name", Some(&[0; 50]))], ..RecordRef::default() };
+        let refused = in_time(producer.send(Outgoing { partition: None, record })).await;
+        assert!(matches!(refused, Err(ClientError::RecordTooLarge { max: 100, .. })));
+    }
+    send_and_flush(&producer, "a").await.unwrap();
+    let sent = server.asked("AppendStream");
+    assert!(sent.len() >= 2 && sent.iter().all(|it| it.ends_with("\"7/0/0: a\" fence={name=job token=9}")), "{sent:?}");
+}

@@ -2,8 +2,8 @@
 
 use super::{client_of, in_time, patient, scripted};
 use crate::stand_in::StandIn;
-use balsa::client::{Client, ClientOptions, Outcome, ReadFrom, Subscription, SubscriptionOptions};
-use balsa::ids::Offset;
+use balsa::client::{Client, ClientError, ClientOptions, Outcome, ReadFrom, Subscription, SubscriptionOptions};
+use balsa::ids::{Offset, TimestampMs};
 use std::time::Duration;
 
 const TOPIC: &str = "DescribeTopic: name=t partitions=[{}]\nTail: tail=2";
@@ -102,4 +102,38 @@ async fn a_reader_is_sent_on_to_the_leader_and_begins_at_the_tail_only_once() {
     assert_eq!(read(&client, latest()).await, ["a"]);
     assert_eq!(read(&client, latest()).await, ["OffsetTrimmed"]);
     assert_eq!(leader.asked("Read").len(), 2);
+}
+
+#[tokio::test]
+async fn a_time_that_was_trimmed_before_the_first_answer_is_looked_up_again_and_an_offset_is_not() {
+    let (_, client) = scripted(&format!(
+        r#"{TOPIC}
+        OffsetForTime time_ms=70: offset=1 | offset=4
+        Read offset=1: refuse OFFSET_TRIMMED | batches=[{{batch="1@1: never"}}]
+        Read offset=2: refuse OFFSET_TRIMMED | batches=[{{batch="2@1: never"}}]
+        Read offset=4: batches=[{{batch="4@1: a"}}]"#
+    ))
+    .await;
+    let from = |from| SubscriptionOptions { from, ..SubscriptionOptions::default() };
+    assert_eq!(read(&client, from(ReadFrom::Time(TimestampMs(70)))).await, ["a"]);
+    assert_eq!(read(&client, from(ReadFrom::Offset(Offset(2)))).await, ["OffsetTrimmed"]);
+}
+
+#[tokio::test]
+async fn a_subscription_reads_the_partitions_that_it_names_and_says_whether_more_is_at_hand() {
+    let (server, client) = scripted(
+        r#"DescribeTopic: name=t partitions=[{} {partition=1}]
+        Tail: tail=2
+        Read: batches=[{batch="0@1: a" timestamp_ms=70} {batch="1@1: b"}] ; hang"#,
+    )
+    .await;
+    let of = |partitions| SubscriptionOptions { partitions: Some(partitions), ..SubscriptionOptions::default() };
+    let beyond = Subscription::open(&client, "t", of(vec![0, 2])).await;
+    assert!(matches!(beyond, Err(ClientError::NoSuchPartition { partition: 2, count: 2, .. })));
+    let mut subscription = Subscription::open(&client, "t", of(vec![1])).await.unwrap();
+    let chunk = in_time(subscription.next()).await.unwrap().unwrap();
+    assert_eq!((chunk.partition, chunk.timestamp, subscription.has_ready()), (1, TimestampMs(70), true));
+    subscription.next().await;
+    assert!(!subscription.has_ready());
+    assert!(server.asked("Read").iter().all(|it| it == "Read topic=t partition=1 offset=0"));
 }

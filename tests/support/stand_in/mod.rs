@@ -93,7 +93,8 @@ impl StandIn {
         self.script().certificates = dir.to_owned();
     }
 
-    /// The requests so far that have the words of `pattern`, in their order. Who a caller says it is stands behind `as=`.
+    /// The requests so far that have the words of `pattern`, in their order. Who a caller says it is stands behind `as=`, and
+    /// `hasleader` where it demands a server that has a leader.
     pub fn asked(&self, pattern: &str) -> Vec<String> {
         self.script().asked.iter().filter(|request| fits(pattern, request)).cloned().collect()
     }
@@ -135,11 +136,13 @@ impl StandIn {
         let service = DESCRIPTORS.iter().find_map(|pool| pool.get_service_by_name(service))?;
         let method = service.methods().find(|method| method.name() == name)?;
         let caller = request.headers().get("authorization").map(|header| caller_of(header.to_str().expect("text")));
+        let demand = if request.headers().get("hasleader").is_some_and(|it| it == "true") { " hasleader" } else { "" };
+        let caller = caller.unwrap_or_default() + demand;
         let (mut body, mut buffer) = (request.into_body(), BytesMut::new());
         let head = || Response::builder().header("content-type", "application/grpc").body(()).expect("a head");
         let mut out: Option<SendStream<Bytes>> = None;
         while let Some(message) = next_message(&mut body, &mut buffer).await {
-            for step in self.steps(&method, message, caller.as_deref().unwrap_or_default()) {
+            for step in self.steps(&method, message, &caller) {
                 match (step, &mut out) {
                     (Step::Hang, _) => std::future::pending().await,
                     (Step::Fail(status), Some(out)) => return out.send_trailers(status).ok(),
