@@ -174,5 +174,6 @@ mod tests {
         assert_eq!(servers_named("balsa read --servers a:1,b:2 acc").as_deref(), Some("a:1,b:2"));
         assert_eq!(servers_named("balsa read --servers='a:1, b:2' acc").as_deref(), Some("a:1, b:2"));
         assert_eq!(servers_named("balsa read --servers"), None);
+        assert_eq!(servers_named("balsa --servers a:1 read --servers \"b:2\" acc").as_deref(), Some("b:2"));
     }
 }

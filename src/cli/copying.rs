@@ -50,3 +50,26 @@ impl From<RecoveryError> for Failure {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::ClientError;
+    use std::process::ExitCode;
+
+    #[test]
+    fn each_failure_of_a_copy_has_the_exit_code_of_its_kind() {
+        let (path, what) = (|| "file".into(), String::new);
+        for (error, code) in [
+            (RecoveryError::Damaged { path: path(), what: what() }, 7),
+            (IdentityError::Damaged { path: path(), what: "rot".into() }.into(), 7),
+            (RecoveryError::NotFound(what()), 3),
+            (RecoveryError::Refused(what()), 4),
+            (RecoveryError::Cluster { what: what(), source: ClientError::Unreachable { tried: Vec::new() } }, 5),
+            (RecoveryError::Disk { path: path(), action: "read", source: std::io::ErrorKind::NotFound.into() }, 1),
+        ] {
+            let shown = format!("{error:?}");
+            assert_eq!(Failure::from(error).without_words().report(), ExitCode::from(code), "{shown}");
+        }
+    }
+}

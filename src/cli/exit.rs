@@ -279,4 +279,29 @@ mod tests {
         assert_eq!(Failure::from(io::Error::from(io::ErrorKind::BrokenPipe)).code, DONE);
         assert_eq!(Failure::from(io::Error::from(io::ErrorKind::StorageFull)).code, FAILED);
     }
+
+    #[test]
+    fn what_passes_is_unavailable_and_a_failure_keeps_its_code_when_more_is_said() {
+        use Reason::{DiskFull, NoLeader, Overloaded, ShuttingDown, TimedOut};
+        let outcome = Outcome::DidNotHappen;
+        for reason in [NoLeader, Overloaded, DiskFull, TimedOut, ShuttingDown] {
+            assert_eq!(code_of(&refused(reason, outcome)), 5, "{reason:?}");
+        }
+        for (error, code) in [
+            (ClientError::TimedOut { after_ms: 1, outcome, last: String::new() }, 5),
+            (ClientError::Broken { address: String::new(), cause: String::new(), outcome }, 5),
+            (ClientError::BadAnswer { address: String::new(), what: String::new(), outcome }, 1),
+            (ClientError::AfterFailure { first: String::new(), outcome }, 1),
+            (ClientError::RecordTooLarge { topic: String::new(), bytes: 2, max: 1 }, 2),
+            (ClientError::Closed, 1),
+        ] {
+            assert_eq!(code_of(&error), code, "{error:?}");
+        }
+        let said = |failure: Failure| (failure.code, failure.message);
+        let more = |failure: Failure| said(failure.about("t").advised_if_corruption("mend it"));
+        assert_eq!(more(Failure::corruption("rot")), (7, "t: rot\n  mend it".into()));
+        assert_eq!(more(Failure::not_found("gone")), (3, "t: gone".into()));
+        assert_eq!(said(Failure::corruption("rot").without_words()), (7, String::new()));
+        assert_eq!(Failure::of_command(None).code, 1);
+    }
 }

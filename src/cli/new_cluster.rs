@@ -168,16 +168,19 @@ impl NewClusterArgs {
 pub(super) fn tell_endings(out: &mut Out, head: &str, endings: &[Ending]) -> Result<(), Failure> {
     out.print(json!({"what": "account", "text": head}), head)?;
     for ending in endings {
-        let Ending { topic, partition, tail, agreed, time, lacking, set_back } = ending;
-        let set_back: Vec<Value> = set_back.iter().map(|one| json!({"group": &*one.group, "was": one.was.0})).collect();
-        let json = json!({
-            "what": "partition", "topic": &**topic, "partition": partition, "tail": tail.0, "agreed": agreed.0,
-            "time_ms": time.map(|time| time.0),
-            "lacking": (!lacking.is_empty()).then_some([lacking.start.0, lacking.end.0]), "set_back": set_back,
-        });
-        out.print(json, &format!("  {ending}"))?;
+        out.print(ending_json(ending), &format!("  {ending}"))?;
     }
     Ok(())
+}
+
+fn ending_json(ending: &Ending) -> Value {
+    let Ending { topic, partition, tail, agreed, time, lacking, set_back } = ending;
+    let set_back: Vec<Value> = set_back.iter().map(|one| json!({"group": &*one.group, "was": one.was.0})).collect();
+    json!({
+        "what": "partition", "topic": &**topic, "partition": partition, "tail": tail.0, "agreed": agreed.0,
+        "time_ms": time.map(|time| time.0),
+        "lacking": (!lacking.is_empty()).then_some([lacking.start.0, lacking.end.0]), "set_back": set_back,
+    })
 }
 
 fn is_tls_only(config: &NodeConfig) -> bool {
@@ -234,5 +237,49 @@ mod tests {
             nodes = [{ id = 7, client = 'client7', peer = 'peer7' }, { id = 8, client = 'client8', peer = 'peer8' }]";
         let written = renumbered(old.parse().unwrap(), &node(8), &[node(7), node(8)]);
         assert_eq!(written.parse::<Table>().unwrap(), new.parse::<Table>().unwrap());
+    }
+
+    #[test]
+    fn an_ending_tells_programs_all_that_is_lost() {
+        use crate::common::ids::{Offset, TimestampMs, TopicId};
+        let set_back = vec![crate::state::consumers::SetBack {
+            group: "g".into(),
+            topic: TopicId([0; 16]),
+            partition: 1,
+            was: Offset(12),
+        }];
+        let (tail, agreed, time, lacking) = (Offset(9), Offset(7), Some(TimestampMs(70)), Offset(2)..Offset(4));
+        let expected = json!({
+            "what": "partition", "topic": "t", "partition": 1, "tail": 9, "agreed": 7, "time_ms": 70, "lacking": [2, 4],
+            "set_back": [{"group": "g", "was": 12}],
+        });
+        assert_eq!(
+            ending_json(&Ending { topic: "t".into(), partition: 1, tail, agreed, time, lacking, set_back }),
+            expected
+        );
+    }
+
+    #[test]
+    fn nodes_on_this_machine_are_as_many_as_before_and_have_tls_only_for_rights() {
+        let dir = std::env::temp_dir().join(format!("balsa-new-cluster-{}", std::process::id()));
+        let args = NewClusterArgs { dir: dir.clone(), config: Vec::new(), nodes: None, port: None };
+        for has_rights in [false, true] {
+            let nodes = args.local(2, has_rights).unwrap();
+            let seen = Vec::from_iter(nodes.iter().map(|(config, _)| (&*config.me.client, is_tls_only(config))));
+            assert_eq!(seen, [("127.0.0.1:7400", has_rights), ("127.0.0.1:7410", has_rights)]);
+            assert_eq!((dir.join("ca.pem").exists(), nodes[0].1.get("create_topics")), (has_rights, None));
+        }
+
+        // The copy of a configuration that is named lies elsewhere, and must find the same files.
+        let (file, mut settings) = (dir.join("node.toml"), args.local(1, true).unwrap().remove(0).1);
+        let files = ["tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"];
+        settings.extend(files.map(|key| (key.to_owned(), key.into())));
+        fs::write(&file, settings.to_string()).unwrap();
+        let copied = given(&file, true).unwrap().1;
+        assert_eq!(files.map(|key| PathBuf::from(copied[key].as_str().unwrap())), files.map(|key| dir.join(key)));
+        settings.insert("tls_nodes".into(), "also".into());
+        fs::write(&file, settings.to_string()).unwrap();
+        assert_eq!([true, false].map(|has_rights| given(&file, has_rights).is_ok()), [false, true]);
+        fs::remove_dir_all(dir).unwrap();
     }
 }

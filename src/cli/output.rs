@@ -208,4 +208,21 @@ mod tests {
     fn numbers_are_grouped_by_thousands() {
         assert_eq!([0, 999, 1_000, 1_234_567].map(grouped), ["0", "999", "1,000", "1,234,567"]);
     }
+
+    #[test]
+    fn bytes_are_shown_in_the_largest_unit_of_which_there_is_one() {
+        let shown = [999, 1_000, 999_949, 1_000_000, 999_949_999, 1_000_000_000, 1_234_000_000_000].map(bytes_text);
+        assert_eq!(shown, ["999 B", "1.0 kB", "999.9 kB", "1.0 MB", "999.9 MB", "1.00 GB", "1234.00 GB"]);
+    }
+
+    #[test]
+    fn addresses_and_words_that_begin_with_a_digit_stay_left_and_a_letter_has_one_width() {
+        let mut table = Table::new(&["ADDRESS", "SIZE", "WHO", "N"]);
+        table.row(&[&"1:2", &"1 kB", &"Łódź", &1]);
+        table.row(&[&"10:20", &"100 kB", &"7", &10]);
+        assert_eq!(
+            table.lines(),
+            ["ADDRESS  SIZE    WHO    N", "1:2      1 kB    Łódź   1", "10:20    100 kB  7     10"]
+        );
+    }
 }

@@ -376,4 +376,20 @@ mod tests {
             assert_eq!(is_refused(options, |config| &mut config.listen.peer), of_nodes, "{options}");
         }
     }
+
+    #[test]
+    fn a_host_is_a_name_or_a_number_without_a_port() {
+        assert!(["db-1.example_org", "10.0.0.1", "[fd00::1]"].iter().all(|name| host(name).as_deref() == Ok(name)));
+        assert!(["", "db1:7400", "fd00::1", "[fd00::1]:7400", "a b", "a/b"].iter().all(|name| host(name).is_err()));
+    }
+
+    #[test]
+    fn options_of_a_node_without_a_configuration_are_refused_beside_one() {
+        for options in ["--config c --join a", "--config c --dir d", "--host h", "--host h --join a"] {
+            assert!(
+                Cli::try_parse_from(["balsa", "start"].into_iter().chain(options.split(' '))).is_err(),
+                "{options}"
+            );
+        }
+    }
 }

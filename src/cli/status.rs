@@ -292,4 +292,17 @@ mod tests {
         assert_eq!((&json["level"], &json["nodes"][0]["version"]), (&1.into(), &"0.3.0".into()));
         assert_eq!((&json["nodes"][0]["level"], &json["nodes"][0]["level_known"]), (&1.into(), &2.into()));
     }
+
+    #[test]
+    fn a_watch_fits_its_terminal_and_counts_the_partitions_that_do_not() {
+        let partitions = vec![crate::common::wire::PartitionStatus::default(); 30];
+        let problems = vec!["one".to_owned()];
+        let status = crate::common::wire::StatusResponse { partitions, problems, ..Default::default() }.into();
+        // Five lines and the heads stand above the partitions, and the cursor needs a line below them.
+        for (rows, lines, hidden) in [(20, 19, "18 partitions"), (5, 8, "29 partitions"), (37, 36, "1 partition")] {
+            let drawn = draw((&status, &[]), rows);
+            assert_eq!((drawn.len(), drawn[lines - 1].starts_with(&format!("... and {hidden} more"))), (lines, true));
+        }
+        assert!(!draw((&status, &[]), 38).concat().contains("more"));
+    }
 }

@@ -1,6 +1,6 @@
 //! The options and the JSON of `balsa backup`, `restore` and `recover`, on a cluster of one. `tests/recovery` is about what they save.
 
-use crate::support::{expect, free_ports, json_lines, Cluster};
+use crate::support::{expect, free_ports, json_lines, printed, Cluster};
 use serde_json::{json, Value};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -22,6 +22,14 @@ async fn backups_are_counted_kept_and_founded_as_the_options_say() {
         backup.as_object_mut().expect("an object").remove("copied_bytes").expect("what was copied is told");
     }
     assert_eq!(run(&format!("backup list {dir}/backups"), 0), taken, "both are younger than an hour");
+    let [first, second] = [0, 1].map(|at| taken[at]["time_ms"].as_u64().expect("a time"));
+    let oldest = &run("read t -p 0 -n 1", 0)[0]["timestamp"];
+    assert!(first < second && taken[0]["records_from_ms"].as_u64() <= oldest.as_u64(), "{taken:?}");
+    assert!(taken[0]["records_from_ms"].is_u64() && taken[0]["cluster"] == run("status", 0)[0]["cluster_id"]);
+    let whole = |backup: &Value| json!({"time_ms": backup["time_ms"], "cluster": backup["cluster"], "damage": []});
+    assert_eq!(run(&format!("backup verify {dir}/backups"), 0), Vec::from_iter(taken.iter().map(whole)));
+    let table = printed(&cluster.balsa(&["backup", "list", &format!("{dir}/backups")]));
+    assert!(table.lines().nth(2).is_some_and(|row| row.contains(" 2        4  ")), "{table}");
     std::fs::create_dir(format!("{dir}/empty")).expect("a folder");
     run(&format!("backup verify {dir}/empty"), 3);
 
@@ -35,8 +43,17 @@ async fn backups_are_counted_kept_and_founded_as_the_options_say() {
     assert_eq!(json!(addresses), json!([port, port + 10].map(|port| format!("127.0.0.1:{port}"))));
     run(&format!("restore {dir}/backups --dir {dir}/twice --config {config} {config}"), 2);
 
+    run(&format!("up --dir {dir}/two --faults kill"), 2);
+
+    // A damaged list hides no other backup.
+    std::fs::write(taken[0]["list"].as_str().expect("its list"), "rot").expect("it is written");
+    assert_eq!(run(&format!("backup list {dir}/backups"), 7), taken[1..]);
+    run(&format!("verify --dir {dir}/node1"), 4);
+
     // One node is a majority of itself.
     cluster.nodes[0].stop();
+    let plan = cluster.balsa(&["recover", "plan", &format!("{dir}/node1")]);
+    expect(&plan, 0, &["nothing was changed; these nodes are a majority"]);
     let apply = format!("recover apply {dir}/node1 --dir {dir}/again --port {port}");
     balsa(&cluster, &apply, 4);
     balsa(&cluster, &format!("{apply} --force"), 0);

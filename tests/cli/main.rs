@@ -6,8 +6,16 @@ mod backups;
 #[cfg(not(madsim))]
 mod certificates;
 #[cfg(not(madsim))]
+mod machine;
+#[cfg(not(madsim))]
+mod records;
+#[cfg(not(madsim))]
+mod running;
+#[cfg(not(madsim))]
 #[path = "../support/stand_in/mod.rs"]
 mod stand_in;
+#[cfg(not(madsim))]
+mod start;
 #[cfg(not(madsim))]
 #[path = "../support/mod.rs"]
 mod support;
@@ -16,6 +24,7 @@ mod transcripts;
 
 #[cfg(not(madsim))]
 mod tests {
+    use super::running::{up, Running};
     use super::support::{
         balsa_with, expect, free_address, free_ports, json_lines, printed, said, send_signal, wait_for, Cluster,
         Scratch, Signal, BALSA,
@@ -23,76 +32,19 @@ mod tests {
     use base64::prelude::{Engine, BASE64_STANDARD};
     use serde_json::Value;
     use std::collections::BTreeSet;
-    use std::fs::{self, File};
+    use std::fs;
     use std::io::Write;
-    use std::path::{Path, PathBuf};
-    use std::process::{Child, Command, ExitStatus, Stdio};
+    use std::path::Path;
+    use std::process::Command;
     use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
     /// A command that must give up does so by itself: two election timeouts for the node, some tries for the client.
     /// Otherwise it would take the 30 s that `--timeout` allows.
     const GIVING_UP: Duration = Duration::from_secs(25);
 
-    /// A command that runs while the test goes on; its words go to files.
-    struct Running {
-        child: Child,
-        out: PathBuf,
-        err: PathBuf,
-    }
-
-    impl Running {
-        fn start(scratch: &Scratch, name: &str, servers: &str, arguments: &[&str]) -> Running {
-            let (out, err) = (scratch.0.join(format!("{name}.out")), scratch.0.join(format!("{name}.err")));
-            let child = Command::new(BALSA)
-                .args(arguments)
-                .env("BALSA_SERVERS", servers)
-                .stdin(Stdio::piped())
-                .stdout(File::create(&out).expect("a file"))
-                .stderr(File::create(&err).expect("a file"))
-                .spawn()
-                .expect("the command runs");
-            Running { child, out, err }
-        }
-
-        fn printed(&self) -> String {
-            fs::read_to_string(&self.out).expect("its output")
-        }
-
-        fn said(&self) -> String {
-            fs::read_to_string(&self.err).expect("its words")
-        }
-
-        fn wait(&mut self) -> ExitStatus {
-            wait_for("the command's end", || self.child.try_wait().expect("its state"))
-        }
-
-        /// Ctrl-C, and the exit code it ends with.
-        fn interrupt(&mut self) -> Option<i32> {
-            send_signal(self.child.id(), Signal::Interrupt);
-            self.wait().code()
-        }
-    }
-
-    impl Drop for Running {
-        fn drop(&mut self) {
-            if self.child.try_wait().is_ok_and(|ended| ended.is_none()) {
-                // Its children, if it has any, end when they miss it.
-                let _ = self.child.kill();
-                let _ = self.child.wait();
-            }
-        }
-    }
-
     /// A first port for `balsa up`, with those above it that its nodes take.
     fn ports_for(nodes: u16) -> u16 {
         free_ports(nodes * 10)
-    }
-
-    fn up(scratch: &Scratch, name: &str, arguments: &[&str]) -> Running {
-        let dir = scratch.0.join("data").display().to_string();
-        let running = Running::start(scratch, name, "", &[&["up", "--dir", &dir], arguments].concat());
-        wait_for("the cluster to be up", || running.printed().contains("Ctrl-C stops the nodes").then_some(()));
-        running
     }
 
     fn servers(port: u16, nodes: u16) -> String {

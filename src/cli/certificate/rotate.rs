@@ -167,4 +167,22 @@ mod tests {
         assert_eq!(lack(&[&old]), Some("lacks the new authority in its tls_clients_ca"));
         assert_eq!([lack(&[&old, &new]), lack(&[&foreign]), lack(&[])], [None; 3]);
     }
+
+    #[test]
+    fn each_step_waits_for_what_the_one_before_it_asked_of_a_node() {
+        let [old, new] = [1, 2].map(|byte| CertificateDer::from(vec![byte]));
+        let both = || vec![old.clone(), new.clone()];
+        let trust = Held { trusted: vec![old.clone()], issuer: old.clone(), next: None };
+        let switch = Held { trusted: both(), issuer: old.clone(), next: Some(new.clone()) };
+        let retire = Held { trusted: both(), issuer: new.clone(), next: None };
+        for (issuer, trusted, may) in [
+            (&old, vec![old.clone()], [true, false, false]),
+            (&old, both(), [false, true, false]),
+            (&new, both(), [false, true, true]),
+        ] {
+            let of_nodes = trusted.iter().map(fingerprint).collect();
+            let node = Authorities { issuer: fingerprint(issuer), of_nodes, ..Authorities::default() };
+            assert_eq!([&trust, &switch, &retire].map(|held| held.lack_of(&node).is_none()), may);
+        }
+    }
 }

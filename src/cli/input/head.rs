@@ -92,7 +92,7 @@ mod tests {
         assert!(said(&little("\u{feff}日本")).contains("UTF-16,") && said(&big("\u{feff}日本")).contains("UTF-16,"));
         assert!(said(&little("Łódź = 1\r\n")).contains("UTF-16LE"));
         assert!(said(&big("naïve = 2\n")).contains("UTF-16BE"));
-        assert!(said(b"\xff\xfe\0\0a\0\0\0").contains("UTF-32"));
+        assert!(said(b"\xff\xfe\0\0a\0\0\0").contains("UTF-32") && said(b"\0\0\xfe\xff").contains("UTF-32"));
         // Binary records with zeros on both sides, and text with a few.
         for other in [b"\0\0\0\x01\0\0\0\x02\0\0\0\x03".as_slice(), b"a\0bc\0def\0", b"\0\0\0\0\0\0\0\0"] {
             assert_eq!(said(other), "", "{other:?}");

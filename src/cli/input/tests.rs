@@ -381,3 +381,83 @@ fn partitions_are_kept_where_the_topic_has_them() {
     assert!(rejection(&rules(None, true), two).contains("--keep-partitions"));
     assert_eq!(read(&rules(None, false), two, 1_000).unwrap().taken.len(), 2);
 }
+
+#[test]
+fn json_of_other_programs_keeps_its_place_time_and_encoding_and_half_a_header_is_refused() {
+    let text = r#"{"partition":1,"ts":17,"payload":"/w==","encoding":"base64","headers":{"b":1,"a":null}}"#;
+    let block = json_record(text, JsonRules { partitions_kept: Some(2), repeatable: false }).unwrap();
+    let item = block.items().next().unwrap();
+    assert_eq!((item.key, item.value), (None, Some(b"\xff".as_slice())));
+    assert_eq!(item.headers(), [("a", None), ("b", Some(b"1".as_slice()))]);
+    assert_eq!(item.extra.map(|it| (it.partition_kept, it.timestamp)), Some((Some(1), Some(TimestampMs(17)))));
+    assert_eq!(item.len(), 4, "headers count");
+
+    let ours = read(&json(), br#"{"payload":"a\tb","headers":[{"key":"h","value":"/w==","encoding":"base64"}]}"#, 9);
+    let Taken { value, headers, .. } = ours.unwrap().taken.remove(0);
+    assert_eq!((value, headers), (Some(b"a\tb".to_vec()), vec![("h".to_owned(), Some(vec![0xff]))]));
+    for wrong in [r#"{"payload":"v","headers":["a"]}"#, r#"{"payload":"v","headers":[null,"a"]}"#, r#"{"ts":1}"#] {
+        rejection(&json(), wrong.as_bytes());
+    }
+}
+
+// ---- limits
+// -----------------------------------------------------------------------------------------------------------
+
+#[test]
+fn a_record_is_taken_at_each_limit_and_refused_beyond_it() {
+    let check = |form: Form, limit: usize, input: &dyn Fn(usize) -> String, why: &str| {
+        let [at, beyond] = [limit, limit + 1].map(|size| read(&form, input(size).as_bytes(), usize::MAX).map(drop));
+        assert!(
+            at.is_ok() && beyond.as_ref().is_err_and(|error| error.to_string().contains(why)),
+            "{why}: {at:?}, {beyond:?}"
+        );
+    };
+    let (x, plain) = (|count| "x".repeat(count), || lines_by(LineKey::None, Traces::Told));
+    check(plain(), 1 << 20, &|size| format!("a\n{}\nb", x(size)), "line 2 is longer");
+    check(plain(), 1 << 20, &x, "line 1 is longer");
+    check(lines_by(before("="), Traces::Told), 65_536, &|size| x(size) + "=v", "line 1 has a key of 65537");
+    check(lines_by(field(2, None), Traces::Told), 65_536, &|size| format!("a {}", x(size)), "has a key of 65537");
+    check(json(), 65_536, &|size| format!(r#"{{"key":"{}","value":null}}"#, x(size)), "has a key of 65537");
+    let second = |size: usize| format!(r#"{{"value":"a"}} {{"key":"k","value":"{}"}}"#, x(size - 1));
+    check(json(), 1 << 20, &second, "key and value are 1048577 bytes");
+    let headers = |count| format!(r#"{{"value":null,"headers":[{}]}}"#, vec![r#""h",null"#; count].join(","));
+    check(json(), 1_000, &headers, "1001 headers");
+    check(json(), i64::MAX as usize, &|time| format!(r#"{{"value":null,"timestamp":{time}}}"#), "is no time");
+
+    let endless = format!(r#"{{"value":"{}"#, x(9 << 20));
+    let refused = read(&json(), endless.as_bytes(), usize::MAX).unwrap_err();
+    assert!(refused.to_string().contains("is longer than 8388608 bytes"), "{refused}");
+}
+
+#[test]
+fn a_separator_may_be_long_and_a_wrong_line_is_shown_by_its_beginning() {
+    let pair = |key: &str, value: &str| [(key.to_owned(), value.to_owned())];
+    assert_eq!(pairs(&lines_by(before("::"), Traces::Told), "a:b::c::d"), pair("a:b", "c::d"));
+    assert_eq!(pairs(&lines_by(field(3, Some("::")), Traces::Told), "a::b::c::d"), pair("c", "a::b::c::d"));
+    assert_eq!(pairs(&lines_by(field(1, None), Traces::Told), " \ta b"), pair("a", " \ta b"));
+    let refused = |line: String| rejection(&lines_by(before("="), Traces::Told), line.as_bytes());
+    assert!(refused("é".repeat(40)).ends_with(&format!("\"{}\"", "é".repeat(40))));
+    assert!(refused("é".repeat(41)).ends_with(&format!("\"{}...\"", "é".repeat(40))));
+    assert!(rejection(&lines_by(before("="), Traces::Meant), b"a=1\n \n").contains("line 2"), "blanks are meant too");
+}
+
+#[test]
+fn an_oddity_is_told_once_however_the_input_comes_and_a_cell_in_quotes_is_one() {
+    let warnings = |key, input: &str| read(&lines_by(key, Traces::Told), input.as_bytes(), 3).unwrap().warnings.len();
+    assert_eq!(warnings(LineKey::None, &"a\r\n".repeat(20)), 1);
+    assert_eq!(warnings(LineKey::None, "a\r"), 0, "it is no line of an old Mac");
+    assert_eq!(warnings(field(2, Some(",")), "1,\"anna\"\n2,\"ben\"\n"), 1);
+}
+
+#[test]
+fn an_input_that_fails_is_not_taken_for_ended_and_one_that_is_interrupted_is_read_on() {
+    struct FailsOnce(Option<io::ErrorKind>);
+    impl Read for FailsOnce {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            self.0.take().map_or(Ok(0), |kind| Err(kind.into()))
+        }
+    }
+    let checked = |kind| check(&mut FailsOnce(Some(kind)), &json());
+    assert!(checked(io::ErrorKind::Interrupted).is_ok());
+    assert!(matches!(checked(io::ErrorKind::Other), Err(InputError::Unreadable(_))));
+}

@@ -25,20 +25,25 @@ pub(in crate::cli) fn write(
     beyond_loopback: bool,
 ) -> Result<PathBuf, Failure> {
     let ip = own_address(&servers)?;
-    let is_secured = tls.as_ref().is_some_and(TlsOptions::is_all_only);
-    if !ip.is_loopback() && !beyond_loopback && !is_secured {
-        return Err(Failure::usage(format!(
-            "{} lies beyond this machine: anybody who reaches this node could read and write; add \
-             --tls only --tls-nodes only, or --insecure-beyond-loopback if the network is trusted",
-            servers[0]
-        )));
-    }
+    refuse_open(ip, &servers[0], tls.as_ref(), beyond_loopback)?;
     let is_free = |port: u16| TcpListener::bind(SocketAddr::from((ip, port))).is_ok();
     let mut ports = (0..PORTS_TRIED).map(|step| PORT_DEFAULT + 10 * step);
     let port = ports.find(|port| is_free(*port) && is_free(port + 1));
     let port = port.ok_or_else(|| Failure::failed(format!("no port from {PORT_DEFAULT} on is free on {ip}")))?;
     let config = ConfigFile::joining(servers, SocketAddr::from((ip, port)), SocketAddr::from((ip, port + 1)));
     super::write_config(dir, &config.with_tls(tls))
+}
+
+/// Refuses to listen beyond this machine without TLS, unless the network is trusted.
+fn refuse_open(ip: IpAddr, server: &str, tls: Option<&TlsOptions>, beyond_loopback: bool) -> Result<(), Failure> {
+    let is_secured = tls.is_some_and(TlsOptions::is_all_only);
+    if !ip.is_loopback() && !beyond_loopback && !is_secured {
+        return Err(Failure::usage(format!(
+            "{server} lies beyond this machine: anybody who reaches this node could read and write; add \
+             --tls only --tls-nodes only, or --insecure-beyond-loopback if the network is trusted"
+        )));
+    }
+    Ok(())
 }
 
 /// The address of this machine on the way to the first server that has one.
@@ -56,4 +61,25 @@ fn own_address(servers: &[String]) -> Result<IpAddr, Failure> {
         socket.local_addr()
     });
     way.map(|address| address.ip()).map_err(|error| Failure::failed(format!("there is no way to {server}: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::tls::TlsMode::{Also, Only};
+
+    #[test]
+    fn a_node_listens_beyond_loopback_only_with_tls_alone_on_both_ports_or_in_a_trusted_network() {
+        for (modes, is_trusted, may) in [
+            (None, false, false),
+            (None, true, true),
+            (Some((Only, Only)), false, true),
+            (Some((Only, Also)), false, false),
+            (Some((Also, Only)), false, false),
+        ] {
+            let tls = modes.map(|(clients, nodes)| TlsOptions { clients, nodes, ..TlsOptions::default() });
+            let may_at = |ip: Ipv4Addr| refuse_open(ip.into(), "s", tls.as_ref(), is_trusted).is_ok();
+            assert_eq!([Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::LOCALHOST].map(may_at), [may, true], "{modes:?}");
+        }
+    }
 }

@@ -242,3 +242,15 @@ fn ending(status: ExitStatus) -> String {
         None => "died".to_string(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::process::ExitStatusExt;
+
+    #[test]
+    fn the_end_of_a_node_is_told_by_its_signal_or_its_code() {
+        let told = [9, 0, 7 << 8].map(|status| ending(ExitStatus::from_raw(status)));
+        assert_eq!(told, ["died (signal 9)", "stopped", "ended with exit code 7"]);
+    }
+}

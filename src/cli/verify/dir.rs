@@ -85,3 +85,25 @@ fn damage_json(damage: &StoredDamage, catalog: &Catalog) -> Value {
         "groups": partitions.collect::<Vec<_>>(), "start": place(offsets.start), "end": place(offsets.end),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::inspect::FileDamage;
+
+    #[test]
+    fn damage_is_told_with_its_groups_and_with_its_records_if_there_are_any() {
+        let at = FileDamage { file: "f".into(), position: 5, what: "rot".into() };
+        let mut damage =
+            StoredDamage { at, groups: [GroupId::CATALOG, GroupId(9)].into(), offsets: Offset(3)..Offset(6) };
+        let (catalog, place) = (Catalog::default(), damage.at.to_string());
+        assert_eq!(damage_text(&damage, &catalog), format!("{place}; the catalog, group 9, offsets 3 to 5"));
+        let groups = [0, 9].map(|group| json!({"group": group, "topic": null, "partition": null}));
+        let expected = json!({"what": "damage", "file": "f", "position": 5, "reason": "rot", "groups": groups, "start": 3, "end": 6});
+        assert_eq!(damage_json(&damage, &catalog), expected);
+
+        (damage.groups, damage.offsets) = ([].into(), Offset(3)..Offset(3));
+        assert_eq!(damage_text(&damage, &catalog), place);
+        assert!(["start", "end"].iter().all(|field| damage_json(&damage, &catalog)[field].is_null()));
+    }
+}

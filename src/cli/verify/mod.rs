@@ -173,3 +173,41 @@ fn finding_json(VerifyFinding { offset: Offset(offset), what, .. }: &VerifyFindi
         Finding::Missing { end } => json!({"what": "missing", "offset": offset, "end": end.0}),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::ids::LogIndex;
+
+    fn partition(replicas: Vec<(Range<u64>, Vec<Finding>)>) -> VerifiedPartition {
+        let replica = |(node, (offsets, found)): (u32, (Range<u64>, Vec<Finding>))| VerifiedReplica {
+            node: NodeId(node),
+            offsets: Some(Offset(offsets.start)..Offset(offsets.end)),
+            findings: found
+                .into_iter()
+                .map(|what| VerifyFinding { offset: Offset(6), index: LogIndex(1), what })
+                .collect(),
+            skipped: None,
+        };
+        VerifiedPartition { topic: "t".into(), partition: 2, replicas: (1..).zip(replicas).map(replica).collect() }
+    }
+
+    #[test]
+    fn equal_replicas_are_told_together_each_finding_by_itself_and_a_partition_counts_once() {
+        let found =
+            vec![Finding::Differs { others: vec![NodeId(1), NodeId(2)] }, Finding::Damaged { reason: "rot".into() }];
+        let bad = partition(vec![(4..9, vec![]), (2..8, vec![]), (0..12, found)]);
+        let expected = [
+            "t/2: equal on nodes 1, 2, offsets 2 to 8",
+            "! t/2: node 3 differs from nodes 1, 2 from offset 6 on",
+            "! t/2: node 3 is damaged from offset 6 on: rot",
+        ];
+        assert_eq!(lines(&bad), expected);
+        let difference = json!({"what": "difference", "offset": 6, "others": [1, 2]});
+        assert_eq!(partition_json(&bad)["replicas"][2]["findings"][0], difference);
+
+        let mut totals = Totals::default();
+        [bad, partition(vec![(0..1, vec![])])].iter().for_each(|partition| totals.add(partition));
+        assert!(totals.conclude().unwrap_err().message().starts_with("1 of 2 partitions not whole"));
+    }
+}
