@@ -54,7 +54,12 @@ struct Options {
     #[arg(long, value_name = "M")]
     minutes: Option<u32>,
     /// The tests that look for them
-    #[arg(long, value_name = "SUITE,..", value_delimiter = ',', default_value = "unit,scenarios,segments")]
+    #[arg(
+        long,
+        value_name = "SUITE,..",
+        value_delimiter = ',',
+        default_value = "unit,scenarios,batch,journal,segments"
+    )]
     suites: Vec<Suite>,
     /// Tests at once [default: one for each processor]
     #[arg(long, value_name = "N")]

@@ -1,6 +1,6 @@
 //! Which parts of Balsa get mutants, and which tests look for them.
 
-use crate::suites::Suite::{self, Processes, Scenarios, Segments, Simulator, Unit};
+use crate::suites::Suite::{self, Batch, Journal, Processes, Scenarios, Segments, Simulator, Unit};
 
 pub struct Module {
     pub name: &'static str,
@@ -21,7 +21,7 @@ const fn outer(name: &'static str, paths: &'static [&'static str], unit_tests: &
 }
 
 /// A file belongs to the first that has it. The command line has no mutants: it ends processes and removes folders.
-pub const MODULES: [Module; 18] = [
+pub const MODULES: [Module; 21] = [
     state("state/access", &["src/state/access/"]),
     state("state/catalog", &["src/state/catalog/"]),
     state("state/consumers", &["src/state/consumers/"]),
@@ -49,10 +49,18 @@ pub const MODULES: [Module; 18] = [
     },
     Module {
         name: "segments",
-        paths: &["src/storage/segments/mend.rs", "src/storage/segments/trim.rs"],
-        unit_tests: "storage::segments::",
+        paths: &["src/storage/segments/"],
+        unit_tests: "storage::",
         suites: &[Unit, Segments, Simulator],
     },
+    Module {
+        name: "journal",
+        paths: &["src/storage/journal/"],
+        unit_tests: "storage::",
+        suites: &[Unit, Journal, Simulator],
+    },
+    Module { name: "storage/other", paths: &["src/storage/"], unit_tests: "storage::", suites: &[Unit, Processes] },
+    Module { name: "batch", paths: &["src/batch/"], unit_tests: "batch::", suites: &[Unit, Batch, Processes] },
     outer("server/etcd", &["src/server/etcd/"], "server::"),
     outer("server/kafka", &["src/server/kafka/"], "server::"),
     outer("server/service", &["src/server/service/"], "server::"),
@@ -62,10 +70,12 @@ pub const MODULES: [Module; 18] = [
     outer("client", &["src/client/"], "client::"),
 ];
 
-/// Tests, what serves only tests, the parts of `src/group` that are not pure, and what says where a node listens and writes.
-const APART: [&str; 10] = [
+/// Tests, what serves only tests, the parts of `src/group` that are not pure, what says where a node listens and writes,
+/// and what touches real files.
+const APART: [&str; 14] = [
     "/tests.rs",
     "/tests/",
+    "/golden.rs",
     "/histories.rs",
     "/rehearsal.rs",
     "/simulated.rs",
@@ -74,6 +84,9 @@ const APART: [&str; 10] = [
     "src/group/jobs.rs",
     "src/group/mend.rs",
     "src/node/config",
+    "src/storage/disk/file_system.rs",
+    "src/storage/disk/real.rs",
+    "src/storage/disk/sim",
 ];
 
 pub fn module_of(file: &str) -> Option<&'static Module> {

@@ -10,6 +10,8 @@ use std::process::Command;
 pub enum Suite {
     Unit,
     Scenarios,
+    Batch,
+    Journal,
     Segments,
     Processes,
     Simulator,
@@ -60,6 +62,8 @@ impl Suite {
         match self {
             Suite::Unit => &["balsa"],
             Suite::Scenarios => &["scenarios"],
+            Suite::Batch => &["batch"],
+            Suite::Journal => &["journal_crash"],
             Suite::Segments => &["segments_crash"],
             Suite::Processes => &WITH_NODES,
             Suite::Simulator => &["sim"],
@@ -71,10 +75,12 @@ impl Suite {
         let flags = "build.rustflags=['--cfg','madsim','--cfg','planted']";
         match self {
             Suite::Unit => vec!["test", "--no-run", "--lib"],
-            Suite::Scenarios | Suite::Segments | Suite::Processes => ["test", "--no-run"]
-                .into_iter()
-                .chain(self.targets().iter().flat_map(|name| ["--test", name]))
-                .collect(),
+            Suite::Scenarios | Suite::Batch | Suite::Journal | Suite::Segments | Suite::Processes => {
+                ["test", "--no-run"]
+                    .into_iter()
+                    .chain(self.targets().iter().flat_map(|name| ["--test", name]))
+                    .collect()
+            }
             Suite::Simulator => {
                 vec!["build", "--profile", "sim", "--features", "simulation", "--bin", "sim", "--config", flags]
             }
@@ -117,6 +123,8 @@ impl Suite {
                 is_shared || test.starts_with(&format!("{}::", path.replace('/', "::")))
             }
             Suite::Scenarios => file.starts_with("tests/scenarios"),
+            Suite::Batch => file.starts_with("tests/batch"),
+            Suite::Journal => file.starts_with("tests/journal_"),
             Suite::Segments => file.starts_with("tests/segments_"),
             Suite::Processes => {
                 test.split(' ').next() == file.strip_prefix("tests/").and_then(|path| path.split(['/', '.']).next())
