@@ -16,6 +16,8 @@ mod chain;
 mod header;
 mod packed;
 mod records;
+#[cfg(test)]
+mod tests;
 mod validate;
 mod varint;
 

@@ -343,7 +343,6 @@ mod tests {
 
     #[test]
     fn what_is_inside_and_around_compressed_records_is_checked_like_a_plain_batch() {
-        let snappy = |records: &[u8]| snap::raw::Encoder::new().compress_vec(records).unwrap();
         let (two, three) = (plain(2, 10), plain(3, 10));
         let one = &two[HEADER_LEN..][..(two.len() - HEADER_LEN) / 2];
         let good = packed(&two, 2, snappy(&two[HEADER_LEN..]));
@@ -388,6 +387,75 @@ mod tests {
         ];
         for (header, window) in cases {
             assert_eq!(zstd_window(&[&[0x28, 0xb5, 0x2f, 0xfd], header].concat()), window, "{header:x?}");
+        }
+    }
+
+    fn snappy(records: &[u8]) -> Vec<u8> {
+        snap::raw::Encoder::new().compress_vec(records).unwrap()
+    }
+
+    /// A batch under snappy whose records take so many bytes each, their own 11 included.
+    fn with_records_of(lens: &[usize]) -> Bytes {
+        let mut builder = BatchBuilder::new();
+        for len in lens {
+            builder.push(RecordRef { value: Some(&vec![0; len - 11]), ..RecordRef::default() }).unwrap();
+        }
+        let plain = builder.build();
+        assert_eq!(plain.len(), HEADER_LEN + lens.iter().sum::<usize>());
+        packed(&plain, 2, snappy(&plain[HEADER_LEN..]))
+    }
+
+    #[test]
+    fn every_record_must_fit_a_plain_batch_and_these_are_filled_to_the_byte() {
+        let max = (1 << 20) - 256;
+        assert!(validate_packed(&with_records_of(&[9_000, max]), BATCH_BYTES_MAX).is_ok());
+        let refused = validate_packed(&with_records_of(&[9_000, max + 1]), BATCH_BYTES_MAX);
+        assert_eq!(refused, Err(PackedError::RecordTooLong { number: 1, len: max + 1, max }));
+
+        let rest = BATCH_BYTES_MAX - HEADER_LEN - 9_000;
+        let lens = |rest| Vec::from_iter(unpack(&with_records_of(&[9_000, rest])).unwrap().iter().map(Bytes::len));
+        assert_eq!([lens(rest), lens(rest + 1)], [vec![BATCH_BYTES_MAX], vec![9_061, rest + 62]]);
+    }
+
+    #[test]
+    fn the_bound_holds_to_the_byte_for_all_blocks_together_and_for_a_window() {
+        let too_long = Err(PackedError::UnpackedTooLong { max: 16 << 20 });
+        let len = |codec, records| {
+            let batch = packed(&plain(1, 1), codec, records);
+            unpacked(&BatchHeader::decode(&batch).unwrap(), &batch).map(|out| out.len() - HEADER_LEN)
+        };
+        let framed = |block: Vec<u8>| [&(block.len() as u32).to_be_bytes()[..], &block].concat();
+        let full = [SNAPPY_FRAMED, &[0; 8], &framed(snappy(&vec![0; 1 << 20])).repeat(16)].concat();
+        assert_eq!(len(2, full.clone()), Ok(16 << 20));
+        assert_eq!(len(2, [full, framed(snappy(&[0]))].concat()), too_long);
+
+        // A frame that names its window, and has one raw block of one byte.
+        let zstd = |window| vec![0x28, 0xb5, 0x2f, 0xfd, 0, window, 0x09, 0, 0, b'x'];
+        assert_eq!([0x70, 0x71].map(|window| len(4, zstd(window))), [Ok(1), too_long]);
+    }
+
+    #[test]
+    fn compressed_records_that_are_cut_off_are_broken() {
+        let plain = plain(3, 10);
+        for whole in all_codecs(&plain) {
+            let codec = i16::from(whole[ATTRIBUTES_AT + 1]);
+            let cut = whole[HEADER_LEN..whole.len() - 12].to_vec();
+            let refused = validate_packed(&packed(&plain, codec, cut), 999);
+            assert!(matches!(refused, Err(PackedError::Broken(_))), "codec {codec}: {refused:?}");
+        }
+        let with_a_stray_byte = [&all_codecs(&plain)[2][HEADER_LEN..], &[0]].concat();
+        let refused = validate_packed(&packed(&plain, 2, with_a_stray_byte), 999);
+        assert_eq!(refused, Err(PackedError::Broken("a block is cut off".into())));
+    }
+
+    #[test]
+    fn the_logs_time_leaves_the_codec_and_all_else_as_it_is() {
+        for batch in all_codecs(&plain(3, 10)) {
+            let (before, timed) = (BatchHeader::decode(&batch).unwrap(), log_timed(&batch, TimestampMs(77)));
+            let after = BatchHeader::decode(&timed).unwrap();
+            let attributes = before.attributes | 8;
+            assert_eq!(after, BatchHeader { attributes, max_timestamp: 77, crc: after.crc, ..before });
+            assert_eq!(timed[HEADER_LEN..], batch[HEADER_LEN..]);
         }
     }
 }

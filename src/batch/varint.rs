@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn a_number_that_runs_past_its_bytes_or_its_width_is_refused() {
-        for bytes in [&[][..], &[0x80], &[0xff; 9], &[0xff; 12]] {
+        for bytes in [&[][..], &[0x80], &[0xff; 9], &[0xff; 12], b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x02"] {
             assert_eq!(read_i64(bytes, &mut 0), None, "{bytes:?}");
         }
         let mut wide = BytesMut::new();

@@ -88,4 +88,23 @@ mod tests {
         assert_eq!(kind("/dev/shm/not/made/yet"), Some("tmpfs"));
         assert_eq!(kind("/proc/self"), None);
     }
+
+    /// The numbers are those of `statfs(2)`.
+    #[test]
+    fn each_kind_of_file_system_has_its_caution_and_a_plain_disk_has_none() {
+        for (magic, file_system, consequence) in [
+            (0x9123_683e, "btrfs", COPIES),
+            (0x2fc1_2fc1, "zfs", COPIES),
+            (0x0102_1994, "tmpfs", MEMORY),
+            (0x8584_58f6, "ramfs", MEMORY),
+            (0x0000_6969, "nfs", NETWORK),
+            (0xff53_4d42, "cifs", NETWORK),
+            (0x6573_5546, "fuse", PROGRAM),
+            (0x794c_7630, "overlayfs", LAYER),
+        ] {
+            assert_eq!(of_magic(magic), Some(Caution { file_system, consequence }));
+        }
+        let (ext4, xfs) = (0xef53, 0x5846_5342);
+        assert_eq!([ext4, xfs].map(of_magic), [None, None]);
+    }
 }

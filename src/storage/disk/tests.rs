@@ -149,6 +149,8 @@ async fn lengths_and_zeros(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     file.write_at(40, vec![Bytes::from_static(b"within")]).await?;
     assert!(!file.is_clear_from(0).await? && !file.is_clear_from(45).await?, "what was written was overlooked");
     assert_eq!(&file.read_at(10, 1 << 20).await?[..], [&[0; 30][..], b"within", &vec![0; 69_984]].concat());
+    file.write_at(60_000, vec![Bytes::from_static(b"far")]).await?;
+    assert!(!file.is_clear_from(46).await?, "what was written in a later block was overlooked");
     file.allocate(38, 4).await?;
     assert_eq!(&file.read_at(36, 12).await?[..], b"\0\0\0\0\0\0thin\0\0", "what lay there went");
     Ok(())
@@ -184,10 +186,13 @@ async fn a_link_is_a_second_name(disk: &dyn Disk, dir: &Path) -> io::Result<()> 
 
 async fn locks_exclude(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     let path = dir.join("lock");
+    replace_file(disk, &path, Bytes::from_static(b"holder")).await?;
     let guard = disk.lock(&path).await?;
     assert_eq!(kind(disk.lock(&path).await), Some(ErrorKind::WouldBlock));
     drop(guard);
     disk.lock(&path).await?;
+    assert_eq!(&read_file(disk, &path, 100).await?[..], b"holder");
+    disk.lock(&dir.join("not made yet")).await?;
     Ok(())
 }
 
@@ -196,6 +201,39 @@ async fn the_real_disk_conforms() {
     let root = std::env::temp_dir().join(format!("balsa-disk-{}", std::process::id()));
     let disk = Arc::new(RealDisk::new().expect("threads"));
     conform(disk, &root).await.expect("conforms");
+}
+
+/// Linux refuses to sync a pipe. So the refusal shows that it was asked, and that its answer is passed on.
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn every_sync_of_the_real_disk_reaches_the_system() {
+    use rustix::fs::{mknodat, FileType, Mode, CWD};
+    let dir = std::env::temp_dir().join(format!("balsa-pipe-{}", std::process::id()));
+    let (disk, pipe) = (RealDisk::new().expect("threads"), dir.join("pipe"));
+    disk.remove_dir_all(&dir).await.expect("removed");
+    disk.create_dir_all(&dir).await.expect("created");
+    mknodat(CWD, &pipe, FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).expect("a pipe");
+    for lane in [Lane::Journal, Lane::Fill, Lane::Bulk] {
+        let file = disk.open(&pipe, OpenMode::Existing, lane).await.expect("opened");
+        file.write_at(0, Vec::new()).await.expect("there is nothing to write");
+        let synced = [file.sync().await, file.write_and_sync(0, Vec::new()).await, disk.sync_dir(&pipe).await];
+        assert_eq!(synced.map(kind), [Some(ErrorKind::InvalidInput); 3], "{lane:?}");
+    }
+    assert_eq!(kind(disk.create_dir_all(&pipe).await), Some(ErrorKind::AlreadyExists), "it is no directory");
+    disk.remove_dir_all(&dir).await.expect("removed");
+}
+
+#[test]
+fn a_file_that_is_replaced_is_the_old_or_the_new_one_after_any_crash_and_the_new_one_in_the_end() {
+    let (disk, path, file) = sim_file();
+    now(file.write_and_sync(0, vec![Bytes::from_static(b"old")])).expect("written");
+    disk.record_forks();
+    now(replace_file(&disk, &path, Bytes::from_static(b"the new one"))).expect("replaced");
+    for (fork, seed) in disk.take_forks().iter().flat_map(|fork| (0..20).map(move |seed| (fork, seed))) {
+        let found = content(&fork.fork().crash(seed), &path);
+        assert!(found == b"old" || found == b"the new one", "{found:?}");
+    }
+    assert_eq!(content(&disk.crash_with(&mut |_| Survival::Lost), &path), b"the new one");
 }
 
 #[test]

@@ -1,13 +1,14 @@
 //! What the reports say of whole files, and which damage they name.
 
-use super::{report, Kind};
+use super::{journal_damage, report, FileDamage, Kind, Line};
 use crate::batch::{chain_next, digest};
-use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, Term, TimestampMs};
+use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, Offset, Term, TimestampMs};
 use crate::common::results::CommandResult;
 use crate::storage::disk::sim::SimDisk;
 use crate::storage::disk::{Disk, Lane, OpenMode};
 use crate::storage::journal::base::Base;
-use crate::storage::journal::{GroupWrite, Journal, JournalIdentity, JournalOptions};
+use crate::storage::journal::format::FileHeader;
+use crate::storage::journal::{GroupWrite, IdleProgress, Journal, JournalIdentity, JournalOptions};
 use crate::storage::segments::{EntryKind, Frame, Item, Segments, SegmentsOptions};
 use crate::storage::tests::now;
 use raft::eraftpb::{Entry, HardState};
@@ -100,6 +101,15 @@ impl Stopped {
         assert_eq!(self.disk.operations(), operations, "a report changes nothing");
         let picked = |line: &Value| Value::from_iter(fields.iter().map(|field| line.pointer(field).unwrap().clone()));
         lines.iter().filter(|line| line["what"] == what).map(picked).collect()
+    }
+
+    /// All lines, with `DATA` for the directory, and the first damage.
+    fn whole(&self, kind: Kind, path: &Path) -> (Vec<String>, Vec<Value>, Option<String>) {
+        let mut lines: Vec<Line> = Vec::new();
+        let first_damage = now(report(&self.disk, kind, path, &mut |line| lines.push(line))).unwrap();
+        let short = |text: String| text.replace(&*self.dir.to_string_lossy(), "DATA");
+        let (texts, json) = lines.into_iter().map(|line| (short(line.text), line.json)).unzip();
+        (texts, json, first_damage.map(short))
     }
 
     fn damage(&self, kind: Kind, path: &Path) -> Value {
@@ -211,4 +221,150 @@ fn the_end_of_a_journal_file_is_damage_once_a_later_file_says_that_it_was_synced
     assert!(node.disk.flip(&older, last + 20, 1));
     let synced = format!("group commits through position {end} were synced");
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[older, synced]]));
+}
+
+#[test]
+fn a_segment_reads_the_same_for_people_and_for_programs() {
+    let node = Stopped::new("segment-lines", "data", 10);
+    let (texts, json, _) = node.whole(Kind::Segment, &node.group());
+    let first = "DATA/groups/3/00000000000000000002.seg: group 3 behind index 1 term 1 offset 0, the log's first; \
+        440 bytes, 3 frames, last index 4, tail 6, nothing behind them; index file: good";
+    let last = "DATA/groups/3/00000000000000000008.seg: group 3 behind index 7 term 2 offset 12; \
+        65976 bytes, 3 frames, last index 10, tail 18, zeros from 440 on; index file: none";
+    let frame = "         216  index 3 term 2 time 30, 112 bytes: offsets 2..4";
+    assert_eq!([&texts[1], &texts[3], &texts[11]], [frame, first, last]);
+
+    let link =
+        |before, index: u64| chain_next(before, LogIndex(index), Term(2), Offset(2 * index - 4), digest(b"data"));
+    let hash = |through| (2..=through).fold(Base::default().chain, link).to_string();
+    let frame = json!({
+        "what": "frame", "position": 216, "bytes": 112, "index": 3, "term": 2, "kind": "commands", "timestamp": 30,
+        "hash": hash(3), "commands": ["offsets 2..4"],
+    });
+    let second = json!({
+        "what": "segment", "file": node.segment(5), "bytes": 440, "frames": 3, "last_index": 7, "tail": 12, "index_file": true,
+        "header": {"group": 3, "starts_log": false, "index": 4, "term": 2, "offset": 6, "hash": hash(4)},
+    });
+    assert_eq!((&json[1], &json[7], &json[11]["index_file"]), (&frame, &second, &json!(false)));
+}
+
+#[test]
+fn every_kind_of_entry_and_every_result_of_one_is_listed() {
+    let node = Stopped::new("kinds", "data", 10);
+    let base = Base { index: LogIndex(10), term: Term(2), tail: Offset(18), ..Base::default() };
+    let opened = Segments::open(Arc::new(node.disk.clone()), node.group(), SegmentsOptions::of(GROUP), &base);
+    let mut segments = now(opened).unwrap();
+    let item = |offset| Item { result: CommandResult::Appended { offset: Offset(offset), count: 1 }, batch_at: None };
+    let entries =
+        [(EntryKind::Empty, vec![]), (EntryKind::ConfChange, vec![]), (EntryKind::Commands, vec![item(18), item(19)])];
+    for (index, (kind, items)) in (11..).map(LogIndex).zip(entries) {
+        let (term, timestamp, chain) = (base.term, TimestampMs(100), base.chain);
+        segments.append(Frame { index, term, kind, timestamp, chain, items, data: "".into() });
+    }
+    let flush = segments.begin_flush(true).unwrap();
+    segments.finish_flush(now(flush.run())).unwrap();
+    let (texts, json, _) = node.whole(Kind::Segment, &node.segment(8));
+    let listed =
+        [3, 4, 5].map(|at| json!([texts[at].split_once(": ").unwrap().1, json[at]["kind"], json[at]["commands"]]));
+    let expected = [
+        json!(["a leader's first entry", "empty", []]),
+        json!(["a change of members", "conf_change", []]),
+        json!(["offsets 18..19; offsets 19..20", "commands", ["offsets 18..19", "offsets 19..20"]]),
+    ];
+    assert_eq!(listed, expected);
+}
+
+#[test]
+fn all_damage_of_segments_is_listed_and_the_first_is_returned() {
+    let node = Stopped::new("first", "data", 10);
+    assert!(node.disk.flip(&node.segment(2), 216 + 110, 1));
+    assert!(node.disk.zero_block(&node.segment(5), 328, 112) && node.disk.zero_block(&node.segment(8), 104, 336));
+    let (texts, _, first) = node.whole(Kind::Segment, &node.group());
+    let damage = |first: u64, what| format!("DATA/groups/3/{first:020}.seg is damaged at position {what}");
+    let expected = [
+        damage(2, "216: the frame data's checksum differs"),
+        damage(2, "328: entry 4 of term 2 does not follow entry 2"),
+        damage(5, "328: a sealed segment ends with its last frame"),
+        damage(8, "0: it goes on behind entry 7; the segment before it ends with entry 6"),
+        damage(8, "104: entries through 10 were synced, says the journal; the last one here is 7"),
+    ];
+    assert_eq!(Vec::from_iter(texts.iter().filter_map(|text| text.strip_prefix("! "))), expected);
+    assert_eq!(first.as_ref(), expected.first());
+}
+
+#[test]
+fn a_base_counts_against_a_segment_also_once_it_is_restated() {
+    let node = Stopped::new("restated", "data", 10);
+    let (mut journal, _) = now(Journal::open(Arc::new(node.disk.clone()), node.journal(), small_files())).unwrap();
+    while now(journal.idle()).unwrap() != IdleProgress::Done {}
+    let kinds = node.lines(Kind::Journal, &node.journal(), "frame", &["/kind", "/vote"]);
+    let expected = [json!(["restated base", null]), json!(["restated hard state", 6]), json!(["restated entry", null])];
+    assert_eq!(kinds.as_array().unwrap()[..3], expected);
+    node.tear(&node.segment(8));
+    assert_eq!(node.lines(Kind::Segment, &node.group(), "damage", &["/position"]), json!([[328]]));
+}
+
+#[test]
+fn a_journal_reads_the_same_for_people_and_for_programs() {
+    let node = Stopped::new("journal-lines", "data", 9);
+    let file = node.journal().join("journal-000001");
+    let (texts, json, _) = node.whole(Kind::Journal, &file);
+    let incarnation = Incarnation([7; 16]).to_string();
+    let expected = [
+        &*format!("journal of node 5, incarnation {incarnation}: 2 files in use, synced at least through epoch 1 position 5632"),
+        "DATA/journal/journal-000001: epoch 1, in use, 65536 bytes; 2 group commits through position 5632, nothing behind them",
+        "        4096  group commit 1: 512 bytes, 1 frames; synced through epoch 0 position 0",
+        "        4160    checkpoint complete  group 0  index 0 term 0, 0 bytes",
+        "        4608  group commit 2: 1024 bytes, 5 frames; synced through epoch 1 position 4608",
+        "        4672    base                 group 3  index 9 term 2, 72 bytes",
+        "        4800    entry                group 3  index 10 term 2, 4 bytes",
+        "        4860    hard state           group 3  term 4 vote 6 commit 9",
+        "        4916    base                 group 4  index 99 term 2, 72 bytes",
+        "        5120    hard state, copy     group 3  term 4 vote 6 commit 9",
+    ];
+    assert_eq!(texts, expected);
+    let synced = |position| json!({"epoch": 1, "position": position});
+    let expected = [
+        json!({"what": "journal", "node": 5, "incarnation": incarnation, "files": 2, "synced": synced(5_632)}),
+        json!({"what": "file", "file": file, "epoch": 1, "in_use": true, "bytes": 65_536, "rounds": 2, "end": 5_632, "torn": false}),
+        json!({"what": "round", "position": 4_608, "sequence": 2, "bytes": 1_024, "synced": synced(4_608)}),
+        json!({"what": "frame", "position": 4_800, "kind": "entry", "group": 3, "index": 10, "term": 2, "vote": null, "bytes": 4}),
+    ];
+    assert_eq!([0, 1, 4, 6].map(|at| json[at].clone()), expected);
+}
+
+#[test]
+fn a_torn_end_of_a_journal_is_shown_and_is_no_damage_until_a_mark_lies_behind_it() {
+    let node = Stopped::new("journal-torn", "data", 9);
+    let (mut journal, _) = now(Journal::open(Arc::new(node.disk.clone()), node.journal(), small_files())).unwrap();
+    for group in [7, 8] {
+        let removal = GroupWrite { group: GroupId(group), removed: true, ..GroupWrite::default() };
+        now(journal.write_group_commit(vec![removal])).unwrap();
+    }
+    let file = node.journal().join("journal-000003");
+    let last = node.lines(Kind::Journal, &file, "round", &["/position"])[1][0].as_u64().unwrap();
+    assert!(node.disk.flip(&file, last + 70, 1));
+    assert_eq!(node.lines(Kind::Journal, &file, "file", &["/torn", "/end"]), json!([[true, last]]));
+    assert_eq!(now(journal_damage(&node.disk, &node.journal())), Ok(Vec::new()));
+
+    now(journal.idle_step()).unwrap();
+    let (frame, end) = (last + 64, last + 512);
+    assert_eq!(node.lines(Kind::Journal, &file, "journal", &["/synced/position"]), json!([[end]]));
+    let what =
+        format!("there is no valid frame header at position {frame}; group commits through position {end} were synced");
+    assert_eq!(now(journal_damage(&node.disk, &node.journal())), Ok(vec![FileDamage { file, position: last, what }]));
+}
+
+#[test]
+fn a_journal_file_of_an_earlier_life_is_damage_and_so_is_each_that_is_missing() {
+    let node = Stopped::new("lives", "data", 9);
+    let [first, second] = ["journal-000001", "journal-000002"].map(|name| node.journal().join(name));
+    let (incarnation, node_id) = (Incarnation([7; 16]), NodeId(5));
+    let header = FileHeader { incarnation, node_id, epoch: 1, slot: 2, bytes: 64 << 10 }.encode_block();
+    now(now(node.disk.open(&second, OpenMode::Existing, Lane::Bulk)).unwrap().write_at(0, vec![header])).unwrap();
+    let stale = "it holds another life of the file than the journal uses";
+    assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[second, stale]]));
+    assert!(node.disk.lose_file(&first) && node.disk.lose_file(&second));
+    let missing = "the file is missing";
+    assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[first, missing], [second, missing]]));
 }

@@ -97,6 +97,45 @@ fn every_flipped_bit_of_a_group_commit_is_noticed() {
     }
 }
 
+#[test]
+fn a_whole_group_commit_counts_only_as_the_next_one_of_its_file() {
+    let file = Bytes::from([vec![0; GROUP_COMMITS_START as usize], group_commit().to_vec()].concat());
+    let GroupCommitPlace { salt, position, boundary, .. } = place();
+    let is_next = |(file, epoch, sequence, boundary)| {
+        read_group_commit(salt, epoch, file, position, Some(sequence), Some(boundary)).is_ok()
+    };
+    assert!(is_next((&file, 3, 9, boundary)));
+    let (short, elsewhere) = (file.slice(..file.len() - 1), Boundary { position: 512, ..boundary });
+    let others = [(&file, 4, 9, boundary), (&file, 3, 8, boundary), (&file, 3, 9, elsewhere), (&short, 3, 9, boundary)];
+    assert_eq!(others.map(is_next), [false; 4]);
+}
+
+#[test]
+fn a_file_header_or_an_identity_of_a_later_version_is_not_read() {
+    let of_version_2 = |bytes: Bytes, len: usize| {
+        let mut bytes = bytes.to_vec();
+        bytes[8..16].copy_from_slice(&2_u64.to_le_bytes());
+        let sum = crc32c(&bytes[..len]);
+        bytes[12..16].copy_from_slice(&sum.to_le_bytes());
+        bytes
+    };
+    let header = FileHeader { incarnation: INCARNATION, node_id: NodeId(2), epoch: 3, slot: 4, bytes: 8 << 20 };
+    let refused = FileHeader::decode_block(&of_version_2(header.encode_block(), FILE_HEADER_LEN));
+    assert_eq!(refused, Err("the file header's version is not one this program knows"));
+    assert_eq!(IdentityFile::decode(&of_version_2(IdentityFile::default().encode(), 64)), None);
+}
+
+#[test]
+fn kinds_and_flags_of_frames_are_these_numbers() {
+    use super::format::{BASE_STATE_IN_FILE, BASE_VOIDS_ENTRIES, TOMBSTONES_WITH_GENERATIONS};
+    use FrameKind::*;
+    assert_eq!([Base, Entry, HardState, Removed, HardStateCopy].map(|kind| kind as u8), [1, 2, 3, 4, 5]);
+    let restating = [RestatedBase, RestatedEntry, RestatedHardState, RestatedTombstones, CheckpointComplete];
+    assert_eq!(restating.map(|kind| kind as u8), [8, 9, 10, 11, 12]);
+    assert_eq!([BASE_STATE_IN_FILE, BASE_VOIDS_ENTRIES, TOMBSTONES_WITH_GENERATIONS], [1, 2, 1]);
+    assert_eq!([1, 2].map(super::frames::encode_generation), [0, 2]);
+}
+
 const FILE_HEADER: &str = "\
     42414c53414a524e01000000d951e06c\n\
     696e6361726e6174696f6e2d30303031\n\

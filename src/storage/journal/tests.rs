@@ -1,6 +1,8 @@
 //! What a journal owes when nothing is damaged. Crashes and rot are in `tests/journal_crash.rs`.
 
 mod damage;
+mod opening;
+mod writing;
 
 use super::base::Base;
 use super::inspect::inspect;
@@ -78,6 +80,10 @@ fn first_write(group: u64) -> GroupWrite {
 
 fn append(group: u64, index: u64, data: impl Into<Bytes>) -> GroupWrite {
     GroupWrite { group: GroupId(group), entries: vec![entry(index, data)], ..GroupWrite::default() }
+}
+
+fn removal(group: u64, generation: u32) -> GroupWrite {
+    GroupWrite { group: GroupId(group), generation, removed: true, ..GroupWrite::default() }
 }
 
 #[test]

@@ -2,7 +2,12 @@
 
 mod adopted;
 mod copies;
+mod flushes;
+mod formats;
 mod mending;
+mod opening;
+mod reads;
+mod reclaiming;
 mod rewriting;
 mod walks;
 

@@ -4,14 +4,14 @@ use super::*;
 use crate::storage::journal::{dir_of, newest_dir, Corruption};
 use std::path::Path;
 
-fn damage_in(disk: &SimDisk) -> Corruption {
+pub(super) fn damage_in(disk: &SimDisk) -> Corruption {
     match now(Journal::open(Arc::new(disk.clone()), PathBuf::from("/j"), SMALL)).err() {
         Some(JournalError::Corrupt(damage)) => damage,
         other => panic!("it is damaged: {other:?}"),
     }
 }
 
-fn files(disk: &SimDisk, part: &str) -> Vec<PathBuf> {
+pub(super) fn files(disk: &SimDisk, part: &str) -> Vec<PathBuf> {
     disk.files().into_iter().filter(|path| path.to_string_lossy().contains(part)).collect()
 }
 

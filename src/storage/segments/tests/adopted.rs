@@ -68,3 +68,29 @@ fn a_segment_that_is_shorter_than_its_index_says_is_taken_over_to_be_mended() {
     now(file.set_len(500)).expect("cut");
     assert_eq!(damage_when_adopted(disk), Some(1));
 }
+
+fn adopt(disk: &SimDisk, left: &[&str], group: u64) -> Option<(u64, u64)> {
+    let (left, options) = (Vec::from_iter(left.iter().map(PathBuf::from)), SegmentsOptions::of(GroupId(group)));
+    let adopted = now(Segments::adopt(Arc::new(disk.clone()), &left, Path::new("/later"), options));
+    adopted.expect("the disk works").map(|(base, segments)| (segments.first_index().0, base.index.0))
+}
+
+#[test]
+fn an_attempt_that_a_crash_cut_short_is_finished_and_takes_only_the_log() {
+    let (disk, _) = mending::sealed();
+    now(disk.create_dir_all(Path::new("/later"))).expect("created");
+    now(disk.rename(&segment(2), Path::new("/later/00000000000000000002.seg"))).expect("moved");
+    now(disk.open(&segment(12).with_extension("damaged"), OpenMode::CreateNew, Lane::Bulk)).expect("created");
+    assert_eq!(adopt(&disk, &[DIR, "/later"], 3), Some((2, 21)));
+    assert!(disk.files().len() == 5 && disk.files().iter().all(|file| file.starts_with("/later")));
+}
+
+#[test]
+fn the_newest_header_that_is_whole_and_this_groups_says_how_much_is_taken_over() {
+    for (damaged, group, expected) in [(&[22][..], 3, Some((2, 11))), (&[12, 22], 3, None), (&[], 4, None)] {
+        let (disk, _) = mending::sealed();
+        damaged.iter().for_each(|first| assert!(disk.flip(&segment(*first), 40, 1)));
+        assert_eq!(adopt(&disk, &[DIR], group), expected);
+        assert_eq!(disk.files().is_empty(), expected.is_none());
+    }
+}

@@ -58,3 +58,16 @@ fn frames_that_came_from_another_node_must_all_be_whole() {
     let cut = &bytes[..bytes.len() - 1];
     assert_eq!([count(&bytes), count(cut), count(&[cut, &[0xff]].concat())], [Some(2), None, None]);
 }
+
+#[test]
+fn a_copy_of_megabytes_is_whole_and_has_no_index_unless_it_is_sealed() {
+    let large = |index| Frame { items: Vec::new(), data: vec![index as u8; 900_000].into(), ..one_record(index, 0) };
+    let (disk, frames) = (SimDisk::new(), Vec::from_iter((2..7).map(large)));
+    now(copied(&disk, &frames).finish_in_replica(&disk, Path::new(DIR), false)).expect("there is room");
+    assert_eq!(disk.files(), [segment(2)]);
+    let mut source = now(SegmentSource::open(&disk, &segment(2), GroupId(3))).expect("it is whole");
+    assert_eq!(source.file_bytes, 109 + 5 * 900_080);
+    let parts = [(); 3].map(|()| now(source.next(LogIndex(6))).expect("it is whole"));
+    assert_eq!(parts.each_ref().map(Vec::len), [4, 1, 0], "a part at a time");
+    assert!(parts.iter().flatten().map(StoredFrame::frame).eq(frames));
+}

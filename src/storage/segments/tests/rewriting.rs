@@ -174,3 +174,64 @@ fn where_the_next_header_is_damaged_the_first_entry_behind_it_proves_a_segment()
     assert!(disk.flip(&segment(12), 0, 1));
     assert!(survey(&segments, 2).is_none());
 }
+
+/// The first segment, damaged at this entry and written anew, before it takes its place.
+fn mended(disk: &SimDisk, segments: &Segments, index: u64) -> Box<Mended> {
+    damage(disk, segments, index);
+    let survey = survey(segments, 2).expect("it is damaged");
+    let mut rewriting = now(survey.rewrite()).expect("there is room");
+    while let Some(lost) = now(rewriting.next_lost()).expect("what is kept follows") {
+        assert!(now(rewriting.add(sent(lost.start.0 as usize..12))).expect("there is room"));
+    }
+    now(rewriting.finish()).expect("it leads to what follows")
+}
+
+#[test]
+fn a_damaged_file_is_kept_beside_the_new_one_with_one_other_at_most() {
+    let (disk, mut segments) = sealed();
+    let (whole, kept) = (content(&disk, 2), |first| segment(first).with_extension("damaged"));
+    for first in [12, 22] {
+        now(disk.open(&kept(first), OpenMode::CreateNew, Lane::Bulk)).expect("created");
+    }
+    for index in [4, 7] {
+        let (mended, damaged) = (mended(&disk, &segments, index), content(&disk, 2));
+        let done = now(segments.begin_exchange(mended).run());
+        assert!(segments.finish_exchange(done).expect("there is room") && segments.rest());
+        let after = disk.fork().crash_with(&mut |_| Survival::Lost);
+        assert_eq!((content(&after, 2), after.content(&kept(2))), (whole.clone(), Some(damaged)));
+        assert_eq!([12, 22].map(|first| after.content(&kept(first)).is_some()), [false, true]);
+    }
+}
+
+#[test]
+fn a_mended_segment_that_was_trimmed_or_replaced_meanwhile_leaves_no_file() {
+    for is_trimmed in [true, false] {
+        let (disk, mut segments) = sealed();
+        let files = disk.files();
+        let mended = mended(&disk, &segments, 4);
+        segments.base_moved(LogIndex(21));
+        match is_trimmed {
+            true => drop(segments.drop_before(Offset(10))),
+            false => segments.reset(base_behind(30)),
+        }
+        let done = now(segments.begin_exchange(mended).run());
+        assert!(!segments.finish_exchange(done).expect("nothing failed"));
+        assert_eq!((disk.files(), segments.rest()), (files, is_trimmed));
+    }
+}
+
+#[test]
+fn an_exchange_does_without_room_for_the_index_but_stops_the_log_if_the_disk_fails() {
+    for (kind, name, error) in [
+        (OperationKind::Create, "new", io::ErrorKind::StorageFull),
+        (OperationKind::Create, "new", io::ErrorKind::Other),
+        (OperationKind::SyncDir, DIR, io::ErrorKind::Other),
+    ] {
+        let (disk, mut segments) = sealed();
+        let job = segments.begin_exchange(mended(&disk, &segments, 4));
+        disk.inject(Fault { kind, path_contains: name.into(), skip: 0, effect: FaultEffect::Fail(error) });
+        let passes = error == io::ErrorKind::StorageFull;
+        let outcome = segments.finish_exchange(now(job.run())).map_err(|error| error.must_stop());
+        assert_eq!((outcome, segments.rest()), (if passes { Ok(true) } else { Err(true) }, passes));
+    }
+}

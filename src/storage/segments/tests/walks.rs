@@ -94,3 +94,46 @@ fn retention_by_size_leaves_at_least_its_bytes_and_the_active_segment() {
     drop(segments.drop_before(Offset(1)));
     assert_eq!(segments.offset_leaving(u64::MAX), Offset(1), "never below the start");
 }
+
+#[test]
+fn a_walk_is_told_what_is_kept_and_where_to_go_on_behind_damage() {
+    let (_disk, mut segments) = mending::sealed();
+    let at = |segments: &Segments, index, is_placed| {
+        let ToVerify { kept, first, next_start, part } =
+            segments.verify(WalkAt { index: LogIndex(index), is_placed }, 1);
+        (kept.start.0..kept.end.0, first.0, next_start.map(|start| start.0), part.is_some())
+    };
+    assert_eq!(at(&segments, 5, true), (2..22, 0, Some(11), true));
+    assert_eq!(at(&segments, 11, true), (2..22, 0, Some(11), true), "the header may be all that is damaged");
+    assert_eq!(at(&segments, 11, false), (2..22, 0, Some(21), true));
+    assert_eq!(at(&segments, 21, false), (2..22, 0, None, false));
+    segments.base_moved(LogIndex(21));
+    drop(segments.drop_before(Offset(13)));
+    assert_eq!(at(&segments, 5, true), (12..22, 10, Some(11), false));
+}
+
+#[test]
+fn a_walk_notices_an_entry_that_is_missing_and_a_header_of_another_log() {
+    let (disk, segments) = sealed(chained(9));
+    let file = now(disk.open(&segment(2), OpenMode::Existing, Lane::Bulk)).expect("it is there");
+    now(file.set_len(109 + 5 * 189)).expect("cut");
+    let (sum, ended) = walked(&segments, 1, 9);
+    assert!(sum.through == LogIndex(6) && ended.is_err_and(|error| error.is_corruption()));
+
+    let ((_disk, mut segments), frames) = (new_log(options()), chained(9));
+    frames[..4].iter().for_each(|frame| segments.append(frame.clone()));
+    segments.roll(Base { chain: Digest([9; 32]), ..base_at(&segments) });
+    frames[4..].iter().for_each(|frame| segments.append(frame.clone()));
+    flush(&mut segments, true).expect("there is room");
+    let (sum, ended) = walked(&segments, 1, 9);
+    assert!(sum.through == LogIndex(5) && ended.is_err_and(|error| error.file() == segment(6)));
+}
+
+#[test]
+fn a_sum_tells_where_its_stretch_ends_and_only_a_single_entry_has_digests_of_records() {
+    let frames = chained(9);
+    let (_disk, segments) = sealed(frames.clone());
+    let [one, two] = [5, 6].map(|through| walked(&segments, 4, through).0);
+    assert_eq!((one.tail, one.chain, one.records.len()), (Offset(4), frames[3].chain, 1));
+    assert_eq!((two.tail, two.chain, two.records.len()), (Offset(5), frames[4].chain, 0));
+}
