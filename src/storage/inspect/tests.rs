@@ -159,6 +159,8 @@ fn a_torn_end_is_damage_in_a_sealed_segment_and_where_the_journal_says_that_it_w
         now(node.disk.remove_dir_all(&node.journal())).unwrap();
         assert_eq!(node.damage(Kind::Segment, &node.group()), json!([]));
         assert_eq!(node.lines(Kind::Segment, &node.group(), "torn", &[]), json!([[]]), "nobody can tell");
+        assert!(node.disk.zero_block(&node.segment(8), 328, 112));
+        assert_eq!(node.lines(Kind::Segment, &node.group(), "torn", &[]), json!([]), "zeros are no trace of a write");
         node.tear(&node.segment(2));
         let sealed = json!([node.segment(2), "a sealed segment ends with its last frame"]);
         assert_eq!(node.damage(Kind::Segment, &node.group())[0], sealed);

@@ -226,3 +226,44 @@ fn a_founding_spares_what_is_not_the_journals_and_a_journal_that_only_tells_of_r
     assert!(matches!(again, Some(JournalError::Exists { .. })), "{again:?}");
     assert!(disk.lose_file(&path("identity-1")) && exists());
 }
+
+#[test]
+fn one_file_that_was_used_is_enough_to_keep_a_journal_from_being_founded_over() {
+    for lost in ["journal-000001", "journal-000002"] {
+        let (disk, _) = with_groups(1);
+        assert!(["identity-1", "identity-2", lost].iter().all(|name| disk.lose_file(&path(name))));
+        let again = now(Journal::create(Arc::new(disk), "/j".into(), SMALL, owner())).err();
+        assert!(matches!(again, Some(JournalError::Exists { .. })), "{lost}: {again:?}");
+    }
+}
+
+#[test]
+fn a_copy_of_the_identity_of_any_other_length_or_with_any_flipped_bit_is_passed_over() {
+    let (disk, journal) = with_groups(1);
+    let read = |disk: &SimDisk| now(inspect(disk, Path::new("/j"))).expect("inspected").identity;
+    for len in [10, 111, 113, 200_000] {
+        let disk = disk.fork();
+        let copy = now(disk.open(&path("identity-2"), OpenMode::Existing, Lane::Bulk)).expect("it is there");
+        now(copy.set_len(len)).expect("there is room");
+        assert_eq!(read(&disk).as_ref(), Some(&journal.identity), "{len} bytes");
+    }
+    for position in 0..112 {
+        let disk = disk.fork();
+        assert!(disk.flip(&path("identity-2"), position, 4));
+        assert_eq!(read(&disk).as_ref(), Some(&journal.identity), "at {position}");
+    }
+}
+
+#[test]
+fn a_vote_that_nothing_proves_to_be_synced_is_written_again_with_its_copy() {
+    let (disk, mut journal) = written();
+    let hard_state = HardState { term: 3, vote: 2, commit: 1 };
+    commit(&mut journal, vec![GroupWrite { group: GroupId(1), hard_state: Some(hard_state), ..GroupWrite::default() }]);
+    let disk = disk.restart();
+    drop(open(&disk));
+    let found = now(inspect(&disk, Path::new("/j"))).expect("inspected");
+    let repeated = now(found.read_file(&disk, &path("journal-000003"))).expect("read").group_commits.remove(0);
+    let kinds = Vec::from_iter(repeated.frames.iter().chain(&repeated.copies).map(|frame| frame.header.kind));
+    assert_eq!((repeated.header.sequence, kinds), (5, vec![FrameKind::HardState, FrameKind::HardStateCopy]));
+    assert_eq!(open(&disk.restart()).1.groups[&GroupId(1)].hard_state, hard_state);
+}

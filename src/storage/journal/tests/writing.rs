@@ -228,3 +228,29 @@ async fn a_failed_sync_is_reported_to_all_and_nothing_as_synced() {
     fail(&disk, OperationKind::Sync, "journal-0", 0);
     assert_eq!(reported(journal, 2..5).await, [["cannot write and sync /j/journal-000001"]; 2]);
 }
+
+/// Otherwise the slower of two writers would leave an identity that does not name the file in use.
+#[tokio::test]
+async fn a_roll_waits_for_the_identity_that_is_being_replaced() {
+    let (disk, mut journal) = with_groups(0);
+    disk.set_delay(OperationKind::Rename, Duration::from_millis(1));
+    journal.write_group_commit(vec![first_write(1)]).await.expect("written");
+    for index in 2..7 {
+        journal.write_group_commit(vec![append(1, index, vec![1; 7_000])]).await.expect("written");
+    }
+    assert_eq!(journal.file.entry.slot, 2, "it goes on in the file that was being named");
+    while journal.idle().await.expect("idle") != IdleProgress::Done {}
+    disk.set_delay(OperationKind::Rename, Duration::ZERO);
+    assert_eq!(open(&disk.crash(0)).1.groups[&GroupId(1)].entries.len(), 5);
+}
+
+#[tokio::test]
+async fn a_failure_beside_the_group_commits_stops_the_journal_as_well() {
+    let (disk, mut journal) = with_groups(0);
+    disk.set_delay(OperationKind::Create, Duration::from_millis(1));
+    fail(&disk, OperationKind::Sync, "journal-000002", 0);
+    let failed = journal.idle().await;
+    assert!(matches!(failed, Err(JournalError::Io { .. })), "{failed:?}");
+    let after = journal.write_group_commit(vec![first_write(1)]).await;
+    assert!(matches!(after, Err(JournalError::Stopped { .. })), "{after:?}");
+}

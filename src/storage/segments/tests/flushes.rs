@@ -166,3 +166,15 @@ fn the_directory_of_all_groups_gets_a_durable_name_also_if_a_crash_left_it() {
     now(make_groups_dir(&disk, groups)).expect("it is there");
     assert!(now(disk.crash_with(&mut |_| Survival::Lost).list(groups)).is_ok());
 }
+
+#[test]
+fn a_segment_that_begins_during_a_flush_gets_a_durable_name_with_the_next_one() {
+    let (disk, mut segments) = new_log(options());
+    segments.append(one_record(2, 0));
+    let job = segments.begin_flush(true).expect("there is something to write");
+    segments.roll(base_at(&segments));
+    segments.finish_flush(now(job.run())).expect("there is room");
+    assert!(!segments.is_written());
+    flush(&mut segments, true).expect("there is room");
+    assert!(disk.crash_with(&mut |_| Survival::Lost).files().contains(&segment(3)));
+}

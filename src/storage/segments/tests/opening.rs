@@ -167,3 +167,34 @@ fn only_a_name_of_twenty_digits_is_a_segments() {
     let names = ["00000000000000000012.seg", "12.seg", "+0000000000000000012.seg", "00000000000000000012.idx"];
     assert_eq!(names.map(first), [Some(12), None, None, None]);
 }
+
+#[test]
+fn the_index_of_the_active_segment_is_not_believed_against_the_base_or_the_files_length() {
+    let (disk, mut segments) = new_log(options());
+    (2..22).for_each(|index| segments.append(one_record(index, index - 2)));
+    flush(&mut segments, true).expect("there is room");
+    let base = base_at(&segments);
+    let other_time = Base { timestamp: TimestampMs(211), ..base.clone() };
+    let removed = |base: &Base| open_with(&disk.fork(), options(), base).open_report().removed.clone();
+    assert_eq!([removed(&base), removed(&other_time)], [vec![], vec![index_of(2)]]);
+    set_len(&disk, &segment(2), 1_000);
+    assert_eq!(Vec::from_iter(open_with(&disk, options(), &base).damaged()), [LogIndex(2)]);
+}
+
+#[test]
+fn a_whole_frame_of_another_index_or_an_earlier_term_is_damage() {
+    for (index, term) in [(22, 1), (24, 1), (23, 0)] {
+        let (disk, segments, base) = in_one_term();
+        let misplaced = frame::encode(&Frame { term: Term(term), ..one_record(index, 21) }, &mut Room::default(), 0);
+        let file = now(disk.open(&segment(22), OpenMode::Existing, Lane::Bulk)).expect("it is there");
+        now(file.write_at(position_of(&segments, 3), vec![misplaced.bytes])).expect("there is room");
+        let named = match opened(&disk, GroupId(3), &base) {
+            Ok(segments) => segments.open_report().damaged.join(", "),
+            Err(error) => error.to_string(),
+        };
+        assert!(
+            named.ends_with("22.seg is damaged at position 298: the frame does not follow the one before it"),
+            "{named}"
+        );
+    }
+}

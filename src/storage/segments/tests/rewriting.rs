@@ -235,3 +235,31 @@ fn an_exchange_does_without_room_for_the_index_but_stops_the_log_if_the_disk_fai
         assert_eq!((outcome, segments.rest()), (if passes { Ok(true) } else { Err(true) }, passes));
     }
 }
+
+#[test]
+fn a_segment_that_begins_later_leaves_no_other_file_of_the_log_also_if_a_snapshot_overtakes_it() {
+    for is_overtaken in [false, true] {
+        let (disk, mut segments) = sealed();
+        segments.base_moved(LogIndex(21));
+        now(segments.drop_before(Offset(15)).expect("the first one is trimmed").run()).expect("it goes");
+        assert!(disk.lose_file(&segment(12)));
+        let mut survey = survey(&segments, 12).expect("it is lost");
+        assert!(survey.begin_later(base_behind(15)));
+        let mut rewriting = now(survey.rewrite()).expect("there is room");
+        while let Some(lost) = now(rewriting.next_lost()).expect("the disk reads") {
+            assert!(now(rewriting.add(sent(lost.start.0 as usize..22))).expect("there is room"));
+        }
+        let job = segments.begin_exchange(now(rewriting.finish()).expect("it leads to what follows"));
+        if is_overtaken {
+            segments.reset(base_behind(30));
+        }
+        assert_eq!(segments.finish_exchange(now(job.run())).expect("there is room"), !is_overtaken);
+        if let Some(reset) = segments.begin_reset() {
+            let done = now(reset.run()).expect("there is room");
+            now(segments.finish_reset(done).expect("it is the last").run()).expect("they go");
+        }
+        let mended = vec![segment(16).with_extension("idx"), segment(16), segment(22)];
+        let files = disk.crash_with(&mut |_| Survival::Lost).files();
+        assert_eq!(files, if is_overtaken { vec![segment(31)] } else { mended });
+    }
+}
