@@ -267,3 +267,18 @@ fn a_vote_that_nothing_proves_to_be_synced_is_written_again_with_its_copy() {
     assert_eq!((repeated.header.sequence, kinds), (5, vec![FrameKind::HardState, FrameKind::HardStateCopy]));
     assert_eq!(open(&disk.restart()).1.groups[&GroupId(1)].hard_state, hard_state);
 }
+
+#[test]
+fn a_mark_in_an_older_file_proves_nothing_of_the_newest_one() {
+    let (disk, mut journal) = written();
+    now(journal.idle_step()).expect("marked");
+    let disk = disk.restart();
+    let (mut journal, _) = open(&disk);
+    let identity = now(inspect(&disk, Path::new("/j"))).expect("inspected").identity.expect("it is whole");
+    assert_eq!((identity.generation, identity.boundary), (3, Boundary { epoch: 1, position: END }));
+    fail(&disk, OperationKind::Sync, "journal-000003", 0);
+    assert!(now(journal.write_group_commit(vec![append(1, 4, "in the page cache only")])).is_err());
+    let disk = disk.restart();
+    assert_eq!(open(&disk).1.groups[&GroupId(1)].entries.len(), 3);
+    assert_eq!(open(&disk.crash_with(&mut |_| Survival::Lost)).1.groups[&GroupId(1)].entries.len(), 3);
+}

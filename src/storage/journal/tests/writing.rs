@@ -38,14 +38,16 @@ fn a_write_that_does_not_continue_its_group_is_refused_and_stops_the_journal() {
 
 #[test]
 fn a_mark_a_state_or_a_next_file_that_cannot_be_written_stops_the_journal() {
-    for (kind, name) in [
-        (OperationKind::Sync, "marks"),
-        (OperationKind::Sync, "state-"),
-        (OperationKind::Sync, "journal-000002"),
-        (OperationKind::Rename, "identity-2"),
+    for (kind, name, skip) in [
+        (OperationKind::Sync, "marks", 0),
+        (OperationKind::Write, "state-", 0),
+        (OperationKind::Sync, "state-", 0),
+        (OperationKind::Sync, "journal-000002", 0),
+        (OperationKind::Sync, "journal-000002", 1),
+        (OperationKind::Rename, "identity-2", 0),
     ] {
         let (disk, mut journal) = with_groups(0);
-        fail(&disk, kind, name, 0);
+        fail(&disk, kind, name, skip);
         let written = now(journal.write_group_commit(vec![with_state(1, 3_000)]));
         let failed = written.and_then(|()| now(journal.idle()));
         assert!(matches!(failed, Err(JournalError::Io { .. })), "{name}: {failed:?}");

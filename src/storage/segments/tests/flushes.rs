@@ -178,3 +178,17 @@ fn a_segment_that_begins_during_a_flush_gets_a_durable_name_with_the_next_one() 
     flush(&mut segments, true).expect("there is room");
     assert!(disk.crash_with(&mut |_| Survival::Lost).files().contains(&segment(3)));
 }
+
+#[test]
+fn a_snapshot_that_finds_no_room_is_not_done_and_is_written_later() {
+    let (disk, mut segments) = sealed();
+    assert!(segments.oldest().handle.is_none(), "a sealed segment keeps no file open");
+    segments.reset(snapshot(30));
+    disk.set_capacity(Some(disk.bytes_used()));
+    let refused = now(segments.begin_reset().expect("nothing is under way").run());
+    assert!(refused.is_err_and(|error| error.is_no_space()));
+    disk.set_capacity(None);
+    let done = now(segments.begin_reset().expect("it still waits").run()).expect("there is room");
+    now(segments.finish_reset(done).expect("it is the last").run()).expect("they go");
+    assert_eq!(disk.files(), [segment(31)]);
+}

@@ -192,3 +192,12 @@ fn errors_tell_what_the_caller_must_do() {
     let missing = SegmentsError::ends_early(file, LogIndex(5), LogIndex(9));
     assert_eq!(missing.to_string(), "/g lacks the log from index 5 on; it was synced there through 9");
 }
+
+#[test]
+fn a_stretch_of_the_index_has_the_highest_time_of_all_its_entries() {
+    let (_disk, mut segments) = new_log(SegmentsOptions { index_stride_bytes: 10_000, ..options() });
+    for (index, time) in [(2, 100), (3, 300), (4, 200)] {
+        segments.append(made_at(index, segments.tail().0, &[Some(time)]));
+    }
+    assert!(matches!(segments.offset_for_made(TimestampMs(300), Offset(0)), MadeLocated::Known(Offset(0))));
+}

@@ -250,8 +250,10 @@ fn a_segment_that_begins_later_leaves_no_other_file_of_the_log_also_if_a_snapsho
             assert!(now(rewriting.add(sent(lost.start.0 as usize..22))).expect("there is room"));
         }
         let job = segments.begin_exchange(now(rewriting.finish()).expect("it leads to what follows"));
+        assert!(!segments.rest());
         if is_overtaken {
             segments.reset(base_behind(30));
+            assert!(segments.begin_reset().is_none(), "the other file is not in place yet");
         }
         assert_eq!(segments.finish_exchange(now(job.run())).expect("there is room"), !is_overtaken);
         if let Some(reset) = segments.begin_reset() {
