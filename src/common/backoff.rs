@@ -75,4 +75,15 @@ mod tests {
         let links = Backoff::between(Duration::from_millis(50), Duration::from_secs(1));
         check(links, [50, 100, 200, 400, 800].into_iter().chain([1_000; 60]));
     }
+
+    #[test]
+    fn half_of_a_pause_is_random_and_failures_are_counted_until_a_success() {
+        let fresh = Backoff::between(Duration::from_millis(100), Duration::from_secs(1));
+        assert_eq!([0, 20, 50, 51].map(|random| { fresh }.next(random).as_millis()), [50, 70, 100, 50]);
+        let mut backoff = Backoff::default();
+        let longest = Vec::from_iter((0..41).map(|_| backoff.next(6 * 11 * 7 * 31 * 151 - 1).as_millis()));
+        assert_eq!((&longest[..4], &longest[39..], backoff.tries()), (&[10, 20, 40, 60][..], &[60, 300][..], 41));
+        backoff.reset();
+        assert_eq!(backoff.tries(), 0);
+    }
 }

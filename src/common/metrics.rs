@@ -192,4 +192,13 @@ mod tests {
             assert_eq!(requests.failures[place].get(), place as u64 + 1, "{name}");
         }
     }
+
+    #[test]
+    fn labels_and_buckets_are_those_that_dashboards_know() {
+        let names = "refused no_leader no_quorum timed_out overloaded disk_full corruption shutting_down";
+        assert_eq!(Failure::ALL.map(|(_, name)| name).join(" "), names);
+        assert_eq!(Cause::ALL.map(|(cause, name)| (cause as usize, name)), [(0, "work"), (1, "machine")]);
+        let seconds = Durations::BOUNDS_US.map(|us| (us as f64 / 1e6).to_string()).join(" ");
+        assert_eq!(seconds, "0.0001 0.00025 0.0005 0.001 0.0025 0.005 0.01 0.025 0.05 0.1 0.25 0.5 1 2.5 5 10 30");
+    }
 }

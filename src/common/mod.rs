@@ -30,3 +30,6 @@ pub mod tls;
 pub mod usage;
 pub mod watch;
 pub mod wire;
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

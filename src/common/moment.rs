@@ -141,7 +141,7 @@ fn in_zone(civil: DateTime, zone: &str) -> Result<Timestamp, String> {
     let offset = match zone {
         "UTC" | "GMT" | "Z" => "Z",
         zone if zone.starts_with(['+', '-']) => zone,
-        zone => return in_zone_of_this_machine(civil, zone),
+        zone => return in_zone_of_this_machine(civil, zone, &TimeZone::system()),
     };
     let moment = format!("{civil}{offset}").parse();
     moment.map_err(|_| format!("{zone} is no offset from UTC: write it like +0100 or +01:00"))
@@ -149,8 +149,7 @@ fn in_zone(civil: DateTime, zone: &str) -> Result<Timestamp, String> {
 
 /// `date` prints the short name of the machine's own zone. Others can't be told from it: CST is one thing in Chicago
 /// and another in Shanghai.
-fn in_zone_of_this_machine(civil: DateTime, name: &str) -> Result<Timestamp, String> {
-    let here = TimeZone::system();
+fn in_zone_of_this_machine(civil: DateTime, name: &str, here: &TimeZone) -> Result<Timestamp, String> {
     // In the hour that comes twice each year the name tells which of the two it is.
     let twice = [here.to_ambiguous_timestamp(civil).earlier(), here.to_ambiguous_timestamp(civil).later()];
     let named = twice.into_iter().flatten().find(|moment| here.to_offset_info(*moment).abbreviation() == name);
@@ -312,5 +311,41 @@ mod tests {
         let now: Timestamp = "2026-03-01T00:30:00Z".parse().unwrap();
         let read = ["today", "yesterday", "1h"].map(|text| relative(text, now).unwrap().to_string());
         assert_eq!(read, ["2026-03-01T00:00:00Z", "2026-02-28T00:00:00Z", "2026-02-28T23:30:00Z"]);
+    }
+
+    #[test]
+    fn each_spelling_of_the_evening_is_the_evening() {
+        for text in [
+            "Mon 21 Dec 07:35:43 PM UTC 2026",
+            "Mon 21 Dec 2026 19:35:43 GMT",
+            "2026/12/21 19:35:43",
+            "2026/12/21 19:35:43 Z",
+            "2026/12/21 20:35:43 +01:00",
+            "2026/12/21 18:35:43 -01:00",
+        ] {
+            assert_eq!(read(text), Ok(1_797_881_743_000), "{text}");
+        }
+        assert_eq!(read("Mon Dec 21 07:35:43 AM UTC 2026"), Ok(1_797_838_543_000));
+    }
+
+    #[test]
+    fn a_number_counts_seconds_up_to_the_year_5000_and_is_exact_to_the_millisecond() {
+        for (text, ms) in [("@1.001", 1_001), ("@99999999999", 99_999_999_999_000), ("@100000000000", 100_000_000_000)]
+        {
+            assert_eq!(read(text), Ok(ms), "{text}");
+        }
+        assert!(["@1e3", "@-5", "@+5"].iter().all(|text| read(text).is_err()));
+        assert_eq!(moment_text(TimestampMs(1_797_881_743_250)).as_deref(), Some("2026-12-21T19:35:43.25Z"));
+        assert_eq!(moment_text(TimestampMs(u64::MAX)), None);
+    }
+
+    #[test]
+    fn the_name_of_the_machines_zone_tells_which_of_two_equal_hours_is_meant() {
+        let berlin = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
+        let read =
+            |civil: &str, name| Some(in_zone_of_this_machine(civil.parse().unwrap(), name, &berlin).ok()?.to_string());
+        assert_eq!(read("2026-10-25 02:30", "CEST").as_deref(), Some("2026-10-25T00:30:00Z"));
+        assert_eq!(read("2026-10-25 02:30", "CET").as_deref(), Some("2026-10-25T01:30:00Z"));
+        assert_eq!(read("2026-07-01 12:00", "CET"), None, "it is summer");
     }
 }

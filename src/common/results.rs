@@ -318,4 +318,41 @@ mod tests {
             assert_eq!(bytes, expected, "{result}");
         }
     }
+
+    #[test]
+    fn a_result_says_its_numbers_in_their_places_and_whether_anything_was_appended() {
+        use Rejection as R;
+        let (three, five, refused) = (Offset(3), Offset(5), CommandResult::Rejected);
+        for (result, parts) in [
+            (CommandResult::Appended { offset: three, count: 2 }, ["offsets 3..5", ""]),
+            (CommandResult::Repeated { offset: three, count: 2 }, ["offsets 3..5 again", "not appended"]),
+            (CommandResult::Done { value: 3, extra: 5 }, ["done (3, 5)", ""]),
+            (CommandResult::Stepped { value: 3, tail: five }, ["done (3)", "up to 5"]),
+            (refused(R::WrongExpectedOffset { expected: three, tail: five }), ["offset 3", "ends at 5; nothing was"]),
+            (refused(R::Fenced { token: 3, highest: 5 }), ["token 3", "off by 5; nothing was"]),
+            (refused(R::SessionUnknown { producer: 3 }), ["session 3", "may have been"]),
+            (refused(R::SessionEpochOld { epoch: 3, current: 5 }), ["under epoch 5", "epoch 3 appends no more"]),
+            (refused(R::SequenceGap { sequence: 5, expected: 3 }), ["sequence 5 came", "3 is awaited"]),
+            (refused(R::SequenceOld { sequence: 3, oldest: 5 }), ["sequence 3", "(from 5); it may have been"]),
+            (refused(R::RetryDiffers { sequence: 3 }), ["sequence 3", "other boundaries"]),
+            (refused(R::LimitReached { which: 3, limit: 5 }), ["limit 3", "which is 5"]),
+            (refused(R::Conflict { wanted: 3, actual: 5 }), ["refused: 3 conflicts", "present 5"]),
+            (refused(R::Exists), ["exists already", ""]),
+            (refused(R::NotFound), ["there is none", ""]),
+            (refused(R::Keys(KeysRejection::NoSpace)), ["no room for more keys", ""]),
+        ] {
+            let text = result.to_string();
+            assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_rejection_of_keys_that_is_unknown_is_not_taken_for_another() {
+        for number in [0, 8, 0x0101_u16] {
+            let mut bytes = [0; 24];
+            bytes[0] = 28;
+            bytes[8..10].copy_from_slice(&number.to_le_bytes());
+            assert_eq!(CommandResult::decode(&mut &bytes[..]), None, "{number}");
+        }
+    }
 }

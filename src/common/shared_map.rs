@@ -520,4 +520,13 @@ mod tests {
         assert_eq!(before.iter().zip(&after).filter(|(a, b)| a != b).count(), 1);
         assert_eq!(clone.get(&500), Some(&500));
     }
+
+    #[test]
+    fn maps_are_equal_if_all_keys_and_values_are_however_they_were_built() {
+        let of = |keys: &mut dyn Iterator<Item = u32>| keys.map(|key| (key, 7)).collect::<SharedMap<u32, u32>>();
+        let (map, mut changed) = (of(&mut (0..100)), of(&mut (0..100).rev()));
+        assert!(map == changed && map != of(&mut (1..101)) && map != of(&mut (0..99)));
+        changed.insert(99, 8);
+        assert!(map != changed && changed.values().last() == Some(&8));
+    }
 }

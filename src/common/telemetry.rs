@@ -164,4 +164,42 @@ mod tests {
         let error = links.fold(None, |cause, text| Some(Box::new(Link(text, cause))));
         assert_eq!(chain(&error.unwrap()), "it failed: no answer: refused: no route");
     }
+
+    #[test]
+    fn a_nodes_logger_tells_which_levels_are_on_and_keeps_the_tag_and_the_level_of_a_line() {
+        #[derive(Clone, Default)]
+        struct Heads(Arc<Mutex<Vec<(Level, String)>>>);
+        impl Drain for Heads {
+            type Ok = ();
+            type Err = Never;
+
+            fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
+                self.0.lock().unwrap().push((record.level(), record.tag().to_owned()));
+                Ok(())
+            }
+        }
+        let heads = Heads::default();
+        let log =
+            GroupNames::default().logger(Logger::root(AtLeast { level: Level::Info, drain: heads.clone() }, o!()));
+        assert_eq!([Level::Debug, Level::Info].map(|level| log.is_enabled(level)), [false, true]);
+        info!(log, #AUDIT, "audit");
+        warn!(log, "warning"; "advice" => "none");
+        assert_eq!(*heads.0.lock().unwrap(), [(Level::Info, AUDIT.to_owned()), (Level::Warning, String::new())]);
+    }
+
+    #[test]
+    fn a_line_keeps_the_keys_of_its_logger_and_a_consumer_group_of_digits_is_no_partition() {
+        let named = lines(Level::Info, |log| {
+            info!(log.new(o!("group" => 1_u64)), "led"; "term" => 7);
+            info!(log, "joined"; "group" => "1");
+            info!(log, "lost"; "partitions" => some_groups([GroupId(1)].into_iter()));
+        });
+        assert_eq!(named, ["led topic=orders partition=3 term=7", "joined group=1", "lost partitions=orders/3"]);
+    }
+
+    #[test]
+    fn one_node_and_several_are_told_apart() {
+        let nodes = [1, 2].map(crate::common::ids::NodeId);
+        assert_eq!([nodes_text(&nodes[..1]), nodes_text(&nodes)], ["node 1", "nodes 1, 2"]);
+    }
 }

@@ -217,4 +217,37 @@ mod tests {
         assert!(receiver.wait_for(|value| *value == 3).now_or_never().is_some_and(|waited| waited.is_err()));
         assert_eq!(*receiver.borrow_and_update(), 2);
     }
+
+    #[test]
+    fn a_value_counts_as_seen_after_each_look_but_a_plain_borrow() {
+        type Look = fn(&Sender<u32>, &mut Receiver<u32>);
+        let looks: [(Look, bool); 6] = [
+            (|_, receiver| drop(receiver.borrow()), false),
+            (|_, receiver| *receiver = receiver.clone(), false),
+            (|_, receiver| drop(receiver.borrow_and_update()), true),
+            (|_, receiver| receiver.mark_unchanged(), true),
+            (|_, receiver| drop(receiver.wait_for(|_| true).now_or_never()), true),
+            (|sender, receiver| *receiver = sender.subscribe(), true),
+        ];
+        for (number, (look, is_seen)) in looks.into_iter().enumerate() {
+            let (sender, mut receiver) = channel(1);
+            sender.send_replace(2);
+            look(&sender, &mut receiver);
+            assert_eq!(receiver.changed().now_or_never().is_none(), is_seen, "look {number}");
+        }
+    }
+
+    #[test]
+    fn all_who_wait_are_woken_by_a_change_and_by_the_senders_end() {
+        for changes in [true, false] {
+            let (sender, receiver) = channel(1);
+            let mut receivers = [receiver.clone(), receiver];
+            // Such a set polls only what was woken.
+            let mut waiting = futures::stream::FuturesUnordered::from_iter(receivers.iter_mut().map(Receiver::changed));
+            let mut next = || futures::StreamExt::next(&mut waiting).now_or_never().flatten();
+            assert_eq!([next(), next()], [None; 2]);
+            let _kept = changes.then_some(sender).inspect(|sender| sender.send_modify(|value| *value = 2));
+            assert_eq!([next(), next()], [Some(if changes { Ok(()) } else { Err(Closed) }); 2]);
+        }
+    }
 }

@@ -126,6 +126,7 @@ fn every_name_in_a_change_is_checked() {
             AccessChange::AddUser(name.into()),
             AccessChange::RemoveUser(name.into()),
             AccessChange::RemoveVerifier(name.into(), Mechanism::Sha512),
+            AccessChange::SetVerifier(name.into(), salted(Mechanism::Sha256)),
             AccessChange::AddRole(name.into()),
             AccessChange::RemoveRole(name.into()),
             AccessChange::Assign { user: name.into(), role: good() },
@@ -225,4 +226,51 @@ fn refusals_are_the_same_behind_the_wire() {
     let sent = Refusals { counts, unlisted: 4, silent_nodes: vec![NodeId(5)] };
     let came = Refusals::from(wire::ListRefusalsResponse::from(sent.clone()));
     assert_eq!((came.counts, came.unlisted, came.silent_nodes), (sent.counts, sent.unlisted, sent.silent_nodes));
+}
+
+fn salted(mechanism: Mechanism) -> Verifier {
+    Verifier::from_salted_password(mechanism, b"salted", b"salt", 4_096)
+}
+
+#[test]
+fn a_message_with_an_unknown_mechanism_a_short_key_or_a_bad_right_is_no_change() {
+    use wire::access_change::{Change, SetVerifier};
+    let set = |mechanism, verifier| Change::SetVerifier(SetVerifier { user: "u".into(), mechanism, verifier });
+    let (good, short) = (|| salted(Mechanism::Sha256).to_wire(), || Bytes::from_static(&[1; 31]));
+    let of_nobody = wire::Right { subject: "User:".into(), ..(&right(Names::ALL, false)).into() };
+    let is_change = |change| AccessChange::try_from(wire::AccessChange { change }).is_ok();
+    assert!(is_change(Some(set(1, Some(good())))) && !is_change(None));
+    for change in [
+        set(0, Some(good())),
+        set(3, None),
+        set(1, Some(wire::Verifier { stored_key: short(), ..good() })),
+        set(1, Some(wire::Verifier { server_key: short(), ..good() })),
+        Change::Grant(of_nobody.clone()),
+        Change::Revoke(of_nobody),
+        Change::Revoke((&right(Names::one(""), false)).into()),
+    ] {
+        assert!(!is_change(Some(change.clone())), "{change:?}");
+    }
+}
+
+#[test]
+fn a_right_on_the_cluster_needs_no_prefix_and_one_from_the_empty_key_on_covers_all() {
+    let (kind, operation) = (Kind::Cluster as i32, AlterConfigs as i32);
+    let permission = Permission::from(wire::Permission { kind, operation, ..Default::default() });
+    assert_eq!((permission.to_string().as_str(), permission.check()), ("alter-configs cluster", Ok(())));
+    assert_eq!(Names::from_range(b"", b"\0"), Names::ALL);
+    assert_eq!(Names::One(Bytes::from_static(b"\xffa")).to_string(), r"\xffa");
+}
+
+/// The keys are those that Python's `hashlib` computes.
+#[test]
+fn a_verifier_for_sha_512_has_the_keys_of_the_standard_and_never_shows_them() {
+    let verifier = Verifier::from_password(Mechanism::Sha512, b"pencil", b"salt", 4_096);
+    let wire::Verifier { stored_key, server_key, .. } = verifier.to_wire();
+    let expected = [
+        "/0HobAjy5SWocoXto9Y01mm66KtsLls+Ca0AFKaR+rnrJlVwYv+XjuAR2bI+a4dDffNmz3zUyHR9+Sd9Bn/TMA==",
+        "oghwiUlz2cdgskC3qVBg8eY1ErXyG4HxXs/plsFjtkjRr0Ey6qLmOz6JtGuxWSvu5fU2wuEAWVRSHPNyeBmWKQ==",
+    ];
+    assert_eq!([stored_key, server_key].map(|key| BASE64_STANDARD.encode(key)), expected);
+    assert_eq!(format!("{verifier:?}"), "SCRAM-SHA-512");
 }

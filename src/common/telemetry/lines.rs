@@ -150,4 +150,22 @@ mod tests {
         let fields = slog::kv!("name" => "a\n\"b\"", "digits" => "7", "id" => 8, "none" => None::<u32>);
         check(&slog::record!(Level::Info, "", &format_args!("it came"), slog::b!(fields, "hex" => %"09")));
     }
+
+    #[test]
+    fn each_month_has_its_name() {
+        let months = Vec::from_iter((0..12).map(|month| Time::at(TimestampMs(month * 31 * 86_400_000)).short()));
+        let names = Vec::from_iter(months.iter().map(|time| &time[..3])).join(" ");
+        assert_eq!(names, "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec");
+    }
+
+    #[test]
+    fn a_level_is_named_as_in_the_configuration_and_a_message_is_escaped_as_values_are() {
+        let values = slog::OwnedKVList::from(slog::o!());
+        let check = |record: &Record<'_>| {
+            assert_eq!(message(record, &values).unwrap(), r#""a"\r\u{1b}"#);
+            let line = json_line(&Time::at(TimestampMs(0)), record, &values).unwrap();
+            assert!(line.ends_with(r#""level":"warning","message":"\"a\"\r\u001b"}"#), "{line}");
+        };
+        check(&slog::record!(Level::Warning, "", &format_args!("\"a\"\r\x1b"), slog::b!()));
+    }
 }

@@ -189,4 +189,18 @@ mod tests {
             assert!(refused.contains(told), "{file:?}: {refused}");
         }
     }
+
+    #[test]
+    fn each_form_of_a_key_is_read_as_that_form_and_an_old_name_of_certificates_counts() {
+        let key = |kind| private_key(KEY.replace("PRIVATE KEY", kind).as_bytes()).unwrap();
+        assert!(matches!(
+            ["PRIVATE KEY", "RSA PRIVATE KEY", "EC PRIVATE KEY"].map(key),
+            [PrivateKeyDer::Pkcs8(_), PrivateKeyDer::Pkcs1(_), PrivateKeyDer::Sec1(_)]
+        ));
+        let file = written("X509 CERTIFICATE", &[9; 49]) + &written("CERTIFICATE REQUEST", &[8]) + CERTIFICATE;
+        assert_eq!(ders(file.as_bytes()), [&[9; 49][..], &[1, 2, 3, 4]]);
+        assert_eq!(Vec::from_iter(file.lines().skip(1).take(2).map(str::len)), [64, 4]);
+        let refused = certificates(format!("{CERTIFICATE}{}", &CERTIFICATE[..40]).as_bytes()).unwrap_err();
+        assert_eq!(refused.0, "the certificate that begins in line 5 has no end: the file was cut off");
+    }
 }

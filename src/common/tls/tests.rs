@@ -214,3 +214,93 @@ async fn a_connection_goes_without_tls_only_while_that_is_allowed_and_the_server
     assert_eq!(ended.map(|error| error.kind()), [ErrorKind::ConnectionAborted; 3]);
     assert!(connect(&plain, &connector).await.is_err());
 }
+
+#[tokio::test]
+async fn a_server_that_says_nothing_is_given_up_and_not_taken_for_one_without_tls() {
+    let silent = TcpListener::bind((HOST, 0)).await.unwrap();
+    let server = format!("http://{}", silent.local_addr().unwrap()).parse().unwrap();
+    let (_require, is_required) = watch::channel(false);
+    let connector = trusting(&self_signed(&[(DnType::CommonName, "db")])).optional_unless(is_required);
+    let dialing = dial::dial(server, Some(Duration::from_millis(50)), Some(&connector), None);
+    assert!(tokio::time::timeout(Duration::from_secs(60), dialing).await.expect("it gives up").is_err());
+}
+
+#[tokio::test]
+async fn a_plain_connection_goes_on_when_nobody_is_left_to_require_tls_and_sends_without_delay() {
+    let connector = trusting(&self_signed(&[(DnType::CommonName, "db")])).optional_unless(watch::channel(false).1);
+    let Ok(Stream::Left(mut stream)) = connect(&greeter(None).await, &connector).await else { panic!("it is plain") };
+    assert_eq!((stream.read_u8().await.unwrap(), stream.tcp.nodelay().unwrap()), (b'h', true));
+}
+
+#[test]
+fn only_nonsense_or_a_closed_connection_says_that_a_server_speaks_no_tls() {
+    use rustls::{AlertDescription as Alert, Error, InvalidMessage};
+    let said = |error: Error| io::Error::new(ErrorKind::InvalidData, error);
+    let alert = |alert| said(Error::AlertReceived(alert));
+    for (error, speaks_none, words) in [
+        (said(InvalidMessage::InvalidContentType.into()), true, "it speaks no TLS"),
+        (ErrorKind::UnexpectedEof.into(), true, "it closed the connection instead"),
+        (ErrorKind::ConnectionReset.into(), true, "connection reset"),
+        (ErrorKind::TimedOut.into(), false, "timed out"),
+        (said(Error::NoCertificatesPresented), false, "it brought no certificate"),
+        (said(Error::NoApplicationProtocol), false, "another protocol than HTTP/2"),
+        (said(rustls::PeerIncompatible::Tls12NotOffered.into()), false, "no version or cipher"),
+        (said(rustls::CertificateError::BadEncoding.into()), false, "its certificate can't be read"),
+        (said(rustls::CertificateError::ApplicationVerificationFailure.into()), false, "lacks OU=balsa-node"),
+        (alert(Alert::UnknownCA), false, "does not trust the authority"),
+        (alert(Alert::CertificateRequired), false, "only clients with a certificate"),
+        (alert(Alert::CertificateExpired), false, "has expired"),
+        (alert(Alert::BadCertificate), false, "refuses the certificate"),
+        (alert(Alert::AccessDenied), false, "refuses the certificate"),
+        (alert(Alert::DecryptError), false, "refuses the certificate"),
+        (alert(Alert::CertificateUnknown), false, "refuses the certificate"),
+        (alert(Alert::UnsupportedCertificate), false, "refuses the certificate"),
+        (alert(Alert::ProtocolVersion), false, "knows no version of TLS"),
+        (alert(Alert::InternalError), false, "it ended the connection: InternalError"),
+    ] {
+        assert_eq!(words::speaks_none(&error), speaks_none, "{error}");
+        assert!(why_broken(&error).contains(words), "{}", why_broken(&error));
+    }
+}
+
+/// Authorities write a country and many names as printable strings, and an address in ASCII.
+#[test]
+fn a_subject_is_read_in_each_kind_of_string_that_is_text() {
+    use rcgen::DnValue::{BmpString, Ia5String, PrintableString, TeletexString};
+    let mut params = CertificateParams::default();
+    params.distinguished_name = DistinguishedName::new();
+    for (kind, value) in [
+        (DnType::CommonName, PrintableString("ann".try_into().unwrap())),
+        (DnType::OrganizationName, TeletexString("shop".try_into().unwrap())),
+        (DnType::CustomDnType(vec![1, 2, 840, 113_549, 1, 9, 1]), Ia5String("a@b".try_into().unwrap())),
+        (DnType::LocalityName, BmpString("wide".try_into().unwrap())),
+    ] {
+        params.distinguished_name.push(kind, value);
+    }
+    let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+    assert_eq!(Subject::of(certificate.der()).to_string(), "CN=ann,O=shop,emailAddress=a@b");
+}
+
+#[test]
+fn an_identity_says_which_of_its_files_is_wrong() {
+    let Issued { certificate, key } = authority("ours", span(1, 1)).unwrap();
+    let [no_certificate, no_key] = ["CERTIFICATE", "PRIVATE KEY"].map(|kind| written(kind, b"nonsense"));
+    for (certificate, key, why) in [
+        (&key, &key, "the certificate's file holds no certificate"),
+        (&certificate, &certificate, "the key's file holds no private key"),
+        (&certificate, &no_key, "the key is of no kind"),
+        (&no_certificate, &key, "its certificate can't be read"),
+    ] {
+        let refused = Identity::new(certificate.as_bytes(), key.as_bytes()).unwrap_err();
+        assert!(refused.0.starts_with(why), "{refused}");
+    }
+}
+
+#[test]
+fn a_certificate_that_was_issued_here_issues_none_that_count() {
+    let ours = authority("ours", span(1, 1)).unwrap();
+    let ann = issue(&ours, &Holder::Client("ann"), span(1, 1));
+    let by_ann = node(&ann, span(1, 1));
+    let with_chain = Issued { certificate: by_ann.certificate + &ann.certificate, key: by_ann.key };
+    assert_ne!(refusal(&trusting(&ours), &with_chain, HOST, span(0, 0).from), "");
+}

@@ -1,0 +1,83 @@
+//! The small parts that stand on the system: the clock, the threads aside, what the process uses, and connections.
+
+use super::clock::{Clock, Moment};
+use super::dial::{self, Channels};
+use super::random::Random;
+use tonic::transport::Endpoint;
+
+#[test]
+fn a_skew_moves_all_clones_of_one_clock_and_never_before_1970() {
+    const DAY_MS: i64 = 86_400_000;
+    let (clock, before) = (Clock::default(), Moment::now());
+    let days_ahead = |skew_ms| {
+        clock.clone().set_skew_ms(skew_ms);
+        ((clock.now().0 as f64 - before.wall.0 as f64) / DAY_MS as f64).round() as i64
+    };
+    assert_eq!([2 * DAY_MS, -DAY_MS, 0].map(days_ahead), [2, -1, 0]);
+    clock.set_skew_ms(i64::MIN);
+    assert_eq!(clock.now().0, 0);
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_moment_has_the_time_since_the_machines_start() {
+    let since_start = || {
+        let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
+        std::time::Duration::try_from(now).unwrap()
+    };
+    let (before, moment) = (since_start(), Moment::now());
+    assert!((before..=since_start()).contains(&moment.up));
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn work_aside_runs_on_other_threads_which_go_last_and_have_timers() {
+    let niceness = || rustix::process::getpriority_process(None).unwrap();
+    let (ours, (tell, told)) = (niceness(), tokio::sync::oneshot::channel());
+    super::aside::spawn(async move {
+        tokio::time::timeout(std::time::Duration::ZERO, std::future::pending::<()>()).await.unwrap_err();
+        tell.send((std::thread::current().name().map(String::from), niceness())).unwrap();
+    });
+    let (thread, theirs) = told.await.unwrap();
+    assert_eq!(thread.as_deref(), Some("balsa-aside"));
+    assert!(theirs >= (ours + 10).min(19), "{theirs} beside {ours}");
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn usage_is_what_the_system_says_in_microseconds_and_bytes() {
+    let number = |file: &str, name: &str| -> u64 {
+        let text = std::fs::read_to_string(file).unwrap_or_default();
+        let value = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
+        value.map_or(0, |value| value.parse().unwrap())
+    };
+    let look = || {
+        let cpu = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
+        (std::time::Duration::try_from(cpu).unwrap().as_micros() as u64, number("/proc/self/io", "write_bytes:"))
+    };
+    std::io::Write::write_all(&mut std::fs::File::create("/dev/null").unwrap(), b"this reaches no disk").unwrap();
+    let untouched = std::hint::black_box(Vec::<u8>::with_capacity(1 << 30));
+    let (before, usage, after) = (look(), super::usage::Usage::of_this_process().unwrap(), look());
+    assert!((before.0..=after.0).contains(&usage.cpu_us), "{before:?} {usage:?} {after:?}");
+    assert!((before.1..=after.1).contains(&usage.written_bytes), "{before:?} {usage:?} {after:?}");
+    let most_bytes = number("/proc/self/status", "VmHWM:") << 10;
+    assert!(usage.resident_bytes < most_bytes + untouched.capacity() as u64 / 2, "{usage:?}");
+}
+
+/// Those of its authors' code.
+#[test]
+fn a_seed_gives_the_numbers_of_splitmix() {
+    let mut random = Random::new(1_234_567);
+    let expected = [6_457_827_717_110_365_317, 3_203_168_211_198_807_973, 9_817_491_932_198_370_423];
+    assert_eq!([(); 3].map(|()| random.draw()), expected);
+}
+
+#[tokio::test]
+async fn each_address_has_one_channel_which_clones_share_and_a_failure_is_not_kept() {
+    let channels = Channels::default();
+    let unused = || Ok::<_, ()>(dial::channel(&Endpoint::from_static("http://unused.invalid"), None));
+    let has = |address: &str| channels.clone().to(&address.into(), || Err(())).is_ok();
+    assert!(!has("a:1"));
+    channels.to(&"a:1".into(), unused).unwrap();
+    assert_eq!(["a:1", "a:2"].map(has), [true, false]);
+}
