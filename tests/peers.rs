@@ -1,6 +1,10 @@
 //! Links between nodes, over real sockets on loopback: order, loss, rejections, garbage, and commands passed on.
 #![cfg(not(madsim))]
 
+#[path = "peers/answering.rs"]
+mod answering;
+#[path = "peers/calling.rs"]
+mod calling;
 #[path = "support/nodes_port.rs"]
 mod nodes_port;
 #[path = "support/ports.rs"]

@@ -236,6 +236,8 @@ mod tests {
         assert!(rejection(|h| h.protocol = 7).contains("version 7 of the protocol between nodes, this node version 1"));
         assert!(rejection(|h| h.cluster_id = vec![1; 16].into()).contains("0101010101010101"));
         assert!(rejection(|h| h.cluster_id = vec![1; 3].into()).contains("not 16 bytes"));
+        assert!(rejection(|h| h.incarnation = vec![2; 15].into()).contains("the incarnation is not 16 bytes"));
+        assert!(rejection(|h| h.protocol = 0).contains("version 0 of the protocol"));
         assert!(rejection(|h| h.to_node_id = 3).contains("meant to reach node 3, but this is node 1"));
         assert!(rejection(|h| h.node_id = 1).contains("calls itself node 1 as well"));
         assert!(rejection(|h| h.node_id = 8).contains("node 8 is not a node of this cluster"));
@@ -276,6 +278,7 @@ mod tests {
         };
         let check = |messages: &[_]| misattributed(NodeId(1), NodeId(2), messages);
         assert_eq!(check(&[message(2, 1), message(2, 1), digest(2)]), None);
+        assert!(misattributed(NodeId(3), NodeId(2), &[digest(2)]).unwrap().contains("is for replica 1.1"));
         assert!(check(&[digest(3)]).unwrap().contains("replica 3.1"));
         assert!(check(&[message(2, 1), message(3, 1)]).unwrap().contains("replica 3.1"));
         assert!(check(&[message(2, 3)]).unwrap().contains("is for replica 3.1"));

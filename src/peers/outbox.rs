@@ -135,4 +135,20 @@ mod tests {
         assert_eq!(take(&mut outbox, 1000), [1]);
         assert!(outbox.is_empty());
     }
+
+    #[test]
+    fn each_part_of_a_message_counts_with_its_bytes() {
+        let data = || bytes::Bytes::from(vec![7; 10_000]);
+        let entries = |entry| eraftpb::Message { entries: vec![Entry::default(), entry], ..Default::default() };
+        let snapshot = Some(Box::new(eraftpb::Snapshot { data: data(), ..Default::default() }));
+        for message in [
+            entries(Entry { data: data(), ..Entry::default() }),
+            entries(Entry { context: data(), ..Entry::default() }),
+            eraftpb::Message { snapshot, ..Default::default() },
+            eraftpb::Message { context: data(), ..Default::default() },
+        ] {
+            let counts = weight(&GroupMessage { group: 1, message: Some(Box::new(message)), digest: None });
+            assert!((10_000..11_000).contains(&counts), "{counts}");
+        }
+    }
 }

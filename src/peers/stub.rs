@@ -39,6 +39,11 @@ impl Peers {
         peer.set_up(address.map(Into::into));
     }
 
+    /// The program at the other end of that link knows this level.
+    pub fn set_level_of(&self, node: NodeId, level: Level) {
+        self.shared.directory.find(node).expect("it is known").level.store(level.0, Ordering::Relaxed);
+    }
+
     pub fn set_cluster_level(&self, level: Level) {
         self.shared.directory.set_level(level);
     }

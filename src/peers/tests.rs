@@ -232,3 +232,74 @@ fn an_introduction_arrives_as_it_was_unless_it_breaks_a_rule() {
         assert_eq!(Introduction::from_wire(said), Err(why));
     }
 }
+
+#[tokio::test]
+async fn a_node_that_starts_waits_for_a_first_word_with_each_peer() {
+    let (peers, _events) = node().await;
+    let mut first_word = peers.first_word().boxed();
+    let tried = |node| peers.shared.directory.find(NodeId(node)).unwrap().tried.send_replace(true);
+    tried(2);
+    assert_eq!((&mut first_word).now_or_never(), None);
+    tried(3);
+    assert_eq!(first_word.now_or_never(), Some(()));
+}
+
+#[tokio::test]
+async fn a_node_whose_life_is_not_recorded_is_let_in_and_a_silent_one_is_judged_by_what_it_registered() {
+    let (peers, _events) = node().await;
+    let unrecorded = PeerAddress { incarnation: None, ..at(2, "node2") };
+    let old = PeerAddress { known: Level(1), ..at(3, "node3") };
+    peers.set_peers([(NodeId(2), unrecorded), (NodeId(3), old)].into(), Revision(11));
+    let silent = |node| wire::Hello { level: 0, ..hello(node) };
+    assert_eq!(call(&peers, wire::Hello { incarnation: vec![9; 16].into(), ..silent(2) }), Ok(()));
+    assert_eq!([silent(3), hello(3)].map(|hello| call(&peers, hello)), [Err(Code::FailedPrecondition), Ok(())]);
+}
+
+#[tokio::test]
+async fn a_node_that_began_anew_after_what_is_known_here_takes_the_place_of_its_former_life() {
+    let (peers, _events) = node().await;
+    let anew = wire::Hello { incarnation: vec![22; 16].into(), joined: 12, address: "anew".into(), ..hello(2) };
+    assert_eq!(call(&peers, anew), Ok(()));
+    peers.set_peers(catalog(&[1, 2, 3]), Revision(11));
+    assert_eq!(call(&peers, hello(2)), Err(Code::FailedPrecondition));
+}
+
+#[tokio::test]
+async fn only_the_last_word_on_who_was_given_up_counts() {
+    let (peers, _events) = node().await;
+    [2, 3].into_iter().for_each(|life| peers.set_given_up(vec![[life; 16]]));
+    assert_eq!([2, 3].map(|node| call(&peers, hello(node))), [Ok(()), Err(Code::NotFound)]);
+}
+
+#[tokio::test]
+async fn the_last_reasons_of_refusals_are_remembered_once_each() {
+    let (peers, _events) = node().await;
+    let refuse = |node| {
+        assert!(call(&peers, hello(node)).is_err());
+        let remembered = peers.shared.rejections.lock().unwrap();
+        (remembered.len(), remembered[0].starts_with(&format!("node {node} ")))
+    };
+    assert_eq!([20, 21, 20].map(refuse), [(1, true), (2, true), (2, false)]);
+    assert_eq!((22..40).map(refuse).last(), Some((REJECTIONS_REMEMBERED, true)));
+    assert_eq!(refuse(20), (REJECTIONS_REMEMBERED, true), "it was forgotten, and is logged again");
+}
+
+#[test]
+fn an_address_has_300_visible_characters_at_most() {
+    let texts = ["x", &"x".repeat(300), &"x".repeat(301), "", "a b", "é:1"].map(is_address);
+    assert_eq!(texts, [true, true, false, false, false, false]);
+}
+
+#[test]
+fn a_peer_without_a_link_gets_no_command_and_one_that_is_dropped_gives_its_room_back() {
+    let (peer, mut ends) = Peer::new(NodeId(2), None);
+    let call = |bytes: usize| peer.call(GroupId(1), vec![0; bytes].into()).err();
+    assert_eq!((call(1), ends.calls.len()), (Some(NotSent::NotConnected { node: NodeId(2) }), 0));
+    peer.set_up(Some("node2".into()));
+    let (limit, overhead) = (limits::FORWARD_HELD_BYTES_MAX, forward::COMMAND_OVERHEAD_BYTES);
+    assert_eq!(call(limit - 2 * overhead), None);
+    assert_eq!(call(1), Some(NotSent::Overloaded { node: NodeId(2), held: limit - overhead, limit }));
+    assert_eq!(call(0), None);
+    drop(ends.calls.try_recv());
+    assert_eq!(call(1), None);
+}
