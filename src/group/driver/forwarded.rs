@@ -150,4 +150,14 @@ mod tests {
             assert_eq!(meaning(&error), expected, "{error}");
         }
     }
+
+    #[test]
+    fn a_result_goes_back_with_each_of_its_fields() {
+        use crate::common::ids::{Digest, LogIndex, TimestampMs};
+        let result = CommandResult::Done { value: 4, extra: 5 };
+        let (index, term, timestamp, chain) = (LogIndex(1), Term(2), TimestampMs(3), Digest([6; 32]));
+        let sent = applied(&Committed { index, term, timestamp, result, chain, answer: "answer".into() });
+        assert_eq!((sent.index, sent.term, sent.timestamp_ms, &sent.chain[..]), (1, 2, 3, &[6; 32][..]));
+        assert_eq!((CommandResult::decode(&mut &sent.verdict[..]), sent.answer), (Some(result), "answer".into()));
+    }
 }

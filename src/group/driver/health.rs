@@ -221,4 +221,41 @@ mod tests {
         assert_eq!(health.full_nodes(None), [NodeId(2)]);
         assert_eq!(health.full_nodes(Some(NodeId(1))), [NodeId(2), NodeId(1)]);
     }
+
+    #[test]
+    fn replicas_are_told_at_once_of_a_jump_of_more_than_a_second_and_of_a_change_of_trust() {
+        let mut health = Health::new(TICK_MS);
+        let is_told = |health: &mut Health, now| health.look_at_clock(TimestampMs(now), || 3).1;
+        assert!(is_told(&mut health, 100_000));
+        (0..100).for_each(|_| health.tick());
+        let told = [105_000, 106_000, 107_001, 106_001, 105_000].map(|now| is_told(&mut health, now));
+        assert_eq!(told, [false, false, true, false, true]);
+        health.heard(NodeId(2), TimestampMs(200_000), false);
+        assert_eq!([(); 2].map(|()| is_told(&mut health, 105_000)), [true, false]);
+    }
+
+    #[test]
+    fn a_time_is_not_steady_right_after_the_clocks_disagreed() {
+        let mut health = Health::new(TICK_MS);
+        assert_eq!(run(&mut health, 300, 1_000_000, &[2]).trust, ClockTrust::Steady);
+        health.heard(NodeId(2), TimestampMs(9_000_000), false);
+        assert_eq!(
+            present(&mut health, 1_015_000),
+            Present { time: TimestampMs(1_015_000), trust: ClockTrust::Untrusted }
+        );
+        assert_eq!(run(&mut health, REPORT_AGE_TICKS_MAX, 1_015_000, &[2]).trust, ClockTrust::Trusted);
+        assert_eq!(run(&mut health, 1, 1_025_000, &[2]).trust, ClockTrust::Steady);
+    }
+
+    #[test]
+    fn without_agreement_the_time_is_the_latest_that_a_majority_of_the_cluster_has_reached() {
+        for (others, time) in
+            [(&[100, 200, 400, 500][..], 300), (&[100, 200, 400], 200), (&[400, 500], 300), (&[100], 300)]
+        {
+            let mut health = Health::new(TICK_MS);
+            (2..).zip(others).for_each(|(node, second)| health.heard(NodeId(node), TimestampMs(second * 1_000), false));
+            let expected = Present { time: TimestampMs(time * 1_000), trust: ClockTrust::Untrusted };
+            assert_eq!(health.look_at_clock(TimestampMs(300_000), || 5).0, expected, "{others:?}");
+        }
+    }
 }

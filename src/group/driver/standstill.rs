@@ -46,7 +46,11 @@ impl Standstills {
 
     /// The loop has its next turn for a tick.
     pub fn ticked(&mut self, log: &Logger) {
-        let (now, used) = (Instant::now(), used_processor());
+        self.ticked_at(Instant::now(), used_processor(), log);
+    }
+
+    /// `used` is the processor time of the process by then.
+    fn ticked_at(&mut self, now: Instant, used: Duration, log: &Logger) {
         let (computed, longest) = (used.saturating_sub(self.used), self.longest.take());
         self.used = used;
         let Some(last_tick) = self.last_tick.replace(now) else { return };
@@ -112,5 +116,63 @@ mod tests {
         let (mut standstills, before) = (Standstills::new(Duration::ZERO, Arc::default()), used_processor());
         standstills.ticked(&silent_logger());
         assert!((before..=used_processor()).contains(&standstills.used));
+    }
+
+    #[derive(Clone, Default)]
+    struct Lines(Arc<std::sync::Mutex<Vec<String>>>);
+
+    impl slog::Drain for Lines {
+        type Ok = ();
+        type Err = slog::Never;
+
+        fn log(&self, record: &slog::Record<'_>, values: &slog::OwnedKVList) -> Result<(), slog::Never> {
+            let line = crate::common::telemetry::message(record, values).unwrap();
+            self.0.lock().unwrap().push(line.split(", advice").next().unwrap().to_owned());
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn each_standstill_is_counted_by_its_cause_and_told_once_a_minute_with_the_partition_that_took_half_of_it() {
+        let (ms, lines) = (Duration::from_millis, Lines::default());
+        let (log, mut standstills) =
+            (Logger::root(lines.clone(), slog::o!()), Standstills::new(ms(50), Arc::default()));
+        let (mut now, mut used) = (Instant::now(), ms(9_000));
+        standstills.ticked_at(now, used, &log);
+        for (still, computed, by_group, counted) in [
+            (99, 99, 99, [0, 0]),
+            (100, 50, 50, [100, 0]),
+            (200, 99, 0, [100, 200]),
+            (59_699, 0, 0, [100, 59_899]),
+            (1_000, 500, 499, [1_100, 59_899]),
+            (59_950, 0, 59_950, [1_100, 119_849]),
+        ] {
+            (now, used) = (now + ms(50 + still), used + ms(computed));
+            standstills.longest = Some((ms(by_group), GroupId(7)));
+            standstills.ticked_at(now, used, &log);
+            assert_eq!(
+                (standstills.metrics.stood_still_ms.each_ref().map(|ms| ms.get()), standstills.longest),
+                (counted, None)
+            );
+        }
+        let expected = [
+            "100, reason: it was busy with one partition, group: 7, times_since_last_told: 1",
+            "1000, reason: it was busy with requests, times_since_last_told: 3",
+            "59950, reason: the machine gave it no processor time, times_since_last_told: 1",
+        ];
+        assert_eq!(*lines.0.lock().unwrap(), expected.map(|rest| format!("this node stood still, ms: {rest}")));
+    }
+
+    #[test]
+    fn the_group_that_took_longest_is_kept() {
+        let mut standstills = Standstills::new(Duration::ZERO, Arc::default());
+        for (before, kept) in [(None, 2), (Some(Duration::MAX), 1), (Some(Duration::ZERO), 2)] {
+            standstills.longest = before.map(|took| (took, GroupId(1)));
+            standstills.watch(GroupId(2), || {
+                let begun = Instant::now();
+                while begun.elapsed().is_zero() {}
+            });
+            assert_eq!(standstills.longest.unwrap().1, GroupId(kept));
+        }
     }
 }

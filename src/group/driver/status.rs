@@ -88,4 +88,21 @@ mod tests {
         assert_eq!((whole.fed[&NodeId(9)], whole.healing.mended, whole.agreed, whole.retired), (3, 4, 6, true));
         assert_eq!(whole.full, [1, 2, 9].map(NodeId));
     }
+
+    #[test]
+    fn losses_and_differences_of_each_loop_count() {
+        use crate::common::ids::{LogIndex, Offset, ReplicaId};
+        use crate::group::evidence::{Verdict, VerdictKind};
+        let of_loop = |group| {
+            let verdict = Verdict { kind: VerdictKind::Disputed, index: LogIndex(2), digests: String::new() };
+            DriverStatus {
+                lost: vec![LostRange { group, offsets: Offset(1)..Offset(2), reason: String::new() }],
+                differing: vec![Differing { group, replica: ReplicaId(1), verdict, is_hosted: true, is_to_go: false }],
+                ..DriverStatus::default()
+            }
+        };
+        let whole = DriverStatus::of_all(vec![of_loop(GroupId(2)), of_loop(GroupId(1)), DriverStatus::default()]);
+        let groups = whole.lost.iter().map(|lost| lost.group.0).chain(whole.differing.iter().map(|one| one.group.0));
+        assert_eq!(Vec::from_iter(groups), [2, 1, 2, 1]);
+    }
 }

@@ -10,6 +10,10 @@ use crate::group::driver::handle::queues;
 use crate::group::driver::{Append, CommandError, DriverHandle, Leadership, TailPoint, Waiter};
 use crate::group::entry::CommandsBuilder;
 use crate::group::membership::MemberChange;
+use crate::storage::disk::sim::OperationKind;
+use crate::storage::journal::{Journal, JournalOptions};
+use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::mpsc;
 
 #[tokio::test]
@@ -131,4 +135,65 @@ async fn when_a_loop_ends_only_what_was_handed_to_it_may_have_happened() {
     let ended = |handed_over| [(); 2].map(|()| CommandError::ShuttingDown { handed_over });
     assert_eq!(futures::join!(ask(), end).0, ended(true));
     assert_eq!(ask().await, ended(false));
+}
+
+/// A program of an earlier level would stop at such an entry.
+#[tokio::test]
+async fn a_state_is_told_of_a_jump_of_the_clock_only_once_all_nodes_know_jumps() {
+    const HOUR_MS: u64 = 3_600_000;
+    for (level, jumps) in [(Level(2), 0), (Level(3), 1)] {
+        let node = alone(|_| ()).await;
+        node.peers.set_cluster_level(level);
+        let began = node.fill(1).await.timestamp;
+        node.clock.set_skew_ms(HOUR_MS as i64);
+        let stamp = async || node.driver.propose(GROUP, None, append(0)).await.unwrap().timestamp;
+        until("the log's time follows", async || stamp().await.0 >= began.0 + HOUR_MS).await;
+        assert_eq!(node.view(GROUP).machine.min(1), jumps, "{level}");
+    }
+}
+
+#[tokio::test]
+async fn what_no_majority_has_is_neither_applied_nor_durable_and_a_backup_is_told_both() {
+    let [leader, second, third] = three(Level::FIRST).await;
+    let agreed = leader.fill(2).await.index;
+    for node in [&second, &third] {
+        node.disk.set_delay(OperationKind::Sync, Duration::from_secs(3_600));
+    }
+    let mut proposed = Box::pin(leader.driver.propose(GROUP, None, append(2)));
+    assert!(futures::poll!(&mut proposed).is_pending());
+    until("it is in the log", async || !leader.driver.rest(GROUP).await.unwrap().1.is_empty()).await;
+    let (applied, rest) = leader.driver.rest(GROUP).await.unwrap();
+    assert_eq!((applied, rest[0].index), (agreed, agreed.next().0));
+    let base = leader.driver.agreed_base(GROUP).await.unwrap();
+    let end = leader.driver.log_end(GROUP).await.unwrap().unwrap();
+    assert_eq!([base.tail, end.agreed, end.base.tail], [2, 2, 3].map(Offset));
+    assert!(leader.view(GROUP).durable_commit <= agreed);
+}
+
+#[tokio::test]
+async fn a_restart_applies_at_least_what_the_view_called_durable() {
+    let node = alone(|_| ()).await;
+    let first = node.fill(1).await.index;
+    node.fill(4).await;
+    let durable = node.view(GROUP).durable_commit;
+    assert!(durable >= first, "later entries took its commit to the disk");
+    let (dir, disk) = ("/data/journal".into(), Arc::new(node.disk.restart()));
+    let (_, recovered) = Journal::open(disk, dir, JournalOptions::default()).await.unwrap();
+    assert!(recovered.groups[&GROUP].hard_state.commit >= durable.0);
+}
+
+#[tokio::test]
+async fn a_leaders_status_names_who_lags_and_who_is_being_fed() {
+    let [leader, _second, _third] = three(Level::FIRST).await;
+    let (leadership, learner) = (Leadership { group: GROUP, term: leader.view(GROUP).term }, NodeId(4));
+    let change = vec![MemberChange::AddLearner(ReplicaId::founding(learner))];
+    leader.driver.change_members(leadership, change).await.unwrap();
+    until("it is told", async || {
+        leader.driver.propose(GROUP, None, append(0)).await.unwrap();
+        let status = leader.status().await;
+        let lags =
+            status.lags.get(&GROUP).is_some_and(|lags| lags.iter().any(|(node, by)| *node == learner && *by > 0));
+        lags && status.fed.get(&learner) == Some(&1)
+    })
+    .await;
 }

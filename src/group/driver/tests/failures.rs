@@ -1,14 +1,16 @@
 //! Disks that are full, slow or broken, and files that keep a node from starting.
 
-use super::nodes::{alone, found, three, until, Node, EVEN, GROUP, ON_DISK, RESERVE_BYTES, TICK_MS};
+use super::nodes::{alone, found, founding_base, three, until, Node, EVEN, GROUP, ON_DISK, RESERVE_BYTES, TICK_MS};
 use super::records::append;
-use crate::common::ids::{GroupId, Offset};
+use crate::common::ids::{GroupId, Offset, ReplicaId};
 use crate::common::level::Level;
 use crate::group::driver::{CommandError, DriverError};
 use crate::group::evidence::VerdictKind;
 use crate::group::host::HostError;
-use crate::storage::disk::sim::OperationKind;
-use crate::storage::segments::Segments;
+use crate::storage::disk::sim::{OperationKind, SimDisk};
+use crate::storage::journal::base::Base;
+use crate::storage::journal::JournalError;
+use crate::storage::segments::{Segments, SegmentsError};
 use std::time::Duration;
 
 fn fill_disk(node: &Node) {
@@ -100,4 +102,55 @@ async fn an_oldest_segment_that_is_gone_is_a_trim_only_if_one_was_agreed() {
     node.fill(60).await;
     until("it goes", async || !node.files(".seg").contains(&oldest)).await;
     assert_eq!(node.restart(ON_DISK).await.unwrap().view(GROUP).start, second);
+}
+
+#[tokio::test]
+async fn a_verdict_on_an_earlier_replica_of_the_catalog_keeps_no_node_from_starting() {
+    let (node, group) = (alone(|_| ()).await, GroupId::CATALOG);
+    let id = ReplicaId::new(node.id, 2);
+    let base = Base { conf_state: ([id.0], Vec::new()).into(), ..founding_base(&[]) };
+    node.driver.host(group, id, base, None).await.unwrap();
+    until("it leads", async || node.driver.propose(group, None, append(0)).await.is_ok()).await;
+    node.judge(group, VerdictKind::Condemned).await;
+    assert_eq!(node.restart(|_| ()).await.unwrap().driver.replica(group), Some(id));
+}
+
+#[tokio::test]
+async fn a_node_whose_slow_sync_has_ended_leads_again() {
+    let node = alone(|options| options.sync_slow_ticks = 5).await;
+    node.disk.set_delay(OperationKind::Sync, Duration::from_millis(20 * TICK_MS));
+    let retired = until("it retires", async || node.status().await.retired);
+    let writing = async {
+        loop {
+            let _ = node.driver.propose(GROUP, None, append(0)).await;
+        }
+    };
+    futures::future::select(Box::pin(retired), Box::pin(writing)).await;
+    node.disk.set_delay(OperationKind::Sync, Duration::ZERO);
+    until("it is fit", async || !node.status().await.retired).await;
+    until("it leads", async || node.driver.propose(GROUP, None, append(0)).await.is_ok()).await;
+}
+
+#[tokio::test]
+async fn a_node_without_groups_is_heard_of_until_it_ends() {
+    let start = async |node| Node::start(node, SimDisk::new(), |_| ()).await.unwrap();
+    let (one, two) = (start(1).await, start(2).await);
+    two.peers.link_in_memory(&one.peers);
+    until("word of it", async || one.status().await.free.contains_key(&two.id)).await;
+    two.disk.freeze();
+    drop(two);
+    until("that word is too old", async || one.status().await.free.is_empty()).await;
+}
+
+#[test]
+fn only_damage_of_stored_data_ends_a_node_as_corruption() {
+    let journal = |error| DriverError::Journal(std::sync::Arc::new(error));
+    let errors = [
+        journal(JournalError::Missing { dir: "journal".into() }),
+        journal(JournalError::Stopped { reason: String::new() }),
+        DriverError::JournalGone,
+        DriverError::Gone,
+        DriverError::GroupsDir(SegmentsError::Removed { file: "groups".into() }),
+    ];
+    assert_eq!(errors.map(|error| error.is_corruption()), [true, false, false, false, false]);
 }

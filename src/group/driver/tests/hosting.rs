@@ -1,8 +1,8 @@
 //! Which replicas the rest of a node sees: they come and go, are omitted by the catalog, or are fenced.
 
 use super::nodes::{alone, found, founding_base, three, until, Node, EVEN, GROUP, ON_DISK};
-use super::records::append;
-use crate::common::ids::{GroupId, LogIndex, Offset, ReplicaId, TimestampMs};
+use super::records::{append, trim};
+use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, TimestampMs};
 use crate::common::level::Level;
 use crate::group::driver::{CommandError, Leadership};
 use crate::group::evidence::VerdictKind;
@@ -151,4 +151,38 @@ async fn a_node_that_stops_hands_over_what_each_loop_leads_or_gives_up_after_a_w
     assert!(!leader.is_leader(GROUP) && !leader.is_leader(EVEN));
 
     alone(|_| ()).await.driver.hand_over().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_later_replica_is_not_omitted_for_the_one_before() {
+    let node = alone(|_| ()).await;
+    node.driver.set_omitted(GROUP, true).await.unwrap();
+    node.driver.remove(GROUP).await.unwrap();
+    until("it is gone", async || node.driver.hosted().is_empty()).await;
+    let base = founding_base(&[NodeId(2)]);
+    node.driver.host(GROUP, ReplicaId::new(node.id, 2), base, None).await.unwrap();
+    assert!(node.driver.view_once_hosted(GROUP).await.is_some());
+}
+
+#[tokio::test]
+async fn all_who_wait_for_a_handover_are_answered() {
+    let node = alone(|_| ()).await;
+    assert_eq!(futures::join!(node.driver.hand_over(), node.driver.hand_over()), (Ok(()), Ok(())));
+}
+
+/// One copy is made at a time, for all loops together.
+#[tokio::test]
+async fn each_loop_gets_its_turn_to_take_trimmed_records_out_of_a_segment() {
+    let node = alone(|options| {
+        (options.segments.segment_bytes, options.base_move_bytes, options.reclaim_ticks) = (1 << 16, 500, 2);
+    })
+    .await;
+    found(&[&node], EVEN).await;
+    for group in [GROUP, EVEN] {
+        for command in (0..20).map(append).chain([trim(19)]) {
+            node.driver.propose(group, None, command).await.unwrap();
+        }
+        let begins = async || node.driver.oldest_base(group).await.unwrap().map_or(0, |base| base.tail.0);
+        until(&format!("the trimmed ones of {group} go"), async || begins().await > 10).await;
+    }
 }

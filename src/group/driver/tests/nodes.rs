@@ -138,7 +138,7 @@ impl Node {
         Node::start(self.id.0, self.disk.restart(), tune).await
     }
 
-    pub fn view(&self, group: GroupId) -> GroupView<()> {
+    pub fn view(&self, group: GroupId) -> GroupView<u32> {
         self.driver.look(group, Clone::clone).expect("it has a view")
     }
 

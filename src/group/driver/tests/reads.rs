@@ -127,3 +127,25 @@ async fn a_backup_is_told_what_was_trimmed_and_begins_with_the_oldest_segment() 
     assert_eq!(frames(&node, first, first + 1, 1).await, Ok(vec![first]));
     assert_eq!(node.driver.oldest_base(GROUP).await.unwrap().unwrap().index.0, first - 1);
 }
+
+#[tokio::test]
+async fn retention_by_size_is_told_the_offset_that_leaves_so_many_bytes() {
+    let node = written().await;
+    for bytes in [0, 2_500, u64::MAX] {
+        let expected = node.segments(move |segments| segments.offset_leaving(bytes)).await;
+        assert_eq!((node.driver.offset_leaving(GROUP, bytes).await, expected.0 > 0), (Ok(expected), bytes < u64::MAX));
+    }
+}
+
+#[tokio::test]
+async fn damage_where_nobody_reads_is_found_in_the_background() {
+    let node = alone(|options| {
+        ON_DISK(options);
+        (options.scrub_tick_bytes, options.scrub_round_ticks) = (1 << 20, 5);
+    })
+    .await;
+    node.fill(40).await;
+    node.until_written(20).await;
+    assert!(node.disk.flip(&node.files(".seg").remove(0), 1_000, 1));
+    until("it is found", async || node.status().await.healing.damaged == 1).await;
+}

@@ -9,11 +9,14 @@ use bytes::{Buf, Bytes};
 
 const APPEND: u8 = 1;
 const TRIM: u8 = 2;
+const JUMP: u8 = 3;
 
 #[derive(Clone, Default)]
 pub struct Records {
     start: u64,
     tail: u64,
+    /// How often it was told that the log's time jumps. No snapshot has that.
+    jumps: u32,
 }
 
 /// One record, `record 3` for instance, which its producer made at so many seconds.
@@ -43,7 +46,8 @@ impl Command for Records {
 }
 
 impl StateMachine for Records {
-    type View = ();
+    /// Its jumps.
+    type View = u32;
     type Command = Records;
 
     fn apply(&mut self, _: EntryStamp, command: &Bytes) -> Applied {
@@ -56,6 +60,10 @@ impl StateMachine for Records {
             TRIM => {
                 self.start = command.slice(1..).get_u64();
                 CommandResult::Done { value: self.start, extra: 0 }.into()
+            }
+            JUMP => {
+                self.jumps += 1;
+                CommandResult::Done { value: 0, extra: 0 }.into()
             }
             _ => CommandResult::Rejected(Rejection::Malformed).into(),
         }
@@ -87,8 +95,14 @@ impl StateMachine for Records {
 
     fn restore(snapshot: &Bytes) -> Result<Records, String> {
         let mut fields = &snapshot[..];
-        Ok(Records { start: fields.get_u64(), tail: fields.get_u64() })
+        Ok(Records { start: fields.get_u64(), tail: fields.get_u64(), jumps: 0 })
     }
 
-    fn view(&self) {}
+    fn jumped(&self, _: TimestampMs) -> Option<Bytes> {
+        Some(Bytes::from_static(&[JUMP]))
+    }
+
+    fn view(&self) -> u32 {
+        self.jumps
+    }
 }

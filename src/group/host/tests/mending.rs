@@ -1,7 +1,10 @@
 //! Whom a repair asks next when one node can't help, or has another log.
 
 use super::cluster::Cluster;
-use super::healing::{reader, rot};
+use super::healing::{ask, reader, rot};
+use super::node::{Node, GROUP};
+use crate::common::ids::LogIndex;
+use crate::peers::Piece;
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 
@@ -78,4 +81,59 @@ fn a_repair_that_fails_leaves_the_files_as_they_were() {
     cluster.ticks(1);
     assert!(refused.try_recv().is_err());
     assert!((cluster[1].files("groups"), cluster[1].disk.content(&file)) == before);
+}
+
+#[test]
+fn a_node_that_finds_damage_while_it_answers_another_says_nothing_and_mends_its_own_file() {
+    for piece in [Piece::Frames { from: LogIndex(4), end: LogIndex(8) }, Piece::Base { index: LogIndex(7) }] {
+        let mut cluster = written("x");
+        let (file, content) = rot(&cluster[1], 0);
+        assert!(ask(&mut cluster, 1, GROUP, piece).is_none(), "{piece:?}");
+        cluster.until(|cluster| cluster[1].disk.content(&file).as_ref() == Some(&content));
+    }
+}
+
+#[test]
+fn a_segment_begins_later_with_the_help_of_whichever_node_has_trimmed_it() {
+    for (helper, damaged) in [(2, 3), (3, 2)] {
+        let mut cluster = written("x");
+        let [(file, _), _] = [1, damaged].map(|node| rot(&cluster[node], 0));
+        cluster.commit("trim 6");
+        cluster.move_bases();
+        while cluster[helper].hosted().segments.first_index() == LogIndex(2) {
+            let Node { host, wanted, .. } = &mut cluster[helper];
+            host.node.lacks_space = true;
+            host.reclaim_trimmed(true, wanted);
+            cluster.settle();
+        }
+        drop(reader(&mut cluster[1], file));
+        cluster.ticks(1);
+        assert_eq!(cluster[1].host.healing_counts().mended, 1, "with node {helper}");
+    }
+}
+
+#[test]
+fn a_repair_or_a_copy_that_ends_after_its_replica_was_removed_has_the_directory_removed_again() {
+    for is_damaged in [true, false] {
+        let mut cluster = written("x");
+        cluster.commit("trim 6");
+        cluster.move_bases();
+        cluster[1].holds_jobs = true;
+        if is_damaged {
+            let (file, _) = rot(&cluster[1], 1);
+            drop(reader(&mut cluster[1], file));
+            cluster.ticks(1);
+        } else {
+            let Node { host, wanted, .. } = &mut cluster[1];
+            assert!(host.reclaim_trimmed(true, wanted));
+        }
+        let job = cluster[1].wanted.jobs.pop_back().unwrap();
+        let Node { host, wanted, .. } = &mut cluster[1];
+        host.remove(GROUP, 1, wanted);
+        cluster.release(1);
+        let begun = cluster[1].wanted.begun.0;
+        cluster[1].wanted.jobs.push_back(job);
+        cluster.settle();
+        assert_eq!((cluster[1].wanted.begun.0 - begun, cluster[1].files("groups")), (1, Vec::new()));
+    }
 }
