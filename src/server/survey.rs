@@ -130,3 +130,6 @@ pub fn group_to_wire(group: GroupDescription, positions: Vec<PartitionOffset>) -
         positions: positions.into_iter().filter_map(position).collect(),
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

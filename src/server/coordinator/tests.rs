@@ -81,3 +81,58 @@ async fn a_request_that_loads_late_does_not_replace_the_shard() {
     assert!(late.await.unwrap().is_some());
     assert_eq!(coordinator.with(leadership, |shard| shard.0), Some(7));
 }
+
+/// Tells of each tick with the catalog's revision, and wants the next one as it is told.
+struct Told(tokio::sync::mpsc::UnboundedSender<u64>, fn() -> Next);
+
+impl Duty for Told {
+    const FIRST: Next = Next::Now;
+
+    async fn tick(&mut self, tick: &Tick) -> Next {
+        let _ = self.0.send(tick.catalog.revision().0);
+        self.1()
+    }
+}
+
+#[tokio::test]
+async fn a_duty_ticks_when_the_catalog_changes_but_not_before_its_earliest_time_nor_after_its_latest() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    const MOMENT: Duration = Duration::from_millis(1);
+    let node = ServingNode::among(1).await;
+    let start = |next| {
+        let (tell, ticks) = tokio::sync::mpsc::unbounded_channel();
+        (tokio::spawn(duty::run(node.router.clone(), Told(tell, next))), ticks)
+    };
+    let (on_change, mut changes) = start(|| Next::OnChange { earliest: Duration::ZERO, latest: HOUR });
+    let (_, mut patient) = start(|| Next::OnChange { earliest: HOUR, latest: HOUR });
+    let (_, mut later) = start(|| Next::After(HOUR));
+    let (_, mut timely) = start(|| Next::OnChange { earliest: MOMENT, latest: 2 * MOMENT });
+    let first = node.catalog().revision().0;
+    let soon = async |ticks: &mut tokio::sync::mpsc::UnboundedReceiver<u64>| {
+        tokio::time::timeout(Duration::from_secs(60), ticks.recv()).await.expect("a tick comes")
+    };
+    for _ in 0..3 {
+        assert_eq!(soon(&mut timely).await, Some(first));
+    }
+    node.create_topic("t", 1);
+    while soon(&mut changes).await != Some(first + 1) {}
+    while soon(&mut timely).await != Some(first + 1) {}
+    settle().await;
+    assert_eq!([changes.len(), patient.len(), later.len()], [0, 1, 1]);
+    assert_eq!([patient.recv().await, later.recv().await], [Some(first); 2]);
+
+    node.driver().drop_replica(crate::common::ids::GroupId::CATALOG);
+    assert_eq!(soon(&mut changes).await, None, "it ends with the node");
+    on_change.await.unwrap();
+}
+
+#[tokio::test]
+async fn a_lease_ends_at_the_leader_of_the_keys_though_its_first_commands_are_refused() {
+    let node = ServingNode::with_keys(1).await;
+    node.agree(KEYS, &KeysCommand::GrantLease { id: 7, seconds: 0 }.encode());
+    node.driver().group(KEYS).records.refusals.extend([(); 2].map(|()| CommandError::JournalFull));
+    tokio::spawn(leases::run(node.router.clone(), node.log.clone()));
+    let mut view = node.router.driver().view(KEYS).unwrap();
+    let ended = view.wait_for(|view| view.machine.keys().unwrap().lease(7).is_none());
+    assert!(tokio::time::timeout(Duration::from_secs(60), ended).await.is_ok());
+}

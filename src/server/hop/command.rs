@@ -33,3 +33,20 @@ fn committed(applied: wire::Applied) -> Option<Committed> {
         answer: applied.answer,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_nodes_answer_is_read_with_each_field_or_not_at_all() {
+        let (result, mut verdict) = (CommandResult::Done { value: 4, extra: 5 }, Vec::new());
+        result.encode(&mut verdict);
+        let (verdict, chain, answer) = (verdict.into(), vec![6; 32].into(), Bytes::from("answer"));
+        let applied = wire::Applied { index: 1, term: 2, timestamp_ms: 3, verdict, chain, answer: answer.clone() };
+        let (index, term, timestamp, chain) = (LogIndex(1), Term(2), TimestampMs(3), Digest([6; 32]));
+        assert_eq!(committed(applied.clone()), Some(Committed { index, term, timestamp, result, chain, answer }));
+        assert_eq!(committed(wire::Applied { verdict: vec![99; 24].into(), ..applied.clone() }), None);
+        assert_eq!(committed(wire::Applied { chain: Bytes::new(), ..applied }), None);
+    }
+}

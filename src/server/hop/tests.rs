@@ -1,8 +1,12 @@
 //! What the other node is told of a caller, and what that is told when the node says nothing.
 
 use super::*;
+use crate::common::wire::{cluster_client::ClusterClient, StatusRequest};
 use crate::server::arrival::{Arrival, Proof};
+use crate::server::listener::{Listener, ListenerOptions};
+use crate::server::stub::serving::{once_answered, ServingNode};
 use crate::server::stub::{at_once, StubNode};
+use crate::server::tls::stub::{CertificateFile, LASTING};
 use std::future::{pending, ready};
 
 /// The way to a node to which no link stands.
@@ -80,4 +84,67 @@ async fn a_whole_request_loses_what_its_client_says_in_a_nodes_name_and_is_marke
         assert_eq!([ON_BEHALF_OF, ARRIVED, PASSED_ON].map(|name| Some(headers.get(name)?.to_str().unwrap())), expected);
         assert_eq!(headers["authorization"], "token");
     }
+}
+
+#[tokio::test]
+async fn a_program_before_level_3_is_asked_at_its_clients_port_without_tls_and_without_a_name() {
+    let (node, file) = (ServingNode::among(2).await, CertificateFile::new(LASTING));
+    let (links, two) = (node.router.peers(), NodeId(2));
+    links.set_link(two, Some("nodes"));
+    let way = |hops: Hops| {
+        let hop = hops.to(two, "clients".into()).on_behalf_of("ann");
+        (
+            hop.address.as_deref().unwrap().to_owned(),
+            hop.port(),
+            [hop.tls.is_some(), hop.caller().is_some(), hop.is_last],
+        )
+    };
+    for (level, expected) in
+        [(3, ("nodes".into(), Port::Nodes, [true; 3])), (2, ("clients".into(), Port::Clients, [false, false, true]))]
+    {
+        links.set_level_of(two, Level(level));
+        assert_eq!(way(Hops::new(Some(links.clone()), Some(file.connector()))), expected);
+    }
+    assert_eq!(way(Hops::new(None, Some(file.connector()))), ("clients".into(), Port::Clients, [true, false, false]));
+}
+
+#[tokio::test]
+async fn a_change_for_which_no_connection_came_about_did_not_happen_and_the_text_says_so() {
+    let deaf = tokio::net::TcpSocket::new_v4().unwrap();
+    deaf.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let hop = || Hops::new(None, None).to(NodeId(2), deaf.local_addr().unwrap().to_string());
+    let call = |channel, asked| async move { ClusterClient::new(channel).status(asked).await };
+    let whole = http::Request::post("/call").body(Default::default()).unwrap();
+    for lost in [hop().call(StatusRequest::default(), call).await.unwrap_err(), hop().pass(whole).await.unwrap_err()] {
+        assert!(!lost.may_have_happened && lost.to_string().ends_with("nothing happened: ask again"), "{lost}");
+    }
+    assert!(hop().lost("gone", true).to_string().ends_with("it may have happened"));
+}
+
+#[tokio::test]
+async fn of_several_servers_one_is_taken_that_serves() {
+    let (node, mut listeners) = (ServingNode::among(1).await, Vec::new());
+    for _ in 0..2 {
+        let (address, (tls, others, origins, names, kafka)) = (([127, 0, 0, 1], 0).into(), Default::default());
+        let options = ListenerOptions { address, tls, others, origins, names, kafka };
+        listeners.push(Listener::start(options, Arc::default(), &node.log).await.unwrap());
+    }
+    let (hops, servers) = (Hops::new(None, None), Vec::from_iter(listeners.iter().map(|it| it.address().to_string())));
+    assert!(hops.to_any(&servers).await.is_none());
+    listeners[1].open(node.service.of_nobody()).await;
+    let hop = once_answered(async || hops.to_any(&servers).await).await;
+    assert_eq!(hop.address.as_deref(), Some(&*servers[1]));
+}
+
+#[tokio::test]
+async fn another_node_is_asked_for_its_own_refusals_and_whether_the_rights_of_a_revision_hold() {
+    let (node, other) = (ServingNode::among(2).await, ServingNode::among(2).await);
+    let _ports = node.link(2, &other).await;
+    let hop = || node.router.hops().to(NodeId(2), String::new());
+    let refusals = once_answered(async || hop().refusals().await).await;
+    assert_eq!(refusals.silent_nodes, [], "it has asked nobody else");
+    let revision = other.catalog().revision();
+    once_answered(async || hop().await_access(revision).await.then_some(())).await;
+    other.driver().drop_replica(crate::common::ids::GroupId::CATALOG);
+    assert!(!hop().await_access(revision.next()).await);
 }

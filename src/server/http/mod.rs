@@ -30,6 +30,9 @@ use crate::server::rpc::Entrance;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::Arc;
+use std::time::Duration;
+
+const HEARTBEAT: Duration = Duration::from_secs(15);
 
 /// Answers HTTP from the moment the node has its address. Cheap to clone.
 #[derive(Clone)]
@@ -44,6 +47,8 @@ struct Shared {
     origins: Origins,
     /// How many streams are open.
     streams: AtomicUsize,
+    /// A stream of events says something so often: proxies close silent ones.
+    heartbeat: Duration,
     /// One look at the cluster is taken at a time: many pages wait for each other, and appends don't wait for them.
     looking: tokio::sync::Mutex<()>,
 }
@@ -71,7 +76,7 @@ impl Http {
     #[must_use]
     pub fn new(entrance: Entrance, metrics: Arc<Metrics>, origins: Origins) -> Http {
         let (started, (stopping, streams, looking)) = (Clock::default().now(), Default::default());
-        Http(Arc::new(Shared { metrics, started, entrance, stopping, origins, streams, looking }))
+        Http(Arc::new(Shared { metrics, started, entrance, stopping, origins, streams, heartbeat: HEARTBEAT, looking }))
     }
 
     /// The node is about to stop.

@@ -27,8 +27,6 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status};
 
-/// A stream of events says something so often: proxies close silent ones.
-const HEARTBEAT: Duration = Duration::from_secs(15);
 /// Tells a browser to come again after a second.
 const RETRY: &str = "retry: 1000\n\n";
 
@@ -89,7 +87,7 @@ impl Slot {
     {
         let (chunks, chunks_end) = mpsc::channel(1);
         let writing = write(Sink { format, chunks: chunks.clone() });
-        let sink = Sink { format, chunks };
+        let (sink, heartbeat) = (Sink { format, chunks }, self.0.heartbeat);
         tokio::spawn(async move {
             if format == Format::Events {
                 sink.send(RETRY).await;
@@ -100,7 +98,7 @@ impl Slot {
                 () = service.stopped() => Err(ServiceError::from(Cause::ShuttingDown).into()),
                 refused = service.refused(|| permit(&service)) => Err(refused.into()),
                 ended = writing => ended,
-                () = sink.beat(), if format == Format::Events => Ok(()),
+                () = sink.beat(heartbeat), if format == Format::Events => Ok(()),
             };
             if let Err(status) = ended {
                 sink.fail(&status).await;
@@ -130,9 +128,9 @@ impl Sink {
         self.send(self.format.failure(status)).await;
     }
 
-    async fn beat(&self) {
+    async fn beat(&self, every: Duration) {
         loop {
-            tokio::time::sleep(HEARTBEAT).await;
+            tokio::time::sleep(every).await;
             self.send(":\n\n").await;
         }
     }

@@ -1,5 +1,6 @@
 //! Plain HTTP of a stub node: probes, tokens, pages from other origins, and the names of its numbers.
 
+mod following;
 mod records;
 
 use super::table::{self, Format};
@@ -259,4 +260,99 @@ async fn events_cover_4096_partitions_at_most_and_lines_any_number() {
         let answer = whole(answer).await;
         assert!(answer.0 == status && answer.1.contains(says), "{answer:?}");
     }
+}
+
+#[tokio::test]
+async fn what_is_not_there_is_said_in_the_callers_own_words() {
+    let http = on_loopback(Entrance::default());
+    let paths = ["/nothing", "/readyz/nothing", "/page/nothing.js", "/livez/serializable_read"];
+    assert_eq!(futures::future::join_all(paths.map(async |path| http.get(path).await.0)).await, [404, 404, 404, 200]);
+    let of_grpc = http.ask(Proof::Plain, "POST /no.Service/Call", &[("content-type", "application/grpc+proto")]).await;
+    assert_eq!((of_grpc.status().as_u16(), of_grpc.headers()["grpc-status"].to_str().unwrap()), (200, "12"));
+}
+
+#[tokio::test]
+async fn over_http_2_a_connection_goes_on_and_only_grpc_may_use_a_foreign_name() {
+    let http = on_loopback(Entrance::default());
+    for (host, kind, status) in [
+        ("localhost", "text/plain", 200),
+        ("other.invalid", "text/plain", 403),
+        ("other.invalid", "application/grpc", 200),
+    ] {
+        let request = http::Request::get(format!("http://{host}/healthz")).version(http::Version::HTTP_2);
+        let request = request.header("content-type", kind).body(Body::empty()).unwrap();
+        let answer = http.routes(axum::Router::new()).call(request).await.unwrap();
+        assert_eq!((answer.status().as_u16(), answer.headers().get("connection")), (status, None), "{host} {kind}");
+    }
+    let refused = http.ask(Proof::Plain, "GET /healthz", &[("host", "other.invalid")]).await;
+    assert_eq!((refused.status().as_u16(), refused.headers()["connection"].to_str().unwrap()), (403, "close"));
+}
+
+#[tokio::test]
+async fn each_way_to_write_loopback_keeps_foreign_names_out() {
+    for (address, status) in [("[::1]:1", 403), ("[::ffff:127.0.0.1]:1", 403), ("127.0.0.9:1", 403), ("[::]:1", 200)] {
+        let origins = Origins::new(address.parse().unwrap(), Vec::new(), &[]);
+        let http = Http::new(Entrance::default(), Arc::default(), origins);
+        assert_eq!(http.ask(Proof::Plain, "GET /healthz", &[("host", "other.invalid")]).await.status(), status);
+    }
+}
+
+#[tokio::test]
+async fn the_page_and_its_files_load_nothing_from_elsewhere_and_are_shown_in_no_frame() {
+    let http = on_loopback(Entrance::default());
+    for line in ["GET /", "GET /page/icon.svg"] {
+        let answer = http.ask(Proof::Plain, line, &[("accept", "text/html")]).await;
+        let policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+                      base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
+                      require-trusted-types-for 'script'; trusted-types 'none'";
+        assert_eq!(answer.headers()["content-security-policy"], policy);
+        assert_eq!(answer.headers()["referrer-policy"], "same-origin");
+    }
+}
+
+#[tokio::test]
+async fn metrics_name_a_topic_only_for_a_caller_who_may_describe_the_cluster() {
+    let stub = ServingNode::among(1).await;
+    stub.set_figures(vec![(stub.topic("t", 1, 1)[0], 1)]);
+    stub.allow_ann(&[(Operation::Describe, Kind::Topic, "t"), (Operation::Describe, Kind::Cluster, "")]);
+    for (proof, token, is_named) in [
+        (Proof::Client("ann".into()), None, true),
+        (Proof::Anonymous, None, false),
+        (Proof::Anonymous, Some(("authorization", "wrong")), false),
+    ] {
+        let (_, text) = whole(serving(&stub).ask(proof, "GET /metrics", token.as_slice()).await).await;
+        assert_eq!(text.contains(r#"topic="t""#), is_named, "{token:?}");
+    }
+}
+
+#[test]
+fn the_numbers_of_process_and_certificate_are_in_seconds_and_bytes_and_disputes_add_up() {
+    use crate::common::usage::Usage;
+    use crate::group::evidence::{Verdict, VerdictKind};
+    let (metrics, mut figures) = (Metrics::default(), figures());
+    let verdict = Verdict { kind: VerdictKind::Disputed, index: Default::default(), digests: String::new() };
+    let (group, replica) = (GroupId(1), Default::default());
+    let differing = crate::group::host::Differing { group, replica, verdict, is_hosted: true, is_to_go: false };
+    figures.status.as_mut().unwrap().differing.push(differing);
+    figures.cluster = Some(crate::common::ids::ClusterId([7; 16]));
+    let text = || table::text(Format::OpenMetrics, &metrics, TimestampMs(0), true, Some(&figures));
+    let number = |name: &str| -> f64 {
+        text().lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok()).expect(name)
+    };
+    assert!(text().contains(&format!("cluster=\"{}\"", "07".repeat(16))) && text().ends_with("# EOF\n"));
+    assert_eq!(
+        [number("balsa_differing_replicas"), number("balsa_certificate_remaining_seconds")],
+        [3.0, f64::INFINITY]
+    );
+    for days in [-3, 3] {
+        metrics.certificate_end_ms.set(Clock::default().now().0.saturating_add_signed(days * 86_400_000));
+        assert_eq!((number("balsa_certificate_remaining_seconds") / 86_400.0).round(), days as f64);
+    }
+    let Some(before) = Usage::of_this_process() else { return };
+    let (cpu_us, written) =
+        ((number("process_cpu_seconds_total") * 1e6).round(), number("balsa_disk_written_bytes_total"));
+    let after = Usage::of_this_process().unwrap();
+    assert!((before.cpu_us..=after.cpu_us).contains(&(cpu_us as u64)));
+    assert!((before.written_bytes..=after.written_bytes).contains(&(written as u64)));
+    assert_eq!(number("process_resident_memory_bytes") % 4_096.0, 0.0, "whole pages");
 }

@@ -89,4 +89,19 @@ mod tests {
         all.are_bounded.send_replace(false);
         assert!(!is_up(&mut strangers[1]) && all.places.queue().taken.is_empty());
     }
+
+    #[tokio::test]
+    async fn strangers_are_bounded_only_while_all_rights_are_on() {
+        use crate::common::access::AccessChange::{SwitchKeys, SwitchRest};
+        let (node, entrance) = (crate::server::stub::serving::ServingNode::among(1).await, Entrance::default());
+        node.allow_ann(&[]);
+        entrance.open(node.service.of_nobody());
+        let all = Strangers::default();
+        let mut following = Box::pin(all.follow_rights(&entrance));
+        for (keys, rest) in [(false, true), (true, true), (true, false), (true, true)] {
+            node.change_rights([SwitchKeys(keys), SwitchRest(rest)]).await;
+            assert!(futures::poll!(&mut following).is_pending());
+            assert_eq!(*all.are_bounded.borrow(), keys && rest);
+        }
+    }
 }

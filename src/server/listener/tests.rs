@@ -4,7 +4,7 @@ use super::*;
 use crate::common::dial::{self, Stream};
 use crate::common::tls::Connector;
 use crate::server::arrival::Port::{self, Clients, Nodes};
-use crate::server::stub::serving::ServingNode;
+use crate::server::stub::serving::{once_answered, ServingNode};
 use crate::server::stub::ME;
 use crate::server::tls::stub::{CertificateFile, LASTING};
 use crate::server::tls::TlsMode::{self, Also, Off, Only};
@@ -121,4 +121,101 @@ async fn only_clients_are_counted_and_only_those_that_speak_without_tls_are_name
         assert_eq!(it.node.metrics.connections.get(), counted);
         assert_eq!(it.tls.report(ME).plain_clients, named);
     }
+}
+
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
+impl Listening {
+    fn channel(&self) -> tonic::transport::Channel {
+        dial::channel(&format!("http://{}", self.clients.address()).parse().unwrap(), None)
+    }
+}
+
+#[tokio::test]
+async fn each_port_tells_its_bounds_in_the_settings_of_http_2() {
+    let it = listening(Off, Off).await;
+    for (port, window) in [(Clients, 4 << 20), (Nodes, 8 << 20)] {
+        let (mut stream, mut head) = (it.connect(port, PLAIN).await.unwrap(), [0; 9]);
+        stream.write_all(PREFACE).await.unwrap();
+        stream.read_exact(&mut head).await.unwrap();
+        let mut settings = std::collections::BTreeMap::new();
+        for _ in 0..head[2] / 6 {
+            settings.insert(stream.read_u16().await.unwrap(), stream.read_u32().await.unwrap());
+        }
+        // Streams, a stream's window, a frame, and the headers (RFC 9113, 6.5.2).
+        assert_eq!([3, 4, 5, 6].map(|setting| settings[&setting]), [4_096, window, 256 << 10, 64 << 10]);
+    }
+}
+
+#[tokio::test]
+async fn a_stop_is_announced_to_the_probes_of_grpc_and_http_before_it_begins() {
+    use tonic_health::pb::{health_check_response::ServingStatus, health_client::HealthClient, HealthCheckRequest};
+    let it = listening(Off, Off).await;
+    for (status, code) in [(ServingStatus::Serving, "200"), (ServingStatus::NotServing, "503")] {
+        for service in ["", "balsa.v1.Log", "balsa.v1.Topics"] {
+            let checked = HealthClient::new(it.channel()).check(HealthCheckRequest { service: service.into() }).await;
+            assert_eq!(checked.unwrap().into_inner().status(), status, "{service}");
+        }
+        let (mut stream, mut answer) = (it.connect(Clients, PLAIN).await.unwrap(), String::new());
+        stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await.unwrap();
+        stream.read_to_string(&mut answer).await.unwrap();
+        assert_eq!(&answer[9..12], code);
+        it.clients.announce_stop().await;
+    }
+    let (mut stopping, Listening { clients, .. }) = (it.clients.stop.subscribe(), it);
+    clients.stop().await;
+    assert!(*stopping.borrow_and_update());
+}
+
+#[tokio::test]
+async fn a_client_of_grpc_without_tls_is_told_why_and_one_of_kafka_sees_a_clean_end() {
+    use crate::common::wire::{cluster_client::ClusterClient, StatusRequest};
+    let it = listening(Only, Off).await;
+    let refused = ClusterClient::new(it.channel()).status(StatusRequest::default()).await.unwrap_err();
+    assert!(refused.code() == tonic::Code::FailedPrecondition && refused.message().contains("--tls-ca"), "{refused}");
+    let mut stream = it.connect(Clients, PLAIN).await.unwrap();
+    stream.write_all(VERSIONS).await.unwrap();
+    assert_eq!(stream.read_to_end(&mut Vec::new()).await.unwrap(), 0);
+}
+
+#[tokio::test]
+async fn the_log_names_the_setting_that_has_refused_a_caller() {
+    for (mode, port, by_tls, why) in [
+        (Off, Clients, BY_TLS, ": tls is off"),
+        (Off, Nodes, BY_TLS, ": tls_nodes is off"),
+        (Only, Clients, PLAIN, "takes clients by TLS alone"),
+        (Only, Nodes, PLAIN, "takes other nodes by TLS alone"),
+    ] {
+        let it = listening(mode, mode).await;
+        it.tls.enforce(mode == Only);
+        it.health(port, by_tls).await;
+        assert_eq!(it.node.logged(why).len(), 1, "{why}");
+    }
+}
+
+#[tokio::test]
+async fn both_versions_of_http_are_offered_within_tls() {
+    let it = listening(Only, Only).await;
+    for protocol in [&b"h2"[..], b"http/1.1"] {
+        let server = format!("http://{}", it.clients.address()).parse().unwrap();
+        let Ok(Stream::Right(tls)) = dial::dial(server, None, Some(&it.connector), Some(protocol)).await else {
+            panic!("it speaks TLS");
+        };
+        assert_eq!(tls.get_ref().1.alpn_protocol(), Some(protocol));
+    }
+}
+
+#[tokio::test]
+async fn what_other_nodes_pass_on_is_refused_once_the_listener_has_stopped() {
+    use crate::common::wire::{cluster_client::ClusterClient, StatusRequest};
+    let it = listening(Off, Off).await;
+    let hop = Hops::new(None, None).to(ME, it.nodes.local_address().to_string());
+    let code = async || {
+        let call = |channel, asked| async move { ClusterClient::new(channel).status(asked).await };
+        let answer = hop.call(StatusRequest { local_only: true, ..StatusRequest::default() }, call).await;
+        answer.ok().map(|answer| answer.err().map(|status| status.code()))
+    };
+    assert_eq!(once_answered(&code).await, None);
+    it.clients.stop().await;
+    assert_eq!(once_answered(&code).await, Some(tonic::Code::Unavailable));
 }

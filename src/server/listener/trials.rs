@@ -311,4 +311,44 @@ mod tests {
         assert_eq!(connection.read_to_end(&mut Vec::new()).await.unwrap(), HTTP1_REQUEST_BYTES_MAX + 1);
         assert_eq!(count(&all), (0, 1));
     }
+
+    #[tokio::test]
+    async fn a_request_may_be_as_long_as_the_bound_and_a_connection_that_gave_way_stays_closed() {
+        let all = connections(1, LONG);
+        let (mut connection, mut client) = connect(&all);
+        client.write_all(&vec![b'a'; HTTP1_REQUEST_BYTES_MAX]).await.unwrap();
+        connection.read_exact(&mut vec![0; HTTP1_REQUEST_BYTES_MAX]).await.unwrap();
+        connection.write_all(b"answer").await.unwrap();
+        let _newer = connect(&all);
+        assert!(
+            connection.write(b"x").await.is_err() && connection.write_vectored(&[IoSlice::new(b"x")]).await.is_err()
+        );
+    }
+
+    #[tokio::test]
+    async fn a_stranger_whose_time_is_up_is_closed_whatever_it_speaks_unless_it_has_named_a_user() {
+        for is_named in [false, true] {
+            let (mut connection, mut client) = connect(&connections(9, LONG));
+            client.write_all(&[PREFACE, b"more"].concat()).await.unwrap();
+            connection.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
+            connection.stay.stranger = Some(Box::pin(async {}));
+            if is_named {
+                connection.stay.arrival.mark_as_named();
+            }
+            assert_eq!([connection.read_u8().await.is_ok(), connection.write_u8(0).await.is_ok()], [is_named; 2]);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_connection_that_is_refused_stays_on_trial_though_it_speaks_http_2() {
+        let (all, listener) = (connections(9, LONG), tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let address = listener.local_addr().unwrap().to_string();
+        let mut client = crate::common::dial::stream(&address, LONG, None).await.unwrap();
+        let plain = crate::common::tls::Plain::new(listener.accept().await.unwrap().0, None);
+        let mut connection = all.admit(Stream::Left(plain), Arrival::new(String::new(), Port::Clients, Proof::Plain));
+        connection.keep_on_trial();
+        client.write_all(PREFACE).await.unwrap();
+        connection.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
+        assert_eq!(count(&all), (1, 1));
+    }
 }

@@ -69,4 +69,14 @@ mod tests {
             assert_eq!(node.logged("is ended").len(), lines);
         }
     }
+
+    #[test]
+    fn sixty_four_clients_are_named_in_a_minute_and_each_again_in_the_next() {
+        let unreadable = Unreadable::new(Port::Clients, crate::common::telemetry::silent_logger());
+        let named = || (0..100).filter(|host| unreadable.is_due(&host.to_string())).count();
+        assert_eq!([named(), named()], [64, 0]);
+        assert_eq!(unreadable.told.lock().unwrap().len(), 64);
+        unreadable.told.lock().unwrap().values_mut().for_each(|at| *at -= TELL_EVERY);
+        assert_eq!(named(), 64);
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::server::stub::serving::ServingNode;
-use crate::server::stub::{at_once, settle, StubNode};
+use crate::server::stub::{at_once, registration, settle, StubNode};
 use crate::state::access::AccessCommand;
 use crate::state::catalog::{CatalogCommand, TopicKind};
 
@@ -143,4 +143,41 @@ async fn a_read_is_passed_on_to_the_leader_or_else_to_any_host_that_can_be_reach
         node.reach(&[reached]);
         assert_eq!(node.router.reachable_host(node.catalog().partition(group).unwrap()), host);
     }
+}
+
+#[tokio::test]
+async fn a_command_waits_a_moment_for_its_level() {
+    let node = StubNode::among(1, Level(2)).await;
+    let command = AccessCommand { secret: [0; 32], changes: Vec::new() }.change().command;
+    let mut held = Box::pin(node.router.hold_level(&command));
+    assert!(futures::poll!(&mut held).is_pending());
+    node.change(CatalogCommand::RegisterNode(registration(1, Level(3))));
+    assert!(at_once(held).await.is_ok());
+}
+
+#[tokio::test]
+async fn the_last_report_of_a_lost_partition_names_no_leader() {
+    let node = StubNode::among(3, Level::NEWEST).await;
+    let group = ["a", "b"].map(|name| node.create_topic(name, 1))[1];
+    let host = node.catalog().partition(group).unwrap().members.nodes()[0];
+    node.change(CatalogCommand::ReportLeader { group, node: host, term: Term(4) });
+    assert_eq!(node.router.leader(group), Leader::At(host, Term(4)));
+    let mut anew = registration(host.0, Level::NEWEST);
+    let former = std::mem::replace(&mut anew.incarnation, crate::common::ids::Incarnation([99; 16]));
+    node.change(CatalogCommand::GiveUpNode { node: host, incarnation: former, forced: true });
+    node.change(CatalogCommand::Join { node: anew, former });
+    assert_eq!(node.router.leader(group), Leader::Nobody);
+}
+
+#[tokio::test]
+async fn the_catalog_misses_its_own_voters_and_a_command_goes_to_the_node_that_is_named() {
+    let node = ServingNode::among(3).await;
+    node.reach(&[3]);
+    assert_eq!(node.router.missing(GroupId::CATALOG), [NodeId(2)]);
+    assert!(!node.router.lacks_majority(GroupId::CATALOG, &[NodeId(2)]));
+    let command = CatalogCommand::GiveProducers { count: 1 }.encode();
+    let away = node.router.propose_at(NodeId(2), GroupId::CATALOG, command.clone()).await.unwrap_err();
+    assert!(matches!(away, RouteError::There(_)) && away.is_worth_another_try() && !away.may_have_happened());
+    assert!(node.router.propose_at(NodeId(1), GroupId::CATALOG, command.clone()).await.is_ok());
+    assert_eq!(node.proposed(GroupId::CATALOG), [command]);
 }

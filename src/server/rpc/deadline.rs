@@ -111,4 +111,21 @@ mod tests {
         }
         assert_eq!(of(&HeaderMap::new()), None);
     }
+
+    #[tokio::test]
+    async fn a_call_whose_time_is_over_may_have_happened_whether_its_answer_has_begun_or_not() {
+        use futures::{future, stream, StreamExt};
+        use http_body_util::{BodyExt, StreamBody};
+        let code = |headers: &HeaderMap| Status::from_header_map(headers).map(|status| status.code());
+        let unanswered = enforce(Box::pin(future::pending()), EARLIER).await.unwrap();
+        assert_eq!(code(unanswered.headers()), Some(tonic::Code::DeadlineExceeded));
+        for (ends, expected) in [(true, None), (false, Some(tonic::Code::DeadlineExceeded))] {
+            let first = stream::iter([Ok::<_, Status>(Frame::data(Bytes::from("first")))]);
+            let frames = first.chain(stream::pending()).take(if ends { 1 } else { 2 });
+            let begun = Box::pin(future::ok(Response::new(Body::new(StreamBody::new(frames)))));
+            let mut body = enforce(begun, Duration::ZERO).await.unwrap().into_body();
+            assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "first");
+            assert_eq!(body.frame().await.and_then(|last| code(last.unwrap().trailers_ref()?)), expected);
+        }
+    }
 }

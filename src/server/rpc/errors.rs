@@ -392,4 +392,31 @@ mod tests {
             [500, 400, 504, 404, 409, 403, 429, 400, 409, 400, 501, 500, 503, 500, 401]
         );
     }
+
+    #[test]
+    fn a_bad_batch_is_told_by_what_is_wrong_with_it_also_when_it_is_compressed() {
+        let errors: [(fn() -> BatchError, Reason); 3] = [
+            (|| BatchError::ChecksumWrong { said: 1, actual: 2 }, Reason::BadChecksum),
+            (|| BatchError::TooLong { len: 2, max: 1 }, Reason::TooLarge),
+            (|| BatchError::Control, Reason::InvalidArgument),
+        ];
+        for (error, reason) in errors {
+            for cause in [Cause::Batch(error()), Cause::Packed(PackedError::Batch(error()))] {
+                assert_eq!(read(ServiceError::from(cause).into()), ((Code::InvalidArgument, reason, 0, 0), false));
+            }
+        }
+        let too_large = CallError::RequestTooLarge { actual: 5, limit: 3 };
+        assert_eq!(read(too_large.into()), ((Code::InvalidArgument, Reason::TooLarge, 5, 3), false));
+    }
+
+    #[test]
+    fn an_error_in_other_words_keeps_its_details_and_a_text_is_cut_only_above_its_bound() {
+        let error =
+            ServiceError::from(Cause::Unknown { what: String::new(), reason: String::new(), missing: Vec::new() });
+        let status = in_other_words(&error, Code::Unavailable, "other words".into());
+        assert_eq!(status.message(), "other words");
+        assert_eq!(read(status), ((Code::Unavailable, Reason::TimedOut, 0, 0), true));
+        let cut = [1_024, 1_025].map(|bytes| text(&"x".repeat(bytes)));
+        assert_eq!(cut, ["x".repeat(1_024), "x".repeat(1_021) + "..."]);
+    }
 }

@@ -174,4 +174,23 @@ mod tests {
         assert!(checked(sent(message(9)), refuse_long).await.is_err());
         assert!(checked(sent(vec![0, 0xff, 0xff, 0xff, 0xff]), refuse_long).await.is_err(), "nobody waits for so much");
     }
+
+    #[tokio::test]
+    async fn a_message_is_checked_whole_whatever_pieces_it_comes_in() {
+        let whole = |message: &[u8]| match message.len() {
+            20 => Ok(()),
+            len => Err(Cause::Invalid(len.to_string()).into()),
+        };
+        let sent = |bytes: Vec<u8>, piece| {
+            let frames = bytes.chunks(piece).map(|piece| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(piece))));
+            Body::new(http_body_util::StreamBody::new(futures::stream::iter(Vec::from_iter(frames))))
+        };
+        for piece in [1, 2, 4, 5, 6, 24, 25, 26] {
+            let through = checked(sent([message(20), message(3)].concat(), piece), whole).await.unwrap();
+            assert_eq!(through.collect().await.unwrap().to_bytes(), message(20), "in pieces of {piece}");
+            assert_eq!(checked(sent(message(21), piece), whole).await.unwrap_err().message(), "21");
+            let too_large = bounded(sent([message(20), vec![0, 0, 0x40, 0, 1]].concat(), piece)).collect().await;
+            assert_eq!(too_large.unwrap_err().code(), tonic::Code::InvalidArgument);
+        }
+    }
 }

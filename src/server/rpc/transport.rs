@@ -75,3 +75,32 @@ pub fn refused(status: Status) -> Result<Answer, Failure> {
 pub fn path(request: &Request) -> &str {
     request.uri().path()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_page_calls_nothing_unless_its_request_has_the_type_of_grpc() {
+        for (origin, kind, status) in [
+            (Some("https://page"), Some("text/plain"), 403),
+            (Some("null"), None, 403),
+            (Some("https://page"), Some("application/grpc-web+proto"), 200),
+            (None, Some("text/plain"), 200),
+        ] {
+            let headers = [("origin", origin), ("content-type", kind)].into_iter();
+            let request = headers.filter_map(|(name, value)| Some((name, value?)));
+            let request =
+                request.fold(http::Request::post("/call"), |request, (name, value)| request.header(name, value));
+            let request = request.version(http::Version::HTTP_2).body(Body::empty()).unwrap();
+            let answer = in_time(request, |_| async { Ok(Answer::default()) }).await.unwrap();
+            assert_eq!(answer.status(), status, "{origin:?} {kind:?}");
+        }
+    }
+
+    #[test]
+    fn a_request_without_an_arrival_is_a_strangers_also_at_the_nodes_port() {
+        let arrival = arrival(&mut Request::default(), Port::Nodes);
+        assert_eq!([arrival.is_from_node(), arrival.is_by_tls(), arrival.is_named()], [false; 3]);
+    }
+}

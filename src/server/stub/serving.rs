@@ -8,6 +8,8 @@ use crate::common::level::Level;
 use crate::common::metrics::Metrics;
 use crate::common::telemetry::silent_logger;
 use crate::common::watch;
+use crate::group::driver::DriverRequest;
+use crate::group::host::{ReplicaFigures, Volume};
 use crate::peers::{PeerAddress, PeerEvent, PeerIdentity, PeerServer, Peers, PeersOptions, Piece};
 use crate::server::listener::{Listener, ListenerOptions};
 use crate::server::router::catalog_of;
@@ -192,6 +194,18 @@ impl ServingNode {
         self.agree(group, &PartitionCommand::TrimTo { offset: Offset(offset) }.encode());
     }
 
+    /// The driver says of each of these replicas that it has appended so many records, of 10 bytes each and 100 on the disk.
+    pub fn set_figures(&self, replicas: Vec<(GroupId, u64)>) {
+        let figures = |&(group, records): &(GroupId, u64)| {
+            let (id, led) = (ReplicaId::founding(ME), Volume { records, bytes: 10 * records });
+            ReplicaFigures { group, id, start: Offset::ZERO, tail: Offset(records), bytes: 100 * records, led }
+        };
+        self.driver().script = Some(Box::new(move |request| match request {
+            DriverRequest::Figures { reply } => reply.send(replicas.iter().map(figures).collect()).ok().and(None),
+            request => Some(request),
+        }));
+    }
+
     /// Where a partition starts and ends.
     pub fn offsets(&self, group: GroupId) -> (u64, u64) {
         let partition = self.driver().group(group).agreed().partition().expect("it has records");
@@ -204,7 +218,7 @@ fn nowhere(level: Level) -> PeerAddress {
 }
 
 /// Asks until a linked node has answered in time. On a busy machine it may miss the moment that it is given.
-pub async fn once_answered<T>(ask: impl AsyncFn() -> Option<T>) -> T {
+pub async fn once_answered<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     for _ in 0..30 {
         if let Some(answer) = ask().await {
             return answer;

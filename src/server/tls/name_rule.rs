@@ -50,3 +50,33 @@ impl fmt::Display for NameRule {
         write!(f, "{}={}*{}", self.attribute, self.prefix, self.suffix)
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests {
+    use super::*;
+    use crate::common::tls::Subject;
+    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+
+    #[test]
+    fn the_first_rule_that_fits_cuts_the_name_out_of_the_last_value_of_its_attribute() {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        for (number, value) in [(6, "DE"), (7, "town"), (8, "state"), (10, "shop"), (11, "svc-pay.apps"), (3, "ann")] {
+            params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, number]), value);
+        }
+        params.distinguished_name.push(DnType::CommonName, "bob");
+        let subject = Subject::of(params.self_signed(&KeyPair::generate().unwrap()).unwrap().der());
+        for (rules, name) in [
+            ("", Some("bob")),
+            ("CN=a*", None),
+            ("ou=svc-*.apps", Some("pay")),
+            ("OU=svc-*.org OU=app-* O=* C=*", Some("shop")),
+            ("O=shop* L=*", Some("town")),
+            ("UID=* emailAddress=* DC=* ST=*", Some("state")),
+            ("UID=*", None),
+        ] {
+            let parsed = Vec::from_iter(rules.split_whitespace().map(|rule| rule.parse().unwrap()));
+            assert_eq!(NameRule::name_by(&parsed, &subject).as_deref(), name, "{rules}");
+        }
+    }
+}

@@ -160,4 +160,15 @@ mod tests {
         drop(second);
         assert_eq!([is_named_after(50), is_named_after(10)], [true, false]);
     }
+
+    #[test]
+    fn a_known_host_is_noted_again_when_there_is_no_room_for_others_and_twenty_are_named_in_full() {
+        let tls = Tls { clients: TlsMode::Also, ..Tls::default() };
+        let note = |hosts: std::ops::Range<usize>| {
+            hosts.filter_map(|host| tls.note_plain_client(&format!("h{host:03}"))).count()
+        };
+        note(0..20);
+        assert!(notes(&[tls.report(NodeId(1))])[0].ends_with("h018, h019"));
+        assert_eq!([note(20..300), note(0..1)], [HOSTS_MAX - 20, 1]);
+    }
 }

@@ -282,3 +282,39 @@ impl Reader {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server::http::query::Query;
+    use crate::server::http::streams::Slot;
+    use crate::server::http::{Http, Origins};
+    use crate::server::stub::serving::{small, ServingNode};
+    use http_body_util::BodyExt;
+
+    #[tokio::test]
+    async fn a_stream_with_an_end_gives_up_on_a_replica_that_lags_only_when_nothing_has_come_for_ten_seconds() {
+        // The replica has applied so many of the three records that the stream is to bring.
+        for (applied, ends_with) in [(0, "the replica of t/0 lags"), (1, r#""offset":2"#)] {
+            let stub = ServingNode::among(1).await;
+            let group = stub.topic("t", 1, 1)[0];
+            (0..applied).for_each(|_| stub.append(group, small(1)));
+            let (head, ()) = http::Request::new(()).into_parts();
+            let wanted = Wanted::of(Query::of(&head.uri), &head, Format::Lines).unwrap();
+            let mut reader = Reader::open(&stub.service, "t", wanted).await.unwrap();
+            (reader.spans[0].end, reader.progressed) = (Offset(3), Instant::now() - STALL_MAX);
+            let origins = Origins::new(([127, 0, 0, 1], 0).into(), Vec::new(), &[]);
+            let slot = Slot::take(&Http::new(Default::default(), Default::default(), origins).0, &head).unwrap();
+            let write = |sink| async move { reader.run(&sink).await };
+            let mut body = slot.stream(stub.service.clone(), Format::Lines, |_| Ok(()), write).into_body();
+            if applied > 0 {
+                body.frame().await;
+                assert!(timeout(2 * PAUSE, body.frame()).await.is_err(), "it waits for the others");
+                stub.append(group, small(2));
+            }
+            let text = body.collect().await.unwrap().to_bytes();
+            let text = String::from_utf8_lossy(&text);
+            assert!(text.lines().last().unwrap().contains(ends_with), "{text}");
+        }
+    }
+}

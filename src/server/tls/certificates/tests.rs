@@ -121,3 +121,94 @@ fn a_node_holds_its_certificate_against_each_port_that_speaks_tls() {
         assert!(untimely.expect("time is no reason not to start").caution.is_some());
     }
 }
+
+/// A certificate with these purposes, whose issuer is signed by the authority. Returns that, and the chain with its key.
+fn behind_an_issuer(subject: &[(rcgen::DnType, &str)], purposes: &[rcgen::ExtendedKeyUsagePurpose]) -> [Issued; 2] {
+    use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+    let [root_key, issuer_key, key] = [(); 3].map(|()| KeyPair::generate().unwrap());
+    let [root, issuer] = ["root", "issuer"].map(|name| {
+        let mut params = CertificateParams::default();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(DnType::CommonName, name);
+        params
+    });
+    let mut own = CertificateParams::new(["node.example.org".to_owned()]).unwrap();
+    own.extended_key_usages = purposes.into();
+    subject.iter().for_each(|(kind, value)| own.distinguished_name.push(kind.clone(), *value));
+    let pem = |made: Result<rcgen::Certificate, _>| {
+        tls::written("CERTIFICATE", made.map_err(|_: rcgen::Error| ()).unwrap().der())
+    };
+    let authority = Issued { certificate: pem(root.self_signed(&root_key)), key: String::new() };
+    let of_issuer = pem(issuer.signed_by(&issuer_key, &Issuer::new(root, root_key)));
+    let certificate = pem(own.signed_by(&key, &Issuer::new(issuer, issuer_key))) + &of_issuer;
+    [authority, Issued { certificate, key: tls::written("PRIVATE KEY", key.serialized_der()) }]
+}
+
+#[test]
+fn nodes_and_clients_count_through_the_issuers_that_they_bring() {
+    let [nodes, own] = behind_an_issuer(&[(rcgen::DnType::OrganizationalUnitName, tls::NODES_UNIT)], &[]);
+    let [clients, ann] = behind_an_issuer(&[(rcgen::DnType::CommonName, "ann")], &[]);
+    let set = set(modes(Only, Only), &own, &[&nodes], Some(&clients), ["node"; 2]).unwrap();
+    assert_eq!(set.authorities.issuer, fingerprint(&der(&nodes)));
+    for (shown, proof) in [(own, Proof::Node), (ann, Proof::Client("ann".into()))] {
+        let (chain, callers) = (tls::certificates(shown.certificate.as_bytes()).unwrap(), &set.clients_port.callers);
+        assert_eq!(callers.judge(&chain[0], &chain[1..], now()), Ok(proof));
+        assert_eq!(
+            [&chain[1..], &[]].map(|issuers| callers.verify_client_cert(&chain[0], issuers, now()).is_ok()),
+            [true, false]
+        );
+    }
+}
+
+#[test]
+fn a_certificate_for_servers_alone_does_only_where_the_node_never_has_to_show_it_as_a_caller() {
+    let [ours, own] = behind_an_issuer(&[], &[rcgen::ExtendedKeyUsagePurpose::ServerAuth]);
+    for (nodes, of_clients, refusal) in [
+        (Off, None, ""),
+        (Off, Some(&ours), "tls_clients_ca refuses this node"),
+        (Also, None, "other nodes will refuse it"),
+    ] {
+        let found = set(modes(Only, nodes), &own, &[&ours], of_clients, ["node"; 2]).err();
+        let found = found.map(|error| error.problem).unwrap_or_default();
+        assert!(found.starts_with(refusal) && found.is_empty() == refusal.is_empty(), "{found}");
+    }
+    let [ours, own] = behind_an_issuer(&[], &[]);
+    assert!(set(modes(Only, Off), &own, &[&ours], Some(&ours), ["node"; 2]).is_ok(), "it is one of the clients");
+    assert!(set(modes(Only, Also), &own, &[&ours], Some(&ours), ["node"; 2]).is_err(), "it is not a node's");
+}
+
+#[test]
+fn a_file_that_is_missing_too_large_or_no_use_is_blamed_on_its_own_setting() {
+    use crate::server::tls::stub::CertificateFile;
+    let [good, missing, large, empty] = [(); 4].map(|()| CertificateFile::new(LASTING));
+    std::fs::remove_file(&missing.path).unwrap();
+    std::fs::File::create(&large.path).unwrap().set_len(FILE_BYTES_MAX + 1).unwrap();
+    std::fs::File::create(&empty.path).unwrap();
+    let at = Advertised { client: "127.0.0.1:1".into(), peer: "127.0.0.1:2".into() };
+    for (place, setting) in ["tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"].into_iter().enumerate() {
+        for (bad, problem) in [(&missing, "can't be read"), (&large, "is too large"), (&empty, "is empty")] {
+            let [certificate, key, ca, of_clients] =
+                std::array::from_fn(|at| if at == place { bad } else { &good }.path.clone());
+            let options =
+                TlsOptions { certificate, key, ca: Some(ca), clients_ca: Some(of_clients), ..modes(Only, Only) };
+            let refused =
+                Files::read(&options).and_then(|files| Certificates::new(&options, &files, &at)).err().unwrap();
+            assert!(refused.problem.contains(problem), "{refused}");
+            // What a key holds is judged together with its certificate.
+            let is_judged_together = setting == "tls_key" && problem == "is empty";
+            assert!(is_judged_together || (refused.setting, &refused.file) == (setting, &bad.path), "{refused}");
+        }
+    }
+}
+
+#[test]
+fn an_address_of_ipv6_is_held_against_the_certificate_without_its_port() {
+    let nodes = authority("nodes");
+    let own = issue(&nodes, &Holder::Node(&["::1".into()]), LASTING);
+    let certificate = (own.certificate + &nodes.certificate).into();
+    let files = Files { certificate, key: own.key.into(), ca: None, clients_ca: None };
+    let fits = |at: &str| {
+        Certificates::new(&modes(Only, Only), &files, &Advertised { client: at.into(), peer: at.into() }).is_ok()
+    };
+    assert_eq!(["[::1]:7400", "[::2]:7400"].map(fits), [true, false]);
+}

@@ -113,3 +113,20 @@ async fn a_node_goes_without_tls_to_another_only_where_its_own_port_would_take_t
         assert_eq!([tls.to_clients_port(), tls.to_nodes_port()].map(is_optional), expected, "{clients:?} {nodes:?}");
     }
 }
+
+#[tokio::test]
+async fn a_change_of_the_authorities_alone_is_taken() {
+    let [own, of_nodes, of_clients] = [(); 3].map(|()| CertificateFile::new(LASTING));
+    std::fs::copy(&own.path, &of_nodes.path).unwrap();
+    let (certificate, key, mode) = (own.path.clone(), own.path.clone(), TlsMode::Only);
+    let [ca, clients_ca] = [&of_nodes, &of_clients].map(|file| Some(file.path.clone()));
+    let options = TlsOptions { clients: mode, nodes: mode, certificate, key, ca, clients_ca, ..TlsOptions::default() };
+    let at = Advertised { client: "127.0.0.1:1".into(), peer: "127.0.0.1:2".into() };
+    let renewal = Renewal::open(options, at, Arc::default(), &StubNode::unfounded().await.log).unwrap().unwrap();
+    for (file, counts) in [(&of_nodes, (4, 2)), (&of_clients, (4, 4))] {
+        let texts = [&file.path, &CertificateFile::new(LASTING).path].map(|path| std::fs::read(path).unwrap());
+        std::fs::write(&file.path, texts.concat()).unwrap();
+        assert!(renewal.look().unwrap().is_some());
+        assert_eq!((renewal.authorities().of_nodes.len(), renewal.authorities().of_clients.len()), counts);
+    }
+}

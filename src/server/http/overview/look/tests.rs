@@ -6,11 +6,13 @@ use crate::common::access::AccessChange;
 use crate::common::ids::{Offset, Term};
 use crate::common::level::Level;
 use crate::common::metrics::Failure;
+use crate::common::usage::Usage;
 use crate::group::driver::DiskSpace;
+use crate::server::service::ConsumerLag;
 use crate::server::stub::callers::grant;
 use crate::server::stub::serving::ServingNode;
 use crate::server::stub::StubNode;
-use crate::state::catalog::TopicKind;
+use crate::state::catalog::{CatalogCommand, SettingsChange, TopicKind};
 
 /// Node 1 leads `t` and reaches neither of the two others. Nobody leads `u`, which is to move.
 async fn cluster() -> ServingNode {
@@ -118,4 +120,103 @@ async fn a_replica_that_is_being_fed_is_a_problem_only_if_a_follower_that_is_up_
         (look.survey.status.nodes[1].state, look.survey.status.partitions[0].lag) = (state, vec![(NodeId(2), entries)]);
         assert_eq!(look.to_json(&stub.service, &focus(), None)["problems"].as_array().unwrap().len(), problems);
     }
+}
+
+#[tokio::test]
+async fn a_topic_has_its_settings_its_sizes_and_its_rates_since_the_earlier_look() {
+    let stub = ServingNode::among(1).await;
+    let groups = ["s", "t"].map(|name| stub.topic(name, 1, 1)[0]);
+    let change =
+        SettingsChange { retention_ms: Some(Some(60_000)), retention_bytes: Some(Some(1 << 30)), has_log_time: None };
+    stub.change(CatalogCommand::SetTopic { name: "t".into(), change });
+    let look = async |records| {
+        stub.set_figures(vec![(groups[0], 1), (groups[1], records)]);
+        Look::take(&stub.service, &focus()).await.unwrap()
+    };
+    let (earlier, mut look) = (look(3).await.into_figures(), look(9).await);
+    look.figures.topics[1].disk_bytes = 2_700;
+    let json = look.to_json(&stub.service, &focus(), Some((Duration::from_secs(2), &earlier)));
+    let expected = json!({
+        "name": "t", "replication": 1, "retention_ms": 60_000, "retention_bytes": 1 << 30, "records": 9, "bytes": 900,
+        "disk_bytes": 2_700, "records_second": 3.0, "bytes_second": 30.0, "leaders": [1], "short": [], "moves": [],
+    });
+    assert_eq!((&json["topics"][1], &json["topics"][0]["records_second"]), (&expected, &json!(0.0)));
+}
+
+#[tokio::test]
+async fn a_node_has_its_address_its_version_its_usage_and_a_mark_that_only_operators_see() {
+    let stub = cluster().await;
+    let (node, incarnation) = (NodeId(3), stub.catalog().node(NodeId(3)).unwrap().incarnation);
+    stub.metrics.appends.durations.add(Duration::ZERO, 3);
+    stub.metrics.journal_syncs.add(Duration::ZERO, 4);
+    let mut look = Look::take(&stub.service, &focus()).await.unwrap();
+    look.survey.status.nodes[0].usage = Some(Usage { cpu_us: 5, resident_bytes: 6, written_bytes: 7 });
+    let json = look.to_json(&stub.service, &focus(), None);
+    let (third, work) = (&json["nodes"][2], &json["nodes"][0]["work"]);
+    assert_eq!(
+        json!([third["id"], third["address"], third["version"], third["mark"]]),
+        json!([3, "127.0.0.3:1", "1.0.0", null])
+    );
+    assert_eq!([&work["appends"][0], &work["syncs"][0], &work["cpu_us"], &work["resident_bytes"]], [3, 4, 5, 6]);
+    assert_eq!(json!([json["node"], json["cluster"], json["bounds_us"][0]]), json!([1, "07".repeat(16), 100]));
+    let mark = |mark| CatalogCommand::MarkNode { node, incarnation, mark };
+    for (command, word) in [
+        (mark(NodeMark::Draining), "draining"),
+        (mark(NodeMark::Leaving), "leaving"),
+        (CatalogCommand::GiveUpNode { node, incarnation, forced: true }, "lost"),
+    ] {
+        stub.change(command);
+        for (is_whole, shown) in [(true, json!(word)), (false, Value::Null)] {
+            look.is_whole = is_whole;
+            assert_eq!(look.to_json(&stub.service, &focus(), None)["nodes"][2]["mark"], shown);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_leader_that_only_the_catalog_names_is_not_shown() {
+    let stub = cluster().await;
+    stub.give_away(stub.catalog().topic("u").unwrap().groups[0], 2);
+    let json = Look::take(&stub.service, &focus()).await.unwrap().to_json(&stub.service, &focus(), None);
+    assert_eq!(column(&json["topics"], "leaders"), json!([[1], [0]]));
+}
+
+#[tokio::test]
+async fn rights_on_keys_alone_make_the_page_ask_for_a_user_and_name_its_prefixes() {
+    let stub = cluster().await;
+    let seen = async |service: &Service| {
+        let json = Look::take(service, &focus()).await.unwrap().to_json(service, &focus(), None);
+        json!([json["has_rights"], json["keys"]])
+    };
+    assert_eq!(seen(&stub.service).await, json!([false, {"exist": false, "prefixes": []}]));
+    stub.create_keys(3);
+    stub.administer([grant("ann", Operation::Read, Kind::Keys, "/app/*"), AccessChange::SwitchKeys(true)]).await;
+    assert_eq!(seen(&stub.user("ann").await).await, json!([true, {"exist": true, "prefixes": ["/app/"]}]));
+}
+
+#[tokio::test]
+async fn a_group_has_its_lag_and_its_members_and_no_place_in_a_topic_that_the_user_may_not_see() {
+    let stub = cluster().await;
+    stub.allow_ann(&[(Operation::Describe, Kind::Topic, "t")]);
+    let ann = stub.user("ann").await;
+    let mut look = Look::take(&ann, &focus()).await.unwrap();
+    let [t, u] = ["t", "u"].map(|topic| wire::GroupPosition { topic: topic.into(), partition: 0, offset: 0 });
+    let (id, client, host) = ("id".into(), "app".into(), "host".into());
+    let members = vec![wire::GroupMember { id, client, host, partitions: vec![t, u.clone()] }];
+    look.group = Some(wire::ConsumerGroup { name: "g".into(), state: "Stable".into(), members, positions: vec![u] });
+    look.figures.lags.push(ConsumerLag {
+        group: "g".into(),
+        topic: "t".into(),
+        members: 1,
+        records: 2,
+        silent_partitions: 3,
+    });
+    let json = look.to_json(&ann, &focus(), None);
+    assert_eq!(json["lags"], json!([{"group": "g", "topic": "t", "members": 1, "records": 2, "silent_partitions": 3}]));
+    let expected = json!({
+        "state": "Stable",
+        "members": [{"id": "id", "client": "app", "host": "host", "partitions": 2}],
+        "positions": [{"topic": "t", "partition": 0, "offset": null, "behind": null, "client": "app"}],
+    });
+    assert_eq!(json["group"], expected);
 }

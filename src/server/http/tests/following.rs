@@ -1,0 +1,224 @@
+//! Streams that stay open: what they say meanwhile, and what ends them.
+
+use super::*;
+use crate::common::ids::Term;
+use crate::group::driver::ReadOutcome;
+use crate::server::stub::serving::{once_answered, small};
+use crate::server::stub::ME;
+use crate::state::catalog::RecoveryCommand;
+use crate::storage::segments::SegmentsError;
+
+/// A stream of events.
+struct Events {
+    body: Body,
+    text: String,
+}
+
+impl Events {
+    async fn open(http: &Http, proof: Proof, path: &str) -> Events {
+        let answer = http.ask(proof, &format!("GET {path}"), &[("accept", "text/event-stream")]).await;
+        assert_eq!(answer.status(), 200);
+        Events { body: answer.into_body(), text: String::new() }
+    }
+
+    /// The lines of the next event, whatever they are. `None` at the end.
+    async fn lines(&mut self) -> Option<String> {
+        while !self.text.contains("\n\n") {
+            let frame = tokio::time::timeout(Duration::from_secs(60), self.body.frame()).await.expect("it goes on")?;
+            self.text += std::str::from_utf8(frame.unwrap().data_ref().unwrap()).unwrap();
+        }
+        Some(self.text.drain(..self.text.find("\n\n")? + 2).collect())
+    }
+
+    /// The data of the next event with this name, among the next few. A record has no name.
+    async fn next(&mut self, name: &str) -> Value {
+        for _ in 0..20 {
+            let lines = self.lines().await.unwrap_or_else(|| panic!("it ends before {name:?}"));
+            let field = |field| lines.lines().find_map(|line| line.strip_prefix(field));
+            if let Some(data) = field("data: ").filter(|_| field("event: ").unwrap_or_default() == name) {
+                return serde_json::from_str(data).unwrap();
+            }
+        }
+        panic!("no {name:?} comes")
+    }
+}
+
+/// A stream that has brought the one record of `t`.
+async fn following(stub: &ServingNode) -> (Events, GroupId) {
+    let group = stub.topic("t", 1, 1)[0];
+    stub.append(group, small(1));
+    let mut events = Events::open(&serving(stub), Proof::Plain, "/topics/t/records").await;
+    assert_eq!(events.next("").await["offset"], 0);
+    (events, group)
+}
+
+#[tokio::test]
+async fn silent_events_have_heartbeats_and_lines_have_nothing_but_records_and_no_proxy_holds_either_back() {
+    let stub = ServingNode::among(1).await;
+    let (group, mut http) = (stub.topic("t", 1, 1)[0], serving(&stub));
+    assert_eq!(std::mem::take(&mut Arc::get_mut(&mut http.0).unwrap().heartbeat), Duration::from_secs(15));
+    let lines = http.ask(Proof::Plain, "GET /topics/t/records?follow", &[]).await;
+    assert_eq!([&lines.headers()["cache-control"], &lines.headers()["x-accel-buffering"]], ["no-store", "no"]);
+    let mut events = Events::open(&http, Proof::Plain, "/topics/t/records").await;
+    assert_eq!(events.lines().await.unwrap(), "retry: 1000\n\n");
+    events.next("start").await;
+    for _ in 0..3 {
+        assert_eq!(events.lines().await.unwrap(), ":\n\n");
+    }
+    stub.append(group, small(1));
+    assert!(lines.into_body().frame().await.unwrap().unwrap().data_ref().unwrap().starts_with(b"{"));
+}
+
+#[test]
+fn a_browser_is_told_to_come_again_only_after_an_error_that_passes() {
+    use tonic::Code::{DataLoss, DeadlineExceeded, Internal, NotFound, OutOfRange, ResourceExhausted, Unavailable};
+    let status = |code| streams::Format::Events.refusal(&tonic::Status::new(code, "")).status().as_u16();
+    let codes = [Unavailable, DeadlineExceeded, ResourceExhausted, NotFound, OutOfRange, DataLoss, Internal];
+    assert_eq!(codes.map(status), [200, 200, 200, 404, 410, 500, 500]);
+}
+
+#[tokio::test]
+async fn a_stream_ends_when_its_partition_is_recovered_or_its_topic_is_made_again_and_its_ids_count_no_more() {
+    for (is_recovered, why) in [(true, "t/0 was recovered"), (false, "t was deleted and made again")] {
+        let stub = ServingNode::among(1).await;
+        let (mut events, group) = following(&stub).await;
+        let again = format!("/topics/t/records?from=1~{:08x}", 0x7474_7474 + group.0);
+        assert_eq!(serving(&stub).get(&again).await.0, 200);
+        let new = stub.catalog().next_group();
+        if is_recovered {
+            let (term, given_up, account) = (Term(1), Vec::new(), "".into());
+            let replace = RecoveryCommand::Replace { group, source: None, node: ME, term, given_up, account };
+            stub.agree(GroupId::CATALOG, &replace.encode());
+        } else {
+            stub.change(CatalogCommand::DeleteTopic { name: "t".into() });
+            stub.create_topic("t", 1);
+        }
+        stub.host(new, crate::state::catalog::TopicKind::Records);
+        stub.append(new, small(3));
+        stub.driver().drop_replica(group);
+        let ended = events.lines().await.unwrap();
+        assert!(ended.starts_with("event: failure") && ended.contains(why) && ended.contains("410"), "{ended}");
+        assert_eq!((events.lines().await, serving(&stub).get(&again).await.0), (None, 410));
+    }
+}
+
+#[tokio::test]
+async fn a_stream_outlasts_a_replica_that_is_away_and_ends_at_damage() {
+    let stub = ServingNode::among(1).await;
+    let (mut events, group) = following(&stub).await;
+    let mut away = stub.driver().groups.remove(&group).unwrap();
+    let (asked, was_asked) = tokio::sync::oneshot::channel();
+    let mut asked = Some(asked);
+    stub.driver().script = Some(Box::new(move |request| {
+        asked.take().map(|asked| asked.send(()));
+        Some(request)
+    }));
+    away.agree(&crate::state::partition::PartitionCommand::Produce { batch: small(1) }.encode());
+    away.catch_up();
+    was_asked.await.unwrap();
+    stub.driver().groups.insert(group, away);
+    assert_eq!(events.next("").await["offset"], 1);
+
+    let damage = ReadOutcome::Failed(SegmentsError::Removed { file: "segment".into() });
+    stub.driver().group(group).records.faults.push_back(damage);
+    stub.append(group, small(1));
+    assert_eq!(events.next("failure").await["status"], 500);
+}
+
+#[tokio::test]
+async fn a_trim_that_overtakes_a_stream_behind_its_first_record_is_told_though_it_began_with_the_earliest() {
+    let stub = ServingNode::among(1).await;
+    let (mut events, group) = following(&stub).await;
+    stub.append(group, small(2));
+    stub.trim(group, 2);
+    assert_eq!(events.next("failure").await["error"], "t/0 starts at offset 2; 1 was trimmed");
+}
+
+#[tokio::test]
+async fn a_stream_that_skips_sends_all_that_was_there_and_later_the_newest_hundred() {
+    let stub = ServingNode::among(1).await;
+    let group = stub.topic("t", 1, 1)[0];
+    stub.append(group, small(150));
+    let mut events = Events::open(&serving(&stub), Proof::Plain, "/topics/t/records?skip").await;
+    for offset in 0..150 {
+        assert_eq!(events.next("").await["offset"], offset);
+    }
+    stub.append(group, small(130));
+    for offset in 180..280 {
+        assert_eq!(events.next("").await["offset"], offset);
+    }
+    assert_eq!(events.next("skipped").await["records"], 30);
+}
+
+#[tokio::test]
+async fn a_partition_that_is_added_is_followed_from_its_first_record_unless_the_stream_has_an_end() {
+    let stub = ServingNode::among(1).await;
+    stub.append(stub.topic("t", 1, 1)[0], small(1));
+    let (http, added) = (serving(&stub), stub.catalog().next_group());
+    let mut follows = Events::open(&http, Proof::Plain, "/topics/t/records?from=latest").await;
+    let mut ends = Events::open(&http, Proof::Plain, "/topics/t/records?follow=false").await;
+    stub.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(2), batch_bytes_max: None });
+    stub.host(added, crate::state::catalog::TopicKind::Records);
+    stub.append(added, small(2));
+    let first = follows.next("").await;
+    assert_eq!([&first["partition"], &first["offset"]], [1, 0]);
+    ends.next("").await;
+    assert!(ends.lines().await.unwrap().starts_with("id: 1~"));
+}
+
+#[tokio::test]
+async fn a_partition_on_another_node_is_asked_for_a_majority_only_where_the_stream_needs_one() {
+    let (stub, other) = (ServingNode::among(2).await, ServingNode::among(2).await);
+    let [group, _] = [&stub, &other].map(|node| node.topic("t", 1, 2)[0]);
+    stub.give_away(group, 2);
+    let (_ports, http) = (stub.link(2, &other).await, serving(&stub));
+    [5_000, 9_000].into_iter().for_each(|time| other.append_at(group, time, small(2)));
+    other.trim(group, 1);
+    let records = async |query: &str| {
+        let (status, text) = http.get(&format!("/topics/t/records?{query}")).await;
+        let lines = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+        (status == 200).then(|| Vec::from_iter(lines.map(|line| line["offset"].as_u64().unwrap())))
+    };
+    assert_eq!(once_answered(async || records("from=@6").await).await, [2, 3]);
+    other.set_majority(group, false);
+    assert_eq!(once_answered(async || records("stale").await).await, [1, 2, 3]);
+    assert_eq!(records("").await, None);
+    let mut events = Events::open(&http, Proof::Plain, "/topics/t/records?from=4").await;
+    events.next("start").await;
+    other.append(group, small(1));
+    assert_eq!(events.next("").await["offset"], 4);
+}
+
+#[tokio::test]
+async fn the_overview_brings_the_records_of_its_topic_and_rates_from_its_second_look_on() {
+    let stub = ServingNode::among(1).await;
+    let group = stub.topic("t", 1, 1)[0];
+    stub.append(group, small(3));
+    stub.set_figures(vec![(group, 3)]);
+    let mut events = Events::open(&serving(&stub), Proof::Plain, "/overview?topic=t&last=1").await;
+    assert_eq!(events.next("").await["offset"], 2);
+    let mut events = Events::open(&serving(&stub), Proof::Plain, "/overview").await;
+    assert_eq!(events.next("cluster").await["topics"][0]["records_second"], Value::Null);
+    once_answered(async || events.next("cluster").await["topics"][0]["records_second"].as_f64()).await;
+}
+
+#[tokio::test]
+async fn the_overview_goes_on_for_a_user_who_may_not_read_its_topic_and_ends_with_its_node() {
+    let stub = ServingNode::among(1).await;
+    stub.topic("t", 1, 1);
+    stub.allow_ann(&[(Operation::Describe, Kind::Topic, "t")]);
+    let mut events = Events::open(&serving(&stub), Proof::Client("ann".into()), "/overview?topic=t").await;
+    assert_eq!(events.next("unread").await["status"], 403);
+    assert_eq!(events.next("cluster").await["user"], "ann");
+    stub.stop();
+    assert_eq!(events.next("failure").await["status"], 503);
+}
+
+#[tokio::test]
+async fn the_overview_ends_when_rights_are_switched_on_and_its_caller_has_no_name() {
+    let stub = ServingNode::among(1).await;
+    let mut events = Events::open(&serving(&stub), Proof::Anonymous, "/overview").await;
+    events.next("cluster").await;
+    stub.allow_ann(&[]);
+    assert_eq!(events.next("failure").await["status"], 401);
+}

@@ -1,0 +1,122 @@
+//! What a survey asks of other nodes, and what it makes of their answers.
+
+use super::*;
+use crate::common::access::{AccessChange, Kind};
+use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId};
+use crate::common::level::Level;
+use crate::common::tls::{Span, TlsMode};
+use crate::group::evidence::{Verdict, VerdictKind};
+use crate::group::host::Differing;
+use crate::peers::{PeerEvent, PeerIdentity, Peers};
+use crate::server::router::Router;
+use crate::server::stub::callers::grant;
+use crate::server::stub::serving::{once_answered, ServingNode};
+use crate::server::stub::StubNode;
+use crate::server::tls::stub::CertificateFile;
+use crate::state::consumers::{Generation, Member};
+use std::time::Duration;
+
+fn asked(local_only: bool, nodes_only: bool, with_work: bool) -> wire::StatusRequest {
+    wire::StatusRequest { local_only, nodes_only, with_work }
+}
+
+/// Node 2 of two. Its certificate has ended.
+async fn second() -> ServingNode {
+    let (mut node, file) = (StubNode::among(2, Level::NEWEST).await, CertificateFile::new(Span { from: 0, until: 1 }));
+    let links = Peers::closed(PeerIdentity::founder(2), tokio::sync::mpsc::channel::<PeerEvent>(1).0).await;
+    let (driver, tls) = (node.router.driver().clone(), file.tls(TlsMode::Also, TlsMode::Off, &node.log));
+    node.router = Router::new(NodeId(2), driver, links, tls, node.router.catalog_view(), Duration::ZERO);
+    ServingNode::of(node)
+}
+
+fn keep_evidence(node: &ServingNode) {
+    let verdict = Verdict { kind: VerdictKind::Condemned, index: LogIndex(2), digests: String::new() };
+    let (group, replica) = (GroupId::CATALOG, ReplicaId::founding(node.service.node()));
+    node.driver().status.differing.push(Differing { group, replica, verdict, is_hosted: false, is_to_go: false });
+}
+
+fn count(texts: &[String], part: &str) -> usize {
+    texts.iter().filter(|text| text.contains(part)).count()
+}
+
+#[tokio::test]
+async fn a_survey_has_the_tls_the_work_and_the_notes_of_all_nodes() {
+    let (one, two) = (ServingNode::among(2).await, second().await);
+    let _ports = one.link(2, &two).await;
+    keep_evidence(&two);
+    two.metrics.appends.durations.add(Duration::ZERO, 3);
+    two.metrics.journal_syncs.add(Duration::ZERO, 4);
+    let both = async |asked| survey(&one.service, asked, false).await.ok().filter(|survey| survey.tls.len() == 2);
+    let Survey { status, notes, tls, work } = once_answered(async || both(asked(false, false, true)).await).await;
+    assert_eq!(Vec::from_iter(tls.iter().map(|node| (node.node, node.clients))), [(1, 0), (2, 1)]);
+    let work = Vec::from_iter(work.iter().map(|work| (work.node, work.append_durations[0], work.sync_durations[0])));
+    assert_eq!(work, [(1, 0, 0), (2, 3, 4)]);
+    let unfit = "node 2 needs other certificate files before it is restarted: its certificate has ended";
+    assert_eq!([count(&status.problems, unfit), count(&status.problems, "evidence")], [1, 0]);
+    assert_eq!([count(&notes, "evidence"), count(&notes, "no TLS for clients: 1")], [1, 1]);
+    assert_eq!(once_answered(async || both(asked(false, false, false)).await).await.work, []);
+
+    let nodes = survey(&one.service, asked(false, true, true), false).await.unwrap();
+    assert_eq!((nodes.tls, nodes.work), (vec![], vec![]));
+    let local = survey(&one.service, asked(true, false, true), true).await.unwrap();
+    assert_eq!((local.tls.len(), local.work.len(), count(&local.notes, "evidence")), (1, 1, 0));
+}
+
+#[tokio::test]
+async fn only_a_survey_of_the_whole_cluster_that_waits_has_the_newest_catalog() {
+    for (local_only, waits, is_newest) in [(false, true, true), (false, false, false), (true, true, false)] {
+        let node = ServingNode::among(1).await;
+        node.create_topic_elsewhere("t", 1);
+        let status = survey(&node.service, asked(local_only, false, false), waits).await.unwrap().status;
+        assert_eq!(status.revision == node.catalog().revision(), is_newest, "{local_only} {waits}");
+    }
+}
+
+#[tokio::test]
+async fn all_but_the_list_of_nodes_takes_the_right_to_describe_the_cluster() {
+    let node = ServingNode::among(1).await;
+    let bob = [AccessChange::AddUser("bob".into()), grant("bob", Operation::Describe, Kind::Cluster, "")];
+    node.allow_ann(&[]);
+    node.change_rights(bob).await;
+    for (user, nodes_only, may) in [("ann", true, true), ("ann", false, false), ("bob", false, true)] {
+        assert_eq!(survey(&node.user(user).await, asked(true, nodes_only, false), false).await.is_ok(), may);
+    }
+}
+
+#[tokio::test]
+async fn a_group_is_described_by_its_coordinator_over_one_hop_and_as_a_read() {
+    let node = ServingNode::among(2).await;
+    node.give_away(node.coordinate(), 2);
+    node.reach(&[2]);
+    let refusal =
+        async |name: &str, is_passed_on| consumer_group(&node.service, name.into(), is_passed_on).await.unwrap_err();
+    assert_eq!(refusal("", false).await.code(), tonic::Code::InvalidArgument);
+    for is_passed_on in [false, true] {
+        let refused = refusal("g", is_passed_on).await;
+        assert_eq!(refused.message().contains("to which it was passed on"), !is_passed_on, "{refused}");
+        assert_eq!(refused.code(), tonic::Code::Unavailable);
+    }
+}
+
+#[test]
+fn a_group_has_its_members_with_their_partitions_and_only_the_offsets_that_were_committed() {
+    let assignment = b"\0\x01\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x03"[..].into();
+    let member =
+        Member { id: "id".into(), client: "client".into(), host: "host".into(), assignment, ..Member::default() };
+    let generation = Generation { members: vec![member], ..Generation::default() };
+    let committed =
+        |partition, offset| PartitionOffset { topic: "t".into(), partition, offset, epoch: 9, text: "".into() };
+    let positions = vec![committed(1, None), committed(2, Some(Offset(5)))];
+    let position = |partition, offset| vec![wire::GroupPosition { topic: "t".into(), partition, offset }];
+    let member =
+        wire::GroupMember { id: "id".into(), client: "client".into(), host: "host".into(), partitions: position(3, 0) };
+    assert_eq!(
+        group_to_wire(GroupDescription { name: "g".into(), state: "Stable", generation }, positions),
+        wire::ConsumerGroup {
+            name: "g".into(),
+            state: "Stable".into(),
+            members: vec![member],
+            positions: position(2, 5)
+        }
+    );
+}
