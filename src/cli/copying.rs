@@ -62,7 +62,7 @@ mod tests {
         let (path, what) = (|| "file".into(), String::new);
         for (error, code) in [
             (RecoveryError::Damaged { path: path(), what: what() }, 7),
-            (IdentityError::Damaged { path: path(), what: "rot".into() }.into(), 7),
+            (IdentityError::Damaged { path: path(), what: "rot" }.into(), 7),
             (RecoveryError::NotFound(what()), 3),
             (RecoveryError::Refused(what()), 4),
             (RecoveryError::Cluster { what: what(), source: ClientError::Unreachable { tried: Vec::new() } }, 5),

@@ -280,7 +280,7 @@ async fn the_last_reasons_of_refusals_are_remembered_once_each() {
         (remembered.len(), remembered[0].starts_with(&format!("node {node} ")))
     };
     assert_eq!([20, 21, 20].map(refuse), [(1, true), (2, true), (2, false)]);
-    assert_eq!((22..40).map(refuse).last(), Some((REJECTIONS_REMEMBERED, true)));
+    assert_eq!(Vec::from_iter((22..40).map(refuse)).pop(), Some((REJECTIONS_REMEMBERED, true)));
     assert_eq!(refuse(20), (REJECTIONS_REMEMBERED, true), "it was forgotten, and is logged again");
 }
 
