@@ -142,7 +142,10 @@ impl Copier {
     ) -> Result<LogCopy, RecoveryError> {
         let log = Rebuilding::begin(base).map_err(|what| RecoveryError::damaged(origin, what))?;
         for dir in &dirs {
-            self.disk.create_dir_all(dir).await.map_err(RecoveryError::disk(dir, "created"))?;
+            // The parent, too: a copy that was broken off may have left it with a name that is not durable.
+            for dir in [dir.parent().unwrap_or(dir), dir] {
+                self.disk.create_dir_all(dir).await.map_err(RecoveryError::disk(dir, "created"))?;
+            }
         }
         let (copier, open, files) = (self.clone(), Vec::new(), Vec::new());
         Ok(LogCopy { copier, group, dirs, layout, log, first_tail: base.tail, open, files })

@@ -58,7 +58,8 @@ pub enum OpenMode {
 pub trait Disk: Send + Sync + 'static {
     /// Opens or creates a file. A created file's name is durable only after [`Disk::sync_dir`].
     fn open(&self, path: &Path, mode: OpenMode, lane: Lane) -> BoxFuture<io::Result<Arc<dyn DiskFile>>>;
-    /// Creates a directory and those above it; one that exists is fine. Syncs every parent it added a name to.
+    /// Creates a directory and those above it; one that exists is fine. Syncs every parent it added a name to, and
+    /// the directory's own parent in any case: a crash may have left the directory with a name that is not durable.
     fn create_dir_all(&self, path: &Path) -> BoxFuture<io::Result<()>>;
     /// What a directory holds, sorted: the path that was asked for, joined with each name.
     fn list(&self, dir: &Path) -> BoxFuture<io::Result<Vec<PathBuf>>>;

@@ -94,15 +94,17 @@ impl Disk for RealDisk {
         let (done, synced) = oneshot::channel();
         let made = self.bulk.run(move || {
             // Asked for here, so that it happens even if nobody waits for it any more.
-            match create_dir(&path)? {
-                Some(parent) => disk.dir_syncs.add(parent, done, &disk.bulk),
-                None => drop(done.send(Ok(()))),
-            }
-            Ok(())
+            let is_new = create_dir(&path)?.is_some();
+            disk.dir_syncs.add(path.parent().unwrap_or(&path), done, &disk.bulk);
+            Ok(is_new)
         });
         Box::pin(async move {
-            made.await?;
-            outcome_of(synced).await
+            let is_new = made.await?;
+            match outcome_of(synced).await {
+                // Somebody else has made it, in a parent that this process can't sync.
+                Err(error) if !is_new && CAN_NOT_SYNC.contains(&error.kind()) => Ok(()),
+                synced => synced,
+            }
         })
     }
 
@@ -460,6 +462,12 @@ fn sync_dir(dir: &Path) -> io::Result<()> {
 async fn outcome_of(done: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
     done.await.unwrap_or_else(|_| Err(io::Error::other("the disk's thread is gone")))
 }
+
+/// What a directory answers that can't be read, or lies on a file system that takes no writes.
+const CAN_NOT_SYNC: [io::ErrorKind; 4] = {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    [PermissionDenied, ReadOnlyFilesystem, InvalidInput, Unsupported]
+};
 
 /// Creates a directory and those above it, whose names it syncs. Returns the parent if the directory's own name is new,
 /// and still to be synced.

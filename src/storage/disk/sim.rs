@@ -376,7 +376,11 @@ impl Disk for SimDisk {
         Box::pin(async move {
             let named = path.clone();
             let create = disk.name_operation(OperationKind::Create, &path);
-            for parent in disk.perform(create, move |state| state.create_dirs(&named)).await? {
+            let mut parents = disk.perform(create, move |state| state.create_dirs(&named)).await?;
+            if parents.is_empty() {
+                parents.extend(path.parent().map(Path::to_owned));
+            }
+            for parent in parents {
                 disk.sync_dir(&parent).await?;
             }
             Ok(())

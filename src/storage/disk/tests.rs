@@ -381,12 +381,21 @@ fn what_lies_in_a_directory_without_a_durable_name_is_lost_with_it() {
     disk.freeze_after(1);
     assert!(now(disk.create_dir_all(dir)).is_err(), "the crash comes before the name is synced");
     let disk = disk.restart();
-    now(disk.create_dir_all(dir)).expect("it is there");
     now(disk.open(file, OpenMode::CreateNew, Lane::Bulk)).expect("created");
     now(disk.sync_dir(dir)).expect("synced");
     assert!(disk.fork().crash_with(&mut |_| Survival::Lost).files().is_empty());
     now(disk.sync_dir(Path::new("/"))).expect("synced");
     assert_eq!(disk.crash_with(&mut |_| Survival::Lost).files(), [file]);
+}
+
+#[test]
+fn a_directory_that_a_crash_left_gets_a_durable_name_when_it_is_created_again() {
+    let (disk, dir) = (SimDisk::new(), Path::new("/new"));
+    disk.freeze_after(1);
+    assert!(now(disk.create_dir_all(dir)).is_err(), "the crash comes before the name is synced");
+    let disk = disk.restart();
+    now(disk.create_dir_all(dir)).expect("it is there");
+    assert!(now(disk.crash_with(&mut |_| Survival::Lost).list(dir)).is_ok());
 }
 
 #[test]

@@ -29,8 +29,7 @@ impl LogDir {
     /// Makes the directory, unless that was done. To be called before a file is created; of a log's jobs that do so
     /// only one runs at a time.
     ///
-    /// What a crash left there goes first, and the directory with it. Its name need not be durable, and no later sync
-    /// would make it so: files that are synced in such a directory are lost with the next power failure.
+    /// What a crash left there goes first.
     pub async fn make(&self, disk: &dyn Disk) -> Result<(), SegmentsError> {
         if self.is_made.load(Ordering::Acquire) {
             return Ok(());
@@ -47,10 +46,7 @@ impl LogDir {
 /// # Errors
 /// Those of the disk.
 pub async fn make_groups_dir(disk: &dyn Disk, path: &Path) -> Result<(), SegmentsError> {
-    disk.create_dir_all(path).await.map_err(|error| SegmentsError::write(path, error))?;
-    // If it was there already, its name need not be durable: a crash may have come in between.
-    let parent = path.parent().unwrap_or(Path::new("."));
-    disk.sync_dir(parent).await.map_err(|error| SegmentsError::sync(parent, error))
+    disk.create_dir_all(path).await.map_err(|error| SegmentsError::write(path, error))
 }
 
 /// What a group's directory holds; nothing if it is not there.

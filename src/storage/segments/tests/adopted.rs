@@ -94,3 +94,13 @@ fn the_newest_header_that_is_whole_and_this_groups_says_how_much_is_taken_over()
         assert_eq!(disk.files().is_empty(), expected.is_none());
     }
 }
+
+#[test]
+fn what_is_taken_over_outlives_the_power_in_a_directory_that_an_earlier_attempt_made() {
+    let ((disk, _), later) = (mending::sealed(), Path::new("/later"));
+    fail(&disk, OperationKind::SyncDir, "/", 0);
+    assert!(now(disk.create_dir_all(later)).is_err(), "its name is not durable");
+    assert_eq!(adopt(&disk, &[DIR], 3), Some((2, 21)));
+    let taken = now(disk.list(later)).expect("it is there");
+    assert_eq!(now(disk.crash_with(&mut |_| Survival::Lost).list(later)).ok(), Some(taken));
+}
