@@ -6,7 +6,11 @@ mod starts;
 pub(super) mod stored;
 
 use super::*;
+use crate::common::ids::{GroupId, LogIndex};
 use crate::group::driver::DriverError;
+use crate::group::effects::UnknownCommand;
+use crate::group::host::HostError;
+use crate::group::replica::ReplicaError;
 use crate::storage::disk::sim::SimDisk;
 use crate::storage::journal::JournalError;
 use identity::IdentityError;
@@ -108,12 +112,19 @@ fn only_damage_counts_as_corruption() {
     let missing = || JournalError::Missing { dir: path() };
     assert!(NodeError::from(missing()).is_corruption());
     assert!(NodeError::from(DriverError::Journal(missing().into())).is_corruption());
+    let (group, index) = (GroupId(1), LogIndex(2));
+    let of_host = |error: HostError| NodeError::from(DriverError::from(error));
+    assert!(of_host(HostError::Recovery { group, reason: String::new() }).is_corruption());
     for error in [
         NodeError::TlsGivenUp,
         NodeError::GivenUp(String::new()),
         NodeError::BeginsAnew,
         JournalError::Stopped { reason: String::new() }.into(),
         DriverError::JournalGone.into(),
+        of_host(HostError::UnknownCommand { group, source: UnknownCommand { index, kind: 255 } }),
+        of_host(HostError::NewerState { group, source: ReplicaError::Newer { level: Level(4), known: Level(3) } }),
+        of_host(HostError::SyncHung { waited_ms: 1 }),
+        of_host(HostError::CatalogDiffers { index }),
         FoundingError::BadAddress { address: String::new() }.into(),
         JoinError::TooOld { cluster: Level(3), known: Level(2) }.into(),
     ] {

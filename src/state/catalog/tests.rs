@@ -105,11 +105,16 @@ impl Story {
         self.machine.apply(EntryStamp { index: LogIndex(self.index), term: Term(1), timestamp }, command).result
     }
 
-    /// Applies a command that must be done, and returns the result's extra.
+    /// Applies a command that must be done, and returns the result's extra. Each state of a short story must come back from
+    /// its snapshot.
     pub(super) fn done(&mut self, command: CatalogCommand) -> u64 {
         match self.apply(&command.encode()) {
             CommandResult::Done { value, extra } => {
                 assert_eq!(value, self.machine.tail().0);
+                if self.index <= 50 {
+                    let snapshot = self.machine.snapshot();
+                    assert_eq!(CatalogMachine::restore(&snapshot).expect("it is read").snapshot(), snapshot);
+                }
                 extra
             }
             other => panic!("{command:?}: {other:?}"),

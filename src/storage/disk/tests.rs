@@ -237,6 +237,15 @@ fn a_file_that_is_replaced_is_the_old_or_the_new_one_after_any_crash_and_the_new
 }
 
 #[test]
+fn a_write_behind_a_quiet_hour_is_late_after_the_longest_spread() {
+    let threads = Threads::start("paced", 1).expect("a thread");
+    let queue = threads.queue();
+    let pace = Pace::over(&queue, Duration::from_secs(3_600));
+    assert!(queue.is_quiet_until(Instant::now() + SPREAD_MAX));
+    assert_eq!(pace.piece(0, 1 << 20), PIECE_BYTES_MAX);
+}
+
+#[test]
 fn a_write_that_has_time_goes_in_small_pieces_until_it_is_late_or_another_waits() {
     let threads = Threads::start("paced", 1).expect("a thread");
     let queue = threads.queue();

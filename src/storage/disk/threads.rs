@@ -87,7 +87,7 @@ impl Queue {
     }
 
     /// Waits until then, unless a job waits for a thread meanwhile. Says whether it came to that.
-    fn is_quiet_until(&self, due: Instant) -> bool {
+    pub(super) fn is_quiet_until(&self, due: Instant) -> bool {
         let mut state = self.lock();
         while state.jobs.is_empty() && !state.closed {
             let Some(left) = due.checked_duration_since(Instant::now()).filter(|left| !left.is_zero()) else {

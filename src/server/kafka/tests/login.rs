@@ -179,6 +179,17 @@ async fn plain_is_offered_within_tls_alone_and_acts_for_nobody_else() {
     }
 }
 
+/// Kafka's clients give up for good on `SASL_AUTHENTICATION_FAILED`, and connect again if they hear nothing.
+#[tokio::test]
+async fn a_node_that_is_too_busy_to_check_a_password_does_not_call_it_wrong() {
+    let node = guarded().await;
+    let _busy = node.service.hold_passwords().await;
+    let mut client = by_tls(&node);
+    shake(&mut client, 1, "PLAIN").await;
+    client.send(SaslAuthenticateRequest { auth_bytes: "\0ann\0secret".into() }).await;
+    assert!(client.end().await.contains("too many passwords wait"));
+}
+
 #[tokio::test]
 async fn a_connection_logs_in_first_or_not_at_all() {
     let node = ServingNode::among(1).await;

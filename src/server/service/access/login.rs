@@ -224,3 +224,11 @@ impl Service {
         Ok((token.to_text(secret), token.ends))
     }
 }
+
+#[cfg(test)]
+impl Service {
+    /// No password is checked while this is held.
+    pub(in crate::server) async fn hold_passwords(&self) -> OwnedMutexGuard<()> {
+        self.guard.passwords.turn.clone().lock_owned().await
+    }
+}

@@ -64,7 +64,7 @@ fn topics_of_the_cluster_are_bounded() {
     let catalog = Arc::make_mut(&mut story.machine.catalog);
     let topic = catalog.topic("t1").unwrap().clone();
     (2..TOPICS_MAX).for_each(|number| _ = catalog.topics.insert(format!("t{number}").into(), topic.clone()));
-    story.done(create("last", 1, 1));
+    assert!(matches!(story.apply(&create("last", 1, 1).encode()), CommandResult::Done { .. }));
     let bound = Rejection::LimitReached { which: Bound::Topics as u64, limit: TOPICS_MAX as u64 };
     assert_eq!(story.apply(&create("more", 1, 1).encode()), CommandResult::Rejected(bound));
 }
