@@ -12,7 +12,7 @@ mod support;
 #[cfg(not(madsim))]
 mod tests {
     use super::support::trace::{self, Call, Moment, Sent};
-    use super::support::{wait_for, Cluster};
+    use super::support::{expect, free_ports, wait_for, Cluster, Scratch, BALSA};
     use balsa::batch::{BatchBuilder, RecordRef};
     use balsa::client::NewTopic;
     use balsa::common::wire::{self, log_client::LogClient};
@@ -454,6 +454,22 @@ mod tests {
         assert!(!check_receipt([Some(90), None, Some(101)]));
         assert!(!check_receipt([Some(90), None, None]));
         assert!(!check_receipt([None, None, None]));
+    }
+
+    #[test]
+    fn nothing_is_kept_in_a_new_folder_whose_name_is_not_synced() {
+        if !trace::can_trace("the test of new folders") {
+            return;
+        }
+        let scratch = Scratch::new("honest-folders");
+        for (name, command) in
+            [("up", format!("up --nodes 1 --port {}", free_ports(10))), ("authority", "certificate authority".into())]
+        {
+            let failing = trace::failing("fsync", "EIO", 1, &[&scratch.0], &[], &scratch.0.join("trace"));
+            let mut traced = std::process::Command::new("timeout");
+            traced.arg("60").args(failing).arg(BALSA).args(command.split(' ')).arg("--dir").arg(scratch.0.join(name));
+            expect(&traced.output().expect("it runs"), 1, &["cannot write", "Input/output error"]);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use super::output::{counted, Out};
 use super::start::read_config;
 use super::Common;
 use crate::common::clock::Clock;
+use crate::common::directories;
 use crate::common::ids::NodeId;
 use crate::common::limits::NODES_MAX;
 use crate::node::config::{ConfigFile, NodeConfig};
@@ -67,7 +68,7 @@ impl NewClusterArgs {
     /// Writes the cluster. If that fails, the folder is left empty.
     pub(super) async fn found(&self, copier: &Copier, remnant: &Remnant) -> Result<(Founded, Vec<NewNode>), Failure> {
         // Only then is it known where a path such as `new/../old` leads.
-        let made = fs::create_dir_all(&self.dir).and_then(|()| fs::read_dir(&self.dir));
+        let made = directories::create_durable(&self.dir).and_then(|()| fs::read_dir(&self.dir));
         made.map_err(|error| Failure::failed(format!("cannot use {}: {error}", self.dir.display())))?;
         self.check_dir()?;
         let written = self.write(copier, remnant).await;

@@ -8,6 +8,7 @@ pub mod aside;
 pub mod backoff;
 pub mod clock;
 pub mod dial;
+pub mod directories;
 pub mod ids;
 pub mod kept_bytes;
 pub mod level;

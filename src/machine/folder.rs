@@ -1,5 +1,6 @@
 //! A copy's folder: its name, its newest snapshot, and the snapshots with which it differed from others.
 
+use crate::common::directories;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -20,7 +21,7 @@ pub(super) struct Folder {
 impl Folder {
     /// Takes the folder for this copy alone. A new folder gets the name `fresh`.
     pub fn take(path: &Path, fresh: String) -> io::Result<Folder> {
-        fs::create_dir_all(path)?;
+        directories::create_durable(path)?;
         let lock = File::create(path.join("lock"))?;
         for attempt in 1.. {
             match lock.try_lock() {
@@ -52,7 +53,7 @@ impl Folder {
         self.replace(&format!("differed-at-{offset}"), evidence)?;
         match fs::remove_file(self.path.join(SNAPSHOT)) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-            _ => File::open(&self.path)?.sync_all(),
+            _ => directories::sync(&self.path),
         }
     }
 
@@ -73,7 +74,7 @@ impl Folder {
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(new, self.path.join(name))?;
-        File::open(&self.path)?.sync_all()
+        directories::sync(&self.path)
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::cli::exit::Failure;
 use crate::common::clock::Clock;
+use crate::common::directories;
 use crate::common::ids::TimestampMs;
 use crate::common::tls::{self, Holder, Issued, Span, Unfit};
 use std::fs;
@@ -110,7 +111,8 @@ pub(in crate::cli) fn place(file: &Path, text: &str, is_secret: bool) -> Result<
 }
 
 fn replace(file: &Path, text: &str, is_secret: bool) -> io::Result<()> {
-    fs::create_dir_all(file.parent().unwrap_or(Path::new("")))?;
+    let dir = file.parent().unwrap_or(Path::new(""));
+    directories::create_durable(dir)?;
     let new = file.with_extension("new");
     let _ = fs::remove_file(&new); // one that was left would keep its mode
     let mut options = fs::OpenOptions::new();
@@ -120,5 +122,6 @@ fn replace(file: &Path, text: &str, is_secret: bool) -> io::Result<()> {
     let mut written = options.open(&new)?;
     written.write_all(text.as_bytes())?;
     written.sync_all()?;
-    fs::rename(new, file)
+    fs::rename(new, file)?;
+    directories::sync(dir)
 }

@@ -14,6 +14,7 @@ pub(super) use secure::{make_certificates, ADMINISTRATOR};
 
 use super::exit::Failure;
 use super::start::read_config;
+use crate::common::directories;
 use crate::common::limits::NODES_MAX;
 use crate::node::config::shell_path_advice;
 use crate::node::config::{ConfigFile, NodeConfig};
@@ -275,7 +276,11 @@ pub(in crate::cli) fn config_file(dir: &Path, id: u32) -> PathBuf {
 fn write_config(dir: &Path, config: &ConfigFile) -> Result<PathBuf, Failure> {
     let file = dir.join("node.toml");
     let text = config.to_toml().map_err(|error| Failure::failed(format!("cannot write a configuration: {error}")))?;
-    let written = fs::create_dir_all(dir).and_then(|()| fs::write(&file, text));
+    let written = directories::create_durable(dir).and_then(|()| {
+        fs::write(&file, text)?;
+        File::open(&file)?.sync_all()?;
+        directories::sync(dir)
+    });
     written.map_err(|error| Failure::failed(format!("cannot write {}: {error}", file.display())))?;
     Ok(file)
 }

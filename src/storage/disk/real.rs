@@ -14,6 +14,7 @@
 
 use super::threads::{LastWrite, Pace, Queue, Threads, PIECE_BYTES_MAX};
 use super::{memory, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
+use crate::common::directories;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions, TryLockError};
@@ -94,17 +95,13 @@ impl Disk for RealDisk {
         let (done, synced) = oneshot::channel();
         let made = self.bulk.run(move || {
             // Asked for here, so that it happens even if nobody waits for it any more.
-            let is_new = create_dir(&path)?.is_some();
+            let is_new = directories::create(&path)?;
             disk.dir_syncs.add(path.parent().unwrap_or(&path), done, &disk.bulk);
             Ok(is_new)
         });
         Box::pin(async move {
             let is_new = made.await?;
-            match outcome_of(synced).await {
-                // Somebody else has made it, in a parent that this process can't sync.
-                Err(error) if !is_new && CAN_NOT_SYNC.contains(&error.kind()) => Ok(()),
-                synced => synced,
-            }
+            directories::excuse_parent(outcome_of(synced).await, is_new)
         })
     }
 
@@ -454,36 +451,8 @@ fn write_parts(file: &File, position: u64, parts: &[Bytes]) -> io::Result<()> {
     Ok(())
 }
 
-fn sync_dir(dir: &Path) -> io::Result<()> {
-    let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
-    File::open(dir)?.sync_all()
-}
-
 async fn outcome_of(done: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
     done.await.unwrap_or_else(|_| Err(io::Error::other("the disk's thread is gone")))
-}
-
-/// What a directory answers that can't be read, or lies on a file system that takes no writes.
-const CAN_NOT_SYNC: [io::ErrorKind; 4] = {
-    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
-    [PermissionDenied, ReadOnlyFilesystem, InvalidInput, Unsupported]
-};
-
-/// Creates a directory and those above it, whose names it syncs. Returns the parent if the directory's own name is new,
-/// and still to be synced.
-fn create_dir(path: &Path) -> io::Result<Option<&Path>> {
-    if path.as_os_str().is_empty() || path.is_dir() {
-        return Ok(None);
-    }
-    let parent = path.parent().unwrap_or(Path::new("."));
-    if let Some(above) = create_dir(parent)? {
-        sync_dir(above)?;
-    }
-    match fs::create_dir(path) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists && path.is_dir() => {}
-        other => other?,
-    }
-    Ok(Some(parent))
 }
 
 /// Who waits for the sync of a directory that has not begun. One sync serves all that ask until then: a thousand groups
@@ -504,7 +473,7 @@ impl DirSyncs {
         let (syncs, dir) = (self.clone(), dir.to_owned());
         drop(threads.run(move || {
             let served = syncs.lock().remove(&dir).unwrap_or_default();
-            let synced = sync_dir(&dir);
+            let synced = directories::sync(&dir);
             for done in served {
                 let outcome = synced.as_ref().copied().map_err(|error| io::Error::new(error.kind(), error.to_string()));
                 let _ = done.send(outcome); // nobody waits any more

@@ -1,0 +1,66 @@
+//! Real directories whose names outlive a power failure. Otherwise all that was synced in them can be lost with the name.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+
+/// Creates a directory and those above it. Its name is durable afterwards, also if a crash had left it there.
+///
+/// # Errors
+/// Those of the file system.
+pub fn create_durable(path: &Path) -> io::Result<()> {
+    let is_new = create(path)?;
+    excuse_parent(sync(path.parent().unwrap_or(path)), is_new)
+}
+
+/// The same, but the sync of its parent is left to the caller. Returns whether the directory is new.
+///
+/// # Errors
+/// Those of the file system.
+pub fn create(path: &Path) -> io::Result<bool> {
+    if path.as_os_str().is_empty() || path.is_dir() {
+        return Ok(false);
+    }
+    if let Some(parent) = path.parent().filter(|parent| !parent.is_dir()) {
+        create_durable(parent)?;
+    }
+    match fs::create_dir(path) {
+        Err(error) if error.kind() == ErrorKind::AlreadyExists && path.is_dir() => Ok(true),
+        created => created.map(|()| true),
+    }
+}
+
+/// Makes the names in a directory durable.
+///
+/// # Errors
+/// Those of the file system.
+pub fn sync(dir: &Path) -> io::Result<()> {
+    let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
+    File::open(dir)?.sync_all()
+}
+
+/// Somebody else may have made a directory in a parent that this process can't read, or that takes no writes.
+///
+/// # Errors
+/// Any other failure of the parent's sync, and all of them if the directory is new.
+pub fn excuse_parent(synced: io::Result<()>, is_new: bool) -> io::Result<()> {
+    use ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    synced.or_else(|error| match error.kind() {
+        PermissionDenied | ReadOnlyFilesystem | InvalidInput | Unsupported if !is_new => Ok(()),
+        _ => Err(error),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_parent_that_can_not_be_synced_is_excused_for_an_old_directory_alone() {
+        let is_excused = |kind: ErrorKind| [false, true].map(|is_new| excuse_parent(Err(kind.into()), is_new).is_ok());
+        for kind in [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem, ErrorKind::InvalidInput] {
+            assert_eq!(is_excused(kind), [true, false], "{kind}");
+        }
+        assert_eq!(is_excused(ErrorKind::Other), [false, false]);
+    }
+}
