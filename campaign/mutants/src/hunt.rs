@@ -19,8 +19,8 @@ const ROUNDS: [u64; 8] = [50, 300, 1_000, 3_000, 8_000, 20_000, 60_000, u64::MAX
 /// Tests share a process until they take so long together.
 const BATCH_TIME: Duration = Duration::from_millis(100);
 
-/// No unit test waits so long for anything that comes.
-const UNIT_SLEEP_MAX: Duration = Duration::from_secs(10);
+/// No test without real nodes waits so long for anything that comes.
+const SLEEP_MAX: Duration = Duration::from_secs(10);
 
 /// No process runs longer, by the clock. It leaves its mutant unjudged then.
 const CLOCK_MAX: Duration = Duration::from_secs(3_600);
@@ -166,7 +166,7 @@ impl Hunt {
     fn run_tests(&self, tests: &[&Test], settings: &[(&str, &OsStr)], processor: Duration) -> Result<Ended> {
         // A test that fails leaves its files behind.
         let scratch = std::env::temp_dir().join(format!("mutants-{:x}", stamp((std::process::id(), settings))));
-        let asleep = if tests[0].suite == Suite::Unit { UNIT_SLEEP_MAX } else { CLOCK_MAX };
+        let asleep = if matches!(tests[0].suite, Suite::Unit | Suite::Library) { SLEEP_MAX } else { CLOCK_MAX };
         let once = || -> Result<Ended> {
             std::fs::create_dir_all(&scratch)?;
             let mut command = command(tests, &self.folder);

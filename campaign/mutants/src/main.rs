@@ -58,7 +58,7 @@ struct Options {
         long,
         value_name = "SUITE,..",
         value_delimiter = ',',
-        default_value = "unit,scenarios,batch,journal,segments"
+        default_value = "unit,scenarios,batch,journal,segments,library,transcripts"
     )]
     suites: Vec<Suite>,
     /// Tests at once [default: one for each processor]

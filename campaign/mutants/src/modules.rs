@@ -1,6 +1,8 @@
 //! Which parts of Balsa get mutants, and which tests look for them.
 
-use crate::suites::Suite::{self, Batch, Journal, Processes, Scenarios, Segments, Simulator, Unit};
+use crate::suites::Suite::{
+    self, Batch, Journal, Library, Processes, Scenarios, Segments, Simulator, Transcripts, Unit,
+};
 
 pub struct Module {
     pub name: &'static str,
@@ -11,6 +13,8 @@ pub struct Module {
     pub suites: &'static [Suite],
 }
 
+const OF_CLIENTS: &[Suite] = &[Unit, Library, Transcripts, Processes, Simulator];
+
 const fn state(name: &'static str, paths: &'static [&'static str]) -> Module {
     Module { name, paths, unit_tests: "state::", suites: &[Unit, Simulator] }
 }
@@ -20,8 +24,13 @@ const fn outer(name: &'static str, paths: &'static [&'static str], unit_tests: &
     Module { name, paths, unit_tests, suites: &[Unit, Processes, Simulator] }
 }
 
-/// A file belongs to the first that has it. The command line has no mutants: it ends processes and removes folders.
-pub const MODULES: [Module; 21] = [
+/// What says where a node listens and writes. No node starts with such a mutant.
+const fn settings(name: &'static str, paths: &'static [&'static str], unit_tests: &'static str) -> Module {
+    Module { name, paths, unit_tests, suites: &[Unit] }
+}
+
+/// A file belongs to the first that has it.
+pub const MODULES: [Module; 27] = [
     state("state/access", &["src/state/access/"]),
     state("state/catalog", &["src/state/catalog/"]),
     state("state/consumers", &["src/state/consumers/"]),
@@ -29,6 +38,7 @@ pub const MODULES: [Module; 21] = [
     state("state/partition", &["src/state/partition/"]),
     state("state/shared", &["src/state/"]),
     Module { name: "group/host", paths: &["src/group/host/"], unit_tests: "group::", suites: &[Unit, Simulator] },
+    outer("group/driver", &["src/group/driver/", "src/group/jobs.rs", "src/group/mend.rs"], "group::"),
     Module {
         name: "group/replica",
         paths: &["src/group/"],
@@ -65,14 +75,18 @@ pub const MODULES: [Module; 21] = [
     outer("server/kafka", &["src/server/kafka/"], "server::"),
     outer("server/service", &["src/server/service/"], "server::"),
     outer("server/other", &["src/server/"], "server::"),
+    settings("node/config", &["src/node/config"], "node::config::"),
     outer("node", &["src/node/"], "node::"),
     outer("machine", &["src/machine/"], "machine::"),
-    outer("client", &["src/client/"], "client::"),
+    outer("peers", &["src/peers/"], "peers::"),
+    Module { name: "client", paths: &["src/client/"], unit_tests: "client::", suites: OF_CLIENTS },
+    Module { name: "common", paths: &["src/common/"], unit_tests: "", suites: OF_CLIENTS },
+    settings("cli/start", &["src/cli/start.rs", "src/cli/up.rs", "src/cli/local/", "src/cli/servers.rs"], "cli::"),
+    Module { name: "cli", paths: &["src/cli/"], unit_tests: "cli::", suites: &[Unit, Transcripts] },
 ];
 
-/// Tests, what serves only tests, the parts of `src/group` that are not pure, what says where a node listens and writes,
-/// and what touches real files.
-const APART: [&str; 14] = [
+/// Tests, what serves only tests, and what ends processes or removes folders that a user names.
+const APART: [&str; 15] = [
     "/tests.rs",
     "/tests/",
     "/golden.rs",
@@ -80,10 +94,11 @@ const APART: [&str; 14] = [
     "/rehearsal.rs",
     "/simulated.rs",
     "/stub",
-    "src/group/driver/",
-    "src/group/jobs.rs",
-    "src/group/mend.rs",
-    "src/node/config",
+    "src/cli/bench/failover.rs",
+    "src/cli/child.rs",
+    "src/cli/local/nodes.rs",
+    "src/cli/new_cluster.rs",
+    "src/common/probe.rs",
     "src/storage/disk/file_system.rs",
     "src/storage/disk/real.rs",
     "src/storage/disk/sim",

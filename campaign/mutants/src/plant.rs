@@ -14,6 +14,21 @@ use syn::{Attribute, BinOp, Block, Expr, Pat, Signature, Stmt, Token};
 /// So much of its code names a mutant.
 const CODE_CHARS_MAX: usize = 100;
 
+/// The methods whose closure is a condition.
+const TAKE_PREDICATES: [&str; 11] = [
+    "all",
+    "any",
+    "filter",
+    "find",
+    "is_none_or",
+    "is_ok_and",
+    "is_some_and",
+    "position",
+    "retain",
+    "skip_while",
+    "take_while",
+];
+
 pub struct Mutant {
     /// Switches it on. It changes with the code before it, so nothing that is kept refers to it.
     pub number: u32,
@@ -66,6 +81,10 @@ enum Piece {
 
 fn text(text: &str) -> Piece {
     Piece::Text(text.to_owned())
+}
+
+fn source_of(code: &impl Spanned) -> Piece {
+    Piece::Source(code.span().byte_range())
 }
 
 struct Edit {
@@ -169,7 +188,7 @@ impl Finder<'_> {
     }
 
     fn comparison(&mut self, binary: &syn::ExprBinary, change: &str, test: &str) {
-        let [left, right] = [&binary.left, &binary.right].map(|side| Piece::Source(side.span().byte_range()));
+        let [left, right] = [&binary.left, &binary.right].map(source_of);
         let end = text(&format!(")) {{ (left, right) => {test} }})"));
         let all = binary.span().byte_range();
         self.add(all.clone(), all, &[change], vec![text("(match (&("), left, text("), &("), right, end]);
@@ -196,6 +215,35 @@ impl Finder<'_> {
             let changes: Vec<&str> = changes.iter().map(String::as_str).collect();
             self.add(call.span().byte_range(), call.span().byte_range(), &changes, vec![Piece::Text(all)]);
         }
+    }
+
+    /// The pattern of an `if let` fits no more. A lone statement in it is left out anyway.
+    fn pattern(&mut self, branch: &syn::ExprIf, fit: &syn::ExprLet) {
+        let is_lone = matches!(&branch.then_branch.stmts[..], [Stmt::Expr(expr, Some(_))] if has_effect(expr));
+        if is_lone && branch.else_branch.is_none() {
+            return;
+        }
+        let (matched, pattern, then) = (source_of(&fit.expr), source_of(&fit.pat), source_of(&branch.then_branch));
+        let otherwise = branch.else_branch.as_ref().map_or(text("{}"), |(_, other)| source_of(other));
+        let head = [text("{ match "), matched, text(" { "), pattern, text(" if !@ON => ")];
+        let pieces = head.into_iter().chain([then, text(", _ => "), otherwise, text(" } }")]).collect();
+        let place = branch.if_token.span.byte_range().start..branch.span().byte_range().end;
+        self.add(place, fit.span().byte_range(), &["never"], pieces);
+    }
+
+    /// What a closure picks by is a condition, too. With `&&` or `||` it has the mutants of its operands.
+    fn predicate(&mut self, closure: &syn::ExprClosure) {
+        let is_joined = matches!(&*closure.body, Expr::Binary(both) if matches!(both.op, BinOp::And(_) | BinOp::Or(_)));
+        if !is_joined && matches!(closure.output, syn::ReturnType::Default) {
+            self.condition(&closure.body);
+        }
+    }
+
+    /// Other code takes the place of a call.
+    fn instead(&mut self, call: &syn::ExprMethodCall, change: &str, other: impl IntoIterator<Item = Piece>) {
+        let kept = [text(" } else { "), source_of(call), text(" })")];
+        let pieces = [text("(if @ON { ")].into_iter().chain(other).chain(kept).collect();
+        self.add(call.span().byte_range(), call.span().byte_range(), &[change], pieces);
     }
 
     fn step(&mut self, binary: &syn::ExprBinary, change: &str) {
@@ -244,7 +292,10 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     }
 
     fn visit_expr_if(&mut self, branch: &'ast syn::ExprIf) {
-        self.condition(&branch.cond);
+        match &*branch.cond {
+            Expr::Let(fit) => self.pattern(branch, fit),
+            condition => self.condition(condition),
+        }
         visit::visit_expr_if(self, branch);
     }
 
@@ -293,16 +344,30 @@ impl<'ast> Visit<'ast> for Finder<'_> {
     }
 
     fn visit_expr_method_call(&mut self, call: &'ast syn::ExprMethodCall) {
-        let other = [("min", "max"), ("max", "min")].into_iter().find(|(name, _)| call.method == name);
-        if let Some((name, other)) = other {
-            let (all, method) = (call.span().byte_range(), call.method.span().byte_range());
-            let changed = [Piece::Source(all.start..method.start), text(other), Piece::Source(method.end..all.end)];
-            let kept = [text(" } else { "), Piece::Source(all.clone()), text(" })")];
-            let pieces = [text("(if @ON { ")].into_iter().chain(changed).chain(kept).collect();
-            self.add(all.clone(), all, &[&format!("{name} to {other}")], pieces);
+        let (all, method) = (call.span().byte_range(), call.method.span().byte_range());
+        let named = |name| [Piece::Source(all.start..method.start), text(name), Piece::Source(method.end..all.end)];
+        match (call.method.to_string().as_str(), call.args.first()) {
+            ("min", _) => self.instead(call, "min to max", named("max")),
+            ("max", _) => self.instead(call, "max to min", named("min")),
+            ("or", Some(second)) => {
+                let swapped = [text("("), source_of(second), text(").or("), source_of(&call.receiver), text(")")];
+                self.instead(call, "the second first", swapped);
+            }
+            ("unwrap_or", Some(default)) => self.instead(call, "always the default", [source_of(default)]),
+            ("then" | "then_some", Some(_)) => self.condition(&call.receiver),
+            (name, Some(Expr::Closure(closure))) if TAKE_PREDICATES.contains(&name) => self.predicate(closure),
+            _ => {}
         }
         visit::visit_expr_method_call(self, call);
     }
+
+    fn visit_expr_lit(&mut self, literal: &'ast syn::ExprLit) {
+        if matches!(literal.lit, syn::Lit::Bool(_)) {
+            self.wrap(literal.span().byte_range(), &["the opposite"], "(", " != @ON)");
+        }
+    }
+
+    fn visit_attribute(&mut self, _: &'ast Attribute) {}
 
     fn visit_stmt(&mut self, statement: &'ast Stmt) {
         let place = statement.span().byte_range();
@@ -419,6 +484,22 @@ mod tests {
             "Some(B) if (d) && on(1 + 0) => false, Some(C) if (d) && on(1 + 1) => false, Some(B | C) if d => true";
         let text = planted(source).text.replace("crate::mutant::", "");
         assert_eq!(text, format!("fn f() -> bool {{ matches!(a, B); (match a {{ {arms}, _ => false }}) }}"));
+    }
+
+    #[test]
+    fn a_pattern_fits_no_more_unless_that_only_leaves_a_statement_out() {
+        let source = "fn f() { if let A(a) = b { g(); } if let A(a) = b { a } else { c } }";
+        assert_eq!(names(source), ["f: left out: g();", "f: never: let A(a) = b"]);
+        assert!(planted(source).text.contains("{ match b { A(a) if !crate::mutant::on(2) => { a }, _ => { c } } }"));
+    }
+
+    #[test]
+    fn what_picks_a_value_picks_another() {
+        let source = "fn f() { a.filter(|b| c).or(d).unwrap_or(false) }";
+        let changes = names(source).into_iter().map(|name| name.split(": ").nth(1).unwrap().to_owned());
+        assert!(changes.eq(["always the default", "the second first", "always", "never", "the opposite"]));
+        let text = planted("fn f() { a.or(b) }").text.replace("crate::mutant::", "");
+        assert_eq!(text, "fn f() { (if on(1) { (b).or(a) } else { a.or(b) }) }");
     }
 
     #[test]

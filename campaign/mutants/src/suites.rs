@@ -13,12 +13,14 @@ pub enum Suite {
     Batch,
     Journal,
     Segments,
+    Library,
+    Transcripts,
     Processes,
     Simulator,
 }
 
 /// The test programs that run whole nodes. Those that judge speed or draw their faults at random are left out.
-const WITH_NODES: [&str; 22] = [
+const WITH_NODES: [&str; 21] = [
     "append",
     "bad_input",
     "cli",
@@ -28,7 +30,6 @@ const WITH_NODES: [&str; 22] = [
     "founding",
     "in_process",
     "kafka",
-    "library",
     "members",
     "monitoring",
     "outages",
@@ -51,7 +52,8 @@ const TURNS: u64 = 16;
 pub struct Test {
     pub suite: Suite,
     pub program: PathBuf,
-    /// For the simulator, its arguments. With processes, the program's name, a space, and the test's.
+    /// For the simulator, its arguments. With processes, the program's name, a space, and the test's. For a case of a
+    /// transcript, the test's name, a space, and the rule.
     pub name: String,
     /// Of its name and its files.
     pub stamp: u64,
@@ -65,6 +67,8 @@ impl Suite {
             Suite::Batch => &["batch"],
             Suite::Journal => &["journal_crash"],
             Suite::Segments => &["segments_crash"],
+            Suite::Library => &["library"],
+            Suite::Transcripts => &["cli"],
             Suite::Processes => &WITH_NODES,
             Suite::Simulator => &["sim"],
         }
@@ -75,19 +79,17 @@ impl Suite {
         let flags = "build.rustflags=['--cfg','madsim','--cfg','planted']";
         match self {
             Suite::Unit => vec!["test", "--no-run", "--lib"],
-            Suite::Scenarios | Suite::Batch | Suite::Journal | Suite::Segments | Suite::Processes => {
-                ["test", "--no-run"]
-                    .into_iter()
-                    .chain(self.targets().iter().flat_map(|name| ["--test", name]))
-                    .collect()
-            }
             Suite::Simulator => {
                 vec!["build", "--profile", "sim", "--features", "simulation", "--bin", "sim", "--config", flags]
             }
+            _ => ["test", "--no-run"].into_iter().chain(self.targets().iter().flat_map(|it| ["--test", it])).collect(),
         }
     }
 
     pub fn tests(self, target: &str, program: &Path, copy: &Copy) -> Result<Vec<Test>> {
+        if self == Suite::Transcripts {
+            return cases(program, copy);
+        }
         let names: Vec<String> = if self == Suite::Simulator {
             let turns =
                 (0..TURNS).flat_map(|turn| WORLDS.map(|(world, seeds)| (world, turn * seeds..(turn + 1) * seeds)));
@@ -109,7 +111,7 @@ impl Suite {
 
     /// Whether several of its tests may run in one process.
     pub fn shares_a_process(self) -> bool {
-        !matches!(self, Suite::Processes | Suite::Simulator)
+        !matches!(self, Suite::Transcripts | Suite::Processes | Suite::Simulator)
     }
 
     /// Whether a change of this file may change what a test finds.
@@ -126,6 +128,12 @@ impl Suite {
             Suite::Batch => file.starts_with("tests/batch"),
             Suite::Journal => file.starts_with("tests/journal_"),
             Suite::Segments => file.starts_with("tests/segments_"),
+            Suite::Library => {
+                let module = test.rsplit_once("::").map_or("main".into(), |(module, _)| module.replace("::", "/"));
+                let path = file.strip_prefix("tests/library/").and_then(|path| path.strip_suffix(".rs"));
+                path.is_some_and(|path| module.starts_with(path))
+            }
+            Suite::Transcripts => false,
             Suite::Processes => {
                 test.split(' ').next() == file.strip_prefix("tests/").and_then(|path| path.split(['/', '.']).next())
             }
@@ -134,11 +142,35 @@ impl Suite {
     }
 }
 
+/// Each case of a transcript is a test: few of them reach any one mutant.
+fn cases(program: &Path, copy: &Copy) -> Result<Vec<Test>> {
+    let mut tests = Vec::new();
+    for file in &copy.files {
+        let Some(name) = file.strip_prefix("tests/cli/transcripts/").and_then(|it| it.strip_suffix(".txt")) else {
+            continue;
+        };
+        let text = std::fs::read_to_string(copy.root.join(file))?;
+        let mut cases = text.split("\n== ");
+        let shared = cases.next();
+        tests.extend(cases.map(|case| Test {
+            suite: Suite::Transcripts,
+            program: program.into(),
+            name: format!("transcripts::{name} {}", case.lines().next().unwrap_or_default()),
+            stamp: stamp((shared, case)),
+        }));
+    }
+    Ok(tests)
+}
+
 /// Runs tests of one suite on one thread. It takes several only if they may share a process.
 pub fn command(tests: &[&Test], folder: &Path) -> Command {
     let mut command = Command::new(&tests[0].program);
     match tests[0].suite {
         Suite::Simulator => command.args(tests[0].name.split(' ')).args(["--jobs", "1"]),
+        Suite::Transcripts => {
+            let (test, rule) = tests[0].name.split_once(' ').expect("a case has a rule");
+            command.args(["--exact", test]).env("BALSA_CASE", rule)
+        }
         _ => command
             .args(["--test-threads", "1", "--exact"])
             .args(tests.iter().filter_map(|test| test.name.rsplit(' ').next())),

@@ -1,7 +1,8 @@
 //! Each command against a scripted server: what it asks for, what it prints, and its exit code.
 //!
 //! A transcript is a file of cases. Each has a [server](crate::stand_in) and a folder of its own. What stands before the
-//! first case belongs to all of them. An indented line continues the one before it.
+//! first case belongs to all of them. An indented line continues the one before it. `BALSA_CASE` chooses the cases whose
+//! rules begin so.
 //!
 //! | line | meaning |
 //! |---|---|
@@ -62,7 +63,9 @@ fn check(name: &str) {
     let text = fs::read_to_string(format!("{TRANSCRIPTS}/{name}.txt")).expect("the transcript").replace("\n    ", " ");
     let mut cases = text.split("\n== ");
     let (shared, mut wrong) = (cases.next().unwrap_or_default(), Vec::new());
-    for (rule, case) in cases.map(|case| case.split_once('\n').expect("a case has lines")) {
+    let wanted = std::env::var("BALSA_CASE").unwrap_or_default();
+    let cases = cases.map(|case| case.split_once('\n').expect("a case has lines"));
+    for (rule, case) in cases.filter(|(rule, _)| rule.starts_with(&wanted)) {
         let found = run_case(&Scratch::new(&format!("transcript-{name}")).0, &format!("{shared}\n{case}"));
         wrong.extend(found.into_iter().map(|what| format!("== {rule}\n{what}")));
     }
