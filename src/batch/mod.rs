@@ -25,6 +25,7 @@ pub use builder::{BatchBuilder, RecordRef};
 pub use chain::{chain_next, digest};
 pub(crate) use header::epoch_of;
 pub use header::{peek, put_unstamped, split, stamp, unstamp, BatchHeader, BatchProducer, BatchSummary, HEADER_LEN};
+pub(crate) use packed::admit_packed;
 pub use packed::{is_packed, log_timed, unpack, validate_packed, PackedError};
 pub use records::{records, Headers, Record, RecordHeader, Records};
 pub use validate::{validate, validate_stamped, BatchError};

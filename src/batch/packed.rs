@@ -1,6 +1,6 @@
 //! Batches whose records are compressed, as Kafka's producers send them.
 //!
-//! They are stored and served as they came. So what is in them is checked once, as they arrive: unpacked up to a bound,
+//! Their records are stored and served as they came. So what is in them is checked once, as they arrive: unpacked up to a bound,
 //! every record like one of a plain batch. A record must fit into a plain batch: readers who take no codecs get the
 //! records in such ones.
 
@@ -53,23 +53,36 @@ pub fn is_packed(batch: &[u8]) -> bool {
 /// # Errors
 /// Whatever is wrong with it first. Nothing happened.
 pub fn validate_packed(batch: &Bytes, bytes_max: usize) -> Result<BatchSummary, PackedError> {
+    let (header, _) = check_packed(batch, bytes_max)?;
+    Ok(BatchSummary { base_offset: Offset::ZERO, ..header.summary() })
+}
+
+/// Checks a batch as [`validate_packed`] does, and returns it as it is to be stored: with the highest timestamp of its
+/// records in the header, which a search by time goes by. Some producers leave that to the server.
+pub(crate) fn admit_packed(batch: Bytes, bytes_max: usize) -> Result<Bytes, PackedError> {
+    let (header, newest) = check_packed(&batch, bytes_max)?;
+    Ok(if header.max_timestamp == newest { batch } else { retimed(&batch, 0, newest) })
+}
+
+/// Returns the header, and the highest timestamp of a record.
+fn check_packed(batch: &Bytes, bytes_max: usize) -> Result<(BatchHeader, i64), PackedError> {
     let header = BatchHeader::decode(batch).ok_or(BatchError::TooShort { len: batch.len(), min: HEADER_LEN })?;
     check_header(&header, batch, bytes_max, CODECS)?;
     if header.attributes & CODECS == 0 {
-        check_records(&header, batch, true)?;
-    } else {
-        let unpacked = unpacked(&header, batch)?;
-        check_records(&header, &unpacked, true)?;
-        let (mut at, max) = (HEADER_LEN, BATCH_BYTES_MAX - OVERHEAD_MAX);
-        for number in 0..header.records_count as u32 {
-            let before = at;
-            read_record(&unpacked, &mut at, number)?;
-            if at - before > max {
-                return Err(PackedError::RecordTooLong { number, len: at - before, max });
-            }
+        let newest = check_records(&header, batch, true)?;
+        return Ok((header, newest));
+    }
+    let unpacked = unpacked(&header, batch)?;
+    let newest = check_records(&header, &unpacked, true)?;
+    let (mut at, max) = (HEADER_LEN, BATCH_BYTES_MAX - OVERHEAD_MAX);
+    for number in 0..header.records_count as u32 {
+        let before = at;
+        read_record(&unpacked, &mut at, number)?;
+        if at - before > max {
+            return Err(PackedError::RecordTooLong { number, len: at - before, max });
         }
     }
-    Ok(BatchSummary { base_offset: Offset::ZERO, ..header.summary() })
+    Ok((header, newest))
 }
 
 /// The records of a batch in plain ones of at most `BATCH_BYTES_MAX`, stamped like it. A plain one stays as it is.
@@ -112,11 +125,15 @@ pub fn unpack(batch: &Bytes) -> Result<Vec<Bytes>, PackedError> {
 /// A stamped batch whose records have the log's time.
 #[must_use]
 pub fn log_timed(batch: &Bytes, time: TimestampMs) -> Bytes {
+    retimed(batch, HAS_LOG_TIME, time.0 as i64)
+}
+
+fn retimed(batch: &Bytes, more_attributes: i16, max_timestamp: i64) -> Bytes {
     let mut timed = BytesMut::from(&batch[..]);
     if timed.len() >= HEADER_LEN {
-        let attributes = (&timed[ATTRIBUTES_AT..]).get_i16() | HAS_LOG_TIME;
+        let attributes = (&timed[ATTRIBUTES_AT..]).get_i16() | more_attributes;
         timed[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
-        timed[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&(time.0 as i64).to_be_bytes());
+        timed[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&max_timestamp.to_be_bytes());
         let crc = crc32c::crc32c(&timed[CRC_COUNTS_FROM..]);
         timed[CRC_AT..CRC_COUNTS_FROM].copy_from_slice(&crc.to_be_bytes());
     }
@@ -239,6 +256,17 @@ mod tests {
         let zstd = ruzstd::encoding::compress_to_vec(records, ruzstd::encoding::CompressionLevel::Fastest);
         let packs = [(1, gzip.finish().unwrap()), (2, snappy), (2, framed), (3, lz4.finish().unwrap()), (4, zstd)];
         packs.into_iter().map(|(codec, records)| packed(plain, codec, records)).collect()
+    }
+
+    #[test]
+    fn a_header_gets_the_highest_timestamp_of_its_records_and_keeps_all_else() {
+        let plain = plain(3, 10);
+        for right in all_codecs(&plain).into_iter().chain([plain]) {
+            assert_eq!(admit_packed(right.clone(), 999).unwrap().as_ptr(), right.as_ptr(), "it is not copied");
+            for said in [-1, 1, 3] {
+                assert_eq!(admit_packed(retimed(&right, 0, said), 999).unwrap(), right, "{said}");
+            }
+        }
     }
 
     #[test]

@@ -158,22 +158,23 @@ fn check_attributes(attributes: i16) -> Result<(), BatchError> {
     }
 }
 
-/// `any_names`: those of headers need not be text.
-pub(super) fn check_records(header: &BatchHeader, batch: &[u8], any_names: bool) -> Result<(), BatchError> {
-    let mut at = HEADER_LEN;
+/// Returns the highest timestamp of a record. `any_names`: those of headers need not be text.
+pub(super) fn check_records(header: &BatchHeader, batch: &[u8], any_names: bool) -> Result<i64, BatchError> {
+    let (mut at, mut newest) = (HEADER_LEN, NO_TIMESTAMP);
     for number in 0..header.records_count as u32 {
         let span = read_record(batch, &mut at, number)?;
         if i64::from(span.offset_delta) != i64::from(number) {
             return Err(BatchError::OffsetDeltaWrong { number, delta: span.offset_delta });
         }
         let (base, delta) = (header.base_timestamp, span.timestamp_delta);
-        if base.checked_add(delta).is_none_or(|timestamp| timestamp < NO_TIMESTAMP) {
+        let Some(timestamp @ NO_TIMESTAMP..) = base.checked_add(delta) else {
             return Err(BatchError::RecordTimestamp { number, base, delta });
-        }
+        };
+        newest = newest.max(timestamp);
         walk_headers(batch, &span, number, any_names)?;
     }
     if at != batch.len() {
         return Err(BatchError::BytesLeft { len: batch.len() - at });
     }
-    Ok(())
+    Ok(newest)
 }

@@ -83,7 +83,7 @@ impl Service {
         target: &Target,
         batch: Bytes,
     ) -> Result<oneshot::Receiver<crate::group::driver::CommitResult>, Cause> {
-        batch::validate_packed(&batch, target.topic.batch_bytes_max as usize)?;
+        let batch = batch::admit_packed(batch, target.topic.batch_bytes_max as usize)?;
         if !self.router.leader(target.group()).is_here() {
             return Err(self.no_leader(target.to_string(), target.group()));
         }

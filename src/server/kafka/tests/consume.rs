@@ -194,6 +194,21 @@ async fn a_time_finds_the_first_kept_record_that_its_producer_made_then_or_later
 }
 
 #[tokio::test]
+async fn a_time_finds_records_whose_producer_left_the_highest_timestamp_to_the_server() {
+    let node = ServingNode::among(1).await;
+    node.topic("t", 1, 1);
+    let mut client = Client::of(&node);
+    for batch in [timed(&[10, 40, 20]), gzipped(&timed(&[30, 60, 50]))] {
+        let mut batch = batch.to_vec();
+        batch[35..43].fill(0xff);
+        let crc = crc32c::crc32c(&batch[21..]);
+        batch[17..21].copy_from_slice(&crc.to_be_bytes());
+        assert_eq!(client.produce("t", 0, batch.into()).await.error_code, NONE);
+    }
+    assert_eq!(offsets_at(&mut client, &[21, 51, 61]).await, [(1, 40), (4, 60), (-1, -1)]);
+}
+
+#[tokio::test]
 async fn a_topic_with_the_logs_time_is_read_and_searched_by_it() {
     let node = ServingNode::among(1).await;
     let group = node.topic("t", 1, 1)[0];
