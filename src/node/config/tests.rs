@@ -320,6 +320,9 @@ fn settings_of_tls_that_would_have_no_effect_are_refused() {
         let error = brief(&format!("tls = 'also'\n{lines}")).unwrap_err();
         assert!(error.contains(expected), "{error}");
     }
+    for alone in ["tls_clients_certificate = 'required'", "tls_clients_names = ['CN=*']"] {
+        assert!(read_with(alone).unwrap_err().contains("has no effect by itself; add tls_clients_ca"), "{alone}");
+    }
     for key in ["tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"] {
         assert!(read_with(&format!("{key} = 'f'")).unwrap_err().contains("stands there without tls"), "{key}");
         let error = read_with(&format!("tls_nodes = 'only'\n{key} = 'f'")).unwrap_err();

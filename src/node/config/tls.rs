@@ -21,7 +21,9 @@ impl Checker<'_> {
             (_, Some(wanted)) if nodes != TlsMode::Off => ("tls_nodes", wanted),
             (None, None) => {
                 let Some((key, file)) = files.into_iter().find_map(|(key, file)| Some((key, file.as_ref()?))) else {
-                    return Ok(None);
+                    // Both need `tls_clients_ca`.
+                    self.is_clients_certificate_optional(raw)?;
+                    return self.clients_names(raw).map(|_| None);
                 };
                 let way_out = "add tls = \"also\" to take clients with TLS as well, or \"only\" to take no others";
                 return Err(self.refuse(key, file, "stands there without tls, and has no effect", way_out));
