@@ -32,7 +32,8 @@ pub(super) async fn report(disk: &dyn Disk, path: &Path, report: &mut Report<'_>
             if let Ending::Torn { position } | Ending::Zeros { position } = found.ending {
                 report.damage(file, position, "a sealed segment ends with its last frame");
             }
-        } else {
+        } else if file != path || found.ending != Ending::Exact {
+            // A sealed segment that is named alone need not be the last.
             hold_against_journal(disk, file, &found, report).await?;
         }
         before = Some(found);
@@ -64,8 +65,10 @@ async fn hold_against_journal(
     found: &SegmentReport,
     report: &mut Report<'_>,
 ) -> Result<(), String> {
-    let (Ok(header), Ending::Torn { position } | Ending::Zeros { position }) = (&found.header, found.ending) else {
-        return Ok(());
+    let Ok(header) = &found.header else { return Ok(()) };
+    let position = match found.ending {
+        Ending::Torn { position } | Ending::Zeros { position } => position,
+        Ending::Exact => found.file_bytes,
     };
     let last = found.last_index.unwrap_or(header.base.index);
     let data_dir = std::path::absolute(file).ok().and_then(|file| Some(file.ancestors().nth(3)?.to_owned()));

@@ -148,6 +148,18 @@ fn a_segment_that_is_missing_or_of_another_log_is_damage_where_the_next_one_begi
 }
 
 #[test]
+fn a_lost_newest_segment_is_damage_if_the_journal_says_that_it_was_synced() {
+    let synced = "entries through 8 were synced, says the journal; the last one here is 7";
+    for recorded in [7, 8] {
+        let node = Stopped::new("newest", "data", recorded);
+        assert!(node.disk.lose_file(&node.segment(8)));
+        let expected = if recorded == 8 { json!([[node.segment(5), synced]]) } else { json!([]) };
+        assert_eq!(node.damage(Kind::Segment, &node.group()), expected);
+        assert_eq!(node.damage(Kind::Segment, &node.segment(5)), json!([]), "one file tells nothing of the next");
+    }
+}
+
+#[test]
 fn a_torn_end_is_damage_in_a_sealed_segment_and_where_the_journal_says_that_it_was_synced() {
     let synced = "entries through 10 were synced, says the journal; the last one here is 9";
     for recorded in [9, 10] {
