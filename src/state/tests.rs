@@ -1,13 +1,14 @@
 //! What concerns all machines: which commands they and a full disk take, and how a loss is told.
 
-use super::catalog::{CatalogCommand, ConfigureTopic, RecoveryCommand, TopicKind, TopicSettings};
+use super::catalog::{self, CatalogCommand, ConfigureTopic, RecoveryCommand, TopicKind, TopicSettings};
 use super::codec::{DecodeError, Reader};
 use super::consumers::{ConsumersCommand, SetBack};
-use super::keys::{KeysCommand, TxnOperation, TxnRequest};
+use super::keys::{KeysCommand, TxnOperation, TxnRequest, TxnResponse};
 use super::loss::{account, Ending};
-use super::partition::PartitionCommand;
+use super::partition::{self, PartitionCommand};
+use super::proposal::Proposal;
 use super::Machine;
-use crate::common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs, TopicId};
+use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, ReplicaId, Revision, Term, TimestampMs, TopicId};
 use crate::common::level::Level;
 use crate::common::limits::{ACCOUNT_BYTES_MAX, COMMAND_BYTES_MAX};
 use crate::common::results::{CommandResult, Rejection};
@@ -165,4 +166,100 @@ fn an_account_that_is_too_long_counts_what_it_leaves_out() {
     let told = account("head", &Vec::from_iter((0..5_000).map(|partition| whole("t", partition))));
     let last = format!("and {} more partitions", 5_000 - (told.lines().count() - 2));
     assert!(told.len() <= ACCOUNT_BYTES_MAX && told.ends_with(&last), "{} bytes", told.len());
+}
+
+#[test]
+fn an_ending_tells_its_time_in_the_words_of_its_kind_and_names_five_consumer_groups() {
+    let dated = |topic| Ending { time: Some(TimestampMs(86_401_000)), ..whole(topic, 2) }.to_string();
+    let texts = [
+        "t/2 ends at offset 9",
+        "the keys end with their last known change",
+        "committed offsets end with the last known one",
+    ];
+    assert_eq!(
+        ["t", ":keys", ":consumers"].map(dated),
+        texts.map(|text| format!("{text}, of 1970-01-02 00:00:01 UTC"))
+    );
+    let gone = |topic| Ending { time: None, ..whole(topic, 0) }.to_string();
+    assert_eq!([":keys", ":consumers"].map(gone), ["no key is left", "no committed offset is left"]);
+
+    let set_back = |was| SetBack { group: "g".into(), topic: TopicId([1; 16]), partition: 0, was: Offset(was) };
+    for (count, rest) in [(5, ""), (6, "; so are 1 more")] {
+        let text = Ending { set_back: (1..=count).map(set_back).collect(), ..whole("t", 0) }.to_string();
+        assert!(text.ends_with(&format!("had read to 5, and is set back{rest}")), "{text}");
+    }
+}
+
+#[test]
+fn only_a_partition_has_readers_and_notes_jumps_and_each_view_is_of_its_own_kind() {
+    let of = |kind| Machine::initial_partition(GroupId(1), kind, 0);
+    let snapshots = [of(TopicKind::Records), Machine::initial_catalog(), of(TopicKind::Keys), of(TopicKind::Consumers)];
+    for (number, snapshot) in snapshots.iter().enumerate() {
+        let (machine, from) = (Machine::restore(snapshot).unwrap(), TimestampMs(7));
+        let view = machine.view();
+        let is =
+            [view.partition().is_some(), view.catalog().is_some(), view.keys().is_some(), view.consumers().is_some()];
+        assert_eq!(is, [0, 1, 2, 3].map(|kind| kind == number));
+        let jump = (number == 0).then(|| PartitionCommand::Jump { from }.encode());
+        assert_eq!(
+            (machine.has_readers(), machine.jumped(from), machine.must_not_go_back()),
+            (number == 0, jump, false)
+        );
+    }
+    let made_again = Machine::restore(&Machine::initial_partition(GroupId(1), TopicKind::Keys, 3)).unwrap();
+    assert_eq!(made_again.view().keys().unwrap().revision(), 1 + (3 << 44));
+}
+
+#[test]
+fn a_command_takes_a_step_for_each_kibibyte_and_the_log_keeps_ten_thousand() {
+    let mut machine = Machine::restore(&Machine::initial_partition(GroupId(1), TopicKind::Keys, 0)).unwrap();
+    let place = EntryStamp { index: LogIndex(2), term: Term(1), timestamp: TimestampMs(1) };
+    let mut apply = |bytes: usize| {
+        machine.apply(place, &put(bytes - (put(bytes).len() - bytes)));
+        (machine.log_start().0, machine.tail().0)
+    };
+    assert_eq!([1_023, 1_024].map(&mut apply), [(0, 1), (0, 3)]);
+    assert_eq!([999 << 10; 10].map(apply)[8..], [(0, 9_003), (3, 10_003)]);
+}
+
+#[test]
+fn a_reply_takes_each_number_of_a_result_for_what_it_is() {
+    fn reply<R>(proposal: Proposal<R>, command: &Bytes) -> R {
+        assert_eq!(proposal.command, command);
+        (proposal.read)(5, 6 << 32 | 7, Bytes::from_static(b"\x10\x01")).expect("it is read")
+    }
+    let (extra, producer) = (6 << 32 | 7, ProducerId(9));
+    let (delete, read) = (CatalogCommand::DeleteTopic { name: "t".into() }, RecoveryCommand::Read { through: 1 });
+    assert_eq!(reply(delete.change(), &delete.encode()), Revision(5));
+    assert_eq!(reply(delete.join(), &delete.encode()), (Revision(5), ReplicaId(extra)));
+    assert_eq!(reply(read.change(), &read.encode()), (Revision(5), GroupId(extra)));
+    assert_eq!(reply(ConfigureTopic::default().change(), &ConfigureTopic::default().encode()), Revision(5));
+    let give = CatalogCommand::GiveProducers { count: 3 }.encode();
+    assert_eq!(reply(CatalogCommand::give_producers(3), &give), ProducerId(extra));
+
+    let open = PartitionCommand::OpenSession { name: Some("n".into()) }.encode();
+    let opened = reply(PartitionCommand::open_session(Some("n".into())), &open);
+    assert_eq!((opened.producer, opened.epoch, opened.next_sequence), (ProducerId(5), 6, 7));
+    let query = PartitionCommand::QuerySession { producer }.encode();
+    assert_eq!(reply(PartitionCommand::query_session(producer), &query), (Offset(5), extra));
+    reply(
+        PartitionCommand::close_session(producer, 2),
+        &PartitionCommand::CloseSession { producer, epoch: 2 }.encode(),
+    );
+
+    let (compact, succeeded) =
+        (KeysCommand::Compact { revision: 1 }, TxnResponse { succeeded: true, ..<_>::default() });
+    assert_eq!(reply(compact.change(), &compact.encode()), (5, Offset(extra)));
+    let transact = KeysCommand::Transact(TxnRequest::default()).encode();
+    assert_eq!(reply(KeysCommand::transact(TxnRequest::default()), &transact), (succeeded, Offset(extra)));
+    assert_eq!(reply(KeysCommand::renew_lease(4), &KeysCommand::RenewLease { id: 4 }.encode()), 5);
+    assert_eq!(reply(KeysCommand::look_at_lease(4), &KeysCommand::LookAtLease { id: 4 }.encode()), 5);
+}
+
+/// Segments keep these numbers.
+#[test]
+fn each_bound_is_known_by_its_own_number() {
+    let of_partition = (0..99).filter_map(|code| Some((code, partition::Bound::from_code(code)? as u64)));
+    let of_catalog = (0..99).filter_map(|code| Some((code, catalog::Bound::from_code(code)? as u64)));
+    assert!(of_partition.chain(of_catalog).eq((1..=5).chain(33..=39).map(|code| (code, code))));
 }

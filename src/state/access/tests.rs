@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::common::access::{AccessChange, AccessChange::*, Names};
+use crate::common::limits::{ACCESS_BYTES_MAX, RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
 use crate::state::codec::Reader;
 use bytes::{Bytes, BytesMut};
 use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
@@ -211,4 +212,63 @@ fn a_user_is_shown_its_own_part_and_nothing_else() {
     let shown = access.of_user(&"ann".into());
     assert!(shown.users().keys().eq([&Arc::from("ann")]) && shown.roles().iter().eq([&Arc::from("r")]));
     assert!(shown.rights().eq([&own]) && shown.secret == [0; 32]);
+}
+
+#[test]
+fn each_switch_covers_its_own_kinds_comes_back_alone_and_is_shown_to_users() {
+    for (switch, is_on) in
+        [(SwitchKeys(true), [true, false, false, false]), (SwitchRest(true), [false, true, true, true])]
+    {
+        let mut access = Access::default();
+        assert_eq!(access.secret(), None);
+        change(&mut access, &[AddUser("ann".into()), assign("ann", ROOT), switch]).unwrap();
+        for access in [Access::decode(&mut Reader::new(&snapshot(&access))).unwrap(), access.of_user(&"bob".into())] {
+            assert_eq!([Kind::Keys, Kind::Topic, Kind::Group, Kind::Cluster].map(|kind| access.is_on_for(kind)), is_on);
+            assert_eq!((access.is_on(), access.revision()), (true, Revision(1)));
+        }
+    }
+}
+
+#[test]
+fn each_change_that_does_not_fit_is_refused_with_its_own_fault() {
+    use AccessFault::*;
+    let mut access = Access::default();
+    change(&mut access, &[AddUser("ann".into()), AddRole("r".into())]).unwrap();
+    let [password, _] = AccessChange::set_password("bob", b"secret", [1; 16]);
+    for (refused, fault) in [
+        (AddUser("ann".into()), UserExists),
+        (RemoveUser("bob".into()), NoSuchUser),
+        (password, NoSuchUser),
+        (assign("bob", "s"), NoSuchUser),
+        (Unassign { user: "bob".into(), role: "r".into() }, NoSuchUser),
+        (AddRole("r".into()), RoleExists),
+        (RemoveRole("s".into()), NoSuchRole),
+        (Unassign { user: "ann".into(), role: "r".into() }, NotAssigned),
+        (Revoke(right("User:ann", topic(Operation::Read, "a"), false)), NoSuchRight),
+        (RemoveVerifier("ann".into(), Mechanism::Sha512), NoSuchVerifier),
+    ] {
+        assert_eq!(change(&mut access, &[AddRole("t".into()), refused, AddRole("u".into())]), Err((fault, 1)));
+    }
+}
+
+#[test]
+fn rights_that_fill_their_room_to_the_last_byte_come_back_with_the_longest_names() {
+    let (mut access, name) = (Access::default(), "n".repeat(USER_NAME_BYTES_MAX));
+    let verifier = Verifier::from_salted_password(Mechanism::Sha512, b"salted", &[1; 128], 16_384);
+    let (user, role) = (AddUser(name.as_str().into()), AddRole(name.as_str().into()));
+    change(&mut access, &[user, role, assign(&name, &name), SetVerifier(name.as_str().into(), verifier)]).unwrap();
+    let grant = |number: usize, bytes: usize| {
+        Grant(right(&format!("Role:{name}"), topic(Operation::Read, &format!("{number:0bytes$}")), false))
+    };
+    let mut add =
+        |changes: &[AccessChange]| change(&mut access, changes).map(|()| ACCESS_BYTES_MAX - snapshot(&access).len());
+    let before = add(&[]).unwrap();
+    let longest = before - add(&[grant(0, RIGHT_NAME_BYTES_MAX)]).unwrap();
+    let left =
+        add(&Vec::from_iter((1..before / longest - 1).map(|number| grant(number, RIGHT_NAME_BYTES_MAX)))).unwrap();
+    // Two shorter ones share what is left.
+    let names = left - 2 * (longest - RIGHT_NAME_BYTES_MAX);
+    let last = |more| [grant(0, names / 2), grant(1, names - names / 2 + more)];
+    assert_eq!([add(&last(1)), add(&last(0))], [Err((AccessFault::Full, 1)), Ok(0)]);
+    assert!(Access::decode(&mut Reader::new(&snapshot(&access))) == Ok(access));
 }

@@ -261,7 +261,7 @@ impl History for CatalogHistory {
         check_forward(step.before.catalog(), step.after.catalog(), step.at);
         check_revision(step.before.catalog(), step.after.catalog(), step.at);
         let restored = CatalogMachine::restore(&step.after.snapshot()).expect("a snapshot is restored");
-        check(restored.catalog(), step.at);
+        assert_eq!(restored.catalog(), step.after.catalog(), "{}", step.at);
     }
 }
 

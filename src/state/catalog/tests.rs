@@ -2,6 +2,7 @@
 
 mod moves;
 mod nodes;
+mod snapshots;
 mod topics;
 
 use super::command::{Bootstrap, CatalogCommand, NodeRegistration};
@@ -112,8 +113,7 @@ impl Story {
             CommandResult::Done { value, extra } => {
                 assert_eq!(value, self.machine.tail().0);
                 if self.index <= 50 {
-                    let snapshot = self.machine.snapshot();
-                    assert_eq!(CatalogMachine::restore(&snapshot).expect("it is read").snapshot(), snapshot);
+                    self.assert_restored();
                 }
                 extra
             }

@@ -259,7 +259,7 @@ pub struct Compacted {
 }
 
 /// Nodes, topics, partitions and leaders at one revision.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Catalog {
     /// Invariant: the revision of the newest event, if there is one.
     pub(super) revision: Revision,

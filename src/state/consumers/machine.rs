@@ -34,7 +34,7 @@ pub struct ConsumerGroup {
 }
 
 /// All groups.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Consumers {
     pub(super) steps: u64,
     pub(super) timestamp: TimestampMs,

@@ -1,6 +1,7 @@
 //! What groups of consumers are promised, and random histories of them.
 
 mod model;
+mod snapshots;
 
 use super::*;
 use crate::common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs, TopicId};
@@ -251,6 +252,7 @@ impl History for ConsumersHistory {
         let uncounted = members.filter(|member| snapshot[0] == 2 && member.brought.is_empty()).count() * 4;
         let whole = 1 + 8 + 8 + 4 + consumers.bytes + uncounted;
         assert_eq!(snapshot.len(), whole, "{}: what is counted is what is written", step.at);
+        assert_eq!(ConsumersMachine::restore(&snapshot).map(|it| it.view()), Ok(consumers), "{}", step.at);
     }
 }
 

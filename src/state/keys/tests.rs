@@ -2,6 +2,7 @@
 
 mod model;
 mod requests;
+pub(super) mod snapshots;
 
 use super::{KeysCommand, KeysMachine};
 use crate::common::ids::{LogIndex, Term, TimestampMs};

@@ -1,6 +1,7 @@
 //! The partition's rules, each told as a story.
 
 mod model;
+mod snapshots;
 
 use super::command::{opened, AppendCommand, Fence, PartitionCommand};
 use super::state::{Bound, PartitionMachine, PartitionSettings};

@@ -247,3 +247,30 @@ fn only_a_node_that_leaves_is_forgotten_and_the_catalog_never_loses_its_last_vot
     story.done(place(0, &[2]));
     assert_eq!(story.proposed(&[]), [], "the one that is to vote is gone, and no other is up");
 }
+
+#[test]
+fn the_keys_follow_the_number_of_nodes_that_take_replicas() {
+    let mut story = Story::of(3);
+    let (topic, kind) = (topic_id(9), TopicKind::Keys);
+    story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: false });
+    assert_eq!(story.moves(&[1, 2, 3]), [place(1, &[1, 2, 3])]);
+    story.done(mark(3, NodeMark::Draining));
+    assert_eq!(story.moves(&[1, 2, 3]), []);
+}
+
+#[test]
+fn a_cluster_whose_nodes_all_go_stays_as_it_is() {
+    let mut story = Story::with_replicas(3, &[&[1]]);
+    for (node, its) in [(1, NodeMark::Draining), (2, NodeMark::Leaving), (3, NodeMark::Leaving)] {
+        story.done(mark(node, its));
+    }
+    assert_eq!(story.proposed(&[1, 2, 3]), []);
+}
+
+#[test]
+fn a_condemned_newcomer_gives_way_to_the_present_voters_and_an_only_voter_stays() {
+    let mut story = Story::with_replicas(2, &[&[1]]);
+    assert_eq!(without(story.machine.catalog(), GroupId(1), ReplicaId::founding(NodeId(1))), None);
+    story.done(place(1, &[2]));
+    assert_eq!(without(story.machine.catalog(), GroupId(1), ReplicaId::new(NodeId(2), 2)), Some(place(1, &[1])));
+}

@@ -6,7 +6,7 @@ use crate::common::limits::{
 };
 use crate::group::machine::Command;
 use crate::state::catalog::command::{PRODUCERS_GIVEN_MAX, TOPIC_NAME_BYTES_FIRST};
-use crate::state::catalog::{ConfigureTopic, RecoveryCommand, TopicKind};
+use crate::state::catalog::{ConfigureTopic, RecoveryCommand, Topic, TopicKind};
 
 fn set(name: &str, change: SettingsChange) -> CatalogCommand {
     CatalogCommand::SetTopic { name: name.into(), change }
@@ -267,4 +267,65 @@ fn the_first_releases_command_takes_no_longer_name_than_it_did() {
     let forged = Bytes::from([&plain[..1], &longer[1..=plain.len()]].concat());
     assert_eq!(story.apply(&forged), CommandResult::Rejected(Rejection::Malformed));
     assert!(matches!(story.apply(&plain), CommandResult::Done { .. }));
+}
+
+#[test]
+fn topics_that_are_not_a_users_are_found_by_their_kind_alone() {
+    let mut story = Story::with_replicas(1, &[&[1]]);
+    let (topic, kind) = (topic_id(9), TopicKind::Keys);
+    story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: false });
+    assert_eq!(story.refused(alter(":keys", Some(2), None)), Rejection::NotFound);
+    let catalog = story.machine.catalog();
+    assert!(catalog.topics().map(|topic| &*topic.name).eq(["t1"]) && catalog.topic(":keys").is_none());
+    assert_eq!([kind, TopicKind::Consumers].map(|kind| catalog.internal_group(kind)), [Some(GroupId(2)), None]);
+}
+
+#[test]
+fn each_change_of_a_topic_leaves_all_that_it_does_not_name() {
+    let mut story = Story::of(2);
+    let settings = TopicSettings { retention_ms: Some(5), retention_bytes: Some(6), has_log_time: true };
+    let (topic, name) = (topic_id(1), Arc::<str>::from("t"));
+    let [partitions, replication, batch_bytes_max] = [1, 1, 77];
+    story.done(CatalogCommand::CreateTopic {
+        topic,
+        name: name.clone(),
+        partitions,
+        replication,
+        batch_bytes_max,
+        settings,
+    });
+    let mut expected = Topic::clone(story.machine.catalog().topic("t").unwrap());
+    assert_eq!((expected.settings, expected.batch_bytes_max), (settings, 77));
+    let change = SettingsChange { retention_ms: Some(Some(8)), ..SettingsChange::default() };
+    let configure = |batch_bytes_max| {
+        let kept = [("k".into(), Some("v".into()))].into();
+        ConfigureTopic { name: name.clone(), batch_bytes_max, kept, ..ConfigureTopic::default() }.encode()
+    };
+    type Effect = fn(&mut Topic);
+    let changes: [(Bytes, Effect); 6] = [
+        (configure(None), |_| ()),
+        (alter("t", Some(2), None).encode(), |topic| topic.groups = vec![GroupId(1), GroupId(2)].into()),
+        (CatalogCommand::SetReplication { name: name.clone(), replication: 2 }.encode(), |topic| topic.replication = 2),
+        (set("t", change).encode(), |topic| topic.settings.retention_ms = Some(8)),
+        (alter("t", None, Some(88)).encode(), |topic| topic.batch_bytes_max = 88),
+        (configure(Some(0)), |topic| topic.batch_bytes_max = BATCH_BYTES_MAX as u32),
+    ];
+    for (command, effect) in changes {
+        story.apply(&command);
+        effect(&mut expected);
+        let catalog = story.machine.catalog();
+        assert_eq!((&**catalog.topic("t").unwrap(), catalog.kept_settings(topic).unwrap().len()), (&expected, 1));
+    }
+}
+
+#[test]
+fn keys_count_as_made_again_if_a_group_is_gone_and_the_first_event_too() {
+    for (oldest, times) in [(1, 0), (2, 1)] {
+        let mut story = Story::with_replicas(1, &[&[1]]);
+        story.done(delete("t1"));
+        Arc::make_mut(&mut story.machine.catalog).events.remove_before(&Revision(oldest));
+        let (topic, kind) = (topic_id(9), TopicKind::Keys);
+        story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: true });
+        assert_eq!(story.machine.catalog().keys_made_again(), times);
+    }
 }

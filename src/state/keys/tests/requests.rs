@@ -257,3 +257,44 @@ fn a_refused_command_takes_no_step_of_the_log() {
     story.refused(&KeysCommand::RenewLease { id: 9 });
     assert_eq!(story.done(&KeysCommand::Compact { revision: 3 }), (revision, tail + 1));
 }
+
+#[test]
+fn a_checksum_is_that_of_the_keys_at_its_revision_and_tells_values_leases_and_versions_apart() {
+    let mut story = three_keys();
+    let then = story.machine.view().checksum(0);
+    story.transact([delete("a", "")]);
+    story.done(&KeysCommand::Compact { revision: 5 });
+    let keys = story.machine.view();
+    assert_eq!(
+        [4, 5, 7].map(|at| keys.checksum(at)),
+        [Err(KeysRejection::Compacted), then, Err(KeysRejection::FutureRevision)]
+    );
+    let after = |changes: Vec<Request>| {
+        let mut story = three_keys();
+        changes.into_iter().for_each(|change| drop(story.transact([change])));
+        story.machine.view().checksum(0).expect("it can be read")
+    };
+    let last =
+        [put("z", "1", 0), put("z", "2", 0), put("y", "1", 0), put("z", "1", 7), put("z1", "", 0), delete("z", "")];
+    let sums = std::collections::BTreeSet::from_iter(last.map(|change| after(vec![change])));
+    assert_eq!(sums.len(), 6);
+}
+
+#[test]
+fn a_comparison_of_an_unknown_kind_holds_as_in_etcd() {
+    let keys = three_keys().machine.view();
+    for (target, result) in [(9, CompareResult::Equal as i32), (CompareTarget::Version as i32, 9)] {
+        let compare = vec![Compare { key: "a".into(), target, result, ..Compare::default() }];
+        assert!(keys.look(&TxnRequest { compare, ..TxnRequest::default() }).expect("it reads nothing").succeeded);
+    }
+}
+
+#[test]
+fn a_range_whose_old_values_are_too_large_for_an_answer_is_not_deleted() {
+    let mut story = Story::new();
+    let half = "x".repeat(KEYS_ANSWER_BYTES_MAX / 2);
+    let _ = ["a", "b"].map(|key| story.transact([put(key, &half, 0)]));
+    let range = DeleteRangeRequest { key: "a".into(), range_end: "c".into(), prev_kv: true };
+    let deleting = KeysCommand::Transact(of([Request::RequestDeleteRange(range)]));
+    assert_eq!((story.refused(&deleting), story.machine.view().len()), (KeysRejection::AnswerTooLarge, 2));
+}
