@@ -58,9 +58,29 @@ mod tests {
     #[test]
     fn a_parent_that_can_not_be_synced_is_excused_for_an_old_directory_alone() {
         let is_excused = |kind: ErrorKind| [false, true].map(|is_new| excuse_parent(Err(kind.into()), is_new).is_ok());
-        for kind in [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem, ErrorKind::InvalidInput] {
+        for kind in [
+            ErrorKind::PermissionDenied,
+            ErrorKind::ReadOnlyFilesystem,
+            ErrorKind::InvalidInput,
+            ErrorKind::Unsupported,
+        ] {
             assert_eq!(is_excused(kind), [true, false], "{kind}");
         }
         assert_eq!(is_excused(ErrorKind::Other), [false, false]);
+    }
+
+    #[test]
+    fn a_directory_is_new_once_and_made_with_those_above_it_but_never_in_place_of_a_file() {
+        let top = std::env::temp_dir().join(format!("balsa-directories-{}", std::process::id()));
+        let (deep, file) = (top.join("a/b"), top.join("file"));
+        assert_eq!([&*deep, &*deep, Path::new("")].map(|path| create(path).unwrap()), [true, false, false]);
+        create_durable(&top.join("c/d")).unwrap();
+        fs::write(&file, "").unwrap();
+        assert!(deep.is_dir() && top.join("c/d").is_dir());
+        for path in [file.clone(), file.join("below")] {
+            assert_eq!(create_durable(&path).unwrap_err().kind(), ErrorKind::AlreadyExists);
+        }
+        fs::remove_dir_all(&top).unwrap();
+        assert_eq!([sync(Path::new("")), sync(&top)].map(|synced| synced.is_ok()), [true, false]);
     }
 }

@@ -171,7 +171,7 @@ mod tests {
     #[test]
     fn a_moment_is_read_however_it_is_written() {
         for (expected, texts) in [
-            (0, ["1970-01-01", "1970-01-01T00:00:00Z", "@0", "1960-05-05", "Thu Jan  1 00:00:00 UTC 1970"].as_slice()),
+            (0, ["1970-01-01", "1970-01-01T00:00:00Z", "@0", "1900-01-01", "Thu Jan  1 00:00:00 UTC 1970"].as_slice()),
             (
                 951_827_415_250,
                 &["2000-02-29T12:30:15.25Z", "2000-02-29 12:30:15,250", "@951827415.25", "@951827415250"],
@@ -254,6 +254,13 @@ mod tests {
             ("21-12-26", "year first"),
             ("3/4/26", "year first"),
             ("21 Dec 26", "no time like"),
+            ("1899-12-31", "no time like"),
+            ("a.b.2026", "no time like"),
+            ("3.x.2026", "no time like"),
+            ("3.4", "no time like"),
+            ("2026-12-21 19:35:43 BERLIN", "no time like"),
+            ("2026-12-21 19:35:43 cet", "no time like"),
+            ("2026-12-21 19:35:43 ABCDE", "ABCDE is not this machine's zone"),
             ("2026-12-21 19:35:43 XYZ", "+0100"),
             ("2026-12-21 19:35:43 +1:0:0:0", "+0100"),
         ] {

@@ -202,4 +202,26 @@ mod tests {
         let nodes = [1, 2].map(crate::common::ids::NodeId);
         assert_eq!([nodes_text(&nodes[..1]), nodes_text(&nodes)], ["node 1", "nodes 1, 2"]);
     }
+
+    #[test]
+    fn only_numbers_and_what_prints_as_one_are_numbers_also_behind_the_naming_of_groups() {
+        #[derive(Clone, Default)]
+        struct Numbers(Arc<Mutex<Vec<&'static str>>>);
+        impl Drain for Numbers {
+            type Ok = ();
+            type Err = Never;
+
+            fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), Never> {
+                let fields = Fields::of(record, values).unwrap().0.into_iter();
+                let numbers = fields.filter(|(_, value)| matches!(value, fields::Value::Number(_)));
+                self.0.lock().unwrap().extend(numbers.map(|(key, _)| key));
+                Ok(())
+            }
+        }
+        let (numbers, names) = (Numbers::default(), GroupNames::default());
+        names.set(|_| Some(("2024".into(), 3)));
+        let log = names.logger(Logger::root(numbers.clone(), o!()));
+        info!(log, "led"; "group" => %GroupId(1), "user" => "7", "term" => 7, "below" => -1);
+        assert_eq!(*numbers.0.lock().unwrap(), ["partition", "term"]);
+    }
 }

@@ -81,3 +81,30 @@ async fn each_address_has_one_channel_which_clones_share_and_a_failure_is_not_ke
     channels.to(&"a:1".into(), unused).unwrap();
     assert_eq!(["a:1", "a:2"].map(has), [true, false]);
 }
+
+#[test]
+fn ids_are_printed_as_logs_and_messages_show_them_and_read_only_at_their_length() {
+    use super::ids::{ClusterId, Digest, NodeId, ReplicaId};
+    let replica = ReplicaId::new(NodeId(u32::MAX), 2);
+    assert_eq!((replica.0, replica.to_string()), (0x2_ffff_ffff, "4294967295.2".to_owned()));
+    assert_eq!(
+        (ReplicaId::founding(NodeId(3)).0, replica.node().0, replica.generation()),
+        (0x1_0000_0003, u32::MAX, 2)
+    );
+    let bytes = Vec::from_iter(0..33);
+    let hex = "000102030405060708090a0b0c0d0e0f101112131415161718191a1b1c1d1e1f";
+    let cluster = [15, 16, 17].map(|len| ClusterId::from_slice(&bytes[..len]).map(|id| id.to_string()));
+    let digest = [31, 32, 33].map(|len| Digest::from_slice(&bytes[..len]).map(|id| id.to_string()));
+    assert_eq!([cluster, digest], [&hex[..32], hex].map(|text| [None, Some(text.to_owned()), None]));
+}
+
+#[test]
+fn a_gauge_rises_falls_and_is_set() {
+    let gauge = super::metrics::Gauge::default();
+    gauge.set(9);
+    gauge.set(5);
+    gauge.rise();
+    gauge.rise();
+    gauge.fall();
+    assert_eq!(gauge.get(), 6);
+}

@@ -30,6 +30,18 @@ impl Lines {
     pub fn new(format: LogFormat) -> Lines {
         Lines { format, clock: Clock::default(), coloured: io::stderr().is_terminal() }
     }
+
+    fn line(&self, now: TimestampMs, record: &Record<'_>, values: &OwnedKVList) -> Result<String, slog::Error> {
+        let (time, level) = (Time::at(now), record.level().as_short_str());
+        Ok(match self.format {
+            _ if record.tag() == AUDIT => record.msg().to_string(),
+            LogFormat::Json => json_line(&time, record, values)?,
+            LogFormat::Text if self.coloured => {
+                format!("{} \x1b[{}m{level}\x1b[0m {}", time.short(), colour(record.level()), message(record, values)?)
+            }
+            LogFormat::Text => format!("{} {level} {}", time.short(), message(record, values)?),
+        })
+    }
 }
 
 impl Drain for Lines {
@@ -37,15 +49,7 @@ impl Drain for Lines {
     type Err = slog::Error;
 
     fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> slog::Result {
-        let (time, level) = (Time::at(self.clock.now()), record.level().as_short_str());
-        let line = match self.format {
-            _ if record.tag() == AUDIT => record.msg().to_string(),
-            LogFormat::Json => json_line(&time, record, values)?,
-            LogFormat::Text if self.coloured => {
-                format!("{} \x1b[{}m{level}\x1b[0m {}", time.short(), colour(record.level()), message(record, values)?)
-            }
-            LogFormat::Text => format!("{} {level} {}", time.short(), message(record, values)?),
-        };
+        let line = self.line(self.clock.now(), record, values)?;
         Ok(io::stderr().write_all((line + "\n").as_bytes())?)
     }
 }
@@ -167,5 +171,23 @@ mod tests {
             assert!(line.ends_with(r#""level":"warning","message":"\"a\"\r\u001b"}"#), "{line}");
         };
         check(&slog::record!(Level::Warning, "", &format_args!("\"a\"\r\x1b"), slog::b!()));
+    }
+
+    #[test]
+    fn a_line_has_colour_only_as_text_on_a_terminal_and_one_of_the_audit_stands_as_it_is() {
+        let line = |format, coloured, record: &Record<'_>| {
+            Lines { coloured, ..Lines::new(format) }.line(TimestampMs(5), record, &slog::o!().into()).unwrap()
+        };
+        let forms = |record: &Record<'_>| {
+            [(LogFormat::Text, false), (LogFormat::Text, true), (LogFormat::Json, true)]
+                .map(|(format, coloured)| line(format, coloured, record))
+        };
+        let expected = [
+            "Jan 01 00:00:00.005 ERRO it failed, id: 8",
+            "Jan 01 00:00:00.005 \x1b[31mERRO\x1b[0m it failed, id: 8",
+            r#"{"time":"1970-01-01T00:00:00.005Z","level":"error","message":"it failed","id":8}"#,
+        ];
+        assert_eq!(forms(&slog::record!(Level::Error, "", &format_args!("it failed"), slog::b!("id" => 8))), expected);
+        assert_eq!(forms(&slog::record!(Level::Info, AUDIT, &format_args!("{{}}"), slog::b!("id" => 8))), ["{}"; 3]);
     }
 }

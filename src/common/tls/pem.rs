@@ -203,4 +203,11 @@ mod tests {
         let refused = certificates(format!("{CERTIFICATE}{}", &CERTIFICATE[..40]).as_bytes()).unwrap_err();
         assert_eq!(refused.0, "the certificate that begins in line 5 has no end: the file was cut off");
     }
+
+    #[test]
+    fn only_the_header_of_encryption_says_that_a_key_has_a_password() {
+        let with = |line: &str| private_key(KEY.replace("BQY=", line).as_bytes()).map(drop).map_err(|unfit| unfit.0);
+        assert_eq!(with("ENCRYPTEDAAA"), Ok(()));
+        assert_eq!(with("Proc-Type: 4,MIC-ONLY"), Err("the private key that begins in line 1 can't be decoded".into()));
+    }
 }

@@ -304,3 +304,13 @@ fn a_certificate_that_was_issued_here_issues_none_that_count() {
     let with_chain = Issued { certificate: by_ann.certificate + &ann.certificate, key: by_ann.key };
     assert_ne!(refusal(&trusting(&ours), &with_chain, HOST, span(0, 0).from), "");
 }
+
+#[test]
+fn a_certificate_without_names_is_said_to_have_none() {
+    let ours = authority("ours", span(1, 1)).unwrap();
+    let nameless = issue(&ours, &Holder::Node(&[]), span(1, 1));
+    assert_eq!(
+        refusal(&trusting(&ours), &nameless, "db1", span(0, 0).from),
+        "its certificate is for no name at all, not for db1"
+    );
+}
