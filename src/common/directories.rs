@@ -75,6 +75,7 @@ mod tests {
         let (deep, file) = (top.join("a/b"), top.join("file"));
         assert_eq!([&*deep, &*deep, Path::new("")].map(|path| create(path).unwrap()), [true, false, false]);
         create_durable(&top.join("c/d")).unwrap();
+        assert!(create(&top.join("e/..")).unwrap(), "one that appears meanwhile may be as new, and as little durable");
         fs::write(&file, "").unwrap();
         assert!(deep.is_dir() && top.join("c/d").is_dir());
         for path in [file.clone(), file.join("below")] {

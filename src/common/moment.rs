@@ -245,6 +245,7 @@ mod tests {
             ("-5", "yesterday"),
             ("+10m", "yesterday"),
             ("19:35", "yesterday"),
+            ("19:35:43", "yesterday"),
             ("10M", "ten minutes ago"),
             ("@", "@1797881743"),
             ("@inf", "@1797881743"),

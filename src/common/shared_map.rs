@@ -529,4 +529,55 @@ mod tests {
         changed.insert(99, 8);
         assert!(map != changed && changed.values().last() == Some(&8));
     }
+
+    /// Three levels, with full nodes and, where the keys descend, half-full ones.
+    fn large(descends: bool) -> (SharedMap<u32, u32>, BTreeMap<u32, u32>) {
+        let entries = (0..1_300).map(|key| (if descends { 1_299 - key } else { key }, 7));
+        (entries.clone().collect(), entries.collect())
+    }
+
+    #[test]
+    fn a_map_that_thins_out_finds_all_keys_until_it_is_empty() {
+        for descends in [false, true] {
+            let (mut map, mut model) = large(descends);
+            for kept in [2, 4, 16, 64, 256] {
+                for key in Vec::from_iter(model.keys().rev().copied().filter(|key| key % kept != 0)) {
+                    assert_eq!(map.remove(&key), model.remove(&key));
+                }
+                check(&map, &model);
+                assert!(model.keys().all(|key| map.get(key).is_some()));
+            }
+            model.keys().for_each(|key| _ = map.remove(key));
+            check(&map, &BTreeMap::new());
+        }
+    }
+
+    #[test]
+    fn what_lies_before_any_key_can_be_taken_out() {
+        let (mut map, mut model) = large(false);
+        for key in [0, 47, 575] {
+            assert_eq!(map.remove(&key), model.remove(&key));
+        }
+        for key in [0, 23, 24, 47, 574, 575, 576, 1_152, 1_296, 1_299, 1_300] {
+            let (mut map, model) = (map.clone(), model.clone().split_off(&key));
+            map.remove_before(&key);
+            check(&map, &model);
+            assert_eq!(matches!(map.root.as_deref(), Some(Node::Inner(_))), key < 1_296);
+            let mut rest = map.iter();
+            rest.next();
+            assert_eq!(rest.len(), model.len().saturating_sub(1));
+        }
+    }
+
+    #[test]
+    fn an_inner_node_that_lost_its_first_child_takes_lower_keys_and_finds_them_once_it_is_joined() {
+        let (mut map, mut model) = large(false);
+        (576..600).for_each(|key| assert_eq!(map.remove(&key), model.remove(&key)));
+        assert_eq!(map.insert(580, 7), model.insert(580, 7));
+        for key in (700..1_152).chain(0..500) {
+            assert_eq!(map.remove(&key), model.remove(&key));
+        }
+        check(&map, &model);
+        assert_eq!(map.get(&580), Some(&7));
+    }
 }

@@ -203,6 +203,7 @@ mod tests {
         assert!(early.changed().now_or_never().is_none() && late.changed().now_or_never().is_none());
         assert!(!sender.send_if_modified(|_| false));
         assert!(early.changed().now_or_never().is_none(), "nothing changed");
+        assert!(sender.send_if_modified(|_| true));
     }
 
     #[test]

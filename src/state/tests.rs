@@ -40,7 +40,9 @@ fn a_full_disk_refuses_what_adds_data_and_keeps_room_for_what_frees_some() {
     let judged = |command: Bytes| (Machine::adds_data(&command), Machine::is_vital(&command));
     assert_eq!(adding.map(judged), [(true, false); 3]);
     assert_eq!(freeing.map(judged), [(false, true); 3]);
-    assert_eq!(judged(ConsumersCommand::DeleteGroup { group: "g".into() }.encode()), (false, false));
+    let delete = ConsumersCommand::DeleteGroup { group: "g".into() }.encode();
+    assert_eq!((ConsumersCommand::adds_data(&delete), ConsumersCommand::is_vital(&delete)), (false, false));
+    assert_eq!(judged(delete), (false, false));
 }
 
 /// The first bytes of the commands for which something holds.
@@ -262,4 +264,16 @@ fn each_bound_is_known_by_its_own_number() {
     let of_partition = (0..99).filter_map(|code| Some((code, partition::Bound::from_code(code)? as u64)));
     let of_catalog = (0..99).filter_map(|code| Some((code, catalog::Bound::from_code(code)? as u64)));
     assert!(of_partition.chain(of_catalog).eq((1..=5).chain(33..=39).map(|code| (code, code))));
+}
+
+#[test]
+fn a_snapshot_of_a_later_version_is_refused_by_that_name() {
+    for (kind, version, refusal) in [
+        (TopicKind::Keys, 2, "snapshot of keys: version 2 is not known here; 1 is"),
+        (TopicKind::Consumers, 3, "snapshot of consumers: version 3 is not known here; versions up to 2 are"),
+    ] {
+        let mut snapshot = Machine::initial_partition(GroupId(1), kind, 0).to_vec();
+        snapshot[1] = version;
+        assert_eq!(Machine::restore(&snapshot.into()).unwrap_err(), refusal);
+    }
 }

@@ -274,3 +274,11 @@ fn a_verifier_for_sha_512_has_the_keys_of_the_standard_and_never_shows_them() {
     assert_eq!([stored_key, server_key].map(|key| BASE64_STANDARD.encode(key)), expected);
     assert_eq!(format!("{verifier:?}"), "SCRAM-SHA-512");
 }
+
+#[test]
+fn only_a_range_has_an_end_on_the_wire_and_names_in_any_script_are_shown_as_they_are() {
+    let sent = |names| wire::Permission::from(&Permission::keys(Read, names));
+    let sent = [Names::one("a"), prefix(b"a"), range("a", Some("c"))].map(sent);
+    assert_eq!(sent.map(|one| (one.is_prefix, one.end)), [(false, "".into()), (true, "".into()), (false, "c".into())]);
+    assert_eq!(Names::one("gr\u{fc}n").to_string(), "gr\u{fc}n");
+}

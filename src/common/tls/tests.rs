@@ -314,3 +314,22 @@ fn a_certificate_without_names_is_said_to_have_none() {
         "its certificate is for no name at all, not for db1"
     );
 }
+
+/// Strict clients, such as Python's from 3.13 on, ask for these extensions of RFC 5280.
+#[test]
+fn what_is_issued_says_what_its_key_is_for_and_which_key_signed_it() {
+    const KEY_USAGE: &[u8] = &[6, 3, 0x55, 29, 15];
+    const AUTHORITY_KEY: &[u8] = &[6, 3, 0x55, 29, 35];
+    const IS_AUTHORITY_OF_NO_OTHERS: &[u8] = &[0x30, 6, 1, 1, 0xff, 2, 1, 0];
+    const FOR_CLIENTS: &[u8] = &[6, 8, 0x2b, 6, 1, 5, 5, 7, 3, 2];
+    let has = |issued: &Issued| {
+        let der = ders(issued).remove(0);
+        let parts = [KEY_USAGE, AUTHORITY_KEY, IS_AUTHORITY_OF_NO_OTHERS, FOR_CLIENTS];
+        parts.map(|part| der.windows(part.len()).any(|bytes| bytes == part))
+    };
+    let ours = authority("ours", span(1, 1)).unwrap();
+    assert_eq!(has(&ours), [true, false, true, false]);
+    for issued in [node(&ours, span(1, 1)), issue(&ours, &Holder::Client("ann"), span(1, 1))] {
+        assert_eq!(has(&issued), [true, true, false, true]);
+    }
+}

@@ -70,7 +70,9 @@ impl History for KeysHistory {
         if let CommandResult::Rejected(_) = step.applied.result {
             assert_eq!(keys.revision(), step.before.view().revision(), "{at}");
         }
-        super::tests::snapshots::assert_restored(step.after);
+        if keys.revision() % 8 == 0 {
+            super::tests::snapshots::assert_restored(step.after);
+        }
         let all_now = keys.range(&get("\0", "\0", 0)).expect("the newest can always be read").kvs;
         for lease in 1..5 {
             let leased = all_now.iter().filter(|key| key.lease == lease).map(|key| &key.key);

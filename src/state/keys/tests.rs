@@ -95,6 +95,7 @@ fn a_key_is_read_as_it_was_until_that_is_compacted() {
     assert_eq!(read(&story, 4).unwrap(), ["b=1"]);
     assert_eq!(read(&story, 3).unwrap(), ["a=2", "b=1"]);
     assert_eq!(read(&story, 2).unwrap(), ["a=1", "b=1"]);
+    assert_eq!(story.read("a", "b", 2).unwrap(), ["a=1"], "a range ends in the past as it does now");
     assert_eq!(read(&story, 6), Err(KeysRejection::FutureRevision));
     let before = story.machine.view().bytes();
     assert_eq!(story.done(&KeysCommand::Compact { revision: 4 }).0, 5);
@@ -214,7 +215,7 @@ fn an_answer_that_is_too_large_changes_nothing() {
     let piece = "x".repeat(1_000);
     (0..15).for_each(|number| drop(story.transact([put(&number.to_string(), &piece, 0)])));
     let reads = (0..KEYS_ANSWER_BYTES_MAX / 15_000 + 1).map(|_| Request::RequestRange(get("0", "a", 0)));
-    let success = all(reads.chain([put("new", "1", 0)]));
+    let success = all([put("new", "1", 0)].into_iter().chain(reads));
     let large = KeysCommand::Transact(TxnRequest { success, ..TxnRequest::default() });
     assert_eq!(story.refused(&large), KeysRejection::AnswerTooLarge);
     assert_eq!(story.read("new", "", 0).unwrap(), [""; 0]);

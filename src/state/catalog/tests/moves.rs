@@ -260,11 +260,9 @@ fn the_keys_follow_the_number_of_nodes_that_take_replicas() {
 
 #[test]
 fn a_cluster_whose_nodes_all_go_stays_as_it_is() {
-    let mut story = Story::with_replicas(3, &[&[1]]);
-    for (node, its) in [(1, NodeMark::Draining), (2, NodeMark::Leaving), (3, NodeMark::Leaving)] {
-        story.done(mark(node, its));
-    }
-    assert_eq!(story.proposed(&[1, 2, 3]), []);
+    let mut story = Story::with_replicas(6, &[&[1]]);
+    (1..=6).for_each(|node| _ = story.done(mark(node, NodeMark::Leaving)));
+    assert_eq!(story.proposed(&[1, 2, 3, 4, 5, 6]), []);
 }
 
 #[test]
@@ -273,4 +271,39 @@ fn a_condemned_newcomer_gives_way_to_the_present_voters_and_an_only_voter_stays(
     assert_eq!(without(story.machine.catalog(), GroupId(1), ReplicaId::founding(NodeId(1))), None);
     story.done(place(1, &[2]));
     assert_eq!(without(story.machine.catalog(), GroupId(1), ReplicaId::new(NodeId(2), 2)), Some(place(1, &[1])));
+}
+
+#[test]
+fn a_member_that_is_gone_keeps_its_replica_while_another_one_moves() {
+    let mut story = Story::with_replicas(4, &[&[1, 2, 3]]);
+    story.done(place(1, &[1, 2, 4]));
+    assert_eq!(story.moves(&[2, 3, 4]), []);
+}
+
+#[test]
+fn a_partition_that_is_under_way_gets_no_other_leader() {
+    let mut story = Story::with_replicas(2, &[&[1, 2], &[1, 2]]);
+    story.done(place(1, &[1]));
+    story.done(place(1, &[1, 2]));
+    assert_eq!(story.moves(&[1, 2]), [place(2, &[2, 1])]);
+}
+
+#[test]
+fn a_replica_that_stays_takes_no_more_room() {
+    let mut story = Story::with_replicas(3, &[&[1, 2], &[1, 3]]);
+    story.done(mark(1, NodeMark::Draining));
+    let (free, sizes) = ([2, 3].map(|node| (NodeId(node), 60)), [1, 2].map(|group| (GroupId(group), 60)));
+    let standing =
+        Standing { up: set(&[1, 2, 3]), room: Room { free: free.into(), sizes: sizes.into() }, ..<_>::default() };
+    assert_eq!(next_changes(story.machine.catalog(), &standing, 8), [place(1, &[2, 3]), place(2, &[2, 3])]);
+}
+
+#[test]
+fn a_node_that_drains_before_it_came_up_is_counted_once_among_those_to_avoid() {
+    let mut story = Story::of_level_3(3);
+    story.done(create("full", 3, 3));
+    let _ = [44, 55].map(|byte| story.done(join(newest(stranger(byte)), 0)));
+    story.done(mark(4, NodeMark::Draining));
+    let group = GroupId(story.done(create("a", 1, 3)));
+    assert_eq!(story.machine.catalog().partition(group).unwrap().nodes(), [1, 2, 3].map(NodeId));
 }

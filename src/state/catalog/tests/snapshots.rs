@@ -8,7 +8,7 @@ use crate::common::limits::{
 };
 use crate::common::tls::TlsMode;
 use crate::state::access::AccessCommand;
-use crate::state::catalog::{ConfigureTopic, RecoveryCommand, TopicKind, LEAP};
+use crate::state::catalog::{ConfigureTopic, KeptSettings, RecoveryCommand, TopicKind, LEAP};
 
 impl Story {
     /// Applies commands that must be done.
@@ -239,13 +239,11 @@ fn a_command_beyond_a_limit_of_its_form_is_malformed() {
 fn the_most_topics_come_back_each_with_its_settings_and_so_do_the_most_events() {
     let mut story = Story::of(1);
     let change = SettingsChange { retention_ms: Some(Some(7)), ..SettingsChange::default() };
-    story.all((0..TOPICS_MAX).flat_map(|number| {
-        let (name, kept) = (format!("t{number}"), [("k".into(), Some("v".into()))].into());
-        [
-            create(&name, 1, 1).encode(),
-            ConfigureTopic { name: name.into(), change, batch_bytes_max: None, kept }.encode(),
-        ]
-    }));
+    let names = (0..TOPICS_MAX).map(|number| format!("t{number}"));
+    story.all(names.flat_map(|name| [create(&name, 1, 1).encode(), set(&name, change)]));
+    let (catalog, kept) =
+        (Arc::make_mut(&mut story.machine.catalog), Arc::new(KeptSettings::from([("k".into(), "v".into())])));
+    catalog.kept = catalog.topics().map(|topic| (topic.id, Arc::clone(&kept))).collect();
     assert_eq!(story.machine.catalog().events.len(), CATALOG_EVENTS_MAX);
     story.assert_restored();
 }

@@ -250,12 +250,14 @@ fn no_more_groups_wait_to_be_taken_over_than_a_snapshot_holds() {
 
 #[test]
 fn the_replicas_of_a_lost_group_stay_while_its_log_is_to_be_taken_over() {
-    let mut story = Story::with_replicas(1, &[&[1]]);
+    let mut story = Story::with_replicas(1, &[&[1], &[1]]);
+    story.done(delete("t2"));
     let (group, node, term, given_up) = (GroupId(1), NodeId(1), Term(1), Vec::new());
     let account = "".into();
     story.apply(&RecoveryCommand::Replace { group, source: Some(group), node, term, given_up, account }.encode());
     let catalog = story.machine.catalog();
     assert_eq!((catalog.partition(group), catalog.standing(group)), (None, GroupStanding::Present));
+    assert_eq!(catalog.standing(GroupId(2)), GroupStanding::Removed, "no other group's do");
 }
 
 /// Replicas that run the first release refuse it, so all must.
@@ -274,6 +276,8 @@ fn topics_that_are_not_a_users_are_found_by_their_kind_alone() {
     let mut story = Story::with_replicas(1, &[&[1]]);
     let (topic, kind) = (topic_id(9), TopicKind::Keys);
     story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: false });
+    let (topic, replication) = (topic_id(10), 1);
+    assert_eq!(story.known(CatalogCommand::CreateInternalTopic { topic, kind, replication, is_counted: false }), 2);
     assert_eq!(story.refused(alter(":keys", Some(2), None)), Rejection::NotFound);
     let catalog = story.machine.catalog();
     assert!(catalog.topics().map(|topic| &*topic.name).eq(["t1"]) && catalog.topic(":keys").is_none());

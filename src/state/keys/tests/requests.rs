@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::common::wire::etcd::etcdserverpb::range_request::{SortOrder, SortTarget};
+use crate::common::wire::etcd::etcdserverpb::{DeleteRangeResponse, PutResponse, ResponseHeader};
 use crate::state::keys::command::Needs;
 use crate::state::keys::{KeyRange, Keys};
 use bytes::Bytes;
@@ -297,4 +298,21 @@ fn a_range_whose_old_values_are_too_large_for_an_answer_is_not_deleted() {
     let range = DeleteRangeRequest { key: "a".into(), range_end: "c".into(), prev_kv: true };
     let deleting = KeysCommand::Transact(of([Request::RequestDeleteRange(range)]));
     assert_eq!((story.refused(&deleting), story.machine.view().len()), (KeysRejection::AnswerTooLarge, 2));
+}
+
+#[test]
+fn a_change_tells_what_was_there_only_if_it_is_asked_to() {
+    for prev_kv in [false, true] {
+        let mut story = three_keys();
+        let before = [b"a", b"b", b"c"].map(|key| story.machine.view().get(key).map(|it| (**it).clone()));
+        let [a, b, c] = before.map(|key| key.filter(|_| prev_kv));
+        let putting = Request::RequestPut(PutRequest { key: "a".into(), prev_kv, ..PutRequest::default() });
+        let range = DeleteRangeRequest { key: "b".into(), range_end: "d".into(), prev_kv };
+        let answer = story.transact([putting, Request::RequestDeleteRange(range)]);
+        let header = Some(ResponseHeader { revision: 6, ..ResponseHeader::default() });
+        let deleted = DeleteRangeResponse { header, deleted: 2, prev_kvs: b.into_iter().chain(c).collect() };
+        let expected =
+            [Response::ResponsePut(PutResponse { header, prev_kv: a }), Response::ResponseDeleteRange(deleted)];
+        assert_eq!(Vec::from_iter(answer.responses.into_iter().filter_map(|one| one.response)), expected);
+    }
 }
