@@ -92,6 +92,7 @@ fn a_key_is_read_as_it_was_until_that_is_compacted() {
     story.transact([put("a", "3", 0)]);
     let read = |story: &Story, revision| story.read("a", "c", revision);
     assert_eq!(read(&story, 0).unwrap(), ["a=3", "b=1"]);
+    assert_eq!(read(&story, 5), read(&story, 0));
     assert_eq!(read(&story, 4).unwrap(), ["b=1"]);
     assert_eq!(read(&story, 3).unwrap(), ["a=2", "b=1"]);
     assert_eq!(read(&story, 2).unwrap(), ["a=1", "b=1"]);

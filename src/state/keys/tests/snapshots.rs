@@ -34,6 +34,7 @@ fn each_thing_comes_back_if_it_is_the_only_one() {
         vec![compact(0)],
         vec![compact(1)],
         vec![lease.clone()],
+        vec![lease.clone(), KeysCommand::GrantLease { id: 1, seconds: 1 }],
         vec![KeysCommand::GrantLease { id: i64::MIN, seconds: i64::MAX }],
         vec![lease.clone(), KeysCommand::RevokeLease { id: -1 }],
         vec![lease, transact(put("a", "", -1))],
