@@ -196,14 +196,21 @@ fn reading_an_account_marks_that_one_and_tells_watchers_once() {
 #[test]
 fn flags_that_are_not_known_are_refused() {
     let unchanged = || set("t1", SettingsChange::default());
+    let open = || CatalogCommand::SetDefaults { node: NodeId(0), said: TopicDefaults::default() };
     let mut story = Story::with_replicas(1, &[&[1]]);
     let settings = TopicSettings { has_log_time: true, ..TopicSettings::default() };
     let (topic, name) = (topic_id(2), "t2".into());
     let created =
         CatalogCommand::CreateTopic { topic, name, partitions: 1, replication: 1, batch_bytes_max: 0, settings };
-    for (command, at, flags) in
-        [(alter("t1", None, None), 5, 4), (unchanged(), 5, 8), (unchanged(), 6, 4), (created, 33, 8)]
-    {
+    for (command, at, flags) in [
+        (alter("t1", None, None), 5, 4),
+        (unchanged(), 5, 8),
+        (unchanged(), 6, 4),
+        (created, 33, 8),
+        (open(), 5, 4),
+        (open(), 6, 1),
+        (open(), 7, 1),
+    ] {
         let mut bytes = command.encode().to_vec();
         bytes[at] = flags;
         assert_eq!(story.apply(&bytes.into()), CommandResult::Rejected(Rejection::Malformed), "{command:?}");
