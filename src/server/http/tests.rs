@@ -267,6 +267,8 @@ async fn what_is_not_there_is_said_in_the_callers_own_words() {
     let http = on_loopback(Entrance::default());
     let paths = ["/nothing", "/readyz/nothing", "/page/nothing.js", "/livez/serializable_read"];
     assert_eq!(futures::future::join_all(paths.map(async |path| http.get(path).await.0)).await, [404, 404, 404, 200]);
+    let of_a_form = http.ask(Proof::Plain, "POST /form", &[("content-type", "text/plain")]).await;
+    assert_eq!(whole(of_a_form).await, (404, "there is no /form; / says what there is\n".into()));
     let of_grpc = http.ask(Proof::Plain, "POST /no.Service/Call", &[("content-type", "application/grpc+proto")]).await;
     assert_eq!((of_grpc.status().as_u16(), of_grpc.headers()["grpc-status"].to_str().unwrap()), (200, "12"));
 }
@@ -355,4 +357,94 @@ fn the_numbers_of_process_and_certificate_are_in_seconds_and_bytes_and_disputes_
     assert!((before.cpu_us..=after.cpu_us).contains(&(cpu_us as u64)));
     assert!((before.written_bytes..=after.written_bytes).contains(&(written as u64)));
     assert_eq!(number("process_resident_memory_bytes") % 4_096.0, 0.0, "whole pages");
+}
+
+#[tokio::test]
+async fn a_browser_gets_the_page_with_all_its_files_and_everybody_else_some_lines() {
+    let http = on_loopback(Entrance::default());
+    let page = http.ask(Proof::Plain, "GET /", &[("accept", "text/html,*/*")]).await;
+    assert_eq!(page.headers()["content-type"], "text/html; charset=utf-8");
+    assert_eq!(whole(page).await.1, include_str!("page/index.html"));
+    let (_, lines) = whole(http.ask(Proof::Plain, "GET /", &[("accept", "*/*")]).await).await;
+    assert!(lines.starts_with(concat!("This is a node of Balsa ", env!("CARGO_PKG_VERSION"))), "{lines}");
+    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/server/http/page")).unwrap() {
+        let file = file.unwrap();
+        if file.file_name() != "index.html" {
+            let served = http.get(&format!("/page/{}", file.file_name().display())).await;
+            assert_eq!(served, (200, std::fs::read_to_string(file.path()).unwrap()));
+        }
+    }
+}
+
+#[tokio::test]
+async fn another_site_may_link_to_a_node_and_ask_nothing_else_and_only_a_named_page_may_read() {
+    let http = on_loopback(Entrance::default());
+    let from = |site, kind| [("sec-fetch-site", site), ("sec-fetch-dest", kind)];
+    let of = |origin| [("host", "localhost:7400"), ("origin", origin)];
+    for (line, headers, status) in [
+        ("GET /healthz", from("cross-site", "document"), 200),
+        ("GET /healthz", from("cross-site", "image"), 403),
+        ("GET /healthz", from("same-site", "iframe"), 403),
+        ("GET /healthz", from("same-origin", "empty"), 200),
+        ("GET /healthz", from("none", "empty"), 200),
+        ("GET /healthz", of("http://localhost:7400"), 200),
+        ("GET /healthz", of("http://localhost:7401"), 403),
+        ("GET /healthz", of("null"), 403),
+        ("GET /healthz", of("http://é"), 403),
+        ("OPTIONS /token", of("http://localhost:7401"), 403),
+        ("GET /healthz", [("host", "console.example.org:1"), ("accept", "*/*")], 200),
+        ("GET /healthz", [("host", "LOCALHOST"), ("accept", "*/*")], 200),
+        ("GET /healthz", [("host", "192.0.2.7:7400"), ("accept", "*/*")], 403),
+        ("GET /healthz", [("host", "other.invalid"), ("content-type", "application/grpc")], 403),
+    ] {
+        let answer = http.ask(Proof::Plain, line, &headers).await;
+        let allowed = answer.headers().get("access-control-allow-origin");
+        assert_eq!((answer.status().as_u16(), allowed), (status, None), "{line} {headers:?}");
+    }
+    for (header, why) in
+        [(("origin", "null"), "a page from another origin"), (("host", "x.invalid"), "this node listens on loopback")]
+    {
+        assert!(whole(http.ask(Proof::Plain, "GET /healthz", &[header]).await).await.1.starts_with(why));
+    }
+    assert_eq!(http.ask(Proof::Plain, "OPTIONS /token", &[]).await.headers()["connection"], "close");
+}
+
+#[tokio::test]
+async fn a_probe_that_fails_has_all_reasons() {
+    let stub = ServingNode::among(1).await;
+    let (http, starting) = (serving(&stub), on_loopback(Entrance::default()));
+    assert_eq!(http.get("/readyz/linearizable_read").await, (200, "ok\n".into()));
+    assert!(http.get("/metrics").await.1.contains("\nbalsa_ready 1\n"));
+    assert!(starting.get("/readyz").await.1.starts_with("the node is starting: "));
+    assert!(starting.get("/metrics").await.1.contains("\nbalsa_ready 0\n"));
+    stub.driver().group(GroupId::CATALOG).elect(None);
+    stub.driver().status.retired = true;
+    let reasons = stub.service.complaints().await;
+    assert_eq!(reasons.len(), 2);
+    for path in ["/readyz", "/readyz/linearizable_read"] {
+        assert_eq!(http.get(path).await, (503, reasons.join("\n") + "\n"));
+    }
+    assert_eq!(http.get("/health").await, (503, json!({"health": "false", "reason": reasons.join("; ")}).to_string()));
+}
+
+#[tokio::test]
+async fn a_node_sends_256_streams_and_their_connections_last() {
+    let stub = ServingNode::among(1).await;
+    stub.topic("t", 1, 1);
+    let http = serving(&stub);
+    http.0.streams.store(255, Ordering::Relaxed);
+    let open = async |path| {
+        let arrival = client(Proof::Plain);
+        let request = http::Request::get(path).extension(arrival.clone()).body(Body::empty()).unwrap();
+        let answer = http.routes(axum::Router::new()).call(request).await.unwrap();
+        ((answer.status().as_u16(), arrival.stays()), answer)
+    };
+    let paths = ["/topics/t/records?follow", "/overview"];
+    for path in paths {
+        let (outcome, _last_stream) = open(path).await;
+        assert_eq!(outcome, (200, true));
+        for path in paths {
+            assert_eq!(open(path).await.0, (429, false));
+        }
+    }
 }

@@ -9,8 +9,10 @@ use crate::server::stub::ME;
 use crate::server::tls::stub::{CertificateFile, LASTING};
 use crate::server::tls::TlsMode::{self, Also, Off, Only};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tonic_health::pb::{health_check_response::ServingStatus, health_client::HealthClient, HealthCheckRequest};
 
-const HEALTH: &[u8] = b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n";
+const HEALTH: &[u8] =
+    b"GET /healthz HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Type: text/plain\r\nConnection: close\r\n\r\n";
 /// Kafka's ApiVersions, with the number 7.
 const VERSIONS: &[u8] = b"\0\0\0\x0a\0\x12\0\0\0\0\0\x07\xff\xff";
 /// What a node says before it passes on requests of Kafka.
@@ -22,6 +24,7 @@ const BY_TLS: bool = true;
 struct Listening {
     node: ServingNode,
     tls: Tls,
+    file: CertificateFile,
     connector: Connector,
     clients: Listener,
     nodes: PeerServer,
@@ -35,7 +38,7 @@ async fn listening(clients: TlsMode, nodes: TlsMode) -> Listening {
     let clients = Listener::start(options, node.metrics.clone(), &node.log).await.unwrap();
     let nodes = clients.for_nodes(address).await.unwrap();
     clients.open(node.service.of_nobody()).await;
-    Listening { node, tls, connector: file.connector(), clients, nodes }
+    Listening { node, tls, connector: file.connector(), file, clients, nodes }
 }
 
 impl Listening {
@@ -149,7 +152,6 @@ async fn each_port_tells_its_bounds_in_the_settings_of_http_2() {
 
 #[tokio::test]
 async fn a_stop_is_announced_to_the_probes_of_grpc_and_http_before_it_begins() {
-    use tonic_health::pb::{health_check_response::ServingStatus, health_client::HealthClient, HealthCheckRequest};
     let it = listening(Off, Off).await;
     for (status, code) in [(ServingStatus::Serving, "200"), (ServingStatus::NotServing, "503")] {
         for service in ["", "balsa.v1.Log", "balsa.v1.Topics"] {
@@ -218,4 +220,148 @@ async fn what_other_nodes_pass_on_is_refused_once_the_listener_has_stopped() {
     assert_eq!(once_answered(&code).await, None);
     it.clients.stop().await;
     assert_eq!(once_answered(&code).await, Some(tonic::Code::Unavailable));
+}
+
+fn plain_options() -> ListenerOptions {
+    let (tls, others, origins, names, kafka) = Default::default();
+    ListenerOptions { address: ([127, 0, 0, 1], 0).into(), tls, others, origins, names, kafka }
+}
+
+#[tokio::test]
+async fn an_address_that_is_taken_is_named_with_its_port_and_so_is_a_server_that_has_ended() {
+    let mut it = listening(Off, Off).await;
+    let address = it.clients.address();
+    let second = Listener::start(ListenerOptions { address, ..plain_options() }, Arc::default(), &it.node.log).await;
+    assert!(second.err().unwrap().to_string().starts_with(&format!("can't listen for clients on {address};")));
+    assert_eq!(it.clients.for_nodes(address).await.err().unwrap().address, address);
+    it.clients.stop.send_replace(true);
+    assert_eq!(it.clients.failed().await.to_string(), format!("the server for clients on {address} failed"));
+}
+
+#[tokio::test]
+async fn a_node_that_starts_has_another_server_answer_etcds_clients_and_no_others() {
+    use crate::common::wire::etcd::etcdserverpb::{kv_client::KvClient, RangeRequest};
+    use crate::common::wire::{cluster_client::ClusterClient, StatusRequest};
+    let (node, log) = (ServingNode::with_keys(1).await, crate::common::telemetry::silent_logger());
+    let other = Listener::start(plain_options(), Arc::default(), &log).await.unwrap();
+    other.open(node.service.of_nobody()).await;
+    let options = ListenerOptions { others: vec![other.address().to_string()], ..plain_options() };
+    let starting = Listener::start(options, Arc::default(), &log).await.unwrap();
+    let channel = dial::channel(&format!("http://{}", starting.address()).parse().unwrap(), None);
+    let range = async || {
+        KvClient::new(channel.clone()).range(RangeRequest { key: "a".into(), ..Default::default() }).await.ok()
+    };
+    assert_eq!(once_answered(range).await.into_inner().header.unwrap().revision, 1);
+    let health = HealthClient::new(channel.clone()).check(HealthCheckRequest::default()).await;
+    assert_eq!(health.unwrap().into_inner().status(), ServingStatus::NotServing);
+    let refused = ClusterClient::new(channel).status(StatusRequest::default()).await.unwrap_err();
+    assert!(refused.message().starts_with("the node is starting"), "{refused}");
+}
+
+#[tokio::test]
+async fn the_configured_pages_and_names_count_and_etcds_json_is_at_the_same_port() {
+    let (origins, names) = (vec!["https://page.invalid".into()], vec!["node.invalid:1".into()]);
+    let (options, log) =
+        (ListenerOptions { origins, names, ..plain_options() }, crate::common::telemetry::silent_logger());
+    let listener = Listener::start(options, Arc::default(), &log).await.unwrap();
+    for (line, headers, code) in [
+        ("GET /version", "Host: node.invalid\r\nOrigin: https://page.invalid", "200"),
+        ("GET /version", "Host: node.invalid\r\nOrigin: node.invalid:1", "403"),
+        ("GET /version", "Host: other.invalid", "403"),
+        ("POST /v3/kv/range", "Host: localhost", "503"),
+        ("POST /balsa.v1.Cluster/Status", "Host: localhost", "505"),
+    ] {
+        let mut stream = dial::stream(&listener.address().to_string(), Duration::from_secs(600), None).await.unwrap();
+        stream.write_all(format!("{line} HTTP/1.0\r\n{headers}\r\n\r\n").as_bytes()).await.unwrap();
+        let mut answer = [0; 12];
+        stream.read_exact(&mut answer).await.unwrap();
+        assert_eq!(&answer[9..], code.as_bytes(), "{line} {headers}");
+    }
+}
+
+#[tokio::test]
+async fn a_connection_of_kafkas_may_bring_more_than_a_request_of_http() {
+    let it = listening(Off, Off).await;
+    let mut stream = it.kafka(Clients, PLAIN).await.unwrap();
+    let padded = [&70_010_u32.to_be_bytes()[..], &VERSIONS[4..], &[0; 70_000][..]].concat();
+    stream.write_all(&padded).await.unwrap();
+    assert!(answers(&mut stream).await);
+}
+
+#[tokio::test]
+async fn a_caller_without_a_certificate_is_taken_at_the_clients_port_alone_and_the_log_says_why() {
+    let mut it = listening(Only, Only).await;
+    let trusted = crate::common::tls::certificates(&std::fs::read(&it.file.path).unwrap()).unwrap();
+    it.connector = Connector::new(&trusted, None).unwrap();
+    assert!(it.kafka(Clients, BY_TLS).await.is_some() && it.kafka(Nodes, BY_TLS).await.is_none());
+    let lines = it.node.logged("no TLS comes about");
+    assert!(
+        matches!(&lines[..], [line] if line.contains("the nodes' port") && line.contains("from=127.0.0.1")),
+        "{lines:?}"
+    );
+}
+
+#[tokio::test]
+async fn a_probe_that_only_connects_is_not_logged_where_tls_is_required() {
+    let it = listening(Only, Only).await;
+    let mut silent = it.connect(Clients, PLAIN).await.unwrap();
+    silent.shutdown().await.unwrap();
+    assert_eq!((silent.read_to_end(&mut Vec::new()).await.unwrap(), it.node.logged("is ended")), (0, vec![]));
+}
+
+#[tokio::test]
+async fn a_refused_connection_of_http_2_is_cut_off_behind_the_bytes_of_a_short_request() {
+    let it = listening(Only, Off).await;
+    let mut stream = it.connect(Clients, PLAIN).await.unwrap();
+    // Frames of an unknown kind, which a server passes over.
+    let frame = [&b"\0\x40\0\xee\0\0\0\0\0"[..], &[0; 16 << 10][..]].concat();
+    let _ = stream.write_all(&[PREFACE, &frame.repeat(5)].concat()).await;
+    let _ = stream.read_to_end(&mut Vec::new()).await;
+    assert_eq!(it.node.metrics.connections.get(), 0);
+}
+
+#[tokio::test]
+async fn reflection_lists_all_services_and_takes_short_questions_alone() {
+    macro_rules! check {
+        ($version:ident) => {{
+            use tonic_reflection::pb::$version::server_reflection_client::ServerReflectionClient;
+            use tonic_reflection::pb::$version::server_reflection_request::MessageRequest::ListServices;
+            use tonic_reflection::pb::$version::ServerReflectionRequest;
+            let it = listening(Off, Off).await;
+            for (bytes, is_answered) in [(1_019, true), (1_020, false)] {
+                let message_request = Some(ListServices(String::new()));
+                let asked =
+                    futures::stream::iter([ServerReflectionRequest { host: "x".repeat(bytes), message_request }]);
+                let answers = ServerReflectionClient::new(it.channel()).server_reflection_info(asked).await;
+                let answer = async { answers?.into_inner().message().await }.await.ok().flatten();
+                let listed = format!("{answer:?}");
+                let names =
+                    ["balsa.v1.Log", "grpc.health.v1.Health", "reflection.v1.Server", "reflection.v1alpha.Server"];
+                assert_eq!(names.map(|name| listed.contains(name)), [is_answered; 4], "{listed}");
+            }
+        }};
+    }
+    check!(v1);
+    check!(v1alpha);
+}
+
+#[tokio::test]
+async fn the_protocols_know_whether_a_connection_came_by_tls() {
+    let it = listening(Also, Off).await;
+    // Kafka's SaslHandshake, and the code of its answer.
+    for (by_tls, code) in [(BY_TLS, 0), (PLAIN, 33)] {
+        let (mut stream, mut answer) = (it.connect(Clients, by_tls).await.unwrap(), [0; 10]);
+        stream.write_all(b"\0\0\0\x11\0\x11\0\x01\0\0\0\x07\xff\xff\0\x05PLAIN").await.unwrap();
+        stream.read_exact(&mut answer).await.unwrap();
+        assert_eq!(answer[8..], [0, code]);
+    }
+}
+
+#[tokio::test]
+async fn a_refused_client_of_kafka_is_not_cut_off_within_its_first_request() {
+    let it = listening(Only, Off).await;
+    let mut stream = it.connect(Clients, PLAIN).await.unwrap();
+    stream.write_all(&VERSIONS[..6]).await.unwrap();
+    let _later = it.kafka(Clients, BY_TLS).await.unwrap();
+    assert_eq!(it.node.metrics.connections.get(), 2);
 }

@@ -244,6 +244,14 @@ mod tests {
         (all.admit(server, Arrival::new(String::new(), Port::Clients, Proof::Plain)), client)
     }
 
+    async fn connect_by_tcp(all: &Connections) -> (Connection<Stream>, crate::common::dial::Stream) {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client =
+            crate::common::dial::stream(&listener.local_addr().unwrap().to_string(), LONG, None).await.unwrap();
+        let plain = crate::common::tls::Plain::new(listener.accept().await.unwrap().0, None);
+        (all.admit(Stream::Left(plain), Arrival::new(String::new(), Port::Clients, Proof::Plain)), client)
+    }
+
     /// How many are on trial, and how many are open.
     fn count(all: &Connections) -> (usize, u64) {
         (all.trials.queue().taken.len(), all.metrics.connections.get())
@@ -341,14 +349,36 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_is_refused_stays_on_trial_though_it_speaks_http_2() {
-        let (all, listener) = (connections(9, LONG), tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
-        let address = listener.local_addr().unwrap().to_string();
-        let mut client = crate::common::dial::stream(&address, LONG, None).await.unwrap();
-        let plain = crate::common::tls::Plain::new(listener.accept().await.unwrap().0, None);
-        let mut connection = all.admit(Stream::Left(plain), Arrival::new(String::new(), Port::Clients, Proof::Plain));
+        let all = connections(9, LONG);
+        let (mut connection, mut client) = connect_by_tcp(&all).await;
         connection.keep_on_trial();
         client.write_all(PREFACE).await.unwrap();
         connection.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
         assert_eq!(count(&all), (1, 1));
+    }
+
+    #[tokio::test]
+    async fn the_trial_bounds_the_wait_for_the_first_byte_and_for_the_handshake() {
+        use crate::server::tls::stub::{CertificateFile, LASTING};
+        use crate::server::tls::TlsMode::Only;
+        let tls = CertificateFile::new(LASTING).tls(Only, Only, &crate::common::telemetry::silent_logger());
+        let (mut silent, _client) = connect_by_tcp(&connections(9, SHORT)).await;
+        assert_eq!(silent.first_byte().await.unwrap_err().kind(), io::ErrorKind::TimedOut);
+        let secured = silent.secured(&tls.current().unwrap(), Port::Clients).await;
+        assert_eq!(secured.err().map(|error| error.kind()), Some(io::ErrorKind::TimedOut));
+    }
+
+    #[tokio::test]
+    async fn the_preface_alone_ends_a_trial_and_a_name_does_not() {
+        let all = connections(9, LONG);
+        let ((mut http2, mut client2), (mut named, mut client1)) = (connect(&all), connect(&all));
+        client2.write_all(PREFACE).await.unwrap();
+        http2.read_exact(&mut [0; PREFACE.len()]).await.unwrap();
+        assert_eq!(count(&all), (1, 2));
+        named.stay.arrival.mark_as_named();
+        named.write_u8(0).await.unwrap();
+        client1.write_all(&vec![b'a'; HTTP1_REQUEST_BYTES_MAX + 1]).await.unwrap();
+        drop(client1);
+        assert_eq!(named.read_to_end(&mut Vec::new()).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
 }

@@ -79,4 +79,16 @@ mod tests {
             assert_eq!(NameRule::name_by(&parsed, &subject).as_deref(), name, "{rules}");
         }
     }
+
+    #[test]
+    fn a_rule_has_a_known_attribute_and_one_star() {
+        for (text, why) in [
+            ("CN", "\"CN\" is no rule"),
+            ("CN=ann", "\"CN=ann\" is no rule"),
+            ("CN=*.*", "\"CN=*.*\" is no rule"),
+            ("SN=*", "\"SN\" is no attribute of a subject; there are CN, UID, emailAddress, OU, O, DC, L, ST, C"),
+        ] {
+            assert!(text.parse::<NameRule>().unwrap_err().starts_with(why), "{text}");
+        }
+    }
 }

@@ -171,4 +171,19 @@ mod tests {
         assert!(notes(&[tls.report(NodeId(1))])[0].ends_with("h018, h019"));
         assert_eq!([note(20..300), note(0..1)], [HOSTS_MAX - 20, 1]);
     }
+
+    #[test]
+    fn only_a_node_with_a_fault_is_a_problem() {
+        let report = |(node, fault): (u32, &str)| wire::NodeTls { node, fault: fault.into(), ..Default::default() };
+        let reports = [(1, ""), (2, "it has ended")].map(report);
+        let problem = "node 2 needs other certificate files before it is restarted: it has ended";
+        assert_eq!(problems(&reports).collect::<Vec<_>>(), [problem]);
+    }
+
+    #[test]
+    fn each_port_is_reported_with_its_own_setting() {
+        let tls = Tls { clients: TlsMode::Only, nodes: TlsMode::Off, ..Tls::default() };
+        let expected = wire::NodeTls { node: 7, clients: TlsMode::Only as u32, ..Default::default() };
+        assert_eq!((tls.report(NodeId(7)), tls.nodes_configured()), (expected, TlsMode::Off));
+    }
 }

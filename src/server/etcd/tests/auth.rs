@@ -157,6 +157,7 @@ async fn a_token_from_before_rights_went_on_counts_in_both_headers_until_the_pas
     for holder in &holders {
         holder.put("a", "").await;
     }
+    holders[1].with("token", "outdated").put("a", "").await;
     let change = json!({"name": "ann", "password": "new"});
     assert_eq!(holders[0].ask("UserChangePassword", change.clone()).await, DENIED);
     etcd.named("admin").must("UserChangePassword", change).await;
@@ -215,6 +216,29 @@ async fn a_user_sees_itself_and_its_roles_and_learns_nothing_of_others() {
             ("UserList", json!({}), json!({"revision": 1, "users": ["admin", "ann"]})),
             ("UserGet", json!({"name": "nobody"}), NO_SUCH_USER.into()),
             ("RoleAdd", json!({"name": "more"}), DENIED.into()),
+        ])
+        .await;
+}
+
+#[tokio::test]
+async fn a_user_without_a_password_needs_no_tls_and_options_that_say_nothing_keep_the_password() {
+    let (stub, etcd) = by_tls().await;
+    etcd.proving(Proof::Plain).must("UserAdd", json!({"name": "app"})).await;
+    etcd.must("UserAdd", json!({"name": "ann", "password": "secret", "options": {}})).await;
+    assert!(!stub.node.catalog().access().users().get("ann").unwrap().verifiers.is_empty());
+}
+
+#[tokio::test]
+async fn a_user_who_may_only_look_is_denied_a_change_before_it_hears_what_else_is_wrong_with_it() {
+    let (stub, etcd) = start().await;
+    stub.administer([grant("auditor", Operation::Describe, Kind::Cluster, "*"), AccessChange::SwitchRest(true)]).await;
+    let refused = |call, request| (call, request, Value::from(DENIED));
+    etcd.named("auditor")
+        .hears(&[
+            refused("AuthDisable", json!({})),
+            refused("UserAdd", json!({"name": "eve", "hashedPassword": "x"})),
+            refused("UserChangePassword", json!({"name": "nobody"})),
+            refused("RoleRevokePermission", json!({"role": "none", "key": "a"})),
         ])
         .await;
 }

@@ -111,3 +111,14 @@ async fn an_observer_learns_of_a_leader_whose_election_is_compacted() {
     stub.node.driver().drop_replica(KEYS);
     assert_eq!(observer.heard().await, [STOPPED]);
 }
+
+#[tokio::test]
+async fn an_observer_is_told_once_of_a_leader_whose_election_is_compacted() {
+    let (stub, etcd) = start().await;
+    let mut observer = etcd.begin("Observe", json!({"name": "e"}));
+    assert_eq!(observer.heard().await, NOTHING);
+    ["e/1", "other", "e/2"].into_iter().for_each(|key| put_elsewhere(&stub, key, "", 0));
+    agree_elsewhere(&stub, KeysCommand::Compact { revision: 3 });
+    catch_up(&stub);
+    assert_eq!(observer.heard().await, [json!({"revision": 3, "kv": kv("e/1", "", [2, 2, 1])})]);
+}

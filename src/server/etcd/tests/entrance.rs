@@ -5,6 +5,7 @@ use crate::common::access::{AccessChange, Kind, Operation};
 use crate::server::hop::{ARRIVED, ON_BEHALF_OF, PASSED_ON};
 use crate::server::stub::at_once;
 use crate::server::stub::callers::grant;
+use crate::server::stub::serving::once_answered;
 
 const STARTING: &str =
     "Unavailable: the node is starting: it waits for the other founders, or reads what it has stored; ask another";
@@ -75,6 +76,7 @@ async fn a_client_that_demands_a_leader_gets_no_answer_without_one() {
     etcd.must("Range", local.clone()).await;
     etcd.with("hasleader", "false").must("Range", local).await;
     etcd.watch([get()]).await;
+    etcd.with("hasleader", "false").watch([get()]).await;
 }
 
 #[tokio::test]
@@ -87,4 +89,18 @@ async fn a_node_that_reaches_no_keys_still_speaks_of_users_and_members() {
     etcd.must("MemberList", json!({})).await;
     etcd.must("UserAdd", json!({"name": "ann"})).await;
     assert_eq!(etcd.must("UserList", json!({})).await["users"], json!(["ann"]));
+}
+
+#[tokio::test]
+async fn a_node_without_the_keys_passes_a_request_on_unless_another_has() {
+    let (stub, other) = (ServingNode::among(2).await, ServingNode::with_keys(1).await);
+    stub.create_topic("before", 1);
+    stub.create_keys(1);
+    Client::of(&other).put("a", "1").await;
+    let (_ports, etcd) = (stub.link(2, &other).await, Client::of(&stub));
+    let found = once_answered(async || Some(etcd.ask("Range", get()).await).filter(Value::is_object)).await;
+    assert_eq!(found, json!({"revision": 2, "kvs": [kv("a", "1", [2, 2, 1])], "count": 1}));
+    for (call, request) in [("Range", get()), ("Status", json!({}))] {
+        assert_eq!(etcd.with(PASSED_ON, "1").ask(call, request).await, NO_LEADER, "{call}");
+    }
 }

@@ -110,3 +110,26 @@ async fn a_request_has_four_mebibytes_of_text_at_most_and_a_large_answer_comes_w
     assert_eq!((status, answer["kvs"][0]["value"].as_str().map(str::len)), (200, Some(1_200_000)));
     assert_eq!(whole(&router, "POST", "/v3/kv/range", &padded((4 << 20) + 1)).await.0, 400);
 }
+
+#[tokio::test]
+async fn what_a_newer_client_adds_is_passed_over_and_a_stream_that_ends_has_no_error() {
+    let (_stub, etcd) = start().await;
+    etcd.grant(&[7]).await;
+    let router = Gateway::new(etcd.routes).router();
+    let answer = send(&router, "POST", "/v3/lease/keepalive", r#"{"ID": "7", "later": true} {"ID": 7}"#).await;
+    assert_eq!(answer.headers()["content-type"], "application/json");
+    let text = answer.into_body().collect().await.unwrap().to_bytes();
+    let lines = std::str::from_utf8(&text).unwrap().lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    assert_eq!(lines.map(|line| line["result"]["TTL"].clone()).collect::<Vec<_>>(), ["600", "600"]);
+}
+
+#[tokio::test]
+async fn a_message_that_comes_in_pieces_is_put_together() {
+    let in_pieces = async || {
+        // An answer of `Unlock` with the revision 7.
+        let bytes = b"\0\0\0\0\x04\x0a\x02\x18\x07".chunks(2);
+        HttpBody::from_stream(stream::iter(bytes).map(Ok::<_, Infallible>))
+    };
+    let router = Gateway::new(axum::Router::new().fallback(in_pieces).into()).router();
+    assert_eq!(whole(&router, "POST", "/v3/lock/unlock", "").await, (200, json!({"header": {"revision": "7"}})));
+}

@@ -258,3 +258,19 @@ fn errors_have_etcds_codes_and_texts() {
         assert!(!status.details().is_empty(), "Balsa's client reads there whether it may have happened");
     }
 }
+
+#[test]
+fn a_refusal_that_etcd_has_no_words_for_keeps_its_own() {
+    assert_eq!(
+        words(&to_status(Cause::TopicExists("t".into()).into())),
+        format!("Unknown: {}", Cause::TopicExists("t".into()))
+    );
+}
+
+#[test]
+fn a_part_may_be_as_large_as_its_bound() {
+    let texts = |texts: &[&str]| Vec::from_iter(texts.iter().map(|text| (*text).to_owned()));
+    // Each takes two bytes more than its text.
+    let divided = crate::server::etcd::divide(texts(&["a", "b", "c", "dd", "too large", "e"]), 6);
+    assert_eq!(divided, ([&["a", "b"][..], &["c"], &["dd"], &["too large"]].map(texts).into(), texts(&["e"])));
+}

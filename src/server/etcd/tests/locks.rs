@@ -119,6 +119,10 @@ async fn a_node_without_a_leader_ends_waits_and_the_watches_that_demand_one_and_
             assert_eq!(call.heard().await, NOTHING);
         }
         stub.node.driver().group(KEYS).elect(None);
+        for _ in 0..2 {
+            calls[1..].iter().for_each(|watches| watches.say(json!({})));
+            settle().await;
+        }
         for call in &mut calls {
             assert_eq!(call.heard().await, NOTHING, "an election is waited for");
         }

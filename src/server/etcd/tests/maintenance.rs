@@ -144,3 +144,28 @@ async fn a_node_without_the_keys_is_a_learner_with_the_status_of_one_that_has_th
     let status = async || Some(etcd.must("Status", json!({})).await).filter(|status| *status != alone);
     assert_eq!(once_answered(status).await, theirs);
 }
+
+#[tokio::test]
+async fn tools_get_a_size_to_divide_by_and_the_present_revision_with_alarms_hashes_and_snapshots() {
+    let (_stub, etcd) = start().await;
+    let empty = etcd.ask("Status", json!({})).await;
+    assert_eq!([&empty["dbSize"], &empty["dbSizeInUse"]], [1, 1]);
+    etcd.put("a", "").await;
+    assert_eq!(etcd.ask("Defragment", json!({})).await, json!({}));
+    for call in ["Alarm", "Hash", "Snapshot"] {
+        assert_eq!(etcd.ask(call, json!({})).await["revision"], 2, "{call}");
+    }
+}
+
+#[tokio::test]
+async fn whoever_changes_members_is_told_what_does_that_in_balsa() {
+    let (_stub, etcd) = start().await;
+    for (call, way) in [
+        ("MemberAdd", "`balsa start --join`"),
+        ("MemberRemove", "`balsa node remove`"),
+        ("MemberUpdate", "its configuration"),
+        ("MemberPromote", "nodes vote by themselves"),
+    ] {
+        assert!(etcd.ask(call, json!({})).await.as_str().unwrap().ends_with(way), "{call}");
+    }
+}

@@ -342,3 +342,16 @@ async fn a_watch_without_a_key_is_one_on_the_smallest() {
     etcd.put("\0", "").await;
     assert_eq!(revisions(&stream.heard().await, 1), [2]);
 }
+
+#[tokio::test]
+async fn a_revision_below_two_mebibytes_comes_whole_also_to_a_watch_that_takes_fragments() {
+    let (_stub, etcd) = start().await;
+    for key in ["a", "b"] {
+        etcd.put(key, &"x".repeat(1_040_000)).await;
+    }
+    let mut stream =
+        etcd.watch([json!({"key": "a", "range_end": "z", "prev_kv": true, "fragment": true, "watch_id": 1})]).await;
+    etcd.must("DeleteRange", json!({"key": "a", "range_end": "z"})).await;
+    let heard = stream.heard().await;
+    assert_eq!((heard.len(), revisions(&heard, 1)), (1, vec![4, 4]));
+}

@@ -318,3 +318,33 @@ async fn a_refused_batch_fence_trim_or_session_names_the_leader() {
         assert_eq!(detail(&refused).leader, leader(1, 1), "{refused}");
     }
 }
+
+#[tokio::test]
+async fn plain_records_of_a_session_are_stored_once_and_in_order() {
+    let node = ServingNode::among(1).await;
+    let (_, calls) = (node.topic("t", 1, 1), calls(&node));
+    let open = || Request::new(wire::OpenSessionRequest { topic: "t".into(), partition: 0, name: "n".into() });
+    answer(calls.open_session(open())).await;
+    let wire::Session { producer_id, epoch, .. } = answer(calls.open_session(open())).await;
+    let append = |epoch, sequence| {
+        let records = vec![wire::Record { time_ms: Some(5), ..Default::default() }; 2];
+        let session = Some(wire::SessionPosition { producer_id, epoch, sequence });
+        calls.append_records(Request::new(wire::AppendRecordsRequest { session, records, ..keyed(&[]) }))
+    };
+    for (sequence, expected) in [(0, (0, false)), (2, (2, false)), (0, (0, true))] {
+        let receipt = answer(append(epoch, sequence)).await;
+        assert_eq!((&*receipt.topic, (receipt.offset, receipt.repeated_append)), ("t", expected));
+    }
+    assert_eq!(refusal(append(epoch, 5)).await, (Reason::SequenceGap, 5, 4));
+    assert_eq!(refusal(append(0, 4)).await, (Reason::SessionEpochOld, 0, 1));
+}
+
+#[test]
+fn only_records_and_their_headers_count_as_parts() {
+    // A field of a later version in a record, and one with the bytes of a header in the request.
+    let others = b"\x1a\x02\x78\x01\x7a\x02\x1a\x00";
+    assert!(check_encoded(&others.repeat(PLAIN_PARTS_MAX)).is_ok());
+    for malformed in [&b"\x0b"[..], b"\x08", b"\x1a\x01\x0b", b"\x79\0"] {
+        assert_eq!(check_encoded(malformed).unwrap_err().to_string(), "the request is no AppendRecordsRequest");
+    }
+}

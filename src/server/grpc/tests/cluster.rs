@@ -117,3 +117,34 @@ async fn the_readable_prefixes_are_those_that_the_user_may_read() {
     node.change_rights_at_once(grants);
     assert_eq!(node.user("ann").await.readable_prefixes(), ["a/".to_owned()].into());
 }
+
+#[tokio::test]
+async fn a_status_has_its_problems_notes_and_tls_and_the_work_if_that_is_asked_for() {
+    let node = ServingNode::among(2).await;
+    let said = crate::state::catalog::TopicDefaults { create_topics: Some(true), topic_partitions: None };
+    node.change(CatalogCommand::SetDefaults {
+        node: NodeId(0),
+        said: crate::state::catalog::TopicDefaults { create_topics: Some(false), ..said },
+    });
+    node.change(CatalogCommand::SetDefaults { node: NodeId(2), said });
+    node.create_topic_elsewhere("t", 1);
+    for with_work in [false, true] {
+        let status = calls(&node).status(Request::new(wire::StatusRequest { with_work, ..Default::default() })).await;
+        let status = status.unwrap().into_inner();
+        assert!(status.problems.iter().any(|problem| problem.contains("node 2")), "{status:?}");
+        assert!(status.notes.iter().any(|note| note.starts_with("the configuration of node 2")), "{status:?}");
+        assert_eq!((status.partitions.len(), status.tls.len(), status.work.len()), (1, 1, usize::from(with_work)));
+    }
+}
+
+#[tokio::test]
+async fn a_watch_from_the_beginning_has_the_nodes_and_topics_and_then_says_that_it_is_level() {
+    let node = ServingNode::among(1).await;
+    node.topic("t", 2, 1);
+    let events = answer(calls(&node).watch_catalog(Request::new(wire::WatchCatalogRequest::default()))).await;
+    let events = events.map(|event| event.unwrap().event.unwrap());
+    let events: Vec<Event> =
+        at_once(events.take_while(|event| std::future::ready(*event != Event::Synced(true))).collect()).await;
+    let [Event::NodeSet(_), Event::TopicSet(topic)] = &events[..] else { panic!("{events:?}") };
+    assert_eq!((&*topic.name, topic.partitions.len(), topic.retention), ("t", 2, None));
+}

@@ -135,3 +135,15 @@ async fn a_position_that_an_operator_sets_has_no_epoch_and_no_request_about_grou
     let nameless = Request::new(wire::DeleteGroupRequest::default());
     assert_eq!(refusal(calls.delete_group(nameless)).await.0, Reason::InvalidArgument);
 }
+
+#[tokio::test]
+async fn a_senseless_change_of_a_group_is_refused_though_its_coordinator_is_away() {
+    let node = ServingNode::among(2).await;
+    node.topic("t", 1, 1);
+    node.give_away(node.coordinate(), 2);
+    let calls = calls(&node);
+    assert_eq!(refusal(calls.list_groups(Request::new(wire::ListGroupsRequest {}))).await.0, Reason::NoLeader);
+    assert_eq!(refusal(calls.set_positions(positions("", "t", 0..1))).await.0, Reason::InvalidArgument);
+    assert_eq!(refusal(calls.set_positions(positions("g", "t", 0..2))).await.0, Reason::UnknownPartition);
+    assert_eq!(refusal(calls.delete_group(Request::new(Default::default()))).await.0, Reason::InvalidArgument);
+}

@@ -577,3 +577,20 @@ async fn the_placement_shows_all_topics_to_who_may_describe_the_cluster() {
     let placement = node.user("ann").await.placement();
     assert_eq!(placement.iter().map(|it| &*it.topic.name).collect::<Vec<_>>(), ["t", ":keys"]);
 }
+
+#[tokio::test]
+async fn a_recovery_is_carried_out_only_for_the_raft_group_that_its_plan_named() {
+    let node = ServingNode::among(3).await;
+    let (group, calls) = (node.leaderless_topic("t", 2, 1)[1], calls(&node));
+    set_mark(&node, 2, NodeMark::Lost);
+    let recover = |group| {
+        calls.recover_partition(Request::new(wire::RecoverPartitionRequest { topic: "t".into(), partition: 1, group }))
+    };
+    let plan = answer(recover(0)).await;
+    assert_eq!((plan.group, plan.survivor), (group.0, 0));
+    assert!(plan.account.starts_with("t/1 goes on at node 1; given up for good: node 2."), "{plan:?}");
+    assert_refused(recover(group.0 + 1), INVALID, "meanwhile").await;
+    assert_eq!(node.proposed(CATALOG).len(), 0);
+    assert_eq!(answer(recover(group.0)).await, plan);
+    assert_ne!(node.catalog().topic("t").unwrap().groups[1], group);
+}

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use wire::append_stream_response::Outcome;
 use wire::log_client::LogClient;
+use wire::records_client::RecordsClient;
 
 fn request(number: u64, topic: &str, batches: &[Bytes]) -> wire::AppendStreamRequest {
     let append = wire::AppendRequest { topic: topic.into(), batch: batches.concat().into(), ..Default::default() };
@@ -106,4 +107,20 @@ async fn a_receipt_names_the_leader_once_that_is_another_node() {
     let answers: Vec<_> = answers.map(Result::unwrap).collect().await;
     let first = answers.iter().find(|answer| answer.number == 0).unwrap();
     assert_eq!(receipt(first).leader, leader(2, 2));
+}
+
+#[tokio::test]
+async fn plain_records_are_counted_and_measured_at_the_entrance() {
+    let (node, entrance) = (ServingNode::among(1).await, Entrance::default());
+    node.topic("t", 1, 1);
+    entrance.open(node.service.of_nobody());
+    let mut client = RecordsClient::new(routes(&entrance, Port::Clients, Default::default()));
+    let of = |records| wire::AppendRecordsRequest { topic: "t".into(), records, ..Default::default() };
+    let large = of(vec![wire::Record { value: Some(vec![0; 4 << 20].into()), ..Default::default() }]);
+    let (bytes, many) = (large.encoded_len() as u64, of(vec![wire::Record::default(); 100_001]));
+    for (request, numbers) in [(large, (bytes, 4 << 20)), (many, (100_001, 100_000))] {
+        let refused = detail(&client.append_records(request).await.unwrap_err());
+        assert_eq!((refused.reason(), (refused.wanted, refused.limit)), (Reason::TooLarge, numbers));
+    }
+    assert_eq!(client.append_records(of(vec![wire::Record::default(); 2])).await.unwrap().get_ref().count, 2);
 }

@@ -1,12 +1,15 @@
 //! Streams that stay open: what they say meanwhile, and what ends them.
 
 use super::*;
-use crate::common::ids::Term;
+use crate::common::ids::{Offset, Term};
 use crate::group::driver::ReadOutcome;
+use crate::server::service::consumers::PartitionOffset;
+use crate::server::stub::callers::right;
 use crate::server::stub::serving::{once_answered, small};
-use crate::server::stub::ME;
+use crate::server::stub::{at_once, settle, ME};
 use crate::state::catalog::RecoveryCommand;
 use crate::storage::segments::SegmentsError;
+use tokio::time::Instant;
 
 /// A stream of events.
 struct Events {
@@ -131,6 +134,7 @@ async fn a_trim_that_overtakes_a_stream_behind_its_first_record_is_told_though_i
     let (mut events, group) = following(&stub).await;
     stub.append(group, small(2));
     stub.trim(group, 2);
+    stub.set_majority(group, false);
     assert_eq!(events.next("failure").await["error"], "t/0 starts at offset 2; 1 was trimmed");
 }
 
@@ -157,7 +161,7 @@ async fn a_partition_that_is_added_is_followed_from_its_first_record_unless_the_
     let (http, added) = (serving(&stub), stub.catalog().next_group());
     let mut follows = Events::open(&http, Proof::Plain, "/topics/t/records?from=latest").await;
     let mut ends = Events::open(&http, Proof::Plain, "/topics/t/records?follow=false").await;
-    stub.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(2), batch_bytes_max: None });
+    add_partitions(&stub, 2);
     stub.host(added, crate::state::catalog::TopicKind::Records);
     stub.append(added, small(2));
     let first = follows.next("").await;
@@ -221,4 +225,188 @@ async fn the_overview_ends_when_rights_are_switched_on_and_its_caller_has_no_nam
     events.next("cluster").await;
     stub.allow_ann(&[]);
     assert_eq!(events.next("failure").await["status"], 401);
+}
+
+fn add_partitions(stub: &ServingNode, partitions: u32) {
+    stub.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(partitions), batch_bytes_max: None });
+}
+
+#[tokio::test]
+async fn a_topic_that_outgrows_what_events_cover_ends_only_the_streams_of_all_its_partitions() {
+    let stub = ServingNode::among(1).await;
+    let (group, http) = (stub.topic("t", 1, 1)[0], serving(&stub));
+    let mut of_all = Events::open(&http, Proof::Plain, "/topics/t/records").await;
+    let mut of_one = Events::open(&http, Proof::Plain, "/topics/t/records?partition=0").await;
+    add_partitions(&stub, 4_097);
+    assert_eq!(of_all.next("failure").await["status"], 400);
+    of_one.next("start").await;
+    stub.append(group, small(1));
+    assert!(of_one.lines().await.unwrap().starts_with("id: 1~"));
+}
+
+#[tokio::test]
+async fn a_partition_that_is_added_and_trimmed_before_it_was_read_is_told() {
+    let stub = ServingNode::among(1).await;
+    stub.topic("t", 1, 1);
+    let (mut events, added) =
+        (Events::open(&serving(&stub), Proof::Plain, "/topics/t/records").await, stub.catalog().next_group());
+    add_partitions(&stub, 2);
+    stub.host(added, crate::state::catalog::TopicKind::Records);
+    stub.append(added, small(2));
+    stub.trim(added, 1);
+    assert_eq!(events.next("failure").await["error"], "t/1 starts at offset 1; 0 was trimmed");
+}
+
+#[tokio::test]
+async fn a_stream_that_skips_divides_its_hundred_records_among_twenty_partitions_at_a_time() {
+    let stub = ServingNode::among(1).await;
+    let groups = stub.topic("t", 25, 1);
+    let mut events = Events::open(&serving(&stub), Proof::Plain, "/topics/t/records?skip").await;
+    for group in groups {
+        stub.append(group, small(30));
+        stub.set_majority(group, false);
+    }
+    let begun = Instant::now();
+    for (partitions, each) in [(20, 5), (5, 20)] {
+        for offset in (0..partitions).flat_map(|_| 30 - each..30) {
+            assert_eq!(events.next("").await["offset"], offset);
+        }
+        assert_eq!(events.next("skipped").await["records"], partitions * (30 - each));
+    }
+    assert!(begun.elapsed() >= Duration::from_millis(200), "it pauses between the two");
+}
+
+#[tokio::test]
+async fn a_stream_says_how_far_it_came_through_records_that_nobody_wants() {
+    let stub = ServingNode::among(1).await;
+    let group = stub.topic("t", 1, 1)[0];
+    let mut events = Events::open(&serving(&stub), Proof::Plain, "/topics/t/records?key=k").await;
+    events.next("start").await;
+    for tail in [2, 4] {
+        stub.append(group, small(2));
+        assert_eq!(events.lines().await.unwrap(), format!("id: {tail}~74747475\n\n"));
+    }
+}
+
+#[tokio::test]
+async fn a_silent_stream_ends_with_its_right() {
+    let stub = ServingNode::among(1).await;
+    stub.topic("t", 1, 1);
+    stub.allow_ann(&[(Operation::Read, Kind::Topic, "t"), (Operation::Describe, Kind::Topic, "t")]);
+    let mut events = Events::open(&serving(&stub), Proof::Client("ann".into()), "/topics/t/records").await;
+    events.next("start").await;
+    stub.change_rights([AccessChange::Revoke(right("ann", Operation::Read, Kind::Topic, "t"))]).await;
+    assert_eq!(at_once(events.next("failure")).await["status"], 403);
+}
+
+#[tokio::test]
+async fn a_stream_that_waits_asks_for_nothing_and_goes_with_its_reader() {
+    let stub = ServingNode::among(1).await;
+    let (events, group) = following(&stub).await;
+    settle().await;
+    assert_eq!(stub.metrics.reads.requests.get(), 1);
+    drop(events);
+    stub.append(group, small(1));
+    settle().await;
+    assert_eq!(stub.metrics.reads.requests.get(), 1);
+}
+
+#[tokio::test]
+async fn the_overview_describes_its_group_and_makes_no_topic_for_one_that_is_not_there() {
+    let stub = ServingNode::among(1).await;
+    stub.set_figures(vec![(stub.topic("t", 1, 1)[0], 9)]);
+    let group = async |name: &str| {
+        let mut events = Events::open(&serving(&stub), Proof::Plain, &format!("/overview?group={name}")).await;
+        events.next("cluster").await["group"].take()
+    };
+    assert_eq!((group("g").await, stub.proposed(GroupId::CATALOG)), (Value::Null, vec![]));
+    stub.coordinate();
+    let at = PartitionOffset { topic: "t".into(), partition: 0, offset: Some(Offset(4)), epoch: 0, text: "".into() };
+    stub.service.commit_offsets("g", None, vec![at]).await.unwrap();
+    let described = once_answered(async || Some(group("g").await).filter(Value::is_object)).await;
+    assert_eq!((&described["state"], &described["positions"][0]["offset"]), (&json!("Empty"), &json!(4)));
+}
+
+#[tokio::test]
+async fn another_node_waits_for_eight_partitions_of_a_stream_and_more_are_asked_in_turn() {
+    // A wait ends with the record, which is then read again.
+    for (partitions, reads_of_a_record) in [(8, 2), (9, 1)] {
+        let (stub, other) = (ServingNode::among(2).await, ServingNode::among(2).await);
+        let [groups, _] = [&stub, &other].map(|node| node.topic("t", partitions, 2));
+        groups.iter().for_each(|group| stub.give_away(*group, 2));
+        other.set_majority(groups[7], false);
+        let (_ports, http) = (stub.link(2, &other).await, serving(&stub));
+        let mut events = Events::open(&http, Proof::Plain, "/topics/t/records").await;
+        once_answered(async || {
+            let before = other.metrics.reads.records.get();
+            other.append_at(groups[7], 700, small(1));
+            let record = events.next("").await;
+            assert_eq!([&record["partition"], &record["timestamp"]], [7, 700]);
+            (other.metrics.reads.records.get() - before == reads_of_a_record).then_some(())
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_has_waited_for_long_still_finds_a_new_partition() {
+    let stub = ServingNode::among(1).await;
+    let ((mut events, _), added) = (following(&stub).await, stub.catalog().next_group());
+    settle().await;
+    add_partitions(&stub, 2);
+    stub.host(added, crate::state::catalog::TopicKind::Records);
+    stub.append(added, small(1));
+    assert!(events.lines().await.unwrap().starts_with("id: 1,1~"));
+}
+
+#[tokio::test]
+async fn a_stream_whose_first_records_are_trimmed_gives_an_id_to_come_again_with() {
+    let stub = ServingNode::among(1).await;
+    let group = stub.topic("t", 1, 1)[0];
+    stub.append(group, small(3));
+    let mut events = Events::open(&serving(&stub), Proof::Plain, "/topics/t/records").await;
+    stub.trim(group, 3);
+    events.next("start").await;
+    assert_eq!(events.lines().await.unwrap(), "id: 3~74747475\n\n");
+}
+
+#[tokio::test]
+async fn records_go_out_at_once_but_for_events_with_long_ids() {
+    for (partitions, accepted, pauses) in
+        [(64, "text/event-stream", false), (65, "*/*", false), (65, "text/event-stream", true)]
+    {
+        let stub = ServingNode::among(1).await;
+        let (group, http) = (stub.topic("t", partitions, 1)[0], serving(&stub));
+        let mut body =
+            http.ask(Proof::Plain, "GET /topics/t/records?follow", &[("accept", accepted)]).await.into_body();
+        let begun = Instant::now();
+        for _ in 0..2 {
+            stub.append(group, small(1));
+            let record = async {
+                while !body.frame().await.unwrap().unwrap().data_ref().unwrap().windows(6).any(|it| it == b"offset") {}
+            };
+            match pauses {
+                true => record.await,
+                false => at_once(record).await,
+            }
+        }
+        assert!(!pauses || begun.elapsed() >= Duration::from_millis(100));
+    }
+}
+
+#[tokio::test]
+async fn the_overview_looks_once_a_second_and_its_rates_forget_what_is_older_than_a_few() {
+    let stub = ServingNode::among(1).await;
+    let (group, begun) = (stub.topic("t", 1, 1)[0], Instant::now());
+    stub.set_figures(vec![(group, 3)]);
+    let mut events = Events::open(&serving(&stub), Proof::Plain, "/overview").await;
+    events.next("cluster").await;
+    stub.set_figures(vec![(group, 9)]);
+    for looks in 0.. {
+        let rate = events.next("cluster").await["topics"][0]["records_second"].as_f64();
+        assert!(looks < 8 && begun.elapsed() >= Duration::from_millis(333 + 1_000 * looks), "{looks}");
+        if rate == Some(0.0) {
+            break;
+        }
+    }
 }

@@ -1,9 +1,12 @@
 //! Streams of records: where they begin, what their ids say, and what a trim or a lost majority does to them.
 
 use super::*;
+use crate::batch::{BatchBuilder, RecordRef};
 use crate::common::ids::Offset;
 use crate::group::driver::ReadOutcome;
-use crate::server::stub::serving::small;
+use crate::server::stub::serving::{large, small};
+use crate::server::stub::{at_once, settle};
+use crate::storage::segments::SegmentsError;
 
 const LINES: &str = "*/*";
 const EVENTS: &str = "text/event-stream";
@@ -46,6 +49,12 @@ async fn records_are_picked_by_the_logs_time_and_then_by_partition_also_within_a
         ("first=1", "3/1"),
         ("first=2", "0/0 3/1"),
         ("first=6", "0/0 0/1 0/2 1/0 3/1 3/2"),
+        ("first=0", ""),
+        ("last=0", ""),
+        ("until=1,0,0,2", "0/0 3/1"),
+        ("until=earliest", ""),
+        ("partition=1-3&from=1,0,2", "1/1 3/2"),
+        ("partition=3&from=0&skip", "3/1 3/2"),
         ("last=1", "1/1"),
         ("last=2", "0/3 1/1"),
         ("last=5", "0/2 0/3 1/0 1/1 3/2"),
@@ -62,12 +71,31 @@ async fn records_are_picked_by_the_logs_time_and_then_by_partition_also_within_a
     ] {
         assert_eq!(brief(open(&stub, LINES, query).await).await, expected, "{query}");
     }
-    stub.driver().group(groups[0]).records.faults.push_back(ReadOutcome::Trimmed { start: Offset(1) });
-    assert_eq!(
-        brief(open(&stub, LINES, "first=1").await).await,
-        "503",
-        "a trim during the search is worth another try"
-    );
+}
+
+#[tokio::test]
+async fn a_search_that_meets_a_trim_is_worth_another_try_and_one_that_meets_damage_is_not() {
+    let damage = ReadOutcome::Failed(SegmentsError::Removed { file: "segment".into() });
+    for (fault, status) in [(ReadOutcome::Trimmed { start: Offset(1) }, 503), (damage, 500)] {
+        let (stub, groups) = topic_of(&[&[(1, 2)]]).await;
+        stub.driver().group(groups[0]).records.faults.push_back(fault);
+        assert_eq!(open(&stub, LINES, "first=1").await.status(), status);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_waits_for_a_replica_that_has_not_come_as_far_as_it_and_goes_back_for_none() {
+    let (stub, groups) = topic_of(&[&[(1, 3)]]).await;
+    let answer = open(&stub, EVENTS, "follow=false&from=2").await;
+    stub.host(groups[0], crate::state::catalog::TopicKind::Records);
+    let catch_up = async {
+        let begun = tokio::time::Instant::now();
+        settle().await;
+        let tries = u128::from(stub.metrics.reads.requests.get());
+        assert!(tries <= 1 + begun.elapsed().as_millis() / 100, "it pauses between its {tries} tries");
+        stub.append(groups[0], small(4));
+    };
+    assert_eq!(tokio::join!(brief(answer), catch_up).0, "#2 start 1 #3 0/2 #3 end");
 }
 
 #[tokio::test]
@@ -133,4 +161,76 @@ async fn a_stream_asks_a_majority_only_where_it_needs_the_tail() {
         stub.append_elsewhere(groups[0], small(1));
         assert_eq!(brief(open(&stub, LINES, query).await).await, expected, "{query}");
     }
+}
+
+#[tokio::test]
+async fn a_key_finds_its_own_records_alone_and_each_has_the_logs_time() {
+    let (stub, groups) = topic_of(&[&[]]).await;
+    let mut batch = BatchBuilder::new();
+    for key in [None, Some(&b"a b"[..]), Some(b"a+b"), Some(b""), Some(b"a bc")] {
+        batch.push(RecordRef { key, value: Some(b"v"), timestamp: TimestampMs(5), ..RecordRef::default() }).unwrap();
+    }
+    stub.append_at(groups[0], 700, batch.build());
+    for (query, offset, key) in
+        [("key=a+b", 1, "a b"), ("&key=a%20b&", 1, "a b"), ("key=a%2Bb", 2, "a+b"), ("key=", 3, "")]
+    {
+        let line =
+            format!(r#"{{"topic":"t","partition":0,"offset":{offset},"timestamp":700,"key":"{key}","value":"v"}}"#);
+        assert_eq!(whole(open(&stub, LINES, query).await).await, (200, line + "\n"));
+    }
+}
+
+#[tokio::test]
+async fn a_request_that_makes_no_sense_is_told_what_would() {
+    let (stub, _) = topic_of(&[&[(1, 2)], &[]]).await;
+    for (query, status, why) in [
+        (
+            "form=1",
+            400,
+            "there is no parameter form; there are from, until, first, last, partition, key, follow, skip and stale",
+        ),
+        ("first=x", 400, "first takes a number"),
+        ("stale=1", 400, "stale takes true or false"),
+        ("last=1001", 400, "name first or last, with a number up to 1000"),
+        ("first=1&follow", 400, "a stream with until or first has an end, and can't follow"),
+        ("until=soon", 400, "until takes earliest, latest, an offset for each partition, or a time: "),
+        ("from=1", 400, "2 partitions of t take an offset each, and there are 1; or name one partition"),
+        ("until=1,0,0", 400, "2 partitions of t take an offset each, and there are 3"),
+        ("from=3,0", 410, "t/0 ends at offset 2; 3 is not there"),
+        ("partition=0-4000000000", 404, "4000000000"),
+    ] {
+        let answer = open(&stub, LINES, query).await;
+        assert_eq!(answer.headers()["content-type"], "application/json");
+        assert!(!answer.headers().contains_key("www-authenticate"));
+        let (code, text) = whole(answer).await;
+        assert!(code == status && text.contains(why), "{query}: {code} {text}");
+    }
+}
+
+#[tokio::test]
+async fn a_large_batch_goes_out_in_chunks_of_128_kibibytes() {
+    let (stub, groups) = topic_of(&[&[]]).await;
+    stub.append(groups[0], large(7, 50_000));
+    let (mut body, mut records) = (open(&stub, LINES, "").await.into_body(), Vec::new());
+    while let Some(frame) = body.frame().await {
+        records.push(frame.unwrap().data_ref().unwrap().len() / 50_000);
+    }
+    assert_eq!(records, [3, 3, 1]);
+}
+
+#[tokio::test]
+async fn a_stream_that_fails_has_no_end() {
+    let (stub, groups) = topic_of(&[&[(1, 3)]]).await;
+    let answer = open(&stub, EVENTS, "follow=false&from=0").await;
+    stub.trim(groups[0], 2);
+    assert_eq!(brief(answer).await, "#0 start 3 failure 410");
+}
+
+#[tokio::test]
+async fn a_long_id_is_a_line_of_the_last_event_of_its_chunk_and_a_stream_with_an_end_never_pauses() {
+    let stub = ServingNode::among(1).await;
+    stub.append(stub.topic("t", 65, 1)[0], small(2));
+    let (_, text) = at_once(whole(open(&stub, EVENTS, "follow=false").await)).await;
+    let id = format!("id: 2{}~747474b5", ",0".repeat(64));
+    assert!(text.ends_with(&format!("\"value\"}}\n{id}\n\n{id}\nevent: end\ndata: {{}}\n\n")), "{text}");
 }

@@ -114,8 +114,13 @@ impl Client {
     }
 
     pub fn at(port: Port, node: &ServingNode, options: KafkaOptions, proof: Proof) -> Client {
+        Client::over(64 << 20, port, node, options, proof)
+    }
+
+    /// So many bytes can be on their way in either direction.
+    pub fn over(pipe_bytes: usize, port: Port, node: &ServingNode, options: KafkaOptions, proof: Proof) -> Client {
         let (kafka, (stream, far_end)) =
-            (Kafka { entrance: Entrance::default(), options }, tokio::io::duplex(64 << 20));
+            (Kafka { entrance: Entrance::default(), options }, tokio::io::duplex(pipe_bytes));
         kafka.entrance.open(node.service.of_nobody());
         let arrival = Arrival::new("127.0.0.9".into(), port, proof);
         let its_arrival = arrival.clone();

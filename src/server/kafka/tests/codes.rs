@@ -6,9 +6,12 @@ use crate::common::ids::{GroupId, LogIndex, Offset, Term};
 use crate::common::results::Rejection;
 use crate::group::driver::CommandError;
 use crate::group::effects::ProposeError;
+use crate::server::kafka::apis;
 use crate::server::kafka::errors::*;
+use crate::server::kafka::messages::*;
 use crate::server::service::consumers::GroupError;
 use crate::server::service::{Cause, ServiceError, Unproven};
+use crate::state::access::AccessFault;
 use crate::storage::segments::SegmentsError;
 
 fn denied(kind: Kind) -> Cause {
@@ -25,6 +28,8 @@ fn what_clients_repeat_by_themselves_is_told_apart_from_what_ends_them() {
     let lost = ProposeError::LostLeadership { index: LogIndex(1), term: Term(1), leader: None };
     for (cause, to_others, to_readers) in [
         (Cause::Invalid(what()), 42, 3),
+        (Cause::Access { change: what(), fault: AccessFault::NoSuchRole }, 42, 3),
+        (Cause::Rejected { what: what(), rejection: Rejection::SequenceGap { sequence: 1, expected: 0 } }, 45, -1),
         (denied(Kind::Topic), 29, 29),
         (denied(Kind::Cluster), 31, 6),
         (Cause::Unauthenticated(Unproven::Outdated), 31, 6),
@@ -121,4 +126,47 @@ fn the_codes_that_handlers_name_have_kafkas_numbers() {
     assert_eq!([INVALID_TOPIC, INVALID_REQUIRED_ACKS, ILLEGAL_SASL_STATE, UNSUPPORTED_VERSION], [17, 21, 34, 35]);
     assert_eq!([INVALID_REPLICA_ASSIGNMENT, INVALID_CONFIG, SASL_AUTHENTICATION_FAILED], [39, 40, 58]);
     assert_eq!([GROUP_SUBSCRIBED_TO_TOPIC, UNKNOWN_TOPIC_ID], [86, 100]);
+}
+
+#[test]
+fn a_conflict_is_an_invalid_request_for_all_but_producers() {
+    let conflict = Cause::Rejected { what: String::new(), rejection: Rejection::Conflict { wanted: 1, actual: 0 } };
+    assert_eq!(code_of(&conflict.into()), 42);
+}
+
+/// As in Kafka's definitions. An answer has them in all that it does not say, and an older request in all that it lacks.
+#[test]
+fn fields_that_are_not_set_have_kafkas_defaults() {
+    let (produced, fetched) = (ProducedPartition::default(), FetchedPartition::default());
+    assert_eq!([produced.base_offset, produced.log_append_time_ms, produced.log_start_offset], [-1; 3]);
+    assert_eq!([fetched.high_watermark, fetched.last_stable_offset, fetched.log_start_offset], [-1; 3]);
+    assert_eq!([LogDir::default().total_bytes, LogDir::default().usable_bytes], [-1; 2]);
+    assert_eq!(
+        [ListedOffset::default().leader_epoch, OffsetCommitPartition::default().committed_leader_epoch],
+        [-1; 2]
+    );
+    let not_asked_for = [
+        MetadataResponse::default().cluster_authorized_operations,
+        MetadataTopic::default().topic_authorized_operations,
+        DescribedGroup::default().authorized_operations,
+    ];
+    assert_eq!(not_asked_for, [i32::MIN; 3]);
+    assert_eq!([AclCreation::default().resource_pattern_type, AclFilter::default().pattern_type_filter], [3; 2]);
+    assert_eq!(DescribeClusterResponse::default().endpoint_type, 1);
+    assert_eq!(JoinGroupResponse::default().protocol_name.as_deref(), Some(""), "before version 7 it can't be null");
+    assert_eq!(CreatedTopic::default().configs, Some(Vec::new()));
+}
+
+#[test]
+fn a_request_that_is_not_served_is_called_as_kafka_calls_it() {
+    const NAMES: &str =
+        "4=LeaderAndIsr 7=ControlledShutdown 24=AddPartitionsToTxn 25=AddOffsetsToTxn 28=TxnOffsetCommit
+        34=AlterReplicaLogDirs 38=CreateDelegationToken 41=DescribeDelegationToken 43=ElectLeaders
+        45=AlterPartitionReassignments 46=ListPartitionReassignments 49=AlterClientQuotas 55=DescribeQuorum
+        57=UpdateFeatures 61=DescribeProducers 64=UnregisterBroker 65=DescribeTransactions 66=ListTransactions
+        68=ConsumerGroupHeartbeat 69=ConsumerGroupDescribe";
+    for (key, name) in NAMES.split_whitespace().map(|pair| pair.split_once('=').unwrap()) {
+        assert_eq!(apis::name(key.parse().unwrap()), name);
+    }
+    assert_eq!([70, -1].map(apis::name), ["request 70", "request -1"]);
 }

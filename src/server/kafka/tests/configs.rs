@@ -258,3 +258,31 @@ async fn either_bound_of_retention_alone_is_told_to_the_partitions() {
         );
     }
 }
+
+#[tokio::test]
+async fn the_settings_of_a_node_have_their_types_and_are_defaults() {
+    let (_node, mut client) = with_topics().await;
+    let shown = describe(&mut client, BROKER, "1", None).await.configs;
+    let kinds: Vec<_> = shown.iter().map(|config| (config.config_type, config.config_source)).collect();
+    assert_eq!(kinds, [1, 2, 3, 3, 5].map(|kind| (kind, 5)));
+}
+
+#[tokio::test]
+async fn a_refused_setting_is_told_what_would_be_taken() {
+    let (_node, mut client) = with_topics().await;
+    for (wanted, why) in [
+        ("retention.ms=-2", r#"retention.ms can't be "-2": it is a number, or -1 for none"#),
+        ("max.message.bytes=0", "max.message.bytes is 0; 1 to 1048576 are allowed"),
+        ("message.timestamp.type=Now", r#"message.timestamp.type is CreateTime or LogAppendTime, not "Now""#),
+        ("cleanup.policy=compact", r#"cleanup.policy can't be "compact": Balsa does not compact topics"#),
+        ("cleanup.policy+delete", "cleanup.policy is no list that could be added to"),
+        ("remote.storage.enable=true", "Balsa keeps no records in a remote storage"),
+        ("min.insync.replicas=3", "Balsa waits for a majority: min.insync.replicas can be 1 or 2"),
+        ("preallocate=1", r#"preallocate can't be "1""#),
+        ("no.such.setting=1", r#"there is no setting "no.such.setting""#),
+    ] {
+        let request =
+            IncrementalAlterConfigsRequest { resources: vec![changing("t", &[wanted])], validate_only: false };
+        assert_eq!(client.ask(request).await.responses[0].error_message.as_deref(), Some(why));
+    }
+}

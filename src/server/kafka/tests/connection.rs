@@ -2,9 +2,14 @@
 
 use super::client::*;
 use crate::common::limits::{BATCH_BYTES_MAX, KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
+use crate::server::arrival::{Arrival, Port, Proof};
 use crate::server::kafka::codec::{Field, Reader, Writer};
+use crate::server::kafka::connection::{next_len, write_parts};
+use crate::server::kafka::{Kafka, KafkaOptions};
 use bytes::Bytes;
-use tokio::io::AsyncWriteExt;
+use futures::FutureExt;
+use std::io::{self, ErrorKind};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// A batch of the largest size.
 fn largest() -> Bytes {
@@ -108,7 +113,7 @@ async fn a_connection_ends_when_its_node_stops() {
 
 #[test]
 fn tagged_fields_are_passed_over_and_lengths_have_as_many_bytes_as_they_need() {
-    let tagged = Bytes::from_static(b"\x02a\x02\x05\x02xy\x81\x01\x00rest");
+    let tagged = Bytes::from_static(b"\x02a\x02\x07\x02xy\x81\x01\x00rest");
     let mut reader = Reader::new(tagged, 0, true);
     assert_eq!(UserName::read(&mut reader), Ok(UserName { name: "a".into() }));
     assert_eq!(reader.rest(), "rest");
@@ -213,4 +218,102 @@ async fn a_request_is_not_read_before_there_is_room_for_it() {
     assert!(client.hears_nothing().await && node.offsets(group) == (0, 0));
     drop(all_room);
     assert_eq!(produced(&client.receive::<ProduceRequest>().await), [("t", 0, NONE, 0)]);
+}
+
+#[tokio::test]
+async fn a_request_keeps_its_room_until_it_is_answered() {
+    let padded = FetchRequest { rack_id: "x".repeat(500_000), ..fetch(&[("t", 0, 0)]) };
+    for (waiting, batches, bytes) in
+        [(padded, 0, 500_000), (fetch(&[("t", 0, 0)]), 1, 1 << 20), (fetch(&[("t", 0, 0)]), 17, 16 << 20)]
+    {
+        let node = ServingNode::among(1).await;
+        let (group, mut client) = (node.topic("t", 2, 1)[0], Client::of(&node));
+        client.send(waiting).await;
+        client.send(produce(vec![("t", 1, largest()); batches])).await;
+        assert!(client.hears_nothing().await);
+        assert!(node.service.room_for((256 << 20) - bytes).now_or_never().is_none(), "{batches} batches");
+        node.append(group, small(1));
+        client.receive::<FetchRequest>().await;
+        client.receive::<ProduceRequest>().await;
+        assert!(at_once(node.service.room_for(256 << 20)).await.is_ok());
+    }
+}
+
+#[tokio::test]
+async fn sixty_four_answers_wait_for_their_turn_and_one_more_batch_is_taken() {
+    let node = ServingNode::among(1).await;
+    let (groups, mut client) = (node.topic("t", 2, 1), Client::of(&node));
+    client.send(fetch(&[("t", 0, 0)])).await;
+    for _ in 0..70 {
+        client.send(produce([("t", 1, small(1))])).await;
+    }
+    assert!(client.hears_nothing().await);
+    assert_eq!(node.offsets(groups[1]), (0, 65));
+}
+
+#[tokio::test]
+async fn a_client_that_asks_for_versions_in_a_newer_one_is_told_in_the_first_which_there_are() {
+    let node = ServingNode::among(1).await;
+    let mut client = Client::of(&node);
+    for _ in 0..2 {
+        client.send_bytes(&b"\0\x12\0\x05\0\0\0\x4d\0\x03app\0"[..]).await;
+        assert_eq!(client.receive_bytes().await[..], [0, 0, 0, 77, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
+        client.ask(metadata(&[])).await;
+    }
+}
+
+#[tokio::test]
+async fn a_hundred_characters_of_a_clients_name_are_told() {
+    let node = ServingNode::among(1).await;
+    let mut client = Client::of(&node);
+    client.send_bytes([&b"\0\x1a\0\x01\0\0\0\0\0\xca"[..], "é".repeat(101).as_bytes()].concat()).await;
+    assert_eq!(client.end().await, format!("EndTxn in version 1 is not served; asked by \"{}\"", "é".repeat(100)));
+}
+
+#[tokio::test]
+async fn a_client_that_hangs_up_between_requests_has_done_nothing_wrong_and_is_not_named() {
+    let node = ServingNode::among(1).await;
+    for requests in [0, 1] {
+        let mut client = Client::of(&node);
+        for _ in 0..requests {
+            client.ask(metadata(&[])).await;
+        }
+        client.stream.shutdown().await.unwrap();
+        let arrival = client.arrival.clone();
+        assert_eq!((client.end().await, arrival.is_named()), (String::new(), false));
+    }
+    let reset = futures::stream::iter([Err::<Bytes, _>(io::Error::from(ErrorKind::ConnectionReset))]);
+    let broken = next_len(&mut tokio_util::io::StreamReader::new(reset)).await;
+    assert_eq!(broken.unwrap_err().kind(), ErrorKind::ConnectionReset);
+}
+
+#[tokio::test]
+async fn a_node_that_starts_closes_a_connection_at_once() {
+    let (kafka, (mut stream, far_end)) =
+        (Kafka { entrance: Default::default(), options: KafkaOptions::default() }, tokio::io::duplex(64));
+    at_once(kafka.serve(far_end, Arrival::new(String::new(), Port::Clients, Proof::Plain))).await.unwrap();
+    assert_eq!(stream.read_u8().await.unwrap_err().kind(), ErrorKind::UnexpectedEof);
+}
+
+#[tokio::test]
+async fn an_answer_is_written_whole_and_flushed_or_its_connection_fails() {
+    let (parts, mut buffered) = (["ab", "", "c", ""].map(Bytes::from), tokio::io::BufWriter::new(Vec::new()));
+    write_parts(&mut buffered, parts.to_vec()).await.unwrap();
+    assert_eq!(buffered.get_ref()[..], *b"\0\0\0\x03abc");
+    let full = write_parts(&mut io::Cursor::new(&mut [0_u8; 6][..]), parts.to_vec()).await;
+    assert_eq!(full.unwrap_err().kind(), ErrorKind::WriteZero);
+}
+
+#[tokio::test]
+async fn a_very_long_request_may_have_the_longest_text_and_is_told_why_each_batch_is_refused() {
+    let node = ServingNode::among(1).await;
+    let name = "x".repeat(32_767);
+    let request = produce([(&*name, 3, vec![0; KAFKA_REQUEST_BYTES_MAX].into())]);
+    let refused = Client::of(&node).ask(request).await.responses.remove(0);
+    assert_eq!(
+        (refused.name, refused.partitions[0].index, refused.partitions[0].error_code),
+        (name, 3, MESSAGE_TOO_LARGE)
+    );
+    let why = refused.partitions[0].error_message.as_deref().unwrap();
+    assert!(why.starts_with("batch is 16777215 bytes") && why.contains("1048576"), "{why}");
 }

@@ -386,3 +386,21 @@ async fn a_commit_that_names_only_the_instance_of_a_member_is_fenced() {
     let request = OffsetCommitRequest { group_instance_id: Some("one".into()), ..commit("g", &[("t", 0, 1)]) };
     assert_eq!(codes(&client.ask(request).await.topics), [("t", 0, FENCED_INSTANCE_ID)]);
 }
+
+#[tokio::test]
+async fn an_administrator_may_read_delete_and_describe_a_group_and_hears_in_words_of_one_that_is_not_there() {
+    let (_node, _, mut client) = coordinator().await;
+    member(&mut client, None).await;
+    let described =
+        client.ask(DescribeGroupsRequest { include_authorized_operations: true, ..describe(&["h", "g"]) }).await;
+    let told = described.groups.iter().map(|group| (group.error_message.as_deref(), group.authorized_operations));
+    assert_eq!(told.collect::<Vec<_>>(), [(Some("there is no group h"), i32::MIN), (None, 1 << 3 | 1 << 6 | 1 << 8)]);
+}
+
+#[tokio::test]
+async fn a_commit_that_names_a_generation_is_not_that_of_an_outsider() {
+    let (_node, _, mut client) = coordinator().await;
+    client.ask(commit("g", &[("t", 0, 1)])).await;
+    client.ask(OffsetCommitRequest { generation_id: 3, ..commit("g", &[("t", 0, 9)]) }).await;
+    assert_eq!(offsets(&client.ask_in(7, all_offsets()).await.topics), [("t", 0, 1, NONE)]);
+}

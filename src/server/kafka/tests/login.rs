@@ -211,3 +211,39 @@ async fn a_connection_logs_in_first_or_not_at_all() {
     late.send(metadata(&[])).await;
     assert_eq!(late.end().await, "this needs a user, and the request names none");
 }
+
+#[tokio::test]
+async fn each_mechanism_of_scram_has_its_own_password_and_a_message_that_cannot_be_read_is_final() {
+    let node = guarded().await;
+    let mut root = Client::with(&node, KafkaOptions::default(), Proof::Client("root".into()));
+    alter(&mut root, &[], vec![upsertion("ann", 1, 4_500), upsertion("ann", 2, 5_000)]).await;
+    for (mechanism, ending) in [("SCRAM-SHA-256", ",s=c2FsdA==,i=4500"), ("SCRAM-SHA-512", ",s=c2FsdA==,i=5000")] {
+        let [mut client, mut senseless] = [(); 2].map(|()| Client::of(&node));
+        shake(&mut client, 1, mechanism).await;
+        let challenge = exchange(&mut client, false, "n,,n=ann,r=abc".into()).await.unwrap();
+        assert!(challenge.ends_with(ending), "{challenge}");
+        shake(&mut senseless, 1, mechanism).await;
+        let refused = senseless.ask(SaslAuthenticateRequest { auth_bytes: "hello".into() }).await;
+        assert_eq!(
+            (refused.error_code, refused.error_message),
+            (SASL_AUTHENTICATION_FAILED, Some(senseless.end().await))
+        );
+    }
+}
+
+#[tokio::test]
+async fn the_requests_of_a_login_have_sixteen_kibibytes_at_most_and_need_no_room() {
+    let node = guarded().await;
+    // A handshake in version 0, and bytes that nobody reads.
+    let padded = |len: usize| [&b"\0\x11\0\0\0\0\0\x4d\xff\xff\0\x0dSCRAM-SHA-256"[..], &vec![0; len - 25]].concat();
+    let mut long = Client::of(&node);
+    long.send_bytes(padded((16 << 10) + 1)).await;
+    assert_eq!(long.end().await, "this needs a user, and the request names none");
+
+    let (mut client, _all_room) = (Client::of(&node), node.service.room_for(256 << 20).await.unwrap());
+    at_once(client.ask_in(0, ApiVersionsRequest::default())).await;
+    client.send_bytes(padded(16 << 10)).await;
+    assert_eq!(at_once(client.receive_bytes()).await[..6], [0, 0, 0, 77, 0, 0]);
+    client.send_bytes(vec![b'n'; 16 << 10]).await;
+    assert!(!client.end().await.contains("sent something else"), "it is read, and makes no sense to SCRAM");
+}

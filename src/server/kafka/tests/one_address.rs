@@ -2,12 +2,18 @@
 
 use super::client::*;
 use crate::common::access::{AccessChange, Kind, Operation};
-use crate::common::ids::GroupId;
+use crate::common::ids::{GroupId, NodeId};
+use crate::common::level::Level;
 use crate::server::arrival::{Port, Proof};
 use crate::server::kafka::apis::{Api, API_VERSIONS};
 use crate::server::kafka::asking::{exchange, Asked};
 use crate::server::kafka::one_address::read_caller;
 use crate::server::kafka::KafkaOptions;
+use crate::server::listener::{Listener, ListenerOptions};
+use crate::server::stub::registration;
+use crate::state::catalog::{CatalogCommand, NodeRegistration};
+use futures::FutureExt;
+use tokio::io::AsyncReadExt;
 
 const ONE_ADDRESS: KafkaOptions = KafkaOptions {
     defaults: crate::state::catalog::TopicDefaults { create_topics: None, topic_partitions: None },
@@ -229,4 +235,54 @@ async fn neither_a_mark_nor_an_answer_is_waited_for_on_the_word_of_a_senseless_l
     assert!(read_caller(&mut &[&(mark.len() as u32).to_be_bytes(), mark.as_bytes()].concat()[..]).await.is_err());
     let mut connection = tokio::io::join(&[1_u8, 0, 0, 0][..], tokio::io::sink());
     assert_eq!(exchange(&mut connection, Vec::new()).await.unwrap_err().kind(), std::io::ErrorKind::InvalidData);
+}
+
+#[tokio::test]
+async fn an_older_node_is_asked_at_its_clients_port_and_told_to_pass_nothing_on() {
+    let Story { node, other, groups, _ports } = Story::new().await;
+    let (address, (tls, others, origins, names)) = (([127, 0, 0, 1], 0).into(), Default::default());
+    let options = ListenerOptions { address, tls, others, origins, names, kafka: ONE_ADDRESS };
+    let listener = Listener::start(options, Default::default(), &other.log).await.unwrap();
+    listener.open(other.service.of_nobody()).await;
+    let client_address = listener.address().to_string().into();
+    node.change(CatalogCommand::RegisterNode(NodeRegistration { client_address, ..registration(2, Level::NEWEST) }));
+    node.router.peers().set_level_of(NodeId(2), Level(2));
+    node.give_away(groups[0], 2);
+    other.give_away(groups[0], 3);
+    let response =
+        Client::with(&node, ONE_ADDRESS, Proof::Plain).ask(produce([0, 1].map(|it| ("t", it, small(1))))).await;
+    assert_eq!(produced(&response), [("t", 0, NOT_ENOUGH_REPLICAS, -1), ("t", 1, NONE, 0)], "it reaches nobody");
+}
+
+/// The other node has a majority confirm only the first fetch of a connection.
+#[tokio::test]
+async fn a_client_keeps_its_connection_to_the_other_node() {
+    let story = Story::new().await;
+    story.other.append(story.groups[1], small(1));
+    let mut client = story.client();
+    for has_majority in [true, false] {
+        story.other.set_majority(story.groups[1], has_majority);
+        assert_eq!(fetched(client.ask(fetch(&[("t", 1, 0)])).await), [Ok(vec![0])]);
+    }
+}
+
+#[tokio::test]
+async fn an_answer_keeps_its_room_until_its_client_has_taken_it_whichever_node_has_read_it() {
+    let story = Story::new().await;
+    for (partition, leader) in [(0, &story.node), (1, &story.other)] {
+        leader.append(story.groups[partition as usize], large(1, 100_000));
+        let mut client = Client::over(1_000, Port::Clients, &story.node, ONE_ADDRESS, Proof::Plain);
+        client.send(fetch(&[("t", partition, 0)])).await;
+        let mut answer = vec![0; client.stream.read_u32().await.unwrap() as usize];
+        assert!(story.node.service.room_for_answer((256 << 20) - 99_000).now_or_never().is_none(), "{partition}");
+        client.stream.read_exact(&mut answer).await.unwrap();
+        assert!(at_once(story.node.service.room_for_answer(256 << 20)).await.is_ok());
+    }
+}
+
+#[tokio::test]
+async fn a_mark_may_have_sixteen_kibibytes() {
+    let caller = "x".repeat((16 << 10) - 20);
+    let bytes = [&(16_u32 << 10).to_be_bytes()[..], b"balsa, for a client:", caller.as_bytes()].concat();
+    assert_eq!(read_caller(&mut &bytes[..]).await.unwrap(), Some(caller));
 }

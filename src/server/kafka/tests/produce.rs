@@ -6,6 +6,7 @@ use crate::common::ids::TimestampMs;
 use crate::common::level::Level;
 use crate::common::metrics::Failure;
 use crate::group::driver::CommandError;
+use crate::server::kafka::retries::Retries;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 
@@ -163,4 +164,40 @@ async fn a_producer_without_an_id_is_told_whether_to_ask_again() {
     let mut ann = Client::who_may(&node, &[(Operation::Read, Kind::Topic, "t")]);
     assert_eq!(ann.ask(InitProducerIdRequest::default()).await, refused(CLUSTER_AUTHORIZATION_FAILED));
     assert_eq!(ann.produce("t", 0, small(1)).await.error_code, TOPIC_AUTHORIZATION_FAILED);
+}
+
+#[test]
+fn a_connection_remembers_retries_in_as_many_partitions_as_a_cluster_has() {
+    let mut retries = Retries::default();
+    let mut correct = |error_code| {
+        let partitions =
+            (0..20_001).map(|index| ProducedPartition { index, error_code, ..Default::default() }).collect();
+        let responses = vec![ProducedTopic { name: "t".into(), partitions }];
+        let mut response = ProduceResponse { responses, throttle_time_ms: 0 };
+        retries.correct(&mut response);
+        [0, 19_999, 20_000].map(|index| response.responses[0].partitions[index].error_code)
+    };
+    assert_eq!(correct(REQUEST_TIMED_OUT), [REQUEST_TIMED_OUT; 3]);
+    let gaps = correct(OUT_OF_ORDER_SEQUENCE_NUMBER);
+    assert_eq!(gaps, [NOT_LEADER_OR_FOLLOWER, NOT_LEADER_OR_FOLLOWER, OUT_OF_ORDER_SEQUENCE_NUMBER]);
+}
+
+#[tokio::test]
+async fn a_refusal_has_its_reason_and_one_that_came_to_the_log_also_where_that_starts() {
+    let node = ServingNode::among(1).await;
+    let group = node.topic("t", 1, 1)[0];
+    node.append(group, numbered(5, 1, 0));
+    node.trim(group, 1);
+    let (mut client, plain) = (Client::of(&node), produce([("t", 0, small(1))]));
+    for (request, start, words) in [
+        (produce([("t", 0, numbered(5, 0, 2))]), 1, "epoch"),
+        (produce([("x", 0, small(1))]), -1, "there is no topic"),
+        (produce([("t", -2, small(1))]), -1, "there is no partition -2"),
+        (ProduceRequest { acks: 2, ..plain.clone() }, -1, "acks can be 0, 1 or all"),
+        (ProduceRequest { transactional_id: Some("tx".into()), ..plain }, -1, "no transactions"),
+    ] {
+        let refused = client.ask(request).await.responses.remove(0).partitions.remove(0);
+        assert_eq!(refused.log_start_offset, start, "{refused:?}");
+        assert!(refused.error_message.as_deref().unwrap().contains(words), "{refused:?}");
+    }
 }

@@ -188,7 +188,51 @@ async fn the_disk_is_described_for_the_partitions_that_are_here_and_were_asked_f
     assert_eq!((places(&dir), dir.usable_bytes), (texts(&["a/0 0k", "a/2 5k", "b/0 0k"]), 900));
     let topics = Some(vec![DescribeLogDirsTopic { topic: "a".into(), partitions: vec![1, 2] }]);
     assert_eq!(places(&client.ask(DescribeLogDirsRequest { topics }).await.results[0]), ["a/2 5k"]);
+    let topics = Some(vec![DescribeLogDirsTopic { topic: "b".into(), partitions: vec![0, 2] }]);
+    assert_eq!(places(&client.ask(DescribeLogDirsRequest { topics }).await.results[0]), ["b/0 0k"]);
 
     let refused = Client::who_may(&node, &[]).ask(DescribeLogDirsRequest { topics: None }).await;
     assert_eq!((refused.error_code, refused.results), (CLUSTER_AUTHORIZATION_FAILED, vec![]));
+}
+
+#[tokio::test]
+async fn a_refused_number_is_told_with_its_bound() {
+    let node = ServingNode::among(2).await;
+    node.topic("old", 3, 1);
+    let mut client = Client::of(&node);
+    let topics =
+        vec![new("x", 0, 1), new("x", 1, -2), new("x", 10_001, 1), new("x", 1, 10), new("x", 1, 9), new("old", 1, 1)];
+    let created = client.ask(CreateTopicsRequest { topics, validate_only: true, timeout_ms: 0 }).await.topics;
+    let topics = vec![CreatePartitionsTopic { name: "old".into(), count: 2, assignments: None }];
+    let grown = client.ask(CreatePartitionsRequest { topics, ..Default::default() }).await.results;
+    let deleted = client.ask_in(5, DeleteTopicsRequest { topic_names: texts(&["x"]), ..Default::default() }).await;
+    let told = created.into_iter().map(|it| it.error_message).chain(grown.into_iter().map(|it| it.error_message));
+    let expected = [
+        "the number of partitions can't be 0",
+        "the replication factor can't be -2",
+        "a topic has 10000 partitions at most, not 10001",
+        "a topic has 9 replicas at most, not 10",
+        "9 replicas need as many nodes; the cluster has 2",
+        "topic \"old\" exists already",
+        "topic \"old\" has 3 partitions; ask for more than that, not 2",
+    ];
+    assert_eq!(told.flatten().collect::<Vec<_>>(), expected);
+    assert!(deleted.responses[0].error_message.as_deref().unwrap().starts_with("there is no topic \"x\""));
+}
+
+#[tokio::test]
+async fn a_topic_without_kept_settings_is_created_by_one_command() {
+    let node = ServingNode::among(1).await;
+    node.lead_new_partitions();
+    create(&mut Client::of(&node), vec![with(&[("retention.ms", "5")], new("t", 1, 1))], false).await;
+    assert_eq!(node.proposed(CATALOG).len(), 1);
+}
+
+#[tokio::test]
+async fn partitions_beyond_what_a_cluster_can_have_are_invalid() {
+    let node = ServingNode::among(1).await;
+    for (name, partitions) in [("a", 10_000), ("b", 9_999), ("c", 1)] {
+        node.leaderless_topic(name, partitions, 1);
+    }
+    assert_eq!(grow(&mut Client::of(&node), &[("c", 2)], false).await, [INVALID_PARTITIONS]);
 }

@@ -212,3 +212,29 @@ fn an_address_of_ipv6_is_held_against_the_certificate_without_its_port() {
     };
     assert_eq!(["[::1]:7400", "[::2]:7400"].map(fits), [true, false]);
 }
+
+#[test]
+fn a_certificate_without_its_authority_is_told_to_name_that_unless_another_was_named() {
+    let (nodes, other) = (authority("nodes"), authority("other"));
+    let own = of_node(&nodes, LASTING);
+    let files =
+        Files { certificate: own.certificate.clone().into(), key: own.key.clone().into(), ca: None, clients_ca: None };
+    let at = Advertised { client: "node.example.org:1".into(), peer: "node.example.org:2".into() };
+    let refusals = [
+        Certificates::new(&modes(Only, Only), &files, &at),
+        set(modes(Only, Only), &own, &[&other], None, ["node"; 2]),
+    ];
+    assert_eq!(refusals.map(|it| it.err().unwrap().problem.contains("name its file as tls_ca")), [true, false]);
+}
+
+#[test]
+fn a_file_may_have_four_mebibytes_and_a_folder_is_none() {
+    let file = crate::server::tls::stub::CertificateFile::new(LASTING);
+    std::fs::File::create(&file.path).unwrap().set_len(4 << 20).unwrap();
+    assert_eq!(read("tls_ca", &file.path).map(|bytes| bytes.len()), Ok(4 << 20));
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
+    assert!(read("tls_ca", folder)
+        .unwrap_err()
+        .to_string()
+        .starts_with(&format!("tls_ca = {folder:?}: can't be read: ")));
+}

@@ -7,11 +7,11 @@ use crate::common::ids::{Offset, Term};
 use crate::common::level::Level;
 use crate::common::metrics::Failure;
 use crate::common::usage::Usage;
-use crate::group::driver::DiskSpace;
+use crate::group::driver::{DiskSpace, DriverRequest};
 use crate::server::service::ConsumerLag;
 use crate::server::stub::callers::grant;
 use crate::server::stub::serving::ServingNode;
-use crate::server::stub::StubNode;
+use crate::server::stub::{at_once, StubNode};
 use crate::state::catalog::{CatalogCommand, SettingsChange, TopicKind};
 
 /// Node 1 leads `t` and reaches neither of the two others. Nobody leads `u`, which is to move.
@@ -219,4 +219,11 @@ async fn a_group_has_its_lag_and_its_members_and_no_place_in_a_topic_that_the_us
         "positions": [{"topic": "t", "partition": 0, "offset": null, "behind": null, "client": "app"}],
     });
     assert_eq!(json["group"], expected);
+}
+
+#[tokio::test]
+async fn a_look_does_not_wait_for_a_majority_of_the_catalog() {
+    let stub = cluster().await;
+    let _unanswered = stub.hold(|request| matches!(request, DriverRequest::Tail { .. }));
+    assert_eq!(at_once(Look::take(&stub.service, &focus())).await.unwrap().survey.status.nodes.len(), 3);
 }
