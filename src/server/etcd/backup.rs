@@ -56,6 +56,8 @@ fn database(keys: &Keys) -> bytes::BytesMut {
     let leases = keys
         .leases()
         .map(|(id, lease)| (id.to_be_bytes().to_vec(), StoredLease { id, seconds: lease.seconds }.encode_to_vec()));
+    // bbolt orders by bytes, so ids below zero come last.
+    let leases = BTreeMap::from_iter(leases).into_iter();
     let compacted = (keys.compacted() > 0).then(|| revision(keys.compacted(), 0));
     let of_compaction = ["finishedCompactRev", "scheduledCompactRev"].map(|name| (name.into(), compacted.clone()));
     let meta = of_compaction.into_iter().filter_map(|(name, revision)| Some((name, revision?))).collect();

@@ -114,3 +114,11 @@ async fn a_large_snapshot_has_branches_above_branches_and_values_beyond_a_page()
     let saved = saved.into_iter().map(|(_, version)| KeyValue::decode(&version[..]).unwrap().value.len());
     assert_eq!(saved.collect::<Vec<_>>(), sizes);
 }
+
+#[tokio::test]
+async fn leases_lie_in_the_order_of_their_bytes() {
+    let (stub, etcd) = start().await;
+    etcd.grant(&[-5, 7]).await;
+    let ids = buckets(&save(&stub).await).remove("lease").unwrap().into_iter().map(|(id, _)| id);
+    assert_eq!(ids.collect::<Vec<_>>(), [7, -5].map(i64::to_be_bytes));
+}
