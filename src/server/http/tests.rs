@@ -108,7 +108,7 @@ async fn a_password_gets_a_token_that_is_not_stored_and_no_browser_is_made_to_as
     assert_eq!(issued.headers()["cache-control"], "no-store");
     let issued: Value = serde_json::from_str(&whole(issued).await.1).unwrap();
     assert_eq!(stub.enter(Proof::Anonymous, issued["token"].as_str()).await.user().as_deref(), Some("admin"));
-    assert!(issued["ends_ms"].as_u64() > Some(stub.clock.now().0));
+    assert_eq!((issued["ends_ms"].as_u64().unwrap() - stub.clock.now().0).div_ceil(3_600_000), 24);
 
     for line in ["POST /token", "GET /overview", "GET /topics/t/records"] {
         let refused = http.ask(Proof::Anonymous, line, &[("accept", "text/event-stream")]).await;
@@ -161,6 +161,10 @@ async fn answers_have_the_headers_that_browsers_go_by() {
     }
     let scraped = http.ask(Proof::Plain, "GET /metrics", &[("accept", "application/openmetrics-text;q=0.5")]).await;
     assert_eq!(scraped.headers()["content-type"], "application/openmetrics-text; version=1.0.0; charset=utf-8");
+    assert!(whole(scraped).await.1.ends_with("# EOF\n"));
+    let plain = http.ask(Proof::Plain, "GET /metrics", &[]).await;
+    assert!(plain.headers()["content-type"].to_str().unwrap().starts_with("text/plain"));
+    assert!(!whole(plain).await.1.contains("# EOF"));
 }
 
 /// All of its numbers differ.
@@ -286,6 +290,8 @@ async fn over_http_2_a_connection_goes_on_and_only_grpc_may_use_a_foreign_name()
         let answer = http.routes(axum::Router::new()).call(request).await.unwrap();
         assert_eq!((answer.status().as_u16(), answer.headers().get("connection")), (status, None), "{host} {kind}");
     }
+    let in_the_address = http.ask(Proof::Plain, "GET http://other.invalid/healthz", &[("host", "localhost")]).await;
+    assert_eq!(in_the_address.status(), 403);
     let refused = http.ask(Proof::Plain, "GET /healthz", &[("host", "other.invalid")]).await;
     assert_eq!((refused.status().as_u16(), refused.headers()["connection"].to_str().unwrap()), (403, "close"));
 }
@@ -447,4 +453,38 @@ async fn a_node_sends_256_streams_and_their_connections_last() {
             assert_eq!(open(path).await.0, (429, false));
         }
     }
+}
+
+#[test]
+fn each_yes_or_no_stands_under_its_own_name() {
+    let names = ["ready", "catalog_has_leader", "disk_full", r#"peer_connected{peer="2"}"#];
+    for name in names {
+        let ([ready, is_led, is_full, is_connected], mut figures) = (names.map(|it| it == name), figures());
+        (figures.catalog_led, figures.peers[0].connected) = (is_led, is_connected);
+        figures.status.as_mut().unwrap().disk.reserve_reached = is_full;
+        let text = table::text(Format::Prometheus, &Metrics::default(), TimestampMs(0), ready, Some(&figures));
+        for shown in names {
+            assert!(text.contains(&format!("\nbalsa_{shown} {}\n", u8::from(shown == name))), "{shown} with {name}");
+        }
+    }
+}
+
+#[test]
+fn each_failure_and_each_cause_of_a_standstill_has_its_own_label() {
+    let metrics = Metrics::default();
+    (1..).zip(Failure::ALL).for_each(|(times, (failure, _))| metrics.appends.failed(failure, times));
+    (1..)
+        .zip(Cause::ALL)
+        .for_each(|(seconds, (cause, _))| metrics.stood_still_ms[cause as usize].add(seconds * 1_000 + 500));
+    let text = table::text(Format::Prometheus, &metrics, TimestampMs(0), true, Some(&figures()));
+    for (times, (_, reason)) in (1..).zip(Failure::ALL) {
+        assert!(text.contains(&format!("\nbalsa_append_failures_total{{reason=\"{reason}\"}} {times}\n")), "{reason}");
+    }
+    for (seconds, (_, cause)) in (1..).zip(Cause::ALL) {
+        assert!(
+            text.contains(&format!("\nbalsa_standstill_seconds_total{{cause=\"{cause}\"}} {seconds}.5\n")),
+            "{cause}"
+        );
+    }
+    assert!(text.contains(concat!("{version=\"", env!("CARGO_PKG_VERSION"), "\",level=")), "{text}");
 }

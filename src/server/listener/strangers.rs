@@ -104,4 +104,13 @@ mod tests {
             assert_eq!(*all.are_bounded.borrow(), keys && rest);
         }
     }
+
+    #[tokio::test]
+    async fn a_port_keeps_1024_strangers() {
+        let all = Strangers::default();
+        all.are_bounded.send_replace(true);
+        let mut strangers: Vec<_> = (0..1_025).map(|_| tokio::task::unconstrained(all.time_is_up()).boxed()).collect();
+        assert!(!strangers.iter_mut().any(is_up));
+        assert_eq!(strangers.iter_mut().map(is_up).filter(|is_up| *is_up).count(), 1);
+    }
 }

@@ -191,7 +191,8 @@ async fn the_log_names_the_setting_that_has_refused_a_caller() {
         let it = listening(mode, mode).await;
         it.tls.enforce(mode == Only);
         it.health(port, by_tls).await;
-        assert_eq!(it.node.logged(why).len(), 1, "{why}");
+        let lines = it.node.logged(why);
+        assert!(matches!(&lines[..], [line] if line.contains("=127.0.0.1")), "{why}: {lines:?}");
     }
 }
 

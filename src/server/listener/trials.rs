@@ -381,4 +381,11 @@ mod tests {
         drop(client1);
         assert_eq!(named.read_to_end(&mut Vec::new()).await.unwrap_err().kind(), io::ErrorKind::InvalidData);
     }
+
+    #[tokio::test]
+    async fn a_port_has_256_connections_on_trial() {
+        let all = Connections::new(Arc::default());
+        let _open: Vec<_> = (0..300).map(|_| connect(&all)).collect();
+        assert_eq!(count(&all), (256, 300));
+    }
 }

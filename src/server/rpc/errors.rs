@@ -227,6 +227,7 @@ mod tests {
     use crate::common::ids::{GroupId, NodeId, Offset, Term};
     use crate::group::driver::CommandError;
     use crate::group::effects::ProposeError;
+    use crate::server::service::Unproven;
     use crate::storage::segments::SegmentsError;
 
     #[test]
@@ -252,6 +253,7 @@ mod tests {
     fn read(status: Status) -> (Row, bool) {
         let details = wire::RpcStatus::decode(status.details()).unwrap();
         assert_eq!((details.code, &*details.message), (status.code() as i32, status.message()));
+        assert_eq!(details.details[0].type_url, "type.googleapis.com/balsa.v1.ErrorDetail");
         let detail = wire::ErrorDetail::decode(details.details[0].value.clone()).unwrap();
         ((status.code(), detail.reason(), detail.wanted, detail.limit), detail.outcome() == Outcome::MayHaveHappened)
     }
@@ -279,6 +281,8 @@ mod tests {
             (Conflict { wanted: 3, actual: 5 }, failed(Reason::InvalidArgument, 5), false),
             (Keys(KeysRejection::NoSpace), (Code::FailedPrecondition, Reason::LimitReached, 0, 0), false),
             (Keys(KeysRejection::Compacted), (Code::FailedPrecondition, Reason::RevisionCompacted, 0, 0), false),
+            (Keys(KeysRejection::LeaseNotFound), (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0), false),
+            (Keys(KeysRejection::FutureRevision), (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0), false),
             (Keys(KeysRejection::AnswerTooLarge), (Code::FailedPrecondition, Reason::TooLarge, 0, 0), false),
         ] {
             let error = ServiceError::from(Cause::Rejected { what: String::new(), rejection });
@@ -325,6 +329,9 @@ mod tests {
             (Cause::Compacted { wanted: 3, oldest: 5 }, Code::OutOfRange, Reason::RevisionCompacted, (3, 5)),
             (Cause::TopicExists(what()), Code::AlreadyExists, Reason::TopicExists, (0, 0)),
             (Cause::Invalid(what()), Code::InvalidArgument, Reason::InvalidArgument, (0, 0)),
+            (Cause::UnknownTopic(what()), Code::NotFound, Reason::UnknownTopic, (0, 0)),
+            (Cause::Packed(PackedError::CodecUnknown(5)), Code::InvalidArgument, Reason::InvalidArgument, (0, 0)),
+            (Cause::Unauthenticated(Unproven::Anonymous), Code::Unauthenticated, Reason::Unauthenticated, (0, 0)),
             (access(AccessFault::Full), Code::ResourceExhausted, Reason::LimitReached, (0, 0)),
             (access(AccessFault::UserExists), Code::FailedPrecondition, Reason::InvalidArgument, (0, 0)),
         ] {

@@ -103,4 +103,18 @@ mod tests {
         let arrival = arrival(&mut Request::default(), Port::Nodes);
         assert_eq!([arrival.is_from_node(), arrival.is_by_tls(), arrival.is_named()], [false; 3]);
     }
+
+    #[tokio::test]
+    async fn a_call_ends_with_the_time_that_its_client_gives_it() {
+        let request = http::Request::post("/call").version(http::Version::HTTP_2).header("grpc-timeout", "11m");
+        let answer = in_time(request.body(Body::empty()).unwrap(), |_| std::future::pending()).await.unwrap();
+        assert_eq!(Status::from_header_map(answer.headers()).unwrap().code(), tonic::Code::DeadlineExceeded);
+    }
+
+    #[test]
+    fn an_arrival_that_is_set_stays_with_its_request() {
+        let mut request = Request::default();
+        set_arrival(&mut request, Arrival::new("host".into(), Port::Clients, Proof::Anonymous));
+        assert_eq!(&**arrival(&mut request, Port::Clients).host(), "host");
+    }
 }

@@ -47,6 +47,7 @@ fn entries(file: &[u8], number: u64, flags: u32) -> Entries {
     let (own_number, kind, count, further) =
         (head.get_u64_le(), head.get_u16_le(), head.get_u16_le(), head.get_u32_le());
     assert_eq!(own_number, number);
+    assert!(further == 0 || count == 1, "only one large entry goes beyond its page");
     let (body, mut all) = (&head[..(1 + further as usize) * PAGE - 16], Entries::new());
     for element in (0..count as usize).map(|place| &body[place * 16..]) {
         let mut fields = element;
@@ -121,4 +122,15 @@ async fn leases_lie_in_the_order_of_their_bytes() {
     etcd.grant(&[-5, 7]).await;
     let ids = buckets(&save(&stub).await).remove("lease").unwrap().into_iter().map(|(id, _)| id);
     assert_eq!(ids.collect::<Vec<_>>(), [7, -5].map(i64::to_be_bytes));
+}
+
+#[tokio::test]
+async fn keys_from_before_a_compaction_lie_in_the_order_of_their_revisions() {
+    let (stub, etcd) = start().await;
+    for key in ["z", "a", "m"] {
+        etcd.put(key, "").await;
+    }
+    etcd.must("Compact", json!({"revision": 4})).await;
+    let saved = buckets(&save(&stub).await).remove("key").unwrap().into_iter().map(|(place, _)| place);
+    assert_eq!(saved.collect::<Vec<_>>(), [2, 3, 4].map(|main| revision(main, 0)));
 }

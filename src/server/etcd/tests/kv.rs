@@ -125,6 +125,7 @@ async fn neither_branch_may_change_a_key_twice() {
         (vec![delete("b", "d"), put("b")], false),
         (vec![delete("b", "d"), put("a"), put("d")], true),
         (vec![delete("d", "b"), put("c"), put("d")], true),
+        (vec![delete("d", "b"), delete("c", "z"), put("e")], false),
         (vec![delete("a", "z"), delete("c", "d"), put("x")], false),
         (vec![delete("a", "z"), delete("c", "d"), put("b")], false),
         (vec![delete("c", "d"), delete("a", "z"), put("x")], false),
@@ -166,6 +167,11 @@ async fn a_request_has_one_and_a_half_mebibytes_at_most() {
     etcd.put("a", &longest).await;
     let too_large = "InvalidArgument: etcdserver: request is too large";
     assert_eq!(etcd.ask("Put", json!({"key": "ab", "value": longest})).await, too_large);
+    let beyond_grpc = etcd.ask("Put", json!({"key": "a", "value": "x".repeat(4 << 20)})).await;
+    assert!(
+        beyond_grpc.as_str().unwrap().starts_with("InvalidArgument: the request is 4194312 bytes"),
+        "{beyond_grpc}"
+    );
 }
 
 #[tokio::test]

@@ -128,6 +128,7 @@ async fn a_node_without_a_leader_ends_waits_and_the_watches_that_demand_one_and_
         }
         if !is_cut_off {
             stub.node.driver().group(KEYS).elect(Some(replica(1, 1)));
+            assert_eq!(calls[0].heard().await, NOTHING);
         }
         nodes.push((stub, etcd, calls));
     }

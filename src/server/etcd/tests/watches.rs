@@ -355,3 +355,23 @@ async fn a_revision_below_two_mebibytes_comes_whole_also_to_a_watch_that_takes_f
     let heard = stream.heard().await;
     assert_eq!((heard.len(), revisions(&heard, 1)), (1, vec![4, 4]));
 }
+
+#[tokio::test]
+async fn a_watch_hears_nothing_of_a_change_that_its_filter_takes_out() {
+    let (_stub, etcd) = start().await;
+    let mut stream = etcd.watch([json!({"key": "a", "filters": ["NOPUT"]})]).await;
+    etcd.put("a", "").await;
+    assert_eq!(stream.heard().await, NOTHING);
+}
+
+#[tokio::test]
+async fn a_quiet_watch_of_a_slow_client_has_come_as_far_as_a_busy_one() {
+    for compacted in 34..=36 {
+        let (stub, etcd) = start().await;
+        let mut slow = etcd.watch([json!({"key": "a"}), json!({"key": "quiet"})]).await;
+        put_often(&stub, 38).await;
+        etcd.must("Compact", json!({"revision": compacted})).await;
+        let cancelled = slow.heard().await.iter().filter(|answer| answer["canceled"] == true).count();
+        assert_ne!(cancelled, 1, "compacted at {compacted}");
+    }
+}

@@ -292,12 +292,12 @@ mod tests {
     use crate::server::stub::serving::{small, ServingNode};
     use http_body_util::BodyExt;
 
-    /// A stream that is to bring three records of `t`, and has brought nothing for ten seconds.
-    async fn stalled(stub: &ServingNode, path: &str) -> axum::body::Body {
+    /// A stream that is to bring three records of `t`, and has so long `left` of its ten seconds without any.
+    async fn stalled(stub: &ServingNode, path: &str, left: Duration) -> axum::body::Body {
         let (head, ()) = http::Request::get(path).body(()).unwrap().into_parts();
         let wanted = Wanted::of(Query::of(&head.uri), &head, Format::Lines).unwrap();
         let mut reader = Reader::open(&stub.service, "t", wanted).await.unwrap();
-        (reader.spans[0].end, reader.progressed) = (Offset(3), Instant::now() - STALL_MAX);
+        (reader.spans[0].end, reader.progressed) = (Offset(3), Instant::now() - STALL_MAX + left);
         let origins = Origins::new(([127, 0, 0, 1], 0).into(), Vec::new(), &[]);
         let slot = Slot::take(&Http::new(Default::default(), Default::default(), origins).0, &head).unwrap();
         let write = |sink| async move { reader.run(&sink).await };
@@ -308,7 +308,7 @@ mod tests {
     async fn a_stream_that_follows_never_gives_up_on_a_replica_that_lags() {
         let stub = ServingNode::among(1).await;
         let group = stub.topic("t", 1, 1)[0];
-        let mut body = stalled(&stub, "/?follow").await;
+        let mut body = stalled(&stub, "/?follow", Duration::ZERO).await;
         crate::server::stub::settle().await;
         stub.append(group, small(1));
         assert!(body.frame().await.unwrap().unwrap().data_ref().unwrap().starts_with(br#"{"topic""#));
@@ -321,7 +321,7 @@ mod tests {
             let stub = ServingNode::among(1).await;
             let group = stub.topic("t", 1, 1)[0];
             (0..applied).for_each(|_| stub.append(group, small(1)));
-            let mut body = stalled(&stub, "/").await;
+            let mut body = stalled(&stub, "/", PAUSE / 2).await;
             if applied > 0 {
                 body.frame().await;
                 assert!(timeout(2 * PAUSE, body.frame()).await.is_err(), "it waits for the others");

@@ -5,7 +5,7 @@ use crate::common::ids::{Offset, Term};
 use crate::group::driver::ReadOutcome;
 use crate::server::service::consumers::PartitionOffset;
 use crate::server::stub::callers::right;
-use crate::server::stub::serving::{once_answered, small};
+use crate::server::stub::serving::{large, once_answered, small};
 use crate::server::stub::{at_once, settle, ME};
 use crate::state::catalog::RecoveryCommand;
 use crate::storage::segments::SegmentsError;
@@ -408,5 +408,26 @@ async fn the_overview_looks_once_a_second_and_its_rates_forget_what_is_older_tha
         if rate == Some(0.0) {
             break;
         }
+    }
+}
+
+#[tokio::test]
+async fn a_page_that_reads_nothing_holds_up_no_other() {
+    let stub = ServingNode::among(1).await;
+    let http = serving(&stub);
+    let _slow = Events::open(&http, Proof::Plain, "/overview").await;
+    settle().await;
+    let mut events = Events::open(&http, Proof::Plain, "/overview").await;
+    assert_eq!(at_once(events.next("cluster")).await["node"], 1);
+}
+
+#[tokio::test]
+async fn a_quiet_partition_does_not_slow_down_the_backlog_of_another() {
+    let stub = ServingNode::among(1).await;
+    let group = stub.topic("t", 2, 1)[0];
+    (0..2).for_each(|_| stub.append(group, large(1, 70_000)));
+    let mut events = Events::open(&serving(&stub), Proof::Plain, "/topics/t/records").await;
+    for offset in 0..2 {
+        assert_eq!(at_once(events.next("")).await["offset"], offset);
     }
 }

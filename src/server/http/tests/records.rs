@@ -234,3 +234,11 @@ async fn a_long_id_is_a_line_of_the_last_event_of_its_chunk_and_a_stream_with_an
     let id = format!("id: 2{}~747474b5", ",0".repeat(64));
     assert!(text.ends_with(&format!("\"value\"}}\n{id}\n\n{id}\nevent: end\ndata: {{}}\n\n")), "{text}");
 }
+
+#[tokio::test]
+async fn a_search_goes_on_to_other_partitions_until_it_has_enough() {
+    let (stub, _) = topic_of(&[&[(10, 1)], &[(20, 1)], &[(30, 1)]]).await;
+    for (query, expected) in [("first=2", "0/0 1/0"), ("last=2", "1/0 2/0")] {
+        assert_eq!(brief(open(&stub, LINES, query).await).await, expected);
+    }
+}

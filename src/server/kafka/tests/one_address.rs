@@ -286,3 +286,10 @@ async fn a_mark_may_have_sixteen_kibibytes() {
     let bytes = [&(16_u32 << 10).to_be_bytes()[..], b"balsa, for a client:", caller.as_bytes()].concat();
     assert_eq!(read_caller(&mut &bytes[..]).await.unwrap(), Some(caller));
 }
+
+#[tokio::test]
+async fn a_node_without_the_setting_sends_consumers_to_the_leader() {
+    let story = Story::new().await;
+    story.other.append(story.groups[1], small(1));
+    assert_eq!(fetched(Client::of(&story.node).ask(fetch(&[("t", 1, 0)])).await), [Err(NOT_LEADER_OR_FOLLOWER)]);
+}

@@ -238,3 +238,27 @@ fn a_file_may_have_four_mebibytes_and_a_folder_is_none() {
         .to_string()
         .starts_with(&format!("tls_ca = {folder:?}: can't be read: ")));
 }
+
+#[tokio::test]
+async fn a_certificate_counts_only_with_its_own_key_in_both_versions_of_tls() {
+    use rustls::sign::{CertifiedKey, SingleCertAndKey};
+    let (nodes, mut roots) = (authority("nodes"), rustls::RootCertStore::empty());
+    roots.add(der(&nodes)).unwrap();
+    let [own, other] = [(); 2].map(|()| of_node(&nodes, LASTING));
+    let set = set(modes(Only, Only), &own, &[&nodes], None, ["node"; 2]).unwrap();
+    for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
+        for (holder, is_taken) in [(&own, true), (&other, false)] {
+            let key = tls::private_key(holder.key.as_bytes()).unwrap();
+            let key = tls::provider().key_provider.load_private_key(key).unwrap();
+            let shown = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![der(&own)], key)));
+            let config =
+                rustls::ClientConfig::builder_with_provider(tls::provider()).with_protocol_versions(&[version]);
+            let config = config.unwrap().with_root_certificates(roots.clone()).with_client_cert_resolver(shown);
+            let (caller, (near, far)) =
+                (tokio_rustls::TlsConnector::from(Arc::new(config)), tokio::io::duplex(1 << 16));
+            let calling = caller.connect("node.example.org".try_into().unwrap(), near);
+            let (accepted, _) = tokio::join!(set.nodes_port.acceptor.accept(far), calling);
+            assert_eq!(accepted.is_ok(), is_taken, "{version:?}");
+        }
+    }
+}

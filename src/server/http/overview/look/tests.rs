@@ -227,3 +227,31 @@ async fn a_look_does_not_wait_for_a_majority_of_the_catalog() {
     let _unanswered = stub.hold(|request| matches!(request, DriverRequest::Tail { .. }));
     assert_eq!(at_once(Look::take(&stub.service, &focus())).await.unwrap().survey.status.nodes.len(), 3);
 }
+
+#[tokio::test]
+async fn an_operator_gets_the_notes_and_each_problem_with_its_advice() {
+    let stub = cluster().await;
+    let mut look = Look::take(&stub.service, &focus()).await.unwrap();
+    let problems = ["something else", "the catalog has no leader"];
+    (look.survey.status.problems, look.survey.notes) = (problems.map(String::from).into(), vec!["a note".into()]);
+    let before = stub.clock.now().0;
+    let json = look.to_json(&stub.service, &focus(), None);
+    let advised = |text, is_grave| json!({"text": text, "advice": Advice::on(text).text, "is_grave": is_grave});
+    assert_eq!(json["problems"], json!([advised(problems[0], false), advised(problems[1], true)]));
+    assert_eq!(json!([json["notes"], json["is_whole"]]), json!([["a note"], true]));
+    assert!((before..=stub.clock.now().0).contains(&json["time_ms"].as_u64().unwrap()));
+}
+
+#[tokio::test]
+async fn each_node_has_its_own_work_and_state_and_leads_only_what_it_vouches_for() {
+    let stub = ServingNode::among(3).await;
+    stub.give_away(stub.topic("t", 1, 2)[0], 2);
+    stub.reach(&[2]);
+    let mut look = Look::take(&stub.service, &focus()).await.unwrap();
+    for (node, state) in look.survey.status.nodes.iter_mut().zip([NodeState::Up, NodeState::Up, NodeState::Down]) {
+        node.state = state;
+    }
+    let json = look.to_json(&stub.service, &focus(), None);
+    assert_eq!(json!([json["topics"][0]["leaders"], json["topics"][0]["short"]]), json!([[0], []]));
+    assert_eq!([0, 1, 2].map(|node| json["nodes"][node]["work"].is_object()), [true, false, false]);
+}
