@@ -269,4 +269,12 @@ mod tests {
         told.extend(slow.news.try_recv().expect("it is back").changes[&1].iter().map(|change| change.mod_revision));
         assert_eq!(told, (first..=first + puts).collect::<Vec<i64>>());
     }
+
+    #[test]
+    fn a_watch_begins_behind_the_newest_keys_that_the_feed_has_seen_and_the_feed_never_goes_back() {
+        let (stream, mut machine) = (Subscription::new(feed()), KeysMachine::default());
+        let [older, newer] = ["a", "a"].map(|key| put(&mut machine, key));
+        let range = KeyRange::new(&"a".into(), &Bytes::new());
+        assert_eq!([stream.watch(1, &range, &newer).revision(), stream.go_on(&older).revision()], [3, 3]);
+    }
 }

@@ -97,11 +97,12 @@ mod tests {
         node.allow_ann(&[]);
         entrance.open(node.service.of_nobody());
         let all = Strangers::default();
-        let mut following = Box::pin(all.follow_rights(&entrance));
+        let (mut following, mut heard) = (Box::pin(all.follow_rights(&entrance)), all.are_bounded.subscribe());
         for (keys, rest) in [(false, true), (true, true), (true, false), (true, true)] {
             node.change_rights([SwitchKeys(keys), SwitchRest(rest)]).await;
             assert!(futures::poll!(&mut following).is_pending());
             assert_eq!(*all.are_bounded.borrow(), keys && rest);
+            assert_eq!(heard.changed().now_or_never().is_some(), keys, "connections hear of each change");
         }
     }
 

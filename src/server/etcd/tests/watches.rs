@@ -375,3 +375,17 @@ async fn a_quiet_watch_of_a_slow_client_has_come_as_far_as_a_busy_one() {
         assert_ne!(cancelled, 1, "compacted at {compacted}");
     }
 }
+
+#[tokio::test]
+async fn a_quiet_watch_outlasts_a_compaction_and_hears_of_no_progress_before_its_time() {
+    let ((_stub, etcd), begun) = (start().await, tokio::time::Instant::now());
+    let mut stream = etcd.watch([json!({"key": "a", "watch_id": 1, "progress_notify": true})]).await;
+    for _ in 0..3 {
+        etcd.put("other", "").await;
+    }
+    etcd.must("Compact", json!({"revision": 4})).await;
+    stream.say(json!({}));
+    assert!(stream.heard().await.is_empty() || begun.elapsed() >= Duration::from_secs(5));
+    etcd.put("a", "").await;
+    assert_eq!(revisions(&stream.heard().await, 1), [5]);
+}

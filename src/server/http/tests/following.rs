@@ -431,3 +431,24 @@ async fn a_quiet_partition_does_not_slow_down_the_backlog_of_another() {
         assert_eq!(at_once(events.next("")).await["offset"], offset);
     }
 }
+
+#[tokio::test]
+async fn a_stream_that_does_not_skip_brings_all_of_a_burst() {
+    let stub = ServingNode::among(1).await;
+    let (mut events, group) = following(&stub).await;
+    stub.append(group, small(130));
+    for offset in 1..=130 {
+        assert_eq!(events.next("").await["offset"], offset);
+    }
+}
+
+#[tokio::test]
+async fn a_stream_that_waits_at_the_former_replica_of_a_recovered_partition_ends_too() {
+    let stub = ServingNode::among(1).await;
+    let (mut events, group) = following(&stub).await;
+    settle().await;
+    let (term, given_up, account) = (Term(1), Vec::new(), "".into());
+    let replace = RecoveryCommand::Replace { group, source: None, node: ME, term, given_up, account };
+    stub.agree(GroupId::CATALOG, &replace.encode());
+    assert_eq!(events.next("failure").await["status"], 410);
+}

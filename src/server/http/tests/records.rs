@@ -171,6 +171,7 @@ async fn a_key_finds_its_own_records_alone_and_each_has_the_logs_time() {
         batch.push(RecordRef { key, value: Some(b"v"), timestamp: TimestampMs(5), ..RecordRef::default() }).unwrap();
     }
     stub.append_at(groups[0], 700, batch.build());
+    assert_eq!(brief(open(&stub, LINES, "").await).await, "0/0 0/1 0/2 0/3 0/4");
     for (query, offset, key) in
         [("key=a+b", 1, "a b"), ("&key=a%20b&", 1, "a b"), ("key=a%2Bb", 2, "a+b"), ("key=", 3, "")]
     {
