@@ -14,6 +14,7 @@ use crate::common::telemetry::chain;
 use crate::peers::{introduce, Introduction};
 use crate::server::tls::Tls;
 use slog::{info, Logger};
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// How long one request may take before it is logged that the cluster does not answer.
@@ -45,6 +46,12 @@ pub enum JoinError {
     Claimed(NodeId, #[source] ClientError),
     #[error("the cluster is at level {cluster}, this balsa knows level {known}; run the version that the cluster runs, or a later one")]
     TooOld { cluster: Level, known: Level },
+    #[error(
+        "{} is the directory of node {node}, which founded its cluster, and this start is to join one; start it among its \
+         [[nodes]], with --host under the host that they name for it, or join with an empty directory",
+        path.display()
+    )]
+    Founder { path: PathBuf, node: NodeId },
     #[error("no server to ask can be used")]
     Servers(#[source] ClientError),
     #[error("the node's place can't be kept")]
@@ -56,6 +63,10 @@ pub enum JoinError {
 /// # Errors
 /// [`JoinError`]
 pub(super) async fn join(dir: &mut DataDir, options: &JoinOptions, log: &Logger) -> Result<Genesis, JoinError> {
+    // It would claim its own place under another incarnation, and the cluster would give up all that it holds.
+    if dir.journal_created() {
+        return Err(JoinError::Founder { path: dir.path().to_owned(), node: dir.node() });
+    }
     let client = options.client(options.servers.clone(), ASKED_FOR).map_err(JoinError::Servers)?;
     let mut told = None;
     loop {

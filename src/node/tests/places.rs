@@ -116,3 +116,14 @@ async fn a_directory_that_has_joined_asks_nobody_whatever_its_file_names_and_tel
     let said = introduce(&ports.peer_server.local_address().to_string(), None, NodeId(0), &newcomer, DEADLINE).await;
     assert_eq!(said.unwrap(), introduction(NodeId(2), &genesis(3)));
 }
+
+#[tokio::test]
+async fn a_founder_that_is_told_to_join_is_refused_and_keeps_its_place() {
+    let (cluster, world) = (Served::among(3).await, world());
+    cluster.peer_server.introduce_as(introduction(ME, &genesis(3)));
+    open_journal(&mut founder(&world).await, &world, &cluster.node.log).await.unwrap();
+    let mut dir = dir_in(&world).await;
+    let refused = join(&mut dir, &cluster.join_options(), &cluster.node.log).await.unwrap_err().to_string();
+    assert!(refused.starts_with("/2 is the directory of node 2, which founded its cluster,"), "{refused}");
+    assert_eq!((dir.incarnation(), dir.former(), known_as(&cluster, 2)), (OLD, None, OLD));
+}
