@@ -238,3 +238,6 @@ impl Lane {
         }
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

@@ -149,3 +149,6 @@ fn answer_stream(
         Some((Ok(reply), (outgoing, end, stage)))
     })
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

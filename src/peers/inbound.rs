@@ -233,41 +233,5 @@ fn part_small(messages: &mut [wire::GroupMessage]) {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use prost::Message;
-    use raft::eraftpb::{self, Entry, Snapshot};
-
-    #[test]
-    fn what_is_small_beside_its_batch_does_not_keep_it_in_memory() {
-        let entry = |bytes: usize| Entry { data: vec![7; bytes].into(), ..Entry::default() };
-        let snapshot = Snapshot { data: vec![9; 100].into(), ..Snapshot::default() };
-        let messages = [
-            eraftpb::Message { entries: vec![entry(300 << 10), entry(300)], ..eraftpb::Message::default() },
-            eraftpb::Message { snapshot: Some(Box::new(snapshot)), ..eraftpb::Message::default() },
-        ];
-        let wrap =
-            |message: eraftpb::Message| wire::GroupMessage { group: 1, message: Some(Box::new(message)), digest: None };
-        let sent = wire::Batch { messages: messages.into_iter().map(wrap).collect(), ..wire::Batch::default() };
-        let memory = Bytes::from(sent.encode_to_vec());
-        let mut came = wire::Batch::decode(memory.clone()).expect("what was encoded decodes");
-        assert!(!memory.is_unique(), "what is decoded shares the memory");
-        part_small(&mut came.messages);
-        assert_eq!(came, sent);
-        let mut entries = came.messages[0].message.take().expect("it is there").entries;
-        let large = entries.remove(0);
-        assert!(!memory.is_unique(), "the large one is not copied");
-        drop(large);
-        assert!(memory.is_unique(), "what is left has memory of its own: {} and {:?}", entries.len(), came.messages[1]);
-    }
-
-    #[test]
-    fn an_entry_that_came_alone_in_a_large_buffer_does_not_keep_it_either() {
-        let memory = Bytes::from(vec![1; limits::PEER_BATCH_BYTES_MAX]);
-        let entry = eraftpb::Entry { data: memory.slice(..20_000), ..eraftpb::Entry::default() };
-        let message = eraftpb::Message { entries: vec![entry], ..eraftpb::Message::default() };
-        part_small(&mut [wire::GroupMessage { group: 1, message: Some(Box::new(message)), digest: None }]);
-        assert!(memory.is_unique());
-    }
-}
+#[cfg(all(test, not(madsim)))]
+mod tests;

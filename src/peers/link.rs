@@ -52,35 +52,15 @@ pub(super) fn spawn(
     peer: Arc<Peer>,
     mailbox: mpsc::UnboundedReceiver<Vec<GroupMessage>>,
 ) -> JoinHandle<()> {
-    let known = peer.known.subscribe();
     let mut stage = shared.stage.clone();
-    let random = Random::new(shared.seed ^ u64::from(peer.node.0) << 32);
-    let backoff = Backoff::between(FIRST_PAUSE, LONGEST_PAUSE);
-    let (outbox, reported, proven, problem) = (Outbox::default(), Reported::Nothing, false, None);
-    let (stage_of_link, good) = (stage.clone(), None);
-    let link = Link {
-        stage: stage_of_link,
-        broke: None,
-        shared,
-        peer,
-        mailbox,
-        known,
-        good,
-        outbox,
-        backoff,
-        random,
-        reported,
-        proven,
-        problem,
-    };
+    let mut link = Link::new(shared, peer, mailbox);
     tokio::spawn(async move {
-        let peer = link.peer.clone();
         tokio::select! {
             biased;
             () = link.run() => {}
             () = closed(&mut stage) => {}
         }
-        peer.set_up(None);
+        link.peer.set_up(None);
     })
 }
 
@@ -152,7 +132,25 @@ enum End {
 }
 
 impl Link {
-    async fn run(mut self) {
+    fn new(shared: Arc<Shared>, peer: Arc<Peer>, mailbox: mpsc::UnboundedReceiver<Vec<GroupMessage>>) -> Link {
+        Link {
+            known: peer.known.subscribe(),
+            good: None,
+            stage: shared.stage.clone(),
+            outbox: Outbox::default(),
+            backoff: Backoff::between(FIRST_PAUSE, LONGEST_PAUSE),
+            random: Random::new(shared.seed ^ u64::from(peer.node.0) << 32),
+            reported: Reported::Nothing,
+            proven: false,
+            problem: None,
+            broke: None,
+            shared,
+            peer,
+            mailbox,
+        }
+    }
+
+    async fn run(&mut self) {
         while let Some(target) = self.target().await {
             let attempted = self.attempt(&target).await;
             self.peer.tried.send_replace(true);
@@ -494,37 +492,5 @@ impl Window {
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_window_closes_at_either_bound_and_opens_as_batches_are_taken() {
-        let now = Instant::now();
-        for (batches, bytes) in [(limits::LINK_WINDOW_BATCHES, 0), (2, limits::LINK_WINDOW_BYTES / 2)] {
-            let mut window = Window::default();
-            for _ in 0..batches {
-                assert!(window.is_open());
-                window.sent(bytes, now);
-            }
-            assert!(!window.is_open());
-            assert!(window.taken(1, now) && window.is_open() && !window.is_empty());
-            assert!(window.taken(batches as u64, now) && window.is_empty());
-            assert!(!window.taken(batches as u64 + 1, now), "no more were sent");
-        }
-    }
-
-    #[test]
-    fn silence_counts_from_the_last_batch_that_was_taken_or_the_first_that_waits() {
-        let (mut window, began) = (Window::default(), Instant::now());
-        let at = |second| began + Duration::from_secs(second);
-        window.sent(1, at(1));
-        window.sent(1, at(2));
-        assert_eq!(window.silence(at(9)).as_secs(), 8);
-        assert!(window.taken(1, at(3)) && window.taken(1, at(4)));
-        assert_eq!(window.silence(at(9)).as_secs(), 6, "the same word twice is no progress");
-        assert!(window.taken(2, at(5)));
-        window.sent(1, at(8));
-        assert_eq!(window.silence(at(9)).as_secs(), 1);
-    }
-}
+#[cfg(all(test, not(madsim)))]
+mod tests;

@@ -118,6 +118,7 @@ mod tests {
         for group in [1, 3, 5] {
             outbox.push(turn(&[group, group + 1]));
         }
+        assert!(!outbox.is_empty());
         let three = weight_of(&turn(&[1, 2, 3]));
         assert_eq!(take(&mut outbox, three), [1, 2, 3]);
         assert_eq!(take(&mut outbox, three - 1), [4, 5]);

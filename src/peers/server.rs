@@ -189,3 +189,103 @@ impl Peers for PeerService {
         Ok(Response::new(ours.to_wire(to)))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::telemetry::silent_logger;
+    use crate::peers::tests::by_hand::{poll, stream, Lines, Node, DEADLINE, ONE, TWO};
+    use crate::server::listener::{Listener, ListenerOptions};
+    use futures::FutureExt;
+    use tokio::sync::oneshot;
+    use tonic::Code;
+
+    const ANY_PORT: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 0);
+
+    impl PeerServer {
+        /// It takes no connections.
+        pub(in crate::peers) fn in_memory() -> PeerServer {
+            PeerServer::start(ANY_PORT, None, silent_logger(), |_, stopping| stopping.map(Ok))
+        }
+
+        pub(in crate::peers) async fn on_loopback() -> PeerServer {
+            let (tls, others, origins, names, kafka) = Default::default();
+            let options = ListenerOptions { address: ANY_PORT, tls, others, origins, names, kafka };
+            let listener = Listener::start(options, Arc::default(), &silent_logger()).await.unwrap();
+            listener.for_nodes(ANY_PORT).await.unwrap()
+        }
+    }
+
+    fn refusal<T>(answer: Option<Result<T, Status>>) -> Option<(Code, String)> {
+        answer?.err().map(|status| (status.code(), status.message().to_owned()))
+    }
+
+    #[tokio::test]
+    async fn streams_are_told_to_come_again_before_the_start_and_while_32_have_yet_to_greet() {
+        let server = PeerServer::in_memory();
+        let service = PeerService { state: server.state.clone() };
+        let silent = |is_link: bool| {
+            let ((to_link, link), (to_lane, lane)) = (stream(), stream());
+            let mut call = match is_link {
+                true => service.link(Request::new(link)).map(|answer| answer.map(drop)).boxed(),
+                false => service.forward(Request::new(lane)).map(|answer| answer.map(drop)).boxed(),
+            };
+            (refusal(poll(&mut call)), call, to_link, to_lane)
+        };
+        let again = |text: &str| [(); 2].map(|()| Some((Code::Unavailable, text.to_owned())));
+        let both = || [true, false].map(|is_link| silent(is_link).0);
+        assert_eq!(both(), again("the node is still starting; its cluster may not be founded yet"));
+        let _node = Node::behind(server, 1, 2);
+        let mut waiting = Vec::from_iter((0..32).map(|number| silent(number < 16)));
+        assert_eq!(both(), again("32 streams have yet to greet; come again"));
+        assert_eq!(waiting.pop().unwrap().0, None);
+        assert_eq!(both(), [None, None]);
+    }
+
+    #[tokio::test]
+    async fn an_introduction_is_answered_with_the_last_word_once_there_is_one() {
+        let server = PeerServer::in_memory();
+        let service = PeerService { state: server.state.clone() };
+        let said = |node| Introduction { node, cluster_id: None, founders: Default::default() };
+        let ask = || service.introduce(Request::new(said(TWO).to_wire(ONE))).now_or_never();
+        assert_eq!(refusal(ask()), Some((Code::Unavailable, "the node is still starting".to_owned())));
+        [NodeId(0), ONE].into_iter().for_each(|node| server.introduce_as(said(node)));
+        let expected = wire::Introduction { node_id: 1, to_node_id: 2, ..Default::default() };
+        assert_eq!(ask().unwrap().unwrap().into_inner(), expected);
+    }
+
+    #[tokio::test]
+    async fn a_server_that_fails_is_logged() {
+        let (lines, error) = (Lines::default(), tonic::transport::Endpoint::from_shared("no url").unwrap_err());
+        let expected = format!("ERRO the server for peers failed reason={}", chain(&error));
+        let server = PeerServer::start(ANY_PORT, None, lines.log(), |_, _| async { Err(error) });
+        let serving = server.server.lock().unwrap().take();
+        serving.unwrap().await.unwrap();
+        assert_eq!(lines.take(), [expected]);
+    }
+
+    #[tokio::test]
+    async fn a_server_whose_connections_do_not_end_is_ended_by_a_close() {
+        let (held, ended) = oneshot::channel::<()>();
+        let server = PeerServer::start(ANY_PORT, None, silent_logger(), |_, _| async {
+            let _held = held;
+            std::future::pending().await
+        });
+        server.close().await;
+        assert!(tokio::time::timeout(DEADLINE, ended).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn the_server_stops_with_a_shutdown_and_with_the_guard_of_the_links() {
+        for is_cut in [true, false] {
+            let (node, _ends) = Node::start();
+            assert!(!*node.peers.life.peer_server.stop.borrow());
+            match is_cut {
+                true => drop(node.peers.cut_on_drop()),
+                false => node.peers.shutdown().await,
+            }
+            let stage = *node.shared.stage.borrow();
+            assert_eq!((*node.peers.life.peer_server.stop.borrow(), stage), (true, crate::peers::Stage::Closed));
+        }
+    }
+}

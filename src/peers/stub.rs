@@ -44,6 +44,18 @@ impl Peers {
         self.shared.directory.find(node).expect("it is known").level.store(level.0, Ordering::Relaxed);
     }
 
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        *self.shared.stage.borrow() == super::Stage::Closed
+    }
+
+    /// Whether this founder is told that it was given up when it calls.
+    #[must_use]
+    pub fn has_given_up(&self, node: u32) -> bool {
+        let me = &self.shared.me;
+        self.shared.given_up.refusal(&PeerIdentity::founder(node).hello(me.node_id), me).is_some()
+    }
+
     pub fn set_cluster_level(&self, level: Level) {
         self.shared.directory.set_level(level);
     }

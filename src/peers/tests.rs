@@ -1,21 +1,18 @@
 //! Who is let in, what is known of a peer, and what founders say to each other. Links on sockets are in `tests/peers.rs`.
 
+pub(super) mod by_hand;
+
 use super::directory::Peer;
 use super::handshake::check_answerer;
 use super::inbound::caller;
 use super::*;
 use crate::common::ids::{ClusterId, LogIndex};
+use by_hand::{at, message, undisturbed, Node, TWO};
 use futures::FutureExt;
 use tokio::sync::{mpsc, Semaphore};
 use tonic::Code;
 
 const ME: NodeId = NodeId(1);
-
-/// The catalog's word on a node in this life, in a cluster of level 2.
-fn at(life: u8, address: &str) -> PeerAddress {
-    let incarnation = Some(Incarnation([life; 16]));
-    PeerAddress { incarnation, address: address.to_owned(), level: Level(2), known: Level(2) }
-}
 
 fn catalog(nodes: &[u8]) -> BTreeMap<NodeId, PeerAddress> {
     nodes.iter().map(|node| (NodeId((*node).into()), at(*node, &format!("node{node}")))).collect()
@@ -302,4 +299,68 @@ fn a_peer_without_a_link_gets_no_command_and_one_that_is_dropped_gives_its_room_
     assert_eq!(call(0), None);
     drop(ends.calls.try_recv());
     assert_eq!(call(1), None);
+}
+
+#[tokio::test]
+async fn a_piece_is_taken_only_from_the_life_that_the_catalog_knows_and_an_empty_one_is_none() {
+    let base = Piece::Base { index: LogIndex(6) };
+    let frames = Piece::Frames { from: LogIndex(7), end: LogIndex(9) };
+    for (piece, life, answer, is_taken) in [
+        (frames, 2, "piece", true),
+        (base, 2, "piece", true),
+        (Piece::Size, 2, "", false),
+        (Piece::End, 9, "piece", false),
+    ] {
+        let outcome = undisturbed(async || {
+            let ((one, _ends), (mut two, there)) = (Node::start(), Node::second().await);
+            one.learn(Some(at(life, &there)));
+            one.peers.set_link(TWO, Some(&there));
+            let answering = async {
+                let Some(PeerEvent::Asked(asked)) = two.events.recv().await else { panic!("it is asked") };
+                let question = (asked.group, asked.piece);
+                asked.answer(answer.into());
+                question
+            };
+            futures::join!(one.peers.fetch(TWO, GroupId(5), piece), answering)
+        });
+        assert_eq!(outcome.await, (is_taken.then(|| answer.into()), (GroupId(5), piece)));
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_the_catalog_names_gets_a_link_and_a_lane_and_a_shutdown_sends_what_waits() {
+    let outcome = undisturbed(async || {
+        let (server, (mut two, _ends)) = (PeerServer::on_loopback().await, Node::behind(PeerServer::in_memory(), 2, 3));
+        two.peers.set_peers([(ME, at(1, &server.local_address().to_string()))].into(), Revision(11));
+        let (mut one, _ends) = Node::behind(server, 1, 2);
+        two.events.recv().await;
+        let dropping = async { drop(one.events.recv().await) };
+        let (outcome, ()) = futures::join!(two.peers.forward(ME, GroupId(1), Bytes::new()), dropping);
+        two.peers.send(ME, vec![message(4, 0)]);
+        two.peers.shutdown().await;
+        (outcome, one.heard(), two.peers.reached_at(ME))
+    });
+    assert_eq!(outcome.await, (Err(ForwardError::Broken { node: ME }), vec!["2 sent [4]".to_owned()], None));
+}
+
+#[tokio::test]
+async fn the_first_level_is_one_and_a_catalog_of_the_same_revision_still_counts() {
+    let peers = Peers::closed(PeerIdentity::founder(1), mpsc::channel::<PeerEvent>(1).0).await;
+    for address in ["first", "second"] {
+        peers.set_peers([(TWO, PeerAddress { level: Level(1), ..at(2, address) })].into(), Revision(1));
+        assert_eq!(addresses(&peers.shared.directory.find(TWO).unwrap()), [address]);
+    }
+    assert_eq!(peers.cluster_level(), Some(Level(1)));
+}
+
+#[tokio::test]
+async fn the_nodes_of_the_configuration_are_peers_from_the_start_and_stay_known_at_those_addresses() {
+    let (me, log) = (PeerIdentity::founder(1), crate::common::telemetry::silent_logger());
+    let peers = [1, 2].map(|node| (NodeId(node), at(node as u8, by_hand::NO_URL))).into();
+    let options = PeersOptions { me, address: "here".into(), peers, seed: 0, log };
+    let peers = Peers::start(PeerServer::in_memory(), options, mpsc::channel::<PeerEvent>(1).0);
+    assert_eq!((known(&peers), peers.cluster_level(), peers.left().now_or_never()), (vec![2], None, None));
+    peers.set_peers([(TWO, at(2, "no other url"))].into(), Revision(1));
+    assert_eq!(addresses(&peers.shared.directory.find(TWO).unwrap()), ["no other url", by_hand::NO_URL]);
+    assert_eq!(peers.shared.hello(TWO).address, "here");
 }
