@@ -124,7 +124,7 @@ pub async fn found(
         None => {
             let founding = Founding::new(dir, options)?;
             peer_server.introduce_as(founding.me.clone());
-            let genesis = founding.agree(peer_server.tls(), log).await?;
+            let genesis = founding.agree(peer_server.tls(), log, PROGRESS_EVERY).await?;
             dir.record_genesis(genesis.clone()).await?;
             info!(log, "cluster founded"; "cluster" => %genesis.cluster_id, "founders" => genesis.founders.len());
             genesis
@@ -193,11 +193,11 @@ impl Founding {
     }
 
     /// Asks all other founders again and again, until all answer in one attempt or one knows the genesis of this node's
-    /// cluster.
-    async fn agree(&self, tls: Option<&Connector>, log: &Logger) -> Result<Genesis, FoundingError> {
+    /// cluster. The log names those that are missing `every` so often.
+    async fn agree(&self, tls: Option<&Connector>, log: &Logger, every: Duration) -> Result<Genesis, FoundingError> {
         let mut random = Random::new(self.me.node.0.into());
         let mut backoff = Backoff::between(FIRST_PAUSE, LONGEST_PAUSE);
-        let mut next_progress = Instant::now() + PROGRESS_EVERY;
+        let mut next_progress = Instant::now() + every;
         loop {
             let asking = self.others.iter().map(|(node, address)| async move {
                 (*node, address, introduce(address, tls, *node, &self.me, INTRODUCE_TIMEOUT).await)
@@ -225,7 +225,7 @@ impl Founding {
                 return Ok(Genesis::new(founders));
             }
             if Instant::now() >= next_progress {
-                next_progress = Instant::now() + PROGRESS_EVERY;
+                next_progress = Instant::now() + every;
                 let reasons: Vec<_> = missing.into_iter().map(|(node, why)| format!("node {node} ({why})")).collect();
                 info!(log, "waiting for the other founders"; "missing" => reasons.join(", "));
             }
@@ -275,9 +275,11 @@ fn to_founding_node(founder: &Founder) -> Option<FoundingNode> {
 mod tests {
     use super::*;
     use crate::common::level::Level;
+    use crate::node::tests::served::{until, Served, DEADLINE};
     use crate::node::tests::stored::genesis;
     use crate::storage::disk::sim::SimDisk;
     use std::sync::Arc;
+    use tokio::time::timeout;
 
     /// The directory of node 1, as [`genesis`] knows it.
     async fn first() -> DataDir {
@@ -323,5 +325,73 @@ mod tests {
         assert!(matches!(weigh(said.clone()), Ok(Heard::Founded(adopted)) if adopted == genesis(2)));
         said.founders.get_mut(&NodeId(2)).unwrap().client_address.push('0');
         assert!(matches!(weigh(said), Err(FoundingError::Forged { witness: NodeId(2), .. })));
+    }
+
+    /// What a founder says before there is a cluster.
+    fn unfounded(node: u32, founders: u8) -> Introduction {
+        let mut said = Introduction { cluster_id: None, ..introduction(NodeId(node), &genesis(founders)) };
+        said.founders.iter_mut().filter(|(id, _)| id.0 != node).for_each(|(_, other)| *other = Founder::default());
+        said
+    }
+
+    #[tokio::test]
+    async fn each_answer_that_needs_a_human_says_who_disagrees_on_what() {
+        let dir = first().await;
+        let unnamed = Founding::new(&dir, &options(&[2, 3])).err().unwrap().to_string();
+        assert_eq!(unnamed, "node 1 is not among the founders its configuration names ([2, 3]); correct the list");
+        let founding =
+            Founding { incarnation: Incarnation([9; 16]), ..Founding::new(&dir, &options(&[1, 2])).unwrap() };
+        let (cluster, known) = (genesis(2).cluster_id, "01".repeat(16));
+        let wiped = format!("node 1's directory is empty, but cluster {cluster} (so says node 2) knows node 1 under incarnation {known};");
+        for (said, expected) in [
+            (unfounded(3, 3), "there is the address of node 2, but node 3 answers there;"),
+            (unfounded(2, 3), "node 2 takes the founders to be [1, 2, 3], this node's configuration names [1, 2];"),
+            (introduction(NodeId(2), &genesis(2)), &wiped),
+        ] {
+            let error = founding.weigh(NodeId(2), "there", said).err().unwrap().to_string();
+            assert!(error.starts_with(expected), "{error}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_cluster_is_founded_once_every_founder_has_told_of_itself_and_is_kept_and_told_of() {
+        let (mut dir, one, two) = (first().await, Served::among(1).await, Served::among(1).await);
+        let [at_one, at_two] = [&one, &two].map(|node| node.peer_server.local_address().to_string());
+        let founders = [(NodeId(1), at_one.clone()), (NodeId(2), at_two)].into();
+        let options = FoundingOptions { founders, client_address: "host1:1".into(), peer_address: "host1:2".into() };
+        let ask = async || introduce(&at_one, None, NodeId(1), &unfounded(2, 2), DEADLINE).await.unwrap();
+        // The second founder refuses to answer, then knows nothing of itself, and then tells.
+        for said in [Introduction { node: NodeId(2), ..unfounded(1, 2) }, unfounded(2, 2)] {
+            let early = timeout(4 * FIRST_PAUSE, found(&one.peer_server, &mut dir, &options, &one.node.log)).await;
+            assert!(early.is_err() && ask().await == unfounded(1, 2), "{early:?}");
+            two.peer_server.introduce_as(said);
+        }
+        let founded = timeout(DEADLINE, found(&one.peer_server, &mut dir, &options, &one.node.log)).await;
+        assert_eq!(founded.unwrap().unwrap(), genesis(2));
+        assert_eq!((dir.genesis(), ask().await), (Some(&genesis(2)), introduction(NodeId(1), &genesis(2))));
+        assert_eq!(
+            one.node.logged("cluster founded"),
+            [format!("cluster founded founders=2 cluster={}", genesis(2).cluster_id)]
+        );
+    }
+
+    #[tokio::test]
+    async fn the_log_names_the_founders_that_are_missing_now_and_then() {
+        let (two, mut options, began) = (Served::among(1).await, options(&[1]), Instant::now());
+        two.peer_server.introduce_as(Introduction { node: NodeId(2), ..unfounded(1, 3) });
+        let there = two.peer_server.local_address().to_string();
+        options.founders.extend([(NodeId(2), there.clone()), (NodeId(3), "no url".to_owned())]);
+        let (founding, mut lines) = (Founding::new(&first().await, &options).unwrap(), Vec::new());
+        let expected =
+            format!("founders missing=node 2 ({there} is still starting), node 3 (no url is not reachable: ");
+        let logged = until(|| {
+            lines.extend(two.node.logged("waiting for the other founders"));
+            (lines.len() >= 2 && lines.iter().any(|line| line.contains(&expected))).then_some(lines.len() as u128)
+        });
+        tokio::select! {
+            biased;
+            founded = founding.agree(None, &two.node.log, Duration::from_millis(250)) => panic!("{founded:?}"),
+            count = logged => assert!(began.elapsed().as_millis() >= 250 * count),
+        }
     }
 }

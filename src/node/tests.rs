@@ -131,3 +131,55 @@ fn only_damage_counts_as_corruption() {
         assert!(!error.is_corruption(), "{error}");
     }
 }
+
+#[tokio::test]
+async fn replicas_get_their_node_their_level_and_the_sizes_of_their_world() {
+    let journal = JournalOptions { restated_bytes_max: 44 << 20, ..JournalOptions::default() };
+    let sizes = Sizes { journal, unsynced_bytes_max: 11, index_stride_bytes: 22, tail_cache_bytes: 33 };
+    let (config, world, log) = (config(""), World { sizes, level: Level(2), ..world() }, telemetry::silent_logger());
+    let mut dir = dir_in(&world).await;
+    dir.record_genesis(genesis(2)).await.unwrap();
+    let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
+    let options = starting.open_stored(&mut dir, &log).await.unwrap().options;
+    assert_eq!(
+        (options.node, options.replica.level, &*options.groups_dir),
+        (NodeId(2), Level(2), Path::new("/2/groups"))
+    );
+    assert_eq!((options.unsynced_bytes_max, options.segments.index_stride_bytes), (11, 22));
+    assert_eq!((options.segments.tail_cache_bytes, options.replica.log_cache_bytes_max), (33, 33));
+    assert_eq!((options.journal_cap_bytes, options.snapshot_room_bytes), (44 << 20, 65_536));
+    assert_eq!((options.sync_slow_ticks, options.sync_hung_ticks, options.reclaim_ticks), (20, 300, 100));
+}
+
+#[tokio::test]
+async fn a_start_forgets_the_removed_replicas_of_deleted_topics() {
+    let (config, world, log) = (config(""), world(), telemetry::silent_logger());
+    let (mut dir, mut catalog) = (dir_in(&world).await, stored::Logs::default().catalog);
+    dir.record_genesis(genesis(2)).await.unwrap();
+    catalog.add(9, crate::state::catalog::CatalogCommand::DeleteTopic { name: "orders".into() }.encode());
+    let base = first_base(vec![1], Vec::new(), catalog.base(catalog.last()).state.clone());
+    let removal = |group| journal::GroupWrite { group, generation: 1, removed: true, ..Default::default() };
+    let founding = [0, 1, 3].map(|group| journal::GroupWrite::of_base(GroupId(group), base.clone()));
+    let (mut journal, _) = open_journal(&mut dir, &world, &log).await.unwrap();
+    for writes in [founding.into(), vec![removal(GroupId(1)), removal(stored::KEYS)]] {
+        journal.write_group_commit(writes).await.unwrap();
+    }
+    let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
+    assert_eq!(starting.open_stored(&mut dir, &log).await.unwrap().recovered.removed, [(stored::KEYS, 1)].into());
+}
+
+#[test]
+fn a_node_registers_and_founds_with_the_addresses_at_which_others_reach_it() {
+    let words = |node: NodeRegistration| {
+        format!("{} {} {} {} {}", node.id, node.incarnation.0[0], node.client_address, node.peer_address, node.version)
+    };
+    assert_eq!(
+        words(registration(&config(""), NodeId(5), Incarnation([9; 16]))),
+        format!("5 9 new2:1 new2:2 {VERSION}")
+    );
+    let founders = bootstrap(&genesis(2)).founders.into_iter().map(words);
+    assert_eq!(Vec::from_iter(founders), [1, 2].map(|id| format!("{id} {id} host{id}:1 host{id}:2 {VERSION}")));
+    let FoundingOptions { founders, client_address, peer_address } = founding_options(&config(""));
+    assert_eq!(founders, [(NodeId(1), "new1:2".to_owned()), (NodeId(2), "new2:2".to_owned())].into());
+    assert_eq!([client_address, peer_address], ["new2:1", "new2:2"]);
+}

@@ -359,3 +359,10 @@ async fn a_check_reads_each_record_once_and_names_rot_and_a_list_without_files()
     assert_eq!(damage[0], ["0000000045000.list: it names no file of group 3"]);
     assert!(damage[1].len() == 1 && damage[1][0].starts_with("orders/0: 1/7-8.seg: damaged at position"), "{damage:?}");
 }
+
+#[tokio::test]
+async fn a_catalog_that_is_missing_is_named_once() {
+    let story = Story::of(&[(35, (1, 5))]).await;
+    assert!(story.disk.lose_file(&folder().join(format!("{CLUSTER}/0/000000000007-000000000006.seg"))));
+    assert_eq!(story.damage().await, [["the catalog: 0/7-6.seg: the file is missing"]]);
+}

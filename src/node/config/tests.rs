@@ -304,7 +304,7 @@ fn settings_of_tls_that_would_have_no_effect_are_refused() {
         let tls = read_with(&format!("tls_certificate = 'c'\ntls_key = 'k'\n{lines}"))?.tls;
         Ok::<_, String>(tls.map(|tls| (tls.clients, tls.nodes, tls.is_clients_certificate_optional)))
     };
-    assert_eq!(brief("tls = 'off'"), Ok(None));
+    assert_eq!([brief("tls = 'off'"), brief("tls_nodes = 'off'")], [Ok(None), Ok(None)]);
     assert_eq!(brief("tls = 'off'\ntls_nodes = 'also'"), Ok(Some((TlsMode::Off, TlsMode::Also, false))));
     for required in ["", "tls_clients_certificate = 'required'"] {
         let read = brief(&format!("tls = 'also'\ntls_clients_ca = 'a'\n{required}"));

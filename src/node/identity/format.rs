@@ -265,4 +265,31 @@ mod tests {
         assert!(others.iter().all(|other| *other != genesis.cluster_id));
         assert_eq!(Genesis::new(genesis.founders.clone()).cluster_id, genesis.cluster_id);
     }
+
+    #[test]
+    fn a_line_that_no_program_writes_is_damage_though_the_checksum_fits() {
+        let text = String::from_utf8(identity().encode().to_vec()).unwrap();
+        let (body, _) = text.rsplit_once("crc32c").unwrap();
+        for (from, to) in [
+            ("other host1", "life 1\nother host1"),
+            ("other host1", "life 0\nother host1"),
+            ("journal created\n", "journal created\nmore\n"),
+            ("host1:7401", "host1:7401 more"),
+            ("incarnation a2", "incarnation "),
+            ("incarnation a2", "incarnation +2"),
+        ] {
+            let body = body.replacen(from, to, 1);
+            let whole = format!("{body}crc32c {:08x}\n", crc32c::crc32c(body.as_bytes()));
+            let decoded = NodeIdentity::decode(whole.as_bytes(), Level(2));
+            assert!(matches!(decoded, Err(DecodeError::Damaged("a line is not as it should be"))), "{to}");
+        }
+    }
+
+    #[test]
+    fn a_directory_of_the_first_level_never_begins_anew() {
+        assert_eq!(
+            [1, 2].map(|level| NodeIdentity { level: Level(level), ..identity() }.can_begin_anew()),
+            [false, true]
+        );
+    }
 }

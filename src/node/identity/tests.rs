@@ -174,3 +174,61 @@ async fn the_identity_of_the_largest_cluster_with_the_longest_addresses_is_read_
     let kept = reopened(&disk).await;
     assert_eq!((kept.genesis(), kept.others().len()), (Some(&genesis), 64));
 }
+
+/// Founders that run different versions must come to the same one.
+#[test]
+fn a_cluster_id_is_the_hash_of_numbers_incarnations_and_addresses_with_their_lengths() {
+    let founder = |node: u8| {
+        let [client, peer] = [1, 2].map(|port| format!("\x07\0\0\0host{node}:{port}").into_bytes());
+        [vec![node, 0, 0, 0], vec![node; 16], client, peer].concat()
+    };
+    let hash = blake3::derive_key("balsa 2026 cluster id from founders", &[founder(1), founder(2)].concat());
+    assert_eq!(genesis(2).cluster_id.0, hash[..16]);
+}
+
+#[tokio::test]
+async fn a_refusal_names_the_directory_and_what_is_wrong_with_it() {
+    let (disk, other) = (SimDisk::new(), SimDisk::new());
+    let refusal = async |disk: &SimDisk, node| open(disk, node).await.map(drop).unwrap_err().to_string();
+    let mut dir = founder(&disk).await;
+    assert!(refusal(&disk, 1).await.starts_with("/data is in use by another process;"));
+    let operations = disk.operations();
+    dir.record_genesis(genesis(1)).await.unwrap();
+    dir.raise_level(Level::FIRST).await.unwrap();
+    let [found, wanted] = [1, 2].map(|nodes| genesis(nodes).cluster_id);
+    let another = dir.record_genesis(genesis(2)).await.unwrap_err().to_string();
+    assert!(another.starts_with(&format!("/data belongs to cluster {found}, and this would be cluster {wanted};")));
+    assert_eq!(disk.operations(), operations, "nothing is written");
+    drop(dir);
+    assert!(refusal(&disk, 2).await.starts_with("/data is the directory of node 1, and this is node 2;"));
+
+    for name in ["a", "b", "c", "d", "e"] {
+        other.create_dir_all(&Path::new("/data").join(name)).await.unwrap();
+    }
+    let strangers = refusal(&other, 1).await;
+    assert!(strangers.starts_with("/data holds a, b, c and 2 more but no IDENTITY;"), "{strangers}");
+    assert_eq!(other.files(), [Path::new("/data/LOCK")]);
+}
+
+#[tokio::test]
+async fn what_the_disk_refuses_is_named_with_its_step() {
+    for (kind, path, expected) in [
+        (OperationKind::Create, "/data", "/data can't be created"),
+        (OperationKind::Read, "LOCK", "/data can't be locked"),
+        (OperationKind::Write, "IDENTITY", "/data/IDENTITY can't be written"),
+    ] {
+        let (disk, effect) = (SimDisk::new(), FaultEffect::Fail(io::ErrorKind::PermissionDenied));
+        disk.inject(Fault { kind, path_contains: path.into(), skip: 0, effect });
+        assert_eq!(open(&disk, 1).await.map(drop).unwrap_err().to_string(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_journal_of_an_earlier_life_that_can_not_be_removed_is_named_and_the_new_life_has_begun() {
+    let (disk, effect) = (SimDisk::new(), FaultEffect::Fail(io::ErrorKind::PermissionDenied));
+    let mut dir = founder(&disk).await;
+    dir.begin_anew(life(2)).await.unwrap();
+    disk.inject(Fault { kind: OperationKind::Remove, path_contains: "journal".into(), skip: 0, effect });
+    assert_eq!(dir.begin_anew(life(3)).await.unwrap_err().to_string(), "/data/journal can't be removed");
+    assert_eq!(reopened(&disk).await.incarnation(), life(3));
+}

@@ -6,6 +6,7 @@ use crate::peers::{introduce, Introduction};
 use crate::server::stub::{registration, replica, ME};
 use crate::state::catalog::{CatalogCommand, NodeRegistration};
 use crate::storage::disk::replace_file;
+use futures::FutureExt;
 use identity::Joined;
 use tokio::time::timeout;
 
@@ -118,6 +119,125 @@ async fn a_directory_that_has_joined_asks_nobody_whatever_its_file_names_and_tel
 }
 
 #[tokio::test]
+async fn a_node_whose_catalogs_leader_is_out_of_reach_asks_the_nodes_that_its_catalog_names() {
+    let (own, others) = (Served::among(2).await, Served::among(1).await);
+    own.node.driver().group(GroupId::CATALOG).elect(Some(replica(2, 1)));
+    let (options, former) = (others.join_options(), known_as(&own, 1));
+    let (client_address, peer_address) = (options.client_address.as_str().into(), options.peer_address.as_str().into());
+    let there = NodeRegistration { client_address, peer_address, ..registration(2, Level::NEWEST) };
+    others
+        .node
+        .change(CatalogCommand::Join { node: NodeRegistration { id: ME, incarnation: NEXT, ..there.clone() }, former });
+    own.node.change(CatalogCommand::RegisterNode(there));
+
+    let mut dir = DataDir::open(world().disk, Path::new("/1"), ME, former, Level::NEWEST).await.unwrap();
+    dir.record_next(NEXT).await.unwrap();
+    let options = JoinOptions { servers: Vec::new(), ..options };
+    let place = anew::Place { dir: Arc::new(Mutex::new(dir)), router: own.node.router.clone(), options };
+    assert!(matches!(timeout(DEADLINE, place.given_away()).await, Ok(NodeError::BeginsAnew)));
+}
+
+#[tokio::test]
+async fn a_damaged_directory_that_has_to_wait_says_why_once() {
+    let (cluster, world, mut logged) = (Served::among(1).await, world(), String::new());
+    let mut dir = founder(&world).await;
+    open_journal(&mut dir, &world, &cluster.node.log).await.unwrap();
+    let options = JoinOptions { servers: Vec::new(), ..cluster.join_options() };
+    for lines in [1, 0] {
+        let asked = anew::ask(&mut dir, &options, NEXT, "rot", &mut logged, &cluster.node.log).now_or_never();
+        assert!(asked.is_none(), "it pauses");
+        assert_eq!(cluster.node.logged("no server is given").len(), lines);
+    }
+}
+
+#[tokio::test]
+async fn a_directory_that_may_have_been_copied_joins_under_another_incarnation() {
+    let (cluster, world) = (Served::among(3).await, world());
+    cluster.peer_server.introduce_as(introduction(ME, &genesis(3)));
+    let open = async || DataDir::open(world.disk.clone(), Path::new("/4"), NodeId(0), NEXT, Level::NEWEST).await;
+    open().await.unwrap().raise_level(Level::NEWEST).await.unwrap();
+    let (mut dir, options) = (open().await.unwrap(), cluster.join_options());
+    timeout(DEADLINE, join(&mut dir, &options, &cluster.node.log)).await.unwrap().unwrap();
+    assert_eq!((dir.node(), dir.incarnation(), known_as(&cluster, 4)), (NodeId(4), options.fresh, options.fresh));
+    let joined = format!("joined the cluster cluster={} node=4", genesis(3).cluster_id);
+    assert_eq!((cluster.node.logged("joined the cluster"), cluster.node.catalog().nodes().count()), (vec![joined], 4));
+}
+
+#[tokio::test]
+async fn a_node_that_joins_says_once_what_it_waits_for() {
+    let (cluster, lines) = (Served::among(3).await, crate::server::stub::StubNode::unfounded().await);
+    cluster.peer_server.introduce_as(Introduction { cluster_id: None, ..introduction(ME, &genesis(3)) });
+    let mut dir = DataDir::open(world().disk, Path::new("/4"), NodeId(0), NEXT, Level::NEWEST).await.unwrap();
+    let (options, mut proposed, began) = (cluster.join_options(), 0, Instant::now());
+    let asked_often = until(|| {
+        proposed += cluster.node.proposed(GroupId::CATALOG).len();
+        (proposed >= 3).then_some(())
+    });
+    tokio::select! {
+        biased;
+        joined = join(&mut dir, &options, &lines.log) => panic!("{joined:?}"),
+        () = asked_often => {}
+    }
+    assert!(began.elapsed().as_millis() >= 200, "it pauses between its questions");
+    let logged = lines.logged("asks to be taken in");
+    let first = format!("waits=its directory comes to the cluster's level first servers={}", cluster.address);
+    assert!(
+        logged.iter().any(|line| line.ends_with(&first)) && logged.windows(2).all(|two| two[0] != two[1]),
+        "{logged:?}"
+    );
+}
+
+/// Node 2 of two, whose other founder is this cluster.
+fn beside(cluster: &Served) -> NodeConfig {
+    let (mut config, peer) = (config(""), cluster.peer_server.local_address().to_string());
+    config.me = config::NodeAddresses { id: NodeId(2), client: cluster.address.clone(), peer };
+    config.nodes = [1, 2].map(|id| config::NodeAddresses { id: NodeId(id), ..config.me.clone() }).into();
+    cluster.peer_server.introduce_as(introduction(ME, &genesis(2)));
+    config
+}
+
+#[tokio::test]
+async fn a_wiped_founder_takes_its_place_again_only_after_an_operator_has_given_the_old_directory_up() {
+    let (cluster, own, world) = (Served::among(3).await, Served::among(1).await, world());
+    let (config, log, random) = (beside(&cluster), &own.node.log, StdRng::from_seed(world.seed));
+    let mut starting = Starting { config: &config, world: &world, log, random };
+    let mut dir = DataDir::open(world.disk.clone(), Path::new("/2"), NodeId(2), NEXT, Level::NEWEST).await.unwrap();
+    dir.raise_level(Level::NEWEST).await.unwrap();
+    let refused = starting.take_place(&own.peer_server, &mut dir, &Tls::default()).await;
+    assert!(matches!(refused, Err(NodeError::Founding(FoundingError::Wiped { known: OLD, .. }))), "{refused:?}");
+    cluster.node.change(CatalogCommand::GiveUpNode { node: NodeId(2), incarnation: OLD, forced: false });
+    assert_eq!(starting.take_place(&own.peer_server, &mut dir, &Tls::default()).await.unwrap(), genesis(2));
+    assert_eq!((dir.joined().is_some(), known_as(&cluster, 2)), (true, NEXT));
+}
+
+#[tokio::test]
+async fn a_node_that_is_to_join_founds_nothing_and_a_start_goes_on_in_the_new_place_that_was_granted_meanwhile() {
+    let (cluster, own, world) = (Served::among(3).await, Served::among(1).await, world());
+    let config = NodeConfig { join: vec![cluster.address.clone()], nodes: Vec::new(), ..beside(&cluster) };
+    let mut starting =
+        Starting { config: &config, world: &world, log: &own.node.log, random: StdRng::from_seed(world.seed) };
+    let mut dir = DataDir::open(world.disk.clone(), Path::new("/4"), NodeId(0), Incarnation([4; 16]), Level::NEWEST)
+        .await
+        .unwrap();
+    dir.raise_level(Level::NEWEST).await.unwrap();
+    let mut recover = async |dir: &mut DataDir| {
+        let (tls, never) = (Tls::default(), std::pin::pin!(std::future::pending()));
+        starting.recover(&own.peer_server, dir, &tls, never).await.unwrap().unwrap();
+        (dir.node(), dir.journal_path(), dir.journal_created())
+    };
+    assert_eq!(recover(&mut dir).await, (NodeId(4), "/4/journal".into(), true));
+
+    dir.record_next(NEXT).await.unwrap();
+    while joining::ask_once(&dir, &cluster.join_options(), NEXT, Some(dir.incarnation())).await.is_err() {}
+    // An answer that comes late counts as none.
+    let mut placed = recover(&mut dir).await;
+    while dir.incarnation() != NEXT {
+        placed = recover(&mut dir).await;
+    }
+    assert_eq!((placed, dir.joined().is_some()), ((NodeId(4), "/4/journal-2".into(), true), true));
+}
+
+#[tokio::test]
 async fn a_founder_that_is_told_to_join_is_refused_and_keeps_its_place() {
     let (cluster, world) = (Served::among(3).await, world());
     cluster.peer_server.introduce_as(introduction(ME, &genesis(3)));
@@ -126,4 +246,19 @@ async fn a_founder_that_is_told_to_join_is_refused_and_keeps_its_place() {
     let refused = join(&mut dir, &cluster.join_options(), &cluster.node.log).await.unwrap_err().to_string();
     assert!(refused.starts_with("/2 is the directory of node 2, which founded its cluster,"), "{refused}");
     assert_eq!((dir.incarnation(), dir.former(), known_as(&cluster, 2)), (OLD, None, OLD));
+}
+
+#[tokio::test]
+async fn the_question_whose_a_place_is_leaves_the_nodes_mark_alone() {
+    let (cluster, mut dir) = (Served::among(3).await, founder(&world()).await);
+    let mark = crate::state::catalog::NodeMark::Draining;
+    cluster.node.change(CatalogCommand::MarkNode { node: NodeId(2), incarnation: OLD, mark });
+    dir.record_next(NEXT).await.unwrap();
+    let asking = async {
+        while cluster.node.logged("is whole again, and its place is still its own").is_empty() {
+            assert!(anew::is_still_ours(&mut dir, &cluster.join_options(), &cluster.node.log).await.unwrap());
+        }
+    };
+    timeout(DEADLINE, asking).await.unwrap();
+    assert_eq!(cluster.node.catalog().node(NodeId(2)).unwrap().mark, mark);
 }

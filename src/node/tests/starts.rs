@@ -1,15 +1,18 @@
 //! Whole nodes on simulated disks: what a start refuses and warns of, what it makes of a journal that can't be read, what
 //! a cluster answers to a directory that asks for a place, and what a stop leaves.
 
-use super::served::{until, DEADLINE};
+use super::served::{until, Served, DEADLINE};
 use super::*;
 use crate::client::{Client, ClientOptions};
+use crate::common::access::AccessChange;
 use crate::common::telemetry::silent_logger;
 use crate::group::effects::ProposeError;
 use crate::group::host::CommandError;
 use crate::group::membership::MemberChange;
 use crate::server::router::RouteError;
+use crate::server::stub::serving::ServingNode;
 use crate::server::stub::{at_once, settle, StubNode, ME};
+use crate::server::tls::stub::{CertificateFile, LASTING};
 use crate::state::catalog::CatalogCommand;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, Survival};
 use futures::FutureExt;
@@ -69,7 +72,9 @@ async fn a_directory_begins_anew_only_for_damage_only_if_others_can_decide_and_f
             disk.inject(Fault { kind: OperationKind::Read, path_contains: "journal".into(), skip: 0, effect });
         }
         drop(dir);
-        let started = start(local(2), on_disk(), silent_logger(), pin!(ready(()))).await.map(|node| node.is_some());
+        let lines = StubNode::unfounded().await;
+        let started = start(local(2), on_disk(), lines.log.clone(), pin!(ready(()))).await.map(|node| node.is_some());
+        assert_eq!(lines.logged("it begins anew").len(), usize::from(expected == "begins anew"));
         let dir = dir_in(&on_disk()).await;
         let outcome = match (&started, dir.incarnation() == Incarnation([2; 16]), dir.next().is_some()) {
             (Err(NodeError::Joining(_)), false, false) => "begins anew",
@@ -179,9 +184,15 @@ async fn a_stop_ends_duties_and_streams_and_frees_the_directory_for_the_same_clu
     assert!(!*stopping.borrow(), "streams go on until leadership is handed over");
     until(|| (Arc::strong_count(&node.place.dir) == 1).then_some(())).await;
     node.stop().await.unwrap();
-    assert!(*stopping.borrow());
+    assert!(*stopping.borrow() && router.peers().is_closed());
     let dir = dir_in(&on_disk()).await;
     assert_eq!(dir.genesis().unwrap().cluster_id, router.catalog().cluster().unwrap().id);
+
+    drop(dir);
+    let lines = StubNode::unfounded().await;
+    start(local(1), on_disk(), lines.log.clone(), pin!(pending())).await.unwrap().unwrap();
+    let logged = lines.logged("journal is read");
+    assert!(logged.len() == 1 && logged[0].contains(" replicas=1 "), "{logged:?}");
 }
 
 #[tokio::test]
@@ -209,5 +220,96 @@ async fn a_start_is_refused_with_other_founders_or_without_the_tls_that_its_dire
             Err(NodeError::Founding(FoundingError::OtherFounders { .. })) if !is_tls_only => {}
             other => panic!("{is_tls_only}: {other:?}"),
         }
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_was_removed_ends_and_one_that_was_given_up_marks_its_directory() {
+    for is_given_up in [false, true] {
+        let (Served { peer_server, node: lines, .. }, disk, mut config) =
+            (Served::among(1).await, SimDisk::new(), local(2));
+        let on_disk = || World { disk: Arc::new(disk.clone()), ..world() };
+        dir_in(&on_disk()).await.record_genesis(genesis(2)).await.unwrap();
+        config.nodes[0].peer = peer_server.local_address().to_string();
+        let (me, (address, peers)) =
+            (PeerIdentity { cluster_id: genesis(2).cluster_id, ..PeerIdentity::founder(1) }, Default::default());
+        let options = PeersOptions { me, address, peers, seed: 0, log: silent_logger() };
+        let other = Peers::start(peer_server, options, mpsc::channel::<crate::peers::PeerEvent>(1).0);
+        other.set_given_up(Vec::from_iter(is_given_up.then_some([2; 16])));
+
+        let ended = tokio::time::timeout(DEADLINE, run(config, on_disk(), lines.log.clone(), pending())).await.unwrap();
+        let reason = format!("cluster {} was recovered without this directory of node 2", me.cluster_id);
+        match ended {
+            Err(NodeError::GivenUp(said)) if is_given_up => assert_eq!(said, reason),
+            Ok(()) if !is_given_up => assert_eq!(lines.logged("the cluster has removed this node").len(), 1),
+            other => panic!("{is_given_up}: {other:?}"),
+        }
+        assert_eq!(given_up::reason(&disk, Path::new("/2")).await, is_given_up.then_some(reason));
+    }
+}
+
+/// The warning is the last step before clients are let in.
+#[tokio::test]
+async fn a_node_looks_at_the_rights_once_it_has_tried_its_peers_and_knows_the_catalog_that_took_it_in() {
+    for (nodes, joined, are_on, warnings) in [(1, 0, false, 1), (2, 0, false, 0), (1, 99, false, 0), (1, 0, true, 0)] {
+        let stub = ServingNode::among(nodes).await;
+        stub.administer(Vec::from_iter(are_on.then_some(AccessChange::SwitchRest(true)))).await;
+        let node = start(local(1), world(), stub.log.clone(), pin!(pending())).await.unwrap().unwrap();
+        let (service, peers, joined) = (stub.service.clone(), stub.router.peers().clone(), Revision(joined));
+        let mut node = Node { needs_rights: true, service, peers, joined, ..node };
+        assert!(tokio::task::coop::unconstrained(node.serve(pending())).now_or_never().is_none());
+        assert_eq!(stub.logged("rights are off").len(), warnings, "{nodes}, {joined}, {are_on}");
+    }
+}
+
+#[tokio::test]
+async fn the_catalog_is_founded_only_where_the_journal_does_not_hold_it() {
+    for (is_hosted, orders) in [(true, vec![]), (false, vec!["host 0 as 2.1"])] {
+        let node = StubNode::unfounded().await;
+        host_catalog(node.router.driver(), ReplicaId::founding(NodeId(2)), &genesis(2), is_hosted).await;
+        assert_eq!(node.orders().await, orders);
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_took_tls_alone_does_so_before_it_listens() {
+    let (file, mut dir) = (CertificateFile::new(LASTING), dir_in(&world()).await);
+    dir.record_genesis(genesis(2)).await.unwrap();
+    let config = config(&format!("tls_nodes = 'only'\ntls_certificate = {0:?}\ntls_key = {0:?}", file.path));
+    let config = NodeConfig { me: local(1).me, ..config };
+    for (was_only, mode) in [(false, TlsMode::Also), (true, TlsMode::Only)] {
+        dir.record_tls_only(was_only).await.unwrap();
+        assert_eq!(open_tls(&config, &mut dir, &file.metrics, &silent_logger()).await.unwrap().nodes(), mode);
+    }
+}
+
+#[tokio::test]
+async fn a_start_warns_of_a_group_commit_that_a_crash_left_half_written() {
+    let (disk, lines) = (SimDisk::new(), StubNode::unfounded().await);
+    let on = |disk: &SimDisk| World { disk: Arc::new(disk.clone()), ..world() };
+    let mut dir = dir_in(&on(&disk)).await;
+    dir.record_genesis(genesis(2)).await.unwrap();
+    let (mut journal, _) = open_journal(&mut dir, &on(&disk), &lines.log).await.unwrap();
+    let founding = journal::GroupWrite::of_base(GroupId(1), first_base(vec![1], Vec::new(), vec![7; 99].into()));
+    let crashed = disk.fork();
+    journal.write_group_commit(vec![founding]).await.unwrap();
+    let state_in =
+        |file: std::path::PathBuf| Some((disk.content(&file)?.windows(99).position(|it| it == [7; 99])?, file));
+    let (position, file) = disk.files().into_iter().find_map(state_in).unwrap();
+    assert!(crashed.restore_file_from(&disk, &file) && crashed.zero_block(&file, position as u64, 99));
+
+    let world = on(&crashed.restart());
+    let (_, recovered) = open_journal(&mut dir_in(&world).await, &world, &lines.log).await.unwrap();
+    assert_eq!((lines.logged("a half-written group commit").len(), recovered.groups.len()), (1, 0));
+}
+
+#[tokio::test]
+async fn a_node_tells_its_cluster_of_the_level_that_its_file_or_its_program_allows() {
+    for (level_max, level, loops) in [(2, 3, 1), (3, 2, 3)] {
+        let config = NodeConfig { level_max: Level(level_max), ..local(1) };
+        let world = World { level: Level(level), loops, ..world() };
+        let node = start(config, world, silent_logger(), pin!(pending())).await.unwrap().unwrap();
+        let catalog = node.place.router.catalog_when(DEADLINE, |it| it.level() >= Level(2)).await.unwrap();
+        assert_eq!(*catalog.node(NodeId(2)).unwrap().version, format!("{VERSION} level 2/2"));
     }
 }

@@ -235,3 +235,41 @@ async fn a_journal_that_is_rotten_or_empty_is_named_once_and_the_segments_are_re
     in_journal.iter().for_each(|file| assert!(disk.lose_file(file)));
     assert_eq!(found().await, (vec!["/1/journal".into()], 4));
 }
+
+#[tokio::test]
+async fn a_disk_that_is_read_only_needs_no_lock_and_any_other_failure_of_it_is_told() {
+    let disk = node_with(orders().in_segments()).await;
+    let failing = async |path: &str, error| {
+        let effect = FaultEffect::Fail(error);
+        disk.inject(Fault { kind: OperationKind::Read, path_contains: path.into(), skip: 0, effect });
+        verified(&disk, "/1").await.map(|verified| verified.segments).map_err(|error| error.to_string())
+    };
+    assert_eq!(failing("LOCK", io::ErrorKind::ReadOnlyFilesystem).await, Ok(4));
+    assert!(failing("LOCK", io::ErrorKind::PermissionDenied).await.unwrap_err().starts_with("/1/LOCK can't be read: "));
+    disk.remove_dir_all(Path::new("/1/journal")).await.unwrap();
+    let refused = failing("/1/groups", io::ErrorKind::PermissionDenied).await.unwrap_err();
+    assert!(refused.starts_with("/1/groups can't be read: "), "{refused}");
+}
+
+#[tokio::test]
+async fn a_journal_alone_is_something_of_a_node_and_folders_alone_are_read_in_the_order_of_their_groups() {
+    let disk = node_with(orders().in_journal()).await;
+    assert!(disk.lose_file(Path::new("/1/IDENTITY")));
+    assert_eq!(damage(&disk, "/1").await, ["IDENTITY: the file is missing (0..0)"]);
+    for name in ["10", "2.3", "notes"] {
+        disk.create_dir_all(&Path::new("/groups").join(name)).await.unwrap();
+    }
+    assert_eq!(groups_in(&disk, Path::new("/groups")).await.unwrap(), [(GroupId(2), 3), (GroupId(10), 1)]);
+}
+
+#[test]
+fn the_newest_state_has_the_commands_that_are_committed_and_its_time_does_not_go_back() {
+    let log = orders();
+    let (base, entries) =
+        (Base { timestamp: log.base(8).timestamp, ..log.base(3).clone() }, log.entries(3, 8).to_vec());
+    let mut group = RecoveredGroup { base, entries, ..RecoveredGroup::default() };
+    group.hard_state.commit = 6;
+    group.entries[2].set_entry_type(EntryType::EntryConfChangeV2);
+    let partition = newest_state(&group).unwrap().view().partition().unwrap();
+    assert_eq!((partition.tail.0, partition.timestamp.0), (3, 60_000));
+}

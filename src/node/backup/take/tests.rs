@@ -5,9 +5,9 @@ use crate::common::ids::{Offset, Term};
 use crate::group::driver::stub::CopyRequest;
 use crate::group::driver::{DriverRequest, Frames};
 use crate::node::backup::check;
-use crate::node::tests::served::Served;
+use crate::node::tests::served::{until, Served};
 use crate::node::tests::stored::{copier, one_record, Log, Logs, CONSUMERS, KEYS};
-use crate::state::catalog::Leader;
+use crate::state::catalog::{CatalogCommand, Leader};
 use crate::state::partition::PartitionCommand;
 use crate::storage::disk::sim::SimDisk;
 use crate::storage::disk::Disk;
@@ -22,28 +22,37 @@ struct Offered {
     logs: BTreeMap<GroupId, Log>,
     /// `orders/0` says that it begins behind the first entry, and has no frames through the second.
     trimmed: (u64, u64),
+    /// Whoever says where it begins has the frames from there on.
+    is_elsewhere: bool,
     /// The catalog ends there for the next question.
     catalog_end: Option<u64>,
     /// The groups whose ends were asked for.
     asked: Vec<GroupId>,
+    /// It does not say where it ends.
+    silent: Option<GroupId>,
 }
 
 struct Story {
     cluster: Served,
     offered: Arc<Mutex<Offered>>,
     disk: SimDisk,
+    copier: Copier,
 }
 
 impl Offered {
     fn answer(&mut self, group: GroupId, wanted: CopyRequest) {
         let (log, (oldest, gone)) = (&self.logs[&group], if group == ORDERS { self.trimmed } else { (1, 1) });
         match wanted {
+            CopyRequest::Agreed(_) if self.silent == Some(group) => self.asked.push(group),
             CopyRequest::Agreed(reply) => {
                 self.asked.push(group);
                 let end = self.catalog_end.take_if(|_| group == GroupId::CATALOG).unwrap_or(log.last());
                 drop(reply.send(log.base(end).clone()));
             }
-            CopyRequest::Oldest(reply) => drop(reply.send(Ok(log.base(oldest).clone()))),
+            CopyRequest::Oldest(reply) => {
+                self.trimmed.1 = if self.is_elsewhere && group == ORDERS { oldest } else { self.trimmed.1 };
+                drop(reply.send(Ok(log.base(oldest).clone())));
+            }
             CopyRequest::Frames { from, reply, .. } if from.0 <= gone => drop(reply.send(Ok(Frames::Trimmed))),
             CopyRequest::Frames { from, reply, .. } => drop(reply.send(Ok(Frames::Stored(log.frame(from.0))))),
             _ => {}
@@ -59,14 +68,22 @@ impl Story {
         let partitions = [Log::of_records(ORDERS, records), second, keys, consumers];
         partitions.iter().for_each(|log| cluster.node.host(log.group, TopicKind::Records));
         let logs = partitions.into_iter().chain([catalog]).map(|log| (log.group, log)).collect();
-        let offered = Arc::new(Mutex::new(Offered { logs, trimmed: (1, 1), catalog_end: None, asked: Vec::new() }));
+        let offered = Arc::new(Mutex::new(Offered {
+            logs,
+            trimmed: (1, 1),
+            is_elsewhere: false,
+            catalog_end: None,
+            asked: Vec::new(),
+            silent: None,
+        }));
         let scripted = offered.clone();
         cluster.node.driver().script = Some(Box::new(move |request| {
             let DriverRequest::Copy { group, wanted } = request else { return Some(request) };
             scripted.lock().unwrap().answer(group, wanted);
             None
         }));
-        Story { cluster, offered, disk: SimDisk::new() }
+        let disk = SimDisk::new();
+        Story { cluster, offered, copier: copier(&disk), disk }
     }
 
     fn offered(&self) -> MutexGuard<'_, Offered> {
@@ -75,7 +92,7 @@ impl Story {
 
     /// A backup that was taken passes a check. One that fails leaves no list.
     async fn take(&self) -> Result<List, RecoveryError> {
-        let (copier, folder) = (copier(&self.disk), Path::new(FOLDER));
+        let (copier, folder) = (self.copier.clone(), Path::new(FOLDER));
         let before = backups_in(&self.disk, folder).await.unwrap_or_default();
         let taken = take(&self.cluster.client(), &copier, folder, &Clock::default()).await;
         let mut checked = check(&copier, folder).await.unwrap();
@@ -83,6 +100,16 @@ impl Story {
         let new = Vec::from_iter(checked.into_iter().map(|one| (one.backup, one.damage)));
         assert_eq!(new, Vec::from_iter(taken.iter().map(|(backup, _)| (backup.clone(), vec![]))));
         taken.map(|(_, list)| list)
+    }
+
+    /// Leaves a backup that broke off: it has no list, and lacks these files of `orders/0`.
+    async fn break_off(&self, lost: &[(u64, u64)]) {
+        self.take().await.unwrap();
+        let backup = backups_in(&self.disk, Path::new(FOLDER)).await.unwrap().remove(0);
+        let file = |&(first, last): &(u64, u64)| {
+            backup_file(&group_dir(backup.cluster_dir(), ORDERS), (LogIndex(first), LogIndex(last)))
+        };
+        assert!(lost.iter().map(file).chain([backup.path.clone()]).all(|path| self.disk.lose_file(&path)));
     }
 
     async fn take_orders(&self) -> ListedLog {
@@ -202,4 +229,78 @@ async fn copies_are_spread_over_the_followers_that_are_up_and_come_from_the_lead
     assert_eq!(sources(&[2, 3, 4]), ["3", "3"]);
     assert_eq!(sources(&[2, 4]), ["2", "2"]);
     assert_eq!(sources(&[4]), [""; 0]);
+}
+
+#[tokio::test]
+async fn what_a_backup_left_that_broke_off_is_used_unless_the_cluster_has_older_records() {
+    for (lost, trimmed) in [(&[][..], (1, 4)), (&[(2, 4)], (1, 1))] {
+        let story = Story::new(3).await;
+        story.break_off(lost).await;
+        story.offered().trimmed = trimmed;
+        assert_eq!(story.take_orders().await.files, [(2, 4), (5, 5)]);
+    }
+}
+
+#[tokio::test]
+async fn a_small_last_file_is_written_again_with_what_follows_and_a_large_one_stays() {
+    for (newest_bytes_max, files) in [(25_000, &[(2, 4), (5, 7), (8, 7)][..]), (15_000, &[(2, 4), (5, 6), (7, 7)])] {
+        let mut story = Story::new(4).await;
+        story.break_off(&[(7, 6)]).await;
+        story.offered().logs.insert(ORDERS, Log::of_records(ORDERS, 5));
+        (story.copier.sizes.segment_bytes, story.copier.sizes.newest_bytes_max) = (1 << 20, newest_bytes_max);
+        assert_eq!(story.take_orders().await.files, files);
+    }
+}
+
+#[tokio::test]
+async fn a_partition_that_can_not_be_copied_fails_the_backup_unless_its_topic_was_deleted_meanwhile() {
+    for is_deleted in [true, false] {
+        let story = Story::new(1).await;
+        story.offered().silent = Some(ORDERS);
+        let goes = async {
+            until(|| story.offered().asked.contains(&ORDERS).then_some(())).await;
+            let delete = CatalogCommand::DeleteTopic { name: "orders".into() };
+            if is_deleted {
+                story.offered().logs.get_mut(&GroupId::CATALOG).unwrap().add(9, delete.encode());
+            }
+            assert_eq!(story.cluster.node.create_topic("orders", 1), ORDERS);
+            story.cluster.node.change(delete);
+        };
+        match futures::join!(story.take(), goes).0 {
+            Ok(list) if is_deleted => assert_eq!((list.log(ORDERS), &list.deleted), (None, &vec!["orders".to_owned()])),
+            Err(RecoveryError::Cluster { what, .. }) if !is_deleted => assert_eq!(what, "orders/0 can't be copied"),
+            other => panic!("{is_deleted}: {other:?}"),
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_backup_is_later_than_the_last_one_whatever_the_clock_says_and_writes_nothing_again_that_is_the_same() {
+    let (story, clock) = (Story::new(3).await, Clock::default());
+    let first = story.take().await.unwrap();
+    clock.set_skew_ms(-3_600_000);
+    story.disk.record_log();
+    let (_, second) = take(&story.cluster.client(), &story.copier, Path::new(FOLDER), &clock).await.unwrap();
+    assert_eq!(second, List { time_ms: first.time_ms + 1, ..first });
+    let written = Vec::from_iter(story.disk.take_log().into_iter().filter(|it| it.path.iter().count() > 4));
+    assert_eq!(written, []);
+}
+
+#[tokio::test]
+async fn older_files_stay_if_another_replica_has_the_frames_that_one_has_trimmed() {
+    let mut story = Story::new(3).await;
+    story.copier.sizes.segment_bytes = 5_000;
+    story.take().await.unwrap();
+    story.offered().logs.insert(ORDERS, Log::of_records(ORDERS, 4));
+    story.offered().trimmed = (5, 6);
+    story.offered().is_elsewhere = true;
+    assert_eq!(story.take_orders().await.files, [(2, 3), (4, 4), (5, 5), (6, 6), (7, 6)]);
+}
+
+#[tokio::test]
+async fn no_backup_is_taken_into_a_folder_that_another_one_writes_to() {
+    let story = Story::new(0).await;
+    let _writing = list::lock(&story.disk, Path::new(FOLDER)).await.unwrap();
+    let refused = story.take().await.unwrap_err();
+    assert!(matches!(&refused, RecoveryError::Refused(text) if text == "another backup is writing to /backups"));
 }

@@ -107,3 +107,11 @@ async fn groups_are_handed_over_from_level_2_on_and_one_whose_handover_fails_is_
     story.node.driver().script = script;
     assert_eq!(story.handed(12, ALL).await, [(2, 2)]);
 }
+
+#[tokio::test]
+async fn a_group_that_does_not_tell_of_its_members_is_passed_over() {
+    let mut story = Story::at(Level::NEWEST).await;
+    story.node.driver().group(GroupId(2)).memberships.clear();
+    story.handed(0, ALL).await;
+    assert_eq!(story.handed(10, ALL).await, [(3, 3)]);
+}

@@ -9,7 +9,7 @@ use crate::node::recovery::copy::Layout;
 use crate::node::tests::stored::{segment, Log};
 use crate::server::stub::{replica, StubNode};
 use crate::state::catalog::CatalogCommand;
-use crate::storage::disk::sim::SimDisk;
+use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 
 const GROUP: GroupId = GroupId(1);
 
@@ -138,4 +138,23 @@ async fn what_several_replicas_of_a_group_have_left_counts_and_serves_together()
     let mut left = start(&disk, &Recovered::default()).await;
     assert_eq!(left.bytes(), disk.bytes_used());
     assert_eq!((adopted(&mut left, 3).await, dirs(&disk).await), (Some(8), vec!["1.3".to_owned()]));
+}
+
+#[tokio::test]
+async fn files_that_can_not_be_removed_are_warned_of_and_hold_up_no_others() {
+    let (node, disk) = (StubNode::among(1, Level::NEWEST).await, disk_with(&[1, 2]).await);
+    let mut left = start(&disk, &Recovered::default()).await;
+    let effect = FaultEffect::Fail(std::io::ErrorKind::PermissionDenied);
+    disk.inject(Fault { kind: OperationKind::Remove, path_contains: "/groups/1".into(), skip: 0, effect });
+    left.look(&node.catalog(), |_| true, None, &node.log).await;
+    assert_eq!((dirs(&disk).await, node.logged("").len()), (vec!["1".to_owned()], 1));
+}
+
+#[tokio::test]
+async fn nobody_goes_on_with_a_log_that_begins_behind_records_which_were_never_trimmed() {
+    let disk = disk_with(&[1]).await;
+    let first = segment(&disk, "/groups/1", 3);
+    assert!(disk.lose_file(&first) && disk.lose_file(&first.with_extension("idx")));
+    assert_eq!(adopted(&mut start(&disk, &Recovered::default()).await, 2).await, None);
+    assert_eq!(dirs(&disk).await, [""; 0]);
 }

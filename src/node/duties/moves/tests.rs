@@ -120,8 +120,11 @@ async fn a_node_that_is_silent_or_full_is_away_after_a_minute_and_gone_after_ten
         [up, away, gone]
     };
     assert_eq!(after(Duration::ZERO, &[ME]), [nodes(&[]), nodes(&[]), nodes(&[])]);
-    assert_eq!(after(AWAY_AFTER, &[ME]), [nodes(&[]), nodes(&[1, 2, 3]), nodes(&[])]);
-    assert_eq!(after(GONE_AFTER - AWAY_AFTER, &[]), [nodes(&[1]), nodes(&[2, 3]), nodes(&[2, 3])]);
+    let seconds = Duration::from_secs;
+    assert_eq!(after(seconds(45), &[ME]), [nodes(&[]), nodes(&[]), nodes(&[])]);
+    assert_eq!(after(seconds(15), &[ME]), [nodes(&[]), nodes(&[1, 2, 3]), nodes(&[])]);
+    assert_eq!(after(seconds(510), &[]), [nodes(&[1]), nodes(&[2, 3]), nodes(&[])]);
+    assert_eq!(after(seconds(30), &[]), [nodes(&[1]), nodes(&[2, 3]), nodes(&[2, 3])]);
     node.change(CatalogCommand::RemoveNode { node: NodeId(3) });
     assert_eq!(after(Duration::ZERO, &[ME]), [nodes(&[]), nodes(&[2]), nodes(&[2])], "its time begins anew");
 }
@@ -151,6 +154,7 @@ async fn a_move_is_planned_carried_out_and_reported_without_long_pauses() {
     story.node.set_majority(T, true);
     assert_eq!(story.tick().await, Duration::ZERO);
     assert_eq!(story.node.orders().await, ["1: node 2 leaves"; 2]);
+    assert_eq!(story.node.logged("members"), ["members change changes=node 2 leaves group=1"]);
 
     story.set_members(T, &[&members(&[(1, 1)], &[])]);
     assert_eq!((story.tick().await, story.partition().members.nodes()), (Duration::ZERO, vec![ME]));
@@ -179,7 +183,7 @@ async fn a_partition_goes_only_where_it_has_room_and_is_measured_again_after_a_m
     assert_eq!(story.changes(&[1, 2, 3]).await, [(1, vec![1, 3])]);
     story.node.driver().group(T).stored_bytes = 1_000;
     assert_eq!(story.changes(&[1, 2]).await, []);
-    story.moves.sizes.values_mut().for_each(|(_, since)| *since -= MEASURED_FOR);
+    story.moves.sizes.values_mut().for_each(|(_, since)| *since -= Duration::from_secs(60));
     assert_eq!(story.changes(&[1, 2]).await, [(1, vec![1, 2])]);
 }
 
@@ -302,4 +306,53 @@ async fn members_are_reported_once_each_new_voter_has_the_whole_log_or_is_lost()
     story.set_members(T, &[&lagging(members(&[(1, 1), (2, 2)], &[(2, 3)]))]);
     assert!(story.moves.take_step(LEADER).await);
     assert_eq!(story.partition().members.voters, [replica(1, 1), replica(2, 2)]);
+}
+
+#[tokio::test]
+async fn a_step_that_changes_nothing_does_not_count_as_one() {
+    let mut story = Story::among(2, 1, Level::NEWEST).await;
+    let behind = Membership { level: vec![replica(1, 1)], ..members(&[(1, 1)], &[(2, 2)]) };
+    story.node.place(T, &[1, 2]);
+    story.reported(&behind);
+    story.set_members(T, &[&behind]);
+    assert!(!story.moves.take_step(LEADER).await, "the learner has to catch up");
+
+    story.set_members(T, &[&members(&[(1, 1), (2, 2)], &[])]);
+    story.node.set_majority(CATALOG, false);
+    assert!(!story.moves.take_step(LEADER).await);
+    assert!(!story.moves.propose(None, CatalogCommand::GiveProducers { count: 1 }).await);
+    story.node.set_majority(CATALOG, true);
+    story.node.change(CatalogCommand::DeleteTopic { name: "t".into() });
+    assert_eq!(story.take_steps(&[1, 2]).await, (false, false));
+    assert!(!story.moves.take_step(LEADER).await);
+}
+
+#[tokio::test]
+async fn a_voter_that_lags_holds_up_no_report_if_the_catalog_knows_it() {
+    let story = Story::among(3, 2, Level::NEWEST).await;
+    story.node.place(T, &[1, 2, 3]);
+    let all = members(&[(1, 1), (2, 1), (3, 2)], &[]);
+    story.set_members(T, &[&Membership { current: vec![replica(1, 1), replica(3, 2)], ..all }]);
+    assert!(story.moves.take_step(LEADER).await && story.partition().plan.wanted.is_none());
+}
+
+#[tokio::test]
+async fn only_a_partition_that_comes_to_another_node_needs_room() {
+    let catalog = Story::among(3, 2, Level::NEWEST).await.node.catalog();
+    let comes = |(group, voters): (GroupId, &[u32])| {
+        let voters = voters.iter().copied().map(NodeId).collect();
+        has_newcomer(&catalog, &CatalogCommand::PlaceReplicas { group, voters, learners: Vec::new(), as_of: None })
+    };
+    assert_eq!([(T, &[2, 1][..]), (T, &[1]), (T, &[1, 3]), (CATALOG, &[4])].map(comes), [None, None, Some(T), None]);
+}
+
+#[tokio::test]
+async fn what_needs_no_room_is_planned_while_partitions_are_still_measured() {
+    let mut story = Story::among(1, 1, Level::NEWEST).await;
+    let groups: Vec<GroupId> = (0..=CHOICES).map(|number| story.create_topic(&format!("t{number}"), 1)).collect();
+    [T].iter().chain(&groups).for_each(|group| story.node.driver().group(*group).stored_bytes = 10_000);
+    story.node.change(CatalogCommand::RegisterNode(registration(2, Level::NEWEST)));
+    story.node.driver().status.free = [(NodeId(2), 5_000)].into();
+    let changes = story.moves.changes(&story.node.catalog(), &standing(&[1, 2])).await;
+    assert!(matches!(changes[..], [CatalogCommand::PlaceReplicas { group: CATALOG, .. }]), "{changes:?}");
 }

@@ -5,7 +5,7 @@ use crate::common::access::{AccessChange, ROOT};
 use crate::common::level::Level;
 use crate::node::tests::served::until;
 use crate::node::tests::stored::genesis;
-use crate::server::stub::{at_once, settle, StubNode, ME};
+use crate::server::stub::{at_once, registration, settle, StubNode, ME};
 use crate::server::tls::stub::{CertificateFile, LASTING};
 use crate::state::access::AccessCommand;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
@@ -129,7 +129,7 @@ async fn while_rights_are_on_a_node_takes_tls_alone_whatever_its_file_says() {
 async fn a_node_waits_for_nobody_once_rights_are_on() {
     let story = Story::start(Level::NEWEST, Only, false).await;
     story.switch_rights_on();
-    story.node.driver().group(GroupId::CATALOG).catch_up();
+    story.node.change(CatalogCommand::RegisterNode(registration(4, Level::NEWEST)));
     assert_eq!(story.round().await, (true, true, Only, Only));
 }
 
@@ -156,4 +156,34 @@ async fn a_directory_that_the_catalog_does_not_know_yet_registers_nothing() {
     tokio::spawn(NodesTls { incarnation: Incarnation([9; 16]), ..duty }.run());
     settle().await;
     assert!(node.proposed(GroupId::CATALOG).is_empty());
+}
+
+#[tokio::test]
+async fn the_log_says_when_a_node_begins_or_ceases_to_take_tls_alone() {
+    for (configured, was_only, how) in [
+        (Only, false, Some("by TLS alone")),
+        (Also, true, Some("without TLS as well")),
+        (Only, true, None),
+        (Also, false, None),
+    ] {
+        let story = Story::start(Level::NEWEST, configured, was_only).await;
+        (2..=3).for_each(|node| story.register(node, Also));
+        story.round().await;
+        let expected = how.map(|how| format!("other nodes are taken {how} from now on"));
+        assert_eq!(story.node.logged("from now on"), Vec::from_iter(expected));
+    }
+}
+
+#[tokio::test]
+async fn a_failure_is_followed_by_a_pause_and_the_duty_ends_with_the_driver() {
+    let (story, began) = (Story::start(Level::NEWEST, Only, false).await, tokio::time::Instant::now());
+    (2..=3).for_each(|node| story.register(node, Also));
+    let effect = FaultEffect::Fail(std::io::ErrorKind::Other);
+    story.disk.inject(Fault { kind: OperationKind::Write, path_contains: "IDENTITY".into(), skip: 0, effect });
+    let running = tokio::spawn(story.duty.run());
+    until(|| (story.node.catalog().tls_of(ME) == Only).then_some(())).await;
+    assert!(began.elapsed().as_millis() >= 200);
+    assert_eq!(story.node.logged("which nodes this one takes can't be written yet").len(), 1);
+    story.node.driver().drop_replica(GroupId::CATALOG);
+    at_once(running).await.unwrap();
 }

@@ -201,9 +201,13 @@ async fn an_election_is_reported_until_the_catalog_has_it_or_a_later_one_or_the_
     story.come_to_rest().await;
     assert_eq!(story.node.catalog().leader(group).map(|leader| (leader.node, leader.term)), Some((ME, Term(5))));
 
+    story.progress.to_report.insert(group, Term(6));
+    story.come_to_rest().await;
+    assert_eq!(story.node.catalog().leader(group).map(|leader| leader.term), Some(Term(6)));
+
     story.progress.to_report.insert(group, Term(4));
     story.round().await;
-    story.progress.to_report.insert(group, Term(6));
+    story.progress.to_report.insert(group, Term(7));
     story.delete_topic();
     story.round().await;
     assert!(story.node.proposed(CATALOG).is_empty());
@@ -250,6 +254,8 @@ async fn a_member_that_the_journal_does_not_hold_is_not_founded_again() {
     story.node.place(group, &[1, 2]);
     report(&story.node, group);
     assert_eq!(story.orders().await, NOTHING);
+    story.node.place(group, &[2]);
+    assert_eq!(story.orders().await, NOTHING, "nor while it moves away");
 }
 
 #[tokio::test]
@@ -262,7 +268,8 @@ async fn a_new_directory_hosts_nothing_until_the_catalog_has_heard_of_it() {
 
     let node = NodeRegistration { incarnation, ..registration(1, Level::NEWEST) };
     story.node.change(CatalogCommand::Join { node, former });
-    assert_eq!(story.orders().await, NOTHING, "a copy of this directory may still take its place");
+    assert_eq!(story.round().await, None);
+    assert_eq!(story.node.orders().await, NOTHING, "a copy of this directory may still take its place");
     assert_eq!(story.orders().await, ["host 1 as 1.2"]);
 }
 
@@ -362,6 +369,7 @@ async fn the_founder_of_a_recovered_partition_takes_its_log_over_and_given_up_di
     assert_eq!(incarnations, [1, 0, 3]);
 
     story.round().await;
+    assert_eq!([2, 3].map(|node| story.node.router.peers().has_given_up(node)), [true, false]);
     let hosted = timeout(DEADLINE, story.node.router.driver().view_once_hosted(successor)).await.unwrap();
     assert_eq!(hosted.unwrap().borrow().id, replica(1, 2));
 }
@@ -426,4 +434,38 @@ async fn a_replica_that_the_catalog_omits_without_proof_stays_and_serves_nobody_
         story.node.change(CatalogCommand::ReportMembers { group, members, as_of: None });
         assert_eq!((story.orders().await, serves(&story)), (Vec::new(), is_named));
     }
+}
+
+#[tokio::test]
+async fn a_replica_that_is_omitted_is_told_so_though_an_earlier_one_of_its_group_was() {
+    let (mut story, group) = Story::hosting().await;
+    for index in [9, 10] {
+        story.node.host(group, crate::state::catalog::TopicKind::Records);
+        let members = Members { index: LogIndex(index), voters: vec![replica(2, 1)], ..Members::default() };
+        story.node.change(CatalogCommand::ReportMembers { group, members, as_of: None });
+        story.orders().await;
+        assert!(story.node.router.driver().view(group).is_none());
+        story.node.driver().drop_replica(group);
+        story.progress.seen = None;
+        story.round().await;
+    }
+}
+
+#[tokio::test]
+async fn what_the_catalog_refuses_is_warned_of_and_not_proposed_again_at_once() {
+    let story = Story::among(1).await;
+    assert!(story.reconciler.propose("a deletion", CatalogCommand::DeleteTopic { name: "t".into() }).await);
+    let logged = story.node.logged("the catalog refuses what it was told");
+    assert!(logged.len() == 1 && logged[0].ends_with(" what=a deletion"), "{logged:?}");
+}
+
+#[tokio::test]
+async fn peers_are_dialled_at_their_ports_for_nodes_and_held_to_the_clusters_level() {
+    let node = StubNode::among(2, Level::FIRST).await;
+    node.change(CatalogCommand::RegisterNode(registration(2, Level(2))));
+    let peer = |node: u8, known| {
+        let (incarnation, address) = (Some(Incarnation([node; 16])), format!("127.0.0.{node}:2"));
+        (NodeId(node.into()), PeerAddress { incarnation, address, level: Level::FIRST, known: Level(known) })
+    };
+    assert_eq!(peers_in(&node.catalog()), [peer(1, 1), peer(2, 2)].into());
 }

@@ -60,7 +60,8 @@ impl Story {
     }
 
     async fn tick(&mut self) {
-        at_once(self.duty.tick(&Tick::now(&self.node.router))).await;
+        let next = at_once(self.duty.tick(&Tick::now(&self.node.router))).await;
+        assert!(matches!(next, Next::After(pause) if pause.as_secs() == 20));
     }
 
     fn proposed(&self, group: GroupId) -> Vec<PartitionCommand> {
@@ -81,6 +82,8 @@ async fn what_is_older_than_its_topic_keeps_goes_in_every_partition_that_is_led_
     story.tick().await;
     let trimmed = vec![QUESTION, story.let_go(2)];
     assert_eq!(groups.map(|group| story.proposed(group)), [trimmed.clone(), vec![], vec![], trimmed]);
+    let logged = [1, 4].map(|group| format!("records are no longer kept below=2 group={group}"));
+    assert_eq!(story.node.logged("records"), logged);
 }
 
 #[tokio::test]

@@ -87,6 +87,7 @@ async fn a_partition_goes_on_with_all_entries_of_its_replica_once_committed_offs
         "not by this node's clock"
     );
     assert_eq!([0, 1].map(|partition| story.committed(ORDERS, partition)), [3, 1]);
+    assert_eq!(story.disk.bytes_used() / 10_000, 3, "its records, and nothing of an earlier attempt");
 }
 
 #[tokio::test]
@@ -169,11 +170,29 @@ async fn a_founding_that_fails_is_tried_again_and_begins_in_the_catalogs_term_wi
         Some(request)
     }));
     let effect = FaultEffect::Fail(std::io::ErrorKind::StorageFull);
-    story.disk.inject(Fault { kind: OperationKind::Write, path_contains: "/groups/5.2".into(), skip: 0, effect });
-    let catalog = story.node.catalog();
+    let fault = Fault { kind: OperationKind::Write, path_contains: "/groups/5.2".into(), skip: 0, effect };
+    [fault.clone(), fault].into_iter().for_each(|fault| story.disk.inject(fault));
+    let (catalog, began) = (story.node.catalog(), tokio::time::Instant::now());
     let succession = catalog.succession(SUCCESSOR).unwrap();
     story.founder.run(catalog.partition(SUCCESSOR).unwrap(), succession).await;
     assert_eq!(until(|| bases.try_recv().ok()).await, (succession.term, vec![replica(1, 2).0], true));
+    assert!(began.elapsed().as_secs() >= 2, "a pause follows each failure");
     let logged = story.node.logged("partition=orders/1");
     assert!(logged.len() == 2 && logged[0].starts_with("a lost partition can't be taken over yet"), "{logged:?}");
+}
+
+#[tokio::test]
+async fn offsets_that_were_not_set_back_are_asked_for_again_each_second_and_warned_of_once() {
+    let (story, began) = (Story::new(&Logs::default()).await, tokio::time::Instant::now());
+    story.lose(GroupId(2), None);
+    // A partition rejects the commands of consumer groups.
+    story.node.host(CONSUMERS, TopicKind::Records);
+    tokio::select! {
+        biased;
+        _ = story.found() => panic!("it is not hosted"),
+        () = until(|| (story.node.driver().group(CONSUMERS).proposed.len() >= 2).then_some(())) => {}
+    }
+    crate::server::stub::settle().await;
+    assert!(began.elapsed().as_secs() >= 1);
+    assert_eq!(story.node.logged("waits until committed offsets can be set back").len(), 1);
 }

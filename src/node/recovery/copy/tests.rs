@@ -3,7 +3,7 @@
 use super::*;
 use crate::node::tests::stored::{copier, segment, Log, Logs, KEYS};
 use crate::server::stub::replica;
-use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
 use std::io::ErrorKind;
 
 const GROUP: GroupId = GroupId(1);
@@ -84,4 +84,66 @@ async fn a_state_goes_on_behind_its_old_log_under_the_new_voters_and_its_time_do
         let (index, term, timestamp) = (LogIndex(4), Term(70), TimestampMs(time));
         assert_eq!(base, Base { index, term, timestamp, conf_state, ..old.clone() });
     }
+}
+
+/// The names of all files without their leading zeros.
+fn names(disk: &SimDisk) -> Vec<String> {
+    let name = |file: &PathBuf| file.file_name().unwrap().to_string_lossy().trim_start_matches('0').to_owned();
+    disk.files().iter().map(name).collect()
+}
+
+#[tokio::test]
+async fn a_replicas_copy_of_a_backup_lacks_the_first_entry_and_has_an_index_for_each_file_but_the_last() {
+    let (disk, direct, log) = (SimDisk::new(), SimDisk::new(), Log::of_records(GROUP, 3));
+    let files = log.write(&disk, (Layout::Backup, "/backup".into()), (1, 5)).await;
+    let files = Vec::from_iter(files.into_iter().map(|file| (backup_file(Path::new("/backup"), file), file.1)));
+    assert!(!SegmentSource::open(&disk, &files[0].0, GROUP).await.unwrap().starts_log);
+    let (stored, from_backup) =
+        (StoredLog { group: GROUP, files, chain: log.base(5).chain, ..StoredLog::default() }, copier(&disk));
+    from_backup.of_stored((GROUP, vec!["/1".into()]), &stored).await.unwrap().finish().await.unwrap();
+    disk.remove_dir_all(Path::new("/backup")).await.unwrap();
+
+    let stored =
+        StoredLog { base: Some(log.base(1).clone()), rest: log.entries(1, 5).to_vec(), ..StoredLog::default() };
+    let from_journal = copier(&direct);
+    from_journal.of_stored((GROUP, vec!["/1".into()]), &stored).await.unwrap().finish().await.unwrap();
+    let contents = |disk: &SimDisk| Vec::from_iter(disk.files().iter().map(|file| disk.content(file)));
+    assert_eq!(names(&disk), ["3.idx", "3.seg", "5.seg"]);
+    assert!(contents(&disk) == contents(&direct) && from_backup.bytes() == from_journal.bytes());
+}
+
+#[tokio::test]
+async fn the_entries_of_a_handover_are_in_the_files_also_behind_one_that_is_full_and_a_large_last_one_is_sealed() {
+    for (segment_bytes, newest_bytes_max, second) in [(15_000, 1 << 20, Some(5)), (1 << 20, 15_000, None)] {
+        let (disk, log) = (SimDisk::new(), Log::of_records(GROUP, 2));
+        let copier =
+            Copier::new(Arc::new(disk.clone()), CopySizes { segment_bytes, newest_bytes_max, ..CopySizes::default() });
+        let mut copy =
+            copier.begin((GROUP, Layout::Replicas, vec!["/1".into()]), log.base(1), Path::new("")).await.unwrap();
+        copy.commit(log.entries(1, 4)).await.unwrap();
+        let handover = Handover { voters: vec![replica(1001, 1)], ..handover(50_000) };
+        let base = copy.hand_over(&handover).await.unwrap().base;
+        let second = second.unwrap_or(base.index.0 + 1);
+        assert_eq!(names(&disk), ["3.idx".to_owned(), "3.seg".to_owned(), format!("{second}.seg")]);
+        let files = vec![(segment(&disk, "/1", 3), LogIndex(second - 1)), (segment(&disk, "/1", second), base.index)];
+        let stored = StoredLog { group: GROUP, files, chain: base.chain, ..StoredLog::default() };
+        assert!(is_same_place(copier.of_stored((GROUP, Vec::new()), &stored).await.unwrap().at(), &base));
+    }
+}
+
+#[tokio::test]
+async fn a_replica_gets_no_copy_that_ends_before_the_logs_first_entry() {
+    let (disk, log) = (SimDisk::new(), Log::of_records(GROUP, 1));
+    let copy = copier(&disk).begin((GROUP, Layout::Replicas, vec!["/1".into()]), log.base(1), Path::new("")).await;
+    let refused = copy.unwrap().finish().await.unwrap_err();
+    assert!(matches!(&refused, RecoveryError::Refused(text) if text == "the log of group 1 has no beginning"));
+}
+
+#[tokio::test]
+async fn a_copy_outlasts_a_loss_of_power_in_a_folder_that_an_earlier_attempt_did_not_sync() {
+    let (disk, effect) = (SimDisk::new(), FaultEffect::Fail(ErrorKind::Other));
+    disk.inject(Fault { kind: OperationKind::SyncDir, path_contains: "/".into(), skip: 0, effect });
+    assert!(disk.create_dir_all(Path::new("/cluster")).await.is_err());
+    Log::of_records(GROUP, 1).write(&disk, (Layout::Backup, "/cluster/1".into()), (1, 3)).await;
+    assert_eq!(disk.crash_with(&mut |_| Survival::Lost).list(Path::new("/")).await.unwrap(), [Path::new("/cluster")]);
 }

@@ -9,6 +9,7 @@ use crate::node::verify::verify;
 use crate::state::catalog::{CatalogCommand, RecoveryCommand};
 use crate::state::MachineView;
 use crate::storage::disk::sim::{SimDisk, Survival};
+use crate::storage::disk::Disk;
 use crate::storage::journal::RecoveredGroup;
 use std::sync::Arc;
 
@@ -56,6 +57,8 @@ async fn every_directory_is_whole_and_durable_and_holds_the_replicas_that_the_ca
         let verified = verify(&disk, &node.dir, Level::NEWEST, |_, _| {}).await.unwrap();
         assert_eq!(verified.damage, []);
         let (catalog, groups) = (verified.catalog, groups_of(&disk, node.id.0).await);
+        let folders = groups.keys().map(|group| node.dir.join(format!("groups/{group}")));
+        assert_eq!(disk.list(&node.dir.join("groups")).await.unwrap(), Vec::from_iter(folders));
         let placed = catalog.partitions().filter(|it| it.members.nodes().contains(&node.id));
         let members =
             placed.map(|it| (it.group, &*it.members)).chain([(GroupId::CATALOG, &catalog.catalog_group().members)]);
@@ -84,7 +87,7 @@ async fn terms_revisions_and_generations_go_on_far_above_the_last_known_ones() {
     let (catalog, keys) = (states[&GroupId::CATALOG].catalog().unwrap(), states[&KEYS].keys().unwrap());
     assert_eq!(catalog.revision().0, remnant.catalog.revision().0 + leap);
     assert_eq!((keys.revision(), keys.compacted(), keys.lease(7).is_some()), (1 + leap as i64, 1 + leap as i64, true));
-    assert!(Keys::made_again(catalog.keys_made_again()).revision() > keys.revision());
+    assert_eq!(Keys::made_again(catalog.keys_made_again()).revision(), 1 + (2 << 44), "above these keys");
     assert_eq!(states[&CONSUMERS].consumers().unwrap().group("billing").unwrap().generation.number, 1_003);
 }
 
@@ -168,7 +171,7 @@ async fn keys_that_are_made_later_begin_above_those_that_the_old_cluster_may_hav
     let states = states(&SimDisk::new(), &catalog_alone(&Logs::default(), 4)).await;
     let catalog = states[&GroupId::CATALOG].catalog().unwrap();
     assert!(catalog.internal_group(TopicKind::Keys).is_none());
-    assert!(Keys::made_again(catalog.keys_made_again()).revision() > 2 << 44);
+    assert_eq!(Keys::made_again(catalog.keys_made_again()).revision(), 1 + (3 << 44));
 }
 
 #[tokio::test]
@@ -197,6 +200,7 @@ async fn states_that_fill_more_than_one_group_commit_are_all_in_the_journal() {
     for number in 1..=5 {
         let base = first_base(vec![1], Vec::new(), vec![7; GATHERED_BYTES_MAX / 2].into());
         journals.add(GroupId(number), &[ReplicaId::founding(nodes[0].id)], base).await.unwrap();
+        assert_eq!(groups_of(&disk, 1001).await.len() as u64, number / 2 * 2, "a megabyte waits at most");
     }
     journals.finish().await.unwrap();
     assert_eq!(Vec::from_iter(groups_of(&disk, 1001).await.into_keys()), [1, 2, 3, 4, 5].map(GroupId));

@@ -5,9 +5,10 @@ use super::*;
 use crate::common::ids::TimestampMs;
 use crate::group::evidence::{Evidence, Verdict, VerdictKind};
 use crate::node::recovery::copy::Layout;
-use crate::node::tests::stored::{genesis, segment, write_dir, Held, Logs, KEYS, TERM};
+use crate::node::tests::stored::{copier, genesis, segment, write_dir, Held, Logs, KEYS, TERM};
 use crate::state::catalog::RecoveryCommand;
-use crate::storage::disk::sim::SimDisk;
+use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
+use crate::storage::journal::{GroupWrite, JournalIdentity, JournalOptions};
 use raft::eraftpb::{Entry, HardState};
 use std::sync::Arc;
 
@@ -220,4 +221,75 @@ async fn directories_are_refused_that_are_not_of_different_nodes_of_one_cluster_
     let (position, journal) = disk.files().into_iter().find_map(record_in).unwrap();
     assert!(disk.flip(&journal, position as u64, 1));
     assert!(matches!(plan(&disk, &["/1", "/2"]).await, Err(RecoveryError::Journal(_))));
+}
+
+#[tokio::test]
+async fn directories_on_a_disk_that_is_read_only_need_no_lock_and_all_of_them_give_nobody_up() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    for node in 1..=4 {
+        logs.write_node(&disk, node, &[]).await;
+    }
+    let fail = |error| {
+        disk.inject(Fault {
+            kind: OperationKind::Read,
+            path_contains: "/2/LOCK".into(),
+            skip: 0,
+            effect: FaultEffect::Fail(error),
+        });
+    };
+    fail(io::ErrorKind::PermissionDenied);
+    assert_eq!(refusal(&disk, &["/1", "/2"]).await, "failed: /2 can't be locked");
+    fail(io::ErrorKind::ReadOnlyFilesystem);
+    let Survivors { remnant, .. } = plan(&disk, &["/1", "/2", "/3", "/4"]).await.unwrap();
+    let head = format!(
+        "recovered from cluster {}, out of what was left on nodes: 1, 2, 3, 4; given up: none. What came after these ends, nobody knows:",
+        "07".repeat(16)
+    );
+    assert_eq!((remnant.head, remnant.time.0, remnant.gives_up), (head, 1_000, true));
+}
+
+#[tokio::test]
+async fn a_condemned_replica_whose_entries_do_not_join_the_best_log_stops_the_recovery() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    logs.write_node(&disk, 1, &[Held { commit: 4, last: 4, ..logs.orders[0].in_journal() }]).await;
+    logs.write_node(&disk, 2, &[Held { based: 6, ..logs.orders[0].in_journal() }]).await;
+    let verdict = Verdict { kind: VerdictKind::Condemned, index: LogIndex(5), digests: String::new() };
+    let shared: Arc<dyn Disk> = Arc::new(disk.clone());
+    Evidence::beside(&shared, Path::new("/2/groups")).record((GROUP, 1), Some(&verdict)).await.unwrap();
+    assert!(refusal(&disk, &["/1", "/2"]).await.starts_with("refused: the replica that /2/evidence/1.condemned"));
+}
+
+#[tokio::test]
+async fn segments_behind_the_base_count_for_nothing_and_the_one_of_its_last_entry_must_be_whole() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    logs.write_node(&disk, 1, &[Held { based: 5, ..logs.orders[0].in_journal() }]).await;
+    logs.orders[0].write(&disk, (Layout::Replicas, "/1/groups/1".into()), (7, 8)).await;
+    let files = [(3, 4), (5, 5)].map(|(first, last)| (segment(&disk, "/1/groups/1", first), LogIndex(last)));
+    assert_eq!(plan(&disk, &["/1"]).await.unwrap().remnant.logs[&GROUP].files, files);
+    assert!(disk.flip(&files[1].0, 20, 1));
+    assert!(refusal(&disk, &["/1"]).await.starts_with(&format!("failed: {}: damaged", files[1].0.display())));
+}
+
+#[tokio::test]
+async fn a_log_without_entries_in_files_begins_with_the_journals_base() {
+    for index in [1, 6] {
+        let (disk, logs) = (SimDisk::new(), Logs::default());
+        logs.orders[0].write(&disk, (Layout::Replicas, "/1/groups/1".into()), (1, 3)).await;
+        logs.write_node(&disk, 1, &[Held { from: index, based: index, ..logs.orders[0].in_journal() }]).await;
+        let log = plan(&disk, &["/1"]).await.unwrap().remnant.logs.remove(&GROUP).unwrap();
+        assert_eq!((log.files, log.base.as_ref()), (vec![], Some(logs.orders[0].base(index))));
+    }
+}
+
+#[tokio::test]
+async fn a_state_that_the_newest_journal_has_lost_stops_the_recovery() {
+    let (disk, logs) = (SimDisk::new(), Logs::default());
+    logs.write_node(&disk, 1, &[]).await;
+    let owner = JournalIdentity { node_id: NodeId(1), incarnation: Default::default() };
+    let options = JournalOptions { base_inline_bytes_max: 0, ..copier(&disk).sizes.journal };
+    let mut journal = Journal::create(copier(&disk).disk, "/1/journal-2".into(), options, owner).await.unwrap();
+    journal.write_group_commit(vec![GroupWrite::of_base(GROUP, logs.orders[0].base(1).clone())]).await.unwrap();
+    let state = disk.files().into_iter().find(|file| file.to_string_lossy().contains("state")).unwrap();
+    assert!(disk.lose_file(&state));
+    assert!(matches!(plan(&disk, &["/1"]).await, Err(RecoveryError::Journal(error)) if error.is_corruption()));
 }

@@ -100,3 +100,13 @@ fn what_lies_before_the_logs_last_beginning_is_no_loss_and_without_a_journal_no_
     assert_eq!(found(voter(Some(&base(8)), 50), [left_over, SegmentReport { header, ..whole(5, 8) }]), [""; 0]);
     assert_eq!(found(voter(None, 0), [whole(5, 8)]), [""; 0]);
 }
+
+#[test]
+fn a_gap_concerns_no_records_that_are_trimmed_and_damage_none_that_the_segment_before_holds() {
+    for (start, offsets) in [(40, "(40..50)"), (50, "(0..0)")] {
+        let told = found(voter(Some(&base(8)), start), [whole(0, 3), whole(5, 8)]);
+        assert!(told.len() == 1 && told[0].ends_with(offsets), "{told:?}");
+    }
+    let overlaps = SegmentReport { damage: vec![rot(100, 3, 30..60)], ..whole(3, 8) };
+    assert_eq!(found(voter(Some(&base(8)), 0), [whole(0, 5), overlaps]).pop().unwrap(), "b at 100: rot (50..60)");
+}
