@@ -394,4 +394,13 @@ mod tests {
             count = logged => assert!(began.elapsed().as_millis() >= 250 * count),
         }
     }
+
+    #[tokio::test]
+    async fn an_attempt_that_finds_nobody_is_followed_by_a_pause() {
+        let mut options = options(&[1]);
+        options.founders.insert(NodeId(2), "no url".to_owned());
+        let (founding, log) =
+            (Founding::new(&first().await, &options).unwrap(), crate::common::telemetry::silent_logger());
+        assert!(futures::FutureExt::now_or_never(founding.agree(None, &log, PROGRESS_EVERY)).is_none());
+    }
 }

@@ -243,7 +243,10 @@ async fn a_founder_that_is_told_to_join_is_refused_and_keeps_its_place() {
     cluster.peer_server.introduce_as(introduction(ME, &genesis(3)));
     open_journal(&mut founder(&world).await, &world, &cluster.node.log).await.unwrap();
     let mut dir = dir_in(&world).await;
-    let refused = join(&mut dir, &cluster.join_options(), &cluster.node.log).await.unwrap_err().to_string();
+    let config = NodeConfig { join: vec![cluster.address.clone()], nodes: Vec::new(), ..config("") };
+    let (log, random) = (&cluster.node.log, StdRng::from_seed(world.seed));
+    let mut starting = Starting { config: &config, world: &world, log, random };
+    let refused = starting.take_place(&cluster.peer_server, &mut dir, &Tls::default()).await.unwrap_err().to_string();
     assert!(refused.starts_with("/2 is the directory of node 2, which founded its cluster,"), "{refused}");
     assert_eq!((dir.incarnation(), dir.former(), known_as(&cluster, 2)), (OLD, None, OLD));
 }

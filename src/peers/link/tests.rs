@@ -378,7 +378,7 @@ async fn a_refusal_that_needs_a_human_is_followed_by_the_longest_pause_and_only_
 
 #[tokio::test]
 async fn a_good_connection_that_breaks_is_followed_by_an_attempt_at_once_and_any_other_by_a_pause() {
-    for (batches, tries, has_logged) in [(0, 4, false), (1, 0, true)] {
+    for (batches, tries) in [(0, 4), (16, 0)] {
         let outcome = undisturbed(async || {
             let ((one, mut link), (mut two, there)) = (link(), Node::second().await);
             one.learn(Some(at(2, &there)));
@@ -386,22 +386,21 @@ async fn a_good_connection_that_breaks_is_followed_by_an_attempt_at_once_and_any
             let story = async {
                 let mut up = one.other.up.subscribe();
                 let _ = up.wait_for(Option::is_some).await;
-                // So many are acknowledged at once.
-                for _ in 0..16 * batches {
+                // Sixteen are acknowledged at once.
+                for _ in 0..batches {
                     one.peers.beat();
                     two.events.recv().await;
                 }
                 two.other.incoming.send_modify(|count| *count += 1);
                 let _ = up.wait_for(Option::is_none).await;
-                if batches > 0 {
-                    let _ = up.wait_for(Option::is_some).await;
-                }
+                one.other.dial_now.notify_one();
+                let _ = up.wait_for(Option::is_some).await;
             };
             run_until(&mut link, story).await;
             let stands_again = "INFO a link broke, and stands again peer=2 reason=the other side ended it";
             (link.backoff.tries(), one.lines.take().iter().any(|line| line == stands_again))
         });
-        assert_eq!(outcome.await, (tries, has_logged));
+        assert_eq!(outcome.await, (tries, true));
     }
 }
 
