@@ -5,7 +5,9 @@ use super::served::{until, Served, DEADLINE};
 use super::*;
 use crate::client::{Client, ClientOptions};
 use crate::common::access::AccessChange;
+use crate::common::dial;
 use crate::common::telemetry::silent_logger;
+use crate::group::driver::DriverRequest;
 use crate::group::effects::ProposeError;
 use crate::group::host::CommandError;
 use crate::group::membership::MemberChange;
@@ -18,6 +20,7 @@ use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, Survival};
 use futures::FutureExt;
 use std::future::{pending, ready};
 use std::pin::pin;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// Nobody is asked there.
 const NOWHERE: &str = "127.0.0.1:0";
@@ -312,4 +315,29 @@ async fn a_node_tells_its_cluster_of_the_level_that_its_file_or_its_program_allo
         let catalog = node.place.router.catalog_when(DEADLINE, |it| it.level() >= Level(2)).await.unwrap();
         assert_eq!(*catalog.node(NodeId(2)).unwrap().version, format!("{VERSION} level 2/2"));
     }
+}
+
+#[tokio::test]
+async fn a_node_that_stops_is_not_ready_while_it_hands_over_and_ends_its_streams_only_then() {
+    let (mut node, stub) = (
+        start(local(1), world(), silent_logger(), pin!(pending())).await.unwrap().unwrap(),
+        StubNode::unfounded().await,
+    );
+    let (address, stopping) = (node.clients.address().to_string(), node.stopping.subscribe());
+    let is_ready = async || {
+        let (mut stream, mut answer) = (dial::stream(&address, DEADLINE, None).await.unwrap(), String::new());
+        stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await.unwrap();
+        let _ = stream.read_to_string(&mut answer).await;
+        answer.get(9..12) == Some("200")
+    };
+    let serving = node.serve(async { while !is_ready().await {} });
+    tokio::time::timeout(DEADLINE, serving).await.unwrap().unwrap();
+
+    let mut held = stub.hold(|request| matches!(request, DriverRequest::HandOver { .. }));
+    let meanwhile = async {
+        let _handing_over = held.recv().await;
+        (is_ready().await, *stopping.borrow())
+    };
+    let (stopped, meanwhile) = futures::join!(Node { driver: stub.router.driver().clone(), ..node }.stop(), meanwhile);
+    assert_eq!((stopped.is_ok(), meanwhile, *stopping.borrow()), (true, (false, false), true));
 }
