@@ -106,9 +106,22 @@ pub fn spawn(
     metrics: Arc<Metrics>,
     log: Logger,
 ) -> Vec<JournalEnds> {
+    spawn_with(journal, handles, at_once_bytes, QUIET_AFTER, metrics, log)
+}
+
+/// The same, with the time after which a group counts as quiet.
+pub(super) fn spawn_with(
+    journal: Journal,
+    handles: usize,
+    at_once_bytes: u64,
+    quiet_after: Duration,
+    metrics: Arc<Metrics>,
+    log: Logger,
+) -> Vec<JournalEnds> {
     let (orders, queue) = mpsc::unbounded_channel();
     let (reports, reported): (Vec<_>, Vec<_>) = (0..handles).map(|_| mpsc::unbounded_channel()).unzip();
-    let writer = Writer { journal, queue, at_once_bytes, metrics, reports: Reports(reports), looked: Instant::now() };
+    let (reports, looked) = (Reports(reports), Instant::now());
+    let writer = Writer { journal, queue, at_once_bytes, quiet_after, metrics, reports, looked };
     tokio::spawn(async move {
         let reports = writer.reports.clone();
         if let Err(failure) = writer.run().await {
@@ -144,6 +157,7 @@ struct Writer {
     journal: Journal,
     queue: mpsc::UnboundedReceiver<Order>,
     at_once_bytes: u64,
+    quiet_after: Duration,
     metrics: Arc<Metrics>,
     reports: Reports,
     /// When quiet groups were last looked for.
@@ -205,7 +219,7 @@ impl Writer {
     }
 
     fn look_for_quiet_groups(&mut self, at_rest: bool) {
-        if self.looked.elapsed() < QUIET_AFTER {
+        if self.looked.elapsed() < self.quiet_after {
             return;
         }
         self.looked = Instant::now();
@@ -217,7 +231,7 @@ impl Writer {
     /// The next order, however long it takes.
     async fn next_at_rest(&mut self) -> Option<Order> {
         while self.journal.holds_much() {
-            if let Ok(next) = tokio::time::timeout(QUIET_AFTER, self.queue.recv()).await {
+            if let Ok(next) = tokio::time::timeout(self.quiet_after, self.queue.recv()).await {
                 return next;
             }
             self.look_for_quiet_groups(true);

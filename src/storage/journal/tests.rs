@@ -1,7 +1,11 @@
 //! What a journal owes when nothing is damaged. Crashes and rot are in `tests/journal_crash.rs`.
 
 mod damage;
+mod forged;
+mod holding;
 mod opening;
+mod quiet;
+mod upkeep;
 mod writing;
 
 use super::base::Base;

@@ -1,0 +1,233 @@
+//! Which files a journal makes and removes, and in which order it writes and syncs them.
+
+use super::damage::{damage_in, files};
+use super::*;
+use crate::storage::disk::{Lane, OpenMode};
+use crate::storage::journal::restating::Progress;
+use std::io::ErrorKind;
+use std::path::Path;
+
+/// What was done to the disk since the last call: each file with its operations.
+fn done(disk: &SimDisk) -> Vec<String> {
+    let log = disk.take_log();
+    let of_files = log.chunk_by(|one, next| one.path == next.path).map(|operations| {
+        let kinds = Vec::from_iter(operations.iter().map(|operation| format!("{:?}", operation.kind)));
+        format!("{} {}", operations[0].path.display(), kinds.join(" "))
+    });
+    of_files.collect()
+}
+
+const NEW_IDENTITY: [&str; 4] = [
+    "/j/identity-1.new Create Write Sync Rename",
+    "/j SyncDir",
+    "/j/identity-2.new Create Write Sync Rename",
+    "/j SyncDir",
+];
+
+/// Slot and KiB of each journal file.
+fn sizes(disk: &SimDisk) -> Vec<(u64, usize)> {
+    let slot = |path: &Path| path.to_string_lossy()["/j/journal-".len()..].parse().expect("a slot");
+    let of = |path: &PathBuf| (slot(path), disk.content(path).expect("it is there").len() >> 10);
+    files(disk, "journal-0").iter().map(of).collect()
+}
+
+fn strike(disk: &SimDisk, kind: OperationKind, name: &str, effect: FaultEffect) {
+    disk.inject(Fault { kind, path_contains: name.into(), skip: 0, effect });
+}
+
+fn large_state() -> GroupWrite {
+    GroupWrite::of_base(GroupId(2), Base { state: vec![3; 3_000].into(), ..base(1) })
+}
+
+#[test]
+fn every_file_is_durable_with_its_name_before_the_identity_names_it() {
+    let disk = SimDisk::new();
+    disk.record_log();
+    let mut journal = create(&disk);
+    let founding = [
+        "/j Create",
+        "/ SyncDir",
+        "/j SyncDir",
+        "/j/journal-000001 Create Write Sync",
+        "/j SyncDir",
+        "/j/journal-000001 Write Sync",
+        "/j/marks Create Write Write Sync Write Sync",
+        "/j SyncDir",
+    ];
+    assert_eq!(done(&disk), [&founding[..], &NEW_IDENTITY].concat());
+    rest(&mut journal);
+    let preparing = ["/j/journal-000002 Create Write Sync", "/j SyncDir", "/j/journal-000002 Write Sync"];
+    assert_eq!(done(&disk), [&preparing[..], &NEW_IDENTITY].concat());
+}
+
+#[test]
+fn a_group_commit_costs_one_sync_and_a_large_state_is_durable_before_it_and_not_in_it() {
+    let (disk, mut journal) = with_groups(1);
+    disk.record_log();
+    commit(&mut journal, vec![append(1, 2, "x")]);
+    assert_eq!(done(&disk), ["/j/journal-000001 Write Sync"]);
+    let position = journal.position;
+    commit(&mut journal, vec![large_state()]);
+    let state = "/j/state-00000000000000000000 Create Write Sync";
+    assert_eq!(done(&disk), [state, "/j SyncDir", "/j/journal-000001 Write Sync"]);
+    assert_eq!(journal.position, position + 512);
+}
+
+/// A clean stop takes one idle step, so the mark comes first.
+#[test]
+fn the_first_idle_step_marks_what_is_live_or_repeated_and_the_last_one_the_checkpoint() {
+    for (is_marked, writes) in [(true, false), (true, true), (false, false)] {
+        let (disk, mut journal) = with_groups(1);
+        commit(&mut journal, (2..8).map(|index| append(1, index, vec![1; 900])).collect());
+        if is_marked {
+            rest(&mut journal);
+        }
+        let disk = disk.restart();
+        let (mut journal, _) = open(&disk);
+        if writes {
+            commit(&mut journal, vec![append(1, 8, "x")]);
+        }
+        disk.record_log();
+        now(journal.idle_step()).expect("idle");
+        let file = if is_marked && !writes { "journal-000003" } else { "marks" };
+        assert_eq!(done(&disk), [format!("/j/{file} Write Sync")], "{is_marked} {writes}");
+        rest(&mut journal);
+        assert_eq!(now(inspect(&disk, Path::new("/j"))).expect("inspected").marked, Some(journal.boundary));
+    }
+}
+
+/// A journal whose next file is never ready, with files of so many KiB.
+fn unprepared(file_kib: u64) -> (SimDisk, Journal) {
+    let (disk, options) = (SimDisk::new(), JournalOptions { file_bytes: file_kib << 10, ..SMALL });
+    let mut journal = now(Journal::create(Arc::new(disk.clone()), "/j".into(), options, owner())).expect("created");
+    strike(&disk, OperationKind::Create, "journal-000002", FaultEffect::Hang);
+    commit(&mut journal, vec![first_write(1)]);
+    (disk, journal)
+}
+
+#[test]
+fn files_that_a_write_waits_for_double_up_to_the_size_of_prepared_ones_and_hold_that_write() {
+    let (disk, mut journal) = unprepared(128);
+    while journal.older.len() < 3 {
+        commit(&mut journal, vec![append(1, 2, vec![0; 7_000])]);
+    }
+    commit(&mut journal, vec![append(1, 2, vec![0; 300 << 10])]);
+    assert_eq!(sizes(&disk), [(1, 32), (3, 64), (4, 128), (5, 128), (6, 305)]);
+}
+
+#[test]
+fn a_file_that_a_write_waits_for_is_tried_again_only_after_want_of_room() {
+    for file_kib in [32, 64] {
+        let (disk, mut journal) = unprepared(file_kib);
+        fail(&disk, OperationKind::Create, "journal-000003", 0);
+        let failed = now(journal.write_group_commit(vec![append(1, 2, vec![0; 27 << 10])])).expect_err("it fails");
+        assert_eq!((failed.to_string(), failed.is_no_room()), ("cannot create /j/journal-000003".into(), false));
+    }
+    let (disk, mut journal) = with_groups(0);
+    for name in ["journal-000002", "journal-000003"] {
+        strike(&disk, OperationKind::Write, name, FaultEffect::Fail(ErrorKind::StorageFull));
+    }
+    disk.record_log();
+    let large = GroupWrite { entries: vec![entry(2, vec![0; 27 << 10])], ..first_write(1) };
+    commit(&mut journal, vec![large]);
+    let attempts = ["/j/journal-000002 Create Remove", "/j/journal-000003 Create Remove"];
+    assert_eq!(done(&disk)[..3], [attempts[0], attempts[1], "/j/journal-000004 Create Write Sync"]);
+}
+
+#[test]
+fn a_checkpoint_without_room_waits_for_a_larger_file_and_the_smaller_ones_go() {
+    for writes in [false, true] {
+        let (disk, mut journal) = with_groups(1);
+        commit(&mut journal, (2..42).map(|index| append(1, index, vec![1; 900])).collect());
+        rest(&mut journal);
+        let disk = disk.restart();
+        let (mut journal, _) = open(&disk);
+        match writes {
+            true => commit(&mut journal, vec![append(1, 42, "x")]),
+            false => assert_eq!(now(journal.idle_step()).expect("idle"), IdleProgress::More),
+        }
+        let live = if writes { 512 } else { 0 };
+        assert_eq!((journal.checkpoint.progress, journal.position), (Progress::Abandoned, 4_096 + live));
+        rest(&mut journal);
+        assert_eq!(Vec::from_iter(sizes(&disk).iter().map(|(_, kib)| *kib)), [128, 128]);
+        assert_eq!(journal.identity.files.len(), 2);
+    }
+}
+
+#[test]
+fn a_start_names_only_files_with_proven_group_commits_and_the_others_go() {
+    let (disk, mut journal) = with_groups(1);
+    commit(&mut journal, vec![append(1, 2, "x")]);
+    let mut disk = disk.restart();
+    for newest in [3, 4, 5] {
+        drop(open(&disk));
+        let identity = now(inspect(&disk, Path::new("/j"))).expect("inspected").identity.expect("it is whole");
+        assert_eq!(Vec::from_iter(identity.files.iter().map(|file| file.epoch)), [1, newest]);
+        disk = disk.restart();
+    }
+    let (mut journal, _) = open(&disk);
+    rest(&mut journal);
+    assert_eq!(sizes(&disk), [(6, 32), (7, 64)]);
+}
+
+#[test]
+fn a_file_that_cannot_be_removed_stops_the_journal_and_one_that_is_gone_does_not() {
+    for (kind, expected) in [(ErrorKind::NotFound, Ok(())), (ErrorKind::Other, Err("cannot remove /j/journal-000001"))]
+    {
+        let disk = with_groups(1).0.restart();
+        let (mut journal, _) = open(&disk);
+        strike(&disk, OperationKind::Remove, "journal-000001", FaultEffect::Fail(kind));
+        let rested = (0..10).try_for_each(|_| now(journal.idle()).map(drop));
+        assert_eq!(rested.map_err(|error| error.to_string()), expected.map_err(String::from));
+    }
+}
+
+#[test]
+fn a_full_disk_is_asked_for_the_next_file_again_after_the_next_roll() {
+    let (disk, mut journal) = with_groups(0);
+    disk.set_capacity(Some(disk.bytes_used() + 1_000));
+    commit(&mut journal, vec![first_write(1)]);
+    disk.set_capacity(None);
+    rest(&mut journal);
+    assert_eq!(sizes(&disk), [(1, 32)]);
+    commit(&mut journal, vec![append(1, 2, vec![0; 40 << 10])]);
+    rest(&mut journal);
+    assert!(journal.older.is_empty() && journal.next.is_some(), "{:?}", sizes(&disk));
+}
+
+#[test]
+fn a_founding_goes_on_with_its_own_empty_journal_and_is_not_sure_of_one_that_cannot_be_read() {
+    let disk = with_groups(0).0.restart();
+    fail(&disk, OperationKind::Read, "identity-1", 0);
+    let unsure = now(Journal::exists(&disk, Path::new("/j"))).expect_err("it can't be read");
+    assert_eq!(unsure.to_string(), "cannot open /j/identity-1");
+    commit(&mut create(&disk), vec![first_write(1)]);
+    assert_eq!(open(&disk.restart()).1.groups.len(), 1);
+}
+
+#[test]
+fn a_founding_that_ended_at_any_point_is_done_again() {
+    let first = SimDisk::new();
+    first.record_forks();
+    drop(create(&first));
+    for disk in first.take_forks() {
+        commit(&mut create(&disk), vec![first_write(1)]);
+        assert_eq!((open(&disk.restart()).1.groups.len(), files(&disk, ".new")), (1, Vec::new()));
+    }
+}
+
+#[test]
+fn a_state_of_another_length_is_damage_that_says_what_is_wrong() {
+    for (len, reason) in [
+        (63, "the state's header is not what the journal refers to"),
+        (64, "the state fails its digest"),
+        (3_065, "the state fails its digest"),
+        (39 << 20, "the state is too long"),
+    ] {
+        let (disk, mut journal) = with_groups(0);
+        commit(&mut journal, vec![large_state()]);
+        let file = now(disk.open(&files(&disk, "state-")[0], OpenMode::Existing, Lane::Bulk)).expect("it is there");
+        now(file.set_len(len)).expect("there is room");
+        assert_eq!(damage_in(&disk).reason, reason);
+    }
+}
