@@ -8,11 +8,13 @@ use crate::storage::tests::{fail, now};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::FutureExt;
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::sync::oneshot;
 
 /// What every disk must do, below a directory of its own.
 async fn conform(disk: Arc<dyn Disk>, root: &Path) -> io::Result<()> {
@@ -234,6 +236,40 @@ fn a_file_that_is_replaced_is_the_old_or_the_new_one_after_any_crash_and_the_new
         assert!(found == b"old" || found == b"the new one", "{found:?}");
     }
     assert_eq!(content(&disk.crash_with(&mut |_| Survival::Lost), &path), b"the new one");
+}
+
+#[test]
+fn a_file_is_not_replaced_if_what_an_earlier_attempt_left_cannot_go() {
+    let (disk, path, _) = sim_file();
+    fail(&disk, OperationKind::Remove, "new", 0);
+    assert_eq!(kind(now(replace_file(&disk, &path, Bytes::from_static(b"new")))), Some(ErrorKind::Other));
+    assert_eq!(content(&disk, &path), b"");
+}
+
+/// Each wait here takes an hour unless it is woken.
+#[test]
+fn a_write_that_lets_others_go_first_is_woken_by_a_job_and_by_the_end_of_the_threads() {
+    for is_closed in [false, true] {
+        let threads = Threads::start("paced", 0).expect("no thread");
+        let queue = threads.queue();
+        let waiting = std::thread::spawn(move || queue.is_quiet_until(Instant::now() + Duration::from_secs(3_600)));
+        assert!(threads.queue().is_quiet_until(Instant::now() + Duration::from_millis(10)));
+        match is_closed {
+            true => drop(threads),
+            false => drop(threads.run(|| Ok(()))),
+        }
+        assert!(!waiting.join().expect("a thread"));
+    }
+}
+
+#[tokio::test]
+async fn a_thread_ends_with_its_last_handle() {
+    thread_local!(static HELD: Cell<Option<oneshot::Sender<()>>> = const { Cell::new(None) });
+    let (threads, (alive, ended)) = (Threads::start("ending", 1).expect("a thread"), oneshot::channel());
+    threads.run(move || Ok(HELD.replace(Some(alive)))).await.expect("it runs");
+    assert!(threads.queue().is_quiet_until(Instant::now() + Duration::from_millis(10)));
+    drop(threads);
+    assert!(ended.await.is_err());
 }
 
 #[test]

@@ -382,3 +382,43 @@ fn a_journal_file_of_an_earlier_life_is_damage_and_so_is_each_that_is_missing() 
     let missing = "the file is missing";
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[first, missing], [second, missing]]));
 }
+
+#[test]
+fn a_folder_without_such_files_is_refused_with_the_one_to_name() {
+    let node = Stopped::new("none", "data", 9);
+    let refused = |kind, dir: &Path| now(report(&node.disk, kind, dir, &mut |_| {})).unwrap_err();
+    let (group, journal) = (node.group(), node.journal());
+    let no_journal = "holds no journal; name the folder `journal` of a node's data directory";
+    let no_segments = "holds no segments; name a folder below `groups` of a node's data directory, or a .seg file";
+    assert_eq!(refused(Kind::Journal, &group), format!("{} {no_journal}", group.display()));
+    assert_eq!(refused(Kind::Segment, &journal), format!("{} {no_segments}", journal.display()));
+    assert!(refused(Kind::Journal, Path::new("journal-000001")).starts_with("cannot list .:"), "a bare name lies here");
+}
+
+#[test]
+fn a_journal_without_an_identity_is_damage_and_its_files_prove_nothing_against_a_segment() {
+    let node = Stopped::new("nameless", "data", 10);
+    let [first, second] = ["identity-1", "identity-2"].map(|name| node.journal().join(name));
+    assert!(node.disk.lose_file(&first) && node.disk.lose_file(&second));
+    let nameless = "neither copy of the journal's identity is whole";
+    assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[first, nameless]]));
+    let (texts, ..) = node.whole(Kind::Journal, &node.journal().join("journal-000002"));
+    let unused =
+        "DATA/journal/journal-000002: epoch 2, not in use, 2162688 bytes; 0 group commits through position 4096, \
+        nothing behind them";
+    assert_eq!(texts[1..], [unused]);
+    node.tear(&node.segment(8));
+    assert_eq!(node.damage(Kind::Segment, &node.group()), json!([]));
+}
+
+#[test]
+fn the_newest_base_of_a_group_counts_against_its_segment() {
+    let node = Stopped::new("bases", "data", 8);
+    let (mut journal, _) = now(Journal::open(Arc::new(node.disk.clone()), node.journal(), small_files())).unwrap();
+    let moved = |index| GroupWrite::of_base(GROUP, Base { index: LogIndex(index), ..Base::default() });
+    now(journal.write_group_commit(vec![moved(9), moved(10)])).unwrap();
+    node.tear(&node.segment(8));
+    let synced = "entries through 10 were synced, says the journal; the last one here is 9";
+    assert_eq!(node.damage(Kind::Segment, &node.group()), json!([[node.segment(8), synced]]));
+    assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([]), "the first file ends where the next one says");
+}

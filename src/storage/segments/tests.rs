@@ -4,11 +4,13 @@ mod adopted;
 mod copies;
 mod flushes;
 mod formats;
+mod inferring;
 mod mending;
 mod opening;
 mod reads;
 mod reclaiming;
 mod rewriting;
+mod seeking;
 mod walks;
 
 use super::inspect::{inspect, Ending, FrameReport, IndexStatus, SegmentReport};

@@ -104,3 +104,22 @@ fn what_is_taken_over_outlives_the_power_in_a_directory_that_an_earlier_attempt_
     let taken = now(disk.list(later)).expect("it is there");
     assert_eq!(now(disk.crash_with(&mut |_| Survival::Lost).list(later)).ok(), Some(taken));
 }
+
+#[test]
+fn a_move_that_fails_is_an_error_and_loses_nothing_and_a_stranger_is_not_moved() {
+    let (disk, _) = mending::sealed();
+    now(disk.open(Path::new("/g/notes.idx"), OpenMode::CreateNew, Lane::Bulk)).expect("created");
+    fail(&disk, OperationKind::Rename, "notes", 0);
+    fail(&disk, OperationKind::Rename, segment(12), 0);
+    let failed = now(Segments::adopt(Arc::new(disk.clone()), &[DIR.into()], Path::new("/later"), options())).err();
+    assert!(matches!(failed, Some(SegmentsError::WriteFailed { file, .. }) if file == segment(12)));
+    assert_eq!(adopt(&disk, &[DIR, "/later"], 3), Some((2, 21)));
+}
+
+#[test]
+fn a_log_is_written_only_once_it_has_a_file() {
+    let (_disk, mut segments) = new_log(options());
+    assert!(!segments.is_written());
+    flush(&mut segments, false).expect("there is room");
+    assert!(segments.is_written());
+}

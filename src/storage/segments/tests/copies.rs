@@ -71,3 +71,12 @@ fn a_copy_of_megabytes_is_whole_and_has_no_index_unless_it_is_sealed() {
     assert_eq!(parts.each_ref().map(Vec::len), [4, 1, 0], "a part at a time");
     assert!(parts.iter().flatten().map(StoredFrame::frame).eq(frames));
 }
+
+#[test]
+fn a_copy_is_written_each_mebibyte_so_that_it_takes_no_more_memory() {
+    for (len, written) in [((1 << 20) - 190, 0), ((1 << 20) - 189, 1 << 20)] {
+        let disk = SimDisk::new();
+        drop(copied(&disk, &[Frame { items: Vec::new(), data: vec![1; len].into(), ..one_record(2, 0) }]));
+        assert_eq!(disk.bytes_used(), written);
+    }
+}

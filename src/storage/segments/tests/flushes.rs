@@ -1,6 +1,6 @@
 //! When a flush or a snapshot's job begins, what it makes durable, and what its failure ends.
 
-use super::mending::sealed;
+use super::mending::{sealed, unflushed};
 use super::*;
 
 fn snapshot(index: u64) -> Base {
@@ -191,4 +191,107 @@ fn a_snapshot_that_finds_no_room_is_not_done_and_is_written_later() {
     let done = now(segments.begin_reset().expect("it still waits").run()).expect("there is room");
     now(segments.finish_reset(done).expect("it is the last").run()).expect("they go");
     assert_eq!(disk.files(), [segment(31)]);
+}
+
+/// A large state is captured while further entries are applied.
+#[test]
+fn a_roll_behind_an_earlier_entry_leaves_the_files_of_one_that_came_in_time() {
+    let files = |rolls_at: u64| {
+        let (disk, mut segments) = new_log(options());
+        for index in 2..8 {
+            segments.append(Frame { term: Term(index), ..one_record(index, index - 2) });
+            if index == rolls_at {
+                segments.roll(Base { term: Term(4), ..snapshot(4) });
+            }
+        }
+        flush(&mut segments, true).expect("there is room");
+        let contents = Vec::from_iter(disk.files().iter().map(|file| disk.content(file)));
+        (disk.files(), contents, segments.term_runs(), segments.tail())
+    };
+    assert_eq!([files(5), files(7)], [files(4), files(4)]);
+}
+
+/// What a flush does to the disk.
+fn operations(disk: &SimDisk, segments: &mut Segments, sync: bool) -> Vec<OperationKind> {
+    disk.record_log();
+    drop(disk.take_log());
+    flush(segments, sync).expect("there is room");
+    disk.take_log().iter().map(|operation| operation.kind).collect()
+}
+
+#[test]
+fn a_flush_does_only_what_is_due_and_keeps_its_file_open() {
+    use OperationKind::{Create, Rename, SetLen, Sync, SyncDir, Write};
+    let (disk, mut segments) = new_log(options());
+    segments.append(one_record(2, 0));
+    flush(&mut segments, true).expect("there is room");
+    fail(&disk, OperationKind::Read, segment(2), 0);
+    segments.append(one_record(3, 1));
+    assert_eq!(operations(&disk, &mut segments, false), [Write]);
+    assert_eq!(operations(&disk, &mut segments, true), [Sync]);
+
+    // More than was taken ahead: a seal takes no more.
+    segments.append(Frame { items: Vec::new(), data: vec![1; 70_000].into(), ..one_record(4, 2) });
+    segments.roll(base_at(&segments));
+    let (seal, index, next) = ([Write, SetLen, Sync], [Create, Write, Sync, Rename, SyncDir], [Create, Write, Write]);
+    assert_eq!(operations(&disk, &mut segments, false), [&seal[..], &index, &next].concat());
+    assert_eq!(operations(&disk, &mut segments, true), [Sync, SyncDir]);
+    assert!(segments.begin_flush(true).is_none());
+}
+
+#[test]
+fn the_first_syncing_flush_after_a_start_syncs_the_directory_and_finds_the_file_or_fails() {
+    let (disk, segments) = sealed();
+    let mut reopened = open_with(&disk, options(), &base_at(&segments));
+    assert_eq!(operations(&disk, &mut reopened, true), [OperationKind::Sync, OperationKind::SyncDir]);
+
+    let mut reopened = open_with(&disk, options(), &base_at(&segments));
+    assert!(disk.lose_file(&segment(22)));
+    assert!(matches!(flush(&mut reopened, true), Err(SegmentsError::WriteFailed { file, .. }) if file == segment(22)));
+}
+
+#[test]
+fn the_index_of_the_active_segment_is_written_each_sixteen_strides_and_its_failure_stops_the_log() {
+    for (state, is_due) in [(1_307, true), (1_306, false)] {
+        let disk = SimDisk::new();
+        let mut segments = open_with(&disk, options(), &Base { state: vec![0; state].into(), ..founding() });
+        segments.append(one_record(2, 0));
+        flush(&mut segments, true).expect("there is room");
+        assert_eq!(disk.content(&segment(2).with_extension("idx")).map(|index| index.len()), is_due.then_some(4_096));
+    }
+    for kind in [OperationKind::Read, OperationKind::Write] {
+        let (disk, mut segments) = new_log(options());
+        (2..20).for_each(|index| segments.append(one_record(index, index - 2)));
+        fail(&disk, kind, "idx", 0);
+        assert!(flush(&mut segments, true).expect_err("it fails").must_stop(), "{kind:?}");
+    }
+}
+
+#[test]
+fn a_flush_that_found_no_room_half_way_is_repeated_from_where_it_began() {
+    let (disk, mut segments) = unflushed();
+    let effect = FaultEffect::Fail(io::ErrorKind::StorageFull);
+    disk.inject(Fault { kind: OperationKind::Write, path_contains: "12.seg".into(), skip: 0, effect });
+    assert!(flush(&mut segments, true).expect_err("there is no room").is_no_space() && !segments.is_written());
+    flush(&mut segments, true).expect("there is room");
+    let contents = |disk: &SimDisk| Vec::from_iter(disk.files().iter().map(|file| disk.content(file)));
+    assert_eq!(contents(&disk), contents(&sealed().0));
+}
+
+#[test]
+fn a_snapshot_forgets_what_was_in_memory_and_the_start_of_the_old_log() {
+    let (_disk, mut segments) = new_log(options());
+    (2..9).for_each(|index| segments.append(one_record(index, index - 2)));
+    assert!(segments.drop_before(Offset(99)).is_none());
+    segments.reset(snapshot(30));
+    segments.append(one_record(31, 29));
+    assert_eq!((segments.first_index(), segments.start_offset()), (LogIndex(31), Offset(29)));
+    let done = now(segments.begin_reset().expect("nothing is under way").run()).expect("there is room");
+    drop(segments.finish_reset(done));
+    assert!(
+        matches!(segments.entries(LogIndex(31), LogIndex(32), 1), LocatedEntries::Cached(read) if read[0].index == 31)
+    );
+    flush(&mut segments, true).expect("there is room");
+    segments.set_tail_cache_bytes(0);
+    assert_eq!(read_cold(&segments, 29, 1).expect("whole")[0].base_offset, Offset(29));
 }

@@ -2,7 +2,9 @@
 
 use super::inspect::Damage;
 use super::mending::{position_of, sealed};
+use super::opening::set_len;
 use super::*;
+use crate::common::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX};
 use crate::storage::segments::link::Link;
 
 fn numbers(all: &[u64]) -> Vec<u8> {
@@ -162,4 +164,74 @@ fn a_segment_that_starts_the_log_need_not_follow_the_one_before_it() {
     let (first, third) = (report(&disk, &segment(2)).0, report(&disk, &segment(22)).0.header.expect("whole"));
     assert!(first.broken_before(&third).is_some());
     assert_eq!(first.broken_before(&header::SegmentHeader { starts_log: true, ..third }), None);
+}
+
+#[test]
+fn a_frames_lengths_are_held_against_their_bounds_before_they_are_believed() {
+    for (at, max) in [(12, ENTRY_COMMANDS_MAX), (16, ENTRY_BYTES_MAX)] {
+        let is_beyond = |len: usize| {
+            let mut bytes = view(&one_record(2, 0)).bytes.to_vec();
+            bytes[at..at + 4].copy_from_slice(&(len as u32).to_le_bytes());
+            matches!(frame::parse(&bytes.into()), frame::Parsed::Broken("the frame's lengths are beyond their bounds"))
+        };
+        assert_eq!([max, max + 1].map(is_beyond), [false, true], "{at}");
+    }
+}
+
+#[test]
+fn a_batch_lies_within_its_entry_and_has_a_whole_header() {
+    let is_frame = |batch_length: u8| {
+        let mut bytes = view(&one_record(2, 0)).bytes.to_vec();
+        bytes[108 + 5 + 11] = batch_length;
+        for (at, covered) in [(20, 108..189), (4, 8..108)] {
+            let sum = crc(&bytes[covered]);
+            bytes[at..at + 4].copy_from_slice(&sum);
+        }
+        matches!(frame::parse(&bytes.into()), frame::Parsed::Frame(_))
+    };
+    assert_eq!([48, 49, 64, 65].map(is_frame), [false, true, true, false]);
+}
+
+#[test]
+fn a_frame_that_is_cut_off_says_whether_the_file_or_what_was_written_ends_in_it() {
+    let (disk, segments) = sealed();
+    set_len(&disk, &segment(2), 1_998);
+    let read = read_cold(&segments, 9, 1).expect_err("it is cut off").to_string();
+    assert!(read.ends_with("at position 1810: the file ends before the frame does"), "{read}");
+    let opened = open_with(&disk, options(), &base_at(&segments)).open_report().damaged.concat();
+    assert!(opened.ends_with("at position 1810: the frame runs past the end of what was written"), "{opened}");
+}
+
+#[test]
+fn inspection_names_a_term_that_goes_back_and_finds_the_smallest_frame_at_the_very_end() {
+    let (disk, segments) = sealed();
+    let empty = |index, term| Frame { term: Term(term), items: Vec::new(), data: Bytes::new(), ..one_record(index, 0) };
+    write(&disk, 2, position_of(&segments, 12), view(&empty(12, 0)).bytes);
+    write(&disk, 2, position_of(&segments, 12) + 81, view(&empty(13, 1)).bytes);
+    let (found, _) = report(&disk, &segment(2));
+    let damage = Vec::from_iter(found.damage.iter().map(|damage| (damage.position, &*damage.what)));
+    assert_eq!(damage, [(1_999, "entry 12 of term 0 does not follow entry 11"), (2_079, "no frame starts here")]);
+    assert_eq!((found.last_index, found.ending, found.index), (Some(LogIndex(13)), Ending::Exact, IndexStatus::SoFar));
+}
+
+#[test]
+fn an_index_is_of_a_segments_first_part_only_if_it_begins_alike_and_ends_earlier() {
+    let (disk, segments) = sealed();
+    let index = |first| report(&disk, &segment(first)).0.index;
+    let later = Frame { timestamp: TimestampMs(111), ..chained(11).remove(9) };
+    write(&disk, 2, position_of(&segments, 11), view(&later).bytes);
+    assert_eq!(index(2), IndexStatus::Differs, "it ends at the same place");
+    write(&disk, 12, position_of(&segments, 12), view(&one_record(22, 20)).bytes);
+    now(disk.rename(&segment(2).with_extension("idx"), &segment(12).with_extension("idx"))).expect("renamed");
+    assert_eq!(index(12), IndexStatus::Differs, "it begins elsewhere");
+}
+
+#[test]
+fn later_damage_does_not_add_to_the_records_of_an_entry_that_was_altered() {
+    let (disk, segments) = sealed();
+    let altered = Frame { data: [&[1], &one_record(4, 2).data[1..]].concat().into(), ..chained(4).remove(2) };
+    write(&disk, 2, position_of(&segments, 4), view(&altered).bytes);
+    assert!(disk.flip(&segment(2), position_of(&segments, 8), 1));
+    let offsets = report(&disk, &segment(2)).0.damage.into_iter().map(|damage| damage.offsets);
+    assert_eq!(Vec::from_iter(offsets.map(|offsets| offsets.start.0..offsets.end.0)), [2..3, 6..7, 6..7]);
 }

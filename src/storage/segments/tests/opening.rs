@@ -4,7 +4,7 @@ use super::mending::position_of;
 use super::*;
 
 /// Entries 2 to 11 and 12 to 21 in sealed segments and 22 to 24 in the active one, each in the term that `term_of` says.
-fn log_of(group: GroupId, term_of: fn(u64) -> u64) -> (SimDisk, Segments, Base) {
+pub(super) fn log_of(group: GroupId, term_of: fn(u64) -> u64) -> (SimDisk, Segments, Base) {
     let (disk, mut segments) = new_log(SegmentsOptions { group, ..options() });
     let mut base = founding();
     for index in 2..=24 {
@@ -19,19 +19,19 @@ fn log_of(group: GroupId, term_of: fn(u64) -> u64) -> (SimDisk, Segments, Base) 
     (disk, segments, base)
 }
 
-fn in_one_term() -> (SimDisk, Segments, Base) {
+pub(super) fn in_one_term() -> (SimDisk, Segments, Base) {
     log_of(GroupId(3), |_| 1)
 }
 
-fn opened(disk: &SimDisk, group: GroupId, base: &Base) -> Result<Segments, SegmentsError> {
+pub(super) fn opened(disk: &SimDisk, group: GroupId, base: &Base) -> Result<Segments, SegmentsError> {
     now(Segments::open(Arc::new(disk.clone()), DIR.into(), SegmentsOptions { group, ..options() }, base))
 }
 
-fn index_of(first: u64) -> PathBuf {
+pub(super) fn index_of(first: u64) -> PathBuf {
     segment(first).with_extension("idx")
 }
 
-fn set_len(disk: &SimDisk, path: &Path, len: u64) {
+pub(super) fn set_len(disk: &SimDisk, path: &Path, len: u64) {
     now(now(disk.open(path, OpenMode::Existing, Lane::Bulk)).expect("it is there").set_len(len)).expect("it has room");
 }
 

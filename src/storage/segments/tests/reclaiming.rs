@@ -1,6 +1,7 @@
 //! When the room of trimmed records is worth giving back, and what becomes of an attempt that fails.
 
 use super::mending::{position_of, sealed, unflushed};
+use super::seeking::forbid_indexes;
 use super::*;
 
 /// A log whose first segment is needed no more, but for its last four records.
@@ -108,4 +109,57 @@ fn a_segment_of_which_no_entry_can_go_is_left_alone_from_then_on() {
     let (operations, done) = (disk.operations(), now(shorten(job(&mut segments))));
     assert!(segments.finish_shorten(done).expect("nothing failed").is_none());
     assert_eq!((step(&mut segments, u64::MAX), disk.operations()), ("nothing", operations));
+}
+
+#[test]
+fn nothing_is_reclaimed_of_an_empty_segment_a_log_that_has_failed_or_a_snapshot_without_its_file() {
+    let tiny = SegmentsOptions { segment_bytes: 100, ..options() };
+    let (_disk, mut segments) = new_log(tiny);
+    flush(&mut segments, true).expect("there is room");
+    assert_eq!((step(&mut segments, u64::MAX), segments.is_worth_sealing(Offset(6))), ("nothing", false));
+
+    segments.reset(Base { index: LogIndex(9), ..founding() });
+    segments.append(one_record(10, 0));
+    assert_eq!(step(&mut segments, u64::MAX), "nothing");
+
+    let (_disk, mut segments) = trimmed();
+    segments.failed = true;
+    assert_eq!(step(&mut segments, u64::MAX), "nothing");
+}
+
+#[test]
+fn a_segment_is_worth_sealing_only_once_half_of_it_goes_and_all_goes_of_one_without_records() {
+    let (_disk, mut segments) = new_log(options());
+    (2..12).for_each(|index| segments.append(one_record(index, index - 2)));
+    flush(&mut segments, true).expect("there is room");
+    assert_eq!([4, 5].map(|start| segments.is_worth_sealing(Offset(start))), [false, true]);
+
+    let (_disk, mut segments) = new_log(options());
+    segments.append(Frame { items: Vec::new(), ..one_record(2, 0) });
+    flush(&mut segments, true).expect("there is room");
+    assert!(segments.is_worth_sealing(Offset(0)));
+}
+
+#[test]
+fn a_segment_of_which_all_goes_is_left_to_be_dropped_and_a_shortened_one_is_read_by_its_new_index() {
+    let (_disk, mut segments) = trimmed();
+    segments.agreed_start = Offset(10);
+    assert!(now(shorten(job(&mut segments))).expect("nothing failed").is_none());
+
+    let (disk, mut segments) = trimmed();
+    let done = now(shorten(job(&mut segments)));
+    drop(segments.finish_shorten(done).expect("there is room"));
+    forbid_indexes(&disk);
+    assert_eq!(read_cold(&segments, 8, 1).expect("whole")[0].base_offset, Offset(8));
+}
+
+#[test]
+fn a_shortening_that_failed_is_not_held_against_the_snapshot_that_overtook_it() {
+    let (disk, mut segments) = trimmed();
+    let job = job(&mut segments);
+    segments.reset(Base { index: LogIndex(30), ..founding() });
+    fail(&disk, OperationKind::Read, segment(2), 0);
+    assert!(segments.finish_shorten(now(shorten(job))).is_err());
+    segments.append(one_record(31, 0));
+    assert!(segments.holds_much_below(Offset(1)));
 }

@@ -1,6 +1,7 @@
 //! A damaged segment is written anew: what is kept of it, what is taken from other nodes, and what proves the result.
 
 use super::mending::{indexes, position_of, sealed, survey};
+use super::seeking::forbid_indexes;
 use super::*;
 use std::ops::Range;
 
@@ -263,5 +264,55 @@ fn a_segment_that_begins_later_leaves_no_other_file_of_the_log_also_if_a_snapsho
         let mended = vec![segment(16).with_extension("idx"), segment(16), segment(22)];
         let files = disk.crash_with(&mut |_| Survival::Lost).files();
         assert_eq!(files, if is_overtaken { vec![segment(31)] } else { mended });
+    }
+}
+
+#[test]
+fn a_mended_segment_waits_for_no_other_job_and_takes_no_place_in_a_log_that_has_failed() {
+    let shortening: fn(&mut Segments) = |segments| segments.exchanging = true;
+    let failed: fn(&mut Segments) = |segments| segments.failed = true;
+    let replaced_under_its_name: fn(&mut Segments) = |segments| segments.reset(founding());
+    for occupy in [shortening, failed, replaced_under_its_name] {
+        let (disk, mut segments) = sealed();
+        let (files, mended) = (disk.files(), mended(&disk, &segments, 4));
+        occupy(&mut segments);
+        let done = now(segments.begin_exchange(mended).run());
+        assert!(!segments.finish_exchange(done).expect("nothing failed"));
+        assert_eq!((disk.files(), segments.rest()), (files, false));
+    }
+}
+
+#[test]
+fn a_mended_segment_is_damaged_no_more_and_is_read_by_its_new_index() {
+    let (disk, segments) = sealed();
+    let mut segments = open_with(&disk, segments.options, &base_at(&segments));
+    let job = segments.mend(LogIndex(12)).expect("it is sealed");
+    assert!(disk.flip(&segment(12), position_of(&segments, 4), 1) && segments.suspect(&segment(12)).is_some());
+    assert_eq!(job.bytes(), 1_999);
+    let survey = now(job.survey()).expect("the disk reads").expect("it is damaged");
+    assert_eq!((survey.base_index(), mend(&mut segments, &survey)), (LogIndex(11), vec![indexes(14..15)]));
+    forbid_indexes(&disk);
+    assert_eq!((segments.damaged().count(), read_cold(&segments, 12, 1).expect("whole").len()), (0, 1));
+}
+
+#[test]
+fn frames_that_nobody_asked_for_are_not_taken() {
+    let (disk, segments) = sealed();
+    damage(&disk, &segments, 4);
+    let survey = survey(&segments, 2).expect("it is damaged");
+    let mut rewriting = now(survey.rewrite()).expect("there is room");
+    assert!(!now(rewriting.add(sent(2..5))).expect("there is room"), "what is kept comes first");
+    assert_eq!(now(rewriting.next_lost()).expect("the disk reads"), Some(indexes(4..5)));
+}
+
+#[test]
+fn a_good_frame_of_another_index_is_passed_over_also_behind_a_gap() {
+    for stray in [3, 13] {
+        let (disk, mut segments) = sealed();
+        let whole = content(&disk, 2);
+        damage(&disk, &segments, 4);
+        [5, 8].into_iter().for_each(|place| overwrite(&disk, position_of(&segments, place), sent(stray..stray + 1)));
+        let survey = survey(&segments, 2).expect("it is damaged");
+        assert_eq!((mend(&mut segments, &survey), content(&disk, 2)), (vec![indexes(4..6), indexes(8..9)], whole));
     }
 }
