@@ -446,6 +446,21 @@ mod tests {
     }
 
     #[test]
+    fn each_plain_batch_begins_at_its_first_record_and_none_is_empty() {
+        let mut stamped = with_records_of(&[BATCH_BYTES_MAX, 9_000]).to_vec();
+        stamp(&mut stamped, Offset(70), Term(5));
+        let firsts = unpack(&stamped.into()).unwrap().into_iter().map(|batch| peek(&batch).unwrap().base_offset);
+        assert_eq!(Vec::from_iter(firsts), [Offset(70), Offset(71)]);
+        assert_eq!(unpack(&packed(&plain(1, 1), 2, snappy(&[]))), Ok(Vec::new()));
+    }
+
+    #[test]
+    fn a_stream_is_read_to_the_bound_and_refused_one_byte_beyond() {
+        let read = |len: u64| read_all(io::repeat(0).take(len), &mut Vec::new());
+        assert_eq!([16 << 20, u64::MAX].map(read), [Ok(()), Err(PackedError::UnpackedTooLong { max: 16 << 20 })]);
+    }
+
+    #[test]
     fn the_bound_holds_to_the_byte_for_all_blocks_together_and_for_a_window() {
         let too_long = Err(PackedError::UnpackedTooLong { max: 16 << 20 });
         let len = |codec, records| {

@@ -152,3 +152,52 @@ fn a_name_that_is_no_text_keeps_what_is_text_of_it_when_it_is_escaped() {
     assert_eq!((text.key_text(), &*text.key_escaped()), ("größe", "größe"));
     assert_eq!((broken.key_text(), &*broken.key_escaped()), ("", "ö\\xe2\\x82 \\xfe"));
 }
+
+#[test]
+fn a_time_that_is_not_known_is_zero_in_a_summary() {
+    let header = BatchHeader { base_timestamp: -1, max_timestamp: -1, ..BatchHeader::decode(&batch_of(&[5])).unwrap() };
+    assert_eq!([header.summary().base_timestamp, header.summary().max_timestamp], [TimestampMs(0); 2]);
+}
+
+#[test]
+fn a_fixed_part_alone_is_unstamped_and_timed_and_anything_shorter_is_not() {
+    let mut stamped = batch_of(&[1]).to_vec();
+    stamp(&mut stamped, Offset(7), Term(9));
+    for (len, is_changed) in [(60, false), (61, true)] {
+        let (part, mut unstamped) = (Bytes::copy_from_slice(&stamped[..len]), BytesMut::new());
+        put_unstamped(&part, &mut unstamped);
+        assert_eq!([unstamped != part, log_timed(&part, TimestampMs(5)) != part], [is_changed; 2], "{len}");
+    }
+}
+
+#[test]
+fn records_and_headers_end_at_their_count_or_for_good_at_the_first_that_makes_no_sense() {
+    let mut builder = BatchBuilder::new();
+    builder.push(RecordRef { headers: &[("a", None), ("b", None)], ..made_at(1) }).unwrap();
+    (2..4).for_each(|timestamp| builder.push(made_at(timestamp)).unwrap());
+    let whole = builder.build();
+    let with = |at: usize, byte: u8| records(&[&whole[..at], &[byte], &whole[at + 1..]].concat().into());
+
+    let mut two_of_three = with(HEADER_LEN - 1, 2);
+    assert_eq!((two_of_three.next().is_some(), two_of_three.size_hint()), (true, (0, Some(1))));
+    assert_eq!(two_of_three.count(), 1);
+    let one_of_two = with(HEADER_LEN + 7, 2).next().unwrap().headers;
+    assert_eq!(Vec::from_iter(one_of_two.map(|header| header.key)), ["a"]);
+    let mut with_attributes = with(HEADER_LEN + 1, 1);
+    assert_eq!((with_attributes.next(), with_attributes.size_hint()), (None, (0, Some(0))));
+}
+
+#[test]
+fn a_key_and_headers_at_their_bounds_pass_and_a_value_must_end_within_its_record() {
+    let (key, headers) = (vec![0; RECORD_KEY_BYTES_MAX], vec![("", None); RECORD_HEADERS_MAX]);
+    let mut builder = BatchBuilder::new();
+    let record = RecordRef { key: Some(&key), headers: &headers, ..made_at(1 << 40) };
+    let bytes = builder.bytes_with(&record);
+    builder.push(record).unwrap();
+    assert_eq!(validate(&builder.build(), bytes).map(|summary| summary.count), Ok(1));
+    assert_eq!(bytes, HEADER_LEN + 3 + 3 + (3 + key.len()) + 2 + (2 + 2 * headers.len()));
+
+    let mut longer = batch_of(&[1, 1]).to_vec();
+    longer[HEADER_LEN + 5] = 6;
+    assert_eq!(check_with(&longer.into(), |_| {}), Some(BatchError::RecordBroken { number: 0, what: "value" }));
+}

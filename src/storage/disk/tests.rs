@@ -2,7 +2,7 @@
 
 use super::real::RealDisk;
 use super::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
-use super::threads::{Pace, Threads, PIECE_BYTES_MAX, SLOW_PIECE_BYTES, SPREAD_MAX};
+use super::threads::{LastWrite, Pace, Threads, PIECE_BYTES_MAX, SLOW_PIECE_BYTES, SPREAD_MAX};
 use super::{memory, read_file, replace_file, Disk, DiskFile, Lane, OpenMode};
 use crate::storage::tests::{fail, now};
 use bytes::Bytes;
@@ -270,6 +270,13 @@ async fn a_thread_ends_with_its_last_handle() {
     assert!(threads.queue().is_quiet_until(Instant::now() + Duration::from_millis(10)));
     drop(threads);
     assert!(ended.await.is_err());
+}
+
+#[test]
+fn the_first_write_of_a_new_file_has_time() {
+    let (threads, began) = (Threads::start("paced", 1).expect("a thread"), Instant::now());
+    LastWrite::long_ago().pace_of_next(&threads.queue()).piece(1 << 20, 10 << 20);
+    assert!(began.elapsed() >= SPREAD_MAX / 11);
 }
 
 #[test]

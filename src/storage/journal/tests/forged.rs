@@ -304,3 +304,35 @@ fn files_are_inspected_in_the_order_of_their_epochs_and_against_the_highest_proo
     let reason = "there is no valid group commit header at position 4608".into();
     assert_eq!(now(found.read_file(&disk, &file(1))).expect("read").status, FileStatus::Damaged { reason, synced });
 }
+
+#[test]
+fn a_file_without_a_valid_header_is_inspected_first_and_is_not_in_use() {
+    let disk = journal_of(&[&[FIRST], &[]], |_| vec![complete()]);
+    now(replace_file(&disk, &file(2), vec![0; 4_095].into())).expect("written");
+    let found = now(inspect(&disk, Path::new("/j"))).expect("inspected");
+    let read = now(found.read_file(&disk, &found.files[0])).expect("read");
+    assert_eq!((read.path, read.named, read.end, read.status), (file(2), false, 0, FileStatus::Unreadable));
+    assert_eq!(read.header, Err("the file is shorter than its header"));
+}
+
+#[test]
+fn a_restated_entry_keeps_the_live_ones_above_it() {
+    let entries = [entry(2, "restated"), entry(3, "live")];
+    let frames = vec![
+        base_frame(FrameKind::RestatedBase, 1, 1),
+        entry_draft(FrameKind::Entry, GroupId(6), &entries[1]),
+        entry_draft(FrameKind::RestatedEntry, GroupId(6), &entries[0]),
+        complete(),
+    ];
+    assert_eq!(open(&journal_of(&[&[FIRST]], |_| frames.clone())).1.groups[&GroupId(6)].entries, entries);
+}
+
+/// In the new file they would pass for a part of its own checkpoint.
+#[test]
+fn restating_frames_of_an_unproven_group_commit_are_not_written_again() {
+    let disk = journal_of(&[&[FIRST, SECOND]], |_| vec![base_frame(FrameKind::Base, 1, 1), complete()]);
+    drop(open(&disk));
+    let found = now(inspect(&disk, Path::new("/j"))).expect("inspected");
+    let repeated = now(found.read_file(&disk, &file(2))).expect("read").group_commits.remove(0);
+    assert_eq!(Vec::from_iter(repeated.frames.iter().map(|frame| frame.header.kind)), [FrameKind::Base]);
+}

@@ -185,3 +185,12 @@ fn all_that_an_unproven_group_commit_says_is_written_again_and_restated() {
         assert_eq!((&recovered.groups[&GroupId(3)], recovered.removed), (&group, [(GroupId(2), 1)].into()));
     }
 }
+
+#[test]
+fn a_base_says_whether_it_voids_the_entries_and_the_first_one_does() {
+    let (disk, mut journal) = with_groups(0);
+    commit(&mut journal, vec![first_write(1), append(1, 2, "x"), with_state(1, 2, 0), with_state(1, 5, 0)]);
+    let found = now(inspect(&disk, &PathBuf::from("/j"))).expect("inspected");
+    let written = now(found.read_file(&disk, &found.files[0])).expect("read").group_commits.remove(1);
+    assert_eq!(Vec::from_iter(written.frames.iter().map(|frame| frame.header.detail)), [2, 0, 0, 2]);
+}

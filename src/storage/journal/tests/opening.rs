@@ -216,6 +216,7 @@ fn a_founding_spares_what_is_not_the_journals_and_a_journal_that_only_tells_of_r
     let disk = SimDisk::new();
     now(disk.create_dir_all(Path::new("/j"))).expect("created");
     ["journal-000007", "marks", "notes"].into_iter().for_each(|name| touch(&disk, name));
+    now(disk.create_dir_all(&path("lost+found"))).expect("created");
     let exists = || now(Journal::exists(&disk, Path::new("/j"))).expect("the disk reads");
     assert!(!exists());
     let mut journal = create(&disk);

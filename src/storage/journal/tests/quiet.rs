@@ -29,6 +29,9 @@ async fn next(reports: &mut UnboundedReceiver<JournalReport>) -> String {
 async fn a_task_at_rest_asks_quiet_groups_by_itself_and_marks_a_later_write_as_synced() {
     let (disk, (handle, mut reports)) = started(Duration::from_millis(1), Arc::default());
     assert_eq!([next(&mut reports).await, next(&mut reports).await], ["bases of [1, 2]", "bases of [3]"]);
+    let found = inspect(&disk, &PathBuf::from("/j")).await.expect("inspected");
+    let end = found.read_file(&disk, &found.files[0]).await.expect("read").end;
+    assert_eq!(found.marked.map(|marked| marked.position), Some(end), "what it was started with");
 
     let (tell, mut done) = mpsc::unbounded_channel();
     disk.set_onlooker(Some(Arc::new(move |operation: &Operation| _ = tell.send(operation.clone()))));

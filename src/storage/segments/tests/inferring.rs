@@ -170,3 +170,19 @@ fn a_damaged_header_says_what_is_wrong_with_it() {
         assert_eq!((found.header, found.damage.len()), (Err(what.into()), 1));
     }
 }
+
+#[test]
+fn an_index_tells_nothing_of_a_damaged_segment_that_it_is_not_of_or_does_not_lead_to() {
+    let (disk, segments, base) = in_one_term();
+    assert!(disk.flip(&segment(2), position_of(&segments, 3), 1));
+    now(disk.rename(&index_of(12), &index_of(2))).expect("renamed");
+    assert_eq!(verdict(&disk, &base), Ok("02.seg is damaged at position 298: no frame starts here".into()));
+
+    let ((disk, ..), (shorter, mut segments)) = (in_one_term(), new_log(options()));
+    (2..9).for_each(|index| segments.append(one_record(index, index - 2)));
+    segments.roll(base_at(&segments));
+    flush(&mut segments, true).expect("there is room");
+    assert!(disk.restore_file_from(&shorter, &index_of(2)));
+    assert!(disk.lose_file(&index_of(12)) && disk.flip(&segment(12), 0, 1));
+    assert_eq!(verdict(&disk, &base), Err("12.seg is damaged at position 0: no segment starts here".into()));
+}

@@ -84,7 +84,8 @@ fn a_file_in_the_place_of_another_gives_neither_its_base_nor_its_entries() {
     let mut survey = survey(&segments, 2).expect("it is another one");
     assert_eq!((survey.first_lost(), survey.lost_base()), (indexes(2..12), Some(LogIndex(1))));
     assert!(!survey.forget_kept(), "nothing was kept");
-    assert!(!survey.set_base(Base { tail: Offset(1), ..founding() }) && survey.set_base(founding()));
+    assert!(!survey.set_base(Base { tail: Offset(1), ..founding() }) && survey.lost_base().is_some());
+    assert!(survey.set_base(founding()) && survey.lost_base().is_none());
 }
 
 #[test]

@@ -316,3 +316,22 @@ fn a_good_frame_of_another_index_is_passed_over_also_behind_a_gap() {
         assert_eq!((mend(&mut segments, &survey), content(&disk, 2)), (vec![indexes(4..6), indexes(8..9)], whole));
     }
 }
+
+#[test]
+fn a_segment_that_is_damaged_again_costs_no_other_its_kept_file() {
+    let (disk, mut segments) = sealed();
+    let kept = [2, 12].map(|first| segment(first).with_extension("damaged"));
+    kept.iter().for_each(|path| drop(now(disk.open(path, OpenMode::CreateNew, Lane::Bulk)).expect("created")));
+    assert!(disk.flip(&segment(12), position_of(&segments, 4), 1));
+    let survey = survey(&segments, 12).expect("it is damaged");
+    mend(&mut segments, &survey);
+    assert_eq!(kept.map(|path| disk.content(&path).map(|bytes| bytes.len())), [Some(0), Some(1_999)]);
+}
+
+#[test]
+fn another_entry_in_the_place_of_the_wanted_one_is_not_given_to_raft() {
+    let (disk, segments) = sealed();
+    overwrite(&disk, position_of(&segments, 5), sent(6..7));
+    let LocatedEntries::Cold(read) = segments.entries(LogIndex(5), LogIndex(9), 999) else { panic!("it is on disk") };
+    assert!(now(read.run()).expect_err("it is gone").is_corruption());
+}

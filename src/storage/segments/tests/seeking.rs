@@ -112,8 +112,9 @@ fn a_read_ends_before_what_does_not_fit_though_what_follows_would() {
 #[test]
 fn a_read_that_has_enough_or_begins_at_a_known_frame_does_not_meet_the_damage_beside_it() {
     let (disk, segments) = sealed();
+    let segments = open_with(&disk, segments.options, &base_at(&segments));
     assert!(disk.flip(&segment(2), position_of(&segments, 5), 1));
-    for (from, bytes_max) in [(2, 76), (4, 0)] {
+    for (from, bytes_max) in [(4, 0), (2, 76)] {
         assert_eq!(read_cold(&segments, from, bytes_max).expect("it is whole")[0].base_offset, Offset(from));
     }
     assert_eq!([6, 12].map(|lo| entries(&segments, lo, lo + 1, 0)[0].index), [6, 12]);
@@ -226,4 +227,22 @@ fn a_walk_begins_at_its_entry_also_where_the_index_knows_only_an_earlier_one() {
         ended.map(|()| sum).expect("it is whole")
     };
     assert_eq!(sum(9_999), sum(100));
+}
+
+#[test]
+fn frames_come_from_memory_only_if_the_first_wanted_one_is_there() {
+    let (_disk, segments, _) = timed(189 + size_of::<CachedFrame>(), 100);
+    let is_cached = |first| matches!(segments.frames(indexes(first..8), 999), LocatedFrames::Cached(_));
+    assert_eq!([6, 7].map(is_cached), [false, true]);
+}
+
+/// The catalog's tail is its revision, which only a header tells.
+#[test]
+fn a_walk_into_an_unwritten_segment_begins_with_that_segments_header_also_behind_a_snapshot() {
+    let (_disk, mut segments) = new_log(options());
+    segments.reset(Base { index: LogIndex(9), ..founding() });
+    segments.append(one_record(10, 0));
+    segments.roll(Base { tail: Offset(77), ..base_at(&segments) });
+    segments.append(one_record(11, 77));
+    assert_eq!(walked(&segments, 10, 11).0.from, Offset(77));
 }
