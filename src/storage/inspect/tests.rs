@@ -232,6 +232,7 @@ fn the_end_of_a_journal_file_is_damage_once_a_later_file_says_that_it_was_synced
     let (_, older, end, _) = in_use().swap_remove(before - 1);
     let rounds = node.lines(Kind::Journal, &older, "round", &["/position"]);
     let last = rounds.as_array().unwrap().last().unwrap()[0].as_u64().unwrap();
+    assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([]));
     assert!(node.disk.flip(&older, last + 20, 1));
     let synced = format!("group commits through position {end} were synced");
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[older, synced]]));
@@ -378,8 +379,10 @@ fn a_journal_file_of_an_earlier_life_is_damage_and_so_is_each_that_is_missing() 
     now(now(node.disk.open(&second, OpenMode::Existing, Lane::Bulk)).unwrap().write_at(0, vec![header])).unwrap();
     let stale = "it holds another life of the file than the journal uses";
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[second, stale]]));
-    assert!(node.disk.lose_file(&first) && node.disk.lose_file(&second));
+    assert!(node.disk.lose_file(&second));
     let missing = "the file is missing";
+    assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[second, missing]]));
+    assert!(node.disk.lose_file(&first));
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[first, missing], [second, missing]]));
 }
 
@@ -420,5 +423,4 @@ fn the_newest_base_of_a_group_counts_against_its_segment() {
     node.tear(&node.segment(8));
     let synced = "entries through 10 were synced, says the journal; the last one here is 9";
     assert_eq!(node.damage(Kind::Segment, &node.group()), json!([[node.segment(8), synced]]));
-    assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([]), "the first file ends where the next one says");
 }

@@ -336,3 +336,12 @@ fn restating_frames_of_an_unproven_group_commit_are_not_written_again() {
     let repeated = now(found.read_file(&disk, &file(2))).expect("read").group_commits.remove(0);
     assert_eq!(Vec::from_iter(repeated.frames.iter().map(|frame| frame.header.kind)), [FrameKind::Base]);
 }
+
+#[test]
+fn a_start_drops_a_file_that_was_passed_over_and_reports_the_newest_torn_end() {
+    let disk = journal_of(&[&[FIRST], &[], &[SECOND, (3, 3, B), (9, 3, C)], &[(4, 3, C)]], |_| vec![complete()]);
+    assert!(disk.flip(&file(4), A + 70, 1));
+    let (journal, recovered) = open(&disk);
+    assert_eq!(Vec::from_iter(journal.identity.files.iter().map(|file| file.epoch)), [1, 3, 5]);
+    assert_eq!(recovered.cut.map(|cut| (cut.file, cut.sequence)), Some((file(4), 4)));
+}

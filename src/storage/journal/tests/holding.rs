@@ -76,7 +76,8 @@ fn a_group_is_asked_once_however_often_it_was_written_to_and_not_if_its_base_has
 
 #[test]
 fn quiet_groups_are_worth_a_look_beyond_a_sixteenth_of_the_cap() {
-    let (_, mut journal) = with_groups(1);
+    let (mut journal, _) = open(&with_groups(1).0.restart());
+    assert_eq!(journal.wanted_bases(), None, "a start has nothing to say");
     for (bytes, is_much) in [(2_048, false), (2_049, true)] {
         commit(&mut journal, vec![holding(1, bytes)]);
         assert_eq!(journal.holds_much(), is_much);

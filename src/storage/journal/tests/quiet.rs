@@ -71,3 +71,13 @@ async fn a_group_is_quiet_only_after_a_whole_period_between_two_looks() {
     }
     assert!(began.elapsed() >= 2 * period);
 }
+
+#[tokio::test]
+async fn a_task_that_waits_for_groups_to_fall_quiet_takes_a_write_at_once() {
+    let (disk, (handle, mut reports)) = started(Duration::from_secs(3_600), Arc::default());
+    let (tell, mut marked) = mpsc::unbounded_channel();
+    disk.set_onlooker(Some(Arc::new(move |_: &Operation| _ = tell.send(()))));
+    marked.recv().await;
+    handle.submit(1, vec![append(4, 2, "x")]);
+    assert_eq!(next(&mut reports).await, "synced 1");
+}

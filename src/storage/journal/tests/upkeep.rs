@@ -231,3 +231,56 @@ fn a_state_of_another_length_is_damage_that_says_what_is_wrong() {
         assert_eq!(damage_in(&disk).reason, reason);
     }
 }
+
+#[test]
+fn one_old_file_that_is_large_enough_is_used_again_instead_of_a_new_one_and_the_others_go() {
+    let (mut disk, options) = (SimDisk::new(), JournalOptions { first_file_bytes: 64 << 10, ..SMALL });
+    let mut journal = now(Journal::create(Arc::new(disk.clone()), "/j".into(), options, owner())).expect("created");
+    let entries = (2..12).map(|index| entry(index, vec![1; 700])).collect();
+    commit(&mut journal, vec![GroupWrite { entries, ..first_write(1) }]);
+    for index in [12, 13] {
+        now(journal.idle_step()).expect("marked");
+        disk = disk.restart();
+        journal = now(Journal::open(Arc::new(disk.clone()), "/j".into(), options)).expect("opened").0;
+        commit(&mut journal, vec![append(1, index, "x")]);
+    }
+    assert_eq!(sizes(&disk), [(1, 64), (3, 64), (4, 64)]);
+    rest(&mut journal);
+    assert_eq!(sizes(&disk), [(1, 64), (4, 64)]);
+}
+
+/// The new identity may need the room.
+#[test]
+fn on_a_full_disk_files_go_before_the_identity_is_replaced_and_then_the_next_one_is_tried_again() {
+    for (is_full, first) in [(true, "/j/journal-000002 Remove"), (false, NEW_IDENTITY[0])] {
+        let disk = with_groups(1).0.restart();
+        let (mut journal, _) = open(&disk);
+        journal.fill_refused = is_full;
+        disk.record_log();
+        commit(&mut journal, vec![append(1, 2, "x")]);
+        assert_eq!((&*done(&disk)[1], sizes(&disk)), (first, vec![(3, 32), (4, 64)]));
+    }
+}
+
+/// A new file has 28,672 bytes of room. Beside the entry, a checkpoint takes 344 of them and leaves 2,048.
+#[test]
+fn a_checkpoint_is_given_up_to_the_byte_and_then_waits_for_room_on_a_full_disk() {
+    for (bytes, writes, is_abandoned) in
+        [(26_280, false, false), (26_281, false, true), (24_686, true, false), (24_687, true, true)]
+    {
+        let (disk, mut journal) = with_groups(1);
+        commit(&mut journal, vec![append(1, 2, vec![0; bytes - 56])]);
+        rest(&mut journal);
+        let disk = disk.restart();
+        let (mut journal, _) = open(&disk);
+        disk.set_capacity(Some(disk.bytes_used() + 1_000));
+        match writes {
+            true => commit(&mut journal, vec![append(1, 3, "x")]),
+            false => assert_eq!(now(journal.idle_step()).expect("idle"), IdleProgress::More),
+        }
+        assert_eq!(journal.checkpoint.progress == Progress::Abandoned, is_abandoned, "{bytes}");
+        let epoch = journal.file.entry.epoch;
+        rest(&mut journal);
+        assert_eq!(journal.file.entry.epoch, epoch, "{bytes}");
+    }
+}

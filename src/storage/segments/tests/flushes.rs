@@ -295,3 +295,15 @@ fn a_snapshot_forgets_what_was_in_memory_and_the_start_of_the_old_log() {
     segments.set_tail_cache_bytes(0);
     assert_eq!(read_cold(&segments, 29, 1).expect("whole")[0].base_offset, Offset(29));
 }
+
+#[test]
+fn the_first_flush_clears_what_a_crash_left_and_small_flushes_add_up_to_an_index() {
+    let (disk, mut segments) = new_log(options());
+    now(disk.create_dir_all(Path::new(DIR))).expect("created");
+    now(disk.open(&segment(40), OpenMode::CreateNew, Lane::Bulk)).expect("created");
+    for index in 2..10 {
+        segments.append(one_record(index, index - 2));
+        flush(&mut segments, true).expect("there is room");
+    }
+    assert_eq!(disk.files(), [segment(2).with_extension("idx"), segment(2)]);
+}

@@ -151,6 +151,7 @@ fn inspection_lists_the_frames_behind_a_damaged_header_and_across_its_reads() {
     let (found, frames) = report(&disk, &segment(12));
     assert_eq!((found.damage[0].position, &*found.damage[0].what), (0, "the segment header's checksum differs"));
     assert_eq!((frames.len(), found.reaches(), found.tail), (10, Some(LogIndex(21)), Offset(20)));
+    assert_eq!(found.chain, Some(chained(21)[19].chain));
 
     // The search begins behind the header's first byte, and the frame's mark lies across the end of its first read.
     let position = 110 + (1 << 20) - 2;

@@ -186,3 +186,22 @@ fn an_index_tells_nothing_of_a_damaged_segment_that_it_is_not_of_or_does_not_lea
     assert!(disk.lose_file(&index_of(12)) && disk.flip(&segment(12), 0, 1));
     assert_eq!(verdict(&disk, &base), Err("12.seg is damaged at position 0: no segment starts here".into()));
 }
+
+#[test]
+fn an_index_that_is_cut_short_is_made_anew_and_a_whole_one_tells_the_length_of_a_segment_that_is() {
+    let (disk, whole, base) = in_one_term();
+    for len in [0, 11, 119, 120] {
+        set_len(&disk, &index_of(12), len);
+        assert_eq!(open_with(&disk, options(), &base).open_report().rebuilt, [index_of(12)], "{len}");
+    }
+    set_len(&disk, &segment(12), 1_000);
+    assert_eq!(open_with(&disk, options(), &base).bytes(), whole.bytes());
+}
+
+#[test]
+fn an_unfinished_file_is_not_taken_for_the_index_of_a_lost_segment() {
+    let (disk, segments, base) = in_one_term();
+    assert!(disk.lose_file(&index_of(12)) && disk.flip(&segment(12), position_of(&segments, 3), 1));
+    now(disk.open(&segment(15).with_extension("part"), OpenMode::CreateNew, Lane::Bulk)).expect("created");
+    assert_eq!(verdict(&disk, &base), Ok("12.seg is damaged at position 298: no frame starts here".into()));
+}

@@ -117,7 +117,7 @@ fn a_read_that_has_enough_or_begins_at_a_known_frame_does_not_meet_the_damage_be
     for (from, bytes_max) in [(4, 0), (2, 76)] {
         assert_eq!(read_cold(&segments, from, bytes_max).expect("it is whole")[0].base_offset, Offset(from));
     }
-    assert_eq!([6, 12].map(|lo| entries(&segments, lo, lo + 1, 0)[0].index), [6, 12]);
+    assert_eq!([6, 11, 12].map(|lo| entries(&segments, lo, lo + 1, 0)[0].index), [6, 11, 12]);
 }
 
 /// From here on, whoever reads an index file never gets an answer.
