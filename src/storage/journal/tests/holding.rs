@@ -195,3 +195,21 @@ fn a_base_says_whether_it_voids_the_entries_and_the_first_one_does() {
     let written = now(found.read_file(&disk, &found.files[0])).expect("read").group_commits.remove(1);
     assert_eq!(Vec::from_iter(written.frames.iter().map(|frame| frame.header.detail)), [2, 0, 0, 2]);
 }
+
+/// Otherwise a group that is written to faster than it is restated would never be done.
+#[test]
+fn entries_that_come_after_their_base_was_restated_are_not_restated() {
+    let (disk, mut journal) = with_groups(1);
+    commit(&mut journal, (2..12).map(|index| append(1, index, vec![1; 700])).collect());
+    rest(&mut journal);
+    let disk = disk.restart();
+    let (mut journal, _) = open(&disk);
+    commit(&mut journal, vec![append(1, 12, "before")]);
+    commit(&mut journal, vec![append(1, 13, "after")]);
+    rest(&mut journal);
+    let found = now(inspect(&disk, &PathBuf::from("/j"))).expect("inspected");
+    let file = now(found.read_file(&disk, &journal.file.entry.path(&journal.dir))).expect("read");
+    let frames = file.group_commits.iter().flat_map(|one| &one.frames).map(|frame| frame.header);
+    let restated = frames.filter(|frame| frame.kind == FrameKind::RestatedEntry).map(|frame| frame.index);
+    assert_eq!(Vec::from_iter(restated), Vec::from_iter(2..13));
+}

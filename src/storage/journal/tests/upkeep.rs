@@ -284,3 +284,20 @@ fn a_checkpoint_is_given_up_to_the_byte_and_then_waits_for_room_on_a_full_disk()
         assert_eq!(journal.file.entry.epoch, epoch, "{bytes}");
     }
 }
+
+#[test]
+fn the_next_file_is_prepared_beside_a_checkpoint_if_the_old_one_is_too_small_and_stays_the_next() {
+    for (first_kib, count) in [(32, 10), (96, 40)] {
+        let (disk, options) = (SimDisk::new(), JournalOptions { first_file_bytes: first_kib << 10, ..SMALL });
+        let mut journal = now(Journal::create(Arc::new(disk.clone()), "/j".into(), options, owner())).expect("created");
+        let entries = (2..2 + count).map(|index| entry(index, vec![1; 700])).collect();
+        commit(&mut journal, vec![GroupWrite { entries, ..first_write(1) }]);
+        now(journal.idle_step()).expect("marked");
+        let (mut journal, _) = now(Journal::open(Arc::new(disk.restart()), "/j".into(), options)).expect("opened");
+        commit(&mut journal, vec![first_write(2)]);
+        let next = journal.next.as_ref().expect("it is prepared").entry;
+        assert_eq!(journal.checkpoint.progress, Progress::Running);
+        rest(&mut journal);
+        assert_eq!(journal.identity.files, [journal.file.entry, next], "{first_kib}");
+    }
+}

@@ -307,3 +307,13 @@ fn the_first_flush_clears_what_a_crash_left_and_small_flushes_add_up_to_an_index
     }
     assert_eq!(disk.files(), [segment(2).with_extension("idx"), segment(2)]);
 }
+
+#[test]
+fn a_segment_that_finds_no_room_to_be_created_is_created_later() {
+    let (disk, mut segments) = new_log(options());
+    let effect = FaultEffect::Fail(io::ErrorKind::StorageFull);
+    disk.inject(Fault { kind: OperationKind::Create, path_contains: "seg".into(), skip: 0, effect });
+    assert!(flush(&mut segments, true).expect_err("there is no room").is_no_space());
+    flush(&mut segments, true).expect("there is room");
+    assert_eq!(disk.files(), [segment(2)]);
+}

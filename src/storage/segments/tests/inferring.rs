@@ -205,3 +205,11 @@ fn an_unfinished_file_is_not_taken_for_the_index_of_a_lost_segment() {
     now(disk.open(&segment(15).with_extension("part"), OpenMode::CreateNew, Lane::Bulk)).expect("created");
     assert_eq!(verdict(&disk, &base), Ok("12.seg is damaged at position 298: no frame starts here".into()));
 }
+
+#[test]
+fn a_lost_segment_with_a_damaged_index_begins_where_the_one_before_it_ends() {
+    let (disk, _, base) = in_one_term();
+    assert!(disk.lose_file(&segment(12)) && disk.flip(&index_of(12), 40, 1));
+    assert_eq!(verdict(&disk, &base), Ok("/g lacks the log from index 12 on; it was synced there through 21".into()));
+    assert_eq!(Vec::from_iter(open_with(&disk, options(), &base).damaged()), [LogIndex(12)]);
+}

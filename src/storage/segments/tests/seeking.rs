@@ -103,6 +103,7 @@ fn a_read_ends_before_what_does_not_fit_though_what_follows_would() {
         let read = Vec::from_iter(batches.iter().map(|read| (read.base_offset, read.count, read.timestamp)));
         assert_eq!(read, [(Offset(0), 1, TimestampMs(20))]);
         assert_eq!((entries(&segments, 2, 5, 500).len(), frames.len()), (1, 189));
+        assert!(is_cached || read_cold(&segments, 2, 0).expect("one at least")[0].base_offset == Offset(2));
         if is_cached {
             flush(&mut segments, false).expect("there is room");
         }
