@@ -258,15 +258,18 @@ mod tests {
         let put = PutRequest { key: "a".into(), ..PutRequest::default() };
         let success = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
         let put = KeysCommand::Transact(TxnRequest { success, ..TxnRequest::default() }).encode();
-        let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
-        (2..=3).for_each(|_| drop(machine.apply(STAMP, &put)));
-        let mut proposed = Vec::new();
-        for _ in 0..(NOTES_MAX as u64 + 5) * NOTE_TICKS {
-            for command in leases.due(&machine.view()) {
-                machine.apply(STAMP, &command.encode());
-                proposed.push(command);
+        // Of one change nothing could be forgotten.
+        for (changes, expected) in [(2, vec![(61 * 600, KeysCommand::Compact { revision: 3 })]), (1, vec![])] {
+            let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
+            (0..changes).for_each(|_| drop(machine.apply(STAMP, &put)));
+            let mut proposed = Vec::new();
+            for tick in 1..=65 * 600 {
+                for command in leases.due(&machine.view()) {
+                    machine.apply(STAMP, &command.encode());
+                    proposed.push((tick, command));
+                }
             }
+            assert_eq!(proposed, expected);
         }
-        assert_eq!(proposed, [KeysCommand::Compact { revision: 3 }]);
     }
 }

@@ -148,3 +148,18 @@ async fn another_node_is_asked_for_its_own_refusals_and_whether_the_rights_of_a_
     other.driver().drop_replica(crate::common::ids::GroupId::CATALOG);
     assert!(!hop().await_access(revision.next()).await);
 }
+
+#[tokio::test]
+async fn a_call_whose_caller_fits_no_header_is_not_sent_in_the_nodes_name() {
+    let hop = Hop { port: Port::Nodes, ..Hop::to_a_stub(Channels::default()).await.0 }.on_behalf_of("two\nlines");
+    let lost = hop.call((), |_, _| ready(Ok(()))).await.unwrap_err();
+    let text =
+        "node 2, to which it was passed on, does not answer (its caller can't be named); nothing happened: ask again";
+    assert_eq!((lost.to_string(), lost.may_have_happened), (text.into(), false));
+}
+
+#[tokio::test]
+async fn a_change_for_a_node_whose_address_cannot_be_read_did_not_happen() {
+    let hop = Hops::new(None, None).to(NodeId(2), "no address".into());
+    assert!(!hop.call((), |_, _| ready(Ok(()))).await.unwrap_err().may_have_happened);
+}

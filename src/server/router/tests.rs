@@ -181,3 +181,46 @@ async fn the_catalog_misses_its_own_voters_and_a_command_goes_to_the_node_that_i
     assert!(node.router.propose_at(NodeId(1), GroupId::CATALOG, command.clone()).await.is_ok());
     assert_eq!(node.proposed(GroupId::CATALOG), [command]);
 }
+
+/// A command that waits for a leader would try again and again, and never let the node end.
+#[tokio::test]
+async fn a_replica_that_is_gone_is_no_news_of_a_leader() {
+    let node = StubNode::among(1, Level::NEWEST).await;
+    node.driver().drop_replica(GroupId::CATALOG);
+    let began = Instant::now();
+    node.router.something_changes(GroupId::CATALOG).await;
+    assert!(began.elapsed() >= Duration::from_millis(50));
+}
+
+#[tokio::test]
+async fn a_command_that_waits_for_a_leader_wakes_at_an_election_here_or_a_report_of_one() {
+    let node = ServingNode::among(2).await;
+    let groups = node.topic("t", 2, 2);
+    node.driver().drop_replica(groups[1]);
+    let report =
+        |term| node.change(CatalogCommand::ReportLeader { group: groups[1], node: NodeId(2), term: Term(term) });
+    let news: [(GroupId, &dyn Fn()); 3] = [
+        (groups[0], &|| node.driver().group(groups[0]).elect(None)),
+        (groups[0], &|| report(5)),
+        (groups[1], &|| report(6)),
+    ];
+    for (group, happen) in news {
+        let mut waiting = Box::pin(node.router.something_changes(group));
+        assert!(futures::poll!(&mut waiting).is_pending());
+        happen();
+        assert!(futures::poll!(waiting).is_ready());
+    }
+}
+
+#[tokio::test]
+async fn a_command_goes_to_the_leader_though_a_replica_is_here() {
+    let node = ServingNode::among(2).await;
+    node.driver().group(GroupId::CATALOG).step_down(Some(ReplicaId::founding(NodeId(2))));
+    let proposed = node.router.propose(GroupId::CATALOG, CatalogCommand::GiveProducers { count: 1 }.encode()).await;
+    assert!(matches!(proposed, Err(RouteError::There(_))) && node.proposed(GroupId::CATALOG).is_empty());
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_not_founded_misses_no_majority_of_nobody() {
+    assert!(!StubNode::unfounded().await.router.lacks_majority(GroupId::CATALOG, &[]));
+}

@@ -239,6 +239,9 @@ fn also_missing_text(missing: &[NodeId]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::common::ids::{GroupId, LogIndex, Term};
+    use crate::common::results::KeysRejection;
+    use crate::group::effects::ProposeError;
     use crate::state::{catalog, consumers, partition};
 
     #[test]
@@ -248,6 +251,10 @@ mod tests {
             (
                 Cause::NoLeader { what: what(), missing: vec![] },
                 "t/0 has no leader; an election may be under way; try again shortly",
+            ),
+            (
+                Cause::Unknown { what: what(), reason: reason.clone(), missing: vec![] },
+                "t/0: the outcome is unknown (no answer); it may have happened",
             ),
             (Cause::NoLeader { what: what(), missing: vec![NodeId(2)] }, "t/0 has no leader; node 2 can't be reached"),
             (
@@ -279,6 +286,107 @@ mod tests {
                 rejection_text(&Rejection::LimitReached { which, limit: 5 }),
                 format!("the limit of 5 {counted} is reached")
             );
+        }
+    }
+
+    #[test]
+    fn a_refusal_has_its_numbers_in_their_places_and_did_not_happen() {
+        let (what, topic) = (|| "t/0".to_owned(), || "t".to_owned());
+        let limit = |which| Cause::Rejected { what: what(), rejection: Rejection::LimitReached { which, limit: 5 } };
+        for (cause, text) in [
+            (Cause::TooLarge { what: "a name", actual: 9, limit: 8 }, "a name is 9; at most 8 is allowed"),
+            (Cause::UnknownTopic(topic()), r#"there is no topic "t"; create it with: balsa topic create t"#),
+            (Cause::TopicExists(topic()), r#"topic "t" exists already"#),
+            (
+                Cause::UnknownPartition { topic: topic(), partition: 7, partitions: 3 },
+                r#"topic "t" has partitions 0 to 2; there is no partition 7"#,
+            ),
+            (
+                Cause::TooFewNodes { topic: topic(), wanted: 3, nodes: 2 },
+                r#"topic "t" wants 3 replicas of each partition, the cluster has 2 nodes; ask for 2 at most, or add nodes"#,
+            ),
+            (
+                Cause::FewerPartitions { topic: topic(), wanted: 2, present: 3 },
+                r#"topic "t" has 3 partitions, and none is ever taken away; ask for more than 3, not 2"#,
+            ),
+            (
+                Cause::Trimmed { what: what(), wanted: Offset(2), start: Offset(5) },
+                "t/0 starts at offset 5; 2 was trimmed",
+            ),
+            (
+                Cause::PastTail { what: what(), wanted: Offset(7), tail: Offset(5) },
+                "t/0 ends at offset 5; 7 is not committed",
+            ),
+            (
+                Cause::Compacted { wanted: 2, oldest: 5 },
+                "changes after revision 2 are no longer kept (the oldest is 5); watch again from 0",
+            ),
+            (
+                Cause::Access { change: "add user ann".into(), fault: AccessFault::UserExists },
+                "cannot add user ann: there is such a user already",
+            ),
+            (limit(catalog::Bound::Producers as u64), "t/0: the limit of 5 producer ids at once is reached"),
+            (limit(partition::Bound::Producers as u64), "t/0: the limit of 5 appends to a partition is reached"),
+            (limit(u64::MAX), "t/0: the limit of 5 of its kind is reached"),
+        ] {
+            let error = ServiceError::from(cause);
+            let told = (&*error.to_string(), error.failure(), error.may_have_happened(), error.is_denial());
+            assert_eq!(told, (text, Failure::Refused, false, false));
+        }
+    }
+
+    #[test]
+    fn each_failure_is_counted_under_its_reason_and_only_one_that_timed_out_may_have_happened() {
+        let (what, group) = (String::new, GroupId(1));
+        let command = |source| Cause::Command { what: what(), source };
+        let lost = ProposeError::LostLeadership { index: LogIndex(2), term: Term(1), leader: None };
+        for (cause, failure) in [
+            (Cause::Invalid(what()), Failure::Refused),
+            (Cause::Batch(BatchError::TooLong { len: 2, max: 1 }), Failure::Refused),
+            (Cause::NoLeader { what: what(), missing: vec![] }, Failure::NoLeader),
+            (Cause::NoQuorum { what: what(), missing: vec![] }, Failure::NoQuorum),
+            (Cause::Unknown { what: what(), reason: what(), missing: vec![] }, Failure::TimedOut),
+            (Cause::Overloaded(what()), Failure::Overloaded),
+            (Cause::Storage { what: what(), source: SegmentsError::Removed { file: "f".into() } }, Failure::Corruption),
+            (Cause::ShuttingDown, Failure::ShuttingDown),
+            (command(CommandError::NotHosted(group)), Failure::NoLeader),
+            (command(CommandError::DiskFull { group, full: vec![] }), Failure::DiskFull),
+            (command(CommandError::JournalFull), Failure::Overloaded),
+            (command(CommandError::ShuttingDown { handed_over: false }), Failure::ShuttingDown),
+            (command(CommandError::ShuttingDown { handed_over: true }), Failure::TimedOut),
+            (command(lost.into()), Failure::TimedOut),
+            (command(ProposeError::UncommittedFull { bytes: 2, limit: 1 }.into()), Failure::Overloaded),
+            (command(ProposeError::NoQuorum { leader: None, silent: Default::default() }.into()), Failure::NoQuorum),
+        ] {
+            let error = ServiceError::from(cause);
+            assert_eq!(
+                (error.failure(), error.may_have_happened()),
+                (failure, failure == Failure::TimedOut),
+                "{error:?}"
+            );
+        }
+        let nameless = ServiceError::from(Cause::Unauthenticated(Unproven::Anonymous));
+        assert_eq!((nameless.failure(), nameless.is_denial()), (Failure::Refused, true));
+    }
+
+    #[test]
+    fn a_rejected_batch_may_be_in_the_log_only_if_its_session_can_not_tell() {
+        for (rejection, may_have_happened) in [
+            (Rejection::SessionUnknown { producer: 1 }, true),
+            (Rejection::SequenceOld { sequence: 1, oldest: 2 }, true),
+            (Rejection::RetryDiffers { sequence: 1 }, true),
+            (Rejection::SequenceGap { sequence: 2, expected: 1 }, false),
+            (Rejection::SessionEpochOld { epoch: 1, current: 2 }, false),
+            (Rejection::Fenced { token: 1, highest: 2 }, false),
+            (Rejection::WrongExpectedOffset { expected: Offset(1), tail: Offset(2) }, false),
+            (Rejection::Malformed, false),
+            (Rejection::Exists, false),
+            (Rejection::NotFound, false),
+            (Rejection::Conflict { wanted: 1, actual: 2 }, false),
+            (Rejection::Keys(KeysRejection::NoSpace), false),
+        ] {
+            let error = ServiceError::from(Cause::Rejected { what: "t/0".into(), rejection });
+            assert_eq!((error.may_have_happened(), error.failure()), (may_have_happened, Failure::Refused), "{error}");
         }
     }
 }

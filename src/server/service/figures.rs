@@ -187,6 +187,7 @@ mod tests {
     use crate::common::ids::TopicId;
     use crate::group::driver::DriverRequest;
     use crate::server::service::consumers::PartitionOffset;
+    use crate::server::service::tests::turns_given;
     use crate::server::stub::replica;
     use crate::server::stub::serving::{small, ServingNode};
     use crate::state::catalog::{Members, TopicKind};
@@ -294,5 +295,13 @@ mod tests {
         let (ended, ()) = tokio::join!(stub.service.complaints(), async { drop(held.recv().await) });
         assert_eq!(ended.len(), 1);
         assert_eq!(stub.service.complaints().await, ["the node is too busy to say how it stands"]);
+    }
+
+    #[tokio::test]
+    async fn appends_have_a_turn_behind_each_512_partitions_that_are_counted() {
+        let stub = ServingNode::among(1).await;
+        stub.leaderless_topic("t", 2 * 512 - 1, 1);
+        let (catalog, up) = (stub.catalog(), stub.service.up());
+        assert_eq!(turns_given(stub.service.partition_figures(&catalog, &up, &up)), 1);
     }
 }

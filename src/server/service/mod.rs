@@ -42,6 +42,8 @@ mod space;
 mod status;
 mod stream;
 mod target;
+#[cfg(test)]
+mod tests;
 mod topics;
 mod verify;
 mod watch;

@@ -161,4 +161,11 @@ mod tests {
             assert_eq!((built.producer_id, built.producer_epoch, built.base_sequence), (7, 3, expected));
         }
     }
+
+    #[test]
+    fn a_time_that_no_record_can_have_is_named() {
+        let record = PlainRecord { key: None, value: None, headers: vec![], timestamp: Some(TimestampMs(1 << 63)) };
+        let refused = batch_of([record].into_iter(), None, TimestampMs(1)).unwrap_err();
+        assert_eq!(refused.to_string(), "9223372036854775808 is no time in milliseconds since 1970");
+    }
 }

@@ -353,6 +353,8 @@ mod tests {
     async fn a_client_that_takes_no_answers_holds_up_no_outcome_and_gets_all_in_order_later() {
         let (to, mut taken) = mpsc::channel(2);
         let mut answers = Answers { to, queued: Vec::new() };
+        answers.send();
+        assert!(taken.is_empty(), "no message is empty");
         for number in 0..5 {
             answers.queued.push(numbered(number)); // nothing here can wait
             answers.send();

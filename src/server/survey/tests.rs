@@ -5,6 +5,7 @@ use crate::common::access::{AccessChange, Kind};
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId};
 use crate::common::level::Level;
 use crate::common::tls::{Span, TlsMode};
+use crate::group::driver::DiskSpace;
 use crate::group::evidence::{Verdict, VerdictKind};
 use crate::group::host::Differing;
 use crate::peers::{PeerEvent, PeerIdentity, Peers};
@@ -119,4 +120,41 @@ fn a_group_has_its_members_with_their_partitions_and_only_the_offsets_that_were_
             positions: position(2, 5)
         }
     );
+}
+
+#[tokio::test]
+async fn reports_of_tls_are_in_the_order_of_their_nodes_whichever_is_asked() {
+    let (ServingNode { mut node, .. }, two) = (ServingNode::among(2).await, second().await);
+    let (driver, links, view) = (node.router.driver().clone(), node.router.peers().clone(), node.router.catalog_view());
+    node.router = Router::new(NodeId(3), driver, links, tls::Tls::default(), view, Duration::ZERO);
+    let three = ServingNode::of(node);
+    let _ports = three.link(2, &two).await;
+    let both =
+        async || survey(&three.service, asked(false, false, false), false).await.ok().filter(|it| it.tls.len() == 2);
+    assert_eq!(Vec::from_iter(once_answered(both).await.tls.iter().map(|report| report.node)), [2, 3]);
+}
+
+#[tokio::test]
+async fn a_nodes_work_has_each_counter_in_its_place_and_no_append_that_was_the_clients_fault() {
+    let node = ServingNode::among(1).await;
+    let (appends, reads) = (&node.metrics.appends, &node.metrics.reads);
+    for (counter, count) in [(&appends.records, 2), (&appends.bytes, 3), (&reads.records, 4), (&reads.bytes, 5)] {
+        counter.add(count);
+    }
+    (0..).zip(Failure::ALL).for_each(|(bit, (failure, _))| appends.failed(failure, 1 << bit));
+    reads.failed(Failure::NoLeader, 1_000);
+    node.driver().status.disk = DiskSpace { free_bytes: 6, reserve_bytes: 7, reserve_reached: true };
+    let work = once_answered(async || Some(work_here(&node.service).await).filter(|it| it.free_bytes.is_some())).await;
+    let expected = wire::NodeWork {
+        node: 1,
+        appended_records: 2,
+        appended_bytes: 3,
+        failed_appends: 0b1111_1110,
+        read_records: 4,
+        read_bytes: 5,
+        free_bytes: Some(6),
+        reserve_bytes: Some(7),
+        ..work.clone()
+    };
+    assert_eq!(work, expected);
 }

@@ -110,7 +110,7 @@ async fn a_replica_that_lacks_only_the_newest_entries_is_waited_for_while_it_is_
     settle().await;
     assert!(poll!(&mut waiting).is_pending(), "a trim makes the log no longer");
     replica.append(10);
-    let it = waiting.await.unwrap();
+    let it = at_once(waiting).await.unwrap();
     assert_eq!((it.end_index, it.through_index, it.hash), (5, 4, replica.hash(4)));
 
     let waiting = tokio::spawn(replica.verify(stretch(4, 9)));
@@ -129,6 +129,25 @@ async fn a_stretch_must_go_on_with_the_hash_that_the_one_before_ended_with() {
     assert!(longer.hash == whole.hash && longer.results != whole.results, "results are those of the stretch alone");
     let broken = replica.verify(behind(4)).await;
     assert_eq!((broken.through_index, broken.damage.map(|damage| damage.next_after_index)), (5, Some(7)));
+}
+
+#[tokio::test]
+async fn a_file_is_missing_only_once_it_was_not_found_three_times_in_a_row() {
+    for (after, looks, verified) in [(4, 2 + 2, 9), (7, 1 + 2, 9), (7, 1 + 3, 7)] {
+        let (replica, moved) = (Replica::through(9, 10).await, Replica::through(9, 10).await);
+        let files = replica.disk.files().into_iter().filter(|file| file.extension().is_some_and(|it| it == "seg"));
+        assert!(replica.disk.lose_file(&files.collect::<Vec<_>>()[2]));
+        // The first look is for what is kept, and each file takes one.
+        let mut looks = std::iter::repeat_n(replica.segments.clone(), looks);
+        replica.node.driver().script = Some(Box::new(move |request| {
+            let DriverRequest::Segments { look, .. } = request else { return Some(request) };
+            look(Some(&looks.next().unwrap_or(moved.segments.clone()).lock().unwrap()));
+            None
+        }));
+        let it = replica.verify(stretch(after, 9)).await;
+        let reason = (verified < 9).then_some("/g lacks the log from index 8 on; it was synced there through 9");
+        assert_eq!((it.through_index, it.damage.as_ref().map(|damage| &*damage.reason)), (verified, reason));
+    }
 }
 
 #[tokio::test]

@@ -252,4 +252,13 @@ mod tests {
         assert!((1..=256).all(|directory| !is_told(directory, 1_798)));
         assert_eq!([0, 255, 256].map(|directory| is_told(directory, 1_798)), [true, true, false]);
     }
+
+    #[test]
+    fn a_refusal_is_listed_if_a_right_could_name_both_of_its_ends() {
+        for (start, end, listed) in [(1_024, 1_024, 1), (1_025, 1, 0), (1, 1_025, 0)] {
+            let (mut tables, names) = (Tables::default(), Names::from_range(&vec![b'a'; start], &vec![b'z'; end]));
+            tables.count(Who::default(), &Permission::keys(Operation::Read, names), Instant::now());
+            assert_eq!((tables.len, tables.unlisted.is_none()), (listed, listed == 1), "{start} {end}");
+        }
+    }
 }

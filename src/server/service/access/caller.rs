@@ -131,4 +131,28 @@ mod tests {
             );
         }
     }
+
+    /// Nodes of different versions read each other's.
+    #[test]
+    fn a_header_keeps_its_words_and_numbers() {
+        let ann = |credential| Identity::User("ann".into(), credential);
+        for (identity, words) in [
+            (Identity::Node, "node 0"),
+            (Identity::KeyHolder, "nobody 0"),
+            (Identity::Nobody(Unproven::WrongPassword), "nobody 1"),
+            (Identity::Nobody(Unproven::BadToken), "nobody 2"),
+            (Identity::Nobody(Unproven::Outdated), "nobody 3"),
+            (Identity::Nobody(Unproven::WithoutTls), "nobody 4"),
+            (ann(Credential::Certificate), "certificate 0 YW5u"),
+            (ann(Credential::Password(Revision(7))), "password 7 YW5u"),
+            (ann(Credential::Token(Revision(8))), "token 8 YW5u"),
+        ] {
+            let header = Caller { identity, host: "::1".into(), ..Caller::nobody() }.to_header(Revision(9));
+            assert_eq!(header, format!("9 false ::1 {words}"));
+            assert!(!Caller::from_header(&header).unwrap().0.is_by_tls);
+        }
+        for senseless in ["", "9 false ::1 node", "9 yes ::1 node 0", "9 false ::1 token 8", "9 false ::1 nobody 5"] {
+            assert!(Caller::from_header(senseless).is_none(), "{senseless}");
+        }
+    }
 }

@@ -209,3 +209,31 @@ async fn batches_share_an_entry_only_as_long_as_it_has_room() {
     super::commands(&target, batches.into(), AppendConditions::default(), 5, &mut entries).unwrap();
     assert_eq!(entries.iter().map(|entry| entry.count()).collect::<Vec<_>>(), [2, 1, 1, 1]);
 }
+
+#[tokio::test]
+async fn answers_that_wait_for_a_slow_client_outlast_its_last_request() {
+    let (_node, _, stream) = with_topic().await;
+    for number in 0..8 {
+        stream.send(number, to(0, &[small(1)]));
+        settle().await;
+    }
+    let mut ended = Stream { requests: mpsc::unbounded_channel().0, outcomes: stream.outcomes };
+    drop(stream.requests);
+    assert_eq!(ended.outcomes().await, Vec::from_iter((0..8).map(|number| format!("{number} 0+1: 0@{number}"))));
+    assert!(at_once(ended.outcomes.recv()).await.is_none());
+}
+
+#[tokio::test]
+async fn each_batch_that_is_passed_on_has_an_answer_of_its_own_that_names_the_leader() {
+    let node = ServingNode::among(2).await;
+    let (groups, mut stream) = (node.topic("t", 2, 1), Stream::of(&node.service));
+    node.give_away(groups[1], 2);
+    stream.send(7, to(1, &[small(1), large(1, 300_000), small(1)]));
+    let answers = at_once(stream.outcomes.recv()).await.unwrap();
+    let refused = answers[0].outcome.as_ref().err().unwrap();
+    assert_eq!((answers[0].place.first, refused.leader.as_ref().map(|leader| leader.node)), (0, Some(NodeId(2))));
+    let rest =
+        (answers.len()..3).map(|first| format!("7 {first}+1: t/1 has no leader: without node 2 there is no majority"));
+    assert_eq!(stream.outcomes().await, Vec::from_iter(rest));
+    assert_eq!(node.metrics.appends.failures[Failure::NoQuorum as usize].get(), 3);
+}

@@ -59,3 +59,58 @@ impl Who {
         log.new(slog::o!("member" => member, "client" => client, "host" => host))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::telemetry::message;
+    use slog::{Drain, Never, OwnedKVList, Record};
+    use std::sync::Mutex;
+
+    #[derive(Default)]
+    struct Last(Mutex<String>);
+
+    impl Drain for Last {
+        type Ok = ();
+        type Err = Never;
+
+        fn log(&self, record: &Record<'_>, values: &OwnedKVList) -> Result<(), Never> {
+            *self.0.lock().unwrap() = format!("{} {}", record.level().as_short_str(), message(record, values).unwrap());
+            Ok(())
+        }
+    }
+
+    #[test]
+    fn a_line_names_the_group_and_the_program_and_warns_only_of_members_that_were_lost() {
+        let who = || Who { member: "m".into(), client: "c".into(), host: "h".into() };
+        let (group, member) = ("consumer_group: g", "consumer_group: g, member: m, client: c, host: h");
+        let (lost, see) =
+            ("WARN a consumer group has lost a member", "see docs/troubleshooting.md#consumers-are-behind");
+        let rebalances = "INFO a consumer group rebalances";
+        for (event, line) in [
+            (Event::Came(who()), format!("INFO a consumer joins its group, which rebalances, {member}")),
+            (Event::Left(who()), format!("INFO a consumer leaves its group, {member}")),
+            (
+                Event::FellSilent(who(), 45_000),
+                format!("{lost}, {member}, reason: it was silent for 45000 ms, advice: look at that program; {see}"),
+            ),
+            (
+                Event::WasLate(who()),
+                format!(
+                    "{lost}, {member}, reason: it took no part in a rebalance in time, advice: look at how long that \
+                     program works between two polls; {see}"
+                ),
+            ),
+            (Event::AskedAgain(who()), format!("{rebalances}, {member}, reason: a member asks for it")),
+            (Event::TopicMadeAgain, format!("{rebalances}, {group}, reason: a topic of it was made again")),
+            (
+                Event::Settled { generation: 7, members: 2 },
+                format!("INFO a consumer group has divided its partitions, {group}, generation: 7, members: 2"),
+            ),
+        ] {
+            let last = Arc::new(Last::default());
+            event.tell("g", &Logger::root(last.clone(), slog::o!()));
+            assert_eq!(*last.0.lock().unwrap(), line);
+        }
+    }
+}

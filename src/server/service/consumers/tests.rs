@@ -8,7 +8,7 @@ use crate::common::level::Level;
 use crate::common::tls::TlsMode;
 use crate::common::watch;
 use crate::server::arrival::{Arrival, Port, Proof};
-use crate::server::stub::{at_once, registration, settle, StubNode, ME};
+use crate::server::stub::{at_once, registration, replica, settle, StubNode, ME};
 use crate::state::access::AccessCommand;
 use crate::state::catalog::CatalogCommand;
 use crate::state::consumers::{Consumers, Member};
@@ -297,4 +297,102 @@ async fn only_the_offsets_that_are_named_are_deleted() {
     story.service.set_offsets("g", vec![offset("t"), offset("u")]).await.unwrap();
     story.service.delete_offsets("g", &[("t".into(), 0), ("u".into(), 1)]).await.unwrap();
     assert_eq!(story.topics().await, ["u"]);
+}
+
+#[tokio::test]
+async fn each_offset_comes_back_as_it_was_committed_also_one_that_says_that_nothing_was_read() {
+    let story = Story::new().await;
+    story.node.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(3), batch_bytes_max: None });
+    let offsets = [(0, Some(0), 7, "first"), (1, None, -1, ""), (2, Some(9), 8, "third")].map(
+        |(partition, offset, epoch, text)| PartitionOffset {
+            topic: "t".into(),
+            partition,
+            offset: offset.map(Offset),
+            epoch,
+            text: text.into(),
+        },
+    );
+    story.service.set_offsets("g", offsets.to_vec()).await.unwrap();
+    assert_eq!(story.service.committed_offsets("g").await.unwrap(), offsets);
+}
+
+#[tokio::test]
+async fn the_log_refuses_a_commit_for_a_generation_that_is_over_there() {
+    let story = Story::new().await;
+    let member = story.member().await;
+    let generation = Generation { number: 2, ..(*story.agreed().group("g").unwrap().generation).clone() };
+    story.node.agree_elsewhere(OFFSETS, &ConsumersCommand::SetGeneration { group: "g".into(), generation }.encode());
+    assert!(matches!(story.commit(Some(claim(&member)), "t").await, Err(GroupError::OtherGeneration)));
+    assert!(story.topics().await.is_empty());
+}
+
+#[tokio::test]
+async fn each_name_of_a_member_has_512_bytes_at_most_and_its_session_lasts_6_s_to_30_min() {
+    let text = |bytes: usize| Arc::from("n".repeat(bytes));
+    let (too_long, session) =
+        (Some("a name is empty or too long; at most 512 bytes are allowed"), Some("a session lasts 6 s to 30 min"));
+    for (request, refusal) in [
+        (JoinRequest { client: text(512), host: text(512), instance: text(512), ..request() }, None),
+        (JoinRequest { host: text(513), ..request() }, too_long),
+        (JoinRequest { instance: text(513), ..request() }, too_long),
+        (JoinRequest { member: text(513), ..request() }, too_long),
+        (JoinRequest { session_ms: 1_800_000, ..request() }, None),
+        (JoinRequest { session_ms: 1_800_001, ..request() }, session),
+    ] {
+        let refused = Story::new().await.join(request).await.err();
+        assert_eq!(refused.map(|error| error.to_string()).as_deref(), refusal);
+    }
+}
+
+#[tokio::test]
+async fn all_that_a_member_says_of_itself_is_agreed_on_and_described() {
+    let story = Story::new().await;
+    let (instance, client, host): (Arc<str>, Arc<str>, Arc<str>) = ("pod".into(), "billing".into(), "host".into());
+    let named = JoinRequest { instance: instance.clone(), client: client.clone(), host: host.clone(), ..request() };
+    let joined = story.join(named).await.unwrap();
+    let (id, kind, protocol) = (joined.member.clone(), Arc::<str>::from("consumer"), Arc::<str>::from("range"));
+    let expected = Joined {
+        generation: 1,
+        kind: kind.clone(),
+        protocol: protocol.clone(),
+        leader: id.clone(),
+        member: id.clone(),
+        members: vec![JoinedMember { id: id.clone(), instance: instance.clone(), metadata: "topics".into() }],
+        is_divided: false,
+    };
+    assert_eq!(joined, expected);
+    let synced = Synced { kind: kind.clone(), protocol: protocol.clone(), assignment: READS_T };
+    assert_eq!(story.sync(&joined, READS_T).await.unwrap(), synced);
+
+    let (session_ms, rebalance_ms, assignment, brought) = (6_000, 60_000, READS_T, "topics".into());
+    let members =
+        vec![Member { id: id.clone(), instance, client, host, session_ms, rebalance_ms, assignment, brought }];
+    let generation = Generation { number: 1, kind, protocol, leader: id, topics_below: GroupId(3), members };
+    assert_eq!(*story.agreed().group("g").unwrap().generation, generation);
+    for _coordinator in 0..2 {
+        let described = story.service.consumer_group("g").await.unwrap().unwrap();
+        assert_eq!((&*described.name, described.state, &described.generation), ("g", "Stable", &generation));
+        story.node.driver().group(OFFSETS).elect(Some(replica(1, 1)));
+    }
+}
+
+#[test]
+fn an_operator_is_told_whether_to_make_room_to_ask_again_or_to_ask_otherwise() {
+    for (error, text) in [
+        (GroupError::Full, "the log of positions: the limit of 16711680 bytes for groups of consumers is reached"),
+        (GroupError::NotHere, "the log of positions has no leader; an election may be under way; try again shortly"),
+        (GroupError::NotEmpty, "the group has members"),
+        (GroupError::Service(Cause::ShuttingDown.into()), "the node is shutting down; ask another"),
+    ] {
+        let (is_invalid, error) = (matches!(error, GroupError::NotEmpty), ServiceError::from(error));
+        assert_eq!((&*error.to_string(), matches!(error.cause, Cause::Invalid(_))), (text, is_invalid));
+    }
+}
+
+#[tokio::test]
+async fn an_operator_sets_offsets_in_a_topic_that_is_younger_than_the_last_generation() {
+    let story = Story::new().await;
+    story.leave(&story.member().await).await;
+    story.make_t_again();
+    assert_eq!(story.commit(None, "t").await.unwrap(), Committed::Yes);
 }

@@ -5,7 +5,7 @@ use crate::common::clock::Clock;
 use crate::common::ids::TopicId;
 use crate::common::level::Level;
 use crate::server::stub::serving::ServingNode;
-use crate::server::stub::{at_once, replica, settle, StubNode};
+use crate::server::stub::{at_once, genesis, replica, settle, StubNode};
 use crate::state::catalog::CatalogCommand;
 use crate::state::keys::TxnOperation;
 use crate::state::Machine;
@@ -193,4 +193,51 @@ async fn a_node_without_the_keys_passes_on_once_to_one_that_has_them() {
     stub.reach(&[2, 3]);
     assert!(matches!(at_once(stub.service.keys(false)).await, Ok(KeysAt::There(hop)) if hop.node() == NodeId(2)));
     assert!(matches!(at_once(stub.service.keys(true)).await, Err(ServiceError { cause: Cause::NoLeader { .. }, .. })));
+}
+
+#[tokio::test]
+async fn a_transaction_that_older_programs_cannot_take_is_too_large_until_all_are_upgraded() {
+    let of = |bytes: usize| {
+        let mut request = put("");
+        let Some(TxnOperation::RequestPut(put)) = &mut request.success[0].request else { panic!("it is a put") };
+        put.value = vec![0; bytes].into();
+        request
+    };
+    let most = COMMAND_BYTES_MAX - (KeysCommand::transact(of(1 << 20)).command.len() - (1 << 20));
+    let too_large = "bytes of a transaction is 1114113; at most 1114112 is allowed";
+    for (level, bytes, refusal) in [(2, most, None), (2, most + 1, Some(too_large)), (3, most + 1, None)] {
+        let stub = ServingNode::at(1, Level(level)).await;
+        stub.create_keys(1);
+        stub.host(GROUP, TopicKind::Keys);
+        let keys = stub.keys().await;
+        stub.driver().drop_replica(GroupId::CATALOG); // nobody waits for its level to rise
+        let refused = keys.transact(of(bytes)).await.err();
+        assert_eq!(refused.map(|error| error.to_string()).as_deref(), refusal);
+    }
+}
+
+#[tokio::test]
+async fn keys_that_are_asked_for_while_the_cluster_is_founded_get_replicas_on_all_founders() {
+    for (level, is_counted) in [(Level(2), false), (Level(3), true)] {
+        let stub = ServingNode::of(StubNode::unfounded().await);
+        let founded = async {
+            settle().await;
+            stub.change(CatalogCommand::Bootstrap(genesis(3, level)));
+        };
+        let (made, ()) = tokio::join!(stub.service.ensure_internal(TopicKind::Keys, KEYS), founded);
+        let (topic, kind) = (made.unwrap().topic, TopicKind::Keys);
+        let expected = CatalogCommand::CreateInternalTopic { topic, kind, replication: 3, is_counted };
+        assert_eq!(stub.proposed(GroupId::CATALOG), [expected.encode()]);
+    }
+}
+
+#[tokio::test]
+async fn the_keys_have_a_leader_if_one_is_known_or_a_majority_answers() {
+    let stub = ServingNode::with_keys(1).await;
+    let keys = stub.keys().await;
+    for (is_known, has_majority) in [(true, false), (false, true), (false, false)] {
+        stub.driver().group(GROUP).elect(is_known.then(|| replica(1, 1)));
+        stub.set_majority(GROUP, has_majority);
+        assert_eq!(keys.has_leader().await, is_known || has_majority);
+    }
 }

@@ -127,3 +127,15 @@ async fn the_log_of_a_recovered_partition_is_not_copied_any_more() {
     let refusal = stub.service.copy_log(group, LogPiece::Oldest).await.unwrap_err();
     assert!(matches!(refusal.cause, Cause::Invalid(_)), "{refusal}");
 }
+
+#[tokio::test]
+async fn a_partition_is_not_judged_by_a_catalog_that_does_not_have_it_yet() {
+    let stub = ServingNode::among(1).await;
+    let mut recovery = Box::pin(stub.service.recover_partition(("t", 0), None));
+    for _looks_at_the_catalog in 0..2 {
+        assert!(futures::poll!(&mut recovery).is_pending());
+        crate::server::stub::settle().await;
+    }
+    stub.create_topic("t", 1);
+    assert_eq!(recovery.await.unwrap_err().to_string(), "t/0 was recovered, or made again, meanwhile");
+}

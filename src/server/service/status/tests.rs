@@ -1,11 +1,14 @@
 //! What a status says of nodes and partitions, and each problem in its words.
 
 use super::*;
-use crate::common::ids::{Incarnation, LogIndex, Offset, Term};
+use crate::common::ids::{ClusterId, Incarnation, LogIndex, Offset, Term};
 use crate::common::level::Level;
+use crate::server::service::tests::turns_given;
+use crate::server::stub::callers::KEYS;
 use crate::server::stub::serving::{small, ServingNode};
 use crate::server::stub::{at_once, registration, replica, StubNode};
-use crate::state::catalog::{CatalogCommand, NodeRegistration};
+use crate::state::catalog::{CatalogCommand, Members, NodeRegistration};
+use crate::state::consumers::{ConsumersCommand, Generation, Member};
 use std::future::ready;
 
 /// The status of a node to which the others say this.
@@ -322,4 +325,73 @@ async fn three_partitions_are_named_that_find_no_node_and_three_that_wait() {
     set_mark(&node, 2, NodeMark::None);
     groups.iter().for_each(|group| node.place(*group, &[2]));
     assert_eq!(named(WAITS_FOR).await, ["t/0", "t/1", "t/2"]);
+}
+
+#[tokio::test]
+async fn a_node_with_the_committed_offsets_says_when_they_take_nine_tenths_of_their_room() {
+    let node = ServingNode::among(1).await;
+    let (offsets, mut groups) = (node.coordinate(), 0..);
+    let mut fill = |mebibytes: usize| {
+        for group in groups.by_ref().take(mebibytes) {
+            let members = vec![Member { id: "m".into(), assignment: vec![0; 1 << 20].into(), ..Member::default() }];
+            let (group, generation) = (group.to_string().into(), Generation { members, ..Generation::default() });
+            node.agree(offsets, &ConsumersCommand::SetGeneration { group, generation }.encode());
+        }
+    };
+    fill(14);
+    assert_eq!(problems(&node).await, [""; 0]);
+    fill(1);
+    let problem = "groups of consumers take nearly all the room that there is for them, and new ones will be refused; \
+                   `balsa consumers delete` makes some";
+    assert_eq!(problems(&node).await, [problem]);
+}
+
+#[tokio::test]
+async fn appends_have_a_turn_behind_each_128_partitions_of_a_status() {
+    let node = ServingNode::among(1).await;
+    node.leaderless_topic("t", 3 * 128 - 1, 1);
+    let (catalog, up) = (node.catalog(), BTreeMap::new());
+    assert_eq!(turns_given(node.service.partition_statuses(&catalog, &up, BTreeMap::new())), 2);
+}
+
+#[tokio::test]
+async fn a_node_tells_the_clusters_id_all_versions_and_its_own_usage_and_asks_only_who_is_up() {
+    let node = ServingNode::among(2).await;
+    let told = status(&node, Scope::Now, &[word_of(2, 0, (2, 1), None, &[NO_ROOM_FOR_CONSUMERS])]).await;
+    assert_eq!(told.cluster_id, ClusterId([7; 16]).to_string());
+    assert_eq!(told.problems, ["node 2 can't be reached from node 1"]);
+    let (version, has_usage) = (registration(1, Level::NEWEST).version, Usage::of_this_process().is_some());
+    let nodes = Vec::from_iter(told.nodes.iter().map(|it| (it.state, &*it.version, it.usage.is_some())));
+    assert_eq!(nodes, [(NodeState::Up, &*version, has_usage), (NodeState::Down, &*version, false)]);
+}
+
+#[tokio::test]
+async fn a_node_to_which_no_link_was_tried_is_neither_down_nor_a_leader() {
+    let node = ServingNode::of(StubNode::among(2, Level::NEWEST).await);
+    node.give_away(node.topic("t", 1, 2)[0], 2);
+    let told = status(&node, Scope::Here, &[]).await;
+    assert_eq!(told.nodes[1].state, NodeState::Unknown);
+    assert_eq!(told.problems, ["1 of 1 partitions have no leader"]);
+}
+
+#[tokio::test]
+async fn the_catalog_moves_also_without_topics_and_a_partition_waits_for_a_newcomer_that_is_down() {
+    let node = ServingNode::among(4).await;
+    node.reach(&[2, 3]);
+    node.place(GroupId::CATALOG, &[1, 2, 3]);
+    assert_eq!(problems(&node).await[1..], ["the catalog has yet to get the replicas that it is to have"]);
+    node.place(node.topic("t", 1, 3)[0], &[1, 2, 4]);
+    assert_eq!(problems(&node).await[3..], ["t/0 waits for node 4, which can't be reached"]);
+}
+
+/// Their number follows from that of the nodes, and `balsa topic alter` does not change it.
+#[tokio::test]
+async fn the_keys_are_not_said_to_need_another_replica() {
+    let node = ServingNode::at(3, Level(2)).await;
+    node.create_keys(3);
+    node.place(KEYS, &[1]);
+    let members = Members { index: LogIndex(5), voters: vec![ReplicaId::founding(NodeId(1))], ..Members::default() };
+    node.change(CatalogCommand::ReportMembers { group: KEYS, members, as_of: None });
+    assert_eq!(node.catalog().moving().count(), 0);
+    assert_eq!(node.service.without_room(&node.catalog()).await, [""; 0]);
 }

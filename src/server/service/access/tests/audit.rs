@@ -3,6 +3,7 @@
 use super::*;
 use crate::client::{NewTopic, NodeMark};
 use crate::common::ids::{Incarnation, NodeId, Offset};
+use crate::server::arrival::{Arrival, Port};
 use crate::server::service::Cause;
 use crate::server::stub::callers::HOST;
 use crate::state::catalog::{SettingsChange, TopicDefaults};
@@ -164,4 +165,23 @@ async fn each_change_of_an_operator_has_a_line_and_a_dry_run_has_none() {
     ];
     let line = |action: &str| json!([if action.starts_with("trim") { "failed" } else { "done" }, "(a node)", action]);
     assert_eq!(lines(&stub), json!(expected.map(line)));
+}
+
+#[tokio::test]
+async fn a_caller_without_a_name_has_a_line_wherever_it_is_turned_away() {
+    let stub = guarded([]).await;
+    let from = async |host: &str| {
+        let arrival = Arrival::new(host.into(), Port::Clients, Proof::Anonymous);
+        stub.service.enter(&arrival, None, None).await.unwrap()
+    };
+    assert_eq!(outcome(from("first").await.admit_request("Fetch")), NO_NAME);
+    assert_eq!(outcome(from("second").await.describe_access().await), NO_NAME);
+    assert_eq!(lines(&stub), json!([["refused", null, "enter"], ["refused", null, "describe cluster"]]));
+}
+
+#[tokio::test]
+async fn a_cluster_without_users_counts_no_refusals() {
+    let stub = ServingNode::among(1).await;
+    assert_eq!(outcome(stub.user("ann").await.permit(Operation::Read, Kind::Topic, "t")), "ok");
+    assert_eq!(stub.service.refusals(true).await.unwrap().counts.len(), 0);
 }

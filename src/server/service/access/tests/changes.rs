@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::common::access::{Right, ROOT};
-use crate::common::ids::NodeId;
+use crate::common::ids::{NodeId, Revision, TimestampMs};
+use crate::server::stub::at_once;
 use crate::server::stub::callers::right;
 
 fn assign(user: &str, role: &str) -> AccessChange {
@@ -123,4 +124,19 @@ async fn a_node_says_that_rights_hold_only_once_it_has_them() {
     assert!(futures::poll!(&mut holds).is_pending());
     stub.node.driver().group(GroupId::CATALOG).catch_up();
     assert_eq!(outcome(holds.await), "ok");
+}
+
+#[tokio::test]
+async fn a_cluster_that_never_had_rights_waits_for_no_disk() {
+    let stub = ServingNode::among(1).await;
+    stub.driver().group(GroupId::CATALOG).set_time(TimestampMs(1));
+    let changed = at_once(stub.service.change_access(Vec::new())).await.unwrap();
+    assert_eq!((changed.revision, changed.lagging), (Revision::ZERO, vec![]));
+}
+
+#[tokio::test]
+async fn a_node_that_is_up_and_does_not_confirm_in_time_lags() {
+    let (stub, other) = (ServingNode::among(2).await, ServingNode::among(2).await);
+    let _ports = stub.link(2, &other).await;
+    assert_eq!(stub.service.change_access(vec![AddUser("ann".into())]).await.unwrap().lagging, [NodeId(2)]);
 }

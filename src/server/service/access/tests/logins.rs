@@ -2,12 +2,17 @@
 
 use super::*;
 use crate::common::access::Mechanism;
-use crate::common::ids::{Revision, TimestampMs};
+use crate::common::ids::{LogIndex, Revision, TimestampMs};
+use crate::common::level::Level;
+use crate::common::watch;
 use crate::server::arrival::{Arrival, Port};
+use crate::server::router::Router;
 use crate::server::service::access::token::Token;
-use crate::server::stub::at_once;
 use crate::server::stub::callers::client;
+use crate::server::stub::{at_once, StubNode, ME};
+use crate::server::tls::Tls;
 use base64::prelude::{Engine, BASE64_STANDARD};
+use std::time::Duration;
 
 const WRONG: &str = "the name or the password is wrong";
 const BAD_TOKEN: &str = "the token is not valid, or has ended; log in again";
@@ -166,4 +171,67 @@ async fn a_node_that_joins_waits_for_the_rights_that_held_then() {
     assert!(futures::poll!(&mut recalled).is_pending());
     stub.node.driver().group(GroupId::CATALOG).catch_up();
     at_once(recalled).await;
+}
+
+/// Its catalog is empty until it has applied its log again, and an empty one lets everybody in.
+#[tokio::test]
+async fn a_node_that_starts_waits_for_the_rights_that_it_knew_and_never_serves_without_them() {
+    for ends_first in [false, true] {
+        let mut node = StubNode::among(1, Level::NEWEST).await;
+        let mut view = node.router.catalog_view().borrow().clone();
+        (view.applied, view.durable_commit) = (LogIndex(4), LogIndex(5));
+        let ((catalog, seen), old) = (watch::channel(view), &node.router);
+        node.router = Router::new(ME, old.driver().clone(), old.peers().clone(), Tls::default(), seen, Duration::ZERO);
+        let stub = ServingNode::of(node);
+        let mut recalled = Box::pin(stub.service.recall_access(Revision::ZERO));
+        assert!(futures::poll!(&mut recalled).is_pending());
+        if !ends_first {
+            catalog.send_modify(|view| view.applied = LogIndex(5));
+        }
+        drop(catalog);
+        assert_eq!(futures::poll!(&mut recalled).is_pending(), ends_first);
+    }
+}
+
+#[tokio::test]
+async fn only_a_password_that_has_to_be_computed_waits_for_its_turn() {
+    let (stub, too_long) = (with_ann().await, [b'x'; 1_025]);
+    stub.change_rights(
+        [vec![AddUser("bob".into())], AccessChange::set_password("bob", &too_long, [2; 16]).into()].concat(),
+    )
+    .await;
+    let caller = stub.enter(Proof::Anonymous, None).await;
+    let turn = stub.service.hold_passwords().await;
+    assert_eq!(outcome(at_once(caller.log_in("bob", &too_long)).await), WRONG);
+    let [mut first, mut second] = [(); 2].map(|()| Box::pin(caller.log_in("ann", PASSWORD.as_bytes())));
+    assert!(futures::poll!(&mut first).is_pending() && futures::poll!(&mut second).is_pending());
+    drop(turn);
+    assert_eq!(name_of(&first.await.unwrap()), "ann");
+    assert!(futures::poll!(second).is_ready(), "it was computed meanwhile");
+
+    let _turn = stub.service.hold_passwords().await;
+    assert_eq!(name_of(&at_once(caller.log_in("ann", PASSWORD.as_bytes())).await.unwrap()), "ann");
+    assert!(futures::poll!(Box::pin(caller.log_in("ann", b"another"))).is_pending());
+}
+
+#[tokio::test]
+async fn a_password_that_was_right_is_wrong_once_it_has_changed_and_a_new_one_comes_within_tls_alone() {
+    let stub = with_ann().await;
+    let (caller, plain) = (stub.enter(Proof::Anonymous, None).await, stub.enter(Proof::Plain, None).await);
+    assert_eq!(outcome(caller.log_in("ann", PASSWORD.as_bytes()).await), "ok");
+    assert_eq!(outcome(plain.new_password("ann".into(), "new".into()).await), IN_CLEAR);
+    stub.change_rights(caller.new_password("ann".into(), "new".into()).await.unwrap()).await;
+    assert_eq!(outcome(caller.log_in("ann", PASSWORD.as_bytes()).await), WRONG);
+    assert_eq!(outcome(caller.log_in("ann", b"new").await), "ok");
+    assert_eq!(stub.logged(r#""action":"log in as ann""#).len(), 1);
+}
+
+/// A stranger who could compute it would tell it from the salt of a user.
+#[tokio::test]
+async fn the_salt_of_an_unknown_user_comes_from_the_clusters_secret() {
+    let salts = [guarded([]).await, guarded([]).await, ServingNode::among(1).await].map(|stub| {
+        let challenge = stub.service.begin_scram(Mechanism::Sha256, b"n,,n=eve,r=nonce").unwrap().challenge();
+        challenge.split_once(',').unwrap().1.to_owned()
+    });
+    assert!(salts[0] == salts[1] && salts[0] != salts[2], "{salts:?}");
 }

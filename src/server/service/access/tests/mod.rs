@@ -4,6 +4,7 @@ mod audit;
 mod changes;
 mod judging;
 mod logins;
+mod operations;
 
 use crate::common::access::{AccessChange, Kind, Operation};
 use crate::common::ids::GroupId;

@@ -179,3 +179,66 @@ async fn the_keys_and_the_committed_offsets_are_recovered_in_any_order() {
         assert!(plan.account.ends_with(end), "{}", plan.account);
     }
 }
+
+#[tokio::test]
+async fn a_leader_of_the_committed_offsets_that_has_survived_alone_cannot_set_them_back() {
+    let stub = ServingNode::among(3).await;
+    let group = stub.create_topic("t", 3);
+    let offsets = stub.service.ensure_internal(TopicKind::Consumers, "").await.unwrap().group;
+    stub.host(offsets, TopicKind::Consumers);
+    stub.proposed(GroupId::CATALOG);
+    let mut committed = log_of(1, (1, 5), &[1, 2, 3], &[]);
+    committed.base.state = Machine::initial_partition(offsets, TopicKind::Consumers, 0);
+    keep(&stub, vec![(offsets, committed)]);
+    [2, 3].into_iter().for_each(|node| give_up(&stub, node));
+    let expected = "the committed offsets of t/0 can't be reached; recover :consumers first";
+    assert_eq!(refusal(&stub, ("t", 0), Some(group)).await, expected);
+}
+
+#[tokio::test]
+async fn a_node_that_has_begun_anew_does_not_go_on_with_the_recovery_of_its_earlier_life() {
+    let stub = ServingNode::among(3).await;
+    let old = stub.create_topic("t", 3);
+    let (source, node, term, given_up) = (Some(old), NodeId(2), Term(4), Vec::new());
+    let first = RecoveryCommand::Replace { group: old, source, node, term, given_up, account: "first".into() };
+    stub.agree(GroupId::CATALOG, &first.encode());
+    give_up(&stub, 2);
+    let node = NodeRegistration { incarnation: Incarnation([99; 16]), ..registration(2, Level::NEWEST) };
+    stub.change(CatalogCommand::BeginAnew { node, former: Incarnation::default() });
+    let _second = stub.answer_as(2, |_, _| LogEnd::encode(None)).await;
+    keep(&stub, vec![(old, log_of(1, (2, 9), &[1, 2, 3], &[]))]);
+    let plan = recover(&stub, ("t", 0), stub.catalog().topic("t").unwrap().groups[0]).await;
+    assert_eq!(plan.survivor, Some(NodeId(1)));
+}
+
+#[tokio::test]
+async fn a_partition_of_which_nothing_is_left_begins_again_on_a_node_that_answers_and_takes_replicas() {
+    let stub = ServingNode::among(4).await;
+    let group = stub.leaderless_topic("t", 4, 1)[3];
+    give_up(&stub, 4);
+    let (node, incarnation, mark) = (NodeId(1), Incarnation([1; 16]), NodeMark::Draining);
+    stub.change(CatalogCommand::MarkNode { node, incarnation, mark });
+    let _third = stub.answer_as(3, |_, _| LogEnd::encode(None)).await;
+    let plan = recover(&stub, ("t", 3), group).await;
+    assert_eq!((plan.survivor, successor(&stub)), (None, (None, 3, 1_000)));
+}
+
+#[tokio::test]
+async fn a_node_whose_replica_is_gone_and_which_is_to_get_no_other_need_not_answer() {
+    let stub = ServingNode::among(3).await;
+    let group = stub.create_topic("t", 2);
+    give_up(&stub, 2);
+    let node = NodeRegistration { incarnation: Incarnation([99; 16]), ..registration(2, Level::NEWEST) };
+    stub.change(CatalogCommand::BeginAnew { node, former: Incarnation::default() });
+    stub.place(group, &[1]);
+    keep(&stub, vec![(group, log_of(1, (2, 9), &[1, 2], &[]))]);
+    assert_eq!(recover(&stub, ("t", 0), group).await.survivor, Some(NodeId(1)));
+}
+
+#[tokio::test]
+async fn a_survivor_whose_own_log_names_too_many_other_voters_is_recovered_whatever_the_catalog_says() {
+    let stub = ServingNode::among(1).await;
+    let group = stub.create_topic("t", 1);
+    keep(&stub, vec![(group, log_of(1, (2, 9), &[1, 2, 3], &[]))]);
+    assert_eq!(recover(&stub, ("t", 0), group).await.survivor, Some(NodeId(1)));
+}

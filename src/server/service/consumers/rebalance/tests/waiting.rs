@@ -261,3 +261,28 @@ fn the_log_names_who_made_the_others_join_again() {
     let _ = (story.sync(&first, &[]), story.store(), story.join_as(named("one", "", "topics", true)), story.store());
     assert_eq!(told(&mut story), "m1 came, 1 settled", "who comes back to its place is no news");
 }
+
+#[test]
+fn a_member_votes_for_its_best_protocol_of_those_that_all_know() {
+    let mut story = Story::new();
+    let knowing = |id, names: &[&str]| JoinRequest {
+        protocols: names.iter().map(|name| ((*name).into(), Bytes::from(format!("for {name}")))).collect(),
+        ..request(id, "")
+    };
+    let _ = [&["new", "old"][..], &["new", "old"], &["old"]].map(|names| story.join_as(knowing("", names)));
+    let joined = answered(story.join_as(knowing("m1", &["new", "old"]))).unwrap();
+    assert_eq!(&*joined.protocol, "old");
+    assert_eq!(Vec::from_iter(joined.members.into_iter().map(|member| member.metadata)), ["for old"; 3]);
+}
+
+/// It is restarting, and would divide nothing.
+#[test]
+fn a_named_member_that_has_not_joined_again_keeps_its_place_and_does_not_lead() {
+    let mut story = Story::new();
+    let first = story.join_as(JoinRequest { session_ms: 60_000, ..named("one", "", "topics", true) });
+    let _ = (story.sync(&answered(first).unwrap(), &[]), story.store());
+    let second = story.join("");
+    story.tick(5_001);
+    let second = answered(second).unwrap();
+    assert_eq!((&*second.leader, second.members.len(), story.ids()), ("m2", 2, vec!["m1", "m2"]));
+}

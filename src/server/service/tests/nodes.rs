@@ -1,0 +1,107 @@
+//! Nodes join, drain and are given up, and partitions move, while the catalog changes.
+
+use super::*;
+use crate::client::NodeMark;
+use crate::common::ids::LogIndex;
+use crate::server::stub::serving::once_answered;
+use crate::state::catalog::{self, Members, NodeRegistration};
+
+#[tokio::test]
+async fn a_node_that_joins_has_a_version_of_64_bytes_at_most_and_a_line_in_the_audit() {
+    let stub = ServingNode::among(1).await;
+    let of = |bytes: usize| {
+        let request = newcomer(2);
+        JoinRequest { version: format!("{:0>bytes$}", request.version), ..request }
+    };
+    assert_eq!(refusal(stub.service.join(of(65))).await, "the version is too long");
+    assert_eq!(refusal(stub.service.join(of(65))).await, "the version is too long");
+    assert_eq!(stub.service.join(of(64)).await.unwrap().replica.node(), NodeId(2));
+    assert_eq!(*stub.catalog().node(NodeId(2)).unwrap().version, *of(64).version);
+    let lines = stub.logged(r#""action":"take in a node at 127.0.0.2:2""#);
+    assert_eq!(Vec::from_iter(lines.iter().map(|line| line.contains(r#""audit":"done""#))), [false, true]);
+}
+
+#[tokio::test]
+async fn the_sixty_fifth_node_is_told_the_limit() {
+    let stub = ServingNode::among(1).await;
+    let of = |host: u32| JoinRequest { incarnation: Incarnation([host as u8; 16]), ..newcomer(host) };
+    for host in 2..=64 {
+        stub.service.join(of(host)).await.unwrap();
+    }
+    assert!(refusal(stub.service.join(of(65))).await.ends_with(": the limit of 64 nodes is reached"));
+}
+
+#[tokio::test]
+async fn a_learner_whose_directory_is_gone_comes_once() {
+    let stub = ServingNode::at(4, Level(2)).await;
+    let group = stub.topic("t", 1, 3)[0];
+    stub.place(group, &[1, 2, 4]);
+    let partition = stub.catalog().partition(group).unwrap().clone();
+    let members =
+        Members { index: LogIndex(5), learners: partition.newcomers().collect(), ..(*partition.members).clone() };
+    stub.change(CatalogCommand::ReportMembers { group, members, as_of: None });
+    stub.service
+        .join(JoinRequest { node: NodeId(4), former: Some(Incarnation([4; 16])), ..newcomer(4) })
+        .await
+        .unwrap();
+    let fourth = stub.service.layout().await.unwrap().nodes.remove(3);
+    assert_eq!([fourth.replicas, fourth.coming, fourth.going], [0, 1, 0]);
+}
+
+#[tokio::test]
+async fn a_partition_whose_leader_is_too_old_to_tell_its_size_takes_no_room() {
+    let stub = ServingNode::among(2).await;
+    let groups = stub.topic("t", 2, 1);
+    groups.iter().for_each(|group| stub.give_away(*group, 2));
+    let (told, untold) = (groups[0], groups[1]);
+    let size = move |group, _| if group == told { 7_u64.to_le_bytes().to_vec().into() } else { bytes::Bytes::new() };
+    let _leader = stub.answer_as(2, size).await;
+    let sizes = async || Some(stub.router.sizes(groups.clone()).await).filter(|sizes| sizes[&told] > 0);
+    assert_eq!(once_answered(sizes).await, [(told, 7), (untold, 0)].into());
+}
+
+#[tokio::test]
+async fn nine_replicas_are_not_too_many() {
+    let stub = ServingNode::among(9).await;
+    stub.topic("t", 1, 9);
+    let nodes = Vec::from_iter((1..=9).rev().map(NodeId));
+    assert_eq!(stub.service.set_replication("t", 9, true).await.unwrap().moving, 0);
+    assert_eq!(stub.service.move_partition(&target_of(&stub).await, &nodes, true).await.unwrap().moves[0].to, nodes);
+}
+
+#[tokio::test]
+async fn a_move_and_a_handover_go_by_the_plan_as_it_is_and_not_as_it_was_when_they_were_asked_for() {
+    let stub = ServingNode::among(3).await;
+    let (group, target) = (stub.topic("t", 1, 2)[0], target_of(&stub).await);
+    stub.place(group, &[1, 3]);
+    stub.service.transfer_leader(&target, NodeId(2)).await.unwrap();
+    assert!(stub.proposed(GroupId::CATALOG).is_empty(), "node 2 is to leave it");
+    stub.service.move_partition(&target, &[NodeId(3), NodeId(1)], true).await.expect("node 3 is no newcomer");
+    let refused = refusal(stub.service.move_partition(&target, &[NodeId(2), NodeId(1)], true)).await;
+    assert_eq!(refused, "node 2 does not answer; name another, or start it first");
+}
+
+#[tokio::test]
+async fn a_node_of_the_first_release_is_not_left_behind_for_a_drain() {
+    let stub = ServingNode::at(2, Level::FIRST).await;
+    let mut drain = Box::pin(stub.service.mark_node(NodeId(2), None, NodeMark::Draining, false, false));
+    assert!(waits(&mut drain).await && stub.proposed(GroupId::CATALOG).is_empty());
+    (1..=2).for_each(|node| stub.change(CatalogCommand::RegisterNode(registration(node, Level(2)))));
+    at_once(drain).await.unwrap();
+    let drained = stub.catalog().node(NodeId(2)).unwrap().clone();
+    assert_eq!((drained.mark, drained.incarnation), (catalog::NodeMark::Draining, Incarnation([2; 16])));
+}
+
+#[tokio::test]
+async fn a_directory_that_takes_the_place_of_a_node_while_that_is_given_up_stays() {
+    let stub = ServingNode::among(3).await;
+    let mut give_up = Box::pin(stub.service.mark_node(NodeId(3), None, NodeMark::Lost, false, true));
+    for _looks_at_the_catalog in 0..2 {
+        assert!(futures::poll!(&mut give_up).is_pending());
+        settle().await;
+    }
+    let node = NodeRegistration { incarnation: Incarnation([99; 16]), ..registration(3, Level::NEWEST) };
+    stub.change(CatalogCommand::BeginAnew { node, former: Incarnation([3; 16]) });
+    assert_eq!(at_once(give_up).await.unwrap().incarnation, Some(Incarnation([3; 16])));
+    assert_eq!(stub.service.mark_of(NodeId(3)), catalog::NodeMark::None);
+}

@@ -1,0 +1,48 @@
+//! What a reader costs while it waits, and the tail that it is told.
+
+use super::*;
+use crate::client::ReadFrom;
+use crate::common::ids::{Offset, Term};
+use crate::group::driver::ReadOutcome;
+use std::time::Duration;
+
+const HOUR: Duration = Duration::from_secs(3_600);
+
+/// Partition `t/0` has two records, and a reader at this offset has been told so.
+async fn reader_at(offset: u64) -> (ServingNode, GroupId, [Position; 1]) {
+    let stub = ServingNode::among(1).await;
+    let (group, target) = (stub.topic("t", 1, 1)[0], target_of(&stub).await);
+    stub.append(group, small(2));
+    (stub, group, [Position { target, offset: Offset(offset), bytes_max: 1 << 20, is_known: Some(Term(1)) }])
+}
+
+#[tokio::test]
+async fn a_consumer_at_the_tail_needs_neither_a_majority_nor_room() {
+    let (stub, group, positions) = reader_at(2).await;
+    stub.set_majority(group, false);
+    let _all_room = stub.service.room_for_answer(256 << 20).await.unwrap();
+    let found = at_once(stub.service.read_all(&positions, 0, 1 << 20, HOUR)).await.remove(0).unwrap();
+    assert_eq!((found.batches.len(), found.start, found.tail, found.term), (0, Offset(0), Offset(2), Term(1)));
+}
+
+#[tokio::test]
+async fn a_consumer_that_wants_more_holds_the_room_of_its_batches_and_reads_nothing_until_the_node_stops() {
+    let (stub, group, positions) = reader_at(0).await;
+    let mut waiting = Box::pin(stub.service.read_all(&positions, 1 << 20, 1 << 20, HOUR));
+    assert!(waits(&mut waiting).await);
+    drop(at_once(stub.service.room_for_answer((256 << 20) - 1_024)).await.unwrap());
+    stub.driver().group(group).records.faults.push_back(ReadOutcome::Trimmed { start: Offset(1) });
+    assert!(waits(&mut waiting).await, "a read would have failed");
+    stub.stop();
+    assert_eq!(at_once(waiting).await.remove(0).unwrap().batches.len(), 1);
+}
+
+#[tokio::test]
+async fn a_follower_is_never_told_a_tail_before_the_end_of_its_batches() {
+    let (stub, group, [Position { target, .. }]) = reader_at(0).await;
+    let request = ReadRequest { from: ReadFrom::Earliest, follow: true, count_max: None, stale: false, bytes_max: 0 };
+    let mut answers = stub.service.read(target, request).await.unwrap();
+    stub.append(group, small(3));
+    let first = answers.recv().await.unwrap().unwrap();
+    assert_eq!((first.from, first.batches.len(), first.tail), (Offset(0), 2, Offset(5)));
+}
