@@ -120,7 +120,8 @@ struct AppendStream {
     ready: Vec<Append>,
     outcomes: mpsc::UnboundedSender<Settled>,
     passed_on: FuturesUnordered<OverTheHop>,
-    /// The last partition that was looked up: streams mostly stay with one.
+    /// The last partition that was looked up: streams mostly stay with one. Kept for one turn, since its topic may be
+    /// altered or deleted while the stream lives.
     last_target: Option<Target>,
     standing: Standing,
     /// When this turn first asked for the time.
@@ -162,6 +163,7 @@ impl AppendStream {
         let (mut open, mut settled) = (true, Vec::new());
         while open || !self.under_way.is_empty() || !self.answers.queued.is_empty() {
             (self.standing, self.now) = (None, None);
+            self.last_target = None;
             let room = open && self.has_room();
             tokio::select! {
                 biased;
@@ -294,12 +296,9 @@ impl AppendStream {
     }
 
     async fn target(&mut self, topic: &str, partition: u32) -> Result<Target, ServiceError> {
-        if let Some(last) = self.last_target.clone() {
-            let same = &*last.topic.name == topic && last.partition.number == partition;
-            // A topic that was deleted meanwhile must not be appended to for as long as the stream lives.
-            if same && self.leader(last.group()).is_here() {
-                return self.service.permit_at(Operation::Write, &last).map(|()| last);
-            }
+        let is_same = |last: &Target| &*last.topic.name == topic && last.partition.number == partition;
+        if let Some(last) = self.last_target.clone().filter(is_same) {
+            return self.service.permit_at(Operation::Write, &last).map(|()| last);
         }
         let target = self.service.target_for(Operation::Write, topic, partition).await?;
         self.last_target = Some(target.clone());

@@ -237,3 +237,14 @@ async fn each_batch_that_is_passed_on_has_an_answer_of_its_own_that_names_the_le
     assert_eq!(stream.outcomes().await, Vec::from_iter(rest));
     assert_eq!(node.metrics.appends.failures[Failure::NoQuorum as usize].get(), 3);
 }
+
+#[tokio::test]
+async fn an_open_stream_goes_by_the_largest_batch_that_its_topic_allows_now() {
+    let (node, _, mut stream) = with_topic().await;
+    let too_large = "1 0+1: the record batch is refused: batch is 200072 bytes; at most 200000 are allowed";
+    for (limit, expected) in [(300_000, "1 0+1: 0@0"), (200_000, too_large), (300_000, "1 0+1: 0@1")] {
+        node.limit_batches("t", limit);
+        stream.send(1, to(0, &[large(1, 200_000)]));
+        assert_eq!(stream.outcomes().await, [expected]);
+    }
+}
