@@ -113,7 +113,10 @@ impl<S: StateMachine> StubDriver<S> {
         hosted.has_majority.then_some(hosted).ok_or(ProposeError::NotLeader { leader: None, term }.into())
     }
 
-    fn append(&mut self, Append { group, commands, mut waiter, .. }: Append) {
+    fn append(&mut self, Append { group, term, commands, mut waiter }: Append) {
+        if let Some(hosted) = self.groups.get_mut(&group) {
+            hosted.records.bound_to = term;
+        }
         let mut outcomes = commands.iter().map(|command| self.with_majority(group)?.commit(&command));
         outcomes.by_ref().take(commands.count() as usize - 1).for_each(|outcome| waiter.answer_part(1, outcome));
         waiter.answer(1, outcomes.next().expect("there is a last command"));

@@ -135,4 +135,5 @@ async fn a_lease_ends_at_the_leader_of_the_keys_though_its_first_commands_are_re
     let mut view = node.router.driver().view(KEYS).unwrap();
     let ended = view.wait_for(|view| view.machine.keys().unwrap().lease(7).is_none());
     assert!(tokio::time::timeout(Duration::from_secs(60), ended).await.is_ok());
+    assert_eq!(node.driver().group(KEYS).records.bound_to, Some(crate::common::ids::Term(1)));
 }

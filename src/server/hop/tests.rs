@@ -1,6 +1,8 @@
 //! What the other node is told of a caller, and what that is told when the node says nothing.
 
 use super::*;
+use crate::common::access::Operation;
+use crate::common::ids::GroupId;
 use crate::common::wire::{cluster_client::ClusterClient, StatusRequest};
 use crate::server::arrival::{Arrival, Proof};
 use crate::server::listener::{Listener, ListenerOptions};
@@ -145,7 +147,7 @@ async fn another_node_is_asked_for_its_own_refusals_and_whether_the_rights_of_a_
     assert_eq!(refusals.silent_nodes, [], "it has asked nobody else");
     let revision = other.catalog().revision();
     once_answered(async || hop().await_access(revision).await.then_some(())).await;
-    other.driver().drop_replica(crate::common::ids::GroupId::CATALOG);
+    other.driver().drop_replica(GroupId::CATALOG);
     assert!(!hop().await_access(revision.next()).await);
 }
 
@@ -162,4 +164,22 @@ async fn a_call_whose_caller_fits_no_header_is_not_sent_in_the_nodes_name() {
 async fn a_change_for_a_node_whose_address_cannot_be_read_did_not_happen() {
     let hop = Hops::new(None, None).to(NodeId(2), "no address".into());
     assert!(!hop.call((), |_, _| ready(Ok(()))).await.unwrap_err().may_have_happened);
+}
+
+#[tokio::test]
+async fn holdings_and_refusals_that_are_larger_than_any_request_come_from_another_node() {
+    let (node, other) = (ServingNode::among(2).await, ServingNode::among(2).await);
+    let _ports = node.link(2, &other).await;
+    let hop = || node.router.hops().to(NodeId(2), String::new());
+    other.set_figures(vec![(GroupId(u64::MAX), u64::MAX / 100); 80_000]);
+    assert_eq!(once_answered(async || hop().holdings(false).await).await.replicas.len(), 80_000);
+
+    other.administer([]).await;
+    for user in 0..12 {
+        let user = other.user(&user.to_string()).await;
+        for key in 0..200 {
+            user.permit_keys(Operation::Read, format!("{key:a>1024}").as_bytes(), &[b'z'; 1_024]).unwrap();
+        }
+    }
+    assert_eq!(once_answered(async || hop().refusals().await).await.counts.len(), 2_400);
 }

@@ -224,3 +224,13 @@ async fn a_command_goes_to_the_leader_though_a_replica_is_here() {
 async fn a_cluster_that_is_not_founded_misses_no_majority_of_nobody() {
     assert!(!StubNode::unfounded().await.router.lacks_majority(GroupId::CATALOG, &[]));
 }
+
+#[tokio::test]
+async fn what_a_leader_has_decided_is_bound_to_its_term_and_a_clients_command_to_none() {
+    let (node, group) = (StubNode::among(1, Level::NEWEST).await, GroupId::CATALOG);
+    let command = CatalogCommand::GiveProducers { count: 1 }.encode();
+    node.router.propose_as(Leadership { group, term: Term(7) }, command.clone()).await.unwrap();
+    assert_eq!(node.driver().group(group).records.bound_to, Some(Term(7)));
+    node.router.propose(group, command).await.unwrap();
+    assert_eq!(node.driver().group(group).records.bound_to, None);
+}

@@ -193,6 +193,7 @@ mod tests {
         let sums = ann.named_figures().await;
         assert_eq!((sums.lags.len(), sums.other_lags), (0, Some(sum)));
         assert!(matches!(sums.topics[..], [TopicHere { name: None, disk_bytes: 10_070, .. }]));
+        assert_eq!(sums.topics[0].appended.records, 1_007);
         assert_eq!(ann.cluster_figures().await.lags, [], "they name a topic");
         node.change_rights([Kind::Cluster, Kind::Topic].map(|kind| grant("ann", Operation::Describe, kind, "t"))).await;
         let hers = ann.named_figures().await;

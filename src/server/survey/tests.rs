@@ -7,14 +7,14 @@ use crate::common::level::Level;
 use crate::common::tls::{Span, TlsMode};
 use crate::group::driver::DiskSpace;
 use crate::group::evidence::{Verdict, VerdictKind};
-use crate::group::host::Differing;
+use crate::group::host::{Differing, LostRange};
 use crate::peers::{PeerEvent, PeerIdentity, Peers};
 use crate::server::router::Router;
 use crate::server::stub::callers::grant;
 use crate::server::stub::serving::{once_answered, ServingNode};
 use crate::server::stub::StubNode;
 use crate::server::tls::stub::CertificateFile;
-use crate::state::consumers::{Generation, Member};
+use crate::state::consumers::{ConsumersCommand, Generation, Member};
 use std::time::Duration;
 
 fn asked(local_only: bool, nodes_only: bool, with_work: bool) -> wire::StatusRequest {
@@ -157,4 +157,24 @@ async fn a_nodes_work_has_each_counter_in_its_place_and_no_append_that_was_the_c
         ..work.clone()
     };
     assert_eq!(work, expected);
+}
+
+#[tokio::test]
+async fn a_status_and_a_group_that_are_larger_than_any_request_come_from_another_node() {
+    let (one, two, topic) = (ServingNode::among(2).await, ServingNode::among(2).await, "t".repeat(249));
+    one.give_away(one.coordinate(), 2);
+    let _ports = one.link(2, &two).await;
+
+    let lost = LostRange { group: GroupId::CATALOG, offsets: Offset(0)..Offset(1), reason: "x".repeat(5 << 20) };
+    two.driver().status.lost = vec![lost];
+    let (asked, reports) = (asked(false, true, false), Mutex::default());
+    let status = once_answered(async || status_there(one.service.hop(NodeId(2)), asked, &reports).await).await;
+    assert!(status.problems.iter().any(|problem| problem.len() > 5 << 20));
+
+    let reads = [&b"\0\x01\0\0\0\x01\0\xf9"[..], topic.as_bytes(), &20_000_u32.to_be_bytes(), &[0; 80_000]].concat();
+    let members = vec![Member { id: "m".into(), assignment: reads.into(), ..Member::default() }];
+    let generation = Generation { members, ..Generation::default() };
+    two.agree(two.coordinate(), &ConsumersCommand::SetGeneration { group: "g".into(), generation }.encode());
+    let group = once_answered(async || consumer_group(&one.service, "g".into(), false).await.ok()).await;
+    assert_eq!(group.unwrap().members[0].partitions.len(), 20_000);
 }

@@ -24,12 +24,14 @@ pub struct StubRecords {
     pub searches_in_vain: u32,
     /// Where each term begins.
     pub terms: Vec<(LogIndex, Term)>,
+    /// The term in which alone the last command was to count.
+    pub bound_to: Option<Term>,
 }
 
 impl Default for StubRecords {
     fn default() -> StubRecords {
         let (batches, refusals, faults, searches_in_vain, terms) = Default::default();
-        StubRecords { batches, time: TimestampMs(1), refusals, faults, searches_in_vain, terms }
+        StubRecords { batches, time: TimestampMs(1), refusals, faults, searches_in_vain, terms, bound_to: None }
     }
 }
 

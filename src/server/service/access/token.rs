@@ -66,4 +66,16 @@ mod tests {
             assert_eq!((check(&changed, &[1; 32]), check(&text[..at], &[1; 32])), (None, None));
         }
     }
+
+    /// A token may outlive the program that issued it.
+    #[test]
+    fn a_token_keeps_its_layout() {
+        let claims = b"\x04\0\0\0\0\0\0\0\x09\x01\0\0\0\0\0\0ann";
+        let signature = blake3::keyed_hash(&[1; 32], &[&b"token\0"[..], claims].concat());
+        let token = Token { user: "ann".into(), password_revision: Revision(4), ends: TimestampMs(265) };
+        assert_eq!(
+            token.to_text(&[1; 32]),
+            BASE64_URL_SAFE_NO_PAD.encode([&signature.as_bytes()[..], claims].concat())
+        );
+    }
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::common::access::{AccessChange, Names, Permission, Right, Subject, ROOT};
 use crate::common::clock::Clock;
-use crate::common::ids::TopicId;
+use crate::common::ids::{Term, TopicId};
 use crate::common::level::Level;
 use crate::common::tls::TlsMode;
 use crate::common::watch;
@@ -395,4 +395,15 @@ async fn an_operator_sets_offsets_in_a_topic_that_is_younger_than_the_last_gener
     story.leave(&story.member().await).await;
     story.make_t_again();
     assert_eq!(story.commit(None, "t").await.unwrap(), Committed::Yes);
+}
+
+#[tokio::test]
+async fn generations_and_commits_count_only_in_the_term_of_their_coordinator() {
+    let story = Story::new().await;
+    story.node.driver().group(OFFSETS).elect(Some(replica(1, 1)));
+    let bound_to = || story.node.driver().group(OFFSETS).records.bound_to.take();
+    let member = story.member().await;
+    assert_eq!(bound_to(), Some(Term(2)));
+    story.commit(Some(claim(&member)), "t").await.unwrap();
+    assert_eq!(bound_to(), Some(Term(2)));
 }

@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::common::clock::Clock;
-use crate::common::ids::TopicId;
+use crate::common::ids::{ClusterId, TopicId};
 use crate::common::level::Level;
 use crate::server::stub::serving::ServingNode;
 use crate::server::stub::{at_once, genesis, replica, settle, StubNode};
-use crate::state::catalog::CatalogCommand;
+use crate::state::catalog::{Bootstrap, CatalogCommand};
 use crate::state::keys::TxnOperation;
 use crate::state::Machine;
 use std::future::Future;
@@ -240,4 +240,25 @@ async fn the_keys_have_a_leader_if_one_is_known_or_a_majority_answers() {
         stub.set_majority(GROUP, has_majority);
         assert_eq!(keys.has_leader().await, is_known || has_majority);
     }
+}
+
+#[tokio::test]
+async fn a_node_that_is_to_have_the_keys_waits_for_its_replica_and_passes_nothing_on() {
+    let stub = ServingNode::among(3).await;
+    stub.create_keys(3);
+    stub.reach(&[2, 3]);
+    let hosted = async {
+        settle().await;
+        stub.host(GROUP, TopicKind::Keys);
+    };
+    assert!(matches!(tokio::join!(stub.service.keys(false), hosted).0, Ok(KeysAt::Here(_))));
+}
+
+#[tokio::test]
+async fn the_clusters_number_is_the_first_half_of_its_id() {
+    let stub = ServingNode::of(StubNode::unfounded().await);
+    assert_eq!(stub.service.cluster_number(), 0);
+    let cluster_id = ClusterId(std::array::from_fn(|at| at as u8 + 1));
+    stub.change(CatalogCommand::Bootstrap(Bootstrap { cluster_id, ..genesis(1, Level::NEWEST) }));
+    assert_eq!(stub.service.cluster_number(), 0x0102_0304_0506_0708);
 }

@@ -5,7 +5,7 @@ mod survivors;
 use super::*;
 use crate::client::LogPiece;
 use crate::common::access::{AccessChange, Kind};
-use crate::common::ids::TopicId;
+use crate::common::ids::{TimestampMs, TopicId};
 use crate::server::stub::callers::grant;
 use crate::server::stub::serving::ServingNode;
 use crate::state::catalog::CatalogCommand;
@@ -138,4 +138,16 @@ async fn a_partition_is_not_judged_by_a_catalog_that_does_not_have_it_yet() {
     }
     stub.create_topic("t", 1);
     assert_eq!(recovery.await.unwrap_err().to_string(), "t/0 was recovered, or made again, meanwhile");
+}
+
+#[tokio::test]
+async fn the_note_on_unread_accounts_has_the_time_of_the_last_one() {
+    let (stub, groups) = after_a_loss().await;
+    for (day, (topic, group)) in (1..).zip(["t", "u"].into_iter().zip(groups)) {
+        stub.driver().group(GroupId::CATALOG).records.time = TimestampMs(day * 86_400_000);
+        stub.service.recover_partition((topic, 0), Some(group)).await.unwrap();
+    }
+    let time = utc_text(TimestampMs(2 * 86_400_000));
+    let note = format!("records may be lost by a restore or a recovery of {time}: `balsa recover show` says which");
+    assert_eq!(stub.service.notes(), [note]);
 }

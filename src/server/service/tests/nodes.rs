@@ -3,6 +3,7 @@
 use super::*;
 use crate::client::NodeMark;
 use crate::common::ids::LogIndex;
+use crate::group::driver::DiskSpace;
 use crate::server::stub::serving::once_answered;
 use crate::state::catalog::{self, Members, NodeRegistration};
 
@@ -49,12 +50,12 @@ async fn a_learner_whose_directory_is_gone_comes_once() {
 }
 
 #[tokio::test]
-async fn a_partition_whose_leader_is_too_old_to_tell_its_size_takes_no_room() {
+async fn a_partition_whose_leader_tells_no_size_that_can_be_read_takes_no_room() {
     let stub = ServingNode::among(2).await;
     let groups = stub.topic("t", 2, 1);
     groups.iter().for_each(|group| stub.give_away(*group, 2));
     let (told, untold) = (groups[0], groups[1]);
-    let size = move |group, _| if group == told { 7_u64.to_le_bytes().to_vec().into() } else { bytes::Bytes::new() };
+    let size = move |group, _| if group == told { 7_u64.to_le_bytes().to_vec().into() } else { "short".into() };
     let _leader = stub.answer_as(2, size).await;
     let sizes = async || Some(stub.router.sizes(groups.clone()).await).filter(|sizes| sizes[&told] > 0);
     assert_eq!(once_answered(sizes).await, [(told, 7), (untold, 0)].into());
@@ -104,4 +105,13 @@ async fn a_directory_that_takes_the_place_of_a_node_while_that_is_given_up_stays
     stub.change(CatalogCommand::BeginAnew { node, former: Incarnation([3; 16]) });
     assert_eq!(at_once(give_up).await.unwrap().incarnation, Some(Incarnation([3; 16])));
     assert_eq!(stub.service.mark_of(NodeId(3)), catalog::NodeMark::None);
+}
+
+#[tokio::test]
+async fn the_room_of_a_disk_ends_at_the_reserve_and_files_that_are_only_kept_aside_count_as_room() {
+    let stub = ServingNode::among(4).await;
+    stub.driver().status.disk = DiskSpace { free_bytes: 500, reserve_bytes: 100, reserve_reached: false };
+    stub.driver().status.free = [(NodeId(2), 170), (NodeId(3), 99)].into();
+    stub.router.peers().set_spare_bytes(30);
+    assert_eq!(stub.router.room().await, [(NodeId(1), 430), (NodeId(2), 70), (NodeId(3), 0)].into());
 }

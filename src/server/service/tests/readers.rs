@@ -46,3 +46,22 @@ async fn a_follower_is_never_told_a_tail_before_the_end_of_its_batches() {
     let first = answers.recv().await.unwrap().unwrap();
     assert_eq!((first.from, first.batches.len(), first.tail), (Offset(0), 2, Offset(5)));
 }
+
+#[tokio::test]
+async fn readers_and_writers_each_have_their_own_256_mebibytes() {
+    let (stub, _, positions) = reader_at(0).await;
+    let append = || {
+        let conditions = Default::default();
+        stub.service.append(AppendRequest { topic: "t".into(), partition: 0, batch: small(1), conditions })
+    };
+    let of_writers = at_once(stub.service.room_for(256 << 20)).await.unwrap();
+    assert_eq!(refusal(append()).await, "this node holds 268435456 bytes of requests already; try again shortly");
+    assert!(at_once(stub.service.read_all(&positions, 1, 1, HOUR)).await[0].is_ok());
+    drop(of_writers);
+
+    let _of_readers = at_once(stub.service.room_for_answer(256 << 20)).await.unwrap();
+    assert!(at_once(append()).await.is_ok());
+    assert!(waits(&mut Box::pin(stub.service.read_all(&positions, 1, 1, HOUR))).await);
+    let target = positions[0].target.clone();
+    assert!(waits(&mut Box::pin(stub.service.fetch(target, ReadFrom::Earliest, true, 1, HOUR))).await);
+}

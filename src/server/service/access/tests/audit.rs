@@ -185,3 +185,14 @@ async fn a_cluster_without_users_counts_no_refusals() {
     assert_eq!(outcome(stub.user("ann").await.permit(Operation::Read, Kind::Topic, "t")), "ok");
     assert_eq!(stub.service.refusals(true).await.unwrap().counts.len(), 0);
 }
+
+#[tokio::test]
+async fn a_change_of_rights_has_one_line_with_all_its_parts() {
+    let stub = guarded([]).await;
+    let admin = stub.user("admin").await;
+    for _again in 0..2 {
+        let _ = admin.change_access(vec![AddUser("ann".into()), grant("ann", Operation::Read, Kind::Topic, "t")]).await;
+    }
+    let action = "add user ann, grant that User:ann may read topic 't'";
+    assert_eq!(lines(&stub), json!([["done", "admin", action], ["failed", "admin", action]]));
+}

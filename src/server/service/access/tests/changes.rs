@@ -3,8 +3,12 @@
 use super::*;
 use crate::common::access::{Right, ROOT};
 use crate::common::ids::{NodeId, Revision, TimestampMs};
-use crate::server::stub::at_once;
+use crate::common::level::Level;
+use crate::server::router::Router;
 use crate::server::stub::callers::right;
+use crate::server::stub::{at_once, StubNode};
+use crate::server::tls::Tls;
+use std::time::Duration;
 
 fn assign(user: &str, role: &str) -> AccessChange {
     AccessChange::Assign { user: user.into(), role: role.into() }
@@ -136,7 +140,24 @@ async fn a_cluster_that_never_had_rights_waits_for_no_disk() {
 
 #[tokio::test]
 async fn a_node_that_is_up_and_does_not_confirm_in_time_lags() {
-    let (stub, other) = (ServingNode::among(2).await, ServingNode::among(2).await);
+    let (stub, mut other) = (ServingNode::among(2).await, StubNode::among(2, Level::NEWEST).await);
+    let (old, for_ever) = (&other.router, Duration::from_secs(3_600));
+    other.router =
+        Router::new(NodeId(2), old.driver().clone(), old.peers().clone(), Tls::default(), old.catalog_view(), for_ever);
+    let other = ServingNode::of(other);
     let _ports = stub.link(2, &other).await;
     assert_eq!(stub.service.change_access(vec![AddUser("ann".into())]).await.unwrap().lagging, [NodeId(2)]);
+}
+
+/// Whoever knew it could sign tokens.
+#[tokio::test]
+async fn each_cluster_draws_its_own_secret_with_its_first_user() {
+    let mut secrets = std::collections::BTreeSet::from([[0; 32]]);
+    for seed in [1, 2] {
+        let ServingNode { node, stopping, clock, metrics, .. } = ServingNode::among(1).await;
+        let service =
+            Service::new(node.router.clone(), stopping.subscribe(), [seed; 32], clock, metrics, node.log.clone());
+        service.change_access(vec![AddUser("ann".into())]).await.unwrap();
+        assert!(secrets.insert(*node.catalog().access().secret().unwrap()));
+    }
 }

@@ -1,7 +1,7 @@
 //! Which replica's log goes on, and what the account says of its end.
 
 use super::*;
-use crate::common::ids::{Incarnation, LogIndex, Offset, TimestampMs};
+use crate::common::ids::{Incarnation, LogIndex, Offset};
 use crate::common::level::Level;
 use crate::group::driver::stub::CopyRequest;
 use crate::group::driver::DriverRequest;

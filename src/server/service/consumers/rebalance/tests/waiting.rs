@@ -286,3 +286,49 @@ fn a_named_member_that_has_not_joined_again_keeps_its_place_and_does_not_lead() 
     let second = answered(second).unwrap();
     assert_eq!((&*second.leader, second.members.len(), story.ids()), ("m2", 2, vec!["m1", "m2"]));
 }
+
+#[test]
+fn a_member_lives_in_all_phases_but_joining_and_commits_in_all_but_those_without_places() {
+    let (mut story, first, _) = Story::syncing([5_000; 2]);
+    let goes_on = |story: &mut Story| {
+        let outcomes = [story.group.heartbeat(0, claim("m2", 3)), story.group.commits(0, claim("m2", 3))];
+        assert!(outcomes.iter().all(|outcome| matches!(outcome, Ok(()) | Err(GroupError::Rebalancing))));
+        (story.group.phase(), outcomes.map(|outcome| outcome.is_ok()))
+    };
+    assert_eq!(goes_on(&mut story), (Phase::Syncing, [true, false]));
+    drop(story.sync(&first, &[]));
+    assert_eq!(goes_on(&mut story), (Phase::Storing, [true, false]));
+    story.store();
+    assert_eq!(goes_on(&mut story), (Phase::Stable, [true, true]));
+    drop(story.join(""));
+    assert_eq!(goes_on(&mut story), (Phase::Joining, [false, true]));
+    assert!(matches!(answered(story.sync(&first, &[])), Err(GroupError::Rebalancing)));
+}
+
+#[test]
+fn a_commit_and_a_sync_keep_a_member_alive_and_a_request_of_another_generation_does_not() {
+    let (mut story, first, _) = Story::with_two();
+    story.now = 900;
+    let _ = (story.sync(&first, &[]), story.group.commits(900, claim("m2", 2)));
+    story.tick(1_900);
+    assert_eq!(story.ids(), ["m1", "m2"]);
+    story.group.heartbeat(1_900, claim("m1", 2)).unwrap();
+    for generation in [1, 3] {
+        assert!(matches!(story.group.heartbeat(1_900, claim("m2", generation)), Err(GroupError::OtherGeneration)));
+    }
+    let unnamed = Claim { instance: "nobody's", ..claim("m2", 2) };
+    assert!(matches!(story.group.heartbeat(1_900, unnamed), Err(GroupError::UnknownMember)));
+    story.tick(1_901);
+    assert_eq!(story.ids(), ["m1"]);
+    assert!(matches!(story.group.take_events().pop(), Some(Event::FellSilent(_, 1_000))));
+}
+
+#[test]
+fn under_another_coordinator_each_member_has_its_whole_session_and_no_more() {
+    let agreed = Story::with_two().0.group.standing();
+    let mut story = Story { group: Rebalance::of(&agreed, 9_000), now: 9_000, ids: 9 };
+    story.tick(10_000);
+    assert_eq!(story.group.standing(), agreed);
+    story.tick(10_001);
+    assert!(story.group.is_empty());
+}
