@@ -5,6 +5,7 @@ use crate::common::access::{AccessChange, Kind, Operation};
 use crate::common::ids::{GroupId, NodeId, Offset};
 use crate::common::limits::STREAM_APPENDS_INFLIGHT_MAX;
 use crate::common::metrics::Failure;
+use crate::group::driver::DriverRequest;
 use crate::peers::{ForwardError, NotSent};
 use crate::server::service::{
     AppendRequest, Cause, ClientGone, NumberedAppend, NumberedOutcome, Service, ServiceError,
@@ -247,4 +248,18 @@ async fn an_open_stream_goes_by_the_largest_batch_that_its_topic_allows_now() {
         stream.send(1, to(0, &[large(1, 200_000)]));
         assert_eq!(stream.outcomes().await, [expected]);
     }
+}
+
+#[tokio::test]
+async fn what_is_ready_for_a_leader_here_is_handed_over_before_anything_is_passed_on() {
+    let node = ServingNode::among(2).await;
+    let (groups, stream) = (node.topic("t", 2, 1), Stream::of(&node.service));
+    node.give_away(groups[1], 2);
+    // The search for an unknown topic keeps the stream in its turn.
+    let _searches = node.hold(|request| matches!(request, DriverRequest::Tail { .. }));
+    stream.send(1, to(0, &[small(1)]));
+    stream.send(2, to(1, &[small(1)]));
+    stream.send(3, AppendRequest { topic: "unknown".into(), ..to(0, &[small(1)]) });
+    settle().await;
+    assert_eq!(node.offsets(groups[0]), (0, 1));
 }

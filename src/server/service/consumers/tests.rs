@@ -7,6 +7,7 @@ use crate::common::ids::{Term, TopicId};
 use crate::common::level::Level;
 use crate::common::tls::TlsMode;
 use crate::common::watch;
+use crate::group::driver::DriverRequest;
 use crate::server::arrival::{Arrival, Port, Proof};
 use crate::server::stub::{at_once, registration, replica, settle, StubNode, ME};
 use crate::state::access::AccessCommand;
@@ -406,4 +407,16 @@ async fn generations_and_commits_count_only_in_the_term_of_their_coordinator() {
     assert_eq!(bound_to(), Some(Term(2)));
     story.commit(Some(claim(&member)), "t").await.unwrap();
     assert_eq!(bound_to(), Some(Term(2)));
+}
+
+#[tokio::test]
+async fn the_list_has_groups_that_only_keep_offsets_and_those_whose_first_generation_is_being_agreed_on() {
+    let story = Story::new().await;
+    story.service.set_offsets("kept", vec![offset("t")]).await.unwrap();
+    let joined = story.join(request()).await.unwrap();
+    let _looks_at_the_catalog = story.node.hold(|request| matches!(request, DriverRequest::Tail { .. }));
+    assert!(futures::poll!(Box::pin(story.service.sync_group("g", claim(&joined), Vec::new()))).is_pending());
+    let groups = story.service.consumer_groups().await.unwrap();
+    let listed = Vec::from_iter(groups.iter().map(|group| (&*group.name, group.state, group.generation.members.len())));
+    assert_eq!(listed, [("g", "CompletingRebalance", 1), ("kept", "Empty", 0)]);
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::client::NodeMark;
 use crate::common::ids::LogIndex;
+use crate::common::level::Program;
 use crate::group::driver::DiskSpace;
 use crate::server::stub::serving::once_answered;
 use crate::state::catalog::{self, Members, NodeRegistration};
@@ -114,4 +115,19 @@ async fn the_room_of_a_disk_ends_at_the_reserve_and_files_that_are_only_kept_asi
     stub.driver().status.free = [(NodeId(2), 170), (NodeId(3), 99)].into();
     stub.router.peers().set_spare_bytes(30);
     assert_eq!(stub.router.room().await, [(NodeId(1), 430), (NodeId(2), 70), (NodeId(3), 0)].into());
+}
+
+#[tokio::test]
+async fn a_node_that_is_left_behind_is_shut_out_only_once_the_others_have_risen() {
+    let stub = ServingNode::at(3, Level::FIRST).await;
+    stub.reach(&[2]);
+    for node in [1, 2] {
+        let version = Program { version: "1.0.0", written: Level::FIRST, known: Level(2) }.to_string().into();
+        stub.change(CatalogCommand::RegisterNode(NodeRegistration { version, ..registration(node, Level::FIRST) }));
+    }
+    let mut give_up = Box::pin(stub.service.mark_node(NodeId(3), None, NodeMark::Lost, false, false));
+    assert!(waits(&mut give_up).await);
+    assert_eq!(stub.proposed(GroupId::CATALOG).len(), 1);
+    stub.driver().drop_replica(GroupId::CATALOG);
+    assert_eq!(refusal(give_up).await, "the catalog has no leader; node 3 can't be reached");
 }

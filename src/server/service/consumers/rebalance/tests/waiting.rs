@@ -297,6 +297,7 @@ fn a_member_lives_in_all_phases_but_joining_and_commits_in_all_but_those_without
     };
     assert_eq!(goes_on(&mut story), (Phase::Syncing, [true, false]));
     drop(story.sync(&first, &[]));
+    assert_eq!(answered(story.join("m2")).unwrap().generation, 3, "a join that is sent again changes nothing");
     assert_eq!(goes_on(&mut story), (Phase::Storing, [true, false]));
     story.store();
     assert_eq!(goes_on(&mut story), (Phase::Stable, [true, true]));
