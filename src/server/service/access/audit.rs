@@ -166,7 +166,6 @@ impl Service {
         loop {
             let _counts = PendingCounts(self);
             tokio::time::sleep(SUM_UP_EVERY).await;
-            self.guard.audit.tables().thin_out(&self.access(), Instant::now());
         }
     }
 
@@ -201,11 +200,12 @@ impl Drop for PendingLine<'_> {
     }
 }
 
-/// The refusals that were counted and not listed. They are written when it is dropped.
+/// The refusals that were counted and not listed. When it is dropped they are written, and outdated ones make room.
 struct PendingCounts<'a>(&'a Service);
 
 impl Drop for PendingCounts<'_> {
     fn drop(&mut self) {
+        self.0.guard.audit.tables().thin_out(&self.0.access(), Instant::now());
         let repeated = std::mem::take(&mut self.0.guard.audit.tables().repeated);
         for (who, count) in repeated.into_iter().filter(|(_, count)| *count > 0) {
             self.0.write_audit("refused", &who, json!({ "more": count }));

@@ -196,3 +196,16 @@ async fn a_change_of_rights_has_one_line_with_all_its_parts() {
     let action = "add user ann, grant that User:ann may read topic 't'";
     assert_eq!(lines(&stub), json!([["done", "admin", action], ["failed", "admin", action]]));
 }
+
+#[tokio::test]
+async fn refusals_that_are_permitted_by_now_make_room_though_nobody_asks_for_the_list() {
+    let stub = guarded([]).await;
+    let ann = stub.user("ann").await;
+    let is_refused = |topic: &str| ann.permit(Operation::Read, Kind::Topic, topic).is_err();
+    assert!((0..200).all(|number| is_refused(&format!("old-{number}"))));
+    stub.change_rights([grant("ann", Operation::Read, Kind::Topic, "old-*")]).await;
+    assert!(futures::poll!(Box::pin(stub.service.sum_up_refusals())).is_pending());
+    assert!(is_refused("new"));
+    let refusals = stub.service.refusals(true).await.unwrap();
+    assert_eq!((refusals.counts.len(), refusals.unlisted), (1, 0));
+}
