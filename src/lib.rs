@@ -33,8 +33,8 @@
 // Parts of the client and of consensus serve the server alone.
 #![cfg_attr(not(feature = "server"), allow(dead_code, unused_imports))]
 
-// The simulator names the library as the tests do.
-#[cfg(feature = "simulation")]
+// The simulator and the scripted server name the library as the tests do.
+#[cfg(any(test, feature = "simulation"))]
 extern crate self as balsa;
 
 // Imports run down only, in the order of this list; `tests/tidy.rs` holds it. The way of one append through them, and
@@ -73,6 +73,10 @@ pub mod state;
 #[cfg(all(feature = "replicas", not(planted)))]
 #[doc(hidden)]
 pub mod storage;
+
+#[cfg(all(test, not(madsim)))]
+#[path = "../tests/support/stand_in/mod.rs"]
+mod stand_in;
 
 // The simulator's build takes the modules from a copy that has its probes in them: see `simulation/probes/patch.rs`.
 #[cfg(planted)]

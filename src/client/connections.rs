@@ -381,4 +381,58 @@ mod tests {
         assert_eq!(connections.servers(), ["a:1", "b:1", "c:1"]);
         assert!(matches!(Connections::new(vec![], Duration::ZERO, None), Err(ClientError::BadAddress { .. })));
     }
+
+    #[test]
+    fn a_server_that_failed_is_passed_over_for_300_ms_and_its_routes_with_it() {
+        let connections = connections(&["a:1", "b:1"]);
+        connections.learn_leader("t", 0, &leader(5, "a:1"));
+        let (began, time) = (Instant::now(), Duration::from_millis(300));
+        connections.shun("a:1");
+        assert!((began + time..=Instant::now() + time).contains(&connections.lock().shunned_until["a:1"]));
+        let choice_until = |until| {
+            connections.lock().shunned_until.insert("a:1".into(), until);
+            (connections.leader_of("t", 0), connections.any_server(None))
+        };
+        assert_eq!(choice_until(began + Duration::from_secs(3_600)), (None, "b:1".into()));
+        assert_eq!(connections.any_server(Some("b:1")), "a:1");
+        assert_eq!(choice_until(began), (Some("a:1".into()), "a:1".into()));
+    }
+
+    #[test]
+    fn the_turn_moves_on_from_the_server_that_failed_and_only_a_fault_of_its_own_shuns_it() {
+        use crate::client::Reason::{NoLeader, ShuttingDown};
+        let connections = connections(&["a:1", "b:1", "c:1"]);
+        for (failed, reason, turn, shunned) in
+            [("b:1", NoLeader, 0, 0), ("a:1", NoLeader, 1, 0), ("b:1", ShuttingDown, 2, 1), ("c:1", NoLeader, 0, 1)]
+        {
+            connections.turn_from(failed, &ClientError::refusal(reason, String::new(), 0, 0));
+            let known = connections.lock();
+            assert_eq!((known.turn, known.shunned_until.len()), (turn, shunned), "{failed}");
+        }
+    }
+
+    #[test]
+    fn one_caller_in_each_interval_asks_who_leads_a_topic() {
+        let (connections, hour) = (connections(&["a:1"]), Duration::from_secs(3_600));
+        let asks = [("t", hour), ("t", hour), ("u", hour), ("t", Duration::ZERO)];
+        assert_eq!(asks.map(|(topic, every)| connections.takes_turn_to_ask(topic, every)), [true, false, true, true]);
+        connections.forget_topic("t");
+        assert_eq!(["t", "u"].map(|topic| connections.takes_turn_to_ask(topic, hour)), [true, false]);
+    }
+
+    #[tokio::test]
+    async fn whoever_hears_late_of_a_failed_attempt_leaves_a_later_one_alone() {
+        let connections = connections(&["a:1"]);
+        let (fail, failed) = tokio::sync::oneshot::channel::<()>();
+        let first = failed.map(|_| Err(ClientError::Closed)).boxed().shared();
+        connections.lock().attempts.insert("a:1".into(), first.clone());
+        let mut late = std::pin::pin!(connections.channel("a:1"));
+        assert!(futures::poll!(&mut late).is_pending() && connections.are_under_way());
+        drop(fail);
+        assert!(first.clone().await.is_err() && !connections.are_under_way());
+
+        connections.lock().attempts.insert("a:1".into(), std::future::pending().boxed().shared());
+        assert!(late.await.is_err() && connections.are_under_way());
+        assert!(connections.lock().shunned_until.is_empty());
+    }
 }

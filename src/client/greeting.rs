@@ -129,4 +129,14 @@ mod tests {
         let (connected, _half_open) = tokio::join!(connect(endpoint, None), closing);
         assert_eq!(connected.unwrap_err(), "it closed the connection without a word: no Balsa answers there");
     }
+
+    #[tokio::test]
+    async fn a_program_that_resets_the_connection_is_no_server_either() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();
+        // A socket that is closed with bytes unread resets its connection.
+        let resetting = async { tokio::io::AsyncReadExt::read_u8(&mut listener.accept().await.unwrap().0).await };
+        let (connected, _) = tokio::join!(connect(endpoint, None), resetting);
+        assert_eq!(connected.unwrap_err(), "it closed the connection without a word: no Balsa answers there");
+    }
 }

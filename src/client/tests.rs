@@ -1,6 +1,10 @@
 //! The client against a server that loses answers, refuses, and breaks streams on purpose. The server's log is a model
 //! of a partition: dense offsets, sessions that recognise a repetition and refuse a gap.
 
+mod errors;
+mod internal;
+mod tries;
+
 use super::*;
 use crate::batch::{records, split, stamp, validate, BatchBuilder, RecordRef};
 use crate::common::limits::BATCH_BYTES_MAX;

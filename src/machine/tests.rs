@@ -1,9 +1,11 @@
 //! The rules of a machine's log, without a cluster. `examples/ledger` has the tests with nodes, real and simulated.
 
 mod calls;
+mod cluster;
 mod copies;
 mod faults;
 mod formats;
+mod http;
 mod stage;
 
 use super::applier::{Applier, Step};
@@ -315,4 +317,23 @@ fn a_checkpoint_keeps_32_reports_and_the_first_two_that_are_equal_among_them() {
     };
     assert_eq!((0..40).fold(None, |_, copy| Some(report(copy, copy))), Some((32, 0, false)));
     assert_eq!([report(40, 8), report(41, 8)], [(32, 2, true); 2]);
+}
+
+#[test]
+fn a_snapshot_is_shared_once_and_the_next_may_begin_where_it_did() {
+    let mut story = Story::default();
+    let (first, second) = (story.checkpoint(), story.checkpoint());
+    for (checkpoint, from, counts) in [(first, 10, (first, 10)), (first, 11, (first, 10)), (second, 10, (second, 10))] {
+        ["one", "two"].into_iter().for_each(|copy| story.report(checkpoint, copy, "a", true));
+        story.noted(Note::Shared { checkpoint, digest: "a".into(), from });
+        assert_eq!(story.books.checkpoints.shared.map(|shared| (shared.checkpoint, shared.from)), Some(counts));
+    }
+}
+
+#[test]
+fn a_program_says_whether_it_is_too_old_or_too_new_for_a_log() {
+    let refusal = |version| Applier::<Sum<2, 3>>::default().take(Entry::Note(Note::Version(version))).unwrap_err();
+    let too_new = "version 1 holds at offset 0; this program knows 2 to 3: it needs a snapshot of one of these";
+    let too_old = "version 4 holds at offset 0; this program knows 2 to 3: run a newer one";
+    assert_eq!([1, 4].map(|version| refusal(version).to_string()), [too_new, too_old]);
 }

@@ -620,3 +620,6 @@ fn as_open(error: ClientError) -> ClientError {
         other => ClientError::AfterFailure { first: other.to_string(), outcome: open },
     }
 }
+
+#[cfg(all(test, not(madsim)))]
+mod tests;

@@ -285,4 +285,24 @@ mod tests {
         let _ = std::fs::remove_dir_all(&dir);
         assert!(refusal.is_some_and(|why| why.contains("were written")));
     }
+
+    #[test]
+    fn entry_and_state_have_their_golden_bytes_and_no_other_form_is_read() {
+        let sealed = |key: &[u8], bytes: &[u8]| [bytes, &crc32c::crc32c(&[key, bytes].concat()).to_le_bytes()].concat();
+        let entry = b"\x01\x01\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0";
+        let deleted = Stored { deleted: true, ..stored("") };
+        assert_eq!(deleted.encode(b"key"), sealed(b"key", entry));
+        let read = |bytes| Stored::decode(b"key", &sealed(b"key", bytes));
+        assert_eq!([read(&entry[..]), read(&entry[..20])], [Some(deleted), None]);
+
+        let partition = b"\x01\0\0\0\x06\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0";
+        let bytes = [&[1][..], &4_u64.to_le_bytes(), &5_u128.to_le_bytes(), partition].concat();
+        let state =
+            State { partitions: [(6, Span { from: Offset(2), next: Offset(3) })].into(), entries: 4, digest: 5 };
+        assert_eq!(state.encode(), sealed(b"", &bytes));
+        for other in [[&[2][..], &bytes[1..]].concat(), [&bytes[..], &[0]].concat(), bytes[..bytes.len() - 1].to_vec()]
+        {
+            assert_eq!(State::decode(&sealed(b"", &other)), None);
+        }
+    }
 }

@@ -205,3 +205,52 @@ fn a_write_is_due_sooner_where_somebody_hears_of_it_and_not_behind_the_last() {
     table.apply(&chunk(0, 100_000, 1, "a=2")).unwrap();
     assert_eq!(is_full(&table), [true, true]);
 }
+
+#[test]
+fn only_databases_are_removed_from_a_views_folder() {
+    let dir = ViewsDir::new("foreign");
+    let folders = dir.take("id", "d");
+    for name in ["0123456789abcdef-1", "0123456789abcde-2", "0123456789abcdeg-3", "0123456789abcdef-x"] {
+        fs::create_dir(dir.0.join("t/---v").join(name)).unwrap();
+    }
+    folders.settle(false).unwrap();
+    assert_eq!(dir.databases(), ["2", "3", "x"]);
+}
+
+#[test]
+fn a_view_belongs_to_one_at_a_time_and_a_folder_that_can_not_be_made_is_named() {
+    let dir = ViewsDir::new("taken");
+    let (_held, folder) = (dir.take("id", "d"), dir.0.join("t/---v"));
+    let taken = |dir: &std::path::Path| Folders::take(dir, "t", "other", "../v", "other").err();
+    assert!(matches!(taken(&dir.0), Some(ViewError::InUse(path)) if path == folder));
+    assert!(
+        matches!(taken(&folder.join("lock")), Some(ViewError::Files(path, _)) if path == folder.join("lock/t/---v"))
+    );
+}
+
+#[test]
+fn the_newest_database_is_that_with_the_highest_number_and_a_damaged_one_is_built_anew() {
+    let dir = ViewsDir::new("numbers");
+    let folders = dir.take("id", "d");
+    let what = &blake3::hash(b"id\0d").to_hex()[..16];
+    for number in ["9", "10", "2", "7.kept", "8.kept"] {
+        fs::create_dir(dir.0.join(format!("t/---v/{what}-{number}"))).unwrap();
+    }
+    assert_eq!(folders.open(&[(0, Offset(0))].into(), false).unwrap().1.as_deref(), Some("it is empty"));
+    folders.settle(false).unwrap();
+    assert_eq!(dir.databases(), ["11", "7.kept", "8.kept"]);
+}
+
+#[test]
+fn a_database_that_is_about_to_be_closed_is_waited_for() {
+    let dir = ViewsDir::new("closing");
+    let mut held = Store::open(&dir.0).unwrap();
+    held.write(std::iter::empty(), State::default()).unwrap();
+    std::thread::scope(|scope| {
+        let opening = scope.spawn(|| Store::open(&dir.0).err());
+        // The outcome is the same if the other thread comes later.
+        std::thread::park_timeout(std::time::Duration::from_millis(50));
+        drop(held);
+        assert_eq!(opening.join().unwrap(), None);
+    });
+}

@@ -1,7 +1,6 @@
-//! What copies leave for each other and for people: records, pieces of snapshots, and the answers over HTTP.
+//! What copies leave for each other and for people: records, and pieces of snapshots.
 
 use super::stage::{Plain, Stage, TOPIC_ID};
-use crate::common::dial;
 use crate::common::ids::{Offset, TimestampMs};
 use crate::machine::applier::Applier;
 use crate::machine::record::{session_of, Call, CallId, Entry, Note, Report, Unsent};
@@ -10,9 +9,6 @@ use crate::machine::snapshot::{difference, digest, short, Head, Snapshot};
 use crate::machine::surroundings::Topic;
 use crate::machine::{At, MachineOptions, StateMachine};
 use serde::{Deserialize, Serialize};
-use serde_json::{json, Value};
-use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 #[test]
 fn records_have_their_golden_text() {
@@ -102,47 +98,4 @@ async fn snapshots_are_put_together_from_pieces_that_come_twice_or_mixed_and_tho
         world.append(Topic::Snapshots, pieces[piece].batch.clone()).await.unwrap();
     }
     assert_eq!(Vec::from_iter(shelf::all(world).await.unwrap().iter().map(|it| it.head.offset)), [9, 5]);
-}
-
-async fn ask(address: &str, request: &str, body: &str) -> (u16, Value) {
-    let (mut stream, mut answer) = (dial::stream(address, Duration::from_secs(60), None).await.unwrap(), String::new());
-    let head = format!("{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\ncontent-length: {}", body.len());
-    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).await.unwrap();
-    stream.read_to_string(&mut answer).await.unwrap();
-    (answer[9..12].parse().unwrap(), serde_json::from_str(answer.split_once("\r\n\r\n").unwrap().1).unwrap())
-}
-
-#[tokio::test]
-async fn a_copy_tells_its_status_and_the_age_of_an_answer_over_http_until_it_stops() {
-    let (stage, listener) = (Stage::default(), tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap());
-    let (copy, address) =
-        (stage.copy::<Plain>("a", MachineOptions::default()), listener.local_addr().unwrap().to_string());
-    let serving = tokio::spawn(async move { copy.serve(listener, |sum, _| Some(json!(sum.0))).await });
-    assert_eq!(ask(&address, "POST /call?", "5").await, (200, json!({"offset": 1, "reply": 5})));
-    let status = json!({
-        "copy": "a", "offset": 2, "version": 1, "oldest_version_needed": null, "copies": [], "agreed_at": null,
-        "disputed_at": null, "trouble": null,
-    });
-    assert_eq!(ask(&address, "GET /status", "").await, (200, status));
-
-    stage.change(|world| world.is_down = true);
-    stage.pass(3).await;
-    assert_eq!(ask(&address, "GET /query/sum?stale", "").await, (200, json!({"answer": 5, "age_ms": 3_000})));
-    // Neither body is a command that fits, and only the second is beyond what is read at all.
-    let [padded, too_long] = [0, 1].map(|more| format!("x{}", " ".repeat((1 << 20) - 1 + more)));
-    for (request, body, status, kind, may_have_happened) in [
-        ("GET /query/sum", "", 503, "cluster", false),
-        ("POST /call", "1000000", 413, "too-large", false),
-        ("POST /call", &padded, 400, "not-understood", false),
-        ("POST /call", &too_long, 413, "too-large", false),
-        ("POST /call", "13", 504, "panicked", true),
-    ] {
-        let (answered, body) = ask(&address, request, body).await;
-        assert_eq!(
-            (answered, &body["kind"], &body["may_have_happened"]),
-            (status, &json!(kind), &json!(may_have_happened))
-        );
-        assert!(body["error"].is_string());
-    }
-    assert_eq!(serving.await.unwrap().to_string(), "the machine panicked at offset 2: bad luck");
 }

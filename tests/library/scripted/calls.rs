@@ -333,3 +333,44 @@ async fn whoever_is_refused_for_the_moment_pauses_before_asking_again() {
     let counts = calls.map(|call| server.asked(call).len() as u128);
     assert!(counts.iter().all(|count| *count <= 6 + began.elapsed().as_millis() / 30), "{counts:?}");
 }
+
+#[tokio::test]
+async fn each_silence_triples_the_time_for_a_read_and_what_must_not_be_repeated_waits_to_the_end() {
+    let server = StandIn::start("Tail: hang | hang | hang | tail=5\nDeleteTopic: hang").await;
+    let hasty = ClientOptions { attempt_timeout: Duration::from_millis(10), ..patient() };
+    let began = std::time::Instant::now();
+    client_of(&[&server], hasty.clone()).tail("t", 0, false).await.unwrap();
+    assert!(began.elapsed() >= Duration::from_millis(10 + 30 + 90));
+
+    let (began, timeout) = (std::time::Instant::now(), Duration::from_millis(100));
+    in_time(client_of(&[&server], ClientOptions { timeout, ..hasty }).delete_topic("t")).await.unwrap_err();
+    assert!(began.elapsed() >= timeout && server.asked("DeleteTopic").len() <= 1);
+}
+
+#[tokio::test]
+async fn a_call_tries_for_its_time_where_nobody_listens_or_nobody_has_a_majority() {
+    let closed = tokio::net::TcpSocket::new_v4().unwrap();
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let alone = StandIn::start("Trim: refuse NO_QUORUM").await;
+    let unreachable_timeout = Duration::from_millis(50);
+    for (address, reason) in [(closed.local_addr().unwrap().to_string(), None), (alone.address, Some(Reason::NoQuorum))]
+    {
+        let options = ClientOptions { timeout: 2 * TIMEOUT, unreachable_timeout, ..patient() };
+        let (client, began) =
+            (balsa::client::Client::connect(vec![address], options).unwrap(), std::time::Instant::now());
+        let error = in_time(client.trim("t", 0, Offset(1))).await.unwrap_err();
+        assert_eq!((error.reason(), error.outcome()), (reason, Outcome::DidNotHappen));
+        assert!(began.elapsed() >= unreachable_timeout);
+    }
+}
+
+#[tokio::test]
+async fn a_leader_that_fails_is_left_for_another_server_though_nobody_names_one() {
+    for failure in ["break", "refuse SHUTTING_DOWN"] {
+        let leader = StandIn::start(&format!("Tail: {failure}")).await;
+        let (_, client) = scripted(&format!("Tail: tail=1 leader={{address={}}} | tail=2", leader.address)).await;
+        for tail in [1, 2] {
+            assert_eq!(in_time(client.tail("t", 0, false)).await.unwrap().tail, Offset(tail));
+        }
+    }
+}

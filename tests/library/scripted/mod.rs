@@ -1,6 +1,7 @@
 //! What the client does with each answer and each failure, against [scripted servers](crate::stand_in).
 
 mod calls;
+mod fields;
 mod keys;
 mod producer;
 mod subscription;

@@ -137,3 +137,58 @@ async fn a_subscription_reads_the_partitions_that_it_names_and_says_whether_more
     assert!(!subscription.has_ready());
     assert!(server.asked("Read").iter().all(|it| it == "Read topic=t partition=1 offset=0"));
 }
+
+#[tokio::test]
+async fn a_stale_subscription_asks_no_majority_for_its_start_nor_for_its_records() {
+    for (from, offset) in [(ReadFrom::Earliest, 3), (ReadFrom::Latest, 9)] {
+        for (stale, flag) in [(false, ""), (true, " stale=true")] {
+            let (server, client) = scripted(&format!("{TOPIC}\nTail: start=3 tail=9\nRead: -")).await;
+            assert!(read(&client, SubscriptionOptions { from, stale, ..Default::default() }).await.is_empty());
+            let expected = [format!("Tail topic=t{flag}"), format!("Read topic=t offset={offset}{flag}")];
+            assert_eq!(server.asked("topic=t"), expected);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_start_that_is_trimmed_again_and_again_is_given_up_and_so_is_what_is_no_stream_of_records() {
+    let (server, client) = scripted(&format!("{TOPIC}\nRead: refuse OFFSET_TRIMMED")).await;
+    assert_eq!(read(&client, following(1)).await, ["OffsetTrimmed"]);
+    assert_eq!(server.asked("Read").len(), 9);
+    server.on("Read: batches=[{timestamp_ms=1}]");
+    assert_eq!(read(&client, following(1)).await, ["failure"]);
+}
+
+#[tokio::test]
+async fn a_term_that_is_500_higher_hints_at_a_recovery_and_one_less_at_elections() {
+    for (term, expected) in [(5, "b"), (504, "b"), (505, "Corruption")] {
+        let (_, client) = scripted(&format!(
+            r#"{TOPIC}
+            Read: refuse CORRUPTION
+            Read follow=true: batches=[{{batch="0@5: a"}}] ; batches=[{{batch="1@{term}: b"}}]"#
+        ))
+        .await;
+        assert_eq!(read(&client, following(2)).await, ["a", expected], "{term}");
+    }
+}
+
+#[tokio::test]
+async fn answers_that_were_read_ahead_are_at_hand_and_name_the_leader_for_later_calls() {
+    let leader = StandIn::start("Tail: tail=7").await;
+    let named = format!("leader={{node=2 term=9 address={}}}", leader.address);
+    let (_, client) = scripted(&format!("{TOPIC}\nRead: {named} batches=[{{batch=\"0@1: a\"}}] ; hang")).await;
+    let subscription = Subscription::open(&client, "t", following(2)).await.unwrap();
+    crate::support::wait_until("the first answer", || async { subscription.has_ready().then_some(()) }).await;
+    assert_eq!(client.tail("t", 0, false).await.unwrap().tail, Offset(7));
+}
+
+#[tokio::test]
+async fn a_reader_and_a_watch_of_the_catalog_leave_a_server_that_fails_them() {
+    for failure in ["refuse NO_LEADER", "- ; break"] {
+        let failing = StandIn::start(&format!("{TOPIC}\nRead: {failure}\nWatchCatalog: {failure}")).await;
+        let well = StandIn::start("Read: batches=[{batch=\"0@1: a\"}]\nWatchCatalog: revision=6 synced=true").await;
+        let client = || client_of(&[&failing, &well], patient());
+        assert_eq!(read(&client(), following(1)).await, ["a"]);
+        assert_eq!(in_time(client().watch_catalog(balsa::ids::Revision::ZERO).next()).await.unwrap().0 .0, 6);
+    }
+}

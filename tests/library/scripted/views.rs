@@ -137,3 +137,39 @@ async fn a_view_whose_reader_fails_goes_on_behind_its_last_record_and_one_that_s
     assert_eq!((entries(&view), view.standing().partitions[0].1.next.0), (vec!["a=>123".into()], 3));
     assert_eq!(in_time(view.list(b"", |_, _| true).unwrap().next()).await, None);
 }
+
+#[tokio::test]
+async fn a_view_is_built_anew_on_request_or_behind_a_trim_and_only_then_is_the_old_one_kept() {
+    let (dir, (server, client)) = (Scratch::new("view-anew"), scripted(TOPIC).await);
+    server.on("Read offset=5: batches=[{batch=\"5@1: a=5\"}] ; hang");
+    let trimmed = "partition 0 was trimmed to offset 5; the view had seen it to 4";
+    for (tail, anew, why, value, databases) in [
+        ("tail=4", false, None, "2", "1"),
+        ("tail=4", false, None, "2", "1"),
+        ("tail=4", true, None, "2", "2"),
+        ("start=5 tail=6", false, Some(trimmed), "5", "2.kept 3"),
+    ] {
+        server.on(&format!("Tail: {tail}"));
+        let mut options = ViewOptions::new(&dir.0);
+        options.anew |= anew;
+        let view = View::open(&client, "t", Newest, options).await.unwrap();
+        in_time(view.reach_end()).await.unwrap();
+        assert_eq!((view.built_anew(), view.get(b"a").unwrap().unwrap().value), (why, value.into()));
+        view.close().await;
+        let names = std::fs::read_dir(dir.0.join("t/newest")).unwrap().map(|entry| entry.unwrap().file_name());
+        let mut numbers = Vec::from_iter(names.filter_map(|name| Some(name.to_str()?.split_once('-')?.1.to_owned())));
+        numbers.sort();
+        assert_eq!(numbers.join(" "), databases);
+    }
+    assert!(server.asked("stale=true").is_empty());
+}
+
+#[tokio::test]
+async fn a_view_of_a_topic_that_is_not_listed_is_refused_in_the_servers_words() {
+    let (dir, (_, client)) =
+        (Scratch::new("view-unknown"), scripted(&format!("{TOPIC}\nDescribeTopic: refuse UNKNOWN_TOPIC")).await);
+    let opened = View::open(&client, "u", Newest, ViewOptions::new(&dir.0)).await;
+    assert!(
+        matches!(opened, Err(ViewError::Client(error)) if error.reason() == Some(balsa::client::Reason::UnknownTopic))
+    );
+}

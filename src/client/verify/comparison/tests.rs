@@ -233,3 +233,13 @@ fn entries_differ_at_their_first_record_that_does_and_else_at_their_start() {
         assert_eq!([first_difference(&entry, &other), first_difference(&other, &entry)], [Offset(offset); 2]);
     }
 }
+
+#[test]
+fn what_lies_behind_damage_is_read_even_if_no_replica_has_what_is_between() {
+    let rotten = |at, next| Fake { damage: Some((at, next)), ..Fake::of(50) };
+    let (first, second) = (rotten(10, 20), rotten(30, 40));
+    let answer = |_, stretch: Stretch, _| Ok(if stretch.after.0 < 20 { &first } else { &second }.answer(stretch));
+    let told = comparison(1, answer).into_replicas().remove(0);
+    let rot = Finding::Damaged { reason: "rot".into() };
+    assert_eq!((found(&told), offsets(&told), &told.skipped), (vec![(8, &rot), (28, &rot)], 0..50, &None));
+}

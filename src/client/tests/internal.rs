@@ -1,0 +1,175 @@
+//! What only nodes, commands and state machines ask of the client, against a scripted server.
+
+use crate::client::Outcome::{DidNotHappen, MayHaveHappened};
+use crate::client::{Client, ClientError, ClientOptions, JoinRequest, LogPiece, Subscription, SubscriptionOptions};
+use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId};
+use crate::common::tls::TlsMode;
+use crate::common::wire;
+use crate::stand_in::StandIn;
+use std::sync::Arc;
+use std::time::Duration;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+async fn scripted(rules: &str) -> (StandIn, Client) {
+    let (server, timeout) = (StandIn::start(rules).await, PATIENCE);
+    let options = ClientOptions { timeout, attempt_timeout: timeout, connect_timeout: timeout, ..Default::default() };
+    let client = Client::connect(vec![server.address.clone()], options).unwrap();
+    (server, client)
+}
+
+async fn until(holds: impl Fn() -> bool) {
+    let began = std::time::Instant::now();
+    while !holds() {
+        assert!(began.elapsed() < PATIENCE, "it never holds");
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
+fn joining() -> JoinRequest {
+    JoinRequest {
+        node: NodeId(4),
+        incarnation: Incarnation(*b"this incarnation"),
+        former: Some(Incarnation(*b"that incarnation")),
+        client_address: "clients".into(),
+        peer_address: "peers".into(),
+        version: "1.2.3".into(),
+        tls_nodes: TlsMode::Only,
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_joins_is_given_a_place_or_a_level_to_come_to() {
+    let (server, client) =
+        scripted("Join: level=2 replica=7 revision=9 peer_address=p | level=3 | replica=8 | peer_address=p").await;
+    for expected in [(2, 7, 9, "p"), (3, 0, 0, ""), (0, 8, 0, "")] {
+        let it = client.join(&joining()).await.unwrap();
+        assert_eq!((it.level.0, it.replica.0, it.revision.0, &*it.peer_address), expected);
+    }
+    let error = client.join(&JoinRequest { former: None, tls_nodes: TlsMode::Off, ..joining() }).await.unwrap_err();
+    assert_eq!(
+        (&*error.to_string(), error.outcome()),
+        ("bad answer from p: it gives the node no place", MayHaveHappened)
+    );
+    let (who, place) =
+        ("Join node=4 incarnation=\"this incarnation\"", "client_address=clients peer_address=peers version=1.2.3");
+    let expected = [format!("{who} former=\"that incarnation\" {place} tls_nodes=2"), format!("{who} {place}")];
+    assert_eq!(server.asked("Join")[2..], expected);
+}
+
+#[tokio::test]
+async fn a_log_is_copied_from_the_chosen_server_until_that_fails() {
+    let chosen = StandIn::start("CopyLog: piece=chosen | piece=chosen | refuse NO_LEADER").await;
+    let (any, client) = scripted("CopyLog: piece=any").await;
+    let (mut at, frames) = (Some(chosen.address.clone()), LogPiece::Frames { from: LogIndex(3), end: LogIndex(9) });
+    for (piece, from) in [(LogPiece::Newest, "chosen"), (LogPiece::Oldest, "chosen"), (frames, "any"), (frames, "any")]
+    {
+        assert_eq!(client.copy_log(&mut at, GroupId(5), piece).await.unwrap(), from);
+        assert_eq!(at.is_some(), from == "chosen");
+    }
+    let of_frames = "CopyLog group=5 frames={from=3 end=9}";
+    assert_eq!(chosen.asked(""), ["CopyLog group=5", "CopyLog group=5 oldest=true", of_frames]);
+    assert_eq!(any.asked(""), [of_frames; 2]);
+
+    let range = Some(wire::IndexRange { from: 3, end: 9 });
+    let piece_of = |(oldest, frames)| LogPiece::from(&wire::CopyLogRequest { group: 5, oldest, frames });
+    assert_eq!(
+        [(false, None), (true, None), (true, range)].map(piece_of),
+        [LogPiece::Newest, LogPiece::Oldest, frames]
+    );
+}
+
+#[tokio::test]
+async fn an_older_server_has_no_backups_and_no_sizes() {
+    let (server, client) = scripted(
+        "CopyLog: status 12 | refuse CORRUPTION
+         MeasureTopics: status 12 | refuse CORRUPTION | topics=[{name=a records=1} {name=b silent_partitions=1} {name=c records=3}]",
+    )
+    .await;
+    let copied = async || client.copy_log(&mut None, GroupId(5), LogPiece::Newest).await.unwrap_err().to_string();
+    let older = format!("the node at {} runs a version without backups; upgrade all nodes first", server.address);
+    assert_eq!([copied().await, copied().await], [&*older, "refused"]);
+    for expected in [Some("".to_owned()), None, Some("a=1 c=3 ".to_owned())] {
+        let sizes = client.topic_sizes().await.ok();
+        let sizes = sizes.map(|all| {
+            String::from_iter(all.iter().map(|(name, size)| [name, "=", &size.records.to_string(), " "].concat()))
+        });
+        assert_eq!(sizes, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_change_of_rights_and_a_recovery_are_never_asked_for_twice() {
+    let (server, client) = scripted("").await;
+    let (harmful, harmless, read) = ((1, MayHaveHappened), (2, MayHaveHappened), (2, DidNotHappen));
+    macro_rules! check {
+        ($request:literal, $call:expr, $expected:expr) => {
+            server.forget_requests();
+            server.on(concat!($request, ": break | refuse INVALID_ARGUMENT"));
+            let (outcome, (times, expected)) = ($call.await.err().expect($request).outcome(), $expected);
+            assert_eq!((server.asked(""), outcome), (vec![$request.to_owned(); times], expected));
+        };
+    }
+    check!("ChangeAccess", client.change_access(&[]), harmful);
+    check!("RecoverPartition topic=t partition=2 group=7", client.recover_partition(("t", 2), 7), harmful);
+    check!("ListAccounts read_through=3", client.accounts(3), harmless);
+    check!("RecoverPartition topic=t partition=2", client.recover_partition(("t", 2), 0), read);
+    check!("DescribeAccess", client.describe_access(), read);
+    check!("IssueToken lasts_ms=70", client.issue_token(70), read);
+    check!("ListRefusals", client.refusals(), read);
+    check!("MeasureTopics", client.topic_sizes(), read);
+    check!("Status", client.tls_of_nodes(), read);
+    check!("CopyLog group=5", client.copy_log(&mut None, GroupId(5), LogPiece::Newest), read);
+    server.on("Join: break | replica=1");
+    client.join(&joining()).await.unwrap();
+}
+
+#[tokio::test]
+async fn damage_is_looked_for_in_one_replica_alone() {
+    let kept = "first_index=2 end_index=5 hash=$HASH results=$HASH";
+    let (server, client) = scripted(&format!(
+        "Status: nodes=[{{id=1 address=$HERE}} {{id=2 address=$HERE}}]
+         DescribeTopic: name=t partitions=[{{replicas=[1 2]}} {{partition=1 replicas=[1 2]}}]
+         Verify: {kept}
+         Verify through_index=4: {kept} through_index=4
+         Verify partition=1 through_index=4: {kept} damage={{reason=rot}}"
+    ))
+    .await;
+    let damage_in = async |partition| client.verify(Some("t")).await.unwrap().damage_in(partition, NodeId(2)).await;
+    assert_eq!([damage_in(0).await, damage_in(1).await], [None, Some("rot".to_owned())]);
+    assert_eq!(server.asked("Verify").len(), 4);
+}
+
+#[tokio::test]
+async fn the_reader_of_a_dropped_subscription_ends_whatever_its_server_does() {
+    for read in ["refuse NO_LEADER", "- ; hang", r#"batches=[{batch="0@1: a"}] ; hang"#] {
+        let (_, client) = scripted(&format!(
+            "DescribeTopic: partitions=[{{}}]\nListTopics: topics=[{{name=t id=i}}]\nTail: -\nRead: {read}"
+        ))
+        .await;
+        let silence = if read.starts_with('-') { Duration::from_millis(10) } else { 2 * PATIENCE };
+        let options = SubscriptionOptions { follow: true, silence, ..SubscriptionOptions::default() };
+        drop(Subscription::open_pinned(&client, "t", "i", options).await.unwrap());
+        until(|| Arc::strong_count(&client.shared) == 1).await;
+    }
+}
+
+#[tokio::test]
+async fn a_machines_reader_pauses_behind_a_refusal() {
+    let (server, client) = scripted("DescribeTopic: partitions=[{}]\nTail: -\nRead: refuse OVERLOADED").await;
+    let began = std::time::Instant::now();
+    let options = SubscriptionOptions { follow: true, silence: PATIENCE, ..SubscriptionOptions::default() };
+    let _reading = Subscription::open_pinned(&client, "t", "i", options).await.unwrap();
+    until(|| server.asked("Read").len() >= 6).await;
+    assert!(began.elapsed() >= Duration::from_millis(5 + 10 + 20 + 30 + 30));
+}
+
+#[tokio::test]
+async fn a_server_that_is_late_for_its_first_word_was_asked_nothing() {
+    let mute = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (address, (_, client)) = (mute.local_addr().unwrap().to_string(), scripted("").await);
+    let call = |_| async { Ok(tonic::Response::new(())) };
+    let error = client.attempt(&address, Duration::from_millis(20), call, std::future::ready(())).await.unwrap_err();
+    assert!(matches!(&error, ClientError::Unreachable { tried } if tried[0].0 == address), "{error}");
+    assert!(error.to_string().contains("no Balsa answers there"), "{error}");
+}
