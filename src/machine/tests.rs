@@ -337,3 +337,11 @@ fn a_program_says_whether_it_is_too_old_or_too_new_for_a_log() {
     let too_old = "version 4 holds at offset 0; this program knows 2 to 3: run a newer one";
     assert_eq!([1, 4].map(|version| refusal(version).to_string()), [too_new, too_old]);
 }
+
+#[test]
+fn a_note_of_the_version_that_holds_is_no_change() {
+    let mut story = Story::default();
+    story.checkpoint();
+    story.noted(Note::Version(1));
+    assert!(!story.books.checkpoints.is_wanted());
+}

@@ -221,4 +221,19 @@ mod tests {
         let pause = |seconds| Standing { asked: Moment::now(), time: Duration::from_secs(seconds) }.pause().as_millis();
         assert_eq!([2, 600].map(pause), [100, 1_000]);
     }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn a_lease_in_doubt_is_asked_about_at_once_and_counts_anew_from_that_question() {
+        let server = crate::stand_in::StandIn::start("LeaseKeepAlive: ID=5 TTL=3600").await;
+        let client = Client::connect(vec![server.address.clone()], Default::default()).unwrap();
+        let (began, time) = (Moment::now(), Duration::from_secs(3_600));
+        let doubtful = Standing { asked: Moment { wall: TimestampMs(0), ..began }, time };
+        let (sender, mut standing) = watch::channel(Some(doubtful));
+        tokio::spawn(renew(client, 5, doubtful, sender));
+        tokio::time::timeout(Duration::from_secs(60), standing.changed()).await.unwrap().unwrap();
+        let renewed = standing.borrow().expect("it is not lost");
+        assert!(renewed.asked.up >= began.up && !renewed.is_doubtful(Moment::now()) && renewed.time == time);
+        assert!(server.asked("").iter().all(|request| request == "LeaseKeepAlive ID=5"));
+    }
 }

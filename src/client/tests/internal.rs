@@ -173,3 +173,42 @@ async fn a_server_that_is_late_for_its_first_word_was_asked_nothing() {
     assert!(matches!(&error, ClientError::Unreachable { tried } if tried[0].0 == address), "{error}");
     assert!(error.to_string().contains("no Balsa answers there"), "{error}");
 }
+
+#[cfg(feature = "server")]
+#[test]
+fn a_password_and_a_token_become_headers_and_a_name_has_no_colon() {
+    let authority = rcgen::generate_simple_self_signed(vec!["authority".to_owned()]).unwrap().cert.der().to_vec();
+    let pem = base64::Engine::encode(&base64::prelude::BASE64_STANDARD, authority);
+    let pem = format!("-----BEGIN CERTIFICATE-----\n{pem}\n-----END CERTIFICATE-----\n");
+    let tls = crate::client::Tls::trusting(pem.as_bytes()).unwrap();
+    assert_eq!(tls.clone().with_password("ann", "a:b").unwrap().authorization.0.unwrap(), "Basic YW5uOmE6Yg==");
+    assert_eq!(tls.clone().with_token(" t\n").unwrap().authorization.0.unwrap(), "Bearer t");
+    let refused = tls.with_password("a:nn", "b").unwrap_err();
+    assert_eq!(refused.to_string(), "a user's name has no colon; its password is given apart");
+}
+
+#[test]
+fn a_batch_keeps_to_the_bounds_of_both_its_topic_and_this_program() {
+    let topic = |batch_bytes_max| crate::client::Topic::from(wire::Topic { batch_bytes_max, ..Default::default() });
+    assert_eq!([0, 500, 2 << 20].map(|bytes| topic(bytes).batch_bytes_allowed()), [1 << 20, 500, 1 << 20]);
+}
+
+#[tokio::test]
+async fn each_node_is_told_with_its_own_tls_if_it_has_answered() {
+    let (_, client) = scripted("Status: nodes=[{id=1} {id=2} {id=3}] tls=[{node=3 fault=c} {node=1 fault=a}]").await;
+    let faults = client.tls_of_nodes().await.unwrap().into_iter().map(|(node, tls)| (node, tls.map(|tls| tls.fault)));
+    assert_eq!(Vec::from_iter(faults), [(1, Some("a".to_owned())), (2, None), (3, Some("c".to_owned()))]);
+}
+
+#[tokio::test]
+async fn the_others_are_asked_about_a_silent_leader_after_one_attempts_time_and_then_every_200_ms() {
+    let leader = StandIn::start("").await;
+    let led = |term, address: &str| format!("name=t partitions=[{{leader={{term={term} address={address}}}}}]");
+    let other = StandIn::start(&format!("DescribeTopic: {} | {}", led(1, &leader.address), led(2, "$HERE"))).await;
+    let options = ClientOptions { attempt_timeout: Duration::from_millis(50), ..ClientOptions::default() };
+    let client = Client::connect(vec![leader.address.clone(), other.address.clone()], options).unwrap();
+    let began = std::time::Instant::now();
+    tokio::time::timeout(PATIENCE, client.superseded(&leader.address, "t", 0)).await.unwrap();
+    assert!(began.elapsed() >= Duration::from_millis(250) && leader.asked("").is_empty());
+    assert!(other.asked("").iter().all(|request| request == "DescribeTopic name=t"));
+}

@@ -225,3 +225,69 @@ async fn a_call_that_is_given_up_before_it_leaves_is_not_sent() {
     assert!(copy.call(5).now_or_never().is_none());
     assert_eq!(stage.at_once(copy.call(1)).await.unwrap(), 2);
 }
+
+#[tokio::test]
+async fn what_may_have_happened_is_sent_again_after_a_pause_and_a_refusal_that_did_not_is_final() {
+    let (stage, copy) = begun().await;
+    let fail = |outcome| stage.change(|world| world.failures.push_back(refusal(Reason::TimedOut, outcome)));
+    fail(DidNotHappen);
+    assert_eq!(brief(stage.at_once(copy.open_session()).await), Err((ErrorKind::Cluster, DidNotHappen)));
+    fail(MayHaveHappened);
+    let (opened, took) = stage.timed(copy.open_session()).await;
+    assert!(opened.is_ok() && took > Duration::ZERO);
+
+    fail(MayHaveHappened);
+    stage.change(|world| world.deaf.insert("a".into()));
+    let count = async {
+        stage.pass(0).await;
+        let at_first = numbers(&stage).len();
+        stage.pass(1).await;
+        stage.change(|world| world.deaf.clear());
+        (at_first, numbers(&stage).len())
+    };
+    let (called, counts) = tokio::join!(copy.call(5), count);
+    assert_eq!((brief(called), counts), (Ok(6), (2, 3)));
+}
+
+#[tokio::test]
+async fn a_refused_call_says_why() {
+    let stage = Stage::default();
+    let copy = stage.copy::<Sum<1, 1>>("a", MachineOptions::default());
+    for (command, why) in [
+        (1_000_000, "the command is 7 bytes of JSON; its topic allows 6"),
+        (500, "the machine does not know this command in version 1, which holds now"),
+    ] {
+        assert_eq!(stage.at_once(copy.call(command)).await.unwrap_err().to_string(), why);
+    }
+}
+
+#[tokio::test]
+async fn an_upgrade_waits_for_its_note_and_writes_no_second_one() {
+    let stage = Stage::default();
+    stage.at_once(stage.copy::<Sum<1, 1>>("old", MachineOptions::default()).call(1)).await.unwrap();
+    let new = stage.copy::<Sum<1, 2>>("new", MachineOptions::default());
+    stage.at_once(new.catch_up()).await.unwrap();
+    stage.change(|world| world.deaf.insert("new".into()));
+    let hears_again = async {
+        stage.pass(1).await;
+        stage.change(|world| world.deaf.clear());
+    };
+    tokio::join!(new.upgrade(), hears_again).0.unwrap();
+    assert_eq!(stage.entries()[2..], [Entry::Note(Note::Version(2))]);
+}
+
+#[tokio::test]
+async fn a_large_record_travels_alone_and_smaller_ones_fill_a_batch_to_the_last_byte() {
+    let stage = Stage::default();
+    let copy = stage.copy::<Plain>("a", MachineOptions::default());
+    let push = |batch: &mut BatchBuilder, bytes| {
+        let record = Unsent { header: ("h", String::new()), value: vec![0; bytes].into() };
+        crate::machine::writer::push(batch, &record, &*copy.shared.world).unwrap()
+    };
+    assert!(push(&mut BatchBuilder::new(), 2 * BATCH_BYTES));
+    let filled = (0..BATCH_BYTES).filter_map(|bytes| {
+        let mut batch = BatchBuilder::new();
+        (push(&mut batch, 20) && push(&mut batch, bytes)).then(|| batch.build().len())
+    });
+    assert_eq!(filled.max(), Some(BATCH_BYTES));
+}

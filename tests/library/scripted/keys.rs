@@ -201,3 +201,12 @@ async fn a_watch_goes_on_behind_a_cancellation_unless_its_history_is_gone() {
     );
     assert_eq!(server.asked("Watch"), ["Watch create_request={key=a start_revision=4 prev_kv=true} hasleader"; 2]);
 }
+
+#[tokio::test]
+async fn a_watch_whose_streams_end_at_once_pauses_between_them() {
+    let (_, client) =
+        scripted(&format!("Watch: {}events=[{{kv={{key=a}}}}]", "created=true ; break | ".repeat(10))).await;
+    let began = Instant::now();
+    assert_eq!(next_changes(&mut client.keys().watch(KeyRange::one("a"), None)).await, "+a()");
+    assert!(began.elapsed() >= Duration::from_millis(50));
+}

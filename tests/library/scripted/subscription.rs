@@ -192,3 +192,46 @@ async fn a_reader_and_a_watch_of_the_catalog_leave_a_server_that_fails_them() {
         assert_eq!(in_time(client().watch_catalog(balsa::ids::Revision::ZERO).next()).await.unwrap().0 .0, 6);
     }
 }
+
+#[tokio::test]
+async fn the_last_record_is_looked_at_again_alone_and_a_reader_ends_at_its_count() {
+    let (server, client) = scripted(&format!(
+        r#"{TOPIC}
+        Read offset=0: batches=[{{batch="0@5: a b"}}] ; batches=[{{batch="2@1005: c"}} {{batch="3@1005: x"}}] ; break
+        Read offset=1: batches=[{{batch="0@5: a b"}}]"#
+    ))
+    .await;
+    assert_eq!(read(&client, following(3)).await, ["a", "b", "c"]);
+    assert_eq!(
+        server.asked("Read"),
+        ["Read topic=t offset=0 follow=true count_max=3", "Read topic=t offset=1 count_max=1"]
+    );
+}
+
+#[tokio::test]
+async fn records_give_a_reader_its_whole_time_again() {
+    let server = StandIn::start(&format!(
+        r#"{TOPIC}
+        Read offset=0: batches=[{{batch="0@1: a"}}] ; hang
+        Read offset=1: refuse NO_LEADER"#
+    ))
+    .await;
+    let (timeout, silence) = (Duration::from_millis(100), Duration::from_millis(150));
+    let client = client_of(&[&server], ClientOptions { timeout, ..patient() });
+    let options = SubscriptionOptions { from: ReadFrom::Offset(Offset(0)), silence, ..Default::default() };
+    // A busy machine may miss these short times before the first record; then the story is told again.
+    let story = async || {
+        let began = std::time::Instant::now();
+        let mut subscription = Subscription::open(&client, "t", options.clone()).await.ok()?;
+        subscription.next().await?.ok()?;
+        subscription.next().await?.err().map(|_| began.elapsed())
+    };
+    let took = in_time(async {
+        loop {
+            if let Some(took) = story().await {
+                return took;
+            }
+        }
+    });
+    assert!(took.await >= silence + timeout);
+}

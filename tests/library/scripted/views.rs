@@ -173,3 +173,14 @@ async fn a_view_of_a_topic_that_is_not_listed_is_refused_in_the_servers_words() 
         matches!(opened, Err(ViewError::Client(error)) if error.reason() == Some(balsa::client::Reason::UnknownTopic))
     );
 }
+
+#[tokio::test]
+async fn a_view_asks_once_a_second_for_a_partition_that_its_server_does_not_know() {
+    let (dir, (server, client)) = (Scratch::new("view-pauses"), scripted(TOPIC).await);
+    server.on("DescribeTopic: name=t | name=t partitions=[{}]");
+    let began = std::time::Instant::now();
+    let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
+    in_time(view.reach_end()).await.unwrap();
+    assert!(began.elapsed().as_millis() >= 1_000);
+    assert_eq!(server.asked("Read")[0], "Read topic=t offset=0 follow=true");
+}

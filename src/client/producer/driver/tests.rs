@@ -445,3 +445,57 @@ async fn a_record_is_charged_with_key_value_and_headers() {
     let refused = "record makes a batch of 1033 bytes; topic t allows 1000";
     assert_eq!([0, 966, 967].map(charge), [Ok(66), Ok(1_032), Err(refused.into())]);
 }
+
+#[tokio::test]
+async fn whatever_takes_batches_back_has_their_partition_looked_at() {
+    let events: [fn(&mut Bench); 4] = [
+        |bench| bench.driver.look_for_silence(0, Instant::now() + HOUR),
+        |bench| bench.driver.on_described(&Ok(Topic::from(wire::Topic::default()))),
+        |bench| bench.driver.on_link_ended(1, "a:1", &ClientError::Unreachable { tried: vec![] }),
+        |bench| bench.answer(0, 0, not_now("")),
+    ];
+    for event in events {
+        let mut bench = Bench::new(SessionChoice::Anonymous);
+        bench.send(0, 1);
+        bench.learn(0, "b:1");
+        (bench.driver.lanes[0].stalls, bench.driver.lanes[0].dirty) = (3, false);
+        bench.driver.dirty.clear();
+        event(&mut bench);
+        assert_eq!((bench.out(0), bench.lane().stalls, &*bench.driver.dirty), ((0, ""), 0, &[0][..]));
+    }
+}
+
+#[tokio::test]
+async fn an_acknowledgement_ends_the_run_of_failures() {
+    let mut bench = Bench::new(SessionChoice::Anonymous);
+    bench.send(0, 1);
+    bench.answer(0, 0, not_now(""));
+    bench.send(0, 0);
+    assert_eq!(bench.lane().backoff.tries(), 1);
+    bench.answer(0, 0, receipt(0, 1, ""));
+    assert_eq!(bench.lane().backoff.tries(), 0);
+}
+
+#[tokio::test]
+async fn a_batch_is_full_by_bytes_or_records_and_the_driver_is_told_once_of_each_new_or_full_one() {
+    // A batch's header has 61 bytes, and each of these records 7.
+    for (batch_bytes, batch_records, expected) in [
+        (75, 100, [(true, 0), (false, 0), (true, 1), (false, 1)]),
+        (1_000, 3, [(true, 0), (false, 0), (true, 1), (true, 1)]),
+    ] {
+        let shared = Bench::with(ProducerOptions { batch_bytes, batch_records, ..Default::default() }).driver.shared;
+        let put = |partition| shared.put(partition, RecordRef::default(), 1).unwrap();
+        let put_and_look = |()| {
+            let tells = put(0);
+            shared.look(0);
+            (tells, shared.partition_for(None))
+        };
+        assert_eq!([(); 4].map(put_and_look), expected);
+        let first_began = shared.filling(0).full[0].since;
+        assert_eq!(shared.waiting_since(0), Some(first_began));
+        shared.take(0, None).unwrap();
+        shared.take(0, None).unwrap();
+        assert_eq!(shared.partition_for(None), 1, "the batches of another partition do not move records without a key");
+        assert_eq!([(); 4].map(|()| put(1)), [true, false, false, false]);
+    }
+}

@@ -243,3 +243,19 @@ fn what_lies_behind_damage_is_read_even_if_no_replica_has_what_is_between() {
     let rot = Finding::Damaged { reason: "rot".into() };
     assert_eq!((found(&told), offsets(&told), &told.skipped), (vec![(8, &rot), (28, &rot)], 0..50, &None));
 }
+
+#[test]
+fn a_replica_is_asked_only_for_what_it_keeps_and_goes_on_behind_damage_at_its_very_start() {
+    let fakes = [
+        Fake::of(50),
+        Fake { begins: 20, ..Fake::of(50) },
+        Fake { begins: 30, start: 29, damage: Some((31, 40)), ..Fake::of(50) },
+    ];
+    let answer = |at: usize, stretch: Stretch, _| {
+        assert!(stretch.through == LogIndex::ZERO || stretch.after.0 >= fakes[at].begins, "{at}: {stretch:?}");
+        Ok(fakes[at].answer(stretch))
+    };
+    let told = comparison(3, answer).into_replicas();
+    assert_eq!([offsets(&told[0]), offsets(&told[1]), offsets(&told[2])], [0..50, 19..50, 39..50]);
+    assert_eq!(found(&told[2]), [(29, &Finding::Damaged { reason: "rot".into() })]);
+}
