@@ -2,12 +2,13 @@
 //!
 //! All mutants get a little time first, and the survivors more. So a run that ends early has judged most of them.
 
-use crate::modules::module_of;
+use crate::modules::{module_of, Module};
 use crate::plant::{stamp, Mutant};
 use crate::process::{run, Ended};
 use crate::results::{Reach, Results};
 use crate::suites::{command, Suite, Test};
 use crate::Result;
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
@@ -39,16 +40,16 @@ pub struct Hunt {
     pub deadline: Option<Instant>,
 }
 
-fn looks_for(test: &Test, mutant: &Mutant) -> bool {
-    module_of(&mutant.file).is_some_and(|module| {
-        module.suites.contains(&test.suite) && (test.suite != Suite::Unit || test.name.starts_with(module.unit_tests))
-    })
+fn looks_for(test: &Test, module: &Module) -> bool {
+    module.suites.contains(&test.suite) && (test.suite != Suite::Unit || test.name.starts_with(module.unit_tests))
 }
 
 impl Hunt {
     pub fn measure_reach(&self, mutants: &[&Mutant]) -> Result<()> {
         let open = self.open(mutants);
-        let is_needed = |test: &&Test| open.iter().any(|mutant| looks_for(test, mutant));
+        let modules = open.iter().filter_map(|mutant| module_of(&mutant.file));
+        let modules: BTreeMap<&str, &Module> = modules.map(|module| (module.name, module)).collect();
+        let is_needed = |test: &&Test| modules.values().any(|module| looks_for(test, module));
         let new: Vec<&Test> =
             self.tests.iter().filter(is_needed).filter(|test| self.results().reach(test).is_none()).collect();
         println!("{} mutants to look for; {} tests run once without one", open.len(), new.len());
@@ -76,7 +77,7 @@ impl Hunt {
             return Verdict::Found;
         }
         let mut is_reached = false;
-        for test in self.tests.iter().filter(|test| looks_for(test, mutant)) {
+        for test in self.tests_for(mutant) {
             match results.reach(test) {
                 Some(reach) if !reach.numbers.contains(&mutant.number) => {}
                 _ if results.has_passed(mutant, test) => is_reached = true,
@@ -84,6 +85,11 @@ impl Hunt {
             }
         }
         Verdict::Survived { is_reached }
+    }
+
+    fn tests_for(&self, mutant: &Mutant) -> impl Iterator<Item = &Test> {
+        let module = module_of(&mutant.file);
+        self.tests.iter().filter(move |test| module.is_some_and(|module| looks_for(test, module)))
     }
 
     fn results(&self) -> MutexGuard<'_, Results> {
@@ -103,9 +109,9 @@ impl Hunt {
     /// Quick ones come first. The simulator's seeds come last and keep their order: in its quickest runs least happens.
     fn due(&self, mutant: &Mutant, budget: Duration) -> Vec<(Duration, &Test)> {
         let results = self.results();
-        let reaches = self.tests.iter().filter_map(|test| Some((results.reach(test)?, test)));
+        let reaches = self.tests_for(mutant).filter_map(|test| Some((results.reach(test)?, test)));
         let mut due: Vec<_> = reaches
-            .filter(|(reach, test)| reach.numbers.contains(&mutant.number) && looks_for(test, mutant))
+            .filter(|(reach, _)| reach.numbers.contains(&mutant.number))
             .map(|(reach, test)| (reach.time, test))
             .collect();
         due.sort_by_key(|(time, test)| if test.suite == Suite::Simulator { Duration::MAX } else { *time });
