@@ -138,9 +138,23 @@ pub async fn start<S: StateMachine>(
     options: HostOptions,
     connections: Connections,
     recovered: Recovered,
-    mut segments: BTreeMap<GroupId, Segments>,
+    segments: BTreeMap<GroupId, Segments>,
     log: Logger,
 ) -> Result<(DriverHandle<S>, Ended), DriverError> {
+    let drivers = bring_up(options, connections, recovered, segments, log).await?;
+    let (to_loops, reasons): (Vec<LoopHandle<S>>, Vec<_>) = drivers.into_iter().map(Driver::spawn).unzip();
+    let ended = select_all(reasons).map(|(reason, ..)| reason.unwrap_or(DriverError::Gone));
+    Ok((DriverHandle::new(to_loops), ended.boxed()))
+}
+
+/// The loops with their groups, before their first turn.
+async fn bring_up<S: StateMachine>(
+    options: HostOptions,
+    connections: Connections,
+    recovered: Recovered,
+    mut segments: BTreeMap<GroupId, Segments>,
+    log: Logger,
+) -> Result<Vec<(Driver<S>, Sources, LoopHandle<S>)>, DriverError> {
     let Connections { disk, clock, peers, loops, metrics, led, observer } = connections;
     let Recovered { groups, removed: tombstones, .. } = recovered;
     let known: BTreeSet<GroupId> = groups.keys().copied().collect();
@@ -197,9 +211,7 @@ pub async fn start<S: StateMachine>(
         drivers.push((driver, Sources { reports, peer_events, finished: finished_end }, to_it));
     }
     remove_leftovers(&*disk, &options.groups_dir, &known, &with_files, &log).await;
-    let (to_loops, reasons): (Vec<LoopHandle<S>>, Vec<_>) = drivers.into_iter().map(Driver::spawn).unzip();
-    let ended = select_all(reasons).map(|(reason, ..)| reason.unwrap_or(DriverError::Gone));
-    Ok((DriverHandle::new(to_loops), ended.boxed()))
+    Ok(drivers)
 }
 
 /// Removes the directories that a crash left behind, of groups that have another replica here now, or one whose first base
