@@ -236,6 +236,16 @@ mod tests {
     }
 
     #[test]
+    fn a_jump_is_more_than_ten_seconds_and_an_eighth_beyond_the_ticks() {
+        for (now, jumped_from) in [(15_500, None), (15_501, Some(TimestampMs(5_000)))] {
+            let mut time = log_time();
+            time.set_jumps(JumpsTold::Yes);
+            time.tick(80, TimestampMs(now), Steady);
+            assert_eq!((time.stamp(), time.jumped_from()), (TimestampMs(now), jumped_from));
+        }
+    }
+
+    #[test]
     fn a_clock_that_comes_to_be_trusted_is_caught_up_with() {
         let mut time = log_time();
         time.tick(1, TimestampMs(900), Untrusted);

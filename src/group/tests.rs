@@ -2,9 +2,11 @@
 //! `tests/scenarios`.
 
 mod elections;
+mod errors;
 mod evidence;
 mod inbound;
 mod leading;
+pub(super) mod lines;
 mod log;
 mod lone;
 mod members;

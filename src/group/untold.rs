@@ -55,6 +55,8 @@ mod tests {
             assert_eq!(untold.note(GroupId(group), LogIndex(1)), group == 0);
         }
         assert!(untold.due().is_empty());
+        (0..16).for_each(|group| _ = untold.note(GroupId(group), LogIndex(1)));
+        assert_eq!(untold.due().len(), 16);
         assert!(untold.note(GroupId(7), LogIndex(3)), "the next moment begins");
     }
 }

@@ -248,6 +248,16 @@ mod tests {
     }
 
     #[test]
+    fn nodes_that_are_heard_count_though_the_cluster_is_not_known_to_have_them() {
+        let mut health = Health::new(TICK_MS);
+        for (node, clock) in [(2, 900_000), (3, 900_000), (4, 100_000)] {
+            health.heard(NodeId(node), TimestampMs(clock), false);
+        }
+        let expected = Present { time: TimestampMs(300_000), trust: ClockTrust::Untrusted };
+        assert_eq!(health.look_at_clock(TimestampMs(300_000), || 1).0, expected, "two of four");
+    }
+
+    #[test]
     fn without_agreement_the_time_is_the_latest_that_a_majority_of_the_cluster_has_reached() {
         for (others, time) in
             [(&[100, 200, 400, 500][..], 300), (&[100, 200, 400], 200), (&[400, 500], 300), (&[100], 300)]

@@ -3,9 +3,14 @@
 mod commands;
 mod failures;
 mod hosting;
+mod links;
+mod loops;
 mod nodes;
+mod opening;
 mod reads;
 mod records;
+mod ticks;
+mod turns;
 
 use super::*;
 use crate::common::telemetry::silent_logger;

@@ -124,7 +124,9 @@ mod tests {
         assert_eq!(commits.take(1).map(|(number, writes)| (number, writes.len())), Some((0, 3)));
         assert!(commits.take(1).is_none(), "there is nothing to write");
         assert_eq!((commits.add(write(9)), commits.next()), (1, 1));
-        assert!(commits.is_removing(GroupId(8), 1));
+        let removing =
+            [(8, 1), (8, 2), (7, 1)].map(|(group, generation)| commits.is_removing(GroupId(group), generation));
+        assert_eq!(removing, [true, false, false]);
         let Synced { groups, removed } = commits.synced(0);
         assert_eq!((groups, removed.len(), removed[0].group), (vec![GroupId(7)], 1, GroupId(8)));
         assert!(!commits.is_removing(GroupId(8), 1));

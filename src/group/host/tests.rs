@@ -8,6 +8,7 @@ mod feeding;
 mod fitness;
 mod healing;
 mod hosting;
+mod log_lines;
 mod mending;
 mod node;
 mod reclaim;

@@ -121,3 +121,12 @@ fn nothing_leaves_while_a_new_term_or_a_vote_is_not_durable() {
     lone.step(Message { reject: true, ..message(MsgRequestPreVoteResponse, 2, TERM + 2) });
     assert!(lone.replica.term_and_vote.unsynced.is_some() && lone.effects.last().unwrap().view_changed);
 }
+
+#[test]
+fn a_hurry_of_an_earlier_term_gives_way_to_a_new_one() {
+    let mut lone = Lone::follower();
+    lone.replica.leader_lost(NodeId(2));
+    lone.step(Message { index: BASE, log_term: TERM, ..message(MsgRequestVote, 3, TERM + 1) });
+    lone.replica.campaign_soon();
+    assert_eq!(campaigns(&mut lone, 1), [1]);
+}

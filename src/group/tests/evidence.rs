@@ -1,8 +1,8 @@
 //! Milestones, verdicts on disk, and the segments that a condemned replica leaves.
 
 use super::lone::*;
-use crate::common::ids::{Digest, GroupId, LogIndex};
-use crate::group::digests::{Round, Rounds};
+use crate::common::ids::{Digest, GroupId, LogIndex, TimestampMs};
+use crate::group::digests::{is_milestone, Round, Rounds, StateDigest};
 use crate::group::evidence::{condemned_in, Evidence, Verdict, VerdictKind};
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival};
 use crate::storage::disk::{replace_file, Disk};
@@ -96,4 +96,29 @@ fn the_last_four_rounds_are_remembered() {
     let mut rounds = Rounds::default();
     (1..=6).for_each(|index| rounds.add(Round::new(id(1), LogIndex(index), Digest::default(), &[])));
     assert_eq!([2, 3].map(|index| rounds.at(LogIndex(index)).is_some()), [false, true]);
+}
+
+#[test]
+fn a_verdict_and_a_digest_come_back_with_each_of_their_fields() {
+    let (disk, digests) = (SimDisk::new(), "0a on node 1, 0b on node 2".to_owned());
+    let verdict = Verdict { kind: VerdictKind::Condemned, index: LogIndex(812), digests };
+    now(evidence(&disk).record((GroupId(7), 2), Some(&verdict))).unwrap();
+    let text = disk.content(Path::new("/data/evidence/7.2.condemned"));
+    assert_eq!(text, Some("entry 812: 0a on node 1, 0b on node 2\n".into()));
+    assert_eq!(now(evidence(&disk).verdicts()), [((GroupId(7), 2), verdict)].into());
+
+    for asks in [false, true] {
+        let told = StateDigest { from: id(1), to: id(2), index: LogIndex(3), digest: Digest([4; 32]), asks };
+        let sent = told.to_wire();
+        assert_eq!((sent.from, sent.to, sent.index, sent.asks), (id(1).0, id(2).0, 3, asks));
+        assert_eq!(StateDigest::from_wire(&sent), Some(told));
+    }
+}
+
+/// Programs that choose other entries have nothing to compare.
+#[test]
+fn all_programs_choose_the_same_milestones() {
+    let is_one = |index, ms: u64| is_milestone(GroupId(1), LogIndex(index), TimestampMs(ms - 1), TimestampMs(ms));
+    assert_eq!(Vec::from_iter((1..25_000).filter(|ms| is_one(3, *ms))), [2_081, 12_081, 22_081]);
+    assert_eq!([131_072, 262_143, 262_144, 524_288].map(|index| is_one(index, 5)), [false, false, true, true]);
 }

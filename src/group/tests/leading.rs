@@ -160,3 +160,51 @@ fn a_leader_that_retires_and_hears_nobody_does_not_choose_itself() {
     lone.until(|lone| !lone.replica.is_heard(id(2)) && !lone.replica.is_heard(id(3)) || !lone.replica.is_leader());
     assert_eq!(lone.replica.best_successor().filter(|successor| *successor == id(1)), None);
 }
+
+#[test]
+fn four_appends_are_in_flight_however_large_they_are() {
+    let options = ReplicaOptions { inflight_bytes: 1, ..options() };
+    let mut lone = Lone::open(options, recovered(voters(&[1, 2, 3]))).unwrap().elected().serving();
+    (0..9).for_each(|token| lone.propose("trim 0", token));
+    assert_eq!(lone.replica.held().inflight_messages, 4);
+}
+
+#[test]
+fn a_status_tells_each_index_of_the_log_and_how_far_each_member_is() {
+    let mut lone = Lone::leader();
+    lone.heard_ticks(&[2], 3);
+    lone.propose("trim 0", 1);
+    lone.acknowledges(2);
+    lone.propose("trim 0", 2);
+    lone.is_slow = true;
+    lone.propose("trim 0", 3);
+    lone.read(4);
+    let status = lone.replica.status();
+    assert_eq!((status.id, status.leader, status.term.0), (id(1), Some(id(1)), TERM + 1));
+    assert_eq!(
+        [status.first, status.applied, status.commit, status.durable, status.last].map(|it| it.0),
+        [6, 7, 7, 8, 9]
+    );
+    assert_eq!((status.proposals_waiting, status.reads_waiting, status.uncommitted_bytes), (2, 1, 2 * 26));
+    assert!(status.committed_in_term && status.may_lead && !status.joint && status.transferring_to.is_none());
+    let members = status.members.iter().map(|it| (it.id, it.voter, it.matched.unwrap().0, it.silent_ticks));
+    assert_eq!(Vec::from_iter(members), [(id(1), true, 8, None), (id(2), true, 7, Some(0)), (id(3), true, 0, Some(3))]);
+}
+
+/// Raft 0.7 adds entries to an empty append that waits to be sent, whatever stands before them.
+#[test]
+fn the_first_entry_of_a_term_goes_out_behind_a_rejection_with_the_term_of_the_entry_before() {
+    let mut lone = Lone::leader();
+    lone.acknowledges_through(3, BASE);
+    lone.sent.clear();
+    lone.replica.step(lone.answer(MsgHeartbeatResponse, 3)).unwrap();
+    lone.step(Message {
+        reject: true,
+        index: 6,
+        reject_hint: BASE,
+        log_term: TERM,
+        ..lone.answer(MsgAppendResponse, 3)
+    });
+    let sent = lone.sent_to(3, MsgAppend).into_iter().map(|sent| (sent.index, sent.log_term, sent.entries.len()));
+    assert_eq!(Vec::from_iter(sent), [(BASE, TERM, 1)]);
+}

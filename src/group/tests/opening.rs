@@ -2,6 +2,8 @@
 
 use super::lone::*;
 use crate::common::ids::{LogIndex, Term, TimestampMs};
+use crate::common::level::Level;
+use crate::common::limits::NODES_MAX;
 use crate::group::replica::{ReplicaError, Role};
 use crate::group::terms::TermRuns;
 use crate::storage::journal::RecoveredGroup;
@@ -91,4 +93,21 @@ fn a_state_that_must_not_go_back_has_each_commit_written_once() {
         lone.step(heartbeat(7));
         assert_eq!((lone.written_commit(), lone.replica.durable_commit()), (None, written));
     }
+}
+
+#[test]
+fn the_usual_timing_and_bounds_are_those_of_the_manual_and_raft_is_told_them() {
+    let usual = options();
+    assert_eq!((usual.tick_ms, usual.election_ticks, usual.heartbeat_ticks), (50, 10, 2));
+    assert_eq!(
+        [usual.inflight_bytes, usual.pipeline_bytes, usual.log_cache_bytes_max as u64],
+        [16 << 20, 2 << 20, 2 << 20]
+    );
+    assert_eq!((usual.members_max, usual.level), (NODES_MAX, Level::NEWEST));
+    let raft = usual.raft_config(LogIndex(9));
+    assert_eq!((raft.id, raft.applied, raft.election_tick, raft.heartbeat_tick), (id(1).0, 9, 10, 9));
+    assert_eq!((raft.max_size_per_msg, raft.max_inflight_msgs), (1 << 20, 256));
+    assert_eq!((raft.max_uncommitted_size, raft.max_committed_size_per_ready), (32 << 20, 4 << 20));
+    assert!(raft.check_quorum && raft.pre_vote && raft.skip_bcast_commit && raft.batch_append);
+    assert_eq!(raft.read_only_option, raft::ReadOnlyOption::Safe, "no read relies on a lease");
 }

@@ -1,11 +1,11 @@
 //! The bounds on commands, how they share entries, and what their proposers are told.
 
 use super::lone::*;
-use crate::common::ids::TimestampMs;
+use crate::common::ids::{LogIndex, Term, TimestampMs};
 use crate::common::limits::{COMMAND_BYTES_MAX, ENTRY_COALESCED_BYTES_MAX, ENTRY_COMMANDS_MAX, PROPOSALS_WAITING_MAX};
-use crate::group::effects::{Answer, ProposeError};
+use crate::group::effects::{Answer, ProposeError, UnknownCommand};
 use crate::group::entry::{self, Commands, CommandsBuilder, COMMAND_HEADER_LEN, HEADER_LEN};
-use crate::group::proposals::Proposals;
+use crate::group::proposals::{Proposals, TokenWaiter};
 use crate::group::replica::ReplicaOptions;
 use bytes::{BufMut, Bytes};
 use raft::eraftpb::Message;
@@ -154,4 +154,30 @@ fn a_payload_of_another_version_or_with_too_many_commands_does_not_decode() {
     data.put_u32_le(0);
     data[12] += 1;
     assert_eq!(entry::decode(&data.into()), None);
+}
+
+#[test]
+fn a_command_of_a_lost_leadership_is_given_up_and_one_of_the_present_one_is_not() {
+    let (mut proposals, mut answers, leader) = (Proposals::default(), Vec::new(), Some(id(1)));
+    for (token, term) in [(1, 3), (2, 5)] {
+        proposals.wait(LogIndex(6 + token), Term(term), vec![TokenWaiter { token, commands: 1 }], 0);
+    }
+    proposals.leadership_lost(1);
+    proposals.expire(100, 20, Some(Term(5)), leader, &mut answers);
+    assert_eq!(
+        answers,
+        [(1, Answer::Failed(ProposeError::LostLeadership { index: LogIndex(7), term: Term(3), leader }))]
+    );
+    assert_eq!(proposals.count(), 1);
+}
+
+#[test]
+fn a_replica_stops_at_an_entry_of_a_later_version_and_applies_nothing_from_there_on() {
+    let mut later = command(7, "append x");
+    later.data = [&[2], &later.data[1..]].concat().into();
+    let mut lone = Lone::follower();
+    lone.step(append(vec![command(6, "append x"), later, command(8, "append x")], BASE));
+    lone.replica.step(heartbeat(8)).unwrap();
+    let unknown = lone.replica.take_effects().unwrap().unknown;
+    assert_eq!((unknown, lone.replica.machine().tail), (Some(UnknownCommand { index: LogIndex(7), kind: 2 }), 1));
 }

@@ -1,6 +1,7 @@
 //! A read is answered by its own confirmation alone, or fails within a bound.
 
 use super::lone::*;
+use crate::common::ids::{LogIndex, Offset};
 use crate::common::limits::READS_WAITING_MAX;
 use crate::group::effects::{Answer, ProposeError};
 use raft::eraftpb::MessageType::*;
@@ -84,4 +85,16 @@ fn all_reads_fail_at_a_replica_that_goes() {
     lone.replica.read_index(3);
     let removed = [3, 2, 1].map(|token| (token, Answer::Failed(ProposeError::Removed)));
     assert_eq!((lone.replica.abandon(), lone.replica.held().reads), (removed.into(), 0));
+}
+
+#[test]
+fn a_follower_asks_again_every_four_ticks_and_an_answer_to_any_of_its_questions_serves() {
+    let mut lone = Lone::follower();
+    lone.step(append(vec![command(6, "append x")], 6));
+    lone.read(1);
+    let first = asked(&lone);
+    let pauses = [2, 3].map(|times| lone.until(|lone| lone.sent_to(2, MsgReadIndex).len() == times));
+    assert_eq!((pauses, asked(&lone) == first), ([4, 4], false));
+    confirm(&mut lone, first, BASE);
+    assert_eq!(lone.answered(1), Some(&Answer::ReadAt { index: LogIndex(6), tail: Offset(1) }));
 }

@@ -68,6 +68,7 @@ fn a_state_that_was_read_aside_is_taken_for_its_own_snapshot_alone() {
         let mut lone = Lone::follower();
         let aside = snapshot(&base(index, voters(&[1, 2, 3])));
         lone.replica.hold_restored(Some((&aside, Some(Notes { tail: 77, ..Notes::default() }))));
+        assert_eq!(lone.replica.has_restored(&snapshot(&sound())), tail > 0);
         lone.step(snapshot(&sound()));
         assert_eq!(lone.replica.machine().tail, tail);
     }

@@ -4,13 +4,15 @@ use super::records::{append, trim, Records};
 use crate::common::clock::Clock;
 use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::common::level::Level;
-use crate::common::telemetry::silent_logger;
+use crate::common::metrics::Metrics;
 use crate::group::driver::{self, loop_of, Committed, Connections, DriverError, DriverHandle, DriverRequest};
 use crate::group::driver::{DriverStatus, Ended, GroupView, Leadership, LoopConnections};
 use crate::group::evidence::{Evidence, Verdict, VerdictKind};
 use crate::group::host::HostOptions;
 use crate::group::machine::StateMachine;
+use crate::group::observe::Observed;
 use crate::group::replica::{ReplicaOptions, Role};
+use crate::group::tests::lines::Lines;
 use crate::peers::{Events, PeerIdentity, Peers};
 use crate::storage::disk::sim::SimDisk;
 use crate::storage::disk::Disk;
@@ -18,8 +20,10 @@ use crate::storage::journal::base::Base;
 use crate::storage::journal::{self, Journal, JournalIdentity, JournalOptions, Recovered};
 use crate::storage::segments::{Located, Segments, SegmentsOptions};
 use raft::eraftpb::ConfState;
+use slog::Logger;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
@@ -47,6 +51,19 @@ pub struct Node {
     pub disk: SimDisk,
     pub clock: Clock,
     pub peers: Peers,
+    pub lines: Lines,
+    pub metrics: Arc<Metrics>,
+    /// What an onlooker saw come up: whether it is new, and whether it is damaged.
+    pub opened: Arc<Mutex<Vec<(GroupId, bool, bool)>>>,
+}
+
+/// What a driver starts with.
+pub type Parts = (HostOptions, Connections, Recovered, BTreeMap<GroupId, Segments>, Logger);
+
+pub async fn run_loops(parts: Parts) -> Result<(DriverHandle<Records>, Ended), DriverError> {
+    let (options, connections, recovered, segments, log) = parts;
+    connections.peers.set_cluster_level(Level::FIRST);
+    driver::start(options, connections, recovered, segments, log).await
 }
 
 /// Looks once in a tick.
@@ -99,7 +116,19 @@ pub async fn found(nodes: &[&Node], group: GroupId) {
 impl Node {
     /// Starts on an empty disk, or on what an earlier life left.
     pub async fn start(number: u32, disk: SimDisk, tune: Tune) -> Result<Node, DriverError> {
-        let (id, log, shared): (_, _, Arc<dyn Disk>) = (NodeId(number), silent_logger(), Arc::new(disk.clone()));
+        Node::start_with(number, disk, tune, Peers::closed, run_loops).await
+    }
+
+    /// The same, with these links, and with loops that `run` makes.
+    pub async fn start_with(
+        number: u32,
+        disk: SimDisk,
+        tune: Tune,
+        links: impl AsyncFnOnce(PeerIdentity, Events) -> Peers,
+        run: impl AsyncFnOnce(Parts) -> Result<(DriverHandle<Records>, Ended), DriverError>,
+    ) -> Result<Node, DriverError> {
+        let (lines, metrics, opened) = (Lines::default(), Arc::<Metrics>::default(), Arc::<Mutex<Vec<_>>>::default());
+        let (id, log, shared): (_, _, Arc<dyn Disk>) = (NodeId(number), lines.logger(), Arc::new(disk.clone()));
         let dir = PathBuf::from("/data/journal");
         let small = JournalOptions { file_bytes: 256 << 10, first_file_bytes: 64 << 10, ..JournalOptions::default() };
         let (journal, recovered) = if disk.files().is_empty() {
@@ -118,20 +147,25 @@ impl Node {
         };
         let journals = journal::spawn(journal, 2, 1 << 20, Arc::default(), log.clone());
         let (events, loops): (Vec<_>, Vec<_>) = journals.into_iter().map(connect).unzip();
-        let peers = Peers::closed(PeerIdentity::founder(number), Events::new(events, loop_of)).await;
-        peers.set_cluster_level(Level::FIRST);
+        let peers = links(PeerIdentity::founder(number), Events::new(events, loop_of)).await;
+        let seen = opened.clone();
+        let observer = move |group, what: Observed<'_>| {
+            if let Observed::Opened { created, damaged, .. } = what {
+                seen.lock().unwrap().push((group, created, damaged));
+            }
+        };
         let (clock, (tell_led, led)) = (Clock::default(), mpsc::unbounded_channel());
         let connections = Connections {
             disk: shared,
             clock: clock.clone(),
             peers: peers.clone(),
             loops,
-            metrics: Arc::default(),
+            metrics: metrics.clone(),
             led: tell_led,
-            observer: None,
+            observer: Some(Arc::new(observer)),
         };
-        let (driver, ended) = driver::start(options, connections, recovered, segments, log).await?;
-        Ok(Node { id, driver, ended, led, disk, clock, peers })
+        let (driver, ended) = run((options, connections, recovered, segments, log)).await?;
+        Ok(Node { id, driver, ended, led, disk, clock, peers, lines, metrics, opened })
     }
 
     pub async fn restart(self, tune: Tune) -> Result<Node, DriverError> {
@@ -175,6 +209,12 @@ impl Node {
     pub async fn until_written(&self, offset: u64) {
         let is_cold = move |segments: &Segments| matches!(segments.locate(Offset(offset), 1), Located::Cold(_));
         until("a flush", async || self.segments(is_cold).await).await;
+    }
+
+    /// The index of the base of `GROUP` that a restart would find.
+    pub async fn base(&self) -> LogIndex {
+        let recovered = Journal::look(&self.disk.fork(), Path::new("/data/journal"), &mut Vec::new()).await.unwrap();
+        recovered.groups[&GROUP].base.index
     }
 
     /// Its files whose paths contain this, ascending.

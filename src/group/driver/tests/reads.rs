@@ -1,11 +1,12 @@
 //! What readers and backups get of a log: out of memory, out of files, behind a trim, and where a file is damaged.
 
+use super::loops::Loops;
 use super::nodes::{alone, founding_base, until, Node, Tune, GROUP, ON_DISK};
 use crate::batch::records;
 use crate::common::ids::{LogIndex, Offset, ReplicaId, Term, TimestampMs};
 use crate::group::driver::{Frames, ReadOutcome};
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind};
-use crate::storage::segments::{Segments, SegmentsError, StoredFrame};
+use crate::storage::segments::{Segments, SegmentsError, StoredFrame, WalkAt};
 use std::io::ErrorKind;
 
 /// Forty records, the first ones of which are in files alone.
@@ -129,6 +130,13 @@ async fn a_backup_is_told_what_was_trimmed_and_begins_with_the_oldest_segment() 
 }
 
 #[tokio::test]
+async fn a_backup_of_a_log_without_entries_is_told_that_its_first_one_is_yet_to_come() {
+    let (mut loops, [node]) = Loops::empty(|_| ()).await;
+    loops.host(1, GROUP, founding_base(&[node.id]));
+    assert_eq!(loops.run(frames(&node, 2, 5, 1)).await, Err("not yet"));
+}
+
+#[tokio::test]
 async fn retention_by_size_is_told_the_offset_that_leaves_so_many_bytes() {
     let node = written().await;
     for bytes in [0, 2_500, u64::MAX] {
@@ -148,4 +156,36 @@ async fn damage_where_nobody_reads_is_found_in_the_background() {
     node.until_written(20).await;
     assert!(node.disk.flip(&node.files(".seg").remove(0), 1_000, 1));
     until("it is found", async || node.status().await.healing.damaged == 1).await;
+}
+
+#[tokio::test]
+async fn where_nobody_mends_a_file_its_reader_fails_unless_the_file_is_gone() {
+    let (mut loops, [node]) = Loops::led(ON_DISK).await;
+    loops.run(node.fill(40)).await;
+    loops.move_base(&node).await;
+    loops.sources(1, GROUP).finished.close();
+    let fail = |kind| {
+        let (path_contains, effect) = (".seg".to_owned(), FaultEffect::Fail(kind));
+        node.disk.inject(Fault { kind: OperationKind::Read, path_contains, skip: 0, effect });
+    };
+    fail(ErrorKind::NotFound);
+    assert!(matches!(loops.run(read(&node, 1, 1)).await, ReadOutcome::Moved(SegmentsError::Removed { .. })));
+    fail(ErrorKind::Other);
+    assert!(matches!(loops.run(read(&node, 1, 1)).await, ReadOutcome::Failed(SegmentsError::ReadFailed { .. })));
+    fail(ErrorKind::Other);
+    let found = loops.run(node.driver.offset_for_time(GROUP, TimestampMs(1))).await;
+    assert!(matches!(found, Ok(Err(SegmentsError::ReadFailed { .. }))), "{found:?}");
+    fail(ErrorKind::Other);
+    let copied = loops.run(node.driver.frames(GROUP, (LogIndex(3), LogIndex(4)), 1)).await;
+    assert!(matches!(copied, Ok(Err(SegmentsError::ReadFailed { .. }))));
+}
+
+#[tokio::test]
+async fn a_walk_over_a_log_is_told_what_is_kept_and_where_it_ends() {
+    let (node, last) = (written().await, 42);
+    for (index, has_part) in [(1, true), (last - 1, true), (last, false)] {
+        let at = WalkAt { index: LogIndex(index), is_placed: false };
+        let found = node.driver.verify(GROUP, at, 1 << 20).await.unwrap();
+        assert_eq!((found.kept, found.part.is_some()), (LogIndex(2)..LogIndex(last + 1), has_part));
+    }
 }

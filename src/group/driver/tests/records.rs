@@ -10,6 +10,8 @@ use bytes::{Buf, Bytes};
 const APPEND: u8 = 1;
 const TRIM: u8 = 2;
 const JUMP: u8 = 3;
+/// A kind of command that only a later version knows.
+pub const UNKNOWN: u8 = 9;
 
 #[derive(Clone, Default)]
 pub struct Records {
@@ -32,8 +34,8 @@ pub fn trim(offset: u64) -> Bytes {
 }
 
 impl Command for Records {
-    fn level_of(_: &Bytes) -> Option<Level> {
-        Some(Level::FIRST)
+    fn level_of(command: &Bytes) -> Option<Level> {
+        (command[0] != UNKNOWN).then_some(Level::FIRST)
     }
 
     fn adds_data(command: &Bytes) -> bool {
@@ -55,7 +57,7 @@ impl StateMachine for Records {
             APPEND => {
                 self.tail += 1;
                 let result = CommandResult::Appended { offset: Offset(self.tail - 1), count: 1 };
-                Applied { batch_at: Some(1), ..result.into() }
+                Applied { result, batch_at: Some(1), answer: "appended".into() }
             }
             TRIM => {
                 self.start = command.slice(1..).get_u64();

@@ -3,7 +3,7 @@
 use super::cluster::{id, record, Cluster, LARGE};
 use super::healing::ask;
 use super::node::{Node, GROUP};
-use crate::common::ids::{Digest, GroupId, LogIndex, NodeId};
+use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, ReplicaId};
 use crate::group::digests::StateDigest;
 use crate::group::effects::Answer;
 use crate::group::evidence::VerdictKind::{self, Condemned, Disputed};
@@ -350,9 +350,10 @@ fn a_verdict_that_cannot_be_written_in_a_group_at_rest_is_tried_again() {
     let mut cluster = comparing(3);
     cluster.commit("weigh 0");
     corrupt(&mut cluster[3], GROUP, 1);
-    cluster[3].fail_next(OperationKind::Create, "evidence", ErrorKind::StorageFull);
+    (0..2).for_each(|_| cluster[3].fail_next(OperationKind::Create, "evidence", ErrorKind::StorageFull));
     cluster.until(|cluster| verdict(cluster, 3).is_some());
-    assert_eq!(cluster.until(|cluster| cluster[3].host.differing()[0].is_to_go), REST_TICKS);
+    assert_eq!(cluster.until(|cluster| cluster[3].host.differing()[0].is_to_go), 2 * REST_TICKS);
+    assert_eq!(cluster[3].logged("WARN the verdict on a replica can't be written yet, group: 7"), 2);
 }
 
 #[test]
@@ -371,4 +372,119 @@ fn only_a_comparison_that_agrees_is_counted() {
     let before = cluster[3].host.agreed();
     milestone(&mut cluster, GROUP);
     assert_eq!((verdict(&cluster, 3), cluster[3].host.agreed()), (Some(Condemned), before));
+}
+
+#[test]
+fn a_digest_for_another_replica_of_this_node_is_not_heard() {
+    let mut cluster = comparing(2);
+    milestone(&mut cluster, GROUP);
+    let (to, index) = (ReplicaId::new(NodeId(1), 2), cluster[1].applied());
+    let Node { host, wanted, .. } = &mut cluster[1];
+    host.hear_digest(GROUP, StateDigest { from: id(2), to, index, digest: Digest([2; 32]), asks: true }, wanted);
+    assert_eq!((verdict(&cluster, 1), cluster[1].wanted.digests.len()), (None, 0));
+}
+
+#[test]
+fn a_verdict_does_not_pass_to_the_next_replica_and_goes_with_its_file() {
+    let mut cluster = comparing(3);
+    corrupt(&mut cluster[3], GROUP, 1);
+    milestone(&mut cluster, GROUP);
+    let (index, Node { host, wanted, .. }) = (cluster[3].applied(), &mut cluster[3]);
+    host.remove(GROUP, 1, wanted);
+    cluster.host(GROUP, ReplicaId::new(NodeId(3), 2), &[1, 2, 3]);
+    let [left] = &cluster[3].host.differing()[..] else { panic!("one replica differed") };
+    assert_eq!((left.group, left.replica, left.verdict.index), (GROUP, id(3), index));
+    assert!(!left.is_hosted && !left.is_to_go && !cluster[3].hosted().is_fenced());
+    assert!(cluster[3].disk.lose_file(&cluster[3].files(".condemned")[0]));
+    assert!(cluster.until(|cluster| cluster[3].host.differing().is_empty()) <= REST_TICKS);
+}
+
+#[test]
+fn verdicts_are_written_one_at_a_time_and_a_node_ends_only_behind_the_one_that_condemns_its_catalog() {
+    let (mut cluster, group) = (comparing(3), GroupId::CATALOG);
+    cluster.found(group, &[1, 2, 3]);
+    (cluster.may_fail, cluster[1].holds_jobs) = (true, true);
+    (2..=3).for_each(|node| corrupt(&mut cluster[node], group, node.into()));
+    milestone(&mut cluster, group);
+    let (index, Node { host, wanted, .. }) = (cluster[1].host.differing()[0].verdict.index, &mut cluster[1]);
+    for from in [id(2), id(3)] {
+        host.hear_digest(group, StateDigest { from, to: id(1), index, digest: Digest([2; 32]), asks: false }, wanted);
+    }
+    assert_eq!(wanted.jobs.len(), 1);
+    cluster.run_jobs(1);
+    assert!(cluster[1].failure.is_none() && cluster[1].files("0.disputed").len() == 1);
+    cluster.run_jobs(1);
+    assert!(matches!(cluster[1].failure, Some(HostError::CatalogDiffers { index: at }) if at == index));
+    assert_eq!(cluster[1].files("evidence"), [std::path::Path::new("/data/evidence/0.condemned")]);
+}
+
+#[test]
+fn thirty_two_groups_that_came_to_rest_are_compared_in_a_tick() {
+    let mut cluster = Cluster::empty(2, |_| ());
+    let groups = || (1..=33).map(GroupId);
+    groups().for_each(|group| [1, 2].into_iter().for_each(|node| cluster.host(group, id(node), &[1, 2])));
+    cluster.ticks(1);
+    cluster.compares = true;
+    cluster.until(|cluster| cluster[1].host.agreed() > 0);
+    assert_eq!(cluster[1].host.agreed(), 32);
+    cluster.ticks(1);
+    assert_eq!(cluster[1].host.agreed(), 33);
+}
+
+#[test]
+fn the_log_tells_of_a_verdict_with_its_entry_and_who_has_which_digest() {
+    let mut cluster = comparing(3);
+    corrupt(&mut cluster[3], GROUP, 1);
+    milestone(&mut cluster, GROUP);
+    let start = |node| String::from_iter(digest(&cluster, node).0[..6].iter().map(|byte| format!("{byte:02x}")));
+    let expected = format!(
+        "ERRO the state of this replica differs from that of a majority: it is fenced, and is made anew, group: 7, \
+         entry: 5, digests: {} on node 3, {} on node 1, {} on node 2",
+        start(3),
+        start(1),
+        start(2)
+    );
+    assert_eq!(cluster[3].lines.with("differ"), [expected]);
+}
+
+#[test]
+fn among_five_a_doubt_names_the_voter_that_differs_and_ends_with_its_word_alone() {
+    let mut cluster = comparing(5);
+    (2..=5).for_each(|node| cluster[node].holds_jobs = true);
+    cluster.commit(&format!("weigh {LARGE}"));
+    cluster.until(|cluster| cluster.digests.iter().any(|told| told.index == cluster[1].applied()));
+    let (index, own) = (cluster[1].applied(), digest(&cluster, 1));
+    hear(&mut cluster, (2, 1), index, Digest([2; 32]));
+    assert_eq!(cluster[1].host.doubts(), [(GROUP, NodeId(2))]);
+    hear(&mut cluster, (3, 1), index, own);
+    assert_eq!(cluster[1].host.doubts(), [(GROUP, NodeId(2))]);
+    hear(&mut cluster, (3, 1), index, Digest([3; 32]));
+    hear(&mut cluster, (2, 1), index, own);
+    assert_eq!(cluster[1].host.doubts(), [(GROUP, NodeId(3))]);
+    hear(&mut cluster, (3, 1), index, own);
+    assert!(cluster[1].host.doubts().is_empty());
+}
+
+#[test]
+fn a_doubt_ends_when_its_voter_agrees_at_a_later_entry_though_no_majority_has_told() {
+    let mut cluster = comparing(5);
+    (2..=5).for_each(|node| cluster[node].holds_jobs = true);
+    let mut compared = |differs: bool| {
+        cluster.commit(&format!("weigh {LARGE}"));
+        cluster.until(|cluster| cluster.digests.iter().any(|told| told.index == cluster[1].applied()));
+        let (index, own) = (cluster[1].applied(), digest(&cluster, 1));
+        hear(&mut cluster, (2, 1), index, if differs { Digest([2; 32]) } else { own });
+        cluster[1].host.doubts().len()
+    };
+    assert_eq!([compared(true), compared(false)], [1, 0]);
+}
+
+#[test]
+fn a_condemned_replica_is_not_set_aside_while_its_verdict_is_written() {
+    let mut cluster = comparing(3);
+    cluster[3].holds_jobs = true;
+    corrupt(&mut cluster[3], GROUP, 1);
+    milestone(&mut cluster, GROUP);
+    let Node { host, wanted, .. } = &mut cluster[3];
+    assert!(!host.set_aside(GROUP, oneshot::channel().0, wanted));
 }

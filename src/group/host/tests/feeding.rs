@@ -1,8 +1,10 @@
 //! How fast a replica that comes to a group learns its log.
 
 use super::cluster::{id, Cluster};
-use super::node::GROUP;
-use crate::common::ids::GroupId;
+use super::node::{now, Node, GROUP};
+use crate::common::ids::{GroupId, LogIndex, NodeId, ReplicaId};
+use crate::group::effects::Fetch;
+use crate::group::jobs::{JobDone, Owner};
 use crate::group::membership::MemberChange;
 
 const RECORDS: u64 = 8;
@@ -54,8 +56,13 @@ fn small_append(cluster: &mut Cluster) {
 #[test]
 fn a_newcomer_is_fed_at_once_while_no_client_appends() {
     assert_eq!(ticks_of_feeding(&mut with_cold_log(true), |_| ()), 1);
-    let changes_catalog = |cluster: &mut Cluster| drop(cluster.propose_to(3, GroupId::CATALOG, "append x"));
-    assert_eq!(ticks_of_feeding(&mut with_cold_log(true), changes_catalog), 1);
+    for leader in [3, 1] {
+        let mut cluster = with_cold_log(true);
+        cluster[3].host.transfer(GroupId::CATALOG, NodeId(leader)).unwrap();
+        cluster.settle();
+        let changes_catalog = |cluster: &mut Cluster| drop(cluster.propose_to(leader, GroupId::CATALOG, "append x"));
+        assert_eq!(ticks_of_feeding(&mut cluster, changes_catalog), 1, "the catalog is led by node {leader}");
+    }
 }
 
 #[test]
@@ -107,4 +114,24 @@ fn newcomers_of_two_groups_share_one_rate_in_the_order_in_which_they_asked() {
     }
     let [one, other] = tails(&cluster);
     assert!(one + other <= RECORDS + 1 && one.abs_diff(other) <= 2 && other > 0, "{one} {other}");
+}
+
+#[test]
+fn a_read_that_waited_is_of_128_kib_beside_appends_of_all_that_was_asked_without_and_for_its_own_replica_alone() {
+    let later = ReplicaId::new(NodeId(1), 2);
+    for (replica, ticks, expected) in [(id(1), 10, Some(128 << 10)), (id(1), 11, Some(1 << 20)), (later, 11, None)] {
+        let mut cluster = with_cold_log(true);
+        let fetch = Fetch::Entries { number: 1, lo: LogIndex(2), hi: LogIndex(4), bytes_max: 1 << 20 };
+        let Node { host, wanted, .. } = &mut cluster[1];
+        host.node.note_appended(0);
+        let feeds = [(); 2].map(|()| host.node.feeds_now(Owner { group: GROUP, replica }, fetch).is_some());
+        assert_eq!(feeds, [true, false]);
+        host.node.tick += ticks;
+        host.feed(wanted);
+        let read = wanted.jobs.pop_front().map(|job| match now(job) {
+            JobDone::FetchedEntries { fetch: Fetch::Entries { bytes_max, .. }, .. } => bytes_max,
+            _ => panic!("entries were asked for"),
+        });
+        assert_eq!(read, expected, "{replica} after {ticks} ticks");
+    }
 }

@@ -162,6 +162,9 @@ fn nothing_counts_as_lost_while_no_other_replica_can_be_asked() {
     let mut mended = reader(&mut cluster[3], file);
     cluster.ticks(15);
     assert_eq!((mended.try_recv(), cluster[3].host.lost()), (Ok(None), Vec::new()));
+    cluster.link(3);
+    cluster.ticks(1);
+    assert_eq!(mended.try_recv(), Ok(Some(())));
 }
 
 #[test]
@@ -302,4 +305,50 @@ fn the_end_of_another_job_lets_no_second_repair_begin() {
     assert_eq!(cluster[1].wanted.begun, begun);
     cluster.release(1);
     cluster.until(|cluster| counts(cluster, 1) == (0, 2));
+}
+
+#[test]
+fn the_pause_between_two_attempts_stops_growing_at_5120_ticks() {
+    let mut cluster = written(1);
+    let (file, _) = rot(&cluster[1], 1);
+    drop(reader(&mut cluster[1], file));
+    let mut pauses = Vec::new();
+    for _ in 0..12 {
+        let Node { host, wanted, .. } = &mut cluster[1];
+        let since = host.node.tick;
+        while wanted.jobs.is_empty() {
+            host.node.tick += 10;
+            host.heal(wanted);
+        }
+        pauses.push(host.node.tick - since);
+        cluster.settle();
+    }
+    assert_eq!(pauses[8..], [1_280, 2_560, 5_120, 5_120]);
+}
+
+#[test]
+fn a_trim_ends_the_loss_of_its_segment_though_a_later_one_stays_lost() {
+    let mut cluster = written(1);
+    for segment in [0, 1] {
+        let (file, _) = rot(&cluster[1], segment);
+        drop(reader(&mut cluster[1], file));
+    }
+    cluster.until(|cluster| cluster[1].host.lost().len() == 2);
+    cluster.commit("trim 8");
+    cluster.until(|cluster| counts(cluster, 1) == (1, 0));
+    assert_eq!(cluster[1].host.lost()[0].offsets, Offset(8)..Offset(16));
+}
+
+#[test]
+fn a_damaged_active_segment_is_not_sealed_while_its_base_is_on_its_way() {
+    let mut cluster = written(3);
+    cluster.append(1);
+    cluster[2].is_slow = true;
+    cluster.move_bases();
+    let (file, _) = rot(&cluster[2], 2);
+    drop(reader(&mut cluster[2], file));
+    cluster.ticks(1);
+    assert_eq!(cluster[2].files(".seg").len(), 3);
+    cluster.release(2);
+    cluster.until(|cluster| counts(cluster, 2) == (0, 1));
 }

@@ -189,6 +189,19 @@ fn nothing_is_set_aside_that_is_soon_fed_again_or_fills_the_disk_or_nobody_wants
 }
 
 #[test]
+fn files_are_worth_keeping_from_a_64th_of_a_segment_on_and_others_wait_for_nothing() {
+    for (spare, is_kept) in [(0, true), (1, false)] {
+        let mut cluster = Cluster::of(1);
+        cluster.append(1);
+        let bytes = cluster[1].hosted().segments.bytes();
+        let Node { host, wanted, .. } = &mut cluster[1];
+        host.node.options.segments.segment_bytes = 64 * (bytes + spare);
+        assert_eq!(host.set_aside(GROUP, oneshot::channel().0, wanted), !is_kept);
+        assert_eq!(set_aside(&mut cluster, 1).is_some(), is_kept);
+    }
+}
+
+#[test]
 fn an_idle_group_rests_and_costs_nothing_until_it_is_used() {
     let mut cluster = Cluster::of(3);
     cluster.append(1);

@@ -10,6 +10,7 @@ use crate::group::jobs::Job;
 use crate::group::mend::Ask;
 use crate::group::observe::Observed;
 use crate::group::replica::ReplicaOptions;
+use crate::group::tests::lines::Lines;
 use crate::group::tests::notes::Notes;
 use crate::peers::Asked;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
@@ -18,7 +19,6 @@ use crate::storage::journal::{GroupWrite, Journal, JournalIdentity, JournalOptio
 use crate::storage::segments::SegmentsOptions;
 use futures::FutureExt;
 use raft::eraftpb::Message;
-use slog::{o, Drain, Logger, Never, OwnedKVList, Record};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::io::ErrorKind;
@@ -134,24 +134,6 @@ pub fn question(group: GroupId, piece: crate::peers::Piece) -> (Asked, tokio::sy
     Asked::new(group, piece, Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap())
 }
 
-/// The messages of a node's log, from `info` up.
-#[derive(Clone, Default)]
-struct Lines(Arc<Mutex<Vec<String>>>);
-
-impl Drain for Lines {
-    type Ok = ();
-    type Err = Never;
-
-    fn log(&self, record: &Record<'_>, _: &OwnedKVList) -> Result<(), Never> {
-        self.0.lock().unwrap().extend(self.is_enabled(record.level()).then(|| record.msg().to_string()));
-        Ok(())
-    }
-
-    fn is_enabled(&self, level: slog::Level) -> bool {
-        level.is_at_least(slog::Level::Info)
-    }
-}
-
 pub struct Node {
     pub host: Host<Notes>,
     pub wanted: Wanted,
@@ -166,7 +148,7 @@ pub struct Node {
     pub failure: Option<HostError>,
     journal: Journal,
     unsynced: VecDeque<(u64, Vec<GroupWrite>)>,
-    lines: Lines,
+    pub lines: Lines,
 }
 
 impl Node {
@@ -182,7 +164,7 @@ impl Node {
         let mut options = options(node, &journal, disk.operations());
         tune(&mut options);
         let (lines, mut wanted) = (Lines::default(), Wanted::default());
-        let log = Logger::root(lines.clone(), o!());
+        let log = lines.logger();
         let mut segments = now(driver::open::<Notes>(&shared, &options, &recovered, &log)).unwrap();
         let verdicts = now(Evidence::beside(&shared, &options.groups_dir).verdicts());
         let mut host = Host::new(options, shared, recovered.removed, log);
@@ -298,7 +280,7 @@ impl Node {
 
     /// How many lines of its log contain this.
     pub fn logged(&self, part: &str) -> usize {
-        self.lines.0.lock().unwrap().iter().filter(|line| line.contains(part)).count()
+        self.lines.with(part).len()
     }
 }
 

@@ -148,3 +148,15 @@ fn a_trim_that_comes_during_a_copy_takes_effect_behind_it() {
     cluster.settle();
     assert_eq!(cluster[1].files(".seg").len(), 1);
 }
+
+#[test]
+fn nothing_is_sealed_or_copied_while_a_base_is_on_its_way_or_once_the_group_has_gone() {
+    let mut cluster = written(1);
+    cluster.commit("trim 6");
+    cluster[1].is_slow = true;
+    cluster.move_bases();
+    let Node { host, wanted, .. } = &mut cluster[1];
+    assert!(!host.reclaim_trimmed(true, wanted) && wanted.jobs.is_empty() && host.node.trimmed.contains(&GROUP));
+    host.remove(GROUP, 1, wanted);
+    assert!(!host.reclaim_trimmed(true, wanted) && host.node.trimmed.is_empty());
+}

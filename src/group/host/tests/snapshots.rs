@@ -218,3 +218,33 @@ fn a_snapshot_that_waited_for_a_copy_or_a_repair_is_installed_behind_it() {
         assert_catches_up(&mut cluster);
     }
 }
+
+#[test]
+fn a_snapshots_segment_that_is_written_after_the_removal_of_its_replica_leaves_no_files() {
+    let mut cluster = left_behind(0, |node| node.holds_jobs = true);
+    cluster.link(3);
+    cluster.until(|cluster| cluster[3].hosted().is_held());
+    let Node { host, wanted, .. } = &mut cluster[3];
+    let reset = wanted.jobs.pop_front();
+    host.remove(GROUP, 1, wanted);
+    cluster.release(3);
+    let begun = cluster[3].wanted.begun.0;
+    cluster[3].wanted.jobs.extend(reset);
+    cluster.settle();
+    assert_eq!((cluster[3].wanted.begun.0 - begun, cluster[3].files("groups")), (1, Vec::new()));
+}
+
+#[test]
+fn a_replica_is_not_set_aside_before_its_snapshot_is_durable() {
+    let mut cluster = left_behind(0, |node| node.holds_jobs = true);
+    cluster.link(3);
+    cluster.until(|cluster| cluster[3].hosted().is_held());
+    cluster.silent.insert(3);
+    assert!(cluster[3].hosted().is_moving());
+    (cluster[3].holds_jobs, cluster[3].is_slow) = (false, true);
+    cluster.settle();
+    let Node { host, wanted, .. } = &mut cluster[3];
+    assert!(!host.set_aside(GROUP, futures::channel::oneshot::channel().0, wanted) && cluster[3].hosted().is_moving());
+    cluster.release(3);
+    assert!(!cluster[3].hosted().is_moving());
+}
