@@ -1,10 +1,10 @@
 //! When a replica campaigns, and when it must not.
 
 use super::lone::*;
-use crate::common::ids::NodeId;
+use crate::common::ids::{GroupId, NodeId};
 use crate::group::inbound::StepRejection;
 use crate::group::log_time::ClockTrust;
-use crate::group::replica::Role;
+use crate::group::replica::{ReplicaOptions, Role};
 use raft::eraftpb::Message;
 use raft::eraftpb::MessageType::*;
 use std::collections::BTreeSet;
@@ -129,4 +129,16 @@ fn a_hurry_of_an_earlier_term_gives_way_to_a_new_one() {
     lone.step(Message { index: BASE, log_term: TERM, ..message(MsgRequestVote, 3, TERM + 1) });
     lone.replica.campaign_soon();
     assert_eq!(campaigns(&mut lone, 1), [1]);
+}
+
+#[test]
+fn the_groups_of_a_lost_node_take_turns_among_the_other_voters() {
+    let first_campaign = |group| {
+        let options = ReplicaOptions { group: GroupId(group), ..options() };
+        let mut lone = Lone::open(options, recovered(voters(&[1, 2, 3]))).unwrap();
+        lone.step(heartbeat(BASE));
+        lone.replica.leader_lost(NodeId(2));
+        campaigns(&mut lone, 9)[0]
+    };
+    assert_eq!([2, 3, 4].map(first_campaign), [1, 4, 1]);
 }

@@ -122,3 +122,9 @@ fn all_programs_choose_the_same_milestones() {
     assert_eq!(Vec::from_iter((1..25_000).filter(|ms| is_one(3, *ms))), [2_081, 12_081, 22_081]);
     assert_eq!([131_072, 262_143, 262_144, 524_288].map(|index| is_one(index, 5)), [false, false, true, true]);
 }
+
+#[test]
+fn a_round_knows_who_votes_in_it() {
+    let round = Round::new(id(1), LogIndex(9), Digest([1; 32]), &[id(1), id(2)]);
+    assert_eq!([1, 2, 3].map(|node| round.votes(id(node))), [true, true, false]);
+}

@@ -125,3 +125,18 @@ fn a_late_rejection_never_leads_below_what_a_follower_has_acknowledged() {
     assert_eq!(mended(rejection(2, TERM + 2, 7, 3)), Some((3, TERM)), "it tells of a later term");
     assert_eq!(mended(Message { reject: false, ..rejection(2, TERM + 1, 7, 3) }), Some((3, TERM)));
 }
+
+#[test]
+fn each_number_of_a_message_is_refused_beyond_any_log() {
+    let (lone, sound, far) = (Lone::follower(), message(MsgRequestVote, 3, TERM), (1 << 62) + 1);
+    for message in [
+        Message { term: far, ..sound.clone() },
+        Message { log_term: far, ..sound.clone() },
+        Message { index: far, ..sound.clone() },
+        Message { commit: far, ..sound.clone() },
+        Message { reject_hint: far, ..sound.clone() },
+        Message { commit_term: far, ..sound },
+    ] {
+        assert_refused(&lone, message, "a number beyond any log");
+    }
+}

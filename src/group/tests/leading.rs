@@ -208,3 +208,34 @@ fn the_first_entry_of_a_term_goes_out_behind_a_rejection_with_the_term_of_the_en
     let sent = lone.sent_to(3, MsgAppend).into_iter().map(|sent| (sent.index, sent.log_term, sent.entries.len()));
     assert_eq!(Vec::from_iter(sent), [(BASE, TERM, 1)]);
 }
+
+#[test]
+fn a_follower_knows_nothing_of_how_far_the_others_are() {
+    let follower = Lone::follower().replica;
+    assert_eq!((follower.lags(), follower.fed_nodes().count(), follower.membership()), (None, 0, None));
+    assert!(follower.status().members.iter().all(|it| (it.matched, it.next, it.needs_snapshot) == (None, None, false)));
+    assert!(Lone::leader().replica.status().members.iter().all(|it| it.next.is_some() && !it.needs_snapshot));
+}
+
+#[test]
+fn a_heartbeat_that_is_due_goes_out_beside_an_append_to_another_member() {
+    let mut lone = Lone::leader();
+    lone.heard_ticks(&[2], 1);
+    lone.replica.step(lone.answer(MsgHeartbeatResponse, 3)).unwrap();
+    lone.sent.clear();
+    lone.ticks(1);
+    assert_eq!([lone.sent_to(3, MsgAppend).len(), lone.sent_to(2, MsgHeartbeat).len()], [1, 1]);
+}
+
+#[test]
+fn a_member_that_asks_for_votes_gets_a_heartbeat_with_the_next_tick() {
+    for asks in [false, true] {
+        let mut lone = Lone::leader();
+        lone.acknowledges(3);
+        if asks {
+            lone.step(Message { index: 6, log_term: TERM + 1, ..message(MsgRequestPreVote, 2, TERM + 2) });
+        }
+        lone.ticks(1);
+        assert_eq!(lone.sent_to(2, MsgHeartbeat).len(), usize::from(asks));
+    }
+}

@@ -150,3 +150,17 @@ fn trimmed_and_truncated_terms_are_those_of_a_log_that_never_had_more() {
     assert_eq!(after(|terms| terms.trim_to(LogIndex(8))), runs(&[(7, 5)], 7));
     assert_eq!(after(|terms| terms.truncate_from(LogIndex(6))), runs(&[(2, 1), (3, 2)], 5));
 }
+
+#[test]
+fn entries_of_a_later_leader_take_the_place_of_all_from_their_index_on() {
+    let (mut log, later) = (log(), Entry { term: TERM + 1, ..command(8, "trim 1") });
+    log.hold(std::slice::from_ref(&later));
+    assert_eq!((get(&log, 7, 9, u64::MAX), log.last_index()), (Ok(vec![command(7, "trim 0"), later]), Ok(8)));
+}
+
+#[test]
+fn a_fetch_names_the_range_and_the_bytes_that_raft_asked_for() {
+    let mut log = cold();
+    assert!(get(&log, 7, 9, 123).is_err());
+    assert_eq!(log.take_wanted(), [Fetch::Entries { number: 1, lo: LogIndex(7), hi: LogIndex(9), bytes_max: 123 }]);
+}

@@ -1,7 +1,7 @@
 //! Which changes of members a leader proposes, and what it reports of them.
 
 use super::lone::*;
-use crate::common::ids::{NodeId, ReplicaId, TimestampMs};
+use crate::common::ids::{NodeId, ReplicaId, Term, TimestampMs};
 use crate::common::limits::{NODES_MAX, REPLICAS_MAX};
 use crate::group::effects::ProposeError;
 use crate::group::membership::MemberChange::{self, AddLearner, Demote, Promote, Remove};
@@ -188,4 +188,41 @@ fn learners_come_and_go_whoever_is_there_and_one_that_is_not_wanted_goes_first()
     let (now, voters, nobody) = (lone.replica.membership().unwrap(), [1, 2, 3].map(id), [].into());
     assert_eq!(next_step(&now, &voters, &[id(4)], &nobody), Step::Done);
     assert_eq!(next_step(&now, &voters, &[id(5)], &nobody), Step::Change(vec![Remove(id(4))]));
+}
+
+#[test]
+fn further_entries_do_not_begin_the_round_of_a_learner_anew() {
+    let mut lone = with_learner();
+    lone.acknowledges(4);
+    lone.propose("trim 0", 1);
+    lone.heard_ticks(&[2, 4], ELECTION_TICKS);
+    lone.propose("trim 0", 2);
+    assert!(!lone.replica.is_level(id(4)));
+}
+
+#[test]
+fn a_leader_keeps_what_it_knows_of_the_members_that_stay() {
+    let mut lone = with_learner();
+    lone.heard_ticks(&[2, 4], 2);
+    lone.heard_ticks(&[2], 3);
+    assert_eq!(lone.change(&[AddLearner(id(5))]), None);
+    lone.acknowledges(2);
+    let silent = lone.replica.status().members.into_iter().map(|member| member.silent_ticks);
+    assert_eq!(Vec::from_iter(silent), [None, Some(0), Some(5), Some(3), None]);
+}
+
+#[test]
+fn only_a_leader_changes_members_and_it_promotes_no_learner_that_is_silent_or_being_probed() {
+    let not_leader = ProposeError::NotLeader { leader: Some(id(2)), term: Term(TERM) };
+    assert_eq!(Lone::follower().change(&[AddLearner(id(4))]), Some(not_leader));
+
+    let (mut silent, mut probed) = (with_learner(), with_learner());
+    silent.acknowledges(4);
+    silent.heard_ticks(&[2], ELECTION_TICKS + 1);
+    probed.acknowledges(4);
+    probed.propose("trim 0", 1);
+    probed.replica.report_unreachable(id(4));
+    for lone in [silent, probed] {
+        assert_eq!(refusal(lone, &[Promote(id(4))]), Some(ChangeRejection::NotFollowing(id(4))));
+    }
 }

@@ -111,3 +111,17 @@ fn the_usual_timing_and_bounds_are_those_of_the_manual_and_raft_is_told_them() {
     assert!(raft.check_quorum && raft.pre_vote && raft.skip_bcast_commit && raft.batch_append);
     assert_eq!(raft.read_only_option, raft::ReadOnlyOption::Safe, "no read relies on a lease");
 }
+
+#[test]
+fn a_commit_is_durable_with_its_own_write_and_not_with_an_earlier_one() {
+    let mut replica = Lone::follower().replica;
+    let numbers = [6, 7, 8].map(|index| {
+        replica.step(append(vec![command(index, "trim 0")], index - 1)).unwrap();
+        replica.take_effects().unwrap().number
+    });
+    let durable = numbers.map(|number| {
+        replica.persisted(number);
+        replica.durable_commit()
+    });
+    assert_eq!(durable, [5, 6, 7]);
+}

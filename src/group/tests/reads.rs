@@ -98,3 +98,44 @@ fn a_follower_asks_again_every_four_ticks_and_an_answer_to_any_of_its_questions_
     confirm(&mut lone, first, BASE);
     assert_eq!(lone.answered(1), Some(&Answer::ReadAt { index: LogIndex(6), tail: Offset(1) }));
 }
+
+#[test]
+fn a_confirmed_read_waits_for_its_entry_for_two_election_timeouts() {
+    let unanswered = Answer::Failed(ProposeError::NoQuorum { leader: Some(id(2)), silent: Vec::new() });
+    for (ticks, expected) in [(19, Answer::ReadAt { index: LogIndex(6), tail: Offset(1) }), (20, unanswered)] {
+        let mut lone = Lone::follower();
+        lone.read(1);
+        let context = asked(&lone);
+        confirm(&mut lone, context, 6);
+        for _ in 0..ticks {
+            lone.step(heartbeat(BASE));
+            lone.ticks(1);
+        }
+        lone.step(append(vec![command(6, "append x")], 6));
+        assert_eq!((lone.answered(1), lone.replica.held().reads), (Some(&expected), 0));
+    }
+}
+
+#[test]
+fn a_read_that_has_failed_is_asked_for_no_more() {
+    let mut lone = Lone::follower();
+    let heard_ticks = |lone: &mut Lone, token, ticks| {
+        lone.sent.clear();
+        lone.read(token);
+        for _ in 0..ticks {
+            lone.step(heartbeat(BASE));
+            lone.ticks(1);
+        }
+        lone.sent_to(2, MsgReadIndex).len()
+    };
+    assert_eq!([heard_ticks(&mut lone, 1, 20), heard_ticks(&mut lone, 2, 4)], [5, 2]);
+}
+
+#[test]
+fn a_read_that_came_during_a_campaign_is_asked_for_as_soon_as_a_leader_is_known() {
+    let mut lone = Lone::new();
+    lone.until(|lone| !lone.sent.is_empty());
+    lone.read(1);
+    lone.step(heartbeat(BASE));
+    assert_eq!(lone.sent_to(2, MsgReadIndex).len(), 1);
+}

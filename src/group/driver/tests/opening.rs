@@ -2,10 +2,12 @@
 
 use super::loops::Loops;
 use super::nodes::{founding_base, Node, EVEN, GROUP, ON_DISK};
+use crate::common::ids::Offset;
 use crate::group::driver::DriverError;
 use crate::group::host::HostError;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 use crate::storage::disk::{replace_file, Disk};
+use crate::storage::journal::base::Base;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -80,4 +82,15 @@ async fn a_start_without_a_groups_segments_names_the_group_and_ends_as_corruptio
     let refused = Node::start(1, disk, ON_DISK).await.err().unwrap();
     assert!(matches!(refused, DriverError::Host(HostError::Segments { group: GROUP, .. })), "{refused:?}");
     assert!(refused.is_corruption());
+}
+
+/// The catalog is founded with a revision.
+#[tokio::test]
+async fn a_log_that_was_founded_behind_offset_zero_lacks_nothing() {
+    let (mut loops, [node]) = Loops::empty(|_| ()).await;
+    let state = [0, 5].map(u64::to_be_bytes).concat().into();
+    loops.host(1, GROUP, Base { tail: Offset(5), state, ..founding_base(&[node.id]) });
+    loops.of(1, GROUP).finish_turn().await;
+    loops.sources(1, GROUP).reports.recv().await;
+    assert_eq!(node.restart(|_| ()).await.unwrap().view(GROUP).tail, Offset(5));
 }

@@ -210,3 +210,16 @@ async fn a_status_names_the_node_whose_state_differs_while_nobody_decides() {
     let status = driver.status();
     assert_eq!((status.doubts, status.free, status.agreed), (vec![(GROUP, from)], [(from, 9)].into(), 0));
 }
+
+/// Or a node that was frozen for a moment would live through all its timeouts at once.
+#[tokio::test]
+async fn ticks_that_a_loop_missed_are_not_made_up_for() {
+    let (mut loops, [_node]) = Loops::empty(|_| ()).await;
+    let (mut driver, sources) = loops.take(1, GROUP);
+    let mut running = Box::pin(driver.run(sources));
+    assert!(futures::poll!(&mut running).is_pending());
+    tokio::time::sleep(Duration::from_millis(20)).await; // ten ticks without a turn
+    assert!(futures::poll!(&mut running).is_pending());
+    drop(running);
+    assert!((1..=2).contains(&driver.host.ticks()), "{} ticks", driver.host.ticks());
+}

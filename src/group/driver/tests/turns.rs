@@ -295,3 +295,20 @@ async fn a_node_of_which_one_loop_has_ended_has_no_status_and_hands_nothing_over
     loops.tick();
     assert_eq!(handed.await, Err(ended));
 }
+
+#[tokio::test]
+async fn commands_that_wait_together_share_an_entry() {
+    let node = alone(|_| ()).await;
+    let (first, second) =
+        futures::join!(node.driver.propose(GROUP, None, append(0)), node.driver.propose(GROUP, None, append(1)));
+    assert_eq!(first.unwrap().index, second.unwrap().index);
+}
+
+#[tokio::test]
+async fn a_commit_alone_is_not_written() {
+    let (mut loops, [node]) = Loops::led(|_| ()).await;
+    loops.run(node.fill(2)).await;
+    loops.settle().await;
+    let view = node.view(GROUP);
+    assert_eq!((view.applied.0, view.durable_commit.0), (4, 3));
+}

@@ -117,3 +117,13 @@ fn a_full_leader_hands_over_as_long_as_a_majority_has_room() {
     let told = |node: u32| ["reserve is reached", "room on the disk again"].map(|line| cluster[node].logged(line));
     assert_eq!([1, 3].map(told), [[1, 1], [0, 0]]);
 }
+
+#[test]
+fn the_loss_of_one_node_does_not_hold_up_the_appends_to_another() {
+    let mut cluster = Cluster::of(3);
+    cluster.silent.insert(2);
+    cluster.cut(3);
+    cluster.sent.clear();
+    (0..3).for_each(|_| _ = cluster.propose(1, &record()).unwrap());
+    assert_eq!(cluster.sent.iter().filter(|sent| sent.to == id(2).0 && !sent.entries.is_empty()).count(), 3);
+}

@@ -242,3 +242,13 @@ fn all_readers_of_a_damaged_segment_wait_for_it() {
     cluster.ticks(1);
     assert_eq!(readers.each_mut().map(|reader| reader.try_recv()), [Ok(Some(())); 3]);
 }
+
+#[test]
+fn a_header_that_all_nodes_have_lost_is_told_as_such() {
+    let mut cluster = written("x");
+    let (file, _) = oldest(&cluster);
+    assert!((1..=3).all(|node| cluster[node].disk.flip(&file, 60, 1)));
+    drop(reader(&mut cluster[1], file));
+    cluster.ticks(1);
+    assert_eq!(cluster[1].host.lost()[0].reason, "no node can tell what the log amounted to at entry 1");
+}

@@ -248,3 +248,15 @@ fn a_replica_is_not_set_aside_before_its_snapshot_is_durable() {
     cluster.release(3);
     assert!(!cluster[3].hosted().is_moving());
 }
+
+#[test]
+fn a_member_needs_its_snapshot_while_one_job_writes_the_segment() {
+    let mut cluster = left_behind(0, |node| node.holds_jobs = true);
+    cluster.link(3);
+    cluster.until(|cluster| cluster[3].hosted().is_held());
+    let members = cluster[1].hosted().replica.status().members;
+    assert_eq!(Vec::from_iter(members.iter().map(|member| member.needs_snapshot)), [false, false, true]);
+    let Node { host, wanted, .. } = &mut cluster[3];
+    host.groups.get_mut(&GROUP).unwrap().begin_reset(wanted);
+    assert_eq!(wanted.jobs.len(), 1);
+}
