@@ -123,6 +123,9 @@ struct Sources {
     finished: mpsc::UnboundedReceiver<Finished>,
 }
 
+/// A loop before its first turn, with the way to it.
+type Unstarted<S> = (Driver<S>, Sources, LoopHandle<S>);
+
 /// Why the driver ended by itself: the first of its loops to do so says it.
 pub type Ended = BoxFuture<'static, DriverError>;
 
@@ -147,14 +150,14 @@ pub async fn start<S: StateMachine>(
     Ok((DriverHandle::new(to_loops), ended.boxed()))
 }
 
-/// The loops with their groups, before their first turn.
+/// Makes the loops, and brings up their groups.
 async fn bring_up<S: StateMachine>(
     options: HostOptions,
     connections: Connections,
     recovered: Recovered,
     mut segments: BTreeMap<GroupId, Segments>,
     log: Logger,
-) -> Result<Vec<(Driver<S>, Sources, LoopHandle<S>)>, DriverError> {
+) -> Result<Vec<Unstarted<S>>, DriverError> {
     let Connections { disk, clock, peers, loops, metrics, led, observer } = connections;
     let Recovered { groups, removed: tombstones, .. } = recovered;
     let known: BTreeSet<GroupId> = groups.keys().copied().collect();
@@ -237,9 +240,7 @@ async fn remove_leftovers(
 
 impl<S: StateMachine> Driver<S> {
     /// Starts the loop. The receiver gets the reason when it ends by itself.
-    fn spawn(
-        (mut driver, sources, to_it): (Driver<S>, Sources, LoopHandle<S>),
-    ) -> (LoopHandle<S>, oneshot::Receiver<DriverError>) {
+    fn spawn((mut driver, sources, to_it): Unstarted<S>) -> (LoopHandle<S>, oneshot::Receiver<DriverError>) {
         let (ended, reason) = oneshot::channel();
         tokio::spawn(async move {
             if let Some(error) = driver.run(sources).await {

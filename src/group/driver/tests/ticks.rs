@@ -114,14 +114,19 @@ async fn the_time_of_two_other_nodes_is_taken_at_once_in_a_cluster_of_three_and_
 
 #[tokio::test]
 async fn free_space_is_looked_at_in_every_third_tick_and_a_look_that_fails_changes_nothing() {
-    let (mut loops, [node]) = Loops::empty(|options| options.reserve_bytes = 2_500).await;
-    for (tick, free_bytes) in (1..).zip([1_000, 1_000, 1_000, 4_000, 4_000]) {
-        node.disk.set_capacity(Some(node.disk.bytes_used() + 1_000 * tick));
+    const GIB: u64 = 1 << 30;
+    let (mut loops, [node]) = Loops::empty(|options| options.reserve_bytes = 3 * GIB).await;
+    for (tick, seen) in (1..).zip([1, 1, 1, 4, 4]) {
+        node.disk.set_capacity(Some(tick * GIB));
         loops.tick();
         loops.settle().await;
         loops.of(1, GROUP).on_finished(Finished::Space(Err(std::io::ErrorKind::Other.into())));
-        let expected = DiskSpace { free_bytes, reserve_bytes: 2_500, reserve_reached: free_bytes < 2_500 };
-        assert_eq!(loops.run(node.driver.status()).await.unwrap().disk, expected, "tick {tick}");
+        let DiskSpace { free_bytes, reserve_bytes, reserve_reached } = loops.of(1, GROUP).status().disk;
+        assert_eq!(
+            (free_bytes.div_ceil(GIB), reserve_bytes, reserve_reached),
+            (seen, 3 * GIB, seen < 3),
+            "tick {tick}"
+        );
     }
 }
 

@@ -137,11 +137,11 @@ async fn appends_stay_in_their_queue_while_the_journal_is_over_its_cap_and_all_e
     let (mut driver, sources) = loops.take(1, GROUP);
     let (reporter, reports) = mpsc::unbounded_channel();
     driver.on_report(cap(true));
-    let mut refused = Box::pin(node.driver.propose(EVEN, None, append(0)));
     let (reply, mut answer) = oneshot::channel();
     let waiter = Waiter::Once(reply);
     node.driver.append_all(&mut vec![Append { waiter, ..unawaited(GroupId(9)) }]).await.unwrap();
-    assert_eq!(loops.run(&mut refused).await, Err(CommandError::NotHosted(EVEN)), "in another loop");
+    let refused = loops.run(node.driver.propose(EVEN, None, append(0))).await;
+    assert_eq!(refused, Err(CommandError::NotHosted(EVEN)), "in another loop");
     let running = Box::pin(driver.run(Sources { reports, ..sources }));
     let asking = Box::pin(async {
         for _ in 0..3 {

@@ -77,8 +77,8 @@ fn nothing_is_built_on_a_log_whose_commands_have_other_results_now() {
     set_tail(&mut cluster[1], 1);
     cluster.append(6);
     cluster.move_bases();
-    let mut has_base = |index| ask(&mut cluster, 1, GROUP, Piece::Base { index: LogIndex(index) }).is_some();
-    assert_eq!([3, 4].map(&mut has_base), [true, false]);
+    let has_base = |index| ask(&mut cluster, 1, GROUP, Piece::Base { index: LogIndex(index) }).is_some();
+    assert_eq!([3, 4].map(has_base), [true, false]);
     cluster.commit("trim 6");
     cluster.until(|cluster| cluster[1].logged("keep their room") > 0);
     cluster.ticks(20);
