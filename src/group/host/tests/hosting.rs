@@ -403,3 +403,12 @@ fn a_group_is_shown_from_the_moment_at_which_it_is_hosted() {
     cluster.host(GROUP, id(1), &[1]);
     assert!(cluster[1].wanted.views.contains_key(&GROUP));
 }
+
+#[test]
+fn a_group_that_is_awake_stamps_a_new_present_before_its_next_tick() {
+    let mut cluster = Cluster::of(1);
+    cluster.time = cluster.time.plus(3_600_000);
+    let present = cluster.present();
+    cluster[1].host.set_present(present);
+    assert_eq!(cluster.commit(&record()), present.time);
+}
