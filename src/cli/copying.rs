@@ -55,6 +55,7 @@ impl From<RecoveryError> for Failure {
 mod tests {
     use super::*;
     use crate::client::ClientError;
+    use crate::storage::journal::JournalError;
     use std::process::ExitCode;
 
     #[test]
@@ -63,6 +64,8 @@ mod tests {
         for (error, code) in [
             (RecoveryError::Damaged { path: path(), what: what() }, 7),
             (IdentityError::Damaged { path: path(), what: "rot" }.into(), 7),
+            (JournalError::Missing { dir: path() }.into(), 7),
+            (JournalError::Exists { dir: path() }.into(), 1),
             (RecoveryError::NotFound(what()), 3),
             (RecoveryError::Refused(what()), 4),
             (RecoveryError::Cluster { what: what(), source: ClientError::Unreachable { tried: Vec::new() } }, 5),

@@ -304,4 +304,28 @@ mod tests {
         assert_eq!(said(Failure::corruption("rot").without_words()), (7, String::new()));
         assert_eq!(Failure::of_command(None).code, 1);
     }
+
+    #[test]
+    fn advice_is_given_where_the_command_line_knows_a_way_out() {
+        let definite = |reason| refused(reason, Outcome::DidNotHappen);
+        let (topic, missing) = (String::new, "`balsa status` shows which nodes are missing");
+        for (error, expected) in [
+            (ClientError::Unreachable { tried: Vec::new() }, "start a cluster with `balsa up`, or name its servers"),
+            (definite(Reason::NoLeader), missing),
+            (definite(Reason::NoQuorum), missing),
+            (definite(Reason::OffsetPastTail), "`balsa topic describe NAME` shows where"),
+            (
+                ClientError::NoSuchPartition { topic: topic(), partition: 2, count: 1 },
+                "`balsa topic describe NAME` shows those",
+            ),
+            (
+                ClientError::RecordTooLarge { topic: topic(), bytes: 2, max: 1 },
+                "`balsa topic alter NAME --batch-bytes-max N`",
+            ),
+            (refused(Reason::TimedOut, Outcome::MayHaveHappened), "it may have been done; `--session NAME`"),
+        ] {
+            assert!(Failure::from(&error).message.starts_with(&format!("{error}\n  {expected}")), "{error:?}");
+        }
+        assert_eq!(Failure::from(definite(Reason::TimedOut)).message, "no");
+    }
 }

@@ -114,7 +114,8 @@ mod tests {
             (&["http://a:1,grpc://b:2/"], &["a:1", "b:2"]),
             (&["localhost", "http://10.0.0.1/"], &["localhost:7400", "10.0.0.1:7400"]),
             (&["[::1]:7410,[fe80::1]"], &["[::1]:7410", "[fe80::1]:7400"]),
-            (&[], &DEFAULT),
+            (&["tcp://a:1", "http://", "10.0.0.1"], &["a:1", "", "10.0.0.1:7400"]),
+            (&[], &["127.0.0.1:7400", "127.0.0.1:7410", "127.0.0.1:7420"]),
             (&[""], &DEFAULT),
         ] {
             assert_eq!(read(given).unwrap(), expected, "{given:?}");
@@ -128,12 +129,16 @@ mod tests {
             ("dns://a:1", "write a:1"),
             ("http://a:1/status?x", "write a:1"),
             ("me@a:1", "write a:1"),
+            ("grpcs://a:1", "add --tls-ca FILE"),
+            ("dns://me:secret@a/b:1", "dns is not spoken here; write a:7400"),
+            ("[::1]?x", "only host and port are taken; write [::1]:7400"),
+            ("[::1]:1#x", "only host and port are taken; write [::1]:1"),
             ("::1", "[::1]:7400"),
             ("::1:7400", "[::1]:7400"),
             ("7410", "write 127.0.0.1:7410"),
         ] {
             let refused = read(&[given]).expect_err(given);
-            assert!(refused.contains(told), "{given}: {refused}");
+            assert!(refused.ends_with(told), "{given}: {refused}");
         }
     }
 
@@ -141,7 +146,12 @@ mod tests {
     fn a_scheme_agrees_with_whether_there_is_tls() {
         let read = |name: &str| addresses(&[name.to_owned()], true).map_err(|failure| failure.message().to_string());
         assert_eq!(read("https://a,grpcs://b:1/").unwrap(), ["a:7400", "b:1"]);
-        assert!(read("http://a:1").unwrap_err().contains("without TLS"));
+        assert_eq!(read("tcp://a:1").unwrap(), ["a:1"]);
+        for name in ["http://a:1", "grpc://a:1/"] {
+            assert!(read(name)
+                .unwrap_err()
+                .ends_with("without TLS, which --tls-ca or BALSA_TLS_CA asks for; write a:1"));
+        }
     }
 
     #[test]
@@ -153,6 +163,7 @@ mod tests {
         assert_eq!(read("balsa read --servers a:1, b:2, c:3 t"), ["balsa", "read", "--servers", "a:1,b:2,c:3", "t"]);
         assert_eq!(read("balsa --servers=a:1 , b:2 read t"), ["balsa", "--servers=a:1,b:2", "read", "t"]);
         assert_eq!(read("balsa read --servers a:1, t"), ["balsa", "read", "--servers", "a:1,", "t"]);
+        assert_eq!(read("balsa kv get --servers a:1 b:2"), ["balsa", "kv", "get", "--servers", "a:1", "b:2"]);
         assert_eq!(read("balsa append t x:1, y:2"), ["balsa", "append", "t", "x:1,", "y:2"]);
     }
 }

@@ -84,22 +84,7 @@ fn host(name: &str) -> Result<String, &'static str> {
 }
 
 pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure> {
-    let file = match args.config.clone() {
-        Some(file) => file,
-        None => match joined::found(&args.dir) {
-            Some(file) => file,
-            None if args.join.is_empty() => alone(&args.dir)?,
-            None => {
-                let tls = tls_of(&args, &common.tls, None)?;
-                let servers = servers::addresses(&args.join, args.tls.is_some_and(|mode| mode != TlsMode::Off))?;
-                refuse_cluster(&args.dir, "join")?;
-                joined::write(&args.dir, servers, tls, args.insecure_beyond_loopback)?
-            }
-        },
-    };
-    let mut config = read_config(&file, args.host.as_deref())?;
-    refuse_less_tls(&args, &config)?;
-    config.tls = tls_of(&args, &common.tls, config.tls.take())?;
+    let config = config_of(&args, &common.tls)?;
     let logger = telemetry::stderr_logger(config.log_level, config.log_format);
     if let Some(Caution { file_system, consequence }) = caution(&config.data_dir) {
         warn!(logger, "the data lies on {}: {}", file_system, consequence; "dir" => %config.data_dir.display(),
@@ -136,6 +121,27 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
         }
     });
     ended.map_err(|failure| logged(failure, format))
+}
+
+/// The settings of the file that is named, or else of the one in the folder, which is written if there is none.
+fn config_of(args: &StartArgs, files: &TlsArgs) -> Result<NodeConfig, Failure> {
+    let file = match args.config.clone() {
+        Some(file) => file,
+        None => match joined::found(&args.dir) {
+            Some(file) => file,
+            None if args.join.is_empty() => alone(&args.dir)?,
+            None => {
+                let tls = tls_of(args, files, None)?;
+                let servers = servers::addresses(&args.join, args.tls.is_some_and(|mode| mode != TlsMode::Off))?;
+                refuse_cluster(&args.dir, "join")?;
+                joined::write(&args.dir, servers, tls, args.insecure_beyond_loopback)?
+            }
+        },
+    };
+    let mut config = read_config(&file, args.host.as_deref())?;
+    refuse_less_tls(args, &config)?;
+    config.tls = tls_of(args, files, config.tls.take())?;
+    Ok(config)
 }
 
 /// Whoever collects JSON gets the last line as JSON, too.
@@ -304,92 +310,4 @@ async fn parent_gone() {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::cli::{Cli, CliCommand};
-    use crate::node::config::ConfigFile;
-    use clap::Parser;
-
-    fn parsed(options: &str) -> (StartArgs, TlsArgs) {
-        let cli = Cli::parse_from(["balsa", "start"].into_iter().chain(options.split_whitespace()));
-        let CliCommand::Start(args) = cli.command else { panic!("it is `balsa start`") };
-        (args, cli.common.tls)
-    }
-
-    fn only_tls() -> TlsOptions {
-        let (certificate, key, ca) = ("/old.pem".into(), "/old.key".into(), Some("/old-ca.pem".into()));
-        TlsOptions { clients: TlsMode::Only, nodes: TlsMode::Only, certificate, key, ca, ..TlsOptions::default() }
-    }
-
-    fn tls_with(options: &str, configured: Option<TlsOptions>) -> Result<Option<TlsOptions>, Failure> {
-        let (args, files) = parsed(options);
-        tls_of(&args, &files, configured)
-    }
-
-    #[test]
-    fn an_option_for_tls_replaces_its_own_setting_and_no_other() {
-        let old = || TlsOptions { clients_ca: Some("/old-clients.pem".into()), ..only_tls() };
-        let file = std::path::absolute("new").unwrap();
-        for (options, expected) in [
-            ("", old()),
-            ("--tls also", TlsOptions { clients: TlsMode::Also, ..old() }),
-            ("--tls-nodes off", TlsOptions { nodes: TlsMode::Off, ..old() }),
-            ("--tls-certificate new", TlsOptions { certificate: file.clone(), ..old() }),
-            ("--tls-key new", TlsOptions { key: file.clone(), ..old() }),
-            ("--tls-ca new", TlsOptions { ca: Some(file.clone()), ..old() }),
-            ("--tls-clients-ca new", TlsOptions { clients_ca: Some(file.clone()), ..old() }),
-        ] {
-            assert_eq!(tls_with(options, Some(old())).unwrap(), Some(expected), "{options}");
-        }
-        assert_eq!(tls_with("--tls off --tls-nodes off --tls-ca new", Some(old())).unwrap(), None);
-    }
-
-    #[test]
-    fn files_without_tls_and_tls_without_files_are_refused() {
-        for (options, why) in [
-            ("--tls-key k", "TLS is off"),
-            ("--tls-clients-ca c", "TLS is off"),
-            ("--tls only --tls-key k", "needs the node's certificate"),
-            ("--tls-nodes also --tls-certificate c", "needs the node's certificate"),
-        ] {
-            assert!(tls_with(options, None).unwrap_err().message().contains(why), "{options}");
-        }
-    }
-
-    #[test]
-    fn no_option_opens_a_port_beyond_loopback_unasked() {
-        let text = ConfigFile::on_loopback(1, 1, 9000).to_toml().unwrap();
-        let is_refused = |options: &str, open_port: fn(&mut NodeConfig) -> &mut SocketAddr| {
-            let mut config = NodeConfig::from_toml(&text, Path::new("node.toml")).unwrap();
-            config.tls = Some(only_tls());
-            open_port(&mut config).set_ip([0, 0, 0, 0].into());
-            refuse_less_tls(&parsed(options).0, &config).is_err()
-        };
-        for (options, of_clients, of_nodes) in [
-            ("", false, false),
-            ("--tls only --tls-nodes only", false, false),
-            ("--tls also", true, false),
-            ("--tls-nodes off", false, true),
-            ("--tls off --tls-nodes also --insecure-beyond-loopback", false, false),
-        ] {
-            assert_eq!(is_refused(options, |config| &mut config.listen.client), of_clients, "{options}");
-            assert_eq!(is_refused(options, |config| &mut config.listen.peer), of_nodes, "{options}");
-        }
-    }
-
-    #[test]
-    fn a_host_is_a_name_or_a_number_without_a_port() {
-        assert!(["db-1.example_org", "10.0.0.1", "[fd00::1]"].iter().all(|name| host(name).as_deref() == Ok(name)));
-        assert!(["", "db1:7400", "fd00::1", "[fd00::1]:7400", "a b", "a/b"].iter().all(|name| host(name).is_err()));
-    }
-
-    #[test]
-    fn options_of_a_node_without_a_configuration_are_refused_beside_one() {
-        for options in ["--config c --join a", "--config c --dir d", "--host h", "--host h --join a"] {
-            assert!(
-                Cli::try_parse_from(["balsa", "start"].into_iter().chain(options.split(' '))).is_err(),
-                "{options}"
-            );
-        }
-    }
-}
+mod tests;

@@ -116,3 +116,23 @@ fn tls(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<Tls, Failure> {
     let certificate = identity.map(|(certificate, _)| format!(" with {}", certificate.display())).unwrap_or_default();
     tls.map_err(|error| Failure::usage(format!("no TLS by {}{certificate}: {error}", ca.display())))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::tests::TempDir;
+
+    #[tokio::test]
+    async fn a_node_is_asked_by_tls_with_its_own_files_unless_its_clients_come_without() {
+        let (dir, unasked) = (TempDir::new("client-of"), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+        let refusal = |clients, ca: Option<&str>| {
+            let (certificate, key, ca) = (dir.0.join("own.pem"), dir.0.join("own.key"), ca.map(|ca| dir.0.join(ca)));
+            let node = TlsOptions { clients, nodes: TlsMode::Only, certificate, key, ca, ..TlsOptions::default() };
+            let servers = vec![unasked.local_addr().unwrap().to_string()];
+            dir.refusal(client_of(Some(&node), servers, ClientOptions::default()))
+        };
+        assert_eq!(refusal(TlsMode::Off, None), "none");
+        assert!(refusal(TlsMode::Also, Some("ca.pem")).starts_with("2: cannot read DIR/ca.pem"));
+        assert!(refusal(TlsMode::Only, None).starts_with("2: cannot read DIR/own.pem"));
+    }
+}

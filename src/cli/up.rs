@@ -6,11 +6,11 @@
 
 use super::exit::Failure;
 use super::local::{check_ports_of_new, folder, ClusterDir, FaultArgs, Faults, Nodes, ADMINISTRATOR, PORT_DEFAULT};
-use super::output::{counted, Out};
+use super::output::counted;
 use super::{credentials, signals, Common};
 use crate::common::limits::NODES_MAX;
 use clap::Args;
-use serde_json::json;
+use serde_json::{json, Value};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -50,10 +50,7 @@ pub(super) struct UpArgs {
 }
 
 pub(super) async fn run(common: &Common, args: UpArgs) -> Result<(), Failure> {
-    args.faults.hold_nodes(args.nodes.unwrap_or(NODES_DEFAULT))?; // before a folder is made for them
-    check_ports_of_new(&args.dir, args.nodes.unwrap_or(NODES_DEFAULT), args.port, WAY_OUT)?;
-    let cluster = ClusterDir::open(&args.dir, args.nodes, args.port, NODES_DEFAULT, args.secure)?;
-    args.faults.hold_nodes(cluster.nodes())?;
+    let cluster = cluster_of(&args)?;
     let running = cluster.check_ports(WAY_OUT)?;
     let mut stop = std::pin::pin!(signals::stop_asked());
     let mut nodes = Nodes::of(&cluster);
@@ -69,13 +66,24 @@ pub(super) async fn run(common: &Common, args: UpArgs) -> Result<(), Failure> {
     result
 }
 
+/// The cluster in the folder, made if there is none.
+fn cluster_of(args: &UpArgs) -> Result<ClusterDir, Failure> {
+    args.faults.hold_nodes(args.nodes.unwrap_or(NODES_DEFAULT))?; // before a folder is made for them
+    check_ports_of_new(&args.dir, args.nodes.unwrap_or(NODES_DEFAULT), args.port, WAY_OUT)?;
+    let cluster = ClusterDir::open(&args.dir, args.nodes, args.port, NODES_DEFAULT, args.secure)?;
+    args.faults.hold_nodes(cluster.nodes())?;
+    Ok(cluster)
+}
+
 /// Starts the nodes that don't run yet, and watches over them until all are gone.
 async fn live(nodes: &mut Nodes<'_>, running: &[u32], faults: Option<Faults>, common: &Common) -> Result<(), Failure> {
     let started = Instant::now();
     nodes.start_all_but(running)?;
     nodes.wait_until_ready().await?;
     nodes.cluster().finish_securing().await?;
-    tell(nodes, common, started.elapsed(), faults.as_ref().map(|faults| faults.seed))?;
+    let seed = faults.as_ref().map(|faults| faults.seed);
+    let (json, text) = greeting(nodes.cluster(), &nodes.pids().collect(), started.elapsed(), seed);
+    common.print(json, &text)?;
     if let Some(mut faults) = faults {
         faults.strike(nodes, common).await?;
     }
@@ -86,65 +94,53 @@ async fn live(nodes: &mut Nodes<'_>, running: &[u32], faults: Option<Faults>, co
     Err(Failure::failed(format!("all nodes that it started are gone; their logs are in {}", nodes.cluster().logs())))
 }
 
-fn tell(nodes: &Nodes<'_>, common: &Common, took: Duration, seed: Option<u64>) -> Result<(), Failure> {
-    let mut out = common.out();
-    let cluster = nodes.cluster();
-    // Nodes that somebody else started have no process id here.
-    let started: BTreeMap<u32, u32> = nodes.pids().collect();
-    let ids = cluster.ids().map(|id| (id, started.get(&id)));
-    if out.is_json() {
-        let nodes: Vec<_> =
-            ids.map(|(id, pid)| json!({"id": id, "address": cluster.client_address(id), "pid": pid})).collect();
-        let mut told = json!({ "nodes": nodes });
-        if let Some(credentials) = cluster.credentials() {
-            told["credentials"] = json!(credentials);
-        }
-        if let Some(seed) = seed {
-            told["seed"] = json!(seed);
-        }
-        out.json(&told)?;
-        return Ok(out.flush()?);
+/// What is printed once the nodes serve. Those that somebody else started have no process id in `started`.
+fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, seed: Option<u64>) -> (Value, String) {
+    let node = |id| json!({"id": id, "address": cluster.client_address(id), "pid": started.get(&id)});
+    let mut json = json!({ "nodes": Vec::from_iter(cluster.ids().map(node)) });
+    if let Some(credentials) = cluster.credentials() {
+        json["credentials"] = json!(credentials.display().to_string());
+    }
+    if let Some(seed) = seed {
+        json["seed"] = json!(seed);
     }
     let (count, seconds, dir) = (cluster.nodes(), took.as_secs_f64(), cluster.dir().display());
-    out.line(&format!("{} up after {seconds:.1} s, data in {dir}", counted(u64::from(count), "node")))?;
-    for (id, pid) in ids {
+    let mut lines = vec![format!("{} up after {seconds:.1} s, data in {dir}", counted(u64::from(count), "node"))];
+    for id in cluster.ids() {
         let address = cluster.client_address(id);
-        out.line(&match pid {
+        lines.push(match started.get(&id) {
             Some(pid) => format!("  node {id}  {address}  pid {pid}  log {}", cluster.log_file(id).display()),
             None => format!("  node {id}  {address}  ran already"),
-        })?;
+        });
     }
-    out.line("")?;
-    out.line("Try in another terminal:")?;
+    lines.push("\nTry in another terminal:".into());
     let credentials = cluster.credentials().map(|file| std::path::absolute(&file).unwrap_or(file));
     if let Some(file) = &credentials {
-        out.line(&format!("  export {}={}", credentials::ENV, quoted(file)))?;
+        lines.push(format!("  export {}={}", credentials::ENV, quoted(file)));
     } else if cluster.port() != PORT_DEFAULT {
-        out.line(&format!("  export BALSA_SERVERS={}", cluster.servers().join(",")))?;
+        lines.push(format!("  export BALSA_SERVERS={}", cluster.servers().join(",")));
     }
-    out.line("  balsa topic create access --partitions 4")?;
-    out.line("  seq 100000 | balsa append access")?;
-    out.line("  balsa read access --follow")?;
+    lines.push("  balsa topic create access --partitions 4".into());
+    lines.push("  seq 100000 | balsa append access".into());
+    lines.push("  balsa read access --follow".into());
     if let Some(pid) = started.values().next().filter(|_| seed.is_none()) {
-        out.line(&format!("  balsa status --watch          and then: kill -9 {pid}"))?;
+        lines.push(format!("  balsa status --watch          and then: kill -9 {pid}"));
     }
     let scheme = if credentials.is_some() { "https" } else { "http" };
-    out.line(&format!("A browser shows the cluster at {scheme}://{}/", cluster.client_address(cluster.ids().start)))?;
-    out.line("Clients of Kafka and etcd find the cluster at the same addresses.")?;
-    if let Some(file) = &credentials {
-        tell_of_users(&mut out, cluster, file)?;
-    }
-    out.line("")?;
+    lines.push(format!("A browser shows the cluster at {scheme}://{}/", cluster.client_address(cluster.ids().start)));
+    lines.push("Clients of Kafka and etcd find the cluster at the same addresses.".into());
+    lines.extend(credentials.iter().flat_map(|file| lines_of_users(cluster, file)));
+    lines.push(String::new());
     if let Some(seed) = seed {
-        out.line(&format!("Faults strike at one node after the other; --seed {seed} repeats their order."))?;
+        lines.push(format!("Faults strike at one node after the other; --seed {seed} repeats their order."));
     }
-    out.line("Ctrl-C stops the nodes cleanly; `balsa up` goes on with their data.")?;
-    Ok(out.flush()?)
+    lines.push("Ctrl-C stops the nodes cleanly; `balsa up` goes on with their data.".into());
+    (json, lines.join("\n"))
 }
 
-fn tell_of_users(out: &mut Out, cluster: &ClusterDir, credentials: &Path) -> Result<(), Failure> {
+fn lines_of_users(cluster: &ClusterDir, credentials: &Path) -> [String; 6] {
     let (server, ca) = (cluster.client_address(cluster.ids().start), quoted(&credentials.with_file_name("ca.pem")));
-    let lines = [
+    [
         format!("They come by TLS, as users. That file has the password of {ADMINISTRATOR}, who may do everything:"),
         "  balsa user add billing --password-file -".to_owned(),
         "  balsa grant billing read topic access group billing".to_owned(),
@@ -152,8 +148,7 @@ fn tell_of_users(out: &mut Out, cluster: &ClusterDir, credentials: &Path) -> Res
         format!("  kcat -b {server} -X security.protocol=SASL_SSL -X ssl.ca.location={ca} \\"),
         "    -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=billing -X sasl.password=PASSWORD -C -t access"
             .to_owned(),
-    ];
-    Ok(lines.iter().try_for_each(|line| out.line(line))?)
+    ]
 }
 
 /// A path as a shell takes it.
@@ -166,12 +161,4 @@ fn quoted(path: &Path) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_path_is_quoted_where_a_shell_would_change_it() {
-        let quoted = ["/a-1/b_c.toml", "/a b", "/$a", "/it's"].map(|path| quoted(Path::new(path)));
-        assert_eq!(quoted, ["/a-1/b_c.toml", "'/a b'", "'/$a'", r"'/it'\''s'"]);
-    }
-}
+mod tests;

@@ -243,3 +243,6 @@ async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &
     }
     Ok(Printer::new(common, args).print(&receipt)?)
 }
+
+#[cfg(test)]
+mod tests;

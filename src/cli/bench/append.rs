@@ -399,6 +399,12 @@ mod tests {
         let used = Some(Usage { cpu_us: 3_000_000, written_bytes: 4_000_000, resident_bytes: 9 });
         let load = Load { batch: 50, unary: true, ..load(2, 8, Some(70)) };
         assert!(report("append", &load, 4, &total, used).0["server_cpu_s_per_100k"].is_null(), "no record has a cost");
+        let (_, text) = report("latency", &Load { unary: false, linger: Some(5), ..load.clone() }, 4, &total, used);
+        assert!(
+            text.starts_with("latency: stream, 8 in flight, 70 appends/s due, batches after 5 ms, 100 B"),
+            "{text}"
+        );
+        assert!(!text.contains("all nodes"), "{text}");
         (1..=1_000).for_each(|us| total.note(Duration::from_micros(2 * us), 50));
         let (json, text) = report("append", &load, 4, &total, used);
         let expected = json!({

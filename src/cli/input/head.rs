@@ -98,4 +98,32 @@ mod tests {
             assert_eq!(said(other), "", "{other:?}");
         }
     }
+
+    #[test]
+    fn utf_16_without_a_mark_takes_four_letters_of_which_three_in_four_have_a_zero_in_the_first_kibibyte() {
+        let [narrow, wide] = [b"a\0", b"ab"];
+        for (letters, is_utf_16) in
+            [([3, 0], false), ([3, 1], true), ([5, 2], false), ([384, 999], true), ([383, 999], false)]
+        {
+            let head = [narrow.repeat(letters[0]), wide.repeat(letters[1])].concat();
+            assert_eq!(encoding(&head), is_utf_16.then_some("UTF-16LE"), "{letters:?}");
+        }
+    }
+
+    #[test]
+    fn the_first_bytes_of_each_packer_name_what_unpacks_them() {
+        for (head, expected) in [
+            (&b"\x1f\x8b\x08"[..], "gzip -dc"),
+            (b"\x28\xb5\x2f\xfd", "zstd -dc"),
+            (b"BZh91AY&SY", "bzip2 -dc"),
+            (b"\xfd\x37\x7a\x58\x5a\x00", "xz -dc"),
+            (b"\x04\x22\x4d\x18", "lz4 -dc"),
+            (b"\x50\x4b\x03\x04", "unzip -p"),
+        ] {
+            assert!(
+                matches!(check(head), Err(InputError::Compressed { unpack, .. }) if unpack == expected),
+                "{expected}"
+            );
+        }
+    }
 }

@@ -461,3 +461,82 @@ fn an_input_that_fails_is_not_taken_for_ended_and_one_that_is_interrupted_is_rea
     assert!(checked(io::ErrorKind::Interrupted).is_ok());
     assert!(matches!(checked(io::ErrorKind::Other), Err(InputError::Unreadable(_))));
 }
+
+#[test]
+fn a_complaint_about_json_names_its_place_once_and_its_way_out() {
+    let no_record = r#"begins no record; a record is {"key":"k","value":"v"}"#;
+    for (input, expected) in [
+        (r#"  {"key":"a"}"#, "line 1, column 13: missing field `value`; null makes a tombstone"),
+        ("  {\n\"value\" 1}", "line 2, column 9: expected `:`"),
+        (r#"{"value" 1"#, "line 1, column 10: expected `:`"),
+        ("{\"value\":\"a\nb\"}", r"line 1, column 11: control character (\u0000-\u001F) found while parsing a string"),
+        ("{\n\"value\":\"a\\\"b\"} x", &format!("line 2, column 17: 'x' {no_record}")),
+        (" é", &format!("line 1, column 2: this {no_record}")),
+    ] {
+        for piece in [1, 1_000] {
+            assert_eq!(read(&json(), input.as_bytes(), piece).unwrap_err().to_string(), expected, "{input}");
+        }
+    }
+}
+
+#[test]
+fn a_record_is_taken_as_soon_as_it_is_whole() {
+    /// The reader must not wait for what comes behind.
+    struct Pauses;
+    impl Read for Pauses {
+        fn read(&mut self, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::ErrorKind::WouldBlock.into())
+        }
+    }
+    for (form, input) in [(lines_by(LineKey::None, Traces::Told), "a\n"), (json(), r#"{"value":"1234"}"#)] {
+        let block = Reader::new(&form).next(&mut input.as_bytes().chain(Pauses)).unwrap().unwrap();
+        assert_eq!(block.items().count(), 1, "{input}");
+    }
+}
+
+#[test]
+fn only_the_beginning_of_an_input_has_a_mark_and_only_a_single_line_is_of_an_old_mac() {
+    let (text, told) = (lines_by(LineKey::None, Traces::Dropped), lines_by(LineKey::None, Traces::Told));
+    assert_eq!(read(&text, "abc\n\u{feff}\n".as_bytes(), 4).unwrap().taken[1].value, Some("\u{feff}".into()));
+    assert_eq!(values(&text, "abcd"), ["abcd"]);
+    for input in ["a\rb\n", "a\nb\rc"] {
+        assert_eq!(read(&told, input.as_bytes(), 1_000).unwrap().warnings, [""; 0], "{input:?}");
+    }
+    let raw = lines_by(field(2, None), Traces::Meant);
+    assert_eq!(pairs(&raw, "\na b\r\n"), [("b\r".to_owned(), "a b\r".to_owned())]);
+}
+
+impl Input {
+    /// A pipe that gives these bytes.
+    pub(in crate::cli) fn of_pipe(bytes: impl Read + Send + 'static, form: Form) -> Input {
+        let blocks = blocks_of(None::<io::Empty>, bytes, form.clone());
+        Input { name: "pipe".into(), is_file: false, form, blocks, held: VecDeque::new(), begun: false }
+    }
+}
+
+#[tokio::test]
+async fn a_pipe_is_held_back_once_up_to_sixteen_mebibytes_if_its_records_can_be_wrong() {
+    let bytes = bytes::Bytes::from(vec![0; 8 << 20]);
+    let held = async |form, is_file, sizes: &[usize]| {
+        let (pipe, blocks) = mpsc::channel(8);
+        let mut input = Input { name: String::new(), is_file, form, blocks, held: VecDeque::new(), begun: false };
+        sizes
+            .iter()
+            .for_each(|size| pipe.try_send(Ok(Block { bytes: bytes.slice(..*size), ..Block::default() })).unwrap());
+        drop(pipe);
+        input.next().await.unwrap().unwrap();
+        let held = input.held.len();
+        input.next().await.unwrap().unwrap();
+        assert_eq!(input.held.len(), held.saturating_sub(1));
+        held
+    };
+    assert!(held(json(), false, &[8 << 20, 8 << 20, 1, 1, 1]).await <= 2);
+    assert_eq!(held(json(), true, &[1; 3]).await, 0, "a file was read ahead");
+    assert_eq!(held(lines_by(LineKey::None, Traces::Told), false, &[1; 3]).await, 0);
+}
+
+#[tokio::test]
+async fn nothing_follows_what_is_wrong() {
+    let mut input = Input::of_pipe(Pieces(b"a\nb=1\n", 2), lines_by(before("="), Traces::Told));
+    assert!(input.next().await.unwrap().is_err() && input.next().await.is_none());
+}

@@ -7,12 +7,13 @@ use super::Nodes;
 use crate::cli::exit::Failure;
 use crate::cli::Common;
 use crate::common::clock::Clock;
+use crate::common::ids::TimestampMs;
 use crate::common::moment::{self, moment_text};
 use crate::common::random::Random;
 use crate::common::telemetry::listed;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{json, Value};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::{Duration, Instant};
@@ -179,8 +180,13 @@ async fn watch(nodes: &mut Nodes<'_>, time: Duration) {
 
 impl Fault {
     fn tell(&self, event: Event, common: &Common) -> Result<(), Failure> {
+        let (json, text) = self.report(event, Clock::default().now());
+        common.print(json, &text)
+    }
+
+    fn report(&self, event: Event, now: TimestampMs) -> (Value, String) {
         let Fault { number, kind, node, lasts, .. } = self;
-        let (now, for_ms, seconds) = (Clock::default().now(), lasts.as_millis() as u64, lasts.as_secs_f64());
+        let (for_ms, seconds) = (lasts.as_millis() as u64, lasts.as_secs_f64());
         let what = match (event, kind) {
             (Event::Struck, Kind::Kill) => format!("is killed for {seconds:.1} s"),
             (Event::Struck, Kind::Freeze) => format!("is frozen for {seconds:.1} s"),
@@ -191,7 +197,7 @@ impl Fault {
         };
         let json =
             json!({"fault": number, "kind": kind, "node": node, "event": event, "for_ms": for_ms, "time_ms": now.0});
-        common.print(json, &format!("{:24}  fault {number}: node {node} {what}", moment_text(now).unwrap_or_default()))
+        (json, format!("{:24}  fault {number}: node {node} {what}", moment_text(now).unwrap_or_default()))
     }
 }
 
@@ -219,6 +225,37 @@ mod tests {
         assert_eq!(BTreeSet::from_iter(drawn.iter().map(|fault| fault.node)), [11, 12, 13].into());
         for Fault { after, lasts, .. } in drawn {
             assert!((5_000..=15_000).contains(&after.as_millis()) && (500..=1_500).contains(&lasts.as_millis()));
+        }
+    }
+
+    #[test]
+    fn a_seed_gives_the_same_faults_in_whatever_order_their_kinds_are_named() {
+        let drawn = |kinds: &[Kind], seed| {
+            let mut faults = FaultArgs { seed: Some(seed), ..args(kinds) }.faults().unwrap();
+            assert_eq!(faults.seed, seed);
+            Vec::from_iter((0..20).map(|_| faults.draw(1..4)).map(|it| (it.kind, it.node, it.after, it.lasts)))
+        };
+        let first = drawn(&[Kind::Kill, Kind::Freeze], 7);
+        assert_eq!(drawn(&[Kind::Freeze, Kind::Kill, Kind::Freeze], 7), first);
+        assert_ne!(drawn(&[Kind::Kill, Kind::Freeze], 8), first);
+    }
+
+    #[test]
+    fn each_event_of_a_fault_is_told_with_its_time() {
+        let (after, lasts, now) = (Duration::from_secs(9), Duration::from_millis(1_500), 1_700_000_000_250);
+        for (kind, event, names, what) in [
+            (Kind::Kill, Event::Struck, ["kill", "struck"], "is killed for 1.5 s"),
+            (Kind::Freeze, Event::Struck, ["freeze", "struck"], "is frozen for 1.5 s"),
+            (Kind::Stop, Event::Struck, ["stop", "struck"], "is stopped for 1.5 s"),
+            (Kind::Kill, Event::Back, ["kill", "back"], "is started again"),
+            (Kind::Freeze, Event::Back, ["freeze", "back"], "goes on"),
+            (Kind::Stop, Event::Back, ["stop", "back"], "is started again"),
+            (Kind::Stop, Event::Spared, ["stop", "spared"], "is spared: another command started it"),
+        ] {
+            let json =
+                json!({"fault": 4, "kind": names[0], "node": 2, "event": names[1], "for_ms": 1_500, "time_ms": now});
+            let text = format!("2023-11-14T22:13:20.25Z   fault 4: node 2 {what}");
+            assert_eq!(Fault { number: 4, kind, node: 2, after, lasts }.report(event, TimestampMs(now)), (json, text));
         }
     }
 }

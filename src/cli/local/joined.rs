@@ -26,12 +26,17 @@ pub(in crate::cli) fn write(
 ) -> Result<PathBuf, Failure> {
     let ip = own_address(&servers)?;
     refuse_open(ip, &servers[0], tls.as_ref(), beyond_loopback)?;
+    let (client, peer) = free_addresses(ip)?;
+    super::write_config(dir, &ConfigFile::joining(servers, client, peer).with_tls(tls))
+}
+
+/// For clients, and for the other nodes.
+fn free_addresses(ip: IpAddr) -> Result<(SocketAddr, SocketAddr), Failure> {
     let is_free = |port: u16| TcpListener::bind(SocketAddr::from((ip, port))).is_ok();
     let mut ports = (0..PORTS_TRIED).map(|step| PORT_DEFAULT + 10 * step);
     let port = ports.find(|port| is_free(*port) && is_free(port + 1));
     let port = port.ok_or_else(|| Failure::failed(format!("no port from {PORT_DEFAULT} on is free on {ip}")))?;
-    let config = ConfigFile::joining(servers, SocketAddr::from((ip, port)), SocketAddr::from((ip, port + 1)));
-    super::write_config(dir, &config.with_tls(tls))
+    Ok(((ip, port).into(), (ip, port + 1).into()))
 }
 
 /// Refuses to listen beyond this machine without TLS, unless the network is trusted.
@@ -66,6 +71,7 @@ fn own_address(servers: &[String]) -> Result<IpAddr, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::tests::own_ip;
     use crate::server::tls::TlsMode::{Also, Only};
 
     #[test]
@@ -81,5 +87,20 @@ mod tests {
             let may_at = |ip: Ipv4Addr| refuse_open(ip.into(), "s", tls.as_ref(), is_trusted).is_ok();
             assert_eq!([Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::LOCALHOST].map(may_at), [may, true], "{modes:?}");
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn a_node_takes_the_first_two_free_ports_in_steps_of_ten() {
+        let at = |port: u16| SocketAddr::from((own_ip(), port));
+        let _taken = [7400, 7411].map(|port| TcpListener::bind(at(port)).unwrap());
+        assert_eq!(free_addresses(own_ip().into()).unwrap(), (at(7420), at(7421)));
+    }
+
+    #[test]
+    fn a_node_listens_on_the_loopback_address_of_the_first_server_that_has_one() {
+        let servers = ["without-a-port".to_owned(), format!("{}:9", own_ip())];
+        assert_eq!(own_address(&servers).unwrap(), own_ip());
+        assert_eq!(own_address(&servers[..1]).unwrap_err().message(), "without-a-port can't be found");
     }
 }

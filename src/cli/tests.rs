@@ -1,0 +1,136 @@
+//! The grammar of the command line, and what the tests of its commands share.
+
+use super::*;
+use std::fs;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+
+/// A folder of its own for one test, gone afterwards.
+pub(super) struct TempDir(pub PathBuf);
+
+impl TempDir {
+    pub fn new(name: &str) -> TempDir {
+        let dir = std::env::temp_dir().join(format!("balsa-cli-{name}-{}", std::process::id()));
+        let _ = fs::remove_dir_all(&dir);
+        TempDir(dir)
+    }
+
+    /// Lays out a cluster at [`own_ip`].
+    pub fn with_cluster(name: &str, nodes: u32, port: u16) -> TempDir {
+        let dir = TempDir::new(name);
+        for id in 1..=nodes {
+            let text = crate::node::config::ConfigFile::on_loopback(id, nodes, port).to_toml().unwrap();
+            fs::create_dir_all(local::node_dir(&dir.0, id)).unwrap();
+            fs::write(local::config_file(&dir.0, id), text.replace("127.0.0.1", &own_ip().to_string())).unwrap();
+        }
+        dir
+    }
+
+    /// The exit code and the message of a failure, with `DIR` and `IP` for what differs between runs.
+    pub fn refusal<T>(&self, result: Result<T, Failure>) -> String {
+        let Err(failure) = result else { return "none".into() };
+        let message =
+            failure.message().replace(&self.0.display().to_string(), "DIR").replace(&own_ip().to_string(), "IP");
+        let exits = failure.without_words().report();
+        format!("{}: {message}", (0..=9).find(|code| exits == ExitCode::from(*code)).unwrap())
+    }
+}
+
+impl Drop for TempDir {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// A loopback address that no other process uses. Only Linux lets a process listen there.
+pub(super) fn own_ip() -> Ipv4Addr {
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    Ipv4Addr::new(127, 100 + high, middle, low)
+}
+
+pub(super) fn parse(line: &str) -> Result<Cli, clap::Error> {
+    Cli::try_parse_from(["balsa"].into_iter().chain(line.split_whitespace()))
+}
+
+#[test]
+fn the_grammar_of_all_commands_holds_together() {
+    Cli::command().debug_assert();
+}
+
+#[test]
+fn every_command_says_what_it_does() {
+    for command in Cli::command().get_subcommands() {
+        assert!(command.get_about().is_some(), "{}", command.get_name());
+    }
+}
+
+#[test]
+fn options_have_the_defaults_that_scripts_rely_on() {
+    let load = "topic=bench partitions=1 record-bytes=100 batch=1 duration=10s warmup=1s";
+    for (path, expected) in [
+        ("", "output=table timeout=30s"),
+        ("up", "dir=./balsa-data fault-every=5s fault-for=2s"),
+        ("start", "dir=./balsa-data"),
+        ("append", "linger=2 batch-bytes=262144"),
+        ("read", "from=earliest"),
+        ("bench append", &format!("clients=1 in-flight=64 {load}")),
+        ("bench latency", load),
+        ("bench read", "topic=bench clients=1 duration=10s"),
+        ("bench idle", "duration=10s"),
+        ("bench failover", "times=5 nodes=3 pause=500ms port=7700"),
+    ] {
+        let below = |above: clap::Command, name| above.find_subcommand(name).unwrap().clone();
+        let default = |option: &clap::Arg| {
+            Some(format!("{}={}", option.get_long()?, option.get_default_values().first()?.to_str()?))
+        };
+        let command = path.split_whitespace().fold(command(), below);
+        assert_eq!(Vec::from_iter(command.get_arguments().filter_map(default)).join(" "), expected, "{path}");
+    }
+}
+
+#[test]
+fn a_number_is_taken_at_both_its_bounds_and_refused_beyond_them() {
+    for (line, least, most) in [
+        ("up --nodes", 1, 64),
+        ("up --port", 1, 65_535),
+        ("restore b --dir d --nodes", 1, 64),
+        ("restore b --dir d --port", 1, 64_000),
+        ("append t --key-field", 1, 65_535),
+        ("append t --batch-bytes", 1, 1_048_576),
+        ("bench append --clients", 1, 1_024),
+        ("bench append --in-flight", 1, 100_000),
+        ("bench append --rate", 1, 10_000_000),
+        ("bench append --record-bytes", 1, 1_000_000),
+        ("bench append --batch", 1, 100_000),
+        ("bench append --linger", 0, 60_000),
+        ("bench read --clients", 1, 1_024),
+        ("bench failover --times", 1, 1_000),
+        ("bench failover --nodes", 3, 9),
+    ] {
+        let taken = [least - 1, least, most, most + 1].map(|number: i64| parse(&format!("{line}={number}")).is_ok());
+        assert_eq!(taken, [false, true, true, false], "{line}");
+    }
+}
+
+#[test]
+fn an_option_that_another_would_make_void_is_refused() {
+    for (line, options) in [
+        ("up", &["--seed 1", "--fault-every 1s", "--fault-for 1s", "--dir ~/d", "--dir $HOME"][..]),
+        ("append t", &["--session s --expected-offset 1", "v --session s", "--key k --key-separator ="]),
+        ("append t --json --keep-partitions", &["--expected-offset 1"]),
+        ("read t --last 1", &["--from 1"]),
+        ("bench append", &["--unary --stream", "--linger 1 --batch 2", "--linger 1 --unary"]),
+        ("bench latency", &["--rate 1", "--clients 2"]),
+        ("backup list b", &["--keep 1d"]),
+    ] {
+        assert!(parse(line).is_ok(), "{line}");
+        options.iter().for_each(|option| assert!(parse(&format!("{line} {option}")).is_err(), "{line} {option}"));
+    }
+}
+
+#[test]
+fn a_node_has_a_loop_for_every_two_threads_and_eight_threads_at_most() {
+    let cores = std::thread::available_parallelism().unwrap().get();
+    assert_eq!((workers(), loops()), (cores.min(8), (cores / 2).clamp(1, 4)));
+    assert_eq!(runtime().unwrap().metrics().num_workers(), if cores <= 2 { 1 } else { cores.min(8) });
+}
