@@ -8,12 +8,16 @@
 //! |---|---|
 //! | `== RULE` | begins a case |
 //! | `on PATTERN: ANSWERS` | a rule of the server, from here on |
+//! | `on logs` | the rules by which it hands out the [`logs`] of a small cluster |
 //! | `$ COMMAND` | runs in bash. The lines below are about it |
 //! | `asks REQUEST` | all its requests for a change are listed, in any order; those for a read if one of that call is |
 //! | `prints LINE` | all of its standard output is listed. JSON counts by its value, a run of blanks as one, `...` as any text |
 //! | `says TEXT`, `never says TEXT` | of its standard error |
 //! | `exits CODE` | 0 without this line |
+//! | `once TEXT => RULE` | the server gets this rule when the command has printed that |
 //! | `interrupted at PATTERN` | it gets Ctrl-C once it has asked for that |
+
+mod logs;
 
 use crate::stand_in::StandIn;
 use crate::support::{send_signal, wait_for, Scratch, Signal, BALSA};
@@ -43,10 +47,12 @@ macro_rules! transcripts {
 transcripts!(
     access,
     append,
+    backups,
     bench,
     consumers,
     credentials,
     failures,
+    input,
     keys,
     locks,
     machine,
@@ -54,7 +60,9 @@ transcripts!(
     nodes,
     read,
     recovery,
+    shell,
     status,
+    terminal,
     topics,
     view
 );
@@ -80,16 +88,17 @@ fn run_case(dir: &Path, case: &str) -> Vec<String> {
     server.take_certificates_from(dir);
     let case = case.replace("$HERE", &server.address);
     let mut lines = case.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
+    let on = |rule: &str| server.on(&if rule == "logs" { runtime.block_on(logs::rules()) } else { rule.to_owned() });
     let mut wrong = Vec::new();
     while let Some(line) = lines.next() {
         if let Some(rule) = line.strip_prefix("on ") {
-            server.on(rule);
+            on(rule);
             continue;
         }
         let command = line.strip_prefix("$ ").unwrap_or_else(|| panic!("{line:?} belongs to no command"));
         let is_about_it = |line: &&str| !line.starts_with("on ") && !line.starts_with("$ ");
         let expected = Expected::read(std::iter::from_fn(|| lines.next_if(is_about_it)));
-        let done = run(&server, dir, command, expected.interrupted_at);
+        let done = run(&server, dir, command, &expected, on);
         let differences = expected.differences(&done);
         if !differences.is_empty() {
             wrong.push(format!("$ {command}\n{}\nit said: {}", differences.join("\n"), done.said));
@@ -118,7 +127,7 @@ impl Drop for Shell {
     }
 }
 
-fn run(server: &StandIn, dir: &Path, command: &str, interrupted_at: Option<&str>) -> Done {
+fn run(server: &StandIn, dir: &Path, command: &str, expected: &Expected<'_>, on: impl Fn(&str)) -> Done {
     server.forget_requests();
     let [out, err] = [".printed", ".said"].map(|name| dir.join(name));
     let path = format!("{}:{}", BALSA.trim_end_matches("/balsa"), std::env::var("PATH").expect("a path"));
@@ -127,7 +136,13 @@ fn run(server: &StandIn, dir: &Path, command: &str, interrupted_at: Option<&str>
     bash.env("PATH", path).env("TRANSCRIPTS", TRANSCRIPTS).env("BALSA_SERVERS", &server.address).stdin(Stdio::null());
     bash.stdout(File::create(&out).expect("a file")).stderr(File::create(&err).expect("a file"));
     let mut shell = Shell(bash.spawn().expect("bash runs"));
-    if let Some(pattern) = interrupted_at {
+    for (text, rule) in &expected.later {
+        let is_printed = || fs::read_to_string(&out).is_ok_and(|printed| printed.contains(text));
+        let mut has_ended = || shell.0.try_wait().expect("its state").is_some();
+        wait_for(&format!("`{command}` to print {text}"), || (is_printed() || has_ended()).then_some(()));
+        on(rule);
+    }
+    if let Some(pattern) = expected.interrupted_at {
         wait_for(&format!("`{command}` to ask for {pattern}"), || server.asked(pattern).pop());
         send_signal(shell.0.id(), Signal::Interrupt);
     }
@@ -143,6 +158,8 @@ struct Expected<'a> {
     /// Texts, and whether each is said.
     says: Vec<(&'a str, bool)>,
     code: i32,
+    /// Texts, and the rule that follows each.
+    later: Vec<(&'a str, &'a str)>,
     interrupted_at: Option<&'a str>,
 }
 
@@ -156,6 +173,7 @@ impl<'a> Expected<'a> {
                 ("says", text) => expected.says.push((text, true)),
                 ("never", text) => expected.says.push((text.trim_start_matches("says "), false)),
                 ("exits", code) => expected.code = code.parse().expect("a code"),
+                ("once", line) => expected.later.push(line.split_once(" => ").expect("a text and a rule")),
                 ("interrupted", pattern) => expected.interrupted_at = pattern.strip_prefix("at "),
                 _ => panic!("{line:?} is no line of a transcript"),
             }

@@ -19,7 +19,9 @@ while read -r ask; do
             *) reply=other stopped="[\"$2\",\"it cannot\"]" ;;
         esac
     fi
+    digest=$reply$state
+    [[ $ask =~ true ]] || state=
     echo "its own words"
     printf 'balsa-replay {"digest":"%s","commands":%d,"stopped":%s,"answer":"%s","state":"%s"}\n' \
-        "$reply$state" "$applied" "$stopped" "$reply" "$state"
+        "$digest" "$applied" "$stopped" "$reply" "$state"
 done

@@ -110,15 +110,18 @@ fn bytes_of(word: &str) -> Vec<u8> {
     bytes
 }
 
-/// A key with nothing behind its `=` has no value.
+/// A key with nothing behind its `=` has no value. A header stands before its record: `name:text#k=a`.
 fn batch_of(text: &str) -> Bytes {
     let (place, records) = text.split_once(": ").expect("a batch begins with offset@term:");
     let (offset, term) = place.split_once('@').expect("offset@term");
     let mut builder = BatchBuilder::new();
     for record in records.split(' ') {
+        let (header, record) = record.split_once('#').unwrap_or(("", record));
+        let header = header.split_once(':').map(|(name, text)| (name, Some(text.as_bytes())));
         let (key, value) = record.split_once('=').map_or((None, record), |(key, value)| (Some(key.as_bytes()), value));
-        let value = Some(value.as_bytes()).filter(|value| !value.is_empty());
-        builder.push(RecordRef { key, value, ..RecordRef::default() }).expect("a record");
+        let value = Some(bytes_of(value)).filter(|value| !value.is_empty());
+        let (value, headers) = (value.as_deref(), header.as_slice());
+        builder.push(RecordRef { key, value, headers, ..RecordRef::default() }).expect("a record");
     }
     let mut batch = builder.build().to_vec();
     stamp(&mut batch, Offset(offset.parse().expect("an offset")), Term(term.parse().expect("a term")));
