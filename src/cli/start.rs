@@ -1,7 +1,7 @@
 //! `balsa start`: one node, from its configuration file, or alone on this machine.
 
 use super::exit::Failure;
-use super::local::{check_ports_of_new, folder, joined, ClusterDir};
+use super::local::{check_ports_of_new, first_node, folder, joined, node_dir, ClusterDir};
 use super::tls::TlsArgs;
 use super::{servers, signals, Common};
 use crate::common::clock::Clock;
@@ -228,7 +228,7 @@ fn alone(dir: &Path) -> Result<PathBuf, Failure> {
 
 /// A node that joins gets a folder of its own.
 fn refuse_cluster(dir: &Path, verb: &str) -> Result<(), Failure> {
-    if !dir.join("node1").exists() {
+    if !node_dir(dir, first_node(dir)).exists() {
         return Ok(());
     }
     Err(Failure::usage(format!(

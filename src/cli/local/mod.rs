@@ -255,7 +255,7 @@ fn check_port(address: SocketAddr, node: u32, way_out: &str) -> Result<(), Failu
 }
 
 /// The number of the first node in a folder: 1, unless a restore or a recovery made the folder.
-fn first_node(dir: &Path) -> u32 {
+pub(in crate::cli) fn first_node(dir: &Path) -> u32 {
     node_folders(dir).filter(|id| u64::from(*id) % SMALL_LEAP == 1 && config_file(dir, *id).exists()).min().unwrap_or(1)
 }
 

@@ -135,6 +135,14 @@ fn a_port_that_took_callers_without_tls_before_is_not_opened_by_an_option() {
 }
 
 #[test]
+fn a_node_does_not_join_in_the_folder_of_a_restored_cluster() {
+    let dir = TempDir::with_cluster("start-restored", 1, 9500);
+    std::fs::rename(node_dir(&dir.0, 1), node_dir(&dir.0, crate::state::catalog::SMALL_LEAP as u32 + 1)).unwrap();
+    let refusal = dir.refusal(config_with(&dir, "--dir DIR --join IP:9"));
+    assert!(refusal.starts_with("2: DIR holds a cluster already"), "{refusal}");
+}
+
+#[test]
 fn a_node_joins_in_no_folder_of_a_cluster_and_goes_on_in_its_own() {
     let dir = TempDir::with_cluster("start-join", 2, 9500);
     let (files, taken) = ("--tls-certificate c --tls-key k", "2: DIR holds a cluster already; to join another one");
