@@ -19,6 +19,7 @@ impl Up {
         let (out, mut command) = (scratch.0.join("up.out"), Command::new(BALSA));
         command.args(["up", "-o", "json", "--port", &port.to_string(), "--dir"]).arg(scratch.0.join("data"));
         command.args(options.split(' ')).stdin(Stdio::null()).stdout(File::create(&out).expect("a file"));
+        command.stderr(File::create(scratch.0.join("up.err")).expect("a file"));
         let servers = (0..3).map(|node| format!("127.0.0.1:{}", port + 10 * node)).collect();
         let up = Up { child: command.spawn().expect("it runs"), out, servers };
         up.lines(1);
@@ -109,4 +110,20 @@ fn a_frozen_node_ends_with_up_however_that_ends() {
         wait_for("all nodes to end", || pids.iter().all(|pid| state_of(pid).is_none()).then_some(()));
     }
     assert_eq!(struck[0], struck[1], "the seed that it drew repeats the fault");
+}
+
+#[test]
+fn no_fault_strikes_while_a_node_is_down_that_died_in_the_quiet_time() {
+    let (scratch, port) = (Scratch::new("up-died"), free_ports(30));
+    let mut up = Up::start(&scratch, port, "--faults freeze --seed 7 --fault-every 4s --fault-for 10ms");
+    let pid = up.lines(1)[0]["nodes"][2]["pid"].clone();
+    // This takes longer than its own first look at the nodes.
+    expect(&balsa_with(&up.servers.join(","), &["topic", "create", "t"], b""), 0, &[]);
+    send_signal(pid.as_u64().expect("a process") as u32, Signal::Kill);
+    let text_of = |name: &str| fs::read_to_string(scratch.0.join(name)).expect("text");
+    wait_for("the death to be told", || text_of("up.err").contains("node 3").then_some(()));
+    let struck = text_of("up.out").matches("struck").count();
+    wait_for("the fault to wait", || text_of("up.err").contains("waits until all nodes serve").then_some(()));
+    assert_eq!(text_of("up.out").matches("struck").count(), struck);
+    up.end_by(Signal::Terminate);
 }

@@ -105,6 +105,14 @@ fn a_secure_cluster_has_rights_on_for_everything_until_somebody_switches_them_of
     assert_eq!(told["credentials"], format!("{dir}/credentials.toml"));
     assert_eq!(switches(), json!([false, false, ["admin"]]));
     assert_eq!(second.interrupt(), Some(0), "{}", second.said());
+
+    // What it says to try must serve in any other folder.
+    let here = std::env::current_dir().expect("a folder");
+    let relative = format!("{}..{dir}", "../".repeat(here.ancestors().count()));
+    let mut third = Running::start(&scratch, "third", "", &["up", "--dir", &relative, "--secure"]);
+    let told = wait_for("the cluster", || Some(third.printed()).filter(|told| told.contains("Ctrl-C")));
+    assert!(told.contains(&format!("{}/{relative}/credentials.toml", here.display())), "{told}");
+    assert_eq!(third.interrupt(), Some(0), "{}", third.said());
 }
 
 #[test]
