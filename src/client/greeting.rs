@@ -139,4 +139,36 @@ mod tests {
         let (connected, _) = tokio::join!(connect(endpoint, None), resetting);
         assert_eq!(connected.unwrap_err(), "it closed the connection without a word: no Balsa answers there");
     }
+
+    #[cfg(feature = "server")]
+    #[tokio::test]
+    async fn a_server_that_refuses_the_clients_certificate_is_heard_to_say_why() {
+        use crate::common::tls::{authority, certificate, certificates, provider, Holder, Identity, Span};
+        let span = Span { from: 0, until: 4_000_000_000 };
+        let [ours, foreign] = ["ours", "foreign"].map(|name| authority(name, span).unwrap());
+        let hosts = ["127.0.0.1".to_owned()];
+        let [node, stranger] =
+            [(&ours, Holder::Node(&hosts)), (&foreign, Holder::Client("ann"))].map(|(by, holder)| {
+                let issued = certificate((by.certificate.as_bytes(), by.key.as_bytes()), &holder, span).unwrap();
+                Identity::new(issued.certificate.as_bytes(), issued.key.as_bytes()).unwrap()
+            });
+        let (trusted, mut roots) = (certificates(ours.certificate.as_bytes()).unwrap(), rustls::RootCertStore::empty());
+        roots.add(trusted[0].clone()).unwrap();
+        let verifier = rustls::server::WebPkiClientVerifier::builder_with_provider(roots.into(), provider());
+        let config = rustls::ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
+        let config = config.unwrap().with_client_cert_verifier(verifier.build().unwrap());
+        let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(config.with_cert_resolver(node.resolver())));
+        for (identity, why) in [
+            (None, "it takes only clients with a certificate"),
+            (Some(&stranger), "it does not trust the authority of the certificate that it was shown"),
+        ] {
+            let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();
+            let tls = Connector::new(&trusted, identity).unwrap();
+            // The socket stays open, so that no reset overtakes the refusal.
+            let refusing = async { acceptor.accept(listener.accept().await.unwrap().0).into_fallible().await };
+            let (connected, _open) = tokio::join!(connect(endpoint, Some(&tls)), refusing);
+            assert_eq!(connected.unwrap_err(), why);
+        }
+    }
 }

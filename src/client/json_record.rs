@@ -114,3 +114,19 @@ pub fn bytes_of(text: Cow<'_, str>, encoding: Option<Encoding>) -> Result<Vec<u8
         None => Ok(text.into_owned().into_bytes()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_parts_become_base64_if_one_is_no_text() {
+        let [key, text, binary] = [&b"k"[..], b"v", b"\xff"].map(Some);
+        let (parts, encoding) = texts([key, None, text]);
+        assert_eq!(parts, [Some(Cow::from("k")), None, Some(Cow::from("v"))]);
+        assert!(encoding.is_none());
+        let (parts, encoding) = texts([key, None, binary]);
+        assert_eq!(parts, [Some(Cow::from("aw==")), None, Some(Cow::from("/w=="))]);
+        assert!(matches!(encoding, Some(Encoding::Base64)));
+    }
+}

@@ -203,8 +203,8 @@ mod tests {
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = Client::connect(vec![silent.local_addr().unwrap().to_string()], Default::default()).unwrap();
         // The wall clock was set back, so it raises no doubt.
-        let asked = Moment { wall: TimestampMs(u64::MAX), ..Moment::now() };
-        let (_told, standing) = watch::channel(Some(Standing { asked, time: Duration::ZERO }));
+        let asked = Moment { up: Duration::ZERO, wall: TimestampMs(u64::MAX) };
+        let (_told, standing) = watch::channel(Some(Standing { asked, time: Duration::from_millis(1) }));
         let (is_renewing, ended) = tokio::sync::oneshot::channel::<()>();
         let renewing = tokio::spawn(async move {
             let _held = is_renewing;
@@ -235,5 +235,38 @@ mod tests {
         let renewed = standing.borrow().expect("it is not lost");
         assert!(renewed.asked.up >= began.up && !renewed.is_doubtful(Moment::now()) && renewed.time == time);
         assert!(server.asked("").iter().all(|request| request == "LeaseKeepAlive ID=5"));
+    }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn a_renewal_is_waited_for_to_the_end_of_the_lease_but_in_doubt_for_a_third_of_it() {
+        let server = crate::stand_in::StandIn::start("LeaseKeepAlive: hang").await;
+        let client = Client::connect(vec![server.address.clone()], Default::default()).unwrap();
+        let time = Duration::from_millis(150);
+        let asked_at = |wall| Standing { asked: Moment { wall: TimestampMs(wall), ..Moment::now() }, time };
+        let renewal = |standing| renew(client.clone(), 5, standing, watch::channel(Some(standing)).0);
+        let certain = asked_at(u64::MAX);
+        renewal(certain).await;
+        assert_eq!(certain.left(Moment::now()), Duration::ZERO);
+
+        // The second timer is set after the first, so it is the later one however busy the machine is.
+        tokio::select! {
+            biased;
+            () = renewal(asked_at(0)) => {}
+            () = async { tokio::time::sleep(time / 2).await } => panic!("it waits for more than a third"),
+        }
+    }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn a_lease_is_not_renewed_while_its_revocation_waits_for_an_answer() {
+        let server = crate::stand_in::StandIn::start("LeaseRevoke: hang").await;
+        let client = Client::connect(vec![server.address.clone()], Default::default()).unwrap();
+        let renewing = tokio::spawn(std::future::pending());
+        let task = renewing.abort_handle();
+        let mut revoking = std::pin::pin!(Lease { client, id: 5, standing: watch::channel(None).1, renewing }.revoke());
+        assert!(futures::poll!(&mut revoking).is_pending());
+        tokio::task::yield_now().await;
+        assert!(task.is_finished());
     }
 }

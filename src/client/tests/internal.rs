@@ -212,3 +212,25 @@ async fn the_others_are_asked_about_a_silent_leader_after_one_attempts_time_and_
     assert!(began.elapsed() >= Duration::from_millis(250) && leader.asked("").is_empty());
     assert!(other.asked("").iter().all(|request| request == "DescribeTopic name=t"));
 }
+
+#[tokio::test]
+async fn a_call_that_is_refused_for_the_moment_again_and_again_ends_with_its_time() {
+    let (server, timeout) = (StandIn::start("Tail: refuse NO_LEADER").await, Duration::from_millis(50));
+    let options = ClientOptions { timeout, unreachable_timeout: 2 * PATIENCE, ..ClientOptions::default() };
+    let (client, began) = (Client::connect(vec![server.address.clone()], options).unwrap(), std::time::Instant::now());
+    let error = tokio::time::timeout(PATIENCE, client.tail("t", 0, false)).await.expect("it gives up").unwrap_err();
+    assert!(began.elapsed() >= timeout && error.outcome() == DidNotHappen, "{error}");
+}
+
+#[tokio::test]
+async fn a_machines_reader_reads_only_the_topic_that_has_both_its_name_and_its_id() {
+    let gone = Err("topic t was deleted; if there is one of that name, it is another".to_owned());
+    for (topics, expected) in [("{name=a id=j} {name=t id=i}", Ok(1)), ("{name=a id=i} {name=t id=j}", gone)] {
+        let (_, client) = scripted(&format!(
+            "DescribeTopic: partitions=[{{}}]\nListTopics: topics=[{topics}]\nTail: -\nRead: batches=[{{batch=\"0@1: a\"}}]"
+        ))
+        .await;
+        let mut reader = Subscription::open_pinned(&client, "t", "i", SubscriptionOptions::default()).await.unwrap();
+        assert_eq!(reader.next().await.unwrap().map(|chunk| chunk.count).map_err(|error| error.to_string()), expected);
+    }
+}

@@ -264,3 +264,35 @@ fn answer_of(answer: wire::VerifyResponse) -> Option<Answer> {
         damage,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_is_taken_whole_and_nothing_goes_on_behind_entry_zero() {
+        let sent = |next_after_index| wire::VerifyResponse {
+            first_index: 2,
+            end_index: 3,
+            through_index: 4,
+            from_offset: 5,
+            tail: 6,
+            hash: vec![7; 32].into(),
+            results: vec![8; 32].into(),
+            bytes: 9,
+            damage: Some(wire::VerifyDamage { reason: "rot".into(), next_after_index }),
+            records: vec![10, 11],
+            first_offset: Some(12),
+            agreed_start: Some(13),
+        };
+        for (next_after_index, next) in [(0, None), (1, Some(LogIndex(1))), (14, Some(LogIndex(14)))] {
+            let Answer { kept, first, start, sum, bytes, damage } = answer_of(sent(next_after_index)).unwrap();
+            assert_eq!((kept, first, start, bytes), (LogIndex(2)..LogIndex(3), Some(Offset(12)), Some(Offset(13)), 9));
+            let (end, results) = (ChainPoint { tail: Offset(6), chain: Digest([7; 32]) }, Digest([8; 32]));
+            assert_eq!(sum, Sum { through: LogIndex(4), from: Offset(5), end, results, records: vec![10, 11] });
+            assert_eq!(damage, Some(("rot".to_owned(), next)));
+        }
+        assert!(answer_of(wire::VerifyResponse { hash: Bytes::new(), ..sent(0) }).is_none());
+        assert!(answer_of(wire::VerifyResponse { results: Bytes::new(), ..sent(0) }).is_none());
+    }
+}

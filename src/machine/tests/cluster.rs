@@ -60,8 +60,9 @@ async fn missing_topics_are_created_whoever_else_does_and_the_copy_has_caught_up
 
 #[tokio::test]
 async fn a_creation_that_stays_in_doubt_ends_with_the_timeout() {
-    let (_, client) = scripted("ListTopics: -\nCreateTopic: break", Duration::from_millis(30)).await;
+    let (server, client) = scripted("ListTopics: -\nCreateTopic: hang | break", Duration::from_millis(100)).await;
     assert_eq!(open(&client, MachineOptions::default()).await.err().unwrap().0, ErrorKind::Cluster);
+    assert!(server.asked("CreateTopic").len() <= 1, "the first one has taken all the time");
 }
 
 #[tokio::test]

@@ -268,7 +268,8 @@ async fn a_snapshot_that_never_came_into_two_folders_holds_up_no_later_trim() {
     stage.pass(11).await;
     stage.at_once(a.call(1)).await.unwrap();
     stage.pass(35).await;
-    let _third = stage.copy::<Plain>("c", trimming(in_folder("c")));
+    // It leaves the trim to those that have seen the first snapshot.
+    let _third = stage.copy::<Plain>("c", in_folder("c"));
     stage.pass(60).await;
     assert_eq!((stage.shared().len(), Some(stage.span(Topic::Log).start)), (2, a.status().await.agreed_at));
 }

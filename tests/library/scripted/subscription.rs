@@ -235,3 +235,14 @@ async fn records_give_a_reader_its_whole_time_again() {
     });
     assert!(took.await >= silence + timeout);
 }
+
+#[tokio::test]
+async fn a_batch_that_comes_again_gives_no_chunk_and_one_that_overlaps_gives_only_what_is_new() {
+    let batches = ["0@1: a b", "0@1: a b", "2@1: c", "0@1: a", "1@1: b c d e"].map(|it| format!("{{batch={it:?}}}"));
+    let (_, client) = scripted(&format!("{TOPIC}\nRead: batches=[{}]", batches.join(" "))).await;
+    let mut subscription = Subscription::open(&client, "t", SubscriptionOptions::default()).await.unwrap();
+    for expected in [Some((0, 2)), Some((2, 1)), Some((3, 2)), None] {
+        let chunk = in_time(subscription.next()).await.transpose().unwrap();
+        assert_eq!(chunk.map(|chunk| (chunk.first.0, chunk.count)), expected);
+    }
+}

@@ -499,3 +499,16 @@ async fn a_batch_is_full_by_bytes_or_records_and_the_driver_is_told_once_of_each
         assert_eq!([(); 4].map(|()| put(1)), [true, false, false, false]);
     }
 }
+
+#[tokio::test]
+async fn a_partition_has_no_session_until_a_record_or_a_caller_asks_for_one() {
+    let wishes: [fn(&mut Bench); 2] =
+        [|bench| bench.give(0, 1), |bench| bench.driver.lanes[0].openers.push(oneshot::channel().0)];
+    for wish in wishes {
+        let (mut bench, before) = (Bench::new(SessionChoice::Named("s".into())), tasks());
+        bench.driver.lanes[0].session = SessionState::Closed;
+        assert_eq!((bench.driver.session_is_open(0, Instant::now()), tasks() - before), (false, 0));
+        wish(&mut bench);
+        assert_eq!((bench.driver.session_is_open(0, Instant::now()), tasks() - before), (false, 1));
+    }
+}

@@ -259,3 +259,20 @@ fn a_replica_is_asked_only_for_what_it_keeps_and_goes_on_behind_damage_at_its_ve
     assert_eq!([offsets(&told[0]), offsets(&told[1]), offsets(&told[2])], [0..50, 19..50, 39..50]);
     assert_eq!(found(&told[2]), [(29, &Finding::Damaged { reason: "rot".into() })]);
 }
+
+#[test]
+fn without_a_majority_each_replica_is_told_the_first_record_in_which_it_differs_from_any_other() {
+    let entries = [[1, 2, 3], [1, 2, 9], [1, 7, 3]];
+    let answer = |at: usize, stretch, _| {
+        let (mut fake, own) = (Fake::of(10), 77 + at as u64);
+        fake.records[5] = own;
+        let mut answer = fake.answer(stretch);
+        if answer.sum.records == [own] {
+            answer.sum.records = entries[at].to_vec();
+        }
+        Ok(answer)
+    };
+    for (replica, others) in comparison(3, answer).into_replicas().iter().zip([[1, 2], [0, 2], [0, 1]]) {
+        assert_eq!(found(replica), [(6, &Finding::Differs { others: others.map(NodeId).to_vec() })]);
+    }
+}
