@@ -435,4 +435,63 @@ mod tests {
         assert!(late.await.is_err() && connections.are_under_way());
         assert!(connections.lock().shunned_until.is_empty());
     }
+
+    #[test]
+    fn a_leader_that_is_elected_again_is_known_by_its_newest_term() {
+        let connections = connections(&["a:1"]);
+        for (term, address) in [(5, "b:1"), (7, "b:1"), (6, "c:1")] {
+            connections.learn_leader("t", 0, &leader(term, address));
+        }
+        assert_eq!(connections.leader_of("t", 0).as_deref(), Some("b:1"));
+    }
+
+    #[test]
+    fn a_caller_who_is_not_to_ask_does_not_put_off_the_next_question() {
+        let (connections, asked_at) = (connections(&["a:1"]), Instant::now() - Duration::from_millis(1));
+        connections.lock().asked_at.insert("t".into(), asked_at);
+        assert!(!connections.takes_turn_to_ask("t", Duration::from_secs(3_600)));
+        assert_eq!(connections.lock().asked_at["t"], asked_at);
+    }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn among_servers_that_failed_one_can_be_avoided_and_one_that_answers_again_is_passed_over_no_more() {
+        let address = crate::stand_in::StandIn::start("").await.address;
+        let connections = connections(&[&address, "b:1"]);
+        connections.shun(&address);
+        connections.shun("b:1");
+        assert_eq!(connections.any_server(Some(&address)), "b:1");
+        connections.channel(&address).await.unwrap();
+        assert_eq!(Vec::from_iter(connections.lock().shunned_until.keys().cloned()), ["b:1"]);
+    }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn a_watch_a_candidate_and_a_verification_tell_later_calls_of_a_server_that_failed() {
+        use crate::client::{Client, ClientOptions, KeyRange, LockOptions};
+        use crate::stand_in::StandIn;
+        let failing = StandIn::start(
+            "Watch: break\nCampaign: break\nVerify: break\nLeaseGrant: ID=5 TTL=600
+             Status: nodes=[{id=1 address=$HERE}]\nDescribeTopic: name=t partitions=[{replicas=[1]}]",
+        )
+        .await;
+        let well = StandIn::start("Watch: events=[{kv={key=a mod_revision=2}}]\nCampaign: leader={rev=42}").await;
+        let timeout = Duration::from_secs(60);
+        let options =
+            ClientOptions { timeout, attempt_timeout: timeout, connect_timeout: timeout, ..Default::default() };
+        for (call, turn) in [("Watch", 1), ("Campaign", 1), ("Verify", 0)] {
+            let client = Client::connect(vec![failing.address.clone(), well.address.clone()], options.clone()).unwrap();
+            match call {
+                "Watch" => drop(client.keys().watch(KeyRange::one("a"), None).next().await.unwrap()),
+                "Campaign" => drop(client.keys().lock("l", &LockOptions::default()).await.unwrap()),
+                _ => drop(client.verify(Some("t")).await.unwrap().next().await),
+            }
+            let known = client.shared.connections.lock();
+            assert_eq!(
+                (known.turn, Vec::from_iter(known.shunned_until.keys())),
+                (turn, vec![&failing.address]),
+                "{call}"
+            );
+        }
+    }
 }

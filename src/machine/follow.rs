@@ -218,3 +218,26 @@ pub(crate) fn no_beginning(start: Offset) -> MachineError {
     );
     MachineError::new(ErrorKind::Snapshot, message)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::record::Report;
+    use crate::machine::snapshot::Head;
+
+    #[test]
+    fn a_copy_can_be_contradicted_at_each_of_its_last_eight_checkpoints() {
+        let mut checkpoints = Checkpoints::default();
+        checkpoints.changed();
+        assert!(checkpoints.begin(0, 1, None));
+        for copy in ["a", "b"] {
+            checkpoints
+                .report(0, Report { copy: copy.into(), life: 1, digest: "other".into(), stored: true, knows: 1 });
+        }
+        let mut own = Own::default();
+        for offset in 0..8 {
+            own.pass(Snapshot::of(Head::new("t", offset, 0, 1), b"{}", b"1"), Duration::ZERO);
+            assert_eq!(own.contradicted(&checkpoints), Some((0, vec!["a".to_owned(), "b".to_owned()])));
+        }
+    }
+}

@@ -269,4 +269,16 @@ mod tests {
         tokio::task::yield_now().await;
         assert!(task.is_finished());
     }
+
+    #[cfg(not(madsim))]
+    #[tokio::test]
+    async fn a_lease_lasts_as_long_as_was_granted_and_a_second_at_least() {
+        let server = crate::stand_in::StandIn::start("LeaseGrant: ID=5 TTL=600\nLeaseGrant TTL=8: ID=6").await;
+        let keys = Client::connect(vec![server.address.clone()], Default::default()).unwrap().keys();
+        for (wanted, id, granted) in [(7, 5, 600), (8, 6, 1)] {
+            let lease = keys.lease(Duration::from_secs(wanted)).await.unwrap();
+            let time = lease.standing.borrow().map(|standing| standing.time);
+            assert_eq!((lease.id(), time), (id, Some(Duration::from_secs(granted))));
+        }
+    }
 }

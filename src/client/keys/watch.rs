@@ -161,3 +161,21 @@ impl KeyWatch {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::wire::etcd::etcdserverpb::ResponseHeader;
+
+    #[test]
+    fn a_watch_from_now_on_begins_behind_its_creation_and_each_answer_ends_a_run_of_failures() {
+        let client = Client::connect(vec!["a:1".into()], Default::default()).unwrap();
+        let mut watch = client.keys().watch(KeyRange::one("a"), None);
+        for (created, revision, next) in [(false, 5, 0), (true, 7, 8), (true, 20, 8)] {
+            let _ = watch.backoff.next(client.shared.jitter.next());
+            let header = Some(ResponseHeader { revision, ..Default::default() });
+            watch.take(WatchResponse { created, header, ..Default::default() }).unwrap();
+            assert_eq!((watch.next, watch.backoff.tries()), (next, 0));
+        }
+    }
+}

@@ -234,3 +234,71 @@ async fn a_machines_reader_reads_only_the_topic_that_has_both_its_name_and_its_i
         assert_eq!(reader.next().await.unwrap().map(|chunk| chunk.count).map_err(|error| error.to_string()), expected);
     }
 }
+
+#[tokio::test]
+async fn a_call_asks_each_server_once_between_two_pauses() {
+    use crate::client::{log_client, Repeat};
+    let (first, _) = scripted("").await;
+    let (second, client) = scripted("Tail: refuse NO_LEADER").await;
+    let connections = &client.shared.connections;
+    connections.learn_server(&first.address);
+    connections.channel(&first.address).await.unwrap();
+    let channel = connections.channel(&second.address).await.unwrap();
+    let refusal = log_client(channel).tail(wire::TailRequest::default()).await.unwrap_err();
+    // Each try is answered at once, so the call waits only in its pauses.
+    let tries = std::cell::Cell::new(0);
+    let answer = |_, ()| {
+        let is_early = tries.replace(tries.get() + 1) < 6;
+        std::future::ready(if is_early { Err(refusal.clone()) } else { Ok(tonic::Response::new(())) })
+    };
+    let (mut call, mut pauses) = (std::pin::pin!(client.call(None, Repeat::Harmless, (), answer)), Vec::new());
+    let watched = std::future::poll_fn(|context| {
+        let polled = std::future::Future::poll(call.as_mut(), context);
+        pauses.extend(polled.is_pending().then(|| tries.get()));
+        polled
+    });
+    watched.await.unwrap();
+    pauses.dedup();
+    assert_eq!(pauses, [2, 4, 6]);
+}
+
+#[tokio::test]
+async fn leaders_stay_known_when_a_description_fails_and_one_may_be_named_without_an_address() {
+    let (_, client) = scripted(
+        "DescribeTopic: name=t partitions=[{leader={node=2 address=$HERE}} {partition=1 leader={node=3}}] \
+            | refuse INVALID_ARGUMENT",
+    )
+    .await;
+    let leader = client.describe_topic("t").await.unwrap().partitions.remove(1).leader.unwrap();
+    assert_eq!((leader.node, &*leader.address), (NodeId(3), ""));
+    client.describe_topic("t").await.unwrap_err();
+    assert!(client.shared.connections.leader_of("t", 0).is_some());
+}
+
+#[tokio::test]
+async fn a_reader_ends_at_its_count_and_an_answer_without_records_puts_nothing_at_hand() {
+    for (read, has_ready) in [(r#"batches=[{batch="0@1: a"}] ; hang"#, true), ("-", false)] {
+        let (_, client) = scripted(&format!("DescribeTopic: partitions=[{{}}]\nTail: -\nRead: {read}")).await;
+        let options = SubscriptionOptions { count_max: Some(1), silence: 2 * PATIENCE, ..Default::default() };
+        let subscription = Subscription::open(&client, "t", options).await.unwrap();
+        until(|| Arc::strong_count(&client.shared) == 1).await;
+        assert_eq!(subscription.has_ready(), has_ready);
+    }
+}
+
+#[tokio::test]
+async fn the_verification_of_one_topic_leaves_the_catalog_out() {
+    let (_, client) = scripted(
+        "Status: nodes=[{id=1 address=$HERE}]
+         DescribeTopic: name=t partitions=[{replicas=[1]}]
+         Verify: refuse NO_LEADER",
+    )
+    .await;
+    let (mut verification, mut topics) = (client.verify(Some("t")).await.unwrap(), Vec::new());
+    while let Some(step) = verification.next().await {
+        if let crate::client::VerifyStep::Partition(partition) = step {
+            topics.push(partition.topic);
+        }
+    }
+    assert_eq!(topics, ["t"]);
+}

@@ -254,3 +254,11 @@ fn a_database_that_is_about_to_be_closed_is_waited_for() {
         assert_eq!(opening.join().unwrap(), None);
     });
 }
+
+#[test]
+fn records_of_one_write_build_on_each_other_and_on_what_is_stored() {
+    let dir = ViewsDir::new("one-write");
+    let mut table = Table::new(Store::open(&dir.0).unwrap(), Joined);
+    assert_eq!(write(&mut table, &[chunk(0, 0, 5, "a=1")]), (1, "a=^1".into()));
+    assert_eq!(write(&mut table, &[chunk(0, 1, 5, "a=2 a=3")]), (1, "a=^123".into()));
+}

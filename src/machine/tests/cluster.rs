@@ -149,3 +149,13 @@ async fn work_is_done_on_another_thread_and_the_clocks_are_the_real_ones() {
     cluster.sleep(time).await;
     assert!(cluster.now() >= began + time && cluster.time_of_day() >= day_began);
 }
+
+#[tokio::test]
+async fn a_copy_whose_task_is_dropped_has_stopped() {
+    let (_, client) = scripted("", PATIENCE).await;
+    let cluster = Cluster::new(&client, &client.describe_topic("m").await.unwrap());
+    let (copy, life) = Machine::<Plain>::start(Box::new(cluster), MachineOptions::default());
+    drop(life);
+    let cause = futures::FutureExt::now_or_never(copy.stopped()).expect("it is known at once");
+    assert_eq!((cause.kind(), &*cause.to_string()), (ErrorKind::Closed, "the copy has ended"));
+}

@@ -1,8 +1,8 @@
 //! What copies do among themselves: checkpoints, verdicts, shared snapshots, trims, and where a copy begins.
 
-use super::stage::{Biased, Plain, Stage, TOPIC_ID};
+use super::stage::{refusal, Biased, Plain, Stage, TOPIC_ID};
 use crate::batch::{BatchBuilder, RecordRef};
-use crate::client::Outcome;
+use crate::client::{Outcome, Reason};
 use crate::common::ids::Offset;
 use crate::machine::record::{Entry, Note, Unsent};
 use crate::machine::sessions::SESSIONS_MAX;
@@ -125,9 +125,14 @@ async fn a_copy_whose_disk_is_full_is_compared_all_the_same_says_so_and_tries_ag
     let status = b.status().await;
     assert_eq!(status.trouble.as_deref(), Some("the snapshot can't be kept: the disk is full"));
     assert_eq!((status.agreed_at, stage.span(Topic::Log).start), (Some(FIRST), 0));
+    let span = stage.span(Topic::Log);
+    stage.pass(2).await;
     stage.change(|world| world.full.clear());
     stage.pass(2).await;
     assert_eq!((b.status().await.trouble, file_in(&stage, "b")), (None, file_in(&stage, "a")));
+    stage.change(|world| world.files.clear());
+    stage.pass(2).await;
+    assert_eq!((stage.span(Topic::Log), file_in(&stage, "b")), (span, None), "it is reported and written once");
 }
 
 #[tokio::test]
@@ -141,7 +146,8 @@ async fn a_dispute_stops_the_machine_until_a_copy_with_a_folder_settles_it() {
     let (called, took) = stage.timed(a.call(1)).await;
     let refused = called.unwrap_err();
     assert_eq!((refused.kind(), refused.outcome(), took.as_secs()), (ErrorKind::Disputed, Outcome::DidNotHappen, 3));
-    assert_eq!(sum_of(&stage, &b).await, Err(ErrorKind::Disputed));
+    let (queried, took) = stage.timed(b.query(|_| ())).await;
+    assert_eq!((queried.unwrap_err().kind(), took.as_secs()), (ErrorKind::Disputed, 3));
     assert_eq!(a.query_stale(|_| ()).await.unwrap_err().kind(), ErrorKind::Disputed);
     assert_eq!(stage.timed(a.begin_version(2)).await.0.unwrap_err().kind(), ErrorKind::Disputed);
     assert_eq!((a.status().await.disputed_at, stage.span(Topic::Log).end), (Some(FIRST), tail));
@@ -301,4 +307,60 @@ async fn a_copy_that_has_jumped_over_its_call_does_not_take_a_forgotten_session_
     let error = tokio::join!(slow.call(5), overtaken).0.unwrap_err();
     assert_eq!((error.kind(), error.outcome()), (ErrorKind::Forgotten, Outcome::MayHaveHappened));
     assert_eq!(sum_of(&stage, &a).await, Ok(7));
+}
+
+#[tokio::test]
+async fn a_late_copy_without_a_folder_is_compared_with_what_two_have_agreed_on() {
+    let (stage, [a, _b]) = pair(in_folder("a"), in_folder("b")).await;
+    stage.pass(11).await;
+    let _late = stage.copy::<Plain>("late", MachineOptions::default());
+    stage.pass(2).await;
+    assert_eq!(a.status().await.copies.len(), 3);
+}
+
+#[tokio::test]
+async fn a_copy_without_a_folder_settles_a_dispute_if_it_ran_before_the_checkpoint() {
+    let stage = Stage::default();
+    let (a, b) = (stage.copy::<Plain>("a", in_folder("a")), stage.copy::<Biased<1>>("b", in_folder("b")));
+    let _slow = stage.copy::<Plain>("slow", MachineOptions::default());
+    stage.at_once(a.call(1)).await.unwrap();
+    stage.pass(2).await;
+    stage.change(|world| world.deaf.insert("slow".into()));
+    stage.pass(10).await;
+    assert_eq!(a.status().await.disputed_at, Some(FIRST));
+    stage.change(|world| world.deaf.clear());
+    stage.pass(2).await;
+    assert_eq!(
+        (a.status().await.agreed_at, stage.at_once(b.stopped()).await.kind()),
+        (Some(FIRST), ErrorKind::Differs)
+    );
+}
+
+#[tokio::test]
+async fn a_copy_whose_read_fails_for_the_moment_goes_on_where_it_was() {
+    let stage = Stage::default();
+    let copy = stage.copy::<Plain>("a", MachineOptions::default());
+    stage.at_once(copy.call(1)).await.unwrap();
+    let jumps = copy.shared.progress.borrow().jumps;
+    stage.change(|world| world.read_failure = Some(refusal(Reason::NoLeader, Outcome::DidNotHappen)));
+    assert_eq!(stage.timed(copy.call(2)).await.0.unwrap(), 3);
+    assert!(stage.world().read_failure.is_none() && copy.shared.progress.borrow().jumps == jumps);
+}
+
+#[tokio::test]
+async fn answers_are_kept_neither_for_a_call_that_has_returned_nor_behind_one_that_has_failed() {
+    let stage = Stage::default();
+    let copy = stage.copy::<Plain>("a", MachineOptions::default());
+    stage.at_once(copy.call(1)).await.unwrap();
+    stage.change(|world| world.failures.push_back(refusal(Reason::InvalidArgument, Outcome::DidNotHappen)));
+    stage.at_once(copy.call(2)).await.unwrap_err();
+    stage.at_once(copy.call(3)).await.unwrap();
+    let call_of = |entry| match entry {
+        Entry::Command { call, .. } => call,
+        _ => None,
+    };
+    let calls = Vec::from_iter(stage.entries().into_iter().filter_map(call_of));
+    assert_eq!(Vec::from_iter(calls.iter().map(|call| (call.id.number, call.done_below))), [(1, 1), (3, 3)]);
+    let applier = copy.shared.applier.lock().await;
+    assert_eq!([0, 1].map(|at| applier.books.sessions.known(calls[at].id).is_some()), [false, true]);
 }

@@ -62,6 +62,8 @@ pub struct World {
     pub failures: VecDeque<ClientError>,
     /// Nobody is told where a log ends.
     pub is_down: bool,
+    /// The next read fails so.
+    pub read_failure: Option<ClientError>,
     /// These copies get no records.
     pub deaf: BTreeSet<String>,
     /// These copies can neither read nor remove their files.
@@ -245,7 +247,10 @@ impl Surroundings for Seat {
         let read = move |next: Offset| async move {
             let hears = |world: &World| !world.deaf.contains(&self.setting.copy);
             self.stage.until(|world| hears(world) && next < world.logs[topic as usize].span().end).await;
-            let read = self.stage.world().logs[topic as usize].read(next);
+            let read = match self.stage.change(|world| world.read_failure.take()) {
+                Some(failure) => Err(failure),
+                None => self.stage.world().logs[topic as usize].read(next),
+            };
             let count = read.as_ref().map_or(0, |chunk| chunk.count);
             Some((read, next.plus(count)))
         };

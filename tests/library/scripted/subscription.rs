@@ -246,3 +246,19 @@ async fn a_batch_that_comes_again_gives_no_chunk_and_one_that_overlaps_gives_onl
         assert_eq!(chunk.map(|chunk| (chunk.first.0, chunk.count)), expected);
     }
 }
+
+#[tokio::test]
+async fn a_subscription_ends_at_its_count_though_another_partition_has_more() {
+    let (_, client) =
+        scripted("DescribeTopic: partitions=[{} {partition=1}]\nTail: -\nRead: batches=[{batch=\"0@1: a b\"}]").await;
+    let mut subscription = Subscription::open(&client, "t", following(2)).await.unwrap();
+    assert_eq!(in_time(subscription.next()).await.unwrap().unwrap().count, 2);
+    assert!(in_time(subscription.next()).await.is_none());
+}
+
+#[tokio::test]
+async fn only_a_trim_has_the_start_looked_up_again() {
+    let (server, client) = scripted(&format!("{TOPIC}\nRead: refuse NO_LEADER | refuse CORRUPTION")).await;
+    assert_eq!(read(&client, following(1)).await, ["Corruption"]);
+    assert_eq!(["Tail", "Read"].map(|call| server.asked(call).len()), [1, 2]);
+}

@@ -512,3 +512,43 @@ async fn a_partition_has_no_session_until_a_record_or_a_caller_asks_for_one() {
         assert_eq!((bench.driver.session_is_open(0, Instant::now()), tasks() - before), (false, 1));
     }
 }
+
+#[tokio::test]
+async fn a_record_waits_for_its_session_and_the_driver_is_told_of_the_next_one_once_it_has_looked() {
+    let mut bench = Bench::new(SessionChoice::Anonymous);
+    bench.driver.lanes[0].session = SessionState::Closed;
+    for _ in 0..2 {
+        assert!(bench.driver.shared.put(0, RecordRef::default(), 1).unwrap());
+        bench.driver.pump(0);
+        assert_eq!((bench.lane().queue.len(), bench.out(0)), (0, (0, "")));
+    }
+    bench.driver.on_session(0, Ok(session(0)));
+    bench.driver.pump(0);
+    assert_eq!(bench.out(0), (2, "a:1"));
+}
+
+#[tokio::test]
+async fn a_timer_that_has_run_out_can_be_set_again_and_a_failure_leaves_none() {
+    let mut bench = Bench::new(SessionChoice::Anonymous);
+    let sent = bench.send(0, 1);
+    bench.driver.lanes[0].queue[0].deadline = sent;
+    for _ in 0..2 {
+        bench.driver.set_timer(0, sent);
+        assert_eq!(Vec::from_iter(bench.driver.timers.iter().copied()), [(sent, 0)]);
+        bench.driver.on_timers();
+        assert!(bench.driver.timers.is_empty());
+    }
+    bench.driver.fail(0, ClientError::Closed);
+    bench.driver.set_timer(0, sent);
+    assert!(bench.driver.timers.is_empty());
+}
+
+#[tokio::test]
+async fn records_without_a_key_stay_with_their_partition_until_its_batch_is_taken() {
+    let bench = Bench::with(ProducerOptions::default());
+    let (shared, before) = (&bench.driver.shared, Instant::now() - Duration::from_millis(1));
+    bench.give(0, 1);
+    for (ripe, expected) in [(Some(before), (false, 0)), (None, (true, 1))] {
+        assert_eq!((shared.take(0, ripe).is_some(), shared.partition_for(None)), expected);
+    }
+}
