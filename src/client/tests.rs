@@ -624,7 +624,10 @@ async fn an_append_that_waits_for_a_leader_of_before_may_have_happened_and_is_no
     other.with(|partition| partition.leader = Some((1, at_hung.clone())));
     let options = ClientOptions { attempt_timeout: Duration::from_millis(50), seed: 1, ..ClientOptions::default() };
     let client = Client::connect(vec![at_other.clone(), at_hung], options).unwrap();
+    // On a busy machine either may be the one that answers.
+    hung.with(|partition| partition.leader = other.with(|partition| partition.leader.clone()));
     client.describe_topic("t").await.unwrap();
+    hung.with(|partition| partition.leader = None);
     let waiting: Vec<_> = (0..100)
         .map(|_| {
             let client = client.clone();
