@@ -2,7 +2,8 @@
 //!
 //! The layout is Kafka's record batch, version 2. Base offset and leader epoch lie outside its checksum, so the bytes
 //! that the client encoded are the bytes on the network, in the journal, in the segment and in the answer. The server
-//! only stamps those two fields. As sent they may hold anything, inside Raft both are zero.
+//! only stamps those two fields. As sent they may hold anything, inside Raft both are zero. One exception: a Kafka
+//! producer's header that lacks the highest timestamp of its records gets it, and a new checksum, as the batch arrives.
 //!
 //! [`validate`] is the one full check, as a batch arrives. Everything behind it trusts what passed: [`peek`] and
 //! [`records`] check nothing again, but never panic either, whatever the bytes.
