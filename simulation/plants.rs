@@ -697,6 +697,13 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::LOCK_EXCLUSIVE,
     },
+    Plant {
+        name: "deadline-exceeded-early",
+        what: "etcd's API answers DEADLINE_EXCEEDED just before the client's deadline, so that the client resends a write",
+        incident: "Balsa 0.3.0: etcd's Go client applied one put twice",
+        worlds: WHOLE,
+        found_by: rule::AS_MODELLED,
+    },
     // Nodes that come and go
     Plant {
         name: "two-changes-at-once",

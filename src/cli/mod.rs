@@ -193,9 +193,9 @@ pub fn main() -> ExitCode {
         Err(error) => return Failure::failed(format!("cannot start the event loop: {error}")).report(),
     };
     let result = runtime.block_on(run(cli));
-    // Otherwise a read of standard input that is under way would delay the end until its next line.
-    #[cfg(not(madsim))]
-    runtime.shutdown_background();
+    // The exit ends the remaining tasks. Dropping them would wait for a pending read of standard input, and would reset a
+    // node's open calls as `CANCELLED`, after which etcd's Go client resends a write that may have been applied.
+    std::mem::forget(runtime);
     match result {
         Ok(()) => ExitCode::from(exit::DONE),
         Err(failure) => failure.report(),

@@ -19,6 +19,8 @@ mod logins;
 #[cfg(not(madsim))]
 mod moving;
 #[cfg(not(madsim))]
+mod resends;
+#[cfg(not(madsim))]
 mod tools;
 #[cfg(not(madsim))]
 mod waiting;

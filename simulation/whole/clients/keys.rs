@@ -1,7 +1,7 @@
 //! Clients of the keys: they read, put, delete and exchange a few of them through any node, and watch them all.
 
 use super::super::stage::now_us;
-use super::{stubs, Client};
+use super::{etcd, stubs, Client};
 use crate::history::{KeyOperation, Outcome, Watch};
 use balsa::client::{KeyEntry, KeyEvent, KeyRange};
 use balsa::common::wire::etcd::etcdserverpb::{
@@ -83,18 +83,17 @@ pub async fn run(mut client: Client) {
 
 /// Asks, and records what came of it: `unsure` is told of an operation that may have happened. Gives what the key holds
 /// by then.
-async fn ask<T>(
+async fn ask<Q: Clone, T, F: Future<Output = Result<tonic::Response<T>, Status>>>(
     client: &mut Client,
     operation: &'static str,
     key: u64,
     unsure: (Option<u64>, Option<u64>),
-    asked: impl Future<Output = Result<tonic::Response<T>, Status>>,
+    (request, call): (Q, impl Fn(tonic::Request<Q>) -> F),
     told: impl FnOnce(T) -> Told,
 ) -> Option<u64> {
-    let wait_max = client.wait_max();
+    let within = etcd::draw_timeout(client);
     let invoked_us = client.began(operation, &[key]);
-    let answer = timeout(wait_max, asked).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("no time left")));
-    let (told, happened) = match answer {
+    let (told, happened) = match etcd::send(within, request, call).await {
         Ok(answer) => (told(answer.into_inner()), true),
         Err(status) => {
             client.told(&[key, status.code() as u64], || format!("key {key}: {}", status.message()));
@@ -129,8 +128,8 @@ fn change(key: u64, number: u64) -> u64 {
 }
 
 async fn read(client: &mut Client, node: u32, key: u64) -> Option<u64> {
-    let mut keys = stubs::keys(node);
-    ask(client, "operation.key-read", key, (None, None), keys.range(range(key)), |answer| Told {
+    let asked = (range(key), |request| async move { stubs::keys(node).range(request).await });
+    ask(client, "operation.key-read", key, (None, None), asked, |answer| Told {
         before: held(answer.kvs.first()),
         after: None,
         revision: revision(answer.header.as_ref()),
@@ -152,8 +151,8 @@ async fn put_for_a_time(client: &mut Client, node: u32, key: u64, number: u64) -
 }
 
 async fn put_under(client: &mut Client, node: u32, put: PutRequest, key: u64, number: u64) -> Option<u64> {
-    let (mut keys, mut at) = (stubs::keys(node), 0);
-    let asked = keys.put(put);
+    let mut at = 0;
+    let asked = (put, |request| async move { stubs::keys(node).put(request).await });
     let heard = ask(client, "operation.key-put", key, (None, Some(number)), asked, |answer| {
         at = revision(answer.header.as_ref());
         Told { before: held(answer.prev_kv.as_ref()), after: Some(number), revision: at }
@@ -166,9 +165,9 @@ async fn put_under(client: &mut Client, node: u32, put: PutRequest, key: u64, nu
 }
 
 async fn delete(client: &mut Client, node: u32, key: u64) -> Option<u64> {
-    let mut keys = stubs::keys(node);
     let request = DeleteRangeRequest { key: name(key), prev_kv: true, ..DeleteRangeRequest::default() };
-    ask(client, "operation.key-delete", key, (None, Some(0)), keys.delete_range(request), |answer| Told {
+    let asked = (request, |request| async move { stubs::keys(node).delete_range(request).await });
+    ask(client, "operation.key-delete", key, (None, Some(0)), asked, |answer| Told {
         before: held(answer.prev_kvs.first()),
         // A key that is not there stays as it is, and so does the revision.
         after: (answer.deleted > 0).then_some(0),
@@ -181,8 +180,9 @@ async fn delete(client: &mut Client, node: u32, key: u64) -> Option<u64> {
 async fn put_two(client: &mut Client, node: u32, key: u64, number: u64) -> Option<u64> {
     let (other, others) = ((key + 1) % KEYS, client.shared.payloads(1));
     let success = vec![op(Request::RequestPut(put(key, number))), op(Request::RequestPut(put(other, others)))];
-    let (mut keys, mut came, invoked_us) = (stubs::keys(node), None, now_us());
-    let asked = keys.txn(TxnRequest { success, ..TxnRequest::default() });
+    let (mut came, invoked_us) = (None, now_us());
+    let request = TxnRequest { success, ..TxnRequest::default() };
+    let asked = (request, |request| async move { stubs::keys(node).txn(request).await });
     let heard = ask(client, "operation.key-transaction", key, (None, Some(number)), asked, |answer| {
         let before = |at: usize| match answer.responses.get(at).and_then(|one| one.response.as_ref()) {
             Some(Response::ResponsePut(put)) => held(put.prev_kv.as_ref()),
@@ -217,8 +217,8 @@ async fn exchange(client: &mut Client, node: u32, key: u64, expected: u64, numbe
     };
     let (success, failure) =
         (vec![op(Request::RequestPut(put(key, number)))], vec![op(Request::RequestRange(range(key)))]);
-    let (mut keys, mut at) = (stubs::keys(node), None);
-    let asked = keys.txn(TxnRequest { compare: vec![compare], success, failure });
+    let (mut at, request) = (None, TxnRequest { compare: vec![compare], success, failure });
+    let asked = (request, |request| async move { stubs::keys(node).txn(request).await });
     let heard = ask(client, "operation.key-exchange", key, (Some(expected), Some(number)), asked, |answer| {
         let revision = revision(answer.header.as_ref());
         let found = match answer.responses.first().and_then(|one| one.response.as_ref()) {

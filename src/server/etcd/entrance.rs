@@ -4,7 +4,7 @@
 //! A node that starts passes on as well. It takes connections already, and etcd's clients deal their calls out to all
 //! servers that do; a write that is refused they never send again.
 
-use super::errors::to_status;
+use super::errors::{timed_out, to_status};
 use super::feed::Feed;
 use super::EtcdService;
 use crate::common::wire::etcd::{
@@ -17,10 +17,12 @@ use crate::common::wire::etcd::{
 };
 use crate::server::arrival::Port;
 use crate::server::hop::Hops;
+use crate::server::rpc::deadline::Expiry;
 use crate::server::rpc::transport::{self, Answer, Failure, Request, Routes};
 use crate::server::rpc::{Entrance, Handler, Protocol};
 use crate::server::service::{Service, ServiceError};
 use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
 use tonic::Status;
 
 /// What all requests of etcd's API share. Cheap to clone.
@@ -61,6 +63,12 @@ impl Protocol for Etcd {
         to_status(error)
     }
 
+    /// Never early: as with etcd, the client's own timer ends the call. A client that gets an error while it still has
+    /// time may resend the request, which may have been applied.
+    fn expiry() -> Expiry {
+        Expiry { margin: Duration::ZERO, status: timed_out }
+    }
+
     async fn answer<S: Handler>(
         &self,
         service: Service,
@@ -83,11 +91,11 @@ impl Protocol for Etcd {
 }
 
 #[cfg(not(madsim))]
-mod whole {
+pub(super) mod whole {
     use super::super::errors::{to_status, EtcdError, NO_LEADER};
     use super::{transport, Answer, Request, Service, Shared};
     use crate::server::hop::{Hop, PASSED_ON};
-    use crate::server::rpc::errors::CallError;
+    use crate::server::rpc::{deadline, errors::CallError};
     use crate::server::service::KeysAt;
     use std::ops::ControlFlow::{self, Break, Continue};
     use tonic::{Code, Status};
@@ -100,7 +108,7 @@ mod whole {
     const REQUIRE_LEADER: &str = "hasleader";
 
     /// Has a request answered by another server, if one serves.
-    pub async fn by_another(shared: &Shared, request: Request) -> Answer {
+    pub(super) async fn by_another(shared: &Shared, request: Request) -> Answer {
         let Some(hop) = shared.hops.to_any(&shared.others).await else {
             return Status::from(CallError::NotServing).into_http();
         };
@@ -124,11 +132,13 @@ mod whole {
         }
     }
 
-    pub async fn pass_on(hop: Hop, request: Request) -> Answer {
-        hop.pass(request).await.unwrap_or_else(|lost| {
-            let error = if lost.may_have_happened { LOST } else { NO_LEADER };
-            Status::from(error).into_http()
-        })
+    pub async fn pass_on(hop: Hop, mut request: Request) -> Answer {
+        // This node enforces the deadline. A node of 0.3.0 would answer `DEADLINE_EXCEEDED` shortly before it.
+        request.headers_mut().remove(deadline::HEADER);
+        match hop.pass(request).await {
+            Ok(answer) => transport::unless_broken(answer, || LOST.into()),
+            Err(lost) => Status::from(if lost.may_have_happened { LOST } else { NO_LEADER }).into_http(),
+        }
     }
 }
 
@@ -151,5 +161,14 @@ mod tests {
             let status = Status::from_header_map(answer.headers()).unwrap();
             assert_eq!((status.code(), status.message()), (tonic::Code::Unavailable, text));
         }
+    }
+
+    #[tokio::test]
+    async fn a_forwarded_request_leaves_its_deadline_with_this_node() {
+        let (hop, received) = Hop::to_a_stub(Default::default()).await;
+        let request = http::Request::post("/call").header("grpc-timeout", "1H").header("hasleader", "true");
+        whole::pass_on(hop, request.body(Default::default()).unwrap()).await;
+        let received = received.await.unwrap();
+        assert!(received.contains_key("hasleader") && !received.contains_key("grpc-timeout"), "{received:?}");
     }
 }

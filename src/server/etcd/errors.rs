@@ -1,4 +1,7 @@
 //! Errors in etcd's codes and words.
+//!
+//! No error is `DEADLINE_EXCEEDED` or `CANCELLED`: etcd's Go client resends any request after these, also a write.
+//! `tests/resends.rs` beside this file has the rules of all clients.
 
 use crate::common::metrics::Failure;
 use crate::common::results::{KeysRejection, Rejection};
@@ -109,6 +112,12 @@ pub(super) fn to_status(error: ServiceError) -> Status {
         },
     };
     in_other_words(&error, known.0, known.text())
+}
+
+/// The client's deadline has passed; the request may have happened.
+pub(super) fn timed_out() -> Status {
+    let reason = "the client's deadline has passed".into();
+    to_status(Cause::Unknown { what: "the request".into(), reason, missing: Vec::new() }.into())
 }
 
 /// Whether it says that a lease is not there.

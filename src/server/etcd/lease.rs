@@ -68,7 +68,7 @@ impl Lease for EtcdService {
         let left_ms = match keys.left_of(id).await {
             Ok(left_ms) => left_ms,
             Err(error) if is_lease_not_found(&error) => {
-                let header = header(&keys, None, keys.local().revision());
+                let header = header(&keys, None, keys.recent_or_stored().await.revision());
                 return Ok(Response::new(LeaseTimeToLiveResponse {
                     header,
                     id,
@@ -111,7 +111,7 @@ impl EtcdService {
     async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         let keys = self.keys().await?;
         // From before the renewal: whoever is told of a revision knows that the lease was there then.
-        let header = header(&keys, None, keys.local().revision());
+        let header = header(&keys, None, keys.recent_or_stored().await.revision());
         match keys.renew(id).await {
             Ok(ttl) => Ok(LeaseKeepAliveResponse { header, id, ttl }),
             Err(error) if is_lease_not_found(&error) => Ok(LeaseKeepAliveResponse { header, id, ttl: 0 }),

@@ -29,7 +29,7 @@ impl Maintenance for EtcdService {
     /// An alarm is there as long as what it tells of; nobody has to disarm it.
     async fn alarm(&self, _: Request<AlarmRequest>) -> Reply<AlarmResponse> {
         let keys = self.keys().await?;
-        let known = keys.local();
+        let known = keys.recent_or_stored().await;
         let alarms = alarms(&keys, &known);
         Ok(Response::new(AlarmResponse { header: header(&keys, None, known.revision()), alarms }))
     }
@@ -113,6 +113,8 @@ impl EtcdService {
 }
 
 async fn status_of(keys: &KeysHere) -> StatusResponse {
+    // A member of etcd serves only once it has caught up, so its clients never see the revision fall after a restart.
+    keys.recent_or_stored().await;
     let has_leader = keys.has_leader().await;
     let (known, leader, applied) = (keys.local(), keys.leader(), keys.applied().0);
     let mut errors: Vec<String> = Vec::new();

@@ -8,11 +8,14 @@ use crate::common::wire::{
     topics_server::TopicsServer,
 };
 use crate::server::arrival::Port;
+use crate::server::rpc::deadline::Expiry;
+use crate::server::rpc::errors::CallError;
 use crate::server::rpc::transport::{self, Answer, Failure, Others, Request, Routes};
 #[cfg(not(madsim))]
 use crate::server::rpc::{request_size, transport::NamedService};
 use crate::server::rpc::{Entrance, Handler, Protocol};
 use crate::server::service::{Service, ServiceError};
+use std::time::Duration;
 use tonic::Status;
 
 /// The services that [`routes`] adds.
@@ -55,6 +58,11 @@ impl Protocol for Grpc {
 
     fn to_status(error: ServiceError) -> Status {
         error.into()
+    }
+
+    /// A moment early, so that the client gets the details, which say that the call may have happened.
+    fn expiry() -> Expiry {
+        Expiry { margin: Duration::from_millis(10), status: || CallError::Expired.into() }
     }
 
     async fn answer<S: Handler>(

@@ -1,6 +1,6 @@
 //! What `/metrics` shows: each name, what it means, and where its number comes from.
 //!
-//! `docs/monitoring.md` has the same names; `tests/monitoring.rs` holds the two together. Names, units and types are as
+//! `docs/monitoring.md` has the same names; `tests/nodes/monitoring` holds the two together. Names, units and types are as
 //! Prometheus' users expect them: base units, `_total` behind counters (which the encoder puts there), few labels.
 
 use crate::common::clock::Clock;

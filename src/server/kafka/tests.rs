@@ -12,6 +12,7 @@ mod consumers;
 mod login;
 mod one_address;
 mod produce;
+mod resends;
 mod topics;
 
 use super::apis::{self, SERVED};

@@ -10,6 +10,7 @@ use crate::peers::{self, LinksService};
 use crate::server::arrival::Port;
 use crate::server::etcd::Gateway;
 use crate::server::grpc;
+use crate::server::rpc::transport::Receiving;
 use std::future::Future;
 use std::io;
 use std::net::SocketAddr;
@@ -53,7 +54,7 @@ pub(super) async fn serve(
     let (connections, refused) = (Connections::new(metrics), refusal::of_http(port));
     let strangers = connections.strangers.clone();
     let entry = Entry { port, connections, tls: tls.clone(), refused, kafka, unreadable };
-    let mut server = Server::builder()
+    let server = Server::builder()
         .accept_http1(port == Port::Clients)
         .max_concurrent_streams(CONNECTION_STREAMS_MAX)
         .http2_max_header_list_size(HTTP1_REQUEST_BYTES_MAX as u32)
@@ -62,7 +63,7 @@ pub(super) async fn serve(
         .initial_stream_window_size(stream_window)
         .initial_connection_window_size(connection_window)
         .max_frame_size(HTTP2_FRAME_BYTES_MAX);
-    let serving = server.add_routes(routes).serve_with_incoming_shutdown(entry.sort(incoming), stopping);
+    let serving = server.serve_with_incoming_shutdown(Receiving(routes.prepare()), entry.sort(incoming), stopping);
     let renewing = async {
         if port == Port::Clients {
             tls.keep_current(&log).await;

@@ -1,32 +1,62 @@
-//! How long a client waits for the end of its call, as it says in the header `grpc-timeout`.
+//! A client's deadline, as the header `grpc-timeout` gives it, and how a call ends that reaches it.
 //!
-//! The transport reads that header, too, but ends a call as `CANCELLED` without details, and an answer that has begun
-//! not at all. So a call ends here a moment earlier, and the client hears that it may have happened.
+//! The transport reads that header too, but ends a call as `CANCELLED` without details, and never ends a response that
+//! has begun. So calls end here, as their protocol's [`Expiry`] says.
 
-use super::errors::CallError;
-use bytes::Bytes;
-use http_body::{Body as HttpBody, Frame, SizeHint};
-use std::convert::Infallible;
-use std::future::Future;
+use std::future::{poll_fn, Future};
 use std::pin::Pin;
-use std::task::{ready, Context, Poll};
+use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::time::Sleep;
-use tonic::body::Body;
-use tonic::codegen::http::{HeaderMap, Response};
-use tonic::codegen::BoxFuture;
+use tokio::time::{Instant, Sleep};
 use tonic::Status;
 
-/// So much earlier than the client asks for: before the transport gives the call up, and soon enough for the client to
-/// hear of it.
-const EARLIER: Duration = Duration::from_millis(10);
+pub const HEADER: &str = "grpc-timeout";
 /// Most digits that the number of a timeout may have.
 const DIGITS_MAX: usize = 8;
 
-/// The timeout that these headers ask for. One that can't be read is none, as it is to the transport.
-pub fn of(headers: &HeaderMap) -> Option<Duration> {
-    let text = headers.get("grpc-timeout")?.to_str().ok()?;
-    let (digits, unit) = text.split_at(text.len().checked_sub(1)?);
+/// How a protocol ends a call at its deadline.
+#[derive(Clone, Copy)]
+pub struct Expiry {
+    /// How long before the deadline. With a margin, the client sees `status` and not its own timeout.
+    pub margin: Duration,
+    pub status: fn() -> Status,
+}
+
+/// The deadline of one call.
+pub(super) struct Deadline {
+    timer: Pin<Box<Sleep>>,
+    at: Instant,
+    status: fn() -> Status,
+}
+
+impl Deadline {
+    /// From the value of [`HEADER`], and when the request was received. A value that can't be parsed is no deadline, as it is to the transport.
+    pub fn new(timeout: &str, received: Instant, expiry: Expiry) -> Option<Deadline> {
+        let at = received + parse(timeout)?.saturating_sub(expiry.margin);
+        Some(Deadline { timer: Box::pin(tokio::time::sleep_until(at)), at, status: expiry.status })
+    }
+
+    /// Ready once the deadline has passed.
+    pub fn poll_expired(&mut self, context: &mut Context<'_>) -> Poll<Status> {
+        // The transport's timer may fire first if both are due in the same millisecond.
+        match Instant::now() >= self.at {
+            true => Poll::Ready((self.status)()),
+            false => self.timer.as_mut().poll(context).map(|()| (self.status)()),
+        }
+    }
+
+    /// Waits for `answer`, unless the deadline passes first.
+    pub async fn bound<T>(&mut self, answer: impl Future<Output = T>) -> Result<T, Status> {
+        tokio::select! {
+            biased;
+            answer = answer => Ok(answer),
+            expired = poll_fn(|context| self.poll_expired(context)) => Err(expired),
+        }
+    }
+}
+
+fn parse(timeout: &str) -> Option<Duration> {
+    let (digits, unit) = timeout.split_at_checked(timeout.len().checked_sub(1)?)?;
     if digits.len() > DIGITS_MAX || !digits.bytes().all(|digit| digit.is_ascii_digit()) {
         return None;
     }
@@ -42,90 +72,32 @@ pub fn of(headers: &HeaderMap) -> Option<Duration> {
     })
 }
 
-/// The same answer, unless it has not come to its end by the timeout.
-pub fn enforce(
-    answer: BoxFuture<Response<Body>, Infallible>,
-    timeout: Duration,
-) -> BoxFuture<Response<Body>, Infallible> {
-    let mut over = Box::pin(tokio::time::sleep(timeout.saturating_sub(EARLIER)));
-    Box::pin(async move {
-        tokio::select! {
-            biased;
-            answer = answer => Ok(answer?.map(|body| Body::new(TimedBody { body, over }))),
-            () = &mut over => Ok(expired().into_http()),
-        }
-    })
-}
-
-fn expired() -> Status {
-    CallError::Expired.into()
-}
-
-/// An answer that has begun.
-struct TimedBody {
-    body: Body,
-    over: Pin<Box<Sleep>>,
-}
-
-impl HttpBody for TimedBody {
-    type Data = Bytes;
-    type Error = Status;
-
-    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
-        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
-            return Poll::Ready(frame);
-        }
-        ready!(self.over.as_mut().poll(context));
-        let mut trailers = HeaderMap::new();
-        Poll::Ready(Some(expired().add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_timeout_is_a_number_of_at_most_eight_digits_and_a_unit() {
-        let read = |text: &str| {
-            let mut headers = HeaderMap::new();
-            headers.insert("grpc-timeout", text.parse().unwrap());
-            of(&headers)
-        };
         let good = [("1H", 3_600_000), ("2M", 120_000), ("3S", 3_000), ("99999999m", 99_999_999), ("5000u", 5)];
         for (text, ms) in good {
-            assert_eq!(read(text), Some(Duration::from_millis(ms)), "{text}");
+            assert_eq!(parse(text), Some(Duration::from_millis(ms)), "{text}");
         }
-        assert_eq!(read("7n"), Some(Duration::from_nanos(7)));
-        assert!(read("99999999H").is_some(), "the longest there is");
-        for bad in ["", "S", "5", "5s", "+5S", "-5S", "123456789S", "1.5S", "5 S"] {
-            assert_eq!(read(bad), None, "{bad:?}");
+        assert_eq!(parse("7n"), Some(Duration::from_nanos(7)));
+        for bad in ["", "S", "5", "5s", "+5S", "-5S", "123456789S", "1.5S", "5 S", "5é"] {
+            assert_eq!(parse(bad), None, "{bad:?}");
         }
-        assert_eq!(of(&HeaderMap::new()), None);
     }
 
     #[tokio::test]
-    async fn a_call_whose_time_is_over_may_have_happened_whether_its_answer_has_begun_or_not() {
-        use futures::{future, stream, StreamExt};
-        use http_body_util::{BodyExt, StreamBody};
-        let code = |headers: &HeaderMap| Status::from_header_map(headers).map(|status| status.code());
-        let unanswered = enforce(Box::pin(future::pending()), EARLIER).await.unwrap();
-        assert_eq!(code(unanswered.headers()), Some(tonic::Code::DeadlineExceeded));
-        for (ends, expected) in [(true, None), (false, Some(tonic::Code::DeadlineExceeded))] {
-            let first = stream::iter([Ok::<_, Status>(Frame::data(Bytes::from("first")))]);
-            let frames = first.chain(stream::pending()).take(if ends { 1 } else { 2 });
-            let begun = Box::pin(future::ok(Response::new(Body::new(StreamBody::new(frames)))));
-            let mut body = enforce(begun, Duration::ZERO).await.unwrap().into_body();
-            assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "first");
-            assert_eq!(body.frame().await.and_then(|last| code(last.unwrap().trailers_ref()?)), expected);
-        }
+    async fn a_call_expires_by_the_margin_before_its_deadline() {
+        let is_expired = |timeout, margin| async move {
+            let expiry = Expiry { margin: Duration::from_secs(margin), status: || Status::aborted("") };
+            let mut deadline = Deadline::new(timeout, Instant::now(), expiry)?;
+            Some(poll_fn(|context| Poll::Ready(deadline.poll_expired(context).is_ready())).await)
+        };
+        assert_eq!(is_expired("1H", 3_600).await, Some(true));
+        assert_eq!(is_expired("1H", 3_000).await, Some(false));
+        assert_eq!(is_expired("99999999H", 0).await, Some(false), "the longest timeout");
+        assert_eq!(is_expired("soon", 0).await, None);
     }
 }

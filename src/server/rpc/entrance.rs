@@ -3,6 +3,7 @@
 //! The server runs from the moment the node has its address. While the node waits for its founders or reads what it
 //! stored, it refuses requests at once, so that clients go on to the next server.
 
+use super::deadline::Expiry;
 use super::errors::CallError;
 use super::transport::{self, Answer, Failure, NamedService, Request};
 use crate::server::arrival::Port;
@@ -44,6 +45,9 @@ pub trait Protocol: Clone + Send + Sync + 'static {
     type Calls: 'static;
 
     fn to_status(error: ServiceError) -> Status;
+
+    /// How a call ends at its client's deadline.
+    fn expiry() -> Expiry;
 
     /// Answers a request that has entered.
     fn answer<S: Handler>(
@@ -171,6 +175,6 @@ impl<P: Protocol, S: Handler> HttpService<Request> for Guarded<P, S> {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        transport::in_time(request, |request| self.clone().answer(request))
+        transport::in_time(request, P::expiry(), |request| self.clone().answer(request))
     }
 }

@@ -21,7 +21,7 @@ const ELLIPSIS: &str = "...";
 
 /// What only gRPC can fail at, before the service is asked or instead of it.
 #[derive(Debug, thiserror::Error)]
-#[cfg_attr(madsim, allow(dead_code))] // simulated requests have no size, and their clients keep deadlines themselves
+#[cfg_attr(madsim, allow(dead_code))] // simulated requests have no size
 pub enum CallError {
     /// The request is larger than any may be; it was not read.
     #[error("the request is {actual} bytes; at most {limit} are allowed, and nothing was done: send less at a time")]

@@ -1,8 +1,7 @@
 //! What the two protocols over gRPC share, `balsa.v1` and etcd's: the way in, the bounds on a request's size and time, and
 //! the details of errors.
 
-#[cfg(not(madsim))]
-mod deadline;
+pub mod deadline;
 mod entrance;
 pub mod errors;
 #[cfg(not(madsim))]

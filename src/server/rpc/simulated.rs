@@ -1,8 +1,10 @@
-//! In the simulation messages travel as values: they have no size, and their clients keep deadlines by themselves.
+//! In the simulation messages travel as values: they have no size.
 
+use super::deadline::{self, Deadline, Expiry};
 use super::Handler;
 use crate::server::arrival::{simulated::proof_of, Arrival, Port, Proof};
 use std::future::Future;
+use tokio::time::Instant;
 use tonic::codegen::{http::uri::PathAndQuery, BoxFuture, BoxMessageStream};
 pub use tonic::transport::server::Router as Routes;
 pub use tonic::transport::NamedService;
@@ -34,11 +36,16 @@ pub fn set_arrival(request: &mut Request, arrival: Arrival) -> Arrival {
     arrival
 }
 
-pub fn in_time<F>(request: Request, answer: impl FnOnce(Request) -> F) -> BoxFuture<Answer, Failure>
+pub fn in_time<F>(request: Request, expiry: Expiry, answer: impl FnOnce(Request) -> F) -> BoxFuture<Answer, Failure>
 where
     F: Future<Output = Result<Answer, Failure>> + Send + 'static,
 {
-    Box::pin(answer(request))
+    let timeout = header(&request, deadline::HEADER);
+    let Some(mut deadline) = timeout.and_then(|timeout| Deadline::new(timeout, Instant::now(), expiry)) else {
+        return Box::pin(answer(request));
+    };
+    let answer = Box::pin(answer(request));
+    Box::pin(async move { deadline.bound(answer).await? })
 }
 
 pub fn call(mut handler: impl Handler, request: Request) -> BoxFuture<Answer, Failure> {

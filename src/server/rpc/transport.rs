@@ -1,10 +1,18 @@
 //! Requests of gRPC as they come over HTTP/2.
 
-use super::{deadline, request_size, Handler};
+use super::deadline::{self, Deadline, Expiry};
+use super::{request_size, Handler};
 use crate::server::arrival::{Arrival, Port, Proof};
+use bytes::Bytes;
+use futures::StreamExt;
+use http_body::{Body as HttpBody, Frame, SizeHint};
+use http_body_util::{BodyStream, StreamBody};
 use std::future::Future;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use tokio::time::Instant;
 use tonic::body::Body;
-use tonic::codegen::{http, BoxFuture};
+use tonic::codegen::{http, BoxFuture, Service};
 pub use tonic::server::NamedService;
 pub use tonic::service::{Routes, Routes as Others};
 use tonic::Status;
@@ -31,8 +39,33 @@ pub fn set_arrival(request: &mut Request, arrival: Arrival) -> Arrival {
     arrival
 }
 
+/// Notes when a request with a deadline is received. The transport starts its own timer right after that, but routes reach
+/// [`in_time`] only when the request's task first runs. On a busy node that is so late that the transport would win.
+#[derive(Clone)]
+pub struct Receiving(pub Routes);
+
+#[derive(Clone)]
+struct Received(Instant);
+
+impl Service<Request> for Receiving {
+    type Response = Answer;
+    type Error = Failure;
+    type Future = <Routes as Service<Request>>::Future;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Failure>> {
+        Service::<Request>::poll_ready(&mut self.0, context)
+    }
+
+    fn call(&mut self, mut request: Request) -> Self::Future {
+        if header(&request, deadline::HEADER).is_some() {
+            request.extensions_mut().insert(Received(Instant::now()));
+        }
+        self.0.call(request)
+    }
+}
+
 /// Has a request answered within the time that its client waits.
-pub fn in_time<F>(request: Request, answer: impl FnOnce(Request) -> F) -> BoxFuture<Answer, Failure>
+pub fn in_time<F>(request: Request, expiry: Expiry, answer: impl FnOnce(Request) -> F) -> BoxFuture<Answer, Failure>
 where
     F: Future<Output = Result<Answer, Failure>> + Send + 'static,
 {
@@ -44,10 +77,61 @@ where
     if is_a_pages_post(&request) {
         return Box::pin(std::future::ready(Ok(plain(http::StatusCode::FORBIDDEN, "pages can't call gRPC\n"))));
     }
-    match deadline::of(request.headers()) {
-        Some(timeout) => deadline::enforce(Box::pin(answer(request)), timeout),
-        None => Box::pin(answer(request)),
+    let deadline = header(&request, deadline::HEADER).and_then(|timeout| {
+        let received = request.extensions().get::<Received>().map_or_else(Instant::now, |received| received.0);
+        Deadline::new(timeout, received, expiry)
+    });
+    let Some(mut deadline) = deadline else {
+        return Box::pin(answer(request));
+    };
+    let answer = Box::pin(answer(request));
+    Box::pin(async move {
+        match deadline.bound(answer).await {
+            Ok(answer) => Ok(answer?.map(|body| Body::new(TimedBody { body, deadline }))),
+            Err(expired) => refused(expired),
+        }
+    })
+}
+
+/// A response that has begun.
+struct TimedBody {
+    body: Body,
+    deadline: Deadline,
+}
+
+impl HttpBody for TimedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) {
+            return Poll::Ready(frame);
+        }
+        self.deadline.poll_expired(context).map(|expired| Some(trailers(&expired)))
     }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+/// Ends a forwarded response with `status` if it breaks off. The transport would reset the client's stream instead,
+/// with the reason that the other node gave.
+pub fn unless_broken(answer: Answer, status: fn() -> Status) -> Answer {
+    if answer.body().is_end_stream() {
+        return answer;
+    }
+    let frames = |body| BodyStream::new(body).map(move |frame| frame.or_else(|_| trailers(&status())));
+    answer.map(|body: Body| Body::new(StreamBody::new(frames(body))))
+}
+
+fn trailers(status: &Status) -> Result<Frame<Bytes>, Status> {
+    let mut trailers = http::HeaderMap::new();
+    status.add_header(&mut trailers).map(|()| Frame::trailers(trailers))
 }
 
 /// Hands a request over, held against the bound on its size.
@@ -79,6 +163,33 @@ pub fn path(request: &Request) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures::{future, stream};
+    use http_body_util::BodyExt;
+    use std::time::Duration;
+    use tonic::Code;
+
+    const EXPIRY: Expiry = Expiry { margin: Duration::ZERO, status: || Status::aborted("") };
+
+    fn code(headers: &http::HeaderMap) -> Option<Code> {
+        Status::from_header_map(headers).map(|status| status.code())
+    }
+
+    fn with_timeout(timeout: &str) -> Request {
+        let request = http::Request::post("/call").version(http::Version::HTTP_2).header(deadline::HEADER, timeout);
+        request.body(Body::empty()).unwrap()
+    }
+
+    /// A response with one frame, and then `rest`.
+    fn begun(rest: impl futures::Stream<Item = Result<Frame<Bytes>, Status>> + Send + 'static) -> Answer {
+        let first = stream::iter([Ok(Frame::data(Bytes::from("first")))]);
+        Answer::new(Body::new(StreamBody::new(first.chain(rest))))
+    }
+
+    async fn code_after_first_frame(answer: Answer) -> Option<Code> {
+        let mut body = answer.into_body();
+        assert_eq!(body.frame().await.unwrap().unwrap().into_data().unwrap(), "first");
+        code(body.frame().await?.unwrap().trailers_ref()?)
+    }
 
     #[tokio::test]
     async fn a_page_calls_nothing_unless_its_request_has_the_type_of_grpc() {
@@ -93,7 +204,7 @@ mod tests {
             let request =
                 request.fold(http::Request::post("/call"), |request, (name, value)| request.header(name, value));
             let request = request.version(http::Version::HTTP_2).body(Body::empty()).unwrap();
-            let answer = in_time(request, |_| async { Ok(Answer::default()) }).await.unwrap();
+            let answer = in_time(request, EXPIRY, |_| async { Ok(Answer::default()) }).await.unwrap();
             assert_eq!(answer.status(), status, "{origin:?} {kind:?}");
         }
     }
@@ -105,10 +216,33 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_call_ends_with_the_time_that_its_client_gives_it() {
-        let request = http::Request::post("/call").version(http::Version::HTTP_2).header("grpc-timeout", "11m");
-        let answer = in_time(request.body(Body::empty()).unwrap(), |_| std::future::pending()).await.unwrap();
-        assert_eq!(Status::from_header_map(answer.headers()).unwrap().code(), tonic::Code::DeadlineExceeded);
+    async fn a_call_ends_at_its_deadline_whether_its_response_has_begun_or_not() {
+        let unanswered = in_time(with_timeout("1m"), EXPIRY, |_| future::pending()).await.unwrap();
+        assert_eq!(code(unanswered.headers()), Some(Code::Aborted));
+        for (answer, expected) in [(begun(stream::empty()), None), (begun(stream::pending()), Some(Code::Aborted))] {
+            let answer = in_time(with_timeout("0m"), EXPIRY, |_| future::ok(answer)).await.unwrap();
+            assert_eq!(code_after_first_frame(answer).await, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_deadline_counts_from_the_receipt_of_the_request_and_not_from_the_first_run_of_its_task() {
+        let never = |request: axum::extract::Request| async {
+            in_time(request.map(Body::new), EXPIRY, |_| future::pending()).await.unwrap()
+        };
+        let call = Receiving(axum::Router::new().fallback(never).into()).call(with_timeout("5m"));
+        tokio::time::sleep(Duration::from_millis(5)).await;
+        let answer = futures::FutureExt::now_or_never(call).expect("its time is over").unwrap();
+        assert_eq!(code(answer.headers()), Some(Code::Aborted));
+    }
+
+    #[tokio::test]
+    async fn a_forwarded_response_that_breaks_off_ends_with_a_status_and_not_with_a_reset() {
+        let broken = begun(stream::iter([Err(Status::cancelled("reset by the other node"))]));
+        assert_eq!(code_after_first_frame(unless_broken(broken, EXPIRY.status)).await, Some(Code::Aborted));
+        assert_eq!(code_after_first_frame(unless_broken(begun(stream::empty()), EXPIRY.status)).await, None);
+        let refusal = unless_broken(Status::not_found("").into_http(), EXPIRY.status);
+        assert!(refusal.body().is_end_stream(), "a status in the headers needs the end of the stream in their frame");
     }
 
     #[test]

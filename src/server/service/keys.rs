@@ -139,6 +139,11 @@ impl KeysHere {
         self.local()
     }
 
+    /// The same for a request that must be answered soon, even without a majority.
+    pub async fn recent_or_stored(&self) -> Arc<Keys> {
+        tokio::time::timeout(ELECTION_TIMEOUT, self.recent()).await.unwrap_or_else(|_| self.local())
+    }
+
     /// Once this node's replica has come so far.
     async fn at_step(&self, step: u64) -> Result<Arc<Keys>, ServiceError> {
         let mut view = self.view.clone();

@@ -246,10 +246,14 @@ impl Service {
     /// Keeps the settings without effect that came with a topic which the caller has just created.
     ///
     /// # Errors
-    /// As for [`Service::set_topic`].
+    /// `Unknown` if they can't be stored, never *did not happen*: the topic exists.
     pub async fn configure_new_topic(&self, configure: ConfigureTopic) -> Result<(), ServiceError> {
         self.permit_creation(&configure.name)?;
-        self.of_node().configure_topic(configure).await
+        let what = format!("topic {:?}", configure.name);
+        self.of_node().configure_topic(configure).await.map_err(|error| {
+            let reason = format!("it is created, but may lack the settings that have no effect: {error}");
+            Cause::Unknown { what, reason, missing: Vec::new() }.into()
+        })
     }
 
     /// What was set of a topic and changes nothing, as this node knows it.

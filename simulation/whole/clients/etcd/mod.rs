@@ -2,6 +2,7 @@
 //!
 //! So a plain model knows every answer. A client leaves its things behind once it can't tell what became of a change.
 
+mod deadlines;
 mod maintenance;
 mod model;
 mod own_keys;
@@ -9,6 +10,7 @@ mod queues;
 mod users;
 mod watch;
 
+pub use deadlines::{draw_timeout, send};
 use maintenance::look_at_cluster;
 pub use maintenance::move_leader;
 pub use own_keys::run as own_keys;
@@ -27,14 +29,15 @@ macro_rules! call {
     (read $($rest:tt)*) => { $crate::whole::clients::etcd::call!(true, $($rest)*) };
     (change $($rest:tt)*) => { $crate::whole::clients::etcd::call!(false, $($rest)*) };
     ($is_read:literal, $client:expr, $stub:ident.$method:ident($request:expr)) => {{
-        use $crate::whole::clients::{by_hand::ask, etcd, fields, stubs};
+        use $crate::whole::clients::{etcd, fields, stubs};
         let (request, mut result) = ($request, None);
         for _ in 0..etcd::TRIES_MAX {
             fields::called(stringify!($method));
             $client.began(concat!("operation.etcd-", stringify!($method)), &[$client.near.into()]);
-            let mut stub = $stub::new(stubs::channel($client.near));
-            match ask($client, stub.$method(fields::sent(Clone::clone(&request)))).await {
-                Ok(answer) => result = Some(Ok(answer)),
+            let (node, within) = ($client.near, etcd::draw_timeout($client));
+            let call = |request| async move { $stub::new(stubs::channel(node)).$method(request).await };
+            match etcd::send(within, fields::sent(Clone::clone(&request)), call).await {
+                Ok(answer) => result = Some(Ok(answer.into_inner())),
                 Err(status) if etcd::is_about_request(&status) => result = Some(Err(status.message().to_owned())),
                 Err(status) => {
                     $client.told(&[status.code() as u64], || status.message().to_owned());

@@ -2,7 +2,7 @@
 
 use super::super::Client;
 use super::model::{key_of, strip, Model};
-use super::{call, watch};
+use super::{call, deadlines, watch};
 use crate::rule;
 use balsa::common::wire::etcd::etcdserverpb::{
     compare::{CompareTarget, TargetUnion},
@@ -41,6 +41,7 @@ pub(super) struct Own<'a> {
 pub async fn run(mut client: Client) {
     while !client.stopped() {
         client.think().await;
+        deadlines::put_once(&mut client).await;
         let number = client.shared.payloads(2) as i64;
         let all = (format!("own/{number}/").into(), format!("own/{number}0").into());
         let mut own =

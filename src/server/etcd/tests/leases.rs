@@ -94,6 +94,7 @@ async fn one_stream_renews_many_leases_and_outlasts_one_that_is_gone() {
 async fn a_renewal_names_a_revision_from_before_it() {
     let (stub, etcd) = start().await;
     etcd.grant(&[7]).await;
+    stub.keys().await.recent().await; // or the renewal would wait for the replica's first catch-up
     put_elsewhere(&stub, "a", "", 0);
     assert_eq!(etcd.ask("LeaseKeepAlive", json!({"ID": 7})).await, json!({"revision": 1, "ID": 7, "TTL": 600}));
 }
@@ -109,4 +110,17 @@ async fn a_lease_runs_down_with_the_logs_time_and_a_renewal_puts_it_behind_longe
     assert_eq!(etcd.ask("LeaseTimeToLive", json!({"ID": 1})).await, left);
     etcd.must("LeaseKeepAlive", json!({"ID": 1})).await;
     assert_eq!(etcd.ask("LeaseLeases", json!({})).await["leases"], json!([{"ID": 2}, {"ID": 1}]));
+}
+
+#[tokio::test]
+async fn a_revocation_reports_the_revision_of_its_own_deletions_and_not_that_of_later_changes() {
+    let (stub, etcd) = start().await;
+    etcd.grant(&[7]).await;
+    etcd.must("Put", json!({"key": "a", "lease": 7})).await;
+    stub.node.driver().group(KEYS).lags = true;
+    let mut revoke = etcd.begin("LeaseRevoke", json!({"ID": 7}));
+    assert_eq!(revoke.heard().await, NOTHING);
+    put_elsewhere(&stub, "later", "1", 0);
+    catch_up(&stub);
+    assert_eq!(revoke.next().await, json!({"revision": 3}));
 }

@@ -169,3 +169,25 @@ async fn whoever_changes_members_is_told_what_does_that_in_balsa() {
         assert!(etcd.ask(call, json!({})).await.as_str().unwrap().ends_with(way), "{call}");
     }
 }
+
+/// etcd's own checker takes the revision of a status for one that can be read.
+#[tokio::test]
+async fn a_replica_that_has_just_started_reports_no_revision_from_before_it_stopped() {
+    for (call, request) in [("Status", json!({})), ("Alarm", json!({})), ("LeaseKeepAlive", json!({"ID": 7}))] {
+        let (stub, etcd) = start().await;
+        stub.node.driver().group(KEYS).lags = true;
+        put_elsewhere(&stub, "a", "1", 0);
+        let mut call = etcd.begin(call, request);
+        assert_eq!(call.heard().await, NOTHING);
+        catch_up(&stub);
+        assert_eq!(call.next().await["revision"], 2);
+    }
+}
+
+#[tokio::test]
+async fn a_replica_that_starts_without_a_majority_reports_what_it_has_stored_and_that_nobody_leads() {
+    let (stub, etcd) = start().await;
+    lose_leader(&stub);
+    let status = etcd.ask("Status", json!({})).await;
+    assert_eq!((&status["header"]["revision"], &status["errors"]), (&json!(1), &json!(["etcdserver: no leader"])));
+}

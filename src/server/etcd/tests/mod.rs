@@ -12,6 +12,7 @@ mod kv;
 mod leases;
 mod locks;
 mod maintenance;
+mod resends;
 mod rights;
 mod watches;
 

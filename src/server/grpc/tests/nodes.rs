@@ -62,7 +62,8 @@ async fn a_node_that_joins_gets_the_next_number_and_the_same_when_it_asks_again(
     let node = ServingNode::among(3).await;
     let calls = calls(&node);
     let old = wire::JoinRequest { version: registration(4, Level(2)).version.to_string(), ..newcomer(4) };
-    let only_the_level = wire::JoinResponse { level: 3, peer_address: "127.0.0.1:2".into(), ..Default::default() };
+    let only_the_level =
+        wire::JoinResponse { level: Level::NEWEST.0, peer_address: "127.0.0.1:2".into(), ..Default::default() };
     assert_eq!(answer(calls.join(Request::new(old))).await, only_the_level);
     assert_eq!(node.catalog().nodes().count(), 3);
 

@@ -1,7 +1,7 @@
 //! What each request needs. A request that is served and has no row here fails the build.
 //!
 //! Entrances refuse by this table a caller without a name, before they read its request. The operations judge the rest.
-//! `tests/rights` holds them against the table, and writes it into `docs/security.md`.
+//! `tests/nodes/rights` holds them against the table, and writes it into `docs/security.md`.
 
 use crate::common::access::Kind;
 use crate::server::service::{Service, ServiceError};
