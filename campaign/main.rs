@@ -1,7 +1,7 @@
 //! `cargo campaign`: runs every test that can go on for as long as there is time, one after the other.
 //!
-//! These are simulated clusters, planted bugs, crashes of journal and segments, storms over replicas, and real
-//! processes that are struck. Each part is a command that can be run by itself. This program decides how long each
+//! These are simulated clusters, planted bugs, crashes of journal and segments, storms over replicas, real
+//! processes that are struck, and soaks. Each part is a command that can be run by itself. This program decides how long each
 //! takes, and reports the results. Mutants take hours, and run only if they are asked for.
 //!
 //! An example to Cargo: built with the tests, and never with the program.
@@ -52,50 +52,68 @@ struct Part {
 enum Run {
     /// `cargo sim`, and what follows.
     Simulator(&'static [&'static str]),
-    /// A test that goes on for as long as it is told: its file and its name.
+    /// Tests, ignored or not: their program, and a part of their names. With a share of the time they are told how long to run.
     Test(&'static str, &'static str),
     /// The crate in `campaign/mutants`.
     Mutants,
 }
 
-const PARTS: [Part; 9] = [
+const PARTS: [Part; 12] = [
     Part { name: "seeds", what: "simulated clusters under every fault", share: 8, run: Run::Simulator(&[]) },
     Part { name: "planted", what: "is every planted bug found?", share: 0, run: Run::Simulator(&["planted"]) },
     Part {
         name: "journal",
         what: "the journal after crashes and rot",
         share: 3,
-        run: Run::Test("journal_crash", "what_was_synced"),
+        run: Run::Test("pure", "journal_crash::what_was_synced"),
     },
     Part {
         name: "segments",
         what: "the segments after crashes",
         share: 2,
-        run: Run::Test("segments_crash", "what_the_base_covers"),
+        run: Run::Test("pure", "segments_crash::what_the_base_covers"),
     },
     Part {
         name: "storms",
         what: "replicas under commands drawn by chance",
         share: 1,
-        run: Run::Test("scenarios", "the_rules_hold_in_a_storm"),
+        run: Run::Test("pure", "the_rules_hold_in_a_storm"),
     },
     Part {
         name: "messages",
         what: "replicas that are sent messages out of range",
         share: 1,
-        run: Run::Test("scenarios", "several_fields_out_of_range"),
+        run: Run::Test("pure", "several_fields_out_of_range"),
     },
     Part {
         name: "ring",
         what: "real processes whose disks fail, fill up and rot",
         share: 4,
-        run: Run::Test("ring", "no_acknowledged_record_is_lost"),
+        run: Run::Test("nodes", "ring::no_acknowledged_record_is_lost_whatever"),
+    },
+    Part {
+        name: "damage",
+        what: "real processes whose files are damaged while they are down",
+        share: 1,
+        run: Run::Test("nodes", "ring::damage_to_any_files"),
     },
     Part {
         name: "chaos",
         what: "real processes, killed and frozen under load",
         share: 2,
-        run: Run::Test("chaos", "nodes_killed_and_frozen"),
+        run: Run::Test("nodes", "chaos::nodes_killed_and_frozen"),
+    },
+    Part {
+        name: "fairness",
+        what: "does a busy partition or a hung node hold up the others?",
+        share: 0,
+        run: Run::Test("nodes", "fairness::"),
+    },
+    Part {
+        name: "page",
+        what: "the page in Chromium, under load",
+        share: 0,
+        run: Run::Test("outside", "page::heavy::"),
     },
     Part { name: "mutants", what: "which changes of the code does no test find?", share: 0, run: Run::Mutants },
 ];
@@ -114,9 +132,9 @@ impl Part {
                 (arguments, Vec::new())
             }
             Run::Test(file, test) => {
-                let arguments = ["test", "--locked", "--test", file, test, "--", "--nocapture"];
+                let arguments = ["test", "--locked", "--test", file, test, "--", "--include-ignored", "--nocapture"];
                 let environment = vec![("BALSA_SEED", from.to_string()), ("BALSA_SECONDS", time.as_secs().to_string())];
-                (arguments.map(String::from).into(), environment)
+                (arguments.map(String::from).into(), if self.share > 0 { environment } else { Vec::new() })
             }
             Run::Mutants => {
                 let run = "run --quiet --locked --manifest-path campaign/mutants/Cargo.toml --target-dir target/mutants/tool --";

@@ -1,4 +1,4 @@
-//! Tests your own [state machine](crate::machine) under faults, in an ordinary `cargo test`. **Not yet promised.**
+//! Tests your own [state machine](crate::machine) under faults, in an ordinary `cargo test`.
 //!
 //! A run has three or five nodes with their journals and segments as shipped, three copies of your machine, and your clients,
 //! all in one thread and in simulated time. Messages are lost, late and doubled, links are cut, processes crash between disk

@@ -1,7 +1,7 @@
 //! The planted bugs: what each does, and which real one it is modelled on.
 //!
 //! Each stands in `simulation/probes/` as `planted!("its-name")`, and is inserted where such a bug would stand; what would
-//! sit inside the raft crate is done to it from `tampering.rs` there. A test in `tests/tidy.rs` holds this list and the
+//! sit inside the raft crate is done to it from `tampering.rs` there. A test in `tests/pure/tidy.rs` holds this list and the
 //! probes together.
 //!
 //! The file is long because it is one table, which is read by name.

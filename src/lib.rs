@@ -5,7 +5,7 @@
 //!   thing may have happened. [`client::wire`] has the bare gRPC messages and services.
 //! - [`batch`]: record batches, as they are appended and read.
 //! - [`ids`] and [`usage`]: the numbers that both speak in.
-//! - `machine`: your own state machine on the log, and `simulation`, which tests it. Neither is promised yet.
+//! - `machine`: your own state machine on the log, and `simulation`, which tests it.
 //!
 //! ```no_run
 #![doc = include_str!("../examples/produce_and_read.rs")]
@@ -23,9 +23,11 @@
 //! # What stays as it is
 //!
 //! A program that compiles and runs with one release does so with every later one. No public path, field, variant,
-//! function or trait implementation of these four modules changes or goes, and no struct or enum whose fields or
-//! variants are public gets more of them. What a later release adds has types and functions of its own, which can grow:
-//! they are `#[non_exhaustive]`, or made by a builder.
+//! function or trait implementation of these modules changes or goes. No struct or enum whose fields or variants
+//! are public gets more of them, unless it is `#[non_exhaustive]`.
+//!
+//! What a later release adds has types and functions of its own, which can grow: they are `#[non_exhaustive]`, or made by
+//! a builder.
 //!
 //! All other modules are parts of the node. They can be reached because the tests and the simulator of this repository
 //! need them. They are no interface, and change without notice.
@@ -37,7 +39,7 @@
 #[cfg(any(test, feature = "simulation"))]
 extern crate self as balsa;
 
-// Imports run down only, in the order of this list; `tests/tidy.rs` holds it. The way of one append through them, and
+// Imports run down only, in the order of this list; `tests/pure/tidy.rs` holds it. The way of one append through them, and
 // what each part owes the others, stands in `docs/architecture.md`.
 
 #[cfg(not(planted))]

@@ -9,7 +9,7 @@
 //! `payload + 1`, ... in its records; no two appends share one, unless they are attempts at the same batch of the same
 //! session.
 //!
-//! Part of the simulator and, for its own tests, of `tests/simulation.rs`; it therefore imports from nothing but itself
+//! Part of the simulator and, for its own tests, of `tests/pure`; it therefore imports from nothing but itself
 //! and `rule`.
 
 mod by_time;

@@ -13,18 +13,14 @@ fn a_good_history_is_accepted() {
 }
 
 #[test]
-fn every_mutated_history_is_refused_by_the_right_rule() {
+fn every_mutated_history_is_refused_by_the_right_rule_and_every_rule_refuses_some() {
     let proven = proof::prove(0..40);
     for one in &proven {
         assert!(one.tried >= 10, "{}: applied to {} histories only", one.name, one.tried);
         assert!(one.missed.is_none(), "{}: {}", one.name, one.missed.as_deref().unwrap_or_default());
     }
     assert_eq!(proven.len(), mutations::ALL.len());
-}
-
-#[test]
-fn every_rule_refuses_some_mutation() {
-    let refused: Vec<Rule> = proof::prove(0..40).iter().flat_map(|one| one.rules.iter().copied()).collect();
+    let refused: Vec<Rule> = proven.iter().flat_map(|one| one.rules.iter().copied()).collect();
     for rule in rule::ON_HISTORY {
         assert!(refused.contains(rule), "no mutation is refused by {rule}");
     }

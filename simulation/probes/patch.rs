@@ -1,5 +1,5 @@
 //! Inserts the probes, planted bugs and marked branches, into the text of `src/`. `build.rs` does that for the simulator's
-//! build, and `tests/tidy.rs` checks that it can.
+//! build, and `tests/pure/tidy.rs` checks that it can.
 //!
 //! The `.txt` files of this folder hold the probes:
 //!

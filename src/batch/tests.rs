@@ -1,4 +1,4 @@
-//! The edges of headers, of the check and of the builder. Golden bytes and mutated batches are in `tests/batch.rs`.
+//! The edges of headers, of the check and of the builder. Golden bytes and mutated batches are in `tests/pure/batch.rs`.
 
 use super::*;
 use crate::common::ids::{Offset, ProducerId, Term, TimestampMs};

@@ -123,7 +123,7 @@ impl Table {
     }
 
     pub(super) fn row(&mut self, cells: &[&dyn Display]) {
-        debug_assert_eq!(cells.len(), self.heads.len());
+        assert_eq!(cells.len(), self.heads.len());
         self.rows.push(cells.iter().map(ToString::to_string).collect());
     }
 

@@ -49,7 +49,7 @@ pub struct ReplicaStatus {
     /// On a leader: whether the last change of membership can't be undone by crashes any more. A majority of the voters
     /// has it on disk that the change is committed.
     ///
-    /// Until then removed replicas must stay and vote. Found in the storm of `tests/scenarios.rs`: both removed
+    /// Until then removed replicas must stay and vote. Found in the storm of `tests/pure/scenarios`: both removed
     /// replicas of three were gone at once, the last one crashed with the change in its log but not known to be
     /// committed, and after its restart it needed a majority of the three.
     pub settled: bool,

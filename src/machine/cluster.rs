@@ -54,7 +54,7 @@ impl<M: StateMachine> Machine<M> {
 }
 
 impl Client {
-    /// A copy of the machine `M`, without a folder: [`Machine::open`] with the default options. Not yet promised.
+    /// A copy of the machine `M`, without a folder: [`Machine::open`] with the default options.
     ///
     /// # Errors
     /// As [`Machine::open`].

@@ -1,4 +1,4 @@
-//! Your own state machine on an agreed log. **Not yet promised**: names and stored forms may change in the next release.
+//! Your own state machine on an agreed log.
 //!
 //! Implement [`StateMachine`], and run a copy of it in each of your processes with [`Machine::open`]. Commands are
 //! records of a topic, and every copy applies them in their order. The nodes know nothing of it, so a machine that panics,

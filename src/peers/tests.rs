@@ -1,4 +1,4 @@
-//! Who is let in, what is known of a peer, and what founders say to each other. Links on sockets are in `tests/peers.rs`.
+//! Who is let in, what is known of a peer, and what founders say to each other. Links on sockets are in `tests/in_process/peers`.
 
 pub(super) mod by_hand;
 

@@ -1,6 +1,6 @@
 //! What a backup makes of the folder that it finds: of earlier lists, of a run that broke off, and of another writer.
 
-use super::tests::{append_large, serving_alone, TOPIC};
+use crate::faults::{append_large, serving_alone, TOPIC};
 use balsa::client::Client;
 use balsa::common::clock::Clock;
 use balsa::ids::Offset;

@@ -1,7 +1,7 @@
 //! A user's state machine on real topics, and over HTTP. `src/machine/tests` has what copies do among themselves.
 
-use super::support::{http, wait_until, Scratch};
-use super::tests::serving_alone;
+use crate::faults::serving_alone;
+use crate::support::{http, wait_until, Scratch};
 use balsa::client::{NewTopic, Retention};
 use balsa::machine::{At, ErrorKind, Machine, MachineOptions, StateMachine};
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,5 @@
-//! A program written against the first release, which uses everything that the library promises: every path, field,
-//! variant, function and trait of `balsa::{client, ids, batch, usage}`.
+//! A program written against the releases, which uses everything that the library promises: every path, field,
+//! variant, function and trait of `balsa::{client, ids, batch, usage}`, and since 0.3.0 of `balsa::{machine, simulation}`.
 //!
 //! It compiles as long as programs of that time do. They build these types field by field and match them without a
 //! wildcard, so an additional field or variant breaks them as surely as a missing one: what is new gets types and
@@ -61,8 +61,11 @@ macro_rules! any {
 mod batch;
 mod client;
 mod ids;
+mod machine;
 mod proto;
 mod scripted;
+#[cfg(feature = "simulation")]
+mod simulation;
 #[path = "../support/stand_in/mod.rs"]
 mod stand_in;
 #[path = "../support/mod.rs"]
@@ -72,3 +75,10 @@ mod wire;
 #[allow(dead_code)] // its `main`
 #[path = "../../examples/produce_and_read.rs"]
 mod example;
+
+#[cfg(not(feature = "simulation"))]
+#[test]
+#[ignore = "needs a feature; run: cargo test --features simulation --test library"]
+fn simulation() {
+    panic!("the feature `simulation` is off");
+}

@@ -3,13 +3,18 @@
 
 #![allow(dead_code, unused_imports)] // each test binary uses a part of it
 
+pub mod archive;
+pub mod bench;
 pub mod http;
+pub mod metrics;
 pub mod numbers;
 pub mod ports;
 pub mod raw;
 pub mod secure;
 pub mod seeds;
 pub mod small_disk;
+pub mod stream;
+pub mod tools;
 pub mod trace;
 mod users;
 pub mod weblog;
@@ -23,11 +28,15 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 use tonic::Status;
 
-/// How long to look away between two looks at a condition.
+/// The first and the longest pause between two checks of a condition. Many checks start a process, and would otherwise take
+/// the processor from the nodes that they wait for.
 const POLL: Duration = Duration::from_millis(20);
+const POLL_MAX: Duration = Duration::from_millis(250);
 /// How long anything in these tests may take before it counts as hung.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -40,15 +49,27 @@ pub const BALSA: &str = env!("CARGO_BIN_EXE_balsa");
 pub struct Scratch(pub PathBuf);
 
 impl Scratch {
-    /// In `BALSA_TEST_DIR`, which may lie in memory. A test that is about the disk ends its name with `-on-disk`.
+    /// In `BALSA_TEST_DIR`, or else in memory if there is enough. A test that is about the disk ends its name with `-on-disk`.
     pub fn new(name: &str) -> Scratch {
-        let chosen = std::env::var_os("BALSA_TEST_DIR").filter(|_| !name.ends_with("-on-disk"));
-        let parent = chosen.map_or_else(std::env::temp_dir, PathBuf::from);
-        let dir = parent.join(format!("balsa-{name}-{}", std::process::id()));
+        static COUNT: AtomicU32 = AtomicU32::new(0);
+        let chosen = std::env::var_os("BALSA_TEST_DIR").map(PathBuf::from).or_else(in_memory);
+        let parent = chosen.filter(|_| !name.ends_with("-on-disk")).unwrap_or_else(std::env::temp_dir);
+        let dir = parent.join(format!("balsa-{name}-{}-{}", std::process::id(), COUNT.fetch_add(1, Ordering::Relaxed)));
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).expect("a directory for the test");
         Scratch(dir)
     }
+}
+
+/// The tests write dozens of gigabytes, and a shared disk stalls for seconds under that.
+fn in_memory() -> Option<PathBuf> {
+    const FOLDER: &str = "/dev/shm";
+    static IS_FIT: LazyLock<bool> = LazyLock::new(|| {
+        rustix::fs::statvfs(FOLDER).is_ok_and(|it| {
+            it.f_bavail * it.f_frsize >= 4 << 30 && !it.f_flag.contains(rustix::fs::StatVfsMountFlags::NOEXEC)
+        })
+    });
+    IS_FIT.then(|| FOLDER.into())
 }
 
 impl Drop for Scratch {
@@ -63,13 +84,13 @@ impl Drop for Scratch {
 
 /// Waits until `condition` returns something; panics with what it last said after `TIMEOUT`.
 pub fn wait_for<T>(what: &str, mut condition: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
+    let began = Instant::now();
     loop {
         if let Some(value) = condition() {
             return value;
         }
-        assert!(Instant::now() < deadline, "waited {TIMEOUT:?} for {what}");
-        std::thread::sleep(POLL);
+        assert!(began.elapsed() < TIMEOUT, "waited {TIMEOUT:?} for {what}");
+        std::thread::sleep((began.elapsed() / 4).clamp(POLL, POLL_MAX));
     }
 }
 
@@ -78,13 +99,13 @@ pub async fn wait_until<T, F: std::future::Future<Output = Option<T>>>(
     what: &str,
     mut condition: impl FnMut() -> F,
 ) -> T {
-    let deadline = Instant::now() + TIMEOUT;
+    let began = Instant::now();
     loop {
         if let Some(value) = condition().await {
             return value;
         }
-        assert!(Instant::now() < deadline, "waited {TIMEOUT:?} for {what}");
-        tokio::time::sleep(POLL).await;
+        assert!(began.elapsed() < TIMEOUT, "waited {TIMEOUT:?} for {what}");
+        tokio::time::sleep((began.elapsed() / 4).clamp(POLL, POLL_MAX)).await;
     }
 }
 
@@ -379,6 +400,16 @@ pub fn balsa_with(servers: &str, arguments: &[&str], input: &[u8]) -> Output {
     let output = child.wait_with_output().expect("the command ends");
     feeding.join().expect("the input was offered");
     output
+}
+
+/// Runs a command that must succeed. Blanks part the words of `line`.
+pub fn run(cluster: &Cluster, line: &str, input: &str) {
+    expect(&cluster.balsa_fed(&line.split(' ').collect::<Vec<_>>(), input.as_bytes()), 0, &[]);
+}
+
+/// A path below the repository's root.
+pub fn in_repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
 }
 
 /// What a command said on standard error.

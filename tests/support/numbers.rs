@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 /// Between two records.
-const PACE: Duration = Duration::from_millis(1);
+const PACE: Duration = Duration::from_millis(20);
 
 pub struct Numbers {
     topic: &'static str,

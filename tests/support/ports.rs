@@ -34,7 +34,7 @@ pub fn free_ports(count: u16) -> u16 {
         }
         let first = taken.next;
         // A program that knows nothing of this may use one of them.
-        match (first..first + count).rfind(|port| TcpListener::bind(at(*port)).is_err()) {
+        match (first..first + count).rfind(|port| is_in_use(*port)) {
             None => {
                 taken.next += count;
                 return first;
@@ -42,6 +42,13 @@ pub fn free_ports(count: u16) -> u16 {
             Some(used) => taken.next = used + 1,
         }
     }
+}
+
+/// Binds without listening. A child that another thread starts meanwhile inherits the socket until its `exec`, and a
+/// listening one would keep the port from its test for that long.
+fn is_in_use(port: u16) -> bool {
+    let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+    socket.set_reuseaddr(true).and_then(|()| socket.bind(at(port))).is_err()
 }
 
 impl Taken {

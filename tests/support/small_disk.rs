@@ -10,19 +10,13 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// Mounts one on `dir`, which is made.
-    ///
-    /// # Errors
-    /// If this is not permitted here, with the reason.
-    pub fn mount(dir: &Path, bytes: u64) -> Result<SmallDisk, String> {
-        fs::create_dir_all(dir).map_err(|error| error.to_string())?;
+    /// Mounts one on `dir`, which is made. That needs root.
+    pub fn mount(dir: &Path, bytes: u64) -> SmallDisk {
+        fs::create_dir_all(dir).expect("a folder");
         let size = format!("size={bytes}");
         let mounted = Command::new("mount").args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(dir).output();
-        match mounted {
-            Ok(output) if output.status.success() => Ok(SmallDisk { dir: dir.to_owned() }),
-            Ok(output) => Err(String::from_utf8_lossy(&output.stderr).trim().to_string()),
-            Err(error) => Err(error.to_string()),
-        }
+        assert!(mounted.as_ref().is_ok_and(|output| output.status.success()), "cannot mount a tmpfs: {mounted:?}");
+        SmallDisk { dir: dir.to_owned() }
     }
 
     /// Fills it until `bytes` are free, or less. To be repeated where others give space back meanwhile.

@@ -19,19 +19,12 @@ const HTTP2_DATA: u8 = 0;
 const HTTP2_PADDED: u8 = 8;
 const GRPC_PREFIX_LEN: usize = 5;
 
-/// Whether processes can be traced here. Says so where they can't: then the caller has nothing to look at.
-pub fn can_trace(what_for: &str) -> bool {
+/// Fails the test unless processes can be traced here.
+pub fn require() {
     let mut command = Command::new(STRACE);
     command.args(["-D", "-f", "--seccomp-bpf", "-e", "trace=fdatasync", "-o", "/dev/null", "true"]);
-    let able = match command.stdout(Stdio::null()).stderr(Stdio::null()).status() {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("it ends with {status}")),
-        Err(error) => Err(error.to_string()),
-    };
-    if let Err(reason) = &able {
-        eprintln!("SKIPPED {what_for}: {STRACE} can't be used here ({reason})");
-    }
-    able.is_ok()
+    let status = command.stdout(Stdio::null()).stderr(Stdio::null()).status();
+    assert!(status.as_ref().is_ok_and(|status| status.success()), "this test needs {STRACE}: {status:?}");
 }
 
 /// The words before a command that have its writes and syncs written down to `file`.

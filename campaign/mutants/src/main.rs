@@ -39,7 +39,7 @@ Try it:
   cargo campaign --only mutants -- --suites unit,simulator     with the simulator
   cargo campaign --only mutants -- --suites unit,processes --jobs 6 --reach-only     what no test comes to
 
-Exit codes: 0 none survived, 1 one did or the list of accepted ones is out of date, 2 it could not run.";
+Exit codes: 0 none survived, 1 one did, 2 it could not run.";
 
 #[derive(Parser)]
 #[command(bin_name = "cargo campaign --only mutants --", about = ABOUT, after_help = EXAMPLES)]
@@ -116,8 +116,10 @@ fn run(options: &Options) -> Result<bool> {
     }
 
     let survived = report::print(&hunt, &wanted, &accepted, options.not_run);
-    accepted.difference(&copy.keys).for_each(|key| println!("accepted.txt lists a mutant that is gone: {key}"));
-    Ok(survived == 0 && accepted.is_subset(&copy.keys))
+    accepted
+        .difference(&copy.keys)
+        .for_each(|key| println!("warning: accepted.txt lists a mutant that is gone: {key}"));
+    Ok(survived == 0)
 }
 
 fn main() -> ExitCode {

@@ -3,6 +3,7 @@
 use crate::copy::Copy;
 use crate::plant::stamp;
 use crate::Result;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -19,30 +20,9 @@ pub enum Suite {
     Simulator,
 }
 
-/// The test programs that run whole nodes. Those that judge speed or draw their faults at random are left out.
-const WITH_NODES: [&str; 21] = [
-    "append",
-    "bad_input",
-    "cli",
-    "consumers",
-    "coordination",
-    "etcd",
-    "founding",
-    "in_process",
-    "kafka",
-    "members",
-    "monitoring",
-    "outages",
-    "page",
-    "records",
-    "recovery",
-    "rights",
-    "service",
-    "shell",
-    "tls",
-    "verify",
-    "views",
-];
+/// Modules with real nodes whose tests judge speed, draw their faults at random, or belong to another suite.
+const LEFT_OUT: [&str; 8] =
+    ["bench::", "chaos::", "cli::transcripts::", "documents::", "failover::", "peers::", "released_data::", "ring::"];
 
 /// The simulator's tests are single seeds, so that a rare branch is run by just those that reach it. These are the kinds of
 /// runs, and how many seeds each has in one turn.
@@ -63,14 +43,23 @@ impl Suite {
     pub fn targets(self) -> &'static [&'static str] {
         match self {
             Suite::Unit => &["balsa"],
-            Suite::Scenarios => &["scenarios"],
-            Suite::Batch => &["batch"],
-            Suite::Journal => &["journal_crash"],
-            Suite::Segments => &["segments_crash"],
+            Suite::Scenarios | Suite::Batch | Suite::Journal | Suite::Segments => &["pure"],
             Suite::Library => &["library"],
-            Suite::Transcripts => &["cli"],
-            Suite::Processes => &WITH_NODES,
+            Suite::Transcripts => &["nodes"],
+            Suite::Processes => &["in_process", "nodes"],
             Suite::Simulator => &["sim"],
+        }
+    }
+
+    /// Whether a test of its programs belongs to it.
+    fn has(self, test: &str) -> bool {
+        match self {
+            Suite::Scenarios => test.starts_with("scenarios::"),
+            Suite::Batch => test.starts_with("batch::"),
+            Suite::Journal => test.starts_with("journal_crash::"),
+            Suite::Segments => test.starts_with("segments_crash::"),
+            Suite::Processes => !LEFT_OUT.iter().any(|module| test.starts_with(module)),
+            Suite::Unit | Suite::Library | Suite::Transcripts | Suite::Simulator => true,
         }
     }
 
@@ -97,9 +86,10 @@ impl Suite {
                 .flat_map(|(world, seeds)| seeds.map(move |seed| format!("--world {world} --seed {}", seed + 1)))
                 .collect()
         } else {
-            let listed = String::from_utf8(Command::new(program).arg("--list").output()?.stdout)?;
-            let named = |test: &str| if self == Suite::Processes { format!("{target} {test}") } else { test.into() };
-            listed.lines().filter_map(|line| line.strip_suffix(": test")).map(named).collect()
+            let named =
+                |test: &String| if self == Suite::Processes { format!("{target} {test}") } else { test.clone() };
+            let (all, ignored) = (listed(program, &[])?, listed(program, &["--ignored"])?);
+            all.difference(&ignored).filter(|test| self.has(test)).map(named).collect()
         };
         let test = |name: String| {
             let files = copy.files.iter().filter(|file| self.holds(&name, file));
@@ -124,10 +114,10 @@ impl Suite {
                 let is_shared = path == "state/histories" && test.contains("::histories::");
                 is_shared || test.starts_with(&format!("{}::", path.replace('/', "::")))
             }
-            Suite::Scenarios => file.starts_with("tests/scenarios"),
-            Suite::Batch => file.starts_with("tests/batch"),
-            Suite::Journal => file.starts_with("tests/journal_"),
-            Suite::Segments => file.starts_with("tests/segments_"),
+            Suite::Scenarios => file.starts_with("tests/scenarios/") || file.starts_with("tests/pure/scenarios/"),
+            Suite::Batch => file.starts_with("tests/pure/batch"),
+            Suite::Journal => file.starts_with("tests/pure/journal_"),
+            Suite::Segments => file.starts_with("tests/pure/segments_"),
             Suite::Library => {
                 let module = test.rsplit_once("::").map_or("main".into(), |(module, _)| module.replace("::", "/"));
                 let path = file.strip_prefix("tests/library/").and_then(|path| path.strip_suffix(".rs"));
@@ -135,18 +125,25 @@ impl Suite {
             }
             Suite::Transcripts => false,
             Suite::Processes => {
-                test.split(' ').next() == file.strip_prefix("tests/").and_then(|path| path.split(['/', '.']).next())
+                let module = test.split("::").next().unwrap_or_default();
+                file.starts_with(&format!("tests/{}", module.replace(' ', "/")))
             }
             Suite::Simulator => file.starts_with("simulation/"),
         }
     }
 }
 
+fn listed(program: &Path, options: &[&str]) -> Result<BTreeSet<String>> {
+    let list = String::from_utf8(Command::new(program).arg("--list").args(options).output()?.stdout)?;
+    Ok(list.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
+}
+
 /// Each case of a transcript is a test: few of them reach any one mutant.
 fn cases(program: &Path, copy: &Copy) -> Result<Vec<Test>> {
     let mut tests = Vec::new();
     for file in &copy.files {
-        let Some(name) = file.strip_prefix("tests/cli/transcripts/").and_then(|it| it.strip_suffix(".txt")) else {
+        let Some(name) = file.strip_prefix("tests/nodes/cli/transcripts/").and_then(|it| it.strip_suffix(".txt"))
+        else {
             continue;
         };
         let text = std::fs::read_to_string(copy.root.join(file))?;
@@ -155,7 +152,7 @@ fn cases(program: &Path, copy: &Copy) -> Result<Vec<Test>> {
         tests.extend(cases.map(|case| Test {
             suite: Suite::Transcripts,
             program: program.into(),
-            name: format!("transcripts::{name} {}", case.lines().next().unwrap_or_default()),
+            name: format!("cli::transcripts::{name} {}", case.lines().next().unwrap_or_default()),
             stamp: stamp((shared, case)),
         }));
     }

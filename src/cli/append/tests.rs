@@ -1,4 +1,4 @@
-//! What a record is given beside its bytes, and how an append ends. `tests/cli/transcripts` has what it sends.
+//! What a record is given beside its bytes, and how an append ends. `tests/nodes/cli/transcripts` has what it sends.
 
 use super::*;
 use crate::cli::tests::{parse, TempDir};

@@ -1,5 +1,5 @@
 //! What records make of a view, and which of its folders is used, kept or removed. Views on a cluster are in
-//! `tests/views.rs`.
+//! `tests/nodes/views.rs`.
 
 use super::store::Store;
 use super::table::Table;

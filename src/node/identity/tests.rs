@@ -1,4 +1,4 @@
-//! What a directory remembers of its lives, its level and its place. `tests/founding.rs` has its first start.
+//! What a directory remembers of its lives, its level and its place. `tests/in_process/founding.rs` has its first start.
 
 use super::*;
 use crate::node::tests::stored::genesis;

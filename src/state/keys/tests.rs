@@ -1,4 +1,4 @@
-//! What the keys do, told as stories. That they do what etcd does is held by `tests/etcd`, beside a real one.
+//! What the keys do, told as stories. That they do what etcd does is held by `tests/outside/etcd`, beside a real one.
 
 mod model;
 mod requests;

@@ -1,4 +1,4 @@
-//! What a journal owes when nothing is damaged. Crashes and rot are in `tests/journal_crash.rs`.
+//! What a journal owes when nothing is damaged. Crashes and rot are in `tests/pure/journal_crash.rs`.
 
 mod damage;
 mod forged;

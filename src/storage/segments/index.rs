@@ -242,7 +242,7 @@ pub(super) fn encode(summary: &Summary, index: &SparseIndex) -> Bytes {
     bytes.put_u32_le(crc32c::crc32c(&entries));
     bytes.put_u32_le(summary.runs.len() as u32);
     put_time(summary.newest, &mut bytes);
-    debug_assert_eq!(bytes.len(), FIXED_LEN);
+    assert_eq!(bytes.len(), FIXED_LEN);
     for run in &summary.runs {
         bytes.put_u64_le(run.first.0);
         bytes.put_u64_le(run.term.0);

@@ -1,4 +1,4 @@
-//! Single segments: bytes, caches, flushes that fail. Random histories and crashes are in `tests/segments_crash.rs`.
+//! Single segments: bytes, caches, flushes that fail. Random histories and crashes are in `tests/pure/segments_crash`.
 
 mod adopted;
 mod copies;

@@ -1,4 +1,4 @@
-//! What a damaged segment is found to lack, and when segments may go. Random damage is in `tests/segments_crash.rs`.
+//! What a damaged segment is found to lack, and when segments may go. Random damage is in `tests/pure/segments_crash`.
 
 use super::*;
 

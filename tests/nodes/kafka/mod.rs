@@ -1,0 +1,8 @@
+//! Kafka's protocol, spoken directly. `tests/outside/kafka` has Kafka's own clients, and a real Kafka to compare with.
+
+mod connections;
+mod defaults;
+mod groups;
+mod layouts;
+mod offsets;
+mod outcomes;

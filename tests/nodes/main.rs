@@ -1,0 +1,34 @@
+//! Tests with real processes, files and sockets, and no other program than Balsa and the shell's usual tools.
+//!
+//! A few are ignored: they are soaks, or variants of a test here that need more.
+#![cfg(not(madsim))]
+
+mod append;
+mod bad_input;
+mod bench;
+mod chaos;
+mod cli;
+mod consumers;
+mod coordination;
+mod documents;
+mod etcd;
+mod failover;
+mod fairness;
+mod kafka;
+mod members;
+mod monitoring;
+mod outages;
+mod page;
+mod records;
+mod recovery;
+mod rights;
+mod ring;
+mod service;
+mod shell;
+#[path = "../support/stand_in/mod.rs"]
+mod stand_in;
+#[path = "../support/mod.rs"]
+mod support;
+mod tls;
+mod verify;
+mod views;

@@ -1,0 +1,205 @@
+//! What a node tells monitoring over HTTP: numbers that move with what it does, whether it lives, whether it serves.
+//! Holds `docs/monitoring.md` against what is told, and the example alerts against both.
+
+mod logs;
+mod topics;
+
+use crate::support::http::{ask, get, try_to_ask};
+use crate::support::metrics::scrape;
+use crate::support::{balsa_with, expect, printed, raw, wait_for, Cluster, TIMEOUT};
+use balsa::batch::{BatchBuilder, RecordRef};
+use balsa::client::{AppendConditions, NewTopic};
+use balsa::common::limits::{HTTP1_CONNECTIONS_MAX, HTTP1_REQUEST_BYTES_MAX};
+use balsa::ids::{Offset, TimestampMs};
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io::Read;
+use std::net::{SocketAddr, TcpStream};
+use tonic::Code;
+
+const OPEN_METRICS: &str = "application/openmetrics-text;version=1.0.0,text/plain;version=0.0.4;q=0.5";
+
+pub fn read(path: &str) -> String {
+    fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect("file is readable")
+}
+
+/// Whether the first page of `docs/` that a text names has the section that it names.
+pub fn names_a_section(text: &str) -> bool {
+    let place = text.split("docs/").nth(1).and_then(|rest| rest.split([' ', '\n', '"']).next()?.split_once('#'));
+    let Some((page, anchor)) = place else { return false };
+    let page = read(&format!("docs/{page}"));
+    let mut headings = page.lines().filter_map(|line| line.strip_prefix("## "));
+    headings.any(|text| text.to_lowercase().replace(' ', "-").replace('`', "") == anchor)
+}
+
+/// Name, type and labels of each metric.
+type Metrics = BTreeMap<String, (String, BTreeSet<String>)>;
+
+/// The rows of the page's table.
+fn documented() -> Metrics {
+    let page = read("docs/monitoring.md");
+    let quoted = |cell: &str| cell.split('`').skip(1).step_by(2).map(str::to_owned).collect::<BTreeSet<String>>();
+    let rows = page.lines().map(|line| line.split('|').map(str::trim).collect::<Vec<_>>());
+    let rows = rows.filter(|cells| cells.len() == 6);
+    let rows = rows
+        .flat_map(|cells| quoted(cells[1]).into_iter().map(move |name| (name, (cells[2].into(), quoted(cells[3])))));
+    rows.collect()
+}
+
+/// What a node tells, in the text format of Prometheus.
+fn told(text: &str) -> Metrics {
+    let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
+    let mut told: Metrics = types.map(|(name, kind)| (name.into(), (kind.into(), BTreeSet::new()))).collect();
+    for series in text.lines().filter(|line| !line.starts_with('#')) {
+        let Some((name, labels)) = series.split_once('{') else { continue };
+        let name = name.trim_end_matches("_bucket");
+        let labels = labels.split("=\"").map(|part| part.rsplit(['{', ',', '"']).next().unwrap_or_default());
+        let labels: Vec<&str> = labels.collect();
+        let labels = labels[..labels.len() - 1].iter().filter(|label| **label != "le").map(|label| (*label).into());
+        told.get_mut(name).expect("a type for each series").1.extend(labels);
+    }
+    told
+}
+
+#[tokio::test]
+async fn the_page_names_every_metric() {
+    let cluster = Cluster::start("monitoring-names", 3).await;
+    cluster.client().create_topic("t", &NewTopic::default()).await.expect("a topic");
+    expect(&cluster.balsa(&["append", "t", "hello"]), 0, &[]);
+    expect(&cluster.balsa(&["consumers", "reset", "readers", "t", "--to", "earliest"]), 0, &[]);
+    let coordinates = |address: &SocketAddr| get(*address, "/metrics").1.contains("group=\"readers\"");
+    let address = wait_for("the coordinator", || cluster.nodes.iter().map(|node| node.client).find(coordinates));
+    let (_, text) = get(address, "/metrics");
+    assert_eq!(told(&text), documented(), "what a node tells, and what docs/monitoring.md says");
+    let (_, open) = ask(address, "GET", "/metrics", &format!("accept: {OPEN_METRICS}\r\n"));
+    assert!(open.ends_with("# EOF\n") && open.contains("# TYPE balsa_build info\n"), "{open}");
+}
+
+#[test]
+fn alerts_are_about_metrics_that_there_are_and_point_to_sections_that_there_are() {
+    let (alerts, known) = (read("cluster/alerts.yml"), documented());
+    let words = alerts.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
+    let named = words.filter(|word| word.starts_with("balsa_") || word.starts_with("process_"));
+    let unknown: Vec<&str> = named.filter(|name| !known.contains_key(name.trim_end_matches("_bucket"))).collect();
+    assert!(unknown.is_empty(), "{unknown:?}");
+
+    let rules: Vec<&str> = alerts.split("- alert: ").skip(1).collect();
+    assert!(!rules.is_empty());
+    for rule in rules {
+        assert!(names_a_section(rule), "{rule}");
+    }
+}
+
+#[tokio::test]
+async fn the_numbers_move_with_what_clients_do() {
+    let cluster = Cluster::start("monitoring-numbers", 3).await;
+    cluster.client().create_topic("t", &NewTopic::default()).await.expect("a topic");
+    let (leader, servers) = (cluster.leader_of("t", 0).await, cluster.servers());
+    let (leads, follows) = (cluster.nodes[leader].client, cluster.nodes[(leader + 1) % 3].client);
+    let syncs = "balsa_journal_sync_duration_seconds_count";
+    let before = scrape(leads);
+    let of_one = |arguments: &[&str], input: &[u8]| balsa_with(&servers[leader], arguments, input);
+
+    expect(&of_one(&["append", "t"], b"a\nb\nc\n"), 0, &[]);
+    expect(&of_one(&["append", "t", "d"], b""), 0, &[]);
+    let appended = scrape(leads);
+    let rise = |name: &str, from: &BTreeMap<String, f64>, to: &BTreeMap<String, f64>| to[name] - from[name];
+    assert_eq!(rise("balsa_append_records_total", &before, &appended), 4.0);
+    assert!(rise("balsa_append_requests_total", &before, &appended) >= 2.0);
+    assert!(rise("balsa_append_bytes_total", &before, &appended) > 4.0);
+    assert!(rise("balsa_append_duration_seconds_count", &before, &appended) >= 2.0);
+    assert!(rise("balsa_append_duration_seconds_sum", &before, &appended) > 0.0);
+    assert!(rise(syncs, &before, &appended) >= 2.0, "each append was synced");
+    assert_eq!(rise("balsa_read_records_total", &before, &appended), 0.0);
+
+    let read = of_one(&["read", "t"], b"");
+    assert_eq!(printed(&read).lines().count(), 4);
+    let done = scrape(leads);
+    assert_eq!(rise("balsa_read_records_total", &appended, &done), 4.0);
+    assert!(rise("balsa_read_requests_total", &appended, &done) >= 1.0);
+    assert!(rise("balsa_read_bytes_total", &appended, &done) > 4.0);
+    assert!(rise("balsa_read_duration_seconds_count", &appended, &done) >= 1.0);
+    assert_eq!(rise("balsa_append_records_total", &appended, &done), 0.0);
+
+    let refused = "balsa_append_failures_total{reason=\"refused\"}";
+    let at_99 = AppendConditions { expected_offset: Some(Offset(99)), ..AppendConditions::default() };
+    let mut builder = BatchBuilder::new();
+    let record = RecordRef { key: None, value: Some(b"e"), headers: &[], timestamp: TimestampMs(5) };
+    builder.push(record).expect("it fits");
+    let client = cluster.client_of(leader);
+    client.append("t", 0, builder.build(), &at_99).await.expect_err("the log is shorter");
+    let failed = scrape(leads);
+    assert_eq!(rise(refused, &done, &failed), 1.0);
+    assert_eq!(rise("balsa_append_records_total", &done, &failed), 0.0);
+
+    assert_eq!((failed["balsa_partitions_led"], scrape(follows)["balsa_partitions_led"]), (1.0, 0.0));
+    let follower = scrape(follows);
+    assert_eq!((follower["balsa_partitions_hosted"], follower["balsa_append_requests_total"]), (1.0, 0.0));
+    assert!(follower[syncs] >= 1.0);
+}
+
+#[tokio::test]
+async fn the_port_says_what_it_speaks() {
+    let cluster = Cluster::start("monitoring-paths", 1).await;
+    let address = cluster.nodes[0].client;
+    let (status, welcome) = get(address, "/");
+    assert_eq!(status, 200);
+    for path in ["/metrics", "/healthz", "/readyz"] {
+        assert!(welcome.contains(path) && get(address, path).0 == 200, "{path}");
+        assert_eq!(ask(address, "POST", path, "").0, 405, "{path}");
+    }
+    assert_eq!(get(address, "/metrics/").0, 404);
+    let grpc = "content-type: application/grpc\r\n";
+    assert_eq!(ask(address, "POST", "/balsa.v1.Cluster/Status", grpc), (505, "gRPC needs HTTP/2\n".to_owned()));
+    let unknown = raw::call(address, "Nothing/Here", b"", None).await.status;
+    assert_eq!(unknown.code(), Code::Unimplemented, "clients of gRPC hear it in their own way");
+    let endless = format!("x: {}\r\n", "x".repeat(2 * HTTP1_REQUEST_BYTES_MAX));
+    assert_eq!(try_to_ask(address, "GET", "/", &endless), None);
+}
+
+/// More connections than may be silent: the oldest goes, and clients of gRPC are served all the same.
+#[tokio::test]
+async fn silent_connections_hold_up_nobody() {
+    let cluster = Cluster::start("monitoring-silent", 1).await;
+    let address = cluster.nodes[0].client;
+    let silent: Vec<TcpStream> =
+        (0..HTTP1_CONNECTIONS_MAX + 1).map(|_| TcpStream::connect(address).expect("the node listens")).collect();
+    let mut first = &silent[0];
+    first.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    assert!(matches!(first.read(&mut [0; 8]), Ok(0)), "it was closed");
+    assert_eq!(get(address, "/healthz").0, 200);
+    expect(&cluster.balsa(&["topic", "create", "t"]), 0, &[]);
+    expect(&cluster.balsa(&["append", "t", "hello"]), 0, &[]);
+    assert!(scrape(address)["balsa_client_connections"] >= 200.0);
+}
+
+#[tokio::test]
+async fn a_node_says_why_it_is_not_ready_and_when_it_is_again() {
+    let mut cluster = Cluster::laid_out("monitoring-ready", 3);
+    let address = cluster.nodes[2].client;
+    cluster.nodes[2].start();
+    let (status, said) = wait_for("the node to listen", || {
+        TcpStream::connect(address).ok()?;
+        Some(get(address, "/readyz"))
+    });
+    assert_eq!((status, said.contains("waits for the other founders")), (503, true), "{said}");
+    assert_eq!(get(address, "/healthz").0, 200);
+    assert_eq!(scrape(address)["balsa_ready"], 0.0);
+
+    cluster.nodes[..2].iter_mut().for_each(|node| node.start());
+    cluster.wait_until_up().await;
+    let ready = || (get(address, "/readyz").0 == 200).then_some(());
+    wait_for("the node to be ready", ready);
+    assert_eq!(scrape(address)["balsa_ready"], 1.0);
+
+    cluster.nodes[..2].iter_mut().for_each(|node| node.kill());
+    let said = wait_for("the node to notice", || Some(get(address, "/readyz")).filter(|(status, _)| *status == 503));
+    assert!(said.1.contains("the catalog has no leader: without nodes 1, 2 there is no majority"), "{}", said.1);
+    assert_eq!(get(address, "/healthz").0, 200);
+    let told = scrape(address);
+    assert_eq!((told["balsa_catalog_has_leader"], told["balsa_peer_connected{peer=\"1\"}"]), (0.0, 0.0));
+
+    cluster.nodes[0].start();
+    wait_for("the node to be ready again", ready);
+    cluster.nobody_panicked();
+}

@@ -1,0 +1,5 @@
+//! What browsers meet, on real processes: topics as streams, the rules on origins and names, and the page's data.
+
+mod origins;
+mod overview;
+mod records;

@@ -1,0 +1,88 @@
+//! What a foreign page can send changes nothing and shows nothing.
+
+use crate::support::run;
+use crate::support::{http, Cluster, TIMEOUT};
+use balsa::common::wire::{topics_client::TopicsClient, ListTopicsRequest};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use tonic::transport::Endpoint;
+
+const NAMED: &str = "https://console.example.org";
+const PATHS: [&str; 5] = ["/", "/metrics", "/version", "/topics/t/records", "/v3/kv/range"];
+const PUT: &str = r#"{"key": "YQ==", "value": "Yg=="}"#;
+
+fn put(address: SocketAddr, headers: &str) -> (u16, String) {
+    let headers = format!("{headers}connection: close\r\ncontent-length: {}\r\n", PUT.len());
+    let (status, head, _) = http::whole_answer(address, "POST", "/v3/kv/put", &headers, PUT).expect("an answer");
+    (status, head)
+}
+
+/// The status of the answer to a head that is sent as it is.
+fn status_of(address: SocketAddr, head: &str) -> u16 {
+    let (mut connection, mut answer) = (TcpStream::connect(address).expect("the node listens"), [0; 12]);
+    connection.set_read_timeout(Some(TIMEOUT)).expect("a timeout");
+    connection.write_all(format!("{head}\r\n").as_bytes()).expect("it is taken");
+    connection.read_exact(&mut answer).expect("an answer");
+    String::from_utf8_lossy(&answer[9..]).parse().expect("a status")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_of_a_foreign_page_is_refused() {
+    let cluster = Cluster::start_with("page-origins", 1, &format!("origins = [{NAMED:?}]")).await;
+    let address = cluster.nodes[0].client;
+    run(&cluster, "topic create t", "");
+    let others = [format!("https://{address}"), format!("http://{address}0"), format!("{NAMED}.example.net")];
+    let origins = ["null", "", "http://é", "http://127.0.0.1"].map(String::from).into_iter().chain(others);
+    let embedded = ["cross-site\r\nsec-fetch-dest: script", "same-site\r\nsec-fetch-dest: iframe"];
+    let foreign = origins.map(|origin| format!("origin: {origin}\r\n"));
+    for headers in foreign.chain(embedded.map(|site| format!("sec-fetch-site: {site}\r\n"))) {
+        let (status, head) = put(address, &headers);
+        assert!(status == 403 && !head.contains("access-control"), "{headers}: {head}");
+        for (method, path) in PATHS.into_iter().flat_map(|path| [("GET", path), ("OPTIONS", path)]) {
+            assert_eq!(http::ask(address, method, path, &headers).0, 403, "{method} {path} {headers}");
+        }
+    }
+    let (status, found) = http::post(address, "/v3/kv/range", r#"{"key": "YQ=="}"#);
+    assert!(status == 200 && !found.contains("kvs"), "nothing was put: {found}");
+
+    assert_eq!(put(address, "").0, 200);
+    assert_eq!(put(address, &format!("origin: http://{address}\r\n")).0, 200);
+    let (status, head) = put(address, &format!("origin: {NAMED}\r\nsec-fetch-site: cross-site\r\n"));
+    assert!(status == 200 && head.contains(&format!("access-control-allow-origin: {NAMED}")), "{head}");
+    let link = "sec-fetch-site: cross-site\r\nsec-fetch-dest: document\r\n";
+    assert_eq!(http::ask(address, "GET", "/", link).0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_on_loopback_answers_plain_http_by_its_own_names_alone() {
+    let cluster = Cluster::start_with("page-names", 1, &format!("origins = [{NAMED:?}]")).await;
+    let address = cluster.nodes[0].client;
+    for host in ["localhost", "LocalHost:1", "127.0.0.1", "127.9.9.9:7400", "[::1]:7400", "console.example.org:7400"] {
+        assert_eq!(status_of(address, &format!("GET /metrics HTTP/1.1\r\nhost: {host}\r\n")), 200, "{host}");
+    }
+    assert_eq!(status_of(address, "GET /readyz HTTP/1.0\r\n"), 200, "probes may name no host");
+    for host in ["rebound.example.org:7400", "localhost.example.org", "127.0.0.1.example.org", "0.0.0.0:7400"] {
+        // Such a page has the node's own origin, and may send any type.
+        let headers = format!("host: {host}\r\norigin: http://{host}\r\ncontent-type: application/grpc\r\n");
+        for (method, path) in PATHS.into_iter().flat_map(|path| [("GET", path), ("POST", path)]) {
+            assert_eq!(status_of(address, &format!("{method} {path} HTTP/1.1\r\n{headers}")), 403, "{host}{path}");
+        }
+    }
+    let by_another_name = Endpoint::from_shared(format!("http://{address}")).expect("an address");
+    let by_another_name = by_another_name.origin("http://tunnel.example.org".parse().expect("a name"));
+    let mut topics = TopicsClient::new(by_another_name.connect().await.expect("the node listens"));
+    topics.list_topics(ListTopicsRequest {}).await.expect("gRPC takes any name");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_beyond_loopback_answers_by_any_name() {
+    let mut cluster = Cluster::laid_out_with("page-beyond", 1, "insecure_beyond_loopback = true");
+    let (address, config) = (cluster.nodes[0].client, &cluster.nodes[0].config);
+    let text = std::fs::read_to_string(config).expect("its configuration");
+    std::fs::write(config, text.replacen(&address.ip().to_string(), "0.0.0.0", 1)).expect("it can be written");
+    cluster.nodes[0].start();
+    cluster.wait_until_up().await;
+    let head = "GET /metrics HTTP/1.1\r\nhost: balsa.example.org\r\n";
+    assert_eq!(status_of(address, head), 200);
+    assert_eq!(status_of(address, &format!("{head}origin: http://other.example.org\r\n")), 403);
+}

@@ -1,0 +1,131 @@
+//! The calls of `balsa.v1`.
+
+use super::{grpc, kafka, Case, Request, GROUP, SECRET, TOPIC};
+use crate::rights::caller::base64;
+use serde_json::{json, Value};
+
+const READ: &[&str] = &["read topic orders"];
+const WRITE: &[&str] = &["write topic orders"];
+const DESCRIBE: &[&str] = &["describe topic orders"];
+const DESCRIBE_CLUSTER: &[&str] = &["describe cluster"];
+const ALTER_CLUSTER: &[&str] = &["alter cluster"];
+
+pub fn create_topic(name: &str) -> Request {
+    grpc("/balsa.v1.Topics/CreateTopic", json!({"name": name}))
+}
+
+pub fn delete_topic(name: &str) -> Request {
+    grpc("/balsa.v1.Topics/DeleteTopic", json!({"name": name}))
+}
+
+pub fn set_position() -> Request {
+    grpc("/balsa.v1.Consumers/SetPositions", json!({"name": GROUP, "positions": [{"topic": TOPIC, "offset": 1}]}))
+}
+
+pub fn change_access(changes: Value) -> Request {
+    grpc("/balsa.v1.Access/ChangeAccess", json!({"changes": changes}))
+}
+
+pub fn cases() -> Vec<Case> {
+    [topics(), records(), consumers(), cluster(), access()].concat()
+}
+
+fn topics() -> Vec<Case> {
+    let (create, delete) = (create_topic("passing"), delete_topic("passing"));
+    let alter = |message| grpc("/balsa.v1.Topics/AlterTopic", message);
+    vec![
+        create.clone().needs(&["create topic passing"]).after(&delete),
+        delete.needs(&["delete topic passing"]).before(&create),
+        grpc("/balsa.v1.Topics/ListTopics", json!({})).needs(DESCRIBE).lists(TOPIC),
+        grpc("/balsa.v1.Topics/MeasureTopics", json!({})).needs(DESCRIBE).lists(TOPIC),
+        grpc("/balsa.v1.Topics/DescribeTopic", json!({"name": TOPIC})).needs(DESCRIBE).shows("replicas"),
+        alter(json!({"name": TOPIC, "partitions": 1})).needs(&["alter topic orders"]),
+        alter(json!({"name": TOPIC, "batch_bytes_max": 100_000})).needs(&["alter-configs topic orders"]),
+        alter(json!({"name": TOPIC, "retention": {}})).needs(&["alter-configs topic orders", "describe topic orders"]),
+        grpc("/balsa.v1.Topics/Defaults", json!({})).needs(&[]),
+        grpc("/balsa.v1.Topics/Defaults", json!({"topic_partitions": 1})).needs(&["alter-configs cluster"]),
+    ]
+}
+
+fn records() -> Vec<Case> {
+    let append = json!({"topic": TOPIC, "batch": base64(kafka::batch("more"))});
+    let session = json!({"topic": TOPIC, "producer_id": 123_456});
+    vec![
+        grpc("/balsa.v1.Log/Append", append.clone()).needs(WRITE),
+        grpc("/balsa.v1.Log/AppendStream", json!({"number": 1, "append": append})).needs(WRITE),
+        grpc("/balsa.v1.Log/Read", json!({"topic": TOPIC, "earliest": true})).needs(READ).shows("batches"),
+        grpc("/balsa.v1.Log/Tail", json!({"topic": TOPIC})).needs(DESCRIBE),
+        grpc("/balsa.v1.Log/OffsetForTime", json!({"topic": TOPIC})).needs(DESCRIBE),
+        grpc("/balsa.v1.Log/RaiseFence", json!({"topic": TOPIC, "fence": {"name": "f", "token": 1}})).needs(WRITE),
+        grpc("/balsa.v1.Log/Trim", json!({"topic": TOPIC})).needs(&["delete topic orders"]),
+        grpc("/balsa.v1.Records/AppendRecords", json!({"topic": TOPIC, "records": [{}]})).needs(WRITE),
+        grpc("/balsa.v1.Records/ReadRecords", json!({"topic": TOPIC})).needs(READ).shows(base64(SECRET)),
+        grpc("/balsa.v1.Producers/OpenSession", json!({"topic": TOPIC})).needs(WRITE),
+        grpc("/balsa.v1.Producers/CloseSession", session).needs(WRITE).or_fails("session"),
+    ]
+}
+
+fn consumers() -> Vec<Case> {
+    let describe = grpc("/balsa.v1.Consumers/DescribeGroup", json!({"name": GROUP}));
+    vec![
+        grpc("/balsa.v1.Consumers/ListGroups", json!({})).needs(&["describe group billing"]).lists(GROUP),
+        describe.needs(&["describe group billing"]).shows("state"),
+        set_position().needs(&["read group billing", "read topic orders"]),
+        grpc("/balsa.v1.Consumers/DeleteGroup", json!({"name": GROUP}))
+            .needs(&["delete group billing"])
+            .after(&set_position()),
+    ]
+}
+
+fn cluster() -> Vec<Case> {
+    let moved = json!({"topic": TOPIC, "to": [1, 2, 3], "dry_run": true});
+    vec![
+        grpc("/balsa.v1.Cluster/Status", json!({})).needs(DESCRIBE_CLUSTER).shows(TOPIC),
+        grpc("/balsa.v1.Cluster/Status", json!({"nodes_only": true})).needs(&[]),
+        watch_catalog().needs(DESCRIBE).lists(TOPIC),
+        grpc("/balsa.v1.Cluster/TransferLeader", json!({"topic": TOPIC, "to_node": 9}))
+            .needs(ALTER_CLUSTER)
+            .or_fails("node 9"),
+        grpc("/balsa.v1.Cluster/Verify", json!({"topic": TOPIC})).needs(DESCRIBE_CLUSTER).or_fails("replica"),
+        grpc("/balsa.v1.Cluster/MeasureReplicas", json!({})).needs(DESCRIBE_CLUSTER).shows("replicas"),
+        grpc("/balsa.v1.Cluster/CopyLog", json!({})).needs(ALTER_CLUSTER).shows("piece"),
+        grpc("/balsa.v1.Cluster/ListAccounts", json!({})).needs(DESCRIBE_CLUSTER),
+        grpc("/balsa.v1.Nodes/RecoverPartition", json!({"topic": TOPIC}))
+            .needs(ALTER_CLUSTER)
+            .or_fails("has a majority"),
+        grpc("/balsa.v1.Nodes/Join", json!({"incarnation": base64([1; 16])}))
+            .needs(ALTER_CLUSTER)
+            .or_fails("is no address for a node"),
+        grpc("/balsa.v1.Nodes/ListNodes", json!({})).needs(DESCRIBE_CLUSTER),
+        grpc("/balsa.v1.Nodes/MarkNode", json!({"node": 1, "mark": "NODE_MARK_DRAINING", "dry_run": true}))
+            .needs(ALTER_CLUSTER),
+        grpc("/balsa.v1.Nodes/MovePartition", moved).needs(ALTER_CLUSTER),
+        grpc("/balsa.v1.Nodes/SetReplication", json!({"topic": TOPIC, "replication": 2, "dry_run": true}))
+            .needs(ALTER_CLUSTER),
+    ]
+}
+
+/// Its answer is all that comes before the present state has been sent.
+fn watch_catalog() -> Request {
+    const PATH: &str = "/balsa.v1.Cluster/WatchCatalog";
+    Request::new(PATH, String::new(), |caller| async move {
+        let present = async {
+            let (mut call, mut events) = (caller.open(PATH, &json!({})).await?, vec![json!({})]);
+            while events[events.len() - 1]["synced"] != true {
+                events.push(call.next().await?);
+            }
+            Ok(json!({"events": events}))
+        };
+        super::outcome_of(present.await)
+    })
+}
+
+fn access() -> Vec<Case> {
+    vec![
+        grpc("/balsa.v1.Access/DescribeAccess", json!({})).needs(DESCRIBE_CLUSTER).lists("lacks read topic"),
+        change_access(json!([{"add_role": "passing"}, {"remove_role": "passing"}])).needs(ALTER_CLUSTER),
+        Case { needs_a_name: true, ..grpc("/balsa.v1.Access/IssueToken", json!({})).needs(&[]) },
+        grpc("/balsa.v1.Access/ListRefusals", json!({"local_only": true})).needs(DESCRIBE_CLUSTER),
+        grpc("/balsa.v1.Access/AwaitAccess", json!({"revision": 1})).needs(DESCRIBE_CLUSTER),
+    ]
+}

@@ -1,0 +1,14 @@
+//! Users and rights, on real processes.
+//!
+//! `table` sends every request of every protocol as callers with and without its rights. `keys_model` and `topics_model`
+//! send random ones under random rights. The other files tell one story a test.
+
+mod caller;
+mod cases;
+mod changes;
+mod keys_model;
+mod logins;
+mod rows;
+mod streams;
+mod table;
+mod topics_model;

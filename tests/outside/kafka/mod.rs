@@ -1,0 +1,10 @@
+//! Kafka's clients and tools, unchanged, against real nodes, and beside a real Kafka.
+
+mod clients;
+mod connect;
+mod logins;
+mod logs;
+mod one_address;
+mod side_by_side;
+mod under_load;
+mod weblog;

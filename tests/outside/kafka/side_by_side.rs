@@ -1,0 +1,64 @@
+//! The same requests, ordinary and mistaken ones, get the same answers from Balsa and from Apache Kafka itself.
+
+use super::clients::work_of;
+use crate::support::{free_address, in_repository, tools, wait_for, Cluster, Scratch};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+
+struct Original {
+    program: PathBuf,
+    work: PathBuf,
+}
+
+impl Original {
+    fn command(&self, words: &[&str]) -> Command {
+        let mut command = Command::new(&self.program);
+        command.arg(&self.work).args(words).stdin(Stdio::null());
+        command
+    }
+
+    /// The outcome of each request.
+    fn ask(&self, server: &str) -> Vec<String> {
+        let asked = self.command(&["ask", server]).output().expect("it runs");
+        assert!(asked.status.success(), "{asked:?}");
+        String::from_utf8(asked.stdout).expect("text").lines().map(str::to_owned).collect()
+    }
+}
+
+struct Running(Child);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Maven; run: cargo test --test outside -- --ignored"]
+async fn requests_have_the_outcome_that_they_have_with_kafka() {
+    let work = work_of("original");
+    let program = in_repository("tests/kafka/original/run");
+    let original = Original { program, work };
+    let lock = tools::lock(&original.work);
+    assert!(original.command(&["install"]).status().expect("it runs").success());
+    drop(lock);
+
+    let scratch = Scratch::new("kafka-original");
+    let (address, controller) = (free_address(), free_address().port().to_string());
+    let dir = scratch.0.join("kafka");
+    let dir = dir.to_str().expect("text");
+    let serving = original.command(&["serve", dir, &address.port().to_string(), &controller]).spawn();
+    let _serving = Running(serving.expect("it starts"));
+    let cluster = Cluster::start("kafka-beside", 1).await;
+    wait_for("Kafka to listen", || TcpStream::connect(address).ok());
+
+    let theirs = original.ask(&address.to_string());
+    let ours = original.ask(&cluster.servers()[0]);
+    assert!(theirs.len() > 70, "{theirs:?}");
+    for (theirs, ours) in theirs.iter().zip(&ours) {
+        assert_eq!(theirs, ours);
+    }
+    assert_eq!(theirs.len(), ours.len());
+}

@@ -1,0 +1,14 @@
+//! Tests that need other programs: the clients and servers of Kafka and etcd, Prometheus, Chromium, `strace`, and earlier
+//! releases of Balsa. All are ignored by default, and fail if a program is missing. `docs/testing.md` lists what they need.
+#![cfg(not(madsim))]
+
+mod etcd;
+mod full_disks;
+mod honest_sync;
+mod kafka;
+mod page;
+mod prometheus;
+#[path = "../support/mod.rs"]
+mod support;
+mod tls;
+mod upgrade;

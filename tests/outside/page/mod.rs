@@ -1,0 +1,5 @@
+//! The page in Chromium.
+
+mod browser;
+mod heavy;
+mod in_browser;

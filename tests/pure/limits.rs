@@ -1,0 +1,82 @@
+//! Holds `docs/limits.md` against the bounds in the source: each has its row with its value there, or is one that no
+//! user meets.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+/// The bounds as the node has them: their file needs nothing else of the crate.
+#[allow(dead_code)]
+#[path = "../../src/common/limits.rs"]
+mod source;
+
+/// Names and values.
+macro_rules! bounds {
+    ($($name:ident)*) => { [$((stringify!($name), source::$name as u64)),*] };
+}
+
+/// Bounds that no user meets.
+const INTERNAL: &str = "
+    ENTRY_COALESCED_BYTES_MAX ENTRY_COMMANDS_MAX COMMAND_BYTES_MAX KEYS_COMMAND_BYTES_MAX ENTRY_BYTES_MAX RAFT_MESSAGE_BYTES_MAX RAFT_INFLIGHT_MESSAGES_MAX
+    RAFT_INFLIGHT_BYTES SNAPSHOT_BYTES_MAX BASE_INLINE_BYTES_MAX PEER_MESSAGE_BYTES_MAX PEER_BATCH_BYTES_MAX LINK_WINDOW_BATCHES
+    LINK_WINDOW_BYTES HTTP2_FRAME_BYTES_MAX VERSION_BYTES_MAX BASE_MOVE_BYTES SEGMENT_INDEX_STRIDE_BYTES
+    SCRUB_SECOND_BYTES SCRUB_ROUND_MS FEED_SECOND_BYTES LARGE_SNAPSHOT_BYTES";
+
+#[test]
+fn the_page_has_the_value_of_every_bound_that_a_user_can_meet() {
+    let told = bounds![
+        CONNECTION_STREAMS_MAX HTTP1_CONNECTIONS_MAX HTTP1_CONNECTION_MS_MAX HTTP1_REQUEST_BYTES_MAX BATCH_BYTES_MAX UNPACKED_BYTES_MAX BATCH_RECORDS_MAX RECORD_HEADERS_MAX RECORD_KEY_BYTES_MAX REQUEST_BYTES_MAX KAFKA_REQUEST_BYTES_MAX KAFKA_PRODUCE_BYTES_MAX REQUEST_BATCHES_MAX
+        HTTP_STREAMS_MAX EVENT_PARTITIONS_MAX PICKED_RECORDS_MAX
+        STREAM_APPENDS_INFLIGHT_MAX PLAIN_PARTS_MAX PLAIN_READ_WAIT_MS_MAX READ_RESPONSE_BYTES_MAX ERROR_TEXT_BYTES_MAX
+        NODES_MAX CATALOG_VOTERS_MAX TOPICS_MAX PARTITIONS_MAX TOPIC_PARTITIONS_MAX REPLICAS_MAX TOPIC_NAME_BYTES_MAX
+        ADDRESS_BYTES_MAX CATALOG_EVENTS_MAX METRICS_NAMED_MAX KEPT_SETTINGS_BYTES_MAX
+        ACCOUNT_BYTES_MAX ACCOUNTS_BYTES_MAX GIVEN_UP_MAX SUCCESSIONS_MAX
+        ACCESS_BYTES_MAX USER_NAME_BYTES_MAX RIGHT_NAME_BYTES_MAX PASSWORD_BYTES_MAX TOKEN_MS TOKEN_MS_MAX REFUSALS_MAX STRANGERS_MAX STRANGER_MS_MAX
+        SESSIONS_MAX SESSION_WINDOW_BATCHES SESSION_EXPIRY_MS NAMED_SESSION_EXPIRY_MS FENCES_MAX NAME_BYTES_MAX
+        PRODUCERS_MAX PRODUCER_EXPIRY_MS PRODUCER_KEPT_MS PRODUCERS_REMEMBERED_MAX
+        CONSUMERS_BYTES_MAX CONSUMERS_KEPT_MS CONSUMERS_UNUSED_MS CONSUMER_NAME_BYTES_MAX OFFSET_METADATA_BYTES_MAX
+        KEYS_BYTES_MAX KEYS_REQUEST_BYTES_MAX KEYS_OPERATIONS_MAX KEYS_ANSWER_BYTES_MAX
+        APPENDS_HELD_BYTES_MAX READS_HELD_BYTES_MAX RAFT_UNCOMMITTED_BYTES_MAX RAFT_PIPELINE_BYTES PROPOSALS_WAITING_MAX
+        READS_WAITING_MAX FORWARD_HELD_BYTES_MAX PEER_OUTBOX_BYTES_MAX JOURNAL_UNSYNCED_BYTES_MAX JOURNAL_RESTATED_BYTES_MAX
+        TAIL_CACHE_BYTES TAIL_CACHES_BYTES JOURNAL_FIRST_FILE_BYTES JOURNAL_FILE_BYTES SEGMENT_BYTES
+    ];
+    let page = read("docs/limits.md");
+    let rows: Vec<(&str, Option<u64>)> = page.lines().filter_map(row).collect();
+    for (name, value) in told {
+        let values: Vec<_> = rows.iter().filter(|(named, _)| *named == name).map(|(_, value)| *value).collect();
+        assert_eq!(values, [Some(value)], "the rows of docs/limits.md for {name}");
+    }
+    assert_eq!(rows.len(), told.len(), "a row of docs/limits.md names no bound that this test knows");
+
+    let source = read("src/common/limits.rs");
+    let defined: BTreeSet<&str> =
+        source.lines().filter_map(|line| line.strip_prefix("pub const ")?.split(':').next()).collect();
+    let known = told.iter().map(|(name, _)| *name).chain(INTERNAL.split_whitespace()).collect();
+    let differing: Vec<_> = defined.symmetric_difference(&known).collect();
+    assert!(differing.is_empty(), "a bound belongs into docs/limits.md, or among the internal ones: {differing:?}");
+}
+
+fn read(path: &str) -> String {
+    fs::read_to_string(format!("{}/{path}", env!("CARGO_MANIFEST_DIR"))).expect("file is readable")
+}
+
+/// The constant that a row names in its last column, and the amount in its second.
+fn row(line: &str) -> Option<(&str, Option<u64>)> {
+    let columns: Vec<&str> = line.strip_prefix("| ")?.strip_suffix("` |")?.split(" | ").collect();
+    Some((columns.last()?.strip_prefix('`')?, amount(columns.get(1)?)))
+}
+
+/// `100,000`, `1 MiB` or `7 days, ...` as a number of pieces, bytes or milliseconds.
+fn amount(text: &str) -> Option<u64> {
+    let mut words = text.split_whitespace();
+    let number: u64 = words.next()?.replace(',', "").parse().ok()?;
+    let unit = match words.next().map(|word| word.trim_end_matches(',')) {
+        None | Some("bytes") => 1,
+        Some("KiB") => 1 << 10,
+        Some("MiB") => 1 << 20,
+        Some("s") => 1_000,
+        Some("hour" | "hours") => 60 * 60 * 1_000,
+        Some("days") => 24 * 60 * 60 * 1_000,
+        Some(_) => return None,
+    };
+    Some(number * unit)
+}

@@ -1,0 +1,508 @@
+//! Keeps house: the table of imports, module documentation, no clocks or randomness in pure code, no long files.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+#[path = "../../simulation/probes/patch.rs"]
+mod patch;
+
+/// The modules of the library, from the top. Each imports from itself and from what stands below its line.
+const LAYERS: &[&[&str]] = &[
+    &["main"],
+    &["cli"],
+    &["node"],
+    &["server", "machine"],
+    &["state"],
+    &["group"],
+    &["storage", "client"],
+    &["peers"],
+    &["batch"],
+    &["common"],
+];
+
+/// Pure code: no async, clocks, locks, randomness, or iteration in the order of a hash.
+const PURE: &[&str] = &[
+    "src/batch",
+    "src/common/ids.rs",
+    "src/common/level.rs",
+    "src/common/limits.rs",
+    "src/common/results.rs",
+    "src/common/shared_map.rs",
+    "src/group",
+    "src/machine/applier.rs",
+    "src/machine/checkpoints.rs",
+    "src/machine/record.rs",
+    "src/machine/sessions.rs",
+    "src/machine/snapshot.rs",
+    "src/peers/outbox.rs",
+    "src/state",
+    "src/storage/journal/base.rs",
+    "src/storage/segments/frame.rs",
+];
+
+/// Below `src/group`, what performs effects may await.
+const NOT_PURE: &[&str] = &["src/group/driver", "src/group/evidence.rs", "src/group/jobs.rs", "src/group/mend.rs"];
+
+const FORBIDDEN_IN_PURE: &[&str] = &[
+    "async fn",
+    ".await",
+    "tokio::",
+    "tonic::",
+    "sled::",
+    "std::thread",
+    "SystemTime",
+    "Instant::",
+    "rand::",
+    "thread_rng",
+    "HashMap",
+    "HashSet",
+    "Mutex",
+    "RwLock",
+];
+
+/// What would make a simulated run differ from its repetition: nothing that runs in one may ask for it.
+const NOT_DETERMINISTIC: &[&str] = &[
+    "HashMap",
+    "HashSet",
+    "RandomState",
+    "thread_rng",
+    "rand::random",
+    "from_entropy",
+    "OsRng",
+    "getrandom",
+    "new_v4",
+    "std::time::Instant",
+    "SystemTime",
+    "std::thread",
+    "sync::watch",
+];
+
+/// Whoever may all the same, and what.
+const MAY_ALL_THE_SAME: &[(&str, &[&str], &str)] = &[
+    ("src/common/clock.rs", &["SystemTime"], "the one source of wall-clock time; the simulator skews it"),
+    (
+        "src/storage/disk/threads.rs",
+        &["std::time::Instant", "std::thread"],
+        "stands in for nothing simulated: the simulated disk takes its place",
+    ),
+    ("src/common/watch.rs", &["sync::watch"], "takes its place in the simulation: it wakes by a random number"),
+    ("src/client/mod.rs", &["rand::random"], "the default of an option that the simulator sets"),
+    ("simulation/sweep.rs", &["std::time::Instant", "std::thread"], "runs are begun, bounded and counted by real time"),
+    ("simulation/campaign.rs", &["std::time::Instant", "std::thread"], "a bug is hunted for so many real minutes"),
+    ("simulation/checker.rs", &["std::thread"], "a run has a thread of its own"),
+    ("simulation/panics.rs", &["std::thread"], "names the thread that panicked"),
+    (
+        "simulation/library/mod.rs",
+        &["std::time::Instant", "std::thread", "HashMap", "HashSet"],
+        "times a sweep; warns of both",
+    ),
+    ("simulation/library/run.rs", &["std::time::Instant"], "notes when a run ended"),
+    ("simulation/library/shrink.rs", &["std::time::Instant"], "searches for so many real seconds"),
+    ("simulation/command_line.rs", &["std::thread"], "counts processors"),
+];
+
+/// Runs in no simulation: the command line, and what real processes start from.
+const OUTSIDE: &[&str] =
+    &["src/cli", "src/client/views", "src/machine/cluster.rs", "src/machine/folder.rs", "src/main.rs"];
+
+/// Where wall-clock time or unseeded randomness may be asked for at all.
+const CLOCK_SOURCES: &[&str] = &["src/common/clock.rs"];
+
+/// Past this many lines a file's first comment must say why it is that long.
+const LINES_MAX: usize = 700;
+
+fn root() -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR"))
+}
+
+fn rust_files(dir: &Path) -> Vec<PathBuf> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir).expect("source directory is readable") {
+        let path = entry.expect("entry is readable").path();
+        if path.is_dir() {
+            found.extend(rust_files(&path));
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            found.push(path);
+        }
+    }
+    found.sort();
+    found
+}
+
+fn sources() -> Vec<(String, String)> {
+    sources_below("src")
+}
+
+fn sources_below(dir: &str) -> Vec<(String, String)> {
+    let root = root();
+    rust_files(&root.join(dir))
+        .into_iter()
+        .map(|path| {
+            let name = path.strip_prefix(&root).expect("below the root").to_string_lossy().replace('\\', "/");
+            (name, fs::read_to_string(path).expect("source is readable"))
+        })
+        .collect()
+}
+
+/// The code before the file's own tests.
+fn code(text: &str) -> &str {
+    text.split("#[cfg(test)]\nmod ").next().unwrap_or(text)
+}
+
+fn module_of(name: &str) -> &str {
+    let path = name.trim_start_matches("src/");
+    path.split(['/', '.']).next().unwrap_or(path)
+}
+
+fn layer_of(module: &str) -> Option<usize> {
+    LAYERS.iter().position(|layer| layer.contains(&module))
+}
+
+fn imported_modules(text: &str) -> BTreeSet<String> {
+    let mut modules = BTreeSet::new();
+    for (at, _) in text.match_indices("crate::") {
+        let rest = &text[at + "crate::".len()..];
+        let before = text[..at].chars().next_back().unwrap_or(' ');
+        if before == ':' || before == '_' || before.is_alphanumeric() {
+            continue;
+        }
+        let name: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+        modules.insert(name);
+    }
+    modules
+}
+
+#[test]
+fn imports_run_down_only() {
+    let mut wrong = Vec::new();
+    for (name, text) in sources() {
+        let module = module_of(&name);
+        if module == "lib" || module == "main" {
+            continue;
+        }
+        let layer = layer_of(module).unwrap_or_else(|| panic!("{name}: module {module} is not in the table"));
+        for imported in imported_modules(code(&text)).into_iter().filter(|imported| imported != module) {
+            if layer_of(&imported).is_some_and(|other| other <= layer) {
+                wrong.push(format!("{name} imports from {imported}, which does not stand below it"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "imports run down only:\n{}", wrong.join("\n"));
+}
+
+/// What Balsa can do is the same in every protocol, so `src/server/service` knows none.
+#[test]
+fn the_service_names_no_protocol() {
+    let mut wrong = Vec::new();
+    for (name, text) in sources_below("src/server/service") {
+        for (number, line) in text.lines().enumerate().filter(|(_, line)| !line.trim_start().starts_with("//")) {
+            // The table of rights has the paths of gRPC's own calls.
+            let line = line.replace("\"/grpc.", "");
+            let words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+            let protocols = words.filter(|word| ["grpc", "prost", "tonic", "wire"].contains(word));
+            wrong.extend(protocols.map(|word| format!("{name}:{}: {word}", number + 1)));
+        }
+    }
+    assert!(wrong.is_empty(), "belongs into the protocol's own folder:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn protocols_do_not_import_one_another() {
+    const PROTOCOLS: [&str; 4] = ["etcd", "grpc", "http", "kafka"];
+    let mut wrong = Vec::new();
+    for (name, text) in sources_below("src/server") {
+        let folder = name.split('/').nth(2).unwrap_or_default();
+        for other in PROTOCOLS.iter().filter(|other| folder != **other && folder != "listener") {
+            let paths = [format!("server::{other}"), format!("super::super::{other}")];
+            if text.lines().any(|line| paths.iter().any(|path| mentions(line, path))) {
+                wrong.push(format!("{name} imports {other}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "the listener alone puts protocols together:\n{}", wrong.join("\n"));
+}
+
+/// What stood several times and became one: where, what must not come back, and what is there instead.
+const BECAME_ONE: &[(&str, &[&str], &str)] = &[
+    (
+        "src",
+        &["TcpStream::connect", "HttpConnector::new", ".connect_lazy()", "connect_with_connector_lazy"],
+        "src/common/dial.rs",
+    ),
+    ("src/server", &["\"balsa-passed-on\"", ".lost(node)", ".forward("], "src/server/hop"),
+    (
+        "src",
+        &[
+            "fn leads(",
+            "fn led(&self) -> Option",
+            "fn coordinated(",
+            "fn host_of(",
+            "fn served(",
+            "fn leader_at(",
+            "fn led_elsewhere(",
+            "fn role_here(",
+            "filter(|peer| peer.connected)",
+        ],
+        "src/server/router.rs",
+    ),
+    ("src/server", &["driver().propose(", "driver.propose("], "src/server/router.rs"),
+    ("src/node", &["driver().propose(", "driver.propose("], "src/server/router.rs"),
+    ("src/server", &["Semaphore::new", "acquire_many_owned"], "src/server/service/room.rs"),
+    ("src/peers", &["TcpListener", "Server::builder"], "src/server/listener"),
+    ("src/server", &["TcpListener", "Server::builder"], "src/server/listener"),
+    ("src", &["struct Backoff"], "src/common/backoff.rs"),
+];
+
+#[test]
+fn what_became_one_stays_one() {
+    let mut wrong = Vec::new();
+    for (below, gone, instead) in BECAME_ONE {
+        for (name, text) in sources_below(below).into_iter().filter(|(name, _)| !name.starts_with(instead)) {
+            let again = gone.iter().filter(|what| code(&text).contains(**what));
+            wrong.extend(again.map(|what| format!("{name}: {what} belongs to {instead}")));
+        }
+    }
+    assert!(wrong.is_empty(), "there is one of each:\n{}", wrong.join("\n"));
+}
+
+/// A newcomer follows the page with an editor beside it.
+#[test]
+fn the_architecture_page_names_files_and_functions_that_exist() {
+    let page = fs::read_to_string(root().join("docs/architecture.md")).expect("the page is readable");
+    let names = |text: &'_ str| text.split('`').skip(1).step_by(2).map(str::to_owned).collect::<Vec<_>>();
+    let files = page.lines().flat_map(names).filter(|name| name.starts_with("src/") || name.starts_with("tests/"));
+    let mut missing: Vec<String> = files.filter(|name| !root().join(name).exists()).collect();
+    let walks = page.split("\n## ").find(|section| section.starts_with("Four walks")).expect("the page has walks");
+    let code: String = sources().into_iter().map(|(_, text)| text).collect();
+    let is_defined = |name: &String| {
+        let function = name.rsplit("::").next().unwrap_or(name);
+        ["(", "<"].iter().any(|next| code.contains(&format!("fn {function}{next}")))
+    };
+    missing.extend(names(walks).into_iter().filter(|name| !is_defined(name)));
+    assert!(missing.is_empty(), "docs/architecture.md names what is not there: {missing:?}");
+}
+
+#[test]
+fn every_file_says_what_it_is_for() {
+    for (name, text) in sources().into_iter().chain(sources_below("simulation")) {
+        assert!(text.starts_with("//! "), "{name} does not open with its duty");
+    }
+}
+
+#[test]
+fn pure_code_asks_for_no_clock_randomness_lock_or_hash_order() {
+    let mut wrong = Vec::new();
+    for (name, text) in sources() {
+        let tests = ["/tests.rs", "/tests/", "/histories.rs"].iter().any(|part| name.contains(part));
+        let pure =
+            PURE.iter().any(|path| name.starts_with(path)) && !NOT_PURE.iter().any(|path| name.starts_with(path));
+        if tests || !pure {
+            continue;
+        }
+        for (number, line) in code(&text).lines().enumerate() {
+            if line.trim_start().starts_with("//") {
+                continue;
+            }
+            for forbidden in FORBIDDEN_IN_PURE.iter().filter(|forbidden| line.contains(**forbidden)) {
+                wrong.push(format!("{name}:{}: {forbidden}", number + 1));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "pure code holds:\n{}", wrong.join("\n"));
+}
+
+/// The code, `use` lines with several names in braces taken apart: `use std::{thread, time::Instant}` hides nothing.
+fn mentions(line: &str, what: &str) -> bool {
+    if line.contains(what) {
+        return true;
+    }
+    let Some((path, name)) = what.rsplit_once("::") else { return false };
+    let Some((before, braced)) = line.trim_start().strip_prefix("use ").and_then(|line| line.split_once("::{")) else {
+        return false;
+    };
+    let names = braced.trim_end_matches(['}', ';']).split(", ").map(|one| one.split("::").last().unwrap_or(one));
+    (path.starts_with(before) || before.ends_with(path))
+        && names.map(|one| one.trim_matches(['{', '}'])).any(|one| one == name)
+}
+
+#[test]
+fn what_runs_in_a_simulation_asks_for_no_clock_randomness_thread_or_hash_order() {
+    let mut wrong = Vec::new();
+    for (name, text) in sources().into_iter().chain(sources_below("simulation")) {
+        let tests = ["/tests.rs", "/tests/", "/histories.rs"].iter().any(|part| name.contains(part));
+        if tests || OUTSIDE.iter().any(|path| name.starts_with(path)) {
+            continue;
+        }
+        let excepted = MAY_ALL_THE_SAME.iter().filter(|(file, ..)| *file == name).flat_map(|(_, what, _)| *what);
+        let excepted: Vec<&str> = excepted.copied().collect();
+        for (number, line) in code(&text).lines().enumerate() {
+            if line.trim_start().starts_with("//") {
+                continue;
+            }
+            for forbidden in NOT_DETERMINISTIC.iter().filter(|what| mentions(line, what)) {
+                if !excepted.contains(forbidden) {
+                    wrong.push(format!("{name}:{}: {forbidden}", number + 1));
+                }
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "no two runs are alike with:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn a_select_tries_its_branches_in_their_order() {
+    let mut wrong = Vec::new();
+    let inside = |name: &str| !OUTSIDE.iter().any(|path| name.starts_with(path));
+    for (name, text) in sources().into_iter().chain(sources_below("simulation")).filter(|(name, _)| inside(name)) {
+        for (at, _) in text.match_indices("select! {") {
+            let first = text[at + "select! {".len()..].trim_start();
+            if !first.starts_with("biased;") {
+                wrong.push(format!("{name}:{}", text[..at].lines().count()));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "picks at random, unless it begins with `biased;`:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn wall_clock_time_has_one_source() {
+    for (name, text) in sources() {
+        if CLOCK_SOURCES.contains(&name.as_str()) {
+            continue;
+        }
+        assert!(
+            !code(&text).contains("SystemTime::now"),
+            "{name} asks for wall-clock time; src/common/clock.rs is its source"
+        );
+    }
+}
+
+/// `=> ?value` in a log line prints names of Rust's types and fields, which mean nothing to whoever runs a node.
+#[test]
+fn log_lines_are_written_for_people() {
+    let mut wrong = Vec::new();
+    for (name, text) in sources() {
+        for (number, line) in code(&text).lines().enumerate().filter(|(_, line)| line.contains("\" => ?")) {
+            wrong.push(format!("{name}:{}: {}", number + 1, line.trim()));
+        }
+    }
+    assert!(wrong.is_empty(), "print a value's `Display` (%value), not its `Debug`:\n{}", wrong.join("\n"));
+}
+
+#[test]
+fn long_files_say_why() {
+    for (name, text) in sources().into_iter().chain(sources_below("simulation")) {
+        let lines = text.lines().count();
+        let head: String = text.lines().take_while(|line| line.starts_with("//!")).collect();
+        assert!(
+            lines <= LINES_MAX || head.contains("long because"),
+            "{name} has {lines} lines and does not say why in its head (\"long because\")"
+        );
+    }
+}
+
+#[test]
+fn nothing_is_left_undone() {
+    let root = root();
+    for dir in ["src", "tests", "proto", "simulation"] {
+        for path in rust_files(&root.join(dir)) {
+            if path.ends_with("tests/pure/tidy.rs") {
+                continue;
+            }
+            let text = fs::read_to_string(&path).expect("source is readable");
+            for mark in ["todo!(", "unimplemented!(", "#[ignore]", "FIXME", "XXX"] {
+                assert!(!text.contains(mark), "{}: {mark}", path.display());
+            }
+        }
+    }
+}
+
+/// A test that can't run here must show as ignored, and say how to run it.
+#[test]
+fn no_test_passes_without_running() {
+    for (name, text) in
+        sources().into_iter().chain(sources_below("tests")).filter(|(name, _)| !name.ends_with("tidy.rs"))
+    {
+        assert!(!text.contains("SKIPPED"), "{name}: mark the test as ignored instead");
+        let lines = || text.lines().map(str::trim_start);
+        let reasons: Vec<&str> = lines().filter(|line| line.starts_with("#[ignore")).collect();
+        assert!(reasons.iter().all(|reason| reason.contains("; run: cargo ")), "{name}: {reasons:?} lack the command");
+        if name.starts_with("tests/outside/") {
+            let tests = lines().filter(|line| line.starts_with("#[test") || line.starts_with("#[tokio::test")).count();
+            assert_eq!(reasons.len(), tests, "{name}: a test that needs no other program belongs in tests/nodes");
+        }
+    }
+}
+
+#[test]
+fn tests_wait_for_conditions_not_for_time() {
+    let root = root();
+    for path in rust_files(&root.join("tests")) {
+        if path.ends_with("tests/pure/tidy.rs") {
+            continue;
+        }
+        let text = fs::read_to_string(&path).expect("source is readable");
+        for (number, line) in text.lines().enumerate() {
+            // Simulated time is no guess: nothing else happens meanwhile but what the test ordered.
+            let sleeps =
+                line.contains("thread::sleep") || line.replace("madsim::time::sleep", "").contains("time::sleep");
+            // The poll of a wait-until helper is no guess either, nor how long a test freezes a process before it thaws it.
+            assert!(
+                !sleeps || line.contains("POLL") || line.contains("sleep_until(thaw)"),
+                "{}:{}: a sleep instead of a condition",
+                path.display(),
+                number + 1
+            );
+        }
+    }
+}
+
+/// What stands between `opening` and the next quote, wherever it does.
+fn quoted_after<'a>(text: &'a str, opening: &'a str) -> impl Iterator<Item = &'a str> {
+    text.split(opening).skip(1).filter_map(|rest| rest.split('"').next())
+}
+
+/// The sources that have probes, with them inserted, and the module that they bring.
+fn probed_code() -> String {
+    let probed = patch::probed_sources(&root()).unwrap_or_else(|errors| panic!("probes do not fit:\n{errors}"));
+    let tampering = fs::read_to_string(root().join(patch::FOLDER).join("tampering.rs")).expect("source is readable");
+    probed.into_values().chain([tampering]).collect()
+}
+
+#[test]
+fn probes_fit_the_code_and_stand_outside_it() {
+    probed_code();
+    for (name, text) in sources() {
+        let has_probe = ["planted!", "reached!"].iter().any(|probe| text.contains(probe));
+        assert!(!has_probe, "{name}: planted bugs and marked branches belong into {}", patch::FOLDER);
+    }
+}
+
+#[test]
+fn every_planted_bug_is_listed_and_every_listed_one_planted() {
+    let code = probed_code();
+    let planted: BTreeSet<&str> = quoted_after(&code, "planted!(\"").collect();
+    let list = fs::read_to_string(root().join("simulation/plants.rs")).expect("source is readable");
+    let listed: Vec<&str> = quoted_after(&list, "\n        name: \"").collect();
+    assert_eq!(listed.len(), listed.iter().collect::<BTreeSet<_>>().len(), "a bug is listed twice");
+    assert_eq!(planted, listed.into_iter().collect(), "planted in the code, and listed in simulation/plants.rs");
+}
+
+#[test]
+fn every_marked_branch_has_a_name_of_its_own() {
+    let code = probed_code();
+    let mut marks: Vec<&str> = quoted_after(&code, "reached!(\"").collect();
+    marks.sort_unstable();
+    let twice: Vec<&str> = marks.windows(2).filter(|pair| pair[0] == pair[1]).map(|pair| pair[0]).collect();
+    assert!(twice.is_empty(), "marked twice: {twice:?}");
+}
+
+#[test]
+fn the_lint_looks_into_braces() {
+    assert!(mentions("use std::time::{Duration, Instant};", "std::time::Instant"));
+    assert!(mentions("use std::{env, thread};", "std::thread"));
+    assert!(mentions("use tokio::sync::{mpsc, watch};", "sync::watch"));
+    assert!(!mentions("use tokio::time::{Duration, Instant};", "std::time::Instant"));
+    assert!(!mentions("use tokio::sync::mpsc;", "sync::watch"));
+}
