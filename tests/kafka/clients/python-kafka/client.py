@@ -37,8 +37,11 @@ def consume(servers, topic, group):
     settings = {"bootstrap_servers": servers, "group_id": group, "auto_offset_reset": "earliest"}
     settings |= {"session_timeout_ms": 6000, "heartbeat_interval_ms": 500, "metadata_max_age_ms": 1000}
     consumer = KafkaConsumer(topic, **settings, **LOGIN)
+    # If the metadata arrives after the first join, kafka-python 3.0.13 joins again. It never completes that join if a poll
+    # times out meanwhile, and sends no more heartbeats.
+    consumer.partitions_for_topic(topic)
     while running:
-        for records in consumer.poll(200).values():
+        for records in consumer.poll(1000).values():
             for record in records:
                 print(record.value.decode())
     consumer.close()
