@@ -1049,6 +1049,35 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::SETTLES_UNDER_LOAD,
     },
+    // Histories
+    Plant {
+        name: "group-numbers-given-again",
+        what: "a restored catalog continues with the next Raft group number, so a new topic gets an old topic's producer ids",
+        incident: "Balsa 0.3.0: batches of old and new producers passed as each other's retries, and were never stored",
+        worlds: WHOLE,
+        found_by: rule::ID_GIVEN_ONCE,
+    },
+    Plant {
+        name: "replaced-node-continues",
+        what: "a node whose id belongs to another directory is refused, but not told to exit",
+        incident: "Balsa 0.3.0: two replaced nodes elected a leader, and acknowledged appends that nobody else had",
+        worlds: WHOLE,
+        found_by: rule::GIVEN_UP_ENDS,
+    },
+    Plant {
+        name: "reader-continues-in-another-history",
+        what: "the server accepts any bookmark whose offset is within the log",
+        incident: "Balsa 0.3.0: a view answered with values that a restore had removed",
+        worlds: WHOLE,
+        found_by: rule::READER_IN_ONE_HISTORY,
+    },
+    Plant {
+        name: "older-directory-accepted",
+        what: "peers do not compare a node's journal with what it has reported as synced",
+        incident: "Balsa 0.3.0: after a volume snapshot was restored, two nodes gave different linearizable reads",
+        worlds: WHOLE,
+        found_by: rule::OLDER_DIRECTORY_NOTICED,
+    },
 ];
 
 /// Those that are hunted in short runs, each of which ends with a disaster.
@@ -1061,6 +1090,10 @@ pub const FOUND_IN_DISASTERS: &[&str] = &[
     "every-epoch-ends-at-the-tail",
     "position-left-beyond-the-end",
     "backup-ends-one-entry-early",
+    "group-numbers-given-again",
+    "replaced-node-continues",
+    "reader-continues-in-another-history",
+    "older-directory-accepted",
 ];
 
 /// Those that are hunted where operators never rest, and the faults that strike meanwhile: elsewhere what these bugs take

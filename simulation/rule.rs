@@ -236,7 +236,13 @@ rules! {
             "after a restore or a recovery, revisions and producers' ids go on far above those that were given out; whole \
              world only",
         GIVEN_UP_ENDS = "given-up-ends" =>
-            "a node that a recovery has given up ends whenever it is started, and acknowledges nothing; whole world only",
+            "a node that a recovery has given up, or that was replaced, ends whenever it is started, and acknowledges nothing; whole world only",
+        RECEIPT_IN_HISTORY = "receipt-in-history" =>
+            "a record that a restored cluster acknowledges is in its log, even if its producer is older; whole world only",
+        READER_IN_ONE_HISTORY = "reader-in-one-history" =>
+            "a reader or a bookmark is refused exactly if the log lacks a record that was read; whole world only",
+        OLDER_DIRECTORY_NOTICED = "older-directory-noticed" =>
+            "a node that starts on an earlier snapshot of its disk exits when it reaches a peer; whole world only",
         RECOVERY_NEEDLESS = "recovery-needless" => "no partition is recovered that has a majority; whole world only",
         FORGED_MADE_ANEW = "forged-made-anew" =>
             "a replica whose state was forged is condemned, leaves a verdict, and another takes its place; whole world only",

@@ -462,6 +462,12 @@ impl Machine {
         (state.disk, state.program, state.is_outdated) = (disk, PRESENT, true);
     }
 
+    /// The next life finds an earlier snapshot of its disk.
+    pub fn goes_back(&self, disk: SimDisk) {
+        let mut state = self.state();
+        (state.disk, state.harmed) = (disk, true);
+    }
+
     /// The next life is a founder of another cluster, whose directory lies on this disk.
     pub fn becomes(&self, node: NodeId, founders: Vec<NodeAddresses>, disk: SimDisk) {
         let mut state = self.state();
@@ -470,10 +476,10 @@ impl Machine {
         (state.disk, state.catalog, state.harmed) = (disk, None, false);
     }
 
-    /// The next life joins through these servers, and is given its number.
-    pub fn joins(&self, servers: Vec<String>) {
+    /// The next life joins through these servers as this node. As node 0 it is given its number.
+    pub fn joins(&self, node: NodeId, servers: Vec<String>) {
         let config = &mut self.state().config;
-        (config.node_id, config.me.id) = (NodeId::default(), NodeId::default());
+        (config.node_id, config.me.id) = (node, node);
         (config.nodes, config.join) = (Vec::new(), servers);
     }
 

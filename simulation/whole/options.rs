@@ -113,6 +113,7 @@ impl Options {
         // The rehearsal of the next release founds no clusters.
         let may_strike = !request.over_budget && !faults.contains(&FaultClass::Upgrade);
         let disasters = [Disaster::Partitions, Disaster::Partitions, Disaster::Catalog, Disaster::Everything];
+        let disasters = [&disasters[..], &[Disaster::Histories, Disaster::OlderDirectory]].concat();
         let disaster = pick(&mut of_disaster, &disasters);
         let disaster = (may_strike && (request.disasters || of_disaster.gen_bool(0.4))).then_some(disaster);
         let backups = request.disasters || disaster == Some(Disaster::Everything) || of_disaster.gen_bool(0.2);

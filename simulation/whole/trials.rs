@@ -97,7 +97,7 @@ fn is_definite(error: &ClientError) -> bool {
 
 /// Asks a node where the log ends, and for all of it.
 async fn read_through(log: &Log, node: u32) -> Result<(), Status> {
-    let tail = wire::TailRequest { topic: log.topic.clone(), partition: log.partition, stale: false };
+    let tail = wire::TailRequest { topic: log.topic.clone(), partition: log.partition, stale: false, bookmark: None };
     within(NOTICED, stubs::log(node).tail(tail)).await?;
     stubs::read(log, node, Wanted::all(wire::read_request::From::Earliest(true), false), NOTICED).await.ended
 }
@@ -122,7 +122,8 @@ pub async fn alone(shared: Arc<Shared>, node: u32) -> Result<Fared, String> {
         let appended = append(&shared, log, node, 4 * wait_max).await.map(|_| ());
         unavailable(log, "an append", begun, wait_max, appended)?;
         let begun = now_us();
-        let tail = wire::TailRequest { topic: log.topic.clone(), partition: log.partition, stale: false };
+        let tail =
+            wire::TailRequest { topic: log.topic.clone(), partition: log.partition, stale: false, bookmark: None };
         let told = within(4 * wait_max, stubs::log(node).tail(tail)).await.map(|_| ());
         unavailable(log, "a tail", begun, wait_max, told)?;
         shared.stage.hit("trial.refused-alone");

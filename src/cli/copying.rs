@@ -36,7 +36,7 @@ impl From<RecoveryError> for Failure {
     fn from(error: RecoveryError) -> Failure {
         let text = chain(&error);
         match error {
-            RecoveryError::Damaged { .. } => Failure::corruption(text),
+            RecoveryError::Damaged { .. } | RecoveryError::OtherHistory { .. } => Failure::corruption(text),
             RecoveryError::Journal(error) if error.is_corruption() => Failure::corruption(text),
             RecoveryError::Identity(IdentityError::Damaged { path, what }) => {
                 Failure::corruption(format!("{} is damaged: {what}", path.display()))

@@ -175,12 +175,13 @@ pub(super) fn tell_endings(out: &mut Out, head: &str, endings: &[Ending]) -> Res
 }
 
 fn ending_json(ending: &Ending) -> Value {
-    let Ending { topic, partition, tail, agreed, time, lacking, set_back } = ending;
+    let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage } = ending;
     let set_back: Vec<Value> = set_back.iter().map(|one| json!({"group": &*one.group, "was": one.was.0})).collect();
     json!({
         "what": "partition", "topic": &**topic, "partition": partition, "tail": tail.0, "agreed": agreed.0,
         "time_ms": time.map(|time| time.0),
         "lacking": (!lacking.is_empty()).then_some([lacking.start.0, lacking.end.0]), "set_back": set_back,
+        "damage": damage,
     })
 }
 
@@ -252,10 +253,11 @@ mod tests {
         let (tail, agreed, time, lacking) = (Offset(9), Offset(7), Some(TimestampMs(70)), Offset(2)..Offset(4));
         let expected = json!({
             "what": "partition", "topic": "t", "partition": 1, "tail": 9, "agreed": 7, "time_ms": 70, "lacking": [2, 4],
-            "set_back": [{"group": "g", "was": 12}],
+            "set_back": [{"group": "g", "was": 12}], "damage": "rot",
         });
+        let damage = Some("rot".into());
         assert_eq!(
-            ending_json(&Ending { topic: "t".into(), partition: 1, tail, agreed, time, lacking, set_back }),
+            ending_json(&Ending { topic: "t".into(), partition: 1, tail, agreed, time, lacking, set_back, damage }),
             expected
         );
     }

@@ -5,13 +5,17 @@ use super::moves::{self, Standing};
 use super::output::{counted, Table};
 use super::tls;
 use super::Common;
-use crate::client::{Client, ClientError, Layout, NodeEntry, NodeMark};
+use crate::client::{Client, ClientError, Layout, NodeEntry, NodeMark, NodeState};
 use crate::common::ids::NodeId;
+use crate::common::telemetry::listed_up_to;
 use crate::node::config::ConfigFile;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::net::SocketAddr;
 use std::path::PathBuf;
+
+/// Partitions that a message names.
+const NAMED_MAX: usize = 3;
 
 /// List the nodes, add, empty, remove and replace them
 #[derive(Debug, Args)]
@@ -114,11 +118,7 @@ pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> 
             match (dry_run, undo) {
                 (true, _) => eprintln!("node {node} could be replaced; nothing was changed"),
                 (false, true) => eprintln!("node {node} is expected with its own directory again"),
-                (false, false) => {
-                    eprintln!(
-                        "start node {node} with an empty directory: it takes its place, and gets its partitions again"
-                    );
-                }
+                (false, false) => eprintln!("{}", after_replace(&client, NodeId(node), force).await),
             }
         }
         Verb::Drain { node, dry_run, undo } => {
@@ -130,6 +130,26 @@ pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> 
         }
     }
     Ok(())
+}
+
+/// What the operator does next with a node that is now declared lost.
+async fn after_replace(client: &Client, node: NodeId, force: bool) -> String {
+    let start = format!("start node {node} with an empty directory: it takes its place, and gets its partitions again");
+    let (true, Ok(status)) = (force, client.status(false).await) else { return start };
+    let is_up = |id: &&NodeId| status.nodes.iter().any(|known| known.id == **id && known.state == NodeState::Up);
+    let lost = status
+        .partitions
+        .iter()
+        .filter(|it| it.replicas.contains(&node) && it.replicas.iter().filter(is_up).count() <= it.replicas.len() / 2);
+    let lost: Vec<String> = lost.map(|it| format!("{}/{}", it.topic, it.partition)).collect();
+    if lost.is_empty() {
+        return start;
+    }
+    format!(
+        "no majority is left of {}, and a new node can't restore one. Declare their other missing nodes lost, and run \
+         `balsa partition recover`\nthen {start}",
+        listed_up_to(NAMED_MAX, lost.iter())
+    )
 }
 
 async fn empty(common: &Common, client: &Client, node: NodeId, mark: NodeMark, dry_run: bool) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use super::exit::Failure;
 use super::local::folder;
 use super::new_cluster::{tell_endings, NewClusterArgs};
 use super::{signals, Common};
-use crate::client::{Client, Reason};
+use crate::client::{Client, PartitionStatus, Reason};
 use crate::common::clock::utc_text;
 use crate::common::ids::{NodeId, TimestampMs};
 use crate::common::wire::Account;
@@ -137,10 +137,15 @@ fn indented(account: &str) -> String {
 /// `balsa partition recover`: of these partitions, or of all that are lost.
 pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, force: bool) -> Result<(), Failure> {
     let (client, mut out, is_all) = (common.client()?, common.out(), named.is_empty());
+    let mut has_leader = BTreeSet::new();
     if is_all {
         let status = client.status(false).await?;
-        named =
-            status.partitions.into_iter().filter(|it| it.leader.is_none()).map(|it| (it.topic, it.partition)).collect();
+        // The last leader of the committed offsets may have survived, and not have noticed yet that it is alone.
+        let is_candidate =
+            |it: &PartitionStatus| it.leader.is_none() || TopicKind::of(&it.topic) == TopicKind::Consumers;
+        let led = status.partitions.iter().filter(|it| it.leader.is_some());
+        has_leader = led.map(|it| (it.topic.clone(), it.partition)).collect();
+        named = status.partitions.into_iter().filter(is_candidate).map(|it| (it.topic, it.partition)).collect();
     }
     // The others set back committed offsets, and need them for that.
     named.sort_by_key(|(topic, _)| TopicKind::of(topic) != TopicKind::Consumers);
@@ -149,7 +154,9 @@ pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, f
         match client.recover_partition((&topic, partition), 0).await {
             Ok(plan) => plans.push((topic, partition, plan)),
             Err(error) if is_all && error.reason() == Some(Reason::InvalidArgument) => {
-                eprintln!("left as it is: {error}")
+                if !has_leader.contains(&(topic, partition)) {
+                    eprintln!("left as it is: {error}");
+                }
             }
             Err(error) => return Err(error.into()),
         }
@@ -201,9 +208,8 @@ async fn check_survivor(client: &Client, (topic, partition): (&str, u32), node: 
 async fn have_leaders(client: &Client, partitions: &BTreeSet<(String, u32)>) -> bool {
     let led = async {
         loop {
-            let is_awaited = |it: &crate::client::PartitionStatus| {
-                it.leader.is_none() && partitions.contains(&(it.topic.clone(), it.partition))
-            };
+            let is_awaited =
+                |it: &PartitionStatus| it.leader.is_none() && partitions.contains(&(it.topic.clone(), it.partition));
             if client.status(false).await.is_ok_and(|status| !status.partitions.iter().any(is_awaited)) {
                 return;
             }

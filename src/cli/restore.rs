@@ -1,12 +1,12 @@
 //! `balsa restore`: founds a new cluster from a backup.
 
-use super::copying::copier;
+use super::backup::backup_folder;
+use super::copying::{copier, shown};
 use super::exit::Failure;
-use super::local::folder;
 use super::new_cluster::NewClusterArgs;
 use super::{moment, Common};
 use crate::common::clock::Clock;
-use crate::node::backup::remnant_of;
+use crate::node::backup::{remnant_of, Choice};
 use clap::Args;
 use std::path::PathBuf;
 
@@ -21,11 +21,17 @@ Examples:
   balsa restore /mnt/backups --at '2026-12-21 14:00' --dir new --config node1.toml node2.toml node3.toml")]
 pub(super) struct RestoreArgs {
     /// Where the backups lie
-    #[arg(value_parser = folder())]
+    #[arg(value_parser = backup_folder())]
     folder: PathBuf,
     /// Go back to this time: '2026-12-21 14:00', 2h, @1797861600 [default: the newest backup]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
+    /// Restore this backup, by its name in `balsa backup list`; with --at, later ones add records
+    #[arg(long, value_name = "NAME")]
+    backup: Option<String>,
+    /// Continue past damaged files: a partition ends where its damage begins
+    #[arg(long)]
+    force: bool,
     /// The cluster's id, or its beginning, if the folder has backups of several
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
@@ -38,8 +44,20 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
     let at = at.map_err(|reason| Failure::usage(format!("--at: {reason}")))?;
     args.new.check_dir()?;
     let copier = copier()?;
-    let remnant = remnant_of(&*copier.disk, &args.folder, &args.cluster.unwrap_or_default(), at).await?;
-    let advice = "nothing was restored; `balsa backup verify` tells which backups are whole, --at chooses one";
-    let founded = args.new.found(&copier, &remnant).await.map_err(|failure| failure.advised_if_corruption(advice))?;
+    let choice = Choice { cluster: args.cluster.unwrap_or_default(), backup: args.backup, at, force: args.force };
+    let advised = |failure: Failure| {
+        failure.advised_if_corruption(match choice.force {
+            true => {
+                "nothing was restored; `balsa backup verify` shows which backups are intact, and --backup names one"
+            }
+            false => {
+                "nothing was restored; --force restores what is intact. `balsa backup verify` checks all backups, and \
+                 --backup names one"
+            }
+        })
+    };
+    let remnant = shown(&copier, "read", remnant_of(&copier, &args.folder, &choice)).await;
+    let remnant = remnant.map_err(|error| advised(error.into()))?;
+    let founded = args.new.found(&super::copying::copier()?, &remnant).await.map_err(advised)?;
     args.new.tell(common, &remnant.head, &founded)
 }

@@ -10,7 +10,7 @@ use crate::common::limits::PARTITIONS_MAX;
 use crate::common::telemetry::{self, LogFormat};
 use crate::node::config::shell_path_advice;
 use crate::node::config::NodeConfig;
-use crate::node::{Sizes, World};
+use crate::node::{NodeError, Sizes, World};
 use crate::server::tls::{TlsMode, TlsOptions};
 use crate::storage::disk::file_system::{caution, Caution};
 use clap::Args;
@@ -112,7 +112,11 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
     };
     let place = (config.node_id, config.data_dir.display().to_string());
     let format = config.log_format;
-    let ended = crate::node::run(config, world, logger, shutdown).await.map_err(|error| {
+    let ended = crate::node::run(config, world, logger, shutdown).await;
+    if let Err(NodeError::MustRestart(_)) = ended {
+        restart();
+    }
+    let ended = ended.map_err(|error| {
         let message = format!("node {} in {}: {}", place.0, place.1, telemetry::chain(&error));
         if error.is_corruption() {
             Failure::corruption(format!("{message}\n  {DAMAGE_WAY_OUT}"))
@@ -121,6 +125,15 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
         }
     });
     ended.map_err(|failure| logged(failure, format))
+}
+
+/// Replaces this process with a new one of the same command, so that nothing of the node keeps running. Returns if that fails.
+fn restart() {
+    #[cfg(unix)]
+    if let Ok(program) = std::env::current_exe() {
+        use std::os::unix::process::CommandExt;
+        let _ = std::process::Command::new(program).args(std::env::args_os().skip(1)).exec();
+    }
 }
 
 /// The settings of the file that is named, or else of the one in the folder, which is written if there is none.

@@ -11,6 +11,7 @@
 
 #[cfg(not(madsim))]
 mod access;
+mod bookmark;
 mod catalog;
 mod channel;
 pub(crate) mod connections;
@@ -40,6 +41,7 @@ pub mod views;
 #[cfg(not(madsim))]
 pub mod wire;
 
+pub use bookmark::{Bookmark, BookmarkError};
 pub use catalog::{CatalogChange, CatalogWatch, Retention, TopicDefaults};
 pub use consumers::{ConsumerGroup, GroupMember, GroupPosition};
 pub(crate) use error::check_partition;
@@ -72,7 +74,7 @@ use crate::common::tls::Connector;
 use crate::common::wire::{cluster_client::ClusterClient, log_client::LogClient, producers_client::ProducersClient};
 use crate::common::wire::{
     AppendRequest, CloseSessionRequest, Fence, OffsetForTimeRequest, OpenSessionRequest, RaiseFenceRequest,
-    StatusRequest, StatusResponse, TailRequest, TransferLeaderRequest, TrimRequest,
+    StatusRequest, StatusResponse, TransferLeaderRequest, TrimRequest,
 };
 use bytes::Bytes;
 use channel::Channel;
@@ -212,12 +214,7 @@ impl Client {
     /// # Errors
     /// Whatever the server refuses; never *may have happened*.
     pub async fn tail(&self, topic: &str, partition: u32, stale: bool) -> Result<Tail, ClientError> {
-        let request = TailRequest { topic: topic.to_string(), partition, stale };
-        let call = |channel, request| async move { log_client(channel).tail(request).await };
-        let answer = self.ask(Some((topic, partition)), request, call).await?;
-        self.learn(topic, partition, answer.leader.as_ref());
-        let hash = Digest::from_slice(&answer.hash).unwrap_or_default();
-        Ok(Tail { start: Offset(answer.start), tail: Offset(answer.tail), hash })
+        Ok(self.tail_from((topic, partition), stale, None).await?.0)
     }
 
     /// The first offset whose log timestamp is at or after `time`; the tail if nothing is that young.

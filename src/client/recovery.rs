@@ -2,10 +2,11 @@
 
 use super::error::SERVES_NO_CLIENTS;
 use super::{Client, ClientError, STATUS_BYTES_MAX};
-use crate::common::ids::{GroupId, LogIndex};
+use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::common::wire::{self, cluster_client::ClusterClient};
 use bytes::Bytes;
 use std::future::pending;
+use std::ops::Range;
 
 /// A piece of a group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,7 +53,7 @@ impl Client {
             LogPiece::Frames { from, end } => Some(wire::IndexRange { from: from.0, end: end.0 }),
             LogPiece::Newest | LogPiece::Oldest => None,
         };
-        let request = wire::CopyLogRequest { group: group.0, oldest: piece == LogPiece::Oldest, frames };
+        let request = wire::CopyLogRequest { group: group.0, oldest: piece == LogPiece::Oldest, frames, time: false };
         let call = |channel, request| async move {
             ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).copy_log(request).await
         };
@@ -64,6 +65,17 @@ impl Client {
             }
         }
         Ok(self.ask(None, request, call).await.map_err(of_older)?.piece)
+    }
+
+    /// From the server's start until now, by the time on which most nodes' clocks agree; `None` if it is too old to say that.
+    pub(crate) async fn time_served(&self) -> Result<Option<Range<TimestampMs>>, ClientError> {
+        // An older server sends the cheapest piece instead.
+        let request = wire::CopyLogRequest { group: GroupId::CATALOG.0, oldest: true, frames: None, time: true };
+        let call = |channel, request| async move {
+            ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).copy_log(request).await
+        };
+        let wire::CopyLogResponse { time_ms, uptime_ms, .. } = self.ask(None, request, call).await.map_err(of_older)?;
+        Ok((time_ms > 0).then_some(TimestampMs(time_ms.saturating_sub(uptime_ms))..TimestampMs(time_ms)))
     }
 
     /// Plans the recovery of a partition, and carries it out if `group` is the one that an earlier plan named.

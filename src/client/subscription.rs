@@ -2,17 +2,18 @@
 //!
 //! Each partition has one reader, which resolves where to start to an offset once, counts offsets from there, and
 //! resumes at the next one it wants, whatever breaks. Offsets are dense, so a gap in an answer is a server's fault, and
-//! reported as such instead of being passed over. What was read ahead is bounded: readers wait while [`ANSWERS_AHEAD`]
+//! reported as such instead of being passed over. A reader resumes with a [`Bookmark`], so it fails instead of continuing
+//! in another history. What was read ahead is bounded: readers wait while [`ANSWERS_AHEAD`]
 //! answers wait.
 
 use super::retry::Deadline;
-use super::{check_partition, log_client, Client, ClientError, Outcome, Reason};
+use super::{check_partition, log_client, Bookmark, Client, ClientError, Outcome, Reason};
 use crate::batch::{self, Record};
 use crate::common::backoff::Backoff;
 use crate::common::ids::{Offset, TimestampMs};
 use crate::common::wire;
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -94,9 +95,11 @@ impl Chunk {
 /// Committed records of a topic, partition by partition in order, partitions merged as they come.
 #[derive(Debug)]
 pub struct Subscription {
-    answers: mpsc::Receiver<Result<Vec<Chunk>, ClientError>>,
-    ready: VecDeque<Chunk>,
+    answers: mpsc::Receiver<Result<Vec<(Chunk, Bookmark)>, ClientError>>,
+    ready: VecDeque<(Chunk, Bookmark)>,
     left: Option<u64>,
+    /// After the last chunk of each partition that was returned.
+    bookmarks: BTreeMap<u32, Bookmark>,
 }
 
 impl Subscription {
@@ -105,7 +108,30 @@ impl Subscription {
     /// # Errors
     /// If there is no such topic or partition, or no server answers.
     pub async fn open(client: &Client, topic: &str, options: SubscriptionOptions) -> Result<Subscription, ClientError> {
-        Subscription::start(client, (topic, None), options, ANSWERS_AHEAD).await
+        Subscription::resume(client, topic, options, BTreeMap::new()).await
+    }
+
+    /// Continues where an earlier subscription stopped. A partition without a bookmark starts at `options.from`.
+    ///
+    /// If a partition no longer has the records that were read before its bookmark, [`Subscription::next`] fails with
+    /// [`Reason::OffsetPastTail`]. That happens after a restore or a recovery, and in a topic that was created again.
+    ///
+    /// # Errors
+    /// As [`Subscription::open`].
+    pub async fn resume(
+        client: &Client,
+        topic: &str,
+        options: SubscriptionOptions,
+        bookmarks: BTreeMap<u32, Bookmark>,
+    ) -> Result<Subscription, ClientError> {
+        Subscription::start(client, (topic, None), (options, bookmarks), ANSWERS_AHEAD).await
+    }
+
+    /// Where to [resume](Subscription::resume) a partition: after the last of its records that [`Subscription::next`] has
+    /// returned. `None` if it has returned none, and was not resumed.
+    #[must_use]
+    pub fn bookmark(&self, partition: u32) -> Option<Bookmark> {
+        self.bookmarks.get(&partition).copied()
     }
 
     /// Reads the topic with this id alone. If it is deleted and another one gets its name while no stream is open, the
@@ -116,15 +142,16 @@ impl Subscription {
         topic: &str,
         id: &str,
         options: SubscriptionOptions,
+        bookmarks: BTreeMap<u32, Bookmark>,
     ) -> Result<Subscription, ClientError> {
-        Subscription::start(client, (topic, Some(id)), options, ANSWERS_AHEAD).await
+        Subscription::start(client, (topic, Some(id)), (options, bookmarks), ANSWERS_AHEAD).await
     }
 
     /// Reads so many answers ahead.
     pub(super) async fn start(
         client: &Client,
         (topic, id): (&str, Option<&str>),
-        options: SubscriptionOptions,
+        (options, bookmarks): (SubscriptionOptions, BTreeMap<u32, Bookmark>),
         answers_ahead: usize,
     ) -> Result<Subscription, ClientError> {
         let count = client.describe_topic(topic).await?.partitions.len() as u32;
@@ -132,21 +159,24 @@ impl Subscription {
         partitions.iter().try_for_each(|partition| check_partition(topic, *partition, count))?;
         let (out, answers) = mpsc::channel(answers_ahead);
         for partition in partitions {
+            let bookmark = bookmarks.get(&partition).copied();
+            let from = bookmark.map_or(options.from, |bookmark| ReadFrom::Offset(bookmark.offset));
             let reader = Reader {
                 client: client.clone(),
                 pinned: id.map(str::to_owned),
                 topic: topic.to_string(),
                 partition,
-                options: options.clone(),
+                options: SubscriptionOptions { from, ..options.clone() },
                 next: Offset::ZERO,
+                bookmark: bookmark.unwrap_or_default(),
                 last_epoch: None,
-                may_start_later: matches!(options.from, ReadFrom::Earliest | ReadFrom::Time(_)),
+                may_start_later: matches!(from, ReadFrom::Earliest | ReadFrom::Time(_)),
                 left: options.count_max,
                 out: out.clone(),
             };
             tokio::spawn(reader.run());
         }
-        Ok(Subscription { answers, ready: VecDeque::new(), left: options.count_max })
+        Ok(Subscription { answers, ready: VecDeque::new(), left: options.count_max, bookmarks })
     }
 
     /// The next records of some partition; `None` at the end, which a following subscription reaches only by its count.
@@ -163,11 +193,12 @@ impl Subscription {
                 Err(error) => return Some(Err(error)),
             }
         }
-        let mut chunk = self.ready.pop_front()?;
+        let (mut chunk, bookmark) = self.ready.pop_front()?;
         if let Some(left) = &mut self.left {
             chunk.count = chunk.count.min(*left);
             *left -= chunk.count;
         }
+        self.bookmarks.insert(chunk.partition, bookmark.moved(chunk.first.plus(chunk.count), bookmark.hash));
         Some(Ok(chunk))
     }
 
@@ -188,6 +219,8 @@ struct Reader {
     options: SubscriptionOptions,
     /// The first offset not yet handed on.
     next: Offset,
+    /// At `next`.
+    bookmark: Bookmark,
     /// The term of the record before it, if that was read.
     last_epoch: Option<i32>,
     /// The start was not asked for by number, and no server has answered from there yet: if it is trimmed meanwhile,
@@ -195,7 +228,7 @@ struct Reader {
     may_start_later: bool,
     /// How many more records of this partition can be wanted at all.
     left: Option<u64>,
-    out: mpsc::Sender<Result<Vec<Chunk>, ClientError>>,
+    out: mpsc::Sender<Result<Vec<(Chunk, Bookmark)>, ClientError>>,
 }
 
 impl Reader {
@@ -206,7 +239,7 @@ impl Reader {
     }
 
     async fn read_to_end(&mut self) -> Result<(), ClientError> {
-        self.next = self.start().await?;
+        self.start().await?;
         let mut handed_on = self.next;
         let mut backoff = Backoff::default();
         let mut deadline = Deadline::after(self.client.options().timeout);
@@ -223,7 +256,7 @@ impl Reader {
             }
             let trimmed = error.reason() == Some(Reason::OffsetTrimmed);
             if trimmed && self.may_start_later && backoff.tries() < 8 {
-                (self.next, self.last_epoch) = (self.start().await?, None);
+                self.start().await?;
                 handed_on = self.next;
             } else if !error.is_passing() || (!self.options.follow && deadline.passed()) {
                 return Err(error);
@@ -241,19 +274,24 @@ impl Reader {
     }
 
     /// Where to start, as an offset: from then on a reconnect can't change its meaning.
-    async fn start(&self) -> Result<Offset, ClientError> {
+    async fn start(&mut self) -> Result<(), ClientError> {
         let (topic, partition) = (self.topic.as_str(), self.partition);
-        match self.options.from {
-            ReadFrom::Offset(offset) => Ok(offset),
-            ReadFrom::Earliest => Ok(self.client.tail(topic, partition, self.options.stale).await?.start),
-            ReadFrom::Latest => Ok(self.client.tail(topic, partition, self.options.stale).await?.tail),
-            ReadFrom::Time(time) => self.client.offset_for_time(topic, partition, time).await,
+        self.next = match self.options.from {
+            ReadFrom::Offset(offset) => offset,
+            ReadFrom::Earliest => self.client.tail(topic, partition, self.options.stale).await?.start,
+            ReadFrom::Latest => self.client.tail(topic, partition, self.options.stale).await?.tail,
+            ReadFrom::Time(time) => self.client.offset_for_time(topic, partition, time).await?,
+        };
+        if self.bookmark.offset != self.next {
+            (self.bookmark, self.last_epoch) = (Bookmark::at(self.next), None);
         }
+        Ok(())
     }
 
     /// Reads one stream until it ends or breaks, or nobody listens any more.
     async fn read_from(&mut self, address: &str) -> Result<(), ClientError> {
-        let mut stream = self.open(address, (self.next, self.options.follow, self.left)).await?;
+        let mut stream = self.open(address, (self.bookmark, self.options.follow, self.left)).await?;
+        let mut is_checked = false;
         // A stream stays with the topic in which it was opened.
         if let Some(id) = &self.pinned {
             self.client.check_topic_is(&self.topic, id).await?;
@@ -268,11 +306,14 @@ impl Reader {
             self.may_start_later = false;
             self.client.learn(&self.topic, self.partition, answer.leader.as_ref());
             let mut chunks = Vec::with_capacity(answer.batches.len());
-            if let Some(first) = answer.batches.first() {
+            if let Some(checked) = answer.bookmark {
+                (self.bookmark, is_checked) = (Bookmark::from(checked).moved(self.next, checked.hash), true);
+            }
+            if let (Some(first), false) = (answer.batches.first(), is_checked) {
                 self.check_goes_on(address, &first.batch).await?;
             }
             for batch in answer.batches {
-                chunks.extend(self.take(address, batch)?);
+                chunks.extend(self.take(address, batch)?.map(|chunk| (chunk, self.bookmark)));
             }
             if !chunks.is_empty() && self.out.send(Ok(chunks)).await.is_err() {
                 return Ok(());
@@ -283,6 +324,8 @@ impl Reader {
         }
     }
 
+    /// For nodes before 0.4.0, which ignore bookmarks.
+    ///
     /// Fails if a restore or a recovery has cut the log below what was read, and it has grown again: other records lie at
     /// those offsets now. Where the terms hint at that, the last record that was read is looked at once more.
     async fn check_goes_on(&self, address: &str, batch: &[u8]) -> Result<(), ClientError> {
@@ -291,7 +334,7 @@ impl Reader {
             return Ok(());
         }
         let again = async {
-            let mut stream = self.open(address, (Offset(self.next.0 - 1), false, Some(1))).await?;
+            let mut stream = self.open(address, (Bookmark::at(Offset(self.next.0 - 1)), false, Some(1))).await?;
             self.answer(address, &mut stream).await
         };
         match again.await.map(|answer| batch::epoch_of(&answer?.batches.first()?.batch)) {
@@ -319,13 +362,14 @@ impl Reader {
     async fn open(
         &self,
         address: &str,
-        (from, follow, count_max): (Offset, bool, Option<u64>),
+        (from, follow, count_max): (Bookmark, bool, Option<u64>),
     ) -> Result<Streaming<wire::ReadResponse>, ClientError> {
         let timeout = self.client.options().attempt_timeout * 3;
         let request = wire::ReadRequest {
             topic: self.topic.clone(),
             partition: self.partition,
-            from: Some(wire::read_request::From::Offset(from.0)),
+            from: Some(wire::read_request::From::Offset(from.offset.0)),
+            bookmark: Some(from.to_wire()),
             follow,
             count_max,
             stale: self.options.stale,
@@ -356,6 +400,7 @@ impl Reader {
         let first = self.next;
         let count = (end.0 - first.0).min(self.left.unwrap_or(u64::MAX));
         self.next = first.plus(count);
+        self.bookmark = self.bookmark.moved(self.next, batch.hash);
         self.last_epoch = batch::epoch_of(&batch.batch);
         self.left = self.left.map(|left| left - count);
         let timestamp = TimestampMs(batch.timestamp_ms);

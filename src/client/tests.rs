@@ -302,7 +302,7 @@ impl Log for Fake {
                 answers.push(Err(Status::unknown("connection reset")));
                 break;
             }
-            let batches = vec![wire::ReadBatch { batch, timestamp_ms: 1 }];
+            let batches = vec![wire::ReadBatch { batch, timestamp_ms: 1, hash: 0 }];
             answers.push(Ok(wire::ReadResponse { batches, ..Default::default() }));
         }
         if answers.is_empty() {

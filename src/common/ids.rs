@@ -198,6 +198,11 @@ impl Digest {
     pub fn from_slice(bytes: &[u8]) -> Option<Digest> {
         Some(Digest(bytes.try_into().ok()?))
     }
+
+    /// Its first eight bytes, lowest first.
+    pub(crate) fn short(&self) -> u64 {
+        u64::from_le_bytes(*self.0.first_chunk().expect("a digest has thirty-two bytes"))
+    }
 }
 
 impl fmt::Display for Digest {

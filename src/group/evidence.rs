@@ -137,6 +137,11 @@ pub async fn condemned_in(disk: &dyn Disk, data_dir: &Path) -> BTreeMap<(GroupId
     condemned.map(|(place, _)| (place, verdict_path(&dir, place, kind))).collect()
 }
 
+/// The verdicts of the node whose groups are stored in this directory.
+pub(super) async fn verdicts_beside(disk: &dyn Disk, groups_dir: &Path) -> Verdicts {
+    read_verdicts(disk, &groups_dir.with_file_name(DIR)).await
+}
+
 fn verdict_path(dir: &Path, (group, generation): (GroupId, u32), kind: VerdictKind) -> PathBuf {
     dir.join(format!("{}.{}", dir_name(group, generation), kind.name()))
 }

@@ -13,6 +13,7 @@
 //! | `contacts` | what each member was told and when it was heard: who gets a heartbeat |
 //! | `elections` | when to campaign, from a seed |
 //! | [`quiescence`] | a group that nobody uses costs nothing |
+//! | `leftover` | reads the segments that a replica left, for a recovery |
 //! | `log_time` | the log's own time never goes back and never outruns ticks |
 //! | [`membership`] | learners first, one change at a time, leaders move before they leave |
 //! | [`moving`] | the steps from the members that a group has to those that it is to have |
@@ -40,6 +41,7 @@ pub mod host;
 pub mod inbound;
 pub mod jobs;
 mod leading;
+pub mod leftover;
 pub mod log_time;
 pub mod log_view;
 pub mod machine;

@@ -51,6 +51,13 @@ impl<S: StateMachine> Rebuilding<S> {
         Base { state: self.machine().snapshot(), conf_state: self.replay.conf_state.clone(), ..self.at.clone() }
     }
 
+    /// Whether the hash chain leads from the last entry to this frame.
+    #[must_use]
+    pub fn is_followed_by(&self, frame: &Frame) -> bool {
+        frame.chain
+            == batch::chain_next(self.at.chain, frame.index, frame.term, self.at.tail, batch::digest(&frame.data))
+    }
+
     /// Goes on behind a frame that was stored.
     ///
     /// # Errors
@@ -60,7 +67,7 @@ impl<S: StateMachine> Rebuilding<S> {
         if index != self.at.index.next() || term < self.at.term || timestamp < self.at.timestamp {
             return Err(format!("entry {index} does not follow entry {}", self.at.index));
         }
-        if chain != batch::chain_next(self.at.chain, index, term, self.at.tail, batch::digest(&frame.data)) {
+        if !self.is_followed_by(frame) {
             return Err(format!("entry {index} is not the one that the hash chain says"));
         }
         self.replay.apply(frame)?;

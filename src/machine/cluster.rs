@@ -2,12 +2,12 @@
 
 use super::error::{ErrorKind, MachineError};
 use super::folder::Folder;
-use super::handle::{Machine, MachineOptions};
+use super::handle::{lock, Machine, MachineOptions};
 use super::surroundings::{Setting, Surroundings, Topic};
 use super::StateMachine;
 use crate::client::{
-    self, AppendConditions, Chunk, Client, ClientError, NewTopic, Outcome, ReadFrom, Reason, Retention, Subscription,
-    SubscriptionOptions,
+    self, AppendConditions, Bookmark, Chunk, Client, ClientError, NewTopic, Outcome, ReadFrom, Reason, Retention,
+    Subscription, SubscriptionOptions,
 };
 use crate::common::clock::Clock;
 use crate::common::ids::{Offset, TimestampMs};
@@ -17,7 +17,7 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt, TryFutureExt};
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -108,6 +108,8 @@ pub(crate) struct Cluster {
     setting: Setting,
     folder: Option<Arc<Folder>>,
     began: Instant,
+    /// The first offset of the chunk that was last read from the log, and the bookmark after it.
+    last_read: Mutex<Option<(Offset, Bookmark)>>,
 }
 
 impl Cluster {
@@ -121,7 +123,14 @@ impl Cluster {
             timeout: client.options().timeout,
         };
         let names = [log.name.clone(), snapshots_of(&log.name)];
-        Cluster { client: client.clone(), names, setting, folder: None, began: Instant::now() }
+        Cluster {
+            client: client.clone(),
+            names,
+            setting,
+            folder: None,
+            began: Instant::now(),
+            last_read: Mutex::default(),
+        }
     }
 
     fn name(&self, topic: Topic) -> &str {
@@ -151,24 +160,33 @@ impl Surroundings for Cluster {
     }
 
     fn span(&self, topic: Topic) -> BoxFuture<'_, Result<Range<Offset>, ClientError>> {
-        self.client.tail(self.name(topic), 0, false).map_ok(|span| span.start..span.tail).boxed()
+        // A query must not be answered from a state that the log no longer leads to.
+        let bookmark = lock(&self.last_read).filter(|_| topic == Topic::Log).map(|(_, bookmark)| bookmark);
+        self.client.tail_from((self.name(topic), 0), false, bookmark).map_ok(|(span, _)| span.start..span.tail).boxed()
     }
 
     fn follow(&self, topic: Topic, from: Offset) -> BoxStream<'_, Result<Chunk, ClientError>> {
+        let known = lock(&self.last_read).filter(|(first, after)| *first < from && from <= after.offset);
+        let bookmarks = known.map(|(_, after)| (0, after.moved(from, after.hash))).into_iter().collect();
         let (partitions, from) = (Some(vec![0]), ReadFrom::Offset(from));
         let options =
             SubscriptionOptions { partitions, from, follow: true, silence: SILENCE, ..SubscriptionOptions::default() };
-        let chunks = |records| {
-            stream::unfold(records, |mut records: Subscription| async { Some((records.next().await?, records)) })
+        let next = move |mut records: Subscription| async move {
+            let next = records.next().await?;
+            if let (Ok(chunk), Topic::Log) = (&next, topic) {
+                *lock(&self.last_read) = records.bookmark(0).map(|after| (chunk.first, after));
+            }
+            Some((next, records))
         };
         // A snapshot names its log by itself.
         let opened = match topic {
             Topic::Log => {
-                Subscription::open_pinned(&self.client, self.name(topic), &self.setting.topic_id, options).boxed()
+                Subscription::open_pinned(&self.client, self.name(topic), &self.setting.topic_id, options, bookmarks)
+                    .boxed()
             }
             Topic::Snapshots => Subscription::open(&self.client, self.name(topic), options).boxed(),
         };
-        opened.map_ok(chunks).try_flatten_stream().boxed()
+        opened.map_ok(move |records| stream::unfold(records, next)).try_flatten_stream().boxed()
     }
 
     fn trim(&self, topic: Topic, offset: Offset) -> BoxFuture<'_, Result<(), ClientError>> {

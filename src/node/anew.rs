@@ -10,10 +10,11 @@
 
 use super::identity::{DataDir, IdentityError};
 use super::joining::{ask_once, JoinOptions};
-use super::NodeError;
+use super::{dismissal, NodeError};
 use crate::client::NodeMark;
 use crate::common::ids::{GroupId, Incarnation, NodeId};
 use crate::server::router::Router;
+use crate::storage::disk::Disk;
 use slog::{info, warn, Logger};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -77,17 +78,21 @@ pub(super) fn tell(dir: &DataDir, damage: &str, log: &Logger) {
 /// [`Place::given_away`] asks again.
 ///
 /// # Errors
-/// Those of the disk.
+/// If another directory has its place; those of the disk.
 pub(super) async fn is_still_ours(
+    disk: &dyn Disk,
     dir: &mut DataDir,
     options: &JoinOptions,
     log: &Logger,
-) -> Result<bool, IdentityError> {
+) -> Result<bool, NodeError> {
     let Some(next) = dir.next() else { return Ok(true) };
     match known_as(dir.node(), options.servers.clone(), options, ASKED_AT_START).await {
         Some(now) if now == next => {
             dir.begin_anew(next).await?;
             Ok(false)
+        }
+        Some(now) if now != dir.incarnation() => {
+            Err(dismissal::give_up(disk, dir, format!("node {} has another data directory now", dir.node())).await)
         }
         Some(_) => {
             info!(log, "what this node has stored is whole again, and its place is still its own");

@@ -26,12 +26,21 @@ pub enum NodeError {
          `balsa rights off`, then tls_nodes = \"also\" on all nodes, then \"off\""
     )]
     TlsGivenUp,
-    /// A recovery went on without this directory.
+    /// A recovery went on without this directory, or another one has its place.
     #[error(
         "this directory was given up: {0}. What it holds must never be served again; start the node with an empty one, to \
          join that cluster"
     )]
     GivenUp(String),
+    /// The journal is marked as rolled back.
+    #[error(
+        "this directory holds less than the node has acknowledged, as an older or a second copy does: {0}. If most nodes went \
+         back, see `balsa recover`"
+    )]
+    RolledBack(String),
+    /// A peer has just said so, and the journal is marked. The next start treats it as damaged.
+    #[error("this directory holds less than the node has acknowledged: {0}; start the node again, and it is rebuilt")]
+    MustRestart(String),
     /// A request of the days when its journal could not be read was granted late.
     #[error(
         "the cluster has given this node the new place that it asked for while its files were damaged; start it again: it \
@@ -63,7 +72,9 @@ impl NodeError {
             NodeError::Identity(error) => error.is_damage(),
             NodeError::Journal(error) => error.is_corruption(),
             NodeError::Driver(error) => error.is_corruption(),
+            NodeError::RolledBack(_) => true,
             NodeError::Tls(_)
+            | NodeError::MustRestart(_)
             | NodeError::TlsGivenUp
             | NodeError::GivenUp(_)
             | NodeError::BeginsAnew

@@ -8,12 +8,14 @@
 mod anew;
 pub mod backup;
 pub mod config;
+mod dismissal;
 mod duties;
 mod error;
 pub mod founding;
 pub mod identity;
 pub mod joining;
 pub mod recovery;
+mod rollback;
 mod tombstones;
 #[cfg(not(madsim))]
 pub mod verify;
@@ -44,7 +46,7 @@ use crate::state::catalog::{Bootstrap, NodeRegistration, TopicDefaults};
 use crate::state::Machine;
 use crate::storage::disk::Disk;
 use crate::storage::journal::{self, Journal, JournalHandle, JournalIdentity, JournalOptions, Recovered};
-use crate::storage::segments::{Segments, SegmentsOptions};
+use crate::storage::segments::SegmentsOptions;
 use config::NodeConfig;
 use duties::{enforce_from_start, first_base, Duties, Founder, Leftovers, Reconciler, Successions};
 use founding::{found, introduction, FoundingError, FoundingOptions};
@@ -53,6 +55,7 @@ use joining::{join, JoinError, JoinOptions};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use recovery::{given_up, Copier, CopySizes};
+use rollback::SequencesFile;
 use slog::{info, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -132,18 +135,13 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
     tokio::pin!(shutdown);
-    let (disk, dir) = (world.disk.clone(), config.data_dir.clone());
-    if let Some(reason) = given_up::reason(&*disk, &dir).await {
+    if let Some(reason) = given_up::reason(&*world.disk, &config.data_dir).await {
         return Err(NodeError::GivenUp(reason));
     }
     let Some(mut node) = start(config, world, log, shutdown.as_mut()).await? else { return Ok(()) };
     // The server at the nodes' port holds the service, which holds the links: they would outlive a node that failed.
     let _links = node.peers.cut_on_drop();
-    let served = node.serve(shutdown).await;
-    if let Err(NodeError::GivenUp(reason)) = &served {
-        let _ = given_up::write(&*disk, &dir, reason).await; // if not, it is told again at its next start
-    }
-    served?;
+    node.serve(shutdown).await?;
     node.stop().await
 }
 
@@ -160,6 +158,8 @@ struct Node {
     failed: Ended,
     peers: Peers,
     journal: JournalHandle,
+    sequences: SequencesFile,
+    disk: Arc<dyn Disk>,
     /// Ends the streams of clients.
     stopping: watch::Sender<bool>,
     log: Logger,
@@ -171,7 +171,9 @@ impl Node {
     /// Returns when the node has failed or is to stop. Its duties end then.
     async fn serve(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
         let serving = async {
-            self.peers.first_word().await;
+            if self.peers.first_word().await.is_some() {
+                return std::future::pending().await; // `left` ends the node
+            }
             self.service.recall_access(self.joined).await;
             if self.needs_rights && !self.service.rights_are_on(Kind::Cluster) {
                 warn!(self.log, "rights are off: whoever reaches this node by TLS may do everything";
@@ -184,18 +186,20 @@ impl Node {
             biased;
             failure = &mut self.failed => Err(failure.into()),
             failure = serving => Err(failure.into()),
-            () = self.peers.left() => match self.peers.given_up() {
-                Some(reason) => Err(NodeError::GivenUp(reason.to_owned())),
-                None => {
+            () = self.peers.left() => {
+                if self.peers.dismissal().is_none() {
                     info!(self.log, "the cluster has removed this node: it ends, and its directory can go");
-                    Ok(())
                 }
-            },
+                Ok(())
+            }
+            never = self.sequences.keep_saved() => match never {},
             ended = self.place.given_away() => Err(ended),
             () = shutdown => Ok(()),
         };
         self.duties.end();
-        ended
+        let Some(dismissal) = self.peers.dismissal() else { return ended };
+        drop(self.peers.cut_on_drop()); // no vote may leave while the disk is written
+        Err(dismissal::record(&*self.disk, &*self.place.dir.lock().await, dismissal).await)
     }
 
     async fn stop(mut self) -> Result<(), NodeError> {
@@ -210,7 +214,8 @@ impl Node {
         self.clients.stop().await;
         self.peers.shutdown().await;
         // A disk that hangs must not hold up the stop: nothing that is not synced was promised.
-        let _ = tokio::time::timeout(JOURNAL_CLOSE_TIMEOUT, self.journal.close()).await;
+        let closed = futures::future::join(self.journal.close(), self.sequences.save());
+        let _ = tokio::time::timeout(JOURNAL_CLOSE_TIMEOUT, closed).await;
         info!(self.log, "stopped");
         Ok(())
     }
@@ -246,7 +251,7 @@ async fn start(
 
     let (groups_dir, segments) = (stored.options.groups_dir.clone(), stored.options.segments);
     let hosts_catalog = stored.recovered.groups.contains_key(&GroupId::CATALOG);
-    let Groups { driver, mut failed, peers, journal, elected, left } =
+    let Groups { driver, mut failed, peers, journal, sequences, elected, left, damaged } =
         starting.start_groups(peer_server, &dir, &genesis, stored, &metrics).await?;
 
     let catalog_replica = joined.map_or(ReplicaId::founding(node), |joined| joined.replica);
@@ -264,12 +269,13 @@ async fn start(
     let (segment_bytes, index_stride_bytes) = (segments.segment_bytes, segments.index_stride_bytes);
     let copier =
         Copier::new(world.disk.clone(), CopySizes { segment_bytes, index_stride_bytes, ..CopySizes::default() });
-    let (clock, turns) = (world.clock.clone(), Founder::turns());
-    let founder = Founder { router: router.clone(), copier, groups_dir, segments, clock, log: log.clone(), turns };
+    let founder =
+        Founder { router: router.clone(), copier, groups_dir, segments, log: log.clone(), turns: Founder::turns() };
     let reconciler = Reconciler {
         router: router.clone(),
         successions: Successions::new(founder),
         left,
+        damaged,
         leaving: BTreeMap::new(),
         omitted: Default::default(),
         me: registration(&config, node, incarnation),
@@ -297,6 +303,8 @@ async fn start(
         failed,
         peers,
         journal,
+        sequences,
+        disk: world.disk.clone(),
         stopping,
         log,
         place,
@@ -319,6 +327,9 @@ struct Groups {
     journal: JournalHandle,
     elected: mpsc::UnboundedReceiver<Leadership>,
     left: Leftovers,
+    sequences: SequencesFile,
+    /// The replicas that could not be opened.
+    damaged: BTreeMap<GroupId, ReplicaId>,
 }
 
 impl Starting<'_> {
@@ -355,7 +366,7 @@ impl Starting<'_> {
                 }
                 opened => {
                     let opened = opened?;
-                    if anew::is_still_ours(dir, &self.join_options(dir, tls), log).await? {
+                    if anew::is_still_ours(&*self.world.disk, dir, &self.join_options(dir, tls), log).await? {
                         return Ok(Some((genesis, opened)));
                     }
                 }
@@ -386,8 +397,15 @@ impl Starting<'_> {
             (0..world.loops.max(1)).map(|_| mpsc::channel(PEER_EVENTS_QUEUED_MAX)).unzip();
         let events = Events::new(events, driver::loop_of);
         let (address, peers) = (config.me.peer.clone(), founders(genesis, config));
-        let known = PeersOptions { me, address, peers, seed: random.next_u64(), log: log.clone() };
+        let synced = journal.synced_sequence();
+        let sequences = SequencesFile::open(world.disk.clone(), &dir.journal_path(), me.boot, synced).await;
+        let (seed, own) = (random.next_u64(), sequences.sequences.clone());
+        let known = PeersOptions { me, address, peers, seed, sequences: own, log: log.clone() };
         let peers = Peers::start(peer_server, known, events);
+        // Before any replica runs: a directory that is dismissed must not vote.
+        if let Some(dismissal) = peers.first_word().await {
+            return Err(dismissal::record(&*world.disk, dir, dismissal).await);
+        }
         let loops: Vec<LoopConnections> = journal::spawn(
             journal,
             peer_events.len(),
@@ -410,12 +428,16 @@ impl Starting<'_> {
             led,
             observer: world.observer.clone(),
         };
-        let left =
+        let mut left =
             Leftovers::of(world.disk.clone(), options.groups_dir.clone(), options.segments, &recovered, log).await;
-        let count = recovered.groups.len();
+        if rollback::reason(&*world.disk, &dir.former_journal_path()).await.is_some() {
+            left.distrust();
+        }
+        let replica = |group: &GroupId| (*group, ReplicaId::new(dir.node(), recovered.groups[group].generation));
+        let (count, damaged) = (segments.intact.len(), segments.damaged.keys().map(replica).collect());
         let (driver, failed) = driver::start::<Machine>(options, connections, recovered, segments, log.clone()).await?;
         info!(log, "replicas are up"; "ms" => begun.elapsed().as_millis() as u64, "replicas" => count);
-        Ok(Groups { driver, failed, peers, journal, elected, left })
+        Ok(Groups { driver, failed, peers, journal, sequences, elected, left, damaged })
     }
 
     /// Finds out which cluster this node belongs to, and has its directory keep that: it founds one together with others,
@@ -463,10 +485,14 @@ impl Starting<'_> {
 
     /// Opens all that this directory holds of the groups' logs.
     async fn open_stored(&mut self, dir: &mut DataDir, log: &Logger) -> Result<Stored, NodeError> {
+        if let Some(reason) = rollback::reason(&*self.world.disk, &dir.journal_path()).await {
+            return Err(NodeError::RolledBack(reason));
+        }
         let (mut journal, mut recovered) = open_journal(dir, self.world, log).await?;
         tombstones::forget(&mut journal, &mut recovered);
         let (options, begun) = (self.host_options(dir, &journal), Instant::now());
-        let segments = driver::open::<Machine>(&self.world.disk, &options, &recovered, log).await?;
+        // Only from the level at which a node asks first does the catalog know when a replica is gone for good.
+        let segments = driver::open::<Machine>(&self.world.disk, &options, &recovered, dir.asks_first(), log).await?;
         Ok(Stored { journal, recovered, options, segments, begun })
     }
 
@@ -548,7 +574,7 @@ struct Stored {
     journal: Journal,
     recovered: Recovered,
     options: HostOptions,
-    segments: BTreeMap<GroupId, Segments>,
+    segments: driver::Opened,
     /// When the segments began to be opened.
     begun: Instant,
 }

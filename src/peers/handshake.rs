@@ -46,6 +46,7 @@ impl PeerIdentity {
             address: String::new(),
             joined: self.joined.0,
             level: self.level.0,
+            runs: Vec::new(),
         }
     }
 }

@@ -13,8 +13,9 @@
 use super::directory::{Peer, Whereabouts};
 use super::handshake::{check_caller, misattributed, HandshakeError, Speaker};
 use super::outbox::weight_of;
+use super::sequences::Accepted;
 use super::wire::{self, link_frame::Frame, link_reply::Reply};
-use super::{closed, is_address, PeerAddress, PeerEvent, Shared, GREETING_TIMEOUT};
+use super::{closed, is_address, Dismissal, PeerAddress, PeerEvent, Shared, GREETING_TIMEOUT};
 use crate::common::ids::TimestampMs;
 use crate::common::level::Level;
 use crate::common::limits;
@@ -48,6 +49,8 @@ pub(super) fn rejection(shared: &Shared, error: &HandshakeError) -> Status {
     shared.log_rejection(&reason);
     match error {
         HandshakeError::Unknown { .. } => Status::not_found(reason),
+        // It knows the cluster's id, so it had this place once.
+        HandshakeError::Incarnation { node, .. } => Dismissal::replaced(*node).to_wire(),
         _ => Status::failed_precondition(reason),
     }
 }
@@ -59,14 +62,23 @@ pub(super) async fn first<T: Send + 'static>(frames: &mut Streaming<T>) -> Resul
 }
 
 /// Who calls, if it may.
-pub(super) fn caller(shared: &Arc<Shared>, hello: Option<wire::Hello>) -> Result<(Arc<Peer>, Speaker), Status> {
-    if let Some(reason) = hello.as_ref().and_then(|hello| shared.given_up.refusal(hello, &shared.me)) {
-        shared.log_rejection(&reason);
-        return Err(Status::not_found(reason)); // programs of all versions end on that
+pub(super) fn caller(
+    shared: &Arc<Shared>,
+    hello: Option<wire::Hello>,
+) -> Result<(Arc<Peer>, Speaker, Accepted), Status> {
+    if let Some(dismissal) = hello.as_ref().and_then(|hello| shared.dismissals.given_up(hello, &shared.me)) {
+        let refusal = dismissal.to_wire();
+        shared.log_rejection(refusal.message());
+        return Err(refusal);
     }
+    let runs = hello.as_ref().map(|hello| hello.runs.clone()).unwrap_or_default();
     let address = hello.as_ref().map(|hello| hello.address.clone()).filter(|address| is_address(address));
     let checked = check_caller(&shared.me, hello, |node| shared.directory.known(node));
     let speaker = checked.map_err(|error| rejection(shared, &error))?;
+    let accepted = shared.sequences.accept((speaker.node, speaker.incarnation), &runs).map_err(|error| {
+        shared.log_rejection(&format!("node {} holds less than it has acknowledged: {error}", speaker.node));
+        Dismissal::rolled_back(shared.me.node_id, error).to_wire()
+    })?;
     let peer = match &address {
         Some(address) if speaker.joined > shared.directory.revision() => {
             let (incarnation, address) = (Some(speaker.incarnation), address.clone());
@@ -86,7 +98,7 @@ pub(super) fn caller(shared: &Arc<Shared>, hello: Option<wire::Hello>) -> Result
     if !peer.is_up() {
         peer.dial_now.notify_one();
     }
-    Ok((peer, speaker))
+    Ok((peer, speaker, accepted))
 }
 
 /// Serves one incoming link.
@@ -99,13 +111,14 @@ pub(super) async fn accept(
         Some(Frame::Hello(hello)) => Some(hello),
         _ => None,
     };
-    let (peer, speaker) = caller(&shared, hello)?;
+    let (peer, speaker, accepted) = caller(&shared, hello)?;
     drop(greeting);
     let (replies, outgoing) = mpsc::channel(4);
     let hello = wire::LinkReply { reply: Some(Reply::Hello(shared.hello(peer.node))) };
     replies.try_send(Ok(hello)).expect("the channel is new");
     let (taken, unacknowledged, unacknowledged_bytes) = (0, 0, 0);
-    let inbound = Inbound { shared, peer, speaker, frames, replies, taken, unacknowledged, unacknowledged_bytes };
+    let inbound =
+        Inbound { shared, peer, speaker, accepted, frames, replies, taken, unacknowledged, unacknowledged_bytes };
     tokio::spawn(inbound.run());
     Ok(ReceiverStream::new(outgoing))
 }
@@ -115,6 +128,7 @@ struct Inbound {
     peer: Arc<Peer>,
     /// Who was let in.
     speaker: Speaker,
+    accepted: Accepted,
     frames: Streaming<wire::LinkFrame>,
     replies: mpsc::Sender<Result<wire::LinkReply, Status>>,
     taken: u64,
@@ -185,6 +199,9 @@ impl Inbound {
             let _ = self.replies.try_send(Err(Status::invalid_argument(&wrong)));
             return Err(wrong);
         }
+        let heard =
+            self.shared.sequences.hear((self.peer.node, self.speaker.incarnation), self.accepted, batch.sequence);
+        heard.map_err(|error| error.to_string())?; // its next greeting is refused
         let bytes = weight_of(&batch.messages);
         part_small(&mut batch.messages);
         let event = PeerEvent::Messages {

@@ -13,6 +13,7 @@
 use super::directory::{Peer, Whereabouts};
 use super::handshake::{check_answerer, HandshakeError};
 use super::outbox::Outbox;
+use super::sequences::RolledBack;
 use super::wire::{self, link_frame::Frame, link_reply::Reply, GroupMessage};
 use super::{closed, connect, PeerEvent, Shared, Stage, GREETING_TIMEOUT};
 use crate::common::backoff::Backoff;
@@ -115,6 +116,8 @@ enum ConnectError {
     Refused { address: String, reason: String },
     #[error("we refuse {address}")]
     Handshake { address: String, source: HandshakeError },
+    #[error("the node at {address} holds less than it has acknowledged")]
+    RolledBack { address: String, source: RolledBack },
 }
 
 fn nobody_listens(error: &(dyn std::error::Error + 'static)) -> bool {
@@ -242,8 +245,8 @@ impl Link {
             let (address, reason) = (address(), status.message().to_owned());
             match status.code() {
                 // Numbers are never given again: whom one node does not know any more, nobody will.
-                tonic::Code::NotFound => {
-                    self.shared.given_up.hear(&reason);
+                tonic::Code::NotFound | tonic::Code::DataLoss => {
+                    self.shared.dismissals.hear(&status);
                     self.shared.left.send_replace(true);
                     ConnectError::Refused { address, reason }
                 }
@@ -261,10 +264,12 @@ impl Link {
             Some(Reply::Hello(hello)) => Some(hello),
             _ => None,
         };
-        let as_of = self.shared.directory.revision();
+        let (as_of, runs) = (self.shared.directory.revision(), hello.as_ref().map(|hello| hello.runs.clone()));
         let speaker = check_answerer(&self.shared.me, hello, self.peer.node, incarnation, as_of)
             .and_then(|speaker| self.peer.known.borrow().hold_level(speaker.node, speaker.level).map(|()| speaker))
             .map_err(|source| ConnectError::Handshake { address: address(), source })?;
+        let accepted = self.shared.sequences.accept((speaker.node, speaker.incarnation), &runs.unwrap_or_default());
+        accepted.map_err(|source| ConnectError::RolledBack { address: address(), source })?;
         let (boot, level) = (speaker.boot, speaker.level);
         Ok(Connection { frames, replies, boot, address: at.into(), incarnation, level })
     }
@@ -370,6 +375,7 @@ impl Link {
             clock_ms: report.clock_ms.load(Ordering::Relaxed),
             free_bytes: free_bytes.load(Ordering::Relaxed).saturating_add(spare_bytes.load(Ordering::Relaxed)),
             reserve_reached: report.reserve_reached.load(Ordering::Relaxed),
+            sequence: self.shared.sequences.report(),
         };
         (wire::LinkFrame { frame: Some(Frame::Batch(batch)) }, bytes)
     }

@@ -28,7 +28,7 @@ use crate::common::tls::Connector;
 use crate::common::watch;
 use bytes::Bytes;
 use directory::{Directory, Peer};
-use given_up::GivenUp;
+use dismissal::Dismissals;
 use slog::{debug, warn, Logger};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -38,26 +38,29 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 
 mod directory;
+mod dismissal;
 mod events;
 mod fetch;
 mod forward;
 mod forwarded;
-mod given_up;
 pub mod handshake;
 mod inbound;
 mod introduce;
 mod link;
 mod outbox;
+mod sequences;
 mod server;
 #[cfg(test)]
 pub(crate) mod stub;
 
+pub use dismissal::Dismissal;
 pub use events::{Events, PeerEvent};
 pub use fetch::{Asked, Piece};
 pub use forward::{ForwardError, NotSent};
 pub use forwarded::{Forwarded, Responder};
 pub use handshake::{HandshakeError, PeerIdentity};
 pub use introduce::{introduce, Founder, IntroduceError, Introduction};
+pub use sequences::Sequences;
 pub use server::{BindError, LinksService, PeerServer};
 
 /// Messages between nodes, generated from `proto/balsa/peers/peers.proto`.
@@ -100,6 +103,7 @@ pub struct PeersOptions {
     pub peers: BTreeMap<NodeId, PeerAddress>,
     /// Seed of the jitter between attempts to reconnect.
     pub seed: u64,
+    pub sequences: Arc<Sequences>,
     pub log: Logger,
 }
 
@@ -154,7 +158,8 @@ struct Shared {
     links: Mutex<Vec<JoinHandle<()>>>,
     /// Another node said that the cluster does not know this one any more.
     left: watch::Sender<bool>,
-    given_up: GivenUp,
+    dismissals: Dismissals,
+    sequences: Arc<Sequences>,
 }
 
 /// Ends everything when the last handle goes.
@@ -177,7 +182,7 @@ impl Peers {
     /// Must be called inside the runtime.
     #[must_use]
     pub fn start(peer_server: PeerServer, options: PeersOptions, events: impl Into<Events>) -> Peers {
-        let PeersOptions { me, address, peers, seed, log } = options;
+        let PeersOptions { me, address, peers, seed, sequences, log } = options;
         let (stage_sender, stage) = watch::channel(Stage::Running);
         let (events, (directory, report, rejections, links)) = (events.into(), Default::default());
         let configured = peers.iter().map(|(node, peer)| (*node, peer.address.clone())).collect();
@@ -196,7 +201,8 @@ impl Peers {
             rejections,
             links,
             left,
-            given_up: GivenUp::default(),
+            dismissals: Dismissals::default(),
+            sequences,
         };
         let shared = Arc::new(shared);
         let started = Peers { shared: shared.clone(), life: Arc::new(Life { stage: stage_sender, peer_server }) };
@@ -306,7 +312,7 @@ impl Peers {
         Some((address, Level(peer.level.load(Ordering::Relaxed))))
     }
 
-    /// Completes when the cluster has removed this node.
+    /// Completes when the cluster has removed this node, or a peer has [dismissed](Peers::dismissal) it.
     pub async fn left(&self) {
         let _ = self.shared.left.subscribe().wait_for(|left| *left).await;
     }
@@ -368,7 +374,7 @@ impl Shared {
 
     /// The first frame of a stream to or from `to`.
     fn hello(&self, to: NodeId) -> wire::Hello {
-        wire::Hello { address: self.address.clone(), ..self.me.hello(to) }
+        wire::Hello { address: self.address.clone(), runs: self.sequences.runs(), ..self.me.hello(to) }
     }
 
     /// Logs why somebody was refused; a reason that was among the last only for those who debug.

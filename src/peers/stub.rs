@@ -27,7 +27,11 @@ impl Peers {
             Ok(())
         });
         let (address, peers) = Default::default();
-        let peers = Peers::start(server, PeersOptions { me, address, peers, seed: 0, log: silent_logger() }, events);
+        let peers = Peers::start(
+            server,
+            PeersOptions { me, address, peers, seed: 0, sequences: Default::default(), log: silent_logger() },
+            events,
+        );
         peers.shutdown().await;
         peers
     }
@@ -53,7 +57,7 @@ impl Peers {
     #[must_use]
     pub fn has_given_up(&self, node: u32) -> bool {
         let me = &self.shared.me;
-        self.shared.given_up.refusal(&PeerIdentity::founder(node).hello(me.node_id), me).is_some()
+        self.shared.dismissals.given_up(&PeerIdentity::founder(node).hello(me.node_id), me).is_some()
     }
 
     pub fn set_cluster_level(&self, level: Level) {

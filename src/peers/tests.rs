@@ -113,11 +113,12 @@ async fn a_directory_or_cluster_that_was_given_up_is_told_so_and_never_serves() 
         assert_eq!(refused.code(), Code::NotFound);
 
         let theirs = Peers::closed(PeerIdentity::founder(3), mpsc::channel::<PeerEvent>(1).0).await;
-        theirs.shared.given_up.hear("node 3 is not a node of this cluster");
-        assert_eq!((theirs.given_up(), theirs.first_word().now_or_never()), (None, Some(())));
-        theirs.shared.given_up.hear(refused.message());
-        assert!(theirs.given_up().is_some_and(|why| why.contains("was recovered without this directory of node")));
-        assert_eq!(theirs.first_word().now_or_never(), None);
+        theirs.shared.dismissals.hear(&tonic::Status::not_found("node 3 is not a node of this cluster"));
+        assert_eq!(theirs.first_word().await, None);
+        theirs.shared.dismissals.hear(&refused);
+        assert!(
+            matches!(theirs.first_word().await, Some(Dismissal::GivenUp(why)) if why.contains("was recovered without"))
+        );
     }
 }
 
@@ -238,7 +239,7 @@ async fn a_node_that_starts_waits_for_a_first_word_with_each_peer() {
     tried(2);
     assert_eq!((&mut first_word).now_or_never(), None);
     tried(3);
-    assert_eq!(first_word.now_or_never(), Some(()));
+    assert_eq!(first_word.now_or_never(), Some(None));
 }
 
 #[tokio::test]
@@ -357,7 +358,7 @@ async fn the_first_level_is_one_and_a_catalog_of_the_same_revision_still_counts(
 async fn the_nodes_of_the_configuration_are_peers_from_the_start_and_stay_known_at_those_addresses() {
     let (me, log) = (PeerIdentity::founder(1), crate::common::telemetry::silent_logger());
     let peers = [1, 2].map(|node| (NodeId(node), at(node as u8, by_hand::NO_URL))).into();
-    let options = PeersOptions { me, address: "here".into(), peers, seed: 0, log };
+    let options = PeersOptions { me, address: "here".into(), peers, seed: 0, sequences: Default::default(), log };
     let peers = Peers::start(PeerServer::in_memory(), options, mpsc::channel::<PeerEvent>(1).0);
     assert_eq!((known(&peers), peers.cluster_level(), peers.left().now_or_never()), (vec![2], None, None));
     peers.set_peers([(TWO, at(2, "no other url"))].into(), Revision(1));

@@ -28,6 +28,8 @@ pub struct Ending {
     pub lacking: Range<Offset>,
     /// The consumer groups that had read further.
     pub set_back: Vec<SetBack>,
+    /// The damage in a backup because of which the log ends here.
+    pub damage: Option<String>,
 }
 
 impl Ending {
@@ -36,19 +38,19 @@ impl Ending {
     pub fn of_nothing(partition: &CatalogPartition) -> Ending {
         let (topic, lacking) = (partition.topic_name.clone(), Offset::ZERO..Offset::ZERO);
         let (partition, tail, agreed) = (partition.number, Offset::ZERO, Offset::ZERO);
-        Ending { topic, partition, tail, agreed, time: None, lacking, set_back: Vec::new() }
+        Ending { topic, partition, tail, agreed, time: None, lacking, set_back: Vec::new(), damage: None }
     }
 
     /// Whether something is lost for certain.
     #[must_use]
     pub fn is_loss(&self) -> bool {
-        self.time.is_none() || !self.lacking.is_empty() || !self.set_back.is_empty()
+        self.time.is_none() || !self.lacking.is_empty() || !self.set_back.is_empty() || self.damage.is_some()
     }
 }
 
 impl fmt::Display for Ending {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Ending { topic, partition, tail, agreed, time, lacking, set_back } = self;
+        let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage } = self;
         let when = |time: TimestampMs| match time {
             TimestampMs::ZERO => String::new(),
             time => format!(", of {}", utc_text(time)),
@@ -70,6 +72,9 @@ impl fmt::Display for Ending {
         }
         if !lacking.is_empty() {
             write!(f, "; it lacks offsets {} to {}", lacking.start, lacking.end.0 - 1)?;
+        }
+        if let Some(damage) = damage {
+            write!(f, "; the backup had more, but is damaged ({damage})")?;
         }
         for SetBack { group, was, .. } in set_back.iter().take(GROUPS_NAMED_MAX) {
             write!(f, "; consumer group {group:?} had read to {was}, and is set back")?;

@@ -40,12 +40,12 @@ pub enum MachineView {
 }
 
 impl Machine {
-    /// The snapshot in a new partition's first base. Keys have to know how often they were made again.
+    /// The snapshot in a new partition's first base. Keys begin above `keys_floor`, see [`Catalog::keys_floor`].
     #[must_use]
-    pub fn initial_partition(group: GroupId, kind: TopicKind, again: u16) -> Bytes {
+    pub fn initial_partition(group: GroupId, kind: TopicKind, keys_floor: u64) -> Bytes {
         let machine = match kind {
             TopicKind::Records => Machine::Partition(PartitionMachine::new(PartitionSettings::new(group))),
-            TopicKind::Keys => Machine::Keys(Keys::made_again(again).into()),
+            TopicKind::Keys => Machine::Keys(Keys::above(keys_floor).into()),
             TopicKind::Consumers => Machine::Consumers(ConsumersMachine::default()),
         };
         machine.snapshot()

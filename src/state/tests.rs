@@ -137,7 +137,7 @@ fn a_count_is_held_against_its_limit_and_the_bytes_that_are_left() {
 
 fn whole(topic: &str, partition: u32) -> Ending {
     let (tail, time, lacking) = (Offset(9), Some(TimestampMs::ZERO), Offset(0)..Offset(0));
-    Ending { topic: topic.into(), partition, tail, agreed: tail, time, lacking, set_back: Vec::new() }
+    Ending { topic: topic.into(), partition, tail, agreed: tail, time, lacking, set_back: Vec::new(), damage: None }
 }
 
 #[test]
@@ -208,7 +208,7 @@ fn only_a_partition_has_readers_and_notes_jumps_and_each_view_is_of_its_own_kind
             (number == 0, jump, false)
         );
     }
-    let made_again = Machine::restore(&Machine::initial_partition(GroupId(1), TopicKind::Keys, 3)).unwrap();
+    let made_again = Machine::restore(&Machine::initial_partition(GroupId(1), TopicKind::Keys, 3 << 44)).unwrap();
     assert_eq!(made_again.view().keys().unwrap().revision(), 1 + (3 << 44));
 }
 

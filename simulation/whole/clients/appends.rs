@@ -175,7 +175,12 @@ impl Client {
 
     /// A tail as some node knows it: no log ends before it.
     async fn known_tail(&mut self, log: &Log, node: u32) -> Option<u64> {
-        let tail = fields::sent(wire::TailRequest { topic: log.topic.clone(), partition: log.partition, stale: true });
+        let tail = fields::sent(wire::TailRequest {
+            topic: log.topic.clone(),
+            partition: log.partition,
+            stale: true,
+            bookmark: None,
+        });
         let answer = timeout(self.wait_max(), stubs::log(node).tail(tail)).await;
         Some(answer.ok()?.ok()?.into_inner().tail)
     }

@@ -212,7 +212,8 @@ async fn look_at_logs(client: &mut Client) {
     let mut cluster = stubs::cluster(node);
     let from = client.rng.gen_range(0..200);
     let frames = client.rng.gen_bool(0.5).then(|| wire::IndexRange { from, end: client.rng.gen_range(0..400) });
-    let copy = wire::CopyLogRequest { group: log.group, oldest: client.rng.gen(), frames };
+    let copy =
+        wire::CopyLogRequest { group: log.group, oldest: client.rng.gen(), frames, time: client.rng.gen_bool(0.2) };
     let _ = ask(client, cluster.copy_log(sent(copy))).await;
     let measure = wire::MeasureReplicasRequest { with_consumers: client.rng.gen() };
     let _ = ask(client, cluster.measure_replicas(sent(measure))).await;
@@ -228,12 +229,39 @@ async fn look_at_logs(client: &mut Client) {
     }
 }
 
+/// Gets a bookmark from one node, and resumes with it at others. No fault but a disaster changes a log's history.
+async fn resume(client: &mut Client) {
+    let (Log { topic, partition, .. }, nodes) = (client.log(), [(); 3].map(|()| client.node()));
+    client.began("operation.bookmark", &[]);
+    let bookmark = Some(wire::Bookmark::default());
+    let first =
+        wire::ReadRecordsRequest { topic: topic.clone(), partition, count_max: 3, bookmark, ..Default::default() };
+    let Ok(wire::ReadRecordsResponse { bookmark, next_offset, .. }) =
+        ask(client, stubs::records(nodes[0]).read_records(sent(first))).await
+    else {
+        return;
+    };
+    let tail = wire::TailRequest { topic: topic.clone(), partition, stale: false, bookmark };
+    let read =
+        wire::ReadRequest { topic, partition, from: Some(From::Offset(next_offset)), bookmark, ..Default::default() };
+    let checked = ask(client, stubs::log(nodes[1]).tail(sent(tail))).await.err();
+    let resumed = ask(client, stubs::log(nodes[2]).read(sent(read))).await.err();
+    let is_refusal =
+        |status: &Status| stubs::detail(status).is_some_and(|it| it.reason() == wire::Reason::OffsetPastTail);
+    if let Some(refusal) =
+        checked.into_iter().chain(resumed).find(is_refusal).filter(|_| !client.shared.options.over_budget)
+    {
+        client.shared.stage.broke(rule::READER_IN_ONE_HISTORY, format!("{bookmark:?}: {}", refusal.message()), &nodes);
+    }
+}
+
 /// Nothing of this is held against anything: it must be answered, and do no harm.
 async fn look_at_cluster(client: &mut Client) {
-    match client.rng.gen_range(0..5) {
+    match client.rng.gen_range(0..6) {
         0 => return look_at_nodes(client).await,
         1 => return compare(client).await,
         2 => return look_at_logs(client).await,
+        3 => return resume(client).await,
         _ => {}
     }
     let (log, node) = (client.log(), client.node());

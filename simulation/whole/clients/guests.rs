@@ -184,7 +184,8 @@ async fn append(client: &mut Client, visit: &Visit) {
 /// A stale one: a node that is cut off tells it too.
 async fn tail(client: &mut Client, visit: &Visit) {
     let log = client.log();
-    let request = visit.named(wire::TailRequest { topic: log.topic, partition: log.partition, stale: true });
+    let request =
+        visit.named(wire::TailRequest { topic: log.topic, partition: log.partition, stale: true, bookmark: None });
     let _ = visit.ask(client, "operation.guest-tails", stubs::log(visit.node).tail(request)).await;
 }
 

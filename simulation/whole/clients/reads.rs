@@ -73,8 +73,16 @@ async fn plain(client: &mut Client, log: &Log, node: u32, tail: Option<u64>, wai
     let (topic, partition, stale) = (log.topic.clone(), log.partition, client.rng.gen_bool(0.3));
     let (count_max, bytes_max) = (client.rng.gen_range(0..20), client.rng.gen_range(0..3_000));
     let wait_ms = client.rng.gen_range(0..500);
-    let request =
-        wire::ReadRecordsRequest { topic, partition, from: from.clone(), count_max, bytes_max, wait_ms, stale };
+    let request = wire::ReadRecordsRequest {
+        topic,
+        partition,
+        from: from.clone(),
+        count_max,
+        bytes_max,
+        wait_ms,
+        stale,
+        bookmark: None,
+    };
     let invoked_us = client.began("operation.read-records", &[log.group, u64::from(node)]);
     let Ok(Ok(answer)) = timeout(wait_max, stubs::records(node).read_records(sent(request))).await else { return };
     let (answer, returned_us) = (answer.into_inner(), now_us());
@@ -100,7 +108,8 @@ async fn plain(client: &mut Client, log: &Log, node: u32, tail: Option<u64>, wai
 }
 
 async fn tail(client: &Client, log: &Log, node: u32, wait_max: Duration) -> Option<u64> {
-    let request = sent(wire::TailRequest { topic: log.topic.clone(), partition: log.partition, stale: false });
+    let request =
+        sent(wire::TailRequest { topic: log.topic.clone(), partition: log.partition, stale: false, bookmark: None });
     let invoked_us = client.began("operation.tail", &[log.group, u64::from(node)]);
     let answer = timeout(wait_max, stubs::log(node).tail(request)).await.ok()?.ok()?;
     let tail = answer.into_inner().tail;

@@ -155,7 +155,7 @@ impl Cluster {
     /// Starts a spare machine with this disk. It asks to be taken in, under any number.
     pub fn start_joining(&self, spare: u32, disk: SimDisk) {
         self.machine(spare).becomes(NodeId::default(), Vec::new(), disk);
-        self.machine(spare).joins(servers(&self.machines));
+        self.machine(spare).joins(NodeId::default(), servers(&self.machines));
         self.start(spare);
     }
 

@@ -11,10 +11,14 @@
 //! | `scene` | the machines of a disaster, its operator and its load |
 //! | `partitions` | some partitions lose their majority, and are recovered in the running cluster |
 //! | `successor` | another cluster is founded: from what survivors hold, or from a backup |
+//! | `histories` | clients live through several restores |
+//! | `older_directory` | a node comes back with a snapshot of its disk |
 //! | `outcome` | holds what the cluster serves afterwards against the old history |
 
 mod archive;
+mod histories;
 mod ledger;
+mod older_directory;
 mod outcome;
 mod partitions;
 mod restored;
@@ -43,6 +47,10 @@ pub enum Disaster {
     Catalog,
     /// All nodes are lost, and the backups are left.
     Everything,
+    /// The cluster is restored again and again under its clients.
+    Histories,
+    /// A node's disk goes back to a snapshot.
+    OlderDirectory,
 }
 
 /// The error is a broken rule, and what was seen.
@@ -83,6 +91,8 @@ async fn play(disaster: Disaster, scene: &mut Scene, archive: Option<Archive>) -
     }
     match (disaster, archive) {
         (Disaster::Partitions, _) => partitions::lose(scene).await,
+        (Disaster::Histories, _) => histories::outlive(scene).await,
+        (Disaster::OlderDirectory, _) => older_directory::comes_back(scene).await,
         (Disaster::Everything, Some(archive)) => successor::restore(scene, archive).await,
         (Disaster::Catalog | Disaster::Everything, _) => successor::recover(scene).await,
     }

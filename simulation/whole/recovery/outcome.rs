@@ -165,7 +165,8 @@ async fn agreed(scene: &Scene, at: usize) -> Result<(u64, Vec<Replica>), String>
     for machine in nodes.iter().filter_map(|node| scene.nodes.get(&node.0).copied()) {
         let request = wire::VerifyRequest { topic: log.topic.clone(), partition: log.partition, ..Default::default() };
         ask(stubs::cluster(machine).verify(request)).await?; // no other node answers this in its place
-        let request = wire::TailRequest { topic: log.topic.clone(), partition: log.partition, stale: true };
+        let request =
+            wire::TailRequest { topic: log.topic.clone(), partition: log.partition, stale: true, bookmark: None };
         let its = ask(stubs::log(machine).tail(request)).await?;
         let got = stubs::read(log, machine, Wanted::all(From::Earliest(true), true), READ_PATIENCE).await;
         got.ended.map_err(|status| status.message().to_owned())?;

@@ -3,12 +3,13 @@
 
 use super::super::clients::fields::sent;
 use super::super::clients::stubs;
+use super::super::machine::client_address;
 use super::super::stage::now_us;
 use super::outcome::{self, Named, Promise};
 use super::scene::{ask, said, Scene};
 use super::Judged;
 use crate::rule;
-use balsa::client::NodeMark;
+use balsa::client::{NodeMark, NodeState};
 use balsa::common::wire;
 use balsa::ids::NodeId;
 use std::collections::BTreeSet;
@@ -29,7 +30,7 @@ pub async fn lose(scene: &mut Scene) -> Judged {
     let struck_us = now_us();
     scene.go_on_with(scene.nodes.clone().into_iter().filter(|(node, _)| !dead.contains(node)).collect());
     let mut promise = Promise::of_survivors(scene, &scene.loaded, struck_us).await;
-    // A replica that is moved away may be set aside at any moment, and a recovery does not look at such files.
+    // A replica that is moved away may be set aside at any moment, and only its segments are left then.
     for at in 0..promise.left.len() {
         let wanted = scene.until("a partition is described", async || scene.describe(at).await).await?.replicas;
         let staying: Vec<u32> = wanted.iter().map(|node| node.0).filter(|node| !dead.contains(node)).collect();
@@ -39,6 +40,10 @@ pub async fn lose(scene: &mut Scene) -> Judged {
     for node in &dead {
         let replace = async || said(scene.client.mark_node(NodeId(*node), NodeMark::Lost, false, true).await);
         scene.until(&format!("node {node} is given up"), replace).await?;
+    }
+    let is_replaced = scene.chance(0.4);
+    if is_replaced {
+        replace(scene, &dead).await?;
     }
     recover(scene, ":consumers", 0).await?;
     promise.are_keys_recovered = recover(scene, ":keys", 0).await?.is_some();
@@ -55,12 +60,34 @@ pub async fn lose(scene: &mut Scene) -> Judged {
         *named = kept.max(*named);
     }
     outcome::serves(scene).await?;
-    let given_up: BTreeSet<u32> = accounts.iter().flat_map(|account| given_up_in(&account.text)).collect();
+    let given_up: BTreeSet<u32> = match is_replaced {
+        true => dead.into_iter().collect(),
+        false => accounts.iter().flat_map(|account| given_up_in(&account.text)).collect(),
+    };
     scene.raise(&Vec::from_iter(given_up)).await?;
     scene.busy().await?;
     // Appends that were under way may have been agreed on since.
     promise.ledger = scene.shared.stage.lock().ledger.clone();
     outcome::judge(scene, &given, &promise).await
+}
+
+/// New machines take the places of lost nodes, at other addresses.
+async fn replace(scene: &mut Scene, dead: &[u32]) -> Judged {
+    for node in dead {
+        let machine = scene.buy_machine();
+        scene.machine(machine).joins(NodeId(*node), scene.servers());
+        scene.start(machine);
+        let address = client_address(machine).to_string();
+        let is_up = async || {
+            let nodes = said(scene.client.layout().await)?.nodes;
+            let is_up = nodes.iter().any(|node| node.address == address && node.state == NodeState::Up);
+            is_up.then_some(()).ok_or_else(|| "it is not up".to_owned())
+        };
+        scene.until(&format!("node {node} is replaced"), is_up).await?;
+        scene.go_on_with(scene.nodes.clone().into_iter().chain([(*node, machine)]).collect());
+        scene.shared.stage.hit("disaster.replaced-elsewhere");
+    }
+    Ok(())
 }
 
 /// Topics get so few replicas that a minority of the nodes can hold half of them.
@@ -101,7 +128,7 @@ async fn recover(scene: &Scene, topic: &str, partition: u32) -> Judged<Option<St
     scene.shared.stage.hit(if topic.starts_with(':') { "disaster.state-recovered" } else { "disaster.log-recovered" });
     if let Some(founder) = number_behind(&plan, "goes on at node ") {
         while scene.chance(0.3) {
-            scene.crash(founder as u32).await?;
+            scene.crash(scene.nodes[&(founder as u32)]).await?;
         }
     }
     Ok(Some(plan))

@@ -10,7 +10,7 @@ use balsa::common::telemetry::chain;
 use balsa::group::host::dir_name;
 use balsa::group::machine::StateMachine;
 use balsa::ids::{GroupId, LogIndex, TimestampMs};
-use balsa::node::backup::remnant_of;
+use balsa::node::backup::{remnant_of, Choice};
 use balsa::node::recovery::{found, Copier, NewNode, RecoveryError};
 use balsa::state::catalog::{Catalog, CatalogPartition, TopicKind};
 use balsa::state::consumers::Consumers;
@@ -80,7 +80,7 @@ pub async fn write(
     at: Option<TimestampMs>,
     seed: [u8; 32],
 ) -> Result<Vec<Ending>, RecoveryError> {
-    let remnant = remnant_of(&*copier.disk, Path::new(FOLDER), "", at).await?;
+    let remnant = remnant_of(copier, Path::new(FOLDER), &Choice { at, ..Choice::default() }).await?;
     let node = NewNode {
         id: remnant.catalog.first_successor(),
         dir: DIR.into(),

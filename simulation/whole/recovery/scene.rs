@@ -289,6 +289,17 @@ impl Scene {
         Ok(())
     }
 
+    /// Starts a machine that is not among the nodes. Returns how it exits; `None` if it keeps running.
+    pub async fn exit_of(&self, machine: u32) -> Judged<Option<Result<(), NodeError>>> {
+        self.ended.borrow_mut().clear();
+        self.start(machine);
+        let started = now_us();
+        while !self.ended.borrow().contains_key(&machine) && now_us() - started <= ENDS_WITHIN_US {
+            self.pause(40).await?;
+        }
+        Ok(self.ended.borrow_mut().remove(&machine))
+    }
+
     /// Starts machines that were given up, all at once or one by one, and each a second time. They end each time, and
     /// acknowledge none of the appends that they get.
     pub async fn raise(&mut self, dead: &[u32]) -> Judged {

@@ -12,7 +12,7 @@ use crate::rule;
 use balsa::client::NodeState;
 use balsa::common::telemetry::chain;
 use balsa::ids::{GroupId, NodeId, TimestampMs};
-use balsa::node::backup::remnant_of;
+use balsa::node::backup::{remnant_of, Choice};
 use balsa::node::config::NodeAddresses;
 use balsa::node::recovery::{found, Copier, NewNode, RecoveryError, Remnant, Survivors};
 use balsa::state::loss::Ending;
@@ -73,7 +73,8 @@ pub async fn restore(scene: &mut Scene, mut archive: Archive) -> Judged {
         let group = GroupId(log.group);
         *left = owed.tail(group, promise.ledger.of(group), trimmed(&scene.shared, group));
     }
-    let remnant = remnant_of(&archive.disk, Path::new(FOLDER), "", at).await.map_err(refused)?;
+    let (copier, choice) = (archive.copier(&archive.disk), Choice { at, ..Choice::default() });
+    let remnant = remnant_of(&copier, Path::new(FOLDER), &choice).await.map_err(refused)?;
     let endings = start(scene, &archive.disk, &remnant, machines[..1].to_vec()).await?;
     scene.shared.stage.hit("disaster.cluster-restored");
     promise.named = named(scene, &endings);
@@ -83,7 +84,7 @@ pub async fn restore(scene: &mut Scene, mut archive: Archive) -> Judged {
     outcome::judge(scene, &given, &promise).await
 }
 
-fn refused(error: RecoveryError) -> (rule::Rule, String) {
+pub fn refused(error: RecoveryError) -> (rule::Rule, String) {
     (rule::REFUSED_UNHARMED, format!("no cluster is founded of what is left: {}", chain(&error)))
 }
 
@@ -95,7 +96,12 @@ fn named(scene: &Scene, endings: &[Ending]) -> Vec<Option<Named>> {
 
 /// Founds the cluster on these machines and some new ones, and waits until it serves. The power fails right behind the
 /// founding.
-async fn start(scene: &mut Scene, disk: &SimDisk, remnant: &Remnant, mut machines: Vec<u32>) -> Judged<Vec<Ending>> {
+pub async fn start(
+    scene: &mut Scene,
+    disk: &SimDisk,
+    remnant: &Remnant,
+    mut machines: Vec<u32>,
+) -> Judged<Vec<Ending>> {
     while machines.len() < 3 && scene.chance(0.85) {
         machines.push(scene.buy_machine());
     }
@@ -133,7 +139,7 @@ async fn start(scene: &mut Scene, disk: &SimDisk, remnant: &Remnant, mut machine
 /// Another node joins, and gets a replica of a log that was taken over.
 async fn take_newcomer(scene: &mut Scene) -> Judged {
     let machine = scene.buy_machine();
-    scene.machine(machine).joins(scene.servers());
+    scene.machine(machine).joins(NodeId::default(), scene.servers());
     scene.start(machine);
     let address = client_address(machine).to_string();
     let is_up = async || {

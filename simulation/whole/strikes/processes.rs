@@ -129,6 +129,8 @@ impl Strikes {
                 self.give_up(&machine, why);
             }
             Err(NodeError::BeginsAnew) if damaged => self.stage.hit("ended.begins-anew"),
+            // Rot in the last group commit can pass for a torn write.
+            Err(NodeError::MustRestart(_)) if damaged => self.stage.hit("ended.holds-less"),
             Err(_) if self.restored.contains(&node) => self.stage.hit("refused.for-now"),
             Err(error) if damaged && !wiped && (self.options.over_budget || needs_an_operator(&machine, &error)) => {
                 self.stage.hit(if error.is_corruption() { "refused.corruption" } else { "refused.other" });
@@ -150,7 +152,7 @@ impl Strikes {
 /// Whether nobody but an operator can help: the identity is damaged, or an old one. A directory of the first level does
 /// not begin anew by itself either, nor one that last saw the others without a majority.
 fn needs_an_operator(machine: &Machine, error: &NodeError) -> bool {
-    matches!(error, NodeError::Identity(_) | NodeError::Joining(_) | NodeError::Founding(_))
+    matches!(error, NodeError::Identity(_) | NodeError::Joining(_) | NodeError::Founding(_) | NodeError::GivenUp(_))
         || written(&machine.disk()) < Some(PRESENT.0)
         || !names_others(&machine.disk())
 }

@@ -136,12 +136,15 @@ fn lines(partition: &VerifiedPartition) -> Vec<String> {
 fn findings(partition: &VerifiedPartition) -> impl Iterator<Item = String> + '_ {
     let name = name(&partition.topic, partition.partition);
     let all = partition.replicas.iter().flat_map(|replica| replica.findings.iter().map(|found| (replica.node, found)));
-    all.map(move |(node, VerifyFinding { offset, what, .. })| match what {
+    all.map(move |(node, VerifyFinding { offset, index, what })| match what {
         Finding::Damaged { reason } => format!("{name}: node {node} is damaged from offset {offset} on: {reason}"),
         Finding::Differs { others } => {
             format!("{name}: node {node} differs from {} from offset {offset} on", nodes_text(others))
         }
         Finding::Missing { end } => format!("{name}: node {node} lacks offsets {offset} to {}", end.0 - 1),
+        Finding::StateDiffers => format!(
+            "{name}: node {node} has another state than other replicas at entry {index}; `balsa status` says more"
+        ),
     })
 }
 
@@ -171,6 +174,7 @@ fn finding_json(VerifyFinding { offset: Offset(offset), what, .. }: &VerifyFindi
         Finding::Damaged { reason } => json!({"what": "damage", "offset": offset, "reason": reason}),
         Finding::Differs { others } => json!({"what": "difference", "offset": offset, "others": numbers(others)}),
         Finding::Missing { end } => json!({"what": "missing", "offset": offset, "end": end.0}),
+        Finding::StateDiffers => json!({"what": "state", "offset": offset}),
     }
 }
 

@@ -72,7 +72,7 @@ async fn a_log_is_copied_from_the_chosen_server_until_that_fails() {
     assert_eq!(any.asked(""), [of_frames; 2]);
 
     let range = Some(wire::IndexRange { from: 3, end: 9 });
-    let piece_of = |(oldest, frames)| LogPiece::from(&wire::CopyLogRequest { group: 5, oldest, frames });
+    let piece_of = |(oldest, frames)| LogPiece::from(&wire::CopyLogRequest { group: 5, oldest, frames, time: false });
     assert_eq!(
         [(false, None), (true, None), (true, range)].map(piece_of),
         [LogPiece::Newest, LogPiece::Oldest, frames]
@@ -149,7 +149,7 @@ async fn the_reader_of_a_dropped_subscription_ends_whatever_its_server_does() {
         .await;
         let silence = if read.starts_with('-') { Duration::from_millis(10) } else { 2 * PATIENCE };
         let options = SubscriptionOptions { follow: true, silence, ..SubscriptionOptions::default() };
-        drop(Subscription::open_pinned(&client, "t", "i", options).await.unwrap());
+        drop(Subscription::open_pinned(&client, "t", "i", options, [].into()).await.unwrap());
         until(|| Arc::strong_count(&client.shared) == 1).await;
     }
 }
@@ -159,7 +159,7 @@ async fn a_machines_reader_pauses_behind_a_refusal() {
     let (server, client) = scripted("DescribeTopic: partitions=[{}]\nTail: -\nRead: refuse OVERLOADED").await;
     let began = std::time::Instant::now();
     let options = SubscriptionOptions { follow: true, silence: PATIENCE, ..SubscriptionOptions::default() };
-    let _reading = Subscription::open_pinned(&client, "t", "i", options).await.unwrap();
+    let _reading = Subscription::open_pinned(&client, "t", "i", options, [].into()).await.unwrap();
     until(|| server.asked("Read").len() >= 6).await;
     assert!(began.elapsed() >= Duration::from_millis(5 + 10 + 20 + 30 + 30));
 }
@@ -230,7 +230,8 @@ async fn a_machines_reader_reads_only_the_topic_that_has_both_its_name_and_its_i
             "DescribeTopic: partitions=[{{}}]\nListTopics: topics=[{topics}]\nTail: -\nRead: batches=[{{batch=\"0@1: a\"}}]"
         ))
         .await;
-        let mut reader = Subscription::open_pinned(&client, "t", "i", SubscriptionOptions::default()).await.unwrap();
+        let mut reader =
+            Subscription::open_pinned(&client, "t", "i", SubscriptionOptions::default(), [].into()).await.unwrap();
         assert_eq!(reader.next().await.unwrap().map(|chunk| chunk.count).map_err(|error| error.to_string()), expected);
     }
 }

@@ -10,7 +10,7 @@ use comparison::{Answer, ChainPoint, Comparison, Stretch, Sum};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::ops::Range;
-use std::sync::Mutex;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -102,6 +102,8 @@ pub enum Finding {
         /// The first record that it has.
         end: Offset,
     },
+    /// It has made another state of the log than other replicas, and serves nobody.
+    StateDiffers,
 }
 
 /// A partition that is to be verified.
@@ -123,6 +125,8 @@ pub struct Verification {
     bytes: u64,
     /// When nodes failed to answer, and how.
     lost: Mutex<BTreeMap<NodeId, (Instant, String)>>,
+    /// The nodes whose replica of the present partition has another state, each with the entry at which it was found.
+    differing: Mutex<BTreeMap<NodeId, LogIndex>>,
 }
 
 impl Client {
@@ -160,6 +164,7 @@ impl Client {
             present: None,
             bytes: 0,
             lost: Mutex::default(),
+            differing: Mutex::default(),
         })
     }
 }
@@ -174,7 +179,7 @@ impl Verification {
             let VerifyStep::Partition(verified) = self.next().await? else { continue };
             return verified.replicas.into_iter().flat_map(|it| it.findings).find_map(|finding| match finding.what {
                 Finding::Damaged { reason } => Some(reason),
-                Finding::Differs { .. } | Finding::Missing { .. } => None,
+                Finding::Differs { .. } | Finding::Missing { .. } | Finding::StateDiffers => None,
             });
         }
     }
@@ -203,7 +208,13 @@ impl Verification {
         }
         self.bytes += comparison.bytes();
         let Waiting { topic, partition, .. } = self.waiting.pop_front()?;
-        Some(VerifyStep::Partition(VerifiedPartition { topic, partition, replicas: comparison.into_replicas() }))
+        let (offset, mut replicas) = (comparison.offset(), comparison.into_replicas());
+        let differing = std::mem::take(self.differing.get_mut().unwrap_or_else(PoisonError::into_inner));
+        for replica in &mut replicas {
+            let found = differing.get(&replica.node);
+            replica.findings.extend(found.map(|&index| VerifyFinding { offset, index, what: Finding::StateDiffers }));
+        }
+        Some(VerifyStep::Partition(VerifiedPartition { topic, partition, replicas }))
     }
 
     /// Asks one replica for a stretch. What fails is told in words.
@@ -214,7 +225,7 @@ impl Verification {
         stretch: Stretch,
         known: Option<ChainPoint>,
     ) -> Result<Answer, String> {
-        let lost = || self.lost.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let lost = || self.lost.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, reason)) = lost().get(&node).filter(|(at, _)| at.elapsed() < LOST_FOR) {
             return Err(reason.clone());
         }
@@ -232,7 +243,13 @@ impl Verification {
         let call = |channel| async move { ClusterClient::new(channel).verify(request).await };
         let timeout = self.client.shared.options.timeout;
         match self.client.attempt(address, timeout, call, pending()).await {
-            Ok(answer) => answer_of(answer).ok_or_else(|| format!("node {node} gave a senseless answer")),
+            Ok(answer) => {
+                if answer.state_differs_at > 0 {
+                    let mut differing = self.differing.lock().unwrap_or_else(PoisonError::into_inner);
+                    differing.insert(node, LogIndex(answer.state_differs_at));
+                }
+                answer_of(answer).ok_or_else(|| format!("node {node} gave a senseless answer"))
+            }
             Err(error) => {
                 if error.is_of_server() {
                     self.client.shared.connections.shun(address);
@@ -284,6 +301,7 @@ mod tests {
             records: vec![10, 11],
             first_offset: Some(12),
             agreed_start: Some(13),
+            state_differs_at: 0,
         };
         for (next_after_index, next) in [(0, None), (1, Some(LogIndex(1))), (14, Some(LogIndex(14)))] {
             let Answer { kept, first, start, sum, bytes, damage } = answer_of(sent(next_after_index)).unwrap();

@@ -1,10 +1,10 @@
 //! Keeps a view up to date: one task reads each partition, and one thread applies what comes and writes it.
 
 use super::folders::Folders;
-use super::store::{Span, State};
+use super::store::{State, Store};
 use super::table::Table;
 use super::{newest, tails, Change, Fold, View, ViewError};
-use crate::client::{Chunk, Client, ClientError, ReadFrom, Reason, Subscription, SubscriptionOptions};
+use crate::client::{Bookmark, Chunk, Client, ClientError, Reason, Subscription, SubscriptionOptions, Topic};
 use crate::common::ids::Offset;
 use crate::common::watch;
 use std::collections::BTreeMap;
@@ -23,6 +23,9 @@ const TRY_AGAIN_AFTER: Duration = Duration::from_secs(1);
 const CHUNKS_AHEAD: usize = 4;
 /// Writes that a slow reader of changes may be behind.
 const WRITES_BEHIND_MAX: usize = 256;
+
+/// Records with the bookmark after them, or why a partition is read no further.
+type Read = Result<(Chunk, Bookmark), ViewError>;
 
 /// Where a view stands, as its thread tells.
 #[derive(Clone, Default)]
@@ -46,17 +49,17 @@ pub(super) struct Follower {
     /// Invariant: one for each partition from 0 on, so their number says which are read.
     readers: Mutex<JoinSet<()>>,
     /// Where they put what they read. The thread ends once nobody can put anything there.
-    chunks: mpsc::Sender<Result<Chunk, ViewError>>,
+    chunks: mpsc::Sender<Read>,
     /// Answered when the thread has written all, and ended.
     ended: oneshot::Receiver<()>,
 }
 
 impl Follower {
     /// Reads partitions from where the view stands. One that was added to the topic has no span before its first record.
-    fn start(&self, spans: &BTreeMap<u32, Span>) {
+    fn start(&self, state: &State) {
         let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
-        for partition in 0..spans.keys().last().map_or(0, |last| last + 1) {
-            readers.spawn(self.read(partition, spans.get(&partition).map_or(Offset::ZERO, |span| span.next)));
+        for partition in 0..state.partitions.keys().last().map_or(0, |last| last + 1) {
+            readers.spawn(self.read(partition, state.bookmark(partition)));
         }
     }
 
@@ -64,11 +67,11 @@ impl Follower {
     pub fn follow(&self, count: u32) {
         let mut readers = self.readers.lock().unwrap_or_else(PoisonError::into_inner);
         for partition in readers.len() as u32..count {
-            readers.spawn(self.read(partition, Offset::ZERO));
+            readers.spawn(self.read(partition, Bookmark::default()));
         }
     }
 
-    fn read(&self, partition: u32, from: Offset) -> impl Future<Output = ()> + use<> {
+    fn read(&self, partition: u32, from: Bookmark) -> impl Future<Output = ()> + use<> {
         read(self.client.clone(), self.topic.clone(), partition, from, self.chunks.clone())
     }
 
@@ -104,25 +107,25 @@ impl View {
     /// If the topic can't be read, another process has the view, or its files can't be had.
     pub async fn open(client: &Client, topic: &str, fold: impl Fold, options: ViewOptions) -> Result<View, ViewError> {
         let topic = newest(client, topic).await?;
-        let starts: BTreeMap<u32, Offset> =
-            (0..).zip(tails(client, &topic).await?.iter().map(|tail| tail.start)).collect();
         let (described, name, definition) = (topic.clone(), fold.name().to_owned(), fold.definition());
-        let opened = tokio::task::spawn_blocking(move || {
-            let folders = Folders::take(&options.dir, &described.name, &described.id, &name, &definition)?;
-            let (store, reason) = folders.open(&starts, options.anew)?;
-            Ok::<_, ViewError>((folders, store, reason))
-        });
-        let (folders, store, built_anew) = opened.await.map_err(|error| ViewError::Database(error.to_string()))??;
+        let take = move || Folders::take(&options.dir, &described.name, &described.id, &name, &definition);
+        let folders = Arc::new(blocking(take).await?);
+        let (store, built_anew) = match open_store(client, &topic, &folders, options.anew).await {
+            Err(error @ ViewError::OtherHistory { .. }) => {
+                (open_store(client, &topic, &folders, true).await?.0, Some(error.to_string()))
+            }
+            opened => opened?,
+        };
         let (reader, state) = (store.reader.clone(), store.state.clone());
         let (chunks, chunks_end) = mpsc::channel(CHUNKS_AHEAD);
         let (end, ended) = oneshot::channel();
         let client = client.clone();
         let readers = Mutex::default();
         let follower = Follower { client: client.clone(), topic: topic.name.clone(), readers, chunks, ended };
-        follower.start(&state.partitions);
+        follower.start(&state);
         let (told, progress) = watch::channel(Progress { state, failure: None });
         let (to_readers, _) = broadcast::channel(WRITES_BEHIND_MAX);
-        let (changes, folders) = (to_readers.downgrade(), Arc::new(folders));
+        let changes = to_readers.downgrade();
         let moment = Arc::<RwLock<()>>::default();
         let writer = Writer { table: Table::new(store, fold), told, changes: to_readers, moment: moment.clone() };
         let held = folders.clone(); // as long as anything is written there
@@ -138,8 +141,35 @@ impl View {
     }
 }
 
+/// Opens a view's database, and has the server check its bookmarks. Also returns why a new database was necessary.
+async fn open_store(
+    client: &Client,
+    topic: &Topic,
+    folders: &Arc<Folders>,
+    rebuild: bool,
+) -> Result<(Store, Option<String>), ViewError> {
+    let ends = tails(client, topic, &State::default()).await?;
+    let starts: BTreeMap<u32, Offset> = (0..).zip(ends.iter().map(|(tail, _)| tail.start)).collect();
+    let folders = folders.clone();
+    let (mut store, reason) = blocking(move || folders.open(&starts, rebuild)).await?;
+    let mut state = store.state.clone();
+    for (partition, (_, bookmark)) in (0..).zip(tails(client, topic, &store.state).await?) {
+        state.advance(partition, bookmark.offset, bookmark);
+    }
+    if state == store.state {
+        return Ok((store, reason));
+    }
+    blocking(move || store.write(std::iter::empty(), state).map(|()| (store, reason))).await
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ViewError> + Send + 'static,
+) -> Result<T, ViewError> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| ViewError::Database(error.to_string()))?
+}
+
 /// Reads one partition for as long as somebody listens, whatever breaks meanwhile.
-async fn read(client: Client, topic: String, partition: u32, from: Offset, to: mpsc::Sender<Result<Chunk, ViewError>>) {
+async fn read(client: Client, topic: String, partition: u32, from: Bookmark, to: mpsc::Sender<Read>) {
     let mut next = from;
     loop {
         let error = match read_on(&client, &topic, partition, &mut next, &to).await {
@@ -149,7 +179,8 @@ async fn read(client: Client, topic: String, partition: u32, from: Offset, to: m
         // A node that is behind does not know a new partition yet.
         if !error.is_passing() && !matches!(error, ClientError::NoSuchPartition { .. }) {
             let failure = match error.reason() {
-                Some(Reason::OffsetTrimmed) => ViewError::Trimmed { topic, partition, next },
+                Some(Reason::OffsetTrimmed) => ViewError::Trimmed { topic, partition, next: next.offset },
+                Some(Reason::OffsetPastTail) => ViewError::OtherHistory { topic, partition },
                 _ => ViewError::Client(error),
             };
             let _ = to.send(Err(failure)).await; // if nobody listens, the view is gone
@@ -163,19 +194,16 @@ async fn read_on(
     client: &Client,
     topic: &str,
     partition: u32,
-    next: &mut Offset,
-    to: &mpsc::Sender<Result<Chunk, ViewError>>,
+    next: &mut Bookmark,
+    to: &mpsc::Sender<Read>,
 ) -> Result<(), ClientError> {
-    let options = SubscriptionOptions {
-        partitions: Some(vec![partition]),
-        from: ReadFrom::Offset(*next),
-        follow: true,
-        ..SubscriptionOptions::default()
-    };
-    let mut records = Subscription::start(client, (topic, None), options, ANSWERS_AHEAD).await?;
+    let options =
+        SubscriptionOptions { partitions: Some(vec![partition]), follow: true, ..SubscriptionOptions::default() };
+    let mut records =
+        Subscription::start(client, (topic, None), (options, [(partition, *next)].into()), ANSWERS_AHEAD).await?;
     while let Some(chunk) = records.next().await.transpose()? {
-        *next = chunk.first.plus(chunk.count);
-        if to.send(Ok(chunk)).await.is_err() {
+        *next = records.bookmark(partition).expect("it was resumed");
+        if to.send(Ok((chunk, *next))).await.is_err() {
             break;
         }
     }
@@ -191,7 +219,7 @@ struct Writer<F> {
 }
 
 impl<F: Fold> Writer<F> {
-    fn run(mut self, mut chunks: mpsc::Receiver<Result<Chunk, ViewError>>) {
+    fn run(mut self, mut chunks: mpsc::Receiver<Read>) {
         while let Some(first) = chunks.blocking_recv() {
             if let Err(failure) = self.take(first, &mut chunks) {
                 self.told.send_modify(|progress| progress.failure = Some(Arc::new(failure)));
@@ -201,16 +229,12 @@ impl<F: Fold> Writer<F> {
     }
 
     /// Applies what has come, and writes it.
-    fn take(
-        &mut self,
-        first: Result<Chunk, ViewError>,
-        chunks: &mut mpsc::Receiver<Result<Chunk, ViewError>>,
-    ) -> Result<(), ViewError> {
+    fn take(&mut self, first: Read, chunks: &mut mpsc::Receiver<Read>) -> Result<(), ViewError> {
         let mut next = Some(first);
         let mut failure = None;
         while let Some(chunk) = next {
             match chunk {
-                Ok(chunk) => self.table.apply(&chunk)?,
+                Ok((chunk, bookmark)) => self.table.apply(&chunk, bookmark)?,
                 Err(error) => {
                     failure = Some(error);
                     break;

@@ -19,7 +19,7 @@ mod table;
 pub use follow::ViewOptions;
 pub use store::{Entry, Span};
 
-use super::{Client, ClientError, Tail, Topic};
+use super::{Bookmark, Client, ClientError, Reason, Tail, Topic};
 use crate::batch::Record;
 use crate::common::ids::Offset;
 use crate::common::watch;
@@ -112,6 +112,14 @@ pub enum ViewError {
         /// The first record that is missing.
         next: Offset,
     },
+    /// The partition no longer has records that the view has counted. The view is rebuilt when it is opened again.
+    #[error("{topic}/{partition} was restored or recovered, and no longer has records that the view has counted")]
+    OtherHistory {
+        /// The topic.
+        topic: String,
+        /// The partition.
+        partition: u32,
+    },
 }
 
 /// One change of an entry; `None` if it was deleted.
@@ -153,8 +161,9 @@ impl View {
             return Err(ViewError::Replaced(topic.name));
         }
         self.follower.follow(topic.partitions.len() as u32);
-        let tails = tails(&self.client, &topic).await?;
-        let wanted: Vec<(u32, Offset)> = (0..).zip(tails.iter().map(|tail| tail.tail)).collect();
+        let state = self.progress.borrow().state.clone();
+        let tails = tails(&self.client, &topic, &state).await?;
+        let wanted: Vec<(u32, Offset)> = (0..).zip(tails.iter().map(|(tail, _)| tail.tail)).collect();
         let mut progress = self.progress.clone();
         let failure = match progress.wait_for(|now| now.failure.is_some() || now.has_reached(&wanted)).await {
             Ok(now) => now.failure.clone(),
@@ -220,9 +229,19 @@ async fn newest(client: &Client, name: &str) -> Result<Topic, ClientError> {
     }
 }
 
-async fn tails(client: &Client, topic: &Topic) -> Result<Vec<Tail>, ClientError> {
-    futures::future::try_join_all(topic.partitions.iter().map(|one| client.tail(&topic.name, one.partition, false)))
-        .await
+/// Where each partition ends, and the view's bookmark in it as the server has checked it.
+async fn tails(client: &Client, topic: &Topic, state: &State) -> Result<Vec<(Tail, Bookmark)>, ViewError> {
+    let checked = |partition: u32| async move {
+        let given = state.bookmark(partition);
+        let other_history = || ViewError::OtherHistory { topic: topic.name.clone(), partition };
+        match client.tail_from((&topic.name, partition), false, Some(given)).await {
+            Ok((tail, _)) if tail.tail < given.offset => Err(other_history()), // a node before 0.4.0 checks nothing
+            Ok((tail, checked)) => Ok((tail, checked.unwrap_or(given))),
+            Err(error) if error.reason() == Some(Reason::OffsetPastTail) => Err(other_history()),
+            Err(error) => Err(error.into()),
+        }
+    };
+    futures::future::try_join_all(topic.partitions.iter().map(|one| checked(one.partition))).await
 }
 
 /// What changes in a view, behind a list of it.

@@ -5,14 +5,16 @@
 //! At the start all is read, and compared.
 //!
 //! ```text
-//! 0          version u8 = 1 | entries u64 | digest u128 | partitions: u32 x (partition u32 | from u64 | next u64) | crc u32
+//! 0          version u8 = 2 | entries u64 | digest u128
+//!            | partitions: u32 x (partition u32 | from u64 | next u64 | history u64 | hash u64) | crc u32
 //! 1 <key>    flags u8 (1 = deleted) | partition u32 | offset u64 | log time u64 | value | crc u32, of key and all before
 //! ```
 //!
-//! Numbers are little-endian, checksums CRC-32C. A deleted entry stays as a mark: an older record of another partition
+//! Version 1 has no history and no hash. Numbers are little-endian, checksums CRC-32C. A deleted entry stays as a mark: an older record of another partition
 //! may come later.
 
 use super::ViewError;
+use crate::client::Bookmark;
 use crate::common::ids::{Offset, TimestampMs};
 use bytes::{Buf, BufMut, Bytes};
 use std::collections::BTreeMap;
@@ -20,7 +22,7 @@ use std::panic::{catch_unwind, AssertUnwindSafe};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const VERSION: u8 = 1;
+const VERSION: u8 = 2;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const STATE_KEY: [u8; 1] = [0];
 const ENTRY_PREFIX: u8 = 1;
@@ -63,6 +65,8 @@ pub(super) struct Stored {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct State {
     pub partitions: BTreeMap<u32, Span>,
+    /// Invariant: each is at `next` of its partition's span. A partition has none if its history is unknown.
+    pub bookmarks: BTreeMap<u32, Bookmark>,
     /// Entries that are not deleted.
     pub entries: u64,
     /// The sum of all stored entries' hashes: it does not depend on their order.
@@ -215,6 +219,21 @@ impl Stored {
 }
 
 impl State {
+    /// Where the view continues in a partition.
+    pub fn bookmark(&self, partition: u32) -> Bookmark {
+        let next = self.partitions.get(&partition).map_or(Offset::ZERO, |span| span.next);
+        self.bookmarks.get(&partition).copied().unwrap_or(Bookmark::at(next))
+    }
+
+    /// Records that the view has seen a partition up to a bookmark, from `first` on if this is its first record.
+    pub fn advance(&mut self, partition: u32, first: Offset, bookmark: Bookmark) {
+        self.partitions.entry(partition).or_insert(Span { from: first, next: first }).next = bookmark.offset;
+        match bookmark == Bookmark::at(bookmark.offset) {
+            true => self.bookmarks.remove(&partition),
+            false => self.bookmarks.insert(partition, bookmark),
+        };
+    }
+
     fn encode(&self) -> Vec<u8> {
         let mut into = vec![VERSION];
         into.put_u64_le(self.entries);
@@ -224,6 +243,8 @@ impl State {
             into.put_u32_le(*partition);
             into.put_u64_le(span.from.0);
             into.put_u64_le(span.next.0);
+            into.put_u64_le(self.bookmark(*partition).history);
+            into.put_u64_le(self.bookmark(*partition).hash);
         }
         into.put_u32_le(crc32c::crc32c(&into));
         into
@@ -232,17 +253,22 @@ impl State {
     fn decode(bytes: &[u8]) -> Option<State> {
         let (content, crc) = bytes.split_last_chunk::<CRC_LEN>()?;
         let mut rest = content;
-        if crc32c::crc32c(content).to_le_bytes() != *crc || rest.try_get_u8().ok()? != VERSION {
+        let version = rest.try_get_u8().ok()?;
+        if crc32c::crc32c(content).to_le_bytes() != *crc || !(1..=VERSION).contains(&version) {
             return None;
         }
         let (entries, digest) = (rest.try_get_u64_le().ok()?, rest.try_get_u128_le().ok()?);
-        let mut partitions = BTreeMap::new();
+        let mut state = State { entries, digest, ..State::default() };
         for _ in 0..rest.try_get_u32_le().ok()? {
             let partition = rest.try_get_u32_le().ok()?;
             let from = Offset(rest.try_get_u64_le().ok()?);
-            partitions.insert(partition, Span { from, next: Offset(rest.try_get_u64_le().ok()?) });
+            let mut bookmark = Bookmark::at(Offset(rest.try_get_u64_le().ok()?));
+            if version > 1 {
+                (bookmark.history, bookmark.hash) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+            }
+            state.advance(partition, from, bookmark);
         }
-        rest.is_empty().then_some(State { partitions, entries, digest })
+        rest.is_empty().then_some(state)
     }
 }
 
@@ -268,8 +294,12 @@ mod tests {
         assert_eq!(Stored::decode(b"key", &entry.encode(b"key")).as_ref(), Some(&entry));
         assert_eq!(Stored::decode(b"kex", &entry.encode(b"key")), None);
         assert!(flipped(entry.encode(b"key")).all(|bytes| Stored::decode(b"key", &bytes).is_none()));
-        let state =
-            State { partitions: [(1, Span { from: Offset(2), next: Offset(3) })].into(), entries: 4, digest: 5 };
+        let state = State {
+            partitions: [(1, Span { from: Offset(2), next: Offset(3) })].into(),
+            entries: 4,
+            digest: 5,
+            ..State::default()
+        };
         assert_eq!(State::decode(&state.encode()).as_ref(), Some(&state));
         assert!(flipped(state.encode()).all(|bytes| State::decode(&bytes).is_none()));
     }
@@ -297,10 +327,17 @@ mod tests {
 
         let partition = b"\x01\0\0\0\x06\0\0\0\x02\0\0\0\0\0\0\0\x03\0\0\0\0\0\0\0";
         let bytes = [&[1][..], &4_u64.to_le_bytes(), &5_u128.to_le_bytes(), partition].concat();
-        let state =
-            State { partitions: [(6, Span { from: Offset(2), next: Offset(3) })].into(), entries: 4, digest: 5 };
-        assert_eq!(state.encode(), sealed(b"", &bytes));
-        for other in [[&[2][..], &bytes[1..]].concat(), [&bytes[..], &[0]].concat(), bytes[..bytes.len() - 1].to_vec()]
+        let state = State {
+            partitions: [(6, Span { from: Offset(2), next: Offset(3) })].into(),
+            entries: 4,
+            digest: 5,
+            ..State::default()
+        };
+        assert_eq!(State::decode(&sealed(b"", &bytes)).as_ref(), Some(&state), "as 0.3.0 wrote it");
+        let state = State { bookmarks: [(6, Bookmark { offset: Offset(3), history: 7, hash: 8 })].into(), ..state };
+        let bytes = [&[2][..], &bytes[1..], &7_u64.to_le_bytes(), &8_u64.to_le_bytes()].concat();
+        assert_eq!((state.encode(), State::decode(&sealed(b"", &bytes))), (sealed(b"", &bytes), Some(state)));
+        for other in [[&[3][..], &bytes[1..]].concat(), [&bytes[..], &[0]].concat(), bytes[..bytes.len() - 1].to_vec()]
         {
             assert_eq!(State::decode(&sealed(b"", &other)), None);
         }

@@ -1,9 +1,9 @@
 //! What records make of a view's entries, and what of that is not written yet.
 
-use super::store::{hash, Entry, Span, State, Store, Stored};
+use super::store::{hash, Entry, State, Store, Stored};
 use super::{Change, Fold, ViewError};
 use crate::batch::Record;
-use crate::client::Chunk;
+use crate::client::{Bookmark, Chunk};
 use crate::common::ids::TimestampMs;
 use bytes::Bytes;
 use std::collections::HashMap;
@@ -43,7 +43,8 @@ impl<F: Fold> Table<F> {
         self.records >= RECORDS_PER_WRITE || self.bytes >= bytes_max
     }
 
-    pub fn apply(&mut self, chunk: &Chunk) -> Result<(), ViewError> {
+    /// Applies records, after which the reader stands at `bookmark`.
+    pub fn apply(&mut self, chunk: &Chunk, bookmark: Bookmark) -> Result<(), ViewError> {
         for record in chunk.records() {
             if let Some(key) = self.fold.key(&record) {
                 self.change(key, chunk.partition, chunk.timestamp, &record)?;
@@ -51,8 +52,7 @@ impl<F: Fold> Table<F> {
         }
         self.records += chunk.count as usize;
         self.bytes += chunk.batch.len();
-        let new = Span { from: chunk.first, next: chunk.first };
-        self.state.partitions.entry(chunk.partition).or_insert(new).next = chunk.first.plus(chunk.count);
+        self.state.advance(chunk.partition, chunk.first, bookmark);
         Ok(())
     }
 

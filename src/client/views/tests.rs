@@ -74,13 +74,17 @@ fn chunk(partition: u32, first: u64, time: u64, records: &str) -> Chunk {
 
 /// Applies and writes. Returns how many entries there are, and the changes in the same words.
 fn write(table: &mut Table<impl Fold>, chunks: &[Chunk]) -> (u64, String) {
-    chunks.iter().for_each(|chunk| table.apply(chunk).unwrap());
+    chunks.iter().for_each(|chunk| apply(table, chunk));
     let (state, changes) = table.write(true).unwrap();
     let words = changes.iter().map(|(key, entry)| match entry {
         Some(entry) => format!("{}={}", key.escape_ascii(), entry.value.escape_ascii()),
         None => key.escape_ascii().to_string(),
     });
     (state.entries, Vec::from_iter(words).join(" "))
+}
+
+fn apply(table: &mut Table<impl Fold>, chunk: &Chunk) {
+    table.apply(chunk, Bookmark::at(chunk.first.plus(chunk.count))).unwrap();
 }
 
 #[test]
@@ -197,12 +201,12 @@ fn a_write_is_due_sooner_where_somebody_hears_of_it_and_not_behind_the_last() {
     let mut table = Table::new(Store::open(&dir.0).unwrap(), Newest);
     let is_full = |table: &Table<Newest>| [true, false].map(|heard| table.is_full(heard));
     // The batch and its value take 0.6 MB each.
-    table.apply(&chunk(0, 0, 1, &format!("a={}", "x".repeat(600_000)))).unwrap();
+    apply(&mut table, &chunk(0, 0, 1, &format!("a={}", "x".repeat(600_000))));
     assert_eq!(is_full(&table), [true, false]);
     assert_eq!(table.write(false).unwrap().1, [], "nobody wants the changes");
-    table.apply(&Chunk { count: 99_999, ..chunk(0, 1, 1, "a=1") }).unwrap();
+    apply(&mut table, &Chunk { count: 99_999, ..chunk(0, 1, 1, "a=1") });
     assert_eq!(is_full(&table), [false, false]);
-    table.apply(&chunk(0, 100_000, 1, "a=2")).unwrap();
+    apply(&mut table, &chunk(0, 100_000, 1, "a=2"));
     assert_eq!(is_full(&table), [true, true]);
 }
 

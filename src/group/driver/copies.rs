@@ -95,6 +95,13 @@ impl<S: StateMachine> DriverHandle<S> {
         self.copy(group, CopyRequest::End).await
     }
 
+    /// The same of the segments that an earlier replica left here, if there are any.
+    pub async fn leftover_end(&self, group: GroupId) -> Result<Result<Option<LogEnd>, SegmentsError>, CommandError> {
+        let (reply, answer) = oneshot::channel();
+        self.request(group, DriverRequest::Leftover { group, reply }).await?;
+        answer.await.map_err(|_| CommandError::ShuttingDown { handed_over: false })
+    }
+
     /// The first index and the term of each run of kept entries; the first run begins right before them.
     pub async fn term_runs(&self, group: GroupId) -> Result<Vec<(LogIndex, Term)>, CommandError> {
         self.copy(group, CopyRequest::Terms).await

@@ -16,6 +16,7 @@ use crate::group::host::{CommandError, ReplicaFigures};
 use crate::group::machine::StateMachine;
 use crate::group::membership::MemberChange;
 use crate::group::moving::Membership;
+use crate::group::rebuild::LogEnd;
 use crate::group::replica::Role;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::{ReadBatch, Segments, SegmentsError, ToVerify, WalkAt};
@@ -226,7 +227,11 @@ pub enum DriverRequest {
         group: GroupId,
         /// Who gets the directory of its files; without anybody they go.
         heir: Option<futures::channel::oneshot::Sender<PathBuf>>,
+        /// The heir gets them however few they are.
+        keeps_all: bool,
     },
+    /// Where the segments end that an earlier replica left on this node.
+    Leftover { group: GroupId, reply: oneshot::Sender<Result<Option<LogEnd>, SegmentsError>> },
     /// See [`DriverHandle::set_omitted`].
     SetOmitted { group: GroupId, is_omitted: bool },
     /// Hand leadership to another replica.
@@ -531,7 +536,7 @@ impl<S: StateMachine> DriverHandle<S> {
     /// # Errors
     /// If the node is shutting down.
     pub async fn remove(&self, group: GroupId) -> Result<(), CommandError> {
-        self.of(group).command(DriverRequest::Remove { group, heir: None }).await
+        self.of(group).command(DriverRequest::Remove { group, heir: None, keeps_all: false }).await
     }
 
     /// The same, but its files stay, for a later replica. The receiver gets their directory once nothing here needs it; or
@@ -542,9 +547,10 @@ impl<S: StateMachine> DriverHandle<S> {
     pub async fn set_aside(
         &self,
         group: GroupId,
+        keeps_all: bool,
     ) -> Result<futures::channel::oneshot::Receiver<PathBuf>, CommandError> {
         let (heir, left) = futures::channel::oneshot::channel();
-        self.of(group).command(DriverRequest::Remove { group, heir: Some(heir) }).await?;
+        self.of(group).command(DriverRequest::Remove { group, heir: Some(heir), keeps_all }).await?;
         Ok(left)
     }
 

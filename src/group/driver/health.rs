@@ -94,7 +94,7 @@ impl Health {
     ///
     /// A leader has heard from a majority of its group lately by definition; whoever hasn't is no leader for long, and
     /// nothing that it stamps is committed.
-    fn time(&self, now: TimestampMs, nodes: impl FnOnce() -> usize) -> (TimestampMs, bool) {
+    pub fn time(&self, now: TimestampMs, nodes: impl FnOnce() -> usize) -> (TimestampMs, bool) {
         // Reckoned by ticks, so that a jump of this node's own clock is seen at once.
         let told = |report: &PeerReport| report.clock.0 + (self.tick - report.at_tick) * self.tick_ms;
         let clocks = || self.fresh().map(|(_, report)| told(report));

@@ -30,7 +30,7 @@ pub use handle::{
     loop_of, Append, CommitResult, Committed, Directory, DriverHandle, DriverRequest, GroupView, Leadership,
     ReadOutcome, Settled, TailPoint, Waiter,
 };
-pub use opening::{lacking, open, open_segments};
+pub use opening::{lacking, open, open_segments, Opened};
 pub use status::{DiskSpace, DriverStatus};
 
 use crate::common::clock::Clock;
@@ -39,7 +39,7 @@ use crate::common::limits::TAIL_CACHES_BYTES;
 use crate::common::metrics::Metrics;
 use crate::group::digests::{StateDigest, LEVEL_OF_DIGESTS};
 use crate::group::evidence::Evidence;
-use crate::group::host::{replica_of_dir, Host, HostError, HostOptions, SyncState};
+use crate::group::host::{replica_of_dir, DamagedReplica, Host, HostError, HostOptions, SyncState};
 use crate::group::jobs::JobDone;
 use crate::group::log_time::{JumpsTold, LEVEL_OF_JUMPS};
 use crate::group::machine::StateMachine;
@@ -56,7 +56,7 @@ use shell::{Finished, LoopShell};
 use siblings::{siblings, Siblings};
 use slog::{debug, info, warn, Logger};
 use standstill::Standstills;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -136,12 +136,12 @@ pub type Ended = BoxFuture<'static, DriverError>;
 /// If a group's state can't be restored.
 ///
 /// # Panics
-/// If a group has no segments: [`open`] gives all of them.
+/// If a group is neither intact nor damaged: [`open`] gives all of them.
 pub async fn start<S: StateMachine>(
     options: HostOptions,
     connections: Connections,
     recovered: Recovered,
-    segments: BTreeMap<GroupId, Segments>,
+    segments: Opened,
     log: Logger,
 ) -> Result<(DriverHandle<S>, Ended), DriverError> {
     let drivers = bring_up(options, connections, recovered, segments, log).await?;
@@ -155,7 +155,7 @@ async fn bring_up<S: StateMachine>(
     options: HostOptions,
     connections: Connections,
     recovered: Recovered,
-    mut segments: BTreeMap<GroupId, Segments>,
+    mut segments: Opened,
     log: Logger,
 ) -> Result<Vec<Unstarted<S>>, DriverError> {
     let Connections { disk, clock, peers, loops, metrics, led, observer } = connections;
@@ -166,9 +166,10 @@ async fn bring_up<S: StateMachine>(
     let count = loops.len();
     let free_bytes = disk.free_bytes(&options.groups_dir).await.ok();
     let verdicts = Evidence::beside(&disk, &options.groups_dir).verdicts().await;
-    let mut shares: Vec<Vec<(GroupId, RecoveredGroup, Segments)>> = loops.iter().map(|_| Vec::new()).collect();
+    let mut shares: Vec<Vec<(GroupId, RecoveredGroup, Result<Segments, String>)>> =
+        loops.iter().map(|_| Vec::new()).collect();
     for (group, recovered) in groups {
-        let segments = segments.remove(&group).expect("its segments were opened");
+        let segments = segments.intact.remove(&group).ok_or_else(|| segments.damaged[&group].clone());
         shares[loop_of(group, count)].push((group, recovered, segments));
     }
     let options = HostOptions {
@@ -208,7 +209,10 @@ async fn bring_up<S: StateMachine>(
         }
         for (group, state, segments) in share {
             let id = ReplicaId::new(driver.options.node, state.generation);
-            driver.host.recover(group, id, state, segments, &mut driver.shell)?;
+            match segments {
+                Ok(segments) => driver.host.recover(group, id, state, segments, &mut driver.shell)?,
+                Err(reason) => driver.host.keep_damaged(DamagedReplica { group, replica: id, reason }),
+            }
         }
         driver.publish_directory();
         drivers.push((driver, Sources { reports, peer_events, finished: finished_end }, to_it));
@@ -519,19 +523,14 @@ impl<S: StateMachine> Driver<S> {
             DriverRequest::Host { group, id, base, segments } => {
                 self.host.host(group, id, base, segments.map(|segments| *segments), &mut self.shell);
             }
-            DriverRequest::Remove { group, heir } => {
-                if let Some(generation) = self.host.get(group).map(|hosted| hosted.id.generation()) {
-                    let is_removed = match heir {
-                        Some(heir) => self.host.set_aside(group, heir, &mut self.shell),
-                        None => {
-                            self.host.remove(group, generation, &mut self.shell);
-                            true
-                        }
-                    };
-                    if is_removed {
-                        self.shell.forget(group);
-                    }
+            DriverRequest::Remove { group, heir, keeps_all } => {
+                if self.host.drop_replica(group, heir.map(|heir| (heir, keeps_all)), &mut self.shell) {
+                    self.shell.forget(group);
                 }
+            }
+            DriverRequest::Leftover { group, reply } => {
+                let end = self.host.leftover_end(group);
+                crate::common::aside::spawn(async move { drop(reply.send(end.await)) });
             }
             DriverRequest::SetOmitted { group, is_omitted } => {
                 if let Some(hosted) = self.host.get(group) {
@@ -572,7 +571,9 @@ impl<S: StateMachine> Driver<S> {
         let (lost, healing) = (self.host.lost(), self.host.healing_counts());
         let (fed, free) = (self.host.fed(), self.health.free());
         let (differing, doubts, agreed) = (self.host.differing(), self.host.doubts(), self.host.agreed());
-        DriverStatus { lags, fed, full, free, disk, retired, lost, healing, differing, doubts, agreed }
+        let (damaged, time) =
+            (self.host.damaged(), self.health.time(self.clock.now(), || self.peers.status().len() + 1).0);
+        DriverStatus { lags, fed, full, free, disk, retired, lost, healing, differing, doubts, agreed, damaged, time }
     }
 
     fn check_hand_over(&mut self) {

@@ -2,6 +2,7 @@
 
 use super::DriverError;
 use crate::common::ids::GroupId;
+use crate::common::telemetry;
 use crate::group::evidence::{Evidence, VerdictKind};
 use crate::group::host::{dir_name, HostError, HostOptions};
 use crate::group::machine::StateMachine;
@@ -9,7 +10,7 @@ use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use crate::storage::journal::Recovered;
 use crate::storage::segments::{make_groups_dir, Segments, SegmentsOptions};
-use futures::{StreamExt, TryStreamExt};
+use futures::StreamExt;
 use slog::{info, warn, Logger};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,16 +19,25 @@ use std::sync::Arc;
 /// Groups whose segments are opened side by side: most of the time is the disk's.
 const OPENED_AT_ONCE: usize = 16;
 
-/// Opens them.
+/// The segments of all groups that a journal recovered.
+#[derive(Default)]
+pub struct Opened {
+    pub intact: BTreeMap<GroupId, Segments>,
+    /// The replicas that can't continue with what is there, each with the reason.
+    pub damaged: BTreeMap<GroupId, String>,
+}
+
+/// Opens them. With `replaces_alone`, a partition's damaged replica is no error: the cluster replaces it.
 ///
 /// # Errors
-/// Of a group that can't go on from what is there. A condemned catalog is one: its node has to begin anew.
+/// Of any other group that can't go on from what is there. A condemned catalog is one: its node has to begin anew.
 pub async fn open<S: StateMachine>(
     disk: &Arc<dyn Disk>,
     options: &HostOptions,
     recovered: &Recovered,
+    replaces_alone: bool,
     log: &Logger,
-) -> Result<BTreeMap<GroupId, Segments>, DriverError> {
+) -> Result<Opened, DriverError> {
     make_groups_dir(&**disk, &options.groups_dir).await.map_err(DriverError::GroupsDir)?;
     let (group, verdicts) = (GroupId::CATALOG, Evidence::beside(disk, &options.groups_dir).verdicts().await);
     let on_catalog = recovered.groups.get(&group).and_then(|catalog| verdicts.get(&(group, catalog.generation)));
@@ -38,19 +48,36 @@ pub async fn open<S: StateMachine>(
     let opening = recovered.groups.iter().map(|(group, state)| {
         let dir = options.groups_dir.join(dir_name(*group, state.generation));
         let options = SegmentsOptions { group: *group, ..options.segments };
-        async move { Ok((*group, open_segments::<S>(disk.clone(), dir, options, &state.base).await?)) }
+        async move { (*group, open_segments::<S>(disk.clone(), dir, options, &state.base).await) }
     });
-    let opening: Vec<_> = opening.collect();
-    let opened = futures::stream::iter(opening).buffered(OPENED_AT_ONCE).inspect_ok(|(group, segments)| {
-        let report = segments.open_report();
-        if !report.damaged.is_empty() {
-            warn!(log, "segments opened: {}", report; "group" => %group,
-                "advice" => "other nodes mend what is damaged; see docs/troubleshooting.md#damage");
-        } else if !report.removed.is_empty() || report.cut.is_some() || !report.rebuilt.is_empty() {
-            info!(log, "segments opened: {}", report; "group" => %group);
+    let (mut opening, mut opened) =
+        (futures::stream::iter(Vec::from_iter(opening)).buffered(OPENED_AT_ONCE), Opened::default());
+    while let Some((group, segments)) = opening.next().await {
+        match segments {
+            Ok(segments) => {
+                log_report(group, &segments, log);
+                opened.intact.insert(group, segments);
+            }
+            Err(error) if replaces_alone && error.is_corruption() && group != GroupId::CATALOG => {
+                let reason = telemetry::chain(&error);
+                warn!(log, "a replica is damaged, and does not start"; "group" => %group, "reason" => &reason,
+                    "advice" => "the cluster replaces it if it has a majority; see docs/troubleshooting.md#damage");
+                opened.damaged.insert(group, reason);
+            }
+            Err(error) => return Err(error.into()),
         }
-    });
-    opened.try_collect().await
+    }
+    Ok(opened)
+}
+
+fn log_report(group: GroupId, segments: &Segments, log: &Logger) {
+    let report = segments.open_report();
+    if !report.damaged.is_empty() {
+        warn!(log, "segments opened: {}", report; "group" => %group,
+            "advice" => "other nodes mend what is damaged; see docs/troubleshooting.md#damage");
+    } else if !report.removed.is_empty() || report.cut.is_some() || !report.rebuilt.is_empty() {
+        info!(log, "segments opened: {}", report; "group" => %group);
+    }
 }
 
 /// Opens the segments of a replica that the journal knows. What of them is damaged is marked, to be mended while the

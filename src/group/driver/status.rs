@@ -1,7 +1,7 @@
 //! What the loops of a driver say of their node and its groups, and how that adds up.
 
-use crate::common::ids::{GroupId, NodeId};
-use crate::group::host::{Differing, HealingCounts, LostRange};
+use crate::common::ids::{GroupId, NodeId, TimestampMs};
+use crate::group::host::{DamagedReplica, Differing, HealingCounts, LostRange};
 use std::collections::BTreeMap;
 
 /// How this node and the groups that it leads stand.
@@ -30,6 +30,10 @@ pub struct DriverStatus {
     pub doubts: Vec<(GroupId, NodeId)>,
     /// Milestones since the start at which a replica here had the state of a majority.
     pub agreed: u64,
+    /// Replicas of this node that could not be opened.
+    pub damaged: Vec<DamagedReplica>,
+    /// The time on which most nodes' clocks agree.
+    pub time: TimestampMs,
 }
 
 /// Room on a node's disk, as of its last look.
@@ -47,8 +51,22 @@ impl DriverStatus {
     /// That of the node, out of those of its loops.
     pub(super) fn of_all(statuses: Vec<DriverStatus>) -> DriverStatus {
         let mut whole = DriverStatus::default();
-        for DriverStatus { lags, fed, full, free, disk, retired, lost, healing, differing, doubts, agreed } in statuses
-        {
+        for status in statuses {
+            let DriverStatus {
+                lags,
+                fed,
+                full,
+                free,
+                disk,
+                retired,
+                lost,
+                healing,
+                differing,
+                doubts,
+                agreed,
+                damaged,
+                time,
+            } = status;
             fed.into_iter().for_each(|(node, groups)| *whole.fed.entry(node).or_default() += groups);
             whole.lags.extend(lags);
             whole.lost.extend(lost);
@@ -58,7 +76,8 @@ impl DriverStatus {
             whole.agreed += agreed;
             whole.full.extend(full);
             whole.free.extend(free);
-            (whole.disk, whole.retired) = (disk, retired); // the same for all loops
+            whole.damaged.extend(damaged);
+            (whole.disk, whole.retired, whole.time) = (disk, retired, time); // the same for all loops
         }
         whole.full.sort_unstable();
         whole.full.dedup();

@@ -148,7 +148,8 @@ impl<S: StateMachine> StubDriver<S> {
                     self.host(group, id, &base.state);
                 }
             }
-            DriverRequest::Remove { group, heir } => {
+            DriverRequest::Leftover { reply, .. } => drop(reply.send(Ok(None))),
+            DriverRequest::Remove { group, heir, .. } => {
                 self.told.push(format!("{} {group}", if heir.is_some() { "set aside" } else { "remove" }));
                 if !self.is_busy {
                     self.drop_replica(group);

@@ -280,7 +280,13 @@ impl<S: StateMachine> Host<S> {
     pub fn help(&mut self, asked: Asked, shell: &mut impl Shell<Machine = S>) {
         let Some(hosted) = self.groups.get(&asked.group) else {
             if asked.piece == Piece::End {
-                asked.answer(LogEnd::encode(None));
+                let (group, end) = (asked.group, self.leftover_end(asked.group));
+                shell.run_aside(Box::pin(async move {
+                    if let Ok(end) = end.await {
+                        asked.answer(LogEnd::encode(end.as_ref()));
+                    }
+                    JobDone::Answered { group, unreadable: None }
+                }));
             }
             return;
         };

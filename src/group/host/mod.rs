@@ -24,6 +24,7 @@
 mod bases;
 mod commits;
 mod comparing;
+mod damaged;
 mod error;
 mod feeding;
 mod figures;
@@ -37,6 +38,7 @@ mod scrubbing;
 
 pub use commits::SyncState;
 pub use comparing::Differing;
+pub use damaged::DamagedReplica;
 pub use error::{CommandError, HostError};
 pub use figures::{ReplicaFigures, Volume};
 pub use healing::{HealingCounts, LostRange};
@@ -174,6 +176,7 @@ struct Common {
     /// The last generation of each group's replicas that was removed from this node; a catalog that has not caught up
     /// after a restart may still name them.
     tombstones: BTreeMap<GroupId, u32>,
+    damaged: BTreeMap<GroupId, DamagedReplica>,
     untold: Untold,
     roles: Roles,
     cap: JournalCap,
@@ -250,6 +253,7 @@ impl<S: StateMachine> Host<S> {
             awake: BTreeSet::new(),
             commits: GroupCommits::default(),
             tombstones,
+            damaged: BTreeMap::new(),
             untold: Untold::default(),
             roles: Roles::default(),
             cap,
@@ -371,7 +375,8 @@ impl<S: StateMachine> Host<S> {
         shell: &mut impl Shell<Machine = S>,
     ) {
         let generation = id.generation();
-        if self.groups.contains_key(&group) || self.was_removed(group, generation) {
+        let is_taken = self.groups.contains_key(&group) || self.node.damaged.contains_key(&group);
+        if is_taken || self.was_removed(group, generation) {
             return;
         }
         let (dir, options) = (self.group_dir(group, generation), self.segments_options(group));
@@ -393,13 +398,13 @@ impl<S: StateMachine> Host<S> {
         self.end(Removal { group, generation, heir: None }, shell);
     }
 
-    /// The same, but its files stay if they are evidence, or hold more than is soon fed again. `heir` gets their directory
-    /// once the tombstone is durable. Returns false while something is being written to them: it is still hosted, and this is
-    /// to be called again.
+    /// The same, but its files stay if they are evidence, hold more than is soon fed again, or `keeps_all`.
+    /// `heir` gets their directory once the tombstone is durable. Returns false while something is being written to them: it
+    /// is still hosted, and this is to be called again.
     pub fn set_aside(
         &mut self,
         group: GroupId,
-        heir: oneshot::Sender<PathBuf>,
+        (heir, keeps_all): (oneshot::Sender<PathBuf>, bool),
         shell: &mut impl Shell<Machine = S>,
     ) -> bool {
         let Some(hosted) = self.groups.get_mut(&group) else { return true };
@@ -407,13 +412,30 @@ impl<S: StateMachine> Host<S> {
         if hosted.compared.verdict != hosted.compared.recorded {
             return false; // without the verdict on disk the next replica would go on with them
         }
-        let is_worth_it = hosted.is_fenced() || (hosted.segments.bytes() >= least && !self.node.reserve_reached);
+        let is_worth_it =
+            keeps_all || hosted.is_fenced() || (hosted.segments.bytes() >= least && !self.node.reserve_reached);
         if is_worth_it && (self.node.healing.mends(group) || !hosted.comes_to_rest(&mut self.node, shell)) {
             self.node.dirty.push(group);
             return false;
         }
         let generation = hosted.id.generation();
         self.end(Removal { group, generation, heir: Some(heir).filter(|_| is_worth_it) }, shell);
+        true
+    }
+
+    /// Removes this node's replica of a group, damaged or not; with a heir it sets it aside. Returns whether it is gone now.
+    pub fn drop_replica(
+        &mut self,
+        group: GroupId,
+        heir: Option<(oneshot::Sender<PathBuf>, bool)>,
+        shell: &mut impl Shell<Machine = S>,
+    ) -> bool {
+        let damaged = self.node.damaged.remove(&group).map(|damaged| damaged.replica);
+        let Some(replica) = damaged.or(self.get(group).map(|hosted| hosted.id)) else { return false };
+        match heir {
+            Some(heir) if damaged.is_none() => return self.set_aside(group, heir, shell),
+            heir => self.end(Removal { group, generation: replica.generation(), heir: heir.map(|it| it.0) }, shell),
+        }
         true
     }
 

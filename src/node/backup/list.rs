@@ -161,6 +161,14 @@ impl Backup {
         utc_text(self.time.plus(999))
     }
 
+    /// Whether this is its time in milliseconds, the name or path of its list, or the time that [`Backup::taken`] shows.
+    #[must_use]
+    pub fn is_named(&self, name: &str) -> bool {
+        let (name, taken) = (name.trim(), self.taken());
+        let stem = Path::new(name).file_stem().and_then(|stem| stem.to_str()?.parse().ok());
+        stem == Some(self.time.0) || name.trim_end_matches(" UTC") == taken.trim_end_matches(" UTC")
+    }
+
     pub(super) fn cluster_dir(&self) -> &Path {
         self.path.parent().unwrap_or(&self.path)
     }
@@ -215,7 +223,7 @@ pub(super) async fn lock(disk: &dyn Disk, folder: &Path) -> Result<Box<dyn LockG
     })
 }
 
-/// Removes the backups of a cluster from before a time, but never its newest, and the files that no other one needs.
+/// Removes the backups of a cluster that no restore to the time `from` or later needs, and the files that only they need.
 ///
 /// # Errors
 /// If a list that stays is damaged: nobody knows which files it needs. Nothing is removed then.
@@ -223,20 +231,23 @@ pub async fn thin_out(
     disk: &dyn Disk,
     folder: &Path,
     cluster: &str,
-    before: TimestampMs,
+    from: TimestampMs,
 ) -> Result<Thinned, RecoveryError> {
     let _lock = lock(disk, folder).await?;
     let mut backups = backups_in(disk, folder).await?;
     backups.retain(|backup| backup.cluster == cluster);
-    let Some(newest) = backups.last().map(|newest| newest.time) else { return Ok(Thinned::default()) };
-    let (old, kept): (Vec<Backup>, Vec<Backup>) = backups.into_iter().partition(|it| it.time < before.min(newest));
+    if backups.is_empty() {
+        return Ok(Thinned::default());
+    }
+    // A restore needs the last backup before its time.
+    let (old, kept) = backups.split_at(backups.partition_point(|backup| backup.time <= from).saturating_sub(1));
     let (dir, mut needed) = (folder.join(cluster), BTreeSet::new());
-    for backup in &kept {
+    for backup in kept {
         needed.extend(backup.list(disk).await?.logs.iter().flat_map(|log| log.paths(&dir)).map(|(path, _)| path));
     }
     // A backup that was killed at its end leaves a list whose name a power failure can still take.
     disk.sync_dir(&dir).await.map_err(RecoveryError::disk(&dir, "synced"))?;
-    for backup in &old {
+    for backup in old {
         disk.remove(&backup.path).await.map_err(RecoveryError::disk(&backup.path, "removed"))?;
     }
     disk.sync_dir(&dir).await.map_err(RecoveryError::disk(&dir, "synced"))?;

@@ -12,20 +12,25 @@
 //! |---|---|
 //! | `list` | the list's format; finds the lists of a folder, and thins them out |
 //! | `take` | takes a backup of a running cluster |
+//! | `window` | says which period `--keep` covers |
 //! | `check` | follows the chains of all backups |
+//! | `intact` | finds how far the files of one log are intact |
 //! | `restore` | chooses what a new cluster is founded from |
 //!
 //! Invariant: a list is written after all its files are durable, and removed before any of them is.
 
 mod check;
+mod intact;
 mod list;
 mod restore;
 mod take;
+mod window;
 
 pub use check::{check, Checked};
 pub use list::{backups_in, holds_none, thin_out, Backup, List, ListedLog, Place, Thinned};
-pub use restore::remnant_of;
+pub use restore::{remnant_of, Choice};
 pub use take::take;
+pub use window::window_start;
 
 #[cfg(test)]
 mod tests;

@@ -1,90 +1,226 @@
-//! Chooses what a new cluster is founded from.
+//! Chooses what a new cluster is created from.
 //!
-//! Without a time that is the newest backup. With one, topics, keys, committed offsets and users come from the last backup
-//! before it. The records come from the first backup after it, and are cut there.
+//! One backup is the *floor*: the one that the operator names, or the last one before the time. Topics, keys, committed
+//! offsets and users come from it, and at least its records. Later backups only add records up to the time, as far as they
+//! are intact and continue the same log.
 
+use super::intact::{Intact, Reading};
 use super::list::{backups_in, holds_none, Backup, List, ListedLog, Place};
 use crate::common::clock::utc_text;
-use crate::common::ids::{GroupId, TimestampMs};
-use crate::common::telemetry::{listed, listed_up_to};
+use crate::common::ids::{GroupId, LogIndex, TimestampMs};
+use crate::common::telemetry::{chain, listed, listed_up_to};
 use crate::group::machine::StateMachine;
-use crate::node::recovery::{RecoveryError, Remnant, StoredLog};
+use crate::node::recovery::{Copier, RecoveryError, Remnant, StoredLog};
 use crate::state::catalog::{Catalog, TopicKind};
 use crate::state::Machine;
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::SegmentSource;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-/// What the backups of a folder hold of a cluster at a time, or at last. `cluster` is the beginning of its id, and may be
-/// empty where the folder has one alone.
-///
-/// # Errors
-/// If there is no such backup, or a list or a state is damaged. The records are verified when they are copied.
-pub async fn remnant_of(
-    disk: &dyn Disk,
-    folder: &Path,
-    cluster: &str,
-    at: Option<TimestampMs>,
-) -> Result<Remnant, RecoveryError> {
-    let backups = of_one_cluster(backups_in(disk, folder).await?, folder, cluster)?;
-    let (earlier, later) = backups.split_at(backups.partition_point(|backup| at.is_none_or(|at| backup.time <= at)));
-    let Some(backup) = earlier.last() else {
-        let first = backups[0].taken();
-        return Err(RecoveryError::NotFound(format!("there is no backup of that time; name {first} or a later one")));
-    };
-    let list = backup.list(disk).await?;
-    let next = match later.first() {
-        Some(next) => Some(next.list(disk).await?),
-        None => None,
-    };
-    let (catalog, base) = catalog_of(disk, backup, &list).await?;
-    let (mut states, mut logs) = (BTreeMap::from([(GroupId::CATALOG, base)]), BTreeMap::new());
-    let mut short = Vec::new();
-    for partition in catalog.partitions() {
-        let (group, log) = (partition.group, log_of(backup, &list, partition.group)?);
-        if partition.kind() != TopicKind::Records {
-            states.insert(group, state_of(disk, backup, log).await?);
-            continue;
-        }
-        let reaches_back = |log: &&ListedLog| at.is_some_and(|at| log.begins.time_ms <= at.0);
-        let later = next.as_ref().and_then(|next| next.log(group)).filter(reaches_back);
-        short.extend(later.is_none().then_some(&log.name));
-        let log = later.unwrap_or(log);
-        let (files, chain) = (log.paths(backup.cluster_dir()), log.ends.link());
-        let term = log.ends.term.into();
-        logs.insert(group, StoredLog { group, files, chain, until: at, term, ..StoredLog::default() });
-    }
-    let taken = match &list.deleted[..] {
-        [] => backup.taken(),
-        deleted => {
-            format!("{} (without the topics that were deleted while it was taken: {})", backup.taken(), named(deleted))
-        }
-    };
-    let head = match at {
-        Some(at) if next.is_some() => format!(
-            "restored from cluster {}: records up to {}{}; topics, keys, committed offsets and users as in the backup of {taken}:",
-            backup.cluster,
-            utc_text(at),
-            but_for(&short)
-        ),
-        Some(at) => format!(
-            "restored from the backup of cluster {} of {taken}, which is the last one before {}; what came later is lost:",
-            backup.cluster,
-            utc_text(at)
-        ),
-        None => format!("restored from the backup of cluster {} of {taken}; what came later is lost:", backup.cluster),
-    };
-    let time = at.filter(|_| next.is_some()).unwrap_or(backup.time);
-    Ok(Remnant { catalog, states, logs, head, time, gives_up: false })
+/// What the operator asks for. By default it is the newest backup of the folder's only cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Choice {
+    /// The beginning of a cluster's id.
+    pub cluster: String,
+    /// The floor, by its [name](Backup::is_named).
+    pub backup: Option<String>,
+    /// Later records are left out.
+    pub at: Option<TimestampMs>,
+    /// Damage ends only the partition that it is in.
+    pub force: bool,
 }
 
-/// Names the partitions that the later backup does not go on with: they were deleted, recovered or trimmed in between.
-fn but_for(short: &[&String]) -> String {
-    match short.len() {
-        0 => String::new(),
-        _ => format!(", but {} only up to the backup", named(short)),
+struct Restoring<'a> {
+    copier: &'a Copier,
+    choice: &'a Choice,
+    floor: &'a Backup,
+    /// Newest first.
+    earlier: Lists<'a>,
+    /// Those after the time, which have all records up to it; then those before it, newest first.
+    later: Lists<'a>,
+}
+
+/// Backups whose lists are read when they are needed. A damaged list counts as an empty one.
+struct Lists<'a>(Vec<(&'a Backup, Option<Option<List>>)>);
+
+/// What the backups of a folder have of a cluster.
+///
+/// # Errors
+/// If there is no such backup, or its list or its catalog is damaged. Without `force` also if another of its states is; its
+/// records are then verified when they are copied.
+pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Remnant, RecoveryError> {
+    let (disk, at) = (&*copier.disk, choice.at);
+    let backups = of_one_cluster(backups_in(disk, folder).await?, folder, choice)?;
+    let (earlier, rest) = backups.split_at(floor_among(&backups, choice)?);
+    let (floor, later) = (&rest[0], if at.is_some() { &rest[1..] } else { &[] });
+    let list = floor.list(disk).await?;
+    let (catalog, base) = catalog_of(disk, floor, &list).await?;
+    let (states, logs, damage) = (BTreeMap::from([(GroupId::CATALOG, base)]), BTreeMap::new(), BTreeMap::new());
+    let head = String::new();
+    let mut remnant = Remnant { catalog, states, logs, damage, head, time: floor.time, gives_up: false };
+    let (before, after) = later.split_at(later.partition_point(|backup| Some(backup.time) <= at));
+    let (earlier, extending) = (Lists::of(earlier.iter().rev()), Lists::of(after.iter().chain(before.iter().rev())));
+    let mut restoring = Restoring { copier, choice, floor, earlier, later: extending };
+    let mut short = Vec::new();
+    for partition in remnant.catalog.clone().partitions() {
+        let log = log_of(floor, &list, partition.group)?;
+        if partition.kind() != TopicKind::Records {
+            restoring.take_state(log, &mut remnant).await?;
+        } else if !restoring.take_records(log, &mut remnant).await {
+            short.push(&log.name);
+        }
+    }
+    remnant.head = head_of(floor, &list, at, (!later.is_empty()).then_some(&short));
+    Ok(remnant)
+}
+
+impl Restoring<'_> {
+    /// Takes the state of the keys or the consumer groups.
+    async fn take_state(&mut self, log: &ListedLog, remnant: &mut Remnant) -> Result<(), RecoveryError> {
+        let (disk, group) = (&*self.copier.disk, GroupId(log.group));
+        let mut state = state_of(disk, self.floor, log).await;
+        if let (Err(error), true) = (&state, self.choice.force) {
+            remnant.damage.insert(group, chain(error));
+            for at in 0..self.earlier.0.len() {
+                let Some((backup, log)) = self.earlier.log(disk, at, group).await else { continue };
+                state = state_of(disk, backup, &log).await;
+                if state.is_ok() {
+                    break;
+                }
+            }
+            remnant.states.extend(state.map(|state| (group, state)));
+            return Ok(());
+        }
+        remnant.states.insert(group, state?);
+        Ok(())
+    }
+
+    /// Takes a partition's records. Returns false if they end before the time, for lack of a later backup that has more.
+    async fn take_records(&mut self, log: &ListedLog, remnant: &mut Remnant) -> bool {
+        let (group, until) = (GroupId(log.group), self.choice.at);
+        let (files, chain, term) = (log.paths(self.floor.cluster_dir()), log.ends.link(), log.ends.term.into());
+        let mut stored = StoredLog { group, files, chain, until, term, ..StoredLog::default() };
+        let reaches_time = until.is_none_or(|until| log.ends.time_ms > until.0) || self.extend(log, &mut stored).await;
+        if self.choice.force {
+            remnant.damage.extend(self.end_at_damage(&mut stored).await.map(|damage| (group, damage)));
+        }
+        if !stored.files.is_empty() {
+            remnant.logs.insert(group, stored);
+        }
+        reaches_time
+    }
+
+    /// Adds what later backups have of a log. Returns whether one of them had all of it up to the time.
+    async fn extend(&mut self, floor: &ListedLog, stored: &mut StoredLog) -> bool {
+        let (copier, group, until) = (self.copier, stored.group, stored.until);
+        let reading = Reading { copier, group, until, through: Some(&floor.ends) };
+        let (own, mut reached, mut useless) = (stored.files.clone(), floor.ends.index, BTreeSet::<PathBuf>::new());
+        for at in 0..self.later.0.len() {
+            let Some((backup, later)) = self.later.log(&*copier.disk, at, group).await else { continue };
+            let is_after_time = Some(backup.time) > until;
+            if later.ends == floor.ends {
+                return is_after_time;
+            }
+            // Only the files that add something are read here. The floor's own are verified when they are copied.
+            let beyond = later.files.partition_point(|(_, last)| *last <= floor.ends.index);
+            let files = &later.paths(backup.cluster_dir())[beyond..];
+            if files.iter().any(|(path, _)| useless.contains(path)) {
+                continue;
+            }
+            let Intact { files: added, end, start, passes, damage } = reading.intact(files).await;
+            useless.extend(damage.as_ref().map(|(path, _)| path.clone()));
+            let Some(end) = end else { continue };
+            // A log that begins after the floor's end may stand in for it if all of the floor was trimmed by that time.
+            let replaces = later.begins.index > floor.ends.index
+                && start >= floor.ends.offset
+                && until.is_some_and(|until| later.begins.time_ms <= until.0);
+            if !passes && !replaces {
+                useless.extend(files.first().map(|(path, _)| path.clone()));
+                continue;
+            }
+            if end.index > reached {
+                let first = later.files[beyond].0;
+                let kept = if passes { floor.files.partition_point(|(own, _)| *own < first) } else { 0 };
+                let before = own[..kept].iter().map(|(path, last)| (path.clone(), LogIndex(last.0.min(first - 1))));
+                stored.files = before.chain(added).collect();
+                (stored.chain, stored.term, reached) = (end.link(), later.ends.term.into(), end.index);
+            }
+            if damage.is_none() {
+                return is_after_time;
+            }
+        }
+        false
+    }
+
+    /// Cuts a log at its first damage, unless an earlier backup has more of it. Returns that damage.
+    async fn end_at_damage(&mut self, stored: &mut StoredLog) -> Option<String> {
+        let (copier, group) = (self.copier, stored.group);
+        let reading = Reading { copier, group, until: stored.until, through: None };
+        let mut best = reading.intact(&stored.files).await;
+        let (path, error) = best.damage.take()?;
+        for at in 0..self.earlier.0.len() {
+            let Some((backup, log)) = self.earlier.log(&*copier.disk, at, group).await else { continue };
+            let (files, reached) = (log.paths(backup.cluster_dir()), best.end.as_ref().map_or(0, |end| end.index));
+            if log.ends.index <= reached {
+                break;
+            }
+            if files.iter().all(|(file, _)| *file != path) {
+                let other = reading.intact(&files).await;
+                if other.end.as_ref().is_some_and(|end| end.index > reached) {
+                    best = other;
+                }
+            }
+        }
+        // If the log's very beginning is gone, the records after the damage are all that it has.
+        let mut rest = &stored.files[..];
+        while let (None, [_, later @ ..]) = (&best.end, rest) {
+            (best, rest) = (reading.intact(later).await, later);
+        }
+        (stored.files, stored.chain) = (best.files, best.end.map(|end| end.link()).unwrap_or_default());
+        Some(chain(&error))
+    }
+}
+
+impl<'a> Lists<'a> {
+    fn of(backups: impl Iterator<Item = &'a Backup>) -> Lists<'a> {
+        Lists(backups.map(|backup| (backup, None)).collect())
+    }
+
+    /// What the backup at this position has of a group.
+    async fn log(&mut self, disk: &dyn Disk, at: usize, group: GroupId) -> Option<(&'a Backup, ListedLog)> {
+        let (backup, list) = &mut self.0[at];
+        if list.is_none() {
+            *list = Some(backup.list(disk).await.ok());
+        }
+        let log = list.as_ref()?.as_ref()?.log(group).filter(|log| !log.files.is_empty())?;
+        Some((backup, log.clone()))
+    }
+}
+
+/// The first line of the data-loss report. `short` are the partitions that end early; `None` if there is no later backup.
+fn head_of(floor: &Backup, list: &List, at: Option<TimestampMs>, short: Option<&Vec<&String>>) -> String {
+    let (cluster, mut taken) = (&floor.cluster, floor.taken());
+    if !list.deleted.is_empty() {
+        taken += &format!(" (without the topics that were deleted while it was taken: {})", named(&list.deleted));
+    }
+    match (at.map(utc_text), short) {
+        (Some(at), Some(short)) => {
+            let but = match short.is_empty() {
+                true => String::new(),
+                false => format!(", but {} only as far as intact backups have them", named(short)),
+            };
+            format!(
+                "restored from cluster {cluster}: records up to {at}{but}; topics, keys, committed offsets and users as in \
+                 the backup of {taken}:"
+            )
+        }
+        (Some(at), None) => format!(
+            "restored from the backup of cluster {cluster} of {taken}, which is the last one before {at}; what came later is \
+             lost:"
+        ),
+        (None, _) => format!("restored from the backup of cluster {cluster} of {taken}; what came later is lost:"),
     }
 }
 
@@ -94,12 +230,38 @@ fn named(all: &[impl std::fmt::Display]) -> String {
     listed_up_to(NAMED_MAX, all.iter())
 }
 
+/// The position of the floor.
+fn floor_among(backups: &[Backup], choice: &Choice) -> Result<usize, RecoveryError> {
+    let is_in_time = |backup: &Backup| choice.at.is_none_or(|at| backup.time <= at);
+    let Some(name) = &choice.backup else {
+        let first = backups[0].taken();
+        let none = || RecoveryError::NotFound(format!("there is no backup of that time; name {first} or a later one"));
+        return backups.iter().rposition(is_in_time).ok_or_else(none);
+    };
+    match backups.iter().rposition(|backup| backup.is_named(name)) {
+        Some(floor) if is_in_time(&backups[floor]) => Ok(floor),
+        Some(floor) => Err(RecoveryError::Refused(format!(
+            "that backup was taken at {}, after the time of --at; name an earlier backup, or a later time",
+            backups[floor].taken()
+        ))),
+        None => {
+            Err(RecoveryError::NotFound(format!("there is no backup {name:?}; `balsa backup list` shows their names")))
+        }
+    }
+}
+
 /// At least one backup, all of the same cluster.
-fn of_one_cluster(mut backups: Vec<Backup>, folder: &Path, cluster: &str) -> Result<Vec<Backup>, RecoveryError> {
+fn of_one_cluster(mut backups: Vec<Backup>, folder: &Path, choice: &Choice) -> Result<Vec<Backup>, RecoveryError> {
     if backups.is_empty() {
         return Err(RecoveryError::NotFound(holds_none(folder)));
     }
+    let cluster = &choice.cluster;
     backups.retain(|backup| backup.cluster.starts_with(cluster));
+    if let Some(name) = &choice.backup {
+        let named = backups.iter().filter(|backup| backup.is_named(name)).map(|backup| backup.cluster.clone());
+        let named: BTreeSet<String> = named.collect();
+        backups.retain(|backup| named.is_empty() || named.contains(&backup.cluster));
+    }
     let clusters: BTreeSet<&String> = backups.iter().map(|backup| &backup.cluster).collect();
     match (clusters.len(), folder.display()) {
         (0, folder) => Err(RecoveryError::NotFound(format!("{folder} holds no backup of cluster {cluster}"))),

@@ -3,8 +3,11 @@
 //! The order matters: committed offsets first, then keys and catalog, then the records. So no offset lies beyond the records
 //! that are there. Each log is copied through a linearizable end: all that was acknowledged before the backup began is in it.
 //!
-//! What lies in the folder is used again, whether a list names it or a backup broke off.
+//! What lies in the folder is used again, whether a list names it or a backup broke off. The folder may be of another
+//! history of the same cluster, after all nodes went back to older copies of their directories. So each log must end with
+//! the index, term and hash that the cluster has just named.
 
+use super::intact::Reading;
 use super::list::{self, backups_in, group_dir, Backup, List, ListedLog, Place};
 use crate::client::{Client, ClientError, LogPiece, NodeState};
 use crate::common::clock::Clock;
@@ -48,7 +51,7 @@ struct Source<'a> {
     at: Option<String>,
 }
 
-/// Takes a backup into `folder`, and returns it with its list.
+/// Takes a backup into `folder`, and returns it with its list. `clock` names it only if the nodes are too old to say the time.
 ///
 /// # Errors
 /// If a partition has no majority, or the folder can't be written or is damaged. There is no new backup then.
@@ -62,11 +65,12 @@ pub async fn take(
     let disk = &*copier.disk;
     let _lock = list::lock(disk, folder).await?;
     let (catalog, states) = states(client).await?;
+    let now = client.time_served().await.map_err(|source| failed("the cluster", source))?.map(|served| served.end);
     let cluster = catalog.cluster().map(|cluster| cluster.id.to_string());
     let cluster = cluster.ok_or_else(|| RecoveryError::Refused("the cluster is not founded yet".to_owned()))?;
     let last = backups_in(disk, folder).await?.into_iter().rfind(|backup| backup.cluster == cluster);
     // A clock that went back must not put it among the older ones.
-    let time = clock.now().max(last.as_ref().map_or(TimestampMs::ZERO, |last| last.time.next()));
+    let time = now.unwrap_or_else(|| clock.now()).max(last.as_ref().map_or(TimestampMs::ZERO, |last| last.time.next()));
     let previous = match last {
         Some(last) => last.list(disk).await.ok(), // without it, the files tell
         None => None,
@@ -139,6 +143,15 @@ impl Source<'_> {
         Base::decode(self.piece(piece).await?).ok_or_else(|| self.senseless("a base can't be read"))
     }
 
+    /// Where the log begins. If it was trimmed beyond `end` meanwhile, that becomes its present end.
+    async fn oldest(&mut self, end: &mut Base) -> Result<Base, RecoveryError> {
+        let oldest = self.base(LogPiece::Oldest).await?;
+        if oldest.index > end.index {
+            *end = self.base(LogPiece::Newest).await?;
+        }
+        Ok(oldest)
+    }
+
     /// The frames behind an entry through another one; none if they are trimmed, or there are no more.
     async fn frames(&mut self, after: LogIndex, through: LogIndex) -> Result<Vec<StoredFrame>, RecoveryError> {
         if after >= through {
@@ -163,14 +176,19 @@ impl Taking<'_> {
         if !self.files_in(&dir).await.contains(&file) {
             self.begin(group, base, Path::new(&name)).await?.finish().await?;
         }
-        self.listed((group, name), vec![file], base, 0).await
+        let listed = self.listed((group, name), vec![file], base, 0).await?;
+        match listed.begins == listed.ends {
+            true => Ok(listed),
+            false => Err(self.other_history(&listed.name)),
+        }
     }
 
     async fn partition(&self, partition: &CatalogPartition) -> Result<ListedLog, RecoveryError> {
         let (group, name) = (partition.group, format!("{}/{}", partition.topic_name, partition.number));
         let mut source = Source { client: self.client, group, name: name.clone(), at: self.follower_of(partition) };
-        let end = source.base(LogPiece::Newest).await?;
+        let mut end = source.base(LogPiece::Newest).await?;
         let before = self.previous.as_ref().and_then(|previous| previous.log(group));
+        let present = self.files_in(&group_dir(&self.dir, group)).await;
         let mut files = self.kept_files(group, before).await?;
         // A backup that broke off may have left later files of a log, and lost its first ones.
         if let (None, Some((first, _))) = (before, files.first().copied()) {
@@ -184,16 +202,22 @@ impl Taking<'_> {
         }
         let mut copy = match files.pop() {
             Some(last) => self.go_on(group, last, &mut files).await?,
-            None => self.begin(group, &source.base(LogPiece::Oldest).await?, &source.origin()).await?,
+            None => self.begin(group, &source.oldest(&mut end).await?, &source.origin()).await?,
         };
         for _ in 0..TRIES {
             if self.fetch(&mut source, &mut copy, &end).await? {
-                let (at, start) = (copy.at().clone(), copy.machine().log_start().0);
+                let (start, kept) = (copy.start().0, files.len());
                 files.extend(copy.finish().await?);
-                return self.listed((group, name), files, &at, start).await;
+                // A file that was in the folder under the same name was not replaced.
+                let reused = files[kept..].iter().position(|file| present.contains(file));
+                let listed = self.listed((group, name), files, &end, start).await?;
+                if let Some(first) = reused {
+                    self.check_ends(&listed, kept + first).await?;
+                }
+                return Ok(listed);
             }
             // What follows is trimmed, and so is all that was copied. Another replica may still have it.
-            let oldest = source.base(LogPiece::Oldest).await?;
+            let oldest = source.oldest(&mut end).await?;
             if oldest.index > copy.at().index {
                 files.clear();
                 copy = self.begin(group, &oldest, &source.origin()).await?;
@@ -206,14 +230,31 @@ impl Taking<'_> {
     async fn fetch(&self, source: &mut Source<'_>, copy: &mut LogCopy, end: &Base) -> Result<bool, RecoveryError> {
         let origin = source.origin();
         let mut frames = source.frames(copy.at().index, end.index).await?;
+        if frames.first().is_some_and(|first| !copy.is_followed_by(first)) {
+            return Err(self.other_history(&source.name));
+        }
         while let Some(last) = frames.last().map(StoredFrame::index) {
             frames = try_join(source.frames(last, end.index), copy.add(frames, None, &origin)).await?.0;
         }
-        if copy.at().index == end.index && !is_same_place(copy.at(), end) {
-            let what = "it holds another log than the cluster does; move this folder away, and take the backup again";
-            return Err(RecoveryError::damaged(&group_dir(&self.dir, source.group), what));
+        if copy.at().index >= end.index && !is_same_place(copy.at(), end) {
+            return Err(self.other_history(&source.name));
         }
         Ok(copy.at().index >= end.index)
+    }
+
+    /// Reads a log from one of its files on, and fails unless it ends as its list says.
+    async fn check_ends(&self, log: &ListedLog, first: usize) -> Result<(), RecoveryError> {
+        let reading = Reading { copier: self.copier, group: GroupId(log.group), until: None, through: Some(&log.ends) };
+        let found = reading.intact(&log.paths(&self.dir)[first..]).await;
+        match found.damage {
+            Some((_, error)) => Err(error),
+            None if found.passes => Ok(()),
+            None => Err(self.other_history(&log.name)),
+        }
+    }
+
+    fn other_history(&self, name: &str) -> RecoveryError {
+        RecoveryError::OtherHistory { folder: self.dir.clone(), name: name.to_owned() }
     }
 
     async fn begin(&self, group: GroupId, base: &Base, origin: &Path) -> Result<LogCopy, RecoveryError> {

@@ -67,7 +67,11 @@ impl Story {
     }
 
     async fn restore(&self, cluster: &str, at: Option<u64>) -> Result<Remnant, RecoveryError> {
-        remnant_of(&self.disk, folder(), cluster, at.map(TimestampMs)).await
+        self.choose(Choice { cluster: cluster.into(), at: at.map(TimestampMs), ..Choice::default() }).await
+    }
+
+    async fn choose(&self, choice: Choice) -> Result<Remnant, RecoveryError> {
+        remnant_of(&copier(&self.disk), folder(), &choice).await
     }
 
     /// How many records of `orders/0` a restore copies.
@@ -98,11 +102,11 @@ async fn states_come_from_the_last_backup_before_a_time_and_records_from_the_fir
     let story = Story::of(&[(35, (1, 5)), (55, (1, 7)), (65, (7, 8))]).await;
     for (at, records, keys_at, time) in [
         (Some(35_000), 3, 3, 35_000),
-        (Some(39_999), 3, 3, 39_999),
-        (Some(40_000), 4, 3, 40_000),
-        (Some(54_999), 5, 3, 54_999),
+        (Some(39_999), 3, 3, 35_000),
+        (Some(40_000), 4, 3, 35_000),
+        (Some(54_999), 5, 3, 35_000),
         (Some(55_000), 5, 4, 55_000),
-        (Some(60_000), 6, 4, 60_000),
+        (Some(60_000), 6, 4, 55_000),
         (Some(99_000), 6, 5, 65_000),
         (None, 6, 5, 65_000),
     ] {
@@ -119,7 +123,11 @@ async fn the_account_says_which_backup_was_taken_and_where_records_end_early() {
     let story = Story::of(&[(35, (1, 5)), (65, (6, 8))]).await;
     let rest = "topics, keys, committed offsets and users as in the backup of 00:00:35:";
     for (at, records, head) in [
-        (Some(39_999), 3, format!("cluster C: records up to 00:00:39, but orders/0 only up to the backup; {rest}")),
+        (
+            Some(39_999),
+            3,
+            format!("cluster C: records up to 00:00:39, but orders/0 only as far as intact backups have them; {rest}"),
+        ),
         (Some(40_000), 4, format!("cluster C: records up to 00:00:40; {rest}")),
         (None, 6, "the backup of cluster C of 00:01:05; what came later is lost:".to_owned()),
         (
@@ -190,8 +198,8 @@ async fn older_backups_go_with_the_files_that_only_they_need_and_the_newest_stay
     story.back_up(OTHER, 75, (1, 8)).await;
     let of_other = || Vec::from_iter(story.disk.files().into_iter().filter(|it| it.starts_with(folder().join(OTHER))));
     let before = of_other();
-    assert_eq!(story.thin_out(35_000).await.unwrap(), (0, 0));
-    assert_eq!(story.thin_out(35_001).await.unwrap(), (1, 2), "its keys, and its last file of records");
+    assert_eq!(story.thin_out(54_999).await.unwrap(), (0, 0));
+    assert_eq!(story.thin_out(55_000).await.unwrap(), (1, 2), "its keys, and its last file of records");
     assert!(story.disk.content(&file(2, 4)).is_some() && story.disk.content(&file(5, 5)).is_none());
     assert_eq!(story.thin_out(99_000).await.unwrap(), (1, 4));
     assert_eq!(Vec::from_iter(story.backups().await.iter().map(|it| it.time.0)), [25_000, 65_000, 75_000]);
@@ -222,12 +230,12 @@ async fn nothing_is_thinned_out_while_a_backup_writes_or_a_list_that_stays_is_da
     let story = Story::of(&[(35, (1, 5)), (55, (1, 7)), (65, (1, 8))]).await;
     let writing = lock(&story.disk, folder()).await.unwrap();
     let files = story.disk.files();
-    assert!(matches!(story.thin_out(40_000).await, Err(RecoveryError::Refused(_))));
+    assert!(matches!(story.thin_out(60_000).await, Err(RecoveryError::Refused(_))));
     drop(writing);
     assert!(story.disk.flip(&story.backups().await[1].path, 30, 1));
-    assert!(matches!(story.thin_out(40_000).await, Err(RecoveryError::Damaged { .. })));
+    assert!(matches!(story.thin_out(60_000).await, Err(RecoveryError::Damaged { .. })));
     assert_eq!(story.disk.files(), files);
-    assert_eq!(story.thin_out(60_000).await.unwrap().0, 2, "a damaged one can go");
+    assert_eq!(story.thin_out(65_000).await.unwrap().0, 2, "a damaged one can go");
 }
 
 #[tokio::test]
@@ -273,7 +281,8 @@ async fn a_folder_without_backups_is_not_found_and_one_inside_a_backup_names_the
     replace_file(&story.disk, &no_id.join("1.list"), "".into()).await.unwrap();
     let hint = "holds no backup; name the folder that `balsa backup` was given:";
     for inside in [format!("/backups/{CLUSTER}"), format!("/backups/{CLUSTER}/1")] {
-        let refused = remnant_of(&story.disk, Path::new(&inside), "", None).await.map(drop).unwrap_err();
+        let refused =
+            remnant_of(&copier(&story.disk), Path::new(&inside), &Choice::default()).await.map(drop).unwrap_err();
         assert!(
             matches!(&refused, RecoveryError::NotFound(text) if *text == format!("{inside} {hint} /backups")),
             "{refused}"
@@ -313,8 +322,8 @@ async fn a_power_failure_while_backups_are_thinned_out_leaves_no_list_without_it
 }
 
 #[tokio::test]
-async fn a_restore_fails_for_a_damaged_list_on_either_side_of_its_time_and_for_no_other() {
-    for (damaged, fails) in [(0, false), (1, true), (2, true), (3, false)] {
+async fn a_restore_fails_for_a_damaged_list_of_its_floor_and_for_no_other() {
+    for (damaged, fails) in [(0, false), (1, true), (2, false), (3, false)] {
         let story = Story::of(&[(15, (1, 3)), (35, (1, 5)), (55, (1, 7)), (65, (1, 8))]).await;
         let list = story.backups().await.remove(damaged).path;
         assert!(story.disk.flip(&list, 30, 1));
@@ -342,7 +351,11 @@ async fn a_partition_that_the_later_backup_lacks_comes_from_the_earlier_one_with
     later.logs.drain(1..3);
     later.write(&story.disk, &folder().join(CLUSTER)).await.unwrap();
     let remnant = story.restore("", Some(60_000)).await.unwrap();
-    assert!(remnant.head.contains(", but orders/0, orders/1 only up to the backup;"), "{}", remnant.head);
+    assert!(
+        remnant.head.contains(", but orders/0, orders/1 only as far as intact backups have them;"),
+        "{}",
+        remnant.head
+    );
     assert_eq!((story.records(&remnant).await, remnant.logs[&GroupId(1)].term.0), (3, 2));
 }
 
@@ -365,4 +378,43 @@ async fn a_catalog_that_is_missing_is_named_once() {
     let story = Story::of(&[(35, (1, 5))]).await;
     assert!(story.disk.lose_file(&folder().join(format!("{CLUSTER}/0/000000000007-000000000006.seg"))));
     assert_eq!(story.damage().await, [["the catalog: 0/7-6.seg: the file is missing"]]);
+}
+
+#[tokio::test]
+async fn a_later_backup_extends_the_floor_only_as_far_as_it_is_intact() {
+    for (lost, records) in [(None, 5), (Some((7, 7)), 4), (Some((5, 6)), 3)] {
+        let story = Story::of(&[(35, (1, 5)), (55, (1, 7))]).await;
+        assert!(lost.is_none_or(|(first, last)| story.disk.lose_file(&file(first, last))));
+        let remnant = story.restore("", Some(54_999)).await.unwrap();
+        assert_eq!((story.records(&remnant).await, remnant.head.contains("but orders/0")), (records, lost.is_some()));
+    }
+}
+
+#[tokio::test]
+async fn with_force_a_log_ends_at_its_damage_or_where_an_earlier_backup_does() {
+    for (lost, records) in [((7, 7), 4), ((5, 6), 3)] {
+        let story = Story::of(&[(35, (1, 5)), (55, (1, 7))]).await;
+        assert!(story.disk.lose_file(&file(lost.0, lost.1)));
+        let remnant = story.choose(Choice { force: true, ..Choice::default() }).await.unwrap();
+        assert_eq!(
+            (story.records(&remnant).await, Vec::from_iter(remnant.damage.keys())),
+            (records, vec![&GroupId(1)])
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_backup_is_named_by_its_milliseconds_its_list_or_its_time() {
+    let story = Story::of(&[(35, (1, 5)), (55, (1, 7))]).await;
+    let named = |name: &str, at: Option<u64>| Choice {
+        backup: Some(name.into()),
+        at: at.map(TimestampMs),
+        ..Choice::default()
+    };
+    for name in ["35000", " 35000\n", "/somewhere/0000000035000.list", "1970-01-01 00:00:35", "1970-01-01 00:00:35 UTC"]
+    {
+        assert_eq!(story.choose(named(name, None)).await.unwrap().time.0, 35_000, "{name}");
+    }
+    assert!(matches!(story.choose(named("36000", None)).await, Err(RecoveryError::NotFound(_))));
+    assert!(matches!(story.choose(named("55000", Some(40_000))).await, Err(RecoveryError::Refused(_))));
 }

@@ -5,6 +5,9 @@
 //! entries alone, and a group's number is never used again, so that they are the beginning of whatever its log is by now;
 //! votes and terms are not taken over. Whatever waits here is dropped once its partition is deleted, when the disk runs
 //! low, and after a day. What a replica leaves whose state differed is evidence, and nobody goes on with it.
+//!
+//! They may be the last copy of a partition that has lost its majority. So they stay until it is recovered, and then they
+//! move to the folder `unrecovered`, where only an operator deletes them.
 
 use crate::common::ids::{GroupId, ReplicaId};
 use crate::common::telemetry::chain;
@@ -13,14 +16,15 @@ use crate::group::evidence::Evidence;
 use crate::group::host::{dir_name, replica_of_dir};
 use crate::state::catalog::{Catalog, GroupStanding};
 use crate::state::Machine;
-use crate::storage::disk::{Disk, Lane, OpenMode};
+use crate::storage::disk::{move_files, Disk, Lane, OpenMode};
 use crate::storage::journal::base::Base;
 use crate::storage::journal::Recovered;
 use crate::storage::segments::{Segments, SegmentsOptions};
 use futures::channel::oneshot;
 use slog::{info, warn, Logger};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{timeout, Instant};
@@ -33,6 +37,8 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_secs(5);
 const COMES_WITHIN: Duration = Duration::from_secs(1);
 /// They go when less is free than so many times the node's reserve.
 const RESERVES_FREE: u64 = 2;
+/// Beside the folder of the groups.
+const UNRECOVERED: &str = "unrecovered";
 
 pub(in crate::node) struct Leftovers {
     disk: Arc<dyn Disk>,
@@ -51,6 +57,8 @@ struct Left {
     dirs: Vec<PathBuf>,
     bytes: u64,
     since: Instant,
+    /// They may be of another history of the log.
+    is_suspect: bool,
 }
 
 impl Leftovers {
@@ -73,6 +81,15 @@ impl Leftovers {
         let catalog = left.kept.remove(&GroupId::CATALOG);
         left.remove_dirs(catalog.into_iter().flat_map(|left| left.dirs), log).await; // before anything new is written there
         left
+    }
+
+    /// The directory was rolled back, and may have gone on by itself: no new replica continues with what is here now.
+    pub fn distrust(&mut self) {
+        self.kept.values_mut().for_each(|left| left.is_suspect = true);
+    }
+
+    pub fn has(&self, group: GroupId) -> bool {
+        self.kept.contains_key(&group) || self.going.iter().any(|(going, _)| *going == group)
     }
 
     /// What a replica leaves that goes from here.
@@ -108,6 +125,10 @@ impl Leftovers {
             return None;
         }
         let left = self.kept.remove(&group)?;
+        if left.is_suspect {
+            self.remove_dirs(left.dirs, log).await;
+            return None;
+        }
         let dir = self.groups_dir.join(dir_name(group, replica.generation()));
         let options = SegmentsOptions { group, ..self.options };
         match Segments::adopt(self.disk.clone(), &left.dirs, &dir, options).await {
@@ -141,9 +162,17 @@ impl Leftovers {
         let is_low = disk.is_some_and(|disk| {
             disk.reserve_reached || disk.free_bytes < RESERVES_FREE.saturating_mul(disk.reserve_bytes)
         });
+        let is_recovered = |group: &GroupId| catalog.was_recovered(*group) && !catalog.is_source(*group);
+        for (group, left) in Vec::from_iter(self.kept.extract_if(.., |group, _| is_recovered(group))) {
+            for dir in left.dirs {
+                self.quarantine(group, &dir, log).await;
+            }
+        }
         let goes = |group: GroupId, left: &Left| {
             let is_deleted = catalog.standing(group) == GroupStanding::Removed;
-            is_low || is_deleted || is_hosted(group) || left.since.elapsed() >= KEPT_FOR
+            let is_needed =
+                catalog.is_source(group) || catalog.partition(group).is_some_and(|it| catalog.needs_recovery(it));
+            !is_needed && (is_low || is_deleted || is_hosted(group) || left.since.elapsed() >= KEPT_FOR)
         };
         let (gone, kept): (BTreeMap<_, _>, _) =
             std::mem::take(&mut self.kept).into_iter().partition(|(group, left)| goes(*group, left));
@@ -152,6 +181,23 @@ impl Leftovers {
             info!(log, "the disk runs low: what partitions left here that were moved away is removed"; "count" => gone.len());
         }
         self.remove_dirs(gone.into_values().flat_map(|left| left.dirs), log).await;
+    }
+
+    /// Moves a directory of a recovered group out of the way. If that fails, the next start finds it again.
+    async fn quarantine(&self, group: GroupId, dir: &Path, log: &Logger) {
+        if self.disk.list(dir).await.is_ok_and(|files| files.is_empty()) {
+            return self.remove_dirs([dir.to_owned()], log).await;
+        }
+        let kept = self.groups_dir.with_file_name(UNRECOVERED).join(dir.file_name().unwrap_or_default());
+        match move_files(&*self.disk, dir, &kept).await {
+            Ok(()) => {
+                warn!(log, "keeping the old files of a recovered partition"; "group" => %group, "in" => %kept.display(),
+                "advice" => "delete them once you have checked the partition; see docs/backup.md#a-partition-without-a-majority")
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => warn!(log, "cannot move the old files of a recovered partition"; "group" => %group,
+                "reason" => %error, "advice" => "look at the permissions and the disk; the next start tries again"),
+        }
     }
 
     /// Takes note of the directories that have come.
@@ -182,7 +228,12 @@ impl Leftovers {
                 bytes += file.len().await.unwrap_or_default();
             }
         }
-        let left = self.kept.entry(group).or_insert_with(|| Left { dirs: Vec::new(), bytes: 0, since: Instant::now() });
+        let left = self.kept.entry(group).or_insert_with(|| Left {
+            dirs: Vec::new(),
+            bytes: 0,
+            since: Instant::now(),
+            is_suspect: false,
+        });
         left.dirs.push(dir);
         left.bytes += bytes;
     }

@@ -4,19 +4,19 @@
 //! leads such a group takes it there, step by step (`group::moving`), and reports its new members, which ends the plan.
 //! Each step can be taken again, by whoever leads then: nothing is remembered here.
 //!
-//! A node whose replica is condemned asks that the partition go on without it. The partition has too few then, and is given
+//! A node whose replica is condemned or damaged asks that the partition go on without it. The partition has too few then, and is given
 //! a new one like any other.
 
 use crate::common::ids::{GroupId, NodeId, Revision};
 use crate::common::results::CommandResult;
 use crate::group::driver::{DriverStatus, Leadership};
-use crate::group::host::Differing;
+use crate::group::host::{DamagedReplica, Differing};
 use crate::group::membership::MemberChange;
 use crate::group::moving::{next_step, Membership, Step};
 use crate::server::coordinator::duty::{Duty, Next, Tick};
 use crate::server::router::Router;
 use crate::state::catalog::balance::{self, Room, Standing};
-use crate::state::catalog::{Catalog, CatalogCommand, CatalogGroup, CatalogPartition, Members, NodeMark, ReplicaPlan};
+use crate::state::catalog::{Catalog, CatalogCommand, CatalogGroup, CatalogPartition, Members, ReplicaPlan};
 use futures::future::join_all;
 use slog::{debug, info, Logger};
 use std::collections::{BTreeMap, BTreeSet};
@@ -66,9 +66,9 @@ impl Duty for Moves {
     const FIRST: Next = Next::Now;
 
     async fn tick(&mut self, tick: &Tick) -> Next {
-        let DriverStatus { full, differing, .. } = self.router.driver().status().await.unwrap_or_default();
+        let DriverStatus { full, differing, damaged, .. } = self.router.driver().status().await.unwrap_or_default();
         let nodes = self.look_at_nodes(&tick.catalog, &full);
-        self.take_out_condemned(&tick.catalog, &differing).await;
+        self.take_out(&tick.catalog, &differing, &damaged).await;
         let planned = self.plan(tick, &nodes).await;
         let (under_way, stepped) = self.take_steps(tick, &nodes.up).await;
         if stepped {
@@ -100,10 +100,11 @@ impl Moves {
         Standing { away: since(AWAY_AFTER), gone: since(GONE_AFTER), up, room: Room::default() }
     }
 
-    /// Asks for as long as a plan wants them. They vote until their groups have settled without them.
-    async fn take_out_condemned(&self, catalog: &Catalog, differing: &[Differing]) {
-        let condemned = differing.iter().filter(|one| one.is_to_go);
-        let changes = condemned.filter_map(|one| balance::without(catalog, one.group, one.replica));
+    /// Asks for as long as a plan wants them. Condemned ones vote until their groups have settled without them.
+    async fn take_out(&self, catalog: &Catalog, differing: &[Differing], damaged: &[DamagedReplica]) {
+        let condemned = differing.iter().filter(|one| one.is_to_go).map(|one| (one.group, one.replica));
+        let going = condemned.chain(damaged.iter().map(|one| (one.group, one.replica)));
+        let changes = going.filter_map(|(group, replica)| balance::without(catalog, group, replica));
         join_all(changes.map(|change| self.propose(None, change))).await;
     }
 
@@ -262,7 +263,7 @@ fn next_action(
         None => (&known.voters, &known.learners),
     };
     let promotes = |change: &MemberChange| matches!(change, MemberChange::Promote(_));
-    up.retain(|node| catalog.node(*node).is_none_or(|known| known.mark != NodeMark::Lost));
+    up.retain(|node| catalog.node(*node).is_none() || !catalog.is_lost(*node));
     match next_step(now, voters, learners, &up) {
         // Nobody votes of whom the catalog does not know: what it says of members decides what becomes of files.
         Step::Change(changes) if is_known || !changes.iter().any(promotes) => Action::Change(changes),

@@ -50,6 +50,8 @@ pub(in crate::node) struct Reconciler {
     /// What earlier replicas left here.
     pub left: Leftovers,
     pub successions: Successions,
+    /// The replicas that could not be opened, until they go.
+    pub damaged: BTreeMap<GroupId, ReplicaId>,
     /// How often replicas that go were told to.
     pub leaving: BTreeMap<GroupId, u32>,
     /// The groups whose replica here the catalog omits, as the driver was told.
@@ -107,7 +109,7 @@ pub(in crate::node) fn first_base(voters: Vec<u64>, learners: Vec<u64>, state: B
 /// Where any replica of a partition starts. One that came later is fed the whole log by the others, or a snapshot first.
 fn founding_base(catalog: &Catalog, partition: &CatalogPartition) -> Base {
     let voters = partition.founding.iter().map(|node| ReplicaId::founding(*node).0).collect();
-    let state = Machine::initial_partition(partition.group, partition.kind(), catalog.keys_made_again());
+    let state = Machine::initial_partition(partition.group, partition.kind(), catalog.keys_floor());
     first_base(voters, Vec::new(), state)
 }
 
@@ -191,9 +193,14 @@ impl Reconciler {
             return false;
         }
         self.successions.follow(catalog, |group| self.left.forget(group));
-        let hosted = self.router.driver().hosted();
+        let mut hosted = self.router.driver().hosted();
+        hosted.extend(self.damaged.keys());
         for partition in catalog.partitions().filter(|partition| !hosted.contains(&partition.group)) {
             let Some(replica) = to_host(partition, me) else { continue };
+            // Nobody could feed it, and it would drop the newest of the files that a recovery may need.
+            if catalog.needs_recovery(partition) && self.left.has(partition.group) {
+                continue;
+            }
             let adopted = self.left.adopt(partition.group, replica, &self.log).await;
             let (base, segments) =
                 adopted.map_or((founding_base(catalog, partition), None), |(base, it)| (base, Some(it)));
@@ -210,27 +217,35 @@ impl Reconciler {
         let may_go: Vec<GroupId> = hosted.into_iter().chain(opening.iter().copied()).collect();
         for group in may_go.into_iter().filter(|group| *group != GroupId::CATALOG) {
             let deleted = catalog.standing(group) == GroupStanding::Removed;
-            let replica = self.router.driver().replica(group);
+            let replica = self.damaged.get(&group).copied().or(self.router.driver().replica(group));
             let has_left = catalog
                 .partition(group)
                 .zip(replica)
                 .is_some_and(|(partition, replica)| partition.plan.has_left(&partition.members, replica));
             if deleted || has_left {
                 opening.remove(&group);
+                let was_recovered = catalog.was_recovered(group);
+                // Its files may hold what the recovery did not find.
+                let keeps_all = was_recovered && !self.successions.has_copied(group);
                 let tries = self.leaving.entry(group).or_default();
                 if *tries == 0 {
-                    let reason = if deleted { "their topic was deleted" } else { "other nodes have them now" };
+                    let reason = match (was_recovered, deleted) {
+                        (true, _) => "they were recovered",
+                        (false, true) => "their topic was deleted",
+                        (false, false) => "other nodes have them now",
+                    };
                     to_tell.entry(reason).or_default().push(group);
                 }
                 *tries += 1;
-                match replica.filter(|_| !deleted && *tries <= SET_ASIDE_TRIES) {
+                match replica.filter(|_| keeps_all || (!deleted && *tries <= SET_ASIDE_TRIES)) {
                     Some(replica) => {
-                        if let Ok(left) = self.router.driver().set_aside(group).await {
+                        if let Ok(left) = self.router.driver().set_aside(group, keeps_all).await {
                             self.left.expect(group, replica, left);
                         }
                     }
                     None => _ = self.router.driver().remove(group).await,
                 }
+                self.damaged.remove(&group);
                 goes = true;
             } else if let Some((partition, replica)) = catalog.partition(group).zip(replica) {
                 // It stays until there is proof that it has left, which below level 3 there never is.

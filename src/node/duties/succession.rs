@@ -1,20 +1,20 @@
 //! Founds the groups that the catalog puts in the places of lost ones, where this node is their founder.
 //!
-//! The founder copies the log of its old replica, hands it over to itself, sets back committed offsets beyond its end, and
+//! The founder copies the log of its old replica, or of the files that one left. It hands it over to itself, sets back committed offsets beyond its end, and
 //! hosts it. After a crash all of that begins anew: the old replica stays until the new group's leader has reported. The
 //! other replicas come later, as to any partition that has too few.
 
 use super::first_base;
 use crate::common::aside;
-use crate::common::clock::Clock;
 use crate::common::ids::{GroupId, NodeId, ReplicaId};
 use crate::common::results::CommandResult;
 use crate::common::telemetry::chain;
 use crate::group::driver::{open_segments, Frames};
 use crate::group::host::dir_name;
+use crate::group::leftover::LeftoverLog;
 use crate::group::machine::StateMachine;
-use crate::node::recovery::copy::{Handover, Layout, LogCopy};
-use crate::node::recovery::Copier;
+use crate::node::recovery::copy::{HandedOver, Handover, Layout, LogCopy};
+use crate::node::recovery::{Copier, StoredLog};
 use crate::server::router::Router;
 use crate::state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP};
 use crate::state::consumers::{Consumers, ConsumersCommand};
@@ -23,7 +23,7 @@ use crate::state::Machine;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::{SegmentsOptions, StoredFrame};
 use slog::{info, warn, Logger};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -40,6 +40,8 @@ type Failure = Box<dyn Error + Send + Sync>;
 pub(in crate::node) struct Successions {
     founder: Founder,
     under_way: BTreeMap<GroupId, oneshot::Sender<()>>,
+    /// The groups whose replica on this node is taken over whole.
+    copied: BTreeSet<GroupId>,
 }
 
 #[derive(Clone)]
@@ -48,7 +50,6 @@ pub(in crate::node) struct Founder {
     pub copier: Copier,
     pub groups_dir: PathBuf,
     pub segments: SegmentsOptions,
-    pub clock: Clock,
     pub log: Logger,
     pub turns: Arc<Semaphore>,
 }
@@ -61,13 +62,23 @@ impl Founder {
 
 impl Successions {
     pub fn new(founder: Founder) -> Successions {
-        Successions { founder, under_way: BTreeMap::new() }
+        Successions { founder, under_way: BTreeMap::new(), copied: BTreeSet::new() }
+    }
+
+    /// Whether this node has copied its replica of a group that a recovery has replaced. A restart forgets it.
+    pub fn has_copied(&self, group: GroupId) -> bool {
+        self.copied.contains(&group)
     }
 
     /// Begins what the catalog has this node found, and ends what it no longer has. `on_begin` hears of each group first.
     pub fn follow(&mut self, catalog: &Catalog, mut on_begin: impl FnMut(GroupId)) {
         self.under_way.retain(|group, _| catalog.succession(*group).is_some());
         let router = &self.founder.router;
+        for (group, Succession { source, .. }) in catalog.successions() {
+            // The new group's replica comes only after the copy.
+            let is_copied = |source: &GroupId| [group, *source].iter().all(|it| router.driver().replica(*it).is_some());
+            self.copied.extend(source.filter(is_copied));
+        }
         for (group, succession) in catalog.successions().filter(|(_, it)| it.founder.node() == router.node()) {
             let is_begun = self.under_way.contains_key(&group) || router.driver().replica(group).is_some();
             // The founder's directory may be lost since, and this one has come in its place.
@@ -106,19 +117,21 @@ impl Founder {
     async fn found(&self, partition: &CatalogPartition, succession: Succession) -> Result<(), Failure> {
         let (group, disk) = (partition.group, &self.copier.disk);
         let dir = self.groups_dir.join(dir_name(group, succession.founder.generation()));
-        let handover = Handover {
-            term: succession.term,
-            now: self.clock.now().min(self.router.catalog().timestamp()), // no single clock moves a log's time
-            leap: LEAP,
-            rested_since: None,
-            voters: vec![succession.founder],
-            learners: Vec::new(),
-        };
+        let handover =
+            Handover { term: succession.term, leap: LEAP, voters: vec![succession.founder], learners: Vec::new() };
         let base = {
             let _turn = self.turns.acquire().await?;
             disk.remove_dir_all(&dir).await?;
             match partition.kind() {
-                TopicKind::Records => self.copy(partition, succession, &dir).await?.hand_over(&handover).await?.base,
+                TopicKind::Records => {
+                    let HandedOver { base, lacking } =
+                        self.copy(partition, succession, &dir).await?.hand_over(&handover).await?;
+                    if !lacking.is_empty() {
+                        warn!(self.log, "a recovered partition lacks its oldest records"; "group" => %group,
+                            "from" => %lacking.start, "below" => %lacking.end, "advice" => "a backup may have them");
+                    }
+                    base
+                }
                 _ => self.state(partition, succession, &dir, &handover).await?,
             }
         };
@@ -141,6 +154,9 @@ impl Founder {
         let Some(source) = succession.source else {
             return Ok(self.copier.begin(to, &self.empty(partition), origin).await?);
         };
+        if let Some(left) = self.leftover(source).await? {
+            return Ok(self.copier.of_stored((to.0, to.2), &StoredLog::of_leftover(source, left)).await?);
+        }
         let driver = self.router.driver();
         let (applied, rest) = driver.rest(source).await?;
         let mut copy = self.copier.begin(to, &driver.oldest_base(source).await??, origin).await?;
@@ -155,6 +171,15 @@ impl Founder {
         Ok(copy)
     }
 
+    /// The files of the old group, if this node has no replica of it.
+    async fn leftover(&self, source: GroupId) -> Result<Option<LeftoverLog>, Failure> {
+        if self.router.driver().replica(source).is_some() {
+            return Ok(None);
+        }
+        let left = LeftoverLog::find::<Machine>(&*self.copier.disk, &self.groups_dir, source).await?;
+        Ok(Some(left.ok_or("the files of the old replica are gone")?))
+    }
+
     /// Writes the state that the old replica of the keys or the consumers comes to.
     async fn state(
         &self,
@@ -164,14 +189,18 @@ impl Founder {
         handover: &Handover,
     ) -> Result<Base, Failure> {
         let old = match succession.source {
-            Some(source) => self.router.driver().log_end(source).await??.base,
+            Some(source) => match self.leftover(source).await? {
+                Some(left) => left.ends,
+                None => self.router.driver().log_end(source).await??.base,
+            },
             None => self.empty(partition),
         };
         let mut machine = Machine::restore(&old.state)?;
         match &mut machine {
             Machine::Keys(keys) => {
                 let mut leapt = Keys::clone(&keys.view());
-                leapt.leap(handover.leap);
+                let known = leapt.revision() as u64;
+                leapt.leap(self.router.catalog().keys_recovered_at(known) - known);
                 *keys = leapt.into();
             }
             Machine::Consumers(consumers) => {
@@ -187,7 +216,7 @@ impl Founder {
     fn empty(&self, partition: &CatalogPartition) -> Base {
         // Keys that begin so lie above the lost ones even before their leap; the catalog has counted one more for that.
         let again = self.router.catalog().keys_made_again().saturating_sub(1);
-        let state = Machine::initial_partition(partition.group, partition.kind(), again);
+        let state = Machine::initial_partition(partition.group, partition.kind(), u64::from(again) * LEAP);
         first_base(vec![ReplicaId::new(NodeId::default(), 1).0], Vec::new(), state)
     }
 

@@ -199,6 +199,12 @@ impl DataDir {
         journal::dir_of(&self.path, self.identity.life)
     }
 
+    /// Where the journal of the life before was; in the first life, the present one.
+    #[must_use]
+    pub fn former_journal_path(&self) -> PathBuf {
+        journal::dir_of(&self.path, self.identity.life.saturating_sub(1))
+    }
+
     /// Zero until the cluster has given it a number.
     #[must_use]
     pub fn node(&self) -> NodeId {

@@ -6,6 +6,7 @@
 use super::RecoveryError;
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
 use crate::common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES};
+use crate::group::leftover::LeftoverLog;
 use crate::group::machine::StateMachine;
 use crate::group::rebuild::Rebuilding;
 use crate::state::partition::PartitionCommand;
@@ -70,14 +71,21 @@ pub struct StoredLog {
     pub term: Term,
 }
 
+impl StoredLog {
+    /// The log in files that a replica of `group` left.
+    pub(in crate::node) fn of_leftover(group: GroupId, left: LeftoverLog) -> StoredLog {
+        StoredLog { group, files: left.files, chain: left.ends.chain, term: left.ends.term, ..StoredLog::default() }
+    }
+}
+
 /// How a log goes on with other replicas.
+///
+/// Its time stays where it is. The first leader finds that time has jumped, so nothing ages while no cluster serves.
 #[derive(Clone, Debug)]
 pub(in crate::node) struct Handover {
     pub term: Term,
-    pub now: TimestampMs,
+    /// So many producer ids are skipped.
     pub leap: u64,
-    /// Records do not age from this moment until now: retention would delete what was just restored.
-    pub rested_since: Option<TimestampMs>,
     pub voters: Vec<ReplicaId>,
     /// Only the catalog begins with some.
     pub learners: Vec<u64>,
@@ -86,8 +94,6 @@ pub(in crate::node) struct Handover {
 /// A log that was handed over.
 pub(in crate::node) struct HandedOver {
     pub base: Base,
-    /// The log's time before that.
-    pub time: TimestampMs,
     /// See [`Ending::lacking`](crate::state::loss::Ending::lacking).
     pub lacking: Range<Offset>,
 }
@@ -188,7 +194,7 @@ impl Copier {
             index: old.index.max(LogIndex(1)).next(),
             term: handover.term,
             tail: machine.tail(),
-            timestamp: old.timestamp.max(handover.now),
+            timestamp: old.timestamp,
             chain: old.chain,
             conf_state: ConfState::from((voters, handover.learners.clone())),
             state: machine.snapshot(),
@@ -209,8 +215,24 @@ impl LogCopy {
         self.log.base()
     }
 
-    pub fn machine(&self) -> &Machine {
-        self.log.machine()
+    /// The first offset that is not trimmed.
+    pub fn start(&self) -> Offset {
+        self.log.machine().log_start()
+    }
+
+    /// Whether the hash chain leads from the last entry to this one.
+    pub fn is_followed_by(&self, next: &StoredFrame) -> bool {
+        self.log.is_followed_by(&next.frame())
+    }
+
+    /// Fails unless a file begins where this log ends.
+    pub fn check_continues(&self, source: &SegmentSource) -> Result<(), RecoveryError> {
+        if is_same_place(&source.base, self.at()) {
+            return Ok(());
+        }
+        let what =
+            format!("it does not go on behind entry {}: it is another log's, or a file is missing", self.at().index);
+        Err(RecoveryError::damaged(&source.path, what))
     }
 
     /// Adds the frames of a file through an entry. Returns false if it stopped at one that is later than `until`.
@@ -221,13 +243,7 @@ impl LogCopy {
         until: Option<TimestampMs>,
     ) -> Result<bool, RecoveryError> {
         let path = source.path.clone();
-        if !is_same_place(&source.base, self.at()) {
-            let what = format!(
-                "it does not go on behind entry {}: it is another log's, or a file is missing",
-                self.at().index
-            );
-            return Err(RecoveryError::damaged(&path, what));
-        }
+        self.check_continues(&source)?;
         let mut frames = source.next(through).await?;
         while !frames.is_empty() {
             // What is damaged behind the cut does not matter.
@@ -280,17 +296,16 @@ impl LogCopy {
             let first = Entry { index: index.next().0, term: term.0, ..Entry::default() };
             self.log.commit(&first).map_err(RecoveryError::Refused)?;
         }
-        let lacking = self.machine().log_start().min(self.first_tail)..self.first_tail;
-        let rested = handover.rested_since.map(|from| PartitionCommand::Jump { from });
+        let lacking = self.start().min(self.first_tail)..self.first_tail;
         let trim = (!lacking.is_empty()).then_some(PartitionCommand::TrimTo { offset: lacking.end });
-        let commands = rested.into_iter().chain(trim).chain([PartitionCommand::TakenOver { leap: handover.leap }]);
+        let commands = trim.into_iter().chain([PartitionCommand::TakenOver { leap: handover.leap }]);
         let commands = commands.map(|command| command.encode()).collect();
         self.make_ready(false).await?;
-        let frames = self.log.hand_over((handover.term, handover.now), commands, &handover.voters);
+        let frames = self.log.hand_over((handover.term, time), commands, &handover.voters);
         self.write_new(&frames.map_err(RecoveryError::Refused)?).await?;
         let base = self.log.base();
         self.finish().await?;
-        Ok(HandedOver { base, time, lacking })
+        Ok(HandedOver { base, lacking })
     }
 
     /// Syncs all files with their names. Returns the first and the last entry of each.

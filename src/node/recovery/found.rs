@@ -1,7 +1,7 @@
 //! Writes the directories of a new cluster that goes on with what is left of an old one.
 //!
-//! It is another cluster: its id, its nodes' numbers and their incarnations are new. Whatever is counted goes on far above
-//! what the old one may have given out. Partitions are placed anew, and each replica gets the whole log.
+//! It is another cluster: its id, its nodes' numbers and their incarnations are new. Its counters and ids continue where no
+//! earlier history has been (`state::catalog::counters`). Partitions are placed anew, and each replica gets the whole log.
 //!
 //! A directory gets its identity last. One without it is refused by every node, so a founding that broke off starts nothing.
 
@@ -14,7 +14,7 @@ use crate::group::machine::StateMachine;
 use crate::node::duties::first_base;
 use crate::node::identity::{self, FoundingNode, Genesis};
 use crate::node::{bootstrap, VERSION};
-use crate::state::catalog::{Catalog, CatalogPartition, Members, TopicKind, LEAP, SMALL_LEAP};
+use crate::state::catalog::{Catalog, CatalogPartition, Members, Restart, TopicKind};
 use crate::state::consumers::Consumers;
 use crate::state::keys::Keys;
 use crate::state::loss::{account, Ending};
@@ -32,10 +32,6 @@ use std::path::{Path, PathBuf};
 const COPIED_AT_ONCE: usize = 4;
 /// Bytes of bases that wait for a journal before they are written.
 const GATHERED_BYTES_MAX: usize = 1 << 20;
-/// The leap grows by so much for each millisecond since the remnant's time: more than a cluster counts in one. So a second
-/// restore of a backup goes on above the first.
-const LEAP_PER_MS: u64 = 1_000;
-const LEAP_MAX: u64 = 1 << 49;
 
 /// What is left of a cluster.
 pub struct Remnant {
@@ -44,6 +40,8 @@ pub struct Remnant {
     pub states: BTreeMap<GroupId, Base>,
     /// The logs of partitions. One that is not here begins empty.
     pub logs: BTreeMap<GroupId, StoredLog>,
+    /// The logs and states that end early, each with the damage that is the reason.
+    pub damage: BTreeMap<GroupId, String>,
     /// The first line of the account.
     pub head: String,
     /// When the old cluster was like this.
@@ -78,11 +76,10 @@ struct Founding<'a> {
     copier: &'a Copier,
     remnant: &'a Remnant,
     nodes: &'a [NewNode],
-    now: TimestampMs,
-    leap: u64,
+    restart: Restart,
 }
 
-/// Founds the cluster. `seed` draws its incarnations.
+/// Founds the cluster. `seed` draws its incarnations and ids.
 ///
 /// # Errors
 /// If something of the remnant is damaged, or a directory can't be written. Nothing can be started then.
@@ -92,15 +89,12 @@ pub async fn found(
     nodes: &[NewNode],
     (now, seed): (TimestampMs, [u8; 32]),
 ) -> Result<Founded, RecoveryError> {
-    let genesis = genesis_of(nodes, seed);
-    let leap = LEAP.saturating_add(now.0.saturating_sub(remnant.time.0).saturating_mul(LEAP_PER_MS)).min(LEAP_MAX);
-    let mut catalog = remnant.catalog.refounded(&registered(&genesis), leap, now);
+    let mut random = StdRng::from_seed(seed);
+    let genesis = genesis_of(nodes, &mut random);
+    let restart = Restart { since: remnant.time, now, random: random.gen() };
+    let mut catalog = remnant.catalog.refounded(&registered(&genesis), &restart, remnant.keys_revision()?);
     nodes.iter().filter(|node| node.is_tls_only).for_each(|node| catalog.require_tls_of(node.id));
-    if catalog.internal_group(TopicKind::Keys).is_none() {
-        // The old cluster may have made some later.
-        catalog.count_keys_above(((u64::from(catalog.keys_made_again()) + 1) * LEAP + leap) as i64);
-    }
-    let founding = Founding { copier, remnant, nodes, now, leap };
+    let founding = Founding { copier, remnant, nodes, restart };
     let mut journals = Journals::create(copier, nodes, &genesis).await?;
 
     let mut endings = founding.partitions(&catalog, &mut journals).await?;
@@ -110,8 +104,8 @@ pub async fn found(
         match &mut machine {
             Machine::Keys(keys) => {
                 let mut leapt = Keys::clone(&keys.view());
+                let leap = catalog.keys_floor() - leapt.revision() as u64;
                 leapt.leap(leap);
-                catalog.count_keys_above(leapt.revision());
                 *keys = leapt.into();
             }
             Machine::Consumers(consumers) => {
@@ -123,13 +117,13 @@ pub async fn found(
             Machine::Partition(_) | Machine::Catalog(_) => {}
         }
         founding.state((partition.group, &partition.members), &machine, &mut journals).await?;
-        let ending = Ending { time: old.map(|old| old.timestamp), ..Ending::of_nothing(partition) };
+        let ending = Ending { time: old.map(|old| old.timestamp), ..remnant.ending_of(partition) };
         endings.insert((partition.topic, partition.number), ending);
     }
     let endings = in_order(endings);
 
     let given_up = remnant.catalog.cluster().map(|old| old.id).filter(|_| remnant.gives_up);
-    catalog.note_founding(&account(&remnant.head, &endings), given_up);
+    catalog.note_founding((now, &account(&remnant.head, &endings)), given_up);
     // Every node has a replica of the catalog, though not all vote.
     let members = catalog.catalog_group().members.clone();
     founding.state((GroupId::CATALOG, &members), &Machine::Catalog(catalog.into()), &mut journals).await?;
@@ -140,8 +134,7 @@ pub async fn found(
     Ok(Founded { cluster: genesis.cluster_id, endings })
 }
 
-fn genesis_of(nodes: &[NewNode], seed: [u8; 32]) -> Genesis {
-    let mut random = StdRng::from_seed(seed);
+fn genesis_of(nodes: &[NewNode], random: &mut StdRng) -> Genesis {
     let founder = |node: &NewNode| {
         let (client_address, peer_address) = (node.client_address.clone(), node.peer_address.clone());
         (node.id, FoundingNode { incarnation: Incarnation(random.gen()), client_address, peer_address })
@@ -181,9 +174,21 @@ impl Remnant {
         Machine::restore(&state).map_err(|what| RecoveryError::damaged(Path::new(&*partition.topic_name), what))
     }
 
+    /// The revision that the keys had reached; zero if there were none.
+    fn keys_revision(&self) -> Result<u64, RecoveryError> {
+        let keys = self.catalog.internal_group(TopicKind::Keys).and_then(|group| self.catalog.partition(group));
+        let state = keys.map(|keys| self.state_of(keys)).transpose()?;
+        Ok(state.and_then(|state| Some(state.view().keys()?.revision() as u64)).unwrap_or_default())
+    }
+
+    /// What is known of a partition's ending before its log is read.
+    fn ending_of(&self, partition: &CatalogPartition) -> Ending {
+        Ending { damage: self.damage.get(&partition.group).cloned(), ..Ending::of_nothing(partition) }
+    }
+
     /// What a partition begins with of which nothing is left.
     fn empty(&self, partition: &CatalogPartition) -> Base {
-        let state = Machine::initial_partition(partition.group, partition.kind(), self.catalog.keys_made_again());
+        let state = Machine::initial_partition(partition.group, partition.kind(), self.catalog.keys_floor());
         first_base(vec![ReplicaId::new(NodeId::default(), 1).0], Vec::new(), state)
     }
 }
@@ -214,9 +219,9 @@ impl Founding<'_> {
         let tail: Offset = copy.at().tail;
         let term = copy.at().term.max(stored.map(|stored| stored.term).unwrap_or_default());
         let handed = copy.hand_over(&self.handover(group, term, voters)).await?;
-        let (time, lacking) = (stored.map(|_| handed.time), handed.lacking);
+        let (time, lacking) = (stored.map(|_| handed.base.timestamp), handed.lacking);
         let agreed = stored.and_then(|stored| stored.agreed).unwrap_or(tail);
-        Ok((partition, handed.base, Ending { tail, agreed, time, lacking, ..Ending::of_nothing(partition) }))
+        Ok((partition, handed.base, Ending { tail, agreed, time, lacking, ..self.remnant.ending_of(partition) }))
     }
 
     async fn state(
@@ -237,10 +242,8 @@ impl Founding<'_> {
         let reported = self.remnant.catalog.leader(group).map(|leader| leader.term);
         let succession = self.remnant.catalog.succession(group).map(|succession| succession.term);
         Handover {
-            term: last.max(reported.max(succession).unwrap_or_default()).plus(SMALL_LEAP),
-            now: self.now,
-            leap: self.leap,
-            rested_since: (!self.remnant.gives_up).then_some(self.remnant.time),
+            term: self.restart.term(last.max(reported.max(succession).unwrap_or_default())),
+            leap: self.restart.producers_skipped(),
             voters: voters.to_vec(),
             learners: Vec::new(),
         }

@@ -34,6 +34,9 @@ pub enum RecoveryError {
     Damaged { path: PathBuf, what: String },
     #[error("{} can't be {action}", path.display())]
     Disk { path: PathBuf, action: &'static str, source: io::Error },
+    /// The backups in a folder have entries that the cluster does not have.
+    #[error("the backups in {} have another history of {name} than the cluster", folder.display())]
+    OtherHistory { folder: PathBuf, name: String },
     #[error("{0}")]
     NotFound(String),
     /// Something else has to be done first.
@@ -48,6 +51,12 @@ pub enum RecoveryError {
 }
 
 impl RecoveryError {
+    /// Whether a disk is full.
+    #[must_use]
+    pub fn is_no_room(&self) -> bool {
+        matches!(self, RecoveryError::Disk { source, .. } if crate::storage::disk::is_no_room(source))
+    }
+
     pub(super) fn damaged(path: &Path, what: impl Into<String>) -> RecoveryError {
         RecoveryError::Damaged { path: path.to_owned(), what: what.into() }
     }

@@ -2,7 +2,7 @@
 //!
 //! Of each group the replica counts that would win an election: the highest last term, then the longest log. All of its
 //! entries count, committed or not. Any of them may have been acknowledged. A condemned replica lends its entries, never its
-//! state.
+//! state. Files that a replica left behind count if they have more than any replica.
 
 use super::copy::StoredLog;
 use super::found::{in_order, set_back, Endings, Remnant};
@@ -11,10 +11,12 @@ use crate::common::ids::{ClusterId, GroupId, LogIndex, NodeId, Offset, ReplicaId
 use crate::common::level::Level;
 use crate::common::telemetry::listed;
 use crate::group::evidence::condemned_in;
-use crate::group::host::dir_name;
+use crate::group::host::{dir_name, replica_of_dir};
+use crate::group::leftover::LeftoverLog;
 use crate::group::machine::StateMachine;
 use crate::group::rebuild::Rebuilding;
 use crate::node::identity::{self, LOCK};
+use crate::node::rollback;
 use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
 use crate::state::consumers::Consumers;
 use crate::state::loss::Ending;
@@ -24,7 +26,7 @@ use crate::storage::journal::base::Base;
 use crate::storage::journal::{newest_dir, Journal, RecoveredGroup};
 use crate::storage::segments::inspect::segments_in;
 use crate::storage::segments::{SegmentSource, Segments};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -39,6 +41,9 @@ pub struct Survivors {
     pub endings: Vec<Ending>,
     _locks: Vec<Box<dyn LockGuard>>,
 }
+
+/// For each group, the folders `groups` that have a directory of it, though their node has no replica.
+type Unused = BTreeMap<GroupId, BTreeSet<PathBuf>>;
 
 /// The best replica of a group so far.
 struct Best {
@@ -79,7 +84,7 @@ impl Survivors {
     pub async fn read(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<Survivors, RecoveryError> {
         let (mut nodes, mut locks, mut cluster) = (BTreeMap::new(), Vec::new(), None);
         let mut best: BTreeMap<GroupId, Best> = BTreeMap::new();
-        let mut condemned = Vec::new();
+        let (mut condemned, mut unused, mut rolled_back) = (Vec::new(), Unused::new(), BTreeSet::new());
         for dir in dirs {
             let (node, its_cluster, journal) = look_at(disk, dir, &mut locks).await?;
             if *cluster.get_or_insert(its_cluster) != its_cluster {
@@ -96,6 +101,16 @@ impl Survivors {
             let recovered = Journal::look(disk, &journal, &mut damage).await?;
             // Passing over a damaged replica would lose what it alone has, unnamed.
             damage.into_iter().next().map_or(Ok(()), Err)?;
+            if rollback::reason(disk, &journal).await.is_some() {
+                rolled_back.insert(node);
+            }
+            let groups_dir = dir.join("groups");
+            for path in disk.list(&groups_dir).await.unwrap_or_default() {
+                let replica = path.file_name().and_then(|name| replica_of_dir(name.to_str()?));
+                if let Some((group, _)) = replica.filter(|(group, _)| !recovered.groups.contains_key(group)) {
+                    unused.entry(group).or_default().insert(groups_dir.clone());
+                }
+            }
             let mut verdicts = condemned_in(disk, dir).await;
             for (group, stored) in recovered.groups {
                 match verdicts.remove(&(group, stored.generation)) {
@@ -120,17 +135,19 @@ impl Survivors {
         let cluster = catalog.cluster().ok_or_else(no_catalog)?.id;
         let given_up: Vec<NodeId> = catalog.nodes().map(|node| node.id).filter(|id| !nodes.contains_key(id)).collect();
         let voters = end.base().conf_state.voters;
-        let there = voters.iter().filter(|voter| nodes.contains_key(&ReplicaId(**voter).node()));
+        let voting = voters.iter().map(|voter| ReplicaId(*voter).node());
+        let there = voting.filter(|node| nodes.contains_key(node) && !rolled_back.contains(node));
         let has_majority = there.count() > voters.len() / 2;
         let mut remnant = Remnant {
             states: BTreeMap::from([(GroupId::CATALOG, Base { term: best[&GroupId::CATALOG].term, ..end.base() })]),
             logs: BTreeMap::new(),
+            damage: BTreeMap::new(),
             head: head(cluster, &nodes, &given_up),
             time: catalog.timestamp(),
             gives_up: true,
             catalog,
         };
-        let endings = remnant.take_in(disk, best, &nodes).await?;
+        let endings = remnant.take_in(disk, (best, &unused), &nodes).await?;
         Ok(Survivors { remnant, nodes, has_majority, endings, _locks: locks })
     }
 
@@ -210,7 +227,7 @@ impl Remnant {
     async fn take_in(
         &mut self,
         disk: &dyn Disk,
-        mut best: BTreeMap<GroupId, Best>,
+        (mut best, unused): (BTreeMap<GroupId, Best>, &Unused),
         dirs: &BTreeMap<NodeId, PathBuf>,
     ) -> Result<Vec<Ending>, RecoveryError> {
         let mut endings = Endings::new();
@@ -218,9 +235,13 @@ impl Remnant {
             let source = self.catalog.succession(partition.group).and_then(|succession| succession.source);
             let left =
                 [Some(partition.group), source].into_iter().flatten().find_map(|group| best.remove_entry(&group));
-            let ending = match left {
-                Some((group, best)) => self.take_replica(disk, partition, (group, best), dirs).await?,
-                None => Ending::of_nothing(partition),
+            let reached = left.as_ref().map(|(_, best)| last_of(&best.stored));
+            let leftover = best_leftover(disk, [Some(partition.group), source], unused).await?;
+            let leftover = leftover.filter(|(_, log)| Some((log.ends.term.0, log.ends.index.0)) > reached);
+            let ending = match (leftover, left) {
+                (Some(leftover), _) => self.take_leftover(partition, leftover),
+                (None, Some((group, best))) => self.take_replica(disk, partition, (group, best), dirs).await?,
+                (None, None) => Ending::of_nothing(partition),
             };
             endings.insert((partition.topic, partition.number), ending);
         }
@@ -230,6 +251,17 @@ impl Remnant {
             set_back(&mut Consumers::clone(&consumers.view()), &mut endings);
         }
         Ok(in_order(endings))
+    }
+
+    fn take_leftover(&mut self, partition: &CatalogPartition, (group, log): (GroupId, LeftoverLog)) -> Ending {
+        let ending = Ending { time: Some(log.ends.timestamp), ..Ending::of_nothing(partition) };
+        if partition.kind() != TopicKind::Records {
+            self.states.insert(partition.group, log.ends);
+            return ending;
+        }
+        let (tail, lacking) = (log.ends.tail, log.start.min(log.begins.tail)..log.begins.tail);
+        self.logs.insert(partition.group, StoredLog::of_leftover(group, log));
+        Ending { tail, agreed: tail, lacking, ..ending }
     }
 
     async fn take_replica(
@@ -254,6 +286,21 @@ impl Remnant {
         self.logs.insert(partition.group, stored);
         Ok(Ending { tail: end.at().tail, agreed, lacking, ..ending })
     }
+}
+
+/// The longest log of one of these groups in directories that no replica uses.
+async fn best_leftover(
+    disk: &dyn Disk,
+    groups: [Option<GroupId>; 2],
+    unused: &Unused,
+) -> Result<Option<(GroupId, LeftoverLog)>, RecoveryError> {
+    let mut found = Vec::new();
+    for group in groups.into_iter().flatten() {
+        for groups_dir in unused.get(&group).into_iter().flatten() {
+            found.extend(LeftoverLog::find::<Machine>(disk, groups_dir, group).await?.map(|log| (group, log)));
+        }
+    }
+    Ok(found.into_iter().max_by_key(|(_, log)| (log.ends.term, log.ends.index)))
 }
 
 /// The segments that hold a replica's log through the journal's base, each with its last entry, and the tail before them.

@@ -259,7 +259,9 @@ async fn the_question_whose_a_place_is_leaves_the_nodes_mark_alone() {
     dir.record_next(NEXT).await.unwrap();
     let asking = async {
         while cluster.node.logged("is whole again, and its place is still its own").is_empty() {
-            assert!(anew::is_still_ours(&mut dir, &cluster.join_options(), &cluster.node.log).await.unwrap());
+            assert!(anew::is_still_ours(&*world().disk, &mut dir, &cluster.join_options(), &cluster.node.log)
+                .await
+                .unwrap());
         }
     };
     timeout(DEADLINE, asking).await.unwrap();

@@ -96,12 +96,13 @@ async fn old_files_that_are_whole_again_are_used_unless_the_cluster_has_granted_
     let (granted, mut dir) = (router.catalog().node(NodeId(2)).unwrap().incarnation, dir_in(&world()).await);
     for (next, server) in [(Incarnation([8; 16]), &*server), (granted, NOWHERE)] {
         dir.record_next(next).await.unwrap();
-        assert!(anew::is_still_ours(&mut dir, &asking(server, Level::NEWEST), &log).await.unwrap());
+        assert!(anew::is_still_ours(&*world().disk, &mut dir, &asking(server, Level::NEWEST), &log).await.unwrap());
         assert_eq!((dir.incarnation(), dir.next()), (Incarnation([2; 16]), Some(next)));
     }
     // An answer that comes late counts as none.
-    let answered =
-        async { while anew::is_still_ours(&mut dir, &asking(&server, Level::NEWEST), &log).await.unwrap() {} };
+    let answered = async {
+        while anew::is_still_ours(&*world().disk, &mut dir, &asking(&server, Level::NEWEST), &log).await.unwrap() {}
+    };
     tokio::time::timeout(DEADLINE, answered).await.unwrap();
     assert_eq!((dir.incarnation(), dir.former()), (granted, Some(Incarnation([2; 16]))));
 }
@@ -236,7 +237,7 @@ async fn a_node_that_was_removed_ends_and_one_that_was_given_up_marks_its_direct
         config.nodes[0].peer = peer_server.local_address().to_string();
         let (me, (address, peers)) =
             (PeerIdentity { cluster_id: genesis(2).cluster_id, ..PeerIdentity::founder(1) }, Default::default());
-        let options = PeersOptions { me, address, peers, seed: 0, log: silent_logger() };
+        let options = PeersOptions { me, address, peers, seed: 0, sequences: Default::default(), log: silent_logger() };
         let other = Peers::start(peer_server, options, mpsc::channel::<crate::peers::PeerEvent>(1).0);
         other.set_given_up(Vec::from_iter(is_given_up.then_some([2; 16])));
 

@@ -18,14 +18,15 @@ struct Far {
 /// A link of node 2 that was let in. One reply can wait.
 fn inbound(node: &Node) -> (Inbound, Far) {
     let ((sender, frames), (replies, sent)) = (stream(), mpsc::channel(1));
-    let (peer, speaker) = caller(&node.shared, Some(PeerIdentity::founder(2).hello(ONE))).unwrap();
+    let (peer, speaker, accepted) = caller(&node.shared, Some(PeerIdentity::founder(2).hello(ONE))).unwrap();
     let (shared, (taken, unacknowledged, unacknowledged_bytes)) = (node.shared.clone(), Default::default());
-    let inbound = Inbound { shared, peer, speaker, frames, replies, taken, unacknowledged, unacknowledged_bytes };
+    let inbound =
+        Inbound { shared, peer, speaker, accepted, frames, replies, taken, unacknowledged, unacknowledged_bytes };
     (inbound, Far { frames: sender, replies: sent })
 }
 
 fn batch(messages: Vec<wire::GroupMessage>) -> wire::Batch {
-    wire::Batch { messages, clock_ms: 77, free_bytes: 900, reserve_reached: true }
+    wire::Batch { messages, clock_ms: 77, free_bytes: 900, reserve_reached: true, sequence: 0 }
 }
 
 impl Far {

@@ -111,7 +111,7 @@ async fn a_batch_tells_of_its_sender_and_holds_a_megabyte_and_a_beat_is_an_empty
     node.peers.set_local_report(TimestampMs(77), 900, true);
     node.peers.set_spare_bytes(50);
     node.peers.beat();
-    let beat = wire::Batch { messages: Vec::new(), clock_ms: 77, free_bytes: 950, reserve_reached: true };
+    let beat = wire::Batch { messages: Vec::new(), clock_ms: 77, free_bytes: 950, reserve_reached: true, sequence: 0 };
     assert_eq!(far.batches(&mut carrying), [beat]);
 
     let half = (512 << 10) - weight_of(&[message(0, 0)]);
@@ -371,7 +371,7 @@ async fn a_refusal_that_needs_a_human_is_followed_by_the_longest_pause_and_only_
         .await;
         let logged = one.lines.take().concat().replace(&there, "THERE");
         assert!(logged.starts_with(&format!("INFO no link yet peer=2 reason={reason}")), "{logged}");
-        let outcome = (link.backoff.tries(), *one.shared.left.borrow(), one.peers.given_up().is_some());
+        let outcome = (link.backoff.tries(), *one.shared.left.borrow(), one.peers.dismissal().is_some());
         assert_eq!(outcome, (0, has_left, is_given_up), "{reason}");
     }
 }

@@ -86,7 +86,14 @@ impl Node {
 
     pub fn behind(server: PeerServer, me: u8, other: u8) -> (Node, FarEnds) {
         let (lines, (sink, events), (address, peers)) = (Lines::default(), mpsc::channel(99), Default::default());
-        let options = PeersOptions { me: PeerIdentity::founder(me.into()), address, peers, seed: 0, log: lines.log() };
+        let options = PeersOptions {
+            me: PeerIdentity::founder(me.into()),
+            address,
+            peers,
+            seed: 0,
+            sequences: Default::default(),
+            log: lines.log(),
+        };
         let (peers, (peer, ends)) = (Peers::start(server, options, sink), Peer::new(NodeId(other.into()), None));
         let (shared, peer) = (peers.shared.clone(), Arc::new(peer));
         shared.directory.add(peer.clone());

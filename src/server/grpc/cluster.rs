@@ -60,13 +60,20 @@ impl wire::cluster_server::Cluster for GrpcService {
         // No log is that long; the entry behind it must have an index.
         let after = LogIndex(after_index.min(u64::MAX - 1));
         let wanted = VerifyRequest { after, through: LogIndex(through_index), known };
-        Ok(Response::new(verified(self.service.verify(group, wanted).await?)))
+        let answer = verified(self.service.verify(group, wanted).await?);
+        let state_differs_at = self.service.verdict_on(group).await.map_or(0, |verdict| verdict.index.0.max(1));
+        Ok(Response::new(wire::VerifyResponse { state_differs_at, ..answer }))
     }
 
     async fn copy_log(&self, request: Request<wire::CopyLogRequest>) -> Reply<wire::CopyLogResponse> {
         let request = request.into_inner();
+        if request.time {
+            let (time, uptime) = self.service.cluster_time().await?;
+            let (time_ms, uptime_ms) = (time.0, uptime.as_millis() as u64);
+            return Ok(Response::new(wire::CopyLogResponse { time_ms, uptime_ms, ..Default::default() }));
+        }
         let piece = self.service.copy_log(GroupId(request.group), (&request).into()).await?;
-        Ok(Response::new(wire::CopyLogResponse { piece }))
+        Ok(Response::new(wire::CopyLogResponse { piece, ..Default::default() }))
     }
 
     async fn list_accounts(&self, request: Request<wire::ListAccountsRequest>) -> Reply<wire::ListAccountsResponse> {
@@ -141,6 +148,7 @@ fn verified(answer: VerifyAnswer) -> wire::VerifyResponse {
         records: sum.records,
         first_offset: Some(first.0),
         agreed_start: start.map(|start| start.0),
+        state_differs_at: 0,
     }
 }
 

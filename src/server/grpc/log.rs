@@ -1,7 +1,7 @@
 //! The service for record batches.
 
 use super::{encode, GrpcService};
-use crate::client::ReadFrom;
+use crate::client::{Bookmark, ReadFrom};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{Offset, TimestampMs};
 use crate::common::limits::REQUEST_BYTES_MAX;
@@ -77,7 +77,8 @@ impl wire::log_server::Log for GrpcService {
             }
         };
         let wire::ReadRequest { follow, count_max, stale, bytes_max, .. } = *asked;
-        let asked = ReadRequest { from, follow, count_max, stale, bytes_max };
+        let asked =
+            ReadRequest { from, follow, count_max, stale, bytes_max, bookmark: asked.bookmark.map(Bookmark::from) };
         let answers = self.service.read(target, asked).await?;
         Ok(Response::new(ReceiverStream::new(answers).map(read_response).boxed()))
     }
@@ -90,7 +91,12 @@ impl wire::log_server::Log for GrpcService {
             return hop.call(request.into_inner(), call).await?;
         }
         let point = self.service.tail(&target, asked.stale).await?;
+        let bookmark = match asked.bookmark {
+            Some(given) => Some(self.service.check_bookmark(&target, given.into(), point).await?.to_wire()),
+            None => None,
+        };
         Ok(Response::new(wire::TailResponse {
+            bookmark,
             start: point.start.0,
             tail: point.tail.0,
             hash: encode::digest(point.chain),
@@ -178,8 +184,9 @@ fn stream_response(answer: NumberedOutcome) -> Result<wire::AppendStreamResponse
 
 /// One answer; its room in the node's memory is given back, since the transport takes it now.
 fn read_response(answer: Result<ReadAnswer, ServiceError>) -> Result<wire::ReadResponse, Status> {
-    let ReadAnswer { batches, tail, leader, .. } = answer?;
-    let batch = |read: ReadBatch| wire::ReadBatch { batch: read.batch, timestamp_ms: read.timestamp.0 };
+    let ReadAnswer { batches, tail, leader, bookmark, .. } = answer?;
+    let batch =
+        |read: ReadBatch| wire::ReadBatch { batch: read.batch, timestamp_ms: read.timestamp.0, hash: read.hash };
     let (batches, leader) = (batches.into_iter().map(batch).collect(), leader.map(encode::leader));
-    Ok(wire::ReadResponse { batches, tail: tail.0, leader })
+    Ok(wire::ReadResponse { batches, tail: tail.0, leader, bookmark: bookmark.map(Bookmark::to_wire) })
 }

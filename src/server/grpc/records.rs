@@ -2,7 +2,7 @@
 //! that.
 
 use super::{encode, GrpcService};
-use crate::client::ReadFrom;
+use crate::client::{Bookmark, ReadFrom};
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, ProducerId, TimestampMs};
 use crate::common::limits::{READ_RESPONSE_BYTES_MAX, REQUEST_BYTES_MAX};
@@ -43,14 +43,15 @@ impl wire::records_server::Records for GrpcService {
             };
             return hop.call(request.into_inner(), call).await?;
         }
+        let bookmark = asked.bookmark.map(Bookmark::from);
         let from = match asked.from {
-            None => ReadFrom::Earliest,
+            None => bookmark.filter(|it| it.history != 0).map_or(ReadFrom::Earliest, |it| ReadFrom::Offset(it.offset)),
             Some(PlainFrom::Offset(offset)) => ReadFrom::Offset(Offset(offset)),
             Some(PlainFrom::TimeMs(time)) => ReadFrom::Time(TimestampMs(time)),
             Some(PlainFrom::Latest(_)) => ReadFrom::Latest,
         };
         let (wait, bytes_max) = (Duration::from_millis(asked.wait_ms.into()), asked.bytes_max);
-        let found = self.service.fetch(target, from, asked.stale, bytes_max, wait).await?;
+        let found = self.service.fetch(target, (from, bookmark), asked.stale, bytes_max, wait).await?;
         Ok(Response::new(taken_apart(found, asked.count_max, bytes_max)))
     }
 }
@@ -89,8 +90,11 @@ fn taken_apart(found: ReadAnswer, count_max: u32, bytes_max: u32) -> wire::ReadR
         records.push(record);
     }
     let next_offset = records.last().map_or(found.from.0, |last| last.offset + 1);
+    let last_batch = found.batches.iter().rfind(|read| read.base_offset.0 < next_offset);
+    let after = |first: Bookmark| first.moved(Offset(next_offset), last_batch.map_or(first.hash, |read| read.hash));
+    let bookmark = found.bookmark.map(after).map(Bookmark::to_wire);
     let (tail, leader) = (found.tail.0.max(next_offset), found.leader.map(encode::leader));
-    wire::ReadRecordsResponse { records, next_offset, tail, leader }
+    wire::ReadRecordsResponse { records, next_offset, tail, leader, bookmark }
 }
 
 /// Where `AppendRecords` is called.

@@ -92,7 +92,9 @@ pub fn code_of(error: &ServiceError) -> i16 {
         Cause::TooFewNodes { .. } => INVALID_REPLICATION_FACTOR,
         Cause::FewerPartitions { .. } => INVALID_PARTITIONS,
         Cause::Rejected { rejection, .. } => code_of_rejection(rejection),
-        Cause::Trimmed { .. } | Cause::PastTail { .. } | Cause::Compacted { .. } => OFFSET_OUT_OF_RANGE,
+        Cause::Trimmed { .. } | Cause::PastTail { .. } | Cause::OtherHistory { .. } | Cause::Compacted { .. } => {
+            OFFSET_OUT_OF_RANGE
+        }
         Cause::NoLeader { .. } | Cause::ShuttingDown => NOT_LEADER_OR_FOLLOWER,
         Cause::NoQuorum { .. } | Cause::Overloaded(_) => NOT_ENOUGH_REPLICAS,
         Cause::Unknown { .. } => REQUEST_TIMED_OUT,

@@ -146,7 +146,9 @@ fn to_wire(error: &ServiceError) -> (Code, wire::ErrorDetail) {
         }
         Cause::Rejected { rejection, .. } => of_rejection(rejection),
         Cause::Trimmed { wanted, start, .. } => (Code::OutOfRange, Reason::OffsetTrimmed, wanted.0, start.0),
-        Cause::PastTail { wanted, tail, .. } => (Code::OutOfRange, Reason::OffsetPastTail, wanted.0, tail.0),
+        Cause::PastTail { wanted, tail, .. } | Cause::OtherHistory { wanted, tail, .. } => {
+            (Code::OutOfRange, Reason::OffsetPastTail, wanted.0, tail.0)
+        }
         Cause::Compacted { wanted, oldest } => (Code::OutOfRange, Reason::RevisionCompacted, *wanted, *oldest),
         Cause::Invalid(_)
         | Cause::NoLeader { .. }

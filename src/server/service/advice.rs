@@ -15,7 +15,10 @@ pub(super) const NOT_FOUNDED: &str = "the cluster is not founded yet";
 pub(super) const NO_ROOM: &str = " and no other node has room ";
 /// Only the node knows it that has the problem.
 pub(super) const HAS_LOST: &str = " has lost ";
-/// The same. The replica is condemned, in a dispute, or gone: then it is a note.
+pub(super) const CANNOT_OPEN: &str = " can't open its replica of ";
+/// Only its peers know it.
+pub(super) const HOLDS_LESS: &str = " holds less than it has acknowledged: ";
+/// Only the node knows it. The replica is condemned, in a dispute, or gone: then it is a note.
 pub(super) const HAS_FENCED: &str = " has fenced its replica of ";
 pub(super) const SERVES_NOBODY: &str = " serves nobody, says node ";
 pub(super) const IS_IN_DOUBT: &str = " has another state on node ";
@@ -54,8 +57,10 @@ impl Advice {
     }
 }
 
-/// A loss comes first: it quotes its reason, which may hold any phrase.
-const KINDS: [(&str, Advice); 15] = [
+/// Damage and losses come first: each quotes its reason, which may hold any phrase.
+const KINDS: [(&str, Advice); 17] = [
+    (CANNOT_OPEN, MILD),
+    (HOLDS_LESS, GRAVE.for_all()),
     (
         HAS_LOST,
         GRAVE.saying("No other node can mend them now. Start the nodes that are down; `balsa verify` compares the replicas."),

@@ -228,9 +228,9 @@ fn log_timed(read: ReadBatch) -> ReadBatch {
 /// The same records in batches that anybody can read.
 pub(super) fn unpacked(read: &ReadBatch) -> impl Iterator<Item = ReadBatch> {
     let plain = batch::unpack(&read.batch).expect("it was unpacked before it was stored");
-    let timestamp = read.timestamp;
+    let (timestamp, hash) = (read.timestamp, read.hash);
     plain.into_iter().map(move |batch| {
         let summary = batch::peek(&batch).expect("it was just made");
-        ReadBatch { batch, base_offset: summary.base_offset, count: summary.count, timestamp }
+        ReadBatch { batch, base_offset: summary.base_offset, count: summary.count, timestamp, hash }
     })
 }

@@ -5,8 +5,9 @@
 use super::{Cause, Service, ServiceError};
 use crate::client::LogPiece;
 use crate::common::access::Operation;
-use crate::common::ids::{GroupId, LogIndex};
+use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::group::driver::{CommandError, Frames};
+use crate::group::evidence::VerdictKind;
 use crate::state::catalog::GroupStanding;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::SegmentsError;
@@ -47,6 +48,13 @@ impl Service {
             return Err(Cause::Invalid(format!("group {group} was deleted, or recovered as another one")).into());
         }
         let what = super::nodes::named(&catalog, &[group]);
+        if self.verdict_on(group).await.is_some_and(|verdict| verdict.kind == VerdictKind::Disputed) {
+            return Err(Cause::Invalid(format!(
+                "the replicas of {what} have different states, and it serves nobody; restart their nodes one after the other \
+                 (docs/troubleshooting.md#states-that-differ)"
+            ))
+            .into());
+        }
         let failed = |source| Cause::Command { what: what.clone(), source };
         let driver = self.router.driver();
         match piece {
@@ -73,6 +81,15 @@ impl Service {
                 Err(error) => Err(self.unreadable(&what, &error).into()),
             },
         }
+    }
+
+    /// The time on which most nodes' clocks agree, and this node's uptime. A backup is named by it, whatever the clock of its own machine says.
+    ///
+    /// # Errors
+    /// Without the permission to take backups.
+    pub(crate) async fn cluster_time(&self) -> Result<(TimestampMs, Duration), ServiceError> {
+        self.permit_administration(Operation::Alter)?;
+        Ok((self.router.driver().status().await.map_err(|_| Cause::ShuttingDown)?.time, self.started.elapsed()))
     }
 
     async fn paced_frames(

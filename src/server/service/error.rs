@@ -77,6 +77,7 @@ impl ServiceError {
             | Cause::Rejected { .. }
             | Cause::Trimmed { .. }
             | Cause::PastTail { .. }
+            | Cause::OtherHistory { .. }
             | Cause::Compacted { .. } => Failure::Refused,
             Cause::NoLeader { .. } => Failure::NoLeader,
             Cause::NoQuorum { .. } => Failure::NoQuorum,
@@ -156,6 +157,12 @@ pub enum Cause {
     /// The offset is not committed.
     #[error("{what} ends at offset {tail}; {wanted} is not committed")]
     PastTail { what: String, wanted: Offset, tail: Offset },
+    /// The records before a reader's bookmark are not the ones that it has read.
+    #[error(
+        "{what} no longer has the records that were read before offset {wanted}: it was restored, recovered or created \
+         again; `balsa recover show` lists what was lost"
+    )]
+    OtherHistory { what: String, wanted: Offset, tail: Offset },
     /// Nobody leads; nothing was handed over.
     #[error("{what} has no leader; {}", missing_text(missing))]
     NoLeader { what: String, missing: Vec<NodeId> },

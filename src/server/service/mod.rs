@@ -18,6 +18,7 @@ mod access;
 mod advice;
 mod agreement;
 mod append;
+mod bookmarks;
 mod cluster_figures;
 mod consume;
 pub mod consumers;
@@ -86,6 +87,7 @@ use rand::{RngCore, SeedableRng};
 use room::Allowance;
 use slog::Logger;
 use std::sync::{Arc, Mutex};
+use tokio::time::Instant;
 use verify::VerifyPace;
 
 /// The operations, as one caller may use them. Cheap to clone.
@@ -122,6 +124,7 @@ pub struct Shared {
     keys_caught_up: CaughtUp,
     /// Scrapes take turns: older numbers behind newer ones would look like a restart.
     ledger: tokio::sync::Mutex<Ledger>,
+    started: Instant,
     /// True once the node is about to stop: long streams end.
     stopping: value::Receiver<bool>,
 }
@@ -152,6 +155,7 @@ impl Service {
             produced: UnderWay::default(),
             keys_caught_up: CaughtUp::default(),
             ledger: Default::default(),
+            started: Instant::now(),
             stopping,
         };
         Service { shared: Arc::new(shared), caller: Arc::new(Caller::node()) }

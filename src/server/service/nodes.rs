@@ -15,7 +15,8 @@ use crate::common::telemetry::{listed, listed_up_to};
 use crate::common::tls::TlsMode;
 use crate::peers::is_address;
 use crate::state::catalog::{
-    balance, Catalog, CatalogCommand, CatalogPartition, Node, NodeMark, NodeRegistration, LEVEL_OF_PLANS,
+    balance, Catalog, CatalogCommand, CatalogPartition, Node, NodeMark, NodeRegistration, RecoveryCommand,
+    LEVEL_OF_PLANS, LEVEL_OF_SECTIONS,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -196,7 +197,7 @@ impl Service {
         if mark == NodeMark::Lost && of.is_some_and(is_over) {
             return Ok(PlannedMoves::default());
         }
-        let is_given_up = known.mark == NodeMark::Lost && catalog.given_up().any(|id| id == known.incarnation.0);
+        let is_given_up = catalog.is_lost(node) && catalog.given_up().any(|id| id == known.incarnation.0);
         match mark {
             NodeMark::None if is_given_up => {
                 return Err(Cause::Invalid(format!(
@@ -218,7 +219,7 @@ impl Service {
                     .into());
                 }
             }
-            NodeMark::Lost if known.mark == NodeMark::Lost => {}
+            NodeMark::Lost if catalog.is_lost(node) => {}
             NodeMark::Lost => {
                 if self.up().contains(&node) {
                     return Err(Cause::Invalid(format!(
@@ -253,15 +254,27 @@ impl Service {
                 Some(shut) if shut.incarnation == shut_as(known.incarnation) => shut.incarnation,
                 _ => known.incarnation,
             };
-            let command = match mark {
-                NodeMark::Lost if self.router.catalog().as_of().is_some() => {
-                    CatalogCommand::GiveUpNode { node, incarnation, forced: force }
-                }
-                mark => CatalogCommand::MarkNode { node, incarnation, mark },
+            let what = format!("node {node}");
+            let change = async {
+                let command = match mark {
+                    NodeMark::Draining | NodeMark::Leaving
+                        if catalog.is_lost(node) && catalog.level() >= LEVEL_OF_SECTIONS =>
+                    {
+                        let agreed =
+                            self.agree(&what, GroupId::CATALOG, RecoveryCommand::EmptyLost { node, mark }.change());
+                        let _ = self.router.catalog_at(agreed.await?.0 .0).await;
+                        return Ok(());
+                    }
+                    NodeMark::Lost if self.router.catalog().as_of().is_some() => {
+                        CatalogCommand::GiveUpNode { node, incarnation, forced: force || catalog.is_lost(node) }
+                    }
+                    mark => CatalogCommand::MarkNode { node, incarnation, mark },
+                };
+                self.change(&what, command).await
             };
             let action =
                 format!("mark node {node} as {mark:?}{}", if force { ", by force" } else { "" }).to_lowercase();
-            self.audited(action, self.change(&format!("node {node}"), command)).await?;
+            self.audited(action, change).await?;
         }
         Ok(planned)
     }

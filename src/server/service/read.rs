@@ -11,7 +11,7 @@ use super::room::Room;
 use super::target::hold_within;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
-use crate::client::{Leader, ReadFrom};
+use crate::client::{Bookmark, Leader, ReadFrom};
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, TimestampMs};
 use crate::common::limits::{BATCH_BYTES_MAX, PLAIN_READ_WAIT_MS_MAX, READ_RESPONSE_BYTES_MAX};
@@ -46,6 +46,8 @@ pub struct ReadRequest {
     pub stale: bool,
     /// About so many bytes in an answer; 0 leaves that to the server.
     pub bytes_max: u32,
+    /// Where the reader has stopped. It is checked, and the first answer has one.
+    pub bookmark: Option<Bookmark>,
 }
 
 /// What a read finds at a time. It takes room of the node's memory until it is dropped.
@@ -58,6 +60,8 @@ pub struct ReadAnswer {
     pub tail: Offset,
     /// Who leads, in the first answer.
     pub leader: Option<Leader>,
+    /// At `from`, in the first answer, if the request had one.
+    pub bookmark: Option<Bookmark>,
     _room: Option<Room>,
 }
 
@@ -75,6 +79,8 @@ struct Cursor {
     bytes_max: usize,
     /// Since when the first answer is awaited.
     asked: Option<Instant>,
+    /// Where the read started, until the first answer is sent.
+    bookmark: Option<Bookmark>,
 }
 
 /// One stream of answers under way on this node.
@@ -97,9 +103,11 @@ impl Service {
         target: Target,
         request: ReadRequest,
     ) -> Result<mpsc::Receiver<Result<ReadAnswer, ServiceError>>, ServiceError> {
-        let ReadRequest { from, follow, count_max, stale, bytes_max } = request;
-        let cursor =
-            self.cursor(target, from, stale, bytes_max).await.inspect_err(|error| self.count_failure(error))?;
+        let ReadRequest { from, follow, count_max, stale, bytes_max, bookmark } = request;
+        let cursor = self
+            .cursor(target, (from, bookmark), stale, bytes_max)
+            .await
+            .inspect_err(|error| self.count_failure(error))?;
         let (answers, answers_end) = mpsc::channel(ANSWERS_QUEUED_MAX);
         let end = (!follow).then_some(cursor.tail);
         let reader = Reader { cursor, answers, end, records_left: count_max, first: true };
@@ -115,13 +123,14 @@ impl Service {
     pub async fn fetch(
         &self,
         target: Target,
-        from: ReadFrom,
+        (from, bookmark): (ReadFrom, Option<Bookmark>),
         stale: bool,
         bytes_max: u32,
         wait: Duration,
     ) -> Result<ReadAnswer, ServiceError> {
         let until = Instant::now() + wait.min(FETCH_WAIT_MAX);
-        let answer = async { self.cursor(target, from, stale, bytes_max).await?.answer_by(until).await }.await;
+        let answer =
+            async { self.cursor(target, (from, bookmark), stale, bytes_max).await?.answer_by(until).await }.await;
         answer.inspect(|answer| self.count_answer(&answer.batches)).inspect_err(|error| self.count_failure(error))
     }
 
@@ -137,7 +146,7 @@ impl Service {
     async fn cursor(
         &self,
         target: Target,
-        from: ReadFrom,
+        (from, given): (ReadFrom, Option<Bookmark>),
         stale: bool,
         bytes_max: u32,
     ) -> Result<Cursor, ServiceError> {
@@ -147,15 +156,23 @@ impl Service {
         let may_start_later = matches!(from, ReadFrom::Earliest | ReadFrom::Time(_));
         let started = async {
             let point = self.tail_of(&target, stale).await?;
-            Ok((point, self.first_offset(&target, from, point).await?))
+            let mut bookmark = None;
+            if let Some(given) = given {
+                bookmark = Some(self.checked_bookmark(&target, given, point).await?);
+            }
+            let next = self.first_offset(&target, from, point).await?;
+            if bookmark.is_some_and(|checked| checked.offset != next) {
+                bookmark = Some(self.checked_bookmark(&target, Bookmark::at(next), point).await?);
+            }
+            Ok((point, next, bookmark))
         };
-        let (point, next) = started.await.map_err(|cause| self.error_at(&target, cause))?;
+        let (point, next, bookmark) = started.await.map_err(|cause| self.error_at(&target, cause))?;
         let bytes_max = match bytes_max as usize {
             0 => READ_RESPONSE_BYTES_MAX,
             wanted => wanted.min(READ_RESPONSE_BYTES_MAX),
         };
         let (service, tail) = (self.clone(), point.tail);
-        Ok(Cursor { service, target, next, tail, may_start_later, bytes_max, asked })
+        Ok(Cursor { service, target, next, tail, may_start_later, bytes_max, asked, bookmark })
     }
 
     /// Counts what goes to a reader.
@@ -252,8 +269,15 @@ impl Cursor {
                 },
             }
         };
-        Ok(ReadAnswer { from: self.next, batches, tail: self.tail, leader: service.leader(&self.target), _room: room })
+        let (from, leader) = (self.next, service.leader(&self.target));
+        Ok(ReadAnswer { from, batches, tail: self.tail, leader, bookmark: self.first_bookmark(from), _room: room })
     }
+
+    /// The bookmark for the first answer. A trim may have moved its start since the read began.
+    fn first_bookmark(&mut self, from: Offset) -> Option<Bookmark> {
+        self.bookmark.take().map(|began| if began.offset == from { began } else { began.moved(from, 0) })
+    }
+
     /// The batches from `next` on, which the caller and room for them; `None` at the tail.
     async fn batches(&mut self) -> Result<Option<(Vec<ReadBatch>, Room)>, ServiceError> {
         let asked = self.asked.take().unwrap_or_else(Instant::now);
@@ -401,7 +425,8 @@ impl Reader {
         self.first = false;
         self.cursor.may_start_later = false;
         self.cursor.service.count_answer(&batches);
-        let answer = ReadAnswer { from, batches, tail: self.cursor.tail, leader, _room: room };
+        let bookmark = self.cursor.first_bookmark(from);
+        let answer = ReadAnswer { from, batches, tail: self.cursor.tail, leader, bookmark, _room: room };
         self.answers.send(Ok(answer)).await.is_ok()
     }
 }

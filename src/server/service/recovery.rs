@@ -13,7 +13,7 @@ use crate::group::machine::StateMachine;
 use crate::group::rebuild::LogEnd;
 use crate::peers::Piece;
 use crate::state::catalog::balance::open_nodes;
-use crate::state::catalog::{Account, Catalog, CatalogPartition, NodeMark, RecoveryCommand, TopicKind};
+use crate::state::catalog::{Account, Catalog, CatalogPartition, RecoveryCommand, TopicKind};
 use crate::state::consumers::{Consumers, SetBack};
 use crate::state::loss::{account, Ending};
 use crate::state::Machine;
@@ -80,13 +80,9 @@ impl Service {
         let head = format!("{name} goes on at node {node}{given_up}. What came after this end, nobody knows:");
         let account = account(&head, &[Ending { set_back: set_back.clone().unwrap_or_default(), ..ending }]);
         if confirmed.is_some() {
-            let is_gone = |it: Arc<CatalogPartition>| {
-                let there = it.members.voters.iter().filter(|voter| self.is_there(&catalog, &it, **voter));
-                there.count() <= it.members.voters.len() / 2
-            };
             // Their last leader may have survived: it tells the offsets, and can't change them without a majority.
             let are_offsets_gone = partition.kind() == TopicKind::Records
-                && self.internal_partition(TopicKind::Consumers).is_some_and(is_gone);
+                && self.internal_partition(TopicKind::Consumers).is_some_and(|it| catalog.needs_recovery(&it));
             if set_back.is_none() || are_offsets_gone {
                 let what = format!("the committed offsets of {name} can't be reached");
                 return Err(match are_offsets_gone {
@@ -115,8 +111,7 @@ impl Service {
             partition.members.replicas().chain(partition.plan.wanted.iter().flat_map(|wanted| wanted.replicas()));
         let nodes: BTreeSet<NodeId> =
             named.filter(|replica| !partition.plan.is_lost(*replica)).map(ReplicaId::node).collect();
-        let is_lost = |node: &NodeId| catalog.node(*node).is_none_or(|node| node.mark == NodeMark::Lost);
-        let (lost, others): (Vec<NodeId>, Vec<NodeId>) = nodes.into_iter().partition(is_lost);
+        let (lost, others): (Vec<NodeId>, Vec<NodeId>) = nodes.into_iter().partition(|node| catalog.is_lost(*node));
         let up = self.up();
         if let Some(node) = lost.iter().find(|node| up.contains(node)) {
             return Err(Cause::Invalid(format!(
@@ -132,7 +127,7 @@ impl Service {
     }
 
     /// The replica that would win an election: the highest last term, then the longest log. Every node is asked, since
-    /// the catalog may not know the newest members.
+    /// the catalog may not know the newest members, and a node that the partition moved away from may have its files.
     async fn best_survivor(
         &self,
         catalog: &Catalog,
@@ -156,25 +151,24 @@ impl Service {
             let end = answer.ok_or(Cause::Overloaded(silent))?;
             survivors.extend(end.map(|end| Survivor { group, end }));
         }
+        let reach =
+            |survivor: &Survivor| (survivor.end.base.term, survivor.end.base.index, !survivor.end.is_leftover());
+        survivors.sort_by_key(reach);
+        let mut replicas = survivors.iter().filter(|it| !it.end.is_leftover());
         let there: Vec<u64> =
-            survivors.iter().filter(|it| it.group == partition.group).map(|it| it.end.replica.0).collect();
-        let best = survivors.into_iter().max_by_key(|survivor| (survivor.end.base.term, survivor.end.base.index));
+            replicas.clone().filter(|it| it.group == partition.group).map(|it| it.end.replica.0).collect();
         let is_majority =
             |voters: &Vec<u64>| voters.iter().filter(|voter| there.contains(voter)).count() > voters.len() / 2;
-        let can_elect = best.as_ref().map(|best| &best.end.base.conf_state).is_some_and(|conf| {
+        let can_elect = replicas.next_back().map(|best| &best.end.base.conf_state).is_some_and(|conf| {
             is_majority(&conf.voters) && (conf.voters_outgoing.is_empty() || is_majority(&conf.voters_outgoing))
         });
         // A partition that was made a moment ago has no replica yet, and loses none.
-        let is_new =
-            there.is_empty() && partition.members.voters.iter().all(|voter| self.is_there(catalog, partition, *voter));
+        let is_there = |voter: &ReplicaId| !partition.plan.is_lost(*voter) && !catalog.is_lost(voter.node());
+        let is_new = there.is_empty() && partition.leader.is_none() && partition.members.voters.iter().all(is_there);
         match can_elect || is_new {
             true => Err(Cause::Invalid(format!("{name} has a majority; there is nothing to recover"))),
-            false => Ok(best.filter(|best| Segments::has_files(&best.end.base))), // a newcomer's may be empty
+            false => Ok(survivors.pop().filter(|best| Segments::has_files(&best.end.base))), // a newcomer's may be empty
         }
-    }
-
-    fn is_there(&self, catalog: &Catalog, partition: &CatalogPartition, replica: ReplicaId) -> bool {
-        !partition.plan.is_lost(replica) && catalog.node(replica.node()).is_some_and(|node| node.mark != NodeMark::Lost)
     }
 
     /// What a node has of a group; the outer `None` if it does not say.
@@ -185,7 +179,9 @@ impl Service {
         match self.router.driver().log_end(group).await {
             Ok(end) => end.ok().map(Some),
             // A condemned replica says nothing, and may have the longest log.
-            Err(CommandError::NotHosted(_)) if self.router.driver().replica(group).is_none() => Some(None),
+            Err(CommandError::NotHosted(_)) if self.router.driver().replica(group).is_none() => {
+                self.router.driver().leftover_end(group).await.ok()?.ok()
+            }
             Err(_) => None,
         }
     }

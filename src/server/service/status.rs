@@ -1,8 +1,8 @@
 //! The cluster as one node sees it: nodes, partitions, leaders, tails, and what is wrong.
 
 use super::advice::{
-    ARE_SHORT, HAS_FENCED, HAS_LOST, HAVE_NO_LEADER, IS_FED, IS_FULL, IS_IN_DOUBT, IS_OUT_OF_REACH, KEEPS_EVIDENCE,
-    NOT_FOUNDED, NO_CATALOG, NO_MAJORITY, SERVES_NOBODY, WAITS_FOR, YET_TO_GET,
+    ARE_SHORT, CANNOT_OPEN, HAS_FENCED, HAS_LOST, HAVE_NO_LEADER, HOLDS_LESS, IS_FED, IS_FULL, IS_IN_DOUBT,
+    IS_OUT_OF_REACH, KEEPS_EVIDENCE, NOT_FOUNDED, NO_CATALOG, NO_MAJORITY, SERVES_NOBODY, WAITS_FOR, YET_TO_GET,
 };
 use super::Service;
 use crate::client::{ClusterStatus, Leader, NodeState, NodeStatus, PartitionStatus};
@@ -11,12 +11,12 @@ use crate::common::telemetry::listed;
 use crate::common::usage::Usage;
 use crate::group::driver::DriverStatus;
 use crate::group::evidence::{Verdict, VerdictKind};
-use crate::group::host::{Differing, LostRange};
+use crate::group::host::{DamagedReplica, Differing, LostRange};
 use crate::group::replica::Role;
 use crate::server::hop::Hop;
 use crate::server::router;
 use crate::server::tls::Tls;
-use crate::state::catalog::{balance, Catalog, CatalogPartition, NodeMark};
+use crate::state::catalog::{balance, Catalog, CatalogPartition};
 use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -69,7 +69,7 @@ impl Service {
         let (catalog, asks) = (&*catalog, scope != Scope::Here);
         let up: BTreeMap<NodeId, bool> =
             self.router.peers().status().into_iter().map(|peer| (peer.node, peer.connected)).collect();
-        let DriverStatus { lags, fed, full, lost, differing, doubts, .. } =
+        let DriverStatus { lags, fed, full, lost, differing, doubts, damaged, .. } =
             self.router.driver().status().await.unwrap_or_default();
         let mut partitions = match nodes_only {
             true => Vec::new(),
@@ -81,6 +81,8 @@ impl Service {
         let mut nodes = self.node_statuses(catalog, &up);
         let mut told: Vec<String> = lost.iter().map(|lost| self.loss(catalog, lost)).collect();
         told.extend(differing.iter().filter(|_| !nodes_only).map(|one| self.difference(catalog, one)));
+        told.extend(damaged.iter().filter(|_| !nodes_only).take(NAMED_MAX).map(|one| self.damage(catalog, one)));
+        told.extend(rolled_back(catalog, &self.router.peers().rolled_back()));
         // Both nodes use the same words, so it is told once.
         told.extend(doubts.iter().filter(|_| !nodes_only).map(|(group, other)| {
             let (of, one, other) = (name_of(catalog, *group), self.node().min(*other), self.node().max(*other));
@@ -102,7 +104,7 @@ impl Service {
         let asked = reachable.map(|node| timeout(OTHERS_TIMEOUT, ask(self.hop(node))));
         for other in join_all(asked).await.into_iter().flatten().flatten() {
             let only_it_knows = |problem: &&String| {
-                [HAS_LOST, IS_FED, HAS_FENCED, SERVES_NOBODY, IS_IN_DOUBT, KEEPS_EVIDENCE]
+                [HAS_LOST, CANNOT_OPEN, HOLDS_LESS, IS_FED, HAS_FENCED, SERVES_NOBODY, IS_IN_DOUBT, KEEPS_EVIDENCE]
                     .iter()
                     .any(|what| problem.contains(what))
                     || **problem == NO_ROOM_FOR_CONSUMERS
@@ -206,6 +208,16 @@ impl Service {
         format!("node {}{HAS_LOST}{of}: {reason}", self.node())
     }
 
+    /// A replica of this node that could not be opened.
+    fn damage(&self, catalog: &Catalog, DamagedReplica { group, reason, .. }: &DamagedReplica) -> String {
+        let (node, of) = (self.node(), name_of(catalog, *group));
+        let way_out = match catalog.partition(*group).is_some_and(|it| it.members.voters.len() > 2) {
+            true => "the other replicas replace it if they are a majority".to_owned(),
+            false => format!("put its files back and restart the node, or run `balsa partition recover {of}`"),
+        };
+        format!("node {node}{CANNOT_OPEN}{of} ({reason}); {way_out}")
+    }
+
     /// A verdict on a replica of this node.
     fn difference(&self, catalog: &Catalog, differing: &Differing) -> String {
         let (node, Differing { group, verdict: Verdict { kind, index, digests }, .. }) = (self.node(), differing);
@@ -267,6 +279,18 @@ impl Service {
     }
 }
 
+/// The nodes whose directories went back, and what follows from that.
+fn rolled_back(catalog: &Catalog, nodes: &[NodeId]) -> Vec<String> {
+    let voters = &catalog.catalog_group().members.voters;
+    let left = voters.iter().filter(|voter| !nodes.contains(&voter.node())).count();
+    let way_out = match left > voters.len() / 2 {
+        true => "it is rebuilt from the other nodes, and its log says if it has to wait",
+        false => "the other nodes are no majority, so put the newest directories back, or stop all nodes and run `balsa recover`",
+    };
+    let problem = |node| format!("node {node}{HOLDS_LESS}its data directory is an older or a second copy; {way_out}");
+    nodes.iter().map(problem).collect()
+}
+
 /// What is on its way to other replicas, what that waits for, and what can't go on at all.
 fn moves(catalog: &Catalog, down: &[NodeId], full: &[NodeId]) -> Vec<String> {
     let mut problems = Vec::new();
@@ -279,7 +303,7 @@ fn moves(catalog: &Catalog, down: &[NodeId], full: &[NodeId]) -> Vec<String> {
         problems.push(format!("the catalog has{YET_TO_GET}that it is to have"));
     }
     let waits_for = |partition: &Arc<CatalogPartition>| {
-        let is_given_up = |node: NodeId| catalog.node(node).is_some_and(|known| known.mark == NodeMark::Lost);
+        let is_given_up = |node: NodeId| catalog.is_lost(node);
         let coming = partition.newcomers().map(ReplicaId::node).find(|node| down.contains(node) || full.contains(node));
         let staying = || balance::missed_for_majority(partition, |node| down.contains(&node) || is_given_up(node));
         let node = coming.or_else(staying)?;

@@ -7,6 +7,7 @@ use super::read::MOVES_MAX;
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset};
+use crate::group::evidence::Verdict;
 use crate::storage::segments::{SegmentsError, ToVerify, Walk, WalkSum};
 use std::ops::Range;
 use std::sync::Arc;
@@ -88,6 +89,16 @@ impl Service {
         *next_turn = Some(Instant::now() + pause);
         let (kept, damage) = walked?;
         Ok(VerifyAnswer { kept, first, start, sum: walk.sum(), bytes: walk.bytes(), damage })
+    }
+
+    /// Why this node's replica of a group is fenced, if its state differs from that of others.
+    pub(crate) async fn verdict_on(&self, group: GroupId) -> Option<Verdict> {
+        let driver = self.router.driver();
+        if driver.view(group).is_some() {
+            return None;
+        }
+        let mut differing = driver.status().await.ok()?.differing.into_iter();
+        Some(differing.find(|one| one.group == group && one.is_hosted)?.verdict)
     }
 
     /// What is kept, once that is more than `kept`, or nothing came for a while: most followers lack the newest entries

@@ -88,7 +88,14 @@ impl ServingNode {
     pub async fn answer_as(&self, node: u32, answer: impl Fn(GroupId, Piece) -> Bytes + Send + 'static) -> impl Sized {
         let ((clients, nodes), (events, mut heard)) = (self.listen_as(node, &self.log).await, mpsc::channel(1));
         let (me, peers) = (PeerIdentity::founder(node), [(ME, nowhere(Level::NEWEST))].into());
-        let options = PeersOptions { me, address: String::new(), peers, seed: 0, log: silent_logger() };
+        let options = PeersOptions {
+            me,
+            address: String::new(),
+            peers,
+            seed: 0,
+            sequences: Default::default(),
+            log: silent_logger(),
+        };
         tokio::spawn(async move {
             while let Some(event) = heard.recv().await {
                 if let PeerEvent::Asked(asked) = event {

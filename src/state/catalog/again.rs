@@ -1,7 +1,8 @@
 //! How often the keys were made again after they had been given up.
 //!
 //! Their revisions are tokens of locks, and a fence never forgets the highest that it saw. So those of new keys begin above
-//! all that the former ones can have had: see [`Keys::made_again`](crate::state::keys::Keys::made_again).
+//! all that the former ones can have had: see [`Catalog::keys_floor`]. In a restored cluster the count only says
+//! whether there have been keys.
 //!
 //! A snapshot of a catalog that has made them again begins with it: `86 | times u16`, and goes on as without.
 
@@ -26,7 +27,10 @@ impl Catalog {
 
     /// The keys are about to be made.
     pub(super) fn count_keys(&mut self) {
-        if self.may_have_had_keys() {
+        if self.keys_made_again > 0 {
+            self.raise_keys_floor();
+        }
+        if self.is_restored() || self.may_have_had_keys() {
             self.keys_made_again = self.keys_made_again.saturating_add(1);
         }
     }

@@ -259,6 +259,7 @@ impl Command for CatalogCommand {
             &super::kept::KIND => Some(super::kept::LEVEL_OF_KEPT),
             &access::KIND => Some(access::LEVEL_OF_ACCESS),
             &(super::recovery::KIND | super::recovery::KIND_READ) => Some(super::recovery::LEVEL_OF_RECOVERY),
+            &super::recovery::KIND_EMPTY_LOST => Some(super::LEVEL_OF_SECTIONS),
             KIND_BOOTSTRAP..=KIND_REPORT_MEMBERS => Some(Level::FIRST),
             KIND_JOIN..=KIND_GIVE_PRODUCERS => Some(Level(2)),
             KIND_PLACE_AS_OF..=KIND_INTERNAL_COUNTED | &KIND_REGISTER_TLS => Some(Level(3)),

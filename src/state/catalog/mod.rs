@@ -18,6 +18,8 @@
 //! - `kept`: settings that change nothing, and are shown again.
 //! - `access`: users and rights.
 //! - `again`: how often the keys were made again.
+//! - `counters`: where counters continue after a restore.
+//! - `sections`: the state that came with level 4 or later.
 //! - `coming`: nodes that were taken in and have yet to come up.
 //! - `tls`: which nodes speak TLS with each other.
 //! - [`TopicKind`]: what its partitions hold.
@@ -29,6 +31,7 @@ mod again;
 pub mod balance;
 mod coming;
 pub mod command;
+mod counters;
 mod defaults;
 mod kept;
 mod kinds;
@@ -42,6 +45,7 @@ mod refound;
 #[cfg(planted)]
 pub mod rehearsal;
 mod room;
+mod sections;
 mod settings;
 pub mod snapshot;
 pub mod state;
@@ -55,12 +59,14 @@ mod tests;
 
 pub use again::LEVEL_OF_COUNTED;
 pub use command::{Bootstrap, CatalogCommand, NodeRegistration};
+pub use counters::{Restart, LEAP, SMALL_LEAP};
 pub use defaults::{TopicDefaults, LEVEL_OF_DEFAULTS};
 pub use kept::{ConfigureTopic, KeptSettings, BOUND_OF_KEPT, LEVEL_OF_KEPT};
 pub use kinds::TopicKind;
 pub use names::{validate_topic_name, TopicNameError};
 pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_PLANS, LEVEL_OF_REVISIONS};
-pub use recovery::{Account, RecoveryCommand, Succession, LEAP, LEVEL_OF_RECOVERY, SMALL_LEAP};
+pub use recovery::{Account, RecoveryCommand, Succession, LEVEL_OF_RECOVERY};
+pub use sections::LEVEL_OF_SECTIONS;
 pub use settings::{SettingsChange, TopicSettings};
 pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};
 pub use tls::LEVEL_OF_TLS;

@@ -95,8 +95,7 @@ impl Catalog {
     #[must_use]
     pub fn lost_without(&self, node: NodeId) -> Vec<GroupId> {
         let is_there = |plan: &ReplicaPlan, members: &Members, replica: &ReplicaId| {
-            let is_given_up = self.node(replica.node()).is_none_or(|known| known.mark == NodeMark::Lost);
-            members.voters.contains(replica) && !plan.is_lost(*replica) && !is_given_up
+            members.voters.contains(replica) && !plan.is_lost(*replica) && !self.is_lost(replica.node())
         };
         let is_lost = |plan: &ReplicaPlan, members: &Members| {
             let holds = members.voters.iter().any(|voter| voter.node() == node && is_there(plan, members, voter));
@@ -152,6 +151,40 @@ impl Catalog {
         if let Some(node) = self.node(id).filter(|node| node.mark != mark) {
             let marked = Node { mark, ..Node::clone(node) };
             self.nodes.insert(id, Arc::new(marked));
+            self.forget_lost(id);
+        }
+    }
+
+    /// Whether an operator has declared a node lost, or the cluster no longer knows it.
+    #[must_use]
+    pub fn is_lost(&self, node: NodeId) -> bool {
+        self.node(node).is_none_or(|known| known.mark == NodeMark::Lost) || self.sections.lost.contains(&node)
+    }
+
+    /// Whether a partition has no majority without the replicas that were declared lost.
+    #[must_use]
+    pub fn needs_recovery(&self, partition: &CatalogPartition) -> bool {
+        let voters = &partition.members.voters;
+        let left = voters.iter().filter(|voter| !partition.plan.is_lost(**voter) && !self.is_lost(voter.node()));
+        left.count() <= voters.len() / 2
+    }
+
+    /// Marks a node as draining or leaving. If it was declared lost, it stays so.
+    pub(super) fn empty_lost(&mut self, id: NodeId, mark: NodeMark) -> Result<u64, Rejection> {
+        if !matches!(mark, NodeMark::Draining | NodeMark::Leaving) {
+            return Err(Rejection::Malformed);
+        }
+        let is_lost = self.is_lost(id);
+        self.mark_node(id, Incarnation::default(), mark)?;
+        if is_lost {
+            self.sections_mut().lost.insert(id);
+        }
+        Ok(0)
+    }
+
+    pub(super) fn forget_lost(&mut self, id: NodeId) {
+        if self.sections.lost.contains(&id) {
+            self.sections_mut().lost.remove(&id);
         }
     }
 
@@ -166,6 +199,7 @@ impl Catalog {
         self.nodes.remove(&id);
         Arc::make_mut(&mut self.loads).remove(&id);
         self.forget_defaults_of(id);
+        self.forget_lost(id);
         self.set_coming(id, false);
         self.set_tls(id, TlsMode::Off);
         self.record(Change::NodeSet { node: id });

@@ -5,6 +5,7 @@
 //! replace group 104 | group u64 | source u64, zero: none | node id u32 | term u64                     from level 3 on
 //!                     | given up u32 x incarnation [16] | account
 //! read accounts 105 | through u64
+//! empty lost node 107 | node id u32 | mark u8                                                          from level 4 on
 //! ```
 //!
 //! A snapshot that has any of this has, behind the nodes' TLS:
@@ -14,10 +15,12 @@
 //!     | successions u32 x { group u64 | source u64 | founder u64 | term u64 }                          ascending by group
 //! ```
 
+use super::counters::SMALL_LEAP;
 use super::placement;
 use super::plan::ReplicaPlan;
+use super::sections::LEVEL_OF_SECTIONS;
 use super::state::Bound;
-use super::view::{Catalog, CatalogPartition, Change, Members, Topic};
+use super::view::{Catalog, CatalogPartition, Change, Members, NodeMark, Topic};
 use super::TopicKind;
 use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs};
 use crate::common::level::Level;
@@ -33,11 +36,7 @@ pub const LEVEL_OF_RECOVERY: Level = Level(3);
 /// The kind of [`RecoveryCommand::Replace`], and the first byte of that part of a snapshot.
 pub(super) const KIND: u8 = 104;
 pub(super) const KIND_READ: u8 = 105;
-
-/// Terms and node numbers go on so far above the last known ones. Kafka's clients keep both in 31 bits.
-pub const SMALL_LEAP: u64 = 1_000;
-/// Revisions, tokens of locks and producers' ids go on at least so far above the last known ones.
-pub const LEAP: u64 = 1 << 44;
+pub(super) const KIND_EMPTY_LOST: u8 = 107;
 
 const ACCOUNT_LEN_MIN: usize = 8 + 8 + 1 + text_len(0);
 const SUCCESSION_LEN: usize = 4 * 8;
@@ -93,6 +92,8 @@ pub enum RecoveryCommand {
     },
     /// The accounts up to this number were read.
     Read { through: u64 },
+    /// Marks a node as draining or leaving. Unlike `MarkNode`, it does not take back that the node is lost.
+    EmptyLost { node: NodeId, mark: NodeMark },
 }
 
 impl RecoveryCommand {
@@ -120,6 +121,11 @@ impl RecoveryCommand {
                 into.put_u8(KIND_READ);
                 into.put_u64_le(*through);
             }
+            RecoveryCommand::EmptyLost { node, mark } => {
+                into.put_u8(KIND_EMPTY_LOST);
+                into.put_u32_le(node.0);
+                into.put_u8(*mark as u8);
+            }
         }
         into.freeze()
     }
@@ -137,6 +143,10 @@ impl RecoveryCommand {
                     .collect::<Result<_, _>>()?,
                 account: reader.text("account", ACCOUNT_BYTES_MAX)?,
             },
+            KIND_EMPTY_LOST => RecoveryCommand::EmptyLost {
+                node: NodeId(reader.u32("node id")?),
+                mark: NodeMark::decode(&mut reader)?,
+            },
             _ => RecoveryCommand::Read { through: reader.u64("account")? },
         };
         reader.finish()?;
@@ -149,6 +159,11 @@ fn decode_source(reader: &mut Reader<'_>) -> Result<Option<GroupId>, DecodeError
 }
 
 impl Recoveries {
+    /// What a restored cluster keeps. Its partitions are all in place, so none waits for a new group.
+    pub fn carried_over(&self) -> Recoveries {
+        Recoveries { accounts: self.accounts.clone(), given_up: self.given_up.clone(), successions: BTreeMap::new() }
+    }
+
     /// The oldest accounts give way if there is no room.
     pub fn add_account(&mut self, at: TimestampMs, text: Arc<str>) {
         let number = self.accounts.back().map_or(1, |last| last.number.saturating_add(1));
@@ -194,8 +209,15 @@ impl Catalog {
     }
 
     /// Whether a new group is yet to take over this one's log. Its replicas stay until then.
-    pub(super) fn is_source(&self, group: GroupId) -> bool {
+    #[must_use]
+    pub fn is_source(&self, group: GroupId) -> bool {
         self.recoveries.successions.values().any(|succession| succession.source == Some(group))
+    }
+
+    /// Whether a recovery has replaced this group. Its files may hold what the recovery did not find.
+    #[must_use]
+    pub fn was_recovered(&self, group: GroupId) -> bool {
+        self.sections.recovered.contains(&group)
     }
 
     pub(super) fn end_succession(&mut self, group: GroupId) {
@@ -206,7 +228,7 @@ impl Catalog {
 
     /// Applies the command if it is one of this module's.
     pub(super) fn recover(&mut self, command: &Bytes) -> Option<Result<u64, Rejection>> {
-        matches!(command.first(), Some(&(KIND | KIND_READ))).then(|| {
+        matches!(command.first(), Some(&(KIND | KIND_READ | KIND_EMPTY_LOST))).then(|| {
             match RecoveryCommand::decode(command).map_err(|_| Rejection::Malformed)? {
                 RecoveryCommand::Replace { group, source, node, term, given_up, account } => {
                     let successor = self.replace_group(group, source, node, term)?;
@@ -223,6 +245,7 @@ impl Catalog {
                     }
                     Ok(0)
                 }
+                RecoveryCommand::EmptyLost { node, mark } => self.empty_lost(node, mark),
             }
         })
     }
@@ -270,6 +293,14 @@ impl Catalog {
         if lost.kind() == TopicKind::Keys {
             // Keys that are made again later have to begin above the leap of these.
             self.keys_made_again = self.keys_made_again.saturating_add(2);
+            self.raise_keys_floor();
+        }
+        if self.level() >= LEVEL_OF_SECTIONS {
+            let recovered = &mut self.sections_mut().recovered;
+            recovered.push_back(group);
+            if recovered.len() > SUCCESSIONS_MAX {
+                recovered.pop_front();
+            }
         }
         Arc::make_mut(&mut topic.groups)[lost.number as usize] = successor;
         self.set_topic(topic);

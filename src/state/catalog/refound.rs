@@ -1,14 +1,16 @@
 //! The catalog of another cluster that goes on with this one's topics, users and settings.
 //!
-//! Nothing of the nodes stays: their numbers, marks and plans. Partitions keep their groups' numbers, and are placed anew.
+//! Nothing of the nodes stays: their numbers, marks and plans. Partitions keep their groups' numbers, and are placed again.
+//! Counters continue as `counters` says.
 
 use super::command::{Bootstrap, NodeRegistration};
+use super::counters::{Restart, SMALL_LEAP};
 use super::placement::{self, Load, Machines};
 use super::plan::ReplicaPlan;
-use super::recovery::SMALL_LEAP;
+use super::sections::Sections;
 use super::view::{Catalog, CatalogGroup, CatalogPartition, Cluster, Members, Node};
 use super::TopicKind;
-use crate::common::ids::{ClusterId, NodeId, ReplicaId, Revision, TimestampMs};
+use crate::common::ids::{ClusterId, GroupId, NodeId, ReplicaId, Revision, TimestampMs};
 use crate::common::shared_map::SharedMap;
 use crate::common::tls::TlsMode;
 use std::collections::BTreeMap;
@@ -22,27 +24,47 @@ impl Catalog {
         NodeId((((u64::from(highest.0) + SMALL_LEAP / 2) / SMALL_LEAP + 1) * SMALL_LEAP + 1) as u32)
     }
 
-    /// The catalog of the cluster that `genesis` founds. Revisions and producers' ids go on `leap` higher.
+    /// The catalog of the cluster that `genesis` creates. The surviving keys had reached `keys_revision`.
+    ///
+    /// Every field is named here, so that whoever adds one has to decide what a restore makes of it.
     #[must_use]
-    pub fn refounded(&self, genesis: &Bootstrap, leap: u64, now: TimestampMs) -> Catalog {
+    pub fn refounded(&self, genesis: &Bootstrap, restart: &Restart, keys_revision: u64) -> Catalog {
         let mut founders: Vec<&NodeRegistration> = genesis.founders.iter().collect();
         founders.sort_by_key(|node| node.id);
         let lives = founders.iter().map(|node| (node.id, node.incarnation)).collect();
         let mut new = Catalog {
-            revision: Revision(self.revision.0 + leap),
-            timestamp: self.timestamp.max(now),
+            // Counters and ids.
+            revision: Revision(restart.revision(self.revision.0)),
+            next_group: GroupId(self.next_group.0 + restart.groups_skipped()),
+            producers_given: self.producers_given + restart.producers_skipped(),
+            keys_made_again: self.internal_group(TopicKind::Keys).is_some().into(),
+            sections: Arc::new(Sections {
+                keys_floor: restart.revision(keys_revision.max(self.keys_floor())),
+                lost: Default::default(),
+                recovered: Default::default(),
+            }),
+            // What users have stored. Only the cluster's clocks move the log's time.
+            timestamp: self.timestamp,
+            topics: self.topics.clone(),
+            topics_by_id: self.topics_by_id.clone(),
+            kept: self.kept.clone(),
+            defaults: self.defaults.clone(),
+            access: self.access.clone(),
+            recoveries: Arc::new(self.recoveries.carried_over()),
+            // The nodes, and what follows from them.
             cluster: Some(Arc::new(Cluster { id: genesis.cluster_id, founders: lives })),
             catalog_group: Arc::new(CatalogGroup { members: genesis.catalog_members(), ..CatalogGroup::default() }),
-            nodes: SharedMap::default(),
-            moving: SharedMap::default(),
             next_node: founders.last().map_or(NodeId::default(), |last| NodeId(last.id.0 + 1)),
-            producers_given: self.producers_given + leap,
+            nodes: SharedMap::default(),
+            partitions: SharedMap::default(),
+            moving: SharedMap::default(),
+            loads: Arc::default(),
             events: SharedMap::default(),
             coming: Arc::default(),
             tls: Arc::default(),
-            ..self.clone()
+            #[cfg(planted)]
+            rehearsed: self.rehearsed.clone(),
         };
-        Arc::make_mut(&mut new.recoveries).successions.clear();
         self.nodes().for_each(|node| new.forget_defaults_of(node.id));
         founders.iter().for_each(|node| drop(new.nodes.insert(node.id, Arc::new(Node::from((*node).clone())))));
         let machines = Machines::of(founders.iter().map(|node| (node.id, &*node.peer_address)));
@@ -77,16 +99,10 @@ impl Catalog {
         self.set_tls(node, TlsMode::Only);
     }
 
-    /// Has keys that are made again later begin far above this revision.
-    pub fn count_keys_above(&mut self, revision: i64) {
-        let times = u16::try_from(revision / super::recovery::LEAP as i64 + 1).unwrap_or(u16::MAX);
-        self.keys_made_again = self.keys_made_again.max(times);
-    }
-
     /// Keeps the account of this cluster's founding. The nodes of the cluster that is `given_up` are told to end.
-    pub fn note_founding(&mut self, account: &str, given_up: Option<ClusterId>) {
+    pub fn note_founding(&mut self, (at, account): (TimestampMs, &str), given_up: Option<ClusterId>) {
         let recoveries = Arc::make_mut(&mut self.recoveries);
-        recoveries.add_account(self.timestamp, account.into());
+        recoveries.add_account(at, account.into());
         given_up.into_iter().for_each(|cluster| recoveries.give_up(cluster.0));
     }
 }

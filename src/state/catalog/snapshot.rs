@@ -94,6 +94,7 @@ const LEN_MAX: usize = 1
     + (1 + TopicDefaults::LEN + 4 + NODES_MAX * (4 + TopicDefaults::LEN))
     + ACCESS_BYTES_MAX
     + super::recovery::LEN_MAX
+    + super::sections::LEN_MAX
     + (1 + 4 + KEPT_SETTINGS_BYTES_MAX)
     + (1 + 2)
     + (1 + 4 + NODES_MAX * 4)
@@ -118,6 +119,7 @@ impl Catalog {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         #[cfg(planted)]
         self.encode_rehearsed(into);
+        self.encode_sections(into);
         self.access.encode(into);
         self.encode_defaults(into);
         self.encode_kept(into);
@@ -352,6 +354,7 @@ impl Catalog {
         let mut catalog = Catalog::default();
         #[cfg(planted)]
         catalog.decode_rehearsed(&mut reader)?;
+        catalog.decode_sections(&mut reader)?;
         catalog.decode_access(&mut reader)?;
         catalog.decode_defaults(&mut reader)?;
         catalog.decode_kept(&mut reader)?;
@@ -394,6 +397,7 @@ impl Catalog {
         catalog.check_coming()?;
         catalog.check_tls()?;
         catalog.check_successions()?;
+        catalog.check_sections()?;
         catalog.reckon();
         Ok(catalog)
     }

@@ -139,6 +139,7 @@ impl StateMachine for CatalogMachine {
             return super::rehearsal::LEVEL;
         }
         match _snapshot.first() {
+            Some(&super::sections::KIND) => super::sections::LEVEL_OF_SECTIONS,
             Some(&access::KIND) => access::LEVEL_OF_ACCESS,
             Some(&super::kept::KIND) => super::kept::LEVEL_OF_KEPT,
             Some(&super::defaults::KIND) => super::defaults::LEVEL_OF_DEFAULTS,
@@ -310,6 +311,7 @@ impl Catalog {
         let mark = self.node(id).map(|known| known.mark).unwrap_or_default();
         if self.node(id).is_some_and(|known| known.incarnation != node.incarnation) {
             self.set_tls(id, TlsMode::Off);
+            self.forget_lost(id);
         }
         self.nodes.insert(id, Arc::new(Node { mark, ..node.into() }));
         Arc::make_mut(&mut self.loads).entry(id).or_default();
@@ -331,13 +333,13 @@ impl Catalog {
             return Err(Rejection::Malformed);
         }
         // Where it was counted before, no older program applies what a node that lags still proposes without a count.
-        let counted = self.keys_made_again;
+        let (counted, sections) = (self.keys_made_again, self.sections.clone());
         if kind == TopicKind::Keys && (count || counted > 0) {
             self.count_keys();
         }
         let added = self.add_topic(id, kind.name().into(), [1, replication, 0], TopicSettings::default());
         if added.is_err() {
-            self.keys_made_again = counted;
+            (self.keys_made_again, self.sections) = (counted, sections);
         }
         added
     }

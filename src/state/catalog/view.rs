@@ -14,6 +14,7 @@ use super::kinds::TopicKind;
 use super::placement::Load;
 use super::plan::{ReplicaPlan, LEVEL_OF_REVISIONS};
 use super::recovery::Recoveries;
+use super::sections::Sections;
 use super::settings::TopicSettings;
 use crate::common::ids::{
     ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, Term, TimestampMs, TopicId,
@@ -296,6 +297,7 @@ pub struct Catalog {
     /// See `tls`. Invariant: each is among `nodes`, and none is `Off`.
     pub(super) tls: Arc<BTreeMap<NodeId, TlsMode>>,
     pub(super) recoveries: Arc<Recoveries>,
+    pub(super) sections: Arc<Sections>,
     /// See `rehearsal`.
     #[cfg(planted)]
     pub(super) rehearsed: std::collections::BTreeSet<NodeId>,

@@ -11,9 +11,6 @@ use crate::state::stepped::{Decided, SteppedMachine, SteppedState};
 use bytes::Bytes;
 use prost::Message;
 
-/// Revisions that keys may come to before they are given up, as a power of two.
-const REVISION_BITS: u32 = 44;
-
 pub type KeysMachine = SteppedMachine<Keys>;
 
 impl SteppedState for Keys {
@@ -67,16 +64,13 @@ impl SteppedState for Keys {
 }
 
 impl Keys {
-    /// Keys that were made after earlier ones had been given up, so many times. Tokens of locks are revisions, which
-    /// fences hold against those of earlier keys; and whoever watched those must not take these for their next changes,
-    /// but learn that they are compacted.
-    ///
-    /// No keys live to see 2^44 revisions. Clients of etcd know 2^63 of them; JavaScript counts to 2^53, which is 512 times.
+    /// Keys whose revisions begin above `floor`, because there were earlier ones. Tokens of locks are revisions, and fences
+    /// compare them with those of the earlier keys. A watcher of those must learn that its revision is compacted.
     #[must_use]
-    pub fn made_again(times: u16) -> Keys {
+    pub fn above(floor: u64) -> Keys {
         let mut keys = Keys::default();
-        if times > 0 {
-            keys.revision += i64::from(times) << REVISION_BITS;
+        if floor > 0 {
+            keys.revision += floor as i64;
             keys.compacted = keys.revision;
         }
         keys

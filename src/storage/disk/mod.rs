@@ -129,6 +129,21 @@ pub async fn read_file(disk: &dyn Disk, path: &Path, bytes_max: u64) -> io::Resu
     file.read_at(0, len as usize).await
 }
 
+/// Moves all files of a directory into another one, which is created, and removes the first. After a crash each file is in
+/// one of the two.
+///
+/// # Errors
+/// Those of the disk.
+pub async fn move_files(disk: &dyn Disk, from: &Path, to: &Path) -> io::Result<()> {
+    let files = disk.list(from).await?;
+    disk.create_dir_all(to).await?;
+    for path in files {
+        disk.rename(&path, &to.join(path.file_name().unwrap_or_default())).await?;
+    }
+    disk.sync_dir(to).await?;
+    disk.remove_dir_all(from).await
+}
+
 /// Replaces a small file so that after a crash either the old or the new content is there, whole: writes a neighbour,
 /// syncs it, renames it over the old one and syncs the directory.
 ///

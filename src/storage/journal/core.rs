@@ -21,6 +21,7 @@ use crate::common::ids::GroupId;
 use crate::storage::disk::{Disk, DiskFile, Lane};
 use bytes::{Bytes, BytesMut};
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
 /// A portion of the checkpoint is at most so many times as large as the live part that it rides on, unless both are
@@ -71,6 +72,8 @@ pub struct Journal {
     pub(super) fill_refused: bool,
     pub(super) unneeded: Vec<PathBuf>,
     pub(super) sequence_next: u64,
+    /// See [`Journal::synced_sequence`].
+    pub(super) synced: Arc<AtomicU64>,
     /// Through where all is synced.
     pub(super) boundary: Boundary,
     pub(super) marks: Marks,
@@ -88,6 +91,13 @@ impl Journal {
     #[must_use]
     pub fn state_writer(&self) -> StateWriter {
         self.states.writer(self.disk.clone(), self.dir.clone())
+    }
+
+    /// All group commits below this number are synced, and no start continues below it. A group commit that only restates
+    /// does not raise it, because a start may use that number again.
+    #[must_use]
+    pub fn synced_sequence(&self) -> Arc<AtomicU64> {
+        self.synced.clone()
     }
 
     /// Writes what all groups want, in one group commit unless it is too large for one. Durable once this returns.
@@ -213,8 +223,12 @@ impl Journal {
         for (write, base) in writes.into_iter().zip(bases) {
             superseded.extend(self.put_write(write, base, &mut builder)?);
         }
+        let is_live = builder.frames() > 0;
         self.put_portion(span, &mut builder);
         self.finish_group_commit(builder).await?;
+        if is_live {
+            self.synced.store(self.sequence_next, Ordering::Release);
+        }
         superseded.into_iter().for_each(|id| self.states.supersede(id));
         self.mark_due = true;
         Ok(())

@@ -105,7 +105,7 @@ impl SegmentSource {
         Ok(None)
     }
 
-    /// The next frames; none once the entry `through` was read.
+    /// The next frames; none once the entry `through` was read. It returns all frames before damage, and fails only then.
     ///
     /// # Errors
     /// Those of reading; `Corrupt` also if the file ends before that entry.
@@ -114,7 +114,11 @@ impl SegmentSource {
             FrameReader::new(&*self.file, &self.path, self.position, self.file_bytes, 4 * SCAN_CHUNK_BYTES);
         let mut frames = Vec::new();
         while self.last < through {
-            match reader.next_if(frames.is_empty()).await? {
+            let read = reader.next_if(frames.is_empty()).await;
+            if read.is_err() && !frames.is_empty() {
+                break; // the next call fails
+            }
+            match read? {
                 Some(view) => {
                     (self.position, self.last) = (reader.position(), view.index);
                     frames.push(StoredFrame(view));

@@ -251,6 +251,7 @@ impl FrameView {
                 base_offset: offset,
                 count,
                 timestamp: self.timestamp,
+                hash: self.chain().short(),
             });
         }
         out.is_empty() || *bytes < bytes_max

@@ -124,6 +124,8 @@ pub struct ReadBatch {
     pub count: u32,
     /// The log's time at its entry.
     pub timestamp: TimestampMs,
+    /// The [short form](Digest::short) of the chain after its entry.
+    pub hash: u64,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

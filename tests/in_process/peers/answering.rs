@@ -45,7 +45,14 @@ async fn each_loop_gets_the_commands_of_its_groups_in_their_order() {
     let ((_socket, nowhere), server) = (deaf(), peer_server(0).await);
     let (at, peers) = (server.local_address(), addresses(&[(2, nowhere)]));
     let (takers, mut loops): (Vec<_>, Vec<_>) = (0..3).map(|_| mpsc::channel(4)).unzip();
-    let options = PeersOptions { me: identity(1, 1), address: at.to_string(), peers, seed: 1, log: silent_logger() };
+    let options = PeersOptions {
+        me: identity(1, 1),
+        address: at.to_string(),
+        peers,
+        seed: 1,
+        sequences: Default::default(),
+        log: silent_logger(),
+    };
     let _one = Peers::start(server, options, Events::new(takers, |group, loops| group.0 as usize % loops));
     let _replies = lane(at, &[&[(5, 0), (4, 0), (2, 0), (1, 0)]]).await;
     for (place, groups) in [(1, [4, 1]), (2, [5, 2])] {

@@ -10,8 +10,8 @@ use balsa::common::limits;
 use balsa::common::telemetry::silent_logger;
 use balsa::ids::{ClusterId, GroupId, Incarnation, LogIndex, NodeId, ReplicaId, Revision, TimestampMs};
 use balsa::peers::{
-    wire, ForwardError, Forwarded, NotSent, PeerAddress, PeerEvent, PeerIdentity, PeerServer, Peers, PeersOptions,
-    Piece,
+    wire, Dismissal, ForwardError, Forwarded, NotSent, PeerAddress, PeerEvent, PeerIdentity, PeerServer, Peers,
+    PeersOptions, Piece,
 };
 use bytes::Bytes;
 use raft::eraftpb;
@@ -60,6 +60,7 @@ fn start(node: u32, boot: u64, peer_server: PeerServer, peers: &[(u32, SocketAdd
         address: address.to_string(),
         peers: addresses(peers),
         seed: node.into(),
+        sequences: Default::default(),
         log: silent_logger(),
     };
     Node { peers: Peers::start(peer_server, options, sink), events, address }
@@ -347,6 +348,7 @@ fn hello(change: impl FnOnce(&mut wire::Hello)) -> wire::LinkFrame {
         address: String::new(),
         joined: 0,
         level: 0,
+        runs: Vec::new(),
     };
     change(&mut hello);
     wire::LinkFrame { frame: Some(wire::link_frame::Frame::Hello(hello)) }
@@ -501,23 +503,27 @@ async fn peers_come_and_go_with_the_catalog() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_hears_that_it_was_removed_or_given_up_and_takes_no_other_refusal_for_that() {
-    for is_given_up in [false, true] {
+async fn a_node_hears_that_it_was_removed_given_up_or_replaced() {
+    for fate in ["removed", "given up", "replaced"] {
         let (mut one, mut two) = pair(64).await;
         one.up(2).await;
         two.up(1).await;
-        let mut other_life = addresses(&[(1, one.address)]);
-        other_life.values_mut().for_each(|peer| peer.incarnation = Some(Incarnation([5; 16])));
-        two.peers.set_peers(other_life, Revision(1));
-        one.lost(2).await;
         assert!(futures::poll!(std::pin::pin!(one.peers.left())).is_pending());
 
-        match is_given_up {
-            true => two.peers.set_given_up(vec![[1; 16]]),
-            false => two.peers.set_peers(BTreeMap::new(), Revision(2)),
+        let mut other_life = addresses(&[(1, one.address)]);
+        other_life.values_mut().for_each(|peer| peer.incarnation = Some(Incarnation([5; 16])));
+        if fate == "given up" {
+            two.peers.set_given_up(vec![[1; 16]]);
         }
+        two.peers.set_peers(if fate == "removed" { BTreeMap::new() } else { other_life }, Revision(1));
         within(one.peers.left()).await;
-        assert_eq!(one.peers.given_up().is_some(), is_given_up);
+        let heard = match one.peers.dismissal() {
+            None => "removed",
+            Some(Dismissal::GivenUp(_)) => "given up",
+            Some(Dismissal::Replaced(_)) => "replaced",
+            Some(Dismissal::RolledBack(_)) => "rolled back",
+        };
+        assert_eq!(heard, fate);
     }
 }
 

@@ -114,7 +114,7 @@ async fn a_restore_goes_back_to_a_moment_between_two_backups_also_behind_a_trim(
     assert_eq!(numbers(&new, "orders"), Vec::from_iter(0..200));
     assert_eq!(done(&new, "kv get colour"), "green\n");
     expect(&run(&new, "topic describe later"), 3, &[]);
-    assert!(done(&new, "recover show").contains("but deleted/0 only up to the backup"));
+    assert!(done(&new, "recover show").contains("but deleted/0 only as far as intact backups have them"));
     let beside = format!("restore {folder} --dir {}/missing/..", old.scratch.0.display());
     expect(&alone(&beside), 4, &["is not empty"]);
 
@@ -167,7 +167,7 @@ async fn a_restore_takes_the_earlier_backup_where_the_later_one_begins_behind_th
     let mut new = Cluster::laid_out("backup-gap-new", 1);
     found_and_start(&format!("restore {folder} --at @{moment}"), &mut new).await;
     assert_eq!(numbers(&new, "orders"), Vec::from_iter(0..100));
-    assert!(done(&new, "recover show").contains("but orders/0 only up to the backup"));
+    assert!(done(&new, "recover show").contains("but orders/0 only as far as intact backups have them"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,6 +1,6 @@
 //! A majority is gone for good. What is left goes on, the plan names what may be lost, and the dead never speak again.
 
-use super::{alone, append, done, files_below, found_and_start, numbers, replicas_agree, run};
+use super::{alone, append, copy_dir, done, files_below, found_and_start, numbers, replicas_agree, run};
 use crate::support::stream::{Stream, EVENTS};
 use crate::support::{expect, json_lines, printed, wait_for, Cluster, Signal};
 use balsa::batch::{BatchBuilder, RecordRef};
@@ -62,7 +62,7 @@ fn epoch_end(leader: SocketAddr, leader_epoch: u64) -> (i32, i64) {
 }
 
 /// Starts these nodes again, which were given up. They must end, and acknowledge nothing until then.
-async fn dead_come_back(cluster: &mut Cluster, dead: &[usize]) {
+pub async fn dead_come_back(cluster: &mut Cluster, dead: &[usize]) {
     let client = impatient(dead.iter().map(|node| cluster.nodes[*node].client.to_string()).collect());
     dead.iter().for_each(|node| cluster.nodes[*node].start());
     while dead.iter().any(|node| cluster.nodes[*node].runs()) {
@@ -134,16 +134,9 @@ async fn one_node_of_three_is_left_and_what_is_gone_lies_beyond_the_end_that_the
     done(&new, "append single -p 0 again");
 
     let copy = old.scratch.0.join("copy");
-    assert!(std::process::Command::new("cp")
-        .arg("-r")
-        .args([&old.nodes[1].dir, &copy])
-        .status()
-        .expect("cp")
-        .success());
+    copy_dir(&old.nodes[1].dir, &copy);
     dead_come_back(&mut old, &[1]).await;
-    std::fs::remove_dir_all(&old.nodes[1].dir)
-        .and_then(|()| std::fs::rename(&copy, &old.nodes[1].dir))
-        .expect("put back");
+    copy_dir(&copy, &old.nodes[1].dir);
     dead_come_back(&mut old, &[1, 2]).await;
     new.nodes.iter_mut().for_each(|node| node.kill());
     for node in &mut old.nodes {
@@ -279,9 +272,7 @@ async fn keys_committed_offsets_and_a_partition_of_which_nothing_is_left_are_rec
     wait_for("both to be without a leader", || is_named().then_some(()));
     let alone = format!("partition recover {topic}/0 --force");
     expect(&run(&cluster, &alone), 2, &["recover :consumers first"]);
-    // If the survivor answers a status too late, it counts as the leader that it was, and the command changes nothing.
-    let recover = || Some(run(&cluster, "partition recover --force"));
-    let recovered = wait_for("both to be recovered", || recover().filter(|output| output.status.code() != Some(2)));
+    let recovered = run(&cluster, "partition recover --force");
     expect(&recovered, 0, &[]);
     let told = printed(&recovered);
     assert!(told.contains(&format!("{topic}/0 has nothing left")) && told.contains("had read to 10"), "{told}");

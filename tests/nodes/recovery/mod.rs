@@ -1,6 +1,8 @@
 //! Backups, restores and lost majorities: with real processes, and the commands as operators type them.
 
 mod backups;
+mod directories;
+mod histories;
 mod lost;
 mod released;
 
@@ -81,4 +83,10 @@ fn files_below(dir: &Path) -> Vec<PathBuf> {
         entries.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect();
     files.sort();
     files
+}
+
+/// Replaces a directory with a copy of another one.
+fn copy_dir(from: &Path, to: &Path) {
+    let _ = std::fs::remove_dir_all(to); // it need not be there
+    assert!(std::process::Command::new("cp").arg("-r").args([from, to]).status().expect("cp").success());
 }

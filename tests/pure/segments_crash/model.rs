@@ -108,6 +108,7 @@ impl Model {
         let (data, before) = (data.freeze(), self.entries.last_key_value());
         let chain = before.map_or(self.origin.chain, |(_, last)| last.frame.chain);
         let chain = batch::chain_next(chain, index, term, tail_before, batch::digest(&data));
+        batches.iter_mut().for_each(|read| read.hash = u64::from_le_bytes(*chain.0.first_chunk().unwrap()));
         let frame = Frame { index, term, kind, timestamp, chain, items, data };
         self.entries.insert(index, Committed { frame: frame.clone(), tail_before, batches });
         frame
@@ -135,7 +136,7 @@ impl Model {
                 let mut stamped = BytesMut::from(&sent[..]);
                 batch::stamp(&mut stamped, self.tail, term);
                 let (batch, base_offset) = (stamped.freeze(), self.tail);
-                batches.push(ReadBatch { batch, base_offset, count, timestamp });
+                batches.push(ReadBatch { batch, base_offset, count, timestamp, hash: 0 });
                 self.tail = self.tail.plus(u64::from(count));
                 Item { result: CommandResult::Appended { offset: base_offset, count }, batch_at: Some(at) }
             }

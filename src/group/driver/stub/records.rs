@@ -41,7 +41,14 @@ impl StubRecords {
         if let (Some(at), &CommandResult::Appended { offset, count }) = (batch_at, result) {
             let mut batch = command[at as usize..].to_vec();
             batch::stamp(&mut batch, offset, term);
-            self.batches.push(ReadBatch { batch: batch.into(), base_offset: offset, count, timestamp: self.time });
+            let hash = crc32c::crc32c(&batch).into();
+            self.batches.push(ReadBatch {
+                batch: batch.into(),
+                base_offset: offset,
+                count,
+                timestamp: self.time,
+                hash,
+            });
         }
     }
 

@@ -60,7 +60,7 @@ async fn a_replica_that_is_set_aside_leaves_its_files() {
     node.until_written(0).await;
     let mut left = None;
     until("it is set aside", async || {
-        left = node.driver.set_aside(GROUP).await.unwrap().await.ok();
+        left = node.driver.set_aside(GROUP, false).await.unwrap().await.ok();
         left.is_some()
     })
     .await;

@@ -27,7 +27,11 @@ async fn linked() -> [Node; 2] {
                 tonic::transport::Server::builder().serve_with_incoming_shutdown(service, port, stopping)
             });
             let (address, peers) = (address.to_string(), peers.clone());
-            Peers::start(server, PeersOptions { me, address, peers, seed: 0, log }, events)
+            Peers::start(
+                server,
+                PeersOptions { me, address, peers, seed: 0, sequences: Default::default(), log },
+                events,
+            )
         };
         Node::start_with(number, SimDisk::new(), ON_DISK, links, run_loops).await.unwrap()
     };

@@ -21,7 +21,6 @@ use crate::storage::journal::{self, Journal, JournalIdentity, JournalOptions, Re
 use crate::storage::segments::{Located, Segments, SegmentsOptions};
 use raft::eraftpb::ConfState;
 use slog::Logger;
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -58,7 +57,7 @@ pub struct Node {
 }
 
 /// What a driver starts with.
-pub type Parts = (HostOptions, Connections, Recovered, BTreeMap<GroupId, Segments>, Logger);
+pub type Parts = (HostOptions, Connections, Recovered, driver::Opened, Logger);
 
 pub async fn run_loops(parts: Parts) -> Result<(DriverHandle<Records>, Ended), DriverError> {
     let (options, connections, recovered, segments, log) = parts;
@@ -139,7 +138,7 @@ impl Node {
         };
         let mut options = options(id, &journal, disk.operations());
         tune(&mut options);
-        let segments = driver::open::<Records>(&shared, &options, &recovered, &log).await?;
+        let segments = driver::open::<Records>(&shared, &options, &recovered, false, &log).await?;
 
         let connect = |(journal, reports)| {
             let (events, peer_events) = mpsc::channel(64);

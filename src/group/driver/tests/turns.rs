@@ -60,7 +60,11 @@ async fn the_groups_of_a_loop_divide_its_share_of_the_memory_whenever_one_comes_
         assert_eq!(loops.run(node.segments(is_cached)).await, bytes > 100 << 10);
     }
     (0..112).for_each(|number| {
-        loops.of(1, GROUP).on_request(DriverRequest::Remove { group: GroupId(101 + 2 * number), heir: None });
+        loops.of(1, GROUP).on_request(DriverRequest::Remove {
+            group: GroupId(101 + 2 * number),
+            heir: None,
+            keeps_all: false,
+        });
     });
     loops.turn().await;
     assert_eq!(loops.of(1, GROUP).cache_bytes, 512 << 10);
@@ -232,7 +236,7 @@ async fn who_waits_for_a_tail_learns_why_there_is_none() {
 async fn a_replica_keeps_its_view_until_it_is_set_aside() {
     let (mut loops, [node]) = Loops::led(ON_DISK).await;
     loops.run(node.fill(3)).await;
-    let left = node.driver.set_aside(GROUP).await.unwrap();
+    let left = node.driver.set_aside(GROUP, false).await.unwrap();
     assert!(loops.run(left).await.is_err(), "its segment has yet to be sealed");
     assert_eq!(node.view(GROUP).tail, Offset(3));
 }

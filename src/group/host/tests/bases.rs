@@ -270,7 +270,7 @@ fn a_replica_is_not_set_aside_while_its_files_are_about_to_change() {
         event(&mut cluster);
         let Node { host, wanted, .. } = &mut cluster[1];
         let before = (wanted.begun, host.get(GROUP).unwrap().segments.active_base());
-        assert!(!host.set_aside(GROUP, futures::channel::oneshot::channel().0, wanted));
+        assert!(!host.set_aside(GROUP, (futures::channel::oneshot::channel().0, false), wanted));
         assert_eq!((wanted.begun, host.get(GROUP).unwrap().segments.active_base()), before, "event {number}");
         assert!(cluster[1].hosted().is_moving() && !cluster[1].hosted().roll_wanted, "event {number}");
     }
@@ -283,7 +283,7 @@ fn a_large_state_whose_base_is_at_the_end_is_captured_again_to_seal_its_segment(
     cluster.move_bases();
     let (last, moved) = (cluster[1].applied(), cluster[1].observed("base"));
     let Node { host, wanted, .. } = &mut cluster[1];
-    assert!(!host.set_aside(GROUP, futures::channel::oneshot::channel().0, wanted));
+    assert!(!host.set_aside(GROUP, (futures::channel::oneshot::channel().0, false), wanted));
     cluster.settle();
     assert_eq!((cluster[1].hosted().segments.active_base(), cluster[1].files(".seg").len()), (last, 2));
     assert_eq!((cluster[1].observed("base"), cluster[1].files("state-").len()), (moved, 1), "the journal has it");

@@ -139,7 +139,7 @@ fn a_condemned_replica_goes_only_with_its_verdict_on_disk_and_leaves_its_files()
     milestone(&mut cluster, GROUP);
     let set_aside = |cluster: &mut Cluster| {
         let ((heir, mut left), Node { host, wanted, .. }) = (oneshot::channel(), &mut cluster[3]);
-        host.set_aside(GROUP, heir, wanted);
+        host.set_aside(GROUP, (heir, false), wanted);
         cluster.settle();
         left.try_recv().ok().flatten()
     };
@@ -486,5 +486,5 @@ fn a_condemned_replica_is_not_set_aside_while_its_verdict_is_written() {
     corrupt(&mut cluster[3], GROUP, 1);
     milestone(&mut cluster, GROUP);
     let Node { host, wanted, .. } = &mut cluster[3];
-    assert!(!host.set_aside(GROUP, oneshot::channel().0, wanted));
+    assert!(!host.set_aside(GROUP, (oneshot::channel().0, false), wanted));
 }

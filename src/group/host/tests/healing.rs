@@ -118,7 +118,7 @@ fn damaged_segments_are_mended_one_at_a_time_and_the_last_one_first() {
     while cluster[1].host.healing_counts().mended == 0 {
         assert_eq!(cluster[1].wanted.jobs.len(), 1);
         let Node { host, wanted, .. } = &mut cluster[1];
-        assert!(!host.set_aside(GROUP, oneshot::channel().0, wanted), "its files are being written");
+        assert!(!host.set_aside(GROUP, (oneshot::channel().0, false), wanted), "its files are being written");
         host.heal(wanted);
         cluster[1].run_jobs();
         cluster.settle();

@@ -26,7 +26,7 @@ fn remove(node: &mut Node, generation: u32) {
 fn set_aside(cluster: &mut Cluster, node: u32) -> Option<PathBuf> {
     for _ in 0..5 {
         let ((heir, mut left), Node { host, wanted, .. }) = (oneshot::channel(), &mut cluster[node]);
-        let is_gone = host.set_aside(GROUP, heir, wanted);
+        let is_gone = host.set_aside(GROUP, (heir, false), wanted);
         cluster.settle();
         assert_eq!(cluster[node].host.get(GROUP).is_none(), is_gone);
         if is_gone {
@@ -158,7 +158,7 @@ fn a_replica_is_not_set_aside_before_its_last_base_is_durable() {
     cluster[1].is_slow = true;
     for _ in 0..3 {
         let Node { host, wanted, .. } = &mut cluster[1];
-        assert!(!host.set_aside(GROUP, oneshot::channel().0, wanted));
+        assert!(!host.set_aside(GROUP, (oneshot::channel().0, false), wanted));
         cluster.settle();
     }
     cluster.release(1);
@@ -182,7 +182,7 @@ fn nothing_is_set_aside_that_is_soon_fed_again_or_fills_the_disk_or_nobody_wants
     unwanted.append(3);
     for _ in 0..3 {
         let Node { host, wanted, .. } = &mut unwanted[1];
-        host.set_aside(GROUP, oneshot::channel().0, wanted);
+        host.set_aside(GROUP, (oneshot::channel().0, false), wanted);
         unwanted.settle();
     }
     assert!(unwanted[1].host.get(GROUP).is_none() && unwanted[1].files("groups").is_empty());
@@ -196,7 +196,7 @@ fn files_are_worth_keeping_from_a_64th_of_a_segment_on_and_others_wait_for_nothi
         let bytes = cluster[1].hosted().segments.bytes();
         let Node { host, wanted, .. } = &mut cluster[1];
         host.node.options.segments.segment_bytes = 64 * (bytes + spare);
-        assert_eq!(host.set_aside(GROUP, oneshot::channel().0, wanted), !is_kept);
+        assert_eq!(host.set_aside(GROUP, (oneshot::channel().0, false), wanted), !is_kept);
         assert_eq!(set_aside(&mut cluster, 1).is_some(), is_kept);
     }
 }

@@ -230,7 +230,7 @@ fn a_repair_keeps_no_other_group_from_being_set_aside() {
     assert!((0..5).any(|_| {
         cluster.settle();
         let Node { host, wanted, .. } = &mut cluster[1];
-        host.set_aside(other, futures::channel::oneshot::channel().0, wanted)
+        host.set_aside(other, (futures::channel::oneshot::channel().0, false), wanted)
     }));
 }
 

@@ -244,7 +244,10 @@ fn a_replica_is_not_set_aside_before_its_snapshot_is_durable() {
     (cluster[3].holds_jobs, cluster[3].is_slow) = (false, true);
     cluster.settle();
     let Node { host, wanted, .. } = &mut cluster[3];
-    assert!(!host.set_aside(GROUP, futures::channel::oneshot::channel().0, wanted) && cluster[3].hosted().is_moving());
+    assert!(
+        !host.set_aside(GROUP, (futures::channel::oneshot::channel().0, false), wanted)
+            && cluster[3].hosted().is_moving()
+    );
     cluster.release(3);
     assert!(!cluster[3].hosted().is_moving());
 }

@@ -5,6 +5,7 @@ use crate::common::ids::{Incarnation, LogIndex, ReplicaId, Term};
 use crate::common::level::Level;
 use crate::group::evidence::{Verdict, VerdictKind};
 use crate::server::stub::{at_once, registration, replica, StubNode, ME};
+use crate::state::catalog::NodeMark;
 use crate::state::catalog::{NodeRegistration, TopicKind};
 use raft::eraftpb::ConfState;
 

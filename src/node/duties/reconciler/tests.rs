@@ -1,7 +1,6 @@
 //! Which replicas a node hosts, drops and sets aside as the catalog changes, and what it tells the catalog.
 
 use super::*;
-use crate::common::clock::Clock;
 use crate::node::duties::Founder;
 use crate::node::recovery::{Copier, CopySizes};
 use crate::server::stub::{at_once, genesis, registration, replica, settle, StubNode, ME};
@@ -34,12 +33,13 @@ impl Story {
         let (groups_dir, segments) = (PathBuf::from("/data/groups"), SegmentsOptions::of(CATALOG));
         let left = Leftovers::of(shared.clone(), groups_dir.clone(), segments, &Recovered::default(), &log).await;
         let (router, copier) = (node.router.clone(), Copier::new(shared, CopySizes::default()));
-        let (clock, turns) = (Clock::default(), Founder::turns());
-        let founder = Founder { router: router.clone(), copier, groups_dir, segments, clock, log: log.clone(), turns };
+        let turns = Founder::turns();
+        let founder = Founder { router: router.clone(), copier, groups_dir, segments, log: log.clone(), turns };
         let reconciler = Reconciler {
             router,
             left,
             successions: Successions::new(founder),
+            damaged: BTreeMap::new(),
             leaving: BTreeMap::new(),
             omitted: BTreeSet::new(),
             me,

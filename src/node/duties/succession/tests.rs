@@ -30,8 +30,8 @@ impl Story {
         }
         node.driver().host(CONSUMERS, replica(1, 1), &logs.consumers.base(logs.consumers.last()).state);
         let (router, log, segments) = (node.router.clone(), node.log.clone(), SegmentsOptions::of(GroupId::CATALOG));
-        let (copier, groups_dir, clock, turns) = (copier(&disk), "/groups".into(), Clock::default(), Founder::turns());
-        Story { founder: Founder { router, copier, groups_dir, segments, clock, log, turns }, node, disk }
+        let (copier, groups_dir, turns) = (copier(&disk), "/groups".into(), Founder::turns());
+        Story { founder: Founder { router, copier, groups_dir, segments, log, turns }, node, disk }
     }
 
     /// A group is lost. This node may have a replica, which has applied all of these entries but the last.

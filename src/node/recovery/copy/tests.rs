@@ -8,9 +8,9 @@ use std::io::ErrorKind;
 
 const GROUP: GroupId = GroupId(1);
 
-fn handover(now: u64) -> Handover {
+fn handover() -> Handover {
     let (voters, learners) = (vec![replica(3, 1), replica(2, 1)], Vec::new());
-    Handover { term: Term(70), now: TimestampMs(now), leap: 1, rested_since: None, voters, learners }
+    Handover { term: Term(70), leap: 1, voters, learners }
 }
 
 #[tokio::test]
@@ -75,15 +75,12 @@ async fn a_disk_that_fails_or_is_full_is_no_damage() {
 }
 
 #[tokio::test]
-async fn a_state_goes_on_behind_its_old_log_under_the_new_voters_and_its_time_does_not_go_back() {
+async fn a_state_goes_on_behind_its_old_log_under_the_new_voters_and_its_time_stays() {
     let (disk, keys) = (SimDisk::new(), Logs::default().keys);
     let (old, machine) = (keys.base(3), Machine::restore(&keys.base(3).state).unwrap());
-    for (now, time) in [(1_000, 2_000), (5_000, 5_000)] {
-        let base = copier(&disk).of_state((KEYS, Vec::new()), (old, &machine), &handover(now)).await.unwrap();
-        let conf_state = ConfState::from((vec![replica(2, 1).0, replica(3, 1).0], Vec::new()));
-        let (index, term, timestamp) = (LogIndex(4), Term(70), TimestampMs(time));
-        assert_eq!(base, Base { index, term, timestamp, conf_state, ..old.clone() });
-    }
+    let base = copier(&disk).of_state((KEYS, Vec::new()), (old, &machine), &handover()).await.unwrap();
+    let conf_state = ConfState::from((vec![replica(2, 1).0, replica(3, 1).0], Vec::new()));
+    assert_eq!(base, Base { index: LogIndex(4), term: Term(70), conf_state, ..old.clone() });
 }
 
 /// The names of all files without their leading zeros.
@@ -121,7 +118,7 @@ async fn the_entries_of_a_handover_are_in_the_files_also_behind_one_that_is_full
         let mut copy =
             copier.begin((GROUP, Layout::Replicas, vec!["/1".into()]), log.base(1), Path::new("")).await.unwrap();
         copy.commit(log.entries(1, 4)).await.unwrap();
-        let handover = Handover { voters: vec![replica(1001, 1)], ..handover(50_000) };
+        let handover = Handover { voters: vec![replica(1001, 1)], ..handover() };
         let base = copy.hand_over(&handover).await.unwrap().base;
         let second = second.unwrap_or(base.index.0 + 1);
         assert_eq!(names(&disk), ["3.idx".to_owned(), "3.seg".to_owned(), format!("{second}.seg")]);

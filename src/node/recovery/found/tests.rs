@@ -81,13 +81,12 @@ async fn every_directory_is_whole_and_durable_and_holds_the_replicas_that_the_ca
 async fn terms_revisions_and_generations_go_on_far_above_the_last_known_ones() {
     let disk = SimDisk::new();
     let remnant = remnant(&disk).await;
-    let (states, leap) = (states(&disk, &remnant).await, (1 << 44) + 100_000 * 1_000);
+    let (states, revision) = (states(&disk, &remnant).await, NOW.0 * 1_000);
     let terms = groups_of(&disk, 1003).await.into_values().map(|it| (it.base.term.0, it.hard_state.term));
     assert_eq!(Vec::from_iter(terms), [TERM, TERM, 50, TERM, TERM].map(|term| (term + 1_000, term + 1_000)));
     let (catalog, keys) = (states[&GroupId::CATALOG].catalog().unwrap(), states[&KEYS].keys().unwrap());
-    assert_eq!(catalog.revision().0, remnant.catalog.revision().0 + leap);
-    assert_eq!((keys.revision(), keys.compacted(), keys.lease(7).is_some()), (1 + leap as i64, 1 + leap as i64, true));
-    assert_eq!(Keys::made_again(catalog.keys_made_again()).revision(), 1 + (2 << 44), "above these keys");
+    assert_eq!(catalog.revision().0, revision);
+    assert_eq!((keys.revision(), keys.compacted(), keys.lease(7).is_some()), (revision as i64, revision as i64, true));
     assert_eq!(states[&CONSUMERS].consumers().unwrap().group("billing").unwrap().generation.number, 1_003);
 }
 
@@ -106,12 +105,12 @@ async fn logs_end_as_the_account_says_and_no_committed_offset_lies_beyond_them()
 }
 
 #[tokio::test]
-async fn a_recovery_gives_the_old_cluster_up_and_after_a_restore_records_have_not_aged() {
-    for (gives_up, given_up, five_seconds_ago) in [(true, vec![[7; 16]], 96_000), (false, vec![], 45_000)] {
+async fn only_a_recovery_gives_the_old_cluster_up_and_the_tools_clock_moves_no_logs_time() {
+    for (gives_up, given_up) in [(true, vec![[7; 16]]), (false, vec![])] {
         let disk = SimDisk::new();
-        let states = states(&disk, &Remnant { gives_up, time: TimestampMs(50_000), ..remnant(&disk).await }).await;
+        let states = states(&disk, &Remnant { gives_up, ..remnant(&disk).await }).await;
         assert_eq!(Vec::from_iter(states[&GroupId::CATALOG].catalog().unwrap().given_up()), given_up);
-        assert_eq!(states[&GroupId(1)].partition().unwrap().jumps.ago(NOW, 5_000).0, five_seconds_ago);
+        assert!(groups_of(&disk, 1003).await.values().all(|group| group.base.timestamp < NOW));
     }
 }
 
@@ -128,17 +127,6 @@ async fn no_directory_gets_an_identity_if_a_log_is_damaged_or_is_another_one() {
         assert!(matches!(&failure, RecoveryError::Damaged { path, .. } if *path == file), "{failure}");
         let identities = disk.files().into_iter().filter(|file| file.iter().count() == 3 && file.ends_with("IDENTITY"));
         assert_eq!(Vec::from_iter(identities), [Path::new("/1/IDENTITY")]);
-    }
-}
-
-#[tokio::test]
-async fn the_leap_has_its_bounds_whatever_the_clock_says() {
-    for (now, leap) in [(0, 1 << 44), (1 << 45, 1 << 49)] {
-        let disk = SimDisk::new();
-        let remnant = remnant(&disk).await;
-        found(&copier(&disk), &remnant, &nodes(1), (TimestampMs(now), [1; 32])).await.unwrap();
-        let catalog = verify(&disk, Path::new("/1001"), Level::NEWEST, |_, _| {}).await.unwrap().catalog;
-        assert_eq!(catalog.revision().0 - remnant.catalog.revision().0, leap);
     }
 }
 
@@ -163,7 +151,7 @@ fn catalog_alone(logs: &Logs, index: u64) -> Remnant {
     let base = logs.catalog.base(index).clone();
     let catalog = Catalog::clone(Machine::restore(&base.state).unwrap().view().catalog().unwrap());
     let (states, logs, head) = ([(GroupId::CATALOG, base)].into(), BTreeMap::new(), String::new());
-    Remnant { catalog, states, logs, head, time: NOW, gives_up: false }
+    Remnant { catalog, states, logs, damage: BTreeMap::new(), head, time: NOW, gives_up: false }
 }
 
 #[tokio::test]
@@ -171,7 +159,7 @@ async fn keys_that_are_made_later_begin_above_those_that_the_old_cluster_may_hav
     let states = states(&SimDisk::new(), &catalog_alone(&Logs::default(), 4)).await;
     let catalog = states[&GroupId::CATALOG].catalog().unwrap();
     assert!(catalog.internal_group(TopicKind::Keys).is_none());
-    assert_eq!(Keys::made_again(catalog.keys_made_again()).revision(), 1 + (3 << 44));
+    assert_eq!(catalog.keys_floor(), NOW.0 * 1_000);
 }
 
 #[tokio::test]
@@ -196,7 +184,8 @@ async fn a_partition_whose_recovery_was_under_way_goes_on_above_the_term_of_that
 async fn states_that_fill_more_than_one_group_commit_are_all_in_the_journal() {
     let disk = SimDisk::new();
     let (copier, nodes) = (copier(&disk), nodes(1));
-    let mut journals = Journals::create(&copier, &nodes, &genesis_of(&nodes, [1; 32])).await.unwrap();
+    let mut journals =
+        Journals::create(&copier, &nodes, &genesis_of(&nodes, &mut StdRng::from_seed([1; 32]))).await.unwrap();
     for number in 1..=5 {
         let base = first_base(vec![1], Vec::new(), vec![7; GATHERED_BYTES_MAX / 2].into());
         journals.add(GroupId(number), &[ReplicaId::founding(nodes[0].id)], base).await.unwrap();

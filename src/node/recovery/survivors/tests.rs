@@ -78,7 +78,15 @@ async fn every_directory_is_given_up_and_those_are_named_that_can_not_be() {
     }
     let (catalog, states, logs, head) = Default::default();
     let survivors = Survivors {
-        remnant: Remnant { catalog, states, logs, head, time: TimestampMs::ZERO, gives_up: true },
+        remnant: Remnant {
+            catalog,
+            states,
+            logs,
+            damage: BTreeMap::new(),
+            head,
+            time: TimestampMs::ZERO,
+            gives_up: true,
+        },
         nodes: (1..).map(NodeId).zip(dirs.clone()).collect(),
         has_majority: false,
         endings: Vec::new(),

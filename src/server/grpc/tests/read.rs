@@ -229,7 +229,8 @@ async fn answers_have_a_mebibyte_at_most_and_compressed_batches_come_unpacked() 
 async fn only_a_stale_answer_is_given_without_a_majority_and_only_it_may_lag() {
     let (node, group) = filled().await;
     let (calls, topic) = (calls(&node), || "t".to_owned());
-    let tail = |stale| calls.tail(Request::new(wire::TailRequest { topic: topic(), partition: 1, stale }));
+    let tail =
+        |stale| calls.tail(Request::new(wire::TailRequest { topic: topic(), partition: 1, stale, bookmark: None }));
     let at = |time_ms| {
         calls.offset_for_time(Request::new(wire::OffsetForTimeRequest { topic: topic(), partition: 1, time_ms }))
     };

@@ -186,6 +186,7 @@ async fn copied() -> (ServingNode, GroupId) {
 
 fn frames(group: GroupId, from: u64) -> Request<wire::CopyLogRequest> {
     Request::new(wire::CopyLogRequest {
+        time: false,
         group: group.0,
         oldest: false,
         frames: Some(wire::IndexRange { from, end: 9 }),
@@ -197,7 +198,9 @@ async fn only_the_end_of_a_log_needs_a_majority_and_only_that_of_the_catalog_is_
     let (node, partition) = copied().await;
     let calls = calls(&node);
     for (group, lines) in [(partition, 0), (CATALOG, 1)] {
-        let base = |oldest| calls.copy_log(Request::new(wire::CopyLogRequest { group: group.0, oldest, frames: None }));
+        let base = |oldest| {
+            calls.copy_log(Request::new(wire::CopyLogRequest { group: group.0, oldest, frames: None, time: false }))
+        };
         assert_eq!(Base::decode(answer(base(false)).await.piece).unwrap().index, LogIndex(8));
         assert_eq!(node.logged("copy the catalog for a backup").len(), lines);
         node.set_majority(group, false);

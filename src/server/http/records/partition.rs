@@ -44,10 +44,11 @@ impl Partitions {
     }
 
     /// Tells the topic from others that had or will have its name, and these of its partitions from what a recovery makes
-    /// of them: each gets a Raft group above all that there were.
+    /// of them: each gets a Raft group above all that there were. A restore changes it too.
     pub fn mark(&self, groups: impl Iterator<Item = GroupId>) -> String {
         let [a, b, c, d, ..] = self.id.0;
-        format!("{:08x}", u32::from_be_bytes([a, b, c, d]).wrapping_add(groups.max().unwrap_or_default().0 as u32))
+        let mark = u32::from_be_bytes([a, b, c, d]).wrapping_add(groups.max().unwrap_or_default().0 as u32);
+        format!("{:08x}", mark ^ self.service.restore_mark())
     }
 
     pub fn made_again(&self) -> Status {
@@ -88,7 +89,7 @@ impl Partitions {
             let point = self.service.tail(&target, stale).await?;
             return Ok(point.start..point.tail);
         };
-        let request = wire::TailRequest { topic: self.topic.to_string(), partition, stale };
+        let request = wire::TailRequest { topic: self.topic.to_string(), partition, stale, bookmark: None };
         let point = hop.call(request, |channel, asked| async move { LogClient::new(channel).tail(asked).await });
         let point = point.await??.into_inner();
         Ok(Offset(point.start)..Offset(point.tail))
@@ -106,7 +107,8 @@ impl Partitions {
     pub async fn fetch(&self, partition: u32, from: Offset) -> Result<Found, Status> {
         let (target, hop) = self.find(partition).await?;
         let Some(hop) = hop else {
-            let found = self.service.fetch(target, ReadFrom::Offset(from), true, FETCH_BYTES, Duration::ZERO).await?;
+            let found =
+                self.service.fetch(target, (ReadFrom::Offset(from), None), true, FETCH_BYTES, Duration::ZERO).await?;
             return Ok(Found { batches: found.batches, tail: found.tail });
         };
         let request = wire::ReadRequest {
@@ -117,6 +119,7 @@ impl Partitions {
             count_max: Some(FETCH_RECORDS_MAX),
             stale: true,
             bytes_max: FETCH_BYTES,
+            bookmark: None,
         };
         let first = hop.call(request, |channel, asked| async move {
             let mut log = LogClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
@@ -125,10 +128,10 @@ impl Partitions {
         let answer = first.await??.unwrap_or_default();
         // The other node may be cut off from the catalog, and not have heard that the topic or the right is gone.
         self.target(partition).await?;
-        let batches = answer.batches.into_iter().map(|wire::ReadBatch { batch, timestamp_ms }| {
+        let batches = answer.batches.into_iter().map(|wire::ReadBatch { batch, timestamp_ms, hash }| {
             let summary = batch::peek(&batch).ok_or_else(|| Status::data_loss("another node sent what is no batch"))?;
             let (base_offset, count) = (summary.base_offset, summary.count);
-            Ok(ReadBatch { batch, base_offset, count, timestamp: TimestampMs(timestamp_ms) })
+            Ok(ReadBatch { batch, base_offset, count, timestamp: TimestampMs(timestamp_ms), hash })
         });
         Ok(Found { batches: batches.collect::<Result<_, Status>>()?, tail: Offset(answer.tail) })
     }
@@ -152,6 +155,7 @@ impl Partitions {
             bytes_max: 1,
             wait_ms: wait.as_millis() as u32,
             stale: true,
+            bookmark: None,
         };
         let waited = hop.call(request, |channel, asked| async move {
             RecordsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX).read_records(asked).await

@@ -49,7 +49,7 @@ pub(super) async fn find(partitions: &Partitions, wanted: &Wanted) -> Result<Vec
                 if *mark != partitions.mark(groups.iter().take(offsets.len()).copied()) =>
             {
                 return Err(Status::out_of_range(format!(
-                    "{} was deleted and made again, or a partition of it was recovered: the id may name other records",
+                    "{} was restored, or deleted and made again, or a partition of it was recovered: the id may name other records",
                     partitions.topic
                 )));
             }

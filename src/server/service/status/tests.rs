@@ -7,6 +7,7 @@ use crate::server::service::tests::turns_given;
 use crate::server::stub::callers::KEYS;
 use crate::server::stub::serving::{small, ServingNode};
 use crate::server::stub::{at_once, registration, replica, StubNode};
+use crate::state::catalog::NodeMark;
 use crate::state::catalog::{CatalogCommand, Members, NodeRegistration};
 use crate::state::consumers::{ConsumersCommand, Generation, Member};
 use std::future::ready;

@@ -40,7 +40,14 @@ async fn a_consumer_that_wants_more_holds_the_room_of_its_batches_and_reads_noth
 #[tokio::test]
 async fn a_follower_is_never_told_a_tail_before_the_end_of_its_batches() {
     let (stub, group, [Position { target, .. }]) = reader_at(0).await;
-    let request = ReadRequest { from: ReadFrom::Earliest, follow: true, count_max: None, stale: false, bytes_max: 0 };
+    let request = ReadRequest {
+        from: ReadFrom::Earliest,
+        follow: true,
+        count_max: None,
+        stale: false,
+        bytes_max: 0,
+        bookmark: None,
+    };
     let mut answers = stub.service.read(target, request).await.unwrap();
     stub.append(group, small(3));
     let first = answers.recv().await.unwrap().unwrap();
@@ -63,5 +70,5 @@ async fn readers_and_writers_each_have_their_own_256_mebibytes() {
     assert!(at_once(append()).await.is_ok());
     assert!(waits(&mut Box::pin(stub.service.read_all(&positions, 1, 1, HOUR))).await);
     let target = positions[0].target.clone();
-    assert!(waits(&mut Box::pin(stub.service.fetch(target, ReadFrom::Earliest, true, 1, HOUR))).await);
+    assert!(waits(&mut Box::pin(stub.service.fetch(target, (ReadFrom::Earliest, None), true, 1, HOUR))).await);
 }

@@ -234,11 +234,17 @@ fn a_cluster_that_follows_another_keeps_its_topics_and_nothing_of_its_nodes() {
     assert_eq!(old.first_successor(), NodeId(1_001));
 
     let founders = [3, 1, 2].map(|number| newest(numbered(1_000 + number, 100 + number as u8))).into();
-    let mut new = old.refounded(&Bootstrap { cluster_id: ClusterId([8; 16]), founders }, LEAP, TimestampMs(5));
+    let restart = super::super::Restart { since: TimestampMs(4), now: TimestampMs(5), random: [11, 12] };
+    let mut new = old.refounded(&Bootstrap { cluster_id: ClusterId([8; 16]), founders }, &restart, 70);
+    assert!(new.is_restored() && !old.is_restored());
+    assert_eq!(
+        (new.revision().0, new.keys_floor(), new.next_group.0),
+        (5_000, 5_000, old.next_group.0 + (1 << 32) + 12)
+    );
+    assert_eq!([4_999, 5_000].map(|known| new.keys_recovered_at(known)), [5_000, 5_000 + LEAP]);
     new.leave_out("left");
     new.require_tls_of(NodeId(1_001));
-    new.count_keys_above(2 * LEAP as i64 + 7);
-    new.note_founding("b", Some(ClusterId([7; 16])));
+    new.note_founding((restart.now, "b"), Some(ClusterId([7; 16])));
     story.machine = CatalogMachine::restore(&CatalogMachine::from(new.clone()).snapshot()).expect("it is whole");
     assert_eq!(story.machine.catalog().loads, new.loads);
     assert_eq!(Vec::from_iter(new.partitions().map(|it| (it.group.0, it.nodes().len()))), [(2, 2), (4, 3), (5, 2)]);
@@ -247,7 +253,7 @@ fn a_cluster_that_follows_another_keeps_its_topics_and_nothing_of_its_nodes() {
     assert!(!new.partition(GroupId(2)).unwrap().members.took_over(ReplicaId::founding(NodeId(1))));
     assert!(!new.catalog_group().members.took_over(ReplicaId::founding(NodeId(1_001))));
     assert_eq!(Vec::from_iter(new.accounts().map(|account| &*account.text)), ["a", "b"]);
-    assert_eq!((Vec::from_iter(new.given_up()), new.keys_made_again()), (vec![[7; 16]], 3));
+    assert_eq!((Vec::from_iter(new.given_up()), new.keys_made_again()), (vec![[7; 16]], 1));
     assert_eq!((new.tls_of(NodeId(1_001)), new.first_successor()), (TlsMode::Only, NodeId(2_001)));
     story.refused(CatalogCommand::RegisterNode(newest(numbered(1, 1))));
     assert!(story.done(CatalogCommand::GiveProducers { count: 1 }) > producer + LEAP);

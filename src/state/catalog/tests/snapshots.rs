@@ -8,7 +8,7 @@ use crate::common::limits::{
 };
 use crate::common::tls::TlsMode;
 use crate::state::access::AccessCommand;
-use crate::state::catalog::{ConfigureTopic, KeptSettings, RecoveryCommand, TopicKind, LEAP};
+use crate::state::catalog::{ConfigureTopic, KeptSettings, RecoveryCommand, TopicKind};
 
 impl Story {
     /// Applies commands that must be done.
@@ -125,16 +125,17 @@ fn all_parts_of_a_snapshot_stand_together_and_what_a_successor_counts_comes_back
         replace(1, vec![Incarnation([3; 16])], "lost"),
         RecoveryCommand::Read { through: 1 }.encode(),
     ]);
-    Arc::make_mut(&mut story.machine.catalog).count_keys_above(i64::MAX);
+    Arc::make_mut(&mut story.machine.catalog).keys_made_again = u16::MAX;
     assert_eq!((story.machine.catalog().keys_made_again(), story.machine.must_not_go_back()), (u16::MAX, true));
     story.assert_restored();
 
     let genesis = Bootstrap { cluster_id: ClusterId([8; 16]), founders: vec![newest(node(201))] };
     let old = story.machine.view();
-    story.machine = old.refounded(&genesis, 1_000 * LEAP, TimestampMs(9_000)).into();
+    let restart = super::super::Restart { since: old.timestamp(), now: TimestampMs(9_000), random: [u64::MAX; 2] };
+    story.machine = old.refounded(&genesis, &restart, 0).into();
     story.assert_restored();
     let new = story.machine.view();
-    assert_eq!((new.revision(), new.timestamp().0), (old.revision().plus(1_000 * LEAP), 9_000));
+    assert_eq!((new.revision().0, new.timestamp()), (9_000_000, old.timestamp()));
     assert_eq!((new.oldest_resumable(), new.moving().count(), new.leader(GroupId(2))), (new.revision(), 0, None));
     assert!(new.access == old.access && new.kept == old.kept && new.topic_defaults() == old.topic_defaults());
 }

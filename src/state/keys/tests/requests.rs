@@ -196,8 +196,8 @@ fn a_lease_is_granted_once_and_leases_end_at_revisions_of_their_own() {
 #[test]
 fn behind_a_loss_revisions_go_on_far_above_and_watchers_must_list_anew() {
     let standing = |keys: &Keys| (keys.revision(), keys.compacted(), keys.len());
-    assert_eq!(standing(&Keys::made_again(0)), (1, -1, 0));
-    assert_eq!(standing(&Keys::made_again(2)), (1 + (2 << 44), 1 + (2 << 44), 0));
+    assert_eq!(standing(&Keys::above(0)), (1, -1, 0));
+    assert_eq!(standing(&Keys::above(2 << 44)), (1 + (2 << 44), 1 + (2 << 44), 0));
     let mut keys = Keys::clone(&three_keys().machine.view());
     keys.leap(1_000);
     assert_eq!(standing(&keys), (1_005, 1_005, 3));

@@ -52,7 +52,7 @@ fn each_thing_comes_back_if_it_is_the_only_one() {
 
 #[test]
 fn revisions_come_back_behind_the_longest_leap() {
-    let mut story = Story { machine: Keys::made_again(u16::MAX).into(), ..Story::new() };
+    let mut story = Story { machine: Keys::above(u64::from(u16::MAX) << 44).into(), ..Story::new() };
     assert_restored(&story.machine);
     story.transact([put("a", "1", 0)]);
     let mut keys = Keys::clone(&story.machine.view());

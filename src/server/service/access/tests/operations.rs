@@ -53,9 +53,12 @@ async fn records_are_written_read_and_trimmed_each_by_its_own_right() {
     let from = ReadFrom::Earliest;
     needs(
         read,
-        ann.read(target.clone(), ReadRequest { from, follow: false, count_max: None, stale: true, bytes_max: 0 }),
+        ann.read(
+            target.clone(),
+            ReadRequest { from, follow: false, count_max: None, stale: true, bytes_max: 0, bookmark: None },
+        ),
     );
-    needs(read, ann.fetch(target.clone(), from, true, 0, Duration::ZERO));
+    needs(read, ann.fetch(target.clone(), (from, None), true, 0, Duration::ZERO));
     let positions = [Position { target, offset: Offset(0), bytes_max: 1, is_known: None }];
     needs(read, async { ann.read_all(&positions, 1, 1, Duration::from_secs(60)).await.remove(0) });
 }

@@ -9,6 +9,7 @@ use crate::group::machine::EntryStamp;
 use crate::server::service::consumers::PartitionOffset;
 use crate::server::stub::registration;
 use crate::server::stub::serving::once_answered;
+use crate::state::catalog::NodeMark;
 use crate::state::catalog::NodeRegistration;
 use crate::storage::journal::base::Base;
 

@@ -1,0 +1,88 @@
+//! Reads the files of a log in a backup, and finds how far they are intact.
+
+use super::list::Place;
+use crate::common::ids::{GroupId, LogIndex, TimestampMs};
+use crate::node::recovery::copy::{Layout, LogCopy};
+use crate::node::recovery::{Copier, RecoveryError};
+use crate::storage::segments::SegmentSource;
+use std::path::{Path, PathBuf};
+
+/// Files that follow each other, each with its last entry.
+pub(super) type Files = Vec<(PathBuf, LogIndex)>;
+
+/// The intact beginning of a log.
+pub(super) struct Intact {
+    /// The last one may be cut short.
+    pub files: Files,
+    /// `None` if not even the first file's header can be read.
+    pub end: Option<Place>,
+    /// The first offset that is not trimmed at `end`.
+    pub start: u64,
+    /// Whether the log passes through the place that was asked for.
+    pub passes: bool,
+    /// Why it ends early. The path is that of the damaged file.
+    pub damage: Option<(PathBuf, RecoveryError)>,
+}
+
+/// What to read, and what to look for.
+#[derive(Clone, Copy)]
+pub(super) struct Reading<'a> {
+    pub copier: &'a Copier,
+    pub group: GroupId,
+    /// Later entries don't matter.
+    pub until: Option<TimestampMs>,
+    pub through: Option<&'a Place>,
+}
+
+impl Reading<'_> {
+    /// Damage is no error, nor is a file that the disk can't read.
+    pub async fn intact(self, files: &[(PathBuf, LogIndex)]) -> Intact {
+        let mut found = Intact { files: Vec::new(), end: None, start: 0, passes: false, damage: None };
+        let mut log = None;
+        for (path, last) in files {
+            let followed = self.follow((path, *last), &mut log, &mut found).await;
+            match followed {
+                Ok(true) => {}
+                Ok(false) => break,
+                Err(error) => {
+                    found.damage = Some((path.clone(), error));
+                    break;
+                }
+            }
+        }
+        found
+    }
+
+    /// Follows one file, entry by entry. Returns false at the first entry after `until`.
+    async fn follow(
+        self,
+        (path, last): (&Path, LogIndex),
+        log: &mut Option<LogCopy>,
+        found: &mut Intact,
+    ) -> Result<bool, RecoveryError> {
+        let mut source = SegmentSource::open(&*self.copier.disk, path, self.group).await?;
+        let log = match log {
+            Some(log) => log,
+            None => log.insert(self.copier.begin((self.group, Layout::Backup, Vec::new()), &source.base, path).await?),
+        };
+        log.check_continues(&source)?;
+        found.files.push((path.to_owned(), log.at().index));
+        self.note(log, found);
+        while log.at().index < last {
+            for frame in source.next(last).await? {
+                if !log.add(vec![frame], self.until, path).await? {
+                    return Ok(false);
+                }
+                self.note(log, found);
+            }
+        }
+        Ok(true)
+    }
+
+    fn note(self, log: &LogCopy, found: &mut Intact) {
+        let end = Place::of(log.at());
+        found.passes |= self.through == Some(&end);
+        found.files.last_mut().into_iter().for_each(|(_, last)| *last = log.at().index);
+        (found.end, found.start) = (Some(end), log.start().0);
+    }
+}
