@@ -114,7 +114,7 @@ async fn take(common: &Common, folder: &Path, keep: Option<Duration>) -> Result<
     let mut taken = take().await;
     if let (Some(keep), true) = (keep, taken.as_ref().is_err_and(RecoveryError::is_no_room)) {
         let cluster = client.status(true).await?.cluster_id;
-        if thin_out((&client, &copier), (folder, &cluster), keep, None).await? > 0 {
+        if thin_out((&client, &copier), (folder, &cluster), keep, None).await? {
             taken = take().await;
         }
     }
@@ -151,13 +151,14 @@ fn advised(error: RecoveryError) -> Failure {
     Failure::from(error).advised(advice)
 }
 
-/// Removes the backups that `keep` does not need, by the cluster's time. Returns how many.
+/// Removes the backups that `keep` does not need, by the cluster's time, and the files of runs that failed. Returns
+/// whether anything was removed.
 async fn thin_out(
     (client, copier): (&Client, &Copier),
     (folder, cluster): (&Path, &str),
     keep: Duration,
     newest: Option<&List>,
-) -> Result<usize, Failure> {
+) -> Result<bool, Failure> {
     // Nodes before 0.4.0 don't say the time. It is no earlier than their last entry.
     let logged = newest.and_then(|list| list.logs.iter().map(|log| TimestampMs(log.ends.time_ms)).max());
     let logged = logged.unwrap_or_default();
@@ -169,7 +170,7 @@ async fn thin_out(
     if backups > 0 {
         eprintln!("removed {} and {}", counted(backups as u64, "older backup"), counted(files as u64, "file"));
     }
-    Ok(backups)
+    Ok(backups + files > 0)
 }
 
 async fn list(common: &Common, folder: &Path) -> Result<(), Failure> {

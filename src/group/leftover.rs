@@ -4,14 +4,18 @@
 
 use super::evidence::verdicts_beside;
 use super::host::replica_of_dir;
+use super::jobs::JobDone;
 use super::machine::StateMachine;
 use super::rebuild::{LogEnd, Rebuilding};
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId};
+use crate::peers::Asked;
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::inspect::segments_in;
 use crate::storage::segments::{SegmentSource, Segments, SegmentsError};
+use std::future::Future;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The log in such segments. Only the newest file was read to its end.
 pub struct LeftoverLog {
@@ -88,8 +92,7 @@ impl LeftoverLog {
     }
 
     /// As `node` reports it to a recovery.
-    #[must_use]
-    pub fn into_end(self, node: NodeId) -> LogEnd {
+    fn into_end(self, node: NodeId) -> LogEnd {
         let state = if self.has_readers { Default::default() } else { self.ends.state.clone() };
         let base = Base { state, conf_state: Default::default(), ..self.ends };
         LogEnd { replica: ReplicaId::new(node, 0), agreed: base.tail, base }
@@ -102,6 +105,25 @@ impl LogEnd {
     pub fn is_leftover(&self) -> bool {
         self.replica.generation() == 0
     }
+}
+
+/// Where the log of a group ends in the files below `groups_dir`, as `node` reports it to a recovery.
+pub(super) async fn end<S: StateMachine>(
+    disk: Arc<dyn Disk>,
+    groups_dir: PathBuf,
+    group: GroupId,
+    node: NodeId,
+) -> Result<Option<LogEnd>, SegmentsError> {
+    Ok(LeftoverLog::find::<S>(&*disk, &groups_dir, group).await?.map(|log| log.into_end(node)))
+}
+
+/// Answers a peer that asks for that. If the disk can't read, the peer gets no answer, and the recovery waits.
+pub(super) async fn answer(asked: Asked, end: impl Future<Output = Result<Option<LogEnd>, SegmentsError>>) -> JobDone {
+    let group = asked.group;
+    if let Ok(end) = end.await {
+        asked.answer(LogEnd::encode(end.as_ref()));
+    }
+    JobDone::Answered { group, unreadable: None }
 }
 
 /// The end of a file counts as damage, too.

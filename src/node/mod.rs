@@ -430,7 +430,7 @@ impl Starting<'_> {
         };
         let mut left =
             Leftovers::of(world.disk.clone(), options.groups_dir.clone(), options.segments, &recovered, log).await;
-        if rollback::reason(&*world.disk, &dir.former_journal_path()).await.is_some() {
+        if rollback::reason(&*world.disk, &dir.former_journal_path()).await.map_or(true, |reason| reason.is_some()) {
             left.distrust();
         }
         let replica = |group: &GroupId| (*group, ReplicaId::new(dir.node(), recovered.groups[group].generation));
@@ -485,7 +485,7 @@ impl Starting<'_> {
 
     /// Opens all that this directory holds of the groups' logs.
     async fn open_stored(&mut self, dir: &mut DataDir, log: &Logger) -> Result<Stored, NodeError> {
-        if let Some(reason) = rollback::reason(&*self.world.disk, &dir.journal_path()).await {
+        if let Some(reason) = rollback::reason(&*self.world.disk, &dir.journal_path()).await? {
             return Err(NodeError::RolledBack(reason));
         }
         let (mut journal, mut recovered) = open_journal(dir, self.world, log).await?;

@@ -9,6 +9,7 @@
 
 use crate::peers::Sequences;
 use crate::storage::disk::{self, Disk};
+use crate::storage::journal::JournalError;
 use bytes::Bytes;
 use std::convert::Infallible;
 use std::io;
@@ -65,9 +66,19 @@ pub(super) async fn mark(disk: &dyn Disk, journal: &Path, reason: &str) -> io::R
 }
 
 /// Why a journal is marked; `None` if it is not.
-pub(super) async fn reason(disk: &dyn Disk, journal: &Path) -> Option<String> {
+///
+/// # Errors
+/// If its folder is there, and can't be listed.
+pub(super) async fn reason(disk: &dyn Disk, journal: &Path) -> Result<Option<String>, JournalError> {
     let path = journal.join(ROLLED_BACK);
-    disk.list(journal).await.ok()?.contains(&path).then_some(())?;
-    let text = disk::read_file(disk, &path, BYTES_MAX).await.unwrap_or_default();
-    Some(String::from_utf8_lossy(&text).trim().to_owned())
+    match disk.list(journal).await {
+        Ok(names) if names.contains(&path) => {
+            let text = disk::read_file(disk, &path, BYTES_MAX).await.unwrap_or_default();
+            Ok(Some(String::from_utf8_lossy(&text).trim().to_owned()))
+        }
+        Err(source) if source.kind() != io::ErrorKind::NotFound => {
+            Err(JournalError::Io { action: "list", path: journal.to_owned(), source })
+        }
+        _ => Ok(None),
+    }
 }

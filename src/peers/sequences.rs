@@ -138,7 +138,7 @@ impl Sequences {
 
 /// Whether a journal with these runs has made this report.
 fn includes(runs: &[Run], report: Run) -> bool {
-    match runs.iter().position(|run| run.id == report.id) {
+    match runs.iter().rposition(|run| run.id == report.id) {
         Some(at) => runs.get(at + 1).is_none_or(|next| next.sequence >= report.sequence),
         None => report.sequence <= runs[0].sequence,
     }

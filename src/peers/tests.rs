@@ -50,7 +50,7 @@ async fn a_node_is_let_in_as_long_as_the_newest_catalog_has_it_in_that_life() {
     peers.set_peers(replaced, Revision(11));
     peers.set_peers(catalog(&[1, 2, 3]), Revision(10));
     assert_eq!(known(&peers), [3], "an older catalog changes nothing");
-    assert_eq!([2, 3].map(|node| call(&peers, hello(node))), [Err(Code::NotFound), Err(Code::FailedPrecondition)]);
+    assert_eq!([2, 3].map(|node| call(&peers, hello(node))), [Err(Code::NotFound); 2]);
     assert_eq!(call(&peers, wire::Hello { joined: 11, ..hello(2) }), Err(Code::NotFound), "the revision stays, too");
     assert_eq!(call(&peers, wire::Hello { incarnation: vec![33; 16].into(), ..hello(3) }), Ok(()));
 }
@@ -259,7 +259,7 @@ async fn a_node_that_began_anew_after_what_is_known_here_takes_the_place_of_its_
     let anew = wire::Hello { incarnation: vec![22; 16].into(), joined: 12, address: "anew".into(), ..hello(2) };
     assert_eq!(call(&peers, anew), Ok(()));
     peers.set_peers(catalog(&[1, 2, 3]), Revision(11));
-    assert_eq!(call(&peers, hello(2)), Err(Code::FailedPrecondition));
+    assert_eq!(call(&peers, hello(2)), Err(Code::NotFound));
 }
 
 #[tokio::test]

@@ -47,7 +47,8 @@ async fn a_backup_builds_on_the_files_that_are_there_and_is_always_the_newest() 
 
     clock.set_skew_ms(-3_600_000);
     let (again, same, copied) = back_up(&client, &disk, &clock).await;
-    assert_eq!((again.time_ms, same, copied), (list.time_ms + 1, second.clone(), 0), "the clock went back");
+    assert!(again.time_ms > list.time_ms, "the clock of this machine does not count");
+    assert_eq!((same, copied), (second.clone(), 0));
 
     let backups = || async { backups_in(&disk, Path::new(FOLDER)).await.expect("the folder is there") };
     assert!(disk.flip(&backups().await.last().expect("a backup").path, 30, 1));

@@ -42,7 +42,8 @@ const PURE: &[&str] = &[
 ];
 
 /// Below `src/group`, what performs effects may await.
-const NOT_PURE: &[&str] = &["src/group/driver", "src/group/evidence.rs", "src/group/jobs.rs", "src/group/mend.rs"];
+const NOT_PURE: &[&str] =
+    &["src/group/driver", "src/group/evidence.rs", "src/group/jobs.rs", "src/group/leftover.rs", "src/group/mend.rs"];
 
 const FORBIDDEN_IN_PURE: &[&str] = &[
     "async fn",

@@ -43,7 +43,7 @@ struct Expecting<'a> {
 
 impl Expecting<'_> {
     async fn send_all(&mut self, feed: &mut Feed<'_>, input: Input) -> End {
-        let end = feed.send_all(input, async |feed, item| self.add(feed, item).await).await;
+        let end = feed.send_all(input, std::future::pending(), async |feed, item| self.add(feed, item).await).await;
         match end {
             End::AtEof => self.send().await.err().unwrap_or(End::AtEof),
             end => end,

@@ -8,6 +8,7 @@ use crate::cli::input::{Input, Item};
 use crate::client::{check_partition, partition_of_key, ClientError, Outgoing, Producer};
 use crate::common::clock::Clock;
 use crate::common::ids::TimestampMs;
+use std::future::Future;
 
 /// A header, as a batch takes it.
 type HeaderRef<'a> = (&'a str, Option<&'a [u8]>);
@@ -86,16 +87,25 @@ impl<'a> Feed<'a> {
         Ok(())
     }
 
-    /// Counts each record of the input and gives it to `send`, until the input or `send` ends that.
+    /// Counts each record of the input and gives it to `send`, until the input or `send` ends that. If `failed` completes,
+    /// it waits for no more input: the next line may never come.
     pub(super) async fn send_all(
         &mut self,
         mut input: Input,
+        failed: impl Future<Output = ()>,
         mut send: impl AsyncFnMut(&mut Self, &Item<'_>) -> Result<(), End>,
     ) -> End {
-        while let Some(block) = input.next().await {
+        let mut failed = std::pin::pin!(failed);
+        loop {
+            let block = tokio::select! {
+                biased;
+                block = input.next() => block,
+                () = &mut failed => return End::Failed,
+            };
             let block = match block {
-                Ok(block) => block,
-                Err(failure) => return End::BadInput(failure),
+                Some(Ok(block)) => block,
+                Some(Err(failure)) => return End::BadInput(failure),
+                None => return End::AtEof,
             };
             self.now = self.clock.now();
             self.blank += block.blank;
@@ -107,7 +117,6 @@ impl<'a> Feed<'a> {
                 }
             }
         }
-        End::AtEof
     }
 
     /// The record that is appended for an item.

@@ -29,6 +29,7 @@ use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 /// How long an interrupted append waits for what is under way.
 const GRACE: Duration = Duration::from_secs(2);
@@ -170,12 +171,13 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let mut feed = Feed::new(args, producer.partitions())?;
     feed.skip_appended(args, &producer).await?;
     let tally: Arc<Mutex<Tally>> = Arc::default();
-    let reporter = tokio::spawn(report(deliveries, Printer::new(common, args), tally.clone()));
+    let failed = Arc::new(Notify::new());
+    let reporter = tokio::spawn(report(deliveries, Printer::new(common, args), tally.clone(), failed.clone()));
     let mut stop = std::pin::pin!(signals::stop_asked());
     let mut end = tokio::select! {
         biased;
         () = &mut stop => End::Interrupted,
-        end = feed.send_all(Input::open(form), async |feed, item| feed.send(&producer, item).await) => end,
+        end = feed.send_all(Input::open(form), failed.notified(), async |feed, item| feed.send(&producer, item).await) => end,
     };
     let grace = if matches!(end, End::Interrupted) { GRACE } else { common.timeout + GRACE };
     let mut first_failure = None;

@@ -12,6 +12,7 @@ use serde::Serialize;
 use std::io::IsTerminal;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 const PROGRESS: Duration = Duration::from_millis(500);
 
@@ -102,14 +103,22 @@ impl Tally {
     }
 }
 
-/// Takes deliveries until there are no more: prints, counts, shows progress.
-pub(super) async fn report(mut deliveries: Deliveries, mut printer: Printer, shared: Arc<Mutex<Tally>>) {
+/// Takes deliveries until there are no more: prints, counts, shows progress, and notifies `failed`.
+pub(super) async fn report(
+    mut deliveries: Deliveries,
+    mut printer: Printer,
+    shared: Arc<Mutex<Tally>>,
+    failed: Arc<Notify>,
+) {
     let started = Instant::now();
     let mut shown = started;
     let progress = stderr_is_terminal() && !std::io::stdin().is_terminal();
     while let Some(delivery) = deliveries.next().await {
         let mut tally = shared.lock().unwrap_or_else(PoisonError::into_inner);
         tally.note(&mut printer, delivery.count, delivery.result);
+        if tally.failure.is_some() {
+            failed.notify_one();
+        }
         if progress && shown.elapsed() >= PROGRESS {
             shown = Instant::now();
             eprint!(

@@ -22,7 +22,7 @@ async fn a_record_keeps_its_headers_and_its_own_time_and_else_has_the_present_on
         seen.push((record.timestamp.min(began), record.headers.len()));
         Ok(())
     };
-    assert!(matches!(feed.send_all(input, note).await, End::AtEof));
+    assert!(matches!(feed.send_all(input, std::future::pending(), note).await, End::AtEof));
     assert_eq!(seen, [(TimestampMs(7), 1), (began, 0)]);
 }
 

@@ -5,7 +5,7 @@
 
 use super::Host;
 use crate::common::ids::{GroupId, ReplicaId};
-use crate::group::leftover::LeftoverLog;
+use crate::group::leftover;
 use crate::group::machine::StateMachine;
 use crate::group::rebuild::LogEnd;
 use crate::storage::segments::SegmentsError;
@@ -33,6 +33,6 @@ impl<S: StateMachine> Host<S> {
     /// Where the segments end that this node has of a group that it does not host.
     pub fn leftover_end(&self, group: GroupId) -> impl Future<Output = Result<Option<LogEnd>, SegmentsError>> + use<S> {
         let (disk, dir, node) = (self.node.disk.clone(), self.node.options.groups_dir.clone(), self.node.options.node);
-        async move { Ok(LeftoverLog::find::<S>(&*disk, &dir, group).await?.map(|log| log.into_end(node))) }
+        leftover::end::<S>(disk, dir, group, node)
     }
 }

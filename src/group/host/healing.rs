@@ -9,9 +9,9 @@ use crate::common::ids::{GroupId, LogIndex, Offset};
 use crate::common::telemetry;
 use crate::group::host::HostError;
 use crate::group::jobs::JobDone;
+use crate::group::leftover;
 use crate::group::machine::StateMachine;
 use crate::group::mend::{self, Helpers, Mending};
-use crate::group::rebuild::LogEnd;
 use crate::peers::{Asked, Piece};
 use crate::storage::segments::{Exchanged, LocatedFrames, SegmentsError};
 use futures::channel::oneshot;
@@ -280,13 +280,8 @@ impl<S: StateMachine> Host<S> {
     pub fn help(&mut self, asked: Asked, shell: &mut impl Shell<Machine = S>) {
         let Some(hosted) = self.groups.get(&asked.group) else {
             if asked.piece == Piece::End {
-                let (group, end) = (asked.group, self.leftover_end(asked.group));
-                shell.run_aside(Box::pin(async move {
-                    if let Ok(end) = end.await {
-                        asked.answer(LogEnd::encode(end.as_ref()));
-                    }
-                    JobDone::Answered { group, unreadable: None }
-                }));
+                let end = self.leftover_end(asked.group);
+                shell.run_aside(Box::pin(leftover::answer(asked, end)));
             }
             return;
         };

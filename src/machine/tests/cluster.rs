@@ -116,7 +116,8 @@ async fn each_topic_is_asked_by_its_name_and_its_end_of_a_majority() {
         assert_eq!(cluster.span(topic).await.unwrap(), Offset(3)..Offset(9));
         cluster.trim(topic, Offset(4)).await.unwrap();
         assert_eq!(cluster.follow(topic, Offset(1)).try_next().await.unwrap().unwrap().first, Offset(1));
-        let expected = ["Append # batch=\"5\"", "Tail #", "Trim # offset=4", "Read # offset=1 follow=true"];
+        let expected =
+            ["Append # batch=\"5\"", "Tail #", "Trim # offset=4", "Read # offset=1 follow=true bookmark={offset=1}"];
         let of_topic = format!("topic={name}");
         assert_eq!(server.asked(&of_topic)[..4], expected.map(|request| request.replace('#', &of_topic)));
     }

@@ -128,7 +128,11 @@ async fn the_account_says_which_backup_was_taken_and_where_records_end_early() {
             3,
             format!("cluster C: records up to 00:00:39, but orders/0 only as far as intact backups have them; {rest}"),
         ),
-        (Some(40_000), 4, format!("cluster C: records up to 00:00:40; {rest}")),
+        (
+            Some(40_000),
+            3,
+            format!("cluster C: records up to 00:00:40, but orders/0 only as far as intact backups have them; {rest}"),
+        ),
         (None, 6, "the backup of cluster C of 00:01:05; what came later is lost:".to_owned()),
         (
             Some(70_000),

@@ -8,11 +8,13 @@
 //! | `copy` | writes a log anew, proves each entry on the way, and hands it over to other replicas |
 //! | `found` | writes the directories of a new cluster from a [`Remnant`] |
 //! | `survivors` | makes a remnant of the directories of stopped nodes |
+//! | `forks` | notices replicas that have committed different entries |
 //! | `given_up` | marks a directory that must never run again |
 //!
 //! [`backup`](super::backup) makes a remnant of a backup; `duties::succession` takes over one partition in a running cluster.
 
 pub(super) mod copy;
+mod forks;
 mod found;
 pub(super) mod given_up;
 mod survivors;

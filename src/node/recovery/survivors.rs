@@ -5,6 +5,7 @@
 //! state. Files that a replica left behind count if they have more than any replica.
 
 use super::copy::StoredLog;
+use super::forks::Committed;
 use super::found::{in_order, set_back, Endings, Remnant};
 use super::{given_up, RecoveryError};
 use crate::common::ids::{ClusterId, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
@@ -80,11 +81,13 @@ impl Survivors {
     /// Reads the directories, and changes nothing in them.
     ///
     /// # Errors
-    /// If one is in use, damaged or of another cluster; none holds the catalog; or a condemned replica is needed.
+    /// If one is in use, damaged or of another cluster; none holds the catalog; their logs have forked; or a
+    /// condemned replica is needed.
     pub async fn read(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<Survivors, RecoveryError> {
         let (mut nodes, mut locks, mut cluster) = (BTreeMap::new(), Vec::new(), None);
         let mut best: BTreeMap<GroupId, Best> = BTreeMap::new();
         let (mut condemned, mut unused, mut rolled_back) = (Vec::new(), Unused::new(), BTreeSet::new());
+        let mut committed = Vec::new();
         for dir in dirs {
             let (node, its_cluster, journal) = look_at(disk, dir, &mut locks).await?;
             if *cluster.get_or_insert(its_cluster) != its_cluster {
@@ -101,7 +104,7 @@ impl Survivors {
             let recovered = Journal::look(disk, &journal, &mut damage).await?;
             // Passing over a damaged replica would lose what it alone has, unnamed.
             damage.into_iter().next().map_or(Ok(()), Err)?;
-            if rollback::reason(disk, &journal).await.is_some() {
+            if rollback::reason(disk, &journal).await?.is_some() {
                 rolled_back.insert(node);
             }
             let groups_dir = dir.join("groups");
@@ -115,8 +118,17 @@ impl Survivors {
             for (group, stored) in recovered.groups {
                 match verdicts.remove(&(group, stored.generation)) {
                     Some(verdict) => condemned.push((group, stored, verdict)),
-                    None => offer(&mut best, group, node, stored),
+                    None => {
+                        committed.extend(Committed::of(&stored, dir)?.map(|entry| (group, node, entry)));
+                        offer(&mut best, group, node, stored);
+                    }
                 }
+            }
+        }
+        for (group, node, entry) in committed {
+            let Best { node: other, stored, .. } = &best[&group];
+            if node != *other && entry.is_missing_in(disk, (group, stored), &nodes[other]).await? {
+                return Err(forked(&nodes[&node], &nodes[other], &rolled_back));
             }
         }
         for (group, stored, verdict) in condemned {
@@ -160,6 +172,19 @@ impl Survivors {
         }
         unmarked
     }
+}
+
+fn forked(one: &Path, other: &Path, rolled_back: &BTreeSet<NodeId>) -> RecoveryError {
+    let (one, other) = (one.display(), other.display());
+    let known = match rolled_back.is_empty() {
+        true => String::new(),
+        false => format!(" (known to be older copies: nodes {})", listed(rolled_back)),
+    };
+    RecoveryError::Refused(format!(
+        "{one} and {other} have committed different entries, as happens when a node runs on an older copy of its \
+         directory{known}. Each may have acknowledged records that the other lacks. Run `balsa recover plan` on each \
+         alone, and continue with the directories of one history"
+    ))
 }
 
 fn head(cluster: ClusterId, nodes: &BTreeMap<NodeId, PathBuf>, given_up: &[NodeId]) -> String {

@@ -91,14 +91,22 @@ async fn a_directory_begins_anew_only_for_damage_only_if_others_can_decide_and_f
 }
 
 #[tokio::test]
+async fn old_files_whose_place_belongs_to_a_third_directory_are_given_up() {
+    let ((_router, server), log, world) = (cluster().await, silent_logger(), world());
+    let (mut dir, options) = (dir_in(&world).await, asking(&server, Level::NEWEST));
+    dir.record_next(Incarnation([8; 16])).await.unwrap();
+    let answered = async { while anew::is_still_ours(&*world.disk, &mut dir, &options, &log).await.is_ok() {} };
+    tokio::time::timeout(DEADLINE, answered).await.unwrap();
+    assert!(given_up::reason(&*world.disk, dir.path()).await.is_some());
+}
+
+#[tokio::test]
 async fn old_files_that_are_whole_again_are_used_unless_the_cluster_has_granted_the_new_place() {
     let ((router, server), log) = (cluster().await, silent_logger());
     let (granted, mut dir) = (router.catalog().node(NodeId(2)).unwrap().incarnation, dir_in(&world()).await);
-    for (next, server) in [(Incarnation([8; 16]), &*server), (granted, NOWHERE)] {
-        dir.record_next(next).await.unwrap();
-        assert!(anew::is_still_ours(&*world().disk, &mut dir, &asking(server, Level::NEWEST), &log).await.unwrap());
-        assert_eq!((dir.incarnation(), dir.next()), (Incarnation([2; 16]), Some(next)));
-    }
+    dir.record_next(granted).await.unwrap();
+    assert!(anew::is_still_ours(&*world().disk, &mut dir, &asking(NOWHERE, Level::NEWEST), &log).await.unwrap());
+    assert_eq!((dir.incarnation(), dir.next()), (Incarnation([2; 16]), Some(granted)));
     // An answer that comes late counts as none.
     let answered = async {
         while anew::is_still_ours(&*world().disk, &mut dir, &asking(&server, Level::NEWEST), &log).await.unwrap() {}

@@ -351,10 +351,10 @@ async fn the_address_that_was_good_is_tried_first_and_the_first_failure_reports_
 }
 
 #[tokio::test]
-async fn a_refusal_that_needs_a_human_is_followed_by_the_longest_pause_and_only_one_ends_the_node() {
+async fn a_refusal_that_needs_a_human_is_followed_by_the_longest_pause_and_a_dismissal_ends_the_node() {
     type Case = (fn(&Node, &Node), &'static str, bool, bool);
     let cases: [Case; 4] = [
-        (|_, two| two.learn(Some(at(9, NO_URL))), "THERE refuses us: node 1 comes with incarnation", false, false),
+        (|_, two| two.learn(Some(at(9, NO_URL))), "THERE refuses us: given up: it was replaced", true, true),
         (|_, two| two.learn(None), "THERE refuses us: node 1 is not a node of this cluster", true, false),
         (|_, two| two.peers.set_given_up(vec![[1; 16]]), "THERE refuses us: given up: cluster 0707", true, true),
         (|one, _| one.learn(Some(at(9, NO_URL))), "we refuse THERE: node 2 comes with incarnation", false, false),

@@ -95,7 +95,7 @@ const KINDS: [(&str, Advice); 17] = [
     (NO_MAJORITY, GRAVE),
     (NOT_FOUNDED, GRAVE.for_all().saying("Start the other founding nodes.")),
     (NO_ROOM, MILD.saying("Make room on another node, or add one.")),
-    (IS_FED, Advice { needs_lag: true, ..MILD }.saying("It catches up by itself. Stop no other node until it has.")),
+    (IS_FED, Advice { needs_lag: true, ..MILD }.saying("It catches up by itself. Stop no other node until it has. If it makes no progress, run `balsa verify`.")),
 ];
 
 #[cfg(test)]

@@ -388,12 +388,12 @@ async fn whoever_does_not_belong_here_is_refused_with_the_reason_and_the_way_out
         (|h| h.to_node_id = 3, &["meant to reach node 3, but this is node 1"]),
         (|h| h.node_id = 7, &["node 7 is not a node of this cluster", "balsa start --join"]),
         (|h| h.node_id = 1, &["another process calls itself node 1"]),
-        (|h| h.incarnation = vec![5; 16].into(), &["0505", "0202", "balsa node replace 2"]),
+        (|h| h.incarnation = vec![5; 16].into(), &["it was replaced", "node 2 has another data directory"]),
     ];
     for (change, expected) in cases {
         let (_frames, answer) = raw_link(one.address, vec![hello(change)]).await;
         let status = answer.expect_err("refused");
-        let unknown = expected[0].contains("is not a node of this cluster");
+        let unknown = ["is not a node of this cluster", "was replaced"].iter().any(|words| expected[0].contains(words));
         let code = if unknown { tonic::Code::NotFound } else { tonic::Code::FailedPrecondition };
         assert_eq!(status.code(), code, "{status}");
         assert!(expected.iter().all(|part| status.message().contains(part)), "{expected:?} in {:?}", status.message());

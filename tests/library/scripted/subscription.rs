@@ -39,7 +39,10 @@ async fn a_follower_goes_on_behind_its_last_record_whether_a_stream_ends_breaks_
     .await;
     let options = SubscriptionOptions { from: ReadFrom::Latest, silence: Duration::from_millis(100), ..following(3) };
     assert_eq!(read(&client, options).await, ["a", "b", "c"]);
-    assert_eq!(server.asked("Read").pop().unwrap(), "Read topic=t offset=4 follow=true count_max=1");
+    assert_eq!(
+        server.asked("Read").pop().unwrap(),
+        "Read topic=t offset=4 follow=true count_max=1 bookmark={offset=4}"
+    );
 }
 
 #[tokio::test]
@@ -135,7 +138,7 @@ async fn a_subscription_reads_the_partitions_that_it_names_and_says_whether_more
     assert_eq!((chunk.partition, chunk.timestamp, subscription.has_ready()), (1, TimestampMs(70), true));
     subscription.next().await;
     assert!(!subscription.has_ready());
-    assert!(server.asked("Read").iter().all(|it| it == "Read topic=t partition=1 offset=0"));
+    assert!(server.asked("Read").iter().all(|it| it == "Read topic=t partition=1 offset=0 bookmark={}"));
 }
 
 #[tokio::test]
@@ -144,7 +147,10 @@ async fn a_stale_subscription_asks_no_majority_for_its_start_nor_for_its_records
         for (stale, flag) in [(false, ""), (true, " stale=true")] {
             let (server, client) = scripted(&format!("{TOPIC}\nTail: start=3 tail=9\nRead: -")).await;
             assert!(read(&client, SubscriptionOptions { from, stale, ..Default::default() }).await.is_empty());
-            let expected = [format!("Tail topic=t{flag}"), format!("Read topic=t offset={offset}{flag}")];
+            let expected = [
+                format!("Tail topic=t{flag}"),
+                format!("Read topic=t offset={offset}{flag} bookmark={{offset={offset}}}"),
+            ];
             assert_eq!(server.asked("topic=t"), expected);
         }
     }
@@ -204,7 +210,10 @@ async fn the_last_record_is_looked_at_again_alone_and_a_reader_ends_at_its_count
     assert_eq!(read(&client, following(3)).await, ["a", "b", "c"]);
     assert_eq!(
         server.asked("Read"),
-        ["Read topic=t offset=0 follow=true count_max=3", "Read topic=t offset=1 count_max=1"]
+        [
+            "Read topic=t offset=0 follow=true count_max=3 bookmark={}",
+            "Read topic=t offset=1 count_max=1 bookmark={offset=1}"
+        ]
     );
 }
 

@@ -174,9 +174,11 @@ async fn a_rotten_segment_that_nobody_else_has_fails_the_reads_and_never_gives_w
     let aside = cluster.scratch.0.join("aside");
     fs::rename(&segment, &aside).expect("the segment goes");
     let _ = fs::remove_file(segment.with_extension("idx")); // it may have one again
-    let (code, text) = cluster.nodes[0].refuses_to_start();
-    assert_eq!(code, 7, "{text}");
-    assert!(text.contains("older segment files are missing"), "{text}");
+    cluster.nodes[0].start();
+    let is_named = || printed(&cluster.balsa(&["status"])).contains("older segment files are missing");
+    wait_for("the damaged replica to be named", || is_named().then_some(()));
+    expect(&cluster.balsa(&["read", "t", "--timeout", "1s"]), 5, &[]);
+    cluster.nodes[0].stop();
     fs::rename(&aside, &segment).expect("the segment comes back");
     cluster.nodes[0].start();
     cluster.wait_until_up().await;

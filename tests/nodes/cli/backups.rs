@@ -19,7 +19,9 @@ async fn backups_are_counted_kept_and_founded_as_the_options_say() {
     let mut taken: Vec<Value> = (0..2).flat_map(|_| run(&format!("backup {dir}/backups --keep 1h"), 0)).collect();
     assert_eq!((&taken[0]["partitions"], &taken[0]["records"]), (&json!(2), &json!(4)), "trimmed records don't count");
     for backup in &mut taken {
-        backup.as_object_mut().expect("an object").remove("copied_bytes").expect("what was copied is told");
+        for field in ["copied_bytes", "folder"] {
+            backup.as_object_mut().expect("an object").remove(field).expect("only a new backup has it");
+        }
     }
     assert_eq!(run(&format!("backup list {dir}/backups"), 0), taken, "both are younger than an hour");
     let [first, second] = [0, 1].map(|at| taken[at]["time_ms"].as_u64().expect("a time"));

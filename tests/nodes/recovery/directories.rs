@@ -163,7 +163,9 @@ async fn a_node_that_was_rebuilt_exits_when_it_gets_its_old_files_back() {
     append(&cluster, "orders", 0..10);
     cluster.nodes[2].stop();
     copy_dir(&cluster.nodes[2].dir, &old);
-    fs::remove_dir_all(crate::support::journal_dir(&cluster.nodes[2].dir)).expect("it is gone");
+    for name in ["identity-1", "identity-2"] {
+        fs::write(crate::support::journal_dir(&cluster.nodes[2].dir).join(name), "rot").expect("it is written");
+    }
     cluster.nodes[2].start();
     cluster.wait_until_up().await;
     replicas_agree(&cluster, "orders", 3);

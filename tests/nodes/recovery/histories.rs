@@ -2,13 +2,14 @@
 
 use super::{alone, append, copy_dir, done, files_below, found, found_and_start, numbers, run};
 use crate::support::stream::{Stream, EVENTS};
-use crate::support::{expect, json_lines, printed, wait_until, Cluster, BALSA};
+use crate::support::{expect, json_lines, printed, wait_for, wait_until, Cluster, BALSA};
 use balsa::client::{Bookmark, ClientError, KeyRange, Reason, Subscription, SubscriptionOptions};
 use balsa::common::wire::{self, records_client::RecordsClient};
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::Write;
 use std::path::PathBuf;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 /// Restores in the place of a cluster of one node, at its addresses.
 async fn restore_over(old: &mut Cluster, options: &str, name: &str) -> Cluster {
@@ -67,6 +68,27 @@ async fn no_id_of_an_earlier_history_is_used_again_whichever_backup_is_restored(
             clusters.push(new);
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_producer_that_outlives_its_topic_exits_without_waiting_for_more_input() {
+    let mut old = Cluster::start("histories-producer", 1).await;
+    let folder = folder_of(&old);
+    back_up(&old, &folder);
+    done(&old, "topic create t");
+    let mut command = Command::new(BALSA);
+    command.args(["append", "t", "--servers", &old.servers()[0]]).stdin(Stdio::piped()).stderr(Stdio::null());
+    let mut producer = command.spawn().expect("it runs");
+    let mut input = producer.stdin.take().expect("its input");
+    writeln!(input, "0").expect("it is written");
+    wait_for("its record", || (numbers(&old, "t") == [0]).then_some(()));
+
+    let new = restore_over(&mut old, &folder, "histories-producer-new").await;
+    done(&new, "topic create t");
+    append(&new, "t", 10..15);
+    writeln!(input, "1").expect("it is written");
+    assert!(!wait_for("its exit", || producer.try_wait().expect("its state")).success());
+    assert_eq!(numbers(&new, "t"), Vec::from_iter(10..15));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -192,13 +192,13 @@ async fn files_that_hold_trimmed_records_alone_are_left_out_from_the_next_backup
 
 #[tokio::test]
 async fn a_folder_that_holds_another_log_than_the_cluster_is_not_built_on() {
-    for records in [3, 4] {
+    for records in [2, 3, 4] {
         let (story, mut other) = (Story::new(3).await, Log::of_records(ORDERS, 2));
         story.take().await.unwrap();
         (2..records).for_each(|_| other.add(99, one_record()));
         story.offered().logs.insert(ORDERS, other);
         let refused = story.take().await;
-        assert!(matches!(refused, Err(RecoveryError::Damaged { .. })), "{refused:?}");
+        assert!(matches!(refused, Err(RecoveryError::OtherHistory { .. })), "{refused:?}");
     }
 }
 

@@ -41,6 +41,9 @@ impl Story {
         self.node.agree(GroupId::CATALOG, &replace.encode());
         let Some(log) = left.cloned() else { return };
         let applied = log.last() - 1;
+        if group != CONSUMERS {
+            self.node.driver().host(group, replica(1, 1), &log.base(applied).state);
+        }
         self.node.driver().script = Some(Box::new(move |request| {
             let DriverRequest::Copy { wanted, .. } = request else { return Some(request) };
             let end = || LogEnd { replica: replica(1, 1), agreed: Offset::ZERO, base: log.base(log.last()).clone() };

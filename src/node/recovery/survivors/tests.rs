@@ -5,7 +5,7 @@ use super::*;
 use crate::common::ids::TimestampMs;
 use crate::group::evidence::{Evidence, Verdict, VerdictKind};
 use crate::node::recovery::copy::Layout;
-use crate::node::tests::stored::{copier, genesis, segment, write_dir, Held, Logs, KEYS, TERM};
+use crate::node::tests::stored::{copier, genesis, one_record, segment, write_dir, Held, Log, Logs, KEYS, TERM};
 use crate::state::catalog::RecoveryCommand;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 use crate::storage::journal::{GroupWrite, JournalIdentity, JournalOptions};
@@ -157,6 +157,32 @@ async fn each_log_comes_from_the_directory_that_has_most_of_it_and_half_of_the_v
     assert!(is_in(1, "/1") && is_in(2, "/2") && !has_majority);
     assert_eq!(remnant.states[&KEYS], Base { term: Term(TERM), ..logs.keys.base(3).clone() });
     assert!(plan(&disk, &["/1", "/2", "/3"]).await.unwrap().has_majority);
+}
+
+#[tokio::test]
+async fn directories_that_have_committed_different_entries_are_refused_together_and_taken_alone() {
+    let logs = Logs::default();
+    let mut fork = Log::of_records(GROUP, 2);
+    fork.add(99, one_record());
+    let lagging = Log::of_records(GROUP, 3);
+    for longer in [logs.orders[0].in_journal(), logs.orders[0].in_segments()] {
+        for (shorter, is_fork) in [
+            (fork.in_journal(), true),
+            (fork.in_segments(), true),
+            (Held { commit: 4, ..fork.in_journal() }, false),
+            (lagging.in_journal(), false),
+            (lagging.in_segments(), false),
+        ] {
+            let disk = SimDisk::new();
+            logs.write_node(&disk, 1, &[shorter]).await;
+            logs.write_node(&disk, 2, &[longer]).await;
+            match is_fork {
+                true => assert!(refusal(&disk, &["/2", "/1"]).await.starts_with("refused: /1 and /2 have committed")),
+                false => assert_eq!(ends(&disk, &["/2", "/1"]).await[0], (6, 6)),
+            }
+            assert_eq!(ends(&disk, &["/1"]).await[0].1, 3);
+        }
+    }
 }
 
 #[tokio::test]

@@ -400,3 +400,51 @@ fn there_are_no_users_before_there_is_a_cluster() {
     let command = AccessCommand { secret: [1; 32], changes: vec![AccessChange::AddUser("ann".into())] };
     assert_eq!(story.apply(&command.change().command), CommandResult::Rejected(Rejection::NotFound));
 }
+
+#[test]
+fn a_lost_node_that_is_drained_or_removed_stays_lost_until_that_is_taken_back() {
+    let empty = |node, mark| RecoveryCommand::EmptyLost { node: NodeId(node), mark }.encode();
+    assert_eq!(empty(3, NodeMark::Draining), [107, 3, 0, 0, 0, NodeMark::Draining as u8][..]);
+    assert_eq!(
+        <CatalogCommand as crate::group::machine::Command>::level_of(&empty(3, NodeMark::Draining)),
+        Some(Level(4))
+    );
+    let mut story = Story::of_level_3(5);
+    story.done(create("t", 1, 2));
+    let host = story.machine.catalog().partition(GroupId(1)).unwrap().nodes()[0];
+    let other =
+        (1..=5).find(|node| !story.machine.catalog().partition(GroupId(1)).unwrap().nodes().contains(&NodeId(*node)));
+    let is_lost = |story: &Story| {
+        let catalog = story.machine.catalog();
+        assert_eq!(catalog.needs_recovery(catalog.partition(GroupId(1)).unwrap()), catalog.is_lost(host));
+        catalog.is_lost(host)
+    };
+    assert!(!is_lost(&story) && story.machine.catalog().is_lost(NodeId(6)));
+    story.done(give_up(host.0, true));
+    for mark in [NodeMark::Draining, NodeMark::Leaving] {
+        story.apply(&empty(host.0, mark));
+        assert_eq!((story.mark_of(host.0), is_lost(&story)), (mark, true));
+    }
+    assert_eq!(story.apply(&empty(host.0, NodeMark::None)), CommandResult::Rejected(Rejection::Malformed));
+    story.apply(&empty(other.unwrap(), NodeMark::Draining));
+    assert!(!story.machine.catalog().is_lost(NodeId(other.unwrap())), "nobody has declared that one lost");
+    story.done(mark(host.0, NodeMark::None));
+    assert!(!is_lost(&story));
+}
+
+#[test]
+fn keys_that_are_recovered_in_a_restored_cluster_continue_at_the_time_of_that() {
+    let mut story = Story::of_level_3(1);
+    let (topic, kind) = (topic_id(9), TopicKind::Keys);
+    story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: true });
+    let genesis = Bootstrap { cluster_id: ClusterId([8; 16]), founders: vec![newest(numbered(1_001, 101))] };
+    let restart = super::super::Restart { since: TimestampMs(4), now: TimestampMs(5), random: [0; 2] };
+    story.machine = story.machine.view().refounded(&genesis, &restart, 70).into();
+    assert_eq!(story.machine.catalog().keys_floor(), 5_000);
+
+    let (group, node, term, given_up) = (GroupId(1), NodeId(1_001), Term(1), Vec::new());
+    assert!(!story.machine.catalog().was_recovered(group));
+    story.apply(&RecoveryCommand::Replace { group, source: None, node, term, given_up, account: "a".into() }.encode());
+    let catalog = story.machine.catalog();
+    assert_eq!((catalog.keys_recovered_at(6_000), catalog.was_recovered(group)), (catalog.timestamp().0 * 1_000, true));
+}
