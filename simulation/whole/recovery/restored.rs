@@ -57,12 +57,13 @@ impl Truth {
 }
 
 impl Owed<'_> {
-    /// The tail that a log must reach. The next backup need not have what was trimmed before it.
+    /// The tail that a log must reach. The next backup need not have what was trimmed before it, and then does not
+    /// join the last one.
     pub fn tail(&self, group: GroupId, old: &[Record], trimmed: u64) -> u64 {
         let in_time = old.partition_point(|record| self.at.is_none_or(|at| record.time_ms <= at.0)) as u64;
         let of = |taken: &Taken| taken.before.tails.get(&group).map_or(0, |tail| in_time.min(*tail));
         let next = self.next.filter(|next| next.after.catalog.partition(group).is_some());
-        of(self.last).max(next.map(of).filter(|tail| *tail > trimmed).unwrap_or_default())
+        of(self.last).max(next.map(of).filter(|tail| *tail > trimmed && of(self.last) >= trimmed).unwrap_or_default())
     }
 }
 
