@@ -437,7 +437,8 @@ fn keys_that_are_recovered_in_a_restored_cluster_continue_at_the_time_of_that() 
     let mut story = Story::of_level_3(1);
     let (topic, kind) = (topic_id(9), TopicKind::Keys);
     story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: true });
-    let genesis = Bootstrap { cluster_id: ClusterId([8; 16]), founders: vec![newest(numbered(1_001, 101))] };
+    let of_level_4 = NodeRegistration { version: "0.4.0 level 4/4".into(), ..numbered(1_001, 101) };
+    let genesis = Bootstrap { cluster_id: ClusterId([8; 16]), founders: vec![of_level_4] };
     let restart = super::super::Restart { since: TimestampMs(4), now: TimestampMs(5), random: [0; 2] };
     story.machine = story.machine.view().refounded(&genesis, &restart, 70).into();
     assert_eq!(story.machine.catalog().keys_floor(), 5_000);
