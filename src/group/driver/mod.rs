@@ -46,7 +46,7 @@ use crate::group::machine::StateMachine;
 use crate::group::observe::Observer;
 use crate::peers::{PeerEvent, Peers};
 use crate::storage::disk::Disk;
-use crate::storage::journal::{JournalHandle, JournalReport, Recovered, RecoveredGroup};
+use crate::storage::journal::{JournalHandle, JournalReport, Recovered};
 use crate::storage::segments::Segments;
 use futures::future::{select_all, BoxFuture};
 use futures::FutureExt;
@@ -166,8 +166,7 @@ async fn bring_up<S: StateMachine>(
     let count = loops.len();
     let free_bytes = disk.free_bytes(&options.groups_dir).await.ok();
     let verdicts = Evidence::beside(&disk, &options.groups_dir).verdicts().await;
-    let mut shares: Vec<Vec<(GroupId, RecoveredGroup, Result<Segments, String>)>> =
-        loops.iter().map(|_| Vec::new()).collect();
+    let mut shares: Vec<Vec<_>> = loops.iter().map(|_| Vec::new()).collect();
     for (group, recovered) in groups {
         let segments = segments.intact.remove(&group).ok_or_else(|| segments.damaged[&group].clone());
         shares[loop_of(group, count)].push((group, recovered, segments));

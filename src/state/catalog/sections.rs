@@ -45,7 +45,7 @@ impl Sections {
     fn contents(&self) -> [(u8, Vec<u8>); COUNT] {
         let Sections { keys_floor, lost, recovered } = self;
         [
-            (KEYS_FLOOR, (*keys_floor > 0).then(|| keys_floor.to_le_bytes().to_vec()).unwrap_or_default()),
+            (KEYS_FLOOR, if *keys_floor > 0 { keys_floor.to_le_bytes().to_vec() } else { Vec::new() }),
             (LOST, lost.iter().flat_map(|node| node.0.to_le_bytes()).collect()),
             (RECOVERED, recovered.iter().flat_map(|group| group.0.to_le_bytes()).collect()),
         ]
