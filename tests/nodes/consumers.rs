@@ -107,8 +107,9 @@ async fn records_past_their_retention_go_from_all_replicas_alike() {
         expect(&cluster.balsa(&["topic", "create", topic, "--retention", age, "--retention-bytes", bytes]), 0, &[]);
     }
     expect(&cluster.balsa(&["append", "old-and-small", "one"]), 0, &[]);
-    let lines = format!("{}\n", "x".repeat(999)).repeat(16_000);
-    for topic in ["old", "large", "young-and-large", "kept"] {
+    let lines = format!("{}\n", "x".repeat(999)).repeat(4_000);
+    // A segment ends after the batches that were committed together. In four parts none grows beyond 9 MB.
+    for topic in ["old", "large", "young-and-large", "kept"].repeat(4) {
         expect(&cluster.balsa_fed(&["append", topic], lines.as_bytes()), 0, &[]);
     }
     let start = |topic: &str, node: usize| {
@@ -126,7 +127,8 @@ async fn records_past_their_retention_go_from_all_replicas_alike() {
             let starts = [0, 1, 2].map(|node| start(topic, node).unwrap_or(0));
             (starts[0] > 0 && starts.iter().all(|start| *start == starts[0])).then_some(starts)
         });
-        assert!(starts[0] < 11_000, "5 MB of {topic} are kept: {starts:?}");
+        // The limit counts stored bytes, which are up to 1,030 for each of these records.
+        assert!((16_000 - starts[0]) * 1_030 >= 5_000_000, "5 MB of {topic} are kept: {starts:?}");
     }
     assert_eq!(start("kept", 0), Some(0));
     let described = printed(&cluster.balsa(&["topic", "describe", "large"]));
