@@ -135,7 +135,7 @@ async fn a_reader_continues_after_a_restore_only_if_all_that_it_has_read_is_stil
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_backup_is_listed_in_a_folder_that_has_records_which_the_cluster_has_lost() {
+async fn neither_a_backup_nor_a_reader_continues_after_all_nodes_went_back_to_cold_copies() {
     let mut cluster = Cluster::start("histories-ahead", 1).await;
     let (folder, cold) = (folder_of(&cluster), cluster.scratch.0.join("cold"));
     done(&cluster, "topic create t");
@@ -146,6 +146,10 @@ async fn no_backup_is_listed_in_a_folder_that_has_records_which_the_cluster_has_
     cluster.wait_until_up().await;
     (10..20).for_each(|number| append(&cluster, "t", number..number + 1));
     let (_, bookmark) = read(&cluster, None).await.expect("it is read");
+    let (address, path) = (cluster.nodes[0].client, "/topics/t/records?from=latest");
+    let mut events = Stream::open(address, path, EVENTS);
+    events.expect("start");
+    assert_eq!(Stream::resume(address, path, &events.id).status, 200);
     back_up(&cluster, &folder);
     cluster.nodes[0].stop();
     copy_dir(&cold, &cluster.nodes[0].dir);
@@ -157,6 +161,7 @@ async fn no_backup_is_listed_in_a_folder_that_has_records_which_the_cluster_has_
         (0..count).for_each(|number| append(&cluster, "t", 100 + number..101 + number));
         expect(&run(&cluster, &format!("backup {folder}")), 7, &["another history"]);
         assert_eq!(read(&cluster, Some(bookmark)).await.expect_err("refused").reason(), Some(Reason::OffsetPastTail));
+        assert_eq!(Stream::resume(address, path, &events.id).status, 410);
     }
     assert_eq!(json_lines(&alone(&format!("backup list {folder} -o json"))).len(), 1);
     back_up(&cluster, &format!("{folder}-2"));

@@ -3,6 +3,7 @@
 //! `wanted` reads the request, `spans` finds where each partition begins and ends, `reader` goes through them, and
 //! `partition` asks the node that has one. A record looks as `balsa read -o json` prints it.
 
+mod mark;
 mod partition;
 mod reader;
 mod spans;

@@ -14,7 +14,7 @@ use crate::storage::segments::ReadBatch;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tonic::Status;
+use tonic::{Code, Status};
 
 /// About so much is read of one partition before the next has its turn.
 const FETCH_BYTES: u32 = 128 << 10;
@@ -49,6 +49,20 @@ impl Partitions {
         let [a, b, c, d, ..] = self.id.0;
         let mark = u32::from_be_bytes([a, b, c, d]).wrapping_add(groups.max().unwrap_or_default().0 as u32);
         format!("{:08x}", mark ^ self.service.restore_mark())
+    }
+
+    /// Whether all nodes understand an event id that has hashes.
+    pub fn ids_have_hashes(&self) -> bool {
+        self.service.all_nodes_check_bookmarks()
+    }
+
+    /// The hash chain at the record before an offset; `None` if there is no such record.
+    pub async fn hash_before(&self, partition: u32, offset: Offset) -> Result<Option<u64>, Status> {
+        let Some(last) = offset.0.checked_sub(1) else { return Ok(None) };
+        match self.fetch(partition, Offset(last)).await {
+            Err(status) if matches!(status.code(), Code::OutOfRange | Code::DataLoss) => Ok(None),
+            found => Ok(found?.batches.first().map(|batch| batch.hash)),
+        }
     }
 
     pub fn made_again(&self) -> Status {

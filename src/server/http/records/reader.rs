@@ -5,6 +5,7 @@
 //!
 //! Invariant: an id names the offsets behind the last records that were written before it, or left out on purpose.
 
+use super::mark::{Hashes, Mark};
 use super::partition::{Found, Partitions};
 use super::spans::{self, Span};
 use super::wanted::Wanted;
@@ -129,6 +130,7 @@ impl Reader {
                     next: Offset::ZERO,
                     end: Offset::ZERO,
                     may_start_later: false,
+                    hash: None,
                 });
             }
         }
@@ -211,10 +213,10 @@ impl Reader {
     }
 
     fn skip_to(&mut self, place: usize, offset: Offset) {
-        let next = &mut self.spans[place].next;
+        let Span { next, hash, .. } = &mut self.spans[place];
         if offset > *next {
             self.skipped += if self.wanted.skips { offset.0 - next.0 } else { 0 };
-            (*next, self.has_moved) = (offset, true);
+            (*next, *hash, self.has_moved) = (offset, None, true);
         }
     }
 
@@ -228,7 +230,8 @@ impl Reader {
                 if !(span.next..end).contains(&record.offset) {
                     continue;
                 }
-                (span.next, span.may_start_later, self.has_moved) = (record.offset.plus(1), false, true);
+                (span.next, span.hash) = (record.offset.plus(1), Some(read.hash));
+                (span.may_start_later, self.has_moved) = (false, true);
                 if self.wanted.key.is_none() || self.wanted.key.as_deref() == record.key.as_deref() {
                     self.push(&JsonRecord::of(&self.partitions.topic.clone(), partition, read.timestamp, &record));
                 }
@@ -254,7 +257,11 @@ impl Reader {
         let mut id = "id: ".to_owned();
         self.spans.iter().for_each(|span| write!(id, "{},", span.next).expect("a string takes all"));
         id.pop();
-        let mark = self.partitions.mark(self.spans.iter().map(|span| span.group));
+        let has_hashes = !self.wanted.skips && self.partitions.ids_have_hashes();
+        let mark = Mark {
+            topic: self.partitions.mark(self.spans.iter().map(|span| span.group)),
+            hashes: has_hashes.then(|| Hashes::of(self.spans.iter().map(|span| span.hash))),
+        };
         self.chunk.extend_from_slice(format!("{id}~{mark}\n").as_bytes());
         self.has_moved = false;
     }
@@ -302,6 +309,19 @@ mod tests {
         let slot = Slot::take(&Http::new(Default::default(), Default::default(), origins).0, &head).unwrap();
         let write = |sink| async move { reader.run(&sink).await };
         slot.stream(stub.service.clone(), Format::Lines, |_| Ok(()), write).into_body()
+    }
+
+    #[tokio::test]
+    async fn a_stream_of_the_first_records_that_resumes_ends_where_it_would_have_ended() {
+        let stub = ServingNode::among(1).await;
+        stub.append(stub.topic("t", 1, 1)[0], small(9));
+        for (id, rest) in [("3", 3..4), ("4", 4..4)] {
+            let request = http::Request::get("/?from=1&first=3").header("last-event-id", id);
+            let (head, ()) = request.body(()).unwrap().into_parts();
+            let wanted = Wanted::of(Query::of(&head.uri), &head, Format::Events).unwrap();
+            let span = Reader::open(&stub.service, "t", wanted).await.unwrap().spans.remove(0);
+            assert_eq!(span.next.0..span.end.0, rest);
+        }
     }
 
     #[tokio::test]

@@ -1,5 +1,6 @@
 //! Where a stream begins and ends in each partition.
 
+use super::mark::{Hashes, Mark};
 use super::partition::Partitions;
 use super::wanted::{Pick, Place, Wanted};
 use crate::client::ReadFrom;
@@ -25,6 +26,8 @@ pub(super) struct Span {
     pub end: Offset,
     /// Nobody asked for `next` by number, and nothing was read yet: a trim may move it.
     pub may_start_later: bool,
+    /// The hash chain at the record before `next`, if that is known.
+    pub hash: Option<u64>,
 }
 
 /// Records of one batch, with the log's time and the place of their span.
@@ -46,7 +49,7 @@ pub(super) async fn find(partitions: &Partitions, wanted: &Wanted) -> Result<Vec
     for place in [Some(&wanted.from), wanted.until.as_ref()].into_iter().flatten() {
         match place {
             Place::Offsets(offsets, Some(mark))
-                if *mark != partitions.mark(groups.iter().take(offsets.len()).copied()) =>
+                if mark.topic != partitions.mark(groups.iter().take(offsets.len()).copied()) =>
             {
                 return Err(Status::out_of_range(format!(
                     "{} was restored, or deleted and made again, or a partition of it was recovered: the id may name other records",
@@ -62,13 +65,49 @@ pub(super) async fn find(partitions: &Partitions, wanted: &Wanted) -> Result<Vec
             _ => {}
         }
     }
-    let spans = stream::iter(numbers.enumerate())
-        .map(|(place, number)| span_of(partitions, wanted, place, (number, groups[place])));
-    let mut spans: Vec<Span> = spans.buffered(ASKED_MAX).try_collect().await?;
-    if let Some(pick) = wanted.pick {
-        narrow(partitions, &mut spans, pick).await?;
+    let groups: Vec<(u32, GroupId)> = numbers.zip(groups).collect();
+    let mut spans = spans_of(partitions, wanted, &groups).await?;
+    match (wanted.pick, &wanted.began) {
+        (None, _) => {}
+        (Some(pick), None) => narrow(partitions, &mut spans, pick).await?,
+        // The stream ends where it would have ended without the break.
+        (Some(pick), Some(began)) => {
+            let unbroken = Wanted { from: began.clone(), skips: true, ..wanted.clone() };
+            let mut whole = spans_of(partitions, &unbroken, &groups).await?;
+            narrow(partitions, &mut whole, pick).await?;
+            spans.iter_mut().zip(whole).for_each(|(span, whole)| span.end = whole.end.max(span.next));
+        }
     }
+    check_history(partitions, wanted, &mut spans).await?;
     Ok(spans)
+}
+
+async fn spans_of(partitions: &Partitions, wanted: &Wanted, groups: &[(u32, GroupId)]) -> Result<Vec<Span>, Status> {
+    let spans = stream::iter(groups.to_vec()).enumerate().map(|(place, of)| span_of(partitions, wanted, place, of));
+    spans.buffered(ASKED_MAX).try_collect().await
+}
+
+/// Finds the hashes that event ids need, and fails if the id that the client has sent follows other records.
+async fn check_history(partitions: &Partitions, wanted: &Wanted, spans: &mut [Span]) -> Result<(), Status> {
+    let given = match &wanted.from {
+        Place::Offsets(offsets, Some(Mark { hashes: Some(hashes), .. })) => Some((offsets.len(), *hashes)),
+        _ => None,
+    };
+    if wanted.skips || (given.is_none() && wanted.format == Format::Lines) {
+        return Ok(());
+    }
+    let places: Vec<(u32, Offset)> = spans.iter().map(|span| (span.partition, span.next)).collect();
+    let hashes = stream::iter(places).map(|(partition, next)| partitions.hash_before(partition, next));
+    let hashes: Vec<Option<u64>> = hashes.buffered(READ_MAX).try_collect().await?;
+    if given.is_some_and(|(count, given)| given.contradicts(Hashes::of(hashes.iter().take(count).copied()))) {
+        return Err(Status::out_of_range(format!(
+            "{} no longer has the records that were read before this id: did its nodes go back to older copies of their \
+             directories?",
+            partitions.topic
+        )));
+    }
+    spans.iter_mut().zip(hashes).for_each(|(span, hash)| span.hash = hash);
+    Ok(())
 }
 
 pub(super) fn hold_count(partitions: &Partitions, wanted: &Wanted, count: usize) -> Result<(), Status> {
@@ -117,7 +156,7 @@ async fn span_of(
         };
     }
     let ([next, end], may_start_later) = (offsets, matches!(from, ReadFrom::Earliest | ReadFrom::Time(_)));
-    Ok(Span { partition, group, next, end: end.max(next), may_start_later })
+    Ok(Span { partition, group, next, end: end.max(next), may_start_later, hash: None })
 }
 
 pub(super) fn trimmed(partitions: &Partitions, partition: u32, wanted: Offset, start: Offset) -> Status {

@@ -1,5 +1,6 @@
 //! What a request for records asks for.
 
+use super::mark::Mark;
 use crate::client::ReadFrom;
 use crate::common::clock::Clock;
 use crate::common::ids::Offset;
@@ -13,11 +14,14 @@ use tonic::Status;
 
 const PARAMETERS: &str = "from, until, first, last, partition, key, follow, skip and stale";
 
+#[derive(Clone)]
 pub(in crate::server::http) struct Wanted {
     pub(super) format: Format,
     /// `None`: all, also those that are added later.
     pub(super) partitions: Option<RangeInclusive<u32>>,
     pub(super) from: Place,
+    /// Of a stream that resumes: where it began at first.
+    pub(super) began: Option<Place>,
     /// `None` follows.
     pub(super) until: Option<Place>,
     pub(super) pick: Option<Pick>,
@@ -28,10 +32,11 @@ pub(in crate::server::http) struct Wanted {
 }
 
 /// A place in each of the partitions.
+#[derive(Clone)]
 pub(super) enum Place {
     Alike(ReadFrom),
     /// The id of an event. The mark tells the topic from an earlier one of its name; people leave it out.
-    Offsets(Vec<Offset>, Option<String>),
+    Offsets(Vec<Offset>, Option<Mark>),
 }
 
 /// So many records of all partitions together, by the log's time.
@@ -60,15 +65,17 @@ impl Wanted {
         if follows && has_end {
             return Err(Status::invalid_argument("a stream with until or first has an end, and can't follow"));
         }
+        let mut began = None;
         // A browser that comes again asks for the same address, and says where it was.
         if let Some(id) = head.headers.get("last-event-id").filter(|id| !id.is_empty()) {
-            from = Place::parse("Last-Event-ID", id.to_str().unwrap_or_default())?;
+            began = Some(std::mem::replace(&mut from, Place::parse("Last-Event-ID", id.to_str().unwrap_or_default())?));
             pick = pick.filter(|pick| matches!(pick, Pick::First(_)));
         }
         let wanted = Wanted {
             format,
             partitions: query.text("partition").map(|text| partitions(&text)).transpose()?,
             from,
+            began,
             until: (!follows).then(|| until.unwrap_or(Place::Alike(ReadFrom::Latest))),
             pick,
             key: query.bytes("key"),
@@ -81,7 +88,7 @@ impl Wanted {
 
 impl Place {
     fn parse(name: &str, text: &str) -> Result<Place, Status> {
-        let (offsets, mark) = text.split_once('~').map_or((text, None), |(list, mark)| (list, Some(mark.to_owned())));
+        let (offsets, mark) = text.split_once('~').map_or((text, None), |(list, mark)| (list, Some(Mark::parse(mark))));
         let offsets: Result<Vec<Offset>, _> = offsets.split(',').map(|offset| offset.parse().map(Offset)).collect();
         Ok(match (text, offsets) {
             ("earliest", _) => Place::Alike(ReadFrom::Earliest),
@@ -134,7 +141,7 @@ mod tests {
     fn a_browser_that_comes_again_goes_on_behind_its_id_and_not_with_the_last_records() {
         let again = wanted(Format::Events, "from=latest&last=5", "3,4~mark").unwrap();
         assert!(
-            matches!(&again.from, Place::Offsets(offsets, Some(mark)) if *offsets == [Offset(3), Offset(4)] && mark == "mark")
+            matches!(&again.from, Place::Offsets(offsets, Some(mark)) if *offsets == [Offset(3), Offset(4)] && mark.topic == "mark")
         );
         assert!(again.pick.is_none());
         assert!(matches!(wanted(Format::Events, "last=5", "").unwrap().pick, Some(Pick::Last(5))));

@@ -284,7 +284,8 @@ async fn a_stream_says_how_far_it_came_through_records_that_nobody_wants() {
     events.next("start").await;
     for tail in [2, 4] {
         stub.append(group, small(2));
-        assert_eq!(events.lines().await.unwrap(), format!("id: {tail}~74747475\n\n"));
+        let lines = events.lines().await.unwrap();
+        assert!(lines.starts_with(&format!("id: {tail}~74747475")) && lines.trim_end().lines().count() == 1, "{lines}");
     }
 }
 

@@ -87,11 +87,12 @@ async fn a_search_that_meets_a_trim_is_worth_another_try_and_one_that_meets_dama
 async fn a_stream_waits_for_a_replica_that_has_not_come_as_far_as_it_and_goes_back_for_none() {
     let (stub, groups) = topic_of(&[&[(1, 3)]]).await;
     let answer = open(&stub, EVENTS, "follow=false&from=2").await;
+    let before = stub.metrics.reads.requests.get();
     stub.host(groups[0], crate::state::catalog::TopicKind::Records);
     let catch_up = async {
         let begun = tokio::time::Instant::now();
         settle().await;
-        let tries = u128::from(stub.metrics.reads.requests.get());
+        let tries = u128::from(stub.metrics.reads.requests.get() - before);
         assert!(tries <= 1 + begun.elapsed().as_millis() / 100, "it pauses between its {tries} tries");
         stub.append(groups[0], small(4));
     };
@@ -232,7 +233,8 @@ async fn a_long_id_is_a_line_of_the_last_event_of_its_chunk_and_a_stream_with_an
     let stub = ServingNode::among(1).await;
     stub.append(stub.topic("t", 65, 1)[0], small(2));
     let (_, text) = at_once(whole(open(&stub, EVENTS, "follow=false").await)).await;
-    let id = format!("id: 2{}~747474b5", ",0".repeat(64));
+    let id = text.lines().rfind(|line| line.starts_with("id: ")).unwrap();
+    assert!(id.starts_with(&format!("id: 2{}~747474b5", ",0".repeat(64))));
     assert!(text.ends_with(&format!("\"value\"}}\n{id}\n\n{id}\nevent: end\ndata: {{}}\n\n")), "{text}");
 }
 
