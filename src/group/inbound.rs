@@ -100,6 +100,12 @@ pub enum StepRejection {
         /// Where the log ends.
         last: u64,
     },
+    /// The leader has another entry where this replica has committed one: a majority voted with older copies of its disks.
+    #[error("the leader's entry {index} is not the one that this replica has committed")]
+    Forked {
+        /// The index.
+        index: u64,
+    },
     /// A snapshot that can't be taken up.
     #[error("snapshot at {index} is unusable: {reason}")]
     Snapshot {
@@ -136,6 +142,7 @@ impl StepRejection {
             | StepRejection::TooLarge { .. }
             | StepRejection::SecondLeader { .. }
             | StepRejection::BeyondLog { .. }
+            | StepRejection::Forked { .. }
             | StepRejection::Snapshot { .. } => false,
         }
     }
@@ -159,6 +166,7 @@ pub(super) fn check<T: Storage>(raft: &Raft<T>, message: &Message) -> Result<Mes
         MessageType::MsgAppend => {
             check_leader(raft, message)?;
             check_entries(message)?;
+            check_same_history(raft, message)?;
         }
         MessageType::MsgHeartbeat => {
             check_leader(raft, message)?;
@@ -269,6 +277,21 @@ fn check_within_log<T: Storage>(raft: &Raft<T>, applies: bool, index: u64) -> Re
         return Err(StepRejection::BeyondLog { index, last });
     }
     Ok(())
+}
+
+/// Raft acknowledges an append below its commit index unseen, and so would vouch for entries that it does not have.
+fn check_same_history<T: Storage>(raft: &Raft<T>, message: &Message) -> Result<(), StepRejection> {
+    let log = &raft.raft_log;
+    let theirs = message.entries.iter().map(|entry| (entry.index, entry.term));
+    let theirs = [(message.index, message.log_term)].into_iter().chain(theirs);
+    // A deposed leader may have entries that were replaced.
+    let last_committed = theirs.take_while(|(index, _)| *index <= log.committed).last();
+    match last_committed.filter(|_| message.term >= raft.term) {
+        Some((index, term)) if log.term(index).is_ok_and(|own| own != 0 && own != term) => {
+            Err(StepRejection::Forked { index })
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_read(message: &Message) -> Result<(), StepRejection> {

@@ -1,18 +1,22 @@
 //! Reads the segments that a replica left on this node: after a move, a lost journal, or damage.
 //!
-//! Segments hold only committed entries. So a recovery can continue with them if no replica has more.
+//! Segments hold only committed entries. So a recovery can continue with them if no replica has more. The entries after them
+//! are in the journal that the node had before it was rebuilt, if that is intact: an older copy of a directory has such a one.
 
 use super::evidence::verdicts_beside;
-use super::host::replica_of_dir;
+use super::host::{dir_name, replica_of_dir};
 use super::jobs::JobDone;
 use super::machine::StateMachine;
 use super::rebuild::{LogEnd, Rebuilding};
-use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId};
+use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ReplicaId};
 use crate::peers::Asked;
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
+use crate::storage::journal::{former_dir, Journal, Recovered, RecoveredGroup};
 use crate::storage::segments::inspect::segments_in;
 use crate::storage::segments::{SegmentSource, Segments, SegmentsError};
+use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
+use raft::eraftpb::Entry;
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,9 +25,15 @@ use std::sync::Arc;
 pub struct LeftoverLog {
     /// Oldest first, each with its last entry.
     pub files: Vec<(PathBuf, LogIndex)>,
-    /// What the log amounts to before the first file, and after the last one.
+    /// The hash chain after the last file.
+    pub chain: Digest,
+    /// The entries after the files, from the former journal.
+    pub rest: Vec<Entry>,
+    /// What the log amounts to before the first file, and after the last entry.
     pub begins: Base,
     pub ends: Base,
+    /// The tail after the entries that are known to be committed.
+    pub agreed: Offset,
     /// The first offset that is not trimmed.
     pub start: Offset,
     has_readers: bool,
@@ -37,13 +47,21 @@ impl LeftoverLog {
     pub async fn find<S: StateMachine>(
         disk: &dyn Disk,
         groups_dir: &Path,
+        former: &Recovered,
         group: GroupId,
     ) -> Result<Option<LeftoverLog>, SegmentsError> {
-        let (mut best, verdicts) = (None::<LeftoverLog>, verdicts_beside(disk, groups_dir).await);
+        let verdicts = verdicts_beside(disk, groups_dir).await;
+        let stored = former.groups.get(&group).filter(|stored| !verdicts.contains_key(&(group, stored.generation)));
+        let mut best =
+            stored.filter(|stored| !Segments::has_files(&stored.base)).and_then(LeftoverLog::of_journal::<S>);
         for dir in disk.list(groups_dir).await.unwrap_or_default() {
             let replica = dir.file_name().and_then(|name| replica_of_dir(name.to_str()?));
             if replica.is_some_and(|replica| replica.0 == group && !verdicts.contains_key(&replica)) {
-                let found = LeftoverLog::read::<S>(disk, &dir, group).await?;
+                let mut found = LeftoverLog::read::<S>(disk, &dir, group).await?;
+                let stored = stored.filter(|stored| dir.ends_with(dir_name(group, stored.generation)));
+                if let Some((log, stored)) = found.as_mut().zip(stored) {
+                    log.extend::<S>(stored);
+                }
                 best = best.into_iter().chain(found).max_by_key(|log| log.ends.index);
             }
         }
@@ -87,15 +105,48 @@ impl LeftoverLog {
                 return Ok(None); // the state is unknown from here on
             }
         }
+        let files = vec![(source.path, log.at().index)];
+        Ok(Some(LeftoverLog { files, ..LeftoverLog::between(source.base, &log) }))
+    }
+
+    fn between<S: StateMachine>(begins: Base, log: &Rebuilding<S>) -> LeftoverLog {
         let (ends, start, has_readers) = (log.base(), log.machine().log_start(), log.machine().has_readers());
-        Ok(Some(LeftoverLog { files: vec![(source.path, ends.index)], begins: source.base, ends, start, has_readers }))
+        let (chain, agreed) = (ends.chain, ends.tail);
+        LeftoverLog { files: Vec::new(), chain, rest: Vec::new(), begins, ends, agreed, start, has_readers }
+    }
+
+    /// The log of a replica that had written no segments.
+    fn of_journal<S: StateMachine>(stored: &RecoveredGroup) -> Option<LeftoverLog> {
+        let mut log = LeftoverLog::between(stored.base.clone(), &Rebuilding::<S>::begin(&stored.base).ok()?);
+        log.extend::<S>(stored);
+        Some(log).filter(|log| !log.rest.is_empty())
+    }
+
+    /// Adds the journal's later entries, if its log passes through the end of this one. Any of them may have been acknowledged.
+    fn extend<S: StateMachine>(&mut self, stored: &RecoveredGroup) -> Option<()> {
+        let mut log = Rebuilding::<S>::begin(&stored.base).ok()?;
+        let (known, rest) = stored.entries.split_at(stored.entries.partition_point(|it| it.index <= self.ends.index.0));
+        known.iter().try_for_each(|entry| log.commit(entry).map(drop)).ok()?;
+        if (log.at().index, log.at().chain) != (self.ends.index, self.ends.chain) {
+            return None;
+        }
+        let mut agreed = self.agreed;
+        for entry in rest {
+            log.commit(entry).ok()?;
+            if entry.index <= stored.hard_state.commit {
+                agreed = log.at().tail;
+            }
+        }
+        (self.rest, self.ends, self.agreed, self.start) =
+            (rest.to_vec(), log.base(), agreed, log.machine().log_start());
+        Some(())
     }
 
     /// As `node` reports it to a recovery.
     fn into_end(self, node: NodeId) -> LogEnd {
         let state = if self.has_readers { Default::default() } else { self.ends.state.clone() };
         let base = Base { state, conf_state: Default::default(), ..self.ends };
-        LogEnd { replica: ReplicaId::new(node, 0), agreed: base.tail, base }
+        LogEnd { replica: ReplicaId::new(node, 0), agreed: self.agreed, base }
     }
 }
 
@@ -107,14 +158,38 @@ impl LogEnd {
     }
 }
 
-/// Where the log of a group ends in the files below `groups_dir`, as `node` reports it to a recovery.
-pub(super) async fn end<S: StateMachine>(
-    disk: Arc<dyn Disk>,
-    groups_dir: PathBuf,
-    group: GroupId,
-    node: NodeId,
-) -> Result<Option<LogEnd>, SegmentsError> {
-    Ok(LeftoverLog::find::<S>(&*disk, &groups_dir, group).await?.map(|log| log.into_end(node)))
+/// What the journal holds that a node had before it was rebuilt; nothing if there is none, or it is damaged.
+pub async fn former_journal(disk: &dyn Disk, groups_dir: &Path) -> Recovered {
+    let names = disk.list(groups_dir.parent().unwrap_or(groups_dir)).await.unwrap_or_default();
+    let Some(dir) = former_dir(&names) else { return Recovered::default() };
+    Journal::look(disk, dir, &mut Vec::new()).await.unwrap_or_default()
+}
+
+/// Finds where logs end in a node's files. A recovery asks for many at once, and they share one copy of the former journal.
+#[derive(Default)]
+pub(super) struct Ends {
+    former: Option<WeakShared<BoxFuture<'static, Arc<Recovered>>>>,
+}
+
+impl Ends {
+    /// Where the log of a group ends in the files below `groups_dir`, as `node` reports it to a recovery.
+    pub fn of<S: StateMachine>(
+        &mut self,
+        disk: Arc<dyn Disk>,
+        groups_dir: PathBuf,
+        group: GroupId,
+        node: NodeId,
+    ) -> impl Future<Output = Result<Option<LogEnd>, SegmentsError>> + use<S> {
+        let former: Shared<_> = self.former.as_ref().and_then(WeakShared::upgrade).unwrap_or_else(|| {
+            let (disk, groups_dir) = (disk.clone(), groups_dir.clone());
+            async move { Arc::new(former_journal(&*disk, &groups_dir).await) }.boxed().shared()
+        });
+        self.former = former.downgrade();
+        async move {
+            let found = LeftoverLog::find::<S>(&*disk, &groups_dir, &*former.clone().await, group).await?;
+            Ok(found.map(|log| log.into_end(node)))
+        }
+    }
 }
 
 /// Answers a peer that asks for that. If the disk can't read, the peer gets no answer, and the recovery waits.

@@ -83,3 +83,27 @@ async fn a_trim_makes_room_on_a_full_disk() {
     log.trim(trim).await.expect("trims go on");
     wait_for("appends to be taken again", || cluster.balsa(&append).status.success().then_some(()));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root to mount a small disk; run: cargo test --test outside -- --ignored"]
+async fn keep_frees_a_backup_target_that_a_failed_run_has_filled() {
+    let cluster = Cluster::start("disk-backups", 1).await;
+    let target = cluster.scratch.0.join("small");
+    let _disk = SmallDisk::mount(&target, 7 << 20);
+    let back_up = || cluster.balsa(&["backup", &target.display().to_string(), "--keep", "1s"]);
+    let append = |topic: &str, count: usize| {
+        expect(&cluster.balsa(&["topic", "create", topic]), 0, &[]);
+        expect(&cluster.balsa_fed(&["append", topic], format!("{:01000}\n", 0).repeat(count).as_bytes()), 0, &[]);
+    };
+    append("first", 10);
+    expect(&back_up(), 0, &[]);
+    append("fits", 5_000);
+    append("too-much", 5_000);
+    assert!(!back_up().status.success());
+    for topic in ["fits", "too-much"] {
+        expect(&cluster.balsa(&["topic", "delete", topic, "--force"]), 0, &[]);
+    }
+    append("next", 5_000);
+    expect(&back_up(), 0, &[]);
+    expect(&cluster.balsa(&["backup", "verify", &target.display().to_string()]), 0, &[]);
+}

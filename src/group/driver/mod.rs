@@ -572,7 +572,23 @@ impl<S: StateMachine> Driver<S> {
         let (differing, doubts, agreed) = (self.host.differing(), self.host.doubts(), self.host.agreed());
         let (damaged, time) =
             (self.host.damaged(), self.health.time(self.clock.now(), || self.peers.status().len() + 1).0);
-        DriverStatus { lags, fed, full, free, disk, retired, lost, healing, differing, doubts, agreed, damaged, time }
+        let forks = self.host.forks();
+        DriverStatus {
+            lags,
+            fed,
+            full,
+            free,
+            disk,
+            retired,
+            lost,
+            healing,
+            differing,
+            doubts,
+            forks,
+            agreed,
+            damaged,
+            time,
+        }
     }
 
     fn check_hand_over(&mut self) {

@@ -28,6 +28,8 @@ pub struct DriverStatus {
     pub differing: Vec<Differing>,
     /// Groups whose replica here differs from that of this node, while nobody decides.
     pub doubts: Vec<(GroupId, NodeId)>,
+    /// Groups whose leader on this node lacks an entry that is committed here.
+    pub forks: Vec<(GroupId, NodeId)>,
     /// Milestones since the start at which a replica here had the state of a majority.
     pub agreed: u64,
     /// Replicas of this node that could not be opened.
@@ -63,6 +65,7 @@ impl DriverStatus {
                 healing,
                 differing,
                 doubts,
+                forks,
                 agreed,
                 damaged,
                 time,
@@ -73,6 +76,7 @@ impl DriverStatus {
             whole.healing.add(healing);
             whole.differing.extend(differing);
             whole.doubts.extend(doubts);
+            whole.forks.extend(forks);
             whole.agreed += agreed;
             whole.full.extend(full);
             whole.free.extend(free);

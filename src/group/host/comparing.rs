@@ -389,6 +389,12 @@ impl<S: StateMachine> Host<S> {
         groups.filter_map(|hosted| Some((hosted.group, hosted.contradicted_by(&self.node)?))).collect()
     }
 
+    /// The groups whose leader lacks an entry that is committed here, each with that node.
+    #[must_use]
+    pub fn forks(&self) -> Vec<(GroupId, NodeId)> {
+        self.hosted().filter_map(|hosted| Some((hosted.group, hosted.forked_from?))).collect()
+    }
+
     /// Milestones since the start at which a replica here had the digest of a majority.
     #[must_use]
     pub fn agreed(&self) -> u64 {

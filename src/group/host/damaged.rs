@@ -5,7 +5,6 @@
 
 use super::Host;
 use crate::common::ids::{GroupId, ReplicaId};
-use crate::group::leftover;
 use crate::group::machine::StateMachine;
 use crate::group::rebuild::LogEnd;
 use crate::storage::segments::SegmentsError;
@@ -30,9 +29,12 @@ impl<S: StateMachine> Host<S> {
         self.node.damaged.values().cloned().collect()
     }
 
-    /// Where the segments end that this node has of a group that it does not host.
-    pub fn leftover_end(&self, group: GroupId) -> impl Future<Output = Result<Option<LogEnd>, SegmentsError>> + use<S> {
+    /// Where the log ends in the files that this node has of a group that it does not host.
+    pub fn leftover_end(
+        &mut self,
+        group: GroupId,
+    ) -> impl Future<Output = Result<Option<LogEnd>, SegmentsError>> + use<S> {
         let (disk, dir, node) = (self.node.disk.clone(), self.node.options.groups_dir.clone(), self.node.options.node);
-        leftover::end::<S>(disk, dir, group, node)
+        self.node.leftover_ends.of::<S>(disk, dir, group, node)
     }
 }

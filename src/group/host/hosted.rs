@@ -5,6 +5,7 @@ use super::figures::Tally;
 use super::{Common, HostError, ReplicaFigures, Shell, Volume};
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::group::effects::{Answer, Effects, Fetch, Token};
+use crate::group::inbound::{brings_entries, StepRejection};
 use crate::group::jobs::{self, JobDone, Owner};
 use crate::group::machine::StateMachine;
 use crate::group::observe::Observed;
@@ -71,6 +72,8 @@ pub struct Hosted<S: StateMachine> {
     /// The tick since which a trim left room to give back.
     pub(super) reclaim_since: Option<u64>,
     pub(super) compared: Compared,
+    /// The leader whose log lacks an entry that is committed here.
+    pub(super) forked_from: Option<NodeId>,
 }
 
 impl<S: StateMachine> Hosted<S> {
@@ -80,6 +83,7 @@ impl<S: StateMachine> Hosted<S> {
             id,
             order: EffectOrder::default(),
             held: None,
+            forked_from: None,
             capturing: None,
             restoring: false,
             roll_wanted: false,
@@ -226,6 +230,25 @@ impl<S: StateMachine> Hosted<S> {
         }
         self.note_applied(node, shell);
         self.move_base_if_worth_it(node, shell);
+    }
+
+    /// Gives the replica a message of a peer, and logs what no sound peer would send.
+    pub(super) fn step(&mut self, from: NodeId, message: Message, node: &Common) {
+        let is_of_other_leader = brings_entries(&message) && self.forked_from != Some(from);
+        match self.replica.step(message) {
+            Ok(()) if is_of_other_leader => self.forked_from = None,
+            Err(rejection @ StepRejection::Forked { .. }) => {
+                if self.forked_from.replace(from).is_none() {
+                    warn!(node.log, "the log has forked"; "peer" => %from, "group" => %self.group, "reason" => %rejection,
+                        "advice" => "see docs/troubleshooting.md#an-older-copy-of-a-directory");
+                }
+            }
+            Err(rejection) if !rejection.is_ordinary() => {
+                warn!(node.log, "message refused"; "peer" => %from, "group" => %self.group, "reason" => %rejection,
+                    "advice" => "compare the versions of the two nodes in `balsa status`; if it goes on, please report it");
+            }
+            _ => {}
+        }
     }
 
     pub(super) fn carry_out(&mut self, effects: Effects, node: &mut Common, shell: &mut impl Shell<Machine = S>) {

@@ -177,6 +177,7 @@ struct Common {
     /// after a restart may still name them.
     tombstones: BTreeMap<GroupId, u32>,
     damaged: BTreeMap<GroupId, DamagedReplica>,
+    leftover_ends: super::leftover::Ends,
     untold: Untold,
     roles: Roles,
     cap: JournalCap,
@@ -254,6 +255,7 @@ impl<S: StateMachine> Host<S> {
             commits: GroupCommits::default(),
             tombstones,
             damaged: BTreeMap::new(),
+            leftover_ends: Default::default(),
             untold: Untold::default(),
             roles: Roles::default(),
             cap,
@@ -554,12 +556,7 @@ impl<S: StateMachine> Host<S> {
         }
         let Some(message) = hosted.restores_first(from, message, shell) else { return };
         shell.observe(group, Observed::Received { from, message: &message });
-        if let Err(rejection) = hosted.replica.step(message) {
-            if !rejection.is_ordinary() {
-                warn!(node.log, "message refused"; "peer" => %from, "group" => %group, "reason" => %rejection,
-                    "advice" => "compare the versions of the two nodes in `balsa status`; if it goes on, please report it");
-            }
-        }
+        hosted.step(from, message, node);
         if hosted.has_work() {
             node.dirty.push(group);
         }

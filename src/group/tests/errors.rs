@@ -89,6 +89,7 @@ fn only_what_a_late_message_of_a_sound_peer_causes_is_ordinary() {
         TooLarge { bytes: 2, limit: 1 },
         SecondLeader { from: id(2), term: 3, leader: id(3) },
         BeyondLog { index: 2, last: 1 },
+        Forked { index: 2 },
         Snapshot { index: 2, reason: String::new() },
     ];
     assert!(!unsound.iter().any(StepRejection::is_ordinary));

@@ -49,6 +49,15 @@ fn nobody_of_this_term_speaks_of_entries_as_agreed_that_this_log_lacks() {
 }
 
 #[test]
+fn a_leader_that_lacks_a_committed_entry_is_refused_unless_it_is_deposed() {
+    let follower = Lone::follower();
+    let of_another_history = |term| Message { from: id(3).0, term, log_term: TERM - 1, ..append(Vec::new(), BASE) };
+    assert_refused(&follower, of_another_history(TERM + 1), "entry 5 is not the one");
+    assert_eq!(refusal(&follower, of_another_history(TERM - 1)), "");
+    assert_eq!(refusal(&follower, Message { index: BASE + 1, ..of_another_history(TERM + 1) }), "", "not committed");
+}
+
+#[test]
 fn fields_that_no_peer_sets_are_refused() {
     let (lone, sound) = (Lone::follower(), heartbeat(BASE));
     assert_refused(&lone, Message { from: 0, ..sound.clone() }, "reached replica 1.1");

@@ -51,6 +51,8 @@ pub(in crate::node) struct Leftovers {
     /// The last generation of each group's replicas that was removed. A catalog that has not caught up after a start may
     /// still want that one here: it is not hosted, and gets nothing.
     removed: BTreeMap<GroupId, u32>,
+    /// The journal of the life before is intact, and may have entries of any group.
+    has_former_journal: bool,
 }
 
 struct Left {
@@ -71,7 +73,15 @@ impl Leftovers {
         log: &Logger,
     ) -> Leftovers {
         let removed = recovered.removed.clone();
-        let mut left = Leftovers { disk, groups_dir, options, kept: BTreeMap::new(), going: Vec::new(), removed };
+        let mut left = Leftovers {
+            disk,
+            groups_dir,
+            options,
+            kept: BTreeMap::new(),
+            going: Vec::new(),
+            removed,
+            has_former_journal: false,
+        };
         for path in left.disk.list(&left.groups_dir).await.unwrap_or_default() {
             let replica = path.file_name().and_then(|name| name.to_str()).and_then(replica_of_dir);
             if let Some((group, _)) = replica.filter(|(group, _)| !recovered.groups.contains_key(group)) {
@@ -85,11 +95,13 @@ impl Leftovers {
 
     /// The directory was rolled back, and may have gone on by itself: no new replica continues with what is here now.
     pub fn distrust(&mut self) {
+        self.has_former_journal = true;
         self.kept.values_mut().for_each(|left| left.is_suspect = true);
     }
 
+    /// Whether a recovery may find something of a group here.
     pub fn has(&self, group: GroupId) -> bool {
-        self.kept.contains_key(&group) || self.going.iter().any(|(going, _)| *going == group)
+        self.has_former_journal || self.kept.contains_key(&group) || self.going.iter().any(|(going, _)| *going == group)
     }
 
     /// What a replica leaves that goes from here.

@@ -11,7 +11,7 @@ use crate::common::results::CommandResult;
 use crate::common::telemetry::chain;
 use crate::group::driver::{open_segments, Frames};
 use crate::group::host::dir_name;
-use crate::group::leftover::LeftoverLog;
+use crate::group::leftover::{former_journal, LeftoverLog};
 use crate::group::machine::StateMachine;
 use crate::node::recovery::copy::{HandedOver, Handover, Layout, LogCopy};
 use crate::node::recovery::{Copier, StoredLog};
@@ -176,7 +176,8 @@ impl Founder {
         if self.router.driver().replica(source).is_some() {
             return Ok(None);
         }
-        let left = LeftoverLog::find::<Machine>(&*self.copier.disk, &self.groups_dir, source).await?;
+        let (disk, dir) = (&*self.copier.disk, &self.groups_dir);
+        let left = LeftoverLog::find::<Machine>(disk, dir, &former_journal(disk, dir).await, source).await?;
         Ok(Some(left.ok_or("the files of the old replica are gone")?))
     }
 

@@ -74,7 +74,9 @@ pub struct StoredLog {
 impl StoredLog {
     /// The log in files that a replica of `group` left.
     pub(in crate::node) fn of_leftover(group: GroupId, left: LeftoverLog) -> StoredLog {
-        StoredLog { group, files: left.files, chain: left.ends.chain, term: left.ends.term, ..StoredLog::default() }
+        let LeftoverLog { files, chain, rest, begins, ends, agreed, .. } = left;
+        let base = files.is_empty().then_some(begins);
+        StoredLog { group, files, base, chain, until: None, rest, agreed: Some(agreed), term: ends.term }
     }
 }
 

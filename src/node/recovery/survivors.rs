@@ -13,7 +13,7 @@ use crate::common::level::Level;
 use crate::common::telemetry::listed;
 use crate::group::evidence::condemned_in;
 use crate::group::host::{dir_name, replica_of_dir};
-use crate::group::leftover::LeftoverLog;
+use crate::group::leftover::{former_journal, LeftoverLog};
 use crate::group::machine::StateMachine;
 use crate::group::rebuild::Rebuilding;
 use crate::node::identity::{self, LOCK};
@@ -24,7 +24,7 @@ use crate::state::loss::Ending;
 use crate::state::Machine;
 use crate::storage::disk::{Disk, LockGuard};
 use crate::storage::journal::base::Base;
-use crate::storage::journal::{newest_dir, Journal, RecoveredGroup};
+use crate::storage::journal::{newest_dir, Journal, Recovered, RecoveredGroup};
 use crate::storage::segments::inspect::segments_in;
 use crate::storage::segments::{SegmentSource, Segments};
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,8 +43,23 @@ pub struct Survivors {
     _locks: Vec<Box<dyn LockGuard>>,
 }
 
-/// For each group, the folders `groups` that have a directory of it, though their node has no replica.
-type Unused = BTreeMap<GroupId, BTreeSet<PathBuf>>;
+/// What a node has of groups of which it has no replica.
+struct Unused {
+    groups: BTreeSet<GroupId>,
+    groups_dir: PathBuf,
+    former_journal: Recovered,
+}
+
+impl Unused {
+    async fn of(disk: &dyn Disk, dir: &Path, recovered: &Recovered) -> Unused {
+        let groups_dir = dir.join("groups");
+        let (paths, former_journal) = (disk.list(&groups_dir).await, former_journal(disk, &groups_dir).await);
+        let group_of = |path: PathBuf| Some(replica_of_dir(path.file_name()?.to_str()?)?.0);
+        let groups = paths.into_iter().flatten().filter_map(group_of).chain(former_journal.groups.keys().copied());
+        let groups = groups.filter(|group| !recovered.groups.contains_key(group)).collect();
+        Unused { groups, groups_dir, former_journal }
+    }
+}
 
 /// The best replica of a group so far.
 struct Best {
@@ -86,7 +101,7 @@ impl Survivors {
     pub async fn read(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<Survivors, RecoveryError> {
         let (mut nodes, mut locks, mut cluster) = (BTreeMap::new(), Vec::new(), None);
         let mut best: BTreeMap<GroupId, Best> = BTreeMap::new();
-        let (mut condemned, mut unused, mut rolled_back) = (Vec::new(), Unused::new(), BTreeSet::new());
+        let (mut condemned, mut unused, mut rolled_back) = (Vec::new(), Vec::new(), BTreeSet::new());
         let mut committed = Vec::new();
         for dir in dirs {
             let (node, its_cluster, journal) = look_at(disk, dir, &mut locks).await?;
@@ -107,13 +122,7 @@ impl Survivors {
             if rollback::reason(disk, &journal).await?.is_some() {
                 rolled_back.insert(node);
             }
-            let groups_dir = dir.join("groups");
-            for path in disk.list(&groups_dir).await.unwrap_or_default() {
-                let replica = path.file_name().and_then(|name| replica_of_dir(name.to_str()?));
-                if let Some((group, _)) = replica.filter(|(group, _)| !recovered.groups.contains_key(group)) {
-                    unused.entry(group).or_default().insert(groups_dir.clone());
-                }
-            }
+            unused.push(Unused::of(disk, dir, &recovered).await);
             let mut verdicts = condemned_in(disk, dir).await;
             for (group, stored) in recovered.groups {
                 match verdicts.remove(&(group, stored.generation)) {
@@ -252,7 +261,7 @@ impl Remnant {
     async fn take_in(
         &mut self,
         disk: &dyn Disk,
-        (mut best, unused): (BTreeMap<GroupId, Best>, &Unused),
+        (mut best, unused): (BTreeMap<GroupId, Best>, &[Unused]),
         dirs: &BTreeMap<NodeId, PathBuf>,
     ) -> Result<Vec<Ending>, RecoveryError> {
         let mut endings = Endings::new();
@@ -284,9 +293,9 @@ impl Remnant {
             self.states.insert(partition.group, log.ends);
             return ending;
         }
-        let (tail, lacking) = (log.ends.tail, log.start.min(log.begins.tail)..log.begins.tail);
+        let (tail, agreed, lacking) = (log.ends.tail, log.agreed, log.start.min(log.begins.tail)..log.begins.tail);
         self.logs.insert(partition.group, StoredLog::of_leftover(group, log));
-        Ending { tail, agreed: tail, lacking, ..ending }
+        Ending { tail, agreed, lacking, ..ending }
     }
 
     async fn take_replica(
@@ -317,12 +326,13 @@ impl Remnant {
 async fn best_leftover(
     disk: &dyn Disk,
     groups: [Option<GroupId>; 2],
-    unused: &Unused,
+    unused: &[Unused],
 ) -> Result<Option<(GroupId, LeftoverLog)>, RecoveryError> {
     let mut found = Vec::new();
     for group in groups.into_iter().flatten() {
-        for groups_dir in unused.get(&group).into_iter().flatten() {
-            found.extend(LeftoverLog::find::<Machine>(disk, groups_dir, group).await?.map(|log| (group, log)));
+        for Unused { groups_dir, former_journal, .. } in unused.iter().filter(|it| it.groups.contains(&group)) {
+            let log = LeftoverLog::find::<Machine>(disk, groups_dir, former_journal, group).await?;
+            found.extend(log.map(|log| (group, log)));
         }
     }
     Ok(found.into_iter().max_by_key(|(_, log)| (log.ends.term, log.ends.index)))

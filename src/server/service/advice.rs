@@ -16,6 +16,7 @@ pub(super) const NO_ROOM: &str = " and no other node has room ";
 /// Only the node knows it that has the problem.
 pub(super) const HAS_LOST: &str = " has lost ";
 pub(super) const CANNOT_OPEN: &str = " can't open its replica of ";
+pub(super) const HAS_FORKED: &str = " has forked: ";
 /// Only its peers know it.
 pub(super) const HOLDS_LESS: &str = " holds less than it has acknowledged: ";
 /// Only the node knows it. The replica is condemned, in a dispute, or gone: then it is a note.
@@ -58,12 +59,16 @@ impl Advice {
 }
 
 /// Damage and losses come first: each quotes its reason, which may hold any phrase.
-const KINDS: [(&str, Advice); 17] = [
+const KINDS: [(&str, Advice); 18] = [
     (CANNOT_OPEN, MILD),
     (HOLDS_LESS, GRAVE.for_all()),
     (
         HAS_LOST,
         GRAVE.saying("No other node can mend them now. Start the nodes that are down; `balsa verify` compares the replicas."),
+    ),
+    (
+        HAS_FORKED,
+        GRAVE.saying("Keep the directories of all nodes, and see docs/troubleshooting.md#an-older-copy-of-a-directory."),
     ),
     (HAS_FENCED, MILD.saying("It is made anew. Stop no other node until then, and have that machine's memory tested.")),
     (
@@ -95,7 +100,7 @@ const KINDS: [(&str, Advice); 17] = [
     (NO_MAJORITY, GRAVE),
     (NOT_FOUNDED, GRAVE.for_all().saying("Start the other founding nodes.")),
     (NO_ROOM, MILD.saying("Make room on another node, or add one.")),
-    (IS_FED, Advice { needs_lag: true, ..MILD }.saying("It catches up by itself. Stop no other node until it has. If it makes no progress, run `balsa verify`.")),
+    (IS_FED, Advice { needs_lag: true, ..MILD }.saying("It catches up by itself. Stop no other node until it has.")),
 ];
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The cluster as one node sees it: nodes, partitions, leaders, tails, and what is wrong.
 
 use super::advice::{
-    ARE_SHORT, CANNOT_OPEN, HAS_FENCED, HAS_LOST, HAVE_NO_LEADER, HOLDS_LESS, IS_FED, IS_FULL, IS_IN_DOUBT,
+    ARE_SHORT, CANNOT_OPEN, HAS_FENCED, HAS_FORKED, HAS_LOST, HAVE_NO_LEADER, HOLDS_LESS, IS_FED, IS_FULL, IS_IN_DOUBT,
     IS_OUT_OF_REACH, KEEPS_EVIDENCE, NOT_FOUNDED, NO_CATALOG, NO_MAJORITY, SERVES_NOBODY, WAITS_FOR, YET_TO_GET,
 };
 use super::Service;
@@ -69,7 +69,7 @@ impl Service {
         let (catalog, asks) = (&*catalog, scope != Scope::Here);
         let up: BTreeMap<NodeId, bool> =
             self.router.peers().status().into_iter().map(|peer| (peer.node, peer.connected)).collect();
-        let DriverStatus { lags, fed, full, lost, differing, doubts, damaged, .. } =
+        let DriverStatus { lags, fed, full, lost, differing, doubts, forks, damaged, .. } =
             self.router.driver().status().await.unwrap_or_default();
         let mut partitions = match nodes_only {
             true => Vec::new(),
@@ -83,6 +83,10 @@ impl Service {
         told.extend(differing.iter().filter(|_| !nodes_only).map(|one| self.difference(catalog, one)));
         told.extend(damaged.iter().filter(|_| !nodes_only).take(NAMED_MAX).map(|one| self.damage(catalog, one)));
         told.extend(rolled_back(catalog, &self.router.peers().rolled_back()));
+        told.extend(forks.iter().filter(|_| !nodes_only).take(NAMED_MAX).map(|(group, leader)| {
+            let (of, node) = (name_of(catalog, *group), self.node());
+            format!("{of}{HAS_FORKED}node {node} has committed entries that its leader, node {leader}, lacks")
+        }));
         // Both nodes use the same words, so it is told once.
         told.extend(doubts.iter().filter(|_| !nodes_only).map(|(group, other)| {
             let (of, one, other) = (name_of(catalog, *group), self.node().min(*other), self.node().max(*other));
@@ -104,9 +108,19 @@ impl Service {
         let asked = reachable.map(|node| timeout(OTHERS_TIMEOUT, ask(self.hop(node))));
         for other in join_all(asked).await.into_iter().flatten().flatten() {
             let only_it_knows = |problem: &&String| {
-                [HAS_LOST, CANNOT_OPEN, HOLDS_LESS, IS_FED, HAS_FENCED, SERVES_NOBODY, IS_IN_DOUBT, KEEPS_EVIDENCE]
-                    .iter()
-                    .any(|what| problem.contains(what))
+                [
+                    HAS_LOST,
+                    CANNOT_OPEN,
+                    HAS_FORKED,
+                    HOLDS_LESS,
+                    IS_FED,
+                    HAS_FENCED,
+                    SERVES_NOBODY,
+                    IS_IN_DOUBT,
+                    KEEPS_EVIDENCE,
+                ]
+                .iter()
+                .any(|what| problem.contains(what))
                     || **problem == NO_ROOM_FOR_CONSUMERS
             };
             for problem in other.problems.iter().filter(only_it_knows) {

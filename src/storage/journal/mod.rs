@@ -75,12 +75,23 @@ pub fn dir_of(data_dir: &Path, life: u32) -> PathBuf {
 /// The journal's directory of the last life, among the names in a data directory.
 #[must_use]
 pub fn newest_dir(names: &[PathBuf]) -> Option<&PathBuf> {
+    dirs_among(names).pop()
+}
+
+/// That of the life before it.
+#[must_use]
+pub fn former_dir(names: &[PathBuf]) -> Option<&PathBuf> {
+    dirs_among(names).into_iter().nth_back(1)
+}
+
+/// Oldest first.
+fn dirs_among(names: &[PathBuf]) -> Vec<&PathBuf> {
     let life = |path: &PathBuf| {
         let name = path.file_name()?.to_str()?;
         let life = if name == DIR { 1 } else { name.strip_prefix(DIR)?.strip_prefix('-')?.parse().ok()? };
         Some(life).filter(|life| *path == dir_of(path.parent().unwrap_or(path), *life))
     };
-    names.iter().filter_map(|path| Some((life(path)?, path))).max().map(|(_, path)| path)
+    BTreeMap::from_iter(names.iter().filter_map(|path| Some((life(path)?, path)))).into_values().collect()
 }
 
 /// One group's part of a group commit. Its effects take place in this order: base, entries, hard state; or the removal,

@@ -97,6 +97,75 @@ async fn a_node_on_an_older_copy_of_its_directory_is_rebuilt_and_a_majority_of_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_replica_of_a_partition_is_recovered_from_the_journal_of_an_older_copy() {
+    recover_only_replica("directories-only-journal", 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_only_replica_of_a_partition_is_recovered_from_the_segments_and_the_journal_of_an_older_copy() {
+    recover_only_replica("directories-only-segments", 100).await;
+}
+
+async fn recover_only_replica(name: &str, long_records: u64) {
+    let mut cluster = Cluster::start(name, 3).await;
+    let (snapshot, count) = (cluster.scratch.0.join("snapshot"), long_records + 10);
+    done(&cluster, "topic create t --replication 1");
+    done(&cluster, "partition move t --to 3");
+    cluster.wait_until_up().await;
+    if long_records > 0 {
+        append_long(&cluster, "t");
+    }
+    append(&cluster, "t", long_records..count);
+    cluster.nodes[2].kill(); // so that the last records are in the journal alone
+    copy_dir(&cluster.nodes[2].dir, &snapshot);
+    cluster.nodes[2].start();
+    cluster.wait_until_up().await;
+    done(&cluster, "topic create later");
+    (0..20).for_each(|number| append(&cluster, "later", number..number + 1));
+    replicas_agree(&cluster, "later", 3);
+    cluster.nodes[2].kill();
+    copy_dir(&snapshot, &cluster.nodes[2].dir);
+    cluster.nodes[2].start();
+    wait_for_problem(&cluster, 0, "holds less than it has acknowledged");
+    declare_lost(&cluster, 3);
+
+    let plan = || printed(&run(&cluster, "partition recover t/0"));
+    wait_for("the old journal to count", || plan().contains(&format!("ends at offset {count}")).then_some(()));
+    done(&cluster, "partition recover t/0 --force");
+    assert_eq!(numbers(&cluster, "t"), Vec::from_iter(0..count));
+    cluster.nobody_panicked();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn status_names_a_partition_that_an_older_copy_and_a_lagging_node_have_forked() {
+    let mut cluster = Cluster::start("directories-fork", 3).await;
+    let snapshot = cluster.scratch.0.join("snapshot");
+    done(&cluster, "topic create t");
+    append(&cluster, "t", 0..10);
+    replicas_agree(&cluster, "t", 3);
+    cluster.nodes[..2].iter_mut().for_each(|node| node.kill());
+    copy_dir(&cluster.nodes[0].dir, &snapshot);
+    cluster.nodes[0].start();
+    // With each entry node 3 stores that the one before it is committed.
+    (10..15).for_each(|number| append(&cluster, "t", number..number + 1));
+    cluster.nodes[2].kill();
+    cluster.nodes[0].kill();
+    copy_dir(&snapshot, &cluster.nodes[0].dir);
+
+    // Both histories may have the same next term, and several elections tell them apart.
+    for number in 0..4 {
+        cluster.nodes[..2].iter_mut().for_each(|node| node.start());
+        append(&cluster, "t", 100 + number..101 + number);
+        cluster.nodes[..2].iter_mut().for_each(|node| node.kill());
+    }
+    cluster.nodes[..2].iter_mut().for_each(|node| node.start());
+    append(&cluster, "t", 104..105);
+    cluster.nodes[2].start();
+    assert!(wait_for_problem(&cluster, 1, "t/0 has forked").contains("node 3 has committed entries"));
+    cluster.nobody_panicked();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_recovery_continues_with_the_files_that_a_move_has_left_also_after_the_lost_node_was_told_to_leave() {
     let mut cluster = Cluster::start("directories-leftover", 4).await;
     done(&cluster, "topic create t --replication 1");
