@@ -9,6 +9,9 @@ replicas: 3
 # The number of the first pod's node: 1001 in a cluster that was restored.
 firstNode: 1
 
+# `false` lets an upgrade restart nothing: you delete the pods yourself, one at a time.
+restartPods: true
+
 tls:
   # A secret with tls.crt, tls.key and ca.crt: one node's certificate for all pods.
   secret: ""
@@ -40,5 +43,7 @@ metrics:
   # A PodMonitor for the Prometheus operator, with the labels by which that selects it.
   podMonitor: false
   labels: {}
+  # For the PodMonitor: a secret with `username` and `password` of a user who may describe the cluster.
+  userSecret: ""
 
 clusterDomain: cluster.local

@@ -11,6 +11,11 @@ spec:
     matchLabels: {{- include "balsa.labels" . | nindent 6 }}
   podMetricsEndpoints:
     - port: client
+      {{- with .Values.metrics.userSecret }}
+      basicAuth:
+        username: {name: {{ quote . }}, key: username}
+        password: {name: {{ quote . }}, key: password}
+      {{- end }}
       {{- with .Values.tls.secret }}
       scheme: https
       tlsConfig:

@@ -1,9 +1,13 @@
 {{- $scheme := ternary "HTTP" "HTTPS" (empty .Values.tls.secret) }}
+{{- $pods := list .Chart.Version (omit .Values "replicas" "storage" "restartPods") | toJson | sha256sum }}
+{{- include "balsa.checkRestart" (dict "root" . "checksum" $pods) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ .Release.Name }}
   labels: {{- include "balsa.labels" . | nindent 4 }}
+  annotations:
+    checksum/pods: {{ quote $pods }}
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ .Release.Name }}-nodes
@@ -11,6 +15,13 @@ spec:
   podManagementPolicy: Parallel
   # Time for a node to catch up before the next one is restarted.
   minReadySeconds: 15
+  updateStrategy:
+    {{- if eq (toString .Values.restartPods) "false" }}
+    type: OnDelete
+    rollingUpdate: null
+    {{- else }}
+    type: RollingUpdate
+    {{- end }}
   selector:
     matchLabels: {{- include "balsa.labels" . | nindent 6 }}
   template:
@@ -83,6 +94,10 @@ spec:
           readinessProbe:
             httpGet: {path: /readyz, port: client, scheme: {{ $scheme }}}
             periodSeconds: 2
+            {{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
+            # These versions ignore minReadySeconds for parallel pods, so the probe takes that time.
+            successThreshold: 9
+            {{- end }}
             timeoutSeconds: 2
           # The last line of the log says why a node ended.
           terminationMessagePolicy: FallbackToLogsOnError
