@@ -5,7 +5,7 @@
 //! answered before it was called. Beside the model, a machine restored from the last snapshot takes every command too.
 
 use super::Condition;
-use crate::machine::snapshot::{difference, short, sorted};
+use crate::machine::snapshot::{difference, null_hint, short, sorted};
 use balsa::machine::{At, BoxError, ErrorKind, StateMachine};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -231,7 +231,10 @@ impl<M: StateMachine> Judge<M> {
         let mut restored = match restored {
             None => return Ok(()),
             Some(Ok(restored)) => restored,
-            Some(Err(cause)) => return differs(Some(format!("it can't be read: {cause}"))),
+            Some(Err(cause)) => {
+                let what = format!("a snapshot can't be read back: {cause}{}", null_hint(&cause.to_string()));
+                return Err(Finding { broken: Broken::Stopped(ErrorKind::Snapshot), what });
+            }
         };
         let who = ["in the machine that never stopped", "in the restored one"];
         differs(expected.difference(&step.take_in(&mut restored), who))?;

@@ -216,7 +216,7 @@ fn report<M: StateMachine>((seed, first_story_lines): (u64, usize), mut run: run
             ),
             None => format!(
                 "a restored snapshot does not go on like a machine that never stopped: {what}. Look for a field that \
-                 the snapshot leaves out"
+                 the snapshot leaves out, or an Option of a NaN or an infinity, which JSON turns into None"
             ),
         };
     }

@@ -4,9 +4,10 @@
 
 use super::checkpoints::Checkpoints;
 use super::error::{ErrorKind, MachineError};
+use super::foreign::Foreign;
 use super::record::{session_of, Call, Entry, Note};
 use super::sessions::{Answer, Sessions};
-use super::snapshot::{canonical, sorted, Head, Snapshot};
+use super::snapshot::{canonical, null_hint, short, sorted, Head, Snapshot};
 use super::{At, StateMachine};
 use crate::common::ids::{Offset, TimestampMs};
 use serde::{Deserialize, Serialize};
@@ -20,6 +21,10 @@ pub(super) struct Applier<M> {
     pub version: u32,
     /// The first offset that is not applied.
     pub next: Offset,
+    /// Neither of these is in a snapshot. They decide only whether this copy stops.
+    pub foreign: Foreign,
+    /// The newest version of a program that has opened a session.
+    newest_program: u32,
 }
 
 /// What is kept beside the user's state.
@@ -66,7 +71,31 @@ impl<M: StateMachine> Applier<M> {
                 return Ok(Answer::Disputed);
             }
             checkpoints.changed();
-            guarded(at.offset, || apply(&mut self.state, at, json))?
+            let sent_in = call.and_then(|call| call.version);
+            if sent_in > Some(at.version) {
+                return Ok(Answer::NotUnderstood);
+            }
+            match (guarded(at.offset, || read::<M>(json, at.version))?, call) {
+                (Ok(command), _) => {
+                    if call.is_none() {
+                        self.foreign.applied(at.offset.0);
+                    }
+                    guarded(at.offset, || apply(&mut self.state, at, command))?
+                }
+                (Err(cause), None) => {
+                    self.foreign.skipped(at.offset.0, cause);
+                    Ok(Answer::NotUnderstood)
+                }
+                (Err(cause), Some(_)) => {
+                    let reports = checkpoints.newest().into_iter().flat_map(|newest| &newest.reports);
+                    let newest_program =
+                        reports.map(|report| report.knows).fold(self.newest_program.max(M::VERSION), u32::max);
+                    match sent_in.is_none() && (newest_program > at.version || may_be_refused_by_all(json)) {
+                        true => Ok(Answer::NotUnderstood),
+                        false => Err(unreadable(at.offset.0, &cause)),
+                    }
+                }
+            }
         };
         match call {
             Some(call) => sessions.answer(at.offset.0, call, first_time),
@@ -77,7 +106,15 @@ impl<M: StateMachine> Applier<M> {
     fn note(&mut self, at: At, note: Note) -> Result<Step, MachineError> {
         let checkpoints = &mut self.books.checkpoints;
         match note {
-            Note::Open { salt, .. } => self.books.sessions.open(session_of(at.offset.0, salt), at.offset.0),
+            Note::Open { salt, version } => {
+                self.newest_program = self.newest_program.max(version);
+                self.books.sessions.open(session_of(at.offset.0, salt), at.offset.0);
+            }
+            Note::Applied(ranges) => {
+                if let Some((offset, cause)) = self.foreign.noted(&ranges) {
+                    return Err(unreadable(*offset, cause));
+                }
+            }
             Note::Version(to) if to > self.version && checkpoints.disputed().is_none() => {
                 knows::<M>(to, at.offset)?;
                 for version in self.version + 1..=to {
@@ -118,7 +155,8 @@ impl<M: StateMachine> Applier<M> {
         let (offset, version) = (Offset(snapshot.head.offset), snapshot.head.version);
         knows::<M>(version, offset)?;
         let unreadable = |cause: String| {
-            MachineError::new(ErrorKind::Snapshot, format!("the snapshot at offset {offset} can't be read: {cause}"))
+            let message = format!("the snapshot at offset {offset} can't be read: {cause}{}", null_hint(&cause));
+            MachineError::new(ErrorKind::Snapshot, message)
         };
         let (books, state) = snapshot.parts();
         Ok(Applier {
@@ -126,13 +164,35 @@ impl<M: StateMachine> Applier<M> {
             state: guarded(offset, || M::restore(state, version))?.map_err(|cause| unreadable(cause.to_string()))?,
             version,
             next: offset.next(),
+            foreign: Foreign::default(),
+            newest_program: 0,
         })
     }
 }
 
-fn apply<M: StateMachine>(state: &mut M, at: &At, json: &[u8]) -> Result<Answer, MachineError> {
-    let command = serde_json::from_slice(json).ok().filter(|command| M::version_of(command) <= at.version);
-    let Some(command) = command else { return Ok(Answer::NotUnderstood) };
+/// A command, or why this program can't apply it in a version.
+fn read<M: StateMachine>(json: &[u8], version: u32) -> Result<M::Command, String> {
+    let command = serde_json::from_slice(json).map_err(|cause| short(&cause.to_string()))?;
+    match M::version_of(&command) {
+        later if later > version => Err(format!("version_of gives {later}, and version {version} holds there")),
+        _ => Ok(command),
+    }
+}
+
+/// Libraries before 0.4.0 sent commands that no program reads back, such as one with a NaN, which JSON writes as null.
+fn may_be_refused_by_all(json: &[u8]) -> bool {
+    json.windows(4).any(|word| word == b"null") || serde_json::from_slice::<serde::de::IgnoredAny>(json).is_err()
+}
+
+fn unreadable(offset: u64, cause: &str) -> MachineError {
+    let message = format!(
+        "another program accepted the command at offset {offset}, and this one can't read it: {cause}. Keep old names \
+         readable, as with #[serde(alias = \"...\")]"
+    );
+    MachineError::new(ErrorKind::Version, message)
+}
+
+fn apply<M: StateMachine>(state: &mut M, at: &At, command: M::Command) -> Result<Answer, MachineError> {
     let reply = sorted(&state.apply(at, command)).map_err(|cause| {
         let message = format!("the reply to the command at offset {} can't be written as JSON: {cause}", at.offset);
         MachineError::new(ErrorKind::Snapshot, message)

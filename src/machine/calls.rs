@@ -6,6 +6,7 @@ use super::error::{ErrorKind, MachineError};
 use super::handle::{lock, Shared};
 use super::record::{session_of, Call, CallId, Note, Unsent};
 use super::sessions::{Answer, Sessions};
+use super::snapshot::null_hint;
 use super::StateMachine;
 use crate::client::Outcome;
 use bytes::Bytes;
@@ -66,6 +67,12 @@ impl<M: StateMachine> Shared<M> {
             let message = format!("the command is {} bytes of JSON; its topic allows {bytes_max}", json.len());
             return Err(MachineError::new(ErrorKind::TooLarge, message));
         }
+        // In the log it would stop every copy.
+        let version = serde_json::from_slice(&json).map(|command| M::version_of(&command)).map_err(|cause| {
+            let message =
+                format!("the command can't be read back from its JSON: {cause}{}", null_hint(&cause.to_string()));
+            MachineError::new(ErrorKind::NotUnderstood, message)
+        })?;
         // A caller who chooses the id may have sent it before.
         let in_doubt = AtomicBool::new(chosen.is_some());
         let called = self.in_time(async {
@@ -77,7 +84,7 @@ impl<M: StateMachine> Shared<M> {
                     None => self.own_session().await?,
                 };
                 let jumps = self.progress.borrow().jumps;
-                let answer = self.attempt(&json, session, chosen, &in_doubt).await?;
+                let answer = self.attempt((&json, version), session, chosen, &in_doubt).await?;
                 let saw_all = chosen.is_none() && self.progress.borrow().jumps == jumps;
                 let is_settled = saw_all || !matches!(answer, Answer::NoSession | Answer::TooOld);
                 in_doubt.store(!is_settled, Relaxed);
@@ -97,13 +104,13 @@ impl<M: StateMachine> Shared<M> {
     /// One number of a session, through all its retries.
     async fn attempt(
         &self,
-        json: &Bytes,
+        (json, version): (&Bytes, u32),
         session: u64,
         chosen: Option<CallId>,
         in_doubt: &AtomicBool,
     ) -> Result<Answer, MachineError> {
         let (sender, mut answer) = oneshot::channel();
-        let (call, _place) = self.take_place(session, chosen, sender);
+        let (call, _place) = self.take_place(session, chosen, version, sender);
         let appended = async {
             loop {
                 let was_in_doubt = in_doubt.swap(true, Relaxed);
@@ -128,7 +135,13 @@ impl<M: StateMachine> Shared<M> {
         Ok(answer.expect("a place is left only by its answer or by its caller"))
     }
 
-    fn take_place(&self, session: u64, chosen: Option<CallId>, sender: oneshot::Sender<Answer>) -> (Call, Place<'_>) {
+    fn take_place(
+        &self,
+        session: u64,
+        chosen: Option<CallId>,
+        version: u32,
+        sender: oneshot::Sender<Answer>,
+    ) -> (Call, Place<'_>) {
         let mut waiting = lock(&self.waiting);
         waiting.tickets += 1;
         let key = (chosen.unwrap_or(CallId { session, number: waiting.tickets }), waiting.tickets);
@@ -137,7 +150,7 @@ impl<M: StateMachine> Shared<M> {
             Some(id) => id.number.saturating_sub(NUMBERED_WINDOW - 1),
             None => waiting.calls.range((CallId { session, number: 0 }, 0)..).next().map_or(0, |(key, _)| key.0.number),
         };
-        (Call { id: key.0, done_below }, Place { waiting: &self.waiting, key })
+        (Call { id: key.0, done_below, version: Some(version) }, Place { waiting: &self.waiting, key })
     }
 
     async fn own_session(&self) -> Result<u64, MachineError> {

@@ -32,7 +32,7 @@ pub enum ErrorKind {
     Differs,
     /// The machine's own code panicked. The copy has stopped.
     Panicked,
-    /// The log holds a version that this program does not know. The copy has stopped.
+    /// The log holds a version, or an accepted command, that this program does not know. The copy has stopped.
     Version,
     /// A snapshot can't be made, kept, found or read. The copy has stopped.
     Snapshot,

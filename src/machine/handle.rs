@@ -10,6 +10,7 @@ use super::writer::{self, Writer};
 use super::StateMachine;
 use crate::common::ids::Offset;
 use crate::common::watch;
+use futures::FutureExt;
 use serde::Deserialize;
 use std::future::Future;
 use std::path::PathBuf;
@@ -239,9 +240,7 @@ impl<M: StateMachine> Machine<M> {
     /// If the machine is disputed, or the copy has stopped.
     pub async fn query_stale<T>(&self, look: impl FnOnce(&M) -> T) -> Result<Aged<T>, MachineError> {
         let applier = self.shared.applier.lock().await;
-        if let Some(error) = self.shared.stopped.borrow().clone() {
-            return Err(error);
-        }
+        self.shared.check_runs()?;
         if applier.books.checkpoints.disputed().is_some() {
             return Err(self.shared.disputed());
         }
@@ -290,7 +289,7 @@ impl<M: StateMachine> Machine<M> {
     }
 
     /// Waits until the copy stops for good, and says why: it differs from two others, its code panicked, its program is
-    /// too old, or its log is gone. A cluster that can't be reached stops no copy.
+    /// too old or can't read a command, or its log is gone. A cluster that can't be reached stops no copy.
     pub async fn stopped(&self) -> MachineError {
         self.shared.stopped().await
     }
@@ -310,6 +309,16 @@ impl<M: StateMachine> Shared<M> {
     /// The first cause counts.
     pub fn stop(&self, cause: MachineError) {
         self.stopped.send_modify(|stopped| _ = stopped.get_or_insert(cause));
+    }
+
+    pub fn check_runs(&self) -> Result<(), MachineError> {
+        self.stopped.borrow().clone().map_or(Ok(()), Err)
+    }
+
+    /// Waits until the state is no longer the one before this offset.
+    pub async fn changed_since(&self, offset: Offset) -> Result<(), MachineError> {
+        let changed = self.until(|progress| progress.next.is_some_and(|next| next != offset));
+        self.unless_stopped(changed.map(Ok)).await
     }
 
     async fn stopped(&self) -> MachineError {

@@ -14,6 +14,7 @@ mod cluster;
 mod error;
 mod folder;
 mod follow;
+mod foreign;
 mod handle;
 mod http;
 mod record;
@@ -25,6 +26,7 @@ pub(crate) mod surroundings;
 #[cfg(test)]
 mod tests;
 mod upkeep;
+mod waiting;
 mod writer;
 
 #[cfg(feature = "server")]
@@ -41,7 +43,7 @@ use serde::Serialize;
 ///
 /// It begins as [`Default`] makes it. Commands, replies and snapshots are JSON.
 pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static {
-    /// What callers ask for.
+    /// What callers ask for. The log keeps its JSON, so later programs must still read it: a copy that can't stops there.
     type Command: Serialize + DeserializeOwned;
     /// What they are told.
     type Reply: Serialize + DeserializeOwned;

@@ -5,9 +5,12 @@
 use crate::batch::Record;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// The header of a command in a session: `SESSION:NUMBER:DONE_BELOW`.
 const CALL: &str = "balsa.call";
+/// A second header of such a command: the version that brought it. Libraries before 0.4.0 write none.
+const VERSION: &str = "balsa.version";
 /// The header of a note.
 const NOTE: &str = "balsa.note";
 
@@ -24,6 +27,8 @@ pub(super) struct Call {
     pub id: CallId,
     /// The caller asks for no lower number again.
     pub done_below: u64,
+    /// What `version_of` said in the program that sent it.
+    pub version: Option<u32>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -39,6 +44,8 @@ pub(super) enum Note {
     Digest { checkpoint: u64, report: Report },
     /// The snapshot of a checkpoint lies in the topic of snapshots, at `from` or later.
     Shared { checkpoint: u64, digest: String, from: u64 },
+    /// A copy has applied all commands of foreign producers in these ranges of offsets. It changes no state.
+    Applied(Vec<Range<u64>>),
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -68,17 +75,19 @@ pub(super) enum Entry {
 #[derive(Clone, Debug)]
 pub(super) struct Unsent {
     pub header: (&'static str, String),
+    pub second_header: Option<(&'static str, String)>,
     pub value: Bytes,
 }
 
 impl Unsent {
-    pub fn command(Call { id, done_below }: Call, json: Bytes) -> Unsent {
-        Unsent { header: (CALL, format!("{}:{}:{done_below}", id.session, id.number)), value: json }
+    pub fn command(Call { id, done_below, version }: Call, json: Bytes) -> Unsent {
+        let second_header = version.map(|version| (VERSION, version.to_string()));
+        Unsent { header: (CALL, format!("{}:{}:{done_below}", id.session, id.number)), second_header, value: json }
     }
 
     pub fn note(note: &Note) -> Unsent {
         let value = serde_json::to_vec(note).expect("a note is numbers and text");
-        Unsent { header: (NOTE, String::new()), value: value.into() }
+        Unsent { header: (NOTE, String::new()), second_header: None, value: value.into() }
     }
 }
 
@@ -98,7 +107,8 @@ impl From<&Record> for Entry {
     fn from(record: &Record) -> Entry {
         let json = record.value.clone().unwrap_or_default();
         if let Some(text) = header(record, CALL) {
-            return parse_call(&text).map_or(Entry::Junk, |call| Entry::Command { call: Some(call), json });
+            let version = header(record, VERSION).and_then(|text| text.parse().ok());
+            return parse_call(&text, version).map_or(Entry::Junk, |call| Entry::Command { call: Some(call), json });
         }
         match header(record, NOTE) {
             Some(_) => serde_json::from_slice(&json).map_or(Entry::Junk, Entry::Note),
@@ -107,8 +117,8 @@ impl From<&Record> for Entry {
     }
 }
 
-fn parse_call(text: &str) -> Option<Call> {
+fn parse_call(text: &str, version: Option<u32>) -> Option<Call> {
     let mut numbers = text.splitn(3, ':').map(|number| number.parse().ok());
     let id = CallId { session: numbers.next()??, number: numbers.next()?? };
-    Some(Call { id, done_below: numbers.next()?? })
+    Some(Call { id, done_below: numbers.next()??, version })
 }

@@ -25,7 +25,7 @@ pub(super) async fn put(world: &dyn Surroundings, snapshot: &Snapshot) -> Result
     for (number, piece) in pieces.enumerate() {
         let header = (PIECE, format!("{}:{number}:{count}", snapshot.digest));
         let mut batch = BatchBuilder::new();
-        push(&mut batch, &Unsent { header, value: snapshot.bytes.slice_ref(piece) }, world)?;
+        push(&mut batch, &Unsent { header, second_header: None, value: snapshot.bytes.slice_ref(piece) }, world)?;
         world.append(Topic::Snapshots, batch.build()).await?;
     }
     Ok(from)

@@ -118,6 +118,14 @@ fn first_difference<'a>(
     (step + &path, one, other)
 }
 
+/// What to add to the reason why JSON can't be read back.
+pub(crate) fn null_hint(cause: &str) -> &'static str {
+    match cause.contains("null") {
+        true => ". JSON writes a NaN or an infinity as null: look for a float that can become one",
+        false => "",
+    }
+}
+
 /// The beginning of a long text.
 pub(crate) fn short(text: &str) -> String {
     match text.char_indices().nth(SHOWN_CHARS) {

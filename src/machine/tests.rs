@@ -6,6 +6,7 @@ mod copies;
 mod faults;
 mod formats;
 mod http;
+mod programs;
 mod stage;
 
 use super::applier::{Applier, Step};
@@ -62,7 +63,7 @@ impl<M: StateMachine> Applier<M> {
 
     /// The sum that is replied, or the refusal.
     fn add(&mut self, (session, number, done_below): (u64, u64, u64), json: &'static str) -> Result<u64, Answer> {
-        let call = Some(Call { id: CallId { session, number }, done_below });
+        let call = Some(Call { id: CallId { session, number }, done_below, version: None });
         match self.take(Entry::Command { call, json: json.into() }).unwrap() {
             Step::Answered(_, Answer::Reply { reply, .. }) => Ok(reply.as_u64().unwrap()),
             Step::Answered(_, refusal) => Err(refusal),
@@ -114,7 +115,9 @@ fn what_is_forgotten_is_refused_and_never_applied_again() {
 #[test]
 fn two_programs_are_equal_until_the_later_version_begins() {
     let (mut old, mut new) = (Applier::<Sum<1, 1>>::default(), Story::default());
-    let session = old.open().max(new.open());
+    assert_eq!(old.open(), new.open());
+    let of_new_program = || Note::Open { version: 2, salt: 3 };
+    let session = session_of(old.noted(of_new_program()).max(new.noted(of_new_program())), 3);
     for (number, json, answer) in
         [(1, "3", Ok(3)), (2, "500", Err(Answer::NotUnderstood)), (3, "{", Err(Answer::NotUnderstood))]
     {

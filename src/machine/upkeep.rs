@@ -57,13 +57,16 @@ impl<M: StateMachine> Shared<M> {
     /// A step that fails holds up none of the others.
     async fn look(&self, done: &mut Done) -> Result<(), MachineError> {
         self.reach_end().await?;
-        let (checkpoints, newest, passed_at) = {
+        let (checkpoints, newest, passed_at, applied) = {
             let applier = self.applier.lock().await;
             done.began_at.get_or_insert(applier.next.0);
             let own = lock(&self.own);
-            (applier.books.checkpoints.clone(), own.newest.clone(), own.passed_at)
+            (applier.books.checkpoints.clone(), own.newest.clone(), own.passed_at, applier.foreign.unnoted())
         };
         let mut result = self.trim(&checkpoints, done).await;
+        if !applied.is_empty() {
+            result = result.and(self.note(&Note::Applied(applied)).await.map(drop));
+        }
         if let Some((snapshot, checkpoint)) =
             newest.as_ref().and_then(|own| Some((own, checkpoints.at(own.head.offset)?)))
         {

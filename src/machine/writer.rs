@@ -43,7 +43,8 @@ impl Writer {
 
 /// Adds a record, unless it would take a batch that has some beyond its size.
 pub(super) fn push(batch: &mut BatchBuilder, record: &Unsent, world: &dyn Surroundings) -> Result<bool, ClientError> {
-    let headers = [(record.header.0, Some(record.header.1.as_bytes()))];
+    let headers = [&record.header].into_iter().chain(&record.second_header);
+    let headers = Vec::from_iter(headers.map(|(name, text)| (*name, Some(text.as_bytes()))));
     let (timestamp, bytes_max) = (world.time_of_day(), world.setting().batch_bytes);
     let record = RecordRef { key: None, value: Some(&record.value), headers: &headers, timestamp };
     if !batch.is_empty() && (batch.bytes_with(&record) > bytes_max || batch.len() == BATCH_RECORDS_MAX) {

@@ -151,3 +151,18 @@ fn apply_panics_or_a_client_is_disappointed() {
     });
     found(&lonely, "panics: somebody else was here", 2);
 }
+
+#[test]
+fn an_average_of_nothing_is_a_nan() {
+    #[derive(Default, Serialize, Deserialize)]
+    struct Average(f64);
+    impl StateMachine for Average {
+        type Command = u64;
+        type Reply = ();
+        fn apply(&mut self, _: &At, count: u64) {
+            self.0 = 0.0 / count as f64;
+        }
+    }
+    let failure = found(&simulation::of::<Average>().clients(5, numbers), "NaN", 40);
+    assert!(!failure.what.contains("leaves out"), "{failure}");
+}

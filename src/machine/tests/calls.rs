@@ -147,7 +147,7 @@ async fn every_copy_repeats_the_answers_to_the_last_64_numbers_of_a_session() {
 #[tokio::test]
 async fn a_copy_whose_session_is_forgotten_opens_another() {
     let ((stage, copy), mut batch) = (begun().await, BatchBuilder::new());
-    let Unsent { header: (key, text), value } = Unsent::note(&Note::Open { version: 1, salt: 0 });
+    let Unsent { header: (key, text), value, .. } = Unsent::note(&Note::Open { version: 1, salt: 0 });
     (0..SESSIONS_MAX).for_each(|_| push(&mut batch, Some((key, &text)), &value));
     stage.produce(batch);
     assert_eq!(stage.at_once(copy.call(5)).await.unwrap(), 6);
@@ -281,7 +281,7 @@ async fn a_large_record_travels_alone_and_smaller_ones_fill_a_batch_to_the_last_
     let stage = Stage::default();
     let copy = stage.copy::<Plain>("a", MachineOptions::default());
     let push = |batch: &mut BatchBuilder, bytes| {
-        let record = Unsent { header: ("h", String::new()), value: vec![0; bytes].into() };
+        let record = Unsent { header: ("h", String::new()), second_header: None, value: vec![0; bytes].into() };
         crate::machine::writer::push(batch, &record, &*copy.shared.world).unwrap()
     };
     assert!(push(&mut BatchBuilder::new(), 2 * BATCH_BYTES));

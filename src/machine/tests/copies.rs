@@ -288,7 +288,7 @@ async fn a_copy_that_has_jumped_over_its_call_does_not_take_a_forgotten_session_
     let slow = stage.copy::<Plain>("slow", MachineOptions::default());
     stage.at_once(slow.call(1)).await.unwrap();
     stage.change(|world| world.deaf.insert("slow".into()));
-    let produce = |Unsent { header: (key, text), value }: Unsent, times| {
+    let produce = |Unsent { header: (key, text), value, .. }: Unsent, times| {
         let (mut batch, headers) = (BatchBuilder::new(), [(key, Some(text.as_bytes()))]);
         let record = RecordRef { value: Some(&value), headers: &headers, ..RecordRef::default() };
         (0..times).for_each(|_| batch.push(record).unwrap());

@@ -12,13 +12,16 @@ use serde::{Deserialize, Serialize};
 
 #[test]
 fn records_have_their_golden_text() {
-    let text = |Unsent { header: (key, text), value }| format!("{key}={text} {}", String::from_utf8_lossy(&value));
-    let call = Call { id: CallId { session: 7, number: 5 }, done_below: 3 };
+    let text = |Unsent { header: (key, text), value, .. }| format!("{key}={text} {}", String::from_utf8_lossy(&value));
+    let call = Call { id: CallId { session: 7, number: 5 }, done_below: 3, version: None };
     assert_eq!(text(Unsent::command(call, "1".into())), "balsa.call=7:5:3 1");
+    let versioned = Unsent::command(Call { version: Some(2), ..call }, "1".into());
+    assert_eq!(versioned.second_header, Some(("balsa.version", "2".into())));
     let report = Report { copy: "a".into(), life: 2, digest: "d".into(), stored: true, knows: 3 };
     for (note, golden) in [
         (Note::Open { version: 2, salt: 3 }, r#"{"open":{"version":2,"salt":3}}"#),
         (Note::Version(2), r#"{"version":2}"#),
+        (Note::Applied(vec![3..5, 7..8]), r#"{"applied":[{"start":3,"end":5},{"start":7,"end":8}]}"#),
         (Note::Checkpoint { after: Some(5) }, r#"{"checkpoint":{"after":5}}"#),
         (
             Note::Digest { checkpoint: 5, report },

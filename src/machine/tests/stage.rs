@@ -54,6 +54,8 @@ pub struct Stage(Arc<watch::Sender<World>>);
 pub struct World {
     now: Duration,
     lives: u32,
+    /// By how much the copies' time of day is ahead of the log's. Without it, it stands still.
+    pub clock_ahead_ms: Option<u64>,
     /// Six, unless this says otherwise.
     command_bytes_max: Option<usize>,
     /// By [`Topic`].
@@ -296,7 +298,8 @@ impl Surroundings for Seat {
     }
 
     fn time_of_day(&self) -> TimestampMs {
-        TimestampMs(3)
+        let world = self.stage.world();
+        TimestampMs(world.clock_ahead_ms.map_or(3, |ahead| world.now.as_millis() as u64 + ahead))
     }
 
     fn sleep(&self, time: Duration) -> BoxFuture<'_, ()> {
