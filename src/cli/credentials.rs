@@ -11,6 +11,7 @@ use serde::Deserialize;
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 /// The variable that names the file where no option does.
 pub(super) const ENV: &str = "BALSA_CREDENTIALS";
@@ -26,7 +27,7 @@ pub(super) struct CredentialsArgs {
     /// Come as this user [env: BALSA_USER]
     #[arg(long, global = true, value_name = "NAME")]
     user: Option<String>,
-    /// Read that user's password from this file, or with - from standard input [env: BALSA_PASSWORD has it itself]
+    /// Read that user's password from this file, or with - from the first line of standard input [env: BALSA_PASSWORD has it itself]
     #[arg(long, global = true, value_name = "FILE")]
     user_password_file: Option<PathBuf>,
     /// Come with the token in this file [env: BALSA_TOKEN has it itself]
@@ -75,7 +76,7 @@ impl CredentialsArgs {
 
     /// Adds the user, if there is one, to a client's TLS.
     pub(super) fn add_to(&self, tls: Option<Tls>, file: &Credentials) -> Result<Option<Tls>, Failure> {
-        let token = self.token_file.as_ref().map(|file| read_secret(file, "token")).transpose()?;
+        let token = self.token_file.as_ref().map(|file| read_login(file, "token")).transpose()?;
         let sources = [
             (self.user.clone(), token),
             (variable("BALSA_USER"), variable("BALSA_TOKEN")),
@@ -93,7 +94,7 @@ impl CredentialsArgs {
 
     fn password_of(&self, user: &str, file: &Credentials) -> Result<String, Failure> {
         if let Some(file) = &self.user_password_file {
-            return read_secret(file, &format!("password of {user}"));
+            return read_login(file, &format!("password of {user}"));
         }
         let of_file = || file.password.clone().filter(|_| file.user.as_deref() == Some(user));
         variable("BALSA_PASSWORD").or_else(of_file).ok_or_else(|| {
@@ -104,10 +105,46 @@ impl CredentialsArgs {
     }
 }
 
-/// The one line of a file, or of standard input for `-`. A terminal is asked for `what`, and does not show it.
+/// The caller's own password or token. It takes the first line of standard input, once, and leaves the rest to the command.
+fn read_login(file: &Path, what: &str) -> Result<String, Failure> {
+    // A command may connect twice, and a pipe can be read once.
+    static SECRET: OnceLock<String> = OnceLock::new();
+    if let Some(secret) = SECRET.get() {
+        return Ok(secret.clone());
+    }
+    let secret = match file == Path::new("-") {
+        true => secret_in(file, what, || text_in(file, FirstLine::default()))?,
+        false => read_secret(file, what)?,
+    };
+    Ok(SECRET.get_or_init(|| secret).clone())
+}
+
+/// Standard input through its first line that is not empty. It reads byte by byte: a buffer would take what follows.
+#[derive(Default)]
+struct FirstLine {
+    has_begun: bool,
+    has_ended: bool,
+}
+
+impl Read for FirstLine {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        let Some(byte) = into.get_mut(..1).filter(|_| !self.has_ended) else { return Ok(0) };
+        let count = rustix::io::read(io::stdin(), &mut *byte)?;
+        self.has_ended = self.has_begun && byte[0] == b'\n';
+        self.has_begun |= !b"\r\n".contains(&byte[0]);
+        Ok(count)
+    }
+}
+
+/// The one line of a file, or of standard input for `-`.
 pub(super) fn read_secret(file: &Path, what: &str) -> Result<String, Failure> {
+    secret_in(file, what, || read_text(file))
+}
+
+/// A terminal is asked for `what`, and does not show it. Anything else is `read`.
+fn secret_in(file: &Path, what: &str, read: impl FnOnce() -> Result<String, Failure>) -> Result<String, Failure> {
     let text = match tcgetattr(io::stdin()).ok().filter(|_| file == Path::new("-")) {
-        None => read_text(file)?,
+        None => read()?,
         Some(modes) => {
             let (mut quiet, mut line) = (modes.clone(), String::new());
             quiet.local_modes = (quiet.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
@@ -128,13 +165,20 @@ pub(super) fn read_secret(file: &Path, what: &str) -> Result<String, Failure> {
     Err(Failure::usage(format!("the {what} in {} {fault}", file.display())))
 }
 
-/// Without a byte order mark, and with the line ends of Unix.
 fn read_text(file: &Path) -> Result<String, Failure> {
-    let unreadable = |why: &dyn std::fmt::Display| Failure::usage(format!("cannot read {}: {why}", file.display()));
-    let source: Box<dyn Read> = match file == Path::new("-") {
-        true => Box::new(io::stdin()),
-        false => Box::new(File::open(file).map_err(|error| unreadable(&error))?),
-    };
+    match file == Path::new("-") {
+        true => text_in(file, io::stdin()),
+        false => text_in(file, File::open(file).map_err(|error| unreadable(file, &error))?),
+    }
+}
+
+fn unreadable(file: &Path, why: &dyn std::fmt::Display) -> Failure {
+    Failure::usage(format!("cannot read {}: {why}", file.display()))
+}
+
+/// Without a byte order mark, and with the line ends of Unix.
+fn text_in(file: &Path, source: impl Read) -> Result<String, Failure> {
+    let unreadable = |why: &dyn std::fmt::Display| unreadable(file, why);
     let mut bytes = Vec::new();
     if source.take(FILE_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| unreadable(&error))? as u64 == FILE_BYTES_MAX
     {

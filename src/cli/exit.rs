@@ -46,16 +46,20 @@ Exit codes:
   8  `status --check`: the cluster answered, and something is wrong with it
   9  not permitted: no user, a wrong password, or a missing right";
 
+const NO_SERVER: &str = "start a cluster with `balsa up`, or name its servers with --servers or BALSA_SERVERS";
+
 /// Why a command ends without having done everything.
 #[derive(Debug)]
 pub(super) struct Failure {
     code: u8,
     message: String,
+    /// The cluster did not serve the command, and a server may know why.
+    is_outage: bool,
 }
 
 impl Failure {
     fn new(code: u8, message: impl Into<String>) -> Failure {
-        Failure { code, message: message.into() }
+        Failure { code, message: message.into(), is_outage: false }
     }
 
     pub(super) fn failed(message: impl Into<String>) -> Failure {
@@ -102,7 +106,7 @@ impl Failure {
 
     /// Says first what it is about.
     pub(super) fn about(self, what: &str) -> Failure {
-        Failure { code: self.code, message: format!("{what}: {}", self.message) }
+        Failure { message: format!("{what}: {}", self.message), ..self }
     }
 
     pub(super) fn advised_if_corruption(self, advice: &str) -> Failure {
@@ -114,7 +118,7 @@ impl Failure {
 
     /// The same failure, with what to do on a line of its own.
     pub(super) fn advised(self, advice: &str) -> Failure {
-        Failure { code: self.code, message: format!("{}\n  {advice}", self.message) }
+        Failure { message: format!("{}\n  {advice}", self.message), ..self }
     }
 
     /// The same failure, as something that may have been done all the same.
@@ -125,6 +129,16 @@ impl Failure {
     /// The same failure, once it was told in another way.
     pub(super) fn without_words(self) -> Failure {
         Failure::new(self.code, "")
+    }
+
+    /// If no server was reached: the same failure, for when one answers after all.
+    pub(super) fn with_server_found(&self) -> Option<Failure> {
+        let what = self.message.strip_suffix(NO_SERVER)?;
+        Some(Failure::new(self.code, format!("{what}a server does answer if it gets more time: raise --timeout")))
+    }
+
+    pub(super) fn is_outage(&self) -> bool {
+        self.is_outage
     }
 
     pub(super) fn message(&self) -> &str {
@@ -148,7 +162,9 @@ impl From<ClientError> for Failure {
 
 impl From<&ClientError> for Failure {
     fn from(error: &ClientError) -> Failure {
-        let failure = Failure::new(code_of(error), error.to_string());
+        let is_outage = matches!(error, ClientError::TimedOut { .. } | ClientError::Broken { .. })
+            || matches!(error.reason(), Some(Reason::NoLeader | Reason::NoQuorum | Reason::TimedOut));
+        let failure = Failure { is_outage, ..Failure::new(code_of(error), error.to_string()) };
         match advice(error) {
             Some(advice) => failure.advised(advice),
             None => failure,
@@ -211,9 +227,7 @@ fn code_of_reason(reason: Reason) -> u8 {
 /// What to do next, where that is known better here than the message says.
 fn advice(error: &ClientError) -> Option<&'static str> {
     match error {
-        ClientError::Unreachable { .. } => {
-            Some("start a cluster with `balsa up`, or name its servers with --servers or BALSA_SERVERS")
-        }
+        ClientError::Unreachable { tried } => tried.iter().all(|(_, why)| !why.contains("certificate")).then_some(NO_SERVER),
         _ if error.is_unauthenticated() => {
             Some("say who you are with --credentials FILE, --user NAME or a certificate")
         }
@@ -235,13 +249,13 @@ fn advice(error: &ClientError) -> Option<&'static str> {
             Some("somebody else opened the session since; only the latest holder appends")
         }
         ClientError::Refused { reason: Reason::Corruption, .. } => Some(
-            "other nodes hold the same records: name one of them with --servers, or read behind the damage with --from",
+            "other nodes hold the same records: name one of them with --servers, or skip the damage with `balsa read --from`",
         ),
         ClientError::RecordTooLarge { .. } => {
             Some("`balsa topic alter NAME --batch-bytes-max N` raises a topic's own bound")
         }
         _ if error.outcome() == Outcome::MayHaveHappened => {
-            Some("it may have been done; `--session NAME` makes an append safe to run again")
+            Some("it may have been done: check that before you run it again")
         }
         _ => None,
     }
@@ -322,7 +336,7 @@ mod tests {
                 ClientError::RecordTooLarge { topic: topic(), bytes: 2, max: 1 },
                 "`balsa topic alter NAME --batch-bytes-max N`",
             ),
-            (refused(Reason::TimedOut, Outcome::MayHaveHappened), "it may have been done; `--session NAME`"),
+            (refused(Reason::TimedOut, Outcome::MayHaveHappened), "it may have been done: check"),
         ] {
             assert!(Failure::from(&error).message.starts_with(&format!("{error}\n  {expected}")), "{error:?}");
         }

@@ -27,6 +27,7 @@ mod moves;
 mod new_cluster;
 mod newest;
 mod node;
+mod outage;
 mod output;
 mod partition;
 mod place;
@@ -225,36 +226,40 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     }
 }
 
-async fn run(cli: Cli) -> Result<(), Failure> {
-    let common = cli.common;
-    match cli.command {
-        CliCommand::Up(args) => up::run(&common, args).await,
-        CliCommand::Start(args) => start::run(&common, args).await,
-        CliCommand::Status(args) => status::run(&common, args).await,
-        CliCommand::Node(args) => node::run(&common, args).await,
-        CliCommand::Topic(args) => topic::run(&common, args).await,
-        CliCommand::Partition(args) => partition::run(&common, args).await,
-        CliCommand::Append(args) => append::run(&common, args).await,
-        CliCommand::Read(args) => read::run(&common, args).await,
-        CliCommand::Consumers(args) => consumers::run(&common, args).await,
-        CliCommand::View(args) => view::run(&common, args).await,
-        CliCommand::Machine(args) => machine::run(&common, args).await,
-        CliCommand::Kv(args) => kv::run(&common, args).await,
-        CliCommand::Lock(args) => lock::lock(&common, args).await,
-        CliCommand::Elect(args) => lock::elect(&common, args).await,
-        CliCommand::Leaders(args) => leaders::run(&common, args).await,
-        CliCommand::Verify(args) => verify::run(&common, args).await,
-        CliCommand::Backup(args) => backup::run(&common, args).await,
-        CliCommand::Restore(args) => restore::run(&common, args).await,
-        CliCommand::Recover(args) => recover::run(&common, args).await,
-        CliCommand::Inspect(args) => inspect::run(&common, args).await,
-        CliCommand::Bench(args) => bench::run(&common, args).await,
-        CliCommand::Certificate(args) => certificate::run(&common, args).await,
-        CliCommand::User(args) => access::user::run(&common, args).await,
-        CliCommand::Role(args) => access::role::run(&common, args).await,
-        CliCommand::Grant(args) => access::grant::grant(&common, args).await,
-        CliCommand::Revoke(args) => access::grant::revoke(&common, args).await,
-        CliCommand::Rights(args) => access::rights::run(&common, args).await,
+async fn run(Cli { common, command }: Cli) -> Result<(), Failure> {
+    let Err(failure) = run_command(&common, command).await else { return Ok(()) };
+    Err(outage::explained(&common, failure).await)
+}
+
+async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure> {
+    match command {
+        CliCommand::Up(args) => up::run(common, args).await,
+        CliCommand::Start(args) => start::run(common, args).await,
+        CliCommand::Status(args) => status::run(common, args).await,
+        CliCommand::Node(args) => node::run(common, args).await,
+        CliCommand::Topic(args) => topic::run(common, args).await,
+        CliCommand::Partition(args) => partition::run(common, args).await,
+        CliCommand::Append(args) => append::run(common, args).await,
+        CliCommand::Read(args) => read::run(common, args).await,
+        CliCommand::Consumers(args) => consumers::run(common, args).await,
+        CliCommand::View(args) => view::run(common, args).await,
+        CliCommand::Machine(args) => machine::run(common, args).await,
+        CliCommand::Kv(args) => kv::run(common, args).await,
+        CliCommand::Lock(args) => lock::lock(common, args).await,
+        CliCommand::Elect(args) => lock::elect(common, args).await,
+        CliCommand::Leaders(args) => leaders::run(common, args).await,
+        CliCommand::Verify(args) => verify::run(common, args).await,
+        CliCommand::Backup(args) => backup::run(common, args).await,
+        CliCommand::Restore(args) => restore::run(common, args).await,
+        CliCommand::Recover(args) => recover::run(common, args).await,
+        CliCommand::Inspect(args) => inspect::run(common, args).await,
+        CliCommand::Bench(args) => bench::run(common, args).await,
+        CliCommand::Certificate(args) => certificate::run(common, args).await,
+        CliCommand::User(args) => access::user::run(common, args).await,
+        CliCommand::Role(args) => access::role::run(common, args).await,
+        CliCommand::Grant(args) => access::grant::grant(common, args).await,
+        CliCommand::Revoke(args) => access::grant::revoke(common, args).await,
+        CliCommand::Rights(args) => access::rights::run(common, args).await,
         CliCommand::Completions(args) => completions::run(&args),
     }
 }

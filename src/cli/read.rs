@@ -17,8 +17,9 @@ use futures::{FutureExt, StreamExt};
 #[command(after_help = "\
 Without --partition all partitions are read, merged as they come; each keeps its
 order. With -o json, a line per record:
-  {\"topic\",\"partition\",\"offset\",\"timestamp\",\"key\",\"value\"}
-where timestamp is the log's time in milliseconds. If key or value is not UTF-8,
+  {\"topic\",\"partition\",\"offset\",\"timestamp\",\"create_time\",\"key\",\"value\"}
+where timestamp is the log's time and create_time the producer's, both in
+milliseconds. If key or value is not UTF-8,
 both are base64, and \"encoding\":\"base64\" says so. Headers, if there are any, are
 in \"headers\":[{\"key\",\"value\"}]. `balsa append --json` takes such lines.
 

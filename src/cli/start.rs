@@ -14,6 +14,7 @@ use crate::node::{NodeError, Sizes, World};
 use crate::server::tls::{TlsMode, TlsOptions};
 use crate::storage::disk::file_system::{caution, Caution};
 use clap::Args;
+use rustix::fs::Mode;
 use slog::{crit, warn, Logger};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -90,6 +91,7 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
         warn!(logger, "the data lies on {}: {}", file_system, consequence; "dir" => %config.data_dir.display(),
             "advice" => "choose a data_dir on a local disk; see docs/running.md#what-a-node-needs");
     }
+    keep_private(&config.data_dir, &logger);
     thaw_without_parent();
     lift_file_size(&config)?;
     raise_open_files(&logger);
@@ -125,6 +127,18 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
         }
     });
     ended.map_err(|failure| logged(failure, format))
+}
+
+/// The data directory holds all records and the secret that signs tokens. From here on only the owner can read new files.
+fn keep_private(data_dir: &Path, log: &Logger) {
+    rustix::process::umask(Mode::RWXG | Mode::RWXO);
+    if std::fs::read_dir(data_dir).is_ok_and(|mut files| files.next().is_none()) {
+        let _ = rustix::fs::chmod(data_dir, Mode::RWXU); // another user may own it
+    }
+    if rustix::fs::stat(data_dir).is_ok_and(|found| Mode::from_raw_mode(found.st_mode).intersects(Mode::RWXO)) {
+        warn!(log, "every local account can enter the data directory"; "dir" => %data_dir.display(),
+            "advice" => format!("run chmod 700 {}", data_dir.display()));
+    }
 }
 
 /// Replaces this process with a new one of the same command, so that nothing of the node keeps running. Returns if that fails.

@@ -179,7 +179,7 @@ pub enum ClientError {
 impl ClientError {
     /// A server that was asked did not answer.
     pub(super) fn silent(address: &str, after: Duration) -> ClientError {
-        let last = format!("{address} was silent: it hangs, or no Balsa answers there");
+        let last = format!("{address} did not answer in time");
         ClientError::TimedOut { after_ms: after.as_millis() as u64, outcome: Outcome::MayHaveHappened, last }
     }
 

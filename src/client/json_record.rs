@@ -22,6 +22,9 @@ pub struct JsonRecord<'a> {
     pub offset: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<u64>,
+    /// The time that its producer gave it; `timestamp` is the log's.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub create_time: Option<u64>,
     pub key: Option<Cow<'a, str>>,
     /// Must be there, even as null: a value that was forgotten would delete its key.
     #[serde(deserialize_with = "given")]
@@ -70,6 +73,7 @@ impl<'a> JsonRecord<'a> {
             partition: Some(partition),
             offset: Some(record.offset.0),
             timestamp: Some(timestamp.0),
+            create_time: Some(record.timestamp.0),
             key,
             value,
             encoding,
@@ -87,6 +91,7 @@ impl<'a> JsonRecord<'a> {
             partition: entry.map(|entry| entry.partition),
             offset: entry.map(|entry| entry.offset.0),
             timestamp: entry.map(|entry| entry.timestamp.0),
+            create_time: None,
             key,
             value,
             encoding,

@@ -303,6 +303,18 @@ impl Client {
         self.ask_status(StatusRequest { local_only, ..Default::default() }).await
     }
 
+    /// What one node sees without asking others; only the nodes, if the caller wants or may see no more.
+    #[cfg(all(feature = "server", not(madsim)))]
+    pub(crate) async fn own_view(&self, nodes_only: bool) -> Result<ClusterStatus, ClientError> {
+        if !nodes_only {
+            match self.status(true).await {
+                Err(error) if error.is_denied() => {}
+                status => return status,
+            }
+        }
+        Ok(self.ask_status(StatusRequest { local_only: true, nodes_only: true, ..Default::default() }).await?.0)
+    }
+
     /// The nodes, and what they have used; of partitions nothing, not even how many each leads.
     ///
     /// # Errors

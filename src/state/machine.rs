@@ -63,7 +63,7 @@ impl MachineView {
     #[must_use]
     pub fn partition(&self) -> Option<PartitionView> {
         match self {
-            MachineView::Partition(view) => Some(*view),
+            MachineView::Partition(view) => Some(view.clone()),
             _ => None,
         }
     }

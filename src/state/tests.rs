@@ -263,7 +263,7 @@ fn a_reply_takes_each_number_of_a_result_for_what_it_is() {
 fn each_bound_is_known_by_its_own_number() {
     let of_partition = (0..99).filter_map(|code| Some((code, partition::Bound::from_code(code)? as u64)));
     let of_catalog = (0..99).filter_map(|code| Some((code, catalog::Bound::from_code(code)? as u64)));
-    assert!(of_partition.chain(of_catalog).eq((1..=5).chain(33..=39).map(|code| (code, code))));
+    assert!(of_partition.chain(of_catalog).eq((1..=6).chain(33..=39).map(|code| (code, code))));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! What real nodes answer when something is missing: a majority, a node, time, or a file.
 
+use crate::cli::running::Running;
 use crate::support::{detail, raw, wait_for, wait_until, Cluster, Signal, TIMEOUT};
 use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::NewTopic;
@@ -204,7 +205,7 @@ async fn calls_of_all_protocols(server: SocketAddr, partitions: u32) -> Vec<Call
         let part = ListOffsetsPartition { partition_index: index, timestamp: -1, ..Default::default() };
         let offsets = vec![ListOffsetsTopic { name: name.clone(), partitions: vec![part] }];
         let part = ProducePartition { index, records: Some(record.batch.clone()) };
-        let produced = vec![ProduceTopic { name, partitions: vec![part] }];
+        let produced = vec![ProduceTopic { name: name.into(), partitions: vec![part] }];
         calls.push(timed("Tail", async move { tail.tail(asked).await }));
         calls.push(timed("Append", async move { appends.append(record).await }));
         let request = ListOffsetsRequest { topics: offsets, ..Default::default() };
@@ -343,4 +344,40 @@ fn segments(dir: &Path) -> Vec<(PathBuf, u64)> {
         }
     }
     found
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_command_names_a_lost_majority_whatever_its_timeout_and_advises_only_flags_that_it_has() {
+    let mut cluster = Cluster::start("outages-advice", 3).await;
+    for line in ["topic create t", "kv put k v", "read t --as g"] {
+        crate::support::run(&cluster, line, "");
+    }
+    cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
+    let is_missed = |output| crate::support::printed(&output).matches("can't be reached").count() == 2;
+    wait_for("both to be missed", || is_missed(cluster.balsa(&["status"])).then_some(()));
+    let commands = [
+        "append t x",
+        "kv put a b",
+        "kv get k",
+        "read t",
+        "topic create u",
+        "consumers list",
+        "user add ann",
+        "verify",
+        "lock l -- true",
+    ];
+    let backup = format!("backup {}", cluster.scratch.0.join("backups").display());
+    for (command, timeout) in commands.into_iter().chain([&*backup]).zip(["300ms", "3s"].into_iter().cycle()) {
+        let words = Vec::from_iter(["--timeout", timeout].into_iter().chain(command.split(' ')));
+        let said = crate::support::said(&cluster.balsa(&words));
+        assert!(
+            said.contains("no majority: node 1 can't reach nodes 2, 3") && !said.contains("hangs"),
+            "{command}: {said}"
+        );
+        assert!(command.starts_with("append") || !said.contains("--session"), "{command}: {said}");
+    }
+    let watch =
+        Running::start(&cluster.scratch, "watch", &cluster.servers()[0], &["--timeout", "1s", "kv", "watch", "k"]);
+    let is_told = || watch.said().contains("no majority");
+    wait_for("a watch to say so too", || is_told().then_some(()));
 }

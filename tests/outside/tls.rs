@@ -27,7 +27,7 @@ async fn openssl_curl_kcat_and_etcdctl_connect_as_their_documentation_shows() {
         let seen = printed(&seen) + &said(&seen);
         assert!(seen.contains("Verify return code: 0 (ok)") && seen.contains(chosen), "{seen}");
     }
-    for version in ["--http1.1", "--http2", "--tls-max=1.2"] {
+    for version in ["--http1.0", "--http1.1", "--http2", "--tls-max=1.2"] {
         let version: Vec<&str> = version.split('=').collect();
         let url = format!("https://{server}/healthz");
         let answer = tool("curl", &[&["-sS", "--cacert", &ca, &url], &version[..]].concat(), "");
@@ -65,4 +65,87 @@ async fn kcat_with_a_certificate_reads_through_one_node_what_others_lead() {
     let read = tool("kcat", &[&arguments[..], &ssl.each_ref().map(String::as_str)].concat(), "");
     assert_eq!(printed(&read), "hello\n".repeat(3), "{}", said(&read));
     cluster.nobody_panicked();
+}
+
+/// Certificates as `openssl` and `keytool` make them. `new NAME OPTIONS..` makes a key and a request, and `sign` a certificate.
+const RECIPES: &str = r#"
+    set -e; cd "$1"
+    new() { openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout $1.key -out $1.csr "${@:2}"; }
+    sign() { openssl x509 -req -in $1.csr -CA $2.pem -CAkey $2.key -out $1.pem -days $3 -extfile <(printf "$4") "${@:5}"; }
+    node='basicConstraints=CA:FALSE\nsubjectAltName=IP:127.0.0.1\n'
+    for curve in P-256 P-521; do
+        openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:$curve -nodes -keyout $curve.key -out $curve.pem -subj /CN=$curve -days 900
+    done
+    new middle -subj /CN=middle && sign middle P-256 2 basicConstraints=CA:TRUE
+    for name in good v1 ca dns p521 sha512 bare; do new $name -subj /CN=$name; done
+    sign good middle 365 $node && cat middle.pem >> good.pem
+    openssl x509 -req -in v1.csr -CA P-256.pem -CAkey P-256.key -out v1.pem
+    sign ca P-256 365 ${node/FALSE/TRUE}
+    sign dns P-256 365 ${node/IP/DNS}
+    sign p521 P-521 365 $node
+    sign sha512 P-256 365 $node -sha512
+    sign bare P-256 365 $node && openssl ec -in bare.key -no_public | openssl pkey -out key && mv key bare.key
+    openssl req -new -newkey rsa-pss -nodes -keyout pss.key -out pss.csr -subj /CN=pss && sign pss P-256 365 $node
+    for mask in pkix nombstr; do
+        new $mask -utf8 -subj '/DC=org/CN=Users/CN=Jürgen Müller' -config <(printf "[req]\ndistinguished_name=req\nstring_mask=$mask\n")
+        sign $mask P-256 365 basicConstraints=CA:FALSE
+    done
+    cat P-256.pem P-521.pem > all.pem
+"#;
+
+#[tokio::test]
+#[ignore = "needs openssl and curl; run: cargo test --test outside -- --ignored"]
+async fn certificates_of_openssl_work_or_are_refused_with_what_to_change() {
+    let folder = crate::support::Scratch::new("tls-recipes");
+    let path = |name: &str| folder.0.join(name).display().to_string();
+    expect(&tool("bash", &["-c", RECIPES, "recipes", &path("")], ""), 0, &[]);
+    let settings = |name: &str| {
+        let [certificate, key, ca] =
+            [format!("{name}.pem"), format!("{name}.key"), "all.pem".into()].map(|file| path(&file));
+        format!("tls = \"also\"\ntls_certificate = {certificate:?}\ntls_key = {key:?}\ntls_ca = {ca:?}")
+    };
+    let is_version_1 = printed(&tool("openssl", &["x509", "-text", "-in", &path("v1.pem")], "")).contains("Version: 1");
+    let v1 = is_version_1.then_some(("v1", "version 3")); // OpenSSL 3.2 makes none
+    let unsupported = "signed with an unsupported algorithm";
+    let refused = [
+        ("ca", "CA:FALSE"),
+        ("dns", "IP:127.0.0.1"),
+        ("p521", unsupported),
+        ("sha512", unsupported),
+        ("pss", "not RSA-PSS"),
+    ];
+    for (name, why) in refused.into_iter().chain(v1) {
+        let (_, said) = Cluster::laid_out_with("tls-refused", 1, &settings(name)).nodes[0].refuses_to_start();
+        assert!(said.contains(why), "{name}: {said}");
+    }
+    let get = |cluster: &Cluster, name: &str| {
+        let (url, [certificate, key]) = (
+            format!("https://{}/metrics", cluster.servers()[0]),
+            ["pem", "key"].map(|kind| path(&format!("{name}.{kind}"))),
+        );
+        printed(&tool("curl", &["-sS", "--cacert", &path("all.pem"), "--cert", &certificate, "--key", &key, &url], ""))
+    };
+
+    // A key without its public part serves, and a port that needs no certificate ignores one of version 1.
+    assert!(get(&Cluster::start_with("tls-bare", 1, &settings("bare")).await, "v1").contains("balsa_ready"));
+
+    let with_clients = format!("{}\ntls_clients_ca = {:?}", settings("good"), path("all.pem"));
+    let cluster = Cluster::start_with("tls-good", 1, &with_clients).await;
+    let metrics = get(&cluster, "pkix");
+    let left =
+        metrics.lines().find_map(|line| line.strip_prefix("balsa_certificate_remaining_seconds ")?.parse::<f64>().ok());
+    assert!(left.is_some_and(|seconds| seconds <= 2.0 * 86_400.0), "the intermediate expires first: {left:?}");
+    for name in ["pkix", "nombstr"] {
+        let [certificate, key] = ["pem", "key"].map(|kind| path(&format!("{name}.{kind}")));
+        let rights = cluster.balsa(&[
+            "rights",
+            "--tls-ca",
+            &path("all.pem"),
+            "--tls-certificate",
+            &certificate,
+            "--tls-key",
+            &key,
+        ]);
+        assert!(printed(&rights).contains("you are Jürgen Müller;"), "{rights:?}");
+    }
 }

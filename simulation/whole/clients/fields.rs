@@ -16,10 +16,7 @@ use std::sync::LazyLock;
 const OWN_PACKAGE: &str = "balsa.v1";
 
 /// What no client sends, and why.
-const LEFT_OUT: &[(&str, &str)] = &[
-    ("call.etcd.authdisable", "the rule of rights takes it that they stay on"),
-    ("field.kafka.LeavingMember.reason", "it came with a version that is not offered"),
-];
+const LEFT_OUT: &[(&str, &str)] = &[("call.etcd.authdisable", "the rule of rights takes it that they stay on")];
 
 // As much of google.protobuf.FileDescriptorSet as is needed.
 #[derive(Clone, PartialEq, Message)]

@@ -4,7 +4,7 @@ use super::change;
 use crate::cli::exit::Failure;
 use crate::cli::Common;
 use crate::common::access::{check_name, AccessChange, Kind, Names, Operation, Permission, Right, Subject};
-use crate::state::catalog::validate_topic_name;
+use crate::state::access::check_topics;
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -29,10 +29,22 @@ pub struct GrantArgs {
     /// A right that forbids it
     #[arg(long)]
     deny: bool,
+    /// Each name is one name, even if it ends with * or looks like a range
+    #[arg(long)]
+    literal: bool,
 }
 
 pub(in crate::cli) async fn grant(common: &Common, args: GrantArgs) -> Result<(), Failure> {
     let (rights, client) = (args.rights().map_err(Failure::usage)?, common.client()?);
+    for Permission { kind, names, .. } in rights.iter().map(|right| &right.permission) {
+        if *kind == Kind::Topic {
+            check_topics(names).map_err(Failure::usage)?;
+        } else if *kind == Kind::Group && *names == Names::one("*") {
+            return Err(Failure::usage("Kafka's tools would show a right on the group * as one on all groups"));
+        } else if !args.literal && names.start().contains(&b'*') {
+            eprintln!("balsa: a * is a wildcard only at the end of a name; elsewhere in '{names}' it is an ordinary character");
+        }
+    }
     let rules = client.describe_access().await?;
     let stranger = match &args.who {
         Subject::User(name) if !rules.users.iter().any(|user| *user.name == **name) => Some(name.to_string()),
@@ -64,7 +76,10 @@ impl GrantArgs {
             let kind = kind(word)?;
             let names = match kind {
                 Kind::Cluster => Names::ALL,
-                _ => names(kind, words.next().ok_or(format!("a name must follow {word:?}"))?)?,
+                _ => match words.next().ok_or(format!("a name must follow {word:?}"))? {
+                    name if self.literal => Names::one(name),
+                    name => names(kind, name),
+                },
             };
             let all_of_keys = kind == Kind::Keys && operations.contains(&Operation::All);
             for &operation in if all_of_keys { &[Operation::Read, Operation::Write] } else { &operations[..] } {
@@ -103,18 +118,12 @@ fn kind(word: &str) -> Result<Kind, String> {
     }
 }
 
-fn names(kind: Kind, text: &str) -> Result<Names, String> {
+fn names(kind: Kind, text: &str) -> Names {
     let range = text.strip_prefix('[').and_then(|text| text.strip_suffix(')')?.split_once(','));
     if let Some((start, end)) = range.filter(|_| kind == Kind::Keys) {
-        return Ok(Names::from_range(start.as_bytes(), if end.is_empty() { &[0] } else { end.as_bytes() }));
+        return Names::from_range(start.as_bytes(), if end.is_empty() { &[0] } else { end.as_bytes() });
     }
-    // A denial that can match nothing would protect nothing.
-    if kind == Kind::Topic {
-        let example = text.strip_suffix('*').map_or_else(|| text.to_owned(), |prefix| format!("{prefix}x"));
-        validate_topic_name(&example)
-            .map_err(|_| format!("no topic can be named {text:?}; a * stands at the end alone"))?;
-    }
-    Ok(text.strip_suffix('*').map_or_else(|| Names::one(text), |prefix| Names::Prefix(prefix.to_owned().into())))
+    text.strip_suffix('*').map_or_else(|| Names::one(text), |prefix| Names::Prefix(prefix.to_owned().into()))
 }
 
 #[cfg(test)]
@@ -125,7 +134,7 @@ mod tests {
     fn read(line: &str) -> Result<Vec<String>, String> {
         let mut words = line.split(' ').map(str::to_owned);
         let (who, operations) = (subject(&words.next().unwrap())?, words.next().unwrap());
-        let rights = GrantArgs { who, operations, things: words.collect(), deny: false }.rights()?;
+        let rights = GrantArgs { who, operations, things: words.collect(), deny: false, literal: false }.rights()?;
         Ok(rights.iter().map(ToString::to_string).collect())
     }
 
@@ -138,7 +147,6 @@ mod tests {
         assert_eq!(read("role:r all key [a,b)").unwrap(), ["Role:r may read keys 'a*'", "Role:r may write keys 'a*'"]);
         assert_eq!(read("* alter-configs cluster").unwrap(), ["User:* may alter-configs cluster"]);
         for (line, why) in [
-            ("a read topic *.eu", "at the end alone"),
             ("a read topic", "a name must follow"),
             ("a read topic Cargo.lock Cargo.toml", "needs quotes"),
             ("a consume topic t", "no operation"),
@@ -155,8 +163,10 @@ mod tests {
         for _ in 0..20_000 {
             let text: String =
                 (0..rng.gen_range(1..7)).map(|_| ['[', ')', ',', '*', 'a', 'b', 'é'][rng.gen_range(0..7)]).collect();
-            let keys = names(Kind::Keys, &text).unwrap();
-            assert_eq!(names(Kind::Keys, &keys.to_string()).unwrap(), keys, "{text}");
+            let keys = names(Kind::Keys, &text);
+            assert_eq!(names(Kind::Keys, &keys.to_string()), keys, "{text}");
+            let one = Names::one(&text);
+            assert!(one.is_ambiguous() || names(Kind::Keys, &one.to_string()) == one, "{text}");
         }
     }
 }

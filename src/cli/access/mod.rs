@@ -8,7 +8,7 @@ pub(super) mod user;
 use super::exit::Failure;
 use super::Common;
 use crate::client::Client;
-use crate::common::access::AccessChange;
+use crate::common::access::{AccessChange, Right, Subject};
 use crate::common::telemetry::listed;
 use serde_json::json;
 
@@ -24,6 +24,11 @@ async fn change(common: &Common, client: &Client, changes: &[AccessChange], done
         );
     }
     Ok(())
+}
+
+async fn denials_of(client: &Client, subject: &Subject) -> Result<Vec<Right>, Failure> {
+    let rights = client.describe_access().await?.rights.into_iter().filter_map(|right| Right::try_from(right).ok());
+    Ok(rights.filter(|right| right.denies && right.subject == *subject).collect())
 }
 
 /// A cell of a table.

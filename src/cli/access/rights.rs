@@ -73,6 +73,9 @@ fn administrators(rules: &AccessRules) -> Vec<&str> {
 fn with(mut row: Value, Permission { kind, names, operation }: &Permission) -> Value {
     (row["operation"], row["kind"]) = (json!(operation.to_string()), json!(kind.to_string()));
     row["names"] = json!(names.to_string());
+    if names.is_ambiguous() {
+        row["literal"] = json!(true);
+    }
     row
 }
 

@@ -1,11 +1,11 @@
 //! `balsa role`: names for rights that several users share.
 
-use super::{change, or_dash};
+use super::{change, denials_of, or_dash};
 use crate::cli::exit::Failure;
 use crate::cli::output::Table;
 use crate::cli::Common;
 use crate::client::Client;
-use crate::common::access::{check_name, AccessChange, ROOT};
+use crate::common::access::{check_name, AccessChange, Subject, ROOT};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -66,7 +66,12 @@ pub(in crate::cli) async fn run(common: &Common, args: RoleArgs) -> Result<(), F
     let client = common.client()?;
     let (done, wanted) = match args.command {
         RoleCommand::Add(Named { role }) => (format!("added role {role}"), AccessChange::AddRole(role)),
-        RoleCommand::Remove(Named { role }) => (format!("removed role {role}"), AccessChange::RemoveRole(role)),
+        RoleCommand::Remove(Named { role }) => {
+            let denials = denials_of(&client, &Subject::Role(role.clone())).await?;
+            change(common, &client, &[AccessChange::RemoveRole(role.clone())], &format!("removed role {role}")).await?;
+            denials.iter().for_each(|denial| eprintln!("balsa: a denial is removed with it: {denial}"));
+            return Ok(());
+        }
         RoleCommand::Assign(Membership { role, member: user }) => {
             (format!("{user} has the role {role}"), AccessChange::Assign { user, role })
         }

@@ -1,12 +1,12 @@
 //! `balsa user`: users, their passwords and tokens. A new password stays on this machine: the cluster gets its verifiers.
 
-use super::{change, or_dash};
+use super::{change, denials_of, or_dash};
 use crate::cli::credentials::read_secret;
 use crate::cli::exit::Failure;
 use crate::cli::output::Table;
 use crate::cli::{moment, Common};
 use crate::client::Client;
-use crate::common::access::{check_name, AccessChange};
+use crate::common::access::{check_name, AccessChange, Subject};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -50,7 +50,7 @@ enum UserCommand {
         #[arg(long, value_name = "FILE", default_value = "-")]
         password_file: PathBuf,
     },
-    /// Remove a user with its rights
+    /// Remove a user with its rights; its denials stay
     #[command(alias = "delete")]
     #[command(after_help = "Example:\n  balsa user remove billing")]
     Remove {
@@ -83,7 +83,15 @@ pub(in crate::cli) async fn run(common: &Common, args: UserArgs) -> Result<(), F
         UserCommand::Password { name, password_file } => {
             (set_password(&name, &password_file)?.into(), format!("{name} has a new password"))
         }
-        UserCommand::Remove { name } => (vec![AccessChange::RemoveUser(name.clone())], format!("removed user {name}")),
+        UserCommand::Remove { name } => {
+            change(common, &client, &[AccessChange::RemoveUser(name.clone())], &format!("removed user {name}")).await?;
+            // An administrator who has removed itself can't ask any more.
+            let denials = denials_of(&client, &Subject::User(name)).await.unwrap_or_default();
+            denials
+                .iter()
+                .for_each(|denial| eprintln!("balsa: a denial stays, for a certificate of that name: {denial}"));
+            return Ok(());
+        }
         UserCommand::List => return list(common, &client).await,
         UserCommand::Token { lasts } => return token(common, &client, lasts).await,
     };

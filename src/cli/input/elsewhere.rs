@@ -16,6 +16,7 @@ struct Elsewhere<'a> {
     partition: Option<u32>,
     #[serde(alias = "ts")]
     timestamp: Option<u64>,
+    create_time: Option<u64>,
     #[serde(borrow, default)]
     key: Option<&'a RawValue>,
     #[serde(borrow, alias = "payload")]
@@ -42,6 +43,7 @@ pub(super) fn record(text: &[u8]) -> Option<JsonRecord<'static>> {
         partition: record.partition,
         offset: None,
         timestamp: record.timestamp,
+        create_time: record.create_time,
         key: record.key.map_or(Some(None), part)?,
         value: part(record.value)?,
         encoding: record.encoding,

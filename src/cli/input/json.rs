@@ -167,8 +167,10 @@ impl Json {
         if len > BATCH_BYTES_MAX {
             return Err(wrong(at, format!("key and value are {len} bytes; at most {BATCH_BYTES_MAX} are allowed")));
         }
-        if record.timestamp.is_some_and(|timestamp| timestamp > i64::MAX as u64) {
-            return Err(wrong(at, "\"timestamp\" is no time in milliseconds"));
+        let (field, timestamp) =
+            record.create_time.map_or(("timestamp", record.timestamp), |time| ("create_time", Some(time)));
+        if timestamp.is_some_and(|timestamp| timestamp > i64::MAX as u64) {
+            return Err(wrong(at, format!("{field:?} is no time in milliseconds")));
         }
         if record.headers.len() > RECORD_HEADERS_MAX {
             let problem = format!("{} headers; at most {RECORD_HEADERS_MAX} are allowed", record.headers.len());
@@ -181,7 +183,7 @@ impl Json {
         let headers: Result<Vec<Header>, String> = headers.collect();
         let headers = headers.map_err(|problem| wrong(at, problem))?;
         block.places.push(RecordSpans { line: at.line, key, value });
-        block.extras.push(Extra { partition_kept, timestamp: record.timestamp.map(TimestampMs), headers });
+        block.extras.push(Extra { partition_kept, timestamp: timestamp.map(TimestampMs), headers });
         Ok(())
     }
 

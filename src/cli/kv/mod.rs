@@ -124,7 +124,7 @@ pub(super) async fn run(common: &Common, args: KvArgs) -> Result<(), Failure> {
         Verb::Txn => transact(&keys, &mut out).await?,
         Verb::Watch { key, prefix, revision } => {
             let range = range(&key, prefix)?;
-            signals::while_wanted(watch(&keys, range, revision, &mut out)).await?;
+            signals::while_wanted(watch(common, &keys, range, revision, &mut out)).await?;
         }
     }
     Ok(out.flush()?)
@@ -172,11 +172,17 @@ async fn transact(keys: &Keys, out: &mut Out) -> Result<(), Failure> {
     }
 }
 
-async fn watch(keys: &Keys, range: KeyRange, revision: Option<i64>, out: &mut Out) -> Result<(), Failure> {
+async fn watch(
+    common: &Common,
+    keys: &Keys,
+    range: KeyRange,
+    revision: Option<i64>,
+    out: &mut Out,
+) -> Result<(), Failure> {
     let mut watch = keys.watch(range, revision);
     loop {
         out.flush()?;
-        for event in watch.next().await? {
+        for event in super::outage::noticed(common, watch.next()).await? {
             match event {
                 KeyEvent::Put { key, .. } => print(out, &key, true)?,
                 KeyEvent::Deleted { key, .. } if out.is_json() => {

@@ -51,6 +51,9 @@ async fn verify(common: &Common, topic: Option<&str>) -> Result<(), Failure> {
     let mut verification = common.client()?.verify(topic).await?;
     let (mut out, mut outcome, mut shown) = (common.out(), Totals::default(), None);
     while let Some(step) = verification.next().await {
+        if let Some(denial) = verification.denial() {
+            return Err(denial.into());
+        }
         match step {
             VerifyStep::Progress(progress) => {
                 outcome.bytes = progress.bytes;

@@ -16,7 +16,7 @@ fn each_failure_has_its_words_and_says_whether_it_may_have_happened_and_may_pass
         tried: servers.iter().map(|server| (server.to_string(), "down".to_owned())).collect(),
     };
     let (topic, outcome) = (|| "t".to_owned(), MayHaveHappened);
-    let silent = "no answer within 70 ms; the last failure was: a was silent: it hangs, or no Balsa answers there";
+    let silent = "no answer within 70 ms; the last failure was: a did not answer in time";
     let behind = "not appended, because an earlier record of its partition failed: no";
     for (error, words, outcome, is_passing) in [
         (unreachable(&[]), "cannot reach any server: none is known", DidNotHappen, true),

@@ -10,7 +10,7 @@ use comparison::{Answer, ChainPoint, Comparison, Stretch, Sum};
 use std::collections::{BTreeMap, VecDeque};
 use std::future::pending;
 use std::ops::Range;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -127,6 +127,8 @@ pub struct Verification {
     lost: Mutex<BTreeMap<NodeId, (Instant, String)>>,
     /// The nodes whose replica of the present partition has another state, each with the entry at which it was found.
     differing: Mutex<BTreeMap<NodeId, LogIndex>>,
+    /// A node's refusal of the caller.
+    denial: OnceLock<ClientError>,
 }
 
 impl Client {
@@ -165,6 +167,7 @@ impl Client {
             bytes: 0,
             lost: Mutex::default(),
             differing: Mutex::default(),
+            denial: OnceLock::new(),
         })
     }
 }
@@ -182,6 +185,12 @@ impl Verification {
                 Finding::Differs { .. } | Finding::Missing { .. } | Finding::StateDiffers => None,
             });
         }
+    }
+
+    /// Why a node refused to verify for this caller, if one did.
+    #[must_use]
+    pub fn denial(&self) -> Option<&ClientError> {
+        self.denial.get()
     }
 
     /// Goes on. `None` once all partitions are done.
@@ -251,6 +260,9 @@ impl Verification {
                 answer_of(answer).ok_or_else(|| format!("node {node} gave a senseless answer"))
             }
             Err(error) => {
+                if error.is_denied() || error.is_unauthenticated() {
+                    self.denial.get_or_init(|| error.clone());
+                }
                 if error.is_of_server() {
                     self.client.shared.connections.shun(address);
                     lost().insert(node, (Instant::now(), error.to_string()));

@@ -72,6 +72,13 @@ impl Names {
         }
     }
 
+    /// Whether it is one name that is printed like a prefix or a range.
+    #[must_use]
+    pub fn is_ambiguous(&self) -> bool {
+        let Names::One(name) = self else { return false };
+        name.ends_with(b"*") || (name.starts_with(b"[") && name.ends_with(b")") && name.contains(&b','))
+    }
+
     /// Whether a name lies in both.
     #[must_use]
     pub fn overlaps(&self, other: &Names) -> bool {

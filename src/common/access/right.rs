@@ -174,6 +174,7 @@ impl fmt::Display for Permission {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
             Kind::Cluster => write!(f, "{} cluster", self.operation),
+            kind if self.names.is_ambiguous() => write!(f, "{} {kind} '{}' --literal", self.operation, self.names),
             kind => write!(f, "{} {kind} '{}'", self.operation, self.names),
         }
     }

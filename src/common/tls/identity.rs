@@ -1,9 +1,14 @@
 //! A certificate and its key: what either end shows of itself.
 
+use super::expiry::parsed;
 use super::{certificates, private_key, provider, Unfit};
-use rustls::pki_types::CertificateDer;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::sync::Arc;
+use x509_cert::der::{Any, Decode, Encode, Tag, TagNumber};
+
+const UNSUPPORTED_KEY: &str = "the key is not supported, or belongs to another certificate; supported are RSA of \
+    2048, 3072 or 4096 bits (not RSA-PSS), ECDSA P-256 or P-384, and Ed25519";
 
 /// A key, its certificate and whatever leads from there to an authority.
 #[derive(Clone, Debug)]
@@ -17,9 +22,9 @@ impl Identity {
     pub fn new(certificate: &[u8], key: &[u8]) -> Result<Identity, Unfit> {
         let chain = certificates(certificate).map_err(|Unfit(why)| Unfit(format!("the certificate's file {why}")))?;
         let key = private_key(key).map_err(|Unfit(why)| Unfit(format!("the key's file {why}")))?;
-        let key = provider().key_provider.load_private_key(key).map_err(|_| {
-            Unfit("the key is of no kind that TLS uses here: take RSA from 2048 bits on, ECDSA P-256 or P-384, or Ed25519".to_owned())
-        })?;
+        let load = |key| provider().key_provider.load_private_key(key).ok();
+        let completed = || chain.iter().find_map(|certificate| load(with_public_key(&key, certificate)?));
+        let key = load(key.clone_key()).or_else(completed).ok_or_else(|| Unfit(UNSUPPORTED_KEY.to_owned()))?;
         for place in 0..chain.len() {
             let mut chain = chain.clone();
             let own = chain.remove(place);
@@ -57,4 +62,18 @@ impl Identity {
     pub fn resolver(&self) -> Arc<SingleCertAndKey> {
         Arc::new(SingleCertAndKey::from(self.0.clone()))
     }
+}
+
+/// An ECDSA key with the public key of a certificate (RFC 5915, 3). Java's `keytool` leaves that part out, and *ring* needs it.
+fn with_public_key(key: &PrivateKeyDer<'_>, certificate: &CertificateDer<'_>) -> Option<PrivateKeyDer<'static>> {
+    let fields_of = |sequence: &[u8]| Vec::<Any>::from_der(sequence).ok();
+    let mut fields = match key {
+        PrivateKeyDer::Pkcs8(_) => fields_of(fields_of(key.secret_der())?.get(2)?.value())?,
+        _ => fields_of(key.secret_der())?,
+    };
+    let public =
+        parsed(certificate).ok()?.tbs_certificate().subject_public_key_info().subject_public_key.to_der().ok()?;
+    fields.truncate(2); // the version, and the private key
+    fields.push(Any::new(Tag::ContextSpecific { constructed: true, number: TagNumber(1) }, public).ok()?);
+    Some(PrivateKeyDer::Sec1(fields.to_der().ok()?.into()))
 }

@@ -1,17 +1,15 @@
 //! Makes authorities and certificates, for clusters that have none from elsewhere.
 
+use super::expiry::{end_of, parsed};
 use super::pem::written;
-use super::{private_key, provider, Identity, Unfit, NODES_UNIT};
+use super::{private_key, Identity, Unfit, NODES_UNIT};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose,
 };
-use rustls::client::verify_server_cert_signed_by_trust_anchor;
-use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{CertificateError, Error, RootCertStore};
-use std::time::Duration;
+use rustls::pki_types::CertificateDer;
 use time::OffsetDateTime;
+use x509_cert::ext::pkix::name::DirectoryString;
 
 /// A certificate and its key, in PEM.
 pub struct Issued {
@@ -32,22 +30,6 @@ pub enum Holder<'a> {
     Node(&'a [String]),
     /// A client, by its name.
     Client(&'a str),
-}
-
-/// When a certificate ends, in seconds since 1970: at the end of days it is refused for that, before anything else is
-/// looked at.
-///
-/// # Errors
-/// If it can't be read.
-pub fn end_of(certificate: &CertificateDer<'_>) -> Result<u64, Unfit> {
-    let end_of_days = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX / 2));
-    let algorithms = provider().signature_verification_algorithms.all;
-    let (certificate, nobody) = (ParsedCertificate::try_from(certificate)?, RootCertStore::empty());
-    match verify_server_cert_signed_by_trust_anchor(&certificate, &nobody, &[], end_of_days, algorithms) {
-        Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => Ok(not_after.as_secs()),
-        Err(error) => Err(error.into()),
-        Ok(()) => Ok(u64::MAX),
-    }
 }
 
 /// Makes an authority.
@@ -71,12 +53,12 @@ impl Issued {
 
 /// What an authority is called that was made here: its subject is one common name, in UTF-8, and nothing else.
 fn common_name(authority: &CertificateDer<'_>) -> Option<String> {
-    const COMMON_NAME: [u8; 6] = [6, 3, 0x55, 4, 3, 12]; // object 2.5.4.3, then a string
-    let subject = webpki::anchor_from_trusted_cert(authority).ok()?.subject;
-    let (&[0x31, _, 0x30, _], rest) = subject.split_first_chunk()? else { return None };
-    let (len, name) = rest.strip_prefix(&COMMON_NAME)?.split_first()?;
-    let is_all = *len < 0x80 && usize::from(*len) == name.len();
-    is_all.then(|| String::from_utf8(name.to_vec()).ok())?
+    let authority = parsed(authority).ok()?;
+    let subject = authority.tbs_certificate().subject();
+    match subject.common_name().ok()?? {
+        DirectoryString::Utf8String(name) if subject.iter().count() == 1 => Some(name),
+        _ => None,
+    }
 }
 
 /// Has an authority, given in PEM, issue a certificate. It ends with its authority at the latest.

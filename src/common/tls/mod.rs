@@ -4,6 +4,7 @@
 //! simulation has no TLS.
 
 mod connector;
+mod expiry;
 mod identity;
 #[cfg(feature = "server")]
 mod issue;
@@ -14,9 +15,10 @@ mod subject;
 mod words;
 
 pub use connector::Connector;
+pub use expiry::{end_of, first_to_expire};
 pub use identity::Identity;
 #[cfg(feature = "server")]
-pub use issue::{authority, certificate, end_of, Holder, Issued, Span};
+pub use issue::{authority, certificate, Holder, Issued, Span};
 pub use mode::TlsMode;
 pub use pem::{certificates, private_key, written};
 pub use plain::Plain;

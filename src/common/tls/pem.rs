@@ -33,6 +33,14 @@ pub fn written(kind: &str, der: &[u8]) -> String {
 /// If there are none, or one can't be read.
 pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, Unfit> {
     let sections = sections(file)?;
+    for section in &sections {
+        let way_out = match section.kind.as_str() {
+            "TRUSTED CERTIFICATE" => "openssl x509 -in FILE",
+            "PKCS7" | "CMS" => "openssl pkcs7 -print_certs -in FILE",
+            _ => continue,
+        };
+        return Err(Unfit(format!("holds a {} block; write it as plain certificates: {way_out}", section.kind)));
+    }
     let is_certificate = |section: &Section| ["CERTIFICATE", "X509 CERTIFICATE"].contains(&section.kind.as_str());
     let found: Vec<_> = sections.iter().filter(|section| is_certificate(section)).collect();
     if found.is_empty() {
@@ -73,10 +81,22 @@ fn named(sections: &[Section]) -> String {
 fn sections(file: &[u8]) -> Result<Vec<Section>, Unfit> {
     let text = text_of(file)?.replace("\r\n", "\n").replace('\r', "\n");
     let (mut sections, mut open) = (Vec::new(), None::<(usize, String, String)>);
-    for (number, line) in text.lines().map(str::trim).enumerate() {
+    // `cat` puts two marks into one line if the first file lacks its last line feed.
+    let parted = text.lines().map(|line| line.replace("----------BEGIN ", "-----\n-----BEGIN ")).collect::<Vec<_>>();
+    let lines =
+        parted.iter().enumerate().flat_map(|(number, line)| line.lines().map(move |part| (number, part.trim())));
+    for (number, line) in lines {
         let mark = |word| line.strip_prefix("-----")?.strip_prefix(word)?.strip_suffix("-----").map(str::trim);
         match (&mut open, mark("BEGIN "), mark("END ")) {
-            (_, Some(kind), _) => open = Some((number + 1, kind.to_owned(), String::new())),
+            (Some((begun, kind, _)), Some(_), _) => return Err(broken(*begun, kind, "has no end")),
+            (None, _, Some(kind)) => {
+                return Err(Unfit(format!(
+                    "the {} that ends in line {} has no beginning",
+                    kind.to_lowercase(),
+                    number + 1
+                )));
+            }
+            (None, Some(kind), _) => open = Some((number + 1, kind.to_owned(), String::new())),
             (Some(_), _, Some(_)) => {
                 let (begun, kind, body) = open.take().expect("it is open");
                 let der = BASE64.decode(body).map_err(|_| broken(begun, &kind, "can't be decoded"))?;
@@ -101,22 +121,18 @@ fn broken(line: usize, kind: &str, how: &str) -> Unfit {
     Unfit(format!("the {} that begins in line {line} {how}", kind.to_lowercase()))
 }
 
-/// Editors and shells of Windows write UTF-16, or UTF-8 behind a mark.
+/// Editors and shells of Windows write UTF-16, or UTF-8 after a byte order mark, and files of both kinds get concatenated.
+/// PEM itself is ASCII, so all other bytes are dropped.
 fn text_of(file: &[u8]) -> Result<String, Unfit> {
-    let wide = |unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = file[2..].chunks_exact(2).map(|pair| unit([pair[0], pair[1]])).collect();
-        String::from_utf16_lossy(&units)
-    };
+    let is_der = |rest: &[u8]| matches!(rest, [0x30, 0x80..=0x84, ..]);
+    let has_der_appended = file.windows(4).any(|four| four.strip_prefix(b"-\n").is_some_and(is_der));
     match file {
         [] => Err(Unfit("is empty".to_owned())),
-        [0xff, 0xfe, ..] => Ok(wide(u16::from_le_bytes)),
-        [0xfe, 0xff, ..] => Ok(wide(u16::from_be_bytes)),
-        [0x30, 0x80..=0x84, ..] => {
+        _ if is_der(file) || has_der_appended => {
             let way_out = "openssl x509 -inform der -in FILE -out NEW, or openssl pkcs12 -nodes for a .p12 or .pfx";
             Err(Unfit(format!("is in binary form; write it as PEM: {way_out}")))
         }
-        // What stands around the certificates may be in any encoding.
-        _ => Ok(String::from_utf8_lossy(file.strip_prefix(b"\xef\xbb\xbf").unwrap_or(file)).into_owned()),
+        _ => Ok(file.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect()),
     }
 }
 
@@ -152,7 +168,15 @@ mod tests {
         ] {
             assert_eq!(ders(&file), [[1, 2, 3, 4]], "{how}");
         }
-        assert_eq!(ders(format!("{CERTIFICATE}{CERTIFICATE}").as_bytes()).len(), 2);
+        let forms = [
+            CERTIFICATE.into(),
+            CERTIFICATE.trim_end().into(),
+            format!("\u{feff}{CERTIFICATE}").into(),
+            wide(CERTIFICATE, u16::to_le_bytes),
+        ];
+        for (first, second) in forms.iter().flat_map(|first| forms.iter().map(move |second| (first, second))) {
+            assert_eq!(ders(&[&first[..], second].concat()).len(), 2, "no CA is dropped: {first:?}, {second:?}");
+        }
     }
 
     #[test]
@@ -173,12 +197,19 @@ mod tests {
             ("hello", "holds no PEM"),
             (KEY, "holds no certificate, only private key"),
             (&CERTIFICATE[..40], "begins in line 1 has no end"),
+            (&format!("{}\n{CERTIFICATE}", &CERTIFICATE[..32]), "begins in line 1 has no end"),
+            (&format!("{CERTIFICATE}x{CERTIFICATE}"), "ends in line 8 has no beginning"),
+            (&(written("TRUSTED CERTIFICATE", &[1]) + CERTIFICATE), "openssl x509"),
+            (&(written("PKCS7", &[1]) + CERTIFICATE), "openssl pkcs7"),
             (&CERTIFICATE.replace("AQID", "AQ*D"), "begins in line 1 can't be decoded"),
         ] {
             let refused = certificates(file.as_bytes()).unwrap_err().to_string();
             assert!(refused.contains(told), "{file:?}: {refused}");
         }
-        assert!(certificates(b"\x30\x82\x03\x03").unwrap_err().0.contains("binary form"));
+        for before in ["", CERTIFICATE] {
+            let file = [before.as_bytes(), b"\x30\x82\x03\x03"].concat();
+            assert!(certificates(&file).unwrap_err().0.contains("binary form"));
+        }
         for (file, told) in [
             (&*encrypted, "with a password"),
             (&old, "with a password"),

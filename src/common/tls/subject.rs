@@ -2,26 +2,28 @@
 
 use rustls::pki_types::CertificateDer;
 use std::fmt;
+use x509_cert::der::asn1::ObjectIdentifier;
+use x509_cert::der::{Any, AnyRef, Tag, Tagged};
+use x509_cert::name::Name;
 
 /// Attributes by their object identifiers, with the names of RFC 4514.
-const ATTRIBUTES: [(&[u8], &str); 9] = [
-    (&[0x55, 4, 3], "CN"),
-    (&[0x55, 4, 6], "C"),
-    (&[0x55, 4, 7], "L"),
-    (&[0x55, 4, 8], "ST"),
-    (&[0x55, 4, 10], "O"),
-    (&[0x55, 4, 11], "OU"),
-    (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 1], "UID"),
-    (&[0x09, 0x92, 0x26, 0x89, 0x93, 0xf2, 0x2c, 0x64, 1, 25], "DC"),
-    (&[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 1], "emailAddress"),
+const ATTRIBUTES: [(ObjectIdentifier, &str); 9] = [
+    (ObjectIdentifier::new_unwrap("2.5.4.3"), "CN"),
+    (ObjectIdentifier::new_unwrap("2.5.4.6"), "C"),
+    (ObjectIdentifier::new_unwrap("2.5.4.7"), "L"),
+    (ObjectIdentifier::new_unwrap("2.5.4.8"), "ST"),
+    (ObjectIdentifier::new_unwrap("2.5.4.10"), "O"),
+    (ObjectIdentifier::new_unwrap("2.5.4.11"), "OU"),
+    (ObjectIdentifier::new_unwrap("0.9.2342.19200300.100.1.1"), "UID"),
+    (ObjectIdentifier::new_unwrap("0.9.2342.19200300.100.1.25"), "DC"),
+    (ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.1"), "emailAddress"),
 ];
 /// A certificate with this `OU` says that its holder is a node. Purposes can't say it: many authorities give each
 /// certificate both.
 pub const NODES_UNIT: &str = "balsa-node";
-/// The tags of DER's UTF8String, PrintableString, TeletexString and IA5String.
-const STRINGS: [u8; 4] = [12, 19, 20, 22];
 
-/// The known attributes of a subject, in the certificate's order.
+/// The known attributes of a subject, in the certificate's order. A value that is no text is empty: were it left out, an
+/// earlier value of its attribute would name the user.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Subject(Vec<(&'static str, String)>);
 
@@ -29,9 +31,16 @@ impl Subject {
     /// Empty if the certificate can't be read.
     #[must_use]
     pub fn of(certificate: &CertificateDer<'_>) -> Subject {
-        let Ok(anchor) = webpki::anchor_from_trusted_cert(certificate) else { return Subject::default() };
-        let attributes = elements(&anchor.subject).flat_map(|(_, set)| elements(set));
-        Subject(attributes.filter_map(|(_, pair)| attribute(pair)).collect())
+        let name = || {
+            let subject = webpki::anchor_from_trusted_cert(certificate).ok()?.subject;
+            AnyRef::new(Tag::Sequence, &subject).ok()?.decode_as::<Name>().ok()
+        };
+        let Some(name) = name() else { return Subject::default() };
+        let known = name.iter().filter_map(|attribute| {
+            let (_, label) = ATTRIBUTES.iter().find(|(known, _)| *known == attribute.oid)?;
+            Some((*label, text_of(&attribute.value).unwrap_or_default()))
+        });
+        Subject(known.collect())
     }
 
     /// Whether it says that its holder is a node. Who issued it is another question.
@@ -60,24 +69,17 @@ pub fn fingerprint(certificate: &CertificateDer<'_>) -> String {
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn attribute(pair: &[u8]) -> Option<(&'static str, String)> {
-    let mut parts = elements(pair);
-    let ((_, identifier), (tag, value)) = (parts.next()?, parts.next()?);
-    let (_, name) = ATTRIBUTES.iter().find(|(known, _)| *known == identifier)?;
-    let value = std::str::from_utf8(value).ok().filter(|_| STRINGS.contains(&tag))?;
-    Some((name, value.to_owned()))
-}
-
-/// The tags and contents of elements of DER that follow one another.
-fn elements(mut der: &[u8]) -> impl Iterator<Item = (u8, &[u8])> {
-    std::iter::from_fn(move || {
-        let (tag, len, rest) = match der {
-            [tag, len @ 0..=0x7f, rest @ ..] | [tag, 0x81, len, rest @ ..] => (*tag, usize::from(*len), rest),
-            [tag, 0x82, high, low, rest @ ..] => (*tag, usize::from(u16::from_be_bytes([*high, *low])), rest),
-            _ => return None,
-        };
-        let (content, rest) = rest.split_at_checked(len)?;
-        der = rest;
-        Some((tag, content))
-    })
+fn text_of(value: &Any) -> Option<String> {
+    let bytes = value.value();
+    let utf8 = || String::from_utf8(bytes.to_vec()).ok();
+    match value.tag() {
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String => utf8(),
+        // OpenSSL writes Latin-1 there, and some programs UTF-8.
+        Tag::TeletexString => utf8().or_else(|| Some(bytes.iter().copied().map(char::from).collect())),
+        Tag::BmpString => {
+            let (units, []) = bytes.as_chunks() else { return None };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).map(Result::ok).collect()
+        }
+        _ => None,
+    }
 }

@@ -273,12 +273,26 @@ fn a_subject_is_read_in_each_kind_of_string_that_is_text() {
         (DnType::CommonName, PrintableString("ann".try_into().unwrap())),
         (DnType::OrganizationName, TeletexString("shop".try_into().unwrap())),
         (DnType::CustomDnType(vec![1, 2, 840, 113_549, 1, 9, 1]), Ia5String("a@b".try_into().unwrap())),
-        (DnType::LocalityName, BmpString("wide".try_into().unwrap())),
+        (DnType::LocalityName, BmpString("K\u{f6}ln".try_into().unwrap())),
     ] {
         params.distinguished_name.push(kind, value);
     }
     let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
-    assert_eq!(Subject::of(certificate.der()).to_string(), "CN=ann,O=shop,emailAddress=a@b");
+    assert_eq!(Subject::of(certificate.der()).to_string(), "CN=ann,O=shop,emailAddress=a@b,L=K\u{f6}ln");
+}
+
+#[test]
+fn a_value_that_is_no_text_hides_the_values_before_it() {
+    let issued = self_signed(&[(DnType::CustomDnType(vec![2, 5, 4, 3]), "Users"), (DnType::CommonName, "J?rgen")]);
+    let with = |tag: u8| {
+        let mut der = ders(&issued)[0].to_vec();
+        let at = der.windows(6).rposition(|bytes| bytes == b"J?rgen").unwrap();
+        (der[at - 2], der[at + 1]) = (tag, 0xfc);
+        Subject::of(&der.into()).values("CN").last().map(str::to_owned)
+    };
+    let [teletex, utf8, octets, universal] = [20, 12, 4, 28].map(with);
+    assert_eq!([teletex, utf8, octets], ["J\u{fc}rgen", "", ""].map(|name| Some(name.to_owned())));
+    assert_eq!(universal, None);
 }
 
 #[test]
@@ -288,7 +302,7 @@ fn an_identity_says_which_of_its_files_is_wrong() {
     for (certificate, key, why) in [
         (&key, &key, "the certificate's file holds no certificate"),
         (&certificate, &certificate, "the key's file holds no private key"),
-        (&certificate, &no_key, "the key is of no kind"),
+        (&certificate, &no_key, "the key is not supported"),
         (&no_certificate, &key, "its certificate can't be read"),
     ] {
         let refused = Identity::new(certificate.as_bytes(), key.as_bytes()).unwrap_err();

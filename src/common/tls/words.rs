@@ -1,12 +1,17 @@
 //! What went wrong with a connection, for people. *Its* certificate is that of the other end.
 
 use jiff::Timestamp;
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{ServerName, UnixTime};
 use rustls::{AlertDescription, CertificateError, Error};
 use std::io;
 
 /// Why a certificate of the right authority does not open the nodes' port.
 pub const NO_NODE: &str = "its certificate is not a node's: the subject lacks OU=balsa-node";
+
+const AS_END_ENTITY: &str = "issue it with the extension basicConstraints=CA:FALSE";
+const UNSUPPORTED_SIGNATURE: &str =
+    "its certificate is signed with an unsupported algorithm; supported are RSA of 2048 to 8192 \
+    bits (with PSS: a salt as long as the hash), ECDSA P-256 or P-384 with SHA-256 or SHA-384, and Ed25519";
 
 /// Why a handshake, or a connection, came to nothing.
 #[must_use]
@@ -53,6 +58,19 @@ fn of_certificate(error: &CertificateError) -> String {
             "its certificate names an authority that is trusted here, which did not sign it: the authority was made anew"
                 .to_owned()
         }
+        CertificateError::NotValidForNameContext { expected: expected @ ServerName::IpAddress(_), presented }
+            if presented.iter().any(|name| bare(name) == expected.to_str()) =>
+        {
+            format!("its certificate has {0} as a DNS name; an address must be written IP:{0}", expected.to_str())
+        }
+        CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+        | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => UNSUPPORTED_SIGNATURE.to_owned(),
+        CertificateError::Other(other) => match other.0.downcast_ref() {
+            Some(webpki::Error::UnsupportedCertVersion) => format!("its certificate is not of X.509 version 3; {AS_END_ENTITY}"),
+            Some(webpki::Error::CaUsedAsEndEntity) => format!("its certificate is that of a CA; {AS_END_ENTITY}"),
+            Some(webpki::Error::EndEntityUsedAsCa) => "an issuer of its certificate lacks basicConstraints=CA:TRUE".to_owned(),
+            _ => format!("its certificate is refused: {other}"),
+        },
         CertificateError::NotValidForNameContext { expected, presented } => {
             let names: Vec<&str> = presented.iter().map(|name| bare(name)).collect();
             let names = if names.is_empty() { "no name at all".to_owned() } else { names.join(", ") };

@@ -237,11 +237,11 @@ impl<S: StateMachine> Hosted<S> {
         let is_of_other_leader = brings_entries(&message) && self.forked_from != Some(from);
         match self.replica.step(message) {
             Ok(()) if is_of_other_leader => self.forked_from = None,
+            Err(StepRejection::Forked { .. }) if self.forked_from == Some(from) => {}
             Err(rejection @ StepRejection::Forked { .. }) => {
-                if self.forked_from.replace(from).is_none() {
-                    warn!(node.log, "the log has forked"; "peer" => %from, "group" => %self.group, "reason" => %rejection,
-                        "advice" => "see docs/troubleshooting.md#an-older-copy-of-a-directory");
-                }
+                self.forked_from = Some(from);
+                warn!(node.log, "the log has forked"; "peer" => %from, "group" => %self.group, "reason" => %rejection,
+                    "advice" => "see docs/troubleshooting.md#an-older-copy-of-a-directory");
             }
             Err(rejection) if !rejection.is_ordinary() => {
                 warn!(node.log, "message refused"; "peer" => %from, "group" => %self.group, "reason" => %rejection,

@@ -7,6 +7,7 @@ mod nodes_tls;
 mod reconciler;
 mod retention;
 mod succession;
+mod timestamp_types;
 
 pub(super) use leftovers::Leftovers;
 pub(super) use nodes_tls::enforce_from_start;
@@ -21,6 +22,7 @@ use leaders::Leaders;
 use moves::Moves;
 use nodes_tls::NodesTls;
 use retention::Retention;
+use timestamp_types::MissedTimestampTypes;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 
@@ -43,6 +45,7 @@ impl Duties {
             tokio::spawn(duty::run(router.clone(), Moves::new(router.clone(), log.clone()))),
             tokio::spawn(duty::run(router.clone(), Leaders::new(router.clone(), log.clone()))),
             tokio::spawn(leases::run(router.clone(), log.clone())),
+            tokio::spawn(duty::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
             tokio::spawn(duty::run(router.clone(), Retention { router, clock, log: log.clone() })),
             tokio::spawn(service.clone().coordinate(log)),
         ])

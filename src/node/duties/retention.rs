@@ -41,7 +41,9 @@ impl Duty for Retention {
     async fn tick(&mut self, tick: &Tick) -> Next {
         let keeps_all = |settings: &TopicSettings| settings.retention_ms.or(settings.retention_bytes).is_none();
         let topics = tick.catalog.topics().filter(|topic| topic.kind() == TopicKind::Records);
-        for topic in topics.filter(|topic| !keeps_all(&topic.settings)) {
+        for topic in
+            topics.filter(|topic| !keeps_all(&topic.settings) && !tick.catalog.keeps_all_by_policy(&topic.name))
+        {
             for leader in topic.groups.iter().filter_map(|group| tick.leadership(*group)) {
                 if let Some(offset) = self.expired(leader, topic.settings).await {
                     self.trim(leader, topic, offset).await;
@@ -87,7 +89,8 @@ impl Retention {
 
     async fn trim(&self, leader: Leadership, topic: &Topic, offset: Offset) {
         let Ok(catalog) = self.router.fresh_catalog().await else { return };
-        let is_outdated = catalog.topic_by_id(topic.id).is_none_or(|now| now.settings != topic.settings);
+        let is_outdated = catalog.topic_by_id(topic.id).is_none_or(|now| now.settings != topic.settings)
+            || catalog.keeps_all_by_policy(&topic.name);
         if is_outdated {
             return;
         }

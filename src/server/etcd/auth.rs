@@ -116,7 +116,10 @@ impl Auth for EtcdService {
 
     async fn role_get(&self, request: Request<AuthRoleGetRequest>) -> Reply<AuthRoleGetResponse> {
         let access = self.service.describe_access().await.map_err(to_status)?;
-        let role = access.roles().get(&*request.get_ref().role).ok_or_else(|| self.not_found(ROLE_NOT_FOUND))?;
+        let role: &Arc<str> = &request.into_inner().role.into();
+        if &**role != ROOT && !access.roles().contains(role) {
+            return Err(self.not_found(ROLE_NOT_FOUND));
+        }
         let mut types = BTreeMap::new();
         for Right { permission, .. } in rights_of(&access, role) {
             let alone = if permission.operation == Operation::Read { Type::Read } else { Type::Write };

@@ -1,9 +1,10 @@
 //! The paths and their answers. One of HTTP/1 is the last on its connection, which then need not be watched.
 
 use super::{files, origins, overview, records, table, Http, Shared};
+use crate::common::access::Kind;
 use crate::server::service::table::{judged, open};
 use axum::extract::{Path, Request, State};
-use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, CONNECTION, CONTENT_TYPE, VARY};
+use axum::http::header::{HeaderMap, HeaderValue, ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_TYPE, VARY};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri, Version};
 use axum::middleware::{self, Next};
@@ -138,6 +139,11 @@ async fn metrics(State(shared): State<Arc<Shared>>, head: Parts) -> Response {
     let format = table::Format::accepted_by(accepted);
     // Everybody gets the numbers. Rights decide which names they have.
     let caller = shared.enter(&head, "/metrics").await.ok();
+    // A scraper with a wrong password must notice, and not merely lose the names.
+    let with_credentials = caller.as_ref().filter(|_| head.headers.contains_key(AUTHORIZATION));
+    if let Some(refused) = with_credentials.and_then(|caller| caller.admit(Kind::Cluster).err()) {
+        return super::streams::Format::Lines.refusal(&refused.into());
+    }
     let figures = match caller.or_else(|| shared.entrance.service().map(|service| service.of_nobody())) {
         Some(service) => Some(service.figures().await),
         None => None,

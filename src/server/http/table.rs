@@ -101,7 +101,7 @@ impl Table {
             0 => f64::INFINITY,
             end_ms => (end_ms as f64 - Clock::default().now().0 as f64) / 1e3,
         };
-        let help = "Time until this node's certificate ends, below zero if it has; infinite without TLS";
+        let help = "Time until this node's certificate or one of its issuers expires, below zero if it has; infinite without TLS";
         self.0.register("balsa_certificate_remaining_seconds", help, ConstGauge::new(left));
     }
 

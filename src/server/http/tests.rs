@@ -118,7 +118,9 @@ async fn a_password_gets_a_token_that_is_not_stored_and_no_browser_is_made_to_as
     }
     assert_eq!(http.ask(Proof::Client("ann".into()), "GET /topics/t/records", &[]).await.status(), 403);
     let with_wrong_token = http.ask(Proof::Anonymous, "GET /metrics", &[("authorization", "wrong")]).await;
-    assert!(whole(with_wrong_token).await.1.contains("\nbalsa_partitions 1\n"), "everybody gets the sums");
+    assert_eq!(with_wrong_token.status(), 401);
+    let of_nobody = http.ask(Proof::Anonymous, "GET /metrics", &[]).await;
+    assert!(whole(of_nobody).await.1.contains("\nbalsa_partitions 1\n"), "everybody gets the sums");
 }
 
 #[tokio::test]
@@ -153,6 +155,7 @@ async fn answers_have_the_headers_that_browsers_go_by() {
         ("GET /metrics", "connection", "close"),
         ("GET /", "vary", "accept"),
         ("OPTIONS /token", "access-control-allow-origin", PAGE),
+        ("OPTIONS /token", "access-control-allow-credentials", "true"),
         ("OPTIONS /token", "access-control-allow-methods", "POST, GET, OPTIONS"),
         ("OPTIONS /token", "access-control-allow-headers", "accept, content-type, authorization, last-event-id"),
     ] {

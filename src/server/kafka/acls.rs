@@ -5,7 +5,7 @@ use super::errors::{to_fields, to_refusal, Refusal, INVALID_REQUEST};
 use super::messages::*;
 use super::Handlers;
 use crate::common::access::{AccessChange, Kind, Names, Operation, Permission, Right};
-use crate::state::access::Access;
+use crate::state::access::{check_topics, Access};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -136,6 +136,9 @@ fn to_right(acl: AclCreation) -> Result<Right, String> {
     let operation = Operation::try_from(i32::from(acl.operation)).unwrap_or_default();
     let permission = Permission { kind, names, operation };
     permission.check()?;
+    if kind == Kind::Topic {
+        check_topics(&permission.names)?;
+    }
     Ok(Right { subject: acl.principal.parse()?, permission, denies: acl.permission_type == DENY })
 }
 

@@ -1,9 +1,11 @@
 //! Which requests are served, and in which versions.
 //!
-//! What is not in the table is not offered: transactions above all. Versions of Produce before 3 are offered and
+//! What is not in the table is not offered: transactions above all. Each request has the newest version of Kafka 4.4, except
+//! InitProducerId, whose later versions only transactions need. Versions of Produce before 3 are offered and
 //! refused: without them librdkafka takes it that compressed batches are unknown here, and sends plain ones.
 
 use super::messages::ApiVersion;
+use super::topic_ref::{OFFSETS_BY_ID, RECORDS_BY_ID};
 use crate::server::service::table;
 
 /// A kind of request.
@@ -12,13 +14,15 @@ pub struct Api {
     pub versions: std::ops::RangeInclusive<i16>,
     /// The first version with varying lengths and tagged fields.
     pub flexible_from: i16,
+    /// The newest version that 0.3.0 serves.
+    newest_at_level_3: i16,
 }
 
 const NEVER: i16 = i16::MAX;
 
 const fn api(key: i16, from: i16, to: i16, flexible_from: i16) -> Api {
     assert!(table::row_of(NAMES[key as usize]).is_some(), "a request has no row in the table of rights");
-    Api { key, versions: from..=to, flexible_from }
+    Api { key, versions: from..=to, flexible_from, newest_at_level_3: to }
 }
 
 pub const PRODUCE: i16 = 0;
@@ -73,21 +77,21 @@ pub const OF_CONSUMERS: [i16; 10] = [
 
 /// All that is served, by key.
 pub const SERVED: [Api; 35] = [
-    api(PRODUCE, 0, 9, 9),
-    api(FETCH, 4, 12, 12),
-    api(LIST_OFFSETS, 1, 6, 6),
-    api(METADATA, 0, 12, 9),
-    api(OFFSET_COMMIT, 2, 8, 8),
-    api(OFFSET_FETCH, 1, 8, 6),
-    api(FIND_COORDINATOR, 0, 4, 3),
+    api(PRODUCE, 0, 9, 9).at_level_4(13),
+    api(FETCH, 4, 12, 12).at_level_4(18),
+    api(LIST_OFFSETS, 1, 6, 6).at_level_4(11),
+    api(METADATA, 0, 12, 9).at_level_4(13),
+    api(OFFSET_COMMIT, 2, 8, 8).at_level_4(10),
+    api(OFFSET_FETCH, 1, 8, 6).at_level_4(10),
+    api(FIND_COORDINATOR, 0, 4, 3).at_level_4(6),
     api(JOIN_GROUP, 0, 9, 6),
     api(HEARTBEAT, 0, 4, 4),
-    api(LEAVE_GROUP, 0, 4, 4),
+    api(LEAVE_GROUP, 0, 4, 4).at_level_4(5),
     api(SYNC_GROUP, 0, 5, 4),
     api(DESCRIBE_GROUPS, 0, 6, 5),
-    api(LIST_GROUPS, 0, 4, 3),
+    api(LIST_GROUPS, 0, 4, 3).at_level_4(5),
     api(SASL_HANDSHAKE, 0, 1, NEVER),
-    api(API_VERSIONS, 0, 4, 3),
+    api(API_VERSIONS, 0, 4, 3).at_level_4(5),
     api(CREATE_TOPICS, 2, 7, 5),
     api(DELETE_TOPICS, 1, 6, 4),
     api(DELETE_RECORDS, 0, 2, 2),
@@ -98,16 +102,16 @@ pub const SERVED: [Api; 35] = [
     api(DELETE_ACLS, 0, 3, 2),
     api(DESCRIBE_CONFIGS, 1, 4, 4),
     api(ALTER_CONFIGS, 0, 2, 2),
-    api(DESCRIBE_LOG_DIRS, 1, 4, 2),
+    api(DESCRIBE_LOG_DIRS, 1, 4, 2).at_level_4(5),
     api(SASL_AUTHENTICATE, 0, 2, 2),
     api(CREATE_PARTITIONS, 0, 3, 2),
-    api(DELETE_GROUPS, 0, 2, 2),
+    api(DELETE_GROUPS, 0, 2, 2).at_level_4(3),
     api(INCREMENTAL_ALTER_CONFIGS, 0, 1, 1),
     api(OFFSET_DELETE, 0, 0, NEVER),
     api(DESCRIBE_CLIENT_QUOTAS, 0, 1, 1),
     api(DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0, 0),
     api(ALTER_USER_SCRAM_CREDENTIALS, 0, 0, 0),
-    api(DESCRIBE_CLUSTER, 0, 1, 0),
+    api(DESCRIBE_CLUSTER, 0, 1, 0).at_level_4(2),
 ];
 
 /// What Kafka calls its requests, by key: whoever is told of one that is not served looks for that name.
@@ -142,6 +146,25 @@ impl Api {
 
     pub fn is_flexible(&self, version: i16) -> bool {
         version >= self.flexible_from
+    }
+
+    /// The same with the later versions that 0.4.0 has added.
+    const fn at_level_4(self, to: i16) -> Api {
+        Api { versions: *self.versions.start()..=to, ..self }
+    }
+
+    /// The newest version in which topics have names, and not ids.
+    pub fn newest_by_name(&self) -> i16 {
+        match self.key {
+            PRODUCE | FETCH => RECORDS_BY_ID - 1,
+            OFFSET_COMMIT | OFFSET_FETCH => OFFSETS_BY_ID - 1,
+            _ => *self.versions.end(),
+        }
+    }
+
+    /// The versions that can be forwarded to a node of 0.3.0.
+    pub fn to_wire_at_level_3(&self) -> ApiVersion {
+        ApiVersion { max_version: self.newest_at_level_3, ..self.to_wire() }
     }
 
     pub fn to_wire(&self) -> ApiVersion {

@@ -12,11 +12,27 @@ use crate::server::service::{Cause, ServiceError};
 
 /// Kind of a key for which a coordinator is looked for: a group of consumers.
 const KEY_IS_GROUP: i8 = 0;
+const KEY_IS_SHARE: i8 = 2;
 
 impl Handlers {
-    pub(super) async fn api_versions(&self, _: &Header, _: ApiVersionsRequest) -> ApiVersionsResponse {
-        let api_keys = SERVED.iter().map(|api| api.to_wire()).collect();
-        ApiVersionsResponse { api_keys, ..ApiVersionsResponse::default() }
+    pub(super) async fn api_versions(&self, _: &Header, request: ApiVersionsRequest) -> ApiVersionsResponse {
+        // A client says whom it expects at this address (KIP-1242). Nodes that forward everything can stand in for each other.
+        let error_code = match (request.cluster_id, request.node_id) {
+            (None, -1) => NONE,
+            (None, _) | (_, -1) => errors::INVALID_REQUEST,
+            (Some(cluster), _) if cluster != self.service.nodes_known().0 => errors::REBOOTSTRAP_REQUIRED,
+            (_, node) if node != number(self.service.node()) && !self.options.one_address => {
+                errors::REBOOTSTRAP_REQUIRED
+            }
+            _ => NONE,
+        };
+        let forwards_to_older = self.options.one_address && !self.service.is_at_level_4();
+        let offered = SERVED.iter().map(|api| if forwards_to_older { api.to_wire_at_level_3() } else { api.to_wire() });
+        ApiVersionsResponse {
+            error_code,
+            api_keys: offered.filter(|_| error_code == NONE).collect(),
+            throttle_time_ms: 0,
+        }
     }
 
     fn brokers(&self) -> (String, Vec<Broker>) {
@@ -43,7 +59,7 @@ impl Handlers {
             (false, Some(topics)) => {
                 let mut told = Vec::new();
                 for topic in topics {
-                    told.push(self.metadata_of(topic, request.allow_auto_topic_creation).await);
+                    told.push(self.metadata_of(header, topic, request.allow_auto_topic_creation).await);
                 }
                 told
             }
@@ -58,7 +74,7 @@ impl Handlers {
         MetadataResponse { brokers, cluster_id: Some(cluster), controller_id, topics, ..MetadataResponse::default() }
     }
 
-    async fn metadata_of(&self, asked: MetadataRequestTopic, may_create: bool) -> MetadataTopic {
+    async fn metadata_of(&self, header: &Header, asked: MetadataRequestTopic, may_create: bool) -> MetadataTopic {
         let name = asked.name.or_else(|| self.service.topic_named(asked.topic_id));
         let Some(name) = name else {
             let (error_code, topic_id) = (errors::UNKNOWN_TOPIC_ID, asked.topic_id);
@@ -85,6 +101,7 @@ impl Handlers {
                     Cause::NoLeader { .. } | Cause::NoQuorum { .. } | Cause::Unknown { .. } => LEADER_NOT_AVAILABLE,
                     _ => code_of(&error),
                 };
+                let error_code = self.refuse(header, error_code, &error);
                 MetadataTopic { error_code, name: Some(name), ..MetadataTopic::default() }
             }
         }
@@ -130,6 +147,7 @@ impl Handlers {
             host,
             port,
             rack,
+            is_fenced: false,
         });
         let brokers = brokers.collect();
         let cluster_authorized_operations =
@@ -157,7 +175,11 @@ impl Handlers {
                 Ok(leader) => Ok((number(leader.node), dialled(&leader.address))),
                 Err(error) => Err((COORDINATOR_NOT_AVAILABLE, error.to_string())),
             },
-            _ => Err((UNSUPPORTED_VERSION, "Balsa has no transactions yet".to_owned())),
+            other => {
+                let reason =
+                    format!("Balsa has no {} yet", if other == KEY_IS_SHARE { "share groups" } else { "transactions" });
+                Err((self.refuse(header, UNSUPPORTED_VERSION, &reason), reason))
+            }
         };
         let permit =
             |group: &str| self.service.permit(Operation::Describe, Kind::Group, group).map_err(errors::to_refusal);

@@ -34,13 +34,14 @@ const OP_DELETE: i8 = 1;
 /// The largest batch as Kafka has it by default: it adds what once stood before a message.
 const KAFKAS_BATCH_BYTES: i64 = BATCH_BYTES_MAX as i64 + 12;
 
-/// What is kept and changes nothing, with Kafka's default.
-const KEPT: [(&str, &str, i8); 29] = [
+/// What is kept, with Kafka's default. Only an empty `cleanup.policy` changes anything.
+const KEPT: [(&str, &str, i8); 33] = [
     ("compression.gzip.level", "-1", INT),
     ("compression.lz4.level", "9", INT),
     ("compression.type", "producer", TEXT),
     ("compression.zstd.level", "3", INT),
     ("delete.retention.ms", "86400000", LONG),
+    ("errors.deadletterqueue.group.enable", "false", BOOL),
     ("file.delete.delay.ms", "60000", LONG),
     ("flush.messages", "9223372036854775807", LONG),
     ("flush.ms", "9223372036854775807", LONG),
@@ -50,12 +51,15 @@ const KEPT: [(&str, &str, i8); 29] = [
     ("local.retention.bytes", "-2", LONG),
     ("local.retention.ms", "-2", LONG),
     ("max.compaction.lag.ms", "9223372036854775807", LONG),
+    ("max.decompressed.message.bytes", "2147483639", INT),
     ("message.timestamp.after.max.ms", "3600000", LONG),
     ("message.timestamp.before.max.ms", "9223372036854775807", LONG),
     ("min.cleanable.dirty.ratio", "0.5", DOUBLE),
     ("min.compaction.lag.ms", "0", LONG),
     ("min.insync.replicas", "2", INT),
     ("preallocate", "false", BOOL),
+    ("remote.copy.lag.bytes", "-1", LONG),
+    ("remote.copy.lag.ms", "0", LONG),
     ("remote.log.copy.disable", "false", BOOL),
     ("remote.log.delete.on.disable", "false", BOOL),
     ("remote.storage.enable", "false", BOOL),
@@ -111,6 +115,8 @@ pub fn change_of(name: &str, value: Option<&str>, configure: &mut ConfigureTopic
         }
         _ => {
             let known = KEPT.iter().find(|(known, ..)| *known == name);
+            let lower = value.filter(|_| matches!(known, Some((.., BOOL)))).map(str::to_lowercase);
+            let value = lower.as_deref().or(value);
             match (known, value) {
                 (Some((.., kind)), Some(value)) => check_kept(name, value, *kind).map_err(invalid)?,
                 // What is not there can be deleted.
@@ -137,7 +143,13 @@ fn check_kept(name: &str, value: &str, kind: i8) -> Result<(), String> {
         return Err(format!("{name} can't be {value:?}"));
     }
     match (name, value) {
-        ("cleanup.policy", "delete") | ("remote.storage.enable", "false") => Ok(()),
+        ("max.decompressed.message.bytes", _) if value.parse::<usize>().is_ok_and(|bytes| bytes >= BATCH_BYTES_MAX) => {
+            Ok(())
+        }
+        ("max.decompressed.message.bytes", _) => {
+            Err(format!("{name} can't be below {BATCH_BYTES_MAX}: that is Balsa's limit for the records of all topics"))
+        }
+        ("cleanup.policy", "delete" | "") | ("remote.storage.enable", "false") => Ok(()),
         ("cleanup.policy", _) => Err(format!("cleanup.policy can't be {value:?}: Balsa does not compact topics")),
         ("remote.storage.enable", _) => Err("Balsa keeps no records in a remote storage".into()),
         ("min.insync.replicas", "1" | "2") => Ok(()),
@@ -235,6 +247,16 @@ impl Handlers {
         AlterConfigsResponse { responses, throttle_time_ms: 0 }
     }
 
+    /// A leader of 0.3.0 would apply the topic's retention despite an empty policy.
+    pub(super) fn check_policy(&self, configure: &ConfigureTopic) -> Result<(), Refusal> {
+        match configure.kept.get("cleanup.policy") {
+            Some(Some(policy)) if policy.is_empty() && !self.service.is_at_level_4() => {
+                Err((errors::INVALID_CONFIG, "cleanup.policy can be empty once all nodes run 0.4.0 or later".into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     async fn alter(
         &self,
         (resource_type, name): (i8, &str),
@@ -248,6 +270,7 @@ impl Handlers {
             return Err((errors::INVALID_REQUEST, text));
         }
         let configure = ConfigureTopic { name: name.into(), ..change? };
+        self.check_policy(&configure)?;
         self.service.topic_for(Operation::AlterConfigs, name).await.map_err(to_refusal)?;
         if validate_only {
             return Ok(());

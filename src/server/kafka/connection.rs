@@ -9,7 +9,7 @@
 use super::apis::{self, Api};
 use super::asking::Asked;
 use super::codec::{Field, Malformed, Reader, Writer};
-use super::errors::UNSUPPORTED_VERSION;
+use super::errors::{is_clients_fault, UNSUPPORTED_VERSION};
 use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse};
 use super::one_address::{self, Others};
 use super::produce::{self, NO_ACKS};
@@ -281,6 +281,16 @@ impl Handlers {
     pub(super) async fn room_for(&self, len: usize) -> io::Result<Room> {
         let room = self.service.room_for(len).await;
         room.map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error.to_string()))
+    }
+
+    /// Returns `code`, and logs `reason` if the client has to change: most answers have no room for it, and few clients show it.
+    pub(super) fn refuse(&self, header: &Header, code: i16, reason: &dyn fmt::Display) -> i16 {
+        if is_clients_fault(code) {
+            let client: String = header.client.chars().take(CLIENT_TOLD_CHARS).collect();
+            let request = format!("{} in version {}", apis::name(header.api.key), header.version);
+            self.service.log_refusal((&header.caller.host, &client), &request, reason);
+        }
+        code
     }
 
     /// Takes a request. What is to be in order with the next one is done now, the rest by the returned future.

@@ -15,6 +15,10 @@ const WAIT_MAX: Duration = Duration::from_secs(60);
 /// Stand for a time in a request for offsets.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
+const HIGHEST_TIME: i64 = -3;
+const EARLIEST_LOCAL: i64 = -4;
+const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 impl Handlers {
     /// The answer, and the room that its batches take until the client has them.
@@ -32,7 +36,7 @@ impl Handlers {
         for FetchTopic { topic, partitions } in request.topics {
             let mut of_topic = Vec::new();
             for partition in partitions {
-                let place = self.target(Operation::Read, &topic, partition.partition).await.map(|target| {
+                let place = self.target_of(Operation::Read, &topic, partition.partition).await.map(|target| {
                     let is_known = header.leader_terms().get(&target.group()).copied();
                     positions.push(Position {
                         target,
@@ -57,19 +61,19 @@ impl Handlers {
                 rooms.extend(found.room.take());
             }
         }
-        let mut told = |(partition_index, place): (i32, Result<usize, ServiceError>)| {
+        let mut told = |topic: &RecordsTopic, (partition_index, place): (i32, Result<usize, ServiceError>)| {
             let outcome = place.and_then(|place| found[place].take().expect("each place is named once"));
             match outcome {
                 Ok(found) => fetched(partition_index, found),
                 Err(error) => {
-                    let error_code = code_of_read(&error);
+                    let error_code = topic.code_of(&error, code_of_read(&error));
                     FetchedPartition { partition_index, error_code, ..FetchedPartition::default() }
                 }
             }
         };
         let responses = asked.into_iter().map(|(topic, partitions)| FetchedTopic {
+            partitions: partitions.into_iter().map(|partition| told(&topic, partition)).collect(),
             topic,
-            partitions: partitions.into_iter().map(&mut told).collect(),
         });
         (FetchResponse { responses: responses.collect(), ..FetchResponse::default() }, rooms)
     }
@@ -84,22 +88,43 @@ impl Handlers {
         self.service.target_for(operation, topic, u32::try_from(partition).map_err(|_| negative())?).await
     }
 
+    /// The same for a topic that may be named by its id.
+    pub(super) async fn target_of(
+        &self,
+        operation: Operation,
+        topic: &RecordsTopic,
+        partition: i32,
+    ) -> Result<Target, ServiceError> {
+        let TopicRef::Id(id) = topic else { return self.target(operation, topic.name(), partition).await };
+        let name = topic.resolve(&self.service).await?;
+        let target = self.target(operation, &name, partition).await?;
+        // It may have been deleted and created again meanwhile.
+        (target.topic_id().0 == *id).then_some(target).ok_or_else(|| Cause::UnknownTopic(name).into())
+    }
+
     pub(super) async fn list_offsets(&self, header: &Header, request: ListOffsetsRequest) -> ListOffsetsResponse {
         let whole = |topics| ListOffsetsRequest { topics, ..request };
-        let here = |topic, asked| self.list_offset(topic, asked);
+        let here = |topic, asked| self.list_offset(header, topic, asked);
         let topics =
             self.answer_anywhere(header, request.topics, whole, |it: ListOffsetsResponse| it.topics, here).await;
         ListOffsetsResponse { topics, throttle_time_ms: 0 }
     }
 
-    async fn list_offset(&self, topic: String, asked: ListOffsetsPartition) -> ListedOffset {
+    async fn list_offset(&self, header: &Header, topic: String, asked: ListOffsetsPartition) -> ListedOffset {
         let ListOffsetsPartition { partition_index, timestamp, .. } = asked;
-        let found = match timestamp {
-            LATEST | EARLIEST | 0.. => {
+        let found = match (timestamp, header.version) {
+            (EARLIEST.., _)
+            | (HIGHEST_TIME, 7..)
+            | (EARLIEST_LOCAL, 8..)
+            | (LATEST_TIERED, 9..)
+            | (EARLIEST_PENDING_UPLOAD, 11..) => {
                 self.offset_at(&topic, partition_index, timestamp).await.map_err(|error| code_of_read(&error))
             }
-            // Later versions of the request have more of them.
-            _ => Err(errors::UNSUPPORTED_VERSION),
+            _ => Err(self.refuse(
+                header,
+                errors::UNSUPPORTED_VERSION,
+                &format_args!("it has no special timestamp {timestamp}"),
+            )),
         };
         let failed = |error_code| ListedOffset { error_code, ..ListedOffset::default() };
         ListedOffset { partition_index, ..found.unwrap_or_else(failed) }
@@ -136,17 +161,18 @@ impl Handlers {
         let target = self.target(Operation::Describe, topic, partition).await?;
         let leader_epoch = self.service.leader(&target).map_or(-1, |leader| leader.term.0.min(i32::MAX as u64) as i32);
         let known = |offset: Offset| ListedOffset { offset: offset.0 as i64, leader_epoch, ..ListedOffset::default() };
-        match time {
-            LATEST => Ok(known(self.service.agreed_tail(&target).await?.tail)),
-            EARLIEST => Ok(known(self.service.agreed_tail(&target).await?.start)),
-            time => {
-                let first = self.service.first_of_time(&target, TimestampMs(time.max(0) as u64)).await?;
-                Ok(first.map_or_else(ListedOffset::default, |(offset, time)| ListedOffset {
-                    timestamp: time.0 as i64,
-                    ..known(offset)
-                }))
-            }
-        }
+        let found = match time {
+            LATEST => return Ok(known(self.service.agreed_tail(&target).await?.tail)),
+            EARLIEST | EARLIEST_LOCAL => return Ok(known(self.service.agreed_tail(&target).await?.start)),
+            // No record is in a remote storage, or on its way there.
+            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => self.service.agreed_tail(&target).await.map(|_| None)?,
+            HIGHEST_TIME => self.service.first_of_highest_time(&target).await?,
+            time => self.service.first_of_time(&target, TimestampMs(time.max(0) as u64)).await?,
+        };
+        Ok(found.map_or_else(ListedOffset::default, |(offset, time)| ListedOffset {
+            timestamp: time.0 as i64,
+            ..known(offset)
+        }))
     }
 
     pub(super) async fn delete_records(&self, header: &Header, request: DeleteRecordsRequest) -> DeleteRecordsResponse {

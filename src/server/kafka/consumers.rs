@@ -3,6 +3,7 @@
 use super::connection::Header;
 use super::errors::{self, code_of_commit, code_of_group, code_of_offset_fetch, NONE};
 use super::messages::*;
+use super::topic_ref::OFFSETS_BY_ID;
 use super::Handlers;
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::Offset;
@@ -51,12 +52,13 @@ impl Handlers {
                     GroupError::NeedsId(id) => id.to_string(),
                     _ => member,
                 };
-                JoinGroupResponse { error_code: code_of_group(&error), member_id, ..JoinGroupResponse::default() }
+                let error_code = self.refuse(header, code_of_group(&error), &error);
+                JoinGroupResponse { error_code, member_id, ..JoinGroupResponse::default() }
             }
         }
     }
 
-    pub(super) async fn sync_group(&self, _: &Header, request: SyncGroupRequest) -> SyncGroupResponse {
+    pub(super) async fn sync_group(&self, header: &Header, request: SyncGroupRequest) -> SyncGroupResponse {
         let assignments = request.assignments.into_iter().map(|one| (one.member_id.into(), one.assignment)).collect();
         let claim = claim(&request.member_id, &request.group_instance_id, request.generation_id);
         match self.service.sync_group(&request.group_id, claim, assignments).await {
@@ -66,7 +68,10 @@ impl Handlers {
                 assignment: synced.assignment,
                 ..SyncGroupResponse::default()
             },
-            Err(error) => SyncGroupResponse { error_code: code_of_group(&error), ..SyncGroupResponse::default() },
+            Err(error) => {
+                let error_code = self.refuse(header, code_of_group(&error), &error);
+                SyncGroupResponse { error_code, ..SyncGroupResponse::default() }
+            }
         }
     }
 
@@ -94,9 +99,12 @@ impl Handlers {
         LeaveGroupResponse { error_code: failed, members, throttle_time_ms: 0 }
     }
 
-    pub(super) async fn offset_commit(&self, _: &Header, request: OffsetCommitRequest) -> OffsetCommitResponse {
-        let mut offsets = Vec::new();
+    pub(super) async fn offset_commit(&self, header: &Header, request: OffsetCommitRequest) -> OffsetCommitResponse {
+        let (mut offsets, mut unresolved) = (Vec::new(), Vec::new());
         for OffsetCommitTopic { name, partitions } in &request.topics {
+            let name = name.resolve_for_offsets(&self.service).await;
+            unresolved.push(name.as_ref().err().copied());
+            let Ok(name) = name else { continue };
             offsets.extend(partitions.iter().map(|partition| PartitionOffset {
                 topic: name.clone(),
                 partition: self::partition(partition.partition_index),
@@ -110,18 +118,21 @@ impl Handlers {
             claim.generation == Claim::NO_GENERATION && claim.member.is_empty() && claim.instance.is_empty();
         let claim = Some(claim).filter(|_| !is_nobody);
         let committed = self.service.commit_offsets(&request.group_id, claim, offsets).await;
-        let failure = committed.as_ref().map_or_else(code_of_commit, |_| errors::UNKNOWN_SERVER_ERROR);
+        let refuse = |error| self.refuse(header, code_of_commit(error), error);
+        let failure = committed.as_ref().map_or_else(refuse, |_| errors::UNKNOWN_SERVER_ERROR);
         let mut codes = committed.unwrap_or_default().into_iter().map(|one| match one {
             Committed::Yes => NONE,
             Committed::Denied => errors::TOPIC_AUTHORIZATION_FAILED,
-            Committed::TextTooLong => errors::OFFSET_METADATA_TOO_LARGE,
+            Committed::TextTooLong => {
+                self.refuse(header, errors::OFFSET_METADATA_TOO_LARGE, &"the metadata of an offset is too long")
+            }
             Committed::Unknown => errors::UNKNOWN_TOPIC_OR_PARTITION,
             Committed::MadeAgain => errors::REBALANCE_IN_PROGRESS,
         });
-        let topics = request.topics.into_iter().map(|topic| {
+        let topics = request.topics.into_iter().zip(unresolved).map(|(topic, unresolved)| {
             let partition = |partition: OffsetCommitPartition| PartitionError {
                 partition_index: partition.partition_index,
-                error_code: codes.next().unwrap_or(failure),
+                error_code: unresolved.or_else(|| codes.next()).unwrap_or(failure),
             };
             OffsetCommittedTopic { name: topic.name, partitions: topic.partitions.into_iter().map(partition).collect() }
         });
@@ -130,19 +141,24 @@ impl Handlers {
 
     pub(super) async fn offset_fetch(&self, header: &Header, request: OffsetFetchRequest) -> OffsetFetchResponse {
         if header.version < 8 {
-            let (topics, error_code) = self.offsets_of(&request.group_id, request.topics).await;
+            let (topics, error_code) = self.offsets_of(header, &request.group_id, request.topics).await;
             return OffsetFetchResponse { topics, error_code, ..OffsetFetchResponse::default() };
         }
         let mut groups = Vec::new();
-        for OffsetFetchGroup { group_id, topics } in request.groups {
-            let (topics, error_code) = self.offsets_of(&group_id, topics).await;
+        for OffsetFetchGroup { group_id, topics, .. } in request.groups {
+            let (topics, error_code) = self.offsets_of(header, &group_id, topics).await;
             groups.push(OffsetFetchedGroup { group_id, topics, error_code });
         }
         OffsetFetchResponse { groups, ..OffsetFetchResponse::default() }
     }
 
     /// The offsets in these topics, or in all where there is one.
-    async fn offsets_of(&self, group: &str, topics: Option<Vec<OffsetFetchTopic>>) -> (Vec<OffsetFetchedTopic>, i16) {
+    async fn offsets_of(
+        &self,
+        header: &Header,
+        group: &str,
+        topics: Option<Vec<OffsetFetchTopic>>,
+    ) -> (Vec<OffsetFetchedTopic>, i16) {
         let (offsets, error_code) = match self.service.committed_offsets(group).await {
             Ok(offsets) => (offsets, NONE),
             Err(error) => (Vec::new(), code_of_offset_fetch(&error)),
@@ -160,21 +176,36 @@ impl Handlers {
             by_topic.entry(topic).or_default().insert(partition_index, told);
         }
         let Some(topics) = topics else {
-            let all = by_topic
-                .into_iter()
-                .map(|(name, known)| OffsetFetchedTopic { name, partitions: known.into_values().collect() });
+            let all = by_topic.into_iter().filter_map(|(name, known)| {
+                let name = if header.version >= OFFSETS_BY_ID {
+                    TopicRef::Id(self.service.id_of_topic(&name)?)
+                } else {
+                    name.into()
+                };
+                Some(OffsetFetchedTopic { name, partitions: known.into_values().collect() })
+            });
             return (all.collect(), error_code);
         };
-        let topics = topics.into_iter().map(|OffsetFetchTopic { name, partition_indexes }| {
+        let mut answers = Vec::new();
+        for OffsetFetchTopic { name: asked, partition_indexes } in topics {
+            let name = asked.resolve_for_offsets(&self.service).await;
             // Without an error its consumer would take it that it has no offset, and begin anew.
-            let is_denied = error_code == NONE && self.service.permit(Operation::Describe, Kind::Topic, &name).is_err();
-            let error_code = if is_denied { errors::TOPIC_AUTHORIZATION_FAILED } else { error_code };
+            let error_code = match &name {
+                _ if error_code != NONE => error_code,
+                // Clients expect that of the whole group, and ask again.
+                Err(errors::NOT_COORDINATOR) => return (Vec::new(), errors::NOT_COORDINATOR),
+                Err(code) => *code,
+                Ok(name) if self.service.permit(Operation::Describe, Kind::Topic, name).is_err() => {
+                    errors::TOPIC_AUTHORIZATION_FAILED
+                }
+                Ok(_) => NONE,
+            };
             let none = |partition_index| OffsetFetchedPartition { partition_index, error_code, ..Default::default() };
-            let known = |index: i32| by_topic.get(&name)?.get(&index).cloned();
+            let known = |index: i32| by_topic.get(name.as_ref().ok()?)?.get(&index).cloned();
             let partitions = partition_indexes.into_iter().map(|index| known(index).unwrap_or_else(|| none(index)));
-            OffsetFetchedTopic { partitions: partitions.collect(), name }
-        });
-        (topics.collect(), error_code)
+            answers.push(OffsetFetchedTopic { partitions: partitions.collect(), name: asked });
+        }
+        (answers, error_code)
     }
 
     pub(super) async fn describe_groups(
@@ -218,10 +249,13 @@ impl Handlers {
             group_id: group.name.to_string(),
             protocol_type: group.generation.kind.to_string(),
             group_state: group.state.into(),
+            group_type: "classic".into(),
         });
+        let passes = |filter: &[String], value: &str| {
+            filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(value))
+        };
         let wanted = |group: &ListedGroup| {
-            let states = &request.states_filter;
-            states.is_empty() || states.iter().any(|state| state.eq_ignore_ascii_case(&group.group_state))
+            passes(&request.states_filter, &group.group_state) && passes(&request.types_filter, &group.group_type)
         };
         ListGroupsResponse { groups: groups.filter(wanted).collect(), ..ListGroupsResponse::default() }
     }
@@ -235,7 +269,7 @@ impl Handlers {
                 Err(GroupError::OtherGeneration) => errors::NON_EMPTY_GROUP,
                 Err(error) => code_of_group(&error),
             };
-            results.push(DeletedGroup { group_id, error_code });
+            results.push(DeletedGroup { group_id, error_code, error_message: None });
         }
         DeleteGroupsResponse { results, throttle_time_ms: 0 }
     }
@@ -262,7 +296,7 @@ impl Handlers {
             let error_code = if read.contains(&topic.name) { errors::GROUP_SUBSCRIBED_TO_TOPIC } else { NONE };
             let told = |partition_index| PartitionError { partition_index, error_code };
             let partitions = topic.partitions.into_iter().map(|one| told(one.partition_index)).collect();
-            OffsetCommittedTopic { name: topic.name, partitions }
+            OffsetCommittedTopic { name: topic.name.into(), partitions }
         });
         OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() }
     }

@@ -64,6 +64,30 @@ pub const INVALID_RECORD: i16 = 87;
 pub const RESOURCE_NOT_FOUND: i16 = 91;
 pub const UNACCEPTABLE_CREDENTIAL: i16 = 93;
 pub const UNKNOWN_TOPIC_ID: i16 = 100;
+pub const REBOOTSTRAP_REQUIRED: i16 = 129;
+
+/// Whether a client's program or settings must change before the request can succeed. Missing permissions are audited instead.
+pub(super) fn is_clients_fault(code: i16) -> bool {
+    matches!(
+        code,
+        CORRUPT_MESSAGE
+            | MESSAGE_TOO_LARGE
+            | OFFSET_METADATA_TOO_LARGE
+            | INVALID_TOPIC
+            | INVALID_REQUIRED_ACKS
+            | INCONSISTENT_GROUP_PROTOCOL
+            | INVALID_GROUP_ID
+            | INVALID_SESSION_TIMEOUT
+            | INVALID_COMMIT_OFFSET_SIZE
+            | UNSUPPORTED_VERSION
+            | INVALID_REPLICATION_FACTOR
+            | INVALID_REQUEST
+            | UNSUPPORTED_COMPRESSION_TYPE
+            | GROUP_MAX_SIZE_REACHED
+            | INVALID_RECORD
+            | UNKNOWN_SERVER_ERROR
+    )
+}
 
 /// A code with its reason in words.
 pub(super) type Refusal = (i16, String);

@@ -92,12 +92,14 @@ pub(super) async fn read_caller<S: AsyncRead + Unpin>(connection: &mut S) -> io:
 
 /// A topic in a request, with something for each of its partitions.
 pub(super) trait Topic: Sized {
+    /// How the request names it.
+    type Name: Clone + Into<RecordsTopic>;
     type Part;
     type Outcome;
     type Answer: TopicAnswer;
-    fn parts(self) -> (String, Vec<(i32, Self::Part)>);
-    fn of(name: &str, parts: Vec<Self::Part>) -> Self;
-    fn answer(name: String, outcomes: Vec<Self::Outcome>) -> Self::Answer;
+    fn parts(self) -> (Self::Name, Vec<(i32, Self::Part)>);
+    fn of(name: &Self::Name, parts: Vec<Self::Part>) -> Self;
+    fn answer(name: Self::Name, outcomes: Vec<Self::Outcome>) -> Self::Answer;
     /// The outcome of a partition where the answer of another node is missing.
     fn refused(number: i32) -> Self::Outcome;
 }
@@ -109,22 +111,23 @@ pub(super) trait TopicAnswer: Sized {
 }
 
 macro_rules! topics {
-    ($($asked:ident { $name:ident } of $part:ident { $number:ident } => $answer:ident of $outcome:ident { $place:ident }
+    ($($asked:ident { $name:ident: $named:ty } of $part:ident { $number:ident } => $answer:ident of $outcome:ident { $place:ident }
         or $missing:ident;)*) => { $(
         impl Topic for $asked {
+            type Name = $named;
             type Part = $part;
             type Outcome = $outcome;
             type Answer = $answer;
 
-            fn parts(self) -> (String, Vec<(i32, $part)>) {
+            fn parts(self) -> ($named, Vec<(i32, $part)>) {
                 (self.$name, self.partitions.into_iter().map(|part| (part.$number, part)).collect())
             }
 
-            fn of(name: &str, partitions: Vec<$part>) -> $asked {
-                $asked { $name: name.to_owned(), partitions }
+            fn of(name: &$named, partitions: Vec<$part>) -> $asked {
+                $asked { $name: name.clone(), partitions }
             }
 
-            fn answer(name: String, partitions: Vec<$outcome>) -> $answer {
+            fn answer(name: $named, partitions: Vec<$outcome>) -> $answer {
                 $answer { $name: name, partitions }
             }
 
@@ -147,15 +150,15 @@ macro_rules! topics {
 
 topics! {
     // It may have been appended.
-    ProduceTopic { name } of ProducePartition { index } => ProducedTopic of ProducedPartition { index }
+    ProduceTopic { name: RecordsTopic } of ProducePartition { index } => ProducedTopic of ProducedPartition { index }
         or REQUEST_TIMED_OUT;
-    FetchTopic { topic } of FetchPartition { partition } => FetchedTopic of FetchedPartition { partition_index }
-        or NOT_LEADER_OR_FOLLOWER;
-    ListOffsetsTopic { name } of ListOffsetsPartition { partition_index }
+    FetchTopic { topic: RecordsTopic } of FetchPartition { partition }
+        => FetchedTopic of FetchedPartition { partition_index } or NOT_LEADER_OR_FOLLOWER;
+    ListOffsetsTopic { name: String } of ListOffsetsPartition { partition_index }
         => ListedOffsetsTopic of ListedOffset { partition_index } or NOT_LEADER_OR_FOLLOWER;
-    EpochTopic { topic } of EpochPartition { partition } => EpochEndsTopic of EpochEnd { partition }
+    EpochTopic { topic: String } of EpochPartition { partition } => EpochEndsTopic of EpochEnd { partition }
         or NOT_LEADER_OR_FOLLOWER;
-    DeleteRecordsTopic { name } of DeleteRecordsPartition { partition_index }
+    DeleteRecordsTopic { name: String } of DeleteRecordsPartition { partition_index }
         => DeletedRecordsTopic of DeletedRecords { partition_index } or REQUEST_TIMED_OUT;
 }
 
@@ -185,9 +188,13 @@ impl Handlers {
         let mut elsewhere: BTreeMap<NodeId, Vec<T>> = BTreeMap::new();
         for topic in std::mem::take(topics) {
             let (name, parts) = topic.parts();
+            let known = match name.clone().into() {
+                TopicRef::Name(name) => name,
+                TopicRef::Id(id) => self.service.topic_with_id_known(id).unwrap_or_default(),
+            };
             let (mut here, mut away) = (Vec::new(), BTreeMap::<NodeId, Vec<T::Part>>::new());
             for (number, part) in parts {
-                match self.service.leads_elsewhere(&name, number.max(0) as u32) {
+                match self.service.leads_elsewhere(&known, number.max(0) as u32) {
                     Some(node) => away.entry(node).or_default().push(part),
                     None => here.push(part),
                 }
@@ -284,7 +291,7 @@ impl Handlers {
         mut topics: Vec<T>,
         request: impl Fn(Vec<T>) -> Q,
         to_topics: fn(A) -> Vec<T::Answer>,
-        here: impl Fn(String, T::Part) -> F,
+        here: impl Fn(T::Name, T::Part) -> F,
     ) -> Vec<T::Answer> {
         let elsewhere = if self.passes_on(header) { self.take_out(&mut topics) } else { BTreeMap::new() };
         let others = elsewhere.into_iter().map(|(node, topics)| self.ask(header, node, topics, &request, to_topics));

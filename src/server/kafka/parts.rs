@@ -7,9 +7,10 @@
 use super::codec::Malformed;
 use super::connection::{read_whole, to_io, Answer, Caller, Header, BODY_TIMEOUT};
 use super::errors::MESSAGE_TOO_LARGE;
-use super::messages::{ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, ProducedTopic};
+use super::messages::{ProducePartition, ProduceRequest, ProduceResponse, ProduceTopic, ProducedTopic, RecordsTopic};
 use super::one_address::add;
 use super::produce::{failed, NO_ACKS};
+use super::topic_ref::RECORDS_BY_ID;
 use super::{apis, Handlers};
 use crate::batch::BatchError;
 use crate::common::limits::BATCH_BYTES_MAX;
@@ -65,6 +66,13 @@ impl<S: AsyncRead + Unpin> Arriving<S> {
         }
         let text = String::from_utf8(read_whole(&mut self.incoming, len).await?.into());
         text.map_err(|_| to_io(Malformed("a text is not UTF-8")))
+    }
+
+    async fn topic(&mut self, version: i16) -> io::Result<RecordsTopic> {
+        match version >= RECORDS_BY_ID {
+            true => Ok(RecordsTopic::Id(self.incoming.read_u128().await?.to_be_bytes())),
+            false => Ok(self.text().await?.into()),
+        }
     }
 
     async fn pass_over(&mut self, len: usize) -> io::Result<()> {
@@ -130,7 +138,7 @@ impl Handlers {
         let (acks, timeout_ms) = (arriving.incoming.read_i16().await?, arriving.incoming.read_i32().await?);
         let (mut under_way, mut left) = (UnderWay::default(), PARTITIONS_MAX);
         for _ in 0..arriving.len(false).await? {
-            let name = timeout(BODY_TIMEOUT, arriving.text()).await??;
+            let name = timeout(BODY_TIMEOUT, arriving.topic(header.version)).await??;
             for _ in 0..arriving.len(false).await? {
                 left = left.checked_sub(1).ok_or_else(|| to_io(Malformed("it has too many elements")))?;
                 let request = |partition| {
@@ -154,7 +162,7 @@ impl Handlers {
         &self,
         header: &Header,
         arriving: &mut Arriving<S>,
-        name: &str,
+        name: &RecordsTopic,
         request: impl FnOnce(ProducePartition) -> ProduceRequest,
         under_way: &mut UnderWay,
     ) -> io::Result<()> {
@@ -162,8 +170,9 @@ impl Handlers {
         if len > BATCH_BYTES_MAX {
             timeout(BODY_TIMEOUT, arriving.pass_over(len)).await??;
             let refused = BatchError::TooLong { len, max: BATCH_BYTES_MAX }.to_string();
+            self.refuse(header, MESSAGE_TOO_LARGE, &format_args!("topic {name:?}: {refused}"));
             let partitions = vec![failed(index, MESSAGE_TOO_LARGE, refused)];
-            let responses = vec![ProducedTopic { name: name.to_owned(), partitions }];
+            let responses = vec![ProducedTopic { name: name.clone(), partitions }];
             let refused = ProduceResponse { responses, throttle_time_ms: 0 };
             under_way.add(0, std::future::ready(refused).boxed());
             return arriving.skip_tagged().await;

@@ -13,6 +13,8 @@ use std::future::{ready, Future};
 /// The client wants no answer.
 pub(super) const NO_ACKS: i16 = 0;
 
+const MAGIC_AT: usize = 16;
+
 type PendingPartition = BoxFuture<'static, ProducedPartition>;
 
 impl Handlers {
@@ -35,13 +37,23 @@ impl Handlers {
         for ProduceTopic { name, partitions } in request.topics {
             let mut of_topic: Vec<PendingPartition> = Vec::new();
             for ProducePartition { index, records } in partitions {
-                of_topic.push(match refused {
-                    Some((code, text)) => Box::pin(ready(failed(index, code, text.to_owned()))),
-                    None => match self.hand_over(&name, index, records.unwrap_or_default()).await {
-                        Ok(outcome) => outcome,
-                        Err(error) => Box::pin(ready(failed(index, code_of(&error), error.to_string()))),
-                    },
-                });
+                let records = records.unwrap_or_default();
+                let handed_over = match refused.or_else(|| old_format(&records)) {
+                    Some((code, text)) => Err((code, text.to_owned())),
+                    None => {
+                        let handed_over = self.hand_over(&name, index, records).await;
+                        handed_over.map_err(|error| match name.code_of(&error, code_of(&error)) {
+                            errors::UNKNOWN_TOPIC_ID => {
+                                (errors::UNKNOWN_TOPIC_ID, "no topic has this id: it was deleted".into())
+                            }
+                            code => (code, error.to_string()),
+                        })
+                    }
+                };
+                of_topic.push(handed_over.unwrap_or_else(|(code, text)| {
+                    self.refuse(header, code, &format_args!("topic {name:?}: {text}"));
+                    Box::pin(ready(failed(index, code, text)))
+                }));
             }
             outcomes.push((name, of_topic));
         }
@@ -55,15 +67,26 @@ impl Handlers {
         }
     }
 
-    async fn hand_over(&self, topic: &str, index: i32, batch: Bytes) -> Result<PendingPartition, ServiceError> {
-        let target = self.target(Operation::Write, topic, index).await?;
+    async fn hand_over(
+        &self,
+        topic: &RecordsTopic,
+        index: i32,
+        batch: Bytes,
+    ) -> Result<PendingPartition, ServiceError> {
+        let target = self.target_of(Operation::Write, topic, index).await?;
         let (service, outcome) = (self.service.clone(), self.service.produce(&target, batch).await?);
         Ok(Box::pin(async move {
             let told = match outcome.await {
                 Ok(Acknowledgement { receipt, .. }) => ProducedPartition {
                     index,
                     base_offset: receipt.offset.0 as i64,
-                    log_append_time_ms: if target.has_log_time() { receipt.timestamp.0 as i64 } else { -1 },
+                    log_append_time_ms: match service.timestamp_types(&target).has_log_time(receipt.offset) {
+                        true if receipt.repeated => {
+                            service.log_time_of(&target, receipt.offset).await.map_or(-1, |time| time.0 as i64)
+                        }
+                        true => receipt.timestamp.0 as i64,
+                        false => -1,
+                    },
                     ..ProducedPartition::default()
                 },
                 Err(error) => failed(index, code_of_produced(&error), error.to_string()),
@@ -73,10 +96,14 @@ impl Handlers {
         }))
     }
 
-    pub(super) async fn init_producer_id(&self, _: &Header, request: InitProducerIdRequest) -> InitProducerIdResponse {
+    pub(super) async fn init_producer_id(
+        &self,
+        header: &Header,
+        request: InitProducerIdRequest,
+    ) -> InitProducerIdResponse {
         let refused = |error_code| InitProducerIdResponse { error_code, ..InitProducerIdResponse::default() };
         if request.transactional_id.is_some() {
-            return refused(errors::INVALID_REQUEST);
+            return refused(self.refuse(header, errors::INVALID_REQUEST, &"Balsa has no transactions yet"));
         }
         match self.service.new_producer().await {
             Ok(id) => InitProducerIdResponse {
@@ -89,6 +116,12 @@ impl Handlers {
             Err(_) => refused(errors::COORDINATOR_LOAD_IN_PROGRESS),
         }
     }
+}
+
+/// Refuses the message sets of Kafka before 0.11, which have their version where a batch has it.
+fn old_format(records: &[u8]) -> Option<(i16, &'static str)> {
+    let text = "the message format is older than magic 2; use a client for Kafka 0.11 or later, or raise the version that it is set to";
+    matches!(records.get(MAGIC_AT), Some(0 | 1)).then_some((errors::INVALID_RECORD, text))
 }
 
 /// Why a partition of a request was refused, if one was.

@@ -5,7 +5,7 @@
 //! timed out anywhere. No partition can recognise these records, so those that were stored are stored twice.
 
 use super::errors::*;
-use super::messages::ProduceResponse;
+use super::messages::{ProduceResponse, RecordsTopic};
 use crate::common::limits::PARTITIONS_MAX;
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ const FOLLOWERS_MAX: u8 = 4;
 
 /// The partitions in which the client of one connection has to send a batch again, and how many may follow it in vain.
 #[derive(Default)]
-pub(super) struct Retries(BTreeMap<(String, i32), u8>);
+pub(super) struct Retries(BTreeMap<(RecordsTopic, i32), u8>);
 
 impl Retries {
     /// Takes each answer to a producer, in the order in which they are sent.
@@ -29,7 +29,7 @@ impl Retries {
         }
     }
 
-    fn code_for(&mut self, partition: (String, i32), code: i16) -> i16 {
+    fn code_for(&mut self, partition: (RecordsTopic, i32), code: i16) -> i16 {
         let (followers, code) = match (code, self.0.remove(&partition)) {
             (NOT_LEADER_OR_FOLLOWER | REQUEST_TIMED_OUT | NOT_ENOUGH_REPLICAS | KAFKA_STORAGE_ERROR, _) => {
                 (FOLLOWERS_MAX, code)

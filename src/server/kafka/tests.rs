@@ -14,6 +14,7 @@ mod one_address;
 mod produce;
 mod resends;
 mod topics;
+mod versions;
 
 use super::apis::{self, SERVED};
 use super::codec::{Field, Reader, Writer};
@@ -81,7 +82,7 @@ fn requests_survive_in_every_version() {
     let topics = vec![OffsetCommitTopic { name: "a".into(), partitions }];
     survives(apis::OFFSET_COMMIT, &OffsetCommitRequest { topics, ..OffsetCommitRequest::default() }, rng);
     let topics = Some(vec![OffsetFetchTopic { name: "a".into(), partition_indexes: vec![1] }]);
-    let groups = vec![OffsetFetchGroup { group_id: "g".into(), topics: topics.clone() }];
+    let groups = vec![OffsetFetchGroup { group_id: "g".into(), topics: topics.clone(), ..Default::default() }];
     survives(apis::OFFSET_FETCH, &OffsetFetchRequest { topics, groups, ..OffsetFetchRequest::default() }, rng);
     let topics = vec![CreatableTopic { name: "a".into(), configs: vec![ConfigValue::default()], ..Default::default() }];
     survives(apis::CREATE_TOPICS, &CreateTopicsRequest { topics, ..CreateTopicsRequest::default() }, rng);

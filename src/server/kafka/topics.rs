@@ -81,6 +81,7 @@ impl Handlers {
         for ConfigValue { name, value } in configs {
             change_of(&name, value.as_deref(), &mut configure)?;
         }
+        self.check_policy(&configure)?;
         let ConfigureTopic { change, batch_bytes_max, kept, .. } = configure;
         let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
         if validate_only {
@@ -136,6 +137,7 @@ impl Handlers {
                 continue;
             };
             let deleted = self.service.delete_topic(&name, false).await;
+            let deleted = deleted.inspect_err(|error| _ = self.refuse(header, code_of(error), error));
             let (error_code, error_message) = to_fields(deleted.map_err(to_refusal));
             responses.push(DeletedTopic { name: Some(name), topic_id, error_code, error_message });
         }

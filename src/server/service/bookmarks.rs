@@ -9,7 +9,6 @@ use crate::client::Bookmark;
 use crate::common::ids::{ClusterId, Digest, Offset};
 use crate::common::limits::BATCH_BYTES_MAX;
 use crate::group::driver::{ReadOutcome, TailPoint};
-use crate::state::catalog::LEVEL_OF_SECTIONS;
 
 impl Service {
     /// Checks a reader's bookmark against a log that ends at `point`, and returns it with all that this node can add.
@@ -49,12 +48,6 @@ impl Service {
             true => Ok(Bookmark { offset, history, hash: hash.unwrap_or(given.hash) }),
             false => Err(Cause::OtherHistory { what: target.to_string(), wanted: offset, tail }),
         }
-    }
-
-    /// False while the cluster has a node before 0.4.0.
-    #[must_use]
-    pub fn all_nodes_check_bookmarks(&self) -> bool {
-        self.router.catalog().level() >= LEVEL_OF_SECTIONS
     }
 
     /// Tells a restored cluster from the one that it replaces. Zero in a cluster that was never restored.

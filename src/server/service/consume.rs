@@ -9,7 +9,7 @@ use super::target::hold_within;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::common::access::Operation;
-use crate::common::ids::{Offset, Term, TimestampMs};
+use crate::common::ids::{Offset, Term};
 use crate::common::limits::{BATCH_BYTES_MAX, READ_RESPONSE_BYTES_MAX};
 use crate::group::driver::{ReadOutcome, TailPoint};
 use crate::group::replica::Role;
@@ -98,7 +98,7 @@ impl Service {
         }
     }
 
-    async fn found_at(&self, position: &Position, left: usize) -> Result<Found, Cause> {
+    pub(super) async fn found_at(&self, position: &Position, left: usize) -> Result<Found, Cause> {
         let (target, group) = (&position.target, position.target.group());
         let driver = self.router.driver();
         let here = driver.look(group, |view| (view.role == Role::Leader).then_some((view.start, view.tail, view.term)));
@@ -121,10 +121,15 @@ impl Service {
         match outcome.map_err(|source| Cause::Command { what: what(), source })? {
             ReadOutcome::Batches(batches) => {
                 room.shrink_to(batches.iter().map(|batch| batch.batch.len()).sum());
-                let batches = match target.topic.settings.has_log_time {
-                    true => batches.into_iter().map(log_timed).collect(),
-                    false => batches,
+                let types = self.timestamp_types(target);
+                let timed = |read: ReadBatch| {
+                    if types.has_log_time(read.base_offset.max(position.offset)) {
+                        log_timed(read)
+                    } else {
+                        read
+                    }
                 };
+                let batches = batches.into_iter().map(timed).collect();
                 Ok(Found { batches, room: Some(room), ..nothing })
             }
             ReadOutcome::Trimmed { start } => Err(Cause::Trimmed { what: what(), wanted: position.offset, start }),
@@ -165,48 +170,6 @@ impl Service {
             return Err(self.error_at(target, self.no_leader(target.to_string(), target.group())));
         }
         self.tail(target, false).await
-    }
-
-    /// The first record that readers are told to be of this time or a later one, and its time.
-    ///
-    /// # Errors
-    /// If this node does not lead the partition, or what is stored can't be read.
-    pub async fn first_of_time(
-        &self,
-        target: &Target,
-        time: TimestampMs,
-    ) -> Result<Option<(Offset, TimestampMs)>, ServiceError> {
-        let TailPoint { start, tail, .. } = self.agreed_tail(target).await?;
-        let has_log_time = target.topic.settings.has_log_time;
-        let mut next = start;
-        loop {
-            next = match has_log_time {
-                true => self.offset_for_time(target, time).await?,
-                false => self.made_at(target, time, next).await.map_err(|cause| self.error_at(target, cause))?,
-            };
-            if next >= tail {
-                return Ok(None);
-            }
-            let position =
-                Position { target: target.clone(), offset: next, bytes_max: READ_RESPONSE_BYTES_MAX, is_known: None };
-            let found = self.found_at(&position, READ_RESPONSE_BYTES_MAX).await;
-            let found = found.map_err(|cause| self.error_at(target, cause))?;
-            for read in &found.batches {
-                next = read.base_offset.plus(u64::from(read.count));
-                if has_log_time {
-                    return Ok(Some((read.base_offset.max(position.offset), read.timestamp)));
-                }
-                let youngest = batch::peek(&read.batch).map_or(TimestampMs::ZERO, |summary| summary.max_timestamp);
-                if youngest >= time {
-                    let records = unpacked(read).flat_map(|plain| batch::records(&plain.batch));
-                    let first =
-                        records.into_iter().find(|record| record.timestamp >= time && record.offset >= found.start);
-                    if let Some(first) = first {
-                        return Ok(Some((first.offset, first.timestamp)));
-                    }
-                }
-            }
-        }
     }
 }
 

@@ -213,6 +213,7 @@ fn bound_text(which: u64) -> &'static str {
             partition::Bound::Fences => "fences in a partition",
             partition::Bound::Offsets | partition::Bound::Producers => "appends to a partition",
             partition::Bound::NumberedProducers => "producers of a partition within an hour",
+            partition::Bound::TimestampTypes => "changes of a partition's timestamp type",
         };
     }
     match catalog::Bound::from_code(which) {

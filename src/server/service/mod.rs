@@ -45,6 +45,7 @@ mod stream;
 mod target;
 #[cfg(test)]
 mod tests;
+mod timestamps;
 mod topics;
 mod verify;
 mod watch;
@@ -75,6 +76,7 @@ use crate::common::limits::{APPENDS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX};
 use crate::common::metrics::Metrics;
 use crate::common::watch as value;
 use crate::server::coordinator::Coordinator;
+use crate::server::once_a_minute::OnceAMinute;
 use crate::server::router::Router;
 use access::{Caller, Guard};
 use consumers::ConsumerGroups;
@@ -85,7 +87,7 @@ use produce::{ProducerIds, UnderWay};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use room::Allowance;
-use slog::Logger;
+use slog::{warn, Logger};
 use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
 use verify::VerifyPace;
@@ -108,6 +110,8 @@ impl std::ops::Deref for Service {
 /// What all requests share.
 pub struct Shared {
     guard: Guard,
+    log: Logger,
+    refused_clients: OnceAMinute,
     router: Router,
     request_room: Allowance,
     read_room: Allowance,
@@ -141,7 +145,9 @@ impl Service {
         log: Logger,
     ) -> Service {
         let shared = Shared {
-            guard: Guard::new(log),
+            guard: Guard::new(log.clone()),
+            log,
+            refused_clients: OnceAMinute::default(),
             consumer_groups: Coordinator::new(router.clone()),
             router,
             request_room: Allowance::new(APPENDS_HELD_BYTES_MAX, "requests already"),
@@ -159,6 +165,20 @@ impl Service {
             stopping,
         };
         Service { shared: Arc::new(shared), caller: Arc::new(Caller::node()) }
+    }
+
+    /// Logs why a request was refused whose client shows only a code. Each client gets one line a minute.
+    pub fn log_refusal(&self, (host, client): (&str, &str), request: &str, reason: &dyn std::fmt::Display) {
+        if self.refused_clients.is_due(&format!("{host} {client}")) {
+            warn!(self.log, "refused a request of a Kafka client"; "client" => client, "host" => host, "request" => request,
+                "reason" => %reason, "advice" => "change that client or its settings; see docs/kafka.md#what-differs-from-kafka");
+        }
+    }
+
+    /// Whether all nodes run 0.4.0 or later.
+    #[must_use]
+    pub fn is_at_level_4(&self) -> bool {
+        self.router.catalog().level() >= crate::common::level::Level(4)
     }
 
     /// Completes when the node is about to stop.

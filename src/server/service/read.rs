@@ -228,7 +228,7 @@ impl Service {
         found.await.map_err(|cause| self.error_at(target, cause))
     }
 
-    async fn located(&self, target: &Target, time: TimestampMs) -> Result<Offset, Cause> {
+    pub(super) async fn located(&self, target: &Target, time: TimestampMs) -> Result<Offset, Cause> {
         self.located_by(target, || self.router.driver().offset_for_time(target.group(), time)).await
     }
 

@@ -32,12 +32,6 @@ impl Target {
     pub fn topic_partitions(&self) -> u32 {
         self.topic.groups.len() as u32
     }
-
-    /// Whether readers are told when a record was appended, not when its producer made it.
-    #[must_use]
-    pub fn has_log_time(&self) -> bool {
-        self.topic.settings.has_log_time
-    }
 }
 
 /// Refuses an offset outside a partition's log.

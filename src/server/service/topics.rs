@@ -6,7 +6,7 @@ use crate::client::{NewTopic, Partition, Topic};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, Revision, TopicId};
 use crate::common::limits::{BATCH_BYTES_MAX, REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
-use crate::common::results::Rejection;
+use crate::common::results::{CommandResult, Rejection};
 use crate::common::telemetry::listed;
 use crate::group::driver::CommandError;
 use crate::server::router::RouteError;
@@ -14,7 +14,7 @@ use crate::state::catalog::{
     self, validate_topic_name, Catalog, CatalogCommand, CatalogPartition, ConfigureTopic, KeptSettings, SettingsChange,
     TopicKind, TopicNameError, TopicSettings, LEVEL_OF_KEPT,
 };
-use crate::state::partition::PartitionCommand;
+use crate::state::partition::{PartitionCommand, LEVEL_OF_TIMESTAMP_TYPES};
 use crate::state::proposal::Proposal;
 use futures::future::join_all;
 use std::sync::Arc;
@@ -185,40 +185,76 @@ impl Service {
         let text = |bound: Option<u64>| bound.map_or("none".into(), |bound| bound.to_string());
         let values =
             [("retention_ms", change.retention_ms.map(text)), ("retention_bytes", change.retention_bytes.map(text))];
+        // The partitions learn the old type first, so that no reader applies the new one to stored records.
+        let was_log_time = before.is_some_and(|before| before.has_log_time);
+        let switches = change.has_log_time == Some(!was_log_time) && newest.level() >= LEVEL_OF_TIMESTAMP_TYPES;
+        let set_type = |as_of, has_log_time| PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time };
+        if switches {
+            if let Some(first) =
+                self.tell_partitions(&newest, name, set_type(Revision::ZERO, was_log_time)).await.first()
+            {
+                return Err(self.no_leader(format!("{name}/{}", first.number), first.group).into());
+            }
+        }
         self.change_topic(alteration(name, values), name, proposal).await?;
         let catalog = self.router.catalog();
         let has_retention = change.retention_ms.is_some() || change.retention_bytes.is_some();
         let keeps_less = before.zip(settings(&catalog)).is_some_and(|(before, now)| now.keeps_less_than(&before));
-        match catalog.as_of().filter(|_| has_retention && !keeps_less) {
-            Some(as_of) => Ok(self.hold_settings(&catalog, name, as_of).await?),
-            None => Ok(()),
+        if (has_retention && !keeps_less) || (catalog.keeps_all_by_policy(name) && !newest.keeps_all_by_policy(name)) {
+            self.hold_settings(&catalog, name).await?;
         }
+        if let Some(now) = settings(&catalog).filter(|_| switches) {
+            let command = set_type(catalog.revision(), now.has_log_time);
+            let consequence = "give new records the earlier timestamp type until they have a leader";
+            self.tell_changed(&catalog, name, command, |untold| format!("{consequence}: {untold}")).await?;
+        }
+        Ok(())
     }
 
     /// Tells a topic's partitions that older settings don't count any more. A leader may be about to let go what was to go
     /// by those.
-    async fn hold_settings(&self, catalog: &Catalog, name: &str, as_of: Revision) -> Result<(), Cause> {
-        let Some(topic) = catalog.topic(name) else { return Ok(()) };
-        let command = PartitionCommand::HoldSettings { as_of }.encode();
+    async fn hold_settings(&self, catalog: &Catalog, name: &str) -> Result<(), Cause> {
+        let Some(as_of) = catalog.as_of() else { return Ok(()) };
+        let consequence = |untold| {
+            format!("may let records go by the earlier ones: {untold}; repeat the change once they have a leader")
+        };
+        self.tell_changed(catalog, name, PartitionCommand::HoldSettings { as_of }, consequence).await
+    }
+
+    /// The catalog has changed, so a partition that misses the command makes the outcome unknown.
+    async fn tell_changed(
+        &self,
+        catalog: &Catalog,
+        name: &str,
+        command: PartitionCommand,
+        consequence: impl FnOnce(String) -> String,
+    ) -> Result<(), Cause> {
+        let untold = self.tell_partitions(catalog, name, command).await;
+        let Some(first) = untold.first() else { return Ok(()) };
+        let consequence = consequence(listed(untold.iter().map(|partition| partition.number)));
+        let reason =
+            format!("the cluster has the new settings, but these partitions could not be told, and {consequence}");
+        Err(Cause::Unknown { what: format!("topic {name:?}"), reason, missing: self.router.missing(first.group) })
+    }
+
+    /// Proposes a command in all partitions of a topic. Returns those that did not accept it.
+    async fn tell_partitions(
+        &self,
+        catalog: &Catalog,
+        name: &str,
+        command: PartitionCommand,
+    ) -> Vec<Arc<CatalogPartition>> {
+        let (Some(topic), command) = (catalog.topic(name), command.encode()) else { return Vec::new() };
         let tell = |partition: &Arc<CatalogPartition>| {
-            let (number, told) = (partition.number, self.router.propose(partition.group, command.clone()));
-            async move { told.await.err().map(|_| number) }
+            let (partition, told) = (partition.clone(), self.router.propose(partition.group, command.clone()));
+            async move { (!told.await.is_ok_and(|it| matches!(it.result, CommandResult::Done { .. }))).then_some(partition) }
         };
         let partitions: Vec<Arc<CatalogPartition>> = catalog.partitions_of(topic).cloned().collect();
         let mut untold = Vec::new();
         for some in partitions.chunks(TOLD_AT_ONCE) {
             untold.extend(join_all(some.iter().map(tell)).await.into_iter().flatten());
         }
-        if untold.is_empty() {
-            return Ok(());
-        }
-        let group = topic.groups[untold[0] as usize];
-        let reason = format!(
-            "the cluster has the new settings, but these partitions could not be told, and may let records go by the earlier \
-             ones: {}; repeat the change once they have a leader",
-            listed(untold)
-        );
-        Err(Cause::Unknown { what: format!("topic {name:?}"), reason, missing: self.router.missing(group) })
+        untold
     }
 
     /// Changes settings of a topic, all of them or none. As long as a node runs an older program the largest batch is changed
@@ -267,8 +303,28 @@ impl Service {
     /// The name of the topic with that id, as this node knows it.
     #[must_use]
     pub fn topic_named(&self, id: [u8; 16]) -> Option<String> {
-        let name = self.router.catalog().topic_by_id(TopicId(id)).map(|topic| topic.name.to_string());
-        name.filter(|name| self.may(Operation::Describe, Kind::Topic, name))
+        self.topic_with_id_known(id).filter(|name| self.may(Operation::Describe, Kind::Topic, name))
+    }
+
+    /// The name of the topic with that id, whatever the caller may do with it.
+    ///
+    /// # Errors
+    /// If there is none, or no majority of the catalog's group can tell.
+    pub async fn topic_with_id(&self, id: [u8; 16]) -> Result<String, ServiceError> {
+        let unknown = || Cause::UnknownTopic(uuid::Uuid::from_bytes(id).to_string());
+        self.look_up(|| self.topic_with_id_known(id).ok_or_else(unknown)).await
+    }
+
+    /// The same as this node knows it.
+    #[must_use]
+    pub fn topic_with_id_known(&self, id: [u8; 16]) -> Option<String> {
+        self.router.catalog().topic_by_id(TopicId(id)).map(|topic| topic.name.to_string())
+    }
+
+    /// The id of a topic, as this node knows it.
+    #[must_use]
+    pub fn id_of_topic(&self, name: &str) -> Option<[u8; 16]> {
+        self.router.catalog().topic(name).map(|topic| topic.id.0)
     }
 
     /// The settings of a topic, as this node knows them.

@@ -9,7 +9,7 @@ use crate::server::arrival::Proof;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::server::WebPkiClientVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
 use std::sync::Arc;
 
@@ -82,6 +82,11 @@ impl Callers {
         })
     }
 
+    /// Whether a caller with this certificate counts as one without any: the port needs none, and can't parse it.
+    fn ignores(&self, certificate: &CertificateDer<'_>) -> bool {
+        !self.needs_certificates() && ParsedCertificate::try_from(certificate).is_err()
+    }
+
     /// Whether a caller gets further with a certificate than without.
     pub fn needs_certificates(&self) -> bool {
         !matches!(self.others, Others::Anybody)
@@ -112,7 +117,10 @@ impl ClientCertVerifier for Callers {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.nodes.verify_tls12_signature(message, certificate, signed)
+        match self.ignores(certificate) {
+            true => Ok(HandshakeSignatureValid::assertion()),
+            false => self.nodes.verify_tls12_signature(message, certificate, signed),
+        }
     }
 
     fn verify_tls13_signature(
@@ -121,7 +129,10 @@ impl ClientCertVerifier for Callers {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.nodes.verify_tls13_signature(message, certificate, signed)
+        match self.ignores(certificate) {
+            true => Ok(HandshakeSignatureValid::assertion()),
+            false => self.nodes.verify_tls13_signature(message, certificate, signed),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

@@ -4,7 +4,7 @@ use super::callers::{verifier, Callers, Others};
 use super::{Advertised, TlsError, TlsMode, TlsOptions};
 use crate::common::clock::Clock;
 use crate::common::ids::TimestampMs;
-use crate::common::tls::{self, fingerprint, Connector, Identity, Unfit};
+use crate::common::tls::{self, fingerprint, Connector, Identity, Subject, Unfit};
 use crate::common::wire;
 use crate::server::arrival::{Port, Proof};
 use rustls::pki_types::{CertificateDer, UnixTime};
@@ -19,7 +19,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::TlsAcceptor;
 
 /// What gRPC and browsers ask for. Kafka's clients ask for nothing.
-const PROTOCOLS: [&[u8]; 2] = [b"h2", b"http/1.1"];
+const PROTOCOLS: [&[u8]; 3] = [b"h2", b"http/1.1", b"http/1.0"];
 /// A file of certificates is not larger.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -39,8 +39,9 @@ pub struct Certificates {
     pub authorities: wire::Authorities,
     /// For connections to other nodes.
     pub connector: Connector,
-    /// When the node's own one ends.
+    /// When the first certificate on the path from the node's own to its CA expires, and the subject of that one.
     pub end: TimestampMs,
+    pub expires_first: Subject,
     /// Why others will refuse it, which time alone can bring about.
     pub caution: Option<String>,
 }
@@ -122,18 +123,22 @@ impl Certificates {
             let verifier = verifier(std::slice::from_ref(authority));
             verifier.is_ok_and(|it| it.verify_client_cert(identity.certificate(), identity.issuers(), now()).is_ok())
         };
+        let issuer = trusted.iter().find(has_issued);
+        let issuers = identity.issuers().iter().chain(issuer.map_or(trusted, std::slice::from_ref));
+        let (expires_first, end) = tls::first_to_expire(identity.certificate(), &Vec::from_iter(issuers))?;
         Ok(Certificates {
             clients_port: Door::new(identity, Callers::new(nodes.clone(), clients))?,
             nodes_port: Door::new(identity, Callers::new(nodes, Others::Nobody))?,
             authorities: wire::Authorities {
-                issuer: trusted.iter().find(has_issued).map(fingerprint).unwrap_or_default(),
+                issuer: issuer.map(fingerprint).unwrap_or_default(),
                 of_nodes: trusted.iter().map(fingerprint).collect(),
                 of_clients: of_clients.iter().map(fingerprint).collect(),
                 is_clients_certificate_optional,
                 clients_names,
             },
             connector: Connector::new(trusted, Some(identity))?,
-            end: TimestampMs(tls::end_of(identity.certificate())?.saturating_mul(1_000)),
+            end: TimestampMs(end.saturating_mul(1_000)),
+            expires_first: Subject::of(expires_first),
             caution: None,
         })
     }

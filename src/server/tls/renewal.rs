@@ -116,7 +116,7 @@ impl Renewal {
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = lasting;
         let (today, days_left) = (Clock::default().now().0 / DAY_MS, days_until(self.current().end));
         if days_left < WARN_DAYS && std::mem::replace(warned_on, today) != today {
-            warn!(log, "this node's certificate ends soon"; "days_left" => days_left,
+            warn!(log, "this node's certificate ends soon"; "days_left" => days_left, "subject" => %self.current().expires_first,
                 "advice" => "renew it; see docs/tls.md#changing-certificates");
         }
     }

@@ -11,8 +11,9 @@ mod tests;
 pub use apply::AccessFault;
 pub use format::{AccessCommand, KIND, LEVEL_OF_ACCESS};
 
-use crate::common::access::{Kind, Mechanism, Operation, Permission, Right, Subject, Verifier, ROOT};
+use crate::common::access::{Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ROOT};
 use crate::common::ids::Revision;
+use crate::state::catalog::validate_topic_name;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -38,6 +39,17 @@ pub struct User {
     pub password_revision: Revision,
     pub verifiers: BTreeMap<Mechanism, Verifier>,
     pub roles: BTreeSet<Arc<str>>,
+}
+
+/// Checks names for a new right on topics. A denial that can match nothing would protect nothing.
+///
+/// # Errors
+/// If no topic can have one of them.
+pub fn check_topics(names: &Names) -> Result<(), String> {
+    let start = String::from_utf8_lossy(names.start());
+    let example = if matches!(names, Names::Prefix(_)) { format!("{start}x") } else { start.to_string() };
+    let hint = "a * stands at the end alone, and kafka-acls takes a prefix with --resource-pattern-type prefixed";
+    validate_topic_name(&example).map_err(|_| format!("no topic can be named {:?}; {hint}", names.to_string()))
 }
 
 impl Access {

@@ -180,6 +180,15 @@ impl Catalog {
 /// The one bound, as `Rejection::LimitReached` numbers it: the bytes of all that is kept.
 pub const BOUND_OF_KEPT: u64 = 48;
 
+impl super::Catalog {
+    /// Whether a topic has an empty `cleanup.policy`, which suspends its retention, as in Kafka.
+    #[must_use]
+    pub fn keeps_all_by_policy(&self, topic: &str) -> bool {
+        let kept = self.topic(topic).and_then(|topic| self.kept_settings(topic.id));
+        kept.and_then(|kept| kept.get("cleanup.policy")).is_some_and(|policy| policy.is_empty())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::tests::Story;

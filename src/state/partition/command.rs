@@ -13,6 +13,7 @@
 //! produce on    10 | record batch to the end
 //! jump          11 | log time u64
 //! taken over    12 | leap u64
+//! timestamp type 13 | revision u64 | type before u8 | type u8                                   from level 4 on
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -21,6 +22,7 @@
 //! Decoding refuses unknown kinds and flags, names that are empty or too long, and bytes behind the last field. The
 //! service has checked the batch itself.
 
+use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use crate::batch;
 use crate::common::ids::{Offset, ProducerId, Revision, TimestampMs};
 use crate::common::level::Level;
@@ -43,6 +45,7 @@ const KIND_LET_GO: u8 = 9;
 const KIND_PRODUCE_ON: u8 = 10;
 const KIND_JUMP: u8 = 11;
 const KIND_TAKEN_OVER: u8 = 12;
+const KIND_SET_TIMESTAMP_TYPE: u8 = 13;
 
 /// Since when a producer can go on in a partition that never knew it.
 pub const LEVEL_OF_PRODUCE_ON: Level = Level(3);
@@ -136,6 +139,14 @@ pub enum PartitionCommand {
     /// Other replicas took the log over, and its end may be lost. Producers' ids go on `leap` higher, and named sessions
     /// get new ones: an epoch that was lost would be given a second time. `Done { value: tail, extra: 0 }`.
     TakenOver { leap: u64 },
+    /// Sets the [timestamp type](super::TimestampTypes) of later records. `Done { value: tail, extra: 0 }`.
+    SetTimestampType {
+        /// A catalog that has the setting. The type changes only if this is the latest that the partition has seen.
+        as_of: Revision,
+        /// The type of the records so far, if the partition has none for them yet.
+        was_log_time: bool,
+        has_log_time: bool,
+    },
 }
 
 /// Where in an encoded [`PartitionCommand::Produce`] or [`PartitionCommand::ProduceOn`] the batch starts.
@@ -154,6 +165,7 @@ impl Command for PartitionCommand {
             Some(&KIND_PRODUCE) => Some(Level(2)),
             Some(KIND_HOLD_SETTINGS..=KIND_PRODUCE_ON | &KIND_TAKEN_OVER) => Some(LEVEL_OF_PRODUCE_ON),
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
+            Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             _ => None,
         }
     }
@@ -220,6 +232,11 @@ impl PartitionCommand {
                 into.put_u8(KIND_TAKEN_OVER);
                 into.put_u64_le(*leap);
             }
+            PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time } => {
+                into.put_u8(KIND_SET_TIMESTAMP_TYPE);
+                into.put_u64_le(as_of.0);
+                into.put_slice(&[(*was_log_time).into(), (*has_log_time).into()]);
+            }
             PartitionCommand::Jump { from } => {
                 into.put_u8(KIND_JUMP);
                 into.put_u64_le(from.0);
@@ -255,6 +272,11 @@ impl PartitionCommand {
                 offset: Offset(reader.u64("offset")?),
             },
             KIND_TAKEN_OVER => PartitionCommand::TakenOver { leap: reader.u64("leap")? },
+            KIND_SET_TIMESTAMP_TYPE => PartitionCommand::SetTimestampType {
+                as_of: Revision(reader.u64("revision")?),
+                was_log_time: decode_type(&mut reader)?,
+                has_log_time: decode_type(&mut reader)?,
+            },
             KIND_JUMP => PartitionCommand::Jump { from: TimestampMs(reader.u64("log time")?) },
             kind => return Err(DecodeError::Forbidden { field: "kind of a partition's command", value: kind.into() }),
         };

@@ -48,6 +48,10 @@ fn any_command(rng: &mut StdRng, opened: &[(u64, u16)]) -> Bytes {
         16 if rng.gen_bool(0.5) => {
             PartitionCommand::LetGo { as_of: Revision(rng.gen_range(0..20)), offset: Offset(rng.gen_range(0..20)) }
         }
+        16 if rng.gen_bool(0.2) => {
+            let as_of = Revision(rng.gen_range(0..20));
+            PartitionCommand::SetTimestampType { as_of, was_log_time: rng.gen(), has_log_time: rng.gen() }
+        }
         16 if rng.gen_bool(0.1) => PartitionCommand::TakenOver { leap: rng.gen::<u64>() >> rng.gen_range(0..64) },
         16 => PartitionCommand::TrimTo { offset: Offset(rng.gen_range(0..20)) },
         17 => return (0..rng.gen_range(0..90)).map(|_| rng.gen()).collect::<Vec<u8>>().into(),

@@ -10,6 +10,7 @@
 //! - `producers`: the same for producers that open no session.
 //! - [`state`]: applies commands.
 //! - `jumps`: what makes nobody older.
+//! - `timestamp_types`: which records Kafka's clients get with the log's time.
 //! - [`snapshot`]: the state as bytes.
 
 pub mod command;
@@ -19,6 +20,7 @@ mod proposals;
 pub mod session;
 pub mod snapshot;
 pub mod state;
+mod timestamp_types;
 
 #[cfg(test)]
 mod histories;
@@ -29,3 +31,4 @@ pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON};
 pub use jumps::Jumps;
 pub use session::SEQUENCE_MODULUS;
 pub use state::{Bound, PartitionMachine, PartitionSettings, PartitionView};
+pub use timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};

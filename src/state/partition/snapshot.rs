@@ -25,6 +25,9 @@
 //! zero if none are held, and with where the log's time jumped: `jumps u8 x { log time behind it u64 | by ms u64 | tail
 //! u64 }`, ascending.
 //!
+//! Version 4 (level 4) is version 3 followed by the timestamp types: `revision u64 | type of the oldest record u8 | changes u32 x
+//! { offset u64 }`, ascending.
+//!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Reading checks every bound and every invariant of the
 //! state, and says which one does not hold: a replica must not go on from a state that it could not have reached.
 
@@ -32,6 +35,7 @@ use super::jumps::{Jump, JUMPS_MAX};
 use super::producers::{Producer, Recent, RECENT_MAX};
 use super::session::{Remembered, Session, EPOCH_MAX, SEQUENCE_MODULUS};
 use super::state::{PartitionMachine, PartitionSettings};
+use super::timestamp_types::{self, TimestampTypes};
 use crate::common::ids::{GroupId, Offset, ProducerId, Revision, TimestampMs};
 use crate::common::limits::{
     FENCES_MAX, NAME_BYTES_MAX, PRODUCERS_MAX, PRODUCERS_REMEMBERED_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES,
@@ -47,6 +51,8 @@ const VERSION: u8 = 1;
 pub(super) const VERSION_WITH_PRODUCERS: u8 = 2;
 /// What programs of level 2 can't read.
 pub(super) const VERSION_OF_LEVEL_3: u8 = 3;
+/// What programs of level 3 can't read.
+pub(super) const VERSION_OF_LEVEL_4: u8 = 4;
 
 const EPOCH_IS_OVER: u8 = 1;
 const IS_REMEMBERED: u8 = 2;
@@ -61,6 +67,7 @@ const PRODUCER_LEN_MIN: usize = 8 + 2 + 8 + 8 + 1;
 const RECENT_LEN: usize = 4 + 8;
 const JUMP_LEN: usize = 3 * 8;
 const LEN_MAX: usize = HEADER_LEN
+    + timestamp_types::LEN_MAX
     + (1 + JUMPS_MAX * JUMP_LEN)
     + (1 + 4 + PRODUCERS_MAX * (PRODUCER_LEN_MIN + 8) + PRODUCERS_REMEMBERED_MAX * (1 + RECENT_MAX * RECENT_LEN))
     + (4 + FENCES_MAX * (FENCE_LEN_MIN + NAME_BYTES_MAX))
@@ -71,6 +78,7 @@ const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 impl PartitionMachine {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         let version = match self.is_of_level_3() {
+            _ if self.timestamp_types.is_some() => VERSION_OF_LEVEL_4,
             true => VERSION_OF_LEVEL_3,
             false if self.producers.len() > 0 => VERSION_WITH_PRODUCERS,
             false => VERSION,
@@ -93,19 +101,20 @@ impl PartitionMachine {
             into.put_u64_le(producer.0);
             encode_session(session, into);
         }
-        if version == VERSION_OF_LEVEL_3 {
+        if version >= VERSION_OF_LEVEL_3 {
             into.put_u8(self.producers.forgot().map_or(0, |forgot| 1 + u8::from(forgot)));
         }
         if version > VERSION {
             self.encode_producers(into);
         }
-        if version == VERSION_OF_LEVEL_3 {
+        if version >= VERSION_OF_LEVEL_3 {
             into.put_u64_le(self.settings_as_of.0);
             into.put_u8(self.jumps.iter().len() as u8);
             for Jump { at, by, below } in self.jumps.iter() {
                 [at.0, *by, below.0].into_iter().for_each(|number| into.put_u64_le(number));
             }
         }
+        self.timestamp_types.iter().for_each(|types| types.encode(into));
     }
 
     /// Whether there is anything that programs of level 2 don't know.
@@ -155,15 +164,15 @@ impl PartitionMachine {
     }
 
     fn decode_producers(&mut self, version: u8, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        if version == VERSION_OF_LEVEL_3 {
+        if version >= VERSION_OF_LEVEL_3 {
             let account = reader.u8("account of producers")?;
             ensure(account <= 2, || format!("the account of forgotten producers is {account}"))?;
             self.producers.restore_account(account.checked_sub(1).map(|forgot| forgot == 1));
         }
         let count = reader.count("producers", PRODUCERS_MAX, PRODUCER_LEN_MIN)?;
-        ensure(count > 0 || version == VERSION_OF_LEVEL_3, || "it could have been of version 1".into())?;
+        ensure(count > 0 || version >= VERSION_OF_LEVEL_3, || "it could have been of version 1".into())?;
         let states = match version {
-            VERSION_OF_LEVEL_3 => EPOCH_IS_OVER | IS_REMEMBERED | IS_AWAITED | BEGAN_LATER,
+            VERSION_OF_LEVEL_3.. => EPOCH_IS_OVER | IS_REMEMBERED | IS_AWAITED | BEGAN_LATER,
             _ => EPOCH_IS_OVER | IS_REMEMBERED,
         };
         let mut remembered = 0;
@@ -205,8 +214,8 @@ impl PartitionMachine {
     pub(crate) fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let version = reader.u8("version")?;
-        ensure((VERSION..=VERSION_OF_LEVEL_3).contains(&version), || {
-            format!("version {version} is not known here; versions up to {VERSION_OF_LEVEL_3} are")
+        ensure((VERSION..=VERSION_OF_LEVEL_4).contains(&version), || {
+            format!("version {version} is not known here; versions up to {VERSION_OF_LEVEL_4} are")
         })?;
         let mut partition = PartitionMachine::new(PartitionSettings {
             group: GroupId(reader.u64("group")?),
@@ -229,9 +238,14 @@ impl PartitionMachine {
         if version > VERSION {
             partition.decode_producers(version, &mut reader)?;
         }
-        if version == VERSION_OF_LEVEL_3 {
+        if version >= VERSION_OF_LEVEL_3 {
             partition.settings_as_of = Revision(reader.u64("revision of the settings")?);
             partition.decode_jumps(&mut reader)?;
+        }
+        if version == VERSION_OF_LEVEL_4 {
+            let types = TimestampTypes::decode(&mut reader, partition.start..partition.tail)?;
+            partition.timestamp_types = Some(Arc::new(types));
+        } else if version == VERSION_OF_LEVEL_3 {
             ensure(partition.is_of_level_3(), || "it could have been of an earlier version".into())?;
         }
         reader.finish()?;

@@ -14,6 +14,7 @@ use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON
 use super::jumps::{Jump, Jumps};
 use super::producers::{Producer, Producers};
 use super::session::{Judgement, Session, EPOCH_MAX};
+use super::timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};
 use crate::batch::{self, BatchProducer};
 use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, TimestampMs};
 use crate::common::level::Level;
@@ -62,6 +63,8 @@ pub enum Bound {
     Producers = 4,
     /// Producers without a session.
     NumberedProducers = 5,
+    /// Changes of the timestamp type with records between them.
+    TimestampTypes = 6,
 }
 
 impl Bound {
@@ -74,6 +77,7 @@ impl Bound {
             3 => Some(Bound::Offsets),
             4 => Some(Bound::Producers),
             5 => Some(Bound::NumberedProducers),
+            6 => Some(Bound::TimestampTypes),
             _ => None,
         }
     }
@@ -84,7 +88,7 @@ impl Bound {
 }
 
 /// What the node sees of a partition's state.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionView {
     pub group: GroupId,
     /// The first absent offset.
@@ -97,6 +101,8 @@ pub struct PartitionView {
     pub fences: u32,
     /// What makes no record older.
     pub jumps: Jumps,
+    /// `None`: the topic's setting applies to all records.
+    pub timestamp_types: Option<Arc<TimestampTypes>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -117,6 +123,7 @@ pub struct PartitionMachine {
     /// The catalog whose settings count, or a later one: what followed an older one lets no records go.
     pub(crate) settings_as_of: Revision,
     pub(super) jumps: Jumps,
+    pub(super) timestamp_types: Option<Arc<TimestampTypes>>,
 }
 
 /// What a producer, and a session, take in a snapshot, about.
@@ -150,6 +157,7 @@ impl PartitionMachine {
             producers: Producers::default(),
             settings_as_of: Revision::ZERO,
             jumps: Jumps::default(),
+            timestamp_types: None,
         }
     }
 
@@ -418,6 +426,9 @@ impl PartitionMachine {
         }
         self.start = self.start.max(offset);
         self.jumps.trimmed(self.start);
+        if let Some(types) = &mut self.timestamp_types {
+            Arc::make_mut(types).trimmed(self.start);
+        }
         Ok(CommandResult::Done { value: self.start.0, extra: 0 })
     }
 }
@@ -461,6 +472,11 @@ impl StateMachine for PartitionMachine {
             Ok(PartitionCommand::LetGo { as_of, offset }) => self.let_go(as_of, offset),
             Ok(PartitionCommand::TakenOver { leap }) => self.taken_over(place.index, leap),
             Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),
+            Ok(PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time }) => {
+                let types = self.timestamp_types.get_or_insert_with(|| Arc::new(TimestampTypes::all(was_log_time)));
+                let switched = Arc::make_mut(types).switch(as_of, has_log_time, self.start..self.tail);
+                switched.map(|()| CommandResult::Done { value: self.tail.0, extra: 0 })
+            }
             Ok(PartitionCommand::Produce { batch }) => {
                 batch_at = Some(PRODUCED_AT as u32);
                 self.produce(&batch, false)
@@ -477,6 +493,7 @@ impl StateMachine for PartitionMachine {
         match snapshot.first() {
             Some(&super::snapshot::VERSION_WITH_PRODUCERS) => Level(2),
             Some(&super::snapshot::VERSION_OF_LEVEL_3) => LEVEL_OF_PRODUCE_ON,
+            Some(&super::snapshot::VERSION_OF_LEVEL_4) => LEVEL_OF_TIMESTAMP_TYPES,
             _ => Level::FIRST,
         }
     }
@@ -520,6 +537,7 @@ impl StateMachine for PartitionMachine {
             sessions: self.sessions.len() as u32,
             fences: self.fences.len() as u32,
             jumps: self.jumps,
+            timestamp_types: self.timestamp_types.clone(),
         }
     }
 }

@@ -98,6 +98,13 @@ public class Requests {
     say("less than none", () -> alter(admin, "retention.ms", "-2", set));
     say("no such setting", () -> alter(admin, "no.such", "1", set));
     say("a list of one", () -> alter(admin, "retention.ms", "5", AlterConfigOp.OpType.APPEND));
+    say("a capital letter", () -> alter(admin, "preallocate", "True", set));
+    say("no policy", () -> alter(admin, "cleanup.policy", "", set));
+    say("all settings", () -> {
+      var all = new TreeMap<String, String>();
+      admin.describeConfigs(List.of(alpha())).all().get().get(alpha()).entries().forEach(it -> all.put(it.name(), it.value()));
+      return all.keySet() + " in " + create(admin, topic("all", 1).configs(all), false);
+    });
     var missing = new ConfigResource(ConfigResource.Type.TOPIC, "missing");
     say("settings of no topic", () -> admin.describeConfigs(List.of(missing)).all().get());
   }
@@ -123,6 +130,12 @@ public class Requests {
     for (long time : new long[] {0, 1001, 1500, 3000}) {
       say("offset at " + time, () -> {
         var found = admin.listOffsets(Map.of(FIRST, OffsetSpec.forTimestamp(time))).all().get().get(FIRST);
+        return found.offset() + " of " + found.timestamp();
+      });
+    }
+    for (var spec : List.of(OffsetSpec.maxTimestamp(), OffsetSpec.earliestLocal(), OffsetSpec.latestTiered(), OffsetSpec.earliestPendingUpload())) {
+      say(spec.getClass().getSimpleName(), () -> {
+        var found = admin.listOffsets(Map.of(FIRST, spec)).all().get().get(FIRST);
         return found.offset() + " of " + found.timestamp();
       });
     }

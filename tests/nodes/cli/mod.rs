@@ -5,7 +5,7 @@ mod backups;
 mod certificates;
 mod machine;
 mod records;
-mod running;
+pub mod running;
 mod start;
 mod transcripts;
 
@@ -224,7 +224,11 @@ async fn records_go_in_and_come_out_in_each_documented_way() {
     assert!(place("1") == place("3") && place("3") == place("4") && place("4").1 == "red");
     let read = cluster.balsa(&["read", "t", "-p", "0", "-n", "1", "-o", "json"]);
     let first = &json_lines(&read)[0];
-    assert_eq!(keys(first), ["key", "offset", "partition", "timestamp", "topic", "value"].into(), "{first}");
+    assert_eq!(
+        keys(first),
+        ["create_time", "key", "offset", "partition", "timestamp", "topic", "value"].into(),
+        "{first}"
+    );
     assert_eq!((first["key"].as_str(), number(&first["offset"])), (Some("k"), 0));
     let timestamp = number(&first["timestamp"]);
     assert!(timestamp + 5_000 >= began && timestamp <= now_ms() + 5_000, "{timestamp} is far from {began}");
@@ -266,7 +270,10 @@ async fn bytes_that_are_no_text_come_back_as_they_went_in() {
     expect(&cluster.balsa_fed(&["append", "t", "--key", "k"], &bytes), 0, &[]);
     assert_eq!(cluster.balsa(&["read", "t"]).stdout, bytes);
     let record = &json_lines(&cluster.balsa(&["read", "t", "-o", "json"]))[0];
-    assert_eq!(keys(record), ["encoding", "key", "offset", "partition", "timestamp", "topic", "value"].into());
+    assert_eq!(
+        keys(record),
+        ["create_time", "encoding", "key", "offset", "partition", "timestamp", "topic", "value"].into()
+    );
     assert_eq!(record["encoding"], "base64");
     let decoded = |field: &str| BASE64_STANDARD.decode(record[field].as_str().expect("text")).expect("base64");
     assert_eq!((decoded("key"), decoded("value")), (b"k".to_vec(), bytes[..bytes.len() - 1].to_vec()));

@@ -1,6 +1,6 @@
 //! What `balsa append` puts into a record beside key and value, on each of its three ways.
 
-use crate::support::{expect, Cluster};
+use crate::support::{expect, json_lines, printed, run, Cluster};
 use balsa::client::{Subscription, SubscriptionOptions};
 use balsa::common::clock::Clock;
 
@@ -29,4 +29,13 @@ async fn a_record_keeps_its_headers_and_its_own_time_and_else_has_the_present_on
         }
     }
     assert_eq!(seen, [[(Some(7), 1); 3], [(None, 0); 3]].concat());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_through_json_keeps_the_time_that_the_producer_gave() {
+    let cluster = Cluster::start("cli-copied-time", 1).await;
+    ["topic create a", "topic create b"].iter().for_each(|line| run(&cluster, line, ""));
+    run(&cluster, "append a --json", r#"{"value":"v","timestamp":7}"#);
+    run(&cluster, "append b --json", &printed(&cluster.balsa(&["read", "a", "-o", "json"])));
+    assert_eq!(json_lines(&cluster.balsa(&["read", "b", "-o", "json"]))[0]["create_time"], 7);
 }

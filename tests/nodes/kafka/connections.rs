@@ -94,7 +94,7 @@ async fn a_client_from_the_future_is_told_which_versions_there_are() {
     let mut connection = connect(cluster.nodes[0].client);
     connection.write_all(&request(API_VERSIONS, 99, &[1, 2, 3])).expect("it is taken");
     // Unsupported, and one range: that of this request itself.
-    let told = [0, 0, 0, 7, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4];
+    let told = [0, 0, 0, 7, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5];
     assert_eq!(answer(&mut connection).expect("an answer")[..16], told);
     connection.write_all(&request(API_VERSIONS, 0, &[])).expect("it is taken");
     assert_eq!(answer(&mut connection).expect("an answer")[4..6], [0, 0]);
@@ -109,7 +109,7 @@ async fn the_log_names_who_asked_for_what_is_not_served() {
         framed(&[&header[..], &[0x7f; 9]].concat())
     };
     for (node, request, told) in [
-        (0, of_librdkafka(METADATA, 99), "Metadata in version 99 is not served, 0 to 12 are; asked by \"rdkafka\""),
+        (0, of_librdkafka(METADATA, 99), "Metadata in version 99 is not served, 0 to 13 are; asked by \"rdkafka\""),
         (1, of_librdkafka(26, 1), "EndTxn in version 1 is not served; asked by \"rdkafka\""),
         (2, of_librdkafka(METADATA, 4), "Metadata in version 4 can't be read"),
     ] {
@@ -156,7 +156,7 @@ async fn a_topic_made_with_its_first_use_has_as_many_partitions_as_its_node_was_
 /// What a client asks a node, and the answer.
 pub fn ask<T: Field>(connection: &mut TcpStream, key: i16, message: &impl Field) -> T {
     let api = Api::of(key).expect("it is served");
-    let asked = Asked { api, version: *api.versions.end(), correlation: 1, client: "test" };
+    let asked = Asked { api, version: api.newest_by_name(), correlation: 1, client: "test" };
     connection.write_all(&framed(&asked.request(message).concat())).expect("it is taken");
     asked.answer(answer(connection).expect("an answer").into()).expect("it makes sense")
 }

@@ -86,7 +86,7 @@ fn commit(connection: &mut TcpStream, member: &str, generation: i32, positions: 
 
 fn position(connection: &mut TcpStream) -> i64 {
     let topics = Some(vec![OffsetFetchTopic { name: "read".into(), partition_indexes: vec![0] }]);
-    let groups = vec![OffsetFetchGroup { group_id: GROUP.into(), topics }];
+    let groups = vec![OffsetFetchGroup { group_id: GROUP.into(), topics, ..Default::default() }];
     let request = OffsetFetchRequest { groups, ..OffsetFetchRequest::default() };
     let told: OffsetFetchResponse = ask(connection, apis::OFFSET_FETCH, &request);
     told.groups[0].topics[0].partitions[0].committed_offset

@@ -258,7 +258,12 @@ fn every_message_lies_as_kafka_defines_it_in_every_version() {
     let (program, work) = (in_repository("tests/kafka/original/run"), tools::folder("kafka/definitions"));
     assert!(Command::new(program).arg(&work).arg("definitions").status().expect("it runs").success());
     let of = |version: &str| definitions(&work.join(format!("kafka-clients-{version}.jar")), &work.join(version));
-    assert_layouts(&[of("4.4.0"), of("3.9.1")]);
+    let newest = of("4.4.0");
+    for api in SERVED.iter().filter(|api| api.key != apis::INIT_PRODUCER_ID) {
+        let versions = &newest[&(api.key.into(), true)]["validVersions"];
+        assert!(!has(versions, api.versions.end() + 1), "Kafka has {versions} of {}", apis::name(api.key));
+    }
+    assert_layouts(&[newest, of("3.9.1")]);
 }
 
 /// Each version is held against the first of these that has it.

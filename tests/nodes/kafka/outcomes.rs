@@ -140,7 +140,7 @@ async fn without_a_majority_clients_are_told_to_ask_again() {
     let mut connection = connect(cluster.nodes[leader].client);
     (0..3).filter(|node| *node != leader).for_each(|node| cluster.nodes[node].kill());
 
-    let groups = vec![OffsetFetchGroup { group_id: "readers".into(), topics: None }];
+    let groups = vec![OffsetFetchGroup { group_id: "readers".into(), topics: None, ..Default::default() }];
     let positions = OffsetFetchRequest { groups, ..OffsetFetchRequest::default() };
     let all = MetadataRequest { topics: None, ..MetadataRequest::default() };
     let until = Instant::now() + Duration::from_secs(8);

@@ -140,12 +140,14 @@ async fn recover_only_replica(name: &str, long_records: u64) {
 async fn status_names_a_partition_that_an_older_copy_and_a_lagging_node_have_forked() {
     let mut cluster = Cluster::start("directories-fork", 3).await;
     let snapshot = cluster.scratch.0.join("snapshot");
+    let serving = |cluster: &Cluster| wait_for("a leader", || run(cluster, "read t").status.success().then_some(()));
     done(&cluster, "topic create t");
     append(&cluster, "t", 0..10);
     replicas_agree(&cluster, "t", 3);
     cluster.nodes[..2].iter_mut().for_each(|node| node.kill());
     copy_dir(&cluster.nodes[0].dir, &snapshot);
     cluster.nodes[0].start();
+    serving(&cluster);
     // With each entry node 3 stores that the one before it is committed.
     (10..15).for_each(|number| append(&cluster, "t", number..number + 1));
     cluster.nodes[2].kill();
@@ -155,10 +157,12 @@ async fn status_names_a_partition_that_an_older_copy_and_a_lagging_node_have_for
     // Both histories may have the same next term, and several elections tell them apart.
     for number in 0..4 {
         cluster.nodes[..2].iter_mut().for_each(|node| node.start());
+        serving(&cluster);
         append(&cluster, "t", 100 + number..101 + number);
         cluster.nodes[..2].iter_mut().for_each(|node| node.kill());
     }
     cluster.nodes[..2].iter_mut().for_each(|node| node.start());
+    serving(&cluster);
     append(&cluster, "t", 104..105);
     cluster.nodes[2].start();
     assert!(wait_for_problem(&cluster, 1, "t/0 has forked").contains("node 3 has committed entries"));

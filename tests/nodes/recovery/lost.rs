@@ -48,7 +48,7 @@ fn epoch_end(leader: SocketAddr, leader_epoch: u64) -> (i32, i64) {
     let request =
         EpochEndsRequest { topics: vec![EpochTopic { topic: "orders".into(), partitions }], ..Default::default() };
     let api = Api::of(apis::OFFSET_FOR_LEADER_EPOCH).expect("it is served");
-    let asked = Asked { api, version: *api.versions.end(), correlation: 1, client: "test" };
+    let asked = Asked { api, version: api.newest_by_name(), correlation: 1, client: "test" };
     let (request, mut connection) = (asked.request(&request).concat(), TcpStream::connect(leader).expect("it listens"));
     connection.write_all(&[&(request.len() as u32).to_be_bytes()[..], &request].concat()).expect("it is taken");
     let mut len = [0; 4];

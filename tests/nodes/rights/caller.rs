@@ -239,7 +239,7 @@ impl Kafka {
     pub async fn ask<A: Field>(&mut self, key: i16, request: &impl Field) -> Option<A> {
         let api = Api::of(key).expect("it is served");
         // The answer to the newest one has a head of its own.
-        let version = if key == apis::API_VERSIONS { 0 } else { *api.versions.end() };
+        let version = if key == apis::API_VERSIONS { 0 } else { api.newest_by_name() };
         let asked = Asked { api, version, correlation: 1, client: "test" };
         let answer =
             timeout(TIMEOUT, exchange(&mut self.0, asked.request(request))).await.expect("an answer or an end");

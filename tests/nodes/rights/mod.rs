@@ -8,6 +8,7 @@ mod cases;
 mod changes;
 mod keys_model;
 mod logins;
+mod operators;
 mod rows;
 mod streams;
 mod table;

@@ -57,6 +57,7 @@ async fn requests_have_the_outcome_that_they_have_with_kafka() {
     let theirs = original.ask(&address.to_string());
     let ours = original.ask(&cluster.servers()[0]);
     assert!(theirs.len() > 70, "{theirs:?}");
+    assert!(theirs.iter().any(|line| line.starts_with("all settings: [cleanup.policy, ")), "{theirs:?}");
     for (theirs, ours) in theirs.iter().zip(&ours) {
         assert_eq!(theirs, ours);
     }

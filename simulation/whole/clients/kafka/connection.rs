@@ -56,7 +56,7 @@ impl Connection {
     pub async fn send<R: Request>(&mut self, version_min: i16, request: &R) -> Option<()> {
         let versions = &api::<R>().versions;
         let version_min = if R::KEY == apis::PRODUCE { PRODUCE_VERSION_MIN } else { version_min };
-        let (oldest, newest) = (version_min.max(*versions.start()), *versions.end());
+        let (oldest, newest) = (version_min.max(*versions.start()), api::<R>().newest_by_name());
         let version = self.rng.as_mut().map_or(newest, |rng| rng.gen_range(oldest..=newest + 2).min(newest));
         fields::count(super::fields::call(R::KEY));
         request.count(version);

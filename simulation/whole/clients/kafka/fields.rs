@@ -30,7 +30,7 @@ macro_rules! plain {
     ($($type:ty),*) => { $(impl Counted for $type {})* };
 }
 
-plain!(bool, i8, i16, i32, i64, [u8; 16], String, Bytes, Batches);
+plain!(bool, i8, i16, i32, i64, [u8; 16], String, Bytes, Batches, RecordsTopic, OffsetsTopic);
 
 impl<T: Counted> Counted for Vec<T> {
     fn list(counters: &mut BTreeSet<&'static str>) {

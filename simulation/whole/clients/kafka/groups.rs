@@ -92,7 +92,12 @@ async fn is_in_use(client: &Client, at: &mut Connection, member: &Member) -> Opt
     let described = describe(at, name).await?;
     // A deposed coordinator describes what it last knew.
     described.members.iter().find(|one| one.member_id == member.id)?;
-    let listed = at.ask(&ListGroupsRequest { states_filter: vec!["Dead".into(), described.group_state] }).await?;
+    let listed = at
+        .ask(&ListGroupsRequest {
+            states_filter: vec!["Dead".into(), described.group_state],
+            types_filter: vec!["classic".into()],
+        })
+        .await?;
     listed.groups.iter().find(|group| group.group_id == *name)?;
     let codes = [delete_group(at, name).await?, delete_offset(at, name).await?];
     client.expect(rule::AS_MODELLED, codes[0] != errors::NONE, || format!("deleted group {name}, which it is in"));

@@ -132,7 +132,12 @@ impl Member {
     pub async fn look_up(&self, client: &Client, at: &mut Connection, place: (&str, u32)) -> Option<Option<u64>> {
         let wanted = OffsetFetchTopic { name: place.0.into(), partition_indexes: vec![place.1 as i32] };
         let (group_id, topics) = (self.group.clone(), Some(vec![wanted]));
-        let groups = vec![OffsetFetchGroup { group_id: group_id.clone(), topics: topics.clone() }];
+        let groups = vec![OffsetFetchGroup {
+            group_id: group_id.clone(),
+            topics: topics.clone(),
+            member_id: Some(String::new()),
+            member_epoch: 0,
+        }];
         let mut answer = at.ask(&OffsetFetchRequest { group_id, topics, groups, require_stable: true }).await?;
         let group = answer.groups.pop();
         let (code, topics) = group.map_or((answer.error_code, answer.topics), |one| (one.error_code, one.topics));
@@ -153,7 +158,8 @@ impl Member {
 
     pub async fn leave(&mut self, at: &mut Connection) -> Option<()> {
         let member_id = std::mem::take(&mut self.id);
-        let leaving = LeavingMember { member_id, group_instance_id: self.instance.clone(), reason: None };
+        let leaving =
+            LeavingMember { member_id, group_instance_id: self.instance.clone(), reason: Some("it is done".into()) };
         let (group_id, member_id) = (self.group.clone(), leaving.member_id.clone());
         let left = at.ask(&LeaveGroupRequest { group_id, member_id, members: vec![leaving] }).await?;
         done(left.members.first().map_or(left.error_code, |member| member.error_code))

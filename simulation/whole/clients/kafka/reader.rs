@@ -76,7 +76,7 @@ async fn fetch(client: &mut Client, connection: &mut Connection, logs: &[Log], a
             log_start_offset: 0,
             partition_max_bytes: bytes_max,
         };
-        FetchTopic { topic: log.topic.clone(), partitions: vec![partition] }
+        FetchTopic { topic: log.topic.as_str().into(), partitions: vec![partition] }
     });
     // No session is ever given, so all that concerns one is passed over.
     let request = FetchRequest {
@@ -141,7 +141,9 @@ pub(super) async fn offset_at(connection: &mut Connection, (topic, partition): (
     let partition =
         ListOffsetsPartition { partition_index: partition as i32, current_leader_epoch: 1, timestamp: time };
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];
-    let answer = connection.ask(&ListOffsetsRequest { replica_id: DEBUGGING, isolation_level: 1, topics }).await?;
+    let answer = connection
+        .ask(&ListOffsetsRequest { replica_id: DEBUGGING, isolation_level: 1, topics, timeout_ms: 1_000 })
+        .await?;
     let listed = &answer.topics[0].partitions[0];
     done(listed.error_code).map(|()| listed.offset)
 }

@@ -92,11 +92,26 @@ async fn life_of_topic(client: &mut Client, name: &str) -> Option<()> {
 
 async fn look_at_cluster(client: &mut Client, at: &mut Connection) -> Option<()> {
     client.began("operation.kafka-describe-cluster", &[]);
-    let asked = ApiVersionsRequest { client_software_name: "simulated".into(), client_software_version: "1".into() };
+    let asked = ApiVersionsRequest {
+        client_software_name: "simulated".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
+    let astray = ApiVersionsRequest { cluster_id: Some("another".into()), node_id: 1, ..asked.clone() };
+    let code = at.ask_from(5, &astray).await?.error_code;
+    client.expect(rule::AS_MODELLED, code == errors::REBOOTSTRAP_REQUIRED, || {
+        format!("expects another cluster, and gets {code}")
+    });
     let offered = at.ask(&asked).await?.api_keys;
     client.expect(rule::AS_MODELLED, offered.len() == apis::SERVED.len(), || format!("is offered {offered:?}"));
     let endpoint_type = client.rng.gen_range(1..=2);
-    at.ask(&DescribeClusterRequest { include_cluster_authorized_operations: true, endpoint_type }).await.map(drop)
+    at.ask(&DescribeClusterRequest {
+        include_cluster_authorized_operations: true,
+        endpoint_type,
+        include_fenced_brokers: true,
+    })
+    .await
+    .map(drop)
 }
 
 /// Zero: there is no such topic.

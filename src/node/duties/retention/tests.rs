@@ -7,7 +7,7 @@ use crate::group::driver::DriverRequest;
 use crate::node::recovery::copy::Layout;
 use crate::node::tests::stored::{one_record, Log};
 use crate::server::stub::{at_once, replica, StubNode};
-use crate::state::catalog::{CatalogCommand, SettingsChange};
+use crate::state::catalog::{CatalogCommand, ConfigureTopic, SettingsChange};
 use crate::storage::disk::sim::SimDisk;
 use crate::storage::segments::{Segments, SegmentsOptions};
 use std::collections::BTreeMap;
@@ -84,6 +84,16 @@ async fn what_is_older_than_its_topic_keeps_goes_in_every_partition_that_is_led_
     assert_eq!(groups.map(|group| story.proposed(group)), [trimmed.clone(), vec![], vec![], trimmed]);
     let logged = [1, 4].map(|group| format!("records are no longer kept below=2 group={group}"));
     assert_eq!(story.node.logged("records"), logged);
+}
+
+#[tokio::test]
+async fn an_empty_cleanup_policy_keeps_everything() {
+    let mut story = Story::at(Level::NEWEST).await;
+    let group = story.topic("t", &[90, 1]);
+    let kept = [("cleanup.policy".into(), Some("".into()))].into();
+    story.node.agree(GroupId::CATALOG, &ConfigureTopic { name: "t".into(), kept, ..Default::default() }.encode());
+    story.tick().await;
+    assert_eq!(story.proposed(group), []);
 }
 
 #[tokio::test]

@@ -120,6 +120,7 @@ function line(record, as) {
   const [key, value] = [record.key, record.value].map((text) => bytes(text, record.encoding));
   const labelled = (label, content) => [h("span.dim", `${label}:${as === "bytes" ? "\n" : " "}`), whole(content, as === "bytes" ? as : "text"), "\n"];
   const headers = () => (record.headers ?? []).map((header) => labelled(`header ${header.key}`, bytes(header.value, header.encoding)));
+  const created = h("span.dim", `created: ${moment(record.create_time ?? record.timestamp)}\n`);
   const place = [h("span.dim", moment(record.timestamp)), h("span.dim", `${record.partition}/${record.offset}`)];
-  return entry([...place, key && brief(key, as), brief(value, as)], () => [key && labelled("key", key), headers(), as === "bytes" ? labelled("value", value) : whole(value, as)]);
+  return entry([...place, key && brief(key, as), brief(value, as)], () => [created, key && labelled("key", key), headers(), as === "bytes" ? labelled("value", value) : whole(value, as)]);
 }

@@ -53,7 +53,7 @@ impl Partitions {
 
     /// Whether all nodes understand an event id that has hashes.
     pub fn ids_have_hashes(&self) -> bool {
-        self.service.all_nodes_check_bookmarks()
+        self.service.is_at_level_4()
     }
 
     /// The hash chain at the record before an offset; `None` if there is no such record.

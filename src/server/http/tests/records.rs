@@ -176,8 +176,9 @@ async fn a_key_finds_its_own_records_alone_and_each_has_the_logs_time() {
     for (query, offset, key) in
         [("key=a+b", 1, "a b"), ("&key=a%20b&", 1, "a b"), ("key=a%2Bb", 2, "a+b"), ("key=", 3, "")]
     {
-        let line =
-            format!(r#"{{"topic":"t","partition":0,"offset":{offset},"timestamp":700,"key":"{key}","value":"v"}}"#);
+        let line = format!(
+            r#"{{"topic":"t","partition":0,"offset":{offset},"timestamp":700,"create_time":5,"key":"{key}","value":"v"}}"#
+        );
         assert_eq!(whole(open(&stub, LINES, query).await).await, (200, line + "\n"));
     }
 }

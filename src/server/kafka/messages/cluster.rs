@@ -6,6 +6,8 @@ messages! {
     ApiVersionsRequest {
         client_software_name: String [3..],
         client_software_version: String [3..],
+        cluster_id: Option<String> [5..],
+        node_id: i32 [5..] = -1,
     }
     ApiVersionsResponse {
         error_code: i16 [..],
@@ -34,6 +36,7 @@ messages! {
         controller_id: i32 [1..],
         topics: Vec<MetadataTopic> [..],
         cluster_authorized_operations: i32 [8..=10] = i32::MIN,
+        error_code: i16 [13..],
     }
     Broker {
         node_id: i32 [..],
@@ -83,6 +86,7 @@ messages! {
     DescribeClusterRequest {
         include_cluster_authorized_operations: bool [..],
         endpoint_type: i8 [1..] = 1,
+        include_fenced_brokers: bool [2..],
     }
     DescribeClusterResponse {
         throttle_time_ms: i32 [..],
@@ -99,5 +103,6 @@ messages! {
         host: String [..],
         port: i32 [..],
         rack: Option<String> [..],
+        is_fenced: bool [2..],
     }
 }

@@ -1,6 +1,6 @@
 //! Groups of consumers, and their positions.
 
-use super::messages;
+use super::{messages, OffsetsTopic};
 use bytes::Bytes;
 
 messages! {
@@ -93,7 +93,7 @@ messages! {
         topics: Vec<OffsetCommitTopic> [..],
     }
     OffsetCommitTopic {
-        name: String [..],
+        name: OffsetsTopic [..],
         partitions: Vec<OffsetCommitPartition> [..],
     }
     OffsetCommitPartition {
@@ -107,7 +107,7 @@ messages! {
         topics: Vec<OffsetCommittedTopic> [..],
     }
     OffsetCommittedTopic {
-        name: String [..],
+        name: OffsetsTopic [..],
         partitions: Vec<PartitionError> [..],
     }
     PartitionError {
@@ -121,11 +121,13 @@ messages! {
         require_stable: bool [7..],
     }
     OffsetFetchTopic {
-        name: String [..],
+        name: OffsetsTopic [..],
         partition_indexes: Vec<i32> [..],
     }
     OffsetFetchGroup {
         group_id: String [..],
+        member_id: Option<String> [9..],
+        member_epoch: i32 [9..] = -1,
         topics: Option<Vec<OffsetFetchTopic>> [..],
     }
     OffsetFetchResponse {
@@ -140,7 +142,7 @@ messages! {
         error_code: i16 [..],
     }
     OffsetFetchedTopic {
-        name: String [..],
+        name: OffsetsTopic [..],
         partitions: Vec<OffsetFetchedPartition> [..],
     }
     OffsetFetchedPartition {
@@ -178,6 +180,7 @@ messages! {
     }
     ListGroupsRequest {
         states_filter: Vec<String> [4..],
+        types_filter: Vec<String> [5..],
     }
     ListGroupsResponse {
         throttle_time_ms: i32 [1..],
@@ -188,6 +191,7 @@ messages! {
         group_id: String [..],
         protocol_type: String [..],
         group_state: String [4..],
+        group_type: String [5..],
     }
     DeleteGroupsRequest {
         groups_names: Vec<String> [..],
@@ -199,6 +203,7 @@ messages! {
     DeletedGroup {
         group_id: String [..],
         error_code: i16 [..],
+        error_message: Option<String> [3..],
     }
     OffsetDeleteRequest {
         group_id: String [..],

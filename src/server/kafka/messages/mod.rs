@@ -9,6 +9,7 @@ mod cluster;
 mod consumers;
 mod records;
 
+pub use super::topic_ref::{OffsetsTopic, RecordsTopic, TopicRef};
 pub use access::*;
 pub use admin::*;
 pub use cluster::*;

@@ -1,7 +1,7 @@
 //! Producing and consuming.
 
 use super::super::codec::Batches;
-use super::messages;
+use super::{messages, RecordsTopic};
 use bytes::Bytes;
 
 messages! {
@@ -12,7 +12,7 @@ messages! {
         topics: Vec<ProduceTopic> [..],
     }
     ProduceTopic {
-        name: String [..],
+        name: RecordsTopic [..],
         partitions: Vec<ProducePartition> [..],
     }
     ProducePartition {
@@ -24,7 +24,7 @@ messages! {
         throttle_time_ms: i32 [1..],
     }
     ProducedTopic {
-        name: String [..],
+        name: RecordsTopic [..],
         partitions: Vec<ProducedPartition> [..],
     }
     ProducedPartition {
@@ -53,7 +53,7 @@ messages! {
         producer_epoch: i16 [..] = -1,
     }
     FetchRequest {
-        replica_id: i32 [..] = -1,
+        replica_id: i32 [..=14] = -1,
         max_wait_ms: i32 [..],
         min_bytes: i32 [..],
         max_bytes: i32 [..],
@@ -65,7 +65,7 @@ messages! {
         rack_id: String [11..],
     }
     FetchTopic {
-        topic: String [..],
+        topic: RecordsTopic [..],
         partitions: Vec<FetchPartition> [..],
     }
     FetchPartition {
@@ -77,7 +77,7 @@ messages! {
         partition_max_bytes: i32 [..],
     }
     ForgottenTopic {
-        topic: String [..],
+        topic: RecordsTopic [..],
         partitions: Vec<i32> [..],
     }
     FetchResponse {
@@ -87,7 +87,7 @@ messages! {
         responses: Vec<FetchedTopic> [..],
     }
     FetchedTopic {
-        topic: String [..],
+        topic: RecordsTopic [..],
         partitions: Vec<FetchedPartition> [..],
     }
     FetchedPartition {
@@ -108,6 +108,7 @@ messages! {
         replica_id: i32 [..] = -1,
         isolation_level: i8 [2..],
         topics: Vec<ListOffsetsTopic> [..],
+        timeout_ms: i32 [10..],
     }
     ListOffsetsTopic {
         name: String [..],

@@ -216,3 +216,12 @@ async fn a_change_that_is_not_agreed_on_or_not_allowed_is_refused() {
     assert_eq!((refused.error_code, refused.resources), (CLUSTER_AUTHORIZATION_FAILED, vec![]));
     assert_eq!(rights(&node).len(), 8);
 }
+
+#[tokio::test]
+async fn a_literal_name_that_ends_in_a_star_is_refused_for_topics_and_marked_for_groups() {
+    let node = ServingNode::among(1).await;
+    let acls = [(TOPIC, LITERAL), (TOPIC, PREFIXED), (GROUP, LITERAL)];
+    let creations = acls.map(|(kind, pattern)| creation((kind, "pay.*", pattern, "User:lit", READ, DENY)));
+    assert_eq!(create(&mut Client::of(&node), creations.into()).await, [INVALID_REQUEST, INVALID_REQUEST, NONE]);
+    assert_eq!(rights(&node), ["User:lit may not read group 'pay.*' --literal"]);
+}

@@ -95,7 +95,7 @@ fn asked<R: Request>(version: i16) -> Asked<'static> {
 }
 
 fn newest<R: Request>() -> i16 {
-    *asked::<R>(0).api.versions.end()
+    asked::<R>(0).api.newest_by_name()
 }
 
 impl Client {
@@ -127,7 +127,7 @@ impl Client {
         Client { stream, arrival, served: tokio::spawn(async move { kafka.serve(far_end, its_arrival).await }) }
     }
 
-    /// In the newest version.
+    /// In the newest version that has names of topics.
     pub async fn ask<R: Request>(&mut self, request: R) -> R::Response {
         self.ask_in(newest::<R>(), request).await
     }
@@ -191,14 +191,15 @@ pub fn by_topic<'a, P, T>(parts: impl IntoIterator<Item = (&'a str, P)>, topic: 
 
 pub fn produce<'a>(batches: impl IntoIterator<Item = (&'a str, i32, Bytes)>) -> ProduceRequest {
     let part = |(topic, index, batch)| (topic, ProducePartition { index, records: Some(batch) });
-    let topics = by_topic(batches.into_iter().map(part), |name, partitions| ProduceTopic { name, partitions });
+    let topics =
+        by_topic(batches.into_iter().map(part), |name, partitions| ProduceTopic { name: name.into(), partitions });
     ProduceRequest { acks: -1, topics, ..Default::default() }
 }
 
 /// Topic, partition, code and offset of each batch.
 pub fn produced(response: &ProduceResponse) -> Vec<(&str, i32, i16, i64)> {
     let all = response.responses.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
-    all.map(|(topic, one)| (&*topic.name, one.index, one.error_code, one.base_offset)).collect()
+    all.map(|(topic, one)| (topic.name.name(), one.index, one.error_code, one.base_offset)).collect()
 }
 
 /// Reads at these offsets. It waits long for a byte, and takes any number.
@@ -206,7 +207,7 @@ pub fn fetch(positions: &[(&str, i32, i64)]) -> FetchRequest {
     let parts = positions.iter().map(|&(topic, partition, fetch_offset)| {
         (topic, FetchPartition { partition, fetch_offset, partition_max_bytes: i32::MAX, ..Default::default() })
     });
-    let topics = by_topic(parts, |topic, partitions| FetchTopic { topic, partitions });
+    let topics = by_topic(parts, |topic, partitions| FetchTopic { topic: topic.into(), partitions });
     FetchRequest { max_wait_ms: LONG_WAIT_MS, min_bytes: 1, max_bytes: i32::MAX, topics, ..Default::default() }
 }
 
@@ -250,14 +251,14 @@ pub fn commit(group: &str, offsets: &[(&str, i32, i64)]) -> OffsetCommitRequest 
     let parts = offsets.iter().map(|&(topic, partition_index, committed_offset)| {
         (topic, OffsetCommitPartition { partition_index, committed_offset, ..Default::default() })
     });
-    let topics = by_topic(parts, |name, partitions| OffsetCommitTopic { name, partitions });
+    let topics = by_topic(parts, |name, partitions| OffsetCommitTopic { name: name.into(), partitions });
     OffsetCommitRequest { group_id: group.into(), topics, ..Default::default() }
 }
 
 /// Topic, partition and code of each.
 pub fn codes(topics: &[OffsetCommittedTopic]) -> Vec<(&str, i32, i16)> {
     let all = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
-    all.map(|(topic, one)| (&*topic.name, one.partition_index, one.error_code)).collect()
+    all.map(|(topic, one)| (topic.name.name(), one.partition_index, one.error_code)).collect()
 }
 
 /// About these topics. It creates none.

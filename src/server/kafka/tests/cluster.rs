@@ -32,8 +32,11 @@ async fn the_released_versions_are_offered() {
     let node = ServingNode::among(1).await;
     let mut client = Client::of(&node);
     let offered = client.ask_in(2, ApiVersionsRequest::default()).await;
-    let versions: Vec<_> = offered.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)).collect();
-    assert_eq!((offered.error_code, &versions[..]), (NONE, &released[..]));
+    assert_eq!(offered.error_code, NONE);
+    for (key, oldest, newest) in released {
+        let api = offered.api_keys.iter().find(|api| api.api_key == key).expect("it is still served");
+        assert!(api.min_version <= oldest && newest <= api.max_version, "request {key}");
+    }
 
     client.send_in(3, ApiVersionsRequest::default()).await;
     assert_eq!(client.receive_bytes().await[..7], [0, 0, 0, 77, 0, 0, 36], "its header has no tagged fields");
@@ -73,7 +76,8 @@ async fn metadata_names_all_nodes_and_each_partitions_leader_and_replicas() {
     let mut client = Client::of(&node);
     assert_eq!(client.ask(metadata(&["t"])).await, expected);
 
-    let broker = |broker_id| ClusterBroker { broker_id, host: format!("127.0.0.{broker_id}"), port: 1, rack: None };
+    let broker =
+        |broker_id| ClusterBroker { broker_id, host: format!("127.0.0.{broker_id}"), port: 1, ..Default::default() };
     let expected = DescribeClusterResponse {
         cluster_id: expected.cluster_id.unwrap(),
         controller_id: 1,

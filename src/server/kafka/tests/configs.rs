@@ -63,7 +63,7 @@ async fn a_new_topic_shows_defaults_with_their_types() {
     let (_node, mut client) = with_topics().await;
     let all = describe(&mut client, TOPIC, "t", None).await.configs;
     assert!(all.iter().all(|config| config.config_source == 5 && !config.read_only && !config.is_sensitive));
-    assert_eq!(all.len(), 33);
+    assert_eq!(all.len(), 37);
     assert_eq!(describe(&mut client, TOPIC, "t", Some(&[])).await.configs, all);
     let expected = [
         ("retention.ms=-1", 5),
@@ -141,6 +141,10 @@ async fn a_value_is_taken_or_refused_with_all_others_of_its_request() {
         ("min.insync.replicas=2", Some(&["min.insync.replicas=2"])),
         ("min.insync.replicas=3", None),
         ("preallocate=true", Some(&["preallocate=true"])),
+        ("preallocate=True", Some(&["preallocate=true"])),
+        ("cleanup.policy=", Some(&["cleanup.policy="])),
+        ("max.decompressed.message.bytes=1048576", Some(&["max.decompressed.message.bytes=1048576"])),
+        ("max.decompressed.message.bytes=1048575", None),
         ("preallocate=1", None),
         ("segment.bytes=2147483648", None),
         ("segment.ms=2147483648", Some(&["segment.ms=2147483648"])),

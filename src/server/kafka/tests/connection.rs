@@ -88,8 +88,8 @@ async fn only_batches_may_make_a_request_very_long() {
 async fn what_is_not_served_or_cannot_be_read_ends_the_connection_with_its_name() {
     let node = ServingNode::among(1).await;
     for (request, reason) in [
-        (&b"\0\x01\0\x03\0\0\0\0\0\x03app"[..], "Fetch in version 3 is not served, 4 to 12 are; asked by \"app\""),
-        (b"\0\x01\0\x0d\0\0\0\0\xff\xff", "Fetch in version 13 is not served, 4 to 12 are"),
+        (&b"\0\x01\0\x03\0\0\0\0\0\x03app"[..], "Fetch in version 3 is not served, 4 to 18 are; asked by \"app\""),
+        (b"\0\x01\0\x13\0\0\0\0\xff\xff", "Fetch in version 19 is not served, 4 to 18 are"),
         (b"\0\x1a\0\0\0\0\0\0\xff\xff", "EndTxn in version 0 is not served"),
         (b"\0\x63\0\0\0\0\0\0", "request 99 in version 0 is not served"),
         (b"\0\x01\0\x04\0\0\0", "it is too short"),
@@ -256,8 +256,8 @@ async fn a_client_that_asks_for_versions_in_a_newer_one_is_told_in_the_first_whi
     let node = ServingNode::among(1).await;
     let mut client = Client::of(&node);
     for _ in 0..2 {
-        client.send_bytes(&b"\0\x12\0\x05\0\0\0\x4d\0\x03app\0"[..]).await;
-        assert_eq!(client.receive_bytes().await[..], [0, 0, 0, 77, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]);
+        client.send_bytes(&b"\0\x12\0\x06\0\0\0\x4d\0\x03app\0"[..]).await;
+        assert_eq!(client.receive_bytes().await[..], [0, 0, 0, 77, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]);
         client.ask(metadata(&[])).await;
     }
 }
@@ -312,7 +312,7 @@ async fn a_very_long_request_may_have_the_longest_text_and_is_told_why_each_batc
     let refused = Client::of(&node).ask(request).await.responses.remove(0);
     assert_eq!(
         (refused.name, refused.partitions[0].index, refused.partitions[0].error_code),
-        (name, 3, MESSAGE_TOO_LARGE)
+        (name.into(), 3, MESSAGE_TOO_LARGE)
     );
     let why = refused.partitions[0].error_message.as_deref().unwrap();
     assert!(why.starts_with("batch is 16777215 bytes") && why.contains("1048576"), "{why}");

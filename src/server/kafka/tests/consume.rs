@@ -231,7 +231,7 @@ async fn offsets_are_told_by_a_leader_with_a_majority_and_have_its_epoch() {
     node.append_elsewhere(groups[0], small(2));
     node.set_majority(groups[1], false);
     node.driver().group(groups[2]).step_down(Some(crate::server::stub::replica(2, 1)));
-    let asked = [("t", 0, -1), ("t", 0, -3), ("t", 1, -1), ("t", 1, -2), ("t", 2, -1), ("t", 2, 0), ("t", 3, -1)];
+    let asked = [("t", 0, -1), ("t", 0, -7), ("t", 1, -1), ("t", 1, -2), ("t", 2, -1), ("t", 2, 0), ("t", 3, -1)];
     let told = client.ask(list_offsets(&asked)).await.topics.remove(0).partitions;
     let refused = |partition_index, error_code| ListedOffset { partition_index, error_code, ..Default::default() };
     let mut expected =
@@ -291,4 +291,29 @@ async fn a_time_that_only_a_trimmed_record_has_finds_nothing() {
     node.append(group, timed(&[40, 20]));
     node.trim(group, 1);
     assert_eq!(offsets_at(&mut Client::of(&node), &[30]).await, [(-1, -1)]);
+}
+
+#[tokio::test]
+async fn a_stored_record_keeps_its_timestamp_and_type_when_the_topics_type_changes() {
+    let node = ServingNode::among(1).await;
+    let (group, mut client) = (node.topic("t", 1, 1)[0], Client::of(&node));
+    assert_eq!(offsets_at(&mut client, &[-3]).await, [(-1, -1)]);
+    node.append_at(group, 100, timed(&[20, 150, 150]));
+    for (has_log_time, log_time, create_time) in [(true, 200, 900), (false, 300, 40), (true, 400, 1), (false, 500, 400)]
+    {
+        let change = crate::state::catalog::SettingsChange { has_log_time: Some(has_log_time), ..Default::default() };
+        node.service.set_topic("t", change).await.unwrap();
+        node.append_at(group, log_time, timed(&[create_time]));
+    }
+    let read = client.ask(fetch(&[("t", 0, 0)])).await.responses.remove(0).partitions.remove(0).records.0.remove(0);
+    let times =
+        Vec::from_iter(batch::split(&read).map(|one| (one[22] == 0x08, batch::peek(&one).unwrap().max_timestamp.0)));
+    assert_eq!(times, [(false, 150), (true, 200), (false, 40), (true, 400), (false, 400)]);
+    assert_eq!(
+        offsets_at(&mut client, &[0, 21, 151, 201, 401]).await,
+        [(0, 20), (1, 150), (3, 200), (5, 400), (-1, -1)]
+    );
+    assert_eq!(offsets_at(&mut client, &[-3, -4, -5, -6]).await, [(5, 400), (0, -1), (-1, -1), (-1, -1)]);
+    let too_old = client.ask_in(6, list_offsets(&[("t", 0, -3)])).await;
+    assert_eq!(too_old.topics[0].partitions[0].error_code, UNSUPPORTED_VERSION);
 }

@@ -76,7 +76,7 @@ fn all_offsets() -> OffsetFetchRequest {
 /// Topic, partition, offset and code of each.
 fn offsets(topics: &[OffsetFetchedTopic]) -> Vec<(&str, i32, i64, i16)> {
     let all = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (topic, one)));
-    all.map(|(topic, one)| (&*topic.name, one.partition_index, one.committed_offset, one.error_code)).collect()
+    all.map(|(topic, one)| (topic.name.name(), one.partition_index, one.committed_offset, one.error_code)).collect()
 }
 
 fn delete_offsets(group: &str, places: &[(&str, i32)]) -> OffsetDeleteRequest {
@@ -264,7 +264,8 @@ async fn each_offset_is_committed_or_refused_by_itself_and_comes_back_with_epoch
 
     client.ask_in(2, commit("h", &[("u", 1, 9)])).await;
     let groups = [("h", offsets_in(&["u"]).topics), ("g", None)];
-    let groups = groups.map(|(group, topics)| OffsetFetchGroup { group_id: group.into(), topics }).into();
+    let groups =
+        groups.map(|(group, topics)| OffsetFetchGroup { group_id: group.into(), topics, ..Default::default() }).into();
     let told = client.ask_in(8, OffsetFetchRequest { groups, ..Default::default() }).await.groups;
     let told: Vec<_> = told.iter().map(|group| (&*group.group_id, offsets(&group.topics))).collect();
     assert_eq!(told, [("h", vec![("u", 1, 9, NONE), ("u", 0, -1, NONE)]), ("g", all.to_vec())]);
@@ -286,6 +287,7 @@ async fn groups_are_listed_by_state_and_deleted_once_they_are_empty() {
     member(&mut client, None).await;
     client.ask(commit("h", &[("t", 0, 1)])).await;
     let group = |id: &str, kind: &str, state: &str| ListedGroup {
+        group_type: "classic".into(),
         group_id: id.into(),
         protocol_type: kind.into(),
         group_state: state.into(),
@@ -294,7 +296,13 @@ async fn groups_are_listed_by_state_and_deleted_once_they_are_empty() {
     for (states, expected) in
         [(&[][..], &both[..]), (&["Dead", "STABLE"], &both[..1]), (&["Empty"], &both[1..]), (&["Dead"], &[])]
     {
-        assert_eq!(client.ask(ListGroupsRequest { states_filter: texts(states) }).await.groups, expected);
+        assert_eq!(
+            client
+                .ask(ListGroupsRequest { states_filter: texts(states), types_filter: texts(&["Classic"]) })
+                .await
+                .groups,
+            expected
+        );
     }
     let deleted = client.ask(DeleteGroupsRequest { groups_names: texts(&["g", "x", "h"]) }).await.results;
     let deleted: Vec<_> = deleted.iter().map(|group| (&*group.group_id, group.error_code)).collect();
@@ -317,7 +325,7 @@ async fn offsets_are_deleted_in_the_topics_that_no_member_reads() {
 /// The codes of all requests about the group `g` that name it once.
 async fn codes_of_all(client: &mut Client) -> Vec<i16> {
     let joined = JoinGroupResponse { member_id: "m".into(), generation_id: 1, ..Default::default() };
-    let groups = vec![OffsetFetchGroup { group_id: "g".into(), topics: None }];
+    let groups = vec![OffsetFetchGroup { group_id: "g".into(), topics: None, ..Default::default() }];
     vec![
         client.ask(join("", None)).await.error_code,
         client.ask(sync(&joined)).await.error_code,

@@ -109,7 +109,8 @@ async fn the_first_password_makes_a_user_and_all_changes_of_one_user_count_or_no
     assert_eq!(described(&mut client, Some(&[])).await, both);
     assert_eq!(node.catalog().access().users().len(), 2);
 
-    assert_eq!(alter(&mut client, &[("ann", 1), ("bob", 2)], vec![]).await, ["ann 0", "bob 0"]);
+    let kept = vec![upsertion("ann", 2, 5_000)];
+    assert_eq!(alter(&mut client, &[("ann", 1), ("bob", 2)], kept).await, ["ann 0", "bob 0"]);
     assert_eq!(described(&mut client, None).await, ["ann 0 [(2, 5000)]"]);
     assert_eq!(
         described(&mut client, Some(&["bob", "cy", "ann"])).await,
@@ -142,7 +143,7 @@ async fn a_salted_password_logs_in_by_scram_after_either_handshake_until_it_chan
         assert!(!ann.arrival.is_named());
         assert_eq!(scram(&mut ann, is_bare, &SALTED).await, Ok(()));
         assert_is_ann(&mut ann).await;
-        alter(&mut root, &[], vec![upsertion("ann", 2, 5_000 + i32::from(is_bare))]).await;
+        alter(&mut root, &[], vec![upsertion("ann", 1, 4_096), upsertion("ann", 2, 5_000 + i32::from(is_bare))]).await;
         ann.send(metadata(&[])).await;
         assert_eq!(ann.end().await, "the user was removed, or has another password now; log in again");
     }

@@ -61,6 +61,10 @@ async fn the_logs_time_is_told_only_where_the_topic_goes_by_it() {
     assert_eq!(client.produce("t", 0, small(1)).await, stored(3, -1));
     node.set_log_time("t");
     assert_eq!(client.produce("t", 0, small(1)).await, stored(4, 500));
+    for now in [600, 700] {
+        node.driver().group(group).records.time = TimestampMs(now);
+        assert_eq!(client.produce("t", 0, numbered(1, 0, 0)).await, stored(5, 600), "a retry is told the stored time");
+    }
 }
 
 #[tokio::test]

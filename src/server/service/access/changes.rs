@@ -4,6 +4,7 @@
 //! come back from a crash with the rights that it had before, and keep them while it is cut off.
 
 use super::caller::Identity;
+use super::implied::{check_password_holder, implied_by};
 use crate::common::access::{AccessChange, Operation, Permission, Refusals};
 use crate::common::ids::{NodeId, Revision};
 use crate::common::limits::ACCESS_BYTES_MAX;
@@ -64,13 +65,16 @@ impl Service {
     ///
     /// # Errors
     /// `Access` if one is refused; `Unknown` if they may have happened.
-    pub async fn change_access(&self, changes: Vec<AccessChange>) -> Result<AccessChanged, ServiceError> {
+    pub async fn change_access(&self, mut changes: Vec<AccessChange>) -> Result<AccessChanged, ServiceError> {
         self.permit_changes(&changes)?;
         changes.iter().try_for_each(AccessChange::check).map_err(Cause::Invalid)?;
         // A node that was cut off must not let a deposed administrator give itself its rights back.
         self.newest_catalog().await?;
         self.permit_changes(&changes)?;
         self.check_switches(&changes)?;
+        let access = self.access();
+        changes.iter().try_for_each(|change| check_password_holder(change, &access)).map_err(Cause::Invalid)?;
+        changes.extend(implied_by(&changes, &access));
         if !changes.is_empty() {
             self.audited(listed(&changes), self.agree_on_access(changes)).await?;
         }

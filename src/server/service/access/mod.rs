@@ -8,6 +8,7 @@
 mod audit;
 mod caller;
 mod changes;
+mod implied;
 mod judge;
 mod keys;
 mod login;

@@ -40,19 +40,19 @@ pub fn batch(value: &str) -> Bytes {
 
 pub fn produce(topics: &[&str]) -> ProduceRequest {
     let partitions = vec![ProducePartition { index: 0, records: Some(batch("more")) }];
-    let topics = topics.iter().map(|name| ProduceTopic { name: name.to_string(), partitions: partitions.clone() });
+    let topics = topics.iter().map(|name| ProduceTopic { name: (*name).into(), partitions: partitions.clone() });
     of!(ProduceRequest { acks: -1, timeout_ms: 30_000, topics: topics.collect() })
 }
 
 pub fn fetch(topics: &[&str]) -> FetchRequest {
     let partitions = vec![of!(FetchPartition { partition_max_bytes: 1 << 16 })];
-    let topics = topics.iter().map(|name| FetchTopic { topic: name.to_string(), partitions: partitions.clone() });
+    let topics = topics.iter().map(|name| FetchTopic { topic: (*name).into(), partitions: partitions.clone() });
     of!(FetchRequest { max_bytes: 1 << 20, topics: topics.collect() })
 }
 
 pub fn commit(group: &str, topics: &[&str], offset: i64) -> OffsetCommitRequest {
     let partitions = vec![of!(OffsetCommitPartition { committed_offset: offset })];
-    let topics = topics.iter().map(|name| OffsetCommitTopic { name: name.to_string(), partitions: partitions.clone() });
+    let topics = topics.iter().map(|name| OffsetCommitTopic { name: (*name).into(), partitions: partitions.clone() });
     of!(OffsetCommitRequest { group_id: group.into(), topics: topics.collect() })
 }
 
@@ -169,7 +169,9 @@ fn groups() -> Vec<Case> {
     });
     let leave = of!(LeaveGroupRequest { group_id: group(), members: vec![of!(LeavingMember { member_id: member() })] });
     let wanted = Some(vec![OffsetFetchTopic { name: TOPIC.into(), partition_indexes: vec![0] }]);
-    let fetch = of!(OffsetFetchRequest { groups: vec![OffsetFetchGroup { group_id: group(), topics: wanted }] });
+    let fetch = of!(OffsetFetchRequest {
+        groups: vec![OffsetFetchGroup { group_id: group(), topics: wanted, ..Default::default() }]
+    });
     let forgotten = vec![OffsetDeleteTopic { name: TOPIC.into(), partitions: vec![PartitionIndex::default()] }];
     let as_no_member = |request: Request| request.needs(READ_GROUP).or_fails(UNKNOWN_MEMBER);
     vec![

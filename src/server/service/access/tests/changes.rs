@@ -161,3 +161,40 @@ async fn each_cluster_draws_its_own_secret_with_its_first_user() {
         assert!(secrets.insert(*node.catalog().access().secret().unwrap()));
     }
 }
+
+#[tokio::test]
+async fn a_password_that_is_changed_or_deleted_for_one_mechanism_stops_working_for_the_other() {
+    use crate::common::access::Mechanism::{Sha256, Sha512};
+    use crate::common::access::Verifier;
+    let set = |mechanism, salt: &str| {
+        AccessChange::SetVerifier("ann".into(), Verifier::from_salted_password(mechanism, b"", salt.as_bytes(), 4_096))
+    };
+    let remove = |mechanism| AccessChange::RemoveVerifier("ann".into(), mechanism);
+    let stub = guarded([AddUser("ann".into())]).await;
+    for (changes, left) in [
+        (vec![set(Sha256, "a"), set(Sha512, "a")], &[Sha256, Sha512][..]),
+        (vec![set(Sha512, "b")], &[Sha512]),
+        (vec![set(Sha256, "c")], &[Sha256, Sha512]),
+        (vec![set(Sha256, "d")], &[Sha256]),
+        (vec![set(Sha512, "e")], &[Sha256, Sha512]),
+        (vec![remove(Sha256)], &[Sha512]),
+        (vec![set(Sha256, "f"), set(Sha512, "f")], &[Sha256, Sha512]),
+        (vec![remove(Sha512)], &[]),
+    ] {
+        stub.service.change_access(changes.clone()).await.unwrap();
+        let verifiers = stub.node.catalog().access().users()["ann"].verifiers.clone();
+        assert_eq!(Vec::from_iter(verifiers.into_keys()), left, "after {changes:?}");
+    }
+    let [with_colon, _] = AccessChange::set_password("a:b", b"secret", [0; 16]);
+    assert!(outcome(stub.service.change_access(vec![AddUser("a:b".into()), with_colon]).await).contains("no colon"));
+}
+
+#[tokio::test]
+async fn a_removed_user_keeps_its_denials_and_nothing_else() {
+    let AccessChange::Grant(allowed) = grant("gone", Operation::Read, Kind::Topic, "t") else { unreachable!() };
+    let denied = Right { denies: true, ..allowed.clone() };
+    let stub =
+        guarded([AddUser("gone".into()), AccessChange::Grant(allowed), AccessChange::Grant(denied.clone())]).await;
+    stub.service.change_access(vec![AccessChange::RemoveUser("gone".into())]).await.unwrap();
+    assert_eq!(Vec::from_iter(stub.node.catalog().access().rights()), [&denied]);
+}
