@@ -170,7 +170,7 @@ impl Handlers {
         if len > BATCH_BYTES_MAX {
             timeout(BODY_TIMEOUT, arriving.pass_over(len)).await??;
             let refused = BatchError::TooLong { len, max: BATCH_BYTES_MAX }.to_string();
-            self.refuse(header, MESSAGE_TOO_LARGE, &format_args!("topic {name:?}: {refused}"));
+            self.refuse(header, MESSAGE_TOO_LARGE, &format_args!("topic {:?}: {refused}", name.named(&self.service)));
             let partitions = vec![failed(index, MESSAGE_TOO_LARGE, refused)];
             let responses = vec![ProducedTopic { name: name.clone(), partitions }];
             let refused = ProduceResponse { responses, throttle_time_ms: 0 };

@@ -51,7 +51,7 @@ impl Handlers {
                     }
                 };
                 of_topic.push(handed_over.unwrap_or_else(|(code, text)| {
-                    self.refuse(header, code, &format_args!("topic {name:?}: {text}"));
+                    self.refuse(header, code, &format_args!("topic {:?}: {text}", name.named(&self.service)));
                     Box::pin(ready(failed(index, code, text)))
                 }));
             }

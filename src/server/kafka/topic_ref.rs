@@ -39,6 +39,12 @@ impl<const ID_FROM: i16> TopicRef<ID_FROM> {
         }
     }
 
+    /// For the log: with its name, if this node knows that.
+    pub(super) fn named(&self, service: &Service) -> Self {
+        let TopicRef::Id(id) = self else { return self.clone() };
+        service.topic_with_id_known(*id).map_or(TopicRef::Id(*id), TopicRef::Name)
+    }
+
     /// The code for an error, which is `usual` unless an id names no topic.
     pub(super) fn code_of(&self, error: &ServiceError, usual: i16) -> i16 {
         match (self, &error.cause) {

@@ -81,9 +81,17 @@ public class Requests {
 
   static Object alter(Admin admin, String name, String value, AlterConfigOp.OpType how) throws Exception {
     var change = List.of(new AlterConfigOp(new ConfigEntry(name, value), how));
+    String before = setting(admin, name);
     admin.incrementalAlterConfigs(Map.of(alpha(), change)).all().get();
+    // Kafka's controller answers before its broker has the change.
+    long end = System.nanoTime() + 10_000_000_000L;
+    while (setting(admin, name).equals(before) && System.nanoTime() < end) Thread.sleep(20);
+    return setting(admin, name);
+  }
+
+  static String setting(Admin admin, String name) throws Exception {
     ConfigEntry now = admin.describeConfigs(List.of(alpha())).all().get().get(alpha()).get(name);
-    return now.value() + " by " + now.source();
+    return now == null ? "none" : now.value() + " by " + now.source();
   }
 
   static void configuration(Admin admin) {

@@ -131,7 +131,7 @@ async fn send(client: &mut Client, queues: &mut Vec<Queue>, acks: i16) -> Option
     for at in 0..requests {
         let answer = connection.receive::<ProduceRequest>().await.unwrap_or_default();
         for (log, batch) in queues.iter().filter_map(|queue| Some((&queue.log, queue.batches.get(at)?))) {
-            let of_topic = answer.responses.iter().find(|topic| topic.name == log.topic);
+            let of_topic = answer.responses.iter().find(|topic| topic.name.name() == log.topic);
             let answer = of_topic.and_then(|topic| topic.partitions.first());
             let code = answer.map_or(errors::REQUEST_TIMED_OUT, |answer| answer.error_code);
             // All before its oldest batch were acknowledged, and that one is among the last five.

@@ -94,7 +94,7 @@ async fn fetch(client: &mut Client, connection: &mut Connection, logs: &[Log], a
     let invoked_us = client.began("operation.kafka-fetch", &[logs[0].group]);
     let mut is_served = true;
     for topic in connection.ask(&request).await?.responses {
-        let log = logs.iter().find(|log| log.topic == topic.topic).expect("it was asked for");
+        let log = logs.iter().find(|log| log.topic == topic.topic.name()).expect("it was asked for");
         let (answer, position) = (&topic.partitions[0], at.entry(log.group).or_default());
         let (from, start) = (position.next, trimmed(client, log));
         let is_out = answer.error_code == errors::OFFSET_OUT_OF_RANGE;
