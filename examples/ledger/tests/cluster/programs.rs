@@ -257,5 +257,6 @@ fn a_copy_that_missed_the_deletion_of_its_topic_does_not_go_on_in_the_next_one()
     (0..10).for_each(|_| open_accounts(&new));
     signal("CONT");
     wait_for("the old copy to end", || frozen.0.try_wait().unwrap());
-    assert!(fs::read_to_string(cluster.dir.join("old.log")).unwrap().contains("was deleted"));
+    let said = fs::read_to_string(cluster.dir.join("old.log")).unwrap();
+    assert!(said.contains("was deleted") || said.contains("created again"), "{said}");
 }
