@@ -123,5 +123,5 @@ pub fn run_and_keep(request: &Request) -> (Report, History) {
         coverage: kept.coverage.clone(),
         violation: kept.violation(),
     };
-    (report, std::mem::take(&mut kept.history))
+    (report, std::mem::take(&mut kept.checked_history))
 }

@@ -36,6 +36,8 @@ pub struct Kept {
     pub trace: Trace,
     pub coverage: Coverage,
     pub history: History,
+    /// The same when it was checked. Later trials append past its final logs.
+    pub checked_history: History,
     pub rules: Rules,
     pub rights: Rights,
     pub ledger: Ledger,
@@ -68,6 +70,7 @@ impl Stage {
             trace: Trace::new(detail),
             coverage: Coverage::default(),
             history: History::default(),
+            checked_history: History::default(),
             rules: Rules::new(group_commit_bytes_max).with_catalog(),
             rights: Rights::default(),
             ledger: Ledger::default(),

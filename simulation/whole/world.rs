@@ -174,10 +174,11 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         judge(&stage, "after all nodes were upgraded", risen);
     }
     if !stage.is_broken() {
-        let checked = stage.lock().history.check();
-        if let Err(broken) = checked {
+        let history = stage.lock().history.clone();
+        if let Err(broken) = history.check() {
             stage.broke(broken.rule, broken.what, &[]);
         }
+        stage.lock().checked_history = history;
     }
     if options.has(FaultClass::Upgrade) && !options.has(FaultClass::Membership) && within_budget && !stage.is_broken() {
         // All nodes hear of the new level first. This ends the run: the node that comes back has lost what it promised.
