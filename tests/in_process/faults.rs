@@ -95,7 +95,9 @@ pub async fn serving_alone() -> (Running, Client) {
 
 fn client_of(nodes: &[NodeSection]) -> Client {
     let servers = nodes.iter().map(|node| node.client.clone()).collect();
-    Client::connect(servers, ClientOptions::default()).expect("addresses")
+    // On a busy machine all nodes may take longer to start than a client waits for them by default.
+    let options = ClientOptions { unreachable_timeout: Duration::from_secs(30), ..ClientOptions::default() };
+    Client::connect(servers, options).expect("addresses")
 }
 
 async fn make_topic(client: &Client, partitions: u32) {
