@@ -342,4 +342,16 @@ mod tests {
         }
         assert_eq!(Failure::from(definite(Reason::TimedOut)).message, "no");
     }
+
+    #[test]
+    fn nobody_is_told_to_start_a_cluster_that_answers() {
+        let unreachable =
+            |why: &str| Failure::from(ClientError::Unreachable { tried: vec![("a:1".into(), why.into())] });
+        let (silent, distrustful) = (unreachable("no answer"), unreachable("it refuses the certificate"));
+        assert!(silent.message.contains("balsa up") && !distrustful.message.contains("balsa up"));
+        let found = silent.with_server_found().unwrap();
+        assert!(found.message.contains("--timeout") && !found.message.contains("balsa up"), "{found:?}");
+        assert_eq!(found.code, UNAVAILABLE);
+        assert!(distrustful.with_server_found().is_none());
+    }
 }

@@ -2,7 +2,7 @@
 
 use super::exit::Failure;
 use super::output::Out;
-use super::{signals, Common};
+use super::{outage, signals, Common};
 use crate::client::{CatalogChange, Client, Leader, Topic};
 use crate::common::ids::Revision;
 use clap::Args;
@@ -22,13 +22,13 @@ pub(super) struct LeadersArgs {
     topic: Option<String>,
     /// Go on with what changes, until Ctrl-C
     #[arg(long, short)]
-    follow: bool,
+    pub(super) follow: bool,
 }
 
 pub(super) async fn run(common: &Common, args: LeadersArgs) -> Result<(), Failure> {
     let (client, mut out) = (common.client()?, common.out());
     let printing = async {
-        let following = follow(&client, &args, &mut out);
+        let following = follow(common, &client, &args, &mut out);
         if args.follow {
             return following.await;
         }
@@ -41,7 +41,7 @@ pub(super) async fn run(common: &Common, args: LeadersArgs) -> Result<(), Failur
     Ok(out.flush()?)
 }
 
-async fn follow(client: &Client, args: &LeadersArgs, out: &mut Out) -> Result<(), Failure> {
+async fn follow(common: &Common, client: &Client, args: &LeadersArgs, out: &mut Out) -> Result<(), Failure> {
     let mut watch = client.watch_catalog(Revision::ZERO);
     let mut known: BTreeMap<(String, u32), Leader> = BTreeMap::new();
     let mut is_there = args.topic.is_none();
@@ -57,7 +57,7 @@ async fn follow(client: &Client, args: &LeadersArgs, out: &mut Out) -> Result<()
         out.print(json, &format!("{topic}/{partition}\t{node}\t{address}"))
     };
     loop {
-        match watch.next().await?.1 {
+        match outage::noticed(common, watch.next()).await?.1 {
             CatalogChange::TopicSet(Topic { name, partitions, .. }) => {
                 is_there |= args.topic.as_ref() == Some(&name);
                 for partition in &partitions {

@@ -227,8 +227,22 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
 }
 
 async fn run(Cli { common, command }: Cli) -> Result<(), Failure> {
-    let Err(failure) = run_command(&common, command).await else { return Ok(()) };
-    Err(outage::explained(&common, failure).await)
+    let reads_one_node = match &command {
+        CliCommand::Node(args) => args.is_list(),
+        CliCommand::User(args) => args.is_list(),
+        CliCommand::Role(args) => args.is_list(),
+        CliCommand::Rights(args) => args.is_list(),
+        CliCommand::Recover(args) => args.is_show(),
+        CliCommand::Leaders(args) => !args.follow,
+        _ => false,
+    };
+    if let Err(failure) = run_command(&common, command).await {
+        return Err(outage::explained(&common, failure).await);
+    }
+    if reads_one_node {
+        outage::warn_if_stale(&common).await;
+    }
+    Ok(())
 }
 
 async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure> {

@@ -31,6 +31,12 @@ pub(super) struct NodeArgs {
     verb: Verb,
 }
 
+impl NodeArgs {
+    pub(super) fn is_list(&self) -> bool {
+        matches!(self.verb, Verb::List)
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Show what each node holds, leads and is doing

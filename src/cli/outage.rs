@@ -45,6 +45,13 @@ pub(super) async fn noticed<T>(common: &Common, step: impl Future<Output = T>) -
     }
 }
 
+/// Warns after a command that one node answered from its own copy of the catalog, if that node has no majority.
+pub(super) async fn warn_if_stale(common: &Common) {
+    if let Some(lost) = own_view(common, true).await.as_ref().and_then(lost_majority) {
+        eprintln!("balsa: this may be out of date; {lost}");
+    }
+}
+
 async fn own_view(common: &Common, nodes_only: bool) -> Option<ClusterStatus> {
     let options = ClientOptions { timeout: TIMEOUT, attempt_timeout: TIMEOUT / 2, ..ClientOptions::default() };
     common.client_with(options).ok()?.own_view(nodes_only).await.ok()

@@ -38,6 +38,12 @@ pub(super) struct RecoverArgs {
     verb: Verb,
 }
 
+impl RecoverArgs {
+    pub(super) fn is_show(&self) -> bool {
+        matches!(self.verb, Verb::Show)
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Say what is left, what may be lost and which nodes are given up; changes nothing

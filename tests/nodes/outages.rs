@@ -376,8 +376,14 @@ async fn every_command_names_a_lost_majority_whatever_its_timeout_and_advises_on
         );
         assert!(command.starts_with("append") || !said.contains("--session"), "{command}: {said}");
     }
-    let watch =
-        Running::start(&cluster.scratch, "watch", &cluster.servers()[0], &["--timeout", "1s", "kv", "watch", "k"]);
-    let is_told = || watch.said().contains("no majority");
-    wait_for("a watch to say so too", || is_told().then_some(()));
+    for command in ["node list", "user list", "role list", "rights", "leaders", "recover show"] {
+        let output = cluster.balsa(&Vec::from_iter(command.split(' ')));
+        let said = crate::support::said(&output);
+        assert!(output.status.success() && said.contains("no majority"), "{command} answers, and warns: {said}");
+    }
+    for command in ["kv watch k", "leaders --follow"] {
+        let words = Vec::from_iter(["--timeout", "1s"].into_iter().chain(command.split(' ')));
+        let watch = Running::start(&cluster.scratch, words[2], &cluster.servers()[0], &words);
+        wait_for(&format!("`{command}` to say so too"), || watch.said().contains("no majority").then_some(()));
+    }
 }

@@ -23,6 +23,12 @@ pub struct RightsArgs {
     command: Option<RightsCommand>,
 }
 
+impl RightsArgs {
+    pub fn is_list(&self) -> bool {
+        self.command.is_none()
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum RightsCommand {
     /// Refuse from now on what no right permits. You must come as a user who may alter the cluster

@@ -25,6 +25,12 @@ pub struct RoleArgs {
     command: RoleCommand,
 }
 
+impl RoleArgs {
+    pub fn is_list(&self) -> bool {
+        matches!(self.command, RoleCommand::List)
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum RoleCommand {
     /// Add a role

@@ -25,6 +25,12 @@ pub struct UserArgs {
     command: UserCommand,
 }
 
+impl UserArgs {
+    pub fn is_list(&self) -> bool {
+        matches!(self.command, UserCommand::List)
+    }
+}
+
 #[derive(Debug, Subcommand)]
 enum UserCommand {
     /// Add a user; it may do nothing until it is granted something

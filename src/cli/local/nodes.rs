@@ -14,6 +14,8 @@ use std::time::{Duration, Instant};
 
 /// How long the nodes may take until they serve.
 const READY_WITHIN: Duration = Duration::from_secs(30);
+/// How long a node has to answer whether it is ready. A TLS handshake and a password check are slow on a busy machine.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long they may take to stop.
 const STOPPED_WITHIN: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(25);
@@ -177,9 +179,9 @@ impl<'a> Nodes<'a> {
     /// One for each node.
     fn clients(&self) -> Result<Vec<Client>, Failure> {
         let options = ClientOptions {
-            timeout: Duration::from_millis(500),
+            timeout: PROBE_TIMEOUT,
             unreachable_timeout: Duration::ZERO,
-            attempt_timeout: Duration::from_millis(500),
+            attempt_timeout: PROBE_TIMEOUT,
             ..ClientOptions::default()
         };
         let client = |id| tls::client_of(self.cluster.tls(id), vec![self.cluster.client_address(id)], options.clone());

@@ -14,12 +14,16 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::TlsAcceptor;
 
 /// What gRPC and browsers ask for. Kafka's clients ask for nothing.
 const PROTOCOLS: [&[u8]; 3] = [b"h2", b"http/1.1", b"http/1.0"];
+/// How long, and for how many bytes, a refused client is given to close the connection itself.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+const DRAINED_BYTES_MAX: u64 = 64 * 1024;
 /// A file of certificates is not larger.
 const FILE_BYTES_MAX: u64 = 4 << 20;
 
@@ -176,7 +180,13 @@ impl Certificates {
     /// If the port does not take it.
     pub async fn accept(&self, port: Port, tcp: TcpStream) -> io::Result<(TlsStream<TcpStream>, Proof)> {
         let door = if port == Port::Nodes { &self.nodes_port } else { &self.clients_port };
-        let stream = door.acceptor.accept(tcp).await?;
+        let stream = match door.acceptor.accept(tcp).into_fallible().await {
+            Ok(stream) => stream,
+            Err((error, tcp)) => {
+                close_after_alert(tcp).await;
+                return Err(error);
+            }
+        };
         // A resumed session brings the certificate that it began with, which may have ended since.
         let proof = match stream.get_ref().1.peer_certificates().and_then(<[_]>::split_first) {
             Some((own, issuers)) => door.callers.judge(own, issuers, now()).map_err(io::Error::other)?,
@@ -184,6 +194,16 @@ impl Certificates {
         };
         Ok((stream, proof))
     }
+}
+
+/// Under TLS 1.3 a client sends its first request before it learns that its certificate was refused. Closing the socket with
+/// these bytes unread would reset the connection, and the client might never read the alert that says why.
+async fn close_after_alert(mut tcp: TcpStream) {
+    let draining = async {
+        tcp.shutdown().await?;
+        tokio::io::copy(&mut (&mut tcp).take(DRAINED_BYTES_MAX), &mut tokio::io::sink()).await
+    };
+    let _ = tokio::time::timeout(DRAIN_TIMEOUT, draining).await;
 }
 
 fn now() -> UnixTime {

@@ -1,8 +1,9 @@
 //! Applies changes to users, roles and rights: all of a command, or none.
 
-use super::{Access, AccessCommand, User};
-use crate::common::access::{AccessChange, Right, Subject, ROOT};
+use super::{Access, AccessCommand, User, LEVEL_OF_ORDER};
+use crate::common::access::{AccessChange, Mechanism, Right, Subject, ROOT};
 use crate::common::ids::Revision;
+use crate::common::level::Level;
 use crate::common::limits::ACCESS_BYTES_MAX;
 use crate::common::results::Rejection;
 
@@ -64,10 +65,10 @@ impl Access {
     ///
     /// # Errors
     /// See [`AccessFault::from_rejection`].
-    pub fn after(&self, command: AccessCommand, revision: Revision) -> Result<Option<Access>, Rejection> {
+    pub fn after(&self, command: AccessCommand, revision: Revision, level: Level) -> Result<Option<Access>, Rejection> {
         let (mut next, last) = (self.clone(), command.changes.len().saturating_sub(1));
         for (number, change) in command.changes.into_iter().enumerate() {
-            next.apply(change, revision).map_err(|fault| fault.to_rejection(number))?;
+            next.apply(change, revision, level).map_err(|fault| fault.to_rejection(number))?;
         }
         if next == *self {
             return Ok(None);
@@ -84,7 +85,7 @@ impl Access {
         ensure(self.encoded_len() <= ACCESS_BYTES_MAX, AccessFault::Full)
     }
 
-    pub(super) fn apply(&mut self, change: AccessChange, revision: Revision) -> Result<(), AccessFault> {
+    pub(super) fn apply(&mut self, change: AccessChange, revision: Revision, level: Level) -> Result<(), AccessFault> {
         match change {
             AccessChange::AddUser(name) => {
                 let user = User { password_revision: revision, ..User::default() };
@@ -95,13 +96,16 @@ impl Access {
                 self.rights.remove(&Subject::User(name));
             }
             AccessChange::SetVerifier(name, verifier) => {
-                let user = self.user(&name)?;
-                user.verifiers.insert(verifier.mechanism, verifier);
+                let (user, mechanism) = (self.user(&name)?, verifier.mechanism);
+                user.verifiers.insert(mechanism, verifier);
+                user.is_sha512_newer =
+                    level >= LEVEL_OF_ORDER && mechanism == Mechanism::Sha512 && user.has_unrelated_verifiers();
                 user.password_revision = revision;
             }
             AccessChange::RemoveVerifier(name, mechanism) => {
                 let user = self.user(&name)?;
                 user.verifiers.remove(&mechanism).ok_or(AccessFault::NoSuchVerifier)?;
+                user.is_sha512_newer = false;
                 user.password_revision = revision;
             }
             AccessChange::AddRole(role) => ensure(self.roles.insert(role), AccessFault::RoleExists)?,

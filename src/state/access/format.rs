@@ -3,6 +3,7 @@
 //! ```text
 //! change access   100 | secret [32] | changes                                                         from level 3 on
 //! snapshot        100 | secret [32] | changes | revision u64 | for each user, by name: password's revision u64
+//!                 108 | the same | for each user, by name: its SHA-512 verifier is the newer u8       from level 4 on
 //!
 //! changes         u32 x { length u32 | balsa.v1.AccessChange }
 //! ```
@@ -24,6 +25,10 @@ use prost::Message;
 pub const LEVEL_OF_ACCESS: Level = Level(3);
 /// The command's kind, and the first byte of a snapshot that has users or rights.
 pub const KIND: u8 = 100;
+/// Since when the catalog knows which of a user's verifiers is newer.
+pub const LEVEL_OF_ORDER: Level = Level(4);
+/// The first byte of a snapshot in which some user's SHA-512 verifier is newer than the other.
+pub const KIND_WITH_ORDER: u8 = 108;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AccessCommand {
@@ -37,12 +42,12 @@ impl AccessCommand {
     #[must_use]
     pub fn change(&self) -> Proposal<Revision> {
         let mut into = BytesMut::new();
-        self.encode(&mut into);
+        self.encode(KIND, &mut into);
         Proposal { command: into.freeze(), read: |revision, _, _| Some(Revision(revision)) }
     }
 
-    fn encode(&self, into: &mut BytesMut) {
-        into.put_u8(KIND);
+    fn encode(&self, kind: u8, into: &mut BytesMut) {
+        into.put_u8(kind);
         into.put_slice(&self.secret);
         into.put_u32_le(self.changes.len() as u32);
         self.changes.iter().for_each(|change| put_bytes(into, &wire::AccessChange::from(change).encode_to_vec()));
@@ -88,9 +93,19 @@ impl Access {
     /// Writes nothing until there is something: programs of earlier levels can read the snapshot then.
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         if self.is_in_use() {
-            self.to_command().encode(into);
+            self.to_command().encode(self.kind(), into);
             into.put_u64_le(self.revision.0);
             self.users.values().for_each(|user| into.put_u64_le(user.password_revision.0));
+        }
+        if self.kind() == KIND_WITH_ORDER {
+            self.users.values().for_each(|user| into.put_u8(user.is_sha512_newer.into()));
+        }
+    }
+
+    fn kind(&self) -> u8 {
+        match self.users.values().any(|user| user.is_sha512_newer) {
+            true => KIND_WITH_ORDER,
+            false => KIND,
         }
     }
 
@@ -101,19 +116,25 @@ impl Access {
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Access, DecodeError> {
-        if reader.peek() != Some(KIND) {
-            return Ok(Access::default());
-        }
+        let Some(kind @ (KIND | KIND_WITH_ORDER)) = reader.peek() else { return Ok(Access::default()) };
         let command = AccessCommand::read(reader)?;
         let revision = Revision(reader.u64("revision of access")?);
         let mut access = Access { revision, secret: command.secret, ..Access::default() };
-        let applied = command.changes.iter().try_for_each(|change| access.apply(change.clone(), revision));
+        let applied =
+            command.changes.iter().try_for_each(|change| access.apply(change.clone(), revision, LEVEL_OF_ACCESS));
         applied.and_then(|()| access.check()).map_err(|fault| DecodeError::Contradiction(fault.to_string()))?;
         for user in access.users.values_mut() {
             user.password_revision = Revision(reader.u64("revision of a password")?);
         }
+        for user in access.users.values_mut().filter(|_| kind == KIND_WITH_ORDER) {
+            user.is_sha512_newer = match reader.u8("order of verifiers")? {
+                0 => false,
+                1 if user.has_unrelated_verifiers() => true,
+                value => return Err(DecodeError::Forbidden { field: "order of verifiers", value: value.into() }),
+            };
+        }
         let is_in_time = access.is_in_use() && access.users.values().all(|user| user.password_revision <= revision);
-        match is_in_time && access.to_command() == command {
+        match is_in_time && access.kind() == kind && access.to_command() == command {
             true => Ok(access),
             false => Err(DecodeError::Contradiction("users and rights are out of order".into())),
         }

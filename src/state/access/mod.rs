@@ -9,7 +9,7 @@ mod format;
 mod tests;
 
 pub use apply::AccessFault;
-pub use format::{AccessCommand, KIND, LEVEL_OF_ACCESS};
+pub use format::{AccessCommand, KIND, KIND_WITH_ORDER, LEVEL_OF_ACCESS, LEVEL_OF_ORDER};
 
 use crate::common::access::{Kind, Mechanism, Names, Operation, Permission, Right, Subject, Verifier, ROOT};
 use crate::common::ids::Revision;
@@ -38,7 +38,26 @@ pub struct User {
     /// When the password last changed. Tokens and logins name it, and end with it.
     pub password_revision: Revision,
     pub verifiers: BTreeMap<Mechanism, Verifier>,
+    /// The SHA-512 verifier was set after the other one, perhaps for another password. Invariant: both exist then.
+    pub is_sha512_newer: bool,
     pub roles: BTreeSet<Arc<str>>,
+}
+
+impl User {
+    /// The verifier for a password that arrives in clear: the one that was set last.
+    #[must_use]
+    pub fn newest_verifier(&self) -> Option<&Verifier> {
+        match self.is_sha512_newer {
+            true => self.verifiers.get(&Mechanism::Sha512),
+            false => self.verifiers.values().next(),
+        }
+    }
+
+    /// Whether it has two verifiers that may be for two passwords. Those that were made together share their salt.
+    fn has_unrelated_verifiers(&self) -> bool {
+        let mut salts = self.verifiers.values().map(|verifier| &verifier.salt);
+        salts.next().zip(salts.next()).is_some_and(|(one, other)| one != other)
+    }
 }
 
 /// Checks names for a new right on topics. A denial that can match nothing would protect nothing.

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::common::access::{AccessChange, AccessChange::*, Names};
+use crate::common::level::Level;
 use crate::common::limits::{ACCESS_BYTES_MAX, RIGHT_NAME_BYTES_MAX, USER_NAME_BYTES_MAX};
 use crate::state::codec::Reader;
 use bytes::{Bytes, BytesMut};
@@ -9,9 +10,13 @@ use rand::{rngs::StdRng, seq::SliceRandom, Rng, SeedableRng};
 
 /// Through the bytes of a command, as replicas do.
 fn change(access: &mut Access, changes: &[AccessChange]) -> Result<(), (AccessFault, usize)> {
+    change_at(LEVEL_OF_ORDER, access, changes)
+}
+
+fn change_at(level: Level, access: &mut Access, changes: &[AccessChange]) -> Result<(), (AccessFault, usize)> {
     let revision = access.revision.next();
     let command = AccessCommand { secret: [revision.0 as u8; 32], changes: changes.to_vec() }.change().command;
-    let next = access.after(AccessCommand::decode(&command).unwrap(), revision);
+    let next = access.after(AccessCommand::decode(&command).unwrap(), revision, level);
     if let Some(next) = next.map_err(|rejection| AccessFault::from_rejection(rejection).unwrap())? {
         *access = next;
     }
@@ -171,6 +176,47 @@ fn a_password_that_is_set_or_removed_ends_what_the_old_one_proved() {
     assert_eq!(Access::decode(&mut Reader::new(&snapshot(&access))).as_ref(), Ok(&access));
     change(&mut access, &[RemoveVerifier("ann".into(), Mechanism::Sha256)]).unwrap();
     assert_eq!(of_password(&access), (4, 1));
+}
+
+fn set(mechanism: Mechanism, salt: &str) -> AccessChange {
+    SetVerifier("ann".into(), Verifier::from_salted_password(mechanism, b"", salt.as_bytes(), 4_096))
+}
+
+#[test]
+fn from_level_4_on_the_verifier_that_was_set_last_checks_clear_passwords() {
+    use Mechanism::{Sha256, Sha512};
+    let remove = |mechanism| RemoveVerifier("ann".into(), mechanism);
+    for (level, changes, newest, kind) in [
+        (4, vec![set(Sha256, "a"), set(Sha512, "b")], Sha512, 108),
+        (3, vec![set(Sha256, "a"), set(Sha512, "b")], Sha256, 100),
+        (4, vec![set(Sha256, "a"), set(Sha512, "a")], Sha256, 100),
+        (4, vec![set(Sha512, "a"), set(Sha256, "b")], Sha256, 100),
+        (4, vec![set(Sha512, "a")], Sha512, 100),
+        (4, vec![set(Sha256, "a"), set(Sha512, "b"), set(Sha256, "c")], Sha256, 100),
+        (4, vec![set(Sha256, "a"), set(Sha512, "b"), remove(Sha512)], Sha256, 100),
+    ] {
+        let mut access = Access::default();
+        change(&mut access, &[AddUser("ann".into()), AddUser("bob".into())]).unwrap();
+        change_at(Level(level), &mut access, &changes).unwrap();
+        assert_eq!(access.users["ann"].newest_verifier().unwrap().mechanism, newest, "{level}: {changes:?}");
+        assert_eq!(snapshot(&access)[0], kind, "{level}: {changes:?}");
+        assert_eq!(Access::decode(&mut Reader::new(&snapshot(&access))).as_ref(), Ok(&access));
+    }
+}
+
+#[test]
+fn the_order_of_verifiers_is_one_byte_for_each_user_and_has_no_other_form() {
+    let [before, ordered] = [LEVEL_OF_ACCESS, LEVEL_OF_ORDER].map(|level| {
+        let (mut access, users) = (Access::default(), [AddUser("ann".into()), AddUser("bob".into())]);
+        let changes = [users, [set(Mechanism::Sha256, "a"), set(Mechanism::Sha512, "b")]].concat();
+        change_at(level, &mut access, &changes).unwrap();
+        snapshot(&access)
+    });
+    let with = |order: [u8; 2]| Bytes::from([&[108], &before[1..], &order].concat());
+    assert_eq!(ordered, with([1, 0]));
+    for order in [[0, 0], [1, 1], [2, 0]] {
+        assert!(Access::decode(&mut Reader::new(&with(order))).is_err(), "{order:?}");
+    }
 }
 
 #[test]

@@ -140,6 +140,7 @@ impl StateMachine for CatalogMachine {
         }
         match _snapshot.first() {
             Some(&super::sections::KIND) => super::sections::LEVEL_OF_SECTIONS,
+            Some(&access::KIND_WITH_ORDER) => access::LEVEL_OF_ORDER,
             Some(&access::KIND) => access::LEVEL_OF_ACCESS,
             Some(&super::kept::KIND) => super::kept::LEVEL_OF_KEPT,
             Some(&super::defaults::KIND) => super::defaults::LEVEL_OF_DEFAULTS,

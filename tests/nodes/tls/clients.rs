@@ -54,6 +54,15 @@ async fn clients_without_a_certificate_of_theirs_are_refused_and_the_log_says_wh
         cluster.nodes[0].start();
         cluster.wait_until_up().await;
     }
+    let [ca, pem, key] = [certificates.file("ca.pem"), foreign.file("stranger.pem"), foreign.file("stranger.key")];
+    let [ca, pem, key] = [ca, pem, key].map(|file| std::path::Path::new(&file).display().to_string());
+    // The refusal races with the client's first request.
+    for _ in 0..20 {
+        let flags =
+            ["--tls-ca", &ca, "--tls-certificate", &pem, "--tls-key", &key, "--timeout", "50ms", "topic", "list"];
+        let said = crate::support::said(&cluster.balsa(&flags));
+        assert!(!said.contains("closed the connection") && !said.contains("reset"), "{said}");
+    }
     let error = ask(&foreign.client(None), address, "/healthz").await.expect_err("the node is a stranger").to_string();
     assert!(error.contains("no authority that is trusted here issued its certificate"), "{error}");
 }

@@ -17,6 +17,8 @@ async fn codes_by_id(client: &mut Client, id: [u8; 16]) -> [i16; 4] {
     let committed = client.ask_in(10, commit).await.topics.remove(0);
     let offsets =
         client.ask_in(10, OffsetFetchRequest { groups, ..Default::default() }).await.groups.remove(0).topics.remove(0);
+    let is_unknown = produced.partitions[0].error_code == UNKNOWN_TOPIC_ID;
+    assert_eq!(produced.partitions[0].error_message.as_ref().is_some_and(|it| it.contains("this id")), is_unknown);
     assert_eq!([produced.name, fetched.topic], [TopicRef::Id(id), TopicRef::Id(id)]);
     assert_eq!([committed.name, offsets.name], [TopicRef::Id(id), TopicRef::Id(id)]);
     [

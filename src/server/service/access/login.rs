@@ -46,17 +46,17 @@ async fn compute<T: Send + 'static>(
     result.await.map_err(|_| Cause::ShuttingDown)
 }
 
-/// A user's verifier for one of these mechanisms, and its revision. An unknown user gets one without a revision, the same on
-/// all nodes: neither salts nor times tell which users there are.
-pub(super) fn verifier_of(access: &Access, name: &str, mechanisms: &[Mechanism]) -> (Verifier, Option<Revision>) {
+/// A user's verifier for a mechanism, or else its newest, with its revision. An unknown user gets one without a revision, the
+/// same on all nodes: neither salts nor times tell which users there are.
+pub(super) fn verifier_of(access: &Access, name: &str, mechanism: Option<Mechanism>) -> (Verifier, Option<Revision>) {
     let known = access.users().get(name).and_then(|user| {
-        let verifier = mechanisms.iter().find_map(|mechanism| user.verifiers.get(mechanism))?;
+        let verifier = mechanism.map_or(user.newest_verifier(), |mechanism| user.verifiers.get(&mechanism))?;
         Some((verifier.clone(), Some(user.password_revision)))
     });
     known.unwrap_or_else(|| {
         let noise = sign(access.secret().unwrap_or(&[0; 32]), "salt", name.as_bytes());
         let (salt, salted) = noise.as_bytes().split_at(16);
-        (Verifier::from_salted_password(mechanisms[0], salted, salt, ITERATIONS), None)
+        (Verifier::from_salted_password(mechanism.unwrap_or(Mechanism::Sha256), salted, salt, ITERATIONS), None)
     })
 }
 
@@ -151,7 +151,7 @@ impl Service {
         if let Some(user) = known() {
             return Ok(user); // many requests of one client came at once
         }
-        let ((verifier, _), password) = (verifier_of(&access, name, &Mechanism::ALL), password.to_vec());
+        let ((verifier, _), password) = (verifier_of(&access, name, None), password.to_vec());
         let (is_right, _turn) = compute(turn, move || verifier.accepts_password(&password)).await?;
         let Some(proof) = proof.filter(|_| is_right) else { return Ok(self.wrong_password(name)) };
         checked().retain(|name, _| access.users().contains_key(name));

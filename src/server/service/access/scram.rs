@@ -78,7 +78,7 @@ impl Service {
     pub fn begin_scram(&self, mechanism: Mechanism, message: &[u8]) -> Result<Scram, ServiceError> {
         let unreadable = || Cause::Invalid("SCRAM's first message can't be read, or acts for another user".into());
         let first = ClientFirst::parse(message).ok_or_else(unreadable)?;
-        let (verifier, password_revision) = verifier_of(&self.access(), &first.user, &[mechanism]);
+        let (verifier, password_revision) = verifier_of(&self.access(), &first.user, Some(mechanism));
         let nonce = format!("{}{:x}", first.nonce, u128::from_le_bytes(self.new_secret()));
         Ok(Scram { first, verifier, password_revision, nonce })
     }

@@ -235,3 +235,17 @@ async fn the_salt_of_an_unknown_user_comes_from_the_clusters_secret() {
     });
     assert!(salts[0] == salts[1] && salts[0] != salts[2], "{salts:?}");
 }
+
+#[tokio::test]
+async fn a_password_in_clear_is_the_one_that_was_set_last_for_either_mechanism() {
+    for (first, second) in [(0, 1), (1, 0)] {
+        let stub = guarded([AddUser("ann".into())]).await;
+        for (password, salt, mechanism) in [("old", 1, first), ("new", 2, second)] {
+            let change = AccessChange::set_password("ann", password.as_bytes(), [salt; 16])[mechanism].clone();
+            stub.service.change_access(vec![change]).await.unwrap();
+        }
+        let anonymous = stub.enter(Proof::Anonymous, None).await;
+        assert_eq!(outcome(anonymous.log_in("ann", b"new").await), "ok");
+        assert_eq!(outcome(anonymous.log_in("ann", b"old").await), WRONG);
+    }
+}
