@@ -295,7 +295,16 @@ async fn a_caller_without_a_certificate_is_taken_at_the_clients_port_alone_and_t
     let trusted = crate::common::tls::certificates(&std::fs::read(&it.file.path).unwrap()).unwrap();
     it.connector = Connector::new(&trusted, None).unwrap();
     assert!(it.kafka(Clients, BY_TLS).await.is_some() && it.kafka(Nodes, BY_TLS).await.is_none());
-    let lines = it.node.logged("no TLS comes about");
+    // The node logs once it sees that the client has closed the connection.
+    let logging = async {
+        loop {
+            match it.node.logged("no TLS comes about") {
+                lines if lines.is_empty() => tokio::task::yield_now().await,
+                lines => return lines,
+            }
+        }
+    };
+    let lines = tokio::time::timeout(Duration::from_secs(30), logging).await.expect("a line in the log");
     assert!(
         matches!(&lines[..], [line] if line.contains("the nodes' port") && line.contains("from=127.0.0.1")),
         "{lines:?}"
