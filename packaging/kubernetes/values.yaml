@@ -1,29 +1,31 @@
 # See docs/kubernetes.md.
 
-# Required: where the image that packaging/image.sh built is pulled from, with its tag.
+# Required: the image built by packaging/image.sh, with its tag.
 image: ""
 imagePullSecrets: []
 
-# Three or more. Drain a node before you take it away.
+# Three or more. Drain a node before you scale down.
 replicas: 3
-# The number of the first pod's node: 1001 in a cluster that was restored.
+# The id of the first pod's node: 1001 in a cluster that was restored.
 firstNode: 1
 
 # `false` lets an upgrade restart nothing: you delete the pods yourself, one at a time.
 restartPods: true
+# Caps the feature level, so that an upgrade can be rolled back; 0 for no limit. See docs/upgrade.md.
+levelMax: 0
 
 tls:
   # A secret with tls.crt, tls.key and ca.crt: one node's certificate for all pods.
   secret: ""
-  # `also` lets clients come without TLS as well.
+  # `also` accepts plaintext clients too.
   clients: only
-# Must be true as long as anybody may come without TLS: every pod that reaches a node can then read and write.
+# Must be true as long as plaintext connections are accepted: every pod that reaches a node can then read and write.
 insecure: false
 
 # More top-level lines for the configuration of all nodes.
 settings: ""
 
-# Kubernetes lets neither change later.
+# Helm cannot change these later.
 storage:
   class: ""
   size: 20Gi
@@ -40,7 +42,7 @@ tolerations: []
 metrics:
   # The annotations prometheus.io/* on each pod.
   annotations: true
-  # A PodMonitor for the Prometheus operator, with the labels by which that selects it.
+  # A PodMonitor for the Prometheus operator, and the labels that select it.
   podMonitor: false
   labels: {}
   # For the PodMonitor: a secret with `username` and `password` of a user who may describe the cluster.

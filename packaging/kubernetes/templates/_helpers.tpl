@@ -20,6 +20,9 @@ tls_certificate = "/etc/balsa/tls/tls.crt"
 tls_key = "/etc/balsa/tls/tls.key"
 tls_ca = "/etc/balsa/tls/ca.crt"
 {{- end }}
+{{- with int .Values.levelMax }}
+level_max = {{ . }}
+{{- end }}
 {{ .Values.settings }}
 [listen]
 client = "0.0.0.0:7400"

@@ -65,7 +65,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       containers:
-        # No hook drains: Kubernetes would run it at every restart. On SIGTERM a node hands over what it leads.
+        # No hook drains: Kubernetes would run it at every restart. On SIGTERM a node transfers leadership.
         - name: balsa
           image: {{ required "set image to where the image of packaging/image.sh is pulled from" .Values.image | quote }}
           args: [start, --config, /etc/balsa/config/nodes.toml, --host, $(POD_HOST)]
@@ -99,7 +99,7 @@ spec:
             successThreshold: 9
             {{- end }}
             timeoutSeconds: 2
-          # The last line of the log says why a node ended.
+          # The last line of the log says why a node exited.
           terminationMessagePolicy: FallbackToLogsOnError
           resources: {{ toJson .Values.resources }}
           securityContext:
