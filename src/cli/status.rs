@@ -1,37 +1,38 @@
-//! `balsa status`: nodes, partitions, leaders, lag, and what is wrong, in words.
+//! `balsa status`: nodes, partitions, leaders, lag, and problems.
 
 use super::exit::Failure;
 use super::moves::{nodes_text, numbers};
 use super::output::{cell, counted, stdout_is_terminal, Out, Table};
 use super::{signals, Common};
-use crate::client::{Client, ClusterStatus, NodeState, NodeStatus, PartitionStatus};
+use crate::client::{Client, ClientError, ClusterStatus, NodeState, NodeStatus, PartitionStatus};
 use crate::common::level::{Level, Program};
+use crate::common::wire;
 use clap::Args;
 use serde::Serialize;
+use serde_json::{json, Value};
 use std::time::Duration;
 
 const REDRAW: Duration = Duration::from_millis(500);
 
-/// Show nodes, partitions, leaders, lag, and what is wrong
+/// Show nodes, partitions, leaders, lag and problems
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Any node that answers will do; --watch goes on through whichever is left.
---check ends with code 8 if the cluster answers and something is wrong with it, and
-with code 5 if nobody answers. Without it the code is 0 whenever somebody answers.
+#[command(after_long_help = "\
+Any node can answer; --watch switches to another node if one fails.
+The exit code is 5 if no node answers, and with --check 8 if there is a problem.
 
 Examples:
   balsa status
   balsa status --watch
-  balsa status --check > /dev/null || page somebody
+  balsa status --check > /dev/null || send-alert
   balsa status -o json --servers 127.0.0.1:7410")]
 pub(super) struct StatusArgs {
-    /// Look again every half second until Ctrl-C
+    /// Refresh every half second until Ctrl-C
     #[arg(long, short)]
     watch: bool,
-    /// End with code 8 unless all is well, for monitoring
+    /// Exit with code 8 if there is a problem
     #[arg(long, conflicts_with = "watch")]
     check: bool,
-    /// What the answering node knows by itself, without asking the others
+    /// Show one node's view, without asking the others
     #[arg(long)]
     local: bool,
 }
@@ -39,11 +40,11 @@ pub(super) struct StatusArgs {
 pub(super) async fn run(common: &Common, args: StatusArgs) -> Result<(), Failure> {
     let client = common.client()?;
     if !args.watch {
-        let (status, notes) = client.status_with_notes(args.local).await?;
+        let report = fetch(&client, args.local).await?;
         let mut out = common.out();
-        print(&mut out, (&status, &notes), usize::MAX)?;
+        print(&mut out, &report, usize::MAX)?;
         out.flush()?;
-        let problems = problems(&status);
+        let problems = problems(&report.status);
         if args.check && !problems.is_empty() {
             return Err(Failure::not_well(format!("not all is well: {}", problems.join("; "))));
         }
@@ -56,13 +57,13 @@ async fn watch(common: &Common, client: &Client, local: bool) -> Result<(), Fail
     let mut out = common.out();
     let redraw = stdout_is_terminal() && !out.is_json();
     loop {
-        let answer = client.status_with_notes(local).await;
+        let answer = fetch(client, local).await;
         if redraw {
             // Home, then clear what is below: no flicker, and no rest of longer lines.
             out.bytes(b"\x1b[H\x1b[J")?;
         }
         match answer {
-            Ok((status, notes)) => print(&mut out, (&status, &notes), if redraw { rows() } else { usize::MAX })?,
+            Ok(report) => print(&mut out, &report, if redraw { rows() } else { usize::MAX })?,
             Err(error) if redraw => out.line(&format!("{error}"))?,
             Err(error) => eprintln!("balsa: {error}"),
         }
@@ -82,17 +83,26 @@ fn rows() -> usize {
     24
 }
 
-/// What a node answers: the status, and what is worth knowing, and no problem.
-type Told<'a> = (&'a ClusterStatus, &'a [String]);
-
-fn print(out: &mut Out, told: Told<'_>, rows: usize) -> Result<(), Failure> {
-    if out.is_json() {
-        return Ok(out.json(&status_json(told))?);
-    }
-    Ok(draw(told, rows).iter().try_for_each(|line| out.line(line))?)
+/// A status, with the parts that the public `ClusterStatus` lacks.
+struct Report {
+    status: ClusterStatus,
+    notes: Vec<String>,
+    details: Vec<wire::Problem>,
 }
 
-fn draw((status, notes): Told<'_>, rows: usize) -> Vec<String> {
+async fn fetch(client: &Client, local_only: bool) -> Result<Report, ClientError> {
+    let response = client.ask_status(wire::StatusRequest { local_only, ..Default::default() }).await?;
+    Ok(Report { notes: response.notes.clone(), details: response.problem_details.clone(), status: response.into() })
+}
+
+fn print(out: &mut Out, report: &Report, rows: usize) -> Result<(), Failure> {
+    if out.is_json() {
+        return Ok(out.json(&status_json(report))?);
+    }
+    Ok(draw(report, rows).iter().try_for_each(|line| out.line(line))?)
+}
+
+fn draw(Report { status, notes, .. }: &Report, rows: usize) -> Vec<String> {
     let up = status.nodes.iter().filter(|node| node.state == NodeState::Up).count();
     let mut lines = vec![format!(
         "cluster {}: {} of {} up, {}, level {}; as node {} sees it",
@@ -113,7 +123,7 @@ fn draw((status, notes): Told<'_>, rows: usize) -> Vec<String> {
     lines.extend(nodes_table(status).lines());
     lines.push(String::new());
     if status.partitions.is_empty() {
-        lines.push("no topics yet: `balsa topic create NAME` makes one".to_string());
+        lines.push("no topics yet: `balsa topic create NAME` creates one".to_string());
         return lines;
     }
     let partitions = partitions_table(status).lines();
@@ -195,6 +205,7 @@ struct StatusJson<'a> {
     nodes: Vec<NodeJson<'a>>,
     partitions: Vec<PartitionJson<'a>>,
     problems: Vec<String>,
+    problem_details: Vec<Value>,
     notes: &'a [String],
     cluster_id: &'a str,
     level: u32,
@@ -231,7 +242,7 @@ struct LagJson {
     entries: u64,
 }
 
-fn status_json<'a>((status, notes): Told<'a>) -> StatusJson<'a> {
+fn status_json(Report { status, notes, details }: &Report) -> StatusJson<'_> {
     let nodes = status.nodes.iter().map(|node| NodeJson {
         id: node.id.0,
         address: &node.address,
@@ -255,6 +266,14 @@ fn status_json<'a>((status, notes): Told<'a>) -> StatusJson<'a> {
         nodes: nodes.collect(),
         partitions: partitions.collect(),
         problems: problems(status),
+        problem_details: match details.is_empty() {
+            // Releases up to 0.3.0 send only text.
+            true => problems(status)
+                .iter()
+                .map(|text| json!({"kind": "other", "severity": "warning", "text": text}))
+                .collect(),
+            false => details.iter().map(problem_json).collect(),
+        },
         notes,
         cluster_id: &status.cluster_id,
         level: level(status).0,
@@ -262,10 +281,39 @@ fn status_json<'a>((status, notes): Told<'a>) -> StatusJson<'a> {
     }
 }
 
+/// Omits the fields that the problem's kind does not use.
+fn problem_json(problem: &wire::Problem) -> Value {
+    let fields = [
+        ("kind", json!(problem.kind)),
+        ("severity", json!(problem.severity)),
+        ("text", json!(problem.text)),
+        ("advice", json!(problem.advice)),
+        ("node", json!(problem.node)),
+        ("peer", json!(problem.peer)),
+        ("nodes", json!(problem.nodes)),
+        ("topic", json!(problem.topic)),
+        ("partition", json!(problem.partition)),
+        ("is_metadata", json!(problem.is_metadata)),
+        ("count", json!(problem.count)),
+        ("total", json!(problem.total)),
+        ("bytes", json!(problem.bytes)),
+        ("start_offset", json!(problem.start_offset)),
+        ("end_offset", json!(problem.end_offset)),
+        ("index", json!(problem.index)),
+        ("detail", json!(problem.detail)),
+    ];
+    let unset = [Value::Null, json!(""), json!([]), json!(false)];
+    fields.into_iter().filter(|(_, value)| !unset.contains(value)).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::common::ids::{NodeId, Revision};
+
+    fn report(status: &ClusterStatus) -> Report {
+        Report { status: status.clone(), notes: Vec::new(), details: Vec::new() }
+    }
 
     #[test]
     fn a_cluster_that_is_being_upgraded_shows_versions_and_levels() {
@@ -285,10 +333,10 @@ mod tests {
             problems: Vec::new(),
             answered_by: NodeId(1),
         };
-        let lines = draw((&status, &[]), usize::MAX).join("\n");
+        let lines = draw(&report(&status), usize::MAX).join("\n");
         assert!(lines.contains("0 partitions, level 1;"), "{lines}");
         assert!(lines.contains("0.3.0  1, knows 2") && lines.contains("0.1.0  1"), "{lines}");
-        let json = serde_json::to_value(status_json((&status, &[]))).expect("plain data");
+        let json = serde_json::to_value(status_json(&report(&status))).expect("plain data");
         assert_eq!((&json["level"], &json["nodes"][0]["version"]), (&1.into(), &"0.3.0".into()));
         assert_eq!((&json["nodes"][0]["level"], &json["nodes"][0]["level_known"]), (&1.into(), &2.into()));
     }
@@ -300,9 +348,9 @@ mod tests {
         let status = crate::common::wire::StatusResponse { partitions, problems, ..Default::default() }.into();
         // Five lines and the heads stand above the partitions, and the cursor needs a line below them.
         for (rows, lines, hidden) in [(20, 19, "18 partitions"), (5, 8, "29 partitions"), (37, 36, "1 partition")] {
-            let drawn = draw((&status, &[]), rows);
+            let drawn = draw(&report(&status), rows);
             assert_eq!((drawn.len(), drawn[lines - 1].starts_with(&format!("... and {hidden} more"))), (lines, true));
         }
-        assert!(!draw((&status, &[]), 38).concat().contains("more"));
+        assert!(!draw(&report(&status), 38).concat().contains("more"));
     }
 }

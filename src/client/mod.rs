@@ -292,15 +292,7 @@ impl Client {
     /// # Errors
     /// If no server answers.
     pub async fn status(&self, local_only: bool) -> Result<ClusterStatus, ClientError> {
-        Ok(self.status_with_notes(local_only).await?.0)
-    }
-
-    /// The same, and what is worth knowing, and no problem.
-    pub(crate) async fn status_with_notes(
-        &self,
-        local_only: bool,
-    ) -> Result<(ClusterStatus, Vec<String>), ClientError> {
-        self.ask_status(StatusRequest { local_only, ..Default::default() }).await
+        Ok(self.ask_status(StatusRequest { local_only, ..Default::default() }).await?.into())
     }
 
     /// What one node sees without asking others; only the nodes, if the caller wants or may see no more.
@@ -312,7 +304,7 @@ impl Client {
                 status => return status,
             }
         }
-        Ok(self.ask_status(StatusRequest { local_only: true, nodes_only: true, ..Default::default() }).await?.0)
+        Ok(self.ask_status(StatusRequest { local_only: true, nodes_only: true, ..Default::default() }).await?.into())
     }
 
     /// The nodes, and what they have used; of partitions nothing, not even how many each leads.
@@ -320,7 +312,7 @@ impl Client {
     /// # Errors
     /// If no server answers.
     pub async fn nodes(&self) -> Result<Vec<NodeStatus>, ClientError> {
-        Ok(self.ask_status(StatusRequest { nodes_only: true, ..Default::default() }).await?.0.nodes)
+        Ok(ClusterStatus::from(self.ask_status(StatusRequest { nodes_only: true, ..Default::default() }).await?).nodes)
     }
 
     /// Each node, and what it says of its TLS if it answers.
@@ -338,14 +330,13 @@ impl Client {
         self.ask(None, request, call).await
     }
 
-    async fn ask_status(&self, request: StatusRequest) -> Result<(ClusterStatus, Vec<String>), ClientError> {
-        let mut answer = self.whole_status(request).await?;
-        let notes = std::mem::take(&mut answer.notes);
-        let status = ClusterStatus::from(answer);
+    /// The full response. The client remembers the addresses in it.
+    pub(crate) async fn ask_status(&self, request: StatusRequest) -> Result<StatusResponse, ClientError> {
+        let status = self.whole_status(request).await?;
         for node in &status.nodes {
             self.shared.connections.learn_server(&node.address);
         }
-        Ok((status, notes))
+        Ok(status)
     }
 
     /// Asks a partition's leader to hand over to the replica on another node.

@@ -253,7 +253,10 @@ impl From<wire::StatusResponse> for ClusterStatus {
             nodes: status.nodes.into_iter().map(NodeStatus::from).collect(),
             partitions: status.partitions.into_iter().map(PartitionStatus::from).collect(),
             revision: Revision(status.revision),
-            problems: status.problems,
+            problems: match status.problem_details.is_empty() {
+                true => status.problems,
+                false => status.problem_details.into_iter().map(|problem| problem.text).collect(),
+            },
             answered_by: NodeId(status.answered_by),
         }
     }

@@ -1,8 +1,10 @@
-//! What operators look at, gathered from the nodes that know it. gRPC and the page show the same, so it stands here once.
+//! Gathers the status of the cluster and of consumer groups from all nodes, for both gRPC and the web page.
+
+mod problems;
 
 use super::hop::{Hop, LISTING_BYTES_MAX};
 use super::service::consumers::{assigned, check_name, GroupDescription, GroupError, PartitionOffset};
-use super::service::{Scope, Service, ServiceError};
+use super::service::{Problem, Scope, Service, ServiceError, Severity, StatusReport};
 use super::tls;
 use crate::client::ClusterStatus;
 use crate::common::access::Operation;
@@ -14,6 +16,7 @@ use tonic::Status;
 /// A status, with all that `balsa status` adds to it.
 pub struct Survey {
     pub status: ClusterStatus,
+    pub problems: Vec<Problem>,
     pub notes: Vec<String>,
     /// By node.
     pub tls: Vec<wire::NodeTls>,
@@ -37,12 +40,15 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
         (false, true) => Scope::Newest,
         (false, false) => Scope::Now,
     };
-    let mut status = service.status(scope, nodes_only, |hop| status_there(hop, asked, &reports)).await;
+    let StatusReport { status, mut problems } =
+        service.status(scope, nodes_only, |hop| status_there(hop, asked, &reports)).await;
     let (mut tls, work) = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
     tls.sort_by_key(|report| report.node);
-    status.problems.extend(tls::problems(&tls));
-    let gathered = if local_only { Vec::new() } else { Service::take_notes(&mut status) };
-    Ok(Survey { status, notes: [service.notes(), gathered, tls::notes(&tls)].concat(), tls, work })
+    problems.extend(tls::problems(&tls));
+    // A peer collects notes along with the problems, so they are separated only in a merged status.
+    let is_note = |problem: &mut Problem| !local_only && problem.kind.definition().severity == Severity::Note;
+    let gathered = problems.extract_if(.., is_note).map(|note| note.to_string()).collect();
+    Ok(Survey { status, problems, notes: [service.notes(), gathered, tls::notes(&tls)].concat(), tls, work })
 }
 
 /// What another node sees; `None` if it does not answer. What it says of its TLS and its work is added to `reports`.
@@ -50,7 +56,7 @@ async fn status_there(
     hop: Hop,
     asked: wire::StatusRequest,
     reports: &Mutex<(Vec<wire::NodeTls>, Vec<wire::NodeWork>)>,
-) -> Option<ClusterStatus> {
+) -> Option<StatusReport> {
     let status = hop
         .call(wire::StatusRequest { local_only: true, ..asked }, |channel, asked| async move {
             ClusterClient::new(channel).max_decoding_message_size(LISTING_BYTES_MAX).status(asked).await
@@ -62,7 +68,7 @@ async fn status_there(
     let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
     reports.0.extend((!asked.nodes_only).then(|| status.tls.pop().unwrap_or(without)));
     reports.1.append(&mut status.work);
-    Some(status.into())
+    Some(StatusReport { problems: problems::of_peer(&status), status: status.into() })
 }
 
 async fn work_here(service: &Service) -> wire::NodeWork {

@@ -7,7 +7,7 @@ use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, Revision};
 use crate::common::telemetry::chain;
 use crate::common::wire;
 use crate::server::rpc::Reply;
-use crate::server::service::{VerifyAnswer, VerifyRequest};
+use crate::server::service::{Problem, VerifyAnswer, VerifyRequest};
 use crate::server::survey::{survey, Survey};
 use futures::stream::BoxStream;
 use futures::StreamExt;
@@ -20,7 +20,8 @@ impl wire::cluster_server::Cluster for GrpcService {
     type WatchCatalogStream = BoxStream<'static, Result<wire::CatalogEvent, Status>>;
 
     async fn status(&self, request: Request<wire::StatusRequest>) -> Reply<wire::StatusResponse> {
-        Ok(Response::new(status(survey(&self.service, request.into_inner(), true).await?)))
+        let request = request.into_inner();
+        Ok(Response::new(status(survey(&self.service, request, true).await?, request.local_only)))
     }
 
     async fn watch_catalog(&self, request: Request<wire::WatchCatalogRequest>) -> Reply<Self::WatchCatalogStream> {
@@ -85,13 +86,16 @@ impl wire::cluster_server::Cluster for GrpcService {
     }
 }
 
-fn status(Survey { status, notes, tls, work }: Survey) -> wire::StatusResponse {
+fn status(Survey { status, problems, notes, tls, work }: Survey, local_only: bool) -> wire::StatusResponse {
+    // Peers ask with `local_only`, and those of 0.3.0 recognize only their own sentences.
+    let text = if local_only { Problem::to_legacy } else { Problem::to_string };
     wire::StatusResponse {
         cluster_id: status.cluster_id,
         nodes: status.nodes.into_iter().map(node_status).collect(),
         partitions: status.partitions.into_iter().map(partition_status).collect(),
         revision: status.revision.0,
-        problems: status.problems,
+        problems: problems.iter().map(text).collect(),
+        problem_details: problems.into_iter().map(Into::into).collect(),
         answered_by: status.answered_by.0,
         notes,
         tls,

@@ -15,7 +15,6 @@
 //! It holds no state but what is under way, and decides nothing that the state machines must agree on.
 
 mod access;
-mod advice;
 mod agreement;
 mod append;
 mod bookmarks;
@@ -33,6 +32,7 @@ mod leaders;
 mod named_figures;
 mod nodes;
 mod placement;
+mod problem;
 mod produce;
 mod read;
 mod records;
@@ -51,7 +51,6 @@ mod verify;
 mod watch;
 
 pub use access::{table, AccessChanged, Scram, Unproven};
-pub use advice::Advice;
 pub use append::{Acknowledgement, AppendRequest};
 pub use cluster_figures::{ClusterFigures, ConsumerLag, TopicFigures};
 pub use consume::{Found, Position};
@@ -61,12 +60,13 @@ pub use figures::{Figures, PartitionFigures, StoredTopic};
 pub use keys::{KeysAt, KeysHere};
 pub use named_figures::{NamedFigures, TopicHere};
 pub use placement::{PartitionPlacement, TopicPlacement};
+pub use problem::{AffectedLog, Problem, ProblemKind, Severity};
 pub use read::{ReadAnswer, ReadRequest};
 pub use records::{PlainRecord, SessionPosition};
 pub use recovery::RecoveryPlan;
 pub use room::Room;
 pub use sessions::OpenedSession;
-pub use status::Scope;
+pub use status::{Scope, StatusReport};
 pub use stream::{BatchRange, ClientGone, NumberedAppend, NumberedOutcome};
 pub use target::Target;
 pub use verify::{VerifyAnswer, VerifyDamage, VerifyRequest};

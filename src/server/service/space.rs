@@ -1,7 +1,6 @@
-//! Which node's disk has room for which partition, as far as this node can tell.
+//! Estimates which nodes have enough disk space for a partition.
 
-use super::advice::NO_ROOM;
-use super::{Cause, Service, ServiceError, Target};
+use super::{Cause, Problem, ProblemKind, Service, ServiceError, Target};
 use crate::common::ids::{GroupId, NodeId};
 use crate::peers::Piece;
 use crate::server::router::Router;
@@ -56,19 +55,17 @@ impl Service {
         let small =
             newcomers.into_iter().find_map(|node| Some((node, *room.get(&node)?)).filter(|(_, room)| size > *room));
         match small {
-            Some((node, room)) => {
-                Err(Cause::Invalid(format!(
-                    "{target} takes {size} bytes, and the disk of node {node} has room for {room} beside its reserve; make room \
-                     there, or name another node"
-                ))
-                .into())
-            }
+            Some((node, room)) => Err(Cause::Invalid(format!(
+                "{target} takes {size} bytes, but node {node} has only {room} bytes of usable disk space; free \
+                     some space there, or choose another node"
+            ))
+            .into()),
             None => Ok(()),
         }
     }
 
     /// Partitions that have to leave a node, or to get more replicas, and find no node, or no disk that is large enough.
-    pub(super) async fn without_room(&self, catalog: &Catalog) -> Vec<String> {
+    pub(super) async fn unplaceable(&self, catalog: &Catalog) -> Vec<Problem> {
         let goes = |node: &NodeId| {
             let mark = catalog.node(*node).map(|known| known.mark);
             matches!(mark, Some(NodeMark::Draining | NodeMark::Leaving))
@@ -85,20 +82,19 @@ impl Service {
         }
         let sizes = self.router.sizes(waiting.iter().map(|partition| partition.group).collect()).await;
         let (room, up) = (self.router.room().await, self.up());
-        let told = |partition: &Arc<CatalogPartition>| {
+        let problem = |partition: &Arc<CatalogPartition>| {
             let (size, nodes) = (sizes.get(&partition.group)?, partition.nodes());
             let others: Vec<NodeId> =
                 balance::open_nodes(catalog).filter(|node| up.contains(node) && !nodes.contains(node)).collect();
-            let (topic, name) = (&partition.topic_name, format!("{}/{}", partition.topic_name, partition.number));
             if others.is_empty() {
-                return Some(format!(
-                    "{name} needs another replica, and no other node is there for it: start or add one, or have fewer: \
-                     `balsa topic alter {topic} --replication N`"
-                ));
+                return Some(Problem::of_partition(ProblemKind::NoNodeForReplica, partition));
             }
             let fits = others.iter().any(|node| room.get(node).is_none_or(|room| size <= room));
-            (!fits).then(|| format!("{name} takes {size} bytes,{NO_ROOM}for another replica of it"))
+            (!fits).then(|| Problem {
+                bytes: Some(*size),
+                ..Problem::of_partition(ProblemKind::NoSpaceForReplica, partition)
+            })
         };
-        waiting.into_iter().filter_map(told).collect()
+        waiting.into_iter().filter_map(problem).collect()
     }
 }

@@ -10,6 +10,7 @@ use crate::group::evidence::{Verdict, VerdictKind};
 use crate::group::host::{Differing, LostRange};
 use crate::peers::{PeerEvent, PeerIdentity, Peers};
 use crate::server::router::Router;
+use crate::server::service::ProblemKind;
 use crate::server::stub::callers::grant;
 use crate::server::stub::serving::{once_answered, ServingNode};
 use crate::server::stub::StubNode;
@@ -48,12 +49,14 @@ async fn a_survey_has_the_tls_the_work_and_the_notes_of_all_nodes() {
     two.metrics.appends.durations.add(Duration::ZERO, 3);
     two.metrics.journal_syncs.add(Duration::ZERO, 4);
     let both = async |asked| survey(&one.service, asked, false).await.ok().filter(|survey| survey.tls.len() == 2);
-    let Survey { status, notes, tls, work } = once_answered(async || both(asked(false, false, true)).await).await;
+    let Survey { problems, notes, tls, work, .. } = once_answered(async || both(asked(false, false, true)).await).await;
     assert_eq!(Vec::from_iter(tls.iter().map(|node| (node.node, node.clients))), [(1, 0), (2, 1)]);
     let work = Vec::from_iter(work.iter().map(|work| (work.node, work.append_durations[0], work.sync_durations[0])));
     assert_eq!(work, [(1, 0, 0), (2, 3, 4)]);
-    let unfit = "node 2 needs other certificate files before it is restarted: its certificate has ended";
-    assert_eq!([count(&status.problems, unfit), count(&status.problems, "evidence")], [1, 0]);
+    assert_eq!(
+        Vec::from_iter(problems.iter().map(|it| (it.kind, it.node))),
+        [(ProblemKind::CertificateUnusable, Some(NodeId(2)))]
+    );
     assert_eq!([count(&notes, "evidence"), count(&notes, "no TLS for clients: 1")], [1, 1]);
     assert_eq!(once_answered(async || both(asked(false, false, false)).await).await.work, []);
 
@@ -169,7 +172,7 @@ async fn a_status_and_a_group_that_are_larger_than_any_request_come_from_another
     two.driver().status.lost = vec![lost];
     let (asked, reports) = (asked(false, true, false), Mutex::default());
     let status = once_answered(async || status_there(one.service.hop(NodeId(2)), asked, &reports).await).await;
-    assert!(status.problems.iter().any(|problem| problem.len() > 5 << 20));
+    assert!(status.problems.iter().any(|problem| problem.detail.len() == 5 << 20));
 
     let reads = [&b"\0\x01\0\0\0\x01\0\xf9"[..], topic.as_bytes(), &20_000_u32.to_be_bytes(), &[0; 80_000]].concat();
     let members = vec![Member { id: "m".into(), assignment: reads.into(), ..Member::default() }];

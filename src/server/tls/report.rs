@@ -4,6 +4,7 @@ use super::{Tls, TlsMode};
 use crate::common::ids::NodeId;
 use crate::common::telemetry::listed;
 use crate::common::wire;
+use crate::server::service::{Problem, ProblemKind};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -69,9 +70,12 @@ impl Tls {
 }
 
 /// The nodes that must not be restarted as they are.
-pub fn problems(reports: &[wire::NodeTls]) -> impl Iterator<Item = String> + '_ {
+pub fn problems(reports: &[wire::NodeTls]) -> impl Iterator<Item = Problem> + '_ {
     let unfit = reports.iter().filter(|node| !node.fault.is_empty());
-    unfit.map(|node| format!("node {} needs other certificate files before it is restarted: {}", node.node, node.fault))
+    unfit.map(|node| Problem {
+        detail: node.fault.clone(),
+        ..Problem::of_node(ProblemKind::CertificateUnusable, NodeId(node.node))
+    })
 }
 
 /// Who still comes without TLS, in words. A cluster that has no TLS at all is told nothing.
@@ -87,13 +91,15 @@ pub fn notes(reports: &[wire::NodeTls]) -> Vec<String> {
     };
     let hosts: BTreeSet<&String> = reports.iter().flat_map(|node| &node.plain_clients).collect();
     let more = if hosts.len() > NOTED_MAX { " and more" } else { "" };
-    let plain =
-        format!("clients came without TLS within the last hour from: {}{more}", listed(hosts.iter().take(NOTED_MAX)));
+    let plain = format!(
+        "clients connected without TLS within the last hour from: {}{more}",
+        listed(hosts.iter().take(NOTED_MAX))
+    );
     let notes = [
         (!hosts.is_empty()).then_some(plain),
         nodes("these nodes have no TLS for clients", &|node| node.clients == off),
-        nodes("these nodes speak no TLS with other nodes", &|node| node.nodes == off),
-        nodes("these nodes still take other nodes without TLS", &|node| node.nodes != off && node.nodes != only),
+        nodes("these nodes have no TLS for peers", &|node| node.nodes == off),
+        nodes("these nodes still accept peers without TLS", &|node| node.nodes != off && node.nodes != only),
     ];
     notes.into_iter().flatten().collect()
 }
@@ -114,11 +120,11 @@ mod tests {
         let (off, also, only) = (TlsMode::Off, TlsMode::Also, TlsMode::Only);
         assert_eq!([notes_of(&[(off, off), (off, off)]).len(), notes_of(&[(also, only), (only, only)]).len()], [0, 0]);
         assert_eq!(notes_of(&[(off, only)]), ["these nodes have no TLS for clients: 1"]);
-        assert_eq!(notes_of(&[(only, off)]), ["these nodes speak no TLS with other nodes: 1"]);
+        assert_eq!(notes_of(&[(only, off)]), ["these nodes have no TLS for peers: 1"]);
         let mixed = [
             "these nodes have no TLS for clients: 1, 2",
-            "these nodes speak no TLS with other nodes: 1",
-            "these nodes still take other nodes without TLS: 2, 3",
+            "these nodes have no TLS for peers: 1",
+            "these nodes still accept peers without TLS: 2, 3",
         ];
         assert_eq!(notes_of(&[(off, off), (off, also), (also, also), (only, only)]), mixed);
     }
@@ -156,7 +162,7 @@ mod tests {
         let [first, second] = [(); 2].map(|()| tls.note_plain_client("h"));
         drop(first);
         assert!(is_named_after(61));
-        assert_eq!(notes(&[tls.report(NodeId(1))])[0], "clients came without TLS within the last hour from: h");
+        assert_eq!(notes(&[tls.report(NodeId(1))])[0], "clients connected without TLS within the last hour from: h");
         drop(second);
         assert_eq!([is_named_after(50), is_named_after(10)], [true, false]);
     }
@@ -176,7 +182,10 @@ mod tests {
     fn only_a_node_with_a_fault_is_a_problem() {
         let report = |(node, fault): (u32, &str)| wire::NodeTls { node, fault: fault.into(), ..Default::default() };
         let reports = [(1, ""), (2, "it has ended")].map(report);
-        let problem = "node 2 needs other certificate files before it is restarted: it has ended";
+        let problem = Problem {
+            detail: reports[1].fault.clone(),
+            ..Problem::of_node(ProblemKind::CertificateUnusable, NodeId(2))
+        };
         assert_eq!(problems(&reports).collect::<Vec<_>>(), [problem]);
     }
 

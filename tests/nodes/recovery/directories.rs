@@ -91,7 +91,7 @@ async fn a_node_on_an_older_copy_of_its_directory_is_rebuilt_and_a_majority_of_t
         copy_dir(&snapshots[node - 1], &cluster.nodes[node].dir);
         cluster.nodes[node].start();
     }
-    assert!(wait_for_problem(&cluster, 0, "balsa recover`").contains("holds less than it has acknowledged"));
+    assert!(wait_for_problem(&cluster, 0, "balsa recover`").contains("is missing data that it acknowledged"));
     assert!(!run(&cluster, "append t lost --timeout 1s").status.success());
     cluster.nobody_panicked();
 }
@@ -126,7 +126,7 @@ async fn recover_only_replica(name: &str, long_records: u64) {
     cluster.nodes[2].kill();
     copy_dir(&snapshot, &cluster.nodes[2].dir);
     cluster.nodes[2].start();
-    wait_for_problem(&cluster, 0, "holds less than it has acknowledged");
+    wait_for_problem(&cluster, 0, "is missing data that it acknowledged");
     declare_lost(&cluster, 3);
 
     let plan = || printed(&run(&cluster, "partition recover t/0"));
@@ -218,7 +218,7 @@ async fn a_replica_without_its_folder_is_replaced_alone_while_the_other_replicas
     let only = folder_of("2");
     fs::rename(&only, &aside).expect("it is moved");
     cluster.nodes[2].start();
-    assert!(wait_for_problem(&cluster, 0, "can't open its replica of one/0").contains("put its files back"));
+    assert!(wait_for_problem(&cluster, 0, "cannot open its replica of one/0").contains("put its files back"));
     append(&cluster, "three", 100..101);
     copy_dir(&aside, &only);
     cluster.nodes[2].stop();

@@ -42,7 +42,7 @@ fn evidence(node: &Node) -> PathBuf {
 /// else is suspected.
 async fn is_made_anew(cluster: &mut Cluster, at: usize, of: &str, group: u64) {
     let node = &cluster.nodes[at];
-    wait_for_status(cluster, "notes", &format!("node {} keeps the evidence of a replica of {of} whose state", node.id));
+    wait_for_status(cluster, "notes", &format!("node {} has quarantined a replica of {of} whose state", node.id));
     let verdict = fs::read_to_string(evidence(node).join(format!("{group}.condemned"))).expect("the verdict");
     let entry = verdict.strip_prefix("entry ").and_then(|rest| rest.split(':').next()).expect("it names the entry");
     let logged = node.logged();
@@ -111,7 +111,7 @@ async fn a_leader_whose_state_differs_is_made_anew_under_load() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_condemned_replica_stays_fenced_through_a_restart_and_votes_as_long_as_its_group_needs_it() {
     let mut cluster = with_condemned_ahead("states-needed").await;
-    wait_for_status(&cluster, "problems", "1 of 1 partitions have yet to get the replicas");
+    wait_for_status(&cluster, "problems", "1 of 1 partitions are being reassigned");
     let through_it = |words: &[&str], input: &[u8]| balsa_with(&cluster.nodes[1].client.to_string(), words, input);
     assert_eq!(through_it(&["read", "t", "--from", "earliest", "--stale"], b"").stdout, b"first\nsecond\n");
     assert!(!cluster.nodes[0].logged().contains("members change"), "the group would have lost its majority");
@@ -140,7 +140,7 @@ async fn with_condemned_ahead(name: &str) -> Cluster {
     fs::create_dir(evidence(&cluster.nodes[1])).expect("a folder");
     fs::write(evidence(&cluster.nodes[1]).join("1.condemned"), "entry 4: as the others said\n").expect("a verdict");
     cluster.nodes[1].start();
-    wait_for_status(&cluster, "problems", "node 2 has fenced its replica of t/0");
+    wait_for_status(&cluster, "problems", "node 2 took its replica of t/0 offline");
     expect(&balsa_with(&cluster.nodes[1].client.to_string(), &["append", "t"], b"second\n"), 0, &[]);
     cluster
 }
@@ -212,7 +212,7 @@ async fn a_replica_in_doubt_gives_nobody_its_state_until_the_other_is_stopped() 
     };
     put("count", Vec::new()).await;
     forge_balance(&mut cluster.nodes[1]).await;
-    let doubt = ":keys/0 has another state on node 1 than on node 2, and no third replica decides";
+    let doubt = "the state of :keys/0 differs between nodes 1 and 2";
     wait_for_status(&cluster, "problems", doubt);
     assert_eq!(metric(&cluster.nodes[0], "balsa_differing_replicas"), Some(1));
     // Until the third needs a snapshot.
@@ -301,7 +301,7 @@ async fn three_states_that_all_differ_condemn_nobody_and_serve_nobody_until_two_
         wait_for_status(
             &cluster,
             "problems",
-            &format!("t/0 serves nobody, says node {node}: no majority has one state"),
+            &format!("t/0 is offline on node {node}: no majority of replicas agrees"),
         );
     }
     cluster.nodes[0].stop();

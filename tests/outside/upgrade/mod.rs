@@ -1,6 +1,7 @@
 //! Clusters of released programs are upgraded node by node while they serve, and taken back.
 
 mod older_releases;
+mod problems;
 
 use crate::support::numbers::Numbers;
 use crate::support::{expect, json_lines, printed, run, tools, wait_for, Cluster, BALSA};

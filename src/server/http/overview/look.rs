@@ -1,4 +1,4 @@
-//! One look at the cluster, and its JSON for the page.
+//! Polls the cluster once, and encodes the result as JSON for the web page.
 
 use crate::client::{NodeState, NodeStatus, PartitionStatus};
 use crate::common::access::{Kind, Operation};
@@ -7,7 +7,7 @@ use crate::common::ids::NodeId;
 use crate::common::level::Program;
 use crate::common::metrics::Durations;
 use crate::common::wire;
-use crate::server::service::{Advice, ClusterFigures, Service, TopicFigures, TopicPlacement};
+use crate::server::service::{ClusterFigures, Problem, ProblemKind, Service, Severity, TopicFigures, TopicPlacement};
 use crate::server::survey::{self, Survey};
 use crate::state::catalog::NodeMark;
 use serde_json::{json, Value};
@@ -68,12 +68,12 @@ impl Look {
     }
 
     pub fn to_json(&self, service: &Service, focus: &Focus, earlier: Earlier<'_>) -> Value {
-        let Survey { status, notes, .. } = &self.survey;
-        let problems = status.problems.iter().map(|text| (text, Advice::on(text)));
-        let problems = problems.filter(|(_, advice)| self.is_whole || advice.is_for_all);
+        let Survey { status, problems, notes, .. } = &self.survey;
+        let problems = problems.iter().filter(|problem| self.is_whole || problem.kind.definition().is_public);
         let mut followers = status.partitions.iter().flat_map(|partition| &partition.lag);
         let one_lags = followers.any(|(node, entries)| *entries > IN_FLIGHT_ENTRIES && !self.is_down(*node));
-        let problems = problems.filter(|(_, advice)| one_lags || !advice.needs_lag);
+        // Older releases also report a follower as catching up while the first append after a pause is in flight.
+        let problems = problems.filter(|problem| one_lags || problem.kind != ProblemKind::CatchingUp);
         let lags = self.figures.lags.iter().map(|lag| {
             json!({
                 "group": *lag.group, "topic": *lag.topic, "members": lag.members, "records": lag.records,
@@ -88,7 +88,7 @@ impl Look {
             "user": service.user().as_deref(),
             "has_rights": service.rights_are_on(Kind::Cluster) || service.rights_are_on(Kind::Keys),
             "is_whole": self.is_whole,
-            "problems": list(problems.map(|(text, it)| json!({"text": text, "advice": it.text, "is_grave": it.is_grave}))),
+            "problems": list(problems.map(problem)),
             "notes": if self.is_whole { &notes[..] } else { &[] },
             "bounds_us": Durations::BOUNDS_US,
             "nodes": list(status.nodes.iter().map(|node| self.node(service, node))),
@@ -174,6 +174,12 @@ impl Look {
         });
         json!({"state": group.state, "members": list(members), "positions": list(positions)})
     }
+}
+
+fn problem(problem: &Problem) -> Value {
+    let kind = problem.kind.definition();
+    let is_grave = kind.severity == Severity::Critical;
+    json!({"kind": kind.name, "text": problem.to_string(), "advice": kind.advice, "is_grave": is_grave})
 }
 
 fn partition(status: &PartitionStatus) -> Value {

@@ -1,9 +1,14 @@
-//! What a status says of nodes and partitions, and each problem in its words.
+//! What a status says of nodes and partitions, and when it reports each problem.
 
 use super::*;
+use crate::common::ids::ReplicaId;
 use crate::common::ids::{ClusterId, Incarnation, LogIndex, Offset, Term};
 use crate::common::level::Level;
+use crate::group::driver::DriverStatus;
+use crate::group::evidence::{Verdict, VerdictKind};
+use crate::group::host::{Differing, LostRange};
 use crate::server::service::tests::turns_given;
+use crate::server::service::{AffectedLog, ProblemKind, ProblemKind::*};
 use crate::server::stub::callers::KEYS;
 use crate::server::stub::serving::{small, ServingNode};
 use crate::server::stub::{at_once, registration, replica, StubNode};
@@ -12,14 +17,43 @@ use crate::state::catalog::{CatalogCommand, Members, NodeRegistration};
 use crate::state::consumers::{ConsumersCommand, Generation, Member};
 use std::future::ready;
 
-/// The status of a node to which the others say this.
-async fn status(node: &ServingNode, scope: Scope, others: &[ClusterStatus]) -> ClusterStatus {
-    let ask = |hop: Hop| ready(others.iter().find(|other| other.answered_by == hop.node()).cloned());
+const GROUPS_FULL_IN_0_3: &str = "groups of consumers take nearly all the room that there is for them, and new ones \
+                                  will be refused; `balsa consumers delete` makes some";
+
+/// The report of a node whose peers answer with `others`. Each peer also has a problem that is not local.
+async fn report(node: &ServingNode, scope: Scope, others: &[ClusterStatus]) -> StatusReport {
+    let answer = |status: &ClusterStatus| {
+        let local = status.problems.iter().filter_map(|sentence| Problem::from_legacy(sentence));
+        StatusReport { problems: local.chain([Problem::sample(NodeUnreachable)]).collect(), status: status.clone() }
+    };
+    let ask = |hop: Hop| ready(others.iter().find(|other| other.answered_by == hop.node()).map(answer));
     at_once(node.service.status(scope, false, ask)).await
 }
 
-async fn problems(node: &ServingNode) -> Vec<String> {
-    status(node, Scope::Now, &[]).await.problems
+async fn status(node: &ServingNode, scope: Scope, others: &[ClusterStatus]) -> ClusterStatus {
+    let StatusReport { status, problems } = report(node, scope, others).await;
+    ClusterStatus { problems: problems.iter().map(|it| it.kind.definition().name.into()).collect(), ..status }
+}
+
+async fn problems(node: &ServingNode) -> Vec<Problem> {
+    report(node, Scope::Now, &[]).await.problems
+}
+
+async fn of_kind(node: &ServingNode, kind: ProblemKind) -> Vec<Problem> {
+    problems(node).await.into_iter().filter(|problem| problem.kind == kind).collect()
+}
+
+/// A problem of a partition of `t`.
+fn of_t(kind: ProblemKind, partition: u32) -> Problem {
+    Problem { log: Some(AffectedLog::Partition { topic: "t".into(), partition }), ..Problem::new(kind) }
+}
+
+fn blocked(kind: ProblemKind, partition: u32, node: u32) -> Problem {
+    Problem { node: Some(NodeId(node)), ..of_t(kind, partition) }
+}
+
+fn no_majority(partition: u32, without: u32) -> Problem {
+    Problem { nodes: vec![NodeId(without)], ..of_t(NoMajority, partition) }
 }
 
 /// Name, leader, offsets and lags of each.
@@ -125,26 +159,23 @@ async fn nodes_that_are_down_or_full_are_named_with_what_follows_from_it() {
     node.driver().drop_replica(groups[2]);
     node.driver().status.full = vec![NodeId(2)];
     let expected = [
-        "node 3 can't be reached from node 1",
-        "the disk of node 2 is full: its reserve is reached; make room, or delete topics",
-        "the catalog has no leader: no topic can be created or changed",
-        "2 of 4 partitions have no leader",
-        "2 of 4 partitions have a replica that is down",
-        "t/2 has no majority without what nodes 3 held: start them again with their directories; if these are gone for good, \
-         `balsa partition recover t/2` goes on with what is left",
+        Problem { peer: Some(NodeId(1)), ..Problem::of_node(NodeUnreachable, NodeId(3)) },
+        Problem::of_node(DiskFull, NodeId(2)),
+        Problem::new(MetadataLeaderless),
+        Problem::counted(PartitionsLeaderless, 2, 4).unwrap(),
+        Problem::counted(UnderReplicated, 2, 4).unwrap(),
+        no_majority(2, 3),
     ];
-    assert_eq!(status(&node, Scope::Here, &[]).await.problems, expected);
+    assert_eq!(report(&node, Scope::Here, &[]).await.problems, expected);
     let nodes_only = node.service.status(Scope::Now, true, |_| ready(None)).await;
-    assert_eq!((&nodes_only.problems[..], nodes_only.partitions.len()), (&expected.map(String::from)[..3], 0));
+    assert_eq!((&nodes_only.problems[..], nodes_only.status.partitions.len()), (&expected[..3], 0));
 }
 
 #[tokio::test]
 async fn half_of_the_voters_are_no_majority_and_three_partitions_are_named() {
     let node = ServingNode::among(2).await;
     node.topic("t", 4, 2);
-    let named: Vec<String> =
-        problems(&node).await.iter().filter_map(|it| Some(it.split_once(NO_MAJORITY)?.0.to_owned())).collect();
-    assert_eq!(named, ["t/0", "t/1", "t/2"]);
+    assert_eq!(of_kind(&node, NoMajority).await, [0, 1, 2].map(|partition| no_majority(partition, 2)));
 }
 
 #[tokio::test]
@@ -153,16 +184,15 @@ async fn a_move_that_waits_says_for_which_node_and_why() {
     let group = node.topic("t", 1, 1)[0];
     node.reach(&[2, 3]);
     node.place(group, &[2]);
-    let moving = "1 of 1 partitions have yet to get the replicas that they are to have";
-    assert_eq!(problems(&node).await, [moving]);
+    let moving = || Problem::counted(PartitionsMoving, 1, 1).unwrap();
+    assert_eq!(problems(&node).await, [moving()]);
     node.driver().status.full = vec![NodeId(2)];
-    assert_eq!(problems(&node).await[1..], [moving, "t/0 waits for node 2, whose disk is full"]);
+    assert_eq!(problems(&node).await[1..], [moving(), blocked(MoveTargetFull, 0, 2)]);
     node.router.peers().set_link(NodeId(2), None);
-    assert_eq!(problems(&node).await[3..], ["t/0 waits for node 2, which can't be reached"]);
+    assert_eq!(problems(&node).await[3..], [blocked(MoveTargetUnreachable, 0, 2)]);
     node.place(GroupId::CATALOG, &[1, 3]);
     set_mark(&node, 2, NodeMark::Lost);
-    let expected =
-        ["the catalog has yet to get the replicas that it is to have", "t/0 waits for node 2, which was given up"];
+    let expected = [Problem::new(MetadataMoving), blocked(MoveTargetLost, 0, 2)];
     assert_eq!(problems(&node).await[3..], expected);
 }
 
@@ -171,23 +201,20 @@ async fn a_partition_that_has_to_leave_and_finds_no_node_or_no_room_is_named() {
     let node = ServingNode::among(2).await;
     let group = node.topic("t", 1, 1)[0];
     set_mark(&node, 1, NodeMark::Draining);
-    assert!(problems(&node).await[1].starts_with("t/0 needs another replica, and no other node is there for it"));
+    assert_eq!(problems(&node).await[1], of_t(NoNodeForReplica, 0));
     node.reach(&[2]);
     assert_eq!(problems(&node).await.len(), 0, "a node that has not told of its disk may have room");
     let size = node.router.driver().stored_bytes(group).await.unwrap();
     node.driver().status.free = [(NodeId(2), size)].into();
     assert_eq!(problems(&node).await.len(), 0);
     node.driver().status.disk.reserve_bytes = 1;
-    assert_eq!(
-        problems(&node).await,
-        [format!("t/0 takes {size} bytes, and no other node has room for another replica of it")]
-    );
+    assert_eq!(problems(&node).await, [Problem { bytes: Some(size), ..of_t(NoSpaceForReplica, 0) }]);
     set_mark(&node, 1, NodeMark::None);
     assert_eq!(problems(&node).await.len(), 0);
 }
 
 #[tokio::test]
-async fn what_one_node_alone_knows_reaches_every_status_once() {
+async fn what_one_node_alone_knows_reaches_every_status_once_also_in_the_sentences_of_0_3() {
     let node = ServingNode::among(3).await;
     let group = node.topic("t", 1, 3)[0];
     node.reach(&[2, 3]);
@@ -218,13 +245,13 @@ async fn what_one_node_alone_knows_reaches_every_status_once() {
         "the catalog has another state on node 1 than on node 2, and no third replica decides",
         "node 2 is being fed what it lacks of 6 logs that node 1 leads",
     ];
-    assert_eq!(problems(&node).await, expected);
+    let own = problems(&node).await;
+    assert_eq!(Vec::from_iter(own.iter().map(Problem::to_legacy)), expected);
 
     node.driver().status = DriverStatus::default();
-    let theirs = [&expected[..], &[NO_ROOM_FOR_CONSUMERS, "node 3 can't be reached from node 2"]].concat();
-    let mut merged = status(&node, Scope::Now, &[2, 3].map(|other| word_of(other, 0, (1, 1), None, &theirs))).await;
-    assert_eq!(merged.problems, theirs[..8]);
-    assert_eq!((Service::take_notes(&mut merged), merged.problems.len()), (vec![expected[4].to_owned()], 7));
+    let theirs = [&expected[..], &[GROUPS_FULL_IN_0_3, "node 3 can't be reached from node 2"]].concat();
+    let merged = report(&node, Scope::Now, &[2, 3].map(|other| word_of(other, 0, (1, 1), None, &theirs))).await;
+    assert_eq!(merged.problems, [own, vec![Problem::new(ConsumerGroupsNearlyFull)]].concat());
 }
 
 #[tokio::test]
@@ -232,7 +259,7 @@ async fn a_partition_with_too_few_replicas_is_named_until_a_node_is_there_for_it
     let node = ServingNode::among(2).await;
     node.topic("t", 1, 1);
     node.change(CatalogCommand::SetReplication { name: "t".into(), replication: 2 });
-    assert!(problems(&node).await[1].starts_with("t/0 needs another replica"));
+    assert_eq!(problems(&node).await[1], of_t(NoNodeForReplica, 0));
     assert_eq!(status(&node, Scope::Here, &[]).await.problems.len(), 1, "the node that gathers says it");
     node.reach(&[2]);
     assert_eq!(problems(&node).await.len(), 0);
@@ -254,20 +281,21 @@ async fn each_node_tells_its_own_usage() {
 async fn a_move_waits_also_for_a_node_that_stays_and_without_which_there_is_no_majority() {
     let node = ServingNode::among(3).await;
     node.place(node.topic("t", 1, 2)[0], &[2, 3]);
-    let waits = async || Vec::from_iter(problems(&node).await.into_iter().filter(|it| it.contains(WAITS_FOR)));
+    let waits =
+        async || Vec::from_iter(problems(&node).await.into_iter().filter(|it| it.log.is_some() && it.node.is_some()));
     node.reach(&[3]);
-    assert_eq!(waits().await, ["t/0 waits for node 2, which can't be reached"]);
+    assert_eq!(waits().await, [blocked(MoveTargetUnreachable, 0, 2)]);
     node.reach(&[2]);
-    assert_eq!(waits().await, [""; 0]);
+    assert_eq!(waits().await, []);
     set_mark(&node, 2, NodeMark::Lost);
-    assert_eq!(waits().await, ["t/0 waits for node 2, which was given up"]);
+    assert_eq!(waits().await, [blocked(MoveTargetLost, 0, 2)]);
 }
 
 #[tokio::test]
 async fn a_cluster_that_is_not_founded_says_so() {
     let node = ServingNode::of(StubNode::unfounded().await);
     let status = status(&node, Scope::Now, &[]).await;
-    assert_eq!(status.problems, ["the cluster is not founded yet: a majority of its nodes has not been reached"]);
+    assert_eq!(status.problems, ["not_bootstrapped"]);
     assert_eq!((&*status.cluster_id, status.nodes.len()), ("", 0));
 }
 
@@ -287,8 +315,8 @@ async fn a_status_of_the_nodes_alone_names_no_state_that_differs_and_nothing_tha
         ..DriverStatus::default()
     };
     let gone = "a partition that is gone has another state on node 1 than on node 2, and no third replica decides";
-    assert!(problems(&node).await.iter().any(|problem| problem == gone));
-    assert_eq!(node.service.status(Scope::Now, true, |_| ready(None)).await.problems, [""; 0]);
+    assert!(problems(&node).await.iter().any(|problem| problem.to_legacy() == gone));
+    assert_eq!(node.service.status(Scope::Now, true, |_| ready(None)).await.problems, []);
 }
 
 #[tokio::test]
@@ -308,24 +336,20 @@ async fn a_voter_whose_directory_is_gone_is_missing_though_its_node_is_up() {
     node.change(CatalogCommand::GiveUpNode { node: NodeId(2), incarnation: Incarnation([2; 16]), forced: true });
     let anew = NodeRegistration { incarnation: Incarnation([99; 16]), ..registration(2, Level::NEWEST) };
     node.change(CatalogCommand::BeginAnew { node: anew, former: Incarnation::default() });
-    let problems = problems(&node).await;
-    assert!(problems.iter().any(|it| it.starts_with("t/0 has no majority without what nodes 2 held")), "{problems:?}");
+    assert_eq!(of_kind(&node, NoMajority).await, [no_majority(0, 2)]);
 }
 
 #[tokio::test]
 async fn three_partitions_are_named_that_find_no_node_and_three_that_wait() {
     let node = ServingNode::among(2).await;
     let groups = node.topic("t", 4, 2);
-    let named = async |phrase| -> Vec<String> {
-        problems(&node).await.iter().filter_map(|it| Some(it.split_once(phrase)?.0.to_owned())).collect()
-    };
     set_mark(&node, 2, NodeMark::Leaving);
-    assert_eq!(named(" needs another replica").await, ["t/0", "t/1", "t/2"]);
+    assert_eq!(of_kind(&node, NoNodeForReplica).await, [0, 1, 2].map(|partition| of_t(NoNodeForReplica, partition)));
     groups.iter().for_each(|group| node.place(*group, &[1]));
-    assert_eq!(named(" needs another replica").await, [""; 0], "they are on their way");
+    assert_eq!(of_kind(&node, NoNodeForReplica).await, [], "they are on their way");
     set_mark(&node, 2, NodeMark::None);
     groups.iter().for_each(|group| node.place(*group, &[2]));
-    assert_eq!(named(WAITS_FOR).await, ["t/0", "t/1", "t/2"]);
+    assert_eq!(of_kind(&node, MoveTargetUnreachable).await, [0, 1, 2].map(|it| blocked(MoveTargetUnreachable, it, 2)));
 }
 
 #[tokio::test]
@@ -340,11 +364,9 @@ async fn a_node_with_the_committed_offsets_says_when_they_take_nine_tenths_of_th
         }
     };
     fill(14);
-    assert_eq!(problems(&node).await, [""; 0]);
+    assert_eq!(problems(&node).await, []);
     fill(1);
-    let problem = "groups of consumers take nearly all the room that there is for them, and new ones will be refused; \
-                   `balsa consumers delete` makes some";
-    assert_eq!(problems(&node).await, [problem]);
+    assert_eq!(problems(&node).await, [Problem::new(ConsumerGroupsNearlyFull)]);
 }
 
 #[tokio::test]
@@ -358,9 +380,9 @@ async fn appends_have_a_turn_behind_each_128_partitions_of_a_status() {
 #[tokio::test]
 async fn a_node_tells_the_clusters_id_all_versions_and_its_own_usage_and_asks_only_who_is_up() {
     let node = ServingNode::among(2).await;
-    let told = status(&node, Scope::Now, &[word_of(2, 0, (2, 1), None, &[NO_ROOM_FOR_CONSUMERS])]).await;
+    let told = status(&node, Scope::Now, &[word_of(2, 0, (2, 1), None, &[GROUPS_FULL_IN_0_3])]).await;
     assert_eq!(told.cluster_id, ClusterId([7; 16]).to_string());
-    assert_eq!(told.problems, ["node 2 can't be reached from node 1"]);
+    assert_eq!(told.problems, ["node_unreachable"]);
     let (version, has_usage) = (registration(1, Level::NEWEST).version, Usage::of_this_process().is_some());
     let nodes = Vec::from_iter(told.nodes.iter().map(|it| (it.state, &*it.version, it.usage.is_some())));
     assert_eq!(nodes, [(NodeState::Up, &*version, has_usage), (NodeState::Down, &*version, false)]);
@@ -372,7 +394,7 @@ async fn a_node_to_which_no_link_was_tried_is_neither_down_nor_a_leader() {
     node.give_away(node.topic("t", 1, 2)[0], 2);
     let told = status(&node, Scope::Here, &[]).await;
     assert_eq!(told.nodes[1].state, NodeState::Unknown);
-    assert_eq!(told.problems, ["1 of 1 partitions have no leader"]);
+    assert_eq!(told.problems, ["partitions_leaderless"]);
 }
 
 #[tokio::test]
@@ -380,9 +402,9 @@ async fn the_catalog_moves_also_without_topics_and_a_partition_waits_for_a_newco
     let node = ServingNode::among(4).await;
     node.reach(&[2, 3]);
     node.place(GroupId::CATALOG, &[1, 2, 3]);
-    assert_eq!(problems(&node).await[1..], ["the catalog has yet to get the replicas that it is to have"]);
+    assert_eq!(problems(&node).await[1..], [Problem::new(MetadataMoving)]);
     node.place(node.topic("t", 1, 3)[0], &[1, 2, 4]);
-    assert_eq!(problems(&node).await[3..], ["t/0 waits for node 4, which can't be reached"]);
+    assert_eq!(problems(&node).await[3..], [blocked(MoveTargetUnreachable, 0, 4)]);
 }
 
 /// Their number follows from that of the nodes, and `balsa topic alter` does not change it.
@@ -394,5 +416,5 @@ async fn the_keys_are_not_said_to_need_another_replica() {
     let members = Members { index: LogIndex(5), voters: vec![ReplicaId::founding(NodeId(1))], ..Members::default() };
     node.change(CatalogCommand::ReportMembers { group: KEYS, members, as_of: None });
     assert_eq!(node.catalog().moving().count(), 0);
-    assert_eq!(node.service.without_room(&node.catalog()).await, [""; 0]);
+    assert_eq!(node.service.unplaceable(&node.catalog()).await, []);
 }

@@ -2,7 +2,7 @@
 //!
 //! A transcript is a file of cases. Each has a [server](crate::stand_in) and a folder of its own. What stands before the
 //! first case belongs to all of them. An indented line continues the one before it. `BALSA_CASE` chooses the cases whose
-//! rules begin so.
+//! rules begin so. `BALSA_REWRITE=1` [updates](rewrite) the expected output.
 //!
 //! | line | meaning |
 //! |---|---|
@@ -18,6 +18,7 @@
 //! | `interrupted at PATTERN` | it gets Ctrl-C once it has asked for that |
 
 mod logs;
+mod rewrite;
 
 use crate::stand_in::StandIn;
 use crate::support::{send_signal, wait_for, Scratch, Signal, BALSA};
@@ -68,20 +69,34 @@ transcripts!(
 );
 
 fn check(name: &str) {
-    let text = fs::read_to_string(format!("{TRANSCRIPTS}/{name}.txt")).expect("the transcript").replace("\n    ", " ");
-    let mut cases = text.split("\n== ");
-    let (shared, mut wrong) = (cases.next().unwrap_or_default(), Vec::new());
+    let path = format!("{TRANSCRIPTS}/{name}.txt");
+    let text = fs::read_to_string(&path).expect("the transcript");
+    let mut cases: Vec<String> = text.split("\n== ").map(str::to_owned).collect();
+    let (shared, mut wrong) = (cases[0].clone(), Vec::new());
     let wanted = std::env::var("BALSA_CASE").unwrap_or_default();
-    let cases = cases.map(|case| case.split_once('\n').expect("a case has lines"));
-    for (rule, case) in cases.filter(|(rule, _)| rule.starts_with(&wanted)) {
-        let found = run_case(&Scratch::new(&format!("transcript-{name}")).0, &format!("{shared}\n{case}"));
+    let run = |case: &str| {
+        let (_, lines) = case.split_once('\n').expect("a case has lines");
+        run_case(&Scratch::new(&format!("transcript-{name}")).0, &format!("{shared}\n{lines}").replace("\n    ", " "))
+    };
+    for case in cases[1..].iter_mut().filter(|case| case.starts_with(&wanted)) {
+        let (results, mut found) = run(case);
+        if !found.is_empty() && std::env::var_os("BALSA_REWRITE").is_some() {
+            *case = rewrite::case(case, &results[shared.lines().filter(|line| line.starts_with("$ ")).count()..]);
+            // A second run exposes output that changes from run to run.
+            (_, found) = run(case);
+        }
+        let rule = case.lines().next().unwrap_or_default();
         wrong.extend(found.into_iter().map(|what| format!("== {rule}\n{what}")));
+    }
+    let rewritten = cases.join("\n== ");
+    if rewritten != text {
+        fs::write(path, rewritten).expect("the transcript is writable");
     }
     assert!(wrong.is_empty(), "{name}.txt:\n\n{}", wrong.join("\n\n"));
 }
 
-/// Returns what went otherwise than the case says.
-fn run_case(dir: &Path, case: &str) -> Vec<String> {
+/// Returns the result of each command, and the differences from what the case expects.
+fn run_case(dir: &Path, case: &str) -> (Vec<Done>, Vec<String>) {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
     let server = runtime.block_on(StandIn::start(""));
@@ -89,7 +104,7 @@ fn run_case(dir: &Path, case: &str) -> Vec<String> {
     let case = case.replace("$HERE", &server.address);
     let mut lines = case.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).peekable();
     let on = |rule: &str| server.on(&if rule == "logs" { runtime.block_on(logs::rules()) } else { rule.to_owned() });
-    let mut wrong = Vec::new();
+    let (mut results, mut wrong) = (Vec::new(), Vec::new());
     while let Some(line) = lines.next() {
         if let Some(rule) = line.strip_prefix("on ") {
             on(rule);
@@ -103,11 +118,14 @@ fn run_case(dir: &Path, case: &str) -> Vec<String> {
         if !differences.is_empty() {
             wrong.push(format!("$ {command}\n{}\nit said: {}", differences.join("\n"), done.said));
         }
+        results.push(done);
     }
-    wrong
+    (results, wrong)
 }
 
 struct Done {
+    /// The server's address, which a transcript calls `$HERE`.
+    address: String,
     asked: Vec<String>,
     printed: String,
     said: String,
@@ -148,7 +166,7 @@ fn run(server: &StandIn, dir: &Path, command: &str, expected: &Expected<'_>, on:
     }
     let code = wait_for(&format!("the end of `{command}`"), || shell.0.try_wait().expect("its state")).code();
     let [printed, said] = [out, err].map(|file| fs::read_to_string(file).expect("text"));
-    Done { asked: server.asked(""), printed, said, code }
+    Done { address: server.address.clone(), asked: server.asked(""), printed, said, code }
 }
 
 #[derive(Default)]

@@ -70,12 +70,12 @@ async fn a_user_who_may_not_describe_the_cluster_hears_no_name_of_another_topic(
     stub.administer([grant("ann", Operation::Describe, Kind::Topic, "u"), AccessChange::SwitchRest(true)]).await;
     let ann = stub.user("ann").await;
     let mut look = Look::take(&ann, &focus()).await.unwrap();
-    look.survey.status.problems = ["t/0 has lost records", "the catalog has no leader"].map(String::from).into();
+    look.survey.problems = [ProblemKind::RecordsLost, ProblemKind::MetadataLeaderless].map(Problem::sample).into();
     look.survey.notes.push("a note on t".into());
     let json = look.to_json(&ann, &focus(), None);
     let whole = ["user", "has_rights", "is_whole", "notes", "partitions"].map(|field| &json[field]);
     assert_eq!(json!(whole), json!(["ann", true, false, [], []]));
-    assert_eq!(column(&json["problems"], "text"), json!(["the catalog has no leader"]));
+    assert_eq!(column(&json["problems"], "kind"), json!(["metadata_leaderless"]));
     assert_eq!(json!([column(&json["topics"], "name"), column(&json["topics"], "moves")]), json!([["u"], [[]]]));
     assert_eq!(column(&json["nodes"], "work"), json!([null, null, null]));
 }
@@ -115,7 +115,7 @@ async fn a_group_is_behind_by_what_can_still_be_read_and_a_partition_names_the_f
 async fn a_replica_that_is_being_fed_is_a_problem_only_if_a_follower_that_is_up_lacks_more_than_a_few_entries() {
     let stub = cluster().await;
     let mut look = Look::take(&stub.service, &focus()).await.unwrap();
-    look.survey.status.problems = vec!["node 2 is being fed 1 replica".into()];
+    look.survey.problems = vec![Problem::sample(ProblemKind::CatchingUp)];
     for (state, entries, problems) in [(NodeState::Up, 8, 0), (NodeState::Up, 9, 1), (NodeState::Down, 9, 0)] {
         (look.survey.status.nodes[1].state, look.survey.status.partitions[0].lag) = (state, vec![(NodeId(2), entries)]);
         assert_eq!(look.to_json(&stub.service, &focus(), None)["problems"].as_array().unwrap().len(), problems);
@@ -232,11 +232,14 @@ async fn a_look_does_not_wait_for_a_majority_of_the_catalog() {
 async fn an_operator_gets_the_notes_and_each_problem_with_its_advice() {
     let stub = cluster().await;
     let mut look = Look::take(&stub.service, &focus()).await.unwrap();
-    let problems = ["something else", "the catalog has no leader"];
-    (look.survey.status.problems, look.survey.notes) = (problems.map(String::from).into(), vec!["a note".into()]);
+    let problems = [ProblemKind::Other, ProblemKind::MetadataLeaderless];
+    (look.survey.problems, look.survey.notes) = (problems.map(Problem::sample).into(), vec!["a note".into()]);
     let before = stub.clock.now().0;
     let json = look.to_json(&stub.service, &focus(), None);
-    let advised = |text, is_grave| json!({"text": text, "advice": Advice::on(text).text, "is_grave": is_grave});
+    let advised = |kind: ProblemKind, is_grave| {
+        let (text, kind) = (Problem::sample(kind).to_string(), kind.definition());
+        json!({"kind": kind.name, "text": text, "advice": kind.advice, "is_grave": is_grave})
+    };
     assert_eq!(json["problems"], json!([advised(problems[0], false), advised(problems[1], true)]));
     assert_eq!(json!([json["notes"], json["is_whole"]]), json!([["a note"], true]));
     assert!((before..=stub.clock.now().0).contains(&json["time_ms"].as_u64().unwrap()));

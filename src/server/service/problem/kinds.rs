@@ -1,0 +1,193 @@
+//! The table of problem kinds: name, severity, visibility, text and advice.
+//!
+//! Programs depend on the names. Texts and advice may change.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Severity {
+    /// The cluster is healthy.
+    Note,
+    Warning,
+    /// Requests fail, or records are lost.
+    Critical,
+}
+
+/// What all problems of one kind have in common.
+pub struct Definition {
+    pub name: &'static str,
+    pub severity: Severity,
+    /// The problem reveals nothing about topics, so every user may see it.
+    pub is_public: bool,
+    /// Other nodes cannot detect the problem, so they take it from this node's status.
+    pub is_local: bool,
+    /// A template for [`super::Problem::render`].
+    pub text: &'static str,
+    /// Empty if the text already says what to do.
+    pub advice: &'static str,
+}
+
+const WARNING: Definition =
+    Definition { name: "", severity: Severity::Warning, is_public: false, is_local: false, text: "", advice: "" };
+const CRITICAL: Definition = Definition { severity: Severity::Critical, ..WARNING };
+const NOTE: Definition = Definition { severity: Severity::Note, ..WARNING };
+
+impl Definition {
+    const fn public(self) -> Definition {
+        Definition { is_public: true, ..self }
+    }
+
+    const fn local(self) -> Definition {
+        Definition { is_local: true, ..self }
+    }
+}
+
+const MOVING: &str = "Do not stop a node until the new replicas have caught up.";
+const MOVE_BLOCKED: &str =
+    "Start or replace that node, free disk space on it, or choose other nodes with `balsa partition move`.";
+const LOST: &str =
+    "No running node has a copy to repair from. Start the nodes that are down; `balsa verify` compares replicas.";
+
+macro_rules! kinds {
+    ($($kind:ident = $name:literal, $base:expr => { $($field:ident: $value:expr,)* })*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum ProblemKind {
+            $($kind,)*
+        }
+
+        impl ProblemKind {
+            pub const ALL: &[ProblemKind] = &[$(ProblemKind::$kind,)*];
+
+            #[must_use]
+            pub fn definition(self) -> Definition {
+                match self {
+                    $(ProblemKind::$kind => Definition { name: $name, $($field: $value,)* ..$base },)*
+                }
+            }
+        }
+    };
+}
+
+kinds! {
+    NodeUnreachable = "node_unreachable", WARNING.public() => {
+        text: "node {node} is unreachable from node {peer}",
+        advice: "Check its log and start it; it catches up automatically. If its disk is lost, run `balsa node \
+                 replace`.",
+    }
+    DiskFull = "disk_full", CRITICAL.public() => {
+        text: "the disk of node {node} is full (free space is below the reserve); free some space or delete topics",
+        advice: "`balsa topic trim` and `balsa topic delete` work on a full disk. Appends resume automatically.",
+    }
+    NotBootstrapped = "not_bootstrapped", CRITICAL.public() => {
+        text: "the cluster is not bootstrapped yet: a majority of its nodes is unreachable",
+        advice: "Start the other initial members.",
+    }
+    MetadataLeaderless = "metadata_leaderless", CRITICAL.public() => {
+        text: "the cluster metadata has no leader: topics cannot be created or changed",
+        advice: "If this lasts more than a few seconds, start the nodes that are down. Appends and reads do not \
+                 depend on it.",
+    }
+    PartitionsLeaderless = "partitions_leaderless", CRITICAL => {
+        text: "{count} of {total} partitions have no leader",
+        advice: "An election takes a second or two. If this lasts, they have no majority: start the nodes that are \
+                 down.",
+    }
+    UnderReplicated = "under_replicated", WARNING => {
+        text: "{count} of {total} partitions have a replica that is down",
+        advice: "Another failure may make them unavailable. Do not stop another node.",
+    }
+    NoMajority = "no_majority", CRITICAL => {
+        text: "{log} has no majority without its replicas on nodes {nodes}: start these nodes with their data \
+               directories; if the data is lost, `balsa partition recover {log}` recovers from the remaining \
+               replicas",
+    }
+    PartitionsMoving = "partitions_moving", WARNING => {
+        text: "{count} of {total} partitions are being reassigned",
+        advice: MOVING,
+    }
+    MetadataMoving = "metadata_moving", WARNING => {
+        text: "the replicas of the cluster metadata are being reassigned",
+        advice: MOVING,
+    }
+    MoveTargetUnreachable = "move_target_unreachable", WARNING => {
+        text: "the reassignment of {log} waits for node {node}, which is unreachable",
+        advice: MOVE_BLOCKED,
+    }
+    MoveTargetLost = "move_target_lost", WARNING => {
+        text: "the reassignment of {log} waits for node {node}, which was declared lost",
+        advice: MOVE_BLOCKED,
+    }
+    MoveTargetFull = "move_target_full", WARNING => {
+        text: "the reassignment of {log} waits for node {node}, whose disk is full",
+        advice: MOVE_BLOCKED,
+    }
+    NoNodeForReplica = "no_node_for_replica", WARNING => {
+        text: "{log} needs another replica, but no other node is available: start or add a node, or lower the \
+               replication factor with `balsa topic alter {topic} --replication N`",
+    }
+    NoSpaceForReplica = "no_space_for_replica", WARNING => {
+        text: "{log} needs another replica, but no other node has {bytes} bytes of disk space for it",
+        advice: "Free disk space on another node, or add a node.",
+    }
+    CertificateUnusable = "certificate_unusable", WARNING => {
+        text: "node {node} needs new certificate files before it is restarted: {detail}",
+    }
+    CatchingUp = "catching_up", WARNING.local() => {
+        text: "node {node} is catching up on {count} of the Raft groups that node {peer} leads",
+        advice: "Do not stop another node until it has caught up.",
+    }
+    RecordsLost = "records_lost", CRITICAL.local() => {
+        text: "node {node} has lost records of {log} between offsets {start} and {end}: {detail}",
+        advice: LOST,
+    }
+    MetadataEntriesLost = "metadata_entries_lost", CRITICAL.local() => {
+        text: "node {node} has lost log entries of the cluster metadata: {detail}",
+        advice: LOST,
+    }
+    ReplicaDamaged = "replica_damaged", WARNING.local() => {
+        text: "node {node} cannot open its replica of {log} ({detail}); it is rebuilt if the other replicas are a \
+               majority",
+    }
+    ReplicaNeedsRecovery = "replica_needs_recovery", WARNING.local() => {
+        text: "node {node} cannot open its replica of {log} ({detail}); put its files back and restart the node, or \
+               run `balsa partition recover {log}`",
+    }
+    NodeRolledBack = "node_rolled_back", CRITICAL.public().local() => {
+        text: "node {node} is missing data that it acknowledged: its data directory is an older copy or a \
+               duplicate; it is rebuilt from the other nodes, and its log shows whether that is blocked",
+    }
+    MajorityRolledBack = "majority_rolled_back", CRITICAL.public().local() => {
+        text: "node {node} is missing data that it acknowledged: its data directory is an older copy or a \
+               duplicate; the other nodes are not a majority, so put the newest directories back, or stop all nodes \
+               and run `balsa recover`",
+    }
+    LogForked = "log_forked", CRITICAL.local() => {
+        text: "{log} has forked: node {node} has committed entries that its leader, node {peer}, lacks",
+        advice: "Keep the data directories of all nodes, and see \
+                 docs/troubleshooting.md#an-older-copy-of-a-directory.",
+    }
+    ReplicaDiverged = "replica_diverged", WARNING.local() => {
+        text: "node {node} took its replica of {log} offline: its state diverged from the majority's at log index \
+               {index}",
+        advice: "The replica is rebuilt. Do not stop another node until then, and test that machine's memory.",
+    }
+    StateMismatch = "state_mismatch", CRITICAL.local() => {
+        text: "the state of {log} differs between nodes {node} and {peer}, and no third replica can break the tie",
+        advice: "Start the nodes that are down. If that does not resolve it, stop the node that you do not trust.",
+    }
+    NoAgreedState = "no_agreed_state", CRITICAL.local() => {
+        text: "{log} is offline on node {node}: no majority of replicas agrees on the state at log index {index} \
+               ({detail})",
+        advice: "Restart the nodes that host it, one at a time. Each rebuilds its state from the log.",
+    }
+    FilesQuarantined = "files_quarantined", NOTE.local() => {
+        text: "node {node} has quarantined a replica of {log} whose state diverged at log index {index}; please \
+               report this, then empty `evidence/` in its data directory",
+    }
+    ConsumerGroupsNearlyFull = "consumer_groups_nearly_full", WARNING.local() => {
+        text: "consumer group storage is nearly full, and new groups will be rejected; free space with `balsa \
+               consumers delete`",
+    }
+    // A kind that only a newer node knows.
+    Other = "other", WARNING.local() => {
+        text: "{detail}",
+    }
+}

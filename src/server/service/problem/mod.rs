@@ -1,0 +1,140 @@
+//! A problem in a cluster's status: a kind, and the fields that this kind uses.
+//!
+//! Text, advice, severity and visibility follow from the kind. Only `legacy` reads a problem's text.
+
+mod kinds;
+mod legacy;
+#[cfg(test)]
+mod tests;
+
+pub use kinds::{ProblemKind, Severity};
+
+use crate::common::ids::{GroupId, LogIndex, NodeId, Offset};
+use crate::common::telemetry::listed;
+use crate::state::catalog::{Catalog, CatalogPartition};
+use std::fmt;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Problem {
+    pub kind: ProblemKind,
+    /// The node that has the problem.
+    pub node: Option<NodeId>,
+    /// The node that observes it, leads the Raft group, or disagrees.
+    pub peer: Option<NodeId>,
+    pub nodes: Vec<NodeId>,
+    /// `None` also for a partition that was deleted.
+    pub log: Option<AffectedLog>,
+    pub count: Option<u64>,
+    pub total: Option<u64>,
+    pub bytes: Option<u64>,
+    pub start: Option<Offset>,
+    pub end: Option<Offset>,
+    pub index: Option<LogIndex>,
+    /// The underlying error, as prose.
+    pub detail: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AffectedLog {
+    Metadata,
+    Partition { topic: String, partition: u32 },
+}
+
+impl AffectedLog {
+    #[must_use]
+    pub fn of(catalog: &Catalog, raft_group: GroupId) -> Option<AffectedLog> {
+        match catalog.partition(raft_group) {
+            Some(partition) => Some(AffectedLog::partition(partition)),
+            None => (raft_group == GroupId::CATALOG).then_some(AffectedLog::Metadata),
+        }
+    }
+
+    #[must_use]
+    pub fn partition(partition: &CatalogPartition) -> AffectedLog {
+        AffectedLog::Partition { topic: partition.topic_name.to_string(), partition: partition.number }
+    }
+}
+
+impl Problem {
+    /// A problem without fields.
+    #[must_use]
+    pub fn new(kind: ProblemKind) -> Problem {
+        Problem {
+            kind,
+            node: None,
+            peer: None,
+            nodes: Vec::new(),
+            log: None,
+            count: None,
+            total: None,
+            bytes: None,
+            start: None,
+            end: None,
+            index: None,
+            detail: String::new(),
+        }
+    }
+
+    #[must_use]
+    pub fn of_node(kind: ProblemKind, node: NodeId) -> Problem {
+        Problem { node: Some(node), ..Problem::new(kind) }
+    }
+
+    #[must_use]
+    pub fn of_partition(kind: ProblemKind, partition: &CatalogPartition) -> Problem {
+        Problem { log: Some(AffectedLog::partition(partition)), ..Problem::new(kind) }
+    }
+
+    /// A problem of `count` partitions out of `total`, unless `count` is zero.
+    #[must_use]
+    pub fn counted(kind: ProblemKind, count: usize, total: usize) -> Option<Problem> {
+        (count > 0).then(|| Problem { count: Some(count as u64), total: Some(total as u64), ..Problem::new(kind) })
+    }
+
+    /// Replaces each `{field}` in `template`. Braces in a field's value stay as they are.
+    fn render(&self, template: &str, names: &LogNames) -> String {
+        let (head, fields) = split_template(template);
+        fields.fold(head.to_owned(), |text, (field, following)| {
+            text + self.field(field, names).as_deref().unwrap_or("?") + following
+        })
+    }
+
+    fn field(&self, name: &str, names: &LogNames) -> Option<String> {
+        Some(match (name, &self.log) {
+            ("log", Some(AffectedLog::Partition { topic, partition })) => format!("{topic}/{partition}"),
+            ("log", Some(AffectedLog::Metadata)) => names.metadata.to_owned(),
+            ("log", None) => names.deleted.to_owned(),
+            ("topic", Some(AffectedLog::Partition { topic, .. })) => topic.clone(),
+            ("node", _) => self.node?.to_string(),
+            ("peer", _) => self.peer?.to_string(),
+            ("nodes", _) => listed(&self.nodes),
+            ("count", _) => self.count?.to_string(),
+            ("total", _) => self.total?.to_string(),
+            ("bytes", _) => self.bytes?.to_string(),
+            ("start", _) => self.start?.to_string(),
+            ("end", _) => self.end?.to_string(),
+            ("index", _) => self.index?.to_string(),
+            ("detail", _) => self.detail.clone(),
+            _ => return None,
+        })
+    }
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let names = LogNames { metadata: "the cluster metadata", deleted: "a deleted partition" };
+        f.write_str(&self.render(self.kind.definition().text, &names))
+    }
+}
+
+/// How a text refers to the logs that have no topic.
+struct LogNames {
+    metadata: &'static str,
+    deleted: &'static str,
+}
+
+/// The text before the first field, and each field's name with the text that follows it.
+fn split_template(template: &str) -> (&str, impl Iterator<Item = (&str, &str)>) {
+    let mut parts = template.split('{');
+    (parts.next().unwrap_or_default(), parts.filter_map(|part| part.split_once('}')))
+}
