@@ -79,9 +79,9 @@ impl<M: StateMachine> Client<M> {
             Err(_) => {}
         }
         if answer.is_ok() && stage.strikes_copies() && stage.desk.one_in(LOST_ANSWERS) {
-            answer = Err(MachineError::new(ErrorKind::TimedOut, "the answer was lost").doubted(true));
+            answer = Err(MachineError::new(ErrorKind::TimedOut, "the response was lost").doubted(true));
         }
-        answer.inspect_err(|error| stage.tell(format!("client {} is told: {error}", self.number)))
+        answer.inspect_err(|error| stage.tell(format!("client {} gets an error: {error}", self.number)))
     }
 
     async fn send(&self, command: <Watched<M> as StateMachine>::Command) -> Result<M::Reply, MachineError> {

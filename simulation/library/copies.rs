@@ -42,7 +42,7 @@ pub async fn live<M: StateMachine>(stage: Rc<Stage<M>>, number: usize) {
                 break;
             }
             // Others may trim what it has yet to read.
-            stage.struck(format!("copy {} stands still", number + 1));
+            stage.struck(format!("copy {} stalls", number + 1));
             desk.pause(200_000..5_000_000).await;
         }
         stage.copies.borrow_mut()[number] = None;
@@ -52,11 +52,11 @@ pub async fn live<M: StateMachine>(stage: Rc<Stage<M>>, number: usize) {
             match (desk.within(0..6), file.take()) {
                 (0 | 1, _) => {
                     folders += 1;
-                    ", and loses its folder"
+                    ", and loses its directory"
                 }
                 (2, Some(whole)) => {
                     *file = Some(whole.slice(..desk.within(0..whole.len() as u64) as usize));
-                    ", and its snapshot rots"
+                    ", and its snapshot is corrupted"
                 }
                 (_, whole) => {
                     *file = whole;
@@ -64,7 +64,7 @@ pub async fn live<M: StateMachine>(stage: Rc<Stage<M>>, number: usize) {
                 }
             }
         };
-        stage.struck(format!("copy {} dies{damage}", number + 1));
+        stage.struck(format!("copy {} crashes{damage}", number + 1));
         desk.pause(10_000..2_000_000).await;
     }
 }

@@ -111,7 +111,7 @@ impl<M: StateMachine> StateMachine for Watched<M> {
 
 impl Effect {
     fn of(machine: &impl StateMachine, reply: &impl Serialize) -> Effect {
-        let state = machine.snapshot().unwrap_or_else(|cause| panic!("the state can't be written: {cause}"));
+        let state = machine.snapshot().unwrap_or_else(|cause| panic!("cannot serialize the state: {cause}"));
         Effect { reply: sorted(reply).unwrap_or_default(), state }
     }
 
@@ -130,7 +130,8 @@ impl Step {
             machine.begin_version(&self.at);
             return Effect::of(machine, &());
         };
-        let command = serde_json::from_str(json).unwrap_or_else(|cause| panic!("{json} can't be read back: {cause}"));
+        let command =
+            serde_json::from_str(json).unwrap_or_else(|cause| panic!("{json} cannot be deserialized: {cause}"));
         let reply = machine.apply(&self.at, command);
         Effect::of(machine, &reply)
     }
@@ -159,7 +160,7 @@ pub struct Judge<M> {
 }
 
 fn of_balsa(what: String) -> Finding {
-    Finding { broken: Broken::Balsa, what: format!("{what}. This is a fault of Balsa: please report it") }
+    Finding { broken: Broken::Balsa, what: format!("{what}. This is a bug in Balsa: please report it") }
 }
 
 pub fn holds<M>(machine: &M, conditions: &[Condition<M>]) -> Result<(), String> {
@@ -232,7 +233,7 @@ impl<M: StateMachine> Judge<M> {
             None => return Ok(()),
             Some(Ok(restored)) => restored,
             Some(Err(cause)) => {
-                let what = format!("a snapshot can't be read back: {cause}{}", null_hint(&cause.to_string()));
+                let what = format!("a snapshot cannot be deserialized: {cause}{}", null_hint(&cause.to_string()));
                 return Err(Finding { broken: Broken::Stopped(ErrorKind::Snapshot), what });
             }
         };
@@ -245,12 +246,15 @@ impl<M: StateMachine> Judge<M> {
         let step = self.positions.get(&tag).map(|position| &self.steps[*position as usize]);
         let Some(step) = step.filter(|step| step.position >= floor) else {
             return Err(of_balsa(
-                "a call is answered, and does not stand behind those answered before it began".into(),
+                "a completed call is not ordered after the calls that completed before it began".into(),
             ));
         };
         self.floor = self.floor.max(step.position + 1);
         let Some(expected) = step.result.as_ref().filter(|expected| expected.reply != *reply) else { return Ok(()) };
-        let what = format!("the reply {} reaches its caller as {reply}: it does not survive JSON", expected.reply);
+        let what = format!(
+            "the reply {} reaches its caller as {reply}: it does not survive a round trip through JSON",
+            expected.reply
+        );
         Err(Finding { broken: Broken::Stopped(ErrorKind::NotUnderstood), what })
     }
 
@@ -266,7 +270,9 @@ impl<M: StateMachine> Judge<M> {
     pub fn queried(&mut self, floor: u64, applied: u64) -> Result<(), Finding> {
         self.floor = self.floor.max(applied);
         match applied < floor {
-            true => Err(of_balsa(format!("a query sees {applied} commands; {floor} were answered before it began"))),
+            true => {
+                Err(of_balsa(format!("a query sees {applied} commands, but {floor} had completed before it began")))
+            }
             false => Ok(()),
         }
     }

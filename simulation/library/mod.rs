@@ -133,7 +133,7 @@ impl<M: StateMachine> Simulation<M> {
         };
         let Sweep { seeds, commands, faults, took } = sweep;
         let hourly = seeds as f64 * 3_600.0 / took.as_secs_f64();
-        println!("{seeds} seeds held: {commands} commands, {faults} faults, {took:.1?} ({hourly:.0} seeds an hour)");
+        println!("{seeds} seeds passed: {commands} commands, {faults} faults, {took:.1?} ({hourly:.0} seeds per hour)");
         sweep
     }
 
@@ -165,8 +165,9 @@ impl<M: StateMachine> Simulation<M> {
     /// # Panics
     /// If the line is none that a failure printed.
     pub fn replay(&self, line: &str) -> Result<Sweep, Failure> {
-        let plan =
-            Plan::parse(line).unwrap_or_else(|| panic!("{line:?} names no run; a failure prints SEED:CLIENTS:FAULTS"));
+        let plan = Plan::parse(line).unwrap_or_else(|| {
+            panic!("{line:?} is not a valid run; use the SEED:CLIENTS:FAULTS that a failure prints")
+        });
         self.sweep(std::iter::once(plan), false)
     }
 
@@ -215,8 +216,8 @@ fn report<M: StateMachine>((seed, first_story_lines): (u64, usize), mut run: run
                  randomness, or the order of a HashMap or HashSet"
             ),
             None => format!(
-                "a restored snapshot does not go on like a machine that never stopped: {what}. Look for a field that \
-                 the snapshot leaves out, or an Option of a NaN or an infinity, which JSON turns into None"
+                "a restored snapshot behaves differently from a machine that never stopped: {what}. Look for a field \
+                 that the snapshot leaves out, or an Option of a NaN or an infinity, which JSON turns into None"
             ),
         };
     }
@@ -227,11 +228,11 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "seed {}: {}\n", self.seed, self.what)?;
         if self.story.len() < self.first_story_lines {
-            writeln!(f, "Its story had {} lines. The shortest that was found:", self.first_story_lines)?;
+            writeln!(f, "The original trace had {} lines. The shortest failing trace:", self.first_story_lines)?;
         }
         let skipped = self.story.len().saturating_sub(STORY_LINES_MAX);
         if skipped > 0 {
-            writeln!(f, "  ({skipped} lines before these)")?;
+            writeln!(f, "  ({skipped} earlier lines omitted)")?;
         }
         self.story[skipped..].iter().try_for_each(|line| writeln!(f, "{line}"))?;
         let test = std::thread::current().name().filter(|name| *name != "main").unwrap_or_default().to_owned();

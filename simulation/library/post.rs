@@ -103,7 +103,7 @@ impl Desk {
             let next = hint.map_or_else(|| self.any_node(), |leader| leader.node().0);
             self.papers().leaders[topic as usize] = next;
             if in_doubt && !harmless {
-                return Err(refused(Reason::TimedOut, Outcome::MayHaveHappened, "the answer was lost"));
+                return Err(refused(Reason::TimedOut, Outcome::MayHaveHappened, "the response was lost"));
             }
             self.pause(if hint.is_some() { 1_000..20_000 } else { 20_000..200_000 }).await;
         }
@@ -160,7 +160,7 @@ impl Surroundings for Post {
             let append = PartitionCommand::Append(AppendCommand { expected_offset: None, fence: None, batch }).encode();
             match self.desk.agree(topic, false, || What::Command(append.clone())).await? {
                 (Answer::Applied { result: CommandResult::Appended { offset, .. }, .. }, _) => Ok(offset),
-                (other, _) => unreachable!("an append without conditions is answered {other:?}"),
+                (other, _) => unreachable!("an unconditional append returned {other:?}"),
             }
         })
     }
@@ -169,7 +169,7 @@ impl Surroundings for Post {
         Box::pin(async move {
             match self.desk.agree(topic, true, || What::Tail).await? {
                 (Answer::ReadAt { tail, .. }, start) => Ok(start.min(tail)..tail),
-                (other, _) => unreachable!("a question for the tail is answered {other:?}"),
+                (other, _) => unreachable!("a request for the end offset returned {other:?}"),
             }
         })
     }

@@ -179,7 +179,7 @@ impl<M: StateMachine> Running<M> {
         self.until(self.world.now_us() + ENDS_WITHIN_US, |tasks| waiting(tasks).is_none())?;
         if let Some(number) = waiting(&self.tasks) {
             let what = format!(
-                "client {number} has not ended two minutes after the last fault; loop `while client.goes_on()`"
+                "client {number} is still running two minutes after the last fault; loop `while client.goes_on()`"
             );
             stage.fail(Broken::Endless, what);
         }
@@ -216,7 +216,7 @@ impl<M: StateMachine> Running<M> {
             let wishes = std::mem::take(&mut stage.desk.papers().wishes);
             wishes.into_iter().for_each(|wish| self.world.submit(wish));
             if let Err(what) = self.world.step() {
-                stage.fail(Broken::Balsa, format!("{what}. This is a fault of Balsa: please report it"));
+                stage.fail(Broken::Balsa, format!("{what}. This is a bug in Balsa: please report it"));
             }
             stage.desk.papers().now_us = self.world.now_us();
             self.world

@@ -87,7 +87,10 @@ impl Connections {
         tls: Option<Connector>,
     ) -> Result<Connections, ClientError> {
         if servers.is_empty() {
-            return Err(ClientError::BadAddress { address: String::new(), cause: "no server is given".to_string() });
+            return Err(ClientError::BadAddress {
+                address: String::new(),
+                cause: "no server address was given".to_string(),
+            });
         }
         servers.iter().try_for_each(|address| check_address(address))?;
         Ok(Connections {

@@ -103,7 +103,7 @@ pub enum ClientError {
         tried: Vec<(String, String)>,
     },
     /// The connection broke with the request on it.
-    #[error("connection to {address} broke before its answer: {cause}")]
+    #[error("connection to {address} broke before the response arrived: {cause}")]
     Broken {
         /// The server's address.
         address: String,
@@ -123,7 +123,7 @@ pub enum ClientError {
         last: String,
     },
     /// A server's address cannot be used.
-    #[error("{address:?} is no server address: {cause}; give host:port, as in 127.0.0.1:7400")]
+    #[error("{address:?} is not a valid server address: {cause}; use host:port, as in 127.0.0.1:7400")]
     BadAddress {
         /// As given.
         address: String,
@@ -134,7 +134,7 @@ pub enum ClientError {
     #[error("{0}")]
     Record(BatchError),
     /// A record alone is larger than a batch of its topic may be.
-    #[error("record makes a batch of {bytes} bytes; topic {topic} allows {max}")]
+    #[error("the record needs a batch of {bytes} bytes; topic {topic} allows {max}")]
     RecordTooLarge {
         /// The topic.
         topic: String,
@@ -144,7 +144,7 @@ pub enum ClientError {
         max: usize,
     },
     /// The topic has no such partition, as the client knows it.
-    #[error("topic {topic} has no partition {partition}; it has {count}, from 0")]
+    #[error("topic {topic} has no partition {partition}; it has {count}, numbered from 0")]
     NoSuchPartition {
         /// The topic.
         topic: String,
@@ -154,7 +154,7 @@ pub enum ClientError {
         count: u32,
     },
     /// A server's answer contradicts the protocol.
-    #[error("bad answer from {address}: {what}")]
+    #[error("invalid response from {address}: {what}")]
     BadAnswer {
         /// The server's address.
         address: String,
@@ -172,7 +172,7 @@ pub enum ClientError {
         outcome: Outcome,
     },
     /// The producer or subscription has ended.
-    #[error("it is closed")]
+    #[error("the producer, subscription or stream is closed")]
     Closed,
 }
 
@@ -306,8 +306,7 @@ impl ClientError {
             // What servers of gRPC answer that have no such service: without a word.
             Code::Unimplemented if status.message().is_empty() => {
                 let message = format!(
-                    "{address}{SERVES_NO_CLIENTS}: it may be a node's port for other nodes; that for clients is 7400 \
-                     unless the node's configuration says otherwise"
+                    "{address}{SERVES_NO_CLIENTS}: it may be a node's peer port; the default client port is 7400"
                 );
                 return ClientError::refusal(Reason::Unspecified, message, 0, 0);
             }
@@ -358,7 +357,7 @@ pub(super) fn check_address(address: &str) -> Result<(), ClientError> {
         return bad("it has no host");
     }
     match port.parse::<u16>() {
-        Ok(0) | Err(_) => bad(&format!("{port:?} is no port from 1 to 65535")),
+        Ok(0) | Err(_) => bad(&format!("{port:?} is not a port from 1 to 65535")),
         Ok(_) => Ok(()),
     }
 }

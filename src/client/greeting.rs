@@ -34,8 +34,8 @@ pub(super) async fn connect(endpoint: Endpoint, tls: Option<&Connector>) -> Resu
         Ok(Ok(Ok(()))) => Ok(channel),
         // A server that refuses a client's certificate says so here.
         Ok(Ok(Err(why))) if tls.is_some() => Err(why),
-        Ok(_) => Err("it closed the connection without a word: no Balsa answers there".to_owned()),
-        Err(_) => Err(format!("it was silent for {} s: it hangs, or no Balsa answers there", TIMEOUT.as_secs())),
+        Ok(_) => Err("it closed the connection without responding: it does not appear to be a Balsa node".to_owned()),
+        Err(_) => Err(format!("it did not respond for {} s: it is stalled, or is not a Balsa node", TIMEOUT.as_secs())),
     }
 }
 
@@ -127,7 +127,10 @@ mod tests {
             stream
         };
         let (connected, _half_open) = tokio::join!(connect(endpoint, None), closing);
-        assert_eq!(connected.unwrap_err(), "it closed the connection without a word: no Balsa answers there");
+        assert_eq!(
+            connected.unwrap_err(),
+            "it closed the connection without responding: it does not appear to be a Balsa node"
+        );
     }
 
     #[tokio::test]
@@ -137,7 +140,10 @@ mod tests {
         // A socket that is closed with bytes unread resets its connection.
         let resetting = async { tokio::io::AsyncReadExt::read_u8(&mut listener.accept().await.unwrap().0).await };
         let (connected, _) = tokio::join!(connect(endpoint, None), resetting);
-        assert_eq!(connected.unwrap_err(), "it closed the connection without a word: no Balsa answers there");
+        assert_eq!(
+            connected.unwrap_err(),
+            "it closed the connection without responding: it does not appear to be a Balsa node"
+        );
     }
 
     #[cfg(feature = "server")]
@@ -159,8 +165,8 @@ mod tests {
         let config = config.unwrap().with_client_cert_verifier(verifier.build().unwrap());
         let acceptor = tokio_rustls::TlsAcceptor::from(std::sync::Arc::new(config.with_cert_resolver(node.resolver())));
         for (identity, why) in [
-            (None, "it takes only clients with a certificate"),
-            (Some(&stranger), "it does not trust the authority of the certificate that it was shown"),
+            (None, "it requires a client certificate"),
+            (Some(&stranger), "it does not trust the CA that issued our certificate"),
         ] {
             let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
             let endpoint = Endpoint::from_shared(format!("http://{}", listener.local_addr().unwrap())).unwrap();

@@ -209,7 +209,7 @@ impl Client {
         let call = |channel, request| async move { nodes(channel).join(request).await };
         let answer = self.call(None, Repeat::Harmless, request, call).await?;
         if answer.replica == 0 && answer.level == 0 {
-            let (address, what) = (answer.peer_address, "it gives the node no place".to_string());
+            let (address, what) = (answer.peer_address, "the node was not assigned a replica id".to_string());
             return Err(ClientError::BadAnswer { address, what, outcome: Outcome::MayHaveHappened });
         }
         Ok(JoinAnswer {

@@ -299,7 +299,7 @@ impl Reader {
         loop {
             let Some(answer) = self.answer(address, &mut stream).await? else {
                 if self.options.follow && self.left != Some(0) {
-                    return Err(ClientError::broken(address, "the server ended the stream", Outcome::DidNotHappen));
+                    return Err(ClientError::broken(address, "the server closed the stream", Outcome::DidNotHappen));
                 }
                 return Ok(());
             };
@@ -341,7 +341,7 @@ impl Reader {
             Err(error) if error.reason() != Some(Reason::OffsetTrimmed) => Err(error),
             Ok(Some(there)) if there != last => {
                 let message = format!(
-                    "{}/{} was cut below offset {}, and has other records there now; `balsa recover show` says where",
+                    "{}/{} was truncated below offset {} and now has different records there; see `balsa recover show`",
                     self.topic, self.partition, self.next
                 );
                 Err(ClientError::refusal(Reason::OffsetPastTail, message, self.next.0, 0))
@@ -387,12 +387,12 @@ impl Reader {
             outcome: Outcome::DidNotHappen,
         };
         let Some(summary) = batch::peek(&batch.batch) else {
-            return Err(bad(format!("{} bytes that are no batch", batch.batch.len())));
+            return Err(bad(format!("{} bytes that are not a valid batch", batch.batch.len())));
         };
         let end = summary.base_offset.plus(u64::from(summary.count));
         if summary.base_offset > self.next {
             let place = format!("{}/{}", self.topic, self.partition);
-            return Err(bad(format!("{place} goes on at offset {}; {} was next", summary.base_offset, self.next)));
+            return Err(bad(format!("{place} continues at offset {}; expected {}", summary.base_offset, self.next)));
         }
         if end <= self.next || self.left == Some(0) {
             return Ok(None);
@@ -411,6 +411,6 @@ impl Reader {
 /// Waits for a server, but no longer than `limit`.
 async fn unless_silent<T>(address: &str, limit: Duration, answer: impl Future<Output = T>) -> Result<T, ClientError> {
     let silent =
-        |_| ClientError::broken(address, format!("silent for {} ms", limit.as_millis()), Outcome::DidNotHappen);
+        |_| ClientError::broken(address, format!("no response for {} ms", limit.as_millis()), Outcome::DidNotHappen);
     tokio::time::timeout(limit, answer).await.map_err(silent)
 }

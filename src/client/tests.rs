@@ -592,7 +592,7 @@ async fn a_gap_in_what_a_server_sends_is_an_error_and_never_passed_over() {
     let (fake, client, _) = fake_with_records(30).await;
     fake.with(|partition| partition.hidden = Some(2));
     let error = read_values(&client, SubscriptionOptions::default()).await.unwrap_err();
-    assert!(matches!(&error, ClientError::BadAnswer { what, .. } if what.contains("was next")), "{error}");
+    assert!(matches!(&error, ClientError::BadAnswer { what, .. } if what.contains("; expected")), "{error}");
 }
 
 #[tokio::test]

@@ -51,7 +51,7 @@ impl Tls {
     /// If the name has a colon.
     pub fn with_password(self, user: &str, password: &str) -> Result<Tls, TlsError> {
         if user.contains(':') {
-            return Err(TlsError("a user's name has no colon; its password is given apart".into()));
+            return Err(TlsError("a user name cannot contain a colon; pass the password separately".into()));
         }
         self.with_header(&format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}"))))
     }
@@ -65,7 +65,7 @@ impl Tls {
     }
 
     fn with_header(self, text: &str) -> Result<Tls, TlsError> {
-        let mut header = http::HeaderValue::from_str(text).map_err(|_| TlsError("that is no token".into()))?;
+        let mut header = http::HeaderValue::from_str(text).map_err(|_| TlsError("the token is malformed".into()))?;
         header.set_sensitive(true);
         Ok(Tls { authorization: Authorization(Some(header)), ..self })
     }

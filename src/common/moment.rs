@@ -52,7 +52,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     let ms = number.checked_mul(scale_ms).filter(|ms| *ms <= 366 * 86_400_000 * 100);
     let ms = ms.ok_or_else(|| "that is more than a hundred years".to_string())?;
     if ms == 0 {
-        return Err("it must be longer than nothing".to_string());
+        return Err("the duration must be greater than zero".to_string());
     }
     Ok(Duration::from_millis(ms))
 }
@@ -115,12 +115,12 @@ fn absolute(text: &str) -> Result<Timestamp, String> {
     let zone = words.iter().skip(1).position(|word| is_zone(word)).map(|at| words.remove(at + 1));
     let rest = words.join(" ");
     if year_is_last(&rest) {
-        return Err(format!("{text:?} names another day in other countries: write the year first, as in 2026-04-03"));
+        return Err(format!("{text:?} is an ambiguous date: write the year first, as in 2026-04-03"));
     }
     let spelled = || FORMATS.iter().find_map(|format| DateTime::strptime(format, &rest).ok());
     // A year of two digits is a mistake.
     let civil = rest.parse().ok().or_else(spelled).filter(|civil: &DateTime| civil.year() >= 1900);
-    in_zone(civil.ok_or_else(|| format!("{text:?} is no time like {FORMS}"))?, zone.unwrap_or("UTC"))
+    in_zone(civil.ok_or_else(|| format!("{text:?} is not a valid time; examples: {FORMS}"))?, zone.unwrap_or("UTC"))
 }
 
 /// `+0100`, `UTC`, `CET`.
@@ -144,7 +144,7 @@ fn in_zone(civil: DateTime, zone: &str) -> Result<Timestamp, String> {
         zone => return in_zone_of_this_machine(civil, zone, &TimeZone::system()),
     };
     let moment = format!("{civil}{offset}").parse();
-    moment.map_err(|_| format!("{zone} is no offset from UTC: write it like +0100 or +01:00"))
+    moment.map_err(|_| format!("{zone} is not a valid UTC offset: write it like +0100 or +01:00"))
 }
 
 /// `date` prints the short name of the machine's own zone. Others can't be told from it: CST is one thing in Chicago
@@ -154,7 +154,7 @@ fn in_zone_of_this_machine(civil: DateTime, name: &str, here: &TimeZone) -> Resu
     let twice = [here.to_ambiguous_timestamp(civil).earlier(), here.to_ambiguous_timestamp(civil).later()];
     let named = twice.into_iter().flatten().find(|moment| here.to_offset_info(*moment).abbreviation() == name);
     named.ok_or_else(|| {
-        format!("{name} is not this machine's zone at that time: write the offset from UTC in its place, like +0100")
+        format!("{name} is not this machine's time zone at that time: use a UTC offset instead, like +0100")
     })
 }
 
@@ -254,14 +254,14 @@ mod tests {
             ("3.4.2026 10:00", "year first"),
             ("21-12-26", "year first"),
             ("3/4/26", "year first"),
-            ("21 Dec 26", "no time like"),
-            ("1899-12-31", "no time like"),
-            ("a.b.2026", "no time like"),
-            ("3.x.2026", "no time like"),
-            ("3.4", "no time like"),
-            ("2026-12-21 19:35:43 BERLIN", "no time like"),
-            ("2026-12-21 19:35:43 cet", "no time like"),
-            ("2026-12-21 19:35:43 ABCDE", "ABCDE is not this machine's zone"),
+            ("21 Dec 26", "not a valid time"),
+            ("1899-12-31", "not a valid time"),
+            ("a.b.2026", "not a valid time"),
+            ("3.x.2026", "not a valid time"),
+            ("3.4", "not a valid time"),
+            ("2026-12-21 19:35:43 BERLIN", "not a valid time"),
+            ("2026-12-21 19:35:43 cet", "not a valid time"),
+            ("2026-12-21 19:35:43 ABCDE", "ABCDE is not this machine's time zone"),
             ("2026-12-21 19:35:43 XYZ", "+0100"),
             ("2026-12-21 19:35:43 +1:0:0:0", "+0100"),
         ] {

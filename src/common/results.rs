@@ -89,19 +89,19 @@ pub enum Rejection {
 #[allow(missing_docs)] // the texts say it all
 #[repr(u8)]
 pub enum KeysRejection {
-    #[error("the key is not there")]
+    #[error("the key does not exist")]
     KeyNotFound = 1,
-    #[error("there is no such lease: it never was, ended, or was revoked")]
+    #[error("there is no such lease: it expired, was revoked, or never existed")]
     LeaseNotFound = 2,
-    #[error("a lease has that id already")]
+    #[error("a lease with that id already exists")]
     LeaseExists = 3,
-    #[error("the revision is no longer kept")]
+    #[error("the revision has been compacted")]
     Compacted = 4,
     #[error("the revision has not been reached yet")]
     FutureRevision = 5,
-    #[error("there is no room for more keys; delete some")]
+    #[error("the key-value store is full; delete some keys")]
     NoSpace = 6,
-    #[error("the answer would be too large; ask for less")]
+    #[error("the response would be too large; request fewer keys")]
     AnswerTooLarge = 7,
 }
 
@@ -150,10 +150,10 @@ impl fmt::Display for Rejection {
                  may have been: read back before sending again under a new session"
             ),
             Rejection::SessionEpochOld { epoch, current } => {
-                write!(f, "the producer session was opened again under epoch {current}; epoch {epoch} appends no more")
+                write!(f, "the producer session was reopened with epoch {current}; epoch {epoch} can no longer append")
             }
             Rejection::SequenceGap { sequence, expected } => {
-                write!(f, "sequence {sequence} came while {expected} is awaited; send what lies between first")
+                write!(f, "sequence {sequence} is out of order, expected {expected}; send the missing batches first")
             }
             Rejection::SequenceOld { sequence, oldest } => write!(
                 f,
@@ -161,12 +161,13 @@ impl fmt::Display for Rejection {
             ),
             Rejection::RetryDiffers { sequence } => write!(
                 f,
-                "the batch at sequence {sequence} was appended with other boundaries; a retry must send the same batch"
+                "the batch at sequence {sequence} was appended with different boundaries; a retry must send the same \
+                 batch"
             ),
-            Rejection::LimitReached { which, limit } => write!(f, "limit {which} is reached, which is {limit}"),
-            Rejection::Exists => write!(f, "it exists already"),
-            Rejection::NotFound => write!(f, "there is none of that name"),
-            Rejection::Conflict { wanted, actual } => write!(f, "{wanted} conflicts with the present {actual}"),
+            Rejection::LimitReached { which, limit } => write!(f, "limit {which} is reached (maximum {limit})"),
+            Rejection::Exists => write!(f, "it already exists"),
+            Rejection::NotFound => write!(f, "it does not exist"),
+            Rejection::Conflict { wanted, actual } => write!(f, "{wanted} conflicts with the current value {actual}"),
             Rejection::Keys(rejection) => rejection.fmt(f),
         }
     }
@@ -331,15 +332,15 @@ mod tests {
             (refused(R::WrongExpectedOffset { expected: three, tail: five }), ["offset 3", "ends at 5; nothing was"]),
             (refused(R::Fenced { token: 3, highest: 5 }), ["token 3", "off by 5; nothing was"]),
             (refused(R::SessionUnknown { producer: 3 }), ["session 3", "may have been"]),
-            (refused(R::SessionEpochOld { epoch: 3, current: 5 }), ["under epoch 5", "epoch 3 appends no more"]),
-            (refused(R::SequenceGap { sequence: 5, expected: 3 }), ["sequence 5 came", "3 is awaited"]),
+            (refused(R::SessionEpochOld { epoch: 3, current: 5 }), ["with epoch 5", "epoch 3 can no longer append"]),
+            (refused(R::SequenceGap { sequence: 5, expected: 3 }), ["sequence 5 is out of order", "expected 3"]),
             (refused(R::SequenceOld { sequence: 3, oldest: 5 }), ["sequence 3", "(from 5); it may have been"]),
-            (refused(R::RetryDiffers { sequence: 3 }), ["sequence 3", "other boundaries"]),
-            (refused(R::LimitReached { which: 3, limit: 5 }), ["limit 3", "which is 5"]),
-            (refused(R::Conflict { wanted: 3, actual: 5 }), ["refused: 3 conflicts", "present 5"]),
-            (refused(R::Exists), ["exists already", ""]),
-            (refused(R::NotFound), ["there is none", ""]),
-            (refused(R::Keys(KeysRejection::NoSpace)), ["no room for more keys", ""]),
+            (refused(R::RetryDiffers { sequence: 3 }), ["sequence 3", "different boundaries"]),
+            (refused(R::LimitReached { which: 3, limit: 5 }), ["limit 3", "maximum 5"]),
+            (refused(R::Conflict { wanted: 3, actual: 5 }), ["refused: 3 conflicts", "current value 5"]),
+            (refused(R::Exists), ["already exists", ""]),
+            (refused(R::NotFound), ["does not exist", ""]),
+            (refused(R::Keys(KeysRejection::NoSpace)), ["store is full", ""]),
         ] {
             let text = result.to_string();
             assert!(parts.iter().all(|part| text.contains(part)), "{text}");

@@ -330,7 +330,7 @@ fn join<K: Clone, V: Clone>(node: &mut Arc<Node<K, V>>, next: Child<K, V>) {
             children.extend_from_slice(more);
             children[first].from = next.from; // its own was not looked at
         }
-        _ => unreachable!("all leaves lie at one depth"),
+        _ => unreachable!("all leaves are at the same depth"),
     }
 }
 
@@ -439,7 +439,7 @@ mod tests {
                         check_node(&child.node, if at == 0 { from } else { Some(child.from) })
                     })
                     .collect();
-                assert!(heights.iter().all(|height| *height == heights[0]), "all leaves lie at one depth");
+                assert!(heights.iter().all(|height| *height == heights[0]), "all leaves are at the same depth");
                 heights[0] + 1
             }
         }

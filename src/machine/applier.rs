@@ -141,7 +141,7 @@ impl<M: StateMachine> Applier<M> {
     pub fn state_bytes(&self) -> Result<Vec<u8>, MachineError> {
         let last = Offset(self.next.0.saturating_sub(1));
         guarded(last, || self.state.snapshot())?.map_err(|cause| {
-            MachineError::new(ErrorKind::Snapshot, format!("the state at offset {last} can't be written: {cause}"))
+            MachineError::new(ErrorKind::Snapshot, format!("cannot serialize the state at offset {last}: {cause}"))
         })
     }
 
@@ -155,7 +155,7 @@ impl<M: StateMachine> Applier<M> {
         let (offset, version) = (Offset(snapshot.head.offset), snapshot.head.version);
         knows::<M>(version, offset)?;
         let unreadable = |cause: String| {
-            let message = format!("the snapshot at offset {offset} can't be read: {cause}{}", null_hint(&cause));
+            let message = format!("the snapshot at offset {offset} cannot be read: {cause}{}", null_hint(&cause));
             MachineError::new(ErrorKind::Snapshot, message)
         };
         let (books, state) = snapshot.parts();
@@ -174,7 +174,9 @@ impl<M: StateMachine> Applier<M> {
 fn read<M: StateMachine>(json: &[u8], version: u32) -> Result<M::Command, String> {
     let command = serde_json::from_slice(json).map_err(|cause| short(&cause.to_string()))?;
     match M::version_of(&command) {
-        later if later > version => Err(format!("version_of gives {later}, and version {version} holds there")),
+        later if later > version => {
+            Err(format!("version_of returns {later}, but version {version} is active at that offset"))
+        }
         _ => Ok(command),
     }
 }
@@ -186,15 +188,15 @@ fn may_be_refused_by_all(json: &[u8]) -> bool {
 
 fn unreadable(offset: u64, cause: &str) -> MachineError {
     let message = format!(
-        "another program accepted the command at offset {offset}, and this one can't read it: {cause}. Keep old names \
-         readable, as with #[serde(alias = \"...\")]"
+        "another program accepted the command at offset {offset}, and this one cannot read it: {cause}. Keep old \
+         names readable, as with #[serde(alias = \"...\")]"
     );
     MachineError::new(ErrorKind::Version, message)
 }
 
 fn apply<M: StateMachine>(state: &mut M, at: &At, command: M::Command) -> Result<Answer, MachineError> {
     let reply = sorted(&state.apply(at, command)).map_err(|cause| {
-        let message = format!("the reply to the command at offset {} can't be written as JSON: {cause}", at.offset);
+        let message = format!("the reply to the command at offset {} cannot be written as JSON: {cause}", at.offset);
         MachineError::new(ErrorKind::Snapshot, message)
     })?;
     Ok(Answer::Reply { offset: at.offset.0, reply })
@@ -204,10 +206,11 @@ fn knows<M: StateMachine>(version: u32, offset: Offset) -> Result<(), MachineErr
     if (M::OLDEST_VERSION..=M::VERSION).contains(&version) {
         return Ok(());
     }
-    let advice = if version > M::VERSION { "run a newer one" } else { "it needs a snapshot of one of these" };
+    let advice =
+        if version > M::VERSION { "upgrade the program" } else { "it needs a snapshot from one of these versions" };
     let (oldest, newest) = (M::OLDEST_VERSION, M::VERSION);
     let message =
-        format!("version {version} holds at offset {offset}; this program knows {oldest} to {newest}: {advice}");
+        format!("version {version} is active at offset {offset}; this program supports {oldest} to {newest}: {advice}");
     Err(MachineError::new(ErrorKind::Version, message))
 }
 
@@ -215,7 +218,7 @@ fn knows<M: StateMachine>(version: u32, offset: Offset) -> Result<(), MachineErr
 fn guarded<T>(offset: Offset, code: impl FnOnce() -> T) -> Result<T, MachineError> {
     catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
         let said = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        let message = format!("the machine panicked at offset {offset}: {}", said.unwrap_or("without words"));
+        let message = format!("the machine panicked at offset {offset}: {}", said.unwrap_or("no message"));
         MachineError::new(ErrorKind::Panicked, message)
     })
 }

@@ -69,8 +69,10 @@ impl<M: StateMachine> Shared<M> {
         }
         // In the log it would stop every copy.
         let version = serde_json::from_slice(&json).map(|command| M::version_of(&command)).map_err(|cause| {
-            let message =
-                format!("the command can't be read back from its JSON: {cause}{}", null_hint(&cause.to_string()));
+            let message = format!(
+                "the command cannot be deserialized from its own JSON: {cause}{}",
+                null_hint(&cause.to_string())
+            );
             MachineError::new(ErrorKind::NotUnderstood, message)
         })?;
         // A caller who chooses the id may have sent it before.
@@ -180,12 +182,13 @@ impl<M: StateMachine> Shared<M> {
 
     fn not_understood(&self) -> MachineError {
         let version = self.progress.borrow().version;
-        let message = format!("the machine does not know this command in version {version}, which holds now");
+        let message = format!("the state machine does not support this command in the active version {version}");
         MachineError::new(ErrorKind::NotUnderstood, message)
     }
 }
 
 fn forgotten(session: u64) -> MachineError {
-    let message = format!("the machine does not know session {session}, or has forgotten this call of it");
+    let message =
+        format!("the state machine does not know session {session}, or no longer has the result of this call");
     MachineError::new(ErrorKind::Forgotten, message)
 }

@@ -42,7 +42,7 @@ impl<M: StateMachine> Machine<M> {
             let (fresh, shown) = (cluster.setting.copy.clone(), path.display().to_string());
             let taken = blocking(move || Folder::take(&path, fresh)).await;
             let folder =
-                taken.map_err(|cause| MachineError::new(ErrorKind::Unfit, format!("folder {shown}: {cause}")))?;
+                taken.map_err(|cause| MachineError::new(ErrorKind::Unfit, format!("directory {shown}: {cause}")))?;
             cluster.setting.copy.clone_from(&folder.name);
             cluster.folder = Some(Arc::new(folder));
         }
@@ -89,10 +89,16 @@ async fn fitting(client: &Client, name: &str) -> Result<client::Topic, MachineEr
     };
     let unfit = |message: String| Err(MachineError::new(ErrorKind::Unfit, message));
     if topic.partitions.len() != 1 {
-        return unfit(format!("topic {name} has {} partitions; a machine needs one order", topic.partitions.len()));
+        return unfit(format!(
+            "topic {name} has {} partitions; a state machine needs exactly one",
+            topic.partitions.len()
+        ));
     }
     if client.retention(name).await? != Retention::default() {
-        return unfit(format!("topic {name} has a retention, which would drop what no snapshot holds; take it off"));
+        return unfit(format!(
+            "topic {name} has a retention limit, which could delete commands that are in no snapshot yet; remove the \
+             limit"
+        ));
     }
     Ok(topic)
 }

@@ -28,7 +28,9 @@ impl Folder {
                 Ok(()) => break,
                 Err(TryLockError::WouldBlock) if attempt < LOCK_ATTEMPTS => std::thread::sleep(LOCK_PAUSE),
                 Err(TryLockError::WouldBlock) => {
-                    return Err(io::Error::other("another copy uses it; give each its own"))
+                    return Err(io::Error::other(
+                        "another copy of the state machine is using it; each copy needs its own directory",
+                    ))
                 }
                 Err(TryLockError::Error(error)) => return Err(error),
             }
@@ -128,7 +130,10 @@ mod tests {
         let began = std::time::Instant::now();
         let refused = Folder::take(&path, "second".into()).map(drop).unwrap_err();
         assert!(began.elapsed() >= Duration::from_secs(1), "it has waited");
-        assert_eq!(refused.to_string(), "another copy uses it; give each its own");
+        assert_eq!(
+            refused.to_string(),
+            "another copy of the state machine is using it; each copy needs its own directory"
+        );
         drop(first);
         assert_eq!(Folder::take(&path, "second".into()).unwrap().name, "first");
         fs::remove_dir_all(path).unwrap();

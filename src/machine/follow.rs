@@ -164,14 +164,17 @@ impl<M: StateMachine> Shared<M> {
         let Some((offset, others)) = lock(&self.own).contradicted(checkpoints) else { return Ok(()) };
         let (copy, others) = (self.name(), others.join(" and "));
         let message = format!(
-            "copy {copy} differs at offset {offset} from {others}, which agree; at its next start it begins from their state"
+            "copy {copy} diverged at offset {offset} from {others}, which agree; it will load their state at its \
+             next start"
         );
         let error = MachineError::new(ErrorKind::Differs, message);
         // First the file: whoever hears of the stop may end the process.
         let evidence = lock(&self.own).newest.take().map(|snapshot| snapshot.to_file()).unwrap_or_default();
         let error = match self.world.set_aside(offset, evidence).await {
             Ok(()) => error,
-            Err(cause) => MachineError::new(ErrorKind::Differs, format!("{error}, once its folder is empty ({cause})")),
+            Err(cause) => {
+                MachineError::new(ErrorKind::Differs, format!("{error}, once its directory is empty ({cause})"))
+            }
         };
         self.stop(error.clone());
         Err(error)
@@ -183,7 +186,7 @@ impl<M: StateMachine> Shared<M> {
     ) -> Result<T, MachineError> {
         let (sender, done) = oneshot::channel();
         self.world.aside(Box::new(move || drop(sender.send(work()))));
-        done.await.map_err(|_| MachineError::new(ErrorKind::Closed, "the runtime has ended"))?
+        done.await.map_err(|_| MachineError::new(ErrorKind::Closed, "the async runtime has shut down"))?
     }
 }
 
@@ -213,8 +216,8 @@ pub(crate) async fn first_fitting(
 
 pub(crate) fn no_beginning(start: Offset) -> MachineError {
     let message = format!(
-        "the log begins at offset {start}, and there is no snapshot from there on; put the file `snapshot` of another \
-         copy into this one's folder"
+        "the log starts at offset {start}, and no snapshot reaches that offset; copy the file `snapshot` from \
+         another copy's directory into this one's"
     );
     MachineError::new(ErrorKind::Snapshot, message)
 }

@@ -149,7 +149,7 @@ struct Life<M: StateMachine>(Arc<Shared<M>>);
 
 impl<M: StateMachine> Drop for Life<M> {
     fn drop(&mut self) {
-        self.0.stop(MachineError::new(ErrorKind::Closed, "the copy has ended"));
+        self.0.stop(MachineError::new(ErrorKind::Closed, "this copy of the state machine has stopped"));
     }
 }
 
@@ -206,7 +206,7 @@ impl<M: StateMachine> Machine<M> {
         chosen: Option<(u64, u64)>,
     ) -> impl Future<Output = Result<M::Reply, MachineError>> + Send + 'a {
         let not_json = |what: &str, cause: serde_json::Error| {
-            MachineError::new(ErrorKind::NotUnderstood, format!("the {what} does not go through JSON: {cause}"))
+            MachineError::new(ErrorKind::NotUnderstood, format!("cannot convert the {what} to or from JSON: {cause}"))
         };
         let json = serde_json::to_vec(command).map_err(|cause| not_json("command", cause));
         async move {
@@ -368,8 +368,8 @@ impl<M: StateMachine> Shared<M> {
     pub fn disputed(&self) -> MachineError {
         let at = self.progress.borrow().disputed.map(|offset| format!(" at offset {offset}")).unwrap_or_default();
         let message = format!(
-            "no two copies had the same state{at}, so the machine has stopped; compare their snapshots, mend the \
-             program, and start two copies with new folders"
+            "no two copies had the same state{at}, so the state machine has stopped; compare their snapshots, fix \
+             the program, and start two copies with new directories"
         );
         MachineError::new(ErrorKind::Disputed, message)
     }

@@ -62,7 +62,10 @@ async fn no_pages(State(is_local): State<bool>, request: Request, next: Next) ->
     if request.headers().contains_key(header::ORIGIN)
         || (is_local && host.is_some_and(|host| !is_loopback(host.host())))
     {
-        let error = MachineError::new(ErrorKind::Unfit, "requests of web pages are refused, as are foreign host names");
+        let error = MachineError::new(
+            ErrorKind::Unfit,
+            "requests from web pages and requests for unknown host names are refused",
+        );
         return Refusal(StatusCode::FORBIDDEN, error).into_response();
     }
     next.run(request).await
@@ -84,7 +87,7 @@ async fn call<M: StateMachine>(
     let chosen = words.as_deref().filter(|words| !words.is_empty()).map(call_id).transpose()?;
     let json = body.strip_prefix("\u{feff}".as_bytes()).map_or(body.clone(), |rest| body.slice_ref(rest));
     if let Err(cause) = serde_json::from_slice::<M::Command>(&json) {
-        return Err(not_understood(format!("the body is no command of this machine: {cause}")));
+        return Err(not_understood(format!("the body is not a valid command for this state machine: {cause}")));
     }
     let (offset, reply) = machine.shared.call(json, chosen).await?;
     Ok(Json(json!({ "offset": offset, "reply": reply })))
@@ -93,7 +96,7 @@ async fn call<M: StateMachine>(
 fn call_id(words: &str) -> Result<CallId, Refusal> {
     let number = |name: &str| words.split('&').find_map(|word| word.strip_prefix(name)?.parse().ok());
     let id = number("session=").zip(number("number=")).map(|(session, number)| CallId { session, number });
-    id.ok_or_else(|| not_understood("a call takes both of ?session=N&number=N, or neither".into()))
+    id.ok_or_else(|| not_understood("a call needs both parameters of ?session=N&number=N, or neither".into()))
 }
 
 async fn query<M: StateMachine>(
@@ -106,7 +109,7 @@ async fn query<M: StateMachine>(
     let (answer, age) = match words.as_deref().unwrap_or_default() {
         "" => (machine.query(look).await?, 0),
         "stale" | "stale=true" => machine.query_stale(look).await.map(|aged| (aged.value, aged.age.as_millis()))?,
-        _ => return Err(not_understood("a query takes ?stale, or nothing".into())),
+        _ => return Err(not_understood("the only parameter of a query is ?stale".into())),
     };
     let missing =
         || Refusal(StatusCode::NOT_FOUND, MachineError::new(ErrorKind::NotUnderstood, format!("no {path:?}")));

@@ -61,7 +61,7 @@ pub fn replay<M: StateMachine>() -> io::Result<()> {
     let mut replay = Replay::<M>::default();
     for line in io::stdin().lock().lines() {
         let unexpected =
-            |_| io::Error::other("this command is run by `balsa machine check`, and takes its input alone");
+            |_| io::Error::other("this command is run by `balsa machine check`, and accepts no other input");
         if let Some(told) = replay.take(serde_json::from_str(&line?).map_err(unexpected)?)? {
             let mut out = io::stdout().lock();
             writeln!(out, "\n{MARK}{}", serde_json::to_string(&told)?)?;
@@ -87,7 +87,7 @@ impl<M: StateMachine> Replay<M> {
             Ask::Tell { whole } => return Ok(Some(self.tell(whole))),
             _ if self.stopped.is_some() => {}
             Ask::Restore(file) => {
-                let snapshot = Snapshot::from_file(&bytes(file)?).ok_or(io::Error::other("no snapshot"))?;
+                let snapshot = Snapshot::from_file(&bytes(file)?).ok_or(io::Error::other("invalid snapshot"))?;
                 self.stopped = Applier::restore(&snapshot).map(|applier| self.applier = applier).err();
             }
             Ask::Apply { batch, first, count, time } => {

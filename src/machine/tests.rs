@@ -336,8 +336,9 @@ fn a_snapshot_is_shared_once_and_the_next_may_begin_where_it_did() {
 #[test]
 fn a_program_says_whether_it_is_too_old_or_too_new_for_a_log() {
     let refusal = |version| Applier::<Sum<2, 3>>::default().take(Entry::Note(Note::Version(version))).unwrap_err();
-    let too_new = "version 1 holds at offset 0; this program knows 2 to 3: it needs a snapshot of one of these";
-    let too_old = "version 4 holds at offset 0; this program knows 2 to 3: run a newer one";
+    let too_new =
+        "version 1 is active at offset 0; this program supports 2 to 3: it needs a snapshot from one of these versions";
+    let too_old = "version 4 is active at offset 0; this program supports 2 to 3: upgrade the program";
     assert_eq!([1, 4].map(|version| refusal(version).to_string()), [too_new, too_old]);
 }
 

@@ -98,8 +98,7 @@ impl<M: StateMachine> Shared<M> {
             let report = Report { copy, life, digest, stored: matches!(stored, Ok(true)), knows: M::VERSION };
             self.note(&Note::Digest { checkpoint: checkpoint.offset, report }).await?;
         }
-        stored
-            .map_err(|cause| MachineError::new(ErrorKind::Snapshot, format!("the snapshot can't be kept: {cause}")))?;
+        stored.map_err(|cause| MachineError::new(ErrorKind::Snapshot, format!("cannot save the snapshot: {cause}")))?;
         done.reported = Some(checkpoint.offset);
         Ok(())
     }

@@ -47,7 +47,10 @@ impl Leader {
 #[derive(Debug, thiserror::Error)]
 pub enum RouteError {
     /// The cluster has not come to the level that the command belongs to. It did not happen.
-    #[error("this needs level {wanted}; the cluster is at level {level} until all its nodes are upgraded")]
+    #[error(
+        "this operation needs feature level {wanted}; the cluster is at feature level {level} until all its nodes \
+         are upgraded"
+    )]
     LevelTooLow {
         /// The command's level.
         wanted: Level,

@@ -25,7 +25,7 @@ pub enum DecodeError {
     #[error("{field} at position {position} is not UTF-8")]
     NotText { field: &'static str, position: usize },
     /// A value that its field never holds.
-    #[error("{field} can't be {value}")]
+    #[error("{field} cannot be {value}")]
     Forbidden { field: &'static str, value: u64 },
     /// More bytes than the fields take.
     #[error("{left} bytes follow the last field, which ends at position {position}")]

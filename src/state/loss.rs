@@ -53,22 +53,24 @@ impl fmt::Display for Ending {
         let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage } = self;
         let when = |time: TimestampMs| match time {
             TimestampMs::ZERO => String::new(),
-            time => format!(", of {}", utc_text(time)),
+            time => format!(", written {}", utc_text(time)),
         };
         match (TopicKind::of(topic), time) {
             (TopicKind::Records, Some(time)) => write!(f, "{topic}/{partition} ends at offset {tail}{}", when(*time))?,
             (TopicKind::Records, None) => {
                 write!(f, "{topic}/{partition} has nothing left, and begins at offset 0 again")?
             }
-            (TopicKind::Keys, Some(time)) => write!(f, "the keys end with their last known change{}", when(*time))?,
+            (TopicKind::Keys, Some(time)) => {
+                write!(f, "the key-value store ends at its last known change{}", when(*time))?
+            }
             (TopicKind::Keys, None) => write!(f, "no key is left")?,
             (TopicKind::Consumers, Some(time)) => {
-                write!(f, "committed offsets end with the last known one{}", when(*time))?
+                write!(f, "committed offsets end at the last known commit{}", when(*time))?
             }
             (TopicKind::Consumers, None) => write!(f, "no committed offset is left")?,
         }
         if agreed < tail && TopicKind::of(topic) == TopicKind::Records {
-            write!(f, "; from offset {agreed} on, other records than these may have been acknowledged")?;
+            write!(f, "; from offset {agreed} on, different records may have been acknowledged")?;
         }
         if !lacking.is_empty() {
             write!(f, "; it lacks offsets {} to {}", lacking.start, lacking.end.0 - 1)?;
@@ -77,7 +79,7 @@ impl fmt::Display for Ending {
             write!(f, "; the backup had more, but is damaged ({damage})")?;
         }
         for SetBack { group, was, .. } in set_back.iter().take(GROUPS_NAMED_MAX) {
-            write!(f, "; consumer group {group:?} had read to {was}, and is set back")?;
+            write!(f, "; consumer group {group:?} had read to {was}, and is rewound")?;
         }
         match set_back.len().saturating_sub(GROUPS_NAMED_MAX) {
             0 => Ok(()),

@@ -260,6 +260,6 @@ mod tests {
         let other = Bytes::from([&[9], &partition[1..]].concat());
         assert!(Machine::restore(&other).unwrap_err().contains("tag 9"));
         let swapped = Bytes::from([&[TAG_CATALOG], &partition[1..]].concat());
-        assert!(Machine::restore(&swapped).unwrap_err().contains("snapshot of the catalog"));
+        assert!(Machine::restore(&swapped).unwrap_err().contains("snapshot of the cluster metadata"));
     }
 }

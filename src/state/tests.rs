@@ -155,10 +155,10 @@ fn an_account_tells_certain_losses_first() {
         "head",
         "t/2 has nothing left, and begins at offset 0 again",
         "t/3 ends at offset 9; it lacks offsets 2 to 4",
-        "t/4 ends at offset 9; consumer group \"g\" had read to 12, and is set back",
+        "t/4 ends at offset 9; consumer group \"g\" had read to 12, and is rewound",
         "t/0 ends at offset 9",
-        "t/1 ends at offset 9; from offset 7 on, other records than these may have been acknowledged",
-        "the keys end with their last known change",
+        "t/1 ends at offset 9; from offset 7 on, different records may have been acknowledged",
+        "the key-value store ends at its last known change",
     ];
     assert_eq!(account("head", &endings), told.join("\n"));
 }
@@ -175,8 +175,8 @@ fn an_ending_tells_its_time_in_the_words_of_its_kind_and_names_five_consumer_gro
     let dated = |topic| Ending { time: Some(TimestampMs(86_401_000)), ..whole(topic, 2) }.to_string();
     let texts = [
         "t/2 ends at offset 9",
-        "the keys end with their last known change",
-        "committed offsets end with the last known one",
+        "the key-value store ends at its last known change",
+        "committed offsets end at the last known commit",
     ];
     assert_eq!(
         ["t", ":keys", ":consumers"].map(dated),
@@ -188,7 +188,7 @@ fn an_ending_tells_its_time_in_the_words_of_its_kind_and_names_five_consumer_gro
     let set_back = |was| SetBack { group: "g".into(), topic: TopicId([1; 16]), partition: 0, was: Offset(was) };
     for (count, rest) in [(5, ""), (6, "; so are 1 more")] {
         let text = Ending { set_back: (1..=count).map(set_back).collect(), ..whole("t", 0) }.to_string();
-        assert!(text.ends_with(&format!("had read to 5, and is set back{rest}")), "{text}");
+        assert!(text.ends_with(&format!("had read to 5, and is rewound{rest}")), "{text}");
     }
 }
 
@@ -269,8 +269,12 @@ fn each_bound_is_known_by_its_own_number() {
 #[test]
 fn a_snapshot_of_a_later_version_is_refused_by_that_name() {
     for (kind, version, refusal) in [
-        (TopicKind::Keys, 2, "snapshot of keys: version 2 is not known here; 1 is"),
-        (TopicKind::Consumers, 3, "snapshot of consumers: version 3 is not known here; versions up to 2 are"),
+        (TopicKind::Keys, 2, "snapshot of keys: version 2 is not supported; the supported version is 1"),
+        (
+            TopicKind::Consumers,
+            3,
+            "snapshot of consumers: version 3 is not supported; the newest supported version is 2",
+        ),
     ] {
         let mut snapshot = Machine::initial_partition(GroupId(1), kind, 0).to_vec();
         snapshot[1] = version;

@@ -76,7 +76,7 @@ impl Keys {
                 () = lease.lost() => continue,
                 () = sleep_until(deadline) => {
                     let after_ms = options.wait.unwrap_or_default().as_millis() as u64;
-                    let last = "somebody else holds it".to_owned();
+                    let last = "another client holds the lock".to_owned();
                     return Err(match lease.revoke().await {
                         Ok(()) => ClientError::TimedOut { after_ms, outcome: Outcome::DidNotHappen, last },
                         Err(error) => error,

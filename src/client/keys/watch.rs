@@ -97,7 +97,7 @@ impl KeyWatch {
         let revision = answer.header.as_ref().map_or(0, |header| header.revision);
         if answer.canceled {
             let message = format!(
-                "changes from revision {} on are not kept any more, those from {} on are: read the keys again",
+                "revision {} has been compacted; the oldest available revision is {}: read the keys again",
                 self.next, answer.compact_revision
             );
             let (wanted, limit) = (self.next as u64, answer.compact_revision as u64);

@@ -372,7 +372,7 @@ impl Driver {
         let (true, true, Some(link)) = (silent, lane.sent > 0, link) else { return };
         lane.silent_since = Some(now);
         lane.stalls += 1;
-        lane.last_failure = format!("{} was silent", link.address);
+        lane.last_failure = format!("{} did not respond", link.address);
         let connections = &self.client.shared.connections;
         connections.shun(&link.address);
         connections.next_turn(&link.address);
@@ -441,7 +441,7 @@ impl Driver {
         let (Some(hash), true) = (hash, is_whole) else {
             let (said, len) = (receipt.count, receipt.hash.len());
             let what = format!(
-                "a receipt for {said} records with a hash of {len} bytes; {count} records and 32 bytes were due"
+                "a receipt for {said} records with a hash of {len} bytes; expected {count} records and 32 bytes"
             );
             let (address, outcome) = (format!("{}/{partition}", self.shared.topic), Outcome::MayHaveHappened);
             return self.fail(partition, ClientError::BadAnswer { address, what, outcome });

@@ -71,7 +71,7 @@ async fn carry(
                 None => break None,
                 Some(Ok(Some(answer))) => answers.push(answer),
                 Some(Ok(None)) => {
-                    break Some(ClientError::broken(address, "the server ended the stream", Outcome::MayHaveHappened));
+                    break Some(ClientError::broken(address, "the server closed the stream", Outcome::MayHaveHappened));
                 }
                 Some(Err(status)) => break Some(ClientError::from_status(address, &status)),
             }

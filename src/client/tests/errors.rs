@@ -21,19 +21,24 @@ fn each_failure_has_its_words_and_says_whether_it_may_have_happened_and_may_pass
     for (error, words, outcome, is_passing) in [
         (unreachable(&[]), "cannot reach any server: none is known", DidNotHappen, true),
         (unreachable(&["a", "b"]), "cannot reach a (down), b (down)", DidNotHappen, true),
-        (ClientError::broken("a", "reset", outcome), "connection to a broke before its answer: reset", outcome, true),
+        (
+            ClientError::broken("a", "reset", outcome),
+            "connection to a broke before the response arrived: reset",
+            outcome,
+            true,
+        ),
         (ClientError::silent("a", Duration::from_millis(70)), silent, outcome, true),
         (ClientError::TimedOut { after_ms: 5, outcome, last: String::new() }, "no answer within 5 ms", outcome, true),
         (
             ClientError::BadAnswer { address: "a".into(), what: "odd".into(), outcome },
-            "bad answer from a: odd",
+            "invalid response from a: odd",
             outcome,
             false,
         ),
         (ClientError::AfterFailure { first: "no".into(), outcome }, behind, outcome, false),
         (
             ClientError::RecordTooLarge { topic: topic(), bytes: 9, max: 8 },
-            "record makes a batch of 9 bytes; topic t allows 8",
+            "the record needs a batch of 9 bytes; topic t allows 8",
             DidNotHappen,
             false,
         ),
@@ -43,7 +48,7 @@ fn each_failure_has_its_words_and_says_whether_it_may_have_happened_and_may_pass
             DidNotHappen,
             false,
         ),
-        (ClientError::Closed, "it is closed", DidNotHappen, false),
+        (ClientError::Closed, "the producer, subscription or stream is closed", DidNotHappen, false),
     ] {
         assert_eq!((&*error.to_string(), error.outcome(), error.is_passing()), (words, outcome, is_passing));
         assert_eq!((error.reason(), error.leader(), error.is_of_server()), (None, None, true), "{error}");
@@ -61,10 +66,11 @@ fn an_address_is_refused_with_what_is_wrong_with_it() {
         (of_length(301), Some("it is 301 bytes long; 300 are allowed")),
         ("a".into(), Some("it has no port")),
         (":1".into(), Some("it has no host")),
-        ("a:0".into(), Some("\"0\" is no port from 1 to 65535")),
+        ("a:0".into(), Some("\"0\" is not a port from 1 to 65535")),
     ] {
-        let said =
-            why.map(|why| format!("{address:?} is no server address: {why}; give host:port, as in 127.0.0.1:7400"));
+        let said = why.map(|why| {
+            format!("{address:?} is not a valid server address: {why}; use host:port, as in 127.0.0.1:7400")
+        });
         let refused = check_address(&address).err();
         assert!(refused.iter().all(|error| error.outcome() == DidNotHappen && !error.is_passing()));
         assert_eq!(refused.map(|error| error.to_string()), said);
@@ -78,10 +84,8 @@ fn a_status_without_details_is_told_by_its_innermost_cause() {
         status.set_source(cause);
         status
     };
-    let broke = |cause: &str| format!("connection to a broke before its answer: {cause}");
-    let wrong_port =
-        "a serves no clients: it may be a node's port for other nodes; that for clients is 7400 unless the \
-                      node's configuration says otherwise";
+    let broke = |cause: &str| format!("connection to a broke before the response arrived: {cause}");
+    let wrong_port = "a serves no clients: it may be a node's peer port; the default client port is 7400";
     for (status, words, outcome, is_passing) in [
         (
             caused_by(Arc::new(tonic::ConnectError("refused".into()))),

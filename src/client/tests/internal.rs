@@ -49,7 +49,7 @@ async fn a_node_that_joins_is_given_a_place_or_a_level_to_come_to() {
     let error = client.join(&JoinRequest { former: None, tls_nodes: TlsMode::Off, ..joining() }).await.unwrap_err();
     assert_eq!(
         (&*error.to_string(), error.outcome()),
-        ("bad answer from p: it gives the node no place", MayHaveHappened)
+        ("invalid response from p: the node was not assigned a replica id", MayHaveHappened)
     );
     let (who, place) =
         ("Join node=4 incarnation=\"this incarnation\"", "client_address=clients peer_address=peers version=1.2.3");
@@ -171,7 +171,7 @@ async fn a_server_that_is_late_for_its_first_word_was_asked_nothing() {
     let call = |_| async { Ok(tonic::Response::new(())) };
     let error = client.attempt(&address, Duration::from_millis(20), call, std::future::ready(())).await.unwrap_err();
     assert!(matches!(&error, ClientError::Unreachable { tried } if tried[0].0 == address), "{error}");
-    assert!(error.to_string().contains("no Balsa answers there"), "{error}");
+    assert!(error.to_string().contains("no Balsa node responded"), "{error}");
 }
 
 #[cfg(feature = "server")]
@@ -184,7 +184,7 @@ fn a_password_and_a_token_become_headers_and_a_name_has_no_colon() {
     assert_eq!(tls.clone().with_password("ann", "a:b").unwrap().authorization.0.unwrap(), "Basic YW5uOmE6Yg==");
     assert_eq!(tls.clone().with_token(" t\n").unwrap().authorization.0.unwrap(), "Bearer t");
     let refused = tls.with_password("a:nn", "b").unwrap_err();
-    assert_eq!(refused.to_string(), "a user's name has no colon; its password is given apart");
+    assert_eq!(refused.to_string(), "a user name cannot contain a colon; pass the password separately");
 }
 
 #[test]

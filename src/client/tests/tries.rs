@@ -34,7 +34,7 @@ fn an_operation_that_gives_up_tells_the_failure_that_says_most_and_whether_any_t
         ("a:electing b:alone", "alone".into(), DidNotHappen),
         ("a:electing b:silent", "electing".into(), MayHaveHappened),
         ("a:broke b:electing c:down", "electing".into(), MayHaveHappened),
-        ("a:electing b:broke", late("connection to b broke before its answer: reset"), MayHaveHappened),
+        ("a:electing b:broke", late("connection to b broke before the response arrived: reset"), MayHaveHappened),
         ("a:broke b:silent", late("b did not answer in time"), MayHaveHappened),
     ] {
         let tries = tries(story);

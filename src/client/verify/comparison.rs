@@ -102,11 +102,11 @@ impl Side {
                 let is_known = self.place.take().is_some();
                 match next.filter(|next| *next > after || is_known) {
                     Some(next) => self.begins = next,
-                    None => self.told.skipped = Some(format!("nothing is compared behind the damage at {offset}")),
+                    None => self.told.skipped = Some(format!("records after the damage at {offset} were not compared")),
                 }
             }
             None if kept_behind > after => (self.begins, self.place) = (kept_behind, None),
-            None => self.told.skipped = Some(format!("it has not got what follows offset {offset} yet")),
+            None => self.told.skipped = Some(format!("it has not yet replicated past offset {offset}")),
         }
     }
 }

@@ -257,7 +257,7 @@ impl Verification {
                     let mut differing = self.differing.lock().unwrap_or_else(PoisonError::into_inner);
                     differing.insert(node, LogIndex(answer.state_differs_at));
                 }
-                answer_of(answer).ok_or_else(|| format!("node {node} gave a senseless answer"))
+                answer_of(answer).ok_or_else(|| format!("node {node} sent an invalid response"))
             }
             Err(error) => {
                 if error.is_denied() || error.is_unauthenticated() {

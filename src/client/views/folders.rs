@@ -128,7 +128,9 @@ fn without_gap(store: Store, starts: &BTreeMap<u32, Offset>) -> Result<Store, St
     for (partition, start) in starts {
         let next = store.state.partitions.get(partition).map_or(Offset::ZERO, |span| span.next);
         if next < *start {
-            return Err(format!("partition {partition} was trimmed to offset {start}; the view had seen it to {next}"));
+            return Err(format!(
+                "partition {partition} was trimmed to offset {start}; the view had only read up to {next}"
+            ));
         }
     }
     Ok(store)

@@ -88,7 +88,7 @@ pub enum ViewError {
     #[error("the view in {} is in use by another process", .0.display())]
     InUse(PathBuf),
     /// Its files can't be read or written.
-    #[error("the view in {} can't be read or written", .0.display())]
+    #[error("cannot read or write the view in {}", .0.display())]
     Files(PathBuf, #[source] io::Error),
     /// The database failed.
     #[error("the view's database failed: {0}")]
@@ -100,10 +100,12 @@ pub enum ViewError {
     #[error(transparent)]
     Stopped(Arc<ViewError>),
     /// The topic was deleted, and another one has its name.
-    #[error("another topic has the name {0} now: open the view again")]
+    #[error("topic {0} was deleted and recreated: open the view again")]
     Replaced(String),
     /// Records that the view has not seen yet were trimmed.
-    #[error("partition {partition} of {topic} was trimmed while the view followed it at offset {next}: build it anew")]
+    #[error(
+        "partition {partition} of {topic} was trimmed while the view was reading at offset {next}: rebuild the view"
+    )]
     Trimmed {
         /// The topic.
         topic: String,
@@ -113,7 +115,7 @@ pub enum ViewError {
         next: Offset,
     },
     /// The partition no longer has records that the view has counted. The view is rebuilt when it is opened again.
-    #[error("{topic}/{partition} was restored or recovered, and no longer has records that the view has counted")]
+    #[error("{topic}/{partition} was restored or recovered, and no longer has records that the view has applied")]
     OtherHistory {
         /// The topic.
         topic: String,
@@ -167,7 +169,7 @@ impl View {
         let mut progress = self.progress.clone();
         let failure = match progress.wait_for(|now| now.failure.is_some() || now.has_reached(&wanted)).await {
             Ok(now) => now.failure.clone(),
-            Err(_) => Some(Arc::new(ViewError::Database("what writes it ended unexpectedly".into()))),
+            Err(_) => Some(Arc::new(ViewError::Database("the view's writer exited unexpectedly".into()))),
         };
         if let Some(failure) = failure {
             return Err(ViewError::Stopped(failure));

@@ -101,11 +101,11 @@ impl Store {
             };
             let found = amount(&db)?;
             if found != (state.entries, state.digest) {
-                return Err(format!("{} entries are there, {} were written", found.0, state.entries));
+                return Err(format!("found {} entries, but {} were written", found.0, state.entries));
             }
             Ok(Store { reader: Reader { db }, state })
         }));
-        opened.unwrap_or_else(|_| Err("the database can't read its own files".into()))
+        opened.unwrap_or_else(|_| Err("the database cannot read its own files".into()))
     }
 
     /// Writes entries, and what all amount to with them, as one.
@@ -177,7 +177,7 @@ fn failed(error: sled::Error) -> ViewError {
 }
 
 fn damaged() -> ViewError {
-    ViewError::Database("an entry is damaged; the view is built anew at its next start".into())
+    ViewError::Database("an entry is damaged; the view will be rebuilt at its next start".into())
 }
 
 fn entry_key(key: &[u8]) -> Vec<u8> {

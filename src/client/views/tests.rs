@@ -123,7 +123,7 @@ fn a_database_goes_on_unless_the_log_starts_behind_it_and_stays_until_the_next_i
         (store.state.partitions[&1].from.0, reason)
     };
     assert_eq!([open([0, 5], false), open([0, 5], false)], [(5, None), (5, None)]);
-    let gap = "partition 1 was trimmed to offset 6; the view had seen it to 5";
+    let gap = "partition 1 was trimmed to offset 6; the view had only read up to 5";
     assert_eq!((open([0, 6], false), dir.databases()), ((6, Some(gap.into())), vec!["1".into(), "2".into()]));
     folders.settle(true).unwrap();
     assert_eq!(open([0, 6], true), (6, None));
@@ -172,7 +172,7 @@ fn a_partition_that_was_added_and_trimmed_unseen_is_a_gap() {
     let reason =
         |starts: &[u64]| folders.open(&(0..).zip(starts.iter().copied().map(Offset)).collect(), false).unwrap().1;
     assert_eq!([reason(&[0]), reason(&[0, 0])], [None, None]);
-    assert_eq!(reason(&[0, 3]).as_deref(), Some("partition 1 was trimmed to offset 3; the view had seen it to 0"));
+    assert_eq!(reason(&[0, 3]).as_deref(), Some("partition 1 was trimmed to offset 3; the view had only read up to 0"));
 }
 
 #[test]

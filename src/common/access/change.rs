@@ -66,8 +66,10 @@ impl fmt::Display for AccessChange {
             AccessChange::Unassign { user, role } => write!(f, "take role {role} from {user}"),
             AccessChange::Grant(right) => write!(f, "grant that {right}"),
             AccessChange::Revoke(right) => write!(f, "revoke that {right}"),
-            AccessChange::SwitchKeys(on) => write!(f, "switch rights on keys {}", state(on)),
-            AccessChange::SwitchRest(on) => write!(f, "switch rights on topics, groups and the cluster {}", state(on)),
+            AccessChange::SwitchKeys(on) => write!(f, "switch permissions on keys {}", state(on)),
+            AccessChange::SwitchRest(on) => {
+                write!(f, "switch permissions on topics, groups and the cluster {}", state(on))
+            }
         }
     }
 }

@@ -67,7 +67,7 @@ pub fn check_name(name: &str) -> Result<Arc<str>, String> {
         _ if name.len() > USER_NAME_BYTES_MAX => {
             Err(format!("a name of {} bytes is too long; {USER_NAME_BYTES_MAX} are allowed", name.len()))
         }
-        "*" => Err("* stands for all users, and is nobody's name".into()),
+        "*" => Err("* means all users and cannot be used as a name".into()),
         _ if name.contains(char::is_control) => Err(format!("the name {name:?} has a control character")),
         _ => Ok(name.into()),
     }
@@ -116,17 +116,19 @@ impl Permission {
     pub fn check(&self) -> Result<(), String> {
         let (start, end) = self.names.to_range();
         if start.len().max(end.len()) > RIGHT_NAME_BYTES_MAX {
-            return Err(format!("a right can name {RIGHT_NAME_BYTES_MAX} bytes at most"));
+            return Err(format!("a resource name in a permission can be at most {RIGHT_NAME_BYTES_MAX} bytes"));
         }
         let fault = match (self.kind, &self.names, self.operation) {
-            (Kind::Unspecified, ..) | (.., Operation::Unspecified) => "a right needs a kind and an operation",
-            (Kind::Cluster, names, _) if *names != Names::ALL => "the cluster has no name in a right",
-            _ if start.is_empty() => "the name in a right is empty",
-            (_, Names::Range(start, Some(end)), _) if end <= start => "the range in a right is empty",
+            (Kind::Unspecified, ..) | (.., Operation::Unspecified) => {
+                "a permission needs a resource type and an operation"
+            }
+            (Kind::Cluster, names, _) if *names != Names::ALL => "a cluster permission cannot have a resource name",
+            _ if start.is_empty() => "the resource name in a permission is empty",
+            (_, Names::Range(start, Some(end)), _) if end <= start => "the key range in a permission is empty",
             (Kind::Keys, _, Operation::Read | Operation::Write) => return Ok(()),
-            (Kind::Keys, ..) => "keys have the operations read and write",
-            (_, Names::Range(..), _) => "only keys have ranges",
-            _ if std::str::from_utf8(&start).is_err() => "the name of a topic or group is no UTF-8",
+            (Kind::Keys, ..) => "keys support only the operations read and write",
+            (_, Names::Range(..), _) => "only permissions on keys can have a range",
+            _ if std::str::from_utf8(&start).is_err() => "the topic or group name is not valid UTF-8",
             _ => return Ok(()),
         };
         Err(fault.into())
@@ -142,7 +144,7 @@ impl FromStr for Subject {
             Some(("User", "*")) => Ok(Subject::AllUsers),
             Some(("User", name)) => check_name(name).map(Subject::User),
             Some(("Role", name)) => check_name(name).map(Subject::Role),
-            _ => Err("a right belongs to User:NAME, Role:NAME or User:*".into()),
+            _ => Err("the principal must be User:NAME, Role:NAME or User:*".into()),
         }
     }
 }

@@ -97,19 +97,24 @@ fn a_right_that_means_nothing_can_not_be_granted() {
     let long = |bytes| Bytes::from(vec![b'x'; bytes]);
     for (kind, names, operation, fault) in [
         (Kind::Topic, Names::One(long(RIGHT_NAME_BYTES_MAX)), Read, ""),
-        (Kind::Topic, Names::One(long(RIGHT_NAME_BYTES_MAX + 1)), Read, "bytes at most"),
-        (Kind::Keys, Names::Range("a".into(), Some(long(RIGHT_NAME_BYTES_MAX + 1))), Read, "bytes at most"),
-        (Kind::Unspecified, Names::ALL, Read, "needs a kind and an operation"),
-        (Kind::Topic, Names::ALL, Operation::Unspecified, "needs a kind and an operation"),
+        (Kind::Topic, Names::One(long(RIGHT_NAME_BYTES_MAX + 1)), Read, "in a permission can be at most"),
+        (
+            Kind::Keys,
+            Names::Range("a".into(), Some(long(RIGHT_NAME_BYTES_MAX + 1))),
+            Read,
+            "in a permission can be at most",
+        ),
+        (Kind::Unspecified, Names::ALL, Read, "needs a resource type and an operation"),
+        (Kind::Topic, Names::ALL, Operation::Unspecified, "needs a resource type and an operation"),
         (Kind::Cluster, Names::ALL, Alter, ""),
-        (Kind::Cluster, prefix(b"c"), Alter, "the cluster has no name"),
-        (Kind::Group, Names::one(""), Read, "the name in a right is empty"),
-        (Kind::Keys, range("b", Some("b")), Read, "the range in a right is empty"),
+        (Kind::Cluster, prefix(b"c"), Alter, "cannot have a resource name"),
+        (Kind::Group, Names::one(""), Read, "the resource name in a permission is empty"),
+        (Kind::Keys, range("b", Some("b")), Read, "the key range in a permission is empty"),
         (Kind::Keys, range("b", Some("d")), Write, ""),
         (Kind::Keys, prefix(b"\xff"), Read, ""),
-        (Kind::Keys, Names::ALL, All, "keys have the operations read and write"),
-        (Kind::Topic, range("b", Some("d")), Read, "only keys have ranges"),
-        (Kind::Topic, prefix(b"\xff"), Read, "is no UTF-8"),
+        (Kind::Keys, Names::ALL, All, "keys support only the operations read and write"),
+        (Kind::Topic, range("b", Some("d")), Read, "only permissions on keys can have a range"),
+        (Kind::Topic, prefix(b"\xff"), Read, "is not valid UTF-8"),
     ] {
         let right =
             Right { subject: Subject::AllUsers, permission: Permission { kind, names, operation }, denies: false };
@@ -197,8 +202,8 @@ fn a_change_is_the_same_behind_the_wire_and_says_what_it_does() {
         (AccessChange::Grant(right(Names::one("a\x1b"), false)), r"grant that Role:r may write keys 'a\x1b'"),
         (AccessChange::Revoke(right(range("a", None), false)), "revoke that Role:r may write keys '[a,)'"),
         (AccessChange::Revoke(right(range("a", Some("c")), true)), "revoke that Role:r may not write keys '[a,c)'"),
-        (AccessChange::SwitchKeys(true), "switch rights on keys on"),
-        (AccessChange::SwitchRest(false), "switch rights on topics, groups and the cluster off"),
+        (AccessChange::SwitchKeys(true), "switch permissions on keys on"),
+        (AccessChange::SwitchRest(false), "switch permissions on topics, groups and the cluster off"),
     ] {
         assert_eq!(change.to_string(), text);
         assert_eq!(wire::AccessChange::from(&change).try_into(), Ok(change));

@@ -114,10 +114,12 @@ impl Verifier {
         let (iterations, key_bytes) = (verifier.iterations, mechanism.key_bytes());
         if !ITERATIONS_ALLOWED.contains(&iterations) {
             let (least, most) = ITERATIONS_ALLOWED.into_inner();
-            return Err(format!("a verifier has {iterations} iterations; {least} to {most} are allowed"));
+            return Err(format!("the SCRAM credential has {iterations} iterations; {least} to {most} are allowed"));
         }
         if !(1..=SALT_BYTES_MAX).contains(&salt.len()) || [stored_key.len(), server_key.len()] != [key_bytes; 2] {
-            return Err(format!("a verifier needs a salt of 1 to {SALT_BYTES_MAX} bytes, and keys of {key_bytes}"));
+            return Err(format!(
+                "a SCRAM credential needs a salt of 1 to {SALT_BYTES_MAX} bytes and keys of {key_bytes} bytes"
+            ));
         }
         Ok(Verifier { mechanism, salt, iterations, stored_key, server_key })
     }

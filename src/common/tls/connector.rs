@@ -117,7 +117,7 @@ impl Connector {
 /// A host as certificates name it; IPv6 addresses may stand in brackets.
 fn server_name(host: &str) -> Result<ServerName<'static>, Unfit> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    ServerName::try_from(host.to_owned()).map_err(|_| Unfit(format!("{host:?} is no name that certificates have")))
+    ServerName::try_from(host.to_owned()).map_err(|_| Unfit(format!("{host:?} is not a valid TLS server name")))
 }
 
 /// Judges servers as all of TLS does, with one addition: a certificate that is itself among the trusted ones counts, if

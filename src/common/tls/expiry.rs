@@ -8,7 +8,7 @@ use x509_cert::der::Decode;
 pub(super) type Certificate = CertificateInner<Raw>;
 
 pub(super) fn parsed(certificate: &CertificateDer<'_>) -> Result<Certificate, Unfit> {
-    Certificate::from_der(certificate).map_err(|error| Unfit(format!("a certificate can't be read: {error}")))
+    Certificate::from_der(certificate).map_err(|error| Unfit(format!("cannot parse a certificate: {error}")))
 }
 
 fn not_after(certificate: &Certificate) -> u64 {

@@ -7,8 +7,9 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use std::sync::Arc;
 use x509_cert::der::{Any, Decode, Encode, Tag, TagNumber};
 
-const UNSUPPORTED_KEY: &str = "the key is not supported, or belongs to another certificate; supported are RSA of \
-    2048, 3072 or 4096 bits (not RSA-PSS), ECDSA P-256 or P-384, and Ed25519";
+const UNSUPPORTED_KEY: &str =
+    "the key is not supported, or belongs to another certificate; use RSA of 2048, 3072 or 4096 bits (not RSA-PSS), \
+     ECDSA P-256 or P-384, or Ed25519";
 
 /// A key, its certificate and whatever leads from there to an authority.
 #[derive(Clone, Debug)]
@@ -20,8 +21,8 @@ impl Identity {
     /// # Errors
     /// If one of them can't be read, or they don't belong together.
     pub fn new(certificate: &[u8], key: &[u8]) -> Result<Identity, Unfit> {
-        let chain = certificates(certificate).map_err(|Unfit(why)| Unfit(format!("the certificate's file {why}")))?;
-        let key = private_key(key).map_err(|Unfit(why)| Unfit(format!("the key's file {why}")))?;
+        let chain = certificates(certificate).map_err(|Unfit(why)| Unfit(format!("the certificate file {why}")))?;
+        let key = private_key(key).map_err(|Unfit(why)| Unfit(format!("the key file {why}")))?;
         let load = |key| provider().key_provider.load_private_key(key).ok();
         let completed = || chain.iter().find_map(|certificate| load(with_public_key(&key, certificate)?));
         let key = load(key.clone_key()).or_else(completed).ok_or_else(|| Unfit(UNSUPPORTED_KEY.to_owned()))?;

@@ -68,7 +68,7 @@ fn common_name(authority: &CertificateDer<'_>) -> Option<String> {
 pub fn certificate(authority: (&[u8], &[u8]), holder: &Holder<'_>, span: Span) -> Result<Issued, Unfit> {
     let identity = Identity::new(authority.0, authority.1)?;
     let called = common_name(identity.certificate()).ok_or_else(|| {
-        Unfit("the authority was not made by `balsa certificate`: have its own tools issue certificates".to_owned())
+        Unfit("the CA was not created by `balsa certificate`: issue certificates with that CA's own tools".to_owned())
     })?;
     let span = Span { until: span.until.min(end_of(identity.certificate())?), ..span };
     let issuer_key = KeyPair::try_from(&private_key(authority.1)?).map_err(unfit)?;
@@ -93,7 +93,7 @@ pub fn certificate(authority: (&[u8], &[u8]), holder: &Holder<'_>, span: Span) -
 fn params(name: &str, names: &[String], span: Span) -> Result<CertificateParams, Unfit> {
     let time = |second: u64| {
         let second = i64::try_from(second).unwrap_or(i64::MAX);
-        OffsetDateTime::from_unix_timestamp(second).map_err(|_| Unfit("the time lies beyond all calendars".to_owned()))
+        OffsetDateTime::from_unix_timestamp(second).map_err(|_| Unfit("the date is out of range".to_owned()))
     };
     let mut params = CertificateParams::new(names).map_err(unfit)?;
     (params.not_before, params.not_after) = (time(span.from)?, time(span.until)?);

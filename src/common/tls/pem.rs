@@ -39,12 +39,12 @@ pub fn certificates(file: &[u8]) -> Result<Vec<CertificateDer<'static>>, Unfit> 
             "PKCS7" | "CMS" => "openssl pkcs7 -print_certs -in FILE",
             _ => continue,
         };
-        return Err(Unfit(format!("holds a {} block; write it as plain certificates: {way_out}", section.kind)));
+        return Err(Unfit(format!("contains a {} block; convert it to plain certificates: {way_out}", section.kind)));
     }
     let is_certificate = |section: &Section| ["CERTIFICATE", "X509 CERTIFICATE"].contains(&section.kind.as_str());
     let found: Vec<_> = sections.iter().filter(|section| is_certificate(section)).collect();
     if found.is_empty() {
-        return Err(Unfit(format!("holds no certificate, only {}", named(&sections))));
+        return Err(Unfit(format!("contains no certificate, only {}", named(&sections))));
     }
     Ok(found.into_iter().map(|section| CertificateDer::from(section.der.clone())).collect())
 }
@@ -63,14 +63,16 @@ pub fn private_key(file: &[u8]) -> Result<PrivateKeyDer<'static>, Unfit> {
     });
     match (keys.next(), keys.next()) {
         (Some(key), None) => Ok(key),
-        (Some(_), Some(_)) => Err(Unfit("holds several private keys: keep the one of the certificate".to_owned())),
+        (Some(_), Some(_)) => {
+            Err(Unfit("contains several private keys: keep only the one that matches the certificate".to_owned()))
+        }
         (None, _) if sections.iter().any(|section| section.kind == "ENCRYPTED PRIVATE KEY") => Err(has_password()),
-        (None, _) => Err(Unfit(format!("holds no private key, only {}", named(&sections)))),
+        (None, _) => Err(Unfit(format!("contains no private key, only {}", named(&sections)))),
     }
 }
 
 fn has_password() -> Unfit {
-    Unfit("holds a key with a password; a node takes one without: openssl pkey -in FILE -out NEW".to_owned())
+    Unfit("contains a password-protected key; remove the password with: openssl pkey -in FILE -out NEW".to_owned())
 }
 
 fn named(sections: &[Section]) -> String {
@@ -88,10 +90,10 @@ fn sections(file: &[u8]) -> Result<Vec<Section>, Unfit> {
     for (number, line) in lines {
         let mark = |word| line.strip_prefix("-----")?.strip_prefix(word)?.strip_suffix("-----").map(str::trim);
         match (&mut open, mark("BEGIN "), mark("END ")) {
-            (Some((begun, kind, _)), Some(_), _) => return Err(broken(*begun, kind, "has no end")),
+            (Some((begun, kind, _)), Some(_), _) => return Err(broken(*begun, kind, "has no END line")),
             (None, _, Some(kind)) => {
                 return Err(Unfit(format!(
-                    "the {} that ends in line {} has no beginning",
+                    "the {} that ends in line {} has no BEGIN line",
                     kind.to_lowercase(),
                     number + 1
                 )));
@@ -99,7 +101,7 @@ fn sections(file: &[u8]) -> Result<Vec<Section>, Unfit> {
             (None, Some(kind), _) => open = Some((number + 1, kind.to_owned(), String::new())),
             (Some(_), _, Some(_)) => {
                 let (begun, kind, body) = open.take().expect("it is open");
-                let der = BASE64.decode(body).map_err(|_| broken(begun, &kind, "can't be decoded"))?;
+                let der = BASE64.decode(body).map_err(|_| broken(begun, &kind, "cannot be decoded"))?;
                 sections.push(Section { kind, der });
             }
             // What openssl wrote before keys had a form for it.
@@ -109,9 +111,9 @@ fn sections(file: &[u8]) -> Result<Vec<Section>, Unfit> {
         }
     }
     match open {
-        Some((begun, kind, _)) => Err(broken(begun, &kind, "has no end: the file was cut off")),
+        Some((begun, kind, _)) => Err(broken(begun, &kind, "has no END line: the file is truncated")),
         None if sections.is_empty() => {
-            Err(Unfit("holds no PEM: nothing in it begins with -----BEGIN CERTIFICATE----- or the like".to_owned()))
+            Err(Unfit("contains no PEM data: found no line such as -----BEGIN CERTIFICATE-----".to_owned()))
         }
         None => Ok(sections),
     }
@@ -130,7 +132,7 @@ fn text_of(file: &[u8]) -> Result<String, Unfit> {
         [] => Err(Unfit("is empty".to_owned())),
         _ if is_der(file) || has_der_appended => {
             let way_out = "openssl x509 -inform der -in FILE -out NEW, or openssl pkcs12 -nodes for a .p12 or .pfx";
-            Err(Unfit(format!("is in binary form; write it as PEM: {way_out}")))
+            Err(Unfit(format!("is in binary form; convert it to PEM: {way_out}")))
         }
         _ => Ok(file.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect()),
     }
@@ -194,14 +196,14 @@ mod tests {
         let old = KEY.replace("BQY=", "Proc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\nBQY=");
         for (file, told) in [
             ("", "is empty"),
-            ("hello", "holds no PEM"),
-            (KEY, "holds no certificate, only private key"),
-            (&CERTIFICATE[..40], "begins in line 1 has no end"),
-            (&format!("{}\n{CERTIFICATE}", &CERTIFICATE[..32]), "begins in line 1 has no end"),
-            (&format!("{CERTIFICATE}x{CERTIFICATE}"), "ends in line 8 has no beginning"),
+            ("hello", "contains no PEM"),
+            (KEY, "contains no certificate, only private key"),
+            (&CERTIFICATE[..40], "begins in line 1 has no END line"),
+            (&format!("{}\n{CERTIFICATE}", &CERTIFICATE[..32]), "begins in line 1 has no END line"),
+            (&format!("{CERTIFICATE}x{CERTIFICATE}"), "ends in line 8 has no BEGIN line"),
             (&(written("TRUSTED CERTIFICATE", &[1]) + CERTIFICATE), "openssl x509"),
             (&(written("PKCS7", &[1]) + CERTIFICATE), "openssl pkcs7"),
-            (&CERTIFICATE.replace("AQID", "AQ*D"), "begins in line 1 can't be decoded"),
+            (&CERTIFICATE.replace("AQID", "AQ*D"), "begins in line 1 cannot be decoded"),
         ] {
             let refused = certificates(file.as_bytes()).unwrap_err().to_string();
             assert!(refused.contains(told), "{file:?}: {refused}");
@@ -211,8 +213,8 @@ mod tests {
             assert!(certificates(&file).unwrap_err().0.contains("binary form"));
         }
         for (file, told) in [
-            (&*encrypted, "with a password"),
-            (&old, "with a password"),
+            (&*encrypted, "password-protected"),
+            (&old, "password-protected"),
             (CERTIFICATE, "no private key, only certificate"),
             (&format!("{KEY}{KEY}"), "several private keys"),
         ] {
@@ -232,13 +234,16 @@ mod tests {
         assert_eq!(ders(file.as_bytes()), [&[9; 49][..], &[1, 2, 3, 4]]);
         assert_eq!(Vec::from_iter(file.lines().skip(1).take(2).map(str::len)), [64, 4]);
         let refused = certificates(format!("{CERTIFICATE}{}", &CERTIFICATE[..40]).as_bytes()).unwrap_err();
-        assert_eq!(refused.0, "the certificate that begins in line 5 has no end: the file was cut off");
+        assert_eq!(refused.0, "the certificate that begins in line 5 has no END line: the file is truncated");
     }
 
     #[test]
     fn only_the_header_of_encryption_says_that_a_key_has_a_password() {
         let with = |line: &str| private_key(KEY.replace("BQY=", line).as_bytes()).map(drop).map_err(|unfit| unfit.0);
         assert_eq!(with("ENCRYPTEDAAA"), Ok(()));
-        assert_eq!(with("Proc-Type: 4,MIC-ONLY"), Err("the private key that begins in line 1 can't be decoded".into()));
+        assert_eq!(
+            with("Proc-Type: 4,MIC-ONLY"),
+            Err("the private key that begins in line 1 cannot be decoded".into())
+        );
     }
 }

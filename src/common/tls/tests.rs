@@ -66,11 +66,16 @@ fn a_server_is_taken_by_its_authority_its_names_its_time_and_its_purpose() {
         (&good, HOST, valid.until, ""),
         (&good, "[::1]", now, ""),
         (&good, "db2", now, "its certificate is for db1, 127.0.0.1, "),
-        (&good, "db1", valid.from - 1, "its certificate counts from"),
-        (&good, "db1", valid.until + 1, "its certificate ended on"),
-        (&of("another"), "db1", now, "no authority that is trusted here"),
-        (&of("ours"), "db1", now, "its certificate names an authority that is trusted here, which did not sign it"),
-        (&issue(&ours, &Holder::Client("db1"), valid), "db1", now, "its certificate is not made for server"),
+        (&good, "db1", valid.from - 1, "its certificate is not valid before"),
+        (&good, "db1", valid.until + 1, "its certificate expired on"),
+        (&of("another"), "db1", now, "not issued by a trusted CA"),
+        (&of("ours"), "db1", now, "its certificate names a trusted CA, but the signature does not match"),
+        (
+            &issue(&ours, &Holder::Client("db1"), valid),
+            "db1",
+            now,
+            "its certificate's extended key usage does not allow server",
+        ),
     ] {
         let found = refusal(&connector, server, host, second);
         assert!(found.starts_with(expected) && found.is_empty() == expected.is_empty(), "{expected:?}: {found:?}");
@@ -84,7 +89,7 @@ fn a_certificate_that_is_its_own_authority_counts_only_if_that_very_one_is_trust
     assert_eq!(refusal(&connector, &ours, HOST, now), "");
     assert_ne!(refusal(&connector, &alike, HOST, now), "");
     assert!(refusal(&connector, &ours, "db2", now).ends_with("not for db2"));
-    assert_eq!(refusal(&connector, &ours, HOST, 20_000_000_000), "its certificate ended on 2400-01-01 00:00 UTC");
+    assert_eq!(refusal(&connector, &ours, HOST, 20_000_000_000), "its certificate expired on 2400-01-01 00:00 UTC");
 }
 
 #[test]
@@ -111,7 +116,7 @@ fn only_a_nodes_certificate_says_that_it_is_one_and_none_outlives_its_authority(
 
     let foreign = self_signed(&[(DnType::CommonName, "theirs"), (DnType::OrganizationName, "them")]);
     let refused = certificate((foreign.certificate.as_bytes(), foreign.key.as_bytes()), &Holder::Client("c"), short);
-    assert!(refused.err().unwrap().0.contains("was not made by `balsa certificate`"));
+    assert!(refused.err().unwrap().0.contains("was not created by `balsa certificate`"));
 }
 
 #[test]
@@ -238,25 +243,25 @@ fn only_nonsense_or_a_closed_connection_says_that_a_server_speaks_no_tls() {
     let said = |error: Error| io::Error::new(ErrorKind::InvalidData, error);
     let alert = |alert| said(Error::AlertReceived(alert));
     for (error, speaks_none, words) in [
-        (said(InvalidMessage::InvalidContentType.into()), true, "it speaks no TLS"),
-        (ErrorKind::UnexpectedEof.into(), true, "it closed the connection instead"),
+        (said(InvalidMessage::InvalidContentType.into()), true, "it does not use TLS"),
+        (ErrorKind::UnexpectedEof.into(), true, "it closed the connection during the TLS handshake"),
         (ErrorKind::ConnectionReset.into(), true, "connection reset"),
         (ErrorKind::TimedOut.into(), false, "timed out"),
-        (said(Error::NoCertificatesPresented), false, "it brought no certificate"),
-        (said(Error::NoApplicationProtocol), false, "another protocol than HTTP/2"),
-        (said(rustls::PeerIncompatible::Tls12NotOffered.into()), false, "no version or cipher"),
-        (said(rustls::CertificateError::BadEncoding.into()), false, "its certificate can't be read"),
+        (said(Error::NoCertificatesPresented), false, "it presented no certificate"),
+        (said(Error::NoApplicationProtocol), false, "a protocol other than HTTP/2"),
+        (said(rustls::PeerIncompatible::Tls12NotOffered.into()), false, "no supported TLS version or cipher"),
+        (said(rustls::CertificateError::BadEncoding.into()), false, "its certificate cannot be parsed"),
         (said(rustls::CertificateError::ApplicationVerificationFailure.into()), false, "lacks OU=balsa-node"),
-        (alert(Alert::UnknownCA), false, "does not trust the authority"),
-        (alert(Alert::CertificateRequired), false, "only clients with a certificate"),
+        (alert(Alert::UnknownCA), false, "does not trust the CA"),
+        (alert(Alert::CertificateRequired), false, "requires a client certificate"),
         (alert(Alert::CertificateExpired), false, "has expired"),
-        (alert(Alert::BadCertificate), false, "refuses the certificate"),
-        (alert(Alert::AccessDenied), false, "refuses the certificate"),
-        (alert(Alert::DecryptError), false, "refuses the certificate"),
-        (alert(Alert::CertificateUnknown), false, "refuses the certificate"),
-        (alert(Alert::UnsupportedCertificate), false, "refuses the certificate"),
-        (alert(Alert::ProtocolVersion), false, "knows no version of TLS"),
-        (alert(Alert::InternalError), false, "it ended the connection: InternalError"),
+        (alert(Alert::BadCertificate), false, "rejected our certificate"),
+        (alert(Alert::AccessDenied), false, "rejected our certificate"),
+        (alert(Alert::DecryptError), false, "rejected our certificate"),
+        (alert(Alert::CertificateUnknown), false, "rejected our certificate"),
+        (alert(Alert::UnsupportedCertificate), false, "rejected our certificate"),
+        (alert(Alert::ProtocolVersion), false, "offers no supported TLS version"),
+        (alert(Alert::InternalError), false, "it closed the connection: InternalError"),
     ] {
         assert_eq!(words::speaks_none(&error), speaks_none, "{error}");
         assert!(why_broken(&error).contains(words), "{}", why_broken(&error));
@@ -300,10 +305,10 @@ fn an_identity_says_which_of_its_files_is_wrong() {
     let Issued { certificate, key } = authority("ours", span(1, 1)).unwrap();
     let [no_certificate, no_key] = ["CERTIFICATE", "PRIVATE KEY"].map(|kind| written(kind, b"nonsense"));
     for (certificate, key, why) in [
-        (&key, &key, "the certificate's file holds no certificate"),
-        (&certificate, &certificate, "the key's file holds no private key"),
+        (&key, &key, "the certificate file contains no certificate"),
+        (&certificate, &certificate, "the key file contains no private key"),
         (&certificate, &no_key, "the key is not supported"),
-        (&no_certificate, &key, "its certificate can't be read"),
+        (&no_certificate, &key, "its certificate cannot be parsed"),
     ] {
         let refused = Identity::new(certificate.as_bytes(), key.as_bytes()).unwrap_err();
         assert!(refused.0.starts_with(why), "{refused}");

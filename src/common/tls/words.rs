@@ -6,23 +6,23 @@ use rustls::{AlertDescription, CertificateError, Error};
 use std::io;
 
 /// Why a certificate of the right authority does not open the nodes' port.
-pub const NO_NODE: &str = "its certificate is not a node's: the subject lacks OU=balsa-node";
+pub const NO_NODE: &str = "its certificate is not a node certificate: the subject lacks OU=balsa-node";
 
 const AS_END_ENTITY: &str = "issue it with the extension basicConstraints=CA:FALSE";
 const UNSUPPORTED_SIGNATURE: &str =
-    "its certificate is signed with an unsupported algorithm; supported are RSA of 2048 to 8192 \
-    bits (with PSS: a salt as long as the hash), ECDSA P-256 or P-384 with SHA-256 or SHA-384, and Ed25519";
+    "its certificate is signed with an unsupported algorithm; use RSA of 2048 to 8192 bits (with PSS: a salt as long \
+     as the hash), ECDSA P-256 or P-384 with SHA-256 or SHA-384, or Ed25519";
 
 /// Why a handshake, or a connection, came to nothing.
 #[must_use]
 pub fn why(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => of_certificate(error),
-        Error::NoCertificatesPresented => "it brought no certificate".to_owned(),
+        Error::NoCertificatesPresented => "it presented no certificate".to_owned(),
         Error::AlertReceived(alert) => of_alert(*alert),
-        Error::PeerIncompatible(_) => "it knows no version or cipher of TLS that is taken here".to_owned(),
-        Error::InvalidMessage(_) => "it speaks no TLS, or another program answers there".to_owned(),
-        Error::NoApplicationProtocol => "it wants another protocol than HTTP/2 or HTTP/1.1".to_owned(),
+        Error::PeerIncompatible(_) => "it offers no supported TLS version or cipher suite".to_owned(),
+        Error::InvalidMessage(_) => "it does not use TLS, or another program is listening there".to_owned(),
+        Error::NoApplicationProtocol => "it requested a protocol other than HTTP/2 or HTTP/1.1".to_owned(),
         error => error.to_string(),
     }
 }
@@ -33,7 +33,7 @@ pub fn of_stream(error: &io::Error) -> String {
     let inner = error.get_ref().and_then(|error| error.downcast_ref::<Error>());
     match (inner, error.kind()) {
         (Some(error), _) => why(error),
-        (None, io::ErrorKind::UnexpectedEof) => "it closed the connection instead of speaking TLS".to_owned(),
+        (None, io::ErrorKind::UnexpectedEof) => "it closed the connection during the TLS handshake".to_owned(),
         (None, _) => error.to_string(),
     }
 }
@@ -49,13 +49,15 @@ pub fn speaks_none(error: &io::Error) -> bool {
 
 fn of_certificate(error: &CertificateError) -> String {
     match error {
-        CertificateError::ExpiredContext { not_after, .. } => format!("its certificate ended on {}", date(*not_after)),
-        CertificateError::NotValidYetContext { not_before, .. } => {
-            format!("its certificate counts from {} on; is a clock wrong?", date(*not_before))
+        CertificateError::ExpiredContext { not_after, .. } => {
+            format!("its certificate expired on {}", date(*not_after))
         }
-        CertificateError::UnknownIssuer => "no authority that is trusted here issued its certificate".to_owned(),
+        CertificateError::NotValidYetContext { not_before, .. } => {
+            format!("its certificate is not valid before {}; check the clocks", date(*not_before))
+        }
+        CertificateError::UnknownIssuer => "its certificate was not issued by a trusted CA".to_owned(),
         CertificateError::BadSignature => {
-            "its certificate names an authority that is trusted here, which did not sign it: the authority was made anew"
+            "its certificate names a trusted CA, but the signature does not match: the CA was probably recreated"
                 .to_owned()
         }
         CertificateError::NotValidForNameContext { expected: expected @ ServerName::IpAddress(_), presented }
@@ -66,9 +68,13 @@ fn of_certificate(error: &CertificateError) -> String {
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => UNSUPPORTED_SIGNATURE.to_owned(),
         CertificateError::Other(other) => match other.0.downcast_ref() {
-            Some(webpki::Error::UnsupportedCertVersion) => format!("its certificate is not of X.509 version 3; {AS_END_ENTITY}"),
-            Some(webpki::Error::CaUsedAsEndEntity) => format!("its certificate is that of a CA; {AS_END_ENTITY}"),
-            Some(webpki::Error::EndEntityUsedAsCa) => "an issuer of its certificate lacks basicConstraints=CA:TRUE".to_owned(),
+            Some(webpki::Error::UnsupportedCertVersion) => {
+                format!("its certificate is not X.509 version 3; {AS_END_ENTITY}")
+            }
+            Some(webpki::Error::CaUsedAsEndEntity) => format!("its certificate is a CA certificate; {AS_END_ENTITY}"),
+            Some(webpki::Error::EndEntityUsedAsCa) => {
+                "an issuer of its certificate lacks basicConstraints=CA:TRUE".to_owned()
+            }
             _ => format!("its certificate is refused: {other}"),
         },
         CertificateError::NotValidForNameContext { expected, presented } => {
@@ -77,10 +83,10 @@ fn of_certificate(error: &CertificateError) -> String {
             format!("its certificate is for {names}, not for {}", expected.to_str())
         }
         CertificateError::InvalidPurposeContext { required, .. } => {
-            format!("its certificate is not made for {required}; the extended key usage says so")
+            format!("its certificate's extended key usage does not allow {required}")
         }
         CertificateError::ApplicationVerificationFailure => NO_NODE.to_owned(),
-        CertificateError::BadEncoding => "its certificate can't be read".to_owned(),
+        CertificateError::BadEncoding => "its certificate cannot be parsed".to_owned(),
         error => format!("its certificate is refused: {error}"),
     }
 }
@@ -93,16 +99,16 @@ fn bare(name: &str) -> &str {
 
 fn of_alert(alert: AlertDescription) -> String {
     match alert {
-        AlertDescription::UnknownCA => "it does not trust the authority of the certificate that it was shown",
-        AlertDescription::CertificateRequired => "it takes only clients with a certificate",
-        AlertDescription::CertificateExpired => "the certificate that it was shown has expired",
+        AlertDescription::UnknownCA => "it does not trust the CA that issued our certificate",
+        AlertDescription::CertificateRequired => "it requires a client certificate",
+        AlertDescription::CertificateExpired => "it reports that our certificate has expired",
         AlertDescription::BadCertificate
         | AlertDescription::AccessDenied
         | AlertDescription::DecryptError
         | AlertDescription::CertificateUnknown
-        | AlertDescription::UnsupportedCertificate => "it refuses the certificate that it was shown",
-        AlertDescription::ProtocolVersion => "it knows no version of TLS that is taken here",
-        alert => return format!("it ended the connection: {alert:?}"),
+        | AlertDescription::UnsupportedCertificate => "it rejected our certificate",
+        AlertDescription::ProtocolVersion => "it offers no supported TLS version",
+        alert => return format!("it closed the connection: {alert:?}"),
     }
     .to_owned()
 }
@@ -112,5 +118,5 @@ fn of_alert(alert: AlertDescription) -> String {
 pub fn date(time: UnixTime) -> String {
     let second = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
     Timestamp::from_second(second)
-        .map_or_else(|_| "a day beyond all calendars".to_owned(), |time| time.strftime("%F %H:%M UTC").to_string())
+        .map_or_else(|_| "an out-of-range date".to_owned(), |time| time.strftime("%F %H:%M UTC").to_string())
 }

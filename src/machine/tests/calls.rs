@@ -207,7 +207,7 @@ async fn an_upgrade_is_written_once_and_stops_the_copies_that_do_not_know_it() {
         assert_eq!((status.version, status.offset, status.oldest_version_needed), (2, tail + 1, Some(1)));
     }
     let stopped = stage.at_once(old.stopped()).await;
-    assert!(stopped.kind() == ErrorKind::Version && stopped.to_string().ends_with("run a newer one"), "{stopped}");
+    assert!(stopped.kind() == ErrorKind::Version && stopped.to_string().ends_with("upgrade the program"), "{stopped}");
     assert_eq!(stage.at_once(new.call(500)).await.unwrap(), 506);
 
     let old_file = stage.world().files.clone();
@@ -255,7 +255,7 @@ async fn a_refused_call_says_why() {
     let copy = stage.copy::<Sum<1, 1>>("a", MachineOptions::default());
     for (command, why) in [
         (1_000_000, "the command is 7 bytes of JSON; its topic allows 6"),
-        (500, "the machine does not know this command in version 1, which holds now"),
+        (500, "the state machine does not support this command in the active version 1"),
     ] {
         assert_eq!(stage.at_once(copy.call(command)).await.unwrap_err().to_string(), why);
     }

@@ -67,8 +67,13 @@ async fn a_creation_that_stays_in_doubt_ends_with_the_timeout() {
 
 #[tokio::test]
 async fn a_topic_with_several_partitions_or_a_retention_is_unfit() {
-    let several = "topic m has 2 partitions; a machine needs one order";
-    let kept = |name| format!("topic {name} has a retention, which would drop what no snapshot holds; take it off");
+    let several = "topic m has 2 partitions; a state machine needs exactly one";
+    let kept = |name| {
+        format!(
+            "topic {name} has a retention limit, which could delete commands that are in invalid snapshot yet; \
+             remove the limit"
+        )
+    };
     for (rules, why) in [
         ("ListTopics: topics=[{name=m partitions=[{} {}]}]", several.into()),
         ("ListTopics: -\nCreateTopic: refuse TOPIC_EXISTS\nDescribeTopic: partitions=[{} {}]", several.into()),
@@ -158,5 +163,5 @@ async fn a_copy_whose_task_is_dropped_has_stopped() {
     let (copy, life) = Machine::<Plain>::start(Box::new(cluster), MachineOptions::default());
     drop(life);
     let cause = futures::FutureExt::now_or_never(copy.stopped()).expect("it is known at once");
-    assert_eq!((cause.kind(), &*cause.to_string()), (ErrorKind::Closed, "the copy has ended"));
+    assert_eq!((cause.kind(), &*cause.to_string()), (ErrorKind::Closed, "this copy of the state machine has stopped"));
 }

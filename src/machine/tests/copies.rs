@@ -123,7 +123,7 @@ async fn a_copy_whose_disk_is_full_is_compared_all_the_same_says_so_and_tries_ag
     stage.change(|world| world.full.insert("b".into()));
     stage.pass(75).await;
     let status = b.status().await;
-    assert_eq!(status.trouble.as_deref(), Some("the snapshot can't be kept: the disk is full"));
+    assert_eq!(status.trouble.as_deref(), Some("cannot save the snapshot: the disk is full"));
     assert_eq!((status.agreed_at, stage.span(Topic::Log).start), (Some(FIRST), 0));
     let span = stage.span(Topic::Log);
     stage.pass(2).await;
@@ -163,7 +163,7 @@ async fn a_dispute_stops_the_machine_until_a_copy_with_a_folder_settles_it() {
     assert_eq!(called.unwrap(), 2, "a call waits for that");
     let verdict = stage.at_once(b.stopped()).await;
     assert_eq!(verdict.kind(), ErrorKind::Differs);
-    assert!(verdict.to_string().starts_with("copy b differs at offset 2 from a and c, which agree"), "{verdict}");
+    assert!(verdict.to_string().starts_with("copy b diverged at offset 2 from a and c, which agree"), "{verdict}");
     assert_eq!((file_in(&stage, "b"), stage.world().evidence.get(&FIRST)), (None, Some(&wrong)));
     stage.pass(1).await;
     let again = stage.copy::<Biased<1>>("b", in_folder("b"));

@@ -68,11 +68,11 @@ fn failures_of_the_users_code_are_told_with_their_kind_their_offset_and_their_wo
         (
             "unwritable reply",
             Snapshot,
-            "the reply to the command at offset 4 can't be written as JSON: key must be a string",
+            "the reply to the command at offset 4 cannot be written as JSON: key must be a string",
         ),
-        ("snapshot fails", Snapshot, "the state at offset 4 can't be written: no room"),
+        ("snapshot fails", Snapshot, "cannot serialize the state at offset 4: no room"),
         ("snapshot panics", Panicked, "the machine panicked at offset 4: no snapshot"),
-        ("restore fails", Snapshot, "the snapshot at offset 4 can't be read: not from version 1"),
+        ("restore fails", Snapshot, "the snapshot at offset 4 cannot be read: not from version 1"),
         ("restore panics", Panicked, "the machine panicked at offset 4: no restore"),
     ] {
         let (mut applier, json) = (Applier::<Moody>::default(), serde_json::to_vec(&mood(text)).unwrap().into());
@@ -110,7 +110,7 @@ async fn a_snapshot_that_can_not_be_read_back_is_not_shared_and_one_that_can_not
     let (a_status, b_status) = (a.status().await, b.status().await);
     assert_eq!((a_status.agreed_at, stage.span(Topic::Snapshots)), (Some(2), 0..0));
     let trouble = a_status.trouble.or(b_status.trouble).unwrap();
-    assert_eq!(trouble, "the snapshot at offset 2 can't be read: not from version 2");
+    assert_eq!(trouble, "the snapshot at offset 2 cannot be read: not from version 2");
 
     stage.at_once(a.call(mood("snapshot fails"))).await.unwrap();
     assert_eq!(stage.timed(b.stopped()).await.0.kind(), ErrorKind::Snapshot);
@@ -126,7 +126,7 @@ async fn a_copy_that_can_not_read_its_folder_stops_and_one_that_can_not_empty_it
     stage.change(|world| world.locked_out.insert("c".into()));
     let verdict = stage.timed(wrong.stopped()).await.0;
     assert_eq!(verdict.kind(), ErrorKind::Differs);
-    assert!(verdict.to_string().ends_with("their state, once its folder is empty (no permission)"), "{verdict}");
+    assert!(verdict.to_string().ends_with("their state, once its directory is empty (no permission)"), "{verdict}");
     let stopped = stage.at_once(stage.copy::<Plain>("c", in_folder("c")).stopped()).await;
     assert_eq!((stopped.kind(), &*stopped.to_string()), (ErrorKind::Snapshot, "no permission"));
 }

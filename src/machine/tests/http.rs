@@ -72,9 +72,10 @@ async fn a_numbered_call_is_applied_once_and_words_that_make_no_sense_are_refuse
     let reply = |offset: u64, reply: u64| (200, json!({"offset": offset, "reply": reply}));
     let sum = || (200, json!({"answer": 11, "age_ms": 0}));
     let unclear = |error| refusal(400, "not-understood", error);
-    let both = "a call takes both of ?session=N&number=N, or neither";
+    let both = "a call needs both parameters of ?session=N&number=N, or neither";
     let forgotten =
-        "the machine does not know session 4, or has forgotten this call of it; the command may have happened";
+        "the state machine does not know session 4, or no longer has the result of this call; the command may have \
+         happened";
     for (request, body, expected) in [
         ("POST /sessions", "", (200, json!({"session": 3}))),
         ("POST /call?session=3&number=1", "5", reply(1, 5)),
@@ -86,7 +87,9 @@ async fn a_numbered_call_is_applied_once_and_words_that_make_no_sense_are_refuse
         (
             "POST /call",
             "",
-            unclear("the body is no command of this machine: EOF while parsing a value at line 1 column 0"),
+            unclear(
+                "the body is not a valid command for this state machine: EOF while parsing a value at line 1 column 0",
+            ),
         ),
         (
             "POST /call?session=4&number=1",
@@ -95,7 +98,7 @@ async fn a_numbered_call_is_applied_once_and_words_that_make_no_sense_are_refuse
         ),
         ("GET /query/sum", "", sum()),
         ("GET /query/sum?stale=true", "", sum()),
-        ("GET /query/sum?stale=false", "", unclear("a query takes ?stale, or nothing")),
+        ("GET /query/sum?stale=false", "", unclear("the only parameter of a query is ?stale")),
         ("GET /query/sum/part", "", refusal(404, "not-understood", "no \"sum/part\"")),
     ] {
         assert_eq!(ask(&address, request, body).await, expected, "{request}");
@@ -106,7 +109,7 @@ async fn a_numbered_call_is_applied_once_and_words_that_make_no_sense_are_refuse
 async fn no_web_page_is_answered_and_on_loopback_no_foreign_name() {
     let (_stage, local, _serving) = serving(Ipv4Addr::LOCALHOST).await;
     let (_stage, open, _serving) = serving(Ipv4Addr::UNSPECIFIED).await;
-    let refused = refusal(403, "unfit", "requests of web pages are refused, as are foreign host names");
+    let refused = refusal(403, "unfit", "requests from web pages and requests for unknown host names are refused");
     for (headers, is_answered) in [
         ("host: LocalHost:80", [true, true]),
         ("host: [::1]:80", [true, true]),

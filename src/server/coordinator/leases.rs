@@ -45,7 +45,7 @@ pub async fn run(router: Router, log: Logger) {
     let tick = |Loaded::<Leases> { leadership, state }| async move {
         for command in coordinator.with(leadership, |leases| leases.due(&state)).unwrap_or_default() {
             if let Err(error) = router.propose_as(leadership, command.encode()).await {
-                debug!(log, "leases can't be ended now"; "reason" => %error);
+                debug!(log, "cannot expire leases at the moment"; "reason" => %error);
             }
         }
     };

@@ -29,22 +29,22 @@ impl Cluster for EtcdService {
     }
 
     async fn member_add(&self, _: Request<MemberAddRequest>) -> Reply<MemberAddResponse> {
-        Err(by_hand("`balsa start --join`"))
+        Err(by_hand("use `balsa start --join`"))
     }
 
     async fn member_remove(&self, _: Request<MemberRemoveRequest>) -> Reply<MemberRemoveResponse> {
-        Err(by_hand("`balsa node remove`"))
+        Err(by_hand("use `balsa node remove`"))
     }
 
     async fn member_update(&self, _: Request<MemberUpdateRequest>) -> Reply<MemberUpdateResponse> {
-        Err(by_hand("its configuration"))
+        Err(by_hand("edit the node's configuration"))
     }
 
     async fn member_promote(&self, _: Request<MemberPromoteRequest>) -> Reply<MemberPromoteResponse> {
-        Err(by_hand("nothing: nodes vote by themselves"))
+        Err(by_hand("learners are promoted automatically"))
     }
 }
 
 fn by_hand(with: &str) -> Status {
-    Status::unimplemented(format!("a node of Balsa is not changed through etcd's API, but with {with}"))
+    Status::unimplemented(format!("Balsa does not support membership changes through the etcd API; {with}"))
 }

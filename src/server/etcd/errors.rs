@@ -57,7 +57,7 @@ impl From<Unproven> for EtcdError {
             Unproven::WrongPassword => {
                 EtcdError(Code::InvalidArgument, "authentication failed, invalid user ID or password")
             }
-            Unproven::WithoutTls => EtcdError(Code::InvalidArgument, "passwords and tokens are taken within TLS alone"),
+            Unproven::WithoutTls => EtcdError(Code::InvalidArgument, "passwords and tokens are accepted only over TLS"),
         }
     }
 }

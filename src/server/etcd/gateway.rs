@@ -211,7 +211,7 @@ async fn call(mut services: Routes, method: &MethodDescriptor, request: Request)
     }
     let mut answers = Answers { body: answer.into_body(), received: BytesMut::new(), kind: method.output() };
     if !method.is_server_streaming() {
-        let object = answers.next().await?.ok_or_else(|| Status::internal("there is no answer"))?;
+        let object = answers.next().await?.ok_or_else(|| Status::internal("the call returned no response"))?;
         return Ok(([(CONTENT_TYPE, "application/json")], object).into_response());
     }
     let lines = stream::unfold(Some(answers), |answers| async move {

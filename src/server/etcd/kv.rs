@@ -48,7 +48,7 @@ impl Kv for EtcdService {
             Some(Done::ResponsePut(answer)) => {
                 Ok(Response::new(PutResponse { header: header(&keys, answer.header, 0), ..answer }))
             }
-            _ => Err(Status::internal("a put was answered with something else")),
+            _ => Err(Status::internal("unexpected response type for a put")),
         }
     }
 
@@ -60,7 +60,7 @@ impl Kv for EtcdService {
             Some(Done::ResponseDeleteRange(answer)) => {
                 Ok(Response::new(DeleteRangeResponse { header: header(&keys, answer.header, 0), ..answer }))
             }
-            _ => Err(Status::internal("a deletion was answered with something else")),
+            _ => Err(Status::internal("unexpected response type for a delete")),
         }
     }
 

@@ -93,7 +93,10 @@ impl Maintenance for EtcdService {
     }
 
     async fn downgrade(&self, _: Request<DowngradeRequest>) -> Reply<DowngradeResponse> {
-        Err(Status::unimplemented("a node of Balsa is taken back by starting the earlier version, see docs/running.md"))
+        Err(Status::unimplemented(
+            "Balsa does not support downgrades through the etcd API; restart the node with the earlier version, see \
+             docs/running.md",
+        ))
     }
 }
 

@@ -24,7 +24,8 @@ use tonic::{Code, Status};
 
 /// The lease of somebody who brings none.
 const SECONDS: i64 = 60;
-const LOST: EtcdError = EtcdError(Code::Aborted, "the lease has ended, and with it the place in the queue");
+const LOST: EtcdError =
+    EtcdError(Code::Aborted, "the lease expired or was revoked while waiting for the lock or election");
 
 pub(super) struct Queue {
     prefix: Bytes,

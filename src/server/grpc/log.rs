@@ -72,7 +72,7 @@ impl wire::log_server::Log for GrpcService {
             Some(WireFrom::Latest(_)) => ReadFrom::Latest,
             Some(WireFrom::TimeMs(time)) => ReadFrom::Time(TimestampMs(time)),
             None => {
-                let what = "where to read from is missing: an offset, earliest, latest or a time";
+                let what = "the start position is missing: specify an offset, earliest, latest or a time";
                 return Err(self.service.error_at(&target, Cause::Invalid(what.into())).into());
             }
         };

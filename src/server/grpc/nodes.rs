@@ -15,7 +15,8 @@ impl wire::nodes_server::Nodes for GrpcService {
     async fn join(&self, request: Request<wire::JoinRequest>) -> Reply<wire::JoinResponse> {
         let wire::JoinRequest { node, incarnation, former, client_address, peer_address, version, tls_nodes } =
             request.into_inner();
-        let invalid = || ServiceError::from(Cause::Invalid("an incarnation has 16 bytes".to_owned()));
+        let invalid =
+            || ServiceError::from(Cause::Invalid("the incarnation (data directory id) must be 16 bytes".to_owned()));
         let incarnation = Incarnation::from_slice(&incarnation).ok_or_else(invalid)?;
         let former = match former.len() {
             0 => None,

@@ -111,7 +111,7 @@ pub(super) fn check_encoded(mut request: &[u8]) -> Result<(), ServiceError> {
     /// Of `records` in the request, and of `headers` in a record.
     const PARTS: usize = 3;
     let mut parts = 0;
-    let malformed = || ServiceError::from(Cause::Invalid("the request is no AppendRecordsRequest".into()));
+    let malformed = || ServiceError::from(Cause::Invalid("the request is not a valid AppendRecordsRequest".into()));
     while !request.is_empty() {
         let (number, mut record) = next_field(&mut request).ok_or_else(malformed)?;
         parts += u64::from(number == PARTS);

@@ -123,15 +123,17 @@ fn to_acl(Right { subject, permission, denies }: &Right) -> MatchingAcl {
 
 fn to_right(acl: AclCreation) -> Result<Right, String> {
     let kind = [Kind::Topic, Kind::Group, Kind::Cluster].into_iter().find(|kind| *kind as i8 == acl.resource_type);
-    let kind = kind.ok_or("Balsa has ACLs for topics, groups and the cluster")?;
+    let kind = kind.ok_or("Balsa supports ACLs only for topics, groups and the cluster")?;
     let names = match (acl.resource_pattern_type, acl.resource_name.as_str()) {
-        _ if acl.host != WILDCARD => return Err("rights don't depend on a client's host in Balsa: use *".into()),
-        _ if ![ALLOW, DENY].contains(&acl.permission_type) => return Err("an ACL allows or denies".into()),
+        _ if acl.host != WILDCARD => return Err("Balsa does not support host-based ACLs: use * as the host".into()),
+        _ if ![ALLOW, DENY].contains(&acl.permission_type) => {
+            return Err("the permission type of an ACL must be ALLOW or DENY".into())
+        }
         (LITERAL, CLUSTER) if kind == Kind::Cluster => Names::ALL,
         (LITERAL, WILDCARD) => Names::ALL,
         (LITERAL, name) => Names::one(name),
         (PREFIXED, prefix) if !prefix.is_empty() => Names::Prefix(prefix.to_owned().into()),
-        _ => return Err("an ACL has a literal name, or a prefix that is not empty".into()),
+        _ => return Err("an ACL needs a literal name or a non-empty prefix".into()),
     };
     let operation = Operation::try_from(i32::from(acl.operation)).unwrap_or_default();
     let permission = Permission { kind, names, operation };

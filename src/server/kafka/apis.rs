@@ -21,7 +21,7 @@ pub struct Api {
 const NEVER: i16 = i16::MAX;
 
 const fn api(key: i16, from: i16, to: i16, flexible_from: i16) -> Api {
-    assert!(table::row_of(NAMES[key as usize]).is_some(), "a request has no row in the table of rights");
+    assert!(table::row_of(NAMES[key as usize]).is_some(), "a request has no row in the permission table");
     Api { key, versions: from..=to, flexible_from, newest_at_level_3: to }
 }
 

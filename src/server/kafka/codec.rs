@@ -13,7 +13,7 @@ const ELEMENTS_MAX: usize = 100_000;
 
 /// A request can't be read: its connection ends.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("a request of Kafka's protocol can't be read: {0}")]
+#[error("malformed Kafka request: {0}")]
 pub struct Malformed(pub &'static str);
 
 /// Reads fields of a message of some version.
@@ -36,7 +36,7 @@ impl Reader {
     pub fn take(&mut self, len: usize) -> Result<Bytes, Malformed> {
         match len <= self.rest.len() {
             true => Ok(self.rest.split_to(len)),
-            false => Err(Malformed("it ends within a field")),
+            false => Err(Malformed("it is truncated within a field")),
         }
     }
 
@@ -49,7 +49,7 @@ impl Reader {
                 return u32::try_from(value).map_err(|_| Malformed("a length is too large"));
             }
         }
-        Err(Malformed("a length is too long"))
+        Err(Malformed("a varint is too long"))
     }
 
     /// A length before texts, bytes and lists; `None` for what is not there.
@@ -61,7 +61,7 @@ impl Reader {
         };
         match len {
             -1 => Ok(None),
-            len => usize::try_from(len).map(Some).map_err(|_| Malformed("a length is below zero")),
+            len => usize::try_from(len).map(Some).map_err(|_| Malformed("a length is negative")),
         }
     }
 
@@ -185,7 +185,7 @@ impl Field for Option<String> {
     fn read(from: &mut Reader) -> Result<Self, Malformed> {
         let Some(len) = from.len::<true>()? else { return Ok(None) };
         let text = String::from_utf8(from.take(len)?.into());
-        text.map(Some).map_err(|_| Malformed("a text is not UTF-8"))
+        text.map(Some).map_err(|_| Malformed("a string is not valid UTF-8"))
     }
 
     fn write(&self, into: &mut Writer) {
@@ -195,7 +195,7 @@ impl Field for Option<String> {
 
 impl Field for String {
     fn read(from: &mut Reader) -> Result<Self, Malformed> {
-        Option::read(from)?.ok_or(Malformed("a text is missing"))
+        Option::read(from)?.ok_or(Malformed("a required string is null"))
     }
 
     fn write(&self, into: &mut Writer) {
@@ -217,7 +217,7 @@ impl Field for Option<Bytes> {
 
 impl Field for Bytes {
     fn read(from: &mut Reader) -> Result<Self, Malformed> {
-        Option::read(from)?.ok_or(Malformed("bytes are missing"))
+        Option::read(from)?.ok_or(Malformed("a required byte array is null"))
     }
 
     fn write(&self, into: &mut Writer) {
@@ -263,7 +263,7 @@ impl<T: Field> Field for Option<Vec<T>> {
 
 impl<T: Field> Field for Vec<T> {
     fn read(from: &mut Reader) -> Result<Self, Malformed> {
-        Option::read(from)?.ok_or(Malformed("a list is missing"))
+        Option::read(from)?.ok_or(Malformed("a required array is null"))
     }
 
     fn write(&self, into: &mut Writer) {

@@ -90,7 +90,7 @@ pub fn change_of(name: &str, value: Option<&str>, configure: &mut ConfigureTopic
         number
             .ok()
             .filter(|number| *number >= -1)
-            .ok_or_else(|| invalid(format!("{name} can't be {value:?}: it is a number, or -1 for none")))
+            .ok_or_else(|| invalid(format!("{name} cannot be {value:?}: use a number, or -1 for no limit")))
     };
     let limit = |value: Option<&str>| match value.map(number).transpose()? {
         None | Some(-1) => Ok(None),
@@ -110,7 +110,9 @@ pub fn change_of(name: &str, value: Option<&str>, configure: &mut ConfigureTopic
             configure.change.has_log_time = Some(match value {
                 None | Some("CreateTime") => false,
                 Some("LogAppendTime") => true,
-                Some(other) => return Err(invalid(format!("{name} is CreateTime or LogAppendTime, not {other:?}"))),
+                Some(other) => {
+                    return Err(invalid(format!("{name} must be CreateTime or LogAppendTime, not {other:?}")))
+                }
             });
         }
         _ => {
@@ -140,18 +142,18 @@ fn check_kept(name: &str, value: &str, kind: i8) -> Result<(), String> {
         _ => true,
     };
     if !is_of_kind {
-        return Err(format!("{name} can't be {value:?}"));
+        return Err(format!("{name} cannot be {value:?}"));
     }
     match (name, value) {
         ("max.decompressed.message.bytes", _) if value.parse::<usize>().is_ok_and(|bytes| bytes >= BATCH_BYTES_MAX) => {
             Ok(())
         }
-        ("max.decompressed.message.bytes", _) => {
-            Err(format!("{name} can't be below {BATCH_BYTES_MAX}: that is Balsa's limit for the records of all topics"))
-        }
+        ("max.decompressed.message.bytes", _) => Err(format!(
+            "{name} cannot be below {BATCH_BYTES_MAX}: that is Balsa's limit for the records of all topics"
+        )),
         ("cleanup.policy", "delete" | "") | ("remote.storage.enable", "false") => Ok(()),
-        ("cleanup.policy", _) => Err(format!("cleanup.policy can't be {value:?}: Balsa does not compact topics")),
-        ("remote.storage.enable", _) => Err("Balsa keeps no records in a remote storage".into()),
+        ("cleanup.policy", _) => Err(format!("cleanup.policy cannot be {value:?}: Balsa does not compact topics")),
+        ("remote.storage.enable", _) => Err("Balsa does not support remote storage".into()),
         ("min.insync.replicas", "1" | "2") => Ok(()),
         ("min.insync.replicas", _) => Err("Balsa waits for a majority: min.insync.replicas can be 1 or 2".into()),
         _ => Ok(()),
@@ -239,7 +241,10 @@ impl Handlers {
             let read = configs.iter().try_for_each(|one| match one.config_operation {
                 OP_SET => change_of(&one.name, one.value.as_deref(), &mut change),
                 OP_DELETE => change_of(&one.name, None, &mut change),
-                _ => Err((errors::INVALID_CONFIG, format!("{} is no list that could be added to", one.name))),
+                _ => Err((
+                    errors::INVALID_CONFIG,
+                    format!("cannot append to or subtract from {}: it is not a list", one.name),
+                )),
             });
             let altered = self.alter((resource_type, &resource_name), read.map(|()| change), request.validate_only);
             responses.push(to_response(altered.await, resource_type, resource_name));
@@ -264,9 +269,10 @@ impl Handlers {
         validate_only: bool,
     ) -> Result<(), Refusal> {
         if resource_type != OF_TOPIC {
-            let text = "only topics can be configured; a node is by its file, and what holds for all topics by \
-                        `balsa topic defaults`"
-                .to_owned();
+            let text =
+                "only topic configurations can be altered; configure a node in its configuration file, and topic \
+                 defaults with `balsa topic defaults`"
+                    .to_owned();
             return Err((errors::INVALID_REQUEST, text));
         }
         let configure = ConfigureTopic { name: name.into(), ..change? };

@@ -70,20 +70,18 @@ pub(super) enum End {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// What it is: a request and its version.
-    #[error("{request} can't be read: {why}")]
+    #[error("cannot parse {request}: {why}")]
     Unreadable { request: String, why: Malformed },
     #[error("{0}")]
     NotServed(NotServed),
     /// Its client wants no answers. It looks for the leader anew once it has to connect again.
-    #[error("a batch was refused whose client wants no answer: {0}")]
+    #[error("a batch sent with acks=0 was refused: {0}")]
     Unheard(String),
     #[error(transparent)]
     Refused(#[from] ServiceError),
-    #[error(
-        "it wants a mechanism of SASL that is not offered: there are SCRAM-SHA-256 and -512, and PLAIN within TLS"
-    )]
+    #[error("the client requested an unsupported SASL mechanism: use SCRAM-SHA-256, SCRAM-SHA-512, or PLAIN over TLS")]
     NoMechanism,
-    #[error("it began to log in, and sent something else")]
+    #[error("the client sent another request during SASL authentication")]
     LoginBrokenOff,
 }
 
@@ -99,13 +97,13 @@ pub(super) struct NotServed {
 
 impl fmt::Display for NotServed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} in version {} is not served", apis::name(self.key), self.version)?;
+        write!(f, "{} version {} is not supported", apis::name(self.key), self.version)?;
         if let Some(Api { versions, .. }) = Api::of(self.key) {
-            write!(f, ", {} to {} are", versions.start(), versions.end())?;
+            write!(f, " (supported: {} to {})", versions.start(), versions.end())?;
         }
         match self.client.is_empty() {
             true => Ok(()),
-            false => write!(f, "; asked by {:?}", self.client),
+            false => write!(f, "; client id {:?}", self.client),
         }
     }
 }
@@ -239,7 +237,7 @@ impl Header {
 
     pub(super) fn body<T: Field>(&self, body: Bytes) -> Result<T, End> {
         read(Reader::new(body, self.version, self.api.is_flexible(self.version))).map_err(|why| {
-            let request = format!("{} in version {}", apis::name(self.api.key), self.version);
+            let request = format!("{} version {}", apis::name(self.api.key), self.version);
             End::Unreadable { request, why }
         })
     }
@@ -287,7 +285,7 @@ impl Handlers {
     pub(super) fn refuse(&self, header: &Header, code: i16, reason: &dyn fmt::Display) -> i16 {
         if is_clients_fault(code) {
             let client: String = header.client.chars().take(CLIENT_TOLD_CHARS).collect();
-            let request = format!("{} in version {}", apis::name(header.api.key), header.version);
+            let request = format!("{} version {}", apis::name(header.api.key), header.version);
             self.service.log_refusal((&header.caller.host, &client), &request, reason);
         }
         code
@@ -376,7 +374,7 @@ impl Handlers {
             apis::DESCRIBE_CLIENT_QUOTAS => answer!(describe_quotas),
             apis::DESCRIBE_USER_SCRAM_CREDENTIALS => answer!(describe_credentials),
             apis::ALTER_USER_SCRAM_CREDENTIALS => answer!(alter_credentials),
-            _ => Err(Malformed("its kind is not served").into()),
+            _ => Err(Malformed("its API key is not supported").into()),
         }
     }
 }

@@ -123,7 +123,7 @@ impl Handlers {
             _ => Err(self.refuse(
                 header,
                 errors::UNSUPPORTED_VERSION,
-                &format_args!("it has no special timestamp {timestamp}"),
+                &format_args!("the special timestamp {timestamp} is not supported"),
             )),
         };
         let failed = |error_code| ListedOffset { error_code, ..ListedOffset::default() };

@@ -72,7 +72,7 @@ impl Handlers {
     }
 
     pub(super) async fn late_authenticate(&self, _: &Header, _: SaslAuthenticateRequest) -> SaslAuthenticateResponse {
-        let error_message = Some("a connection logs in once, before it asks anything else".into());
+        let error_message = Some("a connection can authenticate only once, before any other request".into());
         SaslAuthenticateResponse { error_code: ILLEGAL_SASL_STATE, error_message, ..Default::default() }
     }
 }
@@ -137,7 +137,10 @@ async fn plain(service: &Service, message: &[u8]) -> Result<Service, ServiceErro
         [acts_as, user, password] if acts_as.is_empty() || acts_as == user => {
             service.log_in(&String::from_utf8_lossy(user), password).await
         }
-        _ => Err(Cause::Invalid("PLAIN's message can't be read, or acts for another user".into()).into()),
+        _ => Err(Cause::Invalid(
+            "the SASL PLAIN message is malformed, or its authorization id names another user".into(),
+        )
+        .into()),
     }
 }
 

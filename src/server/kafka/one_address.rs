@@ -86,7 +86,7 @@ pub(super) async fn read_caller<S: AsyncRead + Unpin>(connection: &mut S) -> io:
     match mark.split_once(':') {
         Some((A_NODE, caller)) => Ok(Some(caller.to_owned())),
         None if mark == A_NODE => Ok(None),
-        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "it is a client of Kafka, and this is the port for nodes")),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "a Kafka client connected to the peer port")),
     }
 }
 

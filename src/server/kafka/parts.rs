@@ -46,7 +46,7 @@ impl<S: AsyncRead + Unpin> Arriving<S> {
                 return u32::try_from(value).map_err(|_| to_io(Malformed("a length is too large")));
             }
         }
-        Err(to_io(Malformed("a length is too long")))
+        Err(to_io(Malformed("a varint is too long")))
     }
 
     /// A length before bytes and lists, or, if `is_short`, before a text. What is not there has none.
@@ -62,10 +62,10 @@ impl<S: AsyncRead + Unpin> Arriving<S> {
     async fn text(&mut self) -> io::Result<String> {
         let len = self.len(true).await?;
         if len > i16::MAX as usize {
-            return Err(to_io(Malformed("a text is too long")));
+            return Err(to_io(Malformed("a string is too long")));
         }
         let text = String::from_utf8(read_whole(&mut self.incoming, len).await?.into());
-        text.map_err(|_| to_io(Malformed("a text is not UTF-8")))
+        text.map_err(|_| to_io(Malformed("a string is not valid UTF-8")))
     }
 
     async fn topic(&mut self, version: i16) -> io::Result<RecordsTopic> {

@@ -27,7 +27,10 @@ impl Handlers {
         let refused = match request.acks {
             -1..=1 if request.transactional_id.is_none() => None,
             -1..=1 => Some((errors::INVALID_REQUEST, "Balsa has no transactions yet")),
-            _ => Some((errors::INVALID_REQUIRED_ACKS, "acks can be 0, 1 or all, which are the same here")),
+            _ => Some((
+                errors::INVALID_REQUIRED_ACKS,
+                "acks must be 0, 1 or all; Balsa replicates to a majority in each case",
+            )),
         };
         let elsewhere = match refused.is_none() && self.passes_on(header) {
             true => self.produce_elsewhere(header, &mut request).await,
@@ -120,7 +123,9 @@ impl Handlers {
 
 /// Refuses the message sets of Kafka before 0.11, which have their version where a batch has it.
 fn old_format(records: &[u8]) -> Option<(i16, &'static str)> {
-    let text = "the message format is older than magic 2; use a client for Kafka 0.11 or later, or raise the version that it is set to";
+    let text =
+        "the message format is older than magic 2; use a client for Kafka 0.11 or later, or raise its configured \
+         protocol version";
     matches!(records.get(MAGIC_AT), Some(0 | 1)).then_some((errors::INVALID_RECORD, text))
 }
 

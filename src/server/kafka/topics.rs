@@ -17,7 +17,7 @@ const ANY: i32 = -1;
 /// A bound that a dry run holds too.
 fn at_most(count: u32, limit: usize, code: i16, what: &str) -> Result<(), Refusal> {
     match count as usize > limit {
-        true => Err((code, format!("a topic has {limit} {what} at most, not {count}"))),
+        true => Err((code, format!("a topic can have at most {limit} {what}, not {count}"))),
         false => Ok(()),
     }
 }
@@ -57,13 +57,13 @@ impl Handlers {
         let CreatableTopic { name, num_partitions, replication_factor, assignments, configs } = wanted;
         validate_topic_name(&name).map_err(|error| (errors::INVALID_TOPIC, error.to_string()))?;
         if !assignments.is_empty() {
-            let text = "the cluster places replicas by itself; `balsa partition move` changes that";
+            let text = "manual replica assignment is not supported; create the topic, then use `balsa partition move`";
             return Err((errors::INVALID_REPLICA_ASSIGNMENT, text.into()));
         }
         let count = |number: i32, code: i16, what: &str| match number {
             ANY => Ok(None),
             number if number > 0 => Ok(Some(number as u32)),
-            number => Err((code, format!("{what} can't be {number}"))),
+            number => Err((code, format!("{what} cannot be {number}"))),
         };
         let partitions = count(num_partitions, errors::INVALID_PARTITIONS, "the number of partitions")?;
         let partitions = match partitions {
@@ -86,7 +86,7 @@ impl Handlers {
         let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
         if validate_only {
             return match self.service.topic_for(Operation::Create, &name).await {
-                Ok(_) => Err((errors::TOPIC_ALREADY_EXISTS, format!("topic {name:?} exists already"))),
+                Ok(_) => Err((errors::TOPIC_ALREADY_EXISTS, format!("topic {name:?} already exists"))),
                 Err(ServiceError { cause: Cause::UnknownTopic(_), .. }) => self.would_be(name, partitions, replication),
                 Err(error) => Err(to_refusal(error)),
             };
@@ -112,7 +112,7 @@ impl Handlers {
         let nodes = self.service.nodes_known().1.len() as u32;
         let replication = replication.unwrap_or(nodes.min(REPLICATION_DEFAULT));
         if replication > nodes {
-            let text = format!("{replication} replicas need as many nodes; the cluster has {nodes}");
+            let text = format!("replication factor {replication} exceeds the number of nodes; the cluster has {nodes}");
             return Err((errors::INVALID_REPLICATION_FACTOR, text));
         }
         Ok(CreatedTopic {
@@ -188,11 +188,11 @@ impl Handlers {
 
     async fn add_partitions(&self, name: &str, count: i32, placed: bool, validate_only: bool) -> Result<(), Refusal> {
         if placed {
-            return Err((errors::INVALID_REPLICA_ASSIGNMENT, "the cluster places replicas by itself".into()));
+            return Err((errors::INVALID_REPLICA_ASSIGNMENT, "manual replica assignment is not supported".into()));
         }
         let present = self.service.topic_for(Operation::Alter, name).await.map_err(to_refusal)?.partitions.len() as i32;
         if count <= present {
-            let text = format!("topic {name:?} has {present} partitions; ask for more than that, not {count}");
+            let text = format!("topic {name:?} has {present} partitions; the new count must be higher, not {count}");
             return Err((errors::INVALID_PARTITIONS, text));
         }
         at_most(count as u32, TOPIC_PARTITIONS_MAX, errors::INVALID_PARTITIONS, "partitions")?;

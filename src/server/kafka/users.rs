@@ -63,7 +63,7 @@ impl Handlers {
     fn to_change(&self, new: &CredentialUpsertion) -> Result<AccessChange, Refusal> {
         let unacceptable = |why| (errors::UNACCEPTABLE_CREDENTIAL, why);
         if !self.service.is_by_tls() {
-            return Err(unacceptable("a salted password is enough to log in, and is taken within TLS alone".into()));
+            return Err(unacceptable("a salted password is enough to log in, so it is accepted only over TLS".into()));
         }
         let (mechanism, iterations) = (to_mechanism(new.mechanism)?, new.iterations.max(0) as u32);
         let verifier = Verifier::from_salted_password(mechanism, &new.salted_password, &new.salt, iterations);
@@ -73,7 +73,7 @@ impl Handlers {
 }
 
 fn to_mechanism(number: i8) -> Result<Mechanism, Refusal> {
-    let unknown = || (errors::UNSUPPORTED_SASL_MECHANISM, format!("there is no mechanism {number}"));
+    let unknown = || (errors::UNSUPPORTED_SASL_MECHANISM, format!("unknown SCRAM mechanism {number}"));
     Mechanism::from_number(number as u32).ok_or_else(unknown)
 }
 
@@ -86,7 +86,7 @@ fn credentials_of(access: &Access, name: &str) -> UserCredentials {
         })
         .collect();
     let (error_code, error_message) = match credential_infos.is_empty() {
-        true => (errors::RESOURCE_NOT_FOUND, Some("there is no such user with a password".to_owned())),
+        true => (errors::RESOURCE_NOT_FOUND, Some("the user does not exist or has no password".to_owned())),
         false => (errors::NONE, None),
     };
     UserCredentials { user: name.to_owned(), error_code, error_message, credential_infos }

@@ -116,11 +116,9 @@ impl Entry {
         let refused = |why: String| io::Error::new(io::ErrorKind::InvalidData, why);
         let Some(certificates) = self.tls.current().filter(|_| mode != TlsMode::Off) else {
             let setting = if self.port == Port::Nodes { "tls_nodes" } else { "tls" };
-            return Err(refused(format!(
-                "it speaks TLS, and this node has none: {setting} is off in its configuration"
-            )));
+            return Err(refused(format!("the client uses TLS, but {setting} is off in this node's configuration")));
         };
         let secured = connection.secured(&certificates, self.port).await;
-        secured.map_err(|error| refused(format!("no TLS comes about: {}", why_broken(&error))))
+        secured.map_err(|error| refused(format!("TLS handshake failed: {}", why_broken(&error))))
     }
 }

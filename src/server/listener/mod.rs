@@ -51,9 +51,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, thiserror::Error)]
 pub enum ListenError {
     /// The address can't be had.
-    #[error("can't listen for clients on {address}; free it, or choose another address for this node's clients")]
+    #[error("cannot listen for clients on {address}; free the port, or choose another client address")]
     Bind { address: SocketAddr, source: io::Error },
-    #[error("the server for clients on {address} failed")]
+    #[error("the client listener on {address} failed")]
     Ended { address: SocketAddr, source: Option<tonic::transport::Error> },
 }
 

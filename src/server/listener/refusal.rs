@@ -21,14 +21,14 @@ use tonic::service::Routes;
 use tonic::transport::Server;
 use tonic::Status;
 
-const TOLD_CLIENTS: &str = "this node takes clients by TLS alone: connect to https://, with the authority of its \
-                            certificate (balsa: --tls-ca FILE)";
-const TOLD_NODES: &str = "this port takes nodes by TLS alone: a node needs tls_nodes and a node's certificate";
+const TOLD_CLIENTS: &str =
+    "this node requires TLS for clients: connect to https:// and trust the node's CA (balsa: --tls-ca FILE)";
+const TOLD_NODES: &str = "this peer port requires TLS: set tls_nodes and use a node certificate";
 
 /// For the log.
 pub(super) fn without_tls(port: Port) -> String {
     let whom = if port == Port::Nodes { "other nodes" } else { "clients" };
-    format!("it comes without TLS, and this node takes {whom} by TLS alone")
+    format!("the connection is plaintext, but this node requires TLS for {whom}")
 }
 
 /// Answers all requests of HTTP that come without TLS.

@@ -93,7 +93,7 @@ async fn each_port_goes_by_its_own_setting_and_http_is_for_clients() {
 async fn a_caller_without_tls_is_told_what_its_port_takes() {
     let it = listening(Only, Only).await;
     it.tls.enforce(true);
-    for (port, words) in [(Clients, "takes clients by TLS"), (Nodes, "takes nodes by TLS")] {
+    for (port, words) in [(Clients, "requires TLS for clients"), (Nodes, "peer port requires TLS")] {
         let answer = it.health(port, PLAIN).await;
         assert!(answer.starts_with("HTTP/1.1 400") && answer.contains(words), "{answer}");
     }
@@ -185,8 +185,8 @@ async fn the_log_names_the_setting_that_has_refused_a_caller() {
     for (mode, port, by_tls, why) in [
         (Off, Clients, BY_TLS, ": tls is off"),
         (Off, Nodes, BY_TLS, ": tls_nodes is off"),
-        (Only, Clients, PLAIN, "takes clients by TLS alone"),
-        (Only, Nodes, PLAIN, "takes other nodes by TLS alone"),
+        (Only, Clients, PLAIN, "requires TLS for clients"),
+        (Only, Nodes, PLAIN, "requires TLS for other nodes"),
     ] {
         let it = listening(mode, mode).await;
         it.tls.enforce(mode == Only);
@@ -233,10 +233,10 @@ async fn an_address_that_is_taken_is_named_with_its_port_and_so_is_a_server_that
     let mut it = listening(Off, Off).await;
     let address = it.clients.address();
     let second = Listener::start(ListenerOptions { address, ..plain_options() }, Arc::default(), &it.node.log).await;
-    assert!(second.err().unwrap().to_string().starts_with(&format!("can't listen for clients on {address};")));
+    assert!(second.err().unwrap().to_string().starts_with(&format!("cannot listen for clients on {address};")));
     assert_eq!(it.clients.for_nodes(address).await.err().unwrap().address, address);
     it.clients.stop.send_replace(true);
-    assert_eq!(it.clients.failed().await.to_string(), format!("the server for clients on {address} failed"));
+    assert_eq!(it.clients.failed().await.to_string(), format!("the client listener on {address} failed"));
 }
 
 #[tokio::test]
@@ -298,7 +298,7 @@ async fn a_caller_without_a_certificate_is_taken_at_the_clients_port_alone_and_t
     // The node logs once it sees that the client has closed the connection.
     let logging = async {
         loop {
-            match it.node.logged("no TLS comes about") {
+            match it.node.logged("TLS handshake failed") {
                 lines if lines.is_empty() => tokio::task::yield_now().await,
                 lines => return lines,
             }
@@ -306,7 +306,7 @@ async fn a_caller_without_a_certificate_is_taken_at_the_clients_port_alone_and_t
     };
     let lines = tokio::time::timeout(Duration::from_secs(30), logging).await.expect("a line in the log");
     assert!(
-        matches!(&lines[..], [line] if line.contains("the nodes' port") && line.contains("from=127.0.0.1")),
+        matches!(&lines[..], [line] if line.contains("the peer port") && line.contains("from=127.0.0.1")),
         "{lines:?}"
     );
 }
@@ -316,7 +316,7 @@ async fn a_probe_that_only_connects_is_not_logged_where_tls_is_required() {
     let it = listening(Only, Only).await;
     let mut silent = it.connect(Clients, PLAIN).await.unwrap();
     silent.shutdown().await.unwrap();
-    assert_eq!((silent.read_to_end(&mut Vec::new()).await.unwrap(), it.node.logged("is ended")), (0, vec![]));
+    assert_eq!((silent.read_to_end(&mut Vec::new()).await.unwrap(), it.node.logged("closed a ")), (0, vec![]));
 }
 
 #[tokio::test]

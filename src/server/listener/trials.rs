@@ -85,7 +85,10 @@ impl Stay {
         self.stranger.take_if(|_| self.arrival.is_named());
         if self.stranger.as_mut().is_some_and(|stranger| stranger.poll_unpin(context).is_ready()) {
             self.stranger = Some(Box::pin(std::future::ready(())));
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "it named no user in time, or there were too many"));
+            return Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the client did not authenticate in time, or there were too many unauthenticated connections",
+            ));
         }
         Ok(())
     }
@@ -102,7 +105,10 @@ impl Stay {
         }
         trial.is_over = trial.is_over || trial.ends.as_mut().poll(context).is_ready();
         match trial.is_over {
-            true => Err(io::Error::new(io::ErrorKind::TimedOut, "it lasted too long, or there were too many")),
+            true => Err(io::Error::new(
+                io::ErrorKind::TimedOut,
+                "the connection timed out, or there were too many connections",
+            )),
             false => Ok(()),
         }
     }

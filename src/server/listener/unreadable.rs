@@ -23,12 +23,12 @@ impl Unreadable {
         match self.port {
             _ if error.kind() != io::ErrorKind::InvalidData => {}
             Port::Clients if self.told.is_due(host) => {
-                warn!(self.log, "a client's connection is ended"; "client" => host, "reason" => %error,
-                    "advice" => "look at the protocol and the TLS settings of that client; see docs/tls.md#who-is-refused");
+                warn!(self.log, "closed a client connection"; "client" => host, "reason" => %error,
+                    "advice" => "check that client's protocol and TLS settings; see docs/tls.md#who-is-refused");
             }
             Port::Nodes if self.told.is_due(&format!("{host} {error}")) => {
-                warn!(self.log, "a connection to the nodes' port is ended"; "from" => host, "reason" => %error,
-                    "advice" => "only nodes belong at this port; see docs/tls.md#who-is-refused");
+                warn!(self.log, "closed a connection to the peer port"; "from" => host, "reason" => %error,
+                    "advice" => "only other nodes should connect to this port; see docs/tls.md#who-is-refused");
             }
             _ => {}
         }
@@ -49,7 +49,7 @@ mod tests {
             for (host, reason) in [("a", "one"), ("a", "one"), ("a", "another"), ("b", "one")] {
                 unreadable.tell(host, &io::Error::new(io::ErrorKind::InvalidData, reason));
             }
-            assert_eq!(node.logged("is ended").len(), lines);
+            assert_eq!(node.logged("closed a ").len(), lines);
         }
     }
 }

@@ -23,7 +23,7 @@ const OPENING_TIMEOUT: Duration = Duration::from_secs(3);
 const _: () = {
     let mut calls = crate::common::wire::CALLS;
     while let [call, others @ ..] = calls {
-        assert!(table::row_of(call).is_some(), "a call has no row in the table of rights");
+        assert!(table::row_of(call).is_some(), "a call has no row in the permission table");
         calls = others;
     }
 };
@@ -79,7 +79,7 @@ impl Entrance {
     /// Lets requests in, from now on.
     pub fn open(&self, service: Service) {
         let opened = self.0.service.set(service);
-        assert!(opened.is_ok(), "a node begins to serve once");
+        assert!(opened.is_ok(), "a node starts serving only once");
         self.0.opened.notify_waiters();
     }
 

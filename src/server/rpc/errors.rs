@@ -30,10 +30,10 @@ pub enum CallError {
     #[error(transparent)]
     Lost(#[from] Lost),
     /// The node does not serve yet.
-    #[error("the node is starting: it waits for the other founders, or reads what it has stored; ask another")]
+    #[error("the node is starting: it is waiting for the other initial members or loading its data; try another node")]
     NotServing,
     /// The client's own deadline is over.
-    #[error("the time that was given for the answer is over; it may have happened")]
+    #[error("the request's deadline was exceeded; it may have happened")]
     Expired,
 }
 

@@ -75,7 +75,7 @@ where
         return Box::pin(std::future::ready(Ok(answer)));
     }
     if is_a_pages_post(&request) {
-        return Box::pin(std::future::ready(Ok(plain(http::StatusCode::FORBIDDEN, "pages can't call gRPC\n"))));
+        return Box::pin(std::future::ready(Ok(plain(http::StatusCode::FORBIDDEN, "web pages cannot call gRPC\n"))));
     }
     let deadline = header(&request, deadline::HEADER).and_then(|timeout| {
         let received = request.extensions().get::<Received>().map_or_else(Instant::now, |received| received.0);

@@ -30,7 +30,7 @@ impl Service {
         let reached = self.router.catalog_at(revision.0).await;
         reached.map(drop).map_err(|_| Cause::Unknown {
             what: what.into(),
-            reason: "it is agreed on, but this node has not caught up with it".into(),
+            reason: "the change is committed, but this node has not applied it yet".into(),
             missing: self.router.missing(GroupId::CATALOG),
         })
     }
@@ -49,7 +49,7 @@ impl Service {
             CommandResult::Stepped { value, tail } => read(value, tail.0, committed.answer),
             CommandResult::Appended { .. } | CommandResult::Repeated { .. } => None,
         };
-        let reason = || "it is agreed on, but what it came to can't be read".into();
+        let reason = || "the change is committed, but its result cannot be decoded".into();
         reply.ok_or_else(|| Cause::Unknown { what: what.into(), reason: reason(), missing: Vec::new() })
     }
 }

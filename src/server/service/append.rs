@@ -69,7 +69,7 @@ pub(super) fn commands(
     at_most("the number of batches in a request", count, REQUEST_BATCHES_MAX)?;
     let AppendConditions { expected_offset, fence: fenced } = conditions;
     if count > 1 && expected_offset.is_some() {
-        return Err(Cause::Invalid(format!("an expected offset goes with one batch; the request has {count}")));
+        return Err(Cause::Invalid(format!("an expected offset requires exactly one batch; the request has {count}")));
     }
     let mut command = AppendCommand { expected_offset, fence: fenced.map(fence).transpose()?, batch: Bytes::new() };
     let mut builder = CommandsBuilder::default();

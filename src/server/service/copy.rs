@@ -45,12 +45,14 @@ impl Service {
         self.permit_administration(Operation::Alter)?;
         let catalog = self.router.catalog();
         if catalog.standing(group) == GroupStanding::Removed {
-            return Err(Cause::Invalid(format!("group {group} was deleted, or recovered as another one")).into());
+            return Err(
+                Cause::Invalid(format!("Raft group {group} was deleted, or replaced by an unsafe recovery")).into()
+            );
         }
         let what = super::nodes::named(&catalog, &[group]);
         if self.verdict_on(group).await.is_some_and(|verdict| verdict.kind == VerdictKind::Disputed) {
             return Err(Cause::Invalid(format!(
-                "the replicas of {what} have different states, and it serves nobody; restart their nodes one after the other \
+                "the replicas of {what} have diverged, so it is unavailable; restart their nodes one at a time \
                  (docs/troubleshooting.md#states-that-differ)"
             ))
             .into());
@@ -64,7 +66,7 @@ impl Service {
                     driver.agreed_base(group).await.map(|base| encoded(&base)).map_err(failed)
                 };
                 match group {
-                    GroupId::CATALOG => self.audited("copy the catalog for a backup".to_owned(), newest).await,
+                    GroupId::CATALOG => self.audited("copy the cluster metadata for a backup".to_owned(), newest).await,
                     _ => Ok(newest.await?),
                 }
             }
@@ -117,7 +119,7 @@ impl Service {
 
     /// Another replica has the same log, and this one may be mended soon.
     fn unreadable(&self, what: &str, error: &SegmentsError) -> Cause {
-        Cause::Overloaded(format!("node {} can't read {what}: {error}", self.node()))
+        Cause::Overloaded(format!("node {} cannot read {what}: {error}", self.node()))
     }
 }
 

@@ -7,7 +7,7 @@ use crate::common::limits::TOPIC_PARTITIONS_MAX;
 use crate::state::catalog::{CatalogCommand, TopicDefaults};
 
 /// What an operator knows the thing as.
-const WHAT: &str = "the defaults of topics";
+const WHAT: &str = "the topic defaults";
 
 impl Service {
     /// What holds in the cluster; open where each node still goes by its own file.
@@ -32,7 +32,7 @@ impl Service {
         self.permit_cluster(Operation::AlterConfigs)?;
         let partitions = said.partitions();
         if !(1..=TOPIC_PARTITIONS_MAX as u32).contains(&partitions) {
-            let what = format!("topics can't have {partitions} partitions; 1 to {TOPIC_PARTITIONS_MAX} are allowed");
+            let what = format!("topics cannot have {partitions} partitions; 1 to {TOPIC_PARTITIONS_MAX} are allowed");
             return Err(Cause::Invalid(what).into());
         }
         let change = CatalogCommand::SetDefaults { node: NodeId::default(), said }.change();
@@ -47,8 +47,8 @@ impl Service {
         let overruled = catalog.overruled_defaults().map(|(node, says)| {
             let (text, command) = (defaults_text(says), command_for(says));
             format!(
-                "the configuration of node {node} says {text}, and the cluster has something else, which counts: take it out \
-                 there, or `{command}` changes the cluster"
+                "ignoring {text} in the configuration of node {node}, because the cluster's topic defaults differ: \
+                 remove it there, or apply it to the cluster with `{command}`"
             )
         });
         self.unread_note().into_iter().chain(overruled).collect()

@@ -24,7 +24,7 @@ impl Service {
         match self.walked(group, &mut walk).await? {
             (_, Some(damage)) => Err(Cause::Storage { what: target.to_string(), source: damage.error }.into()),
             (_, None) if walk.is_done() => Ok((found, walk.sum().from)),
-            (_, None) => Err(Cause::Overloaded(format!("{target} was trimmed meanwhile")).into()),
+            (_, None) => Err(Cause::Overloaded(format!("{target} was trimmed during the request")).into()),
         }
     }
 }

@@ -137,16 +137,19 @@ pub enum Cause {
     #[error("topic {topic:?} has partitions 0 to {}; there is no partition {partition}", partitions.saturating_sub(1))]
     UnknownPartition { topic: String, partition: u32, partitions: u32 },
     /// There is a topic of that name.
-    #[error("topic {0:?} exists already")]
+    #[error("topic {0:?} already exists")]
     TopicExists(String),
     /// The cluster has fewer nodes than the topic wants replicas.
     #[error(
-        "topic {topic:?} wants {wanted} replicas of each partition, the cluster has {nodes} nodes; ask for {nodes} at most, \
-         or add nodes"
+        "topic {topic:?} needs {wanted} replicas of each partition, but the cluster has {nodes} nodes; ask for \
+         {nodes} at most, or add nodes"
     )]
     TooFewNodes { topic: String, wanted: u64, nodes: u64 },
     /// Partitions are never taken away.
-    #[error("topic {topic:?} has {present} partitions, and none is ever taken away; ask for more than {present}, not {wanted}")]
+    #[error(
+        "topic {topic:?} has {present} partitions, and the count can only grow; ask for more than {present}, not \
+         {wanted}"
+    )]
     FewerPartitions { topic: String, wanted: u64, present: u64 },
     /// The state machine rejected it.
     #[error("{what}: {}", rejection_text(rejection))]
@@ -185,7 +188,7 @@ pub enum Cause {
     #[error("changes after revision {wanted} are no longer kept (the oldest is {oldest}); watch again from 0")]
     Compacted { wanted: u64, oldest: u64 },
     /// The node is stopping.
-    #[error("the node is shutting down; ask another")]
+    #[error("the node is shutting down; try another node")]
     ShuttingDown,
 }
 
@@ -224,8 +227,8 @@ fn bound_text(which: u64) -> &'static str {
         Some(catalog::Bound::Nodes) => "nodes",
         Some(catalog::Bound::BatchBytes) => "bytes in a batch",
         Some(catalog::Bound::Producers) => "producer ids at once",
-        None if which == catalog::BOUND_OF_KEPT => "bytes for settings without effect",
-        None if which == crate::state::consumers::machine::BOUND_OF_BYTES => "bytes for groups of consumers",
+        None if which == catalog::BOUND_OF_KEPT => "bytes of Kafka settings that are stored but ignored",
+        None if which == crate::state::consumers::machine::BOUND_OF_BYTES => "bytes of consumer group state",
         None => "of its kind",
     }
 }
@@ -233,14 +236,14 @@ fn bound_text(which: u64) -> &'static str {
 fn missing_text(missing: &[NodeId]) -> String {
     match missing {
         [] => "an election may be under way; try again shortly".into(),
-        nodes => format!("{} can't be reached", nodes_text(nodes)),
+        nodes => format!("cannot reach {}", nodes_text(nodes)),
     }
 }
 
 fn also_missing_text(missing: &[NodeId]) -> String {
     match missing {
         [] => String::new(),
-        nodes => format!("; {} can't be reached", nodes_text(nodes)),
+        nodes => format!("; cannot reach {}", nodes_text(nodes)),
     }
 }
 
@@ -264,10 +267,10 @@ mod tests {
                 Cause::Unknown { what: what(), reason: reason.clone(), missing: vec![] },
                 "t/0: the outcome is unknown (no answer); it may have happened",
             ),
-            (Cause::NoLeader { what: what(), missing: vec![NodeId(2)] }, "t/0 has no leader; node 2 can't be reached"),
+            (Cause::NoLeader { what: what(), missing: vec![NodeId(2)] }, "t/0 has no leader; cannot reach node 2"),
             (
                 Cause::Unknown { what: what(), reason, missing: vec![NodeId(2), NodeId(3)] },
-                "t/0: the outcome is unknown (no answer); it may have happened; nodes 2, 3 can't be reached",
+                "t/0: the outcome is unknown (no answer); it may have happened; cannot reach nodes 2, 3",
             ),
         ] {
             assert_eq!(cause.to_string(), text);
@@ -287,8 +290,8 @@ mod tests {
             (catalog::Bound::Partitions as u64, "partitions in the cluster"),
             (catalog::Bound::TopicPartitions as u64, "partitions in a topic"),
             (catalog::Bound::Nodes as u64, "nodes"),
-            (catalog::BOUND_OF_KEPT, "bytes for settings without effect"),
-            (consumers::machine::BOUND_OF_BYTES, "bytes for groups of consumers"),
+            (catalog::BOUND_OF_KEPT, "bytes of Kafka settings that are stored but ignored"),
+            (consumers::machine::BOUND_OF_BYTES, "bytes of consumer group state"),
         ] {
             assert_eq!(
                 rejection_text(&Rejection::LimitReached { which, limit: 5 }),
@@ -304,18 +307,18 @@ mod tests {
         for (cause, text) in [
             (Cause::TooLarge { what: "a name", actual: 9, limit: 8 }, "a name is 9; at most 8 is allowed"),
             (Cause::UnknownTopic(topic()), r#"there is no topic "t"; create it with: balsa topic create t"#),
-            (Cause::TopicExists(topic()), r#"topic "t" exists already"#),
+            (Cause::TopicExists(topic()), r#"topic "t" already exists"#),
             (
                 Cause::UnknownPartition { topic: topic(), partition: 7, partitions: 3 },
                 r#"topic "t" has partitions 0 to 2; there is no partition 7"#,
             ),
             (
                 Cause::TooFewNodes { topic: topic(), wanted: 3, nodes: 2 },
-                r#"topic "t" wants 3 replicas of each partition, the cluster has 2 nodes; ask for 2 at most, or add nodes"#,
+                r#"topic "t" needs 3 replicas of each partition, but the cluster has 2 nodes; ask for 2 at most, or add nodes"#,
             ),
             (
                 Cause::FewerPartitions { topic: topic(), wanted: 2, present: 3 },
-                r#"topic "t" has 3 partitions, and none is ever taken away; ask for more than 3, not 2"#,
+                r#"topic "t" has 3 partitions, and the count can only grow; ask for more than 3, not 2"#,
             ),
             (
                 Cause::Trimmed { what: what(), wanted: Offset(2), start: Offset(5) },
@@ -331,7 +334,7 @@ mod tests {
             ),
             (
                 Cause::Access { change: "add user ann".into(), fault: AccessFault::UserExists },
-                "cannot add user ann: there is such a user already",
+                "cannot add user ann: the user already exists",
             ),
             (limit(catalog::Bound::Producers as u64), "t/0: the limit of 5 producer ids at once is reached"),
             (limit(partition::Bound::Producers as u64), "t/0: the limit of 5 appends to a partition is reached"),

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// How keys are called in errors.
-const KEYS: &str = "the keys";
+const KEYS: &str = "the key-value store";
 /// How long a replica that is to come up here, or to catch up, is waited for.
 const HERE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a leader is waited for that has yet to be elected.
@@ -280,7 +280,7 @@ impl KeysHere {
     async fn change<R>(&self, change: Proposal<(R, Offset)>) -> Result<R, ServiceError> {
         let (reply, tail) = self.agree(change).await?;
         self.at_step(tail.0).await.map(|_| reply).map_err(|_| {
-            let reason = "it is agreed on, but this node has not caught up with it".into();
+            let reason = "the change is committed, but this node has not applied it yet".into();
             Cause::Unknown { what: KEYS.into(), reason, missing: Vec::new() }.into()
         })
     }
@@ -289,7 +289,7 @@ impl KeysHere {
         let (actual, limit) = (proposal.command.len() as u64, COMMAND_BYTES_MAX as u64);
         let _held = self.service.request_room.take_now(proposal.command.len())?;
         if actual > limit && self.service.router.hold_level(&proposal.command).await.is_err() {
-            return Err(Cause::TooLarge { what: "bytes of a transaction", actual, limit }.into());
+            return Err(Cause::TooLarge { what: "the transaction size in bytes", actual, limit }.into());
         }
         Ok(self.service.agree(KEYS, self.group, proposal).await?)
     }

@@ -97,7 +97,7 @@ impl Service {
     /// If it does not lead here, or the other node hosts no replica.
     pub async fn transfer_leader(&self, target: &Target, to: NodeId) -> Result<(), ServiceError> {
         self.permit_cluster(Operation::Alter)?;
-        self.audited(format!("let node {to} lead {target}"), self.transfer(target, to)).await
+        self.audited(format!("make node {to} the leader of {target}"), self.transfer(target, to)).await
     }
 
     async fn transfer(&self, target: &Target, to: NodeId) -> Result<(), ServiceError> {

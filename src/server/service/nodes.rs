@@ -39,7 +39,7 @@ impl Service {
     /// If its number belongs to another directory, or to none any more; or the cluster can't take nodes in yet.
     pub(crate) async fn join(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
         self.permit_node()?;
-        let action = format!("take in a node at {:.300}", asked.peer_address);
+        let action = format!("admit a node at {:.300}", asked.peer_address);
         self.audited_for(Some(asked.incarnation), action, self.take_in(asked)).await
     }
 
@@ -47,7 +47,7 @@ impl Service {
         let JoinRequest { node, incarnation, former, client_address, peer_address, version, tls_nodes } = asked;
         for address in [&client_address, &peer_address] {
             if !is_address(address) {
-                return Err(Cause::Invalid(format!("{address:?} is no address for a node")).into());
+                return Err(Cause::Invalid(format!("{address:?} is not a valid node address")).into());
             }
         }
         if version.len() > VERSION_BYTES_MAX {
@@ -57,7 +57,10 @@ impl Service {
         hold_tls(&catalog, tls_nodes)?;
         let level = catalog.level();
         if level < LEVEL_OF_PLANS {
-            let what = format!("nodes can join from level {LEVEL_OF_PLANS} on, and the cluster is at level {level}: all its nodes have to be upgraded first");
+            let what = format!(
+                "joining needs feature level {LEVEL_OF_PLANS}, but the cluster is at feature level {level}: upgrade \
+                 all its nodes first"
+            );
             return Err(Cause::Overloaded(what).into());
         }
         let mine = catalog.node(self.node()).map(|node| node.peer_address.to_string()).unwrap_or_default();
@@ -80,7 +83,7 @@ impl Service {
         let is_there = |known: &Arc<Node>| Some(known.incarnation) == former && self.up().contains(&known.id);
         if catalog.node(node).is_some_and(is_there) {
             return Err(Cause::Overloaded(format!(
-                "node {node} is there, and has the directory of which this one is a copy; start with an empty one"
+                "node {node} is running, and this data directory is a copy of its directory; start with an empty one"
             ))
             .into());
         }
@@ -91,7 +94,7 @@ impl Service {
             true => CatalogCommand::BeginAnew { node: registration, former },
             false => CatalogCommand::Join { node: registration, former },
         };
-        let rejection = match self.agree("a node that joins", GroupId::CATALOG, command.join()).await {
+        let rejection = match self.agree("the join request", GroupId::CATALOG, command.join()).await {
             Ok((revision, replica)) => return Ok(JoinAnswer { level, replica, revision, peer_address: mine }),
             Err(Cause::Rejected { rejection, .. }) => rejection,
             Err(cause) => return Err(cause.into()),
@@ -101,17 +104,19 @@ impl Service {
                 let catalog = self.newest_catalog().await?;
                 let lost = named(&catalog, &catalog.lost_without(node));
                 Err(Cause::Overloaded(format!(
-                    "{lost} would have no majority without what node {node} held: other nodes have to be whole first; if its files \
-                     can't be restored: balsa node replace {node} --force"
+                    "{lost} would have no majority without the data of node {node}: the other nodes must recover \
+                     first; if its files cannot be restored, run: balsa node replace {node} --force"
                 ))
                 .into())
             }
             Rejection::Conflict { .. } if catalog.node(node).is_some() => Err(Cause::Invalid(format!(
-                "node {node} is known under another incarnation; if its directory is gone, let it begin anew: balsa node replace {node}"
+                "node {node} is registered with a different data directory; if that directory is lost, run: balsa \
+                 node replace {node}"
             ))
             .into()),
             Rejection::Conflict { .. } => Err(Cause::Invalid(format!(
-                "the number {node} can't be given: it belonged to another node, or lies below one that did; leave it out"
+                "node id {node} is not available: it, or a higher id, has already been used; omit the id to get a \
+                 new one"
             ))
             .into()),
             rejection => Err(Cause::Rejected { what: format!("node {node}"), rejection }.into()),
@@ -201,8 +206,8 @@ impl Service {
         match mark {
             NodeMark::None if is_given_up => {
                 return Err(Cause::Invalid(format!(
-                    "a recovery has given up the directory of node {node} for good; start the node with an empty one, or \
-                     remove it: balsa node remove {node}"
+                    "an unsafe recovery permanently retired the data directory of node {node}; start the node with \
+                     an empty one, or remove it: balsa node remove {node}"
                 ))
                 .into());
             }
@@ -211,8 +216,8 @@ impl Service {
                 let stuck = balance::stuck_on(&catalog, node);
                 if !stuck.is_empty() {
                     return Err(Cause::Invalid(format!(
-                        "{} can't leave node {node}: no other node is there for the replica; add a node first, or have fewer \
-                         replicas: balsa topic alter {} --replication N",
+                        "{} cannot leave node {node}: no other node can take the replica; add a node first, or lower \
+                         the replication factor: balsa topic alter {} --replication N",
                         named(&catalog, &stuck.iter().map(|partition| partition.group).collect::<Vec<_>>()),
                         stuck[0].topic_name
                     ))
@@ -223,7 +228,7 @@ impl Service {
             NodeMark::Lost => {
                 if self.up().contains(&node) {
                     return Err(Cause::Invalid(format!(
-                        "node {node} answers; stop it first, if its directory is to go"
+                        "node {node} is still running; stop it before you declare its data directory lost"
                     ))
                     .into());
                 }
@@ -233,8 +238,8 @@ impl Service {
                 lost.dedup();
                 if !lost.is_empty() && !force {
                     return Err(Cause::Invalid(format!(
-                        "{} would have no majority without node {node}: what was acknowledged there may be lost; bring back other \
-                         nodes or this one's directory, or give them up with --force",
+                        "{} would have no majority without node {node}: acknowledged writes may be lost; bring back \
+                         the other nodes or this node's data directory, or accept the loss with --force",
                         named(&catalog, &lost)
                     ))
                     .into());
@@ -283,7 +288,7 @@ impl Service {
     /// replaced. So it is registered as if it knew this one.
     async fn rise_without(&self, lost: &Node) -> Result<(), ServiceError> {
         let too_low = |what: String| {
-            Err(Cause::Invalid(format!("nodes can be replaced from level {LEVEL_OF_PLANS} on, and {what}")).into())
+            Err(Cause::Invalid(format!("replacing a node needs feature level {LEVEL_OF_PLANS}, but {what}")).into())
         };
         let catalog = self.router.catalog();
         let old = catalog.nodes().filter(|node| node.id != lost.id && node.program().known < LEVEL_OF_PLANS);
@@ -299,7 +304,7 @@ impl Service {
             async { while self.router.catalog().level() < LEVEL_OF_PLANS && catalog.changed().await.is_ok() {} };
         match timeout(RISES_WITHIN, risen).await {
             Ok(()) => Ok(()),
-            Err(_) => too_low("the others have not come to it; is level_max set in their configurations?".into()),
+            Err(_) => too_low("the other nodes have not reached it; is level_max set in their configurations?".into()),
         }
     }
 
@@ -340,7 +345,7 @@ impl Service {
         let (catalog, up) = (self.newest_catalog().await?, self.up());
         let distinct: BTreeSet<NodeId> = to.iter().copied().collect();
         if to.is_empty() || distinct.len() < to.len() {
-            return Err(Cause::Invalid("name each node that is to have a replica once".into()).into());
+            return Err(Cause::Invalid("list each target node exactly once".into()).into());
         }
         at_most("the number of replicas", to.len(), REPLICAS_MAX)?;
         let partition = catalog.partition(target.group()).unwrap_or(&target.partition);
@@ -349,20 +354,21 @@ impl Service {
             let known = catalog.node(*node).ok_or_else(|| unknown_node(&catalog, *node))?;
             let is_new = !present.contains(node);
             if is_new && !known.mark.takes_replicas() {
-                return Err(Cause::Invalid(format!("node {node} is being emptied; name another")).into());
+                return Err(Cause::Invalid(format!("node {node} is being drained; choose another node")).into());
             }
             if is_new && !up.contains(node) {
-                return Err(
-                    Cause::Invalid(format!("node {node} does not answer; name another, or start it first")).into()
-                );
+                return Err(Cause::Invalid(format!(
+                    "node {node} is unreachable; choose another node, or start it first"
+                ))
+                .into());
             }
         }
         self.hold_room(target, to.iter().copied().filter(|node| !present.contains(node)).collect()).await?;
         if to.len() != target.topic.replication as usize {
             let (topic, replication) = (&target.topic.name, target.topic.replication);
             return Err(Cause::Invalid(format!(
-                "topic {topic:?} has {replication} replicas of each partition; name as many nodes, or change that first: \
-                 balsa topic alter {topic} --replication {}",
+                "topic {topic:?} has {replication} replicas of each partition; list that many nodes, or change the \
+                 replication factor first: balsa topic alter {topic} --replication {}",
                 to.len()
             ))
             .into());
@@ -446,11 +452,11 @@ impl Service {
 fn hold_tls(catalog: &Catalog, tls_nodes: TlsMode) -> Result<(), Cause> {
     let is_required = catalog.nodes().any(|node| catalog.tls_of(node.id) == TlsMode::Only);
     let why = match tls_nodes {
-        TlsMode::Off | TlsMode::Also if catalog.access().is_on() => "rights are on",
-        TlsMode::Off if is_required => "nodes of this cluster take others by TLS alone",
+        TlsMode::Off | TlsMode::Also if catalog.access().is_on() => "permissions are enabled",
+        TlsMode::Off if is_required => "this cluster requires TLS between nodes",
         _ => return Ok(()),
     };
-    Err(Cause::Invalid(format!("{why}: a node needs tls_nodes = \"only\", and a node's certificate")))
+    Err(Cause::Invalid(format!("{why}: the node needs tls_nodes = \"only\" and a node certificate")))
 }
 
 fn move_of(partition: &CatalogPartition, to: Vec<NodeId>) -> PlannedMove {
@@ -462,11 +468,11 @@ fn move_of(partition: &CatalogPartition, to: Vec<NodeId>) -> PlannedMove {
     }
 }
 
-/// "access/0", "the catalog, access/1, access/2 and 7 more".
+/// "access/0", "the cluster metadata, access/1, access/2 and 7 more".
 pub(super) fn named(catalog: &Catalog, groups: &[GroupId]) -> String {
     let name = |group: &GroupId| match catalog.partition(*group) {
         Some(partition) => format!("{}/{}", partition.topic_name, partition.number),
-        None => "the catalog".to_owned(),
+        None => "the cluster metadata".to_owned(),
     };
     listed_up_to(NAMED_MAX, groups.iter().map(name))
 }

@@ -37,7 +37,7 @@ pub(super) struct UnderWay(Mutex<BTreeMap<GroupId, Allowance>>);
 
 impl UnderWay {
     async fn room(&self, group: GroupId, bytes: usize) -> Result<Room, Cause> {
-        let new = || Allowance::new(UNDER_WAY_BYTES, "batches for this partition already");
+        let new = || Allowance::new(UNDER_WAY_BYTES, "pending batches for this partition");
         let room = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_insert_with(new).clone();
         room.take(bytes).await
     }
@@ -114,7 +114,7 @@ impl Service {
             return Ok(ProducerId(id));
         }
         let give = CatalogCommand::give_producers(IDS_AT_ONCE);
-        let ProducerId(first) = self.agree("ids for producers", GroupId::CATALOG, give).await?;
+        let ProducerId(first) = self.agree("producer ids", GroupId::CATALOG, give).await?;
         // Whoever asked at the same time has got others; those that are left of them are given away no more.
         *self.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner) = first + 1..first + u64::from(IDS_AT_ONCE);
         Ok(ProducerId(first))

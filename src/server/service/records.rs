@@ -59,7 +59,8 @@ impl Service {
                 match partition_of_keys(&batch, partitions)? {
                     Some(partition) => partition,
                     None if tied && partitions > 1 => {
-                        let what = "an expected offset, a fence and a session belong to one partition: name it";
+                        let what =
+                            "an expected offset, a fence or a session applies to one partition: specify the partition";
                         return Err(Cause::Invalid(what.into()).into());
                     }
                     None => self.any_below(partitions),
@@ -102,7 +103,7 @@ fn batch_of(
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         let timestamp = record.timestamp.unwrap_or(now);
         if i64::try_from(timestamp.0).is_err() {
-            return Err(Cause::Invalid(format!("{timestamp} is no time in milliseconds since 1970")));
+            return Err(Cause::Invalid(format!("{timestamp} is not a valid timestamp in milliseconds since 1970")));
         }
         let record = RecordRef { key, value, headers: &headers, timestamp };
         let len = builder.bytes_with(&record);
@@ -122,8 +123,8 @@ fn partition_of_keys(batch: &Bytes, partitions: u32) -> Result<Option<u32>, Caus
         let first = *chosen.get_or_insert(its);
         if first != its {
             return Err(Cause::Invalid(format!(
-                "the records' keys belong to several partitions, {first} and {its} among them, and a request appends to one: send \
-                 them in requests of their own, or name the partition"
+                "the record keys map to several partitions, including {first} and {its}, but a request appends to \
+                 only one: send separate requests, or specify the partition"
             )));
         }
     }
@@ -166,6 +167,6 @@ mod tests {
     fn a_time_that_no_record_can_have_is_named() {
         let record = PlainRecord { key: None, value: None, headers: vec![], timestamp: Some(TimestampMs(1 << 63)) };
         let refused = batch_of([record].into_iter(), None, TimestampMs(1)).unwrap_err();
-        assert_eq!(refused.to_string(), "9223372036854775808 is no time in milliseconds since 1970");
+        assert_eq!(refused.to_string(), "9223372036854775808 is not a valid timestamp in milliseconds since 1970");
     }
 }

@@ -58,7 +58,7 @@ impl Service {
         };
         let (group, name) = (partition.group, format!("{topic}/{number}"));
         if confirmed.is_some_and(|confirmed| confirmed != group) || catalog.partition(group).is_none() {
-            return Err(Cause::Invalid(format!("{name} was recovered, or made again, meanwhile")).into());
+            return Err(Cause::Invalid(format!("{name} was recovered or recreated in the meantime")).into());
         }
         let lost = self.lost_nodes(&catalog, &partition, &name)?;
         let best = self.best_survivor(&catalog, &partition, &name).await?;
@@ -76,15 +76,15 @@ impl Service {
         let node =
             survivor.or_else(|| open_nodes(&catalog).find(|node| self.up().contains(node))).unwrap_or(self.node());
         let given_up =
-            if lost.is_empty() { String::new() } else { format!("; given up for good: node {}", listed(&lost)) };
-        let head = format!("{name} goes on at node {node}{given_up}. What came after this end, nobody knows:");
+            if lost.is_empty() { String::new() } else { format!("; permanently retired: node {}", listed(&lost)) };
+        let head = format!("{name} resumes on node {node}{given_up}. Any writes after this point are lost:");
         let account = account(&head, &[Ending { set_back: set_back.clone().unwrap_or_default(), ..ending }]);
         if confirmed.is_some() {
             // Their last leader may have survived: it tells the offsets, and can't change them without a majority.
             let are_offsets_gone = partition.kind() == TopicKind::Records
                 && self.internal_partition(TopicKind::Consumers).is_some_and(|it| catalog.needs_recovery(&it));
             if set_back.is_none() || are_offsets_gone {
-                let what = format!("the committed offsets of {name} can't be reached");
+                let what = format!("the committed offsets of {name} are unavailable");
                 return Err(match are_offsets_gone {
                     true => Cause::Invalid(format!("{what}; recover :consumers first")).into(),
                     false => Cause::Overloaded(what).into(),
@@ -120,7 +120,8 @@ impl Service {
         }
         match others.iter().find(|node| !up.contains(node)) {
             Some(node) => Err(Cause::Invalid(format!(
-                "node {node} has a replica of {name} and does not answer; start it, or give it up: balsa node replace {node} --force"
+                "node {node} has a replica of {name} but is unreachable; start it, or declare it lost: balsa node \
+                 replace {node} --force"
             ))),
             None => Ok(lost),
         }
@@ -137,7 +138,7 @@ impl Service {
         let succession = catalog.succession(partition.group);
         if let Some(founder) = succession.map(|it| it.founder).filter(|founder| !partition.plan.is_lost(*founder)) {
             if self.up().contains(&founder.node()) {
-                return Err(Cause::Invalid(format!("node {} is recovering {name} already", founder.node())));
+                return Err(Cause::Invalid(format!("node {} is already recovering {name}", founder.node())));
             }
         }
         let groups = [Some(partition.group), succession.and_then(|succession| succession.source)];
@@ -146,8 +147,10 @@ impl Service {
         let answers = join_all(asked.iter().map(|(group, node)| self.log_end(*node, *group))).await;
         let mut survivors = Vec::new();
         for ((group, node), answer) in asked.into_iter().zip(answers) {
-            let silent =
-                format!("node {node} does not say what it has of {name}; `balsa status` shows if it is fenced");
+            let silent = format!(
+                "node {node} did not report the state of its replica of {name}; `balsa status` shows whether the \
+                 replica is fenced"
+            );
             let end = answer.ok_or(Cause::Overloaded(silent))?;
             survivors.extend(end.map(|end| Survivor { group, end }));
         }
@@ -205,8 +208,9 @@ impl Service {
         if read_through > 0 {
             self.permit_cluster(Operation::Alter)?;
             let read = RecoveryCommand::Read { through: read_through }.change();
-            let agreed = self.agree("the accounts", GroupId::CATALOG, read);
-            let (revision, _) = self.audited(format!("mark accounts as read, through {read_through}"), agreed).await?;
+            let agreed = self.agree("the data-loss reports", GroupId::CATALOG, read);
+            let (revision, _) =
+                self.audited(format!("mark data-loss reports as read, through {read_through}"), agreed).await?;
             let _ = self.router.catalog_at(revision.0).await;
         }
         let catalog = self.newest_catalog().await.unwrap_or_else(|_| self.router.catalog());
@@ -218,7 +222,7 @@ impl Service {
         let catalog = self.router.catalog();
         let last = catalog.accounts().filter(|account| !account.is_read).last()?;
         Some(format!(
-            "records may be lost by a restore or a recovery of {}: `balsa recover show` says which",
+            "records may have been lost in a restore or an unsafe recovery on {}: see `balsa recover show`",
             utc_text(last.at)
         ))
     }

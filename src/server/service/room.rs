@@ -53,7 +53,7 @@ impl Allowance {
     }
 
     fn full(&self) -> Cause {
-        Cause::Overloaded(format!("this node holds {} bytes of {}", self.bytes_max, self.what))
+        Cause::Overloaded(format!("this node has reached its limit of {} bytes of {}", self.bytes_max, self.what))
     }
 }
 

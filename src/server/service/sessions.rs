@@ -57,7 +57,7 @@ impl Service {
         self.permit_at(Operation::Write, target)?;
         let close = async {
             let epoch =
-                u16::try_from(epoch).map_err(|_| Cause::Invalid(format!("epoch {epoch} is no epoch of a session")))?;
+                u16::try_from(epoch).map_err(|_| Cause::Invalid(format!("{epoch} is not a valid session epoch")))?;
             self.agree(&target.to_string(), target.group(), PartitionCommand::close_session(producer, epoch)).await
         };
         close.await.map_err(|cause| self.error_at(target, cause))

@@ -233,7 +233,7 @@ impl AppendStream {
     ) -> Result<(), ServiceError> {
         let AppendRequest { topic, partition, batch, conditions } = append?;
         if self.under_way.contains_key(&number) {
-            return Err(Cause::Invalid(format!("number {number} is under way already on this stream")).into());
+            return Err(Cause::Invalid(format!("request number {number} is already in flight on this stream")).into());
         }
         let held = self.service.request_room.take_now(batch.len())?;
         let target = self.target(&topic, partition).await?;

@@ -42,7 +42,7 @@ impl Service {
         validate_topic_name(name).map_err(|error| Cause::Invalid(error.to_string()))?;
         at_most("the number of partitions", partitions as usize, TOPIC_PARTITIONS_MAX)?;
         at_most("the number of replicas", replication as usize, REPLICAS_MAX)?;
-        at_most("the largest batch in bytes", batch_bytes_max as usize, BATCH_BYTES_MAX)?;
+        at_most("the maximum batch size in bytes", batch_bytes_max as usize, BATCH_BYTES_MAX)?;
         let topic = TopicId(self.new_uuid());
         let command = CatalogCommand::CreateTopic {
             topic,
@@ -111,9 +111,9 @@ impl Service {
         needed.into_iter().flatten().try_for_each(|operation| self.permit(operation, Kind::Topic, name))?;
         check_length(name)?;
         at_most("the number of partitions", partitions.unwrap_or(0) as usize, TOPIC_PARTITIONS_MAX)?;
-        at_most("the largest batch in bytes", batch_bytes_max.unwrap_or(0) as usize, BATCH_BYTES_MAX)?;
+        at_most("the maximum batch size in bytes", batch_bytes_max.unwrap_or(0) as usize, BATCH_BYTES_MAX)?;
         if partitions.is_none() && batch_bytes_max.is_none() {
-            let what = "nothing is to be altered: name a number of partitions or a largest batch";
+            let what = "nothing to alter: specify a number of partitions or a maximum batch size";
             return Err(Cause::Invalid(what.into()).into());
         }
         let command = CatalogCommand::AlterTopic { name: name.into(), partitions, batch_bytes_max };
@@ -165,7 +165,7 @@ impl Service {
         match self.set_topic(name, change).await {
             Ok(()) => Ok(self.known_topic(name)?),
             Err(error) if alters && !error.may_have_happened() => {
-                let reason = format!("it is altered, but keeps its retention: {error}; repeat the change");
+                let reason = format!("the topic was altered, but its retention was not: {error}; repeat the change");
                 Err(Cause::Unknown { what: format!("topic {name:?}"), reason, missing: Vec::new() }.into())
             }
             Err(error) => Err(error),
@@ -205,7 +205,7 @@ impl Service {
         }
         if let Some(now) = settings(&catalog).filter(|_| switches) {
             let command = set_type(catalog.revision(), now.has_log_time);
-            let consequence = "give new records the earlier timestamp type until they have a leader";
+            let consequence = "will use the previous timestamp type until they have a leader";
             self.tell_changed(&catalog, name, command, |untold| format!("{consequence}: {untold}")).await?;
         }
         Ok(())
@@ -216,7 +216,9 @@ impl Service {
     async fn hold_settings(&self, catalog: &Catalog, name: &str) -> Result<(), Cause> {
         let Some(as_of) = catalog.as_of() else { return Ok(()) };
         let consequence = |untold| {
-            format!("may let records go by the earlier ones: {untold}; repeat the change once they have a leader")
+            format!(
+                "may still delete records under the old retention: {untold}; repeat the change once they have a leader"
+            )
         };
         self.tell_changed(catalog, name, PartitionCommand::HoldSettings { as_of }, consequence).await
     }
@@ -233,7 +235,7 @@ impl Service {
         let Some(first) = untold.first() else { return Ok(()) };
         let consequence = consequence(listed(untold.iter().map(|partition| partition.number)));
         let reason =
-            format!("the cluster has the new settings, but these partitions could not be told, and {consequence}");
+            format!("the new settings are saved, but these partitions could not be notified and {consequence}");
         Err(Cause::Unknown { what: format!("topic {name:?}"), reason, missing: self.router.missing(first.group) })
     }
 
@@ -266,7 +268,7 @@ impl Service {
         self.permit(Operation::AlterConfigs, Kind::Topic, &configure.name)?;
         let name = configure.name.clone();
         check_length(&name)?;
-        at_most("the largest batch in bytes", configure.batch_bytes_max.unwrap_or(0) as usize, BATCH_BYTES_MAX)?;
+        at_most("the maximum batch size in bytes", configure.batch_bytes_max.unwrap_or(0) as usize, BATCH_BYTES_MAX)?;
         if self.router.catalog().level() >= LEVEL_OF_KEPT {
             return self.change_settings(&name, configure.change, configure.change()).await;
         }
@@ -287,7 +289,10 @@ impl Service {
         self.permit_creation(&configure.name)?;
         let what = format!("topic {:?}", configure.name);
         self.of_node().configure_topic(configure).await.map_err(|error| {
-            let reason = format!("it is created, but may lack the settings that have no effect: {error}");
+            let reason = format!(
+                "the topic was created, but the Kafka settings that Balsa stores and ignores may not have been \
+                 saved: {error}"
+            );
             Cause::Unknown { what, reason, missing: Vec::new() }.into()
         })
     }
@@ -345,11 +350,11 @@ impl Service {
         check_length(name)?;
         let goes = match TopicKind::of(name) {
             TopicKind::Keys => "all keys, leases and locks",
-            TopicKind::Consumers => "all groups of consumers and their positions",
+            TopicKind::Consumers => "all consumer groups and their committed offsets",
             TopicKind::Records => "",
         };
         if !goes.is_empty() && !force {
-            return Err(Cause::Invalid(format!("with {name} go {goes}; give them up with --force")).into());
+            return Err(Cause::Invalid(format!("deleting {name} deletes {goes}; confirm with --force")).into());
         }
         let delete = CatalogCommand::DeleteTopic { name: name.into() }.change();
         Ok(self.change_topic(format!("delete topic {name}"), name, delete).await?)
@@ -405,7 +410,7 @@ impl Service {
     pub(super) async fn newest_catalog(&self) -> Result<Arc<Catalog>, Cause> {
         self.router.fresh_catalog().await.map_err(|error| match error {
             RouteError::Here(CommandError::ShuttingDown { .. }) => Cause::ShuttingDown,
-            error => self.route_failed("the catalog".into(), GroupId::CATALOG, error),
+            error => self.route_failed("the cluster metadata".into(), GroupId::CATALOG, error),
         })
     }
 }

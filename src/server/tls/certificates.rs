@@ -75,9 +75,9 @@ impl Files {
 fn read(setting: &'static str, file: &Path) -> Result<Vec<u8>, TlsError> {
     let refuse = |problem| TlsError { setting, file: file.to_owned(), problem };
     match std::fs::metadata(file) {
-        Ok(found) if found.len() > FILE_BYTES_MAX => Err(refuse("is too large for a file of certificates".to_owned())),
-        Ok(_) => std::fs::read(file).map_err(|error| refuse(format!("can't be read: {error}"))),
-        Err(error) => Err(refuse(format!("can't be read: {error}"))),
+        Ok(found) if found.len() > FILE_BYTES_MAX => Err(refuse("is too large for a certificate file".to_owned())),
+        Ok(_) => std::fs::read(file).map_err(|error| refuse(format!("cannot be read: {error}"))),
+        Err(error) => Err(refuse(format!("cannot be read: {error}"))),
     }
 }
 
@@ -156,8 +156,9 @@ impl Certificates {
             match self.connector.judge(identity, host, now()) {
                 Err(error) if passes(&error) => return Ok(Some(tls::why(&error))),
                 Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) if options.ca.is_none() => {
-                    let problem = "holds no authority beside the node's own certificate; name its file as tls_ca, by \
-                                   which nodes know each other";
+                    let problem =
+                        "contains only the node's own certificate and no CA; set tls_ca to the file of the CA that \
+                         nodes use to verify each other";
                     return Err(Unfit(problem.to_owned()));
                 }
                 judged => judged?,
@@ -165,8 +166,8 @@ impl Certificates {
         }
         let (door, refuses) = match options.nodes {
             TlsMode::Off if options.clients_ca.is_none() => return Ok(None),
-            TlsMode::Off => (&self.clients_port, "tls_clients_ca refuses this node itself when it asks another one"),
-            _ => (&self.nodes_port, "other nodes will refuse it; `balsa certificate node` makes one that they take"),
+            TlsMode::Off => (&self.clients_port, "tls_clients_ca would reject this node's own requests to other nodes"),
+            _ => (&self.nodes_port, "other nodes will refuse it; create a valid one with `balsa certificate node`"),
         };
         match door.callers.judge(identity.certificate(), identity.issuers(), now()) {
             Ok(_) => Ok(None),

@@ -36,10 +36,15 @@ impl FromStr for NameRule {
     fn from_str(text: &str) -> Result<NameRule, String> {
         let parts = text.split_once('=').and_then(|(attribute, value)| Some((attribute, value.split_once('*')?)));
         let Some((attribute, (prefix, suffix))) = parts.filter(|(_, (_, suffix))| !suffix.contains('*')) else {
-            return Err(format!("{text:?} is no rule: write one * for the name, as in \"CN=*.apps.example.org\""));
+            return Err(format!(
+                "{text:?} is not a valid rule: use exactly one * for the user name, as in \"CN=*.apps.example.org\""
+            ));
         };
         if !ATTRIBUTES.iter().any(|known| known.eq_ignore_ascii_case(attribute)) {
-            return Err(format!("{attribute:?} is no attribute of a subject; there are {}", ATTRIBUTES.join(", ")));
+            return Err(format!(
+                "{attribute:?} is not a certificate subject attribute; use one of {}",
+                ATTRIBUTES.join(", ")
+            ));
         }
         Ok(NameRule { attribute: attribute.into(), prefix: prefix.into(), suffix: suffix.into() })
     }
@@ -83,10 +88,13 @@ mod tests {
     #[test]
     fn a_rule_has_a_known_attribute_and_one_star() {
         for (text, why) in [
-            ("CN", "\"CN\" is no rule"),
-            ("CN=ann", "\"CN=ann\" is no rule"),
-            ("CN=*.*", "\"CN=*.*\" is no rule"),
-            ("SN=*", "\"SN\" is no attribute of a subject; there are CN, UID, emailAddress, OU, O, DC, L, ST, C"),
+            ("CN", "\"CN\" is not a valid rule"),
+            ("CN=ann", "\"CN=ann\" is not a valid rule"),
+            ("CN=*.*", "\"CN=*.*\" is not a valid rule"),
+            (
+                "SN=*",
+                "\"SN\" is not a certificate subject attribute; use one of CN, UID, emailAddress, OU, O, DC, L, ST, C",
+            ),
         ] {
             assert!(text.parse::<NameRule>().unwrap_err().starts_with(why), "{text}");
         }

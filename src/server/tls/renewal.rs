@@ -50,8 +50,8 @@ impl Renewal {
         let files = Files::read(&options)?;
         let certificates = Certificates::new(&options, &files, &at)?;
         if let Some(caution) = &certificates.caution {
-            warn!(log, "whoever speaks TLS with this node will refuse its certificate"; "reason" => caution,
-                "advice" => "give it another one; see docs/tls.md#changing-certificates");
+            warn!(log, "TLS clients and peers will reject this node's certificate"; "reason" => caution,
+                "advice" => "replace the certificate; see docs/tls.md#changing-certificates");
         }
         let connector = certificates.connector.clone();
         metrics.certificate_end_ms.set(certificates.end.0);
@@ -79,7 +79,7 @@ impl Renewal {
     pub fn fault(&self) -> Option<String> {
         let has_ended = self.current().end <= Clock::default().now();
         let refusal = self.refusal.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        refusal.or_else(|| has_ended.then(|| "its certificate has ended".to_owned()))
+        refusal.or_else(|| has_ended.then(|| "its certificate has expired".to_owned()))
     }
 
     /// Reads them again and again, for as long as it is polled.
@@ -106,7 +106,7 @@ impl Renewal {
             Err(error) => {
                 let before = refused.take().filter(|(before, _)| *before == error).map_or(0, |(_, looks)| looks);
                 if before == 1 {
-                    warn!(log, "the new certificates are not taken, the old ones stay in use"; "reason" => %error,
+                    warn!(log, "cannot load the new certificates; the old ones stay in use"; "reason" => %error,
                         "advice" => "correct the files before the node restarts; see docs/tls.md#changing-certificates");
                 }
                 *refused = Some((error, before + 1));
@@ -116,7 +116,7 @@ impl Renewal {
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = lasting;
         let (today, days_left) = (Clock::default().now().0 / DAY_MS, days_until(self.current().end));
         if days_left < WARN_DAYS && std::mem::replace(warned_on, today) != today {
-            warn!(log, "this node's certificate ends soon"; "days_left" => days_left, "subject" => %self.current().expires_first,
+            warn!(log, "this node's certificate expires soon"; "days_left" => days_left, "subject" => %self.current().expires_first,
                 "advice" => "renew it; see docs/tls.md#changing-certificates");
         }
     }

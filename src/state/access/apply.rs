@@ -10,23 +10,23 @@ use crate::common::results::Rejection;
 /// Why a change is refused. The log keeps the number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum AccessFault {
-    #[error("there is such a user already")]
+    #[error("the user already exists")]
     UserExists = 1,
     #[error("there is no such user")]
     NoSuchUser = 2,
-    #[error("there is such a role already")]
+    #[error("the role already exists")]
     RoleExists = 3,
     #[error("there is no such role")]
     NoSuchRole = 4,
     #[error("the user does not have that role")]
     NotAssigned = 5,
-    #[error("there is no such right; `balsa rights` shows those there are")]
+    #[error("there is no such permission; `balsa rights` lists them")]
     NoSuchRight = 6,
     #[error("the user has no such password")]
     NoSuchVerifier = 7,
-    #[error("while rights are on, some user must have the role root")]
+    #[error("while permissions are enabled, at least one user must have the role root")]
     NoAdministrator = 8,
-    #[error("users, roles and rights would take more than {ACCESS_BYTES_MAX} bytes")]
+    #[error("users, roles and permissions would exceed {ACCESS_BYTES_MAX} bytes")]
     Full = 9,
 }
 

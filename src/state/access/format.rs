@@ -136,7 +136,7 @@ impl Access {
         let is_in_time = access.is_in_use() && access.users.values().all(|user| user.password_revision <= revision);
         match is_in_time && access.kind() == kind && access.to_command() == command {
             true => Ok(access),
-            false => Err(DecodeError::Contradiction("users and rights are out of order".into())),
+            false => Err(DecodeError::Contradiction("users and permissions are out of order".into())),
         }
     }
 }

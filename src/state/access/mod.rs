@@ -67,7 +67,7 @@ impl User {
 pub fn check_topics(names: &Names) -> Result<(), String> {
     let start = String::from_utf8_lossy(names.start());
     let example = if matches!(names, Names::Prefix(_)) { format!("{start}x") } else { start.to_string() };
-    let hint = "a * stands at the end alone, and kafka-acls takes a prefix with --resource-pattern-type prefixed";
+    let hint = "* is allowed only at the end; with kafka-acls, specify a prefix with --resource-pattern-type prefixed";
     validate_topic_name(&example).map_err(|_| format!("no topic can be named {:?}; {hint}", names.to_string()))
 }
 

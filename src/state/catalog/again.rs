@@ -56,9 +56,9 @@ impl Catalog {
             return Ok(());
         }
         reader.u8("kind of snapshot")?;
-        self.keys_made_again = reader.u16("times that keys were made again")?;
+        self.keys_made_again = reader.u16("number of key store recreations")?;
         match self.keys_made_again {
-            0 => Err(DecodeError::Forbidden { field: "times that keys were made again", value: 0 }),
+            0 => Err(DecodeError::Forbidden { field: "number of key store recreations", value: 0 }),
             _ => Ok(()),
         }
     }

@@ -65,15 +65,15 @@ impl Catalog {
         }
         reader.u8("kind of snapshot")?;
         let mut coming = BTreeSet::new();
-        for _ in 0..reader.count("nodes that come", NODES_MAX, 4)? {
-            let node = NodeId(reader.u32("node that comes")?);
+        for _ in 0..reader.count("joining nodes", NODES_MAX, 4)? {
+            let node = NodeId(reader.u32("joining node")?);
             if coming.last().is_some_and(|last| *last >= node) {
-                return Err(DecodeError::Contradiction(format!("node {node}, which comes, is out of order")));
+                return Err(DecodeError::Contradiction(format!("joining node {node} is out of order")));
             }
             coming.insert(node);
         }
         if coming.is_empty() {
-            return Err(DecodeError::Contradiction("no nodes come".into()));
+            return Err(DecodeError::Contradiction("the list of joining nodes is empty".into()));
         }
         self.coming = Arc::new(coming);
         Ok(())
@@ -82,7 +82,7 @@ impl Catalog {
     /// Holds what a snapshot began with against its nodes.
     pub(super) fn check_coming(&self) -> Result<(), DecodeError> {
         match self.coming.iter().find(|node| self.node(**node).is_none()) {
-            Some(stray) => Err(DecodeError::Contradiction(format!("node {stray} comes and is not there"))),
+            Some(stray) => Err(DecodeError::Contradiction(format!("joining node {stray} is not in the cluster"))),
             None => Ok(()),
         }
     }
@@ -160,7 +160,11 @@ mod tests {
             CatalogMachine::restore(&into.freeze()).err().map(|error| error.to_string())
         };
         assert_eq!(snapshot(&[2, 3]), None);
-        for (nodes, reason) in [(&[][..], "no nodes come"), (&[3, 2], "out of order"), (&[4], "is not there")] {
+        for (nodes, reason) in [
+            (&[][..], "the list of joining nodes is empty"),
+            (&[3, 2], "out of order"),
+            (&[4], "is not in the cluster"),
+        ] {
             assert!(snapshot(nodes).unwrap().contains(reason), "{nodes:?}");
         }
     }

@@ -94,7 +94,7 @@ impl TopicDefaults {
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<TopicDefaults, DecodeError> {
-        let (said, create) = (reader.u8("defaults of topics")?, reader.u8("whether topics are made")?);
+        let (said, create) = (reader.u8("defaults of topics")?, reader.u8("topic auto-creation flag")?);
         let partitions = reader.u32("partitions of a topic")?;
         let has_create = match said & SAYS_CREATE {
             0 => create == 0,
@@ -208,10 +208,10 @@ impl Catalog {
         }
         reader.u8("kind of snapshot")?;
         let mut defaults = Defaults { cluster: TopicDefaults::decode(reader)?, files: BTreeMap::new() };
-        for _ in 0..reader.count("files of nodes", NODES_MAX, 4 + TopicDefaults::LEN)? {
-            let node = NodeId(reader.u32("node with a file")?);
+        for _ in 0..reader.count("nodes with configured defaults", NODES_MAX, 4 + TopicDefaults::LEN)? {
+            let node = NodeId(reader.u32("node with configured defaults")?);
             if defaults.files.last_key_value().is_some_and(|(last, _)| *last >= node) {
-                return Err(DecodeError::Contradiction(format!("the file of node {node} is out of order")));
+                return Err(DecodeError::Contradiction(format!("the topic defaults of node {node} are out of order")));
             }
             defaults.files.insert(node, TopicDefaults::decode(reader)?);
         }
@@ -225,7 +225,9 @@ impl Catalog {
     /// Holds what a snapshot began with against its nodes.
     pub(super) fn check_defaults(&self) -> Result<(), DecodeError> {
         match self.defaults.files.keys().find(|node| self.node(**node).is_none()) {
-            Some(stray) => Err(DecodeError::Contradiction(format!("node {stray} has a file and is not there"))),
+            Some(stray) => {
+                Err(DecodeError::Contradiction(format!("node {stray} has topic defaults but is not in the cluster")))
+            }
             None => Ok(()),
         }
     }

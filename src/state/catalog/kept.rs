@@ -160,7 +160,7 @@ impl Catalog {
                 kept.insert(name, reader.text("value of a setting", KEPT_SETTINGS_BYTES_MAX)?);
             }
             let is_in_order = self.kept.last_key_value().is_none_or(|(last, _)| *last < topic);
-            ensure(is_in_order && !kept.is_empty(), || format!("the settings of topic {topic} can't be so"))?;
+            ensure(is_in_order && !kept.is_empty(), || format!("the settings of topic {topic} are invalid"))?;
             self.kept.insert(topic, Arc::new(kept));
         }
         ensure(!self.kept.is_empty(), || "no topic has settings".into())
@@ -172,7 +172,7 @@ impl Catalog {
         ensure(bytes <= KEPT_SETTINGS_BYTES_MAX, || format!("settings take {bytes} bytes"))?;
         let stray = self.kept.keys().find(|topic| self.topic_by_id(**topic).is_none());
         ensure(stray.is_none(), || {
-            format!("topic {} has settings and is not there", stray.copied().unwrap_or_default())
+            format!("topic {} has settings but does not exist", stray.copied().unwrap_or_default())
         })
     }
 }

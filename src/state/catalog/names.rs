@@ -5,7 +5,7 @@ use crate::common::limits::TOPIC_NAME_BYTES_MAX;
 /// Why a topic can't have a name. Nothing happened.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum TopicNameError {
-    #[error("a topic's name is empty; it takes 1 to {TOPIC_NAME_BYTES_MAX} characters of a-z A-Z 0-9 . _ -")]
+    #[error("the topic name is empty; use 1 to {TOPIC_NAME_BYTES_MAX} characters of a-z A-Z 0-9 . _ -")]
     Empty,
     #[error(
         "topic name `{shown}...` is {len} bytes; at most {TOPIC_NAME_BYTES_MAX} characters of a-z A-Z 0-9 . _ - are allowed"
@@ -18,7 +18,7 @@ pub enum TopicNameError {
     },
     /// A character outside the alphabet.
     #[error(
-        "topic name `{name}` holds {character:?}; it takes 1 to {TOPIC_NAME_BYTES_MAX} characters of a-z A-Z 0-9 . _ -"
+        "topic name `{name}` contains {character:?}; use 1 to {TOPIC_NAME_BYTES_MAX} characters of a-z A-Z 0-9 . _ -"
     )]
     IllegalCharacter {
         /// The name, control characters escaped.
@@ -27,7 +27,7 @@ pub enum TopicNameError {
         character: char,
     },
     /// `.` or `..`, which name directories.
-    #[error("topic name `{name}` stands for a directory; add another character")]
+    #[error("topic name `{name}` is a reserved directory name; add another character")]
     Directory { name: String },
 }
 
@@ -68,11 +68,11 @@ mod tests {
     fn a_bad_name_is_refused_with_value_rule_and_limit() {
         let text = |name: &str| validate_topic_name(name).unwrap_err().to_string();
         assert!(text("").contains("1 to 249"));
-        assert_eq!(text("a/b"), "topic name `a/b` holds '/'; it takes 1 to 249 characters of a-z A-Z 0-9 . _ -");
+        assert_eq!(text("a/b"), "topic name `a/b` contains '/'; use 1 to 249 characters of a-z A-Z 0-9 . _ -");
         assert!(text("späße").contains('ä'));
         assert!(text("line\nbreak").contains("`line\\nbreak` holds '\\n'"));
         assert!(text(&"x".repeat(250)).contains("is 250 bytes; at most 249"));
-        assert!(text(".").contains("`.` stands for a directory"));
-        assert!(text("..").contains("`..` stands for a directory"));
+        assert!(text(".").contains("`.` is a reserved directory name"));
+        assert!(text("..").contains("`..` is a reserved directory name"));
     }
 }

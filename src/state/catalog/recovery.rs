@@ -138,7 +138,7 @@ impl RecoveryCommand {
                 source: decode_source(&mut reader)?,
                 node: NodeId(reader.u32("node id")?),
                 term: Term(reader.u64("term")?),
-                given_up: (0..reader.count("given up", NODES_MAX, 16)?)
+                given_up: (0..reader.count("retired directories", NODES_MAX, 16)?)
                     .map(|_| reader.array("incarnation").map(Incarnation))
                     .collect::<Result<_, _>>()?,
                 account: reader.text("account", ACCOUNT_BYTES_MAX)?,
@@ -335,23 +335,25 @@ impl Catalog {
         reader.u8("kind of snapshot")?;
         let mut read = Recoveries::default();
         for _ in 0..reader.count("accounts", ACCOUNTS_BYTES_MAX / ACCOUNT_LEN_MIN, ACCOUNT_LEN_MIN)? {
-            let (number, at) = (reader.u64("account")?, TimestampMs(reader.u64("time of an account")?));
-            let (is_read, text) = (reader.flag("account read")?, reader.text("account", ACCOUNT_BYTES_MAX)?);
+            let (number, at) = (reader.u64("account")?, TimestampMs(reader.u64("time of a data-loss report")?));
+            let (is_read, text) = (reader.flag("data-loss report read")?, reader.text("account", ACCOUNT_BYTES_MAX)?);
             read.accounts.push_back(Account { number, at, text, is_read });
         }
-        for _ in 0..reader.count("given up", GIVEN_UP_MAX, 16)? {
+        for _ in 0..reader.count("retired directories", GIVEN_UP_MAX, 16)? {
             read.given_up.push_back(reader.array("id")?);
         }
         for _ in 0..reader.count("successions", SUCCESSIONS_MAX, SUCCESSION_LEN)? {
             let (group, source) = (GroupId(reader.u64("group")?), decode_source(reader)?);
             let (founder, term) = (ReplicaId(reader.u64("founder")?), Term(reader.u64("term")?));
             if read.successions.last_key_value().is_some_and(|(last, _)| *last >= group) {
-                return Err(DecodeError::Contradiction(format!("the succession of group {group} is out of order")));
+                return Err(DecodeError::Contradiction(format!(
+                    "the unsafe recovery of group {group} is out of order"
+                )));
             }
             read.successions.insert(group, Succession { source, founder, term });
         }
         if read.accounts.is_empty() || read.accounts_bytes() > ACCOUNTS_BYTES_MAX {
-            return Err(DecodeError::Contradiction("recoveries have no accounts, or too many".into()));
+            return Err(DecodeError::Contradiction("there are no data-loss reports, or too many".into()));
         }
         self.recoveries = Arc::new(read);
         Ok(())
@@ -360,7 +362,7 @@ impl Catalog {
     pub(super) fn check_successions(&self) -> Result<(), DecodeError> {
         match self.successions().find(|(group, _)| self.partition(*group).is_none()) {
             Some((group, _)) => {
-                Err(DecodeError::Contradiction(format!("group {group} is to be founded and is not there")))
+                Err(DecodeError::Contradiction(format!("group {group} awaits recovery but does not exist")))
             }
             None => Ok(()),
         }

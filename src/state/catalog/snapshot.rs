@@ -231,8 +231,8 @@ impl Catalog {
     }
 
     fn decode_settings(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        self.producers_given = reader.u64("producer ids given")?;
-        ensure(self.producers_given <= COUNTER_MAX >> 2, || "too many producer ids were given".into())?;
+        self.producers_given = reader.u64("allocated producer ids")?;
+        ensure(self.producers_given <= COUNTER_MAX >> 2, || "too many producer ids were allocated".into())?;
         let mut last = None;
         for _ in 0..reader.count("settings", TOPICS_MAX, 16 + TopicSettings::LEN)? {
             let (id, settings) = (TopicId(reader.array("topic with settings")?), TopicSettings::decode(reader)?);
@@ -260,7 +260,7 @@ impl Catalog {
         let mut last = None;
         for _ in 0..reader.count("plans", PARTITIONS_MAX + 1, 8 + 4 + 4 + 4 + 1)? {
             let group = GroupId(reader.u64("group with a plan")?);
-            ensure(last < Some(group), || format!("the plan of group {group} is out of order"))?;
+            ensure(last < Some(group), || format!("the reassignment of group {group} is out of order"))?;
             last = Some(group);
             let plan = self.decode_plan(group, reader)?;
             self.set_plan(group, plan)?;
@@ -274,8 +274,8 @@ impl Catalog {
             return Ok(());
         }
         let partition = self.partition(group).map(|partition| CatalogPartition::clone(partition));
-        let partition =
-            partition.ok_or_else(|| DecodeError::Contradiction(format!("group {group} has a plan and no topic")))?;
+        let partition = partition
+            .ok_or_else(|| DecodeError::Contradiction(format!("group {group} has a reassignment but no topic")))?;
         self.partitions.insert(group, Arc::new(CatalogPartition { plan, ..partition }));
         Ok(())
     }
@@ -291,7 +291,7 @@ impl Catalog {
             };
             let plan = ReplicaPlan { since, reported, ..known.cloned().unwrap_or_default() };
             let is_right = last < Some(group) && since.max(reported) <= self.revision && plan.has_revisions();
-            ensure(is_right, || format!("the plan of group {group} has wrong revisions"))?;
+            ensure(is_right, || format!("the reassignment of group {group} has wrong revisions"))?;
             last = Some(group);
             self.set_plan(group, plan)?;
         }
@@ -315,10 +315,10 @@ impl Catalog {
         let stranger = to_come()
             .find(|replica| self.node(replica.node()).is_none() || !(1..=generation).contains(&replica.generation()));
         ensure(stranger.is_none(), || {
-            format!("group {group} is to have replica {}, which can't be", stranger.unwrap_or_default())
+            format!("the reassignment of group {group} has invalid replica {}", stranger.unwrap_or_default())
         })?;
         let is_some = (1..=GENERATION_MAX).contains(&generation) && !plan.is_founding();
-        ensure(is_some, || format!("group {group} has a plan that is none"))?;
+        ensure(is_some, || format!("group {group} has an invalid reassignment"))?;
         Ok(plan)
     }
 
@@ -364,7 +364,7 @@ impl Catalog {
         catalog.decode_recoveries(&mut reader)?;
         let version = reader.u8("version")?;
         ensure((VERSION..=VERSION_WITH_REVISIONS).contains(&version), || {
-            format!("version {version} is not known here; versions up to {VERSION_WITH_REVISIONS} are")
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_REVISIONS}")
         })?;
         catalog.revision = Revision(reader.u64("revision")?);
         catalog.timestamp = TimestampMs(reader.u64("log time")?);
@@ -390,7 +390,7 @@ impl Catalog {
             catalog.decode_revisions(&mut reader)?;
         }
         let right = catalog.snapshot_version();
-        ensure(version == right, || format!("what it holds is of version {right}, and it says {version}"))?;
+        ensure(version == right, || format!("the content is of version {right}, but the header says {version}"))?;
         reader.finish()?;
         catalog.check_defaults()?;
         catalog.check_kept()?;
@@ -408,7 +408,7 @@ impl Catalog {
             let last = self.nodes.last().map(|(last, _)| *last);
             ensure(last < Some(node.id), || format!("node {} is out of order", node.id))?;
             let twin = self.nodes().find(|known| known.incarnation == node.incarnation);
-            ensure(twin.is_none(), || format!("node {} has the incarnation of another", node.id))?;
+            ensure(twin.is_none(), || format!("node {} has the data directory id of another node", node.id))?;
             ensure(self.cluster.is_some(), || format!("node {} is in no cluster", node.id))?;
             Arc::make_mut(&mut self.loads).insert(node.id, placement::Load::default());
             self.nodes.insert(node.id, Arc::new(node.into()));
@@ -445,7 +445,7 @@ impl Catalog {
             self.decode_partitions(&mut topic, count, reader)?;
             let topic = Arc::new(topic);
             let twice = self.topics_by_id.insert(topic.id, topic.clone()).is_some();
-            ensure(!twice, || format!("topic id {} is there twice", topic.id))?;
+            ensure(!twice, || format!("topic id {} appears twice", topic.id))?;
             self.topics.insert(topic.name.clone(), topic);
         }
         let partitions = self.partitions.len();
@@ -462,15 +462,15 @@ impl Catalog {
         for number in 0..count as u32 {
             let group = GroupId(reader.u64("group")?);
             ensure(group > GroupId::CATALOG && group < self.next_group, || {
-                format!("group {group} was never given; the next one is {}", self.next_group)
+                format!("group {group} was never allocated; the next one is {}", self.next_group)
             })?;
             let mut founding = Vec::with_capacity(REPLICAS_MAX);
-            for _ in 0..reader.count("founding replicas", REPLICAS_MAX, 4)? {
-                founding.push(NodeId(reader.u32("founding replica")?));
+            for _ in 0..reader.count("initial replicas", REPLICAS_MAX, 4)? {
+                founding.push(NodeId(reader.u32("initial replica")?));
             }
             let distinct: BTreeSet<NodeId> = founding.iter().copied().collect();
             ensure(!founding.is_empty() && distinct.len() == founding.len(), || {
-                format!("group {group} can't have been founded on nodes [{}]", listed(&founding))
+                format!("group {group} has invalid initial nodes [{}]", listed(&founding))
             })?;
             let leader = decode_leader(reader)?;
             let members = decode_members(Members::founding(&founding), reader)?;
@@ -487,7 +487,7 @@ impl Catalog {
                 leader,
             };
             let twice = self.partitions.insert(group, Arc::new(partition)).is_some();
-            ensure(!twice, || format!("group {group} is there twice"))?;
+            ensure(!twice, || format!("group {group} appears twice"))?;
         }
         topic.groups = Arc::new(groups);
         Ok(())
@@ -545,10 +545,10 @@ fn decode_cluster(reader: &mut Reader<'_>) -> Result<Option<Cluster>, DecodeErro
     for _ in 0..reader.count("founders", NODES_MAX, FOUNDER_LEN)? {
         let node = NodeId(reader.u32("founder")?);
         let last = founders.last().map(|(last, _)| *last);
-        ensure(last < Some(node), || format!("founder {node} is out of order"))?;
-        founders.push((node, Incarnation(reader.array("founder's incarnation")?)));
+        ensure(last < Some(node), || format!("initial member {node} is out of order"))?;
+        founders.push((node, Incarnation(reader.array("initial member's incarnation")?)));
     }
-    ensure(!founders.is_empty(), || "a cluster was founded by nobody".into())?;
+    ensure(!founders.is_empty(), || "the cluster has no initial members".into())?;
     Ok(Some(Cluster { id, founders }))
 }
 
@@ -567,7 +567,7 @@ fn decode_leader(reader: &mut Reader<'_>) -> Result<Option<Leader>, DecodeError>
 
 fn read_leader(reader: &mut Reader<'_>) -> Result<Leader, DecodeError> {
     let leader = Leader { node: NodeId(reader.u32("leader's node")?), term: Term(reader.u64("leader's term")?) };
-    ensure(leader.term > Term::ZERO, || format!("node {} leads in no term", leader.node))?;
+    ensure(leader.term > Term::ZERO, || format!("leader {} has no term", leader.node))?;
     Ok(leader)
 }
 

@@ -183,7 +183,8 @@ impl StateMachine for CatalogMachine {
     }
 
     fn restore(snapshot: &Bytes) -> Result<CatalogMachine, String> {
-        let catalog = Catalog::decode(snapshot).map_err(|error| format!("snapshot of the catalog: {error}"))?;
+        let catalog =
+            Catalog::decode(snapshot).map_err(|error| format!("snapshot of the cluster metadata: {error}"))?;
         Ok(CatalogMachine { catalog: Arc::new(catalog) })
     }
 

@@ -533,7 +533,10 @@ fn a_snapshot_restores_the_whole_catalog_and_nothing_shorter_or_longer_does() {
     let mut newer = snapshot.to_vec();
     newer[0] = 4;
     let error = CatalogMachine::restore(&newer.into()).unwrap_err();
-    assert_eq!(error, "snapshot of the catalog: version 4 is not known here; versions up to 3 are");
+    assert_eq!(
+        error,
+        "snapshot of the cluster metadata: version 4 is not supported; the newest supported version is 3"
+    );
 }
 
 fn join(node: NodeRegistration, former: u8) -> CatalogCommand {

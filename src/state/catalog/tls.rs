@@ -91,7 +91,7 @@ impl Catalog {
             self.set_tls(node, mode);
         }
         match self.tls.is_empty() {
-            true => Err(DecodeError::Contradiction("no node speaks TLS".into())),
+            true => Err(DecodeError::Contradiction("no node uses TLS".into())),
             false => Ok(()),
         }
     }
@@ -99,7 +99,7 @@ impl Catalog {
     /// Holds what a snapshot began with against its nodes.
     pub(super) fn check_tls(&self) -> Result<(), DecodeError> {
         match self.tls.keys().find(|node| self.node(**node).is_none()) {
-            Some(stray) => Err(DecodeError::Contradiction(format!("node {stray} speaks TLS and is not there"))),
+            Some(stray) => Err(DecodeError::Contradiction(format!("node {stray} uses TLS but is not in the cluster"))),
             None => Ok(()),
         }
     }
@@ -157,7 +157,7 @@ mod tests {
         assert_eq!(snapshot[..10], [92, 1, 0, 0, 0, 2, 0, 0, 0, 1]);
         assert_eq!(CatalogMachine::level_of_snapshot(&snapshot), LEVEL_OF_TLS);
         assert_eq!(CatalogMachine::restore(&snapshot).unwrap().snapshot(), snapshot);
-        for (at, byte, reason) in [(5, 4, "is not there"), (9, 0, "is off"), (9, 3, "mode of TLS")] {
+        for (at, byte, reason) in [(5, 4, "is not in the cluster"), (9, 0, "is off"), (9, 3, "mode of TLS")] {
             let mut wrong = snapshot.to_vec();
             wrong[at] = byte;
             assert!(CatalogMachine::restore(&wrong.into()).unwrap_err().contains(reason), "{reason}");

@@ -252,7 +252,10 @@ pub enum Change {
 
 /// The revision asked for is older than what is remembered.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("changes after revision {wanted} are no longer remembered, those after {oldest} are; start again from revision 0, which sends the present state first")]
+#[error(
+    "changes after revision {wanted} are no longer kept, only those after {oldest}; start again from revision 0, \
+     which sends the current state first"
+)]
 pub struct Compacted {
     pub wanted: Revision,
     /// The lowest revision after which all changes are remembered.

@@ -131,11 +131,11 @@ impl Member {
             instance: reader.text("instance", CONSUMER_NAME_BYTES_MAX)?,
             client: reader.text("client", CONSUMER_NAME_BYTES_MAX)?,
             host: reader.text("host", CONSUMER_NAME_BYTES_MAX)?,
-            session_ms: reader.u32("session time")?,
-            rebalance_ms: reader.u32("rebalance time")?,
+            session_ms: reader.u32("session timeout")?,
+            rebalance_ms: reader.u32("rebalance timeout")?,
             assignment: reader.bytes("assignment", COMMAND_BYTES_MAX)?,
             brought: match has_brought {
-                true => reader.bytes("what a member brought", COMMAND_BYTES_MAX)?,
+                true => reader.bytes("member metadata", COMMAND_BYTES_MAX)?,
                 false => Bytes::new(),
             },
         })
@@ -185,7 +185,7 @@ impl OffsetCommit {
             partition: reader.u32("partition")?,
             offset: Offset(reader.u64("offset")?),
             epoch: reader.u32("epoch")? as i32,
-            text: reader.text("text of a position", OFFSET_METADATA_BYTES_MAX)?,
+            text: reader.text("metadata of a committed offset", OFFSET_METADATA_BYTES_MAX)?,
         })
     }
 }

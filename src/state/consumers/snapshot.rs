@@ -58,7 +58,7 @@ impl SteppedSnapshot for Consumers {
         let version = reader.u8("version")?;
         let newest = VERSION_WITH_BROUGHT;
         ensure((VERSION..=newest).contains(&version), || {
-            format!("version {version} is not known here; versions up to {newest} are")
+            format!("version {version} is not supported; the newest supported version is {newest}")
         })?;
         let (has_brought, mut brought) = (version == VERSION_WITH_BROUGHT, false);
         let (steps, timestamp) = (reader.u64("steps")?, TimestampMs(reader.u64("log time")?));
@@ -75,7 +75,7 @@ impl SteppedSnapshot for Consumers {
             consumers.groups.insert(name, Arc::new(group));
         }
         reader.finish()?;
-        ensure(brought == has_brought, || format!("no member brought anything, and the version is {version}"))?;
+        ensure(brought == has_brought, || format!("no member has metadata, but the version is {version}"))?;
         let bytes = consumers.bytes;
         ensure(bytes <= CONSUMERS_BYTES_MAX, || format!("{bytes} bytes; at most {CONSUMERS_BYTES_MAX}"))?;
         Ok(consumers)
@@ -99,9 +99,11 @@ fn decode_group(now: TimestampMs, has_brought: bool, reader: &mut Reader<'_>) ->
     };
     for _ in 0..reader.count("positions", CONSUMERS_BYTES_MAX, OffsetCommit::LEN_MIN + 8)? {
         let OffsetCommit { topic, partition, offset, epoch, text } = OffsetCommit::decode(reader)?;
-        let committed = TimestampMs(reader.u64("time of a position")?);
+        let committed = TimestampMs(reader.u64("time of a committed offset")?);
         let last = group.offsets.last().map(|(last, _)| *last);
-        ensure(last < Some((topic, partition)), || format!("the position in {topic}/{partition} is out of order"))?;
+        ensure(last < Some((topic, partition)), || {
+            format!("the committed offset of {topic}/{partition} is out of order")
+        })?;
         group.offsets.insert((topic, partition), Arc::new(CommittedOffset { offset, epoch, text, committed }));
     }
     Ok(group)

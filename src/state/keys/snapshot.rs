@@ -62,7 +62,9 @@ impl SteppedSnapshot for Keys {
     fn decode(snapshot: &Bytes) -> Result<Keys, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let version = reader.u8("version")?;
-        ensure(version == VERSION, || format!("version {version} is not known here; {VERSION} is"))?;
+        ensure(version == VERSION, || {
+            format!("version {version} is not supported; the supported version is {VERSION}")
+        })?;
         let mut keys = Keys {
             revision: reader.i64("revision")?,
             compacted: reader.i64("compacted revision")?,
@@ -82,7 +84,7 @@ impl SteppedSnapshot for Keys {
                 renewed: TimestampMs(reader.u64("time of the renewal")?),
             };
             ensure(keys.leases.last().is_none_or(|(last, _)| *last < id), || format!("lease {id} is out of order"))?;
-            ensure(lease.renewal <= keys.steps, || format!("lease {id} was never renewed so late"))?;
+            ensure(lease.renewal <= keys.steps, || format!("the last renewal of lease {id} is in the future"))?;
             keys.leases.insert(id, lease);
             keys.bytes += LEASE_BYTES;
         }

@@ -123,15 +123,15 @@ impl PartitionMachine {
     }
 
     fn decode_jumps(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        let count = reader.u8("jumps of the time")?;
-        ensure(usize::from(count) <= JUMPS_MAX, || format!("{count} jumps of the time; at most {JUMPS_MAX}"))?;
+        let count = reader.u8("clock jumps")?;
+        ensure(usize::from(count) <= JUMPS_MAX, || format!("{count} clock jumps; at most {JUMPS_MAX}"))?;
         let mut last = Jump { below: self.start, ..Jump::default() };
         for _ in 0..count {
-            let at = TimestampMs(reader.u64("time behind a jump")?);
+            let at = TimestampMs(reader.u64("time after a jump")?);
             let jump = Jump { at, by: reader.u64("length of a jump")?, below: Offset(reader.u64("tail at a jump")?) };
             let follows = at > last.at && jump.below >= last.below && jump.below > self.start;
             ensure(follows && jump.by > 0 && at <= self.timestamp && jump.below <= self.tail, || {
-                format!("the log's time can't have jumped to {} by {}", at.0, jump.by)
+                format!("the log's time cannot have jumped to {} by {}", at.0, jump.by)
             })?;
             self.jumps.add(jump);
             last = jump;
@@ -165,12 +165,12 @@ impl PartitionMachine {
 
     fn decode_producers(&mut self, version: u8, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         if version >= VERSION_OF_LEVEL_3 {
-            let account = reader.u8("account of producers")?;
-            ensure(account <= 2, || format!("the account of forgotten producers is {account}"))?;
+            let account = reader.u8("producer expiry flag")?;
+            ensure(account <= 2, || format!("the producer expiry flag is {account}"))?;
             self.producers.restore_account(account.checked_sub(1).map(|forgot| forgot == 1));
         }
         let count = reader.count("producers", PRODUCERS_MAX, PRODUCER_LEN_MIN)?;
-        ensure(count > 0 || version >= VERSION_OF_LEVEL_3, || "it could have been of version 1".into())?;
+        ensure(count > 0 || version >= VERSION_OF_LEVEL_3, || "it should have been encoded as version 1".into())?;
         let states = match version {
             VERSION_OF_LEVEL_3.. => EPOCH_IS_OVER | IS_REMEMBERED | IS_AWAITED | BEGAN_LATER,
             _ => EPOCH_IS_OVER | IS_REMEMBERED,
@@ -201,7 +201,7 @@ impl PartitionMachine {
                 && recent.front().is_none_or(|first| first.first >= began)
                 && ends_in_order
                 && recent.back().is_none_or(|last| ends_before(last, self.tail));
-            ensure(can_be, || format!("producer {id} can't be so"))?;
+            ensure(can_be, || format!("producer {id} has an invalid state"))?;
             self.producers.restore(
                 id,
                 Producer { epoch, is_over, records, began, is_awaited, used, recent },
@@ -215,7 +215,7 @@ impl PartitionMachine {
         let mut reader = Reader::new(snapshot);
         let version = reader.u8("version")?;
         ensure((VERSION..=VERSION_OF_LEVEL_4).contains(&version), || {
-            format!("version {version} is not known here; versions up to {VERSION_OF_LEVEL_4} are")
+            format!("version {version} is not supported; the newest supported version is {VERSION_OF_LEVEL_4}")
         })?;
         let mut partition = PartitionMachine::new(PartitionSettings {
             group: GroupId(reader.u64("group")?),
@@ -229,7 +229,7 @@ impl PartitionMachine {
         ensure(partition.start <= partition.tail, || {
             format!("the log starts at {} and ends at {}", partition.start, partition.tail)
         })?;
-        ensure(partition.tail.0 <= i64::MAX as u64, || format!("tail {} is past all offsets", partition.tail))?;
+        ensure(partition.tail.0 <= i64::MAX as u64, || format!("end offset {} is out of range", partition.tail))?;
         ensure(partition.last_producer.0 <= i64::MAX as u64, || {
             format!("last producer {} is past all producer ids", partition.last_producer)
         })?;
@@ -246,7 +246,7 @@ impl PartitionMachine {
             let types = TimestampTypes::decode(&mut reader, partition.start..partition.tail)?;
             partition.timestamp_types = Some(Arc::new(types));
         } else if version == VERSION_OF_LEVEL_3 {
-            ensure(partition.is_of_level_3(), || "it could have been of an earlier version".into())?;
+            ensure(partition.is_of_level_3(), || "it should have been encoded as an earlier version".into())?;
         }
         reader.finish()?;
         Ok(partition)
@@ -275,7 +275,7 @@ impl PartitionMachine {
             self.check_session(producer, &session)?;
             if let Some(name) = &session.name {
                 let twice = self.names.insert(name.clone(), producer).is_some();
-                ensure(!twice, || format!("session name {name:?} is there twice"))?;
+                ensure(!twice, || format!("session name {name:?} appears twice"))?;
             }
             self.sessions.insert(producer, session);
         }
@@ -286,7 +286,7 @@ impl PartitionMachine {
         ensure(session.epoch <= EPOCH_MAX, || format!("session {producer} has epoch {}", session.epoch))?;
         ensure(session.used <= self.timestamp, || format!("session {producer} was used after the log's time"))?;
         ensure(session.tail <= self.tail, || {
-            format!("session {producer} ends at {}, past the tail {}", session.tail, self.tail)
+            format!("session {producer} ends at {}, past the end offset {}", session.tail, self.tail)
         })?;
         ensure(session.records <= session.tail.0, || {
             format!("session {producer} counts {} records below offset {}", session.records, session.tail)
@@ -298,7 +298,7 @@ impl PartitionMachine {
                     && before.epoch <= batch.epoch
             });
             ensure(batch.count > 0 && follows && batch.epoch <= session.epoch, || {
-                format!("session {producer} remembers a batch at offset {} that can't be there", batch.offset)
+                format!("session {producer} has a batch at invalid offset {}", batch.offset)
             })?;
             before = Some(batch);
         }

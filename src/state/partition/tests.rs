@@ -559,9 +559,9 @@ fn what_a_client_leaves_in_a_batchs_offset_and_epoch_does_not_reach_the_entry() 
 fn a_command_out_of_form_says_what_is_wrong() {
     let text = |bytes: &[u8]| PartitionCommand::decode(&Bytes::copy_from_slice(bytes)).unwrap_err().to_string();
     assert_eq!(text(b""), "kind at position 0 takes 1 bytes; 0 are left");
-    assert_eq!(text(&[200]), "kind of a partition's command can't be 200");
-    assert_eq!(text(&[1, 4]), "flags can't be 4");
-    assert_eq!(text(&[2, 1, 0, 0]), "length of a name can't be 0");
+    assert_eq!(text(&[200]), "kind of a partition's command cannot be 200");
+    assert_eq!(text(&[1, 4]), "flags cannot be 4");
+    assert_eq!(text(&[2, 1, 0, 0]), "length of a name cannot be 0");
     assert_eq!(text(&[2, 1, 129, 0]), "session name is 129; at most 128 is allowed");
     assert_eq!(text(&[2, 1, 1, 0, 0xff]), "session name at position 4 is not UTF-8");
     assert_eq!(text(&[6, 1, 2]), "offset at position 1 takes 8 bytes; 2 are left");
@@ -597,7 +597,7 @@ fn a_snapshot_has_these_bytes_and_nothing_else_is_one() {
     let mut newer = snapshot.to_vec();
     newer[0] = 5;
     let error = PartitionMachine::restore(&newer.into()).unwrap_err();
-    assert_eq!(error, "snapshot of a partition: version 5 is not known here; versions up to 4 are");
+    assert_eq!(error, "snapshot of a partition: version 5 is not supported; the newest supported version is 4");
 }
 
 #[test]

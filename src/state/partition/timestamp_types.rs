@@ -84,7 +84,7 @@ impl TimestampTypes {
         for _ in 0..reader.count("changes of the timestamp type", SWITCHES_MAX, 8)? {
             let switch = Offset(reader.u64("offset")?);
             let follows = switch > *switches.last().unwrap_or(&log.start) && switch <= log.end;
-            ensure(follows, || format!("the timestamp type can't have changed at offset {switch}"))?;
+            ensure(follows, || format!("the timestamp type cannot have changed at offset {switch}"))?;
             switches.push(switch);
         }
         Ok(TimestampTypes { as_of, first_has_log_time, switches })

@@ -190,5 +190,5 @@ async fn a_verification_hands_each_replica_its_place_and_takes_each_field_of_its
         [(4, 1, Finding::Missing { end: Offset(10) }), (12, 4, Finding::Damaged { reason: "rot".into() })]
     );
     assert_eq!((&replicas[0].offsets, &replicas[0].skipped), (&Some(Offset(10)..Offset(17)), &None));
-    assert_eq!((replicas.len(), replicas[1].skipped.as_deref()), (2, Some("node 1 gave a senseless answer")));
+    assert_eq!((replicas.len(), replicas[1].skipped.as_deref()), (2, Some("node 1 sent an invalid response")));
 }

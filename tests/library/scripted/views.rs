@@ -89,7 +89,7 @@ async fn a_view_that_a_trim_overtakes_stops_and_says_where() {
     server.on(r#"Read: batches=[{batch="0@1: a=1 a=2"}] ; refuse OFFSET_TRIMMED"#);
     let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
     let failure = in_time(view.reach_end()).await.unwrap_err().to_string();
-    assert_eq!(failure, "partition 0 of t was trimmed while the view followed it at offset 2: build it anew");
+    assert_eq!(failure, "partition 0 of t was trimmed while the view was reading at offset 2: rebuild the view");
     assert_eq!(entries(&view), ["a=2"], "of two records of one time the later counts");
 }
 
@@ -142,7 +142,7 @@ async fn a_view_whose_reader_fails_goes_on_behind_its_last_record_and_one_that_s
 async fn a_view_is_built_anew_on_request_or_behind_a_trim_and_only_then_is_the_old_one_kept() {
     let (dir, (server, client)) = (Scratch::new("view-anew"), scripted(TOPIC).await);
     server.on("Read offset=5: batches=[{batch=\"5@1: a=5\"}] ; hang");
-    let trimmed = "partition 0 was trimmed to offset 5; the view had seen it to 4";
+    let trimmed = "partition 0 was trimmed to offset 5; the view had only read up to 4";
     for (tail, anew, why, value, databases) in [
         ("tail=4", false, None, "2", "1"),
         ("tail=4", false, None, "2", "1"),

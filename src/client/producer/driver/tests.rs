@@ -290,7 +290,7 @@ async fn a_leader_is_asked_about_after_a_second_of_silence_and_in_a_session_left
         bench.driver.on_described(&Err(ClientError::Closed));
         bench.driver.look_for_silence(0, sent + Duration::from_secs(4));
         assert_eq!((bench.out(0), bench.open(), tasks() - before), (out, vec![open], 2));
-        assert_eq!(bench.lane().last_failure, "a:1 was silent");
+        assert_eq!(bench.lane().last_failure, "a:1 did not respond");
     }
 }
 
@@ -357,7 +357,9 @@ async fn behind_a_failure_other_partitions_finish_what_is_out_before_they_give_u
     bench.driver.on_command(ProducerRequest::OpenSession { partition: 0, answer });
     bench.driver.pump(0);
     assert_eq!(bench.offsets(), [Ok(40), Err(DidNotHappen), Err(DidNotHappen)]);
-    assert!(matches!(session.try_recv(), Ok(Err(ClientError::AfterFailure { first, .. })) if first == "it is closed"));
+    assert!(
+        matches!(session.try_recv(), Ok(Err(ClientError::AfterFailure { first, .. })) if first == "the producer, subscription or stream is closed")
+    );
 }
 
 #[tokio::test]
@@ -442,7 +444,7 @@ async fn a_record_is_charged_with_key_value_and_headers() {
         let record = RecordRef { key: Some(b"key"), value: Some(&value), headers: &headers, ..RecordRef::default() };
         shared.charge_of(&record).map_err(|error| error.to_string())
     };
-    let refused = "record makes a batch of 1033 bytes; topic t allows 1000";
+    let refused = "the record needs a batch of 1033 bytes; topic t allows 1000";
     assert_eq!([0, 966, 967].map(charge), [Ok(66), Ok(1_032), Err(refused.into())]);
 }
 

@@ -38,7 +38,7 @@ async fn users_and_roles_are_added_assigned_and_removed() {
     let failed = |text: &str| json!(format!("FailedPrecondition: etcdserver: {text}"));
     etcd.hears(&[
         ("UserAdd", json!({}), NO_USER.into()),
-        ("UserAdd", json!({"name": "*"}), "InvalidArgument: * stands for all users, and is nobody's name".into()),
+        ("UserAdd", json!({"name": "*"}), "InvalidArgument: * means all users and cannot be used as a name".into()),
         ("UserAdd", json!({"name": "bob"}), done()),
         ("UserAdd", json!({"name": "ann"}), done()),
         ("UserAdd", json!({"name": "ann"}), failed("user name already exists")),
@@ -175,12 +175,12 @@ async fn a_password_is_set_only_if_one_is_wanted_and_comes_in_clear_within_tls()
         (
             "UserAdd",
             json!({"name": "ann", "hashedPassword": "x"}),
-            "InvalidArgument: a password has 1 to 1024 bytes".into(),
+            "InvalidArgument: a password must be 1 to 1024 bytes".into(),
         ),
     ])
     .await;
     let plain = etcd.proving(Proof::Plain).ask("UserAdd", json!({"name": "ann", "password": "secret"})).await;
-    assert_eq!(plain, "InvalidArgument: etcdserver: passwords and tokens are taken within TLS alone");
+    assert_eq!(plain, "InvalidArgument: etcdserver: passwords and tokens are accepted only over TLS");
     let catalog = stub.node.catalog();
     let users = catalog.access().users().iter().map(|(name, user)| (&**name, user.verifiers.len()));
     assert_eq!(users.collect::<Vec<_>>(), [("app", 0)]);

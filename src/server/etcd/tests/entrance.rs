@@ -8,7 +8,8 @@ use crate::server::stub::callers::grant;
 use crate::server::stub::serving::once_answered;
 
 const STARTING: &str =
-    "Unavailable: the node is starting: it waits for the other founders, or reads what it has stored; ask another";
+    "Unavailable: the node is starting: it is waiting for the other initial members or loading its data; try another \
+     node";
 
 fn get() -> Value {
     json!({"key": "a"})

@@ -5,7 +5,7 @@ use crate::common::wire::etcd::etcdserverpb::DeleteRangeRequest;
 use crate::server::etcd::kv::only_if;
 use crate::server::stub::replica;
 
-const LOST: &str = "Aborted: etcdserver: the lease has ended, and with it the place in the queue";
+const LOST: &str = "Aborted: etcdserver: the lease expired or was revoked while waiting for the lock or election";
 
 impl Client {
     async fn wait_for_lock(&self, lease: i64) -> Call {

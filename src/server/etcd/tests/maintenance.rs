@@ -44,7 +44,10 @@ async fn members_and_versions_are_not_changed_here() {
     let (_stub, etcd) = start().await;
     for call in ["MemberAdd", "MemberRemove", "MemberUpdate", "MemberPromote", "Downgrade"] {
         let answer = etcd.ask(call, json!({})).await;
-        assert!(answer.as_str().is_some_and(|text| text.starts_with("Unimplemented: a node of Balsa")), "{answer}");
+        assert!(
+            answer.as_str().is_some_and(|text| text.starts_with("Unimplemented: Balsa does not support")),
+            "{answer}"
+        );
     }
 }
 
@@ -163,8 +166,8 @@ async fn whoever_changes_members_is_told_what_does_that_in_balsa() {
     for (call, way) in [
         ("MemberAdd", "`balsa start --join`"),
         ("MemberRemove", "`balsa node remove`"),
-        ("MemberUpdate", "its configuration"),
-        ("MemberPromote", "nodes vote by themselves"),
+        ("MemberUpdate", "edit the node's configuration"),
+        ("MemberPromote", "learners are promoted automatically"),
     ] {
         assert!(etcd.ask(call, json!({})).await.as_str().unwrap().ends_with(way), "{call}");
     }

@@ -275,14 +275,14 @@ async fn the_settings_of_a_node_have_their_types_and_are_defaults() {
 async fn a_refused_setting_is_told_what_would_be_taken() {
     let (_node, mut client) = with_topics().await;
     for (wanted, why) in [
-        ("retention.ms=-2", r#"retention.ms can't be "-2": it is a number, or -1 for none"#),
+        ("retention.ms=-2", r#"retention.ms cannot be "-2": use a number, or -1 for no limit"#),
         ("max.message.bytes=0", "max.message.bytes is 0; 1 to 1048576 are allowed"),
-        ("message.timestamp.type=Now", r#"message.timestamp.type is CreateTime or LogAppendTime, not "Now""#),
-        ("cleanup.policy=compact", r#"cleanup.policy can't be "compact": Balsa does not compact topics"#),
-        ("cleanup.policy+delete", "cleanup.policy is no list that could be added to"),
-        ("remote.storage.enable=true", "Balsa keeps no records in a remote storage"),
+        ("message.timestamp.type=Now", r#"message.timestamp.type must be CreateTime or LogAppendTime, not "Now""#),
+        ("cleanup.policy=compact", r#"cleanup.policy cannot be "compact": Balsa does not compact topics"#),
+        ("cleanup.policy+delete", "cannot append to or subtract from cleanup.policy: it is not a list"),
+        ("remote.storage.enable=true", "Balsa does not support remote storage"),
         ("min.insync.replicas=3", "Balsa waits for a majority: min.insync.replicas can be 1 or 2"),
-        ("preallocate=1", r#"preallocate can't be "1""#),
+        ("preallocate=1", r#"preallocate cannot be "1""#),
         ("no.such.setting=1", r#"there is no setting "no.such.setting""#),
     ] {
         let request =

@@ -62,7 +62,7 @@ async fn a_very_long_request_keeps_its_transaction_and_its_acks() {
     let refused = client.ask(ProduceRequest { transactional_id: Some("tx".into()), ..very_long() }).await;
     assert_eq!((produced(&refused)[0].2, node.offsets(group)), (INVALID_REQUEST, (0, 0)));
     client.send(ProduceRequest { acks: 0, ..very_long() }).await;
-    assert!(client.end().await.starts_with("a batch was refused whose client wants no answer: batch is 1048577 bytes"));
+    assert!(client.end().await.starts_with("a batch sent with acks=0 was refused: batch is 1048577 bytes"));
     assert_eq!(node.offsets(group), (0, 17));
 }
 
@@ -88,12 +88,15 @@ async fn only_batches_may_make_a_request_very_long() {
 async fn what_is_not_served_or_cannot_be_read_ends_the_connection_with_its_name() {
     let node = ServingNode::among(1).await;
     for (request, reason) in [
-        (&b"\0\x01\0\x03\0\0\0\0\0\x03app"[..], "Fetch in version 3 is not served, 4 to 18 are; asked by \"app\""),
-        (b"\0\x01\0\x13\0\0\0\0\xff\xff", "Fetch in version 19 is not served, 4 to 18 are"),
-        (b"\0\x1a\0\0\0\0\0\0\xff\xff", "EndTxn in version 0 is not served"),
-        (b"\0\x63\0\0\0\0\0\0", "request 99 in version 0 is not served"),
+        (
+            &b"\0\x01\0\x03\0\0\0\0\0\x03app"[..],
+            "Fetch version 3 is not supported (supported: 4 to 18); client id \"app\"",
+        ),
+        (b"\0\x01\0\x13\0\0\0\0\xff\xff", "Fetch version 19 is not supported (supported: 4 to 18)"),
+        (b"\0\x1a\0\0\0\0\0\0\xff\xff", "EndTxn version 0 is not supported"),
+        (b"\0\x63\0\0\0\0\0\0", "request 99 version 0 is not supported"),
         (b"\0\x01\0\x04\0\0\0", "it is too short"),
-        (b"\0\x01\0\x04\0\0\0\0\xff\xff\0", "Fetch in version 4 can't be read"),
+        (b"\0\x01\0\x04\0\0\0\0\xff\xff\0", "cannot parse Fetch version 4"),
     ] {
         let mut client = Client::of(&node);
         client.send_bytes(request).await;
@@ -171,13 +174,13 @@ fn a_field_that_is_missing_or_has_a_senseless_length_is_not_taken_for_an_empty_o
     fn why<T: Field>(is_flexible: bool, bytes: &'static [u8]) -> Option<&'static str> {
         T::read(&mut Reader::new(bytes.into(), 0, is_flexible)).err().map(|malformed| malformed.0)
     }
-    assert_eq!(why::<String>(false, b"\xff\xff"), Some("a text is missing"));
-    assert_eq!(why::<Bytes>(true, b"\0"), Some("bytes are missing"));
-    assert_eq!(why::<Vec<i8>>(false, b"\xff\xff\xff\xff"), Some("a list is missing"));
-    assert_eq!(why::<Option<String>>(false, b"\xff\xfe"), Some("a length is below zero"));
-    assert_eq!(why::<String>(true, b"\x02\xff"), Some("a text is not UTF-8"));
+    assert_eq!(why::<String>(false, b"\xff\xff"), Some("a required string is null"));
+    assert_eq!(why::<Bytes>(true, b"\0"), Some("a required byte array is null"));
+    assert_eq!(why::<Vec<i8>>(false, b"\xff\xff\xff\xff"), Some("a required array is null"));
+    assert_eq!(why::<Option<String>>(false, b"\xff\xfe"), Some("a length is negative"));
+    assert_eq!(why::<String>(true, b"\x02\xff"), Some("a string is not valid UTF-8"));
     assert_eq!(why::<String>(true, b"\x81\x80\x80\x80\x10"), Some("a length is too large"));
-    assert_eq!(why::<String>(true, b"\x81\x80\x80\x80\x80\0"), Some("a length is too long"));
+    assert_eq!(why::<String>(true, b"\x81\x80\x80\x80\x80\0"), Some("a varint is too long"));
     assert_eq!(why::<String>(true, b"\x81\x80\x80\x80\0"), None);
     assert_eq!(bool::read(&mut Reader::new(b"\x02"[..].into(), 0, false)), Ok(true));
 }
@@ -188,10 +191,10 @@ async fn a_very_long_request_that_cannot_be_read_ends_its_connection_too() {
     // Version 9 without a client's name or a transaction, all acks, and one topic.
     let head = b"\0\0\0\x09\0\0\0\x4d\xff\xff\0\0\xff\xff\0\0\0\0\x02";
     for (topic, reason) in [
-        (&b"\x02\xff"[..], "a text is not UTF-8"),
-        (b"\x81\x80\x02", "a text is too long"),
+        (&b"\x02\xff"[..], "a string is not valid UTF-8"),
+        (b"\x81\x80\x02", "a string is too long"),
         (b"\x81\x80\x80\x80\x10", "a length is too large"),
-        (b"\x81\x80\x80\x80\x80", "a length is too long"),
+        (b"\x81\x80\x80\x80\x80", "a varint is too long"),
     ] {
         let mut client = Client::of(&node);
         client.send_bytes([head, topic, &vec![0; KAFKA_REQUEST_BYTES_MAX]].concat()).await;
@@ -267,7 +270,7 @@ async fn a_hundred_characters_of_a_clients_name_are_told() {
     let node = ServingNode::among(1).await;
     let mut client = Client::of(&node);
     client.send_bytes([&b"\0\x1a\0\x01\0\0\0\0\0\xca"[..], "é".repeat(101).as_bytes()].concat()).await;
-    assert_eq!(client.end().await, format!("EndTxn in version 1 is not served; asked by \"{}\"", "é".repeat(100)));
+    assert_eq!(client.end().await, format!("EndTxn version 1 is not supported; client id \"{}\"", "é".repeat(100)));
 }
 
 #[tokio::test]

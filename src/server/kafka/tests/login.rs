@@ -135,7 +135,7 @@ async fn a_salted_password_logs_in_by_scram_after_either_handshake_until_it_chan
     assert_eq!(alter(&mut root, &[], vec![upsertion("ann", 1, 4_096)]).await, ["ann 0"]);
     let mut wrong = Client::of(&node);
     assert_eq!(scram(&mut wrong, false, &[8; 32]).await, Err(SASL_AUTHENTICATION_FAILED));
-    assert_eq!(wrong.end().await, "the name or the password is wrong");
+    assert_eq!(wrong.end().await, "wrong user name or password");
 
     for is_bare in [true, false] {
         let mut ann = Client::of(&node);
@@ -145,7 +145,7 @@ async fn a_salted_password_logs_in_by_scram_after_either_handshake_until_it_chan
         assert_is_ann(&mut ann).await;
         alter(&mut root, &[], vec![upsertion("ann", 1, 4_096), upsertion("ann", 2, 5_000 + i32::from(is_bare))]).await;
         ann.send(metadata(&[])).await;
-        assert_eq!(ann.end().await, "the user was removed, or has another password now; log in again");
+        assert_eq!(ann.end().await, "the user was removed, or the password has changed; log in again");
     }
 }
 
@@ -157,7 +157,7 @@ async fn plain_is_offered_within_tls_alone_and_acts_for_nobody_else() {
     let (mut clear, offered) = (Client::of(&node), texts(&["SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN"]));
     let refused = SaslHandshakeResponse { error_code: UNSUPPORTED_SASL_MECHANISM, mechanisms: offered[..2].into() };
     assert_eq!(shake(&mut clear, 1, "PLAIN").await, refused);
-    assert!(clear.end().await.contains("a mechanism of SASL that is not offered"));
+    assert!(clear.end().await.contains("an unsupported SASL mechanism"));
 
     for (message, is_right) in [
         ("\0ann\0secret", true),
@@ -188,7 +188,7 @@ async fn a_node_that_is_too_busy_to_check_a_password_does_not_call_it_wrong() {
     let mut client = by_tls(&node);
     shake(&mut client, 1, "PLAIN").await;
     client.send(SaslAuthenticateRequest { auth_bytes: "\0ann\0secret".into() }).await;
-    assert!(client.end().await.contains("too many passwords wait"));
+    assert!(client.end().await.contains("too many password checks are pending"));
 }
 
 #[tokio::test]
@@ -205,12 +205,12 @@ async fn a_connection_logs_in_first_or_not_at_all() {
     shake(&mut long, 0, "SCRAM-SHA-512").await;
     long.send_bytes(Bytes::from(vec![b'n'; (16 << 10) + 1])).await;
     for client in [other, long] {
-        assert_eq!(client.end().await, "it began to log in, and sent something else");
+        assert_eq!(client.end().await, "the client sent another request during SASL authentication");
     }
 
     node.allow_ann(&[]);
     late.send(metadata(&[])).await;
-    assert_eq!(late.end().await, "this needs a user, and the request names none");
+    assert_eq!(late.end().await, "authentication is required, but the request has no credentials");
 }
 
 #[tokio::test]
@@ -239,12 +239,12 @@ async fn the_requests_of_a_login_have_sixteen_kibibytes_at_most_and_need_no_room
     let padded = |len: usize| [&b"\0\x11\0\0\0\0\0\x4d\xff\xff\0\x0dSCRAM-SHA-256"[..], &vec![0; len - 25]].concat();
     let mut long = Client::of(&node);
     long.send_bytes(padded((16 << 10) + 1)).await;
-    assert_eq!(long.end().await, "this needs a user, and the request names none");
+    assert_eq!(long.end().await, "authentication is required, but the request has no credentials");
 
     let (mut client, _all_room) = (Client::of(&node), node.service.room_for(256 << 20).await.unwrap());
     at_once(client.ask_in(0, ApiVersionsRequest::default())).await;
     client.send_bytes(padded(16 << 10)).await;
     assert_eq!(at_once(client.receive_bytes()).await[..6], [0, 0, 0, 77, 0, 0]);
     client.send_bytes(vec![b'n'; 16 << 10]).await;
-    assert!(!client.end().await.contains("sent something else"), "it is read, and makes no sense to SCRAM");
+    assert!(!client.end().await.contains("sent another request"), "it is read, and makes no sense to SCRAM");
 }

@@ -197,7 +197,7 @@ async fn a_refusal_has_its_reason_and_one_that_came_to_the_log_also_where_that_s
         (produce([("t", 0, numbered(5, 0, 2))]), 1, "epoch"),
         (produce([("x", 0, small(1))]), -1, "there is no topic"),
         (produce([("t", -2, small(1))]), -1, "there is no partition -2"),
-        (ProduceRequest { acks: 2, ..plain.clone() }, -1, "acks can be 0, 1 or all"),
+        (ProduceRequest { acks: 2, ..plain.clone() }, -1, "acks must be 0, 1 or all"),
         (ProduceRequest { transactional_id: Some("tx".into()), ..plain }, -1, "no transactions"),
     ] {
         let refused = client.ask(request).await.responses.remove(0).partitions.remove(0);

@@ -208,13 +208,13 @@ async fn a_refused_number_is_told_with_its_bound() {
     let deleted = client.ask_in(5, DeleteTopicsRequest { topic_names: texts(&["x"]), ..Default::default() }).await;
     let told = created.into_iter().map(|it| it.error_message).chain(grown.into_iter().map(|it| it.error_message));
     let expected = [
-        "the number of partitions can't be 0",
-        "the replication factor can't be -2",
-        "a topic has 10000 partitions at most, not 10001",
-        "a topic has 9 replicas at most, not 10",
-        "9 replicas need as many nodes; the cluster has 2",
-        "topic \"old\" exists already",
-        "topic \"old\" has 3 partitions; ask for more than that, not 2",
+        "the number of partitions cannot be 0",
+        "the replication factor cannot be -2",
+        "a topic can have at most 10000 partitions, not 10001",
+        "a topic can have at most 9 replicas, not 10",
+        "replication factor 9 exceeds the number of nodes; the cluster has 2",
+        "topic \"old\" already exists",
+        "topic \"old\" has 3 partitions; the new count must be higher, not 2",
     ];
     assert_eq!(told.flatten().collect::<Vec<_>>(), expected);
     assert!(deleted.responses[0].error_message.as_deref().unwrap().starts_with("there is no topic \"x\""));

@@ -36,15 +36,15 @@ pub(super) enum Credential {
 /// Why a caller has no name. That is an error only where rights are on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Unproven {
-    #[error("this needs a user, and the request names none")]
+    #[error("authentication is required, but the request has no credentials")]
     Anonymous,
-    #[error("the name or the password is wrong")]
+    #[error("wrong user name or password")]
     WrongPassword,
-    #[error("the token is not valid, or has ended; log in again")]
+    #[error("the token is invalid or has expired; log in again")]
     BadToken,
-    #[error("the user was removed, or has another password now; log in again")]
+    #[error("the user was removed, or the password has changed; log in again")]
     Outdated,
-    #[error("passwords and tokens are taken within TLS alone")]
+    #[error("passwords and tokens are accepted only over TLS")]
     WithoutTls,
 }
 

@@ -109,7 +109,8 @@ impl Service {
         let open = self.nodes_without_tls();
         if (switches_rest || changes.contains(&AccessChange::SwitchKeys(true))) && !open.is_empty() {
             return Err(Cause::Invalid(format!(
-                "rights need TLS alone between all nodes, or anybody could speak as a node; these lack it: {}. See docs/tls.md",
+                "permissions require TLS-only connections between all nodes, or anyone could impersonate a node; \
+                 these nodes still accept plaintext: {}. See docs/tls.md",
                 listed(open)
             ))
             .into());
@@ -121,7 +122,7 @@ impl Service {
         let command = AccessCommand { secret: self.new_secret(), changes };
         let proposal = command.change();
         at_most("the size of these changes in bytes", proposal.command.len(), ACCESS_BYTES_MAX)?;
-        self.change_catalog("users and rights", proposal).await.map_err(|cause| {
+        self.change_catalog("users and permissions", proposal).await.map_err(|cause| {
             let Cause::Rejected { rejection, .. } = cause else { return cause };
             let fault = AccessFault::from_rejection(rejection);
             let named = fault.and_then(|(fault, number)| Some((fault, command.changes.get(number)?.to_string())));
@@ -161,7 +162,9 @@ impl Service {
     /// If that takes more than some seconds.
     pub async fn await_access(&self, revision: Revision) -> Result<(), ServiceError> {
         self.permit_administration(Operation::Describe)?;
-        let late = || Cause::Overloaded(format!("the rights of revision {revision} have not come to this node")).into();
+        let late = || {
+            Cause::Overloaded(format!("this node has not yet received the permissions of revision {revision}")).into()
+        };
         self.holds_here(revision).await.then_some(()).ok_or_else(late)
     }
 

@@ -49,7 +49,9 @@ pub(super) fn check_password_holder(change: &AccessChange, access: &Access) -> R
         AccessChange::SetVerifier(name, _)
             if name.contains(':') && access.users().get(name).is_none_or(|user| user.verifiers.is_empty()) =>
         {
-            Err("a user with a password has no colon in its name: HTTP puts one between the two".into())
+            Err("a user with a password cannot have a colon in its name: HTTP Basic authentication uses it as the \
+                 separator"
+                .into())
         }
         _ => Ok(()),
     }

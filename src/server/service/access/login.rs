@@ -32,7 +32,7 @@ pub(super) struct Passwords {
 impl Passwords {
     async fn turn(&self) -> Result<OwnedMutexGuard<()>, Cause> {
         let turn = tokio::time::timeout(TURN_TIMEOUT, self.turn.clone().lock_owned()).await;
-        turn.map_err(|_| Cause::Overloaded("too many passwords wait to be checked".into()))
+        turn.map_err(|_| Cause::Overloaded("too many password checks are pending".into()))
     }
 }
 
@@ -96,7 +96,7 @@ impl Service {
     async fn enter_passed_on(&self, header: &str) -> Result<Service, ServiceError> {
         let (caller, known) = Caller::from_header(header).unwrap_or((Caller::nobody(), Revision::ZERO));
         let caught_up = self.router.catalog_at(known.0).await;
-        caught_up.map_err(|_| self.no_leader("the catalog".into(), GroupId::CATALOG))?;
+        caught_up.map_err(|_| self.no_leader("the cluster metadata".into(), GroupId::CATALOG))?;
         Ok(self.of(caller))
     }
 
@@ -199,7 +199,7 @@ impl Service {
     pub async fn new_password(&self, user: String, password: String) -> Result<[AccessChange; 2], ServiceError> {
         self.require_tls()?;
         if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) {
-            return Err(Cause::Invalid(format!("a password has 1 to {PASSWORD_BYTES_MAX} bytes")).into());
+            return Err(Cause::Invalid(format!("a password must be 1 to {PASSWORD_BYTES_MAX} bytes")).into());
         }
         let (turn, salt) = (self.guard.passwords.turn().await?, self.new_secret());
         Ok(compute(turn, move || AccessChange::set_password(&user, password.as_bytes(), salt)).await?.0)
@@ -215,10 +215,12 @@ impl Service {
         let (Identity::User(_, Credential::Password(revision)), Some(secret)) =
             (&self.caller.identity, access.secret())
         else {
-            return Err(Cause::Invalid("a token is given for a password alone".into()).into());
+            return Err(Cause::Invalid("a token can be issued only after a password login".into()).into());
         };
         if lasts_ms > TOKEN_MS_MAX {
-            return Err(Cause::TooLarge { what: "a token's time in ms", actual: lasts_ms, limit: TOKEN_MS_MAX }.into());
+            return Err(
+                Cause::TooLarge { what: "the token lifetime in ms", actual: lasts_ms, limit: TOKEN_MS_MAX }.into()
+            );
         }
         let token = Token { user, password_revision: *revision, ends: TimestampMs(self.clock.now().0 + lasts_ms) };
         Ok((token.to_text(secret), token.ends))

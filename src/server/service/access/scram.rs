@@ -76,7 +76,9 @@ impl Service {
     /// # Errors
     /// If it can't be read. An unknown user fails at the end, as a wrong password does.
     pub fn begin_scram(&self, mechanism: Mechanism, message: &[u8]) -> Result<Scram, ServiceError> {
-        let unreadable = || Cause::Invalid("SCRAM's first message can't be read, or acts for another user".into());
+        let unreadable = || {
+            Cause::Invalid("the first SCRAM message is malformed, or its authorization id names another user".into())
+        };
         let first = ClientFirst::parse(message).ok_or_else(unreadable)?;
         let (verifier, password_revision) = verifier_of(&self.access(), &first.user, Some(mechanism));
         let nonce = format!("{}{:x}", first.nonce, u128::from_le_bytes(self.new_secret()));

@@ -267,14 +267,14 @@ pub const fn row_of(request: &str) -> Option<&'static Row> {
 /// A path of HTTP that everybody may ask for. Called at compile time, it fails the build unless the table says so.
 #[must_use]
 pub const fn open(path: &str) -> &str {
-    assert!(matches!(row_of(path), Some(Row { gate: None, .. })), "a path has no open row in the table of rights");
+    assert!(matches!(row_of(path), Some(Row { gate: None, .. })), "a path has no open row in the permission table");
     path
 }
 
 /// A path of HTTP whose caller enters, and is judged. Called at compile time, it fails the build unless it has a row.
 #[must_use]
 pub const fn judged(path: &str) -> &str {
-    assert!(row_of(path).is_some(), "a path has no row in the table of rights");
+    assert!(row_of(path).is_some(), "a path has no row in the permission table");
     path
 }
 

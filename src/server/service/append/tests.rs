@@ -103,10 +103,10 @@ async fn a_refused_request_leaves_the_stream_and_its_number_in_use() {
     let senseless = NumberedAppend { number: 7, append: Err(Cause::Invalid("senseless".into())) };
     assert!(stream.requests.send(Ok(senseless)).is_ok());
     let expected = [
-        "1 0+1: number 1 is under way already",
+        "1 0+1: request number 1 is already in flight",
         "1 0+1: 0@0",
         "2 0+1: t/0: ",
-        "3 0+2: an expected offset goes with one batch",
+        "3 0+2: an expected offset requires exactly one batch",
         "4 0+1: t/0: ",
         "4 1+1: t/0: ",
         "5 0+2: topic \"t\" has partitions 0 to 1",

@@ -32,22 +32,23 @@ impl Event {
     pub fn tell(&self, group: &str, log: &Logger) {
         let log = log.new(slog::o!("consumer_group" => group.to_owned()));
         match self {
-            Event::Came(who) => info!(who.on(&log), "a consumer joins its group, which rebalances"),
-            Event::Left(who) => info!(who.on(&log), "a consumer leaves its group"),
+            Event::Came(who) => info!(who.on(&log), "a consumer joined its group; rebalancing"),
+            Event::Left(who) => info!(who.on(&log), "a consumer left its group"),
             Event::FellSilent(who, session_ms) => warn!(who.on(&log), "a consumer group has lost a member";
-                "reason" => format!("it was silent for {session_ms} ms"),
-                "advice" => "look at that program; see docs/troubleshooting.md#consumers-are-behind"),
+                "reason" => format!("no heartbeat for {session_ms} ms"),
+                "advice" => "check that consumer; see docs/troubleshooting.md#consumers-are-behind"),
             Event::WasLate(who) => warn!(who.on(&log), "a consumer group has lost a member";
-                "reason" => "it took no part in a rebalance in time",
-                "advice" => "look at how long that program works between two polls; see docs/troubleshooting.md#consumers-are-behind"),
+                "reason" => "it did not respond within the rebalance timeout",
+                "advice" => "check that consumer's processing time between polls; see \
+                             docs/troubleshooting.md#consumers-are-behind"),
             Event::AskedAgain(who) => {
-                info!(who.on(&log), "a consumer group rebalances"; "reason" => "a member asks for it")
+                info!(who.on(&log), "a consumer group is rebalancing"; "reason" => "a member requested it")
             }
             Event::TopicMadeAgain => {
-                info!(log, "a consumer group rebalances"; "reason" => "a topic of it was made again")
+                info!(log, "a consumer group is rebalancing"; "reason" => "one of its topics was recreated")
             }
             Event::Settled { generation, members } => {
-                info!(log, "a consumer group has divided its partitions"; "generation" => generation, "members" => members);
+                info!(log, "a consumer group finished rebalancing"; "generation" => generation, "members" => members);
             }
         }
     }
@@ -86,26 +87,26 @@ mod tests {
         let (group, member) = ("consumer_group: g", "consumer_group: g, member: m, client: c, host: h");
         let (lost, see) =
             ("WARN a consumer group has lost a member", "see docs/troubleshooting.md#consumers-are-behind");
-        let rebalances = "INFO a consumer group rebalances";
+        let rebalances = "INFO a consumer group is rebalancing";
         for (event, line) in [
-            (Event::Came(who()), format!("INFO a consumer joins its group, which rebalances, {member}")),
-            (Event::Left(who()), format!("INFO a consumer leaves its group, {member}")),
+            (Event::Came(who()), format!("INFO a consumer joined its group; rebalancing, {member}")),
+            (Event::Left(who()), format!("INFO a consumer left its group, {member}")),
             (
                 Event::FellSilent(who(), 45_000),
-                format!("{lost}, {member}, reason: it was silent for 45000 ms, advice: look at that program; {see}"),
+                format!("{lost}, {member}, reason: no heartbeat for 45000 ms, advice: check that consumer; {see}"),
             ),
             (
                 Event::WasLate(who()),
                 format!(
-                    "{lost}, {member}, reason: it took no part in a rebalance in time, advice: look at how long that \
-                     program works between two polls; {see}"
+                    "{lost}, {member}, reason: it did not respond within the rebalance timeout, advice: check that \
+                     consumer's processing time between polls; {see}"
                 ),
             ),
-            (Event::AskedAgain(who()), format!("{rebalances}, {member}, reason: a member asks for it")),
-            (Event::TopicMadeAgain, format!("{rebalances}, {group}, reason: a topic of it was made again")),
+            (Event::AskedAgain(who()), format!("{rebalances}, {member}, reason: a member requested it")),
+            (Event::TopicMadeAgain, format!("{rebalances}, {group}, reason: one of its topics was recreated")),
             (
                 Event::Settled { generation: 7, members: 2 },
-                format!("INFO a consumer group has divided its partitions, {group}, generation: 7, members: 2"),
+                format!("INFO a consumer group finished rebalancing, {group}, generation: 7, members: 2"),
             ),
         ] {
             let last = Arc::new(Last::default());

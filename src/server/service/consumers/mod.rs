@@ -31,28 +31,28 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// How the topic is called in errors.
-const CONSUMERS: &str = "the log of positions";
+const CONSUMERS: &str = "the consumer offsets log";
 /// How long a member may say that it will be silent, in milliseconds; as Kafka takes it.
 const SESSION_MS: std::ops::RangeInclusive<u32> = 6_000..=1_800_000;
 
 /// Why a consumer is refused.
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
-    #[error("this node does not coordinate consumers")]
+    #[error("this node is not the group coordinator")]
     NotHere,
     #[error("the group has no such member")]
     UnknownMember,
-    #[error("that is not the group's present generation")]
+    #[error("that is not the group's current generation")]
     OtherGeneration,
-    #[error("the group's members join again")]
+    #[error("the group is rebalancing")]
     Rebalancing,
-    #[error("the group's members share in another way")]
+    #[error("the protocol or assignment strategy does not match that of the group's members")]
     OtherProtocol,
-    #[error("a session lasts 6 s to 30 min")]
+    #[error("the session timeout must be between 6 s and 30 min")]
     SessionTime,
-    #[error("join again with the id {0}")]
+    #[error("rejoin with member id {0}")]
     NeedsId(Arc<str>),
-    #[error("another consumer came under the same name")]
+    #[error("another consumer joined with the same group instance id")]
     Replaced,
     #[error("the group has members")]
     NotEmpty,
@@ -60,11 +60,11 @@ pub enum GroupError {
     NotFound,
     #[error("a name is empty or too long; at most {CONSUMER_NAME_BYTES_MAX} bytes are allowed")]
     BadName,
-    #[error("what is to be remembered of the group is too large")]
+    #[error("the group's metadata is too large")]
     TooLarge,
     #[error(
-        "groups of consumers and their positions take {CONSUMERS_BYTES_MAX} bytes, and there is room for no more; \
-         `balsa consumers delete` makes some"
+        "consumer groups and their committed offsets have reached the limit of {CONSUMERS_BYTES_MAX} bytes; delete \
+         unused groups with `balsa consumers delete`"
     )]
     Full,
     #[error(transparent)]

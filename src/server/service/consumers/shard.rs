@@ -122,7 +122,7 @@ impl ConsumerGroups {
     fn tick(&mut self, consumers: &Consumers, catalog: &Catalog, log: &Logger) -> Vec<(Arc<str>, Generation)> {
         self.ticks += 1;
         if self.ticks > self.quiet_until && std::mem::take(&mut self.is_full) {
-            warn!(log, "consumers are refused"; "reason" => %GroupError::Full,
+            warn!(log, "refusing consumer group requests"; "reason" => %GroupError::Full,
                 "advice" => "`balsa consumers list` shows the groups; see docs/limits.md#groups-of-consumers");
             self.quiet_until = self.ticks + WARN_TICKS;
         }

@@ -330,8 +330,10 @@ async fn the_log_refuses_a_commit_for_a_generation_that_is_over_there() {
 #[tokio::test]
 async fn each_name_of_a_member_has_512_bytes_at_most_and_its_session_lasts_6_s_to_30_min() {
     let text = |bytes: usize| Arc::from("n".repeat(bytes));
-    let (too_long, session) =
-        (Some("a name is empty or too long; at most 512 bytes are allowed"), Some("a session lasts 6 s to 30 min"));
+    let (too_long, session) = (
+        Some("a name is empty or too long; at most 512 bytes are allowed"),
+        Some("the session timeout must be between 6 s and 30 min"),
+    );
     for (request, refusal) in [
         (JoinRequest { client: text(512), host: text(512), instance: text(512), ..request() }, None),
         (JoinRequest { host: text(513), ..request() }, too_long),
@@ -380,10 +382,13 @@ async fn all_that_a_member_says_of_itself_is_agreed_on_and_described() {
 #[test]
 fn an_operator_is_told_whether_to_make_room_to_ask_again_or_to_ask_otherwise() {
     for (error, text) in [
-        (GroupError::Full, "the log of positions: the limit of 16711680 bytes for groups of consumers is reached"),
-        (GroupError::NotHere, "the log of positions has no leader; an election may be under way; try again shortly"),
+        (GroupError::Full, "the consumer offsets log: the limit of 16711680 bytes of consumer group state is reached"),
+        (
+            GroupError::NotHere,
+            "the consumer offsets log has no leader; an election may be under way; try again shortly",
+        ),
         (GroupError::NotEmpty, "the group has members"),
-        (GroupError::Service(Cause::ShuttingDown.into()), "the node is shutting down; ask another"),
+        (GroupError::Service(Cause::ShuttingDown.into()), "the node is shutting down; try another node"),
     ] {
         let (is_invalid, error) = (matches!(error, GroupError::NotEmpty), ServiceError::from(error));
         assert_eq!((&*error.to_string(), matches!(error.cause, Cause::Invalid(_))), (text, is_invalid));

@@ -204,7 +204,7 @@ async fn a_transaction_that_older_programs_cannot_take_is_too_large_until_all_ar
         request
     };
     let most = COMMAND_BYTES_MAX - (KeysCommand::transact(of(1 << 20)).command.len() - (1 << 20));
-    let too_large = "bytes of a transaction is 1114113; at most 1114112 is allowed";
+    let too_large = "the transaction size in bytes is 1114113; at most 1114112 is allowed";
     for (level, bytes, refusal) in [(2, most, None), (2, most + 1, Some(too_large)), (3, most + 1, None)] {
         let stub = ServingNode::at(1, Level(level)).await;
         stub.create_keys(1);

@@ -34,13 +34,18 @@ async fn each_node_with_a_replica_has_to_say_what_it_has_or_be_given_up() {
     let stub = ServingNode::among(3).await;
     let group = stub.node.create_topic("t", 3);
     for node in [2, 3] {
-        let expected = format!("node {node} has a replica of t/0 and does not answer; start it, or give it up: balsa node replace {node} --force");
+        let expected = format!(
+            "node {node} has a replica of t/0 but is unreachable; start it, or declare it lost: balsa node replace \
+             {node} --force"
+        );
         assert_eq!(refusal(&stub, ("t", 0), Some(group)).await, expected);
         give_up(&stub, node);
     }
     // The stub says nothing of its logs, like a replica that is fenced.
     stub.node.host(group, TopicKind::Records);
-    assert!(refusal(&stub, ("t", 0), Some(group)).await.starts_with("node 1 does not say what it has of t/0"));
+    assert!(refusal(&stub, ("t", 0), Some(group))
+        .await
+        .starts_with("node 1 did not report the state of its replica of t/0"));
 }
 
 #[tokio::test]
@@ -59,14 +64,14 @@ async fn a_plan_changes_nothing_and_is_carried_out_only_for_the_raft_group_that_
     let (stub, [group, other]) = after_a_loss().await;
     let plan = stub.service.recover_partition(("t", 0), None).await.unwrap();
     assert_eq!((plan.group, plan.survivor), (group, None));
-    assert!(plan.account.starts_with("t/0 goes on at node 1; given up for good: node 2, 3."), "{}", plan.account);
-    let outdated = "t/0 was recovered, or made again, meanwhile";
+    assert!(plan.account.starts_with("t/0 resumes on node 1; permanently retired: node 2, 3."), "{}", plan.account);
+    let outdated = "t/0 was recovered or recreated in the meantime";
     assert_eq!(refusal(&stub, ("t", 0), Some(other)).await, outdated);
 
     stub.service.recover_partition(("t", 0), Some(group)).await.unwrap();
     assert_eq!((stub.node.proposed(GroupId::CATALOG).len(), stub.node.logged("\"recover t/0\"").len()), (1, 1));
     assert_eq!(refusal(&stub, ("t", 0), Some(group)).await, outdated);
-    assert_eq!(refusal(&stub, ("t", 0), None).await, "node 1 is recovering t/0 already");
+    assert_eq!(refusal(&stub, ("t", 0), None).await, "node 1 is already recovering t/0");
 }
 
 #[tokio::test]
@@ -77,7 +82,7 @@ async fn a_partition_is_not_recovered_before_the_offsets_of_its_readers() {
     stub.node.proposed(GroupId::CATALOG);
     [2, 3].into_iter().for_each(|node| give_up(&stub, node));
     stub.service.recover_partition(("t", 0), None).await.expect("a plan is shown all the same");
-    let expected = "the committed offsets of t/0 can't be reached; recover :consumers first";
+    let expected = "the committed offsets of t/0 are unavailable; recover :consumers first";
     assert_eq!(refusal(&stub, ("t", 0), Some(group)).await, expected);
 }
 
@@ -116,7 +121,7 @@ async fn a_recovery_waits_for_committed_offsets_that_only_lack_a_leader() {
     [2, 3].into_iter().for_each(|node| give_up(&stub, node));
     assert_eq!(
         refusal(&stub, ("t", 0), Some(group)).await,
-        "the committed offsets of t/0 can't be reached; try again shortly"
+        "the committed offsets of t/0 are unavailable; try again shortly"
     );
 }
 
@@ -137,7 +142,7 @@ async fn a_partition_is_not_judged_by_a_catalog_that_does_not_have_it_yet() {
         crate::server::stub::settle().await;
     }
     stub.create_topic("t", 1);
-    assert_eq!(recovery.await.unwrap_err().to_string(), "t/0 was recovered, or made again, meanwhile");
+    assert_eq!(recovery.await.unwrap_err().to_string(), "t/0 was recovered or recreated in the meantime");
 }
 
 #[tokio::test]
@@ -148,6 +153,7 @@ async fn the_note_on_unread_accounts_has_the_time_of_the_last_one() {
         stub.service.recover_partition((topic, 0), Some(group)).await.unwrap();
     }
     let time = utc_text(TimestampMs(2 * 86_400_000));
-    let note = format!("records may be lost by a restore or a recovery of {time}: `balsa recover show` says which");
+    let note =
+        format!("records may have been lost in a restore or an unsafe recovery on {time}: see `balsa recover show`");
     assert_eq!(stub.service.notes(), [note]);
 }

@@ -54,6 +54,6 @@ async fn a_look_at_the_catalog_that_gets_no_answer_has_changed_nothing() {
     let stub = ServingNode::among(1).await;
     stub.driver().script = Some(Box::new(|_| None));
     for refused in [refusal(stub.service.topics()).await, refusal(stub.service.holdings(false)).await] {
-        assert_eq!(refused, "the node is shutting down; ask another");
+        assert_eq!(refused, "the node is shutting down; try another node");
     }
 }

@@ -19,7 +19,7 @@ async fn a_node_that_joins_has_a_version_of_64_bytes_at_most_and_a_line_in_the_a
     assert_eq!(refusal(stub.service.join(of(65))).await, "the version is too long");
     assert_eq!(stub.service.join(of(64)).await.unwrap().replica.node(), NodeId(2));
     assert_eq!(*stub.catalog().node(NodeId(2)).unwrap().version, *of(64).version);
-    let lines = stub.logged(r#""action":"take in a node at 127.0.0.2:2""#);
+    let lines = stub.logged(r#""action":"admit a node at 127.0.0.2:2""#);
     assert_eq!(Vec::from_iter(lines.iter().map(|line| line.contains(r#""audit":"done""#))), [false, true]);
 }
 
@@ -80,7 +80,7 @@ async fn a_move_and_a_handover_go_by_the_plan_as_it_is_and_not_as_it_was_when_th
     assert!(stub.proposed(GroupId::CATALOG).is_empty(), "node 2 is to leave it");
     stub.service.move_partition(&target, &[NodeId(3), NodeId(1)], true).await.expect("node 3 is no newcomer");
     let refused = refusal(stub.service.move_partition(&target, &[NodeId(2), NodeId(1)], true)).await;
-    assert_eq!(refused, "node 2 does not answer; name another, or start it first");
+    assert_eq!(refused, "node 2 is unreachable; choose another node, or start it first");
 }
 
 #[tokio::test]
@@ -129,5 +129,5 @@ async fn a_node_that_is_left_behind_is_shut_out_only_once_the_others_have_risen(
     assert!(waits(&mut give_up).await);
     assert_eq!(stub.proposed(GroupId::CATALOG).len(), 1);
     stub.driver().drop_replica(GroupId::CATALOG);
-    assert_eq!(refusal(give_up).await, "the catalog has no leader; node 3 can't be reached");
+    assert_eq!(refusal(give_up).await, "the cluster metadata has no leader; cannot reach node 3");
 }

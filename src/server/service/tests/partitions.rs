@@ -15,7 +15,8 @@ async fn what_needs_a_higher_level_is_refused_and_not_to_be_tried_again() {
     let stub = ServingNode::among(1).await;
     let too_low = RouteError::LevelTooLow { wanted: Level(3), level: Level(2) };
     let refused = stub.service.route_failed("t/0".into(), GroupId::CATALOG, too_low);
-    let text = "this needs level 3; the cluster is at level 2 until all its nodes are upgraded";
+    let text =
+        "this operation needs feature level 3; the cluster is at feature level 2 until all its nodes are upgraded";
     assert!(matches!(&refused, Cause::Invalid(said) if said == text), "{refused}");
 }
 
@@ -26,7 +27,10 @@ async fn the_end_of_a_term_is_not_guessed_where_its_entries_are_gone() {
     let group = stub.topic("t", 1, 1)[0];
     stub.driver().group(group).records.terms = vec![(LogIndex(1), Term(2)), (LogIndex(4), Term(3))];
     let target = target_of(&stub).await;
-    assert_eq!(refusal(stub.service.term_end(&target, Term(2))).await, "t/0 was trimmed meanwhile; try again shortly");
+    assert_eq!(
+        refusal(stub.service.term_end(&target, Term(2))).await,
+        "t/0 was trimmed during the request; try again shortly"
+    );
 }
 
 #[tokio::test]

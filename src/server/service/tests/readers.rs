@@ -62,7 +62,10 @@ async fn readers_and_writers_each_have_their_own_256_mebibytes() {
         stub.service.append(AppendRequest { topic: "t".into(), partition: 0, batch: small(1), conditions })
     };
     let of_writers = at_once(stub.service.room_for(256 << 20)).await.unwrap();
-    assert_eq!(refusal(append()).await, "this node holds 268435456 bytes of requests already; try again shortly");
+    assert_eq!(
+        refusal(append()).await,
+        "this node has reached its limit of 268435456 bytes of pending requests; try again shortly"
+    );
     assert!(at_once(stub.service.read_all(&positions, 1, 1, HOUR)).await[0].is_ok());
     drop(of_writers);
 

@@ -16,7 +16,7 @@ async fn settings_beyond_their_bounds_never_come_to_the_catalog() {
         let refused =
             async |configure| refusal(stub.service.configure_topic(ConfigureTopic { change, ..configure })).await;
         assert!(refused(configure(&"t".repeat(250), None)).await.contains("249"));
-        let too_large = "the largest batch in bytes is 1048577; at most 1048576 is allowed";
+        let too_large = "the maximum batch size in bytes is 1048577; at most 1048576 is allowed";
         assert_eq!(refused(configure("t", Some((1 << 20) + 1))).await, too_large);
         assert!(stub.proposed(GroupId::CATALOG).is_empty());
     }
@@ -39,8 +39,9 @@ async fn a_change_of_a_retention_that_partitions_could_not_be_told_names_the_nod
     let stub = ServingNode::among(2).await;
     stub.give_away(stub.topic("t", 2, 1)[1], 2);
     let change = SettingsChange { retention_bytes: Some(None), ..SettingsChange::default() };
-    let expected = "topic \"t\": the outcome is unknown (the cluster has the new settings, but these partitions could not be \
-                    told, and may let records go by the earlier ones: 1; repeat the change once they have a leader); it may \
-                    have happened; node 2 can't be reached";
+    let expected =
+        "topic \"t\": the outcome is unknown (the new settings are saved, but these partitions could not be notified \
+         and may still delete records under the old retention: 1; repeat the change once they have a leader); it may \
+         have happened; cannot reach node 2";
     assert_eq!(refusal(stub.service.set_topic("t", change)).await, expected);
 }

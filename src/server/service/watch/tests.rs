@@ -62,7 +62,7 @@ async fn a_watcher_hears_the_present_state_and_then_each_change_once_and_may_res
     assert_eq!(heard(&mut stub.service.watch_catalog(synced)).await.0, [led, "no topic brief", "topic new"]);
     assert_eq!(heard(&mut stub.service.watch_catalog(reported)).await.0, ["no topic brief", "topic new"]);
     stub.stop();
-    assert_eq!(heard(&mut changes).await.0, ["the node is shutting down; ask another"]);
+    assert_eq!(heard(&mut changes).await.0, ["the node is shutting down; try another node"]);
 }
 
 #[tokio::test]
@@ -72,7 +72,10 @@ async fn a_user_hears_only_of_topics_that_it_may_describe_and_nobody_hears_nothi
     let mut nameless = stub.service.of_nobody().watch_catalog(stub.node.catalog().revision());
     settle().await;
     stub.administer([grant("ann", Operation::Describe, Kind::Topic, "hers"), AccessChange::SwitchRest(true)]).await;
-    assert_eq!(heard(&mut nameless).await.0.last().unwrap(), "this needs a user, and the request names none");
+    assert_eq!(
+        heard(&mut nameless).await.0.last().unwrap(),
+        "authentication is required, but the request has no credentials"
+    );
 
     let mut changes = stub.user("ann").await.watch_catalog(Revision::ZERO);
     assert_eq!(heard(&mut changes).await.0, ["node 1 at 127.0.0.1:1", "topic hers", "synced"]);

@@ -165,7 +165,7 @@ fn a_certificate_for_servers_alone_does_only_where_the_node_never_has_to_show_it
     let [ours, own] = behind_an_issuer(&[], &[rcgen::ExtendedKeyUsagePurpose::ServerAuth]);
     for (nodes, of_clients, refusal) in [
         (Off, None, ""),
-        (Off, Some(&ours), "tls_clients_ca refuses this node"),
+        (Off, Some(&ours), "tls_clients_ca would reject this node"),
         (Also, None, "other nodes will refuse it"),
     ] {
         let found = set(modes(Only, nodes), &own, &[&ours], of_clients, ["node"; 2]).err();
@@ -186,7 +186,7 @@ fn a_file_that_is_missing_too_large_or_no_use_is_blamed_on_its_own_setting() {
     std::fs::File::create(&empty.path).unwrap();
     let at = Advertised { client: "127.0.0.1:1".into(), peer: "127.0.0.1:2".into() };
     for (place, setting) in ["tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"].into_iter().enumerate() {
-        for (bad, problem) in [(&missing, "can't be read"), (&large, "is too large"), (&empty, "is empty")] {
+        for (bad, problem) in [(&missing, "cannot be read"), (&large, "is too large"), (&empty, "is empty")] {
             let [certificate, key, ca, of_clients] =
                 std::array::from_fn(|at| if at == place { bad } else { &good }.path.clone());
             let options =
@@ -224,7 +224,7 @@ fn a_certificate_without_its_authority_is_told_to_name_that_unless_another_was_n
         Certificates::new(&modes(Only, Only), &files, &at),
         set(modes(Only, Only), &own, &[&other], None, ["node"; 2]),
     ];
-    assert_eq!(refusals.map(|it| it.err().unwrap().problem.contains("name its file as tls_ca")), [true, false]);
+    assert_eq!(refusals.map(|it| it.err().unwrap().problem.contains("set tls_ca to the file")), [true, false]);
 }
 
 #[test]
@@ -236,7 +236,7 @@ fn a_file_may_have_four_mebibytes_and_a_folder_is_none() {
     assert!(read("tls_ca", folder)
         .unwrap_err()
         .to_string()
-        .starts_with(&format!("tls_ca = {folder:?}: can't be read: ")));
+        .starts_with(&format!("tls_ca = {folder:?}: cannot be read: ")));
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use crate::server::tls::Tls;
 use rustls::pki_types::UnixTime;
 
 const ENDED: Span = Span { from: 0, until: 1_000_000_000 };
-const NOT_TAKEN: &str = "the new certificates are not taken";
+const NOT_TAKEN: &str = "cannot load the new certificates";
 
 struct Story {
     node: StubNode,
@@ -80,8 +80,8 @@ async fn files_that_do_not_do_are_a_fault_from_the_second_look_on_and_until_they
 #[tokio::test]
 async fn a_node_starts_with_a_certificate_that_has_ended_and_says_so_until_it_has_another() {
     let mut story = Story::start(ENDED).await;
-    assert_eq!(story.node.logged("will refuse its certificate").len(), 1);
-    assert_eq!(story.tls.report(ME).fault, "its certificate has ended");
+    assert_eq!(story.node.logged("will reject this node's certificate").len(), 1);
+    assert_eq!(story.tls.report(ME).fault, "its certificate has expired");
     story.file.renew(LASTING);
     assert_eq!(story.look("new certificates are in use"), (true, false));
 }
@@ -90,9 +90,9 @@ async fn a_node_starts_with_a_certificate_that_has_ended_and_says_so_until_it_ha
 async fn the_log_warns_once_a_day_in_the_last_two_weeks_of_a_certificate() {
     for (hours, is_soon) in [(14 * 24 + 1, false), (14 * 24 - 1, true)] {
         let mut story = Story::start(Span { until: Clock::default().now().0 / 1_000 + hours * 3_600, ..LASTING }).await;
-        assert_eq!(story.look("ends soon"), (is_soon, false));
+        assert_eq!(story.look("expires soon"), (is_soon, false));
         let first_day = story.noted.warned_on;
-        assert_eq!(story.look("ends soon").0, story.noted.warned_on != first_day, "only if midnight lay between");
+        assert_eq!(story.look("expires soon").0, story.noted.warned_on != first_day, "only if midnight lay between");
         story.noted.warned_on = first_day.saturating_sub(1);
         assert_eq!(story.look("days_left=13"), (is_soon, false));
     }

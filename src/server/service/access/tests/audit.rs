@@ -153,14 +153,14 @@ async fn each_change_of_an_operator_has_a_line_and_a_dry_run_has_none() {
         "create topic t",
         "alter topic t, partitions = 2, batch_bytes_max = 700",
         "alter topic t, retention_ms = 5, retention_bytes = none",
-        "set the defaults of topics: create_topics = true",
+        "set the topic defaults: create_topics = true",
         "trim t/0 to offset 1",
-        "let node 1 lead t/0",
+        "make node 1 the leader of t/0",
         "move t/0 to nodes 2",
         "give topic t 2 replicas",
         "mark node 3 as lost, by force",
         "mark node 3 as none",
-        "mark accounts as read, through 1",
+        "mark data-loss reports as read, through 1",
         "delete topic t",
     ];
     let line = |action: &str| json!([if action.starts_with("trim") { "failed" } else { "done" }, "(a node)", action]);

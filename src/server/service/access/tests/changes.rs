@@ -32,8 +32,8 @@ async fn a_refusal_names_the_change_that_is_at_fault_and_none_of_the_others_happ
     let on_keys = grant("ann", Operation::Delete, Kind::Keys, "a");
     for (second, refusal) in [
         (assign("ann", "none"), "cannot give role none to ann: there is no such role"),
-        (AddUser("admin".into()), "cannot add user admin: there is such a user already"),
-        (on_keys, "keys have the operations read and write"),
+        (AddUser("admin".into()), "cannot add user admin: the user already exists"),
+        (on_keys, "keys support only the operations read and write"),
         (AddRole("".into()), "the name of a user or role is empty"),
     ] {
         let refused =
@@ -51,7 +51,9 @@ async fn an_administrator_who_was_deposed_changes_nothing_at_a_node_that_has_not
     let old = stub.user("old").await;
     stub.change_rights_elsewhere([AccessChange::Unassign { user: "old".into(), role: ROOT.into() }]);
     stub.node.driver().group(GroupId::CATALOG).lags = true;
-    assert!(outcome(old.change_access(vec![assign("old", ROOT)]).await).starts_with("the catalog has no leader"));
+    assert!(
+        outcome(old.change_access(vec![assign("old", ROOT)]).await).starts_with("the cluster metadata has no leader")
+    );
     stub.node.driver().group(GroupId::CATALOG).lags = false;
     assert_eq!(outcome(old.change_access(vec![assign("old", ROOT)]).await), "user old may not alter cluster");
     assert!(stub.node.proposed(GroupId::CATALOG).is_empty());
@@ -84,7 +86,11 @@ async fn neither_switch_goes_on_while_a_node_lacks_tls() {
     let admin = stub.user("admin").await;
     for switch in [SwitchKeys, SwitchRest] {
         let refused = outcome(admin.change_access(vec![AddRole("role".into()), switch(true)]).await);
-        assert!(refused.starts_with("rights need TLS alone") && refused.contains("these lack it: 1, 2."), "{refused}");
+        assert!(
+            refused.starts_with("permissions require TLS-only connections")
+                && refused.contains("these nodes still accept plaintext: 1, 2."),
+            "{refused}"
+        );
         assert_eq!(outcome(admin.change_access(vec![switch(false)]).await), "ok");
     }
 }
@@ -186,7 +192,8 @@ async fn a_password_that_is_changed_or_deleted_for_one_mechanism_stops_working_f
         assert_eq!(Vec::from_iter(verifiers.into_keys()), left, "after {changes:?}");
     }
     let [with_colon, _] = AccessChange::set_password("a:b", b"secret", [0; 16]);
-    assert!(outcome(stub.service.change_access(vec![AddUser("a:b".into()), with_colon]).await).contains("no colon"));
+    assert!(outcome(stub.service.change_access(vec![AddUser("a:b".into()), with_colon]).await)
+        .contains("cannot have a colon"));
 }
 
 #[tokio::test]

@@ -14,10 +14,10 @@ use crate::server::tls::Tls;
 use base64::prelude::{Engine, BASE64_STANDARD};
 use std::time::Duration;
 
-const WRONG: &str = "the name or the password is wrong";
-const BAD_TOKEN: &str = "the token is not valid, or has ended; log in again";
-const IN_CLEAR: &str = "passwords and tokens are taken within TLS alone";
-const OUTDATED: &str = "the user was removed, or has another password now; log in again";
+const WRONG: &str = "wrong user name or password";
+const BAD_TOKEN: &str = "the token is invalid or has expired; log in again";
+const IN_CLEAR: &str = "passwords and tokens are accepted only over TLS";
+const OUTDATED: &str = "the user was removed, or the password has changed; log in again";
 const PASSWORD: &str = "pass:word";
 const HOUR_MS: u64 = 3_600_000;
 
@@ -96,10 +96,10 @@ async fn a_token_is_given_for_a_password_and_lasts_a_day_or_as_asked_for_a_year_
         }
     }
     let too_long = outcome(ann.issue_token(Some(366 * 24 * HOUR_MS + 1)));
-    assert_eq!(too_long, "a token's time in ms is 31622400001; at most 31622400000 is allowed");
+    assert_eq!(too_long, "the token lifetime in ms is 31622400001; at most 31622400000 is allowed");
     let holder = stub.enter(Proof::Anonymous, Some(&ann.issue_token(None).unwrap().0)).await;
     for caller in [&holder, &stub.user("ann").await] {
-        assert_eq!(outcome(caller.issue_token(None)), "a token is given for a password alone");
+        assert_eq!(outcome(caller.issue_token(None)), "a token can be issued only after a password login");
     }
 
     stub.change_rights([AccessChange::RemoveVerifier("ann".into(), Mechanism::Sha256)]).await;
@@ -124,7 +124,7 @@ async fn a_password_has_1_to_1024_bytes_and_a_salt_of_its_own() {
     let stub = guarded([AddUser("ann".into())]).await;
     let (admin, longest) = (stub.user("admin").await, "x".repeat(1_024));
     for password in [String::new(), longest.clone() + "x"] {
-        assert_eq!(outcome(admin.new_password("ann".into(), password).await), "a password has 1 to 1024 bytes");
+        assert_eq!(outcome(admin.new_password("ann".into(), password).await), "a password must be 1 to 1024 bytes");
     }
     let changes = admin.new_password("ann".into(), longest.clone()).await.unwrap();
     assert_ne!(changes, admin.new_password("ann".into(), longest.clone()).await.unwrap());
@@ -153,7 +153,7 @@ async fn a_request_that_was_passed_on_is_never_judged_by_older_rights_than_where
     here.change_rights([AddRole("new".into())]).await;
     let header = here.user("ann").await.caller_header();
     let refused = outcome(there.service.enter(&from_node, Some(&header), None).await);
-    assert!(refused.starts_with("the catalog has no leader"), "{refused}");
+    assert!(refused.starts_with("the cluster metadata has no leader"), "{refused}");
 
     there.change_rights([AddRole("new".into())]).await;
     assert_eq!(name_of(&there.service.enter(&from_node, Some(&header), None).await.unwrap()), "ann");

@@ -14,7 +14,7 @@ use crate::server::stub::callers::grant;
 use crate::server::stub::serving::ServingNode;
 use AccessChange::{AddRole, AddUser, SwitchKeys, SwitchRest};
 
-const NO_NAME: &str = "this needs a user, and the request names none";
+const NO_NAME: &str = "authentication is required, but the request has no credentials";
 
 /// A node alone with all rights on, the administrator `admin`, and these changes.
 async fn guarded(changes: impl Into<Vec<AccessChange>>) -> ServingNode {

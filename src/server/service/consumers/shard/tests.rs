@@ -78,7 +78,7 @@ async fn a_silent_member_goes_though_nobody_asks_for_its_group() {
     let story = Story::new().await;
     story.member().await;
     story.ticks(1).await;
-    assert_eq!(story.node.logged("a consumer joins its group").len(), 1);
+    assert_eq!(story.node.logged("a consumer joined its group").len(), 1);
     assert_eq!(story.node.proposed(OFFSETS).len(), 1, "a settled group adds nothing to the log");
 
     story.node.driver().group(OFFSETS).elect(Some(replica(1, 1)));
@@ -86,7 +86,7 @@ async fn a_silent_member_goes_though_nobody_asks_for_its_group() {
     assert_eq!(story.agreed_members(), 1, "a new coordinator gives it its full time");
     story.silence().await;
     story.ticks(1).await;
-    assert_eq!((story.agreed_members(), story.node.logged("it was silent for 6000 ms").len()), (0, 1));
+    assert_eq!((story.agreed_members(), story.node.logged("no heartbeat for 6000 ms").len()), (0, 1));
 }
 
 #[tokio::test]
@@ -237,7 +237,7 @@ async fn the_log_says_once_a_minute_that_consumers_find_no_room() {
     let (log, catalog) = (&story.node.log, story.node.catalog());
     let warnings = |shard: &mut ConsumerGroups, ticks: u64| {
         (0..ticks).for_each(|_| drop(shard.tick(&Consumers::default(), &catalog, log)));
-        story.node.logged("consumers are refused").len()
+        story.node.logged("refusing consumer group requests").len()
     };
     assert_eq!(story.shard(|shard| warnings(shard, 1)).await, 1);
     let shard = &mut ConsumerGroups::loaded(Leadership { group: OFFSETS, term: Term(1) }, &Consumers::default());

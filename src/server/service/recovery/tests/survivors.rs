@@ -63,8 +63,9 @@ async fn the_log_with_the_highest_last_term_goes_on_and_of_those_the_longest() {
         let plan = recover(&stub, ("t", 0), group).await;
         assert_eq!((plan.survivor, successor(&stub)), (Some(NodeId(survivor)), (Some(group), survivor, 1_003)));
         let account = format!(
-            "t/0 goes on at node {survivor}; given up for good: node 3, 4, 5. What came after this end, nobody knows:\n\
-             t/0 ends at offset 50, of {}; from offset 48 on, other records than these may have been acknowledged",
+            "t/0 resumes on node {survivor}; permanently retired: node 3, 4, 5. Any writes after this point are \
+             lost:\nt/0 ends at offset 50, written {}; from offset 48 on, different records may have been \
+             acknowledged",
             utc_text(TimestampMs(86_400_000))
         );
         assert_eq!([&*plan.account, &*stub.catalog().accounts().next().unwrap().text], [&*account; 2]);
@@ -113,7 +114,7 @@ async fn a_node_that_is_yet_to_get_a_replica_has_to_answer_too() {
     let group = stub.create_topic("t", 3);
     stub.place(group, &[1, 2, 4]);
     [2, 3].into_iter().for_each(|node| give_up(&stub, node));
-    assert!(refusal(&stub, ("t", 0), Some(group)).await.starts_with("node 4 has a replica of t/0 and does not answer"));
+    assert!(refusal(&stub, ("t", 0), Some(group)).await.starts_with("node 4 has a replica of t/0 but is unreachable"));
 }
 
 #[tokio::test]
@@ -139,7 +140,7 @@ async fn a_node_that_began_anew_is_not_given_up_again_and_its_old_replica_is_no_
     stub.change(CatalogCommand::BeginAnew { node, former: Incarnation::default() });
     let _second = stub.answer_as(2, |_, _| LogEnd::encode(None)).await;
     let plan = recover(&stub, ("t", 0), group).await;
-    assert!(plan.account.starts_with("t/0 goes on at node 1. What came after"), "{}", plan.account);
+    assert!(plan.account.starts_with("t/0 resumes on node 1. Any writes after"), "{}", plan.account);
     assert_eq!(stub.catalog().given_up().count(), 0);
 }
 
@@ -164,7 +165,7 @@ async fn the_account_names_the_consumer_groups_that_have_read_beyond_the_end_of_
     [2, 3].into_iter().for_each(|node| give_up(&stub, node));
     keep(&stub, vec![(group, log_of(1, (2, 5), &[1, 2, 3], &[])), (offsets, committed)]);
     let account = recover(&stub, ("t", 1), group).await.account;
-    assert!(account.ends_with("acknowledged; consumer group \"ahead\" had read to 51, and is set back"), "{account}");
+    assert!(account.ends_with("acknowledged; consumer group \"ahead\" had read to 51, and is rewound"), "{account}");
 }
 
 #[tokio::test]
@@ -192,7 +193,7 @@ async fn a_leader_of_the_committed_offsets_that_has_survived_alone_cannot_set_th
     committed.base.state = Machine::initial_partition(offsets, TopicKind::Consumers, 0);
     keep(&stub, vec![(offsets, committed)]);
     [2, 3].into_iter().for_each(|node| give_up(&stub, node));
-    let expected = "the committed offsets of t/0 can't be reached; recover :consumers first";
+    let expected = "the committed offsets of t/0 are unavailable; recover :consumers first";
     assert_eq!(refusal(&stub, ("t", 0), Some(group)).await, expected);
 }
 
