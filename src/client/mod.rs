@@ -1,13 +1,13 @@
-//! The Rust client: finds leaders, retries what is safe to retry, and says of everything else whether it may have
-//! happened.
+//! The Rust client. It finds leaders, retries when that is safe, and reports for every other failure whether the
+//! operation may have happened.
 //!
-//! A [`Client`] is a cheap handle. It goes straight to the leader of a partition where it knows one, learns from each
-//! answer, and falls back to the other servers. Every operation ends at its deadline. What *did not happen* is tried
-//! again until then; what *may have happened* is tried again only where that is harmless: in reads, and inside a
-//! producer's session, where the log tells a repetition from a new record. A [`Producer`] appends many records through
-//! pipelined streams, a [`Subscription`] reads and follows across reconnects without a gap or a double.
+//! A [`Client`] is a cheap handle. It sends requests directly to a partition's leader if it knows one, updates its
+//! routes from each response, and falls back to the other servers. Every operation has a deadline. An operation that
+//! *did not happen* is retried until then. One that *may have happened* is retried only if that is harmless: a read, or
+//! an append in a producer session, which the log deduplicates. A [`Producer`] appends many records through pipelined
+//! streams. A [`Subscription`] reads and follows a topic across reconnects, without gaps or duplicates.
 //!
-//! Refuses to decode more than it must: batches reach readers as slices of what the network brought.
+//! The client decodes as little as possible: readers get batches as slices of the network buffer.
 
 #[cfg(not(madsim))]
 mod access;
@@ -97,8 +97,8 @@ pub struct ClientOptions {
     /// While no server can be reached, or none of those that can serves and sees a majority, a single operation gives
     /// up after so long, if that is sooner.
     pub unreachable_timeout: Duration,
-    /// A request that may be repeated and has no answer for so long is asked of another server; after each silence,
-    /// three times as long. One that must not be repeated goes on waiting, while the others are asked who leads.
+    /// An idempotent request that gets no response for this long is sent to another server, and the timeout triples. A
+    /// request that cannot be retried keeps waiting, while the client asks the other servers for the current leader.
     pub attempt_timeout: Duration,
     /// Seed of the jitter in retries.
     pub seed: u64,
@@ -228,11 +228,11 @@ impl Client {
         Ok(Offset(answer.offset))
     }
 
-    /// Moves the start of a partition forward to `offset`: what lies below can be read no more. Gives the start, which
-    /// lies higher if it was trimmed further before.
+    /// Advances the start of a partition to `offset`; earlier records can no longer be read. Returns the start offset,
+    /// which is higher if the partition was already trimmed further.
     ///
     /// # Errors
-    /// Whatever the server refuses: above all, the partition ends below `offset`.
+    /// If the server refuses, in particular if the partition ends below `offset`.
     pub async fn trim(&self, topic: &str, partition: u32, offset: Offset) -> Result<Offset, ClientError> {
         let request = TrimRequest { topic: topic.to_string(), partition, offset: offset.0 };
         let call = |channel, request| async move { log_client(channel).trim(request).await };
@@ -251,18 +251,18 @@ impl Client {
         self.call(Some((topic, partition)), Repeat::Harmless, request, call).await.map(|_| ())
     }
 
-    /// Opens a producer's session in one partition. Opening a name again raises its epoch, which shuts out whoever held
-    /// it before, and keeps its sequences. An empty name opens a new session each time.
+    /// Opens a producer session in one partition. Reopening a name raises its epoch, which fences off the previous
+    /// holder, and keeps its sequence numbers. An empty name opens a new session each time.
     ///
     /// # Errors
-    /// Whatever the server refuses. An open that may have happened leaves at most a session that expires unused.
+    /// If the server refuses. An open that may have happened leaves at most a session that expires unused.
     pub async fn open_session(&self, topic: &str, partition: u32, name: &str) -> Result<Session, ClientError> {
         let request = OpenSessionRequest { topic: topic.to_string(), partition, name: name.to_string() };
         let call = |channel, request| async move { ProducersClient::new(channel).open_session(request).await };
         let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
         let epoch = u16::try_from(answer.epoch).ok().filter(|epoch| *epoch <= i16::MAX as u16);
         let Some(epoch) = epoch else {
-            let what = format!("session {name:?} has epoch {}; a batch can name at most {}", answer.epoch, i16::MAX);
+            let what = format!("session {name:?} has epoch {}; the maximum in a batch is {}", answer.epoch, i16::MAX);
             return Err(ClientError::BadAnswer { address: topic.to_string(), what, outcome: Outcome::MayHaveHappened });
         };
         Ok(Session {
@@ -425,8 +425,8 @@ impl Client {
         }
     }
 
-    /// One call to one server. It is given up once `superseded` completes, which is asked only when the call has begun:
-    /// what was not sent did not happen.
+    /// Makes one call to one server, and abandons it when `superseded` completes. That future is polled only after the
+    /// call has begun, because an unsent request did not happen.
     async fn attempt<T, F, Fut>(
         &self,
         address: &str,
@@ -441,7 +441,7 @@ impl Client {
         let channel = match tokio::time::timeout(timeout, self.shared.connections.channel(address)).await {
             Ok(channel) => channel?,
             Err(_) => {
-                let cause = format!("no Balsa answers there within {} ms", timeout.as_millis());
+                let cause = format!("no Balsa node responded within {} ms", timeout.as_millis());
                 return Err(ClientError::Unreachable { tried: vec![(address.to_string(), cause)] });
             }
         };

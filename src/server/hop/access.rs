@@ -1,4 +1,4 @@
-//! What nodes ask each other about rights, whichever protocol changed them.
+//! Requests between nodes about permissions, shared by all client protocols.
 
 use super::Hop;
 use crate::common::access::Refusals;

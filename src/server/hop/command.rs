@@ -1,5 +1,5 @@
-//! Commands of state machines that another node is to propose. They go over the nodes' own port, on a lane beside the
-//! link, in the order of these calls.
+//! Forwards state machine commands for another node to propose. They use a separate stream on the peer port, and keep
+//! the order of these calls.
 
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Term, TimestampMs};
 use crate::common::results::CommandResult;

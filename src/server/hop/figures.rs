@@ -1,4 +1,4 @@
-//! What nodes ask each other to tell the figures of the whole cluster.
+//! Requests between nodes that collect cluster-wide metrics.
 
 use super::Hop;
 use crate::common::ids::{GroupId, Offset, ReplicaId};

@@ -1,16 +1,16 @@
-//! The one way in which a node passes a request on to another, whatever the protocol.
+//! Forwards requests to other nodes, for all protocols.
 //!
-//! A request goes over one hop: it is marked, and who gets a marked one passes it on no further. It is waited for as
-//! long as the other node can be reached, however long its answer takes. A frozen node keeps its connections, so the
-//! nodes' links tell within a second that it is lost. [`Lost`] says whether the request may have happened.
+//! A request takes at most one hop: it is marked, and a marked request is never forwarded again. The sender waits for
+//! as long as the other node is reachable. A frozen node keeps its connections open, so the peer links detect its loss,
+//! within a second. [`Lost`] says whether the request may have happened.
 //!
-//! It goes to the nodes' port, and names its caller there. A program before level 3 takes it at the clients' port, where
-//! a name never counts.
+//! The request goes to the peer port with the caller's identity. Versions before feature level 3 receive it on the
+//! client port, where a forwarded identity is never trusted.
 //!
-//! Each connection of a client has connections of its own to the other nodes. On a shared one, a client that stops
-//! reading, hangs up on many calls or opens many streams would hold up or break the calls of all others.
+//! Each client connection has its own connections to other nodes. On a shared connection, a client that stops reading,
+//! cancels many calls or opens many streams would block or break the calls of other clients.
 //!
-//! Where a request belongs is not decided here: the router knows.
+//! The router, not this module, chooses the target node.
 
 mod access;
 mod command;
@@ -52,8 +52,8 @@ pub const LISTING_BYTES_MAX: usize = 64 << 20;
 const LEVEL_OF_CALLERS: Level = Level(3);
 /// How long a connection to another node may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection that is silent for so long is asked whether anybody is there, and given up after as long again. That
-/// tells of a lost node where no link does: in answers that have begun, and before this node has links.
+/// The keep-alive interval and timeout. Keep-alives detect a lost node when the peer links do not: during a response,
+/// and before this node has links.
 const SILENCE_MAX: Duration = Duration::from_millis(900);
 /// What this node holds of an answer that its client does not read.
 const STREAM_WINDOW_BYTES: u32 = 512 << 10;
@@ -85,9 +85,9 @@ pub struct Hop {
     is_last: bool,
 }
 
-/// Another node did not answer what was passed on to it.
+/// Another node did not respond to a forwarded request.
 #[derive(Debug, thiserror::Error)]
-#[error("node {node}, to which it was passed on, does not answer ({reason}); {}", outcome(*may_have_happened))]
+#[error("the request was forwarded to node {node}, which did not respond ({reason}); {}", outcome(*may_have_happened))]
 pub struct Lost {
     pub node: NodeId,
     pub reason: String,
@@ -98,7 +98,7 @@ fn outcome(may_have_happened: bool) -> &'static str {
     if may_have_happened {
         "it may have happened"
     } else {
-        "nothing happened: ask again"
+        "it did not happen: try again"
     }
 }
 
@@ -215,16 +215,16 @@ impl Hop {
         tokio::select! {
             biased;
             done = done => Ok(done),
-            () = self.lost.clone() => Err(self.lost("it can't be reached", true)),
+            () = self.lost.clone() => Err(self.lost("it is unreachable", true)),
         }
     }
 
     fn header<V: std::str::FromStr>(&self, text: &str) -> Result<V, Lost> {
-        text.parse().map_err(|_| self.lost("its caller can't be named", false))
+        text.parse().map_err(|_| self.lost("cannot forward the client's identity", false))
     }
 
     fn channel(&self) -> Result<Channel, Lost> {
-        let address = self.address.as_ref().ok_or_else(|| self.lost("it can't be reached", false))?;
+        let address = self.address.as_ref().ok_or_else(|| self.lost("it is unreachable", false))?;
         self.channels.to(address, || {
             let endpoint = Endpoint::from_shared(format!("http://{address}"));
             let endpoint = for_much(endpoint.map_err(|error| self.lost(&error.to_string(), false))?)

@@ -118,7 +118,7 @@ async fn a_change_for_which_no_connection_came_about_did_not_happen_and_the_text
     let call = |channel, asked| async move { ClusterClient::new(channel).status(asked).await };
     let whole = http::Request::post("/call").body(Default::default()).unwrap();
     for lost in [hop().call(StatusRequest::default(), call).await.unwrap_err(), hop().pass(whole).await.unwrap_err()] {
-        assert!(!lost.may_have_happened && lost.to_string().ends_with("nothing happened: ask again"), "{lost}");
+        assert!(!lost.may_have_happened && lost.to_string().ends_with("it did not happen: try again"), "{lost}");
     }
     assert!(hop().lost("gone", true).to_string().ends_with("it may have happened"));
 }
@@ -156,7 +156,8 @@ async fn a_call_whose_caller_fits_no_header_is_not_sent_in_the_nodes_name() {
     let hop = Hop { port: Port::Nodes, ..Hop::to_a_stub(Channels::default()).await.0 }.on_behalf_of("two\nlines");
     let lost = hop.call((), |_, _| ready(Ok(()))).await.unwrap_err();
     let text =
-        "node 2, to which it was passed on, does not answer (its caller can't be named); nothing happened: ask again";
+        "the request was forwarded to node 2, which did not respond (cannot forward the client's identity); it did \
+         not happen: try again";
     assert_eq!((lost.to_string(), lost.may_have_happened), (text.into(), false));
 }
 

@@ -1,4 +1,4 @@
-//! Requests of HTTP that are passed on as they came, without being taken apart. The simulation has none.
+//! Forwards HTTP requests without decoding them. Not used in the simulation.
 
 use super::{was_sent, Hop, Hops, Lost, ARRIVED, ON_BEHALF_OF, PASSED_ON};
 use crate::common::ids::NodeId;

@@ -1,18 +1,17 @@
-//! What Balsa can do, free of any protocol: one function for each operation.
+//! Balsa's operations, independent of protocol: one function per operation.
 //!
-//! A protocol decodes a request, calls one of them, and encodes what comes back. So every rule that two protocols need
-//! is here: what is checked in which order, how much memory requests may take, how long they wait, and what a failure
-//! means, see [`ServiceError`].
+//! A protocol decodes a request, calls one function, and encodes the result. Every rule that two protocols share is
+//! therefore here: the order of checks, memory limits, timeouts, and the meaning of failures ([`ServiceError`]).
 //!
-//! A `Service` knows its caller, and each operation asks first whether that may do it (`access`).
+//! A `Service` is bound to its caller, and each operation first checks the caller's permissions (`access`).
 //!
-//! Most operations are about a partition, which [`Service::target_for`] finds first. Appends find it by themselves, since
-//! they take room in the node's memory before that.
+//! Most operations act on a partition that [`Service::target_for`] has resolved. Appends resolve it themselves, because
+//! they reserve memory first.
 //!
-//! Leaders, topics, receipts and the like have the types that [`crate::client`] tells its users of. Those are promised
-//! to users field for field: what needs one field more gets a type of its own here.
+//! Leaders, topics, receipts and the like use the public types of [`crate::client`]. Those types are frozen, so a
+//! result that needs another field gets its own type here.
 //!
-//! It holds no state but what is under way, and decides nothing that the state machines must agree on.
+//! The service keeps state only for requests in flight, and makes no decision that replicas must agree on.
 
 mod access;
 mod agreement;
@@ -150,8 +149,8 @@ impl Service {
             refused_clients: OnceAMinute::default(),
             consumer_groups: Coordinator::new(router.clone()),
             router,
-            request_room: Allowance::new(APPENDS_HELD_BYTES_MAX, "requests already"),
-            read_room: Allowance::new(READS_HELD_BYTES_MAX, "answers that readers have not taken"),
+            request_room: Allowance::new(APPENDS_HELD_BYTES_MAX, "pending requests"),
+            read_room: Allowance::new(READS_HELD_BYTES_MAX, "responses that clients have not read"),
             verify_pace: VerifyPace::default(),
             copy_pace: CopyPace::default(),
             random: Mutex::new(StdRng::from_seed(seed)),
@@ -170,7 +169,7 @@ impl Service {
     /// Logs why a request was refused whose client shows only a code. Each client gets one line a minute.
     pub fn log_refusal(&self, (host, client): (&str, &str), request: &str, reason: &dyn std::fmt::Display) {
         if self.refused_clients.is_due(&format!("{host} {client}")) {
-            warn!(self.log, "refused a request of a Kafka client"; "client" => client, "host" => host, "request" => request,
+            warn!(self.log, "refused a request from a Kafka client"; "client" => client, "host" => host, "request" => request,
                 "reason" => %reason, "advice" => "change that client or its settings; see docs/kafka.md#what-differs-from-kafka");
         }
     }

@@ -80,13 +80,13 @@ async fn a_failure_says_whether_it_may_have_happened_and_which_nodes_are_missing
         silent: nodes.iter().map(|node| replica(*node, 1)).collect(),
     };
     let cases: [(CommandError, _, _); 7] = [
-        (lost.into(), Reason::TimedOut, "it may have happened; node 3 can't be reached"),
+        (lost.into(), Reason::TimedOut, "it may have happened; cannot reach node 3"),
         (
             ProposeError::NotLeader { leader: None, term: Term(1) }.into(),
             Reason::NoLeader,
-            "t/1 has no leader; node 3 can't be reached",
+            "t/1 has no leader; cannot reach node 3",
         ),
-        (silent(&[3]).into(), Reason::NoLeader, "t/1 has no leader; node 3 can't be reached"),
+        (silent(&[3]).into(), Reason::NoLeader, "t/1 has no leader; cannot reach node 3"),
         (silent(&[2]).into(), Reason::NoQuorum, "without nodes 2, 3 there is no majority"),
         (ProposeError::TooManyWaiting { waiting: 1, limit: 1 }.into(), Reason::Overloaded, "t/1: "),
         (CommandError::DiskFull { group, full: Vec::new() }, Reason::DiskFull, "t/1: "),
@@ -112,12 +112,17 @@ async fn a_topic_is_looked_for_in_the_newest_catalog_and_never_called_unknown_wi
     node.host(node.create_topic_elsewhere("t", 1), crate::state::catalog::TopicKind::Records);
     let first = || Request::new(wire::AppendRequest { partition: 0, ..append(small(1)) });
     node.set_majority(CATALOG, false);
-    assert_refused(calls.append(first()), Reason::NoLeader, "the catalog has no leader").await;
+    assert_refused(calls.append(first()), Reason::NoLeader, "the cluster metadata has no leader").await;
     node.set_majority(CATALOG, true);
     assert_eq!(answer(calls.append(first())).await.offset, 0);
     node.set_majority(CATALOG, false);
     assert_eq!(answer(calls.append(first())).await.offset, 1);
-    assert_refused(calls.append(Request::new(append(small(1)))), Reason::NoLeader, "the catalog has no leader").await;
+    assert_refused(
+        calls.append(Request::new(append(small(1)))),
+        Reason::NoLeader,
+        "the cluster metadata has no leader",
+    )
+    .await;
 }
 
 #[tokio::test]
@@ -209,7 +214,7 @@ async fn plain_records_go_to_the_named_partition_or_that_of_their_keys_or_any() 
         wire::AppendRecordsRequest { session: Some(wire::SessionPosition::default()), ..keyed(&[None]) },
     ];
     for request in tied.clone() {
-        assert_refused(append(request), Reason::InvalidArgument, "belong to one partition").await;
+        assert_refused(append(request), Reason::InvalidArgument, "applies to one partition").await;
     }
     assert!(groups.iter().all(|group| node.offsets(*group) == (0, 0)));
 
@@ -345,6 +350,9 @@ fn only_records_and_their_headers_count_as_parts() {
     let others = b"\x1a\x02\x78\x01\x7a\x02\x1a\x00";
     assert!(check_encoded(&others.repeat(PLAIN_PARTS_MAX)).is_ok());
     for malformed in [&b"\x0b"[..], b"\x08", b"\x1a\x01\x0b", b"\x79\0"] {
-        assert_eq!(check_encoded(malformed).unwrap_err().to_string(), "the request is no AppendRecordsRequest");
+        assert_eq!(
+            check_encoded(malformed).unwrap_err().to_string(),
+            "the request is not a valid AppendRecordsRequest"
+        );
     }
 }

@@ -88,21 +88,26 @@ async fn a_node_that_cannot_join_is_told_why() {
     for (request, reason, words) in [
         (wire::JoinRequest { incarnation: vec![1; 15].into(), ..newcomer(7) }, INVALID, "16 bytes"),
         (wire::JoinRequest { former: vec![1; 15].into(), ..newcomer(7) }, INVALID, "16 bytes"),
-        (wire::JoinRequest { client_address: String::new(), ..newcomer(7) }, INVALID, "is no address"),
-        (wire::JoinRequest { peer_address: String::new(), ..newcomer(7) }, INVALID, "is no address"),
+        (wire::JoinRequest { client_address: String::new(), ..newcomer(7) }, INVALID, "is not a valid node address"),
+        (wire::JoinRequest { peer_address: String::new(), ..newcomer(7) }, INVALID, "is not a valid node address"),
         (wire::JoinRequest { version: "1".repeat(65), ..newcomer(7) }, INVALID, "too long"),
-        (wire::JoinRequest { node: 2, ..newcomer(2) }, INVALID, "known under another incarnation"),
-        (wire::JoinRequest { node: 5, ..newcomer(5) }, INVALID, "the number 5 can't be given"),
-        (wire::JoinRequest { former: vec![9; 16].into(), ..anew(3) }, INVALID, "known under another incarnation"),
-        (anew(3), Reason::Overloaded, "has the directory of which this one is a copy"),
-        (anew(2), Reason::Overloaded, "t/1 would have no majority without what node 2 held"),
+        (wire::JoinRequest { node: 2, ..newcomer(2) }, INVALID, "registered with a different data directory"),
+        (wire::JoinRequest { node: 5, ..newcomer(5) }, INVALID, "node id 5 is not available"),
+        (
+            wire::JoinRequest { former: vec![9; 16].into(), ..anew(3) },
+            INVALID,
+            "registered with a different data directory",
+        ),
+        (anew(3), Reason::Overloaded, "this data directory is a copy of its directory"),
+        (anew(2), Reason::Overloaded, "t/1 would have no majority without the data of node 2"),
     ] {
         assert_refused(calls.join(Request::new(request)), reason, words).await;
     }
     assert_eq!(node.catalog().revision(), revision);
 
     let old = ServingNode::at(1, Level::FIRST).await;
-    assert_refused(super::calls(&old).join(Request::new(newcomer(2))), Reason::Overloaded, "from level 2 on").await;
+    assert_refused(super::calls(&old).join(Request::new(newcomer(2))), Reason::Overloaded, "needs feature level 2")
+        .await;
 }
 
 #[tokio::test]
@@ -115,10 +120,10 @@ async fn a_node_joins_only_with_the_tls_that_the_cluster_needs() {
         incarnation: Incarnation([2; 16]),
         mode: TlsMode::Only,
     });
-    assert_refused(join(TlsMode::Off), INVALID, "by TLS alone").await;
+    assert_refused(join(TlsMode::Off), INVALID, "requires TLS").await;
     answer(join(TlsMode::Also)).await;
     node.allow_ann(&[]);
-    assert_refused(join(TlsMode::Also), INVALID, "rights are on").await;
+    assert_refused(join(TlsMode::Also), INVALID, "permissions are enabled").await;
     answer(join(TlsMode::Only)).await;
 }
 
@@ -146,7 +151,7 @@ async fn a_drain_names_its_moves_and_needs_a_node_for_them() {
     assert_eq!(node.proposed(CATALOG).len(), 0);
     for (asked, kept) in [(Draining, NodeMark::Draining), (Leaving, NodeMark::Leaving)] {
         assert_eq!((answer(ask(mark(2, asked))).await, mark_of(&node, 2)), (expected.clone(), kept));
-        assert_refused(ask(mark(1, asked)), INVALID, "t/0 can't leave node 1").await;
+        assert_refused(ask(mark(1, asked)), INVALID, "t/0 cannot leave node 1").await;
     }
     assert_eq!((answer(ask(mark(2, wire::NodeMark::None))).await.moving, mark_of(&node, 2)), (0, NodeMark::None));
     assert_refused(ask(mark(4, Draining)), INVALID, "there is no node 4; the cluster has nodes 1, 2, 3").await;
@@ -158,7 +163,8 @@ async fn a_node_is_given_up_only_if_it_is_silent_and_others_have_a_majority_or_b
     let (_, calls) = (node.topic("t", 1, 3), calls(&node));
     node.reach(&[4, 5]);
     let ask = |request| calls.mark_node(Request::new(request));
-    assert_refused(ask(wire::MarkNodeRequest { force: true, ..mark(4, Lost) }), INVALID, "node 4 answers").await;
+    assert_refused(ask(wire::MarkNodeRequest { force: true, ..mark(4, Lost) }), INVALID, "node 4 is still running")
+        .await;
     assert_refused(ask(mark(2, Lost)), INVALID, "t/0 would have no majority without node 2").await;
     let forced = wire::MarkNodeRequest { force: true, ..mark(2, Lost) };
     answer(ask(wire::MarkNodeRequest { dry_run: true, ..forced.clone() })).await;
@@ -193,11 +199,11 @@ async fn a_partition_moves_only_to_as_many_nodes_that_are_there_and_have_room() 
         }))
     };
     for (to, words) in [
-        (&[][..], "name each node"),
-        (&[3, 3], "name each node"),
+        (&[][..], "list each target node"),
+        (&[3, 3], "list each target node"),
         (&[1, 7], "there is no node 7"),
-        (&[1, 4], "node 4 is being emptied"),
-        (&[1, 5], "node 5 does not answer"),
+        (&[1, 4], "node 4 is being drained"),
+        (&[1, 5], "node 5 is unreachable"),
         (&[3, 6], "the disk of node 6 has room for"),
         (&[3], "has 2 replicas of each partition"),
         (&[1, 2, 3], "has 2 replicas of each partition"),
@@ -374,7 +380,7 @@ async fn a_lost_node_is_taken_back_unless_a_recovery_has_given_up_its_directory(
     };
     node.agree(CATALOG, &recovery.encode());
     let take_back = |of| calls.mark_node(Request::new(mark(of, wire::NodeMark::None)));
-    assert_refused(take_back(3), INVALID, "a recovery has given up the directory of node 3").await;
+    assert_refused(take_back(3), INVALID, "an unsafe recovery permanently retired the data directory of node 3").await;
     answer(take_back(2)).await;
     assert_eq!([2, 3].map(|of| mark_of(&node, of)), [NodeMark::None, NodeMark::Lost]);
 
@@ -409,7 +415,7 @@ async fn what_a_node_would_take_with_it_is_named_once_and_the_catalog_first() {
     let node = ServingNode::among(3).await;
     node.topic("t", 4, 3);
     set_mark(&node, 3, NodeMark::Lost);
-    let words = "the catalog, t/0, t/1 and 2 more would have no majority without node 2";
+    let words = "the cluster metadata, t/0, t/1 and 2 more would have no majority without node 2";
     assert_refused(calls(&node).mark_node(Request::new(mark(2, Lost))), INVALID, words).await;
 }
 
@@ -452,7 +458,7 @@ async fn nodes_are_listed_and_judged_by_the_newest_catalog() {
         node.agree_elsewhere(CATALOG, &command.encode());
     };
     mark_elsewhere(2, NodeMark::Draining);
-    assert_refused(calls.move_partition(move_to(&[2], false)), INVALID, "node 2 is being emptied").await;
+    assert_refused(calls.move_partition(move_to(&[2], false)), INVALID, "node 2 is being drained").await;
     mark_elsewhere(3, NodeMark::Draining);
     let twice = wire::SetReplicationRequest { topic: "t".into(), replication: 2, dry_run: false };
     assert_eq!(refusal(calls.set_replication(Request::new(twice))).await, (INVALID, 2, 1));
@@ -589,8 +595,8 @@ async fn a_recovery_is_carried_out_only_for_the_raft_group_that_its_plan_named()
     };
     let plan = answer(recover(0)).await;
     assert_eq!((plan.group, plan.survivor), (group.0, 0));
-    assert!(plan.account.starts_with("t/1 goes on at node 1; given up for good: node 2."), "{plan:?}");
-    assert_refused(recover(group.0 + 1), INVALID, "meanwhile").await;
+    assert!(plan.account.starts_with("t/1 resumes on node 1; permanently retired: node 2."), "{plan:?}");
+    assert_refused(recover(group.0 + 1), INVALID, "in the meantime").await;
     assert_eq!(node.proposed(CATALOG).len(), 0);
     assert_eq!(answer(recover(group.0)).await, plan);
     assert_ne!(node.catalog().topic("t").unwrap().groups[1], group);

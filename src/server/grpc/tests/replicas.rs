@@ -202,7 +202,7 @@ async fn only_the_end_of_a_log_needs_a_majority_and_only_that_of_the_catalog_is_
             calls.copy_log(Request::new(wire::CopyLogRequest { group: group.0, oldest, frames: None, time: false }))
         };
         assert_eq!(Base::decode(answer(base(false)).await.piece).unwrap().index, LogIndex(8));
-        assert_eq!(node.logged("copy the catalog for a backup").len(), lines);
+        assert_eq!(node.logged("copy the cluster metadata for a backup").len(), lines);
         node.set_majority(group, false);
         assert_eq!(refusal(base(false)).await.0, Reason::NoQuorum);
         assert_eq!(Base::decode(answer(base(true)).await.piece).unwrap().index, LogIndex(3));
@@ -214,7 +214,7 @@ async fn only_trimmed_frames_are_an_empty_piece_and_for_others_that_lack_another
     let (node, group) = copied().await;
     let calls = calls(&node);
     assert_eq!(answer(calls.copy_log(frames(group, 3))).await.piece.len(), 0);
-    assert_refused(calls.copy_log(frames(group, 6)), Reason::Overloaded, "node 1 can't read t/0").await;
+    assert_refused(calls.copy_log(frames(group, 6)), Reason::Overloaded, "node 1 cannot read t/0").await;
     assert_refused(calls.copy_log(frames(group, 9)), Reason::Overloaded, "node 1 lacks entry 9 of t/0").await;
 }
 

@@ -97,7 +97,7 @@ async fn a_topic_that_cannot_be_is_refused_with_its_numbers() {
         "ask for more than 3, not 2",
     )
     .await;
-    assert_refused(calls.create_topic(new("u", 1, 3, 0)), Reason::InvalidArgument, "wants 3 replicas").await;
+    assert_refused(calls.create_topic(new("u", 1, 3, 0)), Reason::InvalidArgument, "needs 3 replicas").await;
     assert_eq!(node.catalog().partition_count(), 3);
 }
 
@@ -106,7 +106,7 @@ async fn partitions_that_find_too_few_nodes_are_refused_for_that() {
     let node = ServingNode::among(3).await;
     node.topic("t", 1, 3);
     node.change(CatalogCommand::MarkNode { node: NodeId(3), incarnation: Incarnation([3; 16]), mark: NodeMark::Lost });
-    let words = "wants 3 replicas of each partition, the cluster has 2 nodes";
+    let words = "needs 3 replicas of each partition, but the cluster has 2 nodes";
     assert_refused(calls(&node).alter_topic(Request::new(alter(Some(5), None))), Reason::InvalidArgument, words).await;
 }
 
@@ -148,7 +148,7 @@ async fn all_partitions_are_told_of_a_retention_unless_it_keeps_less() {
         assert!(groups.iter().all(|group| node.proposed(*group) == expected), "{age_ms:?} {bytes:?}");
     }
     [1, 65].into_iter().for_each(|number| node.set_majority(groups[number], false));
-    assert_refused(set(None, None), Reason::TimedOut, "by the earlier ones: 1, 65; repeat the change").await;
+    assert_refused(set(None, None), Reason::TimedOut, "under the old retention: 1, 65; repeat the change").await;
     assert_eq!(node.catalog().topic("t").unwrap().settings.retention_ms, None);
 }
 
@@ -186,7 +186,7 @@ async fn the_topics_of_balsa_itself_are_deleted_by_force_alone() {
     let (_, _, calls) = (node.coordinate(), node.topic("t", 1, 1), calls(&node));
     let delete =
         |name: &str, force| calls.delete_topic(Request::new(wire::DeleteTopicRequest { name: name.into(), force }));
-    assert_refused(delete(":consumers", false), Reason::InvalidArgument, "all groups of consumers").await;
+    assert_refused(delete(":consumers", false), Reason::InvalidArgument, "all consumer groups").await;
     assert_refused(delete(":keys", false), Reason::InvalidArgument, "all keys, leases and locks").await;
     answer(delete("t", false)).await;
     assert_eq!((refusal(delete("t", true)).await.0, node.catalog().partition_count()), (Reason::UnknownTopic, 1));
@@ -208,8 +208,10 @@ async fn defaults_change_one_by_one_and_a_file_that_says_otherwise_is_noted() {
     }
     let file = TopicDefaults { create_topics: Some(true), topic_partitions: Some(4) };
     node.change(CatalogCommand::SetDefaults { node: NodeId(2), said: file });
-    let note = "the configuration of node 2 says create_topics = true, topic_partitions = 4, and the cluster has something else, \
-                which counts: take it out there, or `balsa topic defaults --create-topics true --topic-partitions 4` changes the cluster";
+    let note =
+        "ignoring create_topics = true, topic_partitions = 4 in the configuration of node 2, because the cluster's \
+         topic defaults differ: remove it there, or apply it to the cluster with `balsa topic defaults \
+         --create-topics true --topic-partitions 4`";
     assert_eq!(node.service.notes(), [note]);
     node.agree_elsewhere(CATALOG, &CatalogCommand::SetDefaults { node: NodeId(0), said: file }.encode());
     assert_eq!(answer(set(None, None)).await, said(Some(true), Some(4)));
@@ -241,7 +243,7 @@ async fn new_partitions_are_answered_for_once_each_has_a_leader() {
 
 #[tokio::test]
 async fn a_retention_that_fails_behind_new_partitions_leaves_the_change_in_doubt() {
-    let half_done = "it is altered, but keeps its retention: topic \"t\": ";
+    let half_done = "the topic was altered, but its retention was not: topic \"t\": ";
     for (partitions, refused, outcome, says_half_done) in [
         (Some(2), CommandError::JournalFull, wire::Outcome::MayHaveHappened, true),
         (Some(2), CommandError::ShuttingDown { handed_over: true }, wire::Outcome::MayHaveHappened, false),
