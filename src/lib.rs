@@ -1,10 +1,10 @@
-//! Balsa is a replicated log: a majority of nodes writes a record to disk and agrees on its place before anybody is
-//! told "yes". This crate is the program `balsa`, and the library for programs that append records and read them.
+//! Balsa is a replicated log: a record is acknowledged only after a majority of nodes has written it to disk and agreed
+//! on its offset. This crate contains the `balsa` program, and the library for appending and reading records.
 //!
 //! - [`client`]: the client. It finds leaders, retries what is safe to retry, and says of every failure whether the
 //!   thing may have happened. [`client::wire`] has the bare gRPC messages and services.
 //! - [`batch`]: record batches, as they are appended and read.
-//! - [`ids`] and [`usage`]: the numbers that both speak in.
+//! - [`ids`] and [`usage`]: id and offset types, and the process's resource usage.
 //! - `machine`: your own state machine on the log, and `simulation`, which tests it.
 //!
 //! ```no_run
@@ -20,17 +20,17 @@
 //!
 //! The default features build the server too. The feature `views` brings `client::views`.
 //!
-//! # What stays as it is
+//! # Compatibility
 //!
-//! A program that compiles and runs with one release does so with every later one. No public path, field, variant,
-//! function or trait implementation of these modules changes or goes. No struct or enum whose fields or variants
-//! are public gets more of them, unless it is `#[non_exhaustive]`.
+//! A program that compiles and runs with one release does so with every later release. No public path, field, variant,
+//! function or trait implementation in these modules is changed or removed. Public structs and enums gain no public
+//! fields or variants unless they are `#[non_exhaustive]`.
 //!
-//! What a later release adds has types and functions of its own, which can grow: they are `#[non_exhaustive]`, or made by
-//! a builder.
+//! Later releases add features through new types and functions. These are extensible: they are `#[non_exhaustive]`, or
+//! have a builder.
 //!
-//! All other modules are parts of the node. They can be reached because the tests and the simulator of this repository
-//! need them. They are no interface, and change without notice.
+//! All other modules are internal to the node. They are public only for this repository's tests and simulator, and
+//! change without notice.
 
 // Parts of the client and of consensus serve the server alone.
 #![cfg_attr(not(feature = "server"), allow(dead_code, unused_imports))]

@@ -1,4 +1,4 @@
-//! Users, roles and rights, for the command line. Other programs call `balsa.v1.Access`.
+//! Manages users, roles and permissions for the command line. Other programs call `balsa.v1.Access`.
 
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat};

@@ -1,4 +1,4 @@
-//! A reader's place in a partition: an offset, and the history in which it counts.
+//! A reader's position in a partition: an offset, and the log history that it refers to.
 
 use super::{log_client, Client, ClientError, Tail};
 use crate::common::ids::{Digest, Offset};

@@ -1,4 +1,4 @@
-//! A connection on which every request says who its user is.
+//! A connection that attaches the user's credentials to every request.
 
 /// The header `authorization`, if there is one. Its `Debug` shows nothing of it.
 #[derive(Clone, Debug, Default)]

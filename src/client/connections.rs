@@ -1,7 +1,7 @@
-//! Which servers there are, the channels to them, and who leads which partition: all that a client remembers.
+//! The client's cache: known servers, the channels to them, and partition leaders.
 //!
-//! Nothing here is the truth. A route that turns out wrong costs one hop or one refusal, and is corrected by what the
-//! answer says. Routes move only forward in term, so that an old answer can't undo a newer one.
+//! Any of it may be stale. A wrong route costs one forwarded or refused request, and the response corrects it. A
+//! route's term never decreases, so a late response cannot overwrite a newer route.
 
 use super::channel::{Authorization, Channel};
 use super::error::{check_address, innermost_of, ClientError};
@@ -24,11 +24,11 @@ const SHUNNED: Duration = Duration::from_millis(300);
 /// Flow-control windows: large enough that one stream can fill a fast link.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
-/// A server that is silent for the interval is asked whether it is there, and given up after the timeout.
+/// Keep-alive: the client pings a server that is silent for the interval, and disconnects after the timeout.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(4);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// An endpoint over which much may come at a time, and that is given up when nothing comes at all.
+/// An endpoint with large flow-control windows and keep-alive pings.
 pub(crate) fn for_much(endpoint: Endpoint) -> Endpoint {
     #[cfg(not(madsim))]
     let endpoint = endpoint.max_frame_size(crate::common::limits::HTTP2_FRAME_BYTES_MAX);
@@ -40,7 +40,7 @@ pub(crate) fn for_much(endpoint: Endpoint) -> Endpoint {
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
 }
 
-/// In the simulation whoever is there answers.
+/// In the simulation, a server that accepts a connection always responds.
 #[cfg(madsim)]
 async fn connect(endpoint: Endpoint, _: Option<&Connector>) -> Result<tonic::transport::Channel, String> {
     endpoint.connect().await.map_err(|error| innermost_of(&error))
@@ -111,8 +111,8 @@ impl Connections {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The channel to `address`, opened now if there is none. Whoever asks meanwhile waits for the same attempt: a
-    /// thousand requests that begin together take one connection.
+    /// Returns the channel to `address`, and connects if there is none. Concurrent callers share one attempt, so a
+    /// thousand simultaneous requests open one connection.
     pub(super) async fn channel(&self, address: &str) -> Result<Channel, ClientError> {
         let attempt = match self.attempt(address)? {
             Ok(channel) => return Ok(channel),

@@ -1,4 +1,4 @@
-//! Groups of consumers: who is in them, and how far they have come.
+//! Consumer groups: their members and committed offsets.
 
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat};

@@ -1,8 +1,8 @@
-//! What can go wrong for a client, and what each failure says about the thing that was asked for.
+//! Client errors, and what each says about the outcome of the operation.
 //!
-//! Invariant: [`ClientError::outcome`] never says *did not happen* of something that may have happened. Where a
-//! connection broke with a request on it, the answer is *may have happened*; where it could not be made at all, *did
-//! not happen*.
+//! Invariant: [`ClientError::outcome`] never returns *did not happen* for an operation that may have happened. If a
+//! connection broke with a request in flight, the outcome is *may have happened*. If it could not be established, the
+//! outcome is *did not happen*.
 
 use super::types::Leader;
 use crate::batch::BatchError;
@@ -38,9 +38,9 @@ pub enum Reason {
     UnknownPartition,
     /// There is a topic of that name.
     TopicExists,
-    /// The offset lies below the partition's start.
+    /// The offset is below the partition's start offset.
     OffsetTrimmed,
-    /// The offset lies past the partition's tail.
+    /// The offset is past the partition's end offset.
     OffsetPastTail,
     /// The log does not end at the offset that was expected.
     WrongExpectedOffset,
@@ -66,7 +66,7 @@ pub enum Reason {
     TimedOut,
     /// The server is stopping.
     ShuttingDown,
-    /// The revision lies too far back to resume from.
+    /// The revision is too old to resume from.
     RevisionCompacted,
     /// A bound on the number of things is reached.
     LimitReached,

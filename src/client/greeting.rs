@@ -1,8 +1,8 @@
-//! A connection counts once its server has said something.
+//! Treats a connection as established only after the server has sent its first bytes.
 //!
-//! A server of HTTP/2 sends its settings as soon as it is greeted (RFC 9113, 3.4), whatever it has to do besides: so does a
-//! node that starts, is busy, or has lost its majority. Who takes a connection and says nothing is another program, or a
-//! process that hangs. Nothing is asked there, so nothing can have happened.
+//! An HTTP/2 server sends its settings as soon as it receives the preface (RFC 9113, 3.4). A node does so even while it
+//! is starting, busy, or without a majority. A server that accepts and stays silent is another program or a hung
+//! process. The client sends it no request, so the operation did not happen.
 
 use super::error::innermost_of;
 use crate::common::dial::{Dialer, Stream};
@@ -19,7 +19,7 @@ use tonic::codegen::http::Uri;
 use tonic::codegen::{Service, StdError};
 use tonic::transport::{Channel, Endpoint};
 
-/// How long a server may be silent: a process that stands still for a moment is none that hangs.
+/// How long a server may be silent. A brief stall must not count as a hang.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Connects, and waits for the server's first word.

@@ -1,7 +1,7 @@
-//! A record as JSON: what `read -o json` prints, and a stream over HTTP sends, is what `append --json` takes.
+//! The JSON form of a record. `read -o json` and HTTP streams write it, and `append --json` reads it.
 //!
-//! Null and empty differ in JSON as they do in the log. Bytes that are no text travel as base64, and `encoding` says
-//! so.
+//! Null and empty are distinct, as they are in the log. Binary data is encoded as base64, which the field `encoding`
+//! indicates.
 
 use crate::batch::Record;
 use crate::client::views::Entry;

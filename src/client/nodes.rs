@@ -1,6 +1,6 @@
-//! The cluster's nodes: what they hold, what is to become of them, and where partitions lie.
+//! Node administration: the state of nodes, membership changes, and the placement of partitions.
 //!
-//! Whatever is asked for here the cluster carries out by itself, and goes on when the client is gone.
+//! The cluster carries out these requests in the background, even after the client has disconnected.
 
 use super::channel::Channel;
 use super::{Client, ClientError, NodeState, Outcome, Repeat, STATUS_BYTES_MAX};
@@ -21,7 +21,7 @@ pub enum NodeMark {
     Draining,
     /// The same, and then it leaves the cluster.
     Leaving,
-    /// Its directory is gone: whoever comes up under its number takes its place.
+    /// Its data directory is lost. The next node that starts with its id replaces it.
     Lost,
 }
 
@@ -51,7 +51,7 @@ pub struct NodeEntry {
     pub state: NodeState,
     /// What is to become of it.
     pub mark: NodeMark,
-    /// How many partitions lie on it.
+    /// The number of partitions that it hosts.
     pub replicas: u32,
     /// How many it leads.
     pub leads: u32,
@@ -71,9 +71,9 @@ pub struct PlannedMove {
     pub topic: String,
     /// The partition's number.
     pub partition: u32,
-    /// The nodes on which it lies.
+    /// The nodes that host it now.
     pub from: Vec<NodeId>,
-    /// Those on which it is to lie.
+    /// The target nodes.
     pub to: Vec<NodeId>,
 }
 
@@ -89,7 +89,7 @@ pub struct PlannedMoves {
     pub(crate) incarnation: Option<Incarnation>,
 }
 
-/// What a node asks a cluster with to be taken in.
+/// A node's request to join a cluster.
 #[derive(Clone, Debug)]
 pub(crate) struct JoinRequest {
     /// Zero: any number.
@@ -134,11 +134,11 @@ impl Client {
         })
     }
 
-    /// Says what is to become of a node, and returns what moves because of it. With `dry_run` nothing is changed. With
-    /// `force` a node can be given up as lost though partitions can't go on without it.
+    /// Sets a node's mark, and returns the resulting partition moves. `dry_run` changes nothing. `force` declares a
+    /// node lost even if partitions have no majority without it.
     ///
     /// # Errors
-    /// If there is no such node, or partitions would have nowhere to go, or no majority.
+    /// If there is no such node, or partitions would have no target node or no majority.
     pub async fn mark_node(
         &self,
         node: NodeId,
@@ -158,7 +158,7 @@ impl Client {
         if dry_run {
             return Ok(planned.into());
         }
-        // Repeated after a lost answer, it must not give up whoever took the node's place meanwhile.
+        // A retry after a lost response must not retire a replacement node that has joined in the meantime.
         Ok(self.call(None, Repeat::Harmless, request(planned.incarnation, false), call).await?.into())
     }
 

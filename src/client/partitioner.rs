@@ -1,5 +1,5 @@
-//! Which partition a key belongs to: the same choice as Kafka's default partitioner, so that producers of both kinds
-//! keep a key's records together.
+//! Maps a key to a partition as Kafka's default partitioner does, so that Balsa and Kafka producers send a key's
+//! records to the same partition.
 
 /// The partition of `key` in a topic of `partitions`.
 #[must_use]

@@ -1,12 +1,12 @@
-//! A leader that does not answer an append that can't be repeated: is it slow, or does another lead by now?
+//! Detects a leader change while an append that cannot be retried is waiting for its response.
 //!
-//! A process that hangs keeps its connections; only keep-alives would find out, seconds later. The other nodes have
-//! elected another leader long before. So after a silence they are asked who leads; if it is another one, of a later
-//! term, the answer may still come but nobody should wait for it: the append *may have happened*, and what comes next
-//! goes to the new leader.
+//! A hung process keeps its connections open, and keep-alives notice only seconds later, long after the other nodes
+//! have elected a new leader. After a short silence the client therefore asks those nodes for the leader. If there is a
+//! new one with a higher term, the client stops waiting: the append *may have happened*, and later appends go to the
+//! new leader.
 //!
-//! Of all appends that wait for one topic's leaders, one asks; the others look at what it learned. A thousand that wait
-//! for a leader that is merely slow would otherwise be a load of their own.
+//! Only one waiting append per topic makes this check, and the others share its result. Otherwise a thousand appends
+//! waiting for a slow leader would add significant load.
 
 use super::catalog::topics;
 use super::Client;

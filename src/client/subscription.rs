@@ -1,10 +1,9 @@
-//! Reading a topic from anywhere in it, to its end or for ever, across reconnects without a gap or a double.
+//! Reads a topic from any position, to its end or indefinitely, across reconnects and without gaps or duplicates.
 //!
-//! Each partition has one reader, which resolves where to start to an offset once, counts offsets from there, and
-//! resumes at the next one it wants, whatever breaks. Offsets are dense, so a gap in an answer is a server's fault, and
-//! reported as such instead of being passed over. A reader resumes with a [`Bookmark`], so it fails instead of continuing
-//! in another history. What was read ahead is bounded: readers wait while [`ANSWERS_AHEAD`]
-//! answers wait.
+//! Each partition has one reader. It resolves the start position to an offset once, and after any failure resumes at
+//! the next offset. Offsets are dense, so a gap in a response is a server bug and is reported as an error. A reader
+//! resumes with a [`Bookmark`], so it fails instead of continuing in a different log history. Read-ahead is limited to
+//! [`ANSWERS_AHEAD`] responses.
 
 use super::retry::Deadline;
 use super::{check_partition, log_client, Bookmark, Client, ClientError, Outcome, Reason};
@@ -46,7 +45,7 @@ pub struct SubscriptionOptions {
     pub partitions: Option<Vec<u32>>,
     /// Where to start.
     pub from: ReadFrom,
-    /// Go on with what is appended after the tail was reached.
+    /// Keep reading new records after reaching the end of the log.
     pub follow: bool,
     /// End after so many records, over all partitions.
     pub count_max: Option<u64>,
@@ -80,7 +79,7 @@ pub struct Chunk {
     pub count: u64,
     /// The log's time, the same for the whole batch.
     pub timestamp: TimestampMs,
-    /// The batch as it lies in the log, which may begin before `first` and end after the last one wanted.
+    /// The batch as stored in the log. It may begin before `first` and end after the last requested record.
     pub batch: Bytes,
 }
 
@@ -179,10 +178,11 @@ impl Subscription {
         Ok(Subscription { answers, ready: VecDeque::new(), left: options.count_max, bookmarks })
     }
 
-    /// The next records of some partition; `None` at the end, which a following subscription reaches only by its count.
+    /// Returns the next records of any partition, or `None` at the end. A following subscription ends only when it
+    /// reaches its count.
     ///
     /// # Errors
-    /// What one partition's reader could not get over; the others go on.
+    /// If one partition's reader fails permanently. The other readers continue.
     pub async fn next(&mut self) -> Option<Result<Chunk, ClientError>> {
         if self.left == Some(0) {
             return None;
@@ -326,8 +326,8 @@ impl Reader {
 
     /// For nodes before 0.4.0, which ignore bookmarks.
     ///
-    /// Fails if a restore or a recovery has cut the log below what was read, and it has grown again: other records lie at
-    /// those offsets now. Where the terms hint at that, the last record that was read is looked at once more.
+    /// Fails if a restore or recovery truncated the log below the read position and the log has grown again, so that
+    /// those offsets now have different records. If the terms suggest this, the last record is read again and compared.
     async fn check_goes_on(&self, address: &str, batch: &[u8]) -> Result<(), ClientError> {
         let (Some(last), Some(epoch)) = (self.last_epoch, batch::epoch_of(batch)) else { return Ok(()) };
         if (0..TERM_STEP_OF_A_RECOVERY).contains(&epoch.saturating_sub(last)) {

@@ -1,4 +1,4 @@
-//! How a client speaks TLS: whom it trusts, and what it shows of itself.
+//! The client's TLS settings: trusted CAs and its own credentials.
 
 use super::channel::Authorization;
 use crate::common::tls::{certificates, Connector, Identity, Unfit};

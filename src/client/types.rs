@@ -1,4 +1,4 @@
-//! What the client's answers hold, in the project's own types: generated ones stop here.
+//! The types that the client returns. Generated protobuf types do not leak past this module.
 
 use crate::common::ids::{Digest, GroupId, NodeId, Offset, Revision, Term, TimestampMs};
 use crate::common::limits::BATCH_BYTES_MAX;

@@ -1,8 +1,8 @@
-//! The messages and services of `balsa.v1`, for programs that call a server or stand in for one by themselves.
+//! The messages and services of `balsa.v1`, for programs that call or mock a server directly.
 //!
-//! They stay as the first release had them, field for field: they are generated from
-//! `proto/released/balsa/v1/balsa.proto`, which never changes. Servers of every later version understand them. A
-//! program that wants what came later generates its own code from `proto/balsa/v1/balsa.proto`.
+//! They are frozen at the first release: they are generated from `proto/released/balsa/v1/balsa.proto`, which never
+//! changes. All later servers understand them. A program that needs newer fields generates its own code from
+//! `proto/balsa/v1/balsa.proto`.
 #![allow(missing_docs, clippy::all)]
 
 use prost::Message;

@@ -1,16 +1,16 @@
-//! Where a node computes for longer than a few milliseconds: beside the threads that serve the network, and after them
-//! whenever both want a processor.
+//! Background threads for computations that take more than a few milliseconds. They run at a lower priority than the
+//! network threads.
 
 use std::future::Future;
 
 /// So many things are computed at a time; others get their turn whenever one waits for something.
 #[cfg(not(madsim))]
 const THREADS: usize = 2;
-/// How much whoever serves the network goes first, as `nice` counts it.
+/// The `nice` value of background threads, relative to the network threads.
 #[cfg(all(target_os = "linux", not(madsim)))]
 const NICENESS: i32 = 10;
 
-/// How long others go on in a simulation before something is computed, which takes no time there.
+/// The simulated delay before a computation, which itself takes no simulated time.
 #[cfg(madsim)]
 const SIMULATED: std::time::Duration = std::time::Duration::from_millis(30);
 

@@ -1,7 +1,7 @@
-//! How long to wait before the next try.
+//! Exponential backoff with jitter.
 //!
-//! The pause doubles with each failure, up to a bound, and half of it is random: whoever lost the same thing at the same
-//! time does not come back in step.
+//! The delay doubles after each failure, up to a limit. Half of it is random, so that callers that failed together do
+//! not retry together.
 
 use std::time::Duration;
 

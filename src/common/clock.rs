@@ -1,8 +1,8 @@
-//! The only source of wall-clock time: one per node, so that the simulator can skew it.
+//! The only source of wall-clock time. Each node has its own, so that the simulator can skew it.
 //!
-//! Wall-clock time may influence availability and retention, never order, acknowledgement or exactly-once. Durations
-//! are measured in ticks or by the runtime's own timer, which stand still while a machine is suspended. Who has to know of
-//! that holds a [`Moment`].
+//! Wall-clock time may affect availability and retention, but never ordering, acknowledgements or exactly-once
+//! delivery. Durations are measured in ticks or by the runtime's timer; neither advances while a machine is suspended.
+//! Code that must count suspended time uses a [`Moment`].
 
 use crate::common::ids::TimestampMs;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -29,7 +29,7 @@ impl Clock {
     }
 }
 
-/// A moment, by clocks that go on while the machine is suspended.
+/// A point in time, measured by clocks that advance while the machine is suspended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Moment {
     /// Since the machine's start. What a virtual machine slept, its own kernel may not know.
@@ -56,7 +56,7 @@ fn up() -> Duration {
     Duration::new(now.tv_sec.unsigned_abs(), now.tv_nsec as u32)
 }
 
-/// There is no other clock that goes on.
+/// No other clock here advances during a suspend.
 #[cfg(not(all(unix, not(madsim))))]
 fn up() -> Duration {
     Duration::from_millis(Clock::default().now().0)

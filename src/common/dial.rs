@@ -1,6 +1,6 @@
-//! How Balsa opens a connection, whoever is at its other end: nodes' links, requests that are passed on, the Rust client.
+//! Opens outgoing connections: for peer links, forwarded requests and the Rust client.
 //!
-//! The simulation has connections of its own. There a channel has no bytes, and opens by itself.
+//! The simulation has its own channels, which carry values instead of bytes and connect automatically.
 
 #[cfg(not(madsim))]
 pub use real::{dial, Dialer, Stream};
@@ -50,7 +50,7 @@ pub async fn connect(endpoint: &Endpoint, tls: Option<&Connector>) -> Result<Cha
     }
 }
 
-/// A channel that connects when it is first needed, and anew when its connection was lost.
+/// A channel that connects on first use, and reconnects after a failure.
 #[must_use]
 pub fn channel(endpoint: &Endpoint, tls: Option<&Connector>) -> Channel {
     #[cfg(not(madsim))]

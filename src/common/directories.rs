@@ -1,4 +1,5 @@
-//! Real directories whose names outlive a power failure. Otherwise all that was synced in them can be lost with the name.
+//! Creates directories durably. If a directory's own entry is not synced, a power failure can lose all the synced files
+//! in it.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};

@@ -1,6 +1,6 @@
-//! Newtypes for every number with a meaning, so that an offset is never taken for an index.
+//! Newtypes for ids and positions, so that an offset cannot be confused with an index.
 //!
-//! Refuses to hold behaviour: these types order, print and step, and nothing else. Ranges over them are half-open.
+//! These types only compare, print and increment. Ranges over them are half-open.
 
 use std::fmt;
 
@@ -101,10 +101,10 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// One replica of one group: the node in the low half, a generation in the high half.
+/// One replica of one Raft group: the node id in the low half, a generation in the high half.
 ///
-/// A replica that was removed never comes back under the same id (its votes of old could count twice); a node that
-/// hosts the group again does so under the next generation. The founding replicas have generation one.
+/// A removed replica's id is never reused, because its old votes could count twice. A node that hosts the group again
+/// gets the next generation. Initial replicas have generation one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct ReplicaId(pub u64);
 
@@ -115,7 +115,7 @@ impl ReplicaId {
         ReplicaId((generation as u64) << 32 | node.0 as u64)
     }
 
-    /// A founding replica of a group on `node`.
+    /// An initial replica of a group on `node`.
     #[must_use]
     pub const fn founding(node: NodeId) -> ReplicaId {
         ReplicaId::new(node, 1)
@@ -176,7 +176,7 @@ macro_rules! sixteen_bytes {
 }
 
 sixteen_bytes! {
-    /// A cluster: derived from the incarnations of all its founders.
+    /// A cluster id, derived from the incarnations of all initial members.
     ClusterId
 }
 sixteen_bytes! {

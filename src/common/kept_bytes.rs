@@ -1,8 +1,8 @@
-//! Memory for short bytes that come one by one and are kept for long.
+//! An arena for small, long-lived byte strings.
 //!
-//! A node keeps the newest entries of each group until its segments have them. With a thousand groups these are a
-//! hundred thousand short pieces. Each in memory of its own would lie among those of other groups, and the processor
-//! would wait for every one. So the pieces of one group lie side by side.
+//! A node keeps each Raft group's newest entries in memory until they are written to segments. With a thousand groups
+//! that is a hundred thousand small buffers. Allocated separately, they would be interleaved across groups, and each
+//! access would miss the cache. The arena stores one group's entries contiguously.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,11 +1,10 @@
-//! What the nodes of a cluster may say to each other and leave on their disks: the cluster's level.
+//! The cluster's feature level: which formats nodes may send to each other and write to disk.
 //!
-//! A release that brings a new kind of command, or a new form of a snapshot, raises [`Level::NEWEST`]. A cluster is
-//! upgraded node by node, and an older program must never meet what is newer than itself. So each node registers with
-//! two levels in the text of its version: the newest one that its program knows, and the one that its `IDENTITY` holds.
-//! When all know a level, each writes it into `IDENTITY`, which older programs refuse from then on, and registers
-//! again. The cluster's level is the lowest one written; nothing newer is proposed. `docs/running.md` tells operators
-//! of it.
+//! A release that adds a command or a snapshot format raises [`Level::NEWEST`]. During a rolling upgrade, an older
+//! binary must never see a newer format. Each node therefore registers two levels in its version string: the newest
+//! that its binary supports, and the one written in its `IDENTITY`. Once all nodes support a level, each writes it to
+//! `IDENTITY` and registers again; older binaries then refuse that data directory. The cluster's level is the lowest
+//! written level, and no newer command is proposed. `docs/running.md` describes this for operators.
 
 use std::fmt;
 

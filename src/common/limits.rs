@@ -1,11 +1,11 @@
-//! The bounds that users meet, and those that several parts share, with the relations between them asserted at compile
-//! time. A bound that one file alone needs stands there.
+//! Limits that users can reach or that several modules share. Their relations are asserted at compile time. A limit
+//! that only one file needs is defined in that file.
 //!
-//! A size, count, depth or rate that comes from outside is held against one of these before memory is taken for it.
+//! Every size, count, depth or rate from outside is checked against a limit before memory is allocated for it.
 //!
-//! Some are sized for months of use, and a simulated minute would never come near them. The simulator's build has lower
-//! ones: the same in all its nodes, since replicas must judge alike. What may differ from node to node is an option,
-//! see `node::Sizes`.
+//! Some limits are sized for months of use, and a simulated minute would never reach them. The simulator's build lowers
+//! them, equally on all nodes, because replicas must make the same decisions. Values that may differ between nodes are
+//! options; see `node::Sizes`.
 
 /// A bound, and what it is in the simulator's build.
 const fn bound(real: usize, simulated: usize) -> usize {
@@ -62,7 +62,7 @@ pub const READS_WAITING_MAX: usize = 16_384;
 pub const SNAPSHOT_BYTES_MAX: usize = 19 << 20;
 /// A state machine's snapshot is made aside if it is larger, in bytes: it takes milliseconds.
 pub const LARGE_SNAPSHOT_BYTES: usize = bound(256 << 10, 512);
-/// Largest state that a journal's base holds inline, in bytes; larger ones lie in a file of their own.
+/// The largest state stored inline in a journal base, in bytes. A larger one gets its own file.
 pub const BASE_INLINE_BYTES_MAX: usize = 16 << 10;
 
 /// Largest message between nodes, in bytes.
@@ -75,7 +75,7 @@ pub const PEER_BATCH_BYTES_MAX: usize = 1 << 20;
 pub const LINK_WINDOW_BATCHES: usize = bound(64, 8);
 /// Bytes a link may have on the way before the other side says that it took some; one batch may exceed it.
 pub const LINK_WINDOW_BYTES: usize = bound(4 << 20, 256 << 10);
-/// Bytes of commands passed on to one node and not yet answered; beyond this they are refused.
+/// Bytes of commands forwarded to one node and still in flight. Further commands are refused.
 pub const FORWARD_HELD_BYTES_MAX: usize = bound(APPENDS_HELD_BYTES_MAX / 8, 128 << 10);
 /// Longest frame of data that a connection takes, in bytes: each costs its sender a call to the kernel, and holds up
 /// what comes behind it.
@@ -149,12 +149,12 @@ pub const KEPT_SETTINGS_BYTES_MAX: usize = 512 << 10;
 pub const ACCOUNT_BYTES_MAX: usize = 60 << 10;
 /// All of them together; the oldest give way.
 pub const ACCOUNTS_BYTES_MAX: usize = 256 << 10;
-/// Clusters and nodes of which the catalog remembers that they were given up; the oldest give way.
+/// Retired clusters and nodes that the catalog remembers. The oldest are evicted.
 pub const GIVEN_UP_MAX: usize = 256;
 /// Partitions that wait for a new group in the place of a lost one, at a time.
 pub const SUCCESSIONS_MAX: usize = 4_096;
 
-/// All users, roles and rights, as they lie in the catalog's snapshot.
+/// The size of all users, roles and permissions in the catalog's snapshot.
 pub const ACCESS_BYTES_MAX: usize = 1 << 20;
 /// The name of a user or a role.
 pub const USER_NAME_BYTES_MAX: usize = 255;
@@ -195,9 +195,9 @@ pub const FENCES_MAX: usize = bound(1_024, 4);
 /// Longest name of a fence or of a producer's session, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
 
-/// Bytes of all keys, their kept history and leases together, as they lie in a snapshot.
+/// The size of all keys, their retained history and leases in a snapshot.
 pub const KEYS_BYTES_MAX: usize = bound((16 << 20) - (64 << 10), 24 << 10);
-/// Bytes of all groups of consumers and their positions together, as they lie in a snapshot.
+/// The size of all consumer groups and their committed offsets in a snapshot.
 pub const CONSUMERS_BYTES_MAX: usize = bound((16 << 20) - (64 << 10), 8 << 10);
 /// Longest name of a group of consumers, and of a member, in bytes.
 pub const CONSUMER_NAME_BYTES_MAX: usize = 512;
@@ -246,7 +246,7 @@ pub const SCRUB_ROUND_MS: u64 = bound(7 * 24 * 60 * 60 * 1_000, 8_000) as u64;
 const _: () = assert!(BATCH_BYTES_MAX < COMMAND_BYTES_MAX && COMMAND_BYTES_MAX < KEYS_COMMAND_BYTES_MAX);
 const _: () = assert!(KEYS_COMMAND_BYTES_MAX < ENTRY_BYTES_MAX && KEYS_REQUEST_BYTES_MAX < KEYS_ANSWER_BYTES_MAX);
 const _: () = assert!(ENTRY_COALESCED_BYTES_MAX <= ENTRY_BYTES_MAX);
-// raft refuses every proposal of a group whose uncommitted bound lies below the size of one message.
+// raft refuses every proposal if the limit on uncommitted bytes is smaller than one message.
 const _: () = assert!(RAFT_UNCOMMITTED_BYTES_MAX > RAFT_MESSAGE_BYTES_MAX);
 const _: () = assert!(RAFT_UNCOMMITTED_BYTES_MAX > RAFT_PIPELINE_BYTES + ENTRY_BYTES_MAX as u64);
 const _: () = assert!(SNAPSHOT_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);

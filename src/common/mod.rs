@@ -1,7 +1,6 @@
-//! What every part of Balsa may use: numbers with a meaning, bounds, results, time, the messages of the wire, small
-//! structures.
+//! Code shared by all of Balsa: ids, limits, results, time, wire messages and small data structures.
 //!
-//! Nothing here knows of groups, files or what is said over a connection, and nothing here imports another module.
+//! It knows nothing of Raft groups, storage or protocols, and imports no other module.
 
 pub mod access;
 pub mod aside;

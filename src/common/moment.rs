@@ -1,7 +1,8 @@
-//! Times and durations as people write them: `30s`, `2026-12-21 19:35:43`, what `date` prints, `3 minutes ago`.
+//! Parses times and durations as people write them: `30s`, `2026-12-21 19:35:43`, the output of `date`, `3 minutes
+//! ago`.
 //!
-//! A time that names no zone is in UTC, whatever the machine's zone is: the same command finds the same records
-//! everywhere. What can be read in two ways is refused, with the way to write it instead.
+//! A time without a zone is UTC regardless of the local zone, so a command finds the same records on every machine.
+//! Ambiguous input is refused with a suggestion.
 
 use crate::common::clock::Clock;
 use crate::common::ids::TimestampMs;
@@ -33,7 +34,7 @@ const FORMATS: [&str; 13] = [
     "%Y/%m/%d",
 ];
 
-/// A number of seconds since 1970 that is higher than this lies beyond the year 5000: it counts milliseconds.
+/// A Unix time above this would be after the year 5000 in seconds, so it is read as milliseconds.
 const SECONDS_MAX: f64 = 1e11;
 
 /// Reads a duration with its unit: ms, s, m, h or d.
@@ -99,7 +100,7 @@ fn relative(text: &str, now: Timestamp) -> Option<Timestamp> {
         "now" => now,
         "today" => now.start_of_day().ok()?,
         "yesterday" => now.yesterday().ok()?.start_of_day().ok()?,
-        // 19:35 would be a duration, too, and +10m lies ahead.
+        // 19:35 would also parse as a duration, and +10m is in the future.
         text if text.contains(':') || text.starts_with('+') => return None,
         _ => now.checked_sub(text.parse::<Span>().ok()?.abs()).ok()?,
     };

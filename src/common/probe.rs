@@ -1,8 +1,8 @@
-//! The switch of planted bugs and the counters of marked branches, in the simulator's build (`--cfg planted`) alone.
+//! Switches for planted bugs and counters for marked branches. Only the simulator's build (`--cfg planted`) has them.
 //!
-//! A *planted bug* is a small, named defect that the simulator must find: at most one is switched on per run. A *marked
-//! branch* is one that is rarely taken and matters; the simulator counts how often it was. Both stand in
-//! `simulation/probes/`, and that build inserts them into the code. `simulation/plants.rs` describes the bugs.
+//! A *planted bug* is a small, named defect that the simulator must find; at most one is enabled per run. A *marked
+//! branch* is a rare but important branch whose executions the simulator counts. Both are defined in
+//! `simulation/probes/`, and that build patches them into the code. `simulation/plants.rs` describes the bugs.
 
 #[path = "../../simulation/probes/sleep.rs"]
 pub mod sleep;

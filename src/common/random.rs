@@ -1,4 +1,4 @@
-//! Random numbers that follow from a seed, so that a simulated run can be repeated.
+//! Seeded random numbers, so that a simulated run is reproducible.
 
 /// SplitMix64 (Steele, Lea and Flood 2014).
 #[derive(Clone, Debug)]

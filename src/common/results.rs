@@ -1,7 +1,7 @@
-//! What a state machine decided about one command: agreed, deterministic, and kept in the segment beside the command.
+//! The result of applying one command. It is deterministic, and stored in the segment next to the command.
 //!
-//! A rejection is a result too. Results cite committed facts only, so that every replica reaches the same one. Each
-//! takes [`CommandResult::ENCODED_LEN`] bytes on disk and on the wire: code, then three numbers whose meaning depends
+//! A rejection is also a result. Results depend only on committed state, so every replica computes the same one. Each
+//! takes [`CommandResult::ENCODED_LEN`] bytes on disk and on the wire: a code, then three numbers whose meaning depends
 //! on the code.
 
 use crate::common::ids::Offset;
@@ -133,7 +133,7 @@ impl fmt::Display for CommandResult {
     }
 }
 
-/// What to tell whoever sent the command.
+/// The response for the command's sender.
 impl fmt::Display for Rejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match *self {

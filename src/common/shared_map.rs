@@ -1,10 +1,10 @@
-//! An ordered map whose clones share what they have in common.
+//! A persistent ordered map: clones share unchanged nodes.
 //!
-//! The node takes a view of a state machine at every turn, and publishes which groups it hosts, while thousands of
-//! entries change one by one. A plain map would be copied whole for each view. This one is a B-tree whose nodes lie
-//! behind reference counts. A clone costs one count. A change after it copies the nodes from the root to the entry, and
-//! each change that follows copies only what is still shared. Inner nodes know how many entries lie below them, so that
-//! entries are counted without going through them.
+//! The driver publishes a view of a state machine, and of the hosted groups, on every turn, while thousands of entries
+//! change one by one. A plain map would be copied in full for each view. This map is a B-tree of reference-counted
+//! nodes, so a clone increments one count. The first change after a clone copies the path from the root to the entry,
+//! and later changes copy only nodes that are still shared. Inner nodes store their subtree's size, so counting needs
+//! no traversal.
 
 use std::borrow::Borrow;
 use std::sync::Arc;
@@ -161,12 +161,12 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.iter().map(|(_, value)| value)
     }
 
-    /// The entries whose keys lie above `key`, in order.
+    /// The entries with keys greater than `key`, in order.
     pub fn after<'a>(&'a self, key: &'a K) -> impl Iterator<Item = (&'a K, &'a V)> {
         self.from(key).skip_while(move |(k, _)| *k == key)
     }
 
-    /// The entries whose keys are `key` or lie above it, in order.
+    /// The entries with keys greater than or equal to `key`, in order.
     pub fn from<Q: Ord + ?Sized>(&self, key: &Q) -> Iter<'_, K, V>
     where
         K: Borrow<Q>,
@@ -192,7 +192,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         iter
     }
 
-    /// How many keys lie below `key`.
+    /// The number of keys less than `key`.
     pub fn count_before<Q: Ord + ?Sized>(&self, key: &Q) -> usize
     where
         K: Borrow<Q>,
@@ -200,7 +200,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         self.len - self.from(key).left
     }
 
-    /// Takes out all entries whose keys lie below `key`.
+    /// Removes all entries with keys less than `key`.
     pub fn remove_before<Q: Ord + ?Sized>(&mut self, key: &Q)
     where
         K: Borrow<Q>,
@@ -227,7 +227,7 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     }
 }
 
-/// The child in which `key` lies, or would.
+/// The child that contains `key`, or would contain it.
 fn child_of<K: Borrow<Q>, V, Q: Ord + ?Sized>(children: &[Child<K, V>], key: &Q) -> usize {
     children[1..].partition_point(|child| child.from.borrow() <= key)
 }
@@ -259,7 +259,7 @@ fn divide<T>(parts: &mut Vec<T>, at: usize, part: T, is_last: bool) -> Vec<T> {
     upper
 }
 
-/// `is_last` says that no node lies behind this one.
+/// `is_last` means that this is the rightmost node.
 fn insert<K: Ord + Clone, V: Clone>(node: &mut Arc<Node<K, V>>, key: K, value: V, is_last: bool) -> Inserted<K, V> {
     match Arc::make_mut(node) {
         Node::Leaf(entries) => {
@@ -334,7 +334,7 @@ fn join<K: Clone, V: Clone>(node: &mut Arc<Node<K, V>>, next: Child<K, V>) {
     }
 }
 
-/// Takes out what lies below `key`, which is not all of it.
+/// Removes the entries below `key`. At least one entry must remain.
 fn remove_before<K: Ord + Clone + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(node: &mut Arc<Node<K, V>>, key: &Q) {
     match Arc::make_mut(node) {
         Node::Leaf(entries) => drop(entries.drain(..place_in(entries, key).unwrap_or_else(|at| at))),
@@ -368,7 +368,7 @@ pub struct Iter<'a, K, V> {
 }
 
 impl<'a, K, V> Iter<'a, K, V> {
-    /// Goes on with the first entry of a node.
+    /// Continues at the first entry of a node.
     fn descend(&mut self, mut node: &'a Node<K, V>) {
         loop {
             match node {

@@ -1,10 +1,10 @@
-//! The slog root: where log lines go, and words that many of them share.
+//! The root logger, and formatting helpers for log lines.
 //!
-//! Lines go to standard error; data alone goes to standard output. The level comes from the command line or the
-//! configuration. Nothing here is global: a logger is handed down.
+//! Logs go to standard error; only data goes to standard output. The log level comes from the command line or the
+//! configuration. There is no global logger: callers pass one down.
 //!
-//! An event has one line. A warning or an error ends with the key `advice`, which says what to do or where to look. A
-//! Raft group goes under the key `group`, which [`GroupNames`] turns into topic and partition.
+//! Each event has one line. A warning or error ends with the key `advice`, which says what to do or where to look. A
+//! Raft group is logged under the key `group`, which [`GroupNames`] turns into topic and partition.
 
 mod fields;
 mod lines;

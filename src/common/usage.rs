@@ -1,4 +1,4 @@
-//! What this process has used of the machine: for `balsa bench`, and for whoever watches a cluster.
+//! This process's resource usage, for `balsa bench` and for monitoring.
 
 /// Use since the process started.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]

@@ -1,7 +1,7 @@
-//! A value that many wait for changes of: tokio's watch channel, as far as this crate uses it.
+//! A deterministic replacement for the parts of tokio's watch channel that this crate uses.
 //!
-//! Tokio's own wakes those who wait in an order that it draws at random, where no seed reaches. A simulated run could
-//! not be repeated.
+//! Tokio's channel wakes receivers in a random order that cannot be seeded, so simulated runs would not be
+//! reproducible.
 
 use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,8 +1,7 @@
-//! The messages and services that clients and servers speak, generated from `proto/balsa/v1/balsa.proto` as it stands
-//! today.
+//! The messages and services of the client protocol, generated from the current `proto/balsa/v1/balsa.proto`.
 //!
-//! They grow with the protocol, and a generated type with a new field is another type to a program that builds it. So
-//! users of the library are given those of the first release, `client::wire`; everything in this repository uses these.
+//! They grow with the protocol, and a new field breaks programs that construct the type. Library users therefore get
+//! the frozen types of the first release, `client::wire`. All code in this repository uses these.
 #![allow(missing_docs, clippy::all)]
 
 tonic::include_proto!("balsa.v1");

@@ -1,6 +1,6 @@
-//! A call from its beginning to its answer: it is appended until the log has it, and waits until this copy applies it.
+//! The life of a call: the copy retries the append until it is committed, then waits until it has applied the command.
 //!
-//! Invariant: a call is given a new number only when its old one is known never to be applied.
+//! Invariant: a call gets a new number only when it is certain that the old one will never be applied.
 
 use super::error::{ErrorKind, MachineError};
 use super::handle::{lock, Shared};
@@ -47,7 +47,7 @@ impl Waiting {
     }
 }
 
-/// A place among those who wait, given up when it is dropped.
+/// A waiter's registration, removed on drop.
 struct Place<'a> {
     waiting: &'a Mutex<Waiting>,
     key: (CallId, u64),
@@ -168,7 +168,7 @@ impl<M: StateMachine> Shared<M> {
         Ok(session_of(self.note(&Note::Open { version: M::VERSION, salt }).await?, salt))
     }
 
-    /// Appends a note, at least once, and tells an offset at which it lies.
+    /// Appends a note at least once, and returns one of its offsets.
     pub(super) async fn note(&self, note: &Note) -> Result<u64, MachineError> {
         loop {
             match self.writer.append(Unsent::note(note)).await {

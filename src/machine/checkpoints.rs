@@ -1,7 +1,7 @@
-//! What the copies had at the last checkpoints, and what follows from it. Pure.
+//! The digests that the copies reported at recent checkpoints, and the result of comparing them. Pure.
 //!
-//! It is made of notes alone, never of the machine's state. So a copy whose state is wrong still comes to the same verdict
-//! as all others.
+//! It depends only on notes in the log, never on the machine's state. A diverged copy therefore reaches the same
+//! conclusion as all others.
 
 use super::record::Report;
 use serde::{Deserialize, Serialize};
@@ -34,7 +34,7 @@ pub(super) struct Checkpoint {
 pub(super) struct Shared {
     pub checkpoint: u64,
     pub version: u32,
-    /// What lies below in that topic may go.
+    /// That topic may be trimmed up to this offset.
     pub from: u64,
 }
 

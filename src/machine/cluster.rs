@@ -1,4 +1,4 @@
-//! The real surroundings of a copy: topics of a cluster, a folder, tokio.
+//! A copy's production environment: the topics of a cluster, a local directory, and tokio.
 
 use super::error::{ErrorKind, MachineError};
 use super::folder::Folder;
@@ -21,7 +21,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A node that stands still holds up the calls of its readers for so long.
+/// A stalled node delays its readers' calls for this long.
 const SILENCE: Duration = Duration::from_secs(2);
 /// What a batch takes beside its one command, at most.
 const FRAMING_BYTES: usize = 256;

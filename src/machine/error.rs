@@ -1,4 +1,4 @@
-//! What can go wrong with a machine, and what each failure says about the command.
+//! State machine errors, and what each says about the outcome of the command.
 
 use crate::client::{ClientError, Outcome};
 use std::fmt;
@@ -77,7 +77,7 @@ impl fmt::Display for MachineError {
 
 impl std::error::Error for MachineError {}
 
-/// Says nothing about a command: whoever sent one adds that.
+/// Has no outcome yet; the code that sent a command adds it.
 impl From<ClientError> for MachineError {
     fn from(error: ClientError) -> MachineError {
         MachineError::new(ErrorKind::Cluster, error.to_string())

@@ -1,4 +1,5 @@
-//! A copy's folder: its name, its newest snapshot, and the snapshots with which it differed from others.
+//! A copy's directory. It stores the copy's name, its newest snapshot, and any snapshots that diverged from other
+//! copies.
 
 use crate::common::directories;
 use std::fs::{self, File, TryLockError};

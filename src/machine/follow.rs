@@ -1,4 +1,5 @@
-//! A copy finds where to begin, applies the log from there, and stops when two others contradict it.
+//! A copy's main loop. It finds a starting point, applies the log from there, and stops if it diverges from two other
+//! copies.
 
 use super::applier::{Applier, Step};
 use super::calls::RETRY_PAUSE;
@@ -168,7 +169,7 @@ impl<M: StateMachine> Shared<M> {
              next start"
         );
         let error = MachineError::new(ErrorKind::Differs, message);
-        // First the file: whoever hears of the stop may end the process.
+        // Write the file first: the application may exit as soon as it sees that the copy has stopped.
         let evidence = lock(&self.own).newest.take().map(|snapshot| snapshot.to_file()).unwrap_or_default();
         let error = match self.world.set_aside(offset, evidence).await {
             Ok(()) => error,

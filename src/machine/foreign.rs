@@ -1,7 +1,8 @@
-//! Commands of foreign producers: which of them this copy has applied, and which it could not read. Pure.
+//! Tracks which commands from external producers this copy has applied, and which it could not decode. Pure.
 //!
-//! Such a record may be junk, so a copy skips it if it can't read it. But so would a program whose commands were renamed.
-//! Therefore copies note in the log what they have applied, and a copy that has skipped any of that stops.
+//! Such a record may be junk, so a copy skips it if it cannot decode it. But a program whose commands were renamed
+//! would skip valid ones too. Copies therefore record in the log which commands they applied, and a copy that skipped
+//! one of those stops.
 
 use std::collections::VecDeque;
 use std::ops::Range;

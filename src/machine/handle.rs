@@ -1,4 +1,4 @@
-//! A copy of a machine as its program holds it: calls, queries, and how it stands.
+//! The application's handle to a copy of a state machine: calls, queries and status.
 
 use super::applier::Applier;
 use super::calls::Waiting;
@@ -57,9 +57,9 @@ impl MachineOptions {
         MachineOptions { shares_snapshots: shares, ..self }
     }
 
-    /// Trims the log below a shared snapshot that two copies have in their folders, once that is `after` old. By default the
-    /// log is kept whole. Give all copies the same time, and a longer one than lies between two backups. Snapshots are then
-    /// shared twice in that time.
+    /// Trims the log below a shared snapshot once two copies have stored it and it is `after` old. By default the log
+    /// is never trimmed. Give all copies the same duration, longer than the interval between backups. Snapshots are
+    /// then shared twice per duration.
     #[must_use]
     pub fn trim_log(self, after: Duration) -> MachineOptions {
         MachineOptions { keeps_log: Some(after), ..self }

@@ -1,6 +1,6 @@
-//! A copy for programs in other languages: calls and queries as JSON over HTTP.
+//! Serves a copy's calls and queries as JSON over HTTP, for programs in other languages.
 //!
-//! It knows neither users nor TLS. Like a node, it answers no page that a browser shows.
+//! It has no authentication and no TLS. Like a node, it refuses requests from web pages.
 
 use super::error::{ErrorKind, MachineError};
 use super::handle::Machine;
@@ -26,10 +26,11 @@ type Answered = Result<Json<Value>, Refusal>;
 struct Refusal(StatusCode, MachineError);
 
 impl<M: StateMachine> Machine<M> {
-    /// Serves this copy over HTTP until it stops, and says why it did. `queries` answers `GET /query/PATH` from the state
-    /// and the path; `None` is *not found*. `docs/state-machines.md` lists the requests.
+    /// Serves this copy over HTTP until it stops, and returns the reason. `queries` answers `GET /query/PATH` from the
+    /// state and the path; `None` means *not found*. `docs/state-machines.md` lists the requests.
     ///
-    /// Whoever reaches the listener may call and query: keep it on loopback, or behind a proxy that checks.
+    /// Any client that can reach the listener may call and query. Keep it on loopback, or behind an authenticating
+    /// proxy.
     pub async fn serve(
         &self,
         listener: TcpListener,

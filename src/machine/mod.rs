@@ -1,8 +1,9 @@
-//! Your own state machine on an agreed log.
+//! Your own state machine on a replicated log.
 //!
 //! Implement [`StateMachine`], and run a copy of it in each of your processes with [`Machine::open`]. Commands are
-//! records of a topic, and every copy applies them in their order. The nodes know nothing of it, so a machine that panics,
-//! loops or grows harms none of them. `docs/state-machines.md` is the manual, `examples/ledger` a whole program.
+//! records in a topic, and every copy applies them in order. The nodes do not run your code, so a machine that panics,
+//! loops or grows cannot harm them. `docs/state-machines.md` is the manual, and `examples/ledger` is a complete
+//! program.
 
 // `applier` decides, and is pure. `handle`, `follow`, `upkeep` and `writer` wait, and reach the world through
 // `surroundings` alone, so that `balsa::simulation` runs them as they are.
@@ -90,7 +91,7 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + 'static 
 /// Any error.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-/// Where in the log a command lies. It is the same for every copy.
+/// A command's position in the log. It is the same for every copy.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct At {

@@ -1,6 +1,6 @@
-//! The records of a machine's log: commands, and the notes that copies leave for each other. Pure.
+//! The records in a machine's log: commands, and notes through which copies coordinate. Pure.
 //!
-//! Every record may be appended twice without harm, but for a command that belongs to no session.
+//! Duplicates are harmless, except for commands without a session.
 
 use crate::batch::Record;
 use bytes::Bytes;
@@ -42,7 +42,7 @@ pub(super) enum Note {
     Checkpoint { after: Option<u64> },
     /// What a copy had at a checkpoint.
     Digest { checkpoint: u64, report: Report },
-    /// The snapshot of a checkpoint lies in the topic of snapshots, at `from` or later.
+    /// A checkpoint's snapshot is in the snapshot topic, at offset `from` or later.
     Shared { checkpoint: u64, digest: String, from: u64 },
     /// A copy has applied all commands of foreign producers in these ranges of offsets. It changes no state.
     Applied(Vec<Range<u64>>),

@@ -1,5 +1,5 @@
-//! A machine's side of `balsa machine check`: it applies what it is sent, and says what became of it. It never reaches the
-//! cluster. Both sides speak in lines of JSON.
+//! The application's side of `balsa machine check`. It applies the batches that it receives and reports the results,
+//! without contacting the cluster. The protocol is JSON lines.
 
 use super::applier::{Applier, Step};
 use super::error::{ErrorKind, MachineError};

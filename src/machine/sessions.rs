@@ -1,7 +1,8 @@
-//! The last answers of each session. They are part of the state, so a retry hears the same from every copy. Pure.
+//! Each session's most recent replies. They are part of the state, so a retry gets the same reply from every copy.
+//! Pure.
 //!
-//! A session must be opened before its first call, and its number is never given again. So a call of a session that is
-//! forgotten is refused, and not taken for new (Ongaro 2014, 6.3).
+//! A session must be opened before its first call, and its id is never reused. A call in an evicted session is
+//! therefore refused instead of being treated as new (Ongaro 2014, 6.3).
 
 use super::record::{Call, CallId};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
-//! The topic of snapshots: each snapshot lies there in pieces, so that a new copy need not read the whole log.
+//! The snapshot topic. It stores snapshots in chunks, so that a new copy need not replay the whole log.
 //!
-//! Pieces may come twice, and mixed with those of other snapshots. Each names the digest of its whole.
+//! Chunks may be duplicated, and interleaved with those of other snapshots. Each carries the digest of its snapshot.
 
 use super::record::{header, Unsent};
 use super::snapshot::Snapshot;
@@ -17,7 +17,7 @@ use std::ops::Range;
 /// `DIGEST:NUMBER:COUNT`
 const PIECE: &str = "balsa.piece";
 
-/// Appends a snapshot. No piece of it lies below the offset that is returned.
+/// Appends a snapshot. All its chunks are at or after the returned offset.
 pub(super) async fn put(world: &dyn Surroundings, snapshot: &Snapshot) -> Result<Offset, ClientError> {
     let from = world.span(Topic::Snapshots).await?.end;
     let pieces = snapshot.bytes.chunks(world.setting().batch_bytes);
@@ -31,7 +31,7 @@ pub(super) async fn put(world: &dyn Surroundings, snapshot: &Snapshot) -> Result
     Ok(from)
 }
 
-/// The whole snapshots of this log that lie there, newest first.
+/// The complete snapshots of this log in the topic, newest first.
 pub(crate) async fn all(world: &dyn Surroundings) -> Result<Vec<Snapshot>, ClientError> {
     let Range { start: mut next, end } = world.span(Topic::Snapshots).await?;
     let (mut pieces, mut whole) = (Pieces::default(), Vec::new());

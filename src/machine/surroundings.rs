@@ -1,5 +1,4 @@
-//! All that a copy needs of the world: two topics, a file, and time. `cluster` has the real ones, `balsa::simulation` its
-//! own.
+//! A copy's interface to its environment: two topics, a file, and time. `cluster` and `balsa::simulation` implement it.
 
 use crate::client::{Chunk, ClientError};
 use crate::common::ids::{Offset, TimestampMs};

@@ -1,5 +1,5 @@
-//! What a copy does without being asked: it keeps and reports its snapshots, shares them, trims, and asks for the next
-//! checkpoint. Each step may be taken twice, and by several copies.
+//! A copy's background work: it saves, reports and shares its snapshots, trims the log, and requests the next
+//! checkpoint. Each step is idempotent, and several copies may perform it.
 
 use super::applier::Applier;
 use super::checkpoints::{self, Checkpoint, Checkpoints};

@@ -1,4 +1,4 @@
-//! Waiting for a state, and for the deadlines in it.
+//! Waits for a condition on the state, or for a deadline stored in it.
 
 use super::error::MachineError;
 use super::handle::Machine;

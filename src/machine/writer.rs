@@ -1,6 +1,6 @@
-//! Appends a copy's records to the log. Those that wait together share a batch.
+//! Appends a copy's records to the log. Records that are queued together share a batch.
 //!
-//! The queue has no bound of its own: each record in it has a caller who waits, or is dropped unsent.
+//! The queue needs no limit: each record has a waiting caller, or is dropped unsent.
 
 use super::record::Unsent;
 use super::surroundings::{Surroundings, Topic};

@@ -1,6 +1,6 @@
-//! How a connection came to this node: from where, at which port, and with which certificate.
+//! Facts about an incoming connection: its source host, port and client certificate.
 //!
-//! The listener makes one for each connection. It holds facts alone; `Service::enter` decides who the caller is.
+//! The listener records them for each connection. `Service::enter` uses them to authenticate the caller.
 
 use crate::common::dial::Channels;
 use base64::prelude::{Engine, BASE64_STANDARD};
@@ -52,7 +52,7 @@ impl Arrival {
         Arrival(Arc::new(Facts { host: host.into(), port, proof, stays, is_named, channels }))
     }
 
-    /// They carry what this node passes on for this connection.
+    /// They carry the requests that this node forwards for this connection.
     #[must_use]
     pub fn channels(&self) -> Channels {
         self.0.channels.clone()

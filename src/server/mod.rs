@@ -1,4 +1,4 @@
-//! Requests from outside: who must act, what Balsa can do, and the protocols in which it is asked.
+//! Serves client requests: routing, the operations, and the protocols that expose them.
 
 pub mod arrival;
 pub mod coordinator;

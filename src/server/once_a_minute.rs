@@ -1,4 +1,4 @@
-//! Limits log lines about clients, which repeat their mistakes.
+//! Rate-limits log lines about clients, which tend to repeat a failing request.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

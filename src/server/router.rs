@@ -1,7 +1,7 @@
-//! From a partition to the replica that must act: hosted here, or on the node that leads it.
+//! Routes a command to the leader of its Raft group, on this node or another.
 //!
-//! Knows where things are and passes commands on, at most over one hop; refuses to know what a command means. A command
-//! that definitely did not happen is tried again until a deadline; one that may have happened never is.
+//! The router forwards a command over at most one hop, and never interprets it. It retries a command that definitely
+//! did not happen until a deadline. It never retries one that may have happened.
 
 use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
 use crate::common::level::Level;
@@ -20,18 +20,18 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// For a new cluster to come to its level; shorter than the patience of clients.
+/// How long to wait for a new cluster to reach its feature level. Shorter than client timeouts.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The view of a group, as its replica here publishes it.
+/// The state of a Raft group, as its local replica publishes it.
 pub type View = watch::Receiver<GroupView<MachineView>>;
 
-/// Who leads a group, as far as this node knows.
+/// The leader of a Raft group, as far as this node knows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Leader {
-    /// The replica of this node, in this term.
+    /// The local replica leads, in this term.
     Here(Term),
-    /// The one on another node.
+    /// A replica on another node leads.
     At(NodeId, Term),
     Nobody,
 }
@@ -46,7 +46,7 @@ impl Leader {
 /// Why a command got no result.
 #[derive(Debug, thiserror::Error)]
 pub enum RouteError {
-    /// The cluster has not come to the level that the command belongs to. It did not happen.
+    /// The cluster has not reached the command's feature level. It did not happen.
     #[error(
         "this operation needs feature level {wanted}; the cluster is at feature level {level} until all its nodes \
          are upgraded"
@@ -54,22 +54,22 @@ pub enum RouteError {
     LevelTooLow {
         /// The command's level.
         wanted: Level,
-        /// The cluster's.
+        /// The cluster's level.
         level: Level,
     },
     /// No leader was found in time. It did not happen.
     #[error("no leader was found")]
     NoLeader,
-    /// The replica here refused or lost it.
+    /// The local replica refused the command or lost track of it.
     #[error(transparent)]
     Here(#[from] CommandError),
-    /// Another node refused it, lost it, or broke off.
+    /// Another node refused the command or lost track of it, or the connection broke.
     #[error(transparent)]
     There(#[from] ForwardError),
 }
 
 impl RouteError {
-    /// Whether the command may take effect all the same.
+    /// Whether the command may take effect despite the error.
     #[must_use]
     pub fn may_have_happened(&self) -> bool {
         match self {
@@ -79,7 +79,7 @@ impl RouteError {
         }
     }
 
-    /// Whether trying again may help, and can't double anything.
+    /// Whether a retry may succeed, and cannot apply the command twice.
     fn is_worth_another_try(&self) -> bool {
         match self {
             RouteError::NoLeader | RouteError::LevelTooLow { .. } => false,
@@ -89,7 +89,7 @@ impl RouteError {
     }
 }
 
-/// Finds the replica that must act. Cheap to clone.
+/// Routes commands to leaders. Cheap to clone.
 #[derive(Clone)]
 pub struct Router {
     node: NodeId,
@@ -135,13 +135,13 @@ impl Router {
         &self.peers
     }
 
-    /// How this node speaks TLS, with them and with clients.
+    /// This node's TLS settings for peers and clients.
     #[must_use]
     pub fn tls(&self) -> &Tls {
         &self.tls
     }
 
-    /// The ways to them, for requests that they have to answer.
+    /// The connections for forwarding requests to other nodes.
     #[must_use]
     pub fn hops(&self) -> &Hops {
         &self.hops
@@ -153,39 +153,40 @@ impl Router {
         catalog_of(&self.catalog_view.borrow())
     }
 
-    /// The catalog as it changes.
+    /// A receiver for changes to the catalog.
     #[must_use]
     pub fn catalog_view(&self) -> View {
         self.catalog_view.clone()
     }
 
-    /// Who leads `group`: what the replica here knows, or what the leader reported, whichever is of the higher term.
+    /// The leader of `group`, according to the local replica or the catalog, whichever has the higher term.
     #[must_use]
     pub fn leader(&self, group: GroupId) -> Leader {
         let here = self.driver.look(group, |view| (view.leader.map(ReplicaId::node), view.term));
         let known = here.map_or(Term::default(), |(_, term)| term);
         let catalog = self.catalog();
-        // The last report of a lost group stands for ever, and its node may be up with an empty directory.
+        // Ignore the reported leader of a lost group: the report is never updated, and that node may be up with an
+        // empty directory.
         match (here, catalog.leader(group).filter(|_| !catalog.partition(group).is_some_and(|it| it.is_lost()))) {
             (_, Some(reported)) if reported.term > known && reported.node != self.node => {
                 Leader::At(reported.node, reported.term)
             }
             (Some((Some(node), term)), _) if node == self.node => Leader::Here(term),
             (Some((Some(node), term)), _) => Leader::At(node, term),
-            // A replica here that knows of no leader in this term makes a report of an older term worthless.
+            // The local replica knows no leader in its term, so an older report is stale.
             (Some((None, _)), Some(_)) => Leader::Nobody,
             _ => Leader::Nobody,
         }
     }
 
-    /// The same, if it is this node.
+    /// The group and term, if this node leads `group`.
     #[must_use]
     pub fn leadership(&self, group: GroupId) -> Option<Leadership> {
         let Leader::Here(term) = self.leader(group) else { return None };
         Some(Leadership { group, term })
     }
 
-    /// Its node, whichever that is.
+    /// The node that leads `group`, which may be this one.
     #[must_use]
     pub fn leaders_node(&self, group: GroupId) -> Option<NodeId> {
         match self.leader(group) {
@@ -195,14 +196,14 @@ impl Router {
         }
     }
 
-    /// The nodes that can be reached from here, this one among them.
+    /// The reachable nodes, including this one.
     #[must_use]
     pub fn up(&self) -> BTreeSet<NodeId> {
         let peers = self.peers.status().into_iter().filter(|peer| peer.connected).map(|peer| peer.node);
         peers.chain([self.node]).collect()
     }
 
-    /// Another node that hosts a partition and can be reached: its leader if that can.
+    /// Another reachable node that hosts the partition, preferably its leader.
     #[must_use]
     pub fn reachable_host(&self, partition: &CatalogPartition) -> Option<NodeId> {
         let (leader, up) = (self.leaders_node(partition.group), self.up());
@@ -210,14 +211,14 @@ impl Router {
         hosts.min_by_key(|node| (Some(*node) != leader, *node))
     }
 
-    /// Voters' nodes of a group that this node has no connection to.
+    /// The unreachable nodes among a group's voters.
     #[must_use]
     pub fn missing(&self, group: GroupId) -> Vec<NodeId> {
         let up = self.up();
         self.members(group).into_iter().filter(|node| !up.contains(node)).collect()
     }
 
-    /// Whether so many nodes of a group are missing that the others are no majority.
+    /// Whether the group has no majority without the `missing` nodes.
     #[must_use]
     pub fn lacks_majority(&self, group: GroupId, missing: &[NodeId]) -> bool {
         !missing.is_empty() && missing.len() * 2 >= self.members(group).len()
@@ -231,10 +232,10 @@ impl Router {
         }
     }
 
-    /// Proposes a command wherever the leader is, and waits for the result.
+    /// Proposes a command on the group's leader, and waits for the result.
     ///
     /// # Errors
-    /// [`RouteError`]; it tells *did not happen* from *may have happened*.
+    /// [`RouteError`], which distinguishes *did not happen* from *may have happened*.
     pub async fn propose(&self, group: GroupId, command: Bytes) -> Result<Committed, RouteError> {
         self.hold_level(&command).await?;
         let deadline = Instant::now() + self.timeout;
@@ -243,7 +244,7 @@ impl Router {
                 Some(node) => {
                     let proposed = match node == self.node {
                         true => self.driver.propose(group, None, command.clone()).await.map_err(RouteError::from),
-                        // What few appends need is put elsewhere: each of them has this future's size written anew.
+                        // Box the rare path: every append pays for the size of this future.
                         false => Box::pin(self.propose_at(node, group, command.clone())).await,
                     };
                     match proposed {
@@ -261,8 +262,8 @@ impl Router {
         }
     }
 
-    /// Proposes what this node decided as a leader. It enters the log in that term or not at all, and is never passed on:
-    /// another leader decides by itself.
+    /// Proposes a command that this node decided on as leader. It enters the log in that term or not at all. It is
+    /// never forwarded, because a new leader makes its own decisions.
     ///
     /// # Errors
     /// As [`Router::propose`].
@@ -271,13 +272,13 @@ impl Router {
         Ok(self.driver.propose(leadership.group, Some(leadership.term), command).await?)
     }
 
-    /// An older program must never meet a newer command: its replica would stop.
+    /// Checks that the cluster's feature level allows the command. A replica on an older binary would stop at it.
     ///
-    /// A cluster that was just founded comes to its level within moments. Until then its nodes can't be told from older
-    /// programs, so an older cluster refuses after the same wait.
+    /// A new cluster reaches its level moments after bootstrap, and looks like an older cluster until then. The check
+    /// therefore waits briefly before it refuses.
     ///
     /// # Errors
-    /// `LevelTooLow` if the cluster has not come to the command's level.
+    /// `LevelTooLow` if the cluster has not reached the command's feature level.
     pub async fn hold_level(&self, command: &Bytes) -> Result<(), RouteError> {
         let wanted = Machine::level_of(command).unwrap_or(Level::FIRST);
         if wanted == Level::FIRST || self.catalog().level() >= wanted {
@@ -287,10 +288,10 @@ impl Router {
         risen.map(drop).ok_or_else(|| RouteError::LevelTooLow { wanted, level: self.catalog().level() })
     }
 
-    /// Proposes a command at one node, here or over one hop, once.
+    /// Proposes a command on the given node, without retries.
     ///
-    /// The command's place among those to the same node is taken when this is called, before the future is first
-    /// polled, if it goes over the hop.
+    /// A forwarded command is queued during this call, before the future is first polled. Commands to the same node
+    /// therefore keep the order of the calls.
     pub fn propose_at(
         &self,
         node: NodeId,
@@ -321,8 +322,8 @@ impl Router {
                 }
                 None => catalog_view.changed().await,
             };
-            // Whoever would tell is gone: the node is ending, or the group was dropped. That is no change, and coming
-            // back at once would keep the caller's loop from ever yielding.
+            // The sender is gone: the node is shutting down, or the group was dropped. Returning at once would make the
+            // caller's loop spin without yielding.
             if told.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -338,7 +339,7 @@ impl Router {
         self.catalog_when(self.timeout, |catalog| catalog.revision().0 >= revision).await.ok_or(RouteError::NoLeader)
     }
 
-    /// The catalog as applied here, once it is as wanted. `None` if that takes too long, or the node ends.
+    /// Waits until the local catalog satisfies `is_wanted`. Returns `None` on timeout or shutdown.
     pub async fn catalog_when(&self, timeout: Duration, is_wanted: impl Fn(&Catalog) -> bool) -> Option<Arc<Catalog>> {
         let mut catalog_view = self.catalog_view();
         let reached = tokio::time::timeout(timeout, catalog_view.wait_for(|view| is_wanted(&catalog_of(view)))).await;

@@ -1,7 +1,7 @@
-//! Checked reading and writing of the little-endian fields of commands and snapshots.
+//! Checked encoding and decoding of the little-endian fields in commands and snapshots.
 //!
-//! Every field is held against the bytes that are left before anything is taken, and a text against its bound before it
-//! is copied. An error names the field, where it lies, and what it was held against.
+//! Each field is checked against the remaining bytes before it is read, and each string against its limit before it is
+//! copied. An error names the field, its position and the limit.
 
 use bytes::{BufMut, Bytes};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Says in words where a log ends after a restore or a recovery, and so what may be lost.
+//! Builds the data-loss report: where each log ends after a restore or an unsafe recovery.
 
 use super::catalog::{CatalogPartition, TopicKind};
 use super::consumers::SetBack;
@@ -19,8 +19,8 @@ pub struct Ending {
     pub partition: u32,
     /// The first absent offset.
     pub tail: Offset,
-    /// Below it, all that was acknowledged is there. What lies above it may never have been committed, and a later leader may
-    /// have acknowledged other records at those offsets.
+    /// All acknowledged records below this offset are present. Later records may never have been committed, and a later
+    /// leader may have acknowledged different records at those offsets.
     pub agreed: Offset,
     /// The log's time at its last entry; `None` if nothing is left of the log.
     pub time: Option<TimestampMs>,

@@ -1,7 +1,7 @@
-//! All state machines under one type, so that one kind of replica and one driver run every group.
+//! Wraps all state machines in one type, so that the same replica and driver code runs every group.
 //!
-//! It has no rules of its own. A snapshot's first byte says whose it is, so that a partition is never restored from the
-//! catalog's bytes.
+//! It only dispatches. A snapshot's first byte identifies its machine, so a partition is never restored from a catalog
+//! snapshot.
 
 use super::catalog::{Catalog, CatalogCommand, CatalogMachine, TopicKind};
 use super::consumers::{Consumers, ConsumersCommand, ConsumersMachine};

@@ -1,7 +1,7 @@
-//! The deterministic state machines, and the one type under which a node's replicas run them.
+//! The deterministic state machines, and the type through which replicas run them.
 //!
-//! Pure: a command and the state give the new state and a result, the same on every replica. A new state machine gets a
-//! folder beside `partition`, `catalog` and `keys`, and a variant in [`Machine`].
+//! Pure: a command and a state yield the same new state and result on every replica. A new state machine gets a
+//! directory next to `partition`, `catalog` and `keys`, and a variant in [`Machine`].
 
 pub mod access;
 pub mod catalog;

@@ -1,13 +1,13 @@
-//! A command that is to be agreed on, and what its result means.
+//! A command to propose, paired with a decoder for its result.
 //!
-//! The log keeps a result as a code and two numbers. What these say depends on the command. So it stands beside the
-//! command, and whoever proposes one gets a type.
+//! The log stores a result as a code and two numbers, whose meaning depends on the command. The decoder gives the
+//! proposer a typed result.
 
 use bytes::Bytes;
 
 /// A command whose reply is an `R`.
 pub struct Proposal<R> {
-    /// As it lies in an entry.
+    /// The encoded command.
     pub command: Bytes,
     /// Reads the numbers of the result, and the state machine's answer; `None` if that is damaged.
     pub read: fn(u64, u64, Bytes) -> Option<R>,

@@ -1,9 +1,10 @@
-//! State machines whose log nobody reads, but for replicas that lag: the keys, the consumers.
+//! Shared code for the state machines whose log only lagging replicas read: the keys and the consumer groups.
 //!
-//! What they share stands here: how commands count, what the log keeps, and that a refused command leaves no trace.
+//! It defines how commands advance the offset and how much log is retained, and ensures that a rejected command has no
+//! effect.
 //!
-//! The offsets of such a log are *steps*. Each command that is not refused takes one, and one more for each [`STEP_BYTES`]
-//! of it. So the log keeps about as many bytes, however large commands are.
+//! The offsets of such a log are *steps*. An accepted command takes one step, plus one per [`STEP_BYTES`] of its size.
+//! The log therefore retains about the same number of bytes regardless of command size.
 
 use super::codec::DecodeError;
 use crate::common::ids::Offset;
@@ -18,7 +19,7 @@ const STEPS_KEPT: u64 = 10_000;
 /// So much of a command takes another step.
 const STEP_BYTES: usize = 1 << 10;
 
-/// What a command came to: the result's value, and the answer to whoever sent it.
+/// A command's result value, and the response for its sender.
 pub type Decided = Result<(u64, Bytes), Rejection>;
 
 /// How the state of such a machine is written down.
@@ -42,8 +43,7 @@ pub trait SteppedSnapshot: Sized {
     fn level_of(snapshot: &Bytes) -> Level;
 }
 
-/// The state of such a machine. Whoever holds one has an immutable snapshot; clones share all but what changes between
-/// them.
+/// The state of such a machine, as an immutable snapshot. Clones share all unchanged parts.
 pub trait SteppedState: SteppedSnapshot + Clone + Default + Send + Sync + 'static {
     type Command: Command;
 

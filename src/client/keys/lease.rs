@@ -1,7 +1,7 @@
-//! Leases: keys under one end with it, and it ends unless it is renewed.
+//! Leases. A lease expires unless it is renewed, and its keys are then deleted.
 //!
-//! A machine that was suspended has not noticed how long, and timers go on where they stood. So a lease's time is counted
-//! by clocks that went on, which are looked at every now and then.
+//! Timers do not advance while a machine is suspended. The client therefore measures a lease's time by polling clocks
+//! that do.
 
 use super::Keys;
 use crate::client::{Client, ClientError, Outcome, Repeat};

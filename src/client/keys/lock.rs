@@ -1,8 +1,8 @@
-//! Locks and elections: one holder at a time in the whole cluster, in the order in which they came.
+//! Locks and elections: one holder at a time in the whole cluster, in order of arrival.
 //!
-//! A holder that stands still for too long loses its place without noticing. So each has a *token* that is higher than
-//! that of all before it. Give it to whatever the lock protects: a log refuses appends under a lower token than it has
-//! seen (`AppendConditions::fence`), once the new holder has raised the fence (`Client::raise_fence`).
+//! A holder that stalls for too long loses the lock without noticing. Each holder therefore gets a fencing *token* that
+//! is higher than all earlier ones. Pass it to the resource that the lock protects. Once the new holder has raised the
+//! fence (`Client::raise_fence`), a log refuses appends with a lower token (`AppendConditions::fence`).
 
 use super::{KeyEntry, KeyRange, Keys, Lease};
 use crate::client::retry::sleep_until;
@@ -36,7 +36,7 @@ pub struct Lock {
     place: Campaign,
 }
 
-/// An election that was won, until it is given up, dropped or lost.
+/// Leadership won in an election. It lasts until the holder resigns, drops it, or loses its lease.
 #[derive(Debug)]
 pub struct Campaign {
     client: Client,
@@ -87,7 +87,7 @@ impl Keys {
         }
     }
 
-    /// Waits for the place, at one server after another: whoever comes again under the same lease has its place still.
+    /// Waits in the queue, failing over between servers. A retry under the same lease keeps its position.
     async fn campaign(&self, request: &CampaignRequest) -> Result<LeaderKey, ClientError> {
         let (shared, mut backoff) = (&self.client.shared, Backoff::default());
         loop {

@@ -1,7 +1,7 @@
-//! Coordination data: keys with versions, transactions, watches, leases, locks and elections.
+//! Coordination data: versioned keys, transactions, watches, leases, locks and elections.
 //!
-//! Clients of etcd use the same keys. What changes a key is not repeated when its outcome is unknown: somebody else may
-//! have changed the key since.
+//! etcd clients use the same keys. A write with an unknown outcome is not retried, because another client may have
+//! changed the key since.
 
 mod lease;
 mod lock;

@@ -1,4 +1,4 @@
-//! Several reads and changes at one revision, if certain things hold.
+//! Transactions: conditional reads and writes at a single revision.
 
 use super::{kv_client, KeyEntry, KeyRange, Keys};
 use crate::client::{ClientError, Repeat};

@@ -1,4 +1,4 @@
-//! Changes to keys, as they happen: each once and in order, across reconnects.
+//! Watches. They deliver each change to a key exactly once and in order, across reconnects.
 
 use super::{KeyEntry, KeyRange, Keys};
 use crate::client::{Client, ClientError, Reason, Repeat};
@@ -56,12 +56,12 @@ impl Keys {
 }
 
 impl KeyWatch {
-    /// What changed at the next revision that changed something, in order: whoever has seen it can go on at the revision
-    /// behind it. Connects again, to another server if need be, for as long as it takes.
+    /// Returns the changes of the next revision that has any, in order. A caller that has processed them can resume at
+    /// the following revision. Reconnects indefinitely, to another server if necessary.
     ///
     /// # Errors
-    /// If changes that were not given out are not kept any more: then the keys have to be read again. If the caller is no
-    /// user, or may not read these keys.
+    /// If undelivered changes have been compacted; the caller must then read the keys again. If the caller is not
+    /// authenticated, or may not read these keys.
     pub async fn next(&mut self) -> Result<Vec<KeyEvent>, ClientError> {
         loop {
             if let Some(events) = self.due.pop_front() {

@@ -1,9 +1,9 @@
-//! The task behind a producer: owns the lanes and the links, decides what is sent where and when, and what is sent
-//! again.
+//! A producer's background task. It owns the lanes (one per partition) and links (one per server), and schedules sends
+//! and retries.
 //!
-//! Nothing is awaited here but the next event, command or timer. Requests carry numbers whose low bits name the lane,
-//! so that an answer finds its way without a table; a number that no batch bears any more belongs to an earlier try,
-//! and its refusal is ignored (its receipt would be repeated to the later try).
+//! It awaits only the next event, command or timer. The low bits of a request number identify the lane, so responses
+//! are routed without a lookup table. A number that matches no batch belongs to an earlier attempt. Its error is
+//! ignored; if that attempt succeeded, the later one gets the same receipt.
 
 use super::super::retry::sleep_until;
 use super::super::types::Leader;

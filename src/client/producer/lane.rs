@@ -1,7 +1,7 @@
-//! What a producer knows of one partition: its session, and the batches that are not acknowledged yet, in order.
+//! A producer's state for one partition: its session, and the unacknowledged batches in order.
 //!
-//! Invariant: `queue[..sent]` are out on the present link, in order, and nothing behind them is. Going back means `sent
-//! = 0`: the batches stay as they were built, so that their repetition is recognised.
+//! Invariant: exactly `queue[..sent]` are in flight on the current link, in order. A retry sets `sent = 0` and leaves
+//! the batches unchanged, so that the log recognizes duplicates.
 
 use super::super::{ClientError, Session};
 use super::{Sealed, SessionChoice};

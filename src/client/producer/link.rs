@@ -1,8 +1,9 @@
-//! One append stream to one server, as a task: requests in, answers out as events to the producer's driver.
+//! The task for one append stream to one server. It sends requests, and delivers responses as events to the producer's
+//! driver.
 //!
-//! Requests go out, and answers come in, as many at a time as there are. It decides nothing. When the stream ends,
-//! for whatever reason, it says so once; which batches that concerns is the driver's to know. Requests wait unbounded
-//! here because the driver bounds what is in flight.
+//! It handles both in bulk and makes no decisions. When the stream closes for any reason, it reports that once, and the
+//! driver works out which batches are affected. The request queue is unbounded because the driver limits the requests
+//! in flight.
 
 use super::super::{log_client, Client, ClientError, Outcome, Session, Topic};
 use crate::common::wire;
@@ -22,7 +23,7 @@ pub(super) enum Event {
     LinkEnded { link: u64, address: String, error: ClientError },
     /// A session was opened, or could not be.
     SessionOpened { partition: u32, result: Result<Session, ClientError> },
-    /// The topic was described anew.
+    /// The topic's metadata was refreshed.
     Described { result: Result<Topic, ClientError> },
 }
 

@@ -1,13 +1,14 @@
-//! A producer: many records to one topic, batched per partition, pipelined to the leaders, in order, none doubled.
+//! A producer for one topic. It batches records per partition and pipelines them to the leaders, in order and without
+//! duplicates.
 //!
-//! `send` encodes a record straight into the open batch of its partition; a driver task (in `driver`) seals batches
-//! when they are full or have lingered, numbers them in the partition's session, keeps them until they are
-//! acknowledged, and goes back to the first unacknowledged one when a leader changes. Batches keep their boundaries and
-//! sequences, so a repetition is recognised by the log.
+//! `send` encodes a record directly into its partition's open batch. A background task (`driver`) seals a batch when it
+//! is full or has lingered, assigns its sequence number, and keeps it until it is acknowledged. After a leader change
+//! it resends from the first unacknowledged batch. Batches keep their boundaries and sequence numbers, so the log
+//! recognizes duplicates.
 //!
-//! Invariants: memory is bounded by `buffer_bytes`; `send` waits while they are in use. A producer that failed in one
-//! partition takes no more records: whatever follows would stand behind a gap. It never opens a forgotten session again
-//! to send something a second time.
+//! Invariants: memory is limited to `buffer_bytes`, and `send` waits while the buffer is full. After a failure in one
+//! partition the producer accepts no more records, because they would follow a gap. It never reopens an expired session
+//! to resend a batch.
 
 mod driver;
 mod lane;

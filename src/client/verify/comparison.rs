@@ -1,12 +1,12 @@
-//! Compares the replicas of one log, a stretch at a time, and finds the first record that differs. Asks through a
-//! function, and knows no network.
+//! Compares the replicas of one log, range by range, and finds the first record that differs. It queries replicas
+//! through a callback and does no network IO.
 //!
-//! Replicas drop their oldest entries at different moments. So one whose log begins later joins there. Where sums
-//! differ, the stretch is halved until it is a single entry. From there on a replica is compared with those alone that
-//! held the same, so that each difference is told once, and damage behind it is found all the same.
+//! Replicas delete their oldest entries at different times, so each joins the comparison where its log begins. If
+//! checksums differ, the range is bisected down to one entry. After that entry, a replica is compared only with those
+//! that matched it. Each difference is thus reported once, and later damage is still found.
 //!
-//! A replica may only lack what was trimmed. How far that is one that is being fed may not have heard yet; so all are asked,
-//! and the latest start counts.
+//! A replica may lack only trimmed entries. One that is catching up may not know the latest trim, so the highest start
+//! offset of all replicas applies.
 
 use super::{Finding, VerifiedReplica, VerifyFinding};
 use crate::common::ids::{Digest, LogIndex, NodeId, Offset};
@@ -51,7 +51,7 @@ pub(super) struct Answer {
     pub start: Option<Offset>,
     pub sum: Sum,
     pub bytes: u64,
-    /// What is wrong behind the last entry, and behind which entry it can go on.
+    /// The damage after the last entry, and the entry after which verification can resume.
     pub damage: Option<(String, Option<LogIndex>)>,
 }
 
@@ -60,7 +60,7 @@ struct Side {
     told: VerifiedReplica,
     /// The entry before the first one that it can show.
     begins: LogIndex,
-    /// What its log amounts to where it was verified last. What follows must go on with that.
+    /// The summary of its log at the last verified entry. The next range must continue from it.
     place: Option<ChainPoint>,
     /// Those of the same number hold the same, as far as they were compared.
     class: usize,
@@ -98,7 +98,7 @@ impl Side {
                     let what = Finding::Damaged { reason: what.clone() };
                     self.told.findings.push(VerifyFinding { offset, index, what });
                 }
-                // Where a segment does not go on with the one before it, it may be whole by itself.
+                // A segment that does not continue its predecessor may still be intact.
                 let is_known = self.place.take().is_some();
                 match next.filter(|next| *next > after || is_known) {
                     Some(next) => self.begins = next,

@@ -1,4 +1,4 @@
-//! Verifying: all replicas of a partition read what lies on their disks, and what that amounts to is compared here.
+//! Verification: each replica of a partition checksums its files, and the client compares the results.
 
 mod comparison;
 
@@ -132,11 +132,11 @@ pub struct Verification {
 }
 
 impl Client {
-    /// Has all replicas of a topic read and verify what lies on their disks, and compares them; without a topic, those
-    /// of all topics and of the catalog. Nothing is changed, and appends and reads go on.
+    /// Makes all replicas of a topic verify their files, and compares the results. Without a topic, it verifies all
+    /// topics and the catalog. It changes nothing, and does not block appends or reads.
     ///
     /// # Errors
-    /// If there is no such topic, or no server answers.
+    /// If there is no such topic, or no server responds.
     pub async fn verify(&self, topic: Option<&str>) -> Result<Verification, ClientError> {
         let nodes = self.nodes().await?;
         let topics = match topic {
@@ -193,7 +193,7 @@ impl Verification {
         self.denial.get()
     }
 
-    /// Goes on. `None` once all partitions are done.
+    /// Continues the verification. Returns `None` when all partitions are done.
     pub async fn next(&mut self) -> Option<VerifyStep> {
         let present = self.present.take();
         let waiting = self.waiting.front()?;

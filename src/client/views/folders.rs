@@ -1,4 +1,4 @@
-//! Which folder holds which view, and who may use it.
+//! The directory layout and locking of views.
 //!
 //! ```text
 //! <dir>/<topic>/<view>/lock            held while a process has the view open
@@ -6,8 +6,8 @@
 //! <dir>/<topic>/<view>/<what>-<n>.kept set aside, since the log no longer has all that it counted
 //! ```
 //!
-//! A view is built in a folder of its own, beside those before it. Nothing of them goes before it has reached the end of
-//! the log, and nothing else in the directory is touched.
+//! A view is rebuilt in a new directory next to its predecessors. They are deleted only after it has reached the end of
+//! the log. Other files are never touched.
 
 use super::store::{Span, Store};
 use super::ViewError;
@@ -47,11 +47,11 @@ impl Folders {
         Ok(Folders { dir, what, _lock: lock })
     }
 
-    /// Opens the newest database of this view that can go on, or begins a new one beside it. `starts` says where the
-    /// partitions' logs start now. Returns why a new one was necessary, if there was one.
+    /// Opens the view's newest usable database, or creates a new one beside it. `starts` has the partitions' current
+    /// start offsets. Also returns the reason why an existing database was unusable.
     ///
     /// # Errors
-    /// If there can't be a new one.
+    /// If a new database cannot be created.
     pub fn open(&self, starts: &BTreeMap<u32, Offset>, anew: bool) -> Result<(Store, Option<String>), ViewError> {
         let newest = self.numbers()?.last().copied();
         let mut reason = None;

@@ -1,4 +1,4 @@
-//! Keeps a view up to date: one task reads each partition, and one thread applies what comes and writes it.
+//! Keeps a view up to date. One task per partition reads records, and a single thread applies and writes them.
 
 use super::folders::Folders;
 use super::store::{State, Store};
@@ -31,7 +31,7 @@ type Read = Result<(Chunk, Bookmark), ViewError>;
 #[derive(Clone, Default)]
 pub(super) struct Progress {
     pub state: State,
-    /// Why it does not go on.
+    /// The reason why it stopped.
     pub failure: Option<Arc<ViewError>>,
 }
 
@@ -83,13 +83,13 @@ impl Follower {
     }
 }
 
-/// Where a view lies, and whether it is to be built anew.
+/// Where a view is stored, and whether to rebuild it.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ViewOptions {
     /// The directory of all views; each topic has a folder in it.
     pub dir: PathBuf,
-    /// Build it anew. What was there before stays until that has reached the end of the log.
+    /// Rebuild the view. The old database is kept until the new one has reached the end of the log.
     pub anew: bool,
 }
 

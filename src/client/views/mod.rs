@@ -1,15 +1,14 @@
-//! A topic as a table: what a [`Fold`] makes of its records, kept in an embedded database on this machine.
+//! A topic as a table: a [`Fold`] over its records, materialized in a local embedded database.
 //!
-//! The log is the truth, and a view is derived from it. So a view that is damaged, or of another definition, is not
-//! repaired but built anew. A record's effect and its place are written together: each record counts once, whatever
-//! ends the process.
+//! A view is derived from the log, so it is rebuilt if it is damaged or its definition changes. A record's effect and
+//! its offset are written atomically, so each record is applied exactly once, even across crashes.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `store` | the database: entries that can tell whether they are whole, a digest over all of them |
-//! | `table` | what records make of entries, and what of that is not written yet |
-//! | `follow` | reads the topic, and writes what comes |
-//! | `folders` | which folder holds which view, and who may use it |
+//! | `store` | the database: checksummed entries, and a digest over all of them |
+//! | `table` | applies records to entries, and buffers the changes |
+//! | `follow` | reads the topic, and writes the changes |
+//! | `folders` | directory layout and locking |
 
 mod folders;
 mod follow;
@@ -37,8 +36,7 @@ pub trait Fold: Send + 'static {
     /// Names the view among those of its topic.
     fn name(&self) -> &str;
 
-    /// Says what the fold does, in any words. If they change, the view is built anew beside the old one, and takes its
-    /// place.
+    /// A free-form description of the fold. If it changes, the view is rebuilt beside the old one and then replaces it.
     fn definition(&self) -> String;
 
     /// The entry that a record is about; `None` if it is about none.
@@ -189,7 +187,7 @@ impl View {
         Standing { entries, partitions: partitions.into_iter().collect() }
     }
 
-    /// Why the view was begun anew when it was opened, if it had been there and was of no use.
+    /// Why an existing view was unusable and had to be rebuilt when it was opened.
     #[must_use]
     pub fn built_anew(&self) -> Option<&str> {
         self.built_anew.as_deref()

@@ -1,8 +1,8 @@
-//! The database of a view. What it does not guarantee by itself is checked here.
+//! A view's database, with the integrity checks that `sled` lacks.
 //!
-//! `sled` 0.34 may open after single flipped bits with entries missing, and may panic. So each entry has a checksum,
-//! and beside them lies what all of them together amount to, written in the same batch as the entries that it counts.
-//! At the start all is read, and compared.
+//! After a single bit flip, `sled` 0.34 may open with entries missing, or panic. Each entry therefore has a checksum,
+//! and a digest of all entries is written in the same batch as the entries. Opening a view reads all entries and checks
+//! the digest.
 //!
 //! ```text
 //! 0          version u8 = 2 | entries u64 | digest u128
@@ -10,8 +10,8 @@
 //! 1 <key>    flags u8 (1 = deleted) | partition u32 | offset u64 | log time u64 | value | crc u32, of key and all before
 //! ```
 //!
-//! Version 1 has no history and no hash. Numbers are little-endian, checksums CRC-32C. A deleted entry stays as a mark: an older record of another partition
-//! may come later.
+//! Version 1 has no history and no hash. Numbers are little-endian, and checksums are CRC-32C. A deleted entry leaves a
+//! tombstone, because an older record from another partition may arrive later.
 
 use super::ViewError;
 use crate::client::Bookmark;
@@ -79,7 +79,7 @@ pub(super) struct Store {
     pub state: State,
 }
 
-/// Reads entries, beside whoever writes them.
+/// Reads entries concurrently with the writer.
 #[derive(Clone)]
 pub(super) struct Reader {
     db: sled::Db,

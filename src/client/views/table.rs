@@ -1,4 +1,4 @@
-//! What records make of a view's entries, and what of that is not written yet.
+//! Applies records to a view's entries, and buffers the changes until they are written.
 
 use super::store::{hash, Entry, State, Store, Stored};
 use super::{Change, Fold, ViewError};

@@ -1,4 +1,4 @@
-//! Changes of users, roles and rights. Reading one from its message checks all that needs no state.
+//! Changes to users, roles and permissions. Decoding a change performs all stateless validation.
 
 use super::{check_name, Mechanism, Right, Verifier, ITERATIONS};
 use crate::common::wire::{

@@ -1,7 +1,7 @@
-//! The words of users and rights, the same for all protocols, the catalog and the command line.
+//! Access control types, shared by all protocols, the catalog and the command line.
 //!
-//! A [`Right`] allows or denies a [`Subject`] a [`Permission`]: an operation on some names of one kind. Kafka's ACLs and
-//! etcd's permissions are such rows. `state::access` keeps them, and judges by them.
+//! A [`Right`] allows or denies a [`Subject`] a [`Permission`]: an operation on a set of resources of one kind. Kafka
+//! ACLs and etcd permissions both map to it. `state::access` stores and evaluates them.
 
 mod change;
 mod names;

@@ -1,4 +1,5 @@
-//! Sets of names: one, all with a prefix, or a range. Each set has one form, whichever tool wrote it.
+//! Sets of resource names: a single name, a prefix, or a range. Each set has one canonical form, regardless of the tool
+//! that created it.
 
 use bytes::Bytes;
 use std::fmt;
@@ -79,13 +80,13 @@ impl Names {
         name.ends_with(b"*") || (name.starts_with(b"[") && name.ends_with(b")") && name.contains(&b','))
     }
 
-    /// Whether a name lies in both.
+    /// Whether the two sets overlap.
     #[must_use]
     pub fn overlaps(&self, other: &Names) -> bool {
         self.contains(other.start()) || other.contains(self.start())
     }
 
-    /// Whether each of these names lies in one of `parts`. An empty range counts as its start.
+    /// Whether `parts` together cover all of these names. An empty range counts as its start.
     #[must_use]
     pub fn is_covered_by<'a>(&self, mut parts: impl Iterator<Item = &'a Names>) -> bool {
         if let Names::One(name) = self {
@@ -114,7 +115,8 @@ pub fn behind(prefix: &[u8]) -> Option<Bytes> {
     Some([&prefix[..last], &[prefix[last] + 1]].concat().into())
 }
 
-/// As the command line takes them. Control characters are escaped: strangers choose names, and terminals show them.
+/// Uses the command line's syntax. Control characters are escaped, because untrusted clients choose names and terminals
+/// display them.
 impl fmt::Display for Names {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = |name: &Bytes| match std::str::from_utf8(name) {

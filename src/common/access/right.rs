@@ -1,4 +1,4 @@
-//! One row of rights: who may, or may not, do what to which things.
+//! One ACL entry: it allows or denies a subject an operation on a set of resources.
 
 use super::Names;
 use crate::common::ids::NodeId;

@@ -1,6 +1,6 @@
-//! What is kept of a password: SCRAM's salted verifiers (RFC 5802, 3). They check passwords that come in clear, too.
+//! Stored passwords: salted SCRAM verifiers (RFC 5802, 3), which also check plaintext passwords.
 //!
-//! A password counts byte for byte, as in Kafka: it is not normalised.
+//! As in Kafka, passwords are compared byte for byte, without normalization.
 
 use crate::common::wire;
 use bytes::Bytes;

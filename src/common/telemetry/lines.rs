@@ -1,4 +1,4 @@
-//! How a log record looks: one line of text for people, or of JSON for programs.
+//! Formats a log record as one line of text or JSON.
 
 use super::fields::{Fields, Value};
 use super::AUDIT;

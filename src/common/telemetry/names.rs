@@ -1,7 +1,7 @@
-//! Puts topic and partition into log lines in place of a Raft group's number.
+//! Replaces Raft group ids in log lines with topic and partition.
 //!
-//! The parts that log know groups alone, and the catalog lies above them. So they log the number, and the node's logger
-//! looks the name up. A group whose name is not known, as while the node starts, keeps its number.
+//! The lower layers cannot see the catalog, so they log the id, and the node's logger looks up the name. If the name is
+//! unknown, as during startup, the id stays.
 
 use super::fields::{Fields, Value};
 use super::{listed, AUDIT};

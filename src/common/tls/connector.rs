@@ -1,4 +1,4 @@
-//! The end that connects: whom it trusts, and what it shows of itself.
+//! The client side of TLS: trusted CAs and the client certificate.
 
 use super::words::{of_stream, speaks_none, NO_NODE};
 use super::{provider, Identity, Subject, Unfit};
@@ -54,7 +54,7 @@ impl Connector {
         Ok(Connector { current: Arc::new(RwLock::new(current)), is_required: None, is_for_nodes: false })
     }
 
-    /// The same, which goes on without TLS where a server speaks none, for as long as `is_required` is false.
+    /// Returns a connector that falls back to plaintext for servers without TLS, while `is_required` is false.
     #[must_use]
     pub fn optional_unless(self, is_required: watch::Receiver<bool>) -> Connector {
         Connector { is_required: Some(is_required), ..self }
@@ -104,10 +104,10 @@ impl Connector {
         Ok(secured)
     }
 
-    /// Whether whoever trusts the same would take `identity` for the server `host`, at that time.
+    /// Checks whether a client with the same CAs would accept `identity` for the server `host` at the given time.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason why it would not.
     pub fn judge(&self, identity: &Identity, host: &str, now: UnixTime) -> Result<(), Error> {
         let name = server_name(host).map_err(|Unfit(why)| Error::General(why))?;
         self.current().trust.verify_server_cert(identity.certificate(), identity.issuers(), &name, &[], now).map(drop)

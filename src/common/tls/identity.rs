@@ -1,4 +1,4 @@
-//! A certificate and its key: what either end shows of itself.
+//! A certificate and its private key.
 
 use super::expiry::parsed;
 use super::{certificates, private_key, provider, Unfit};

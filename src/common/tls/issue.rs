@@ -1,4 +1,4 @@
-//! Makes authorities and certificates, for clusters that have none from elsewhere.
+//! Creates CAs and certificates, for clusters without an external PKI.
 
 use super::expiry::{end_of, parsed};
 use super::pem::written;

@@ -1,7 +1,7 @@
-//! TLS, as both ends need it: certificates out of PEM, whom to trust, and what goes wrong in words.
+//! TLS code shared by clients and servers: PEM parsing, trust, and readable error messages.
 //!
-//! The cryptography is *ring*'s: it builds in seconds and needs nothing but the C compiler that Balsa needs anyway. The
-//! simulation has no TLS.
+//! Cryptography comes from *ring*, which builds in seconds and needs only the C compiler that Balsa already requires.
+//! The simulation has no TLS.
 
 mod connector;
 mod expiry;
@@ -28,7 +28,7 @@ pub use words::{of_stream as why_broken, why};
 use rustls::crypto::{ring, CryptoProvider};
 use std::sync::{Arc, LazyLock};
 
-/// What does not fit, in words that go on after the name of the file or setting.
+/// Why a file or setting is invalid. The text is worded to follow its name.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct Unfit(pub String);

@@ -1,4 +1,4 @@
-//! Whom a port takes: callers with TLS, without, or both.
+//! Whether a port accepts TLS connections, plaintext connections, or both.
 
 /// Callers without TLS, `Also` those with it, or `Only` those. The numbers stand in the catalog and on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, serde::Serialize)]

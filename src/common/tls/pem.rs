@@ -1,5 +1,5 @@
-//! Certificates and keys out of PEM, as people have it: several in one file, text around them, lines as Windows ends
-//! them, a mark of the encoding in front, spaces before lines that were copied out of YAML.
+//! A lenient PEM parser for certificates and keys. It accepts several blocks per file, surrounding text, Windows line
+//! endings, a byte order mark, and indentation left over from YAML.
 
 use super::Unfit;
 use base64::alphabet::STANDARD;

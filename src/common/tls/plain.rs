@@ -1,6 +1,6 @@
-//! A connection without TLS, which ends once TLS is required.
+//! A plaintext connection that closes as soon as TLS becomes required.
 //!
-//! Otherwise a stranger who connected while a node still took plain connections would stay a node for good.
+//! Otherwise an unauthenticated client that connected earlier would be trusted as a peer indefinitely.
 
 use crate::common::watch;
 use futures::future::{BoxFuture, FutureExt};

@@ -1,4 +1,4 @@
-//! Whom a certificate is for: the parts of its subject.
+//! The attributes of a certificate's subject.
 
 use rustls::pki_types::CertificateDer;
 use std::fmt;

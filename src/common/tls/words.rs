@@ -1,4 +1,4 @@
-//! What went wrong with a connection, for people. *Its* certificate is that of the other end.
+//! Readable messages for TLS errors. *It* and *its* refer to the remote side.
 
 use jiff::Timestamp;
 use rustls::pki_types::{ServerName, UnixTime};

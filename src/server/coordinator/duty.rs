@@ -1,9 +1,11 @@
-//! The one loop of all that leaders do by themselves: retention, moves, handovers, leases and consumer groups.
+//! The shared loop of the leaders' background tasks: retention, replica moves, leadership transfers, leases and
+//! consumer groups.
 //!
-//! A [`Duty`] says what a tick does and when it wants the next. It acts under the [`Leadership`]s that its [`Tick`] hands
-//! it. `Router::propose_as`, and the driver's `change_members` and `transfer`, take that term and refuse in any other.
+//! A [`Duty`] defines what a tick does and when the next is due. It acts under the [`Leadership`]s that its [`Tick`]
+//! provides. `Router::propose_as` and the driver's `change_members` and `transfer` take that term, and fail in any
+//! other.
 //!
-//! Each duty has a task of its own, so a slow one holds up no other.
+//! Each runs in its own tokio task, so a slow one does not block the others.
 
 use crate::common::ids::GroupId;
 use crate::group::driver::Leadership;

@@ -1,8 +1,7 @@
-//! Ends leases whose time is over, where this node leads the keys; and forgets their history after a while.
+//! Expires leases and compacts old key history, while this node leads the key-value store.
 //!
-//! Time is counted in ticks, from the moment at which it saw a lease's last renewal. A node that stands
-//! still counts nothing meanwhile, so leases last longer then, never shorter. Nothing is remembered from one leadership
-//! to the next: every lease has its full time again.
+//! Time is counted in ticks from when this node saw a lease's last renewal. A stalled node counts no ticks, so a stall
+//! can lengthen a lease but never shorten it. A new leader gives every lease its full TTL again.
 
 use super::{Coordinator, Loaded, Shard, TICK};
 use crate::common::ids::Term;

@@ -1,11 +1,11 @@
-//! What leaders do by themselves. [`duty`] runs all of it; this file adds the memory of an internal topic's leader, which
-//! ends leases or coordinates consumer groups.
+//! The leaders' background tasks. [`duty`] runs them. This file adds in-memory state for the leader of an internal
+//! topic, which expires leases or coordinates consumer groups.
 //!
-//! A [`Shard`] is what such a leader keeps in memory, and lives for one [`Leadership`]. It is *loaded* once the replica has
-//! applied all entries of earlier terms, gets *ticks*, and is *unloaded* by being dropped. Its commands go to
-//! `Router::propose_as`, so they enter the log in the term in which they were decided, or not at all.
+//! That state is a [`Shard`], and it lives for one [`Leadership`]. It is *loaded* once the replica has applied all
+//! entries of earlier terms, gets *ticks*, and is *unloaded* by being dropped. It proposes through
+//! `Router::propose_as`, so its commands enter the log in the term in which they were decided, or not at all.
 //!
-//! Retention, moves and handovers remember nothing of a term. They are duties without a shard.
+//! Retention, replica moves and leadership transfers keep no per-term state, and have no shard.
 
 pub mod duty;
 pub mod leases;
@@ -21,7 +21,7 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// The time between two ticks. A node that stands still gets none meanwhile.
+/// The tick interval. A stalled node gets no ticks.
 pub const TICK: Duration = Duration::from_millis(100);
 /// How long a new leader may take to apply what is committed.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);

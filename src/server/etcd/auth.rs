@@ -1,7 +1,7 @@
-//! Users and roles: etcd's view of the catalog's.
+//! etcd's Auth service, mapped to the catalog's users and roles.
 //!
-//! A role's permissions are the rights that allow it keys. Denials, and rights of users themselves, count too, but etcd has no
-//! words for them. `AuthEnable` and `AuthDisable` switch the rights on keys alone.
+//! A role's etcd permissions are its allow rules on keys. Deny rules and per-user rules also apply, but etcd's API
+//! cannot express them. `AuthEnable` and `AuthDisable` affect only the permissions on keys.
 
 use super::errors::{to_status, EtcdError, ROLE_NOT_FOUND, USER_EMPTY, USER_NOT_FOUND};
 use super::{header_of, EtcdService};
@@ -25,7 +25,7 @@ const NO_PERMISSION: EtcdError = EtcdError(Code::InvalidArgument, "permission no
 impl Auth for EtcdService {
     async fn auth_enable(&self, _: Request<AuthEnableRequest>) -> Reply<AuthEnableResponse> {
         let access = self.access(Operation::Alter).await?;
-        // As in etcd. A caller that has a name already shows by that which user it will go on with.
+        // As in etcd. An authenticated caller has already shown which user it will continue as.
         if self.service.user().is_none() && !access.users().get(ROOT).ok_or(NO_ROOT)?.roles.contains(ROOT) {
             return Err(NO_ROOT_ROLE.into());
         }
@@ -48,7 +48,8 @@ impl Auth for EtcdService {
 
     async fn authenticate(&self, request: Request<AuthenticateRequest>) -> Reply<AuthenticateResponse> {
         let AuthenticateRequest { name, password } = request.into_inner();
-        // A right password gets its token before rights are on, so that its client goes on working when they are.
+        // A correct password gets a token even before permissions are enabled, so that the client keeps working
+        // afterwards.
         let user = self.service.log_in(&name, password.as_bytes()).await;
         match user.and_then(|user| user.issue_token(None)) {
             Ok((token, _)) => Ok(Response::new(AuthenticateResponse { header: self.auth_header(), token })),

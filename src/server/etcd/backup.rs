@@ -1,5 +1,5 @@
-//! A copy of all keys and leases as a database of etcd: `etcdctl snapshot save` writes it to a file, from which etcd's own
-//! tools start a cluster of etcd.
+//! Exports all keys and leases as an etcd database. `etcdctl snapshot save` writes it to a file, from which etcd's
+//! tools can restore an etcd cluster.
 
 use super::{bolt, header, VERSION};
 use crate::common::wire::etcd::etcdserverpb::SnapshotResponse;

@@ -6,7 +6,7 @@
 //! page 3...   buckets, each a tree of pages     branch        distance of its key u32 | its length u32 | page u64
 //! ```
 //!
-//! A bucket is a tree whose entries lie in order. Its root stands in the root bucket, as the value of its name.
+//! A bucket is a sorted tree. The root bucket maps each bucket's name to its root page.
 
 use bytes::{BufMut, BytesMut};
 
@@ -21,7 +21,7 @@ const FREE_PAGE: u64 = 2;
 const FIRST_PAGE: u64 = 3;
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;
-/// The value is where another bucket lies.
+/// The value points to a nested bucket.
 const FLAG_BUCKET: u32 = 1;
 
 type Entry = (Vec<u8>, Vec<u8>);

@@ -1,4 +1,4 @@
-//! What a request must be like before anybody acts on it.
+//! Validates etcd requests before they are executed.
 
 use super::errors::{
     EtcdError, DUPLICATE_KEY, EMPTY_KEY, INVALID_SORT, KEY_NOT_FOUND, LEASE_PROVIDED, TOO_LARGE, TOO_MANY_OPERATIONS,
@@ -112,7 +112,7 @@ impl<'a> Changes<'a> {
     }
 
     fn add_deleted(&mut self, key: &Bytes, range_end: &Bytes) {
-        // An end of one zero byte is taken for a key here, as in etcd: nothing lies before it.
+        // As in etcd, a range end of one zero byte is treated as a literal key here: no key sorts before it.
         let end = if range_end.is_empty() { [&key[..], &[0]].concat().into() } else { range_end.clone() };
         self.add_range(key.clone(), end);
     }

@@ -1,4 +1,4 @@
-//! Elections that the server waits for: who stands first in a queue leads, and says something to all.
+//! etcd's Election service. The first candidate in the queue is the leader, and publishes a value.
 
 use super::errors::{to_status, STOPPED};
 use super::kv::only_if;

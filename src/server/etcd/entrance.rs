@@ -1,8 +1,7 @@
-//! What stands before every request of etcd's API: it is answered where the keys are. A node without a replica of them
-//! passes it on whole.
+//! Routes every etcd request to a replica of the key-value store. A node without one forwards the request unchanged.
 //!
-//! A node that starts passes on as well. It takes connections already, and etcd's clients deal their calls out to all
-//! servers that do; a write that is refused they never send again.
+//! A starting node also forwards. It already accepts connections, etcd clients balance calls across all servers that
+//! do, and they never retry a refused write.
 
 use super::errors::{timed_out, to_status};
 use super::feed::Feed;

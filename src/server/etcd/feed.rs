@@ -1,7 +1,7 @@
-//! Goes through the changes of the keys once, for all watches of this node.
+//! Scans key changes once on behalf of all watches on this node.
 //!
-//! Each stream of watches has a queue, into which comes what concerns it. A stream that nothing concerns is not woken. One
-//! that does not take its news in time is left out: it reads by itself what it has missed, and comes back.
+//! Each watch stream has a queue for the changes that match it, and is woken only for those. A stream that falls behind
+//! is unsubscribed. It then reads the missed changes itself and subscribes again.
 
 use crate::common::ids::{GroupId, ReplicaId};
 use crate::server::service::KeysHere;

@@ -1,7 +1,7 @@
-//! etcd's API as JSON over plain HTTP, for programs that speak no gRPC.
+//! etcd's JSON gateway over plain HTTP, for programs without gRPC.
 //!
-//! Each path stands for a call. The request's JSON becomes its message, which goes to the same services as any other
-//! call; the answer's messages become JSON again. Calls that stream are answered with one object a line.
+//! Each path maps to a call. The gateway converts the JSON request to protobuf, calls the normal service, and converts
+//! the response back. Streaming calls return one object per line.
 
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::etcd::DESCRIPTORS;

@@ -1,4 +1,4 @@
-//! Keys: read, put, deleted, and all of it in transactions.
+//! etcd's KV service: range, put, delete and transactions.
 
 use super::errors::to_status;
 use super::{checks, header, EtcdService};

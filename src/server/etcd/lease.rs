@@ -1,4 +1,4 @@
-//! Leases.
+//! etcd's Lease service.
 
 use super::errors::{is_lease_not_found, to_status, LEASE_TOO_LONG, STOPPED};
 use super::{header, EtcdService};
@@ -110,7 +110,7 @@ impl Lease for EtcdService {
 impl EtcdService {
     async fn renew(&self, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         let keys = self.keys().await?;
-        // From before the renewal: whoever is told of a revision knows that the lease was there then.
+        // Use the revision from before the renewal, so that the client knows that the lease existed at that revision.
         let header = header(&keys, None, keys.recent_or_stored().await.revision());
         match keys.renew(id).await {
             Ok(ttl) => Ok(LeaseKeepAliveResponse { header, id, ttl }),

@@ -1,4 +1,4 @@
-//! Locks that the server waits for.
+//! etcd's Lock service.
 
 use super::errors::EMPTY_KEY;
 use super::queue::{delete, Queue};

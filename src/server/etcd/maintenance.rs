@@ -1,4 +1,4 @@
-//! What operators and monitoring ask of an etcd server.
+//! etcd's Maintenance service, and its monitoring endpoints.
 
 use super::errors::{to_status, BAD_TRANSFEREE, NOT_LEADER, NO_LEADER};
 use super::{header, header_of, EtcdService, VERSION};

@@ -1,8 +1,8 @@
-//! etcd's v3 API, one file for each of its services: what etcd's clients and tools say works here.
+//! etcd's v3 API, with one file per service.
 //!
-//! It decodes, calls the [`Service`], and encodes. Requests are checked as etcd checks them, and errors have its codes
-//! and texts, because clients compare them. A node that has no replica of the keys passes requests on whole
-//! (`entrance`). Over plain HTTP the same is there as JSON (`gateway`).
+//! Handlers decode, call the [`Service`], and encode. Validation, error codes and error texts match etcd's, because
+//! clients compare them. A node without a replica of the keys forwards requests unchanged (`entrance`). `gateway`
+//! serves the same API as JSON over HTTP.
 
 mod auth;
 mod backup;
@@ -47,7 +47,7 @@ pub struct EtcdService {
 }
 
 impl EtcdService {
-    /// The replica of the keys that is here. Where there is none the request was passed on before it came so far.
+    /// The local replica of the keys. A node without one has forwarded the request before this point.
     async fn keys(&self) -> Result<KeysHere, Status> {
         match self.service.keys(true).await.map_err(to_status)? {
             KeysAt::Here(keys) => Ok(keys),

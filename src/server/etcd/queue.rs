@@ -1,7 +1,7 @@
-//! Queues of keys: who came first holds the lock, or leads.
+//! The wait queues behind locks and elections. The first waiter holds the lock, or leads.
 //!
-//! Each who waits has a key below the queue's name, under a lease, so that whoever dies gives way. The order is that of
-//! their create revisions. etcd's own clients do the same by themselves, and stand in the same queues.
+//! Each waiter has a key under the queue's prefix, attached to a lease so that a dead client leaves the queue. Waiters
+//! are ordered by create revision. etcd's client-side locks use the same scheme, and share these queues.
 
 use super::errors::{is_lease_not_found, to_status, EtcdError, LEASE_NOT_FOUND, NO_LEADER, STOPPED};
 use super::kv::only_if;
@@ -42,7 +42,7 @@ pub(super) struct Ticket {
     pub answer: TxnResponse,
 }
 
-/// Gives up a place when whoever waits there has gone; unless he has come again, to another node maybe.
+/// Removes a waiter's key when its client disconnects, unless the client has retried, possibly on another node.
 struct Waiting {
     keys: KeysHere,
     /// The key, and the revision at which it was taken.
@@ -94,8 +94,8 @@ impl Queue {
         Ok(Ticket { key, lease, revision, taken, answer })
     }
 
-    /// Completes once nobody stands before this place. Whoever stops waiting gives it up, but not whom this node can't
-    /// serve any longer.
+    /// Completes when this waiter is first in the queue. A client that cancels loses its position; one that this node
+    /// can no longer serve keeps it.
     pub async fn wait(&self, keys: &KeysHere, place: &Ticket) -> Result<(), Status> {
         let mut waiting = Waiting { keys: keys.clone(), place: Some((place.key.clone(), place.taken)) };
         let mut view = keys.follow();

@@ -1,8 +1,9 @@
-//! Watches: any number of them on one stream, each told of every change to its keys, once and in order.
+//! etcd's Watch service. A stream carries any number of watches, and each gets every change to its keys once and in
+//! order.
 //!
-//! One task serves a stream. It holds for each watch the first revision that it has not been told. What is changed from
-//! then on comes from the [`feed`](super::feed); what was changed before, the stream reads by itself. A client that does
-//! not listen holds up its own stream, which goes on from there later; what is compacted meanwhile it is told of.
+//! One task serves a stream, and tracks each watch's first undelivered revision. New changes come from the
+//! [`feed`](super::feed); the stream reads older ones itself. A client that stops reading blocks only its own stream,
+//! which resumes later. The client is notified if the missed revisions were compacted.
 
 use super::errors::{to_status, COMPACTED, NO_LEADER, STOPPED};
 use super::feed::{Feed, News, Subscription};
@@ -105,7 +106,7 @@ impl Watching {
                 biased;
                 request = requests.message(), if asks => match request {
                     Ok(Some(request)) => self.asked(request).await,
-                    // A client that has no more to ask goes on listening.
+                    // A client that has closed its sending side still receives events.
                     Ok(None) => {
                         asks = false;
                         Ok(())

@@ -1,4 +1,4 @@
-//! The service for users, roles and rights.
+//! The service for users, roles and permissions.
 
 use super::GrpcService;
 use crate::common::access::{AccessChange, Kind};

@@ -1,4 +1,4 @@
-//! The service for groups of consumers. One node coordinates them, to which the others pass requests on, once.
+//! The service for consumer groups. Other nodes forward requests to the coordinator, at most once.
 
 use super::GrpcService;
 use crate::common::access::Operation;
@@ -12,7 +12,8 @@ use crate::server::survey::{consumer_group, group_to_wire};
 use tonic::{Request, Response};
 
 impl GrpcService {
-    /// The way to the node that coordinates consumers; `None` if that is this one, or the request was passed on already.
+    /// The route to the group coordinator; `None` if this node is the coordinator, or the request was already
+    /// forwarded.
     async fn coordinator<T>(&self, request: &Request<T>) -> Result<Option<Hop>, ServiceError> {
         match is_passed_on(request) {
             true => Ok(None),

@@ -1,4 +1,4 @@
-//! The services of `balsa.v1`, behind the entrance that all of gRPC shares.
+//! Registers the services of `balsa.v1` behind the shared gRPC entry point.
 
 use super::GrpcService;
 use crate::common::limits::REQUEST_BYTES_MAX;

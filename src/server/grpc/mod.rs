@@ -1,8 +1,8 @@
-//! The protocol `balsa.v1`: gRPC, one file for each of its services.
+//! The gRPC protocol `balsa.v1`, with one file per service.
 //!
-//! It decodes, calls the [`Service`], and encodes. Only what gRPC alone needs is decided here: what stands before every
-//! request (`entrance`). A request that another node has to answer goes there as it came, and the answer comes back as it
-//! is: the service would take each apart to put it together again.
+//! Handlers decode, call the [`Service`], and encode. Only gRPC-specific decisions are made here (`entrance`). A
+//! request for another node is forwarded unchanged, and so is its response; going through the service would decode and
+//! re-encode both.
 
 mod access;
 mod cluster;

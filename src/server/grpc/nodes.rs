@@ -1,4 +1,4 @@
-//! The service for the cluster's nodes, and where replicas lie.
+//! The service for cluster membership and replica placement.
 
 use super::GrpcService;
 use crate::client::{JoinRequest, Layout, NodeEntry, NodeMark, PlannedMove, PlannedMoves};

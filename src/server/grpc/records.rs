@@ -1,5 +1,5 @@
-//! The service for plain records. Taken apart, records take far more memory than bytes; so they are counted before
-//! that.
+//! The service for plain records. Decoded records need far more memory than their encoding, so they are counted before
+//! decoding.
 
 use super::{encode, GrpcService};
 use crate::client::{Bookmark, ReadFrom};

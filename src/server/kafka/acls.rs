@@ -1,4 +1,4 @@
-//! ACLs: Kafka's view of the rights on topics, groups and the cluster. A role is the principal `Role:NAME`.
+//! Kafka ACLs, mapped to the permissions on topics, groups and the cluster. A role is the principal `Role:NAME`.
 
 use super::connection::Header;
 use super::errors::{to_fields, to_refusal, Refusal, INVALID_REQUEST};

@@ -1,8 +1,9 @@
-//! Which requests are served, and in which versions.
+//! The supported Kafka requests and their versions.
 //!
-//! What is not in the table is not offered: transactions above all. Each request has the newest version of Kafka 4.4, except
-//! InitProducerId, whose later versions only transactions need. Versions of Produce before 3 are offered and
-//! refused: without them librdkafka takes it that compressed batches are unknown here, and sends plain ones.
+//! Requests missing from the table, notably transactions, are not advertised. Each request is supported up to its
+//! newest version in Kafka 4.4, except InitProducerId, whose later versions only transactions need. Produce versions
+//! before 3 are advertised but refused: otherwise librdkafka assumes that the broker lacks compression, and sends
+//! uncompressed batches.
 
 use super::messages::ApiVersion;
 use super::topic_ref::{OFFSETS_BY_ID, RECORDS_BY_ID};
@@ -114,7 +115,7 @@ pub const SERVED: [Api; 35] = [
     api(DESCRIBE_CLUSTER, 0, 1, 0).at_level_4(2),
 ];
 
-/// What Kafka calls its requests, by key: whoever is told of one that is not served looks for that name.
+/// Kafka's request names by API key. Errors about unsupported requests use them, so that users can search for the name.
 #[rustfmt::skip]
 const NAMES: &[&str] = &[
     "Produce", "Fetch", "ListOffsets", "Metadata", "LeaderAndIsr", "StopReplica", "UpdateMetadata",

@@ -1,5 +1,5 @@
-//! Requests as a client writes them, and answers as it reads them: for a node that passes requests on, and for the
-//! clients of the simulation.
+//! The client side of the Kafka protocol: encodes requests and decodes responses. Used for forwarding, and by simulated
+//! clients.
 
 use super::apis::Api;
 use super::codec::{Field, Malformed, Reader, Writer};

@@ -1,4 +1,4 @@
-//! What clients ask first: versions, nodes, topics, leaders, and who coordinates consumers.
+//! Discovery requests: API versions, brokers, topics, leaders and the group coordinator.
 
 use super::apis::SERVED;
 use super::connection::Header;

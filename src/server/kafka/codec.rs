@@ -1,10 +1,11 @@
-//! How Kafka's fields lie in a request or an answer, in both of its styles: older versions of a message have fixed
-//! lengths, later ones (*flexible*) varying ones, and tagged fields behind each structure.
+//! Kafka's field encodings. Older message versions use fixed-width lengths; *flexible* versions use varints, and tagged
+//! fields after each structure.
 //!
-//! A library has all messages, but takes memory for as many elements as a request says it has: 19 bytes end the process.
-//! Here nothing is taken on the word of a count, and a request may hold so many elements in all.
+//! An existing library covers all messages, but allocates for as many elements as a request claims, so 19 bytes can
+//! abort the process. This codec never allocates based on a count, and limits the total number of elements in a
+//! request.
 //!
-//! Bytes are not copied: those of a request are slices of it, and those of an answer go to the connection as they are.
+//! Byte fields are not copied: they are slices of the request, or are written directly to the connection.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -136,7 +137,7 @@ impl Writer {
     }
 }
 
-/// Something that lies in a message.
+/// A field of a message.
 pub trait Field: Sized {
     fn read(from: &mut Reader) -> Result<Self, Malformed>;
     fn write(&self, into: &mut Writer);

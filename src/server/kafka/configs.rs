@@ -1,7 +1,8 @@
-//! Configuration of topics and nodes, in Kafka's names.
+//! Topic and node configuration under Kafka's names.
 //!
-//! A topic takes every setting that it takes in Kafka. Some do here what they do there. Others ask for what Balsa does
-//! anyway, or better: they are kept, shown again, and change nothing. What would promise something else is refused.
+//! A topic accepts every Kafka topic setting. Some have the same effect as in Kafka. Others ask for behavior that Balsa
+//! already meets or exceeds; they are stored and reported, but have no effect. Values that Balsa cannot honor are
+//! refused.
 
 use super::connection::Header;
 use super::errors::{self, to_fields, to_refusal, Refusal};

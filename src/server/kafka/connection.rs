@@ -1,10 +1,10 @@
-//! One connection of a Kafka client: requests come one behind the other, and are answered in that order.
+//! One Kafka client connection. Responses are sent in request order.
 //!
-//! A batch is handed over as soon as its request was read, and its answer waits for its turn. So appends of one
-//! connection share group commits, however long each takes. Everything else is done when its turn has come.
+//! A produced batch is submitted as soon as its request is read, and only the response waits for its turn. Appends on
+//! one connection can therefore share group commits. All other requests execute in turn.
 //!
-//! A request is read once there is room for it in the node's memory; very long ones are taken in parts (`parts`). What
-//! can't be read ends the connection, and nothing else.
+//! A request is read once memory is reserved for it; very large ones are streamed (`parts`). A malformed request closes
+//! only its own connection.
 
 use super::apis::{self, Api};
 use super::asking::Asked;
@@ -54,7 +54,7 @@ pub struct Header {
 #[derive(Default)]
 pub(super) struct Caller {
     pub host: String,
-    /// Where what it wants is passed on.
+    /// The connections on which its requests are forwarded.
     pub others: Others,
     /// The partitions in which it knows where the log ends, and who led them then.
     leader_terms: Mutex<BTreeMap<GroupId, Term>>,
@@ -74,7 +74,7 @@ pub(super) enum End {
     Unreadable { request: String, why: Malformed },
     #[error("{0}")]
     NotServed(NotServed),
-    /// Its client wants no answers. It looks for the leader anew once it has to connect again.
+    /// The client uses `acks=0`. Closing the connection makes it look up the leader again.
     #[error("a batch sent with acks=0 was refused: {0}")]
     Unheard(String),
     #[error(transparent)]
@@ -152,7 +152,7 @@ impl Kafka {
             }
             io::Result::Ok(())
         };
-        // Nobody listens to what is still under way once the client is gone. What was handed over goes on.
+        // Pending responses are dropped when the client disconnects. Submitted batches still proceed.
         tokio::select! {
             biased;
             ended = writing => ended,

@@ -1,4 +1,4 @@
-//! Consuming: batches as they were stored, and offsets.
+//! Fetches and offset lookups. Batches are returned as stored.
 
 use super::codec::Batches;
 use super::connection::Header;
@@ -144,7 +144,7 @@ impl Handlers {
         topic: String,
         EpochPartition { partition, leader_epoch, .. }: EpochPartition,
     ) -> EpochEnd {
-        // Whoever names no epoch is told the tail.
+        // A request without an epoch gets the end offset.
         let asked = Term(u64::try_from(leader_epoch).unwrap_or(u64::MAX));
         let end =
             async { self.service.term_end(&self.target(Operation::Describe, &topic, partition).await?, asked).await };

@@ -1,4 +1,4 @@
-//! Groups of consumers, and their committed offsets.
+//! Consumer groups and their committed offsets.
 
 use super::connection::Header;
 use super::errors::{self, code_of_commit, code_of_group, code_of_offset_fetch, NONE};
@@ -21,7 +21,7 @@ fn claim<'a>(member: &'a str, instance: &'a Option<String>, generation: i32) -> 
     Claim { member, instance: instance.as_deref().unwrap_or_default(), generation }
 }
 
-/// A partition that a client names. None lies below zero, nor has a topic so many.
+/// Converts a client's partition index. A negative index maps to a number that no topic has.
 fn partition(index: i32) -> u32 {
     u32::try_from(index).unwrap_or(i32::MAX as u32)
 }
@@ -189,7 +189,7 @@ impl Handlers {
         let mut answers = Vec::new();
         for OffsetFetchTopic { name: asked, partition_indexes } in topics {
             let name = asked.resolve_for_offsets(&self.service).await;
-            // Without an error its consumer would take it that it has no offset, and begin anew.
+            // Without an error, the consumer would assume that it has no committed offset, and reset its position.
             let error_code = match &name {
                 _ if error_code != NONE => error_code,
                 // Clients expect that of the whole group, and ask again.
@@ -275,7 +275,7 @@ impl Handlers {
     }
 
     pub(super) async fn offset_delete(&self, _: &Header, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
-        // Members would go on where they are, and commit that.
+        // Active members would continue from their current positions, and commit those.
         let members = self.service.consumer_group(&request.group_id).await;
         let members = members.ok().flatten().map_or(Vec::new(), |group| group.generation.members);
         let read: BTreeSet<String> =

@@ -1,8 +1,7 @@
-//! Kafka's error codes, and the one table that leads to them.
+//! Kafka's error codes, and the mapping from service errors to them.
 //!
-//! A client repeats a request by itself for some of them, and gives up for others. So what did not happen and may work
-//! a moment later gets one that is repeated; what may have happened gets a time-out, which only producers that number
-//! their records repeat safely.
+//! Clients retry some codes automatically and fail on others. A transient error that did not happen maps to a retriable
+//! code. An error that may have happened maps to a timeout, which only idempotent producers can retry safely.
 
 use crate::batch::{BatchError, PackedError};
 use crate::common::access::Kind;
@@ -199,7 +198,7 @@ pub fn code_of_group(error: &GroupError) -> i16 {
     }
 }
 
-/// What is told to whoever commits offsets.
+/// The error code for an offset commit.
 pub fn code_of_commit(error: &GroupError) -> i16 {
     match error {
         GroupError::TooLarge | GroupError::Full => INVALID_COMMIT_OFFSET_SIZE,
@@ -207,7 +206,7 @@ pub fn code_of_commit(error: &GroupError) -> i16 {
     }
 }
 
-/// What is told to whoever asks for offsets. Java's consumers before 3.9 end with `COORDINATOR_NOT_AVAILABLE` here.
+/// The error code for an offset fetch. Java consumers before 3.9 treat `COORDINATOR_NOT_AVAILABLE` as fatal here.
 pub fn code_of_offset_fetch(error: &GroupError) -> i16 {
     match code_of_group(error) {
         COORDINATOR_NOT_AVAILABLE => NOT_COORDINATOR,

@@ -1,7 +1,7 @@
-//! How a connection begins: its client asks for versions, and may log in by SASL.
+//! The start of a connection: version negotiation and optional SASL authentication.
 //!
-//! SCRAM is taken with TLS or without, PLAIN within TLS alone. A client logs in once, before it asks anything else. Until then its
-//! requests are small, and take none of the room that users' requests share.
+//! SCRAM works with or without TLS; PLAIN requires TLS. A client authenticates once, before any other request. Until
+//! then its requests must be small, and do not use the memory budget of authenticated clients.
 
 use super::apis::{API_VERSIONS, SASL_AUTHENTICATE, SASL_HANDSHAKE};
 use super::connection::{next_len, read_whole, to_io, write_parts, Answer, Caller, End, Header, BODY_TIMEOUT};

@@ -1,9 +1,8 @@
-//! Kafka's protocol, at the address that gRPC has: its clients produce, consume, share topics in groups and administer
-//! them unchanged. `docs/kafka.md` says what works and what differs.
+//! The Kafka protocol, served on the same port as gRPC. Kafka clients can produce, consume, join consumer groups and
+//! administer topics. `docs/kafka.md` lists what works and what differs.
 //!
-//! It only translates: what a request does is done by the [`Service`]. `connection` takes requests off a connection and
-//! answers them in order; the other files have a handler for each kind of request. The simulation has such
-//! clients, too.
+//! This module only translates; the [`Service`] executes requests. `connection` reads requests and responds in order,
+//! and the other files have one handler per request type. The simulation also runs Kafka clients.
 
 mod acls;
 pub mod apis;
@@ -45,7 +44,7 @@ pub struct Kafka {
 pub struct KafkaOptions {
     /// What this node's file says of topics that clients don't describe. It counts until the cluster has its own word.
     pub defaults: TopicDefaults,
-    /// Clients are told of this node alone, which passes on what others lead.
+    /// Metadata lists only this node, which forwards requests to other leaders.
     pub one_address: bool,
 }
 

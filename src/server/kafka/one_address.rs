@@ -1,8 +1,8 @@
-//! For clients that reach one node alone, through a port-forward or a proxy: it is all that they are told of, and it
-//! passes on what other nodes lead.
+//! Single-address mode, for clients that can reach only one node, through a port-forward or proxy. Metadata lists only
+//! this node, which forwards requests to other leaders.
 //!
-//! Each connection of a client has connections of its own to the other nodes, which begin with the mark of such a hop
-//! and the caller.
+//! Each client connection has its own connections to other nodes. They begin with a forwarding marker and the caller's
+//! identity.
 
 use super::apis::{self, Api};
 use super::asking::{exchange, Asked};
@@ -33,7 +33,7 @@ const SHORT_WAIT_MS: i32 = 100;
 const MARK_BYTES_MAX: usize = 16 << 10;
 const MARK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The connections on which what one client wants is passed on, by node, each with the caller that it began with.
+/// One client's forwarding connections by node, each with the caller that it was opened for.
 #[derive(Default)]
 pub struct Others {
     open: Mutex<BTreeMap<NodeId, (Stream, Option<String>)>>,
@@ -169,7 +169,7 @@ pub(super) fn add<T: TopicAnswer>(topics: &mut Vec<T>, topic: T) {
 }
 
 impl Handlers {
-    /// Whether this node passes on for a client what other nodes lead.
+    /// Whether this node forwards the client's requests to other leaders.
     pub(super) fn passes_on(&self, header: &Header) -> bool {
         self.options.one_address && !header.caller.others.is_a_node.load(Ordering::Relaxed)
     }

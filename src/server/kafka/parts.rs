@@ -1,8 +1,8 @@
-//! Very long requests to produce. Some clients put the batches of all partitions that a node leads into one request, and
-//! would send the same again for ever if it were refused.
+//! Streams very large Produce requests. Some clients put the batches for all of a node's partitions into one request,
+//! and would retry forever if it were refused.
 //!
-//! Such a request is never held whole, or a few clients would take all of the node's room: each batch is handed over as it
-//! arrives, and only so many bytes of them wait for their outcome at a time.
+//! Such a request is never buffered in full, or a few clients could exhaust the node's memory budget. Each batch is
+//! submitted as it arrives, and the bytes in flight are limited.
 
 use super::codec::Malformed;
 use super::connection::{read_whole, to_io, Answer, Caller, Header, BODY_TIMEOUT};

@@ -1,4 +1,5 @@
-//! Producing. Whatever a client asks for with `acks`, an answer means that a majority has the records on its disks.
+//! Handles Produce and InitProducerId. Regardless of `acks`, a successful response means that a majority has the
+//! records on disk.
 
 use super::connection::Header;
 use super::errors::{self, code_of, code_of_produced};
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use futures::future::{join_all, BoxFuture};
 use std::future::{ready, Future};
 
-/// The client wants no answer.
+/// With `acks=0` the client expects no response.
 pub(super) const NO_ACKS: i16 = 0;
 
 const MAGIC_AT: usize = 16;
@@ -18,7 +19,7 @@ const MAGIC_AT: usize = 16;
 type PendingPartition = BoxFuture<'static, ProducedPartition>;
 
 impl Handlers {
-    /// Hands over the batches of a request, in order. The returned future has the answer.
+    /// Submits the request's batches in order. The returned future resolves to the response.
     pub(super) async fn produce(
         &self,
         header: &Header,
@@ -94,7 +95,7 @@ impl Handlers {
                 },
                 Err(error) => failed(index, code_of_produced(&error), error.to_string()),
             };
-            // Without it Java's producer sends the same again under an epoch that is over, for ever.
+            // Without the log start offset, the Java producer retries forever under a closed epoch.
             ProducedPartition { log_start_offset: service.start_known(&target).0 as i64, ..told }
         }))
     }
@@ -115,13 +116,13 @@ impl Handlers {
                 ..InitProducerIdResponse::default()
             },
             Err(error) if error.is_denial() => refused(code_of(&error)),
-            // Clients ask again. With any other code they look for a coordinator of transactions first.
+            // Clients retry on this code. On any other, they first look for a transaction coordinator.
             Err(_) => refused(errors::COORDINATOR_LOAD_IN_PROGRESS),
         }
     }
 }
 
-/// Refuses the message sets of Kafka before 0.11, which have their version where a batch has it.
+/// Refuses the message sets of Kafka before 0.11. Their magic byte is at the same position as a batch's.
 fn old_format(records: &[u8]) -> Option<(i16, &'static str)> {
     let text =
         "the message format is older than magic 2; use a client for Kafka 0.11 or later, or raise its configured \
@@ -129,7 +130,7 @@ fn old_format(records: &[u8]) -> Option<(i16, &'static str)> {
     matches!(records.get(MAGIC_AT), Some(0 | 1)).then_some((errors::INVALID_RECORD, text))
 }
 
-/// Why a partition of a request was refused, if one was.
+/// The first partition of the response that has an error.
 pub(super) fn refusal(response: &ProduceResponse) -> Option<&ProducedPartition> {
     response.responses.iter().flat_map(|topic| &topic.partitions).find(|partition| partition.error_code != errors::NONE)
 }

@@ -1,8 +1,9 @@
-//! A batch that fails only because the one before it has to be sent again is sent again as well.
+//! Makes a batch retriable when it failed only because its predecessor must be resent.
 //!
-//! A node refuses one batch of a producer, and takes the next: it has become the leader in between, say. That one finds a gap.
-//! Told `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka raises its epoch in all partitions, and sends under the new one whatever
-//! timed out anywhere. No partition can recognise these records, so those that were stored are stored twice.
+//! A node may refuse one batch and accept the next, for example if it became leader in between. The second batch then
+//! hits a sequence gap. On `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka bumps its epoch in all partitions and resends
+//! every timed-out batch under the new epoch. Partitions cannot deduplicate those, so records that were already stored
+//! would be stored twice.
 
 use super::errors::*;
 use super::messages::{ProduceResponse, RecordsTopic};

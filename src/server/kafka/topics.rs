@@ -1,4 +1,4 @@
-//! Topics: created, deleted, and given more partitions.
+//! Creates and deletes topics, and adds partitions.
 
 use super::configs::change_of;
 use super::connection::Header;

@@ -1,4 +1,4 @@
-//! Users' passwords, as `kafka-configs --entity-type users` sets them. The first one makes the user.
+//! SCRAM credentials, as set by `kafka-configs --entity-type users`. Setting the first one creates the user.
 
 use super::connection::Header;
 use super::errors::{self, to_fields, Refusal};

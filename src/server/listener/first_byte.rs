@@ -1,7 +1,8 @@
-//! Which protocol a connection speaks: its first byte says so.
+//! Detects a connection's protocol from its first byte.
 //!
-//! A request of Kafka's begins with its length, which is below 16 MiB, so with a zero. HTTP begins with a letter, TLS with
-//! the number of its handshake. Within TLS the first byte counts again: Kafka's clients name no protocol there.
+//! A Kafka request begins with its length, which is below 16 MiB, so the first byte is zero. HTTP begins with a letter,
+//! and TLS with the handshake record type. Inside TLS the first byte is checked again, because Kafka clients do not use
+//! ALPN.
 
 use super::refusal;
 use super::stream::Stream;
@@ -18,20 +19,20 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Connections that wait for the server of HTTP.
+/// Connections queued for the HTTP server.
 const ACCEPTED_QUEUED_MAX: usize = 64;
-/// The highest of a request's length.
+/// The most significant byte of a Kafka request's length.
 const KAFKAS: u8 = 0;
-/// A record of TLS that belongs to a handshake (RFC 8446, 5.1).
+/// The record type of a TLS handshake (RFC 8446, 5.1).
 const TLS: u8 = 22;
 
-/// What every new connection meets. Clones share it.
+/// Dispatches each new connection to its protocol. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Entry {
     pub port: Port,
     pub connections: Connections,
     pub tls: Tls,
-    /// Whoever speaks HTTP, and must not without TLS.
+    /// Receives plaintext HTTP connections when TLS is required, to send them an error.
     pub refused: mpsc::Sender<Accepted>,
     pub kafka: Kafka,
     pub unreadable: Arc<Unreadable>,
@@ -40,7 +41,7 @@ pub(super) struct Entry {
 pub(super) type Accepted = io::Result<Connection<Stream>>;
 
 impl Entry {
-    /// Has the connections of Kafka's clients served, and passes on those of HTTP.
+    /// Serves Kafka connections, and returns a stream of the HTTP connections.
     pub fn sort(
         self,
         mut incoming: impl futures::Stream<Item = io::Result<TcpStream>> + Send + Unpin + 'static,
@@ -57,7 +58,8 @@ impl Entry {
                     Ok(stream) => {
                         let host = stream.peer_addr().map(|address| address.ip().to_string()).unwrap_or_default();
                         let arrival = Arrival::new(host, self.port, Proof::Plain);
-                        // Read once: a plain connection is either refused, or ends when TLS is enforced.
+                        // Read the mode once, so that a plaintext connection is either refused now or closed when TLS
+                        // is enforced.
                         let mode = if self.port == Port::Nodes { self.tls.nodes() } else { self.tls.clients() };
                         let may_end = self.port == Port::Nodes && mode == TlsMode::Also;
                         let plain = Plain::new(stream, may_end.then(|| self.tls.enforcement()));
@@ -70,7 +72,7 @@ impl Entry {
         ReceiverStream::new(http_end)
     }
 
-    /// Whatever is wrong with a connection, it ends this one alone.
+    /// An error closes only this connection.
     async fn receive(self, connection: Connection<Stream>, mode: TlsMode, http: mpsc::Sender<Accepted>) {
         let arrival = connection.arrival();
         if let Err(error) = self.pass(connection, mode, http).await {
@@ -105,7 +107,7 @@ impl Entry {
                 self.kafka.serve(connection, arrival).await
             }
             Some(_) => {
-                let _ = http.send(Ok(connection)).await; // fails where the server has stopped
+                let _ = http.send(Ok(connection)).await; // fails if the server has stopped
                 Ok(())
             }
             None => Ok(()),

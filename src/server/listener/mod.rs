@@ -1,11 +1,11 @@
-//! The one place that accepts connections, and puts the protocols together. The clients' port has gRPC, HTTP and Kafka's
-//! protocol. The nodes' port has the links, and what other nodes pass on in gRPC or Kafka's protocol.
+//! Accepts connections and dispatches them to the protocols. The client port serves gRPC, HTTP and Kafka. The peer port
+//! serves the peer links, and forwarded gRPC and Kafka requests.
 //!
-//! The first byte of a connection tells them apart, and whether it comes by TLS (`first_byte`). How long one is kept that says nothing, or little,
-//! stands in `trials`. What a protocol answers is its own affair.
+//! `first_byte` detects the protocol and TLS. `trials` limits idle and slow connections. Each protocol builds its own
+//! responses.
 //!
-//! The listener is up from the moment the node has its address. Until the node serves, requests are refused, and health
-//! says `NOT_SERVING`. It stops before the node goes down.
+//! The listener runs as soon as the node has bound its address. Until the node is ready, it refuses requests and
+//! reports `NOT_SERVING`. It stops before the node shuts down.
 
 #[cfg(not(madsim))]
 mod first_byte;

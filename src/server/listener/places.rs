@@ -1,4 +1,4 @@
-//! A bounded number of places for connections, each for a bounded time. If there are too many, the oldest gives way.
+//! A limited number of connection slots, each with a time limit. When all are in use, the oldest connection is evicted.
 
 use futures::FutureExt;
 use std::collections::BTreeMap;

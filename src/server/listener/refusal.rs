@@ -1,8 +1,8 @@
-//! What callers without TLS are told where only TLS is taken: the cause, in their own protocol. They never get bytes of
-//! TLS: a client of Kafka in Java takes them for a length, and dies for want of memory.
+//! Refuses plaintext clients on a TLS-only port, with an error in their own protocol. They never get a TLS alert: the
+//! Java Kafka client would read it as a length and run out of memory.
 //!
-//! Kafka's protocol has no room for it before a client has asked which versions there are. Its connection is closed once
-//! that request was read, so that it sees an end and no reset: librdkafka then names the cause by itself.
+//! The Kafka protocol cannot carry an error message before version negotiation. The node reads the ApiVersions request
+//! and then closes, so that the client sees EOF instead of a reset. librdkafka then suggests the cause itself.
 
 use super::stream::Stream;
 use super::trials::Connection;

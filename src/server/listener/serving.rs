@@ -1,4 +1,4 @@
-//! The server itself: TCP below, the routes of gRPC and HTTP above.
+//! The TCP server, with its gRPC and HTTP routes.
 
 use super::first_byte::Entry;
 use super::refusal;

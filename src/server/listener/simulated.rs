@@ -1,5 +1,4 @@
-//! The simulation's server. A request of gRPC is no TCP there: it and Kafka have an address to themselves, and there is
-//! no HTTP.
+//! The simulated server. gRPC does not use TCP there, so gRPC and Kafka have separate listeners, and there is no HTTP.
 
 use super::Protocols;
 use crate::peers::LinksService;

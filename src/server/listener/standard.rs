@@ -1,5 +1,4 @@
-//! What standard tools ask any gRPC server: whether it serves, and what. The simulation has neither health nor
-//! reflection.
+//! The standard gRPC health and reflection services. The simulation has neither.
 
 #[cfg(not(madsim))]
 pub(super) use real::{reflection_v1, reflection_v1alpha, Health};

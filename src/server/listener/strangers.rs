@@ -1,7 +1,8 @@
-//! Bounds on connections that have not said who they are.
+//! Limits on unauthenticated connections.
 //!
-//! While all rights are on, such a connection can ask nothing but to log in. It has so long for that, and the oldest gives way
-//! if there are too many. While some rights are off, a client without a name has work to do, and stays.
+//! When all permissions are enforced, such a connection can only log in. It has a deadline for that, and the oldest is
+//! evicted if there are too many. When some permissions are disabled, anonymous clients are legitimate and stay
+//! connected.
 
 use super::places::Places;
 use crate::common::limits::{STRANGERS_MAX, STRANGER_MS_MAX};

@@ -1,4 +1,4 @@
-//! A client's bytes, whether they come by TLS or not.
+//! A client's byte stream, with or without TLS.
 
 use crate::common::tls::Plain;
 use std::io;

@@ -1,9 +1,10 @@
-//! How long a client's connection is kept.
+//! Time and size limits for new client connections.
 //!
-//! Whoever speaks HTTP/2 says so with the first bytes, and is asked now and then whether it still lives. Any other
-//! connection is silent, or brings a request of HTTP/1, which is short unless it is one of an API or a stream. Such a one is *on
-//! trial*: it has so long and so many bytes in all, and if there are too many of them the oldest gives way. So nobody holds up a node with them, and
-//! clients that speak HTTP/2 get in however many there are. Whatever it speaks, it is one of the `strangers` until it has a name.
+//! An HTTP/2 client identifies itself in its first bytes, and keep-alive pings then monitor it. Any other connection is
+//! silent or carries an HTTP/1 request, which is short unless it is an API call or a stream. Such a connection is *on
+//! trial*: its lifetime and total bytes are limited, and the oldest is evicted if there are too many. These connections
+//! therefore cannot exhaust a node or lock out HTTP/2 clients. For every protocol, the limits of `strangers` also apply
+//! until the client authenticates.
 
 use super::places::{Place, Places};
 use super::strangers::Strangers;
@@ -135,7 +136,7 @@ impl Connection<Stream> {
         .await
     }
 
-    /// Goes on by TLS. The trial goes on, too.
+    /// Upgrades the connection to TLS. Its limits still apply.
     pub async fn secured(self, certificates: &Certificates, port: Port) -> io::Result<Connection<Stream>> {
         let Connection { stream, mut stay } = self;
         let Stream::Left(plain) = stream else { return Err(io::ErrorKind::InvalidData.into()) };

@@ -1,5 +1,5 @@
-//! Tells the operator of clients whose requests can't be read: they only see their connection end. Each of them once a
-//! minute, since they try again.
+//! Logs clients that send malformed requests, since they only see their connection close. Clients retry, so each is
+//! logged at most once a minute.
 
 use crate::server::arrival::Port;
 use crate::server::once_a_minute::OnceAMinute;

@@ -1,7 +1,7 @@
-//! A client's deadline, as the header `grpc-timeout` gives it, and how a call ends that reaches it.
+//! Enforces the client's deadline from the `grpc-timeout` header.
 //!
-//! The transport reads that header too, but ends a call as `CANCELLED` without details, and never ends a response that
-//! has begun. So calls end here, as their protocol's [`Expiry`] says.
+//! The transport also reads that header, but it fails a call as `CANCELLED` without details, and never interrupts a
+//! response that has begun. This module therefore ends calls itself, as the protocol's [`Expiry`] specifies.
 
 use std::future::{poll_fn, Future};
 use std::pin::Pin;

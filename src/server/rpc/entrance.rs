@@ -1,7 +1,7 @@
-//! What stands before every request of gRPC: whether the node serves yet, and who calls.
+//! The entry point of every gRPC request: checks that the node is ready, and identifies the caller.
 //!
-//! The server runs from the moment the node has its address. While the node waits for its founders or reads what it
-//! stored, it refuses requests at once, so that clients go on to the next server.
+//! The server runs as soon as the node has bound its address. While the node waits for the other initial members or
+//! loads its data, it refuses requests immediately, so that clients try the next server.
 
 use super::deadline::Expiry;
 use super::errors::CallError;
@@ -17,7 +17,7 @@ use tokio::sync::{Notify, RwLock};
 use tonic::codegen::{BoxFuture, Service as HttpService};
 use tonic::Status;
 
-/// How long a request that another node passed on waits for this one, which is about to serve.
+/// How long a forwarded request waits for this node to finish starting.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(3);
 
 const _: () = {
@@ -83,12 +83,12 @@ impl Entrance {
         self.0.opened.notify_waiters();
     }
 
-    /// Waits for the requests that other nodes passed on, and takes no more. Their port stays open for the links.
+    /// Drains forwarded requests and accepts no more. The peer port stays open for the links.
     pub async fn drain(&self) {
         *self.0.is_drained.write().await = true;
     }
 
-    /// A service behind this entrance. Its `handler` is made anew for each request.
+    /// Wraps a service in this entry point. Its `handler` is created for each request.
     pub fn before<P: Protocol, S>(&self, port: Port, protocol: &P, handler: fn(P::Calls) -> S) -> Guarded<P, S> {
         Guarded { entrance: self.clone(), port, protocol: protocol.clone(), handler }
     }

@@ -1,7 +1,7 @@
-//! The one table from errors to what goes over the wire.
+//! Maps errors to gRPC statuses.
 //!
-//! An unknown outcome is `DEADLINE_EXCEEDED`, the one standard code defined as "may have completed all the same", and
-//! never `UNAVAILABLE`, which generic clients send again by themselves.
+//! An unknown outcome is `DEADLINE_EXCEEDED`, the only standard code whose definition allows that the operation
+//! completed. It is never `UNAVAILABLE`, which generic clients retry automatically.
 
 use crate::batch::{BatchError, PackedError};
 use crate::client::Leader;
@@ -89,7 +89,7 @@ pub fn in_other_words(error: &ServiceError, code: Code, message: String) -> Stat
     to_status(code, message, to_wire(error).1)
 }
 
-/// An error of one append of a stream, which goes on.
+/// The error of one append in a stream. The stream stays open.
 pub fn stream_failure(error: &ServiceError) -> wire::StreamFailure {
     let (code, detail) = to_wire(error);
     wire::StreamFailure { code: code as i32, message: text(error), detail: Some(detail) }

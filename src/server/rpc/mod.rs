@@ -1,5 +1,5 @@
-//! What the two protocols over gRPC share, `balsa.v1` and etcd's: the way in, the bounds on a request's size and time, and
-//! the details of errors.
+//! Code shared by the two gRPC protocols, `balsa.v1` and etcd's: the entry point, size limits, deadlines and error
+//! details.
 
 pub mod deadline;
 mod entrance;

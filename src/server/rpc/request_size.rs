@@ -1,11 +1,10 @@
-//! Holds every request against the bound on its size, before memory is taken for it.
+//! Checks every request against the size limit before memory is allocated for it.
 //!
-//! The transport has a bound of its own, but its rejection is a bare status: the client could not tell that nothing
-//! happened. So the lengths that stand before each message of a request are read as the bytes pass by, and the first
-//! that is too large ends the request with one of our own errors. What the request says of its length is believed only
-//! to refuse it.
+//! The transport has its own limit, but rejects with a bare status, which does not tell the client that the request did
+//! not happen. This module reads each message's length prefix as the bytes arrive, and fails the request with a Balsa
+//! error at the first that is too large. The declared length is used only to refuse.
 //!
-//! In the simulation messages travel as values and have no such length; there the other bounds stand alone.
+//! Simulated messages are values without a length prefix, so only the other limits apply to them.
 
 use super::errors::CallError;
 use crate::common::limits::REQUEST_BYTES_MAX;

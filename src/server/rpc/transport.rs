@@ -1,4 +1,4 @@
-//! Requests of gRPC as they come over HTTP/2.
+//! The HTTP/2 transport for gRPC requests.
 
 use super::deadline::{self, Deadline, Expiry};
 use super::{request_size, Handler};
@@ -28,7 +28,7 @@ pub fn header<'a>(request: &'a Request, name: &'static str) -> Option<&'a str> {
     Some(value.to_str().unwrap_or_default())
 }
 
-/// A request that lost its arrival on the way here is a stranger's.
+/// A request without connection information is treated as unauthenticated.
 pub fn arrival(request: &mut Request, _: Port) -> Arrival {
     let known = request.extensions().get::<Arrival>().cloned();
     known.unwrap_or_else(|| set_arrival(request, Arrival::new(String::new(), Port::Clients, Proof::Plain)))

@@ -1,4 +1,4 @@
-//! The one way in which the service has a command agreed on, and learns what it came to.
+//! Proposes a command on behalf of the service, waits for the commit, and decodes the result.
 
 use super::{Cause, Service};
 use crate::common::ids::{GroupId, Revision};

@@ -1,5 +1,4 @@
-//! Appending: one batch, answered once a majority holds it durably and it is applied. Fences and the log's start go the
-//! same way.
+//! Appends one batch, and responds once it is durable on a majority and applied. Fences and trims use the same path.
 
 use super::error::at_most;
 use super::{Cause, Service, ServiceError, Target};

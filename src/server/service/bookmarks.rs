@@ -11,10 +11,10 @@ use crate::common::limits::BATCH_BYTES_MAX;
 use crate::group::driver::{ReadOutcome, TailPoint};
 
 impl Service {
-    /// Checks a reader's bookmark against a log that ends at `point`, and returns it with all that this node can add.
+    /// Checks a reader's bookmark against a log that ends at `point`, and fills in the parts that this node knows.
     ///
     /// # Errors
-    /// If it belongs to another history, or lies past the tail.
+    /// If it belongs to another history, or is past the end offset.
     pub async fn check_bookmark(
         &self,
         target: &Target,

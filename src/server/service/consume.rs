@@ -1,8 +1,7 @@
-//! Reads of many partitions at once, as Kafka's consumers ask for them: whole batches as they were stored, and a wait
-//! until there is something.
+//! Kafka-style fetches: reads whole stored batches from many partitions, with long polling.
 //!
-//! A partition is read here if this node leads it. A leader that was deposed and does not know it yet would hold a
-//! reader up. So where the log ends is agreed on before the first answer to a reader, see [`Position::is_known`].
+//! Only the leader serves a partition. A deposed leader that has not noticed yet would stall its readers, so it
+//! confirms the end offset with a majority before its first response to a reader; see [`Position::is_known`].
 
 use super::room::Room;
 use super::target::hold_within;

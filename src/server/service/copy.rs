@@ -1,6 +1,6 @@
-//! Hands out the pieces of a log that a backup is made of.
+//! Serves a log in chunks, for backups.
 //!
-//! Appends go first. While this node's journal is at work, the pieces are small and have pauses between them.
+//! Appends have priority: while this node's journal is busy, chunks are small and have pauses between them.
 
 use super::{Cause, Service, ServiceError};
 use crate::client::LogPiece;
@@ -23,7 +23,7 @@ const BUSY_BYTES_PER_SECOND: u64 = 32 << 20;
 /// The journal counts as at work for so long behind a sync.
 const BUSY_FOR: Duration = Duration::from_millis(200);
 
-/// Whoever reads frames holds the lock.
+/// The lock is held while frames are read.
 #[derive(Default)]
 pub(super) struct CopyPace(Mutex<Pace>);
 
@@ -117,7 +117,7 @@ impl Service {
         frames
     }
 
-    /// Another replica has the same log, and this one may be mended soon.
+    /// Another replica has the same log, and this one may be repaired soon.
     fn unreadable(&self, what: &str, error: &SegmentsError) -> Cause {
         Cause::Overloaded(format!("node {} cannot read {what}: {error}", self.node()))
     }

@@ -1,4 +1,4 @@
-//! What holds in the whole cluster for topics that nobody describes, and which nodes' files say something else.
+//! The cluster's topic defaults, and the nodes whose configuration files disagree with them.
 
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;

@@ -1,4 +1,4 @@
-//! Where each leader's term ends in a partition. Kafka's consumers ask it to learn whether what they read is still there.
+//! The end offset of each leader epoch in a partition. Kafka consumers use it to detect log truncation.
 
 use super::{Cause, Service, ServiceError, Target};
 use crate::common::ids::{LogIndex, Offset, Term};

@@ -1,7 +1,7 @@
-//! Why an operation failed, whatever the protocol: each protocol has one table from here to its own codes.
+//! Protocol-independent errors. Each protocol maps them to its own codes in one table.
 //!
-//! Every error says whether the operation did not happen or may have happened, and has the numbers, the leader and the
-//! missing nodes that a client needs to go on.
+//! Every error says whether the operation did not happen or may have happened. It carries the numbers, the leader and
+//! the unreachable nodes that a client needs in order to continue.
 
 use super::Unproven;
 use crate::batch::{BatchError, PackedError};
@@ -58,7 +58,7 @@ impl ServiceError {
         matches!(self.cause, Cause::Unauthenticated(_) | Cause::Denied { .. })
     }
 
-    /// Why it failed, as far as it makes a difference to whoever runs the node. `TimedOut` means that the outcome is unknown.
+    /// The category of the failure, for operators. `TimedOut` means that the outcome is unknown.
     #[must_use]
     pub fn failure(&self) -> Failure {
         match &self.cause {

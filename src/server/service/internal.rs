@@ -26,8 +26,8 @@ impl Service {
         let command = |replication, is_counted| {
             CatalogCommand::CreateInternalTopic { topic, kind, replication, is_counted }.change()
         };
-        // A cluster has a level once its founders are in the catalog. Counted earlier, or in a catalog that lags, they
-        // would be too few, and what is acknowledged on one replica is lost with one node.
+        // A cluster has a feature level once all initial members are in the catalog. Counting nodes earlier, or in a
+        // stale catalog, would give too few replicas, and losing one node could lose acknowledged writes.
         self.router.hold_level(&command(1, false).command).await.map_err(failed)?;
         let catalog = self.router.fresh_catalog().await.map_err(failed)?;
         let replication = kind.replication(catalog.level(), open_nodes(&catalog));

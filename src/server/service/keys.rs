@@ -1,8 +1,8 @@
-//! Keys and leases: the one topic that holds them, and its replica on this node.
+//! Keys and leases: their internal topic, and its local replica.
 //!
-//! The topic is made when somebody first needs it. Changes go through the log, wherever its leader is, and are answered
-//! once they are applied here as well: whoever changed something sees it in whatever this node says next. Reads and
-//! watches are served from this node's replica; a node without one passes them on.
+//! The topic is created on first use. A write goes through the leader's log, and is acknowledged only after this node
+//! has applied it too, so a client reads its own writes here. The local replica serves reads and watches; a node
+//! without one forwards them.
 
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;
@@ -54,10 +54,10 @@ pub struct KeysHere {
 }
 
 impl Service {
-    /// Where keys are served: here, or on another node, unless the request was passed on already.
+    /// The node that serves the keys: this one, or another unless the request was already forwarded.
     ///
     /// # Errors
-    /// If their topic can't be made now, or no node that has them can be reached.
+    /// If their topic cannot be created now, or no node with a replica is reachable.
     pub async fn keys(&self, passed_on: bool) -> Result<KeysAt, ServiceError> {
         let partition = Box::pin(self.ensure_internal(TopicKind::Keys, KEYS)).await?;
         let (group, me) = (partition.group, self.node());
@@ -81,7 +81,7 @@ impl Service {
             .look(self.internal_partition(TopicKind::Keys)?.group, |view| (keys_in(view).revision(), view.term))
     }
 
-    /// The first half of the cluster's id; zero before it is founded.
+    /// The first half of the cluster id; zero before bootstrap.
     #[must_use]
     pub fn cluster_number(&self) -> u64 {
         let half = self.router.catalog().cluster().and_then(|cluster| cluster.id.0.first_chunk().copied());
@@ -122,8 +122,8 @@ impl KeysHere {
         self.at_step(point.tail.0).await
     }
 
-    /// As this node knows them, for whoever is content with that; but never older than what others were told before this
-    /// replica came up. If no majority answers, what is stored here has to do.
+    /// The local, possibly stale keys. They include all writes acknowledged before this replica started, unless no
+    /// majority responds; the locally stored state is then used.
     pub async fn recent(&self) -> Arc<Keys> {
         let (replica, caught_up) = (self.view.borrow().id.0, &self.service.keys_caught_up.0);
         if caught_up.load(Ordering::Relaxed) == replica {

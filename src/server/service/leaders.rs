@@ -1,4 +1,4 @@
-//! Who leads and who hosts a partition, what it means that nobody does, and how a leader hands over.
+//! Partition leaders and replicas, errors for a missing leader, and leadership transfers.
 
 use super::{Cause, Service, ServiceError, Target};
 use crate::client::Leader;

@@ -1,7 +1,7 @@
-//! Nodes join, drain, leave and are replaced; partitions move between them.
+//! Joins, drains, removes and replaces nodes, and moves partitions between them.
 //!
-//! Here is decided what an operator may ask for, and told what follows from it. The catalog keeps it, and the nodes
-//! carry it out (`node::duties::moves`).
+//! This module validates an operator's request and reports its consequences. The catalog records the request, and the
+//! nodes carry it out (`node::duties::moves`).
 
 use super::error::at_most;
 use super::{Cause, Service, ServiceError, Target};
@@ -179,12 +179,12 @@ impl Service {
         Ok(Layout { moves: moves.collect(), moving, nodes: entries.into_values().collect() })
     }
 
-    /// Says what is to become of a node, and returns what moves because of it. `dry_run` changes nothing. `of` is the life
-    /// of the node that is given up as lost: whoever took its place meanwhile stays.
+    /// Sets a node's mark, and returns the resulting partition moves. `dry_run` changes nothing. `of` is the
+    /// incarnation to declare lost, so that a replacement that has joined in the meantime is not affected.
     ///
     /// # Errors
-    /// If there is no such node; if partitions would have nowhere to go, or could not go on without a node that is said
-    /// to be lost, unless that is forced.
+    /// If there is no such node, or partitions would have no target node. Unless forced, also if partitions would have
+    /// no majority without the lost node.
     pub async fn mark_node(
         &self,
         node: NodeId,
@@ -193,7 +193,7 @@ impl Service {
         dry_run: bool,
         force: bool,
     ) -> Result<PlannedMoves, ServiceError> {
-        // A node that has asked to begin anew learns in this way whether its place is still its own.
+        // This tells a rejoining node whether its node id still belongs to it.
         if dry_run { self.permit_node() } else { self.permit_administration(Operation::Alter) }?;
         let mark = to_catalog_mark(mark);
         let catalog = self.newest_catalog().await?;
@@ -308,8 +308,8 @@ impl Service {
         }
     }
 
-    /// Should a node that was left behind come back with its old program, that would pass over what it does not know, and
-    /// go on in another state than the others. So it is given an incarnation that no directory has: nobody lets it in.
+    /// If a node that missed the upgrade returned with its old binary, it would skip unknown commands and diverge. It
+    /// is therefore registered with an incarnation that matches no directory, so that all peers reject it.
     async fn shut_out(&self, node: NodeId) -> Result<(), ServiceError> {
         let catalog = self.newest_catalog().await?;
         let Some(left) = catalog.node(node).filter(|node| node.program().version == LEFT_BEHIND) else { return Ok(()) };

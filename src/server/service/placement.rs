@@ -1,4 +1,5 @@
-//! Where everything lies, as this node knows it and as far as the caller may see it. Nothing here waits or asks another node.
+//! Replica placement from the local catalog, filtered by the caller's permissions. Nothing here waits or contacts
+//! another node.
 
 use super::Service;
 use crate::common::access::{Kind, Names, Operation};
@@ -18,12 +19,13 @@ pub struct PartitionPlacement {
     /// `None` also if it can't be reached from here.
     pub leader: Option<NodeId>,
     pub replicas: Vec<NodeId>,
-    /// Where its replicas are to lie, while they move.
+    /// The target nodes, while its replicas are moving.
     pub moves_to: Option<Vec<NodeId>>,
 }
 
 impl Service {
-    /// The topics that the caller may describe. Whoever may describe the cluster sees all, also Balsa's own.
+    /// The topics that the caller may describe. Permission to describe the cluster shows all topics, including internal
+    /// ones.
     #[must_use]
     pub fn placement(&self) -> Vec<TopicPlacement> {
         let (catalog, up, sees_all) = (self.router.catalog(), self.up(), self.may_describe_cluster());
@@ -53,7 +55,7 @@ impl Service {
         (self.router.catalog().revision(), self.up())
     }
 
-    /// Whether the keys have their topic. Whoever asks for a key makes it.
+    /// Whether the topic for keys exists. The first key request creates it.
     #[must_use]
     pub fn has_keys(&self) -> bool {
         self.internal_partition(TopicKind::Keys).is_some()

@@ -1,9 +1,9 @@
-//! Appends of producers that open no session and number their records by themselves, as Kafka's do.
+//! Appends from Kafka-style producers, which open no session and assign their own sequence numbers.
 //!
-//! A batch is handed over before the next one is looked at, so that those of one connection keep their order; its
-//! outcome is waited for beside the others. Where a partition has much under way, the next one waits: were it refused,
-//! its producer would send it again behind others. Only the leader takes one. Passed on over a hop it would be as safe, but
-//! its producer would never learn where to go.
+//! Each batch is submitted before the next is examined, so a connection's batches keep their order; their outcomes are
+//! awaited concurrently. If a partition has too many bytes in flight, the next batch waits, because a refused batch
+//! would be resent out of order. Only the leader accepts batches. Forwarding would be just as safe, but the producer
+//! would never learn the leader.
 
 use super::room::{Allowance, Room};
 use super::{Acknowledgement, Cause, Service, ServiceError, Target};
@@ -24,14 +24,14 @@ use std::sync::{Mutex, PoisonError};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-/// Ids that a node has asked for, and not given away yet. What a node keeps when it ends nobody gets.
+/// Producer ids that this node has reserved but not yet assigned. Ids left over at shutdown are never used.
 #[derive(Default)]
 pub(super) struct ProducerIds(Mutex<Range<u64>>);
 
-/// What the producers of one partition may have under way through a node. Beyond twice as much it would be refused.
+/// The limit on one partition's in-flight bytes on this node. Raft refuses proposals beyond twice this amount.
 const UNDER_WAY_BYTES: usize = RAFT_UNCOMMITTED_BYTES_MAX as usize / 2;
 
-/// Room for what is under way in each partition.
+/// Each partition's memory budget for in-flight batches.
 #[derive(Default)]
 pub(super) struct UnderWay(Mutex<BTreeMap<GroupId, Allowance>>);
 
@@ -47,16 +47,16 @@ const IDS_AT_ONCE: u32 = 1_000;
 const _: () = assert!(IDS_AT_ONCE <= PRODUCERS_GIVEN_MAX);
 
 impl Service {
-    /// Where the log starts, as this node knows it.
+    /// The log start offset, as far as this node knows.
     #[must_use]
     pub fn start_known(&self, target: &Target) -> Offset {
         self.router.driver().look(target.group(), |view| view.start).unwrap_or_default()
     }
 
-    /// Hands over one batch, which may be compressed. The returned future has its outcome.
+    /// Submits one batch, which may be compressed. The returned future resolves to its outcome.
     ///
     /// # Errors
-    /// If the batch is refused, or this node does not lead the partition; nothing happened then.
+    /// If the batch is refused, or this node does not lead the partition. The append did not happen.
     pub async fn produce(
         &self,
         target: &Target,
@@ -103,10 +103,10 @@ impl Service {
         Ok(outcome)
     }
 
-    /// An id that no producer ever had.
+    /// Allocates a producer id that has never been used.
     ///
     /// # Errors
-    /// If the catalog can't be asked for more of them now.
+    /// If this node cannot reserve more ids in the catalog.
     pub async fn new_producer(&self) -> Result<ProducerId, ServiceError> {
         self.permit_producer()?;
         let next = || self.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner).next();
@@ -115,7 +115,7 @@ impl Service {
         }
         let give = CatalogCommand::give_producers(IDS_AT_ONCE);
         let ProducerId(first) = self.agree("producer ids", GroupId::CATALOG, give).await?;
-        // Whoever asked at the same time has got others; those that are left of them are given away no more.
+        // A concurrent call may have reserved another range. Its remaining ids are discarded.
         *self.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner) = first + 1..first + u64::from(IDS_AT_ONCE);
         Ok(ProducerId(first))
     }

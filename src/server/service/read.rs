@@ -1,10 +1,7 @@
-//! Reading: batches from an offset on, tails, and offsets by time.
+//! Reads from the local replica: batches from an offset, end offsets, and offsets by time.
 //!
-//! Only committed batches are ever seen here. Where a read must end, or whether an offset is past the tail, is decided
-//! by a linearizable tail unless the caller asked for a stale one by name. What answers may take of the node's memory
-//! stands in `room`.
-//!
-//! All of it reads the replica of this node.
+//! Only committed batches are visible. A linearizable end offset determines where a read stops and whether an offset is
+//! out of range, unless the caller explicitly asks for a stale read. `room` limits the memory that responses use.
 
 use super::consume::unpacked;
 use super::room::Room;
@@ -38,7 +35,7 @@ pub(super) const MOVES_MAX: u32 = 3;
 pub struct ReadRequest {
     /// Where to start.
     pub from: ReadFrom,
-    /// Go on when the tail is reached.
+    /// Keep reading after reaching the end of the log.
     pub follow: bool,
     /// End with the batch that holds the last of so many records, counted from where the read starts.
     pub count_max: Option<u64>,
@@ -333,7 +330,7 @@ impl Cursor {
 
     /// Waits until something is there to be read.
     async fn more(&mut self) -> Result<(), ServiceError> {
-        // A replica also goes when its partition moves to other nodes: its readers go on there.
+        // A replica is also dropped when its partition moves to other nodes. Its readers continue there.
         let gone = || {
             let (topic, catalog) = (&self.target.topic, self.service.router.catalog());
             let cause = match catalog.topic(&topic.name).is_some_and(|listed| listed.id == topic.id) {

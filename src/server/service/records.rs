@@ -1,7 +1,7 @@
-//! Plain records, for clients without a codec for record batches: appended as one batch, read one by one.
+//! Plain records, for clients without a record batch codec. They are appended as one batch and read individually.
 //!
-//! Nothing is decided here that `append` and `read` do not decide: a request becomes a batch and goes their way. Taken
-//! apart, records take far more memory than bytes; so they are put together before anything is waited for.
+//! This module only converts; `append` and `read` make the decisions. Decoded records need far more memory than a
+//! batch, so they are encoded before the first await.
 
 use super::{Acknowledgement, AppendRequest, Cause, ReadAnswer, Service, ServiceError};
 use crate::batch::{self, BatchBuilder, BatchError, Record, RecordRef};
@@ -11,7 +11,7 @@ use crate::common::ids::{ProducerId, TimestampMs};
 use crate::common::limits::BATCH_BYTES_MAX;
 use bytes::Bytes;
 
-/// Sequences of a session have so many values, as in Kafka; then they begin anew.
+/// A session's sequence numbers wrap around at this value, as in Kafka.
 const SEQUENCES: u64 = 1 << 31;
 
 /// A record to be appended.

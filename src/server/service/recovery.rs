@@ -1,7 +1,7 @@
-//! Recovers a partition that has lost its majority for good, and shows the accounts of what was lost.
+//! Unsafe recovery of a partition that has permanently lost its majority, and the resulting data-loss reports.
 //!
-//! Here is decided whether that may be done, and which replica's log goes on. The catalog keeps it, and that replica's node
-//! carries it out (`node::duties::succession`).
+//! This module decides whether recovery is allowed, and which replica's log to keep. The catalog records the decision,
+//! and that replica's node carries it out (`node::duties::succession`).
 
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;
@@ -27,7 +27,7 @@ use std::sync::Arc;
 pub struct RecoveryPlan {
     /// The lost group.
     pub group: GroupId,
-    /// The node whose replica goes on; `None` if none is left.
+    /// The node whose replica is kept; `None` if no replica survives.
     pub survivor: Option<NodeId>,
     pub account: String,
 }
@@ -39,10 +39,11 @@ struct Survivor {
 }
 
 impl Service {
-    /// Plans the recovery of a partition. It is carried out if `confirmed` names the group, as an earlier plan did.
+    /// Plans the recovery of a partition, and executes it if `confirmed` names the group from an earlier plan.
     ///
     /// # Errors
-    /// If the partition has a majority, or may get one back: a node with a replica is away, and was not given up.
+    /// If the partition has a majority, or may regain one because an unreachable node with a replica has not been
+    /// declared lost.
     pub async fn recover_partition(
         &self,
         (topic, number): (&str, u32),
@@ -100,12 +101,13 @@ impl Service {
             };
             let agreed = self.agree(&name, GroupId::CATALOG, replace.change());
             let (revision, _) = self.audited(format!("recover {name}"), agreed).await?;
-            let _ = self.router.catalog_at(revision.0).await; // it is agreed on, whether this node knows it or not
+            let _ = self.router.catalog_at(revision.0).await; // it is committed, even if this node lags
         }
         Ok(RecoveryPlan { group, survivor, account })
     }
 
-    /// The partition's nodes that an operator has given up. All of its others must answer, and these must not.
+    /// The partition's nodes that an operator has declared lost. They must be unreachable, and all its other nodes
+    /// reachable.
     fn lost_nodes(&self, catalog: &Catalog, partition: &CatalogPartition, name: &str) -> Result<Vec<NodeId>, Cause> {
         let named =
             partition.members.replicas().chain(partition.plan.wanted.iter().flat_map(|wanted| wanted.replicas()));
@@ -181,7 +183,7 @@ impl Service {
         }
         match self.router.driver().log_end(group).await {
             Ok(end) => end.ok().map(Some),
-            // A condemned replica says nothing, and may have the longest log.
+            // A diverged replica does not report, but may have the longest log.
             Err(CommandError::NotHosted(_)) if self.router.driver().replica(group).is_none() => {
                 self.router.driver().leftover_end(group).await.ok()?.ok()
             }

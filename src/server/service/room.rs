@@ -1,9 +1,9 @@
-//! What requests and answers may take of the node's memory.
+//! Memory budgets for requests and responses.
 //!
-//! Who needs some takes room for it first, and gives it back when the bytes are gone: a request once it has its outcome,
-//! an answer once the transport has taken it. So no number of clients that send much, or do not listen, makes a node hold
-//! more than the bound. Where there is no room they are refused, or wait in turn for a bounded time: those who hold it may
-//! never give it back, and another node may have some.
+//! A task reserves memory before using it. A request releases it when its outcome is known, and a response when the
+//! transport has taken it. No number of fast senders or slow readers can therefore push a node over the limit. When the
+//! budget is exhausted, requests are refused, or queue for a limited time: the current holders may never release their
+//! memory, and another node may have capacity.
 
 use super::Cause;
 use std::sync::Arc;

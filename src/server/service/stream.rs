@@ -1,16 +1,15 @@
-//! Appending many batches over one stream, pipelined.
+//! Pipelined appends over one stream.
 //!
-//! One task per stream takes requests while fewer than `STREAM_APPENDS_INFLIGHT_MAX` are under way or answered and not
-//! taken, and answers each by its number as its outcome arrives. A request may hold several batches, which are proposed
-//! together, and answered together where they have the same outcome. Requests to one leader are proposed in the order
-//! in which they came. Nothing is tried again here: a failure names the leader, and the client, which knows its
-//! sessions, decides.
+//! One task per stream accepts requests while fewer than `STREAM_APPENDS_INFLIGHT_MAX` are in flight or have unread
+//! responses. It responds to each, by request number, as its outcome arrives. The batches of a request are proposed
+//! together, and share a response if they have the same outcome. Requests for one leader are proposed in arrival order.
+//! The server never retries: an error names the leader, and the client, which knows its sessions, decides.
 //!
-//! What has arrived goes to the driver together, and so do answers to the transport: a border costs the same for one
-//! and for many.
+//! Requests go to the driver in bulk, and so do responses to the transport, because a handoff between tasks costs the
+//! same for one item as for many.
 //!
-//! Invariant: a client that does not take its answers holds up its own stream alone. A request gives its bytes back to
-//! the node's allowance when its last outcome arrives; only its small answers wait for the client.
+//! Invariant: a client that stops reading blocks only its own stream. A request releases its memory reservation when
+//! its last outcome arrives; only its small responses wait for the client.
 
 use super::append::commands;
 use super::{Acknowledgement, AppendRequest, Cause, Room, Service, ServiceError, Target};
@@ -80,7 +79,7 @@ struct UnderWay {
 /// What goes back to the client, in order. Giving it an answer never waits; sending what queued up does.
 struct Answers {
     to: mpsc::Sender<Answered>,
-    /// Not sent yet. Bounded by whoever gives: it takes no request while too many are here.
+    /// Unsent responses. The stream accepts no request while there are too many.
     queued: Answered,
 }
 
@@ -182,7 +181,7 @@ impl AppendStream {
                         match request {
                             Some(Ok(request)) => self.take(request).await,
                             None => open = false,
-                            // What was handed over goes on without an audience.
+                            // Submitted batches still proceed, though no client waits for them.
                             Some(Err(ClientGone)) => return self.hand_over_ready().await,
                         }
                         let more = open && self.has_room() && self.ready.len() < TOGETHER_MAX;

@@ -1,4 +1,4 @@
-//! From a topic's name and a partition's number to the catalog's entry.
+//! Resolves a topic name and partition number to the catalog's entry.
 
 use super::{Cause, Service, ServiceError};
 use crate::common::access::{Kind, Operation};

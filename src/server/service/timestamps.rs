@@ -1,4 +1,4 @@
-//! Timestamps as Kafka's clients get them: the type that each record has, and searches by them.
+//! Timestamps for Kafka clients: each record's timestamp type, and lookups by timestamp.
 
 use super::consume::{unpacked, Position};
 use super::{Cause, Service, ServiceError, Target};

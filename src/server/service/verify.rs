@@ -1,7 +1,7 @@
-//! Verifying: this node reads its own replica of a log, a stretch at a time, and says what it amounts to. Whoever asks
-//! all nodes for the same stretch compares their contents without moving them.
+//! Verifies the local replica of a log, range by range, and returns checksums. A client can compare replicas without
+//! transferring their data, by requesting the same range from every node.
 //!
-//! Reads and appends go first: one stretch is read at a time, whoever asks, and after each comes a pause.
+//! Reads and appends have priority: the node verifies one range at a time across all clients, and pauses after each.
 
 use super::read::MOVES_MAX;
 use super::{Cause, Service, ServiceError};
@@ -39,14 +39,15 @@ pub struct VerifyRequest {
 pub struct VerifyAnswer {
     /// The entries that it keeps.
     pub kept: Range<LogIndex>,
-    /// The tail before them, and where the log starts, as far as this replica has heard: only what lies below may be gone.
+    /// The end offset before these entries, and the log start offset as this replica knows it. Only records below the
+    /// start may be missing.
     pub first: Offset,
     pub start: Option<Offset>,
     /// What the verified ones amount to. There are none where it keeps none, or has none yet.
     pub sum: WalkSum,
     /// Bytes that they take.
     pub bytes: u64,
-    /// What lies behind them can't be read, or is not what was agreed on.
+    /// The data after these entries is unreadable, or differs from what was committed.
     pub damage: Option<VerifyDamage>,
 }
 
@@ -59,14 +60,14 @@ pub struct VerifyDamage {
     pub next_start: Option<LogIndex>,
 }
 
-/// When the next stretch may be read. Whoever reads one holds the lock.
+/// The earliest time for reading the next range. The lock is held during a read.
 pub(super) type VerifyPace = Arc<Mutex<Option<Instant>>>;
 
 impl Service {
-    /// Verifies a stretch of a log as it lies on this node's disk.
+    /// Verifies a range of a log on this node's disk.
     ///
     /// # Errors
-    /// If there is no replica of it here, or the node is stopping. Damage is no error.
+    /// If there is no local replica, or the node is stopping. Damage is not an error.
     pub async fn verify(&self, group: GroupId, request: VerifyRequest) -> Result<VerifyAnswer, ServiceError> {
         self.permit_cluster(Operation::Describe)?;
         let mut walk = Walk::new(group, request.after, request.through, STRETCH_BYTES_MAX, request.known);

@@ -1,4 +1,4 @@
-//! The catalog and every partition's leader as changes, resumed after a revision.
+//! Streams changes to the catalog and to partition leaders. A client can resume after a revision.
 
 use super::{Cause, Service, ServiceError};
 use crate::client::{CatalogChange, Leader};

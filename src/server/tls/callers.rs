@@ -1,7 +1,7 @@
-//! Judges the certificates that callers show, and tells nodes from clients.
+//! Verifies client certificates, and distinguishes nodes from clients.
 //!
-//! A node's certificate comes from the nodes' authority *and* says that it is a node's. So one authority may issue those
-//! of clients too, and an authority of clients can't make a node.
+//! A node certificate must be issued by the nodes' CA *and* be marked as a node's. One CA can therefore issue both
+//! kinds, and a client CA cannot issue node certificates.
 
 use super::NameRule;
 use crate::common::tls::{self, Subject, Unfit};

@@ -1,4 +1,4 @@
-//! One set of certificates, and what is wrong with it.
+//! Loads and validates one set of certificates.
 
 use super::callers::{verifier, Callers, Others};
 use super::{Advertised, TlsError, TlsMode, TlsOptions};
@@ -224,7 +224,7 @@ impl Door {
         let builder = ServerConfig::builder_with_provider(tls::provider()).with_safe_default_protocol_versions()?;
         let mut config = builder.with_client_cert_verifier(callers.clone()).with_cert_resolver(identity.resolver());
         config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-        // Whoever resumes a session does not prove again that it holds its key.
+        // A client that resumes a session does not prove possession of its key again.
         if callers.needs_certificates() {
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;

@@ -1,8 +1,8 @@
-//! How a node speaks TLS at its two ports, and with which certificates.
+//! TLS on a node's client and peer ports.
 //!
-//! The certificates are one set (`certificates`). What is read anew takes the old set's place as a whole, if it fits
-//! together (`renewal`); open connections go on. `callers` tells nodes from clients, `report` says how far a node is.
-//! When the nodes' port takes TLS alone is decided in `node::duties`.
+//! The certificates form one set (`certificates`). A reloaded set replaces the old one atomically if it is valid
+//! (`renewal`); open connections are not affected. `callers` distinguishes nodes from clients, and `report` builds the
+//! TLS status. `node::duties` decides when the peer port requires TLS.
 
 #[cfg(not(madsim))]
 mod callers;
@@ -146,7 +146,7 @@ impl Tls {
         renewal.map(|renewal| renewal.to_nodes_port(self.enforcement()))
     }
 
-    /// The same for their clients' port, where a node asks to be taken in.
+    /// The connector for other nodes' client ports, where a node asks to join.
     #[must_use]
     pub fn to_clients_port(&self) -> Option<Connector> {
         self.renewal.as_ref().map(|renewal| renewal.to_clients_port())

@@ -1,4 +1,4 @@
-//! Rules that cut a user's name out of the subject of a certificate: `CN=*`, or `emailAddress=*@example.org`.
+//! Rules that extract a user name from a certificate's subject: `CN=*`, or `emailAddress=*@example.org`.
 
 use std::fmt;
 use std::str::FromStr;

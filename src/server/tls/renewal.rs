@@ -1,4 +1,4 @@
-//! Certificates are read again every few seconds: whoever renews them restarts nothing.
+//! Reloads the certificates every few seconds, so that renewing them needs no restart.
 
 use super::certificates::{Certificates, Files};
 use super::{Advertised, TlsError, TlsMode, TlsOptions};
@@ -21,7 +21,7 @@ pub(super) struct Renewal {
     options: TlsOptions,
     at: Advertised,
     current: Mutex<(Files, Arc<Certificates>)>,
-    /// Why the files that lie there now are not taken.
+    /// Why the current files were rejected.
     refusal: Mutex<Option<String>>,
     connector: Connector,
     metrics: Arc<Metrics>,
@@ -102,7 +102,7 @@ impl Renewal {
                 *refused = None;
                 info!(log, "new certificates are in use"; "days_left" => days_until(end));
             }
-            // Whoever puts several files in place does so one by one: it counts once it has lasted.
+            // Files are replaced one at a time, so report an error only if it persists.
             Err(error) => {
                 let before = refused.take().filter(|(before, _)| *before == error).map_or(0, |(_, looks)| looks);
                 if before == 1 {

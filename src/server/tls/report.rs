@@ -1,4 +1,4 @@
-//! What a node says of its TLS in a status: which clients still come without, and which authorities it trusts.
+//! A node's TLS status: the clients that still connect in plaintext, and the trusted CAs.
 
 use super::{Tls, TlsMode};
 use crate::common::ids::NodeId;

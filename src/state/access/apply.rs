@@ -1,4 +1,4 @@
-//! Applies changes to users, roles and rights: all of a command, or none.
+//! Applies a command's changes to users, roles and permissions atomically.
 
 use super::{Access, AccessCommand, User, LEVEL_OF_ORDER};
 use crate::common::access::{AccessChange, Mechanism, Right, Subject, ROOT};

@@ -1,4 +1,4 @@
-//! The command that changes users and rights, and their part of the catalog's snapshot.
+//! The encoding of changes to users and permissions, and of their part of the catalog's snapshot.
 //!
 //! ```text
 //! change access   100 | secret [32] | changes                                                         from level 3 on
@@ -8,7 +8,7 @@
 //! changes         u32 x { length u32 | balsa.v1.AccessChange }
 //! ```
 //!
-//! A snapshot holds the changes that make the state from nothing. The catalog's own snapshot follows it.
+//! A snapshot contains the changes that rebuild the state from scratch. The rest of the catalog's snapshot follows it.
 
 use super::Access;
 use crate::common::access::AccessChange;

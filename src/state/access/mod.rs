@@ -1,7 +1,8 @@
-//! Users, roles and rights: a part of the catalog's state, and the judgement by it.
+//! Users, roles and permissions: their state in the catalog, and their evaluation.
 //!
-//! A denial beats a permission, and what nothing permits is refused. No state machine asks for rights while it applies:
-//! replicas learn of a change at different entries, and would come apart (etcd 11651). The service asks before it proposes.
+//! Deny rules override allow rules, and the default is to deny. State machines never check permissions while applying:
+//! replicas learn of a change at different entries, and would diverge (etcd 11651). The service checks before it
+//! proposes.
 
 mod apply;
 mod format;

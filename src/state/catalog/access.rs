@@ -1,4 +1,4 @@
-//! Users and rights within the catalog: its revision gives all their changes one order.
+//! Users and permissions in the catalog. The catalog's revision orders all changes to them.
 
 use super::view::{Catalog, Change};
 use crate::common::results::Rejection;

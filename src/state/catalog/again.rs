@@ -1,10 +1,10 @@
-//! How often the keys were made again after they had been given up.
+//! Counts how often the key-value store was deleted and recreated.
 //!
-//! Their revisions are tokens of locks, and a fence never forgets the highest that it saw. So those of new keys begin above
-//! all that the former ones can have had: see [`Catalog::keys_floor`]. In a restored cluster the count only says
-//! whether there have been keys.
+//! Key revisions serve as fencing tokens, and a fence never forgets the highest token. A new store's revisions
+//! therefore start above any that its predecessors could have reached; see [`Catalog::keys_floor`]. In a restored
+//! cluster the count only says whether a store has existed.
 //!
-//! A snapshot of a catalog that has made them again begins with it: `86 | times u16`, and goes on as without.
+//! If the store was recreated, the catalog's snapshot has the prefix `86 | times u16`.
 
 use super::kinds::TopicKind;
 use super::view::{Catalog, Change};

@@ -1,9 +1,9 @@
-//! Which groups should have other replicas, and on which nodes. Pure; asked by the node that leads the catalog's group.
+//! The balancer: decides which Raft groups should move, and to which nodes. Pure; the catalog's leader calls it.
 //!
-//! What it proposes lies in the command, so that this file may change from version to version. First come groups that
-//! must move: a node drains or leaves, or a topic is to have more or fewer replicas (those that are not a user's follow
-//! the number of nodes). Only when none is left does it even out what nodes hold, then what machines lead. Replicas go to
-//! machines that have none of the group yet, then to the nodes that hold least.
+//! Its decisions are written into commands, so the algorithm may change between versions. Required moves come first: a
+//! node is draining or leaving, or a replication factor has changed (that of internal topics follows the number of
+//! nodes). After those it balances replicas across nodes, then leaders across machines. It prefers machines without a
+//! replica of the group, then the nodes with the fewest replicas.
 
 use super::command::CatalogCommand;
 use super::kinds::TopicKind;
@@ -50,8 +50,8 @@ pub fn next_changes(catalog: &Catalog, nodes: &Standing, most: usize) -> Vec<Cat
     changes
 }
 
-/// Whether a partition's plan can't go on without these nodes: a replica is to come to one of them, or the others are no
-/// majority of the voters that it has, or is to have.
+/// Whether a partition's plan is blocked without these nodes: one of them is to get a replica, or the remaining nodes
+/// are not a majority of the current or target voters.
 #[must_use]
 pub fn is_stuck(partition: &CatalogPartition, away: &BTreeSet<NodeId>) -> bool {
     let voters = &partition.members.voters;
@@ -69,7 +69,7 @@ pub fn missed_for_majority(partition: &CatalogPartition, is_away: impl Fn(NodeId
     away.first().copied().filter(|_| away.len() * 2 >= voters.len())
 }
 
-/// All partitions that must have other replicas, each with the nodes on which it should lie.
+/// All partitions that must move, each with its target nodes.
 #[must_use]
 pub fn needed_changes(catalog: &Catalog, up: &BTreeSet<NodeId>) -> Vec<(GroupId, Vec<NodeId>)> {
     let mut balance = Balance::of(catalog, up);
@@ -105,8 +105,8 @@ pub fn stuck_on(catalog: &Catalog, node: NodeId) -> Vec<&Arc<CatalogPartition>> 
         .collect()
 }
 
-/// Up to five nodes vote in the catalog's group, an odd number of them where it can be chosen; all others learn its log.
-/// Whoever drains or leaves votes on until another can take its place: two voters stand no failure.
+/// The catalog's group has up to five voters, an odd number if possible; all other nodes are learners. A draining or
+/// leaving node stays a voter until another can replace it, because two voters tolerate no failure.
 fn catalog_group(catalog: &Catalog, Standing { up, gone, .. }: &Standing) -> Option<CatalogCommand> {
     let group = catalog.catalog_group();
     catalog.cluster()?;
@@ -136,9 +136,9 @@ fn catalog_group(catalog: &Catalog, Standing { up, gone, .. }: &Standing) -> Opt
         let room = least.saturating_sub(voters.len());
         voters.extend(going.iter().filter(|node| mark_of(node) == Some(mark)).take(room));
     }
-    // One that leaves goes from here last. As long as it is known it has to hear of the cluster's level, which waits for
-    // it. Where leaders report without naming a revision, it has to wait until nothing moves: a plan that was given up half
-    // way may have brought a member there of which the catalog has yet to hear.
+    // A leaving node is removed from this group last. While it is registered it must follow the feature level, which
+    // waits for it. If leaders report without a revision, it must also wait until all moves end: a plan cancelled
+    // halfway may have put a member on it that the catalog does not know yet.
     let is_quiet = catalog.as_of().is_some() || catalog.moving().next().is_none();
     let there = group.plan.nodes(&group.members);
     let may_go = |node: NodeId| is_empty(catalog, node) && (is_quiet || !there.contains(&node));
@@ -213,7 +213,7 @@ impl<'a> Balance<'a> {
         Balance { catalog, machines: machines(catalog), loads, gone: BTreeSet::new(), room: Room::default() }
     }
 
-    /// The node that should have the next replica of a group that lies on these.
+    /// The best node for the next replica of a group that is hosted on these nodes.
     fn best_beside(&self, group: GroupId, nodes: &[NodeId]) -> Option<NodeId> {
         let taken: BTreeSet<NodeId> = nodes.iter().map(|node| self.machines.of_node(*node)).collect();
         let candidates = self.loads.iter().filter(|(node, _)| !nodes.contains(node) && self.room.fits(group, **node));
@@ -237,7 +237,8 @@ impl<'a> Balance<'a> {
                 && !(self.gone.contains(node) && comes())
         };
         let (mut nodes, mut goes): (Vec<NodeId>, Vec<NodeId>) = present.iter().partition(|node| stays(node));
-        // A plan with too few may take out a condemned replica. Named again before it is out, its node would keep it.
+        // A plan with too few replicas may be removing a diverged one. If its node were chosen again before the
+        // removal, it would keep that replica.
         let mut outgoing = if present.len() < wanted { partition.members.nodes() } else { Vec::new() };
         outgoing.retain(|node| !present.contains(node));
         while nodes.len() < wanted {
@@ -290,7 +291,7 @@ impl<'a> Balance<'a> {
         self.changed(&partition, nodes)
     }
 
-    /// Another leader for a partition of the machine that is to lead most, where a replica lies already.
+    /// Moves one preferred leadership from the machine with the most to a node that already has a replica.
     fn leaders_evened(&self) -> Option<CatalogCommand> {
         let mut leads: BTreeMap<NodeId, u32> = BTreeMap::new();
         for (node, load) in &self.loads {
@@ -309,7 +310,7 @@ impl<'a> Balance<'a> {
         })
     }
 
-    /// The command that has a partition lie on these nodes, unless it does already.
+    /// The command that places a partition on these nodes, unless it is already there.
     fn changed(&mut self, partition: &CatalogPartition, mut nodes: Vec<NodeId>) -> Option<CatalogCommand> {
         let before = partition.nodes();
         if nodes.len() == before.len() && nodes.iter().all(|node| before.contains(node)) {

@@ -1,11 +1,11 @@
-//! Nodes that were given a place and have yet to come up for the first time.
+//! Nodes that were admitted but have not completed their first start.
 //!
-//! A directory that is asked for its place again may have been copied, so it claims the place under another incarnation.
-//! What was planned for it meanwhile is no loss then, as long as nobody can have held any of it: from level 3 on a node hosts
-//! no partition before the catalog has heard of it. It tells what its file says of topics first.
+//! A data directory that repeats its join request may have been copied, so it claims the node id under a new
+//! incarnation. Replicas planned for the node are not lost by this, provided that no directory can have hosted them.
+//! From feature level 3, a node therefore hosts no partition until it has reported to the catalog. Its first report is
+//! its configured topic defaults.
 //!
-//! A snapshot of a catalog that waits for nodes begins with them: `87 | nodes u32 x node id u32`, ascending, and goes on as
-//! without.
+//! If there are such nodes, the catalog's snapshot has the prefix `87 | nodes u32 x node id u32`, ascending.
 
 use super::view::{Catalog, NodeMark};
 use crate::common::ids::NodeId;
@@ -22,7 +22,7 @@ pub const LEVEL_OF_COMING: Level = Level(3);
 pub(super) const KIND: u8 = 87;
 
 impl Catalog {
-    /// Whether a node was taken in, and nobody has heard of it since.
+    /// Whether a node was admitted and has not reported since.
     #[must_use]
     pub fn is_coming(&self, node: NodeId) -> bool {
         self.coming.contains(&node)
@@ -39,8 +39,8 @@ impl Catalog {
         };
     }
 
-    /// The catalog heard of a node. Whether it was waited for. If that was given up meanwhile, the node has taken the place
-    /// all the same.
+    /// Records a node's report, and returns whether the catalog was waiting for it. The node takes its id even if it
+    /// was declared lost in the meantime.
     pub(super) fn comes_up(&mut self, node: NodeId) -> bool {
         let was_coming = self.is_coming(node);
         if was_coming && self.node(node).is_some_and(|node| node.mark == NodeMark::Lost) {

@@ -1,4 +1,4 @@
-//! Commands to the catalog, and how they lie in an entry.
+//! The catalog's commands and their encoding.
 //!
 //! ```text
 //! bootstrap       65 | cluster id [16] | founders u32 x node
@@ -31,11 +31,11 @@
 //! node            node id u32 | incarnation [16] | client address | peer address | version
 //! ```
 //!
-//! Numbers are little-endian, a text is a `u16` length and UTF-8. Flags: 1 = partitions follow, 2 = batch bytes max
-//! follows. Of settings, and of those that are changed: 1 = time, 2 = bytes, 4 = the log's time. Kinds start above
-//! those of a partition, so that a command which went to the wrong group is refused instead of being taken for another.
+//! Numbers are little-endian, and a string is a `u16` length followed by UTF-8. Flags: 1 = partitions follow, 2 = batch
+//! bytes max follows. Flags of settings and of changed settings: 1 = time, 2 = bytes, 4 = log time. Command codes start
+//! above a partition's, so that a command sent to the wrong group is rejected instead of misread.
 //!
-//! Decoding refuses what is out of form or bounds; `state` applies the catalog's rules.
+//! Decoding checks the format and limits; `state` applies the catalog's rules.
 
 use super::defaults::{self, TopicDefaults};
 use super::kinds::TopicKind;
@@ -101,7 +101,7 @@ pub struct NodeRegistration {
 /// The genesis of a cluster.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Bootstrap {
-    /// Derived from all founders' incarnations.
+    /// Derived from the incarnations of all initial members.
     pub cluster_id: ClusterId,
     /// In any order.
     pub founders: Vec<NodeRegistration>,
@@ -111,7 +111,7 @@ pub struct Bootstrap {
 /// unless said otherwise. A command whose effect is already there succeeds too, with the present revision.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum CatalogCommand {
-    /// Founds the cluster. `Conflict` if it was founded otherwise.
+    /// Bootstraps the cluster. `Conflict` if it was already bootstrapped differently.
     Bootstrap(Bootstrap),
     /// Makes a node known, or changes its addresses. `Conflict` if its number is known with another incarnation, or its
     /// incarnation under another number, or if its directory is of a lower level than the cluster.
@@ -168,8 +168,8 @@ pub enum CatalogCommand {
         /// The incarnation that the node had until now, if the directory still knew it. Zeros: none.
         former: Incarnation,
     },
-    /// The same of a directory that had a place before, and can't tell any more what it promised. `Conflict` if groups
-    /// would have no majority without that, unless the node was given up.
+    /// A join by a former member whose votes and log are lost. `Conflict` if groups would have no majority without its
+    /// data, unless the node was declared lost.
     BeginAnew {
         node: NodeRegistration,
         /// As in `Join`.
@@ -186,7 +186,7 @@ pub enum CatalogCommand {
     /// Says what is to become of a node.
     MarkNode {
         node: NodeId,
-        /// The life that is given up with [`NodeMark::Lost`]: whoever took its place meanwhile stays. Zeros: any.
+        /// The incarnation that [`NodeMark::Lost`] retires, so that a replacement is not affected. Zeros match any.
         incarnation: Incarnation,
         mark: NodeMark,
     },
@@ -235,8 +235,8 @@ pub enum CatalogCommand {
 }
 
 impl Bootstrap {
-    /// The catalog's founding replicas: the `CATALOG_VOTERS_MAX` founders of the lowest numbers vote, the others learn
-    /// its log.
+    /// The catalog's initial replicas. The `CATALOG_VOTERS_MAX` initial members with the lowest ids are voters, and the
+    /// rest are learners.
     #[must_use]
     pub fn catalog_members(&self) -> Members {
         catalog_members(self.founders.iter().map(|founder| founder.id).collect())
@@ -282,10 +282,10 @@ impl Command for CatalogCommand {
 }
 
 impl CatalogCommand {
-    /// The command as it lies in an entry.
+    /// Encodes the command for a log entry.
     ///
     /// # Panics
-    /// If a text is longer than 65,535 bytes; the service holds texts against their limits.
+    /// If a string is longer than 65,535 bytes. The service checks lengths first.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut into = BytesMut::new();

@@ -1,9 +1,9 @@
-//! What holds for topics that nobody describes: whether Kafka's clients make them, and with how many partitions.
+//! Topic defaults: whether Kafka clients auto-create topics, and with how many partitions.
 //!
-//! Below level 3 each node went by its own file. So each tells the catalog what its file says, and once all have, the
-//! catalog begins with what they agree on. Where they don't, it takes what can be changed later without harm: no topics
-//! are made, and of the numbers of partitions the lowest, since partitions can be added and never taken away. From then
-//! on only an operator changes it, and a file that says something else counts for nothing.
+//! Below feature level 3, each node used its own configuration file. Each node therefore reports its configured values,
+//! and once all have, the catalog adopts them. If they disagree, it picks values that are safe to change later: no
+//! auto-creation, and the lowest partition count, since partitions can only be added. After that only an operator
+//! changes the defaults, and the files are ignored.
 //!
 //! ```text
 //! set defaults    85 | node id u32 (zero: the cluster) | defaults                                      from level 3 on
@@ -11,8 +11,8 @@
 //! defaults        said u8 | create topics u8 | topic partitions u32      said: 1 = whether topics are made, 2 = partitions
 //! ```
 //!
-//! A snapshot that knows any begins with `85 | defaults of the cluster | files u32 x { node id u32 | defaults }`, ascending
-//! by node, and goes on as without.
+//! If any defaults are known, the snapshot has the prefix `85 | defaults of the cluster | files u32 x { node id u32 |
+//! defaults }`, ascending by node.
 
 use super::view::{Catalog, Change, NodeMark};
 use crate::common::ids::NodeId;
@@ -144,7 +144,8 @@ impl Catalog {
         if !is_open || self.nodes().any(|node| is_waited_for(node.id, node.mark)) {
             return None;
         }
-        // A founder went by what a file leaves out, too. Who joined takes what the others have.
+        // An initial member also used the built-in values for keys that its file omits. A node that joined adopts the
+        // cluster's.
         let founders = self.cluster().map(|cluster| &*cluster.founders).unwrap_or_default();
         let founded = |node: &NodeId| founders.iter().any(|(founder, _)| founder == node);
         let by_file = |file: &TopicDefaults| TopicDefaults {

@@ -1,14 +1,14 @@
-//! Settings of a topic that are kept for whoever set them, and change nothing: tools of Kafka ask for what they have set.
+//! Kafka topic settings that Balsa stores but ignores. Kafka tools expect to read back the values that they set.
 //!
-//! They come with those that count, in one command, so that a topic takes all of them or none.
+//! They share one command with the effective settings, so that a change is atomic.
 //!
 //! ```text
 //! configure topic 96 | name | changed u8 | settings | batch bytes max u32 (the highest: stays)         from level 3 on
 //!                    | kept u32 x { name | u8 = 1 | value } or { name | u8 = 0 }, which forgets one
 //! ```
 //!
-//! A snapshot that has some begins with them: `96 | topics u32 x { topic id [16] | kept u32 x { name | value } }`, both
-//! ascending, and goes on as without.
+//! If there are any, the snapshot has the prefix `96 | topics u32 x { topic id [16] | kept u32 x { name | value } }`,
+//! with both lists ascending.
 
 use super::settings::SettingsChange;
 use super::state::batch_bytes;
@@ -44,7 +44,7 @@ pub struct ConfigureTopic {
 }
 
 impl ConfigureTopic {
-    /// The command as it lies in an entry.
+    /// Encodes the command for a log entry.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut into = BytesMut::new();

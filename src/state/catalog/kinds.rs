@@ -1,7 +1,7 @@
-//! What a topic's partitions hold: records, as users make them, or something that Balsa keeps beside them.
+//! Topic kinds: user topics with records, and Balsa's internal topics.
 //!
-//! A topic of another kind has a name that no topic of a user's can have, by which it is known. There is one of each,
-//! made when it is first needed. Users never see it among theirs; it is placed, moved and mended like any other.
+//! An internal topic is identified by a name that is invalid for user topics. There is one of each kind, created on
+//! first use. It is hidden from topic lists, but is placed, moved and repaired like any other topic.
 
 use crate::common::ids::NodeId;
 use crate::common::level::Level;

@@ -1,30 +1,31 @@
-//! The catalog's state machine: nodes, topics, partitions, and who leads each of them as of which term.
+//! The state machine of the catalog, the cluster metadata: nodes, topics, partitions, and each partition's leader and
+//! term.
 //!
-//! Pure, like every state machine here. It gives groups their numbers and their founding replicas, and remembers what
-//! leaders report. It starts no group, moves no replica and elects nobody: nodes read the catalog and act. What it
-//! knows of leaders and members may lag behind the groups themselves, and never goes back.
+//! Pure, like every state machine here. It assigns group ids and initial replicas, and records the leaders' reports. It
+//! does not start groups, move replicas or elect leaders: nodes read the catalog and act. Its leaders and members may
+//! lag behind the groups themselves, but never regress.
 //!
-//! - [`command`]: what can be asked of it.
+//! - [`command`]: its commands.
 //! - [`view`]: the state, as an immutable snapshot for the node and its watchers.
 //! - [`state`]: applies commands.
-//! - `nodes`: nodes join, leave and are replaced.
-//! - [`placement`]: which nodes get the replicas of a new partition.
-//! - [`plan`]: which replicas a group is to have.
-//! - [`balance`]: which groups should move, and where to.
-//! - [`names`]: what a topic may be called.
-//! - `settings`: what a topic is told beside its partitions.
-//! - `defaults`: what holds for topics that nobody describes.
-//! - `proposals`: what commands come to.
-//! - `kept`: settings that change nothing, and are shown again.
-//! - `access`: users and rights.
-//! - `again`: how often the keys were made again.
+//! - `nodes`: joins, removes and replaces nodes.
+//! - [`placement`]: chooses the nodes for a new partition.
+//! - [`plan`]: a group's target replicas.
+//! - [`balance`]: decides which groups should move, and where.
+//! - [`names`]: validates topic names.
+//! - `settings`: a topic's retention and timestamp type.
+//! - `defaults`: topic defaults.
+//! - `proposals`: typed results of commands.
+//! - `kept`: Kafka settings that are stored but ignored.
+//! - `access`: users and permissions.
+//! - `again`: how often the key-value store was recreated.
 //! - `counters`: where counters continue after a restore.
-//! - `sections`: the state that came with level 4 or later.
-//! - `coming`: nodes that were taken in and have yet to come up.
-//! - `tls`: which nodes speak TLS with each other.
-//! - [`TopicKind`]: what its partitions hold.
-//! - [`snapshot`]: the state as bytes.
-//! - `rehearsal`: a next level, for the simulator alone.
+//! - `sections`: state added in feature level 4 or later.
+//! - `coming`: admitted nodes that have not started yet.
+//! - `tls`: each node's TLS mode for peers.
+//! - [`TopicKind`]: user and internal topics.
+//! - [`snapshot`]: the snapshot format.
+//! - `rehearsal`: a mock future feature level, for the simulator only.
 
 mod access;
 mod again;

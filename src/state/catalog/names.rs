@@ -1,4 +1,4 @@
-//! What a topic may be called. The service and the state machine share this one rule.
+//! Validates topic names, for both the service and the state machine.
 
 use crate::common::limits::TOPIC_NAME_BYTES_MAX;
 

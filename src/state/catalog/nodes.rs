@@ -1,8 +1,7 @@
-//! Nodes come, go, and begin anew; and groups move between them.
+//! Applies the commands by which nodes join, leave and rejoin, and groups move between them.
 //!
-//! All of it belongs to level 2. What a node that joins is told is the id of its replica of the catalog's group: its
-//! number lies in it. Joining may be repeated until the answer arrives, since a directory is known by its incarnation.
-//! A number is never given twice.
+//! These need feature level 2. A joining node receives the id of its catalog replica, which contains its node id. A
+//! join is idempotent, because the incarnation identifies the data directory. Node ids are never reused.
 
 use super::command::NodeRegistration;
 use super::plan::{ReplicaPlan, LEVEL_OF_REVISIONS};
@@ -48,7 +47,7 @@ impl Catalog {
         let at = self.planned_at();
         let is_concerned =
             |partition: &CatalogPartition| partition.plan.wanted.is_some() || partition.replica_on(id).is_some();
-        // Nobody can have held what was placed on a node that never came up: it is for whoever comes.
+        // A node that never started cannot have hosted its replicas, so its replacement inherits them.
         let concerned = self.partitions().filter(|partition| !was_coming && is_concerned(partition));
         for group in concerned.map(|partition| partition.group).collect::<Vec<_>>() {
             self.change_partition(group, at, |plan, members| plan.replace(members, id));
@@ -65,8 +64,8 @@ impl Catalog {
         self.catalog_replica(id)
     }
 
-    /// A directory that had a place before asks for a new one. One node after the other: whoever was taken in before, and
-    /// has yet to vote again, is missing here.
+    /// Readmits a former member. Nodes rejoin one at a time: one that was readmitted earlier and is not a voter yet
+    /// counts as missing.
     pub(super) fn begin_anew(&mut self, node: NodeRegistration, former: Incarnation) -> Result<u64, Rejection> {
         let known = self.node(node.id).ok_or(Rejection::NotFound)?;
         if known.incarnation == former && known.mark != NodeMark::Lost {
@@ -90,8 +89,8 @@ impl Catalog {
         }
     }
 
-    /// The groups that would have no majority without what a node holds, the catalog's first. Only replicas count that vote
-    /// and are not lost: one that is there and still being fed does not. A node that has yet to come up holds no partition.
+    /// The groups that would have no majority without a node's replicas, the catalog's first. Only voters that are not
+    /// lost count, not replicas that are still catching up. A node that has never started hosts no partition.
     #[must_use]
     pub fn lost_without(&self, node: NodeId) -> Vec<GroupId> {
         let is_there = |plan: &ReplicaPlan, members: &Members, replica: &ReplicaId| {

@@ -1,12 +1,11 @@
-//! Which nodes get the replicas of a new partition.
+//! Chooses the nodes for a new partition's replicas.
 //!
-//! This follows from the catalog alone, so that every replica of the catalog's group decides alike. Two loads are kept
-//! level: how many replicas a node holds, and how many partitions each machine leads by preference (the first of the
-//! founding replicas). Existing replicas are never moved, and a node's disk or its being up plays no part.
+//! The choice depends only on the catalog, so all catalog replicas agree. It balances replicas per node, and preferred
+//! leaders (the first initial replica) per machine. It never moves existing replicas, and ignores disk space and
+//! liveness.
 //!
-//! Nodes that are reached at the same host share a machine. A second leader there brings no further processor and no
-//! further disk, but halves what each group commit and each message carries
-//! (`docs/decisions/0020-one-leader-on-one-machine.md`).
+//! Nodes with the same host share a machine. A second leader there adds no CPU or disk, but halves the size of each
+//! group commit and message (`docs/decisions/0020-one-leader-on-one-machine.md`).
 
 use crate::common::ids::NodeId;
 use std::cmp::Reverse;

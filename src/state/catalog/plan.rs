@@ -1,18 +1,17 @@
-//! The replicas that a group is to have, beside the members that it has.
+//! A Raft group's reassignment plan: its target replicas, as opposed to its current members.
 //!
-//! A replica's id is given here, and nowhere else, so that none is ever given twice: whatever a damaged or restored
-//! disk says, what it voted as does not come back. Who carries a plan out is the group's leader (`node::duties::moves`); it may
-//! be changed at any time, also half way.
+//! Only this module assigns replica ids, so none is reused, and a damaged or restored disk cannot revive an old voter.
+//! The group's leader executes the plan (`node::duties::moves`). A plan may be changed at any time, even halfway.
 //!
-//! From level 3 on the group's leader names the revision of the catalog that its reports were made from. So the catalog
-//! can tell which replicas are gone for good, see [`ReplicaPlan::has_left`].
+//! From feature level 3, the leader's reports name the catalog revision that they are based on. The catalog can then
+//! tell which replicas are permanently gone; see [`ReplicaPlan::has_left`].
 
 use super::view::Members;
 use crate::common::ids::{NodeId, ReplicaId, Revision};
 use crate::common::level::Level;
 use crate::common::limits::REPLICAS_MAX;
 
-/// From this level on groups may have other replicas than those that founded them.
+/// From this feature level, a group's replicas may differ from its initial ones.
 pub const LEVEL_OF_PLANS: Level = Level(2);
 /// From this level on plans, and reports of members, name the revision that they were made from.
 pub const LEVEL_OF_REVISIONS: Level = Level(3);
@@ -30,7 +29,7 @@ pub struct Wanted {
 pub struct ReplicaPlan {
     /// The highest generation that a replica of the group was given.
     pub generation: u32,
-    /// The node that should lead; `None`: the first of the founding ones.
+    /// The preferred leader; `None` means the first initial replica.
     pub preferred: Option<NodeId>,
     /// Replicas whose directories are gone, the last of each node; those that it had before are gone as well, whether the
     /// catalog ever heard of them or not. They count as members until they are taken out, and never answer again.
@@ -44,7 +43,7 @@ pub struct ReplicaPlan {
 }
 
 impl Default for ReplicaPlan {
-    /// That of a founded group.
+    /// The plan of a newly created group.
     fn default() -> ReplicaPlan {
         let (since, reported) = (Revision::ZERO, Revision::ZERO);
         ReplicaPlan { generation: 1, preferred: None, lost: Vec::new(), wanted: None, since, reported }
@@ -65,7 +64,7 @@ impl Wanted {
 }
 
 impl ReplicaPlan {
-    /// Whether it is that of a founded group, apart from its revisions.
+    /// Whether this is the plan of a newly created group, ignoring its revisions.
     pub(super) fn is_founding(&self) -> bool {
         let ReplicaPlan { generation, preferred, lost, wanted, .. } = self;
         *generation == 1 && preferred.is_none() && lost.is_empty() && wanted.is_none()
@@ -125,7 +124,7 @@ impl ReplicaPlan {
         }
     }
 
-    /// The nodes on which the group will lie once the plan is carried out, each once, ascending.
+    /// The group's nodes once the plan is complete, ascending and without duplicates.
     #[must_use]
     pub fn nodes(&self, members: &Members) -> Vec<NodeId> {
         let Some(wanted) = &self.wanted else { return members.nodes() };
@@ -169,7 +168,7 @@ impl ReplicaPlan {
         };
         let wanted = Wanted { voters: replicas(voters), learners: replicas(learners) };
         self.preferred = voters.first().copied();
-        // A plan that is given up may have been half carried out: it ends when the group's leader says so.
+        // A cancelled plan may be half executed, so it ends only when the group's leader reports.
         let is_begun = self.wanted.is_some();
         self.wanted = Some(wanted).filter(|wanted| is_begun || !wanted.is(members));
     }
@@ -184,8 +183,8 @@ impl ReplicaPlan {
         ReplicaId::new(node, self.generation)
     }
 
-    /// A node begins anew with an empty directory: its replica is lost, and another takes its place. While a plan is under
-    /// way, that may be one of which the catalog has yet to hear.
+    /// Replaces the lost replica of a node that rejoins with an empty directory. During a reassignment, the catalog may
+    /// not know of that replica yet.
     pub(super) fn replace(&mut self, members: &Members, node: NodeId) {
         let old = self.replica_on(members, node);
         if old.is_none() && self.wanted.is_none() {

@@ -1,4 +1,4 @@
-//! What the catalog's commands come to, for whoever proposes them.
+//! Typed results of the catalog's commands.
 
 use super::command::CatalogCommand;
 use super::kept::ConfigureTopic;

@@ -1,5 +1,5 @@
-//! What the catalog keeps of recoveries: which group takes the place of a lost one, who was given up, and the accounts of
-//! what may be lost.
+//! The catalog's record of unsafe recoveries: the groups that replace lost ones, retired nodes and clusters, and
+//! data-loss reports.
 //!
 //! ```text
 //! replace group 104 | group u64 | source u64, zero: none | node id u32 | term u64                     from level 3 on
@@ -8,7 +8,7 @@
 //! empty lost node 107 | node id u32 | mark u8                                                          from level 4 on
 //! ```
 //!
-//! A snapshot that has any of this has, behind the nodes' TLS:
+//! If there is any such state, it follows the nodes' TLS modes in the snapshot:
 //!
 //! ```text
 //! 104 | accounts u32 x { number u64 | log time u64 | read u8 | text } | given up u32 x [16]
@@ -55,10 +55,12 @@ pub struct Account {
     pub is_read: bool,
 }
 
-/// A group that is yet to be founded in the place of a lost one. It ends with the first report of the group's members.
+/// A pending unsafe recovery: a group that will replace a lost one. It ends with the first report of the group's
+/// members.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Succession {
-    /// The founder's node has a replica of this group, whose log it takes over. `None`: nothing is left of it.
+    /// The new group takes over this group's log from the replica on the recovering node. `None` if no replica
+    /// survives.
     pub source: Option<GroupId>,
     pub founder: ReplicaId,
     /// The term in which the new group begins.
@@ -80,9 +82,9 @@ pub enum RecoveryCommand {
     /// Puts a new group in the place of `group`; `extra` is its number. `NotFound` if that was done already.
     Replace {
         group: GroupId,
-        /// `group`, or the source of its own succession.
+        /// `group`, or the source of its own pending recovery.
         source: Option<GroupId>,
-        /// It founds the new group.
+        /// The node that creates the new group.
         node: NodeId,
         /// The last term that its replica knows.
         term: Term,
@@ -198,7 +200,7 @@ impl Catalog {
         self.recoveries.given_up.iter().copied()
     }
 
-    /// The groups that are yet to be founded in the place of lost ones.
+    /// The groups that have yet to be created to replace lost ones.
     pub fn successions(&self) -> impl Iterator<Item = (GroupId, Succession)> + '_ {
         self.recoveries.successions.iter().map(|(group, succession)| (*group, *succession))
     }

@@ -1,7 +1,7 @@
-//! The catalog of another cluster that goes on with this one's topics, users and settings.
+//! Builds the catalog of a restored cluster, which inherits this one's topics, users and settings.
 //!
-//! Nothing of the nodes stays: their numbers, marks and plans. Partitions keep their groups' numbers, and are placed again.
-//! Counters continue as `counters` says.
+//! Node ids, marks and plans are dropped. Partitions keep their group ids and are placed again. `counters` defines
+//! where counters continue.
 
 use super::command::{Bootstrap, NodeRegistration};
 use super::counters::{Restart, SMALL_LEAP};
@@ -26,7 +26,7 @@ impl Catalog {
 
     /// The catalog of the cluster that `genesis` creates. The surviving keys had reached `keys_revision`.
     ///
-    /// Every field is named here, so that whoever adds one has to decide what a restore makes of it.
+    /// Every field is listed, so that adding one forces a decision on how to restore it.
     #[must_use]
     pub fn refounded(&self, genesis: &Bootstrap, restart: &Restart, keys_revision: u64) -> Catalog {
         let mut founders: Vec<&NodeRegistration> = genesis.founders.iter().collect();
@@ -94,12 +94,13 @@ impl Catalog {
         let _ = self.delete_topic(topic); // another of its partitions may have had it left out already
     }
 
-    /// Has a founder take other nodes by TLS alone from its first moment.
+    /// Makes an initial member require TLS for peers from its first start.
     pub fn require_tls_of(&mut self, node: NodeId) {
         self.set_tls(node, TlsMode::Only);
     }
 
-    /// Keeps the account of this cluster's founding. The nodes of the cluster that is `given_up` are told to end.
+    /// Stores the data-loss report of this cluster's creation. Nodes of the retired cluster `given_up` are told to
+    /// exit.
     pub fn note_founding(&mut self, (at, account): (TimestampMs, &str), given_up: Option<ClusterId>) {
         let recoveries = Arc::make_mut(&mut self.recoveries);
         recoveries.add_account(at, account.into());

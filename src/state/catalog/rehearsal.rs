@@ -1,8 +1,7 @@
-//! A level that no release has, one above [`Level::NEWEST`], in the simulator's build alone.
+//! A mock feature level, one above [`Level::NEWEST`], in the simulator's build only.
 //!
-//! With it the simulator upgrades clusters to a next release before there is one. It has what a real level brings: a
-//! command, by which each node says once that it has reached the level, and a form of snapshot that remembers which
-//! nodes did.
+//! The simulator uses it to test upgrades to a release that does not exist yet. Like a real level, it adds a command,
+//! by which each node reports once that it has reached the level, and a snapshot format that lists those nodes.
 
 use super::view::Catalog;
 use crate::common::ids::NodeId;

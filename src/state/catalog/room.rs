@@ -1,4 +1,4 @@
-//! Which partition has room on which node's disk, as far as that is known.
+//! Whether a partition fits in a node's free disk space, as far as that is known.
 
 use crate::common::ids::{GroupId, NodeId};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What a topic is told beside its partitions: how long it keeps its records, and whose time they have.
+//! Topic settings: retention and timestamp type.
 
 use crate::state::codec::{DecodeError, Reader};
 use bytes::{BufMut, BytesMut};

@@ -1,4 +1,4 @@
-//! The catalog as bytes: equal states give equal bytes.
+//! The catalog's snapshot format. Equal states encode to equal bytes.
 //!
 //! ```text
 //! version u8 | revision u64 | log time u64 | next group u64
@@ -15,8 +15,8 @@
 //!             4 leader changed: group u64, topic, partition u32, node id u32, term u64 | 5 node set: node id u32
 //! ```
 //!
-//! That is version 1. A catalog with marks, plans, settings of topics or names of more than 200 bytes, topics that are
-//! not a user's, or numbers that were given since the founding is of version 2 (level 2), and goes on:
+//! That is version 1. Version 2 (feature level 2) is used if the catalog has marks, plans, topic settings, names longer
+//! than 200 bytes, internal topics, or ids allocated since bootstrap. It appends:
 //!
 //! ```text
 //! next node id u32 (zero as long as the nodes tell) | marks u32 x { node id u32 | mark u8 }       ascending by node
@@ -25,14 +25,15 @@
 //! producer ids given u64 | settings u32 x { topic id [16] | settings, as in the commands }        ascending by id
 //! ```
 //!
-//! One whose plans know since when they are so, or what the last report was made from, is of version 3 (level 3), and goes on:
+//! Version 3 (feature level 3) is used if a plan records the revision of its last change or report. It appends:
 //!
 //! ```text
 //! revisions u32 x { group u64 | since u64 | reported u64 }                                        ascending by group
 //! ```
 //!
-//! Numbers are little-endian, a text is a `u16` length and UTF-8. The events belong to the state, so that a watcher
-//! resumes at a restarted node too. Reading checks bounds, order and every reference, and says what does not hold.
+//! Numbers are little-endian, and a string is a `u16` length followed by UTF-8. Events are part of the state, so that a
+//! watcher can resume on a restarted node. Decoding checks limits, order and every reference, and reports the
+//! violation.
 
 use super::command::{catalog_members, put_list, NodeRegistration, TOPIC_NAME_BYTES_FIRST};
 use super::defaults::TopicDefaults;

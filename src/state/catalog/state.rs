@@ -1,8 +1,8 @@
 //! Applies commands to the catalog.
 //!
-//! Everything that can refuse is asked before anything changes: a refused command changes nothing but the log's time.
-//! Each change makes one revision and one event. What changes nothing makes none, so that nodes can report the same
-//! thing again after a lost answer. Leaders only ever move to a higher term, members to a later index.
+//! All checks run before any change, so a rejected command advances only the log time. Each change creates one revision
+//! and one event. A no-op creates neither, so nodes can repeat a report after a lost response. Leaders only advance to
+//! a higher term, and members to a later index.
 
 use super::command::{catalog_members, Bootstrap, CatalogCommand, NodeRegistration, PRODUCERS_GIVEN_MAX};
 use super::kinds::TopicKind;
@@ -515,7 +515,7 @@ impl Catalog {
         };
         let is_known = members == *known;
         let is_reported = as_of.is_none() || plan.is_reported();
-        // A plan that was given up before it began ends with members that are no news.
+        // A plan that was cancelled before it began ends with a report of unchanged members.
         if is_known && is_reported && !plan.is_carried_out(known) {
             return Ok(0);
         }

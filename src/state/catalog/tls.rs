@@ -1,13 +1,13 @@
-//! What each node has registered of its port for nodes: whether it speaks TLS there, and whether it takes nothing else.
+//! The TLS mode that each node has registered for its peer port: off, optional or required.
 //!
-//! Rights are switched on only while all nodes take TLS alone, and no node takes that back while they are on.
+//! Permissions can be enabled only while all nodes require TLS, and no node can relax its mode while they are enabled.
 //!
 //! ```text
 //! register tls 92 | node id u32 | incarnation [16] | mode u8                                           from level 3 on
 //! ```
 //!
-//! A snapshot in which some node speaks TLS has `92 | nodes u32 x { node id u32 | mode u8 }`, ascending, behind the nodes
-//! that come.
+//! If any node uses TLS, the snapshot has `92 | nodes u32 x { node id u32 | mode u8 }`, ascending, after the joining
+//! nodes.
 
 use super::state::conflict;
 use super::view::{Catalog, Change};

@@ -1,12 +1,12 @@
-//! The catalog at one revision: nodes, topics, partitions and their leaders, and the changes that led there.
+//! The catalog at one revision: nodes, topics, partitions and their leaders, and recent changes.
 //!
-//! A [`Catalog`] is an immutable snapshot for whoever holds it: routing, status, watchers. The state machine changes
-//! its own copy, which shares everything but the changed parts with the snapshots. Only committed facts are in here;
-//! what a node believes about its neighbours right now is not.
+//! A [`Catalog`] is an immutable snapshot, used for routing, status and watches. The state machine modifies its own
+//! copy, which shares all unchanged parts with the snapshots. It contains only committed state, not a node's current
+//! view of its peers.
 //!
-//! Every change has one revision and one event. An event tells *what* changed; the rest is looked up in the catalog
-//! that came with it, so that a topic of ten thousand partitions is not remembered once for each time it was altered. A
-//! watcher that looks up something which is gone by now finds the event of its deletion further on.
+//! Every change has one revision and one event. An event only identifies *what* changed, and watchers look up the
+//! details in the accompanying catalog. A topic with ten thousand partitions is thus not stored again for each
+//! alteration. If the item no longer exists, a later event reports its deletion.
 
 use super::defaults::Defaults;
 use super::kept::KeptSettings;
@@ -30,7 +30,7 @@ use std::sync::Arc;
 /// The cluster's genesis.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Cluster {
-    /// Derived from all founders' incarnations.
+    /// Derived from the incarnations of all initial members.
     pub id: ClusterId,
     /// Ascending by node.
     pub founders: Vec<(NodeId, Incarnation)>,
@@ -59,7 +59,7 @@ pub enum NodeMark {
     Draining = 1,
     /// The same, and then it leaves the cluster.
     Leaving = 2,
-    /// Its directory is gone: whoever comes up under its number takes its place.
+    /// Its data directory is lost. The next node that starts with its id replaces it.
     Lost = 3,
 }
 
@@ -126,7 +126,7 @@ pub struct CatalogPartition {
     pub number: u32,
     /// The nodes that found the group, the preferred leader first.
     pub founding: Arc<[NodeId]>,
-    /// The replicas by the last report, at first the founding ones.
+    /// The last reported replicas, or the initial ones.
     pub members: Arc<Members>,
     /// What they are to become.
     pub plan: ReplicaPlan,
@@ -160,7 +160,7 @@ impl CatalogPartition {
         wanted.filter(|replica| !self.members.voters.contains(replica))
     }
 
-    /// The nodes on which it lies, or will once its plan is carried out.
+    /// The nodes that host it, or will once its plan is complete.
     #[must_use]
     pub fn nodes(&self) -> Vec<NodeId> {
         self.plan.nodes(&self.members)
@@ -183,7 +183,7 @@ pub struct Leader {
 /// A group's configuration as applied at an index of its log. Each list ascends.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Members {
-    /// Where in the group's log it was applied; zero: the founding one.
+    /// The log index at which this membership was applied; zero for the initial membership.
     pub index: LogIndex,
     /// The voters; of a joint configuration, the incoming ones.
     pub voters: Vec<ReplicaId>,
@@ -196,7 +196,7 @@ pub struct Members {
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct CatalogGroup {
-    /// Its replicas by the last report, at first the founders' votes.
+    /// Its last reported replicas, or those of the initial members.
     pub members: Members,
     /// What they are to become.
     pub plan: ReplicaPlan,
@@ -225,7 +225,7 @@ pub struct CatalogEvent {
 /// What changed; the catalog that came with the event has the present state of it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Change {
-    /// The cluster was founded, or the members of the catalog's group changed, or what holds for topics in general.
+    /// The cluster was bootstrapped, or the catalog group's members or the topic defaults changed.
     CatalogGroupSet,
     /// A topic was created or altered, or the members of one of its partitions changed.
     TopicSet {
@@ -495,7 +495,7 @@ impl Catalog {
 }
 
 impl Members {
-    /// The founding replicas of a group on these nodes, all of which vote.
+    /// A group's initial replicas on these nodes. All are voters.
     pub(super) fn founding(nodes: &[NodeId]) -> Members {
         let mut voters: Vec<ReplicaId> = nodes.iter().map(|node| ReplicaId::founding(*node)).collect();
         voters.sort_unstable();

@@ -1,4 +1,4 @@
-//! Commands to the consumers, and how they lie in an entry.
+//! The consumer groups' commands and their encoding.
 //!
 //! ```text
 //! set generation    193 | group | number u32 | kind | protocol | leader | topics below u64
@@ -7,13 +7,14 @@
 //!                       | offsets u32 x { topic id [16] | partition u32 | offset u64 | epoch i32 | text }
 //! delete group      195 | group
 //! delete offsets    196 | group, empty: of all | offsets u32 x { topic id [16] | partition u32 (the highest: all) }
-//! begin generation  197 | as 193, and behind each member what it brought                        from level 3 on
+//! begin generation  197 | as 193, and after each member its metadata                            from level 3 on
 //! delete unused     198 | group                                                                 from level 3 on
 //! cut offsets       199 | empty text | topic id [16] | partition u32 | end u64                  from level 3 on
 //! ```
 //!
-//! Numbers are little-endian, a text is a `u16` length and UTF-8, an assignment and what a member brought a `u32` length
-//! and bytes. All others belong to level 2. A generation whose members brought nothing has the older form.
+//! Numbers are little-endian, and a string is a `u16` length followed by UTF-8. An assignment and a member's metadata
+//! are a `u32` length followed by bytes. Unmarked commands need feature level 2. A generation without member metadata
+//! uses the older form.
 
 use crate::common::ids::{GroupId, Offset, TopicId};
 use crate::common::level::Level;
@@ -204,10 +205,10 @@ impl ConsumersCommand {
         Proposal { command: self.encode(), read: |_, _, _| Some(()) }
     }
 
-    /// The command as it lies in an entry.
+    /// Encodes the command for a log entry.
     ///
     /// # Panics
-    /// If a text is longer than 65,535 bytes; the service holds texts against their limits.
+    /// If a string is longer than 65,535 bytes. The service checks lengths first.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut into = BytesMut::new();
@@ -311,7 +312,7 @@ impl Command for ConsumersCommand {
         }
     }
 
-    /// Offsets take the place of older ones: they go on where a disk is full.
+    /// Offset commits overwrite older ones, so they are allowed when a disk is full.
     fn adds_data(_: &Bytes) -> bool {
         false
     }

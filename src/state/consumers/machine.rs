@@ -1,6 +1,6 @@
-//! Applies commands to the groups of consumers.
+//! Applies commands to the consumer groups.
 //!
-//! A [`Consumers`] is an immutable snapshot for whoever holds it; clones share all but what changes between them.
+//! A [`Consumers`] is an immutable snapshot; clones share all unchanged parts.
 
 use super::command::{ConsumersCommand, Generation, Member, OffsetCommit};
 use crate::common::ids::{Offset, TimestampMs, TopicId};

@@ -1,16 +1,15 @@
-//! The state machine for consumers that share topics: their groups, and how far each has come.
+//! The state machine for consumer groups and their committed offsets.
 //!
-//! A group is a name under which any number of consumers share partitions. They meet at the leader of this machine's
-//! group, which decides who reads what; what it decided, a *generation*, is agreed on here, so that the next leader
-//! goes on with it. Offsets are agreed on as well, and belong to the topic, not to its name: one created again under
-//! the same name is read from its beginning.
+//! The leader of this machine's Raft group coordinates rebalances. The result of each, a *generation*, is replicated
+//! here, so that the next leader can continue with it. Committed offsets are also replicated. They are stored by topic
+//! id, so a topic recreated under the same name is read from its beginning.
 //!
-//! All of it stays in memory and within `CONSUMERS_BYTES_MAX`. Offsets stay as long as there is room. If there is
-//! none, those of the group that was unused longest go, though not before a week.
+//! The state is in memory, and limited to `CONSUMERS_BYTES_MAX`. Offsets are kept until that limit is reached. The
+//! least recently used group is then evicted, if it has been idle for at least a week.
 //!
-//! - [`command`]: what can be asked of it.
+//! - [`command`]: its commands.
 //! - [`machine`]: applies commands.
-//! - `snapshot`: the state as bytes.
+//! - `snapshot`: the snapshot format.
 
 pub mod command;
 pub mod machine;

@@ -1,4 +1,4 @@
-//! What becomes of consumer groups when a log has lost its end.
+//! Adjusts consumer groups after a restore or recovery has truncated a log.
 
 use super::command::{Generation, NO_OFFSET};
 use super::machine::{CommittedOffset, ConsumerGroup, Consumers};
@@ -16,7 +16,7 @@ pub struct SetBack {
 }
 
 impl Consumers {
-    /// Sets the offsets that lie beyond their partitions' ends to these. Such a consumer would pass over what is appended next.
+    /// Rewinds committed offsets that are past their partition's end. Otherwise consumers would skip the next records.
     pub fn cut(&mut self, end_of: impl Fn(TopicId, u32) -> Option<Offset>) -> Vec<SetBack> {
         let mut set_back = Vec::new();
         for (name, group) in self.groups.clone().iter() {

@@ -1,12 +1,12 @@
-//! Groups of consumers as bytes: equal states give equal bytes.
+//! The snapshot format of consumer groups. Equal states encode to equal bytes.
 //!
 //! ```text
-//! version u8 = 1, or 2 if a member brought something | steps u64 | log time u64
+//! version u8 = 1, or 2 if a member has metadata | steps u64 | log time u64
 //! groups u32 x { name | used u64 | generation, as in the commands: of the newer kind in version 2   ascending by name
 //!                offsets u32 x { offset, as in the commands | committed u64 } }               ascending
 //! ```
 //!
-//! Reading checks order and bounds, and says what does not hold.
+//! Decoding checks order and limits, and reports the violation.
 
 use super::command::{Generation, OffsetCommit, LEVEL_OF_BROUGHT};
 use super::machine::{CommittedOffset, ConsumerGroup, Consumers};

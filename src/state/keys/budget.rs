@@ -1,4 +1,4 @@
-//! What one request may cost: nested transactions multiply what each of their reads goes through.
+//! Limits the work of one request, since nested transactions multiply the number of keys scanned.
 
 use super::store::VERSION_BYTES;
 use crate::common::limits::{KEYS_ANSWER_BYTES_MAX, KEYS_BYTES_MAX};

@@ -1,4 +1,4 @@
-//! Commands to the keys, and how they lie in an entry.
+//! The key-value store's commands and their encoding.
 //!
 //! ```text
 //! transact       129 | etcdserverpb.TxnRequest to the end; 130: one that puts nothing
@@ -11,8 +11,8 @@
 //! transact       137 | the same as 129, where it is larger than other commands may be; since level 3
 //! ```
 //!
-//! Numbers are little-endian. Kinds start above those of the catalog. A put or a deletion alone is a transaction of one
-//! operation. One that puts nothing is taken even while the disks are full.
+//! Numbers are little-endian. Command codes start above the catalog's. A single put or delete is a transaction with one
+//! operation. A transaction without puts is accepted even when disks are full.
 
 use crate::common::ids::Term;
 use crate::common::level::Level;
@@ -98,7 +98,7 @@ impl Needs {
 }
 
 impl KeysCommand {
-    /// The command as it lies in an entry.
+    /// Encodes the command for a log entry.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut into = BytesMut::new();

@@ -1,9 +1,9 @@
-//! Leases: keys that end unless somebody renews them.
+//! Leases, which delete their keys unless they are renewed.
 //!
-//! When one is over its leader decides, which counts the time by its own ticks from the renewal that it applied last,
-//! and says so in a command. That names the renewal, and the term: a renewal that came before it in the log wins, and
-//! after a change of leader every lease has its full time again. So no lease ends early, whatever clocks say. The log's
-//! time only tells how much is about left.
+//! The leader decides when a lease expires. It counts its own ticks since it applied the last renewal, then proposes an
+//! expiry that names that renewal and its term. A renewal that reaches the log first wins, and a new leader gives every
+//! lease its full TTL again. No lease therefore expires early, regardless of clocks. Log time is used only to estimate
+//! the remaining TTL.
 
 use super::store::{Keys, LEASE_BYTES};
 use crate::common::ids::{Term, TimestampMs};

@@ -1,4 +1,4 @@
-//! Applies commands to the keys. What could be refused half way is tried on a copy, which shares what it does not change.
+//! Applies commands to the keys. A command that could fail halfway runs on a copy-on-write clone.
 
 use super::command::KeysCommand;
 use super::store::{Keys, VERSION_BYTES};
@@ -76,8 +76,8 @@ impl Keys {
         keys
     }
 
-    /// Has the revisions go on so much higher, and forgets all history. Whoever watched or cached what may have come
-    /// after these keys is told that it is compacted, and lists anew.
+    /// Advances the revision by the given gap, and compacts all history. Clients that watched or cached lost changes
+    /// get a compaction error, and list the keys again.
     pub fn leap(&mut self, by: u64) {
         self.revision += by as i64;
         let _ = self.compact(self.revision); // it lies above all that was compacted

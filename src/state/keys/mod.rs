@@ -1,18 +1,17 @@
-//! The state machine for coordination data: keys with all their versions, and leases with which keys end.
+//! The state machine of the key-value store: versioned keys and leases.
 //!
-//! It does what etcd does, message for message, and its commands and answers *are* etcd's messages. Every change has one
-//! revision; a key can be read as it was at any revision that is still kept, and whoever watches is told of each change
-//! in order. All of it stays in memory, and within `KEYS_BYTES_MAX`: history goes first when room is needed, then new
-//! keys are refused.
+//! It implements etcd's semantics, and its commands and responses *are* etcd's messages. Every change has one revision.
+//! A key can be read at any retained revision, and watchers get each change in order. The state is in memory, and
+//! limited to `KEYS_BYTES_MAX`: at the limit, history is compacted first, and then new keys are refused.
 //!
-//! - [`command`]: what can be asked of it.
-//! - `proposals`: what commands come to.
+//! - [`command`]: its commands.
+//! - `proposals`: typed results of commands.
 //! - [`store`]: keys and versions, as an immutable snapshot for readers and watchers.
-//! - `range`: which keys a request is about, and in which order they come.
-//! - `transaction`: compares, reads and changes, all at one revision.
-//! - [`leases`]: who gets them, renews them and ends them.
+//! - `range`: selects and sorts the keys of a request.
+//! - `transaction`: compares, reads and writes at one revision.
+//! - [`leases`]: grants, renews and expires leases.
 //! - [`machine`]: applies commands.
-//! - `snapshot`: the state as bytes.
+//! - `snapshot`: the snapshot format.
 
 mod budget;
 pub mod command;

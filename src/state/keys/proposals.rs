@@ -1,4 +1,4 @@
-//! What the keys' commands come to, for whoever proposes them.
+//! Typed results of the key-value store's commands.
 
 use super::command::KeysCommand;
 use crate::common::ids::Offset;

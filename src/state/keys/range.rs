@@ -1,4 +1,4 @@
-//! Which keys a request is about, and how they are read: at which revision, filtered and in which order.
+//! Key ranges and range reads: revision, filters and sort order.
 
 use super::budget::Budget;
 use super::store::Keys;
@@ -40,7 +40,7 @@ impl KeyRange {
         KeyRange { start: start.clone(), end }
     }
 
-    /// Whether no key can lie in it.
+    /// Whether the range can contain no key.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         matches!(&self.end, End::Before(end) if *end <= self.start)
@@ -57,7 +57,7 @@ impl KeyRange {
         key >= &self.start[..] && !self.is_behind(key)
     }
 
-    /// Whether a key that is not below the start lies behind the end.
+    /// Whether a key at or above the start is past the end of the range.
     pub(super) fn is_behind(&self, key: &[u8]) -> bool {
         match &self.end {
             End::Only => key != &self.start[..],
@@ -166,7 +166,7 @@ fn sort(found: &mut [Arc<KeyValue>], target: SortTarget, order: SortOrder) {
     });
 }
 
-/// A key as it is told. Whoever asks for keys alone gets no lease either, as from etcd, unless values had to be read.
+/// A key as returned to the client. As in etcd, a keys-only request omits the lease too, unless values had to be read.
 fn to_answer(key: &KeyValue, key_only: bool, target: SortTarget) -> KeyValue {
     let mut answered = key.clone();
     if key_only {

@@ -1,4 +1,4 @@
-//! The keys as bytes: equal states give equal bytes.
+//! The snapshot format of the key-value store. Equal states encode to equal bytes.
 //!
 //! ```text
 //! version u8 = 1 | revision i64 | compacted i64 | steps u64 | term u64 | the log's time at its first command u64
@@ -9,8 +9,8 @@
 //! version  create revision i64 | revision i64 | version i64 | lease i64 | key u32 x u8 | value u32 x u8
 //! ```
 //!
-//! Numbers are little-endian. A version of number zero says that its key was deleted. All else follows from these: what
-//! is there now, what has a lease, what watchers are told.
+//! Numbers are little-endian. Version number zero is a tombstone. The current keys, lease attachments and watch events
+//! are derived from these lists.
 
 use super::leases::Lease;
 use super::store::{bytes_of, is_deletion, Keys, Placed, LEASE_BYTES, VERSION_BYTES};

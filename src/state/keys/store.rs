@@ -1,9 +1,8 @@
-//! Keys with their versions at one revision, and the leases.
+//! The keys, their versions and the leases at one revision.
 //!
-//! A [`Keys`] is an immutable snapshot for whoever holds it: readers, watchers, the task that ends leases. Clones share
-//! all but what changes between them.
+//! A [`Keys`] is an immutable snapshot, used by readers, watchers and lease expiry. Clones share all unchanged parts.
 //!
-//! The first change has revision 2, as in etcd. A version that was changed again by the compacted revision is gone.
+//! The first change has revision 2, as in etcd. Versions superseded at or before the compacted revision are deleted.
 
 use super::leases::Lease;
 use super::range::KeyRange;
@@ -25,7 +24,7 @@ pub(super) const VERSION_BYTES: usize = 4 * 8 + 2 * 4;
 /// What a lease takes there.
 pub(super) const LEASE_BYTES: usize = 4 * 8;
 
-/// A version, and where it lies among the changes of its revision.
+/// A version, and its position among the changes of its revision.
 #[derive(Clone, Debug)]
 pub(super) struct Placed {
     pub version: Arc<KeyValue>,

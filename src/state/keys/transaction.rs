@@ -1,5 +1,5 @@
-//! Transactions: all compares see the state before, nested ones included; then what is to be done is checked; only then
-//! is anything done, all of it at one revision.
+//! Transactions. All compares, including nested ones, see the state before the transaction. The selected operations are
+//! then validated, and finally applied at a single revision.
 
 use super::budget::Budget;
 use super::range::KeyRange;

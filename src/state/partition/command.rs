@@ -1,4 +1,4 @@
-//! Commands to a partition, and how they lie in an entry.
+//! A partition's commands and their encoding.
 //!
 //! ```text
 //! append         1 | flags u8 | [expected offset u64] | [token u64 | name] | record batch to the end
@@ -19,8 +19,8 @@
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
 //! follows (open session), 2 = a fence follows. The batch comes last, so that it is a slice of the entry.
 //!
-//! Decoding refuses unknown kinds and flags, names that are empty or too long, and bytes behind the last field. The
-//! service has checked the batch itself.
+//! Decoding rejects unknown codes and flags, empty or overlong names, and trailing bytes. The service has already
+//! validated the batch.
 
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use crate::batch;
@@ -47,7 +47,7 @@ const KIND_JUMP: u8 = 11;
 const KIND_TAKEN_OVER: u8 = 12;
 const KIND_SET_TIMESTAMP_TYPE: u8 = 13;
 
-/// Since when a producer can go on in a partition that never knew it.
+/// From this feature level, a producer can continue its sequence in a partition that has never seen it.
 pub const LEVEL_OF_PRODUCE_ON: Level = Level(3);
 
 const FLAG_EXPECTED_OFFSET: u8 = 1;
@@ -80,7 +80,7 @@ pub struct AppendCommand {
 pub enum PartitionCommand {
     /// Appends a batch: `Appended`, or `Repeated` if the session remembers it.
     Append(AppendCommand),
-    /// Opens a producer session. Under a name that is open already its epoch is raised, and its sequences go on.
+    /// Opens a producer session. If the name is already open, its epoch is raised and its sequence numbers continue.
     /// `Done { value: producer id, extra: epoch << 32 | next sequence }`, see [`opened`].
     OpenSession {
         /// 1 to `NAME_BYTES_MAX` bytes.
@@ -97,8 +97,8 @@ pub enum PartitionCommand {
     /// leader is. `Done { value: tail after its last append, 0 if there was none, extra: records appended in its whole
     /// life }`.
     QuerySession { producer: ProducerId },
-    /// Raises a fence, so that appends under lower tokens are refused from here on.
-    /// `Done { value: token, extra: tail }`: what lies below that tail is all that lower tokens ever appended.
+    /// Raises a fence, so that later appends with lower tokens are refused. `Done { value: token, extra: tail }`: all
+    /// records appended with lower tokens are below that end offset.
     RaiseFence(Fence),
     /// Moves the agreed start of the log forward; a lower offset than the present start leaves it.
     /// `Done { value: the log's start now, extra: 0 }`.
@@ -112,8 +112,8 @@ pub enum PartitionCommand {
         /// As of an append.
         batch: Bytes,
     },
-    /// The same, and a partition that never forgot a producer takes an unknown one that goes on from another topic of
-    /// that name. `Conflict` asks it to send everything again first.
+    /// Like `Produce`, but a partition that has never evicted a producer accepts an unknown one that continues from a
+    /// deleted topic of the same name. `Conflict` asks it to resend its pending batches first.
     ProduceOn {
         /// As of an append.
         batch: Bytes,
@@ -136,8 +136,8 @@ pub enum PartitionCommand {
         /// What it would be by the leader's ticks.
         from: TimestampMs,
     },
-    /// Other replicas took the log over, and its end may be lost. Producers' ids go on `leap` higher, and named sessions
-    /// get new ones: an epoch that was lost would be given a second time. `Done { value: tail, extra: 0 }`.
+    /// Marks an unsafe recovery, which may have lost the end of the log. Producer ids skip ahead by `leap`, and named
+    /// sessions get new ids, so that a lost epoch is not assigned twice. `Done { value: tail, extra: 0 }`.
     TakenOver { leap: u64 },
     /// Sets the [timestamp type](super::TimestampTypes) of later records. `Done { value: tail, extra: 0 }`.
     SetTimestampType {
@@ -180,10 +180,10 @@ impl Command for PartitionCommand {
 }
 
 impl PartitionCommand {
-    /// The command as it lies in an entry.
+    /// Encodes the command for a log entry.
     ///
     /// # Panics
-    /// If a name is longer than 65,535 bytes; the service holds names against `NAME_BYTES_MAX`.
+    /// If a name is longer than 65,535 bytes. The service checks names against `NAME_BYTES_MAX` first.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let mut into = BytesMut::new();
@@ -294,7 +294,7 @@ impl AppendCommand {
         2 + expected + fence
     }
 
-    /// Appends the command as it lies in an entry.
+    /// Appends the encoded command to a buffer.
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         into.reserve(self.batch_at() + self.batch.len());
         into.put_u8(KIND_APPEND);

@@ -1,12 +1,13 @@
-//! Where the log's time jumped ahead: what lies between counts for nobody's age.
+//! Forward jumps of the log time. The skipped time does not count towards any record's age.
 //!
-//! All clocks jump after machines were suspended, and one that is set wrong may take a majority along. The log's time follows
-//! in the end, and nobody can tell the two apart. What was acknowledged shortly before, or while the log's time still
-//! lagged, would be as old as the jump is long. So a record's age is what passed by the ticks of those who led.
+//! All clocks jump when machines resume from suspend, and a wrong time source can affect a majority. Log time
+//! eventually follows, and the two cases are indistinguishable. Records acknowledged just before the jump, or while log
+//! time still lagged, would suddenly age by its length. A record's age is therefore the time that passed by the
+//! leaders' ticks.
 
 use crate::common::ids::{Offset, TimestampMs};
 
-/// So many are told apart. Of more the two oldest count as one, which keeps what lies between them longer.
+/// The number of jumps tracked. Beyond it the two oldest are merged, which retains the records between them for longer.
 pub(super) const JUMPS_MAX: usize = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -19,7 +20,7 @@ pub(super) struct Jump {
     pub below: Offset,
 }
 
-/// The jumps that some record lies before, from the oldest on.
+/// The jumps that still have records before them, oldest first.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Jumps {
     count: u8,

@@ -1,17 +1,17 @@
-//! The state machine of a partition: offsets, exactly-once producer sessions, fences, and where the log starts.
+//! The state machine of a partition: offsets, exactly-once producer sessions, fences, and the log start offset.
 //!
-//! Pure: the next state follows from the present one, the command, and where in the log the command lies. All replicas
-//! that applied the same entries hold the same state, byte for byte. Records are held by segments, the hash chain by
-//! the group; leaders and members are no concern here.
+//! Pure: the next state depends only on the current state, the command and its log position. Replicas that applied the
+//! same entries have byte-identical states. Segments store the records, and the Raft group maintains the hash chain,
+//! leaders and members.
 //!
-//! - [`command`]: what can be asked of it, and how that lies in an entry.
-//! - `proposals`: what commands about sessions come to.
-//! - [`session`]: the rules that make a retry safe.
-//! - `producers`: the same for producers that open no session.
+//! - [`command`]: its commands and their encoding.
+//! - `proposals`: typed results of session commands.
+//! - [`session`]: deduplicates retries.
+//! - `producers`: the same for Kafka's idempotent producers, which open no session.
 //! - [`state`]: applies commands.
-//! - `jumps`: what makes nobody older.
-//! - `timestamp_types`: which records Kafka's clients get with the log's time.
-//! - [`snapshot`]: the state as bytes.
+//! - `jumps`: clock jumps, which retention ignores.
+//! - `timestamp_types`: which records have `LogAppendTime`.
+//! - [`snapshot`]: the snapshot format.
 
 pub mod command;
 mod jumps;

@@ -1,20 +1,22 @@
-//! Producers that open no session: they number their records in each partition by themselves, as Kafka's do.
+//! Kafka-style idempotent producers, which open no session and assign their own sequence numbers per partition.
 //!
-//! Such a producer has an id that nobody else was ever given. It raises its epoch by itself and then begins again at
-//! sequence zero. It says neither hello nor goodbye, and thousands come in a day. So each takes little room: its epoch,
-//! how far it has come, and, as long as it is among the last used, its newest batches with the offsets they got.
+//! Such a producer has a unique id. It may bump its own epoch, and then restarts at sequence zero. It neither registers
+//! nor deregisters, and thousands may appear in a day. Its state is therefore small: the epoch, the next sequence and,
+//! while it is among the most recently used, its latest batches with their offsets.
 //!
-//! Whoever is not known begins at sequence zero. Anything later means that its first batches are under way or that it
-//! was forgotten. It is told so, sends the same records again under its next epoch, and the present one is over: a
-//! batch of it that is still under way finds no place any more.
+//! An unknown producer must start at sequence zero. A higher sequence means that its first batches are still in flight,
+//! or that it was evicted. The batch is rejected, and the producer resends under its next epoch. The current epoch is
+//! closed, so that batches still in flight are rejected too.
 //!
-//! A partition that never forgot anybody knows better: such a producer was at work in another topic of the same name, which
-//! is gone. It may go on here wherever it is. Its first batch to arrive need not be its oldest: the ones before it may be
-//! on another way. So it is asked to send everything again, and begins where it then still does. What lies below that was
-//! never stored here, and is a gap, never a repetition, which clients take for success.
+//! A partition that has never evicted a producer knows more: such a producer wrote to a deleted topic of the same name,
+//! and may continue at its current sequence. But the first batch to arrive need not be its oldest, as earlier ones may
+//! take another route. The partition therefore asks it to resend everything, and starts at the sequence that it resends
+//! first. Lower sequences were never stored here. They are reported as a gap, never as a duplicate, which clients treat
+//! as success.
 //!
-//! Forgotten is who was not used for a week, and, where there is no room, whoever was unused longest. Nobody who was
-//! used within the last hour: no retry comes so late, and one that did would be taken for something new.
+//! A producer expires after a week of inactivity. If the table is full, the least recently used one is evicted, but
+//! never one used within the last hour: retries arrive sooner than that, and a retry after eviction would be treated as
+//! new.
 
 use super::session::{Judgement, SEQUENCE_MODULUS};
 use crate::batch::BatchProducer;
@@ -43,7 +45,7 @@ pub(crate) struct Producer {
     pub(crate) is_over: bool,
     /// The number behind the last record appended in this epoch. The next sequence is this, modulo 2^31.
     pub(crate) records: u64,
-    /// The number of the first one: zero, unless it went on here from another topic.
+    /// The first sequence number: zero, unless the producer continued from a deleted topic.
     pub(crate) began: u64,
     /// It was asked to send everything again, and has appended nothing yet. Invariant: `records == began` then.
     pub(crate) is_awaited: bool,

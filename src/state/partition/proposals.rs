@@ -1,4 +1,4 @@
-//! What a partition's commands about sessions come to, for whoever proposes them.
+//! Typed results of a partition's session commands.
 
 use super::command::{opened, PartitionCommand};
 use crate::common::ids::{Offset, ProducerId};

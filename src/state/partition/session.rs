@@ -1,12 +1,12 @@
-//! One producer session: what makes a retried append safe.
+//! A producer session, which deduplicates retried appends.
 //!
-//! A session numbers its records from zero. A batch carries the number (*sequence*) of its first record, modulo 2^31 as
-//! the batch's header holds it. Inside, a session counts in 64 bits and never wraps, so that "behind" and "ahead" are
-//! exact: a sequence stands for the one number that is at most 2^30 behind the expected one.
+//! A session numbers its records from zero. A batch header carries the *sequence* number of its first record, modulo
+//! 2^31. Internally the session counts in 64 bits and never wraps, so comparisons are exact: a sequence maps to the
+//! unique number that is at most 2^30 below the expected one.
 //!
-//! The session admits exactly the expected sequence, and remembers the last `SESSION_WINDOW_BATCHES` batches with the
-//! offsets they got. It never admits past a gap, and never admits a sequence again. What it no longer remembers is
-//! refused, in words that say whether it may have happened. It decides nothing about fences or expected offsets.
+//! The session accepts only the expected sequence, and keeps the last `SESSION_WINDOW_BATCHES` batches with their
+//! offsets. It never accepts a batch after a gap, or the same sequence twice. A retry older than this window is
+//! rejected with an error that says whether it may have happened. Fences and expected offsets are checked elsewhere.
 
 use crate::batch::BatchProducer;
 use crate::common::ids::{Offset, TimestampMs};

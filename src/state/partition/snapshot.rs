@@ -1,4 +1,4 @@
-//! A partition's state as bytes: equal states give equal bytes.
+//! A partition's snapshot format. Equal states encode to equal bytes.
 //!
 //! ```text
 //! version u8 = 1 | group u64 | session expiry u64 | named session expiry u64
@@ -9,27 +9,26 @@
 //!                  batches u32 x { count u32 | offset u64 | epoch u16 } }    ascending, the last one ends at `records`
 //! ```
 //!
-//! That is version 1. A partition that knows producers without a session is of version 2 (level 2), and goes on:
+//! That is version 1. Version 2 (feature level 2) is used if there are producers without a session. It appends:
 //!
 //! ```text
 //! producers u32 x { id u64 | epoch u16 | records u64 | used u64 | state u8   ascending by id
 //!                   [batches u8 x { count u32 | offset u64 }] }              if it is remembered; as in a session
 //! ```
 //!
-//! The state of a producer: 1 = its epoch is over, 2 = its recent batches are remembered.
+//! Producer state flags: 1 = its epoch is closed, 2 = its recent batches are stored.
 //!
-//! One that holds settings, has records before a jump of the log's time, or keeps account of whether it forgot a
-//! producer, is of version 3 (level 3). There `account u8` stands before the producers, of which there may be none: 0 =
-//! none is kept, 1 = nobody was forgotten, 2 = somebody may have been. Two more states of a producer are known: 4 = it
-//! is awaited, 8 = it began later, and `began u64` follows the state. It ends with the revision of the settings, a u64,
-//! zero if none are held, and with where the log's time jumped: `jumps u8 x { log time behind it u64 | by ms u64 | tail
-//! u64 }`, ascending.
+//! Version 3 (feature level 3) is used if the partition has a settings revision, has records before a clock jump, or
+//! tracks producer evictions. `account u8` then precedes the producers, which may be empty: 0 = not tracked, 1 = none
+//! was evicted, 2 = some may have been. There are two more producer flags: 4 = a resend is expected, 8 = it started
+//! above sequence zero, and `began u64` follows the state. The snapshot ends with the settings revision (a u64, zero if
+//! none) and the clock jumps: `jumps u8 x { log time after it u64 | by ms u64 | tail u64 }`, ascending.
 //!
 //! Version 4 (level 4) is version 3 followed by the timestamp types: `revision u64 | type of the oldest record u8 | changes u32 x
 //! { offset u64 }`, ascending.
 //!
-//! Numbers are little-endian, a name is a `u16` length and UTF-8. Reading checks every bound and every invariant of the
-//! state, and says which one does not hold: a replica must not go on from a state that it could not have reached.
+//! Numbers are little-endian, and a name is a `u16` length followed by UTF-8. Decoding checks every limit and
+//! invariant, and reports the violation: a replica must not continue from an unreachable state.
 
 use super::jumps::{Jump, JUMPS_MAX};
 use super::producers::{Producer, Recent, RECENT_MAX};

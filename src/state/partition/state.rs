@@ -1,14 +1,13 @@
 //! Applies commands to a partition's state.
 //!
-//! The checks of an append have an order: *session, fence, expected offset*. A retry of an accepted append must return
-//! its first offset whatever came since. Its own first attempt has moved the tail past its expected offset, and its
-//! fence may have been raised after it. So what the session remembers is answered before anything else is looked at.
+//! An append is checked in this order: *session, fence, expected offset*. A retry of an accepted append must return the
+//! original offset. But the first attempt has already moved the end offset past the expected offset, and the fence may
+//! have been raised since. The session's duplicate check therefore comes first.
 //!
-//! Everything that can refuse is asked before anything changes: a refused command changes nothing but the log's time,
-//! and does not advance its session's sequence.
+//! All checks run before any change. A rejected command advances only the log time, not its session's sequence number.
 //!
-//! Time is the log's own, so that replicas agree on which sessions have expired. An expired session is unknown from
-//! that moment on; its memory is freed when the next session is opened.
+//! Expiry uses log time, so replicas agree on which sessions have expired. An expired session is unknown at once; its
+//! memory is freed when the next session is opened.
 
 use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON, PRODUCED_AT};
 use super::jumps::{Jump, Jumps};
@@ -28,13 +27,13 @@ use std::sync::Arc;
 /// Bits of a producer id below the log index that opened the session.
 const PRODUCER_BITS: u32 = 12;
 
-/// What a partition is created with. Part of the state, so that every replica judges alike.
+/// A partition's initial settings. They are part of the state, so that all replicas make the same decisions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PartitionSettings {
     pub group: GroupId,
-    /// How long, in the log's time, a session without a name may stay unused.
+    /// The idle time, in log time, after which an unnamed session expires.
     pub session_expiry_ms: u64,
-    /// How long, in the log's time, a session with a name may stay unused.
+    /// The idle time, in log time, after which a named session expires.
     pub named_session_expiry_ms: u64,
 }
 
@@ -50,7 +49,7 @@ impl PartitionSettings {
     }
 }
 
-/// A bound of a partition, as `Rejection::LimitReached` numbers it.
+/// A partition's limits, with their codes in `Rejection::LimitReached`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Bound {
@@ -68,7 +67,7 @@ pub enum Bound {
 }
 
 impl Bound {
-    /// The bound of that number.
+    /// The limit with that code.
     #[must_use]
     pub const fn from_code(code: u64) -> Option<Bound> {
         match code {
@@ -87,19 +86,19 @@ impl Bound {
     }
 }
 
-/// What the node sees of a partition's state.
+/// The part of a partition's state that is published to the rest of the node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionView {
     pub group: GroupId,
-    /// The first absent offset.
+    /// The end offset: the offset of the next record.
     pub tail: Offset,
-    /// The agreed start of the log: what lies below was trimmed.
+    /// The log start offset. Earlier records were trimmed.
     pub start: Offset,
     pub timestamp: TimestampMs,
-    /// Producer sessions held, expired ones that were not cleared yet included.
+    /// The number of producer sessions, including expired ones that have not been removed yet.
     pub sessions: u32,
     pub fences: u32,
-    /// What makes no record older.
+    /// Clock jumps, which do not count towards a record's age.
     pub jumps: Jumps,
     /// `None`: the topic's setting applies to all records.
     pub timestamp_types: Option<Arc<TimestampTypes>>,
@@ -111,38 +110,38 @@ pub struct PartitionMachine {
     /// Invariant: `start <= tail <= i64::MAX`.
     pub(crate) start: Offset,
     pub(crate) tail: Offset,
-    /// Invariant: never goes back.
+    /// Invariant: never decreases.
     pub(crate) timestamp: TimestampMs,
     /// Invariant: no session has or ever had a higher id.
     pub(crate) last_producer: ProducerId,
     pub(crate) sessions: BTreeMap<ProducerId, Session>,
-    /// Invariant: exactly the named ones of `sessions`.
+    /// Invariant: indexes exactly the named sessions in `sessions`.
     pub(crate) names: BTreeMap<Arc<str>, ProducerId>,
     pub(crate) fences: BTreeMap<Arc<str>, u64>,
     pub(crate) producers: Producers,
-    /// The catalog whose settings count, or a later one: what followed an older one lets no records go.
+    /// Retention may trim only if it used the settings of this catalog revision or a later one.
     pub(crate) settings_as_of: Revision,
     pub(super) jumps: Jumps,
     pub(super) timestamp_types: Option<Arc<TimestampTypes>>,
 }
 
-/// What a producer, and a session, take in a snapshot, about.
+/// The approximate sizes of a producer and of a session in a snapshot.
 const PRODUCER_BYTES: usize = 32;
 const SESSION_BYTES: usize = 512;
 
-/// Below every producer id of the group. The group's number, which is never given twice, spreads groups over the ids. A
-/// producer that outlives its topic's deletion must be unknown to a topic created again under that name, not hold the
-/// id of another producer there.
+/// The lower bound of the group's producer ids. Group ids are never reused, and hashing them spreads groups over the id
+/// space. If a topic is deleted and recreated, a surviving producer must be unknown to the new topic, and must not
+/// collide with one of its producers.
 fn first_producer(group: GroupId) -> ProducerId {
     let digest = blake3::hash(&group.0.to_le_bytes());
     let mut bytes = [0; 8];
     bytes.copy_from_slice(&digest.as_bytes()[..8]);
-    // Two bits stay free: ids fit 63 bits, and there is room to count on.
+    // Clear two bits: ids must fit in 63 bits, with headroom to count up.
     ProducerId(u64::from_le_bytes(bytes) >> 2)
 }
 
 impl PartitionMachine {
-    /// A partition that holds nothing yet.
+    /// An empty partition.
     #[must_use]
     pub fn new(settings: PartitionSettings) -> PartitionMachine {
         PartitionMachine {
@@ -191,7 +190,7 @@ impl PartitionMachine {
         self.check_tail(append)?;
         let offset = self.extend(count)?;
 
-        // Nothing refuses from here on.
+        // All checks have passed; nothing below can fail.
         if let Some(fence) = &append.fence {
             self.raise(fence);
         }
@@ -201,7 +200,7 @@ impl PartitionMachine {
         Ok(CommandResult::Appended { offset, count })
     }
 
-    /// Moves the tail on by so many records; returns where it was.
+    /// Advances the end offset by `count` records, and returns its previous value.
     fn extend(&mut self, count: u32) -> Result<Offset, Rejection> {
         let offset = self.tail;
         let tail = offset.0.checked_add(count.into()).filter(|tail| *tail <= i64::MAX as u64);
@@ -209,7 +208,8 @@ impl PartitionMachine {
         Ok(offset)
     }
 
-    /// The one refusal that changes something is that of a stranger: its epoch is over, or it is awaited.
+    /// Appends a Kafka producer's batch. Only the rejection of an unknown producer changes the state: it closes the
+    /// producer's epoch, or records that a resend is expected.
     fn produce(&mut self, batch: &[u8], goes_on: bool) -> Result<CommandResult, Rejection> {
         let (count, producer) = peek(batch).ok_or(Rejection::Malformed)?;
         let Some(producer) = producer else {
@@ -261,7 +261,7 @@ impl PartitionMachine {
         }
     }
 
-    /// A fence that is not held yet takes a place; one that is held refuses lower tokens.
+    /// A new fence counts against the limit. An existing fence rejects lower tokens.
     fn check_fence(&self, fence: &Fence) -> Result<(), Rejection> {
         match self.fences.get(&fence.name) {
             Some(&highest) if fence.token < highest => Err(Rejection::Fenced { token: fence.token, highest }),
@@ -301,10 +301,10 @@ impl PartitionMachine {
         Ok(CommandResult::Done { value: producer.0, extra })
     }
 
-    /// Raises the epoch of a named session: whoever held it before is shut out.
+    /// Raises the epoch of a named session, which fences off its previous holder.
     ///
-    /// Epochs are 15 bits wide in the batch's header. After the last one the session goes on under a new id, with its
-    /// sequences but without its memory, since the epochs in that would be taken for those of the new id.
+    /// Epochs have 15 bits in the batch header. After the last epoch the session gets a new id. It keeps its sequence
+    /// numbers but drops its deduplication window, whose epochs would be confused with those of the new id.
     fn reopen(&mut self, index: LogIndex, producer: ProducerId) -> Result<ProducerId, Rejection> {
         let exhausted = self.sessions[&producer].epoch == EPOCH_MAX;
         let next = if exhausted { self.next_producer(index)? } else { producer };
@@ -320,8 +320,8 @@ impl PartitionMachine {
         Ok(next)
     }
 
-    /// The log index that opens the session, shifted left, plus how many were opened by the same entry before: several
-    /// opens may share one entry. Ids only ever grow, so none is given twice.
+    /// Allocates a producer id: the entry's log index shifted left, plus the number of sessions that the same entry has
+    /// already opened. Ids only increase, so none is reused.
     fn next_producer(&mut self, index: LogIndex) -> Result<ProducerId, Rejection> {
         let from_index = index.0.saturating_mul(1 << PRODUCER_BITS);
         let producer = from_index.max(self.last_producer.0 + 1);
@@ -386,7 +386,8 @@ impl PartitionMachine {
         self.trim_to(offset)
     }
 
-    /// `before` is the log's time at the entry before. Another leader may have told of the same jump.
+    /// Records a clock jump. `before` is the log time of the previous entry. Another leader may have recorded the same
+    /// jump.
     fn jump(&mut self, before: TimestampMs, from: TimestampMs) -> CommandResult {
         let (now, by) = (self.timestamp, self.timestamp.0.saturating_sub(before.max(from).0));
         if by > 0 {
@@ -433,8 +434,8 @@ impl PartitionMachine {
     }
 }
 
-/// Count and session of a batch that the service has validated; `None` if it can't have been. A header that names a
-/// session without an epoch or a sequence is refused. It must not pass for one without a session: that one could be
+/// Reads the record count and session of a batch; `None` if the batch could not have passed the service's validation. A
+/// header with a producer id but no epoch or sequence is rejected: treated as a batch without a session, it could be
 /// appended twice.
 fn peek(batch: &[u8]) -> Option<(u32, Option<BatchProducer>)> {
     let summary = batch::peek(batch)?;
@@ -454,7 +455,7 @@ impl StateMachine for PartitionMachine {
 
     fn apply(&mut self, place: EntryStamp, command: &Bytes) -> Applied {
         let before = self.timestamp;
-        // Leaders never stamp backwards. If one did, the maximum keeps expired sessions from coming back.
+        // Leaders never assign decreasing timestamps. If one did, the maximum would keep expired sessions expired.
         self.timestamp = self.timestamp.max(place.timestamp);
         let mut batch_at = None;
         let decided = match PartitionCommand::decode(command) {

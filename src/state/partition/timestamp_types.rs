@@ -1,7 +1,7 @@
-//! Which records of a partition Kafka's clients get with the log's time (`LogAppendTime`), and which with their producer's.
+//! Tracks which of a partition's records Kafka clients get with `LogAppendTime`, and which with `CreateTime`.
 //!
-//! A partition whose topic never changed `message.timestamp.type` has no such state: the topic's setting applies to all its
-//! records. Before the first change the partition is told the old type, so a stored record keeps its type for good.
+//! If the topic's `message.timestamp.type` has never changed, there is no such state, and the setting applies to all
+//! records. The partition records the old type before the first change, so a stored record never changes its type.
 
 use super::state::Bound;
 use crate::common::ids::{Offset, Revision};

@@ -1,4 +1,4 @@
-//! Groups of consumers, and their positions.
+//! Consumer groups and their committed offsets.
 
 use super::{messages, OffsetsTopic};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
-//! Kafka's messages, as far as they are served: each field with the versions that have it.
+//! The supported Kafka messages, with the versions of each field.
 //!
-//! What is written `name: type [versions]` has its default, or the one behind `=`, in all others. Facts are those of
-//! Apache Kafka's message definitions.
+//! A field declared as `name: type [versions]` has its default value, or the value after `=`, in all other versions.
+//! The layouts follow Apache Kafka's message definitions.
 
 mod access;
 mod admin;

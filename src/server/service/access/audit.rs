@@ -1,6 +1,7 @@
-//! Who did what, and who was refused: JSON lines in the node's log, and the refusals of the last day in its memory.
+//! The audit log: JSON lines in the node's log, plus the last day's denials in memory.
 //!
-//! The log lists a caller's first refusal of a minute, and counts the others. Both tables are bounded: strangers fill them.
+//! The log shows each caller's first denial per minute, and counts the rest. Both tables are bounded, because
+//! unauthenticated clients can fill them.
 
 use super::caller::{Caller, Identity};
 use crate::common::access::{Permission, Refusal, Refusals};

@@ -1,4 +1,4 @@
-//! Who a request comes from, and how one node tells another.
+//! The identity of a request's caller, and its encoding in forwarded requests.
 
 use crate::common::dial::Channels;
 use crate::common::ids::Revision;

@@ -1,7 +1,7 @@
-//! Users, roles and rights are read and changed.
+//! Reads and changes users, roles and permissions.
 //!
-//! A change holds on a node once that has applied it, and has on disk that it is committed. Without the latter the node would
-//! come back from a crash with the rights that it had before, and keep them while it is cut off.
+//! A change is in force on a node once the node has applied it and has persisted that it is committed. Otherwise the
+//! node could restart after a crash with the old permissions, and keep them while it is partitioned.
 
 use super::caller::Identity;
 use super::implied::{check_password_holder, implied_by};
@@ -130,7 +130,7 @@ impl Service {
         })
     }
 
-    /// The node asks in its own name: the caller may just have given up its rights.
+    /// Use the node's own identity: the caller may have just revoked its own permissions.
     fn own_hop(&self, node: NodeId) -> Hop {
         self.of_node().hop(node).for_read()
     }

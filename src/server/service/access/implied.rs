@@ -1,4 +1,4 @@
-//! Changes that follow from those that a caller asks for. They are proposed together, so `apply` needs no rule for them.
+//! Additional changes implied by the requested ones. They are proposed together, so `apply` needs no rule for them.
 
 use crate::common::access::{AccessChange, Mechanism, Right, Subject};
 use crate::state::access::Access;

@@ -1,7 +1,7 @@
-//! The one place where rights are judged.
+//! Authorization. All permission checks are made here.
 //!
-//! `permit` refuses, and the refusal is written down. `may` only answers: lists leave out by it what their caller may not
-//! see. While rights are off both let everything pass, and `permit` notes what it would have refused.
+//! `permit` refuses a request and audits the denial. `may` only returns a boolean, and is used to filter lists. While
+//! permissions are disabled, both allow everything, and `permit` records what it would have refused.
 
 use super::caller::Identity;
 use crate::common::access::{Kind, Names, Operation, Permission};

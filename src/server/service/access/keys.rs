@@ -1,7 +1,7 @@
-//! Rights on keys and leases.
+//! Permissions on keys and leases.
 //!
-//! A transaction needs the rights for both of its branches, at any depth. A previous value is a read. A lease stands for
-//! the keys that it holds: a caller that ends or renews it decides how long they live.
+//! A transaction needs the permissions for both branches, at every depth. Returning a previous value counts as a read.
+//! Revoking or renewing a lease needs permission on its keys, because it controls their lifetime.
 
 use crate::common::access::{Kind, Names, Operation, Permission};
 use crate::server::service::{KeysHere, Service, ServiceError};

@@ -1,7 +1,7 @@
-//! Where every request enters: a certificate, a password or a token becomes a caller.
+//! Authentication: derives each request's caller from a certificate, password or token.
 //!
-//! Wrong credentials make the caller nobody, and `judge` says why if that matters. So a program that always sent a header
-//! for some proxy goes on working while rights are off.
+//! Invalid credentials make the caller anonymous, and `judge` reports the reason only if it matters. A program that
+//! sends an authorization header meant for a proxy therefore keeps working while permissions are disabled.
 
 use super::caller::{Caller, Credential, Identity, Unproven};
 use super::token::{sign, Token};

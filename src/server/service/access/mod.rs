@@ -1,9 +1,9 @@
-//! Who asks, and what that caller may do.
+//! Authentication and authorization.
 //!
-//! A request enters through [`Service::enter`] (`login`), which returns the service as its [`Caller`] may use it. Each
-//! operation then asks `judge` about each thing that it touches, before it proposes or reads anything. Both go by the catalog
-//! as this node has applied it, and never ask a majority. `changes` changes users and rights, `audit` writes down who
-//! did what, and `table` lists what each request needs.
+//! A request enters through [`Service::enter`] (`login`), which returns a service bound to its [`Caller`]. Each
+//! operation then checks every resource with `judge` before it proposes or reads anything. Both steps use the local
+//! catalog, and never contact a majority. `changes` modifies users and permissions, `audit` writes the audit log, and
+//! `table` lists the permissions that each request needs.
 
 mod audit;
 mod caller;

@@ -1,7 +1,7 @@
-//! What each request needs. A request that is served and has no row here fails the build.
+//! The permissions that each request needs. The build fails if a supported request has no row here.
 //!
-//! Entrances refuse by this table a caller without a name, before they read its request. The operations judge the rest.
-//! `tests/nodes/rights` holds them against the table, and writes it into `docs/security.md`.
+//! The protocols use this table to refuse anonymous callers before reading their requests. The operations check the
+//! rest. `tests/nodes/rights` tests them against the table, and writes the table into `docs/security.md`.
 
 use crate::common::access::Kind;
 use crate::server::service::{Service, ServiceError};

@@ -1,4 +1,5 @@
-//! Tokens: a user's name, the revision of its password and an end, signed with the catalog's secret. Any node can check one.
+//! Tokens: a user name, the revision of its password and an expiry time, signed with the catalog's secret. Any node can
+//! verify a token.
 //!
 //! ```text
 //! base64url( signature [32] | revision u64 | end u64 | name )

@@ -1,4 +1,4 @@
-//! What consumers of Kafka write into an assignment, as far as people are shown it.
+//! Decodes the topics and partitions in a Kafka consumer's assignment, for display.
 //!
 //! ```text
 //! version i16 | topics i32 x { name i16 and bytes | partitions i32 x i32 } | ...          big-endian

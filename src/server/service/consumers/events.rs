@@ -1,4 +1,4 @@
-//! What the log says of consumer groups: who comes and goes, why all join again, and when they read on.
+//! Log lines about consumer groups: members joining and leaving, and the cause and end of each rebalance.
 
 use slog::{info, warn, Logger};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ pub(super) enum Event {
     FellSilent(Who, u32),
     /// It may live, and did not take part in a rebalance in time.
     WasLate(Who),
-    /// It wants other topics, or has the partitions divided anew.
+    /// The member changed its subscription, or requested a new assignment.
     AskedAgain(Who),
     TopicMadeAgain,
     /// All have their partitions.

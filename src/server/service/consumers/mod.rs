@@ -1,11 +1,11 @@
-//! Consumers that share topics: their coordinator, and their committed offsets.
+//! The consumer group coordinator, and committed offsets.
 //!
-//! The leader of the consumers' topic coordinates all groups (`shard`). A rebalance is in its memory alone. Generations and
-//! committed offsets are agreed on (`state::consumers`). The next leader goes on from there, and gives every member its
-//! full time again.
+//! The leader of `:consumers` coordinates all groups (`shard`). A rebalance exists only in its memory, while
+//! generations and committed offsets are replicated (`state::consumers`). A new leader resumes from those, and restarts
+//! every member's session timeout.
 //!
-//! Offsets belong to the topic's id. A member's commit means the topic that had the name when the generation began: a
-//! topic that was created since has other records. The coordinator ends a generation that reads such a topic.
+//! Offsets are stored by topic id. A member's commit refers to the topic that had the name when the generation began,
+//! because a recreated topic has different records. The coordinator ends a generation that reads a recreated topic.
 
 mod assignment;
 mod events;
@@ -111,7 +111,7 @@ pub enum Committed {
     MadeAgain,
 }
 
-/// A group as whoever asks is told of it.
+/// A consumer group as described to clients.
 pub struct GroupDescription {
     pub name: Arc<str>,
     pub state: &'static str,

@@ -1,4 +1,4 @@
-//! A group's offsets under the names of their topics.
+//! A consumer group's committed offsets by topic name.
 
 use super::{GroupError, PartitionOffset};
 use crate::state::catalog::Catalog;
@@ -6,8 +6,8 @@ use crate::state::consumers::{ConsumerGroup, NO_OFFSET};
 use std::future::Future;
 use std::sync::Arc;
 
-/// The offsets of a group in topics that are there. The catalog that is `known` may lag behind: a topic that it does not
-/// have is looked for in the `newest` one, since a consumer without an offset begins anew.
+/// A group's committed offsets in existing topics. The `known` catalog may be stale, so a missing topic is looked up in
+/// the `newest` one: a consumer that gets no offset resets its position.
 pub(super) async fn named(
     group: &ConsumerGroup,
     known: Arc<Catalog>,

@@ -1,10 +1,10 @@
-//! One group of consumers while its members come and go: who is in it, whom it waits for, and who reads what.
+//! The rebalance state machine of one consumer group: its members and their assignments.
 //!
-//! Pure but for the replies that it gives: what happens comes in with the time, what is to be agreed on is taken out.
-//! It follows the classic protocol of Kafka's consumers. All members *join*: the first one is the leader and is told of
-//! the others. Then all *sync*: the leader brings the assignments, which are agreed on before anybody gets one. Whoever
-//! comes, goes or falls silent makes them all join again. Only who comes back under its name after a restart gets its old
-//! place, and nobody else notices.
+//! Pure, except that it sends replies: the caller passes in events with the current time, and collects the generations
+//! to commit. It implements Kafka's classic consumer protocol. First all members *join*; the first is the group leader,
+//! and receives the member list. Then all *sync*: the leader supplies the assignments, which are committed before any
+//! member receives one. A member that joins, leaves or times out triggers a new rebalance. A static member that returns
+//! after a restart gets its old assignment without one.
 //!
 //! ```text
 //!            a member comes, goes, or wants something else
@@ -54,7 +54,7 @@ pub struct Claim<'a> {
 }
 
 impl Claim<'_> {
-    /// Stands for none: whoever says so takes no part in the group.
+    /// No generation: the client is not a member of the group.
     pub const NO_GENERATION: u32 = u32::MAX;
 }
 
@@ -131,7 +131,7 @@ pub(super) struct Rebalance {
     members: BTreeMap<Arc<str>, Member>,
     /// Ids that were given to consumers who have not joined with them yet, and until when that counts.
     expected: BTreeMap<Arc<str>, u64>,
-    /// When joining or syncing goes on without those who are missing.
+    /// The deadline at which the join or sync phase proceeds without the missing members.
     deadline_ms: u64,
     next_number: u64,
     /// To be agreed on.
@@ -274,7 +274,7 @@ impl Rebalance {
         if let Some(mut before) = before {
             member.assignment = std::mem::take(&mut before.assignment);
             match comes_back {
-                // Whoever was there under its name is shut out.
+                // Fence off the previous member with this instance id.
                 true => before.refuse(|| GroupError::Replaced),
                 false => member.syncing = before.syncing.take(),
             }
@@ -354,8 +354,8 @@ impl Rebalance {
         }
     }
 
-    /// What a member is told that came back to its place. A leader whose client can't lead on is told of another one, or
-    /// it would divide anew.
+    /// The response to a returning static member. If it is the leader and its client cannot skip the assignment, the
+    /// response names another leader, so that it does not reassign partitions.
     fn joined_again(&self, id: &Arc<str>) -> Joined {
         let (joined, member) = (self.joined(id), &self.members[id]);
         match self.leader == *id {
@@ -411,7 +411,7 @@ impl Rebalance {
         }
     }
 
-    /// Goes on with those who have joined, and with those who come back under their name after a restart.
+    /// Proceeds with the members that have joined, and with static members, which may return after a restart.
     fn end_joining(&mut self, now: u64) {
         // Of those who have not, the leader must be told what they want to read.
         let stays = |member: &Member| member.joining.is_some() || !member.instance.is_empty() && member.is_known;
@@ -598,7 +598,7 @@ impl Rebalance {
         }
     }
 
-    /// Time has passed: whoever is silent goes.
+    /// Advances time, and removes members that have timed out.
     pub fn tick(&mut self, now: u64) {
         self.expected.retain(|_, until| *until > now);
         let is_silent = |member: &Member| {

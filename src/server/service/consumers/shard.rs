@@ -1,7 +1,7 @@
-//! What the coordinator of consumer groups keeps in memory, and does by itself.
+//! The group coordinator's in-memory state and background work.
 //!
-//! It lives for one leadership (`server::coordinator`). Members that wait for a rebalance when it is unloaded are told to
-//! look for the next coordinator.
+//! It lives for one leader term (`server::coordinator`). When it is unloaded, members waiting for a rebalance are told
+//! to find the new coordinator.
 
 use super::events::Event;
 use super::rebalance::{Phase, Rebalance, Reply};
