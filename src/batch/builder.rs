@@ -125,7 +125,7 @@ impl BatchBuilder {
     /// If it holds no records: there is no such batch.
     #[must_use]
     pub fn build(mut self) -> Bytes {
-        assert!(self.count > 0, "a batch holds at least one record");
+        assert!(self.count > 0, "a batch must contain at least one record");
         let mut header = BytesMut::with_capacity(HEADER_LEN);
         self.header().encode(&mut header);
         self.batch[..HEADER_LEN].copy_from_slice(&header);

@@ -175,7 +175,7 @@ pub fn split(batches: &Bytes) -> impl Iterator<Item = Bytes> {
 /// # Panics
 /// If `batch` is shorter than a batch's fixed part.
 pub fn stamp(batch: &mut [u8], offset: Offset, term: Term) {
-    assert!(batch.len() >= HEADER_LEN, "a batch of {} bytes can't be stamped", batch.len());
+    assert!(batch.len() >= HEADER_LEN, "a batch of {} bytes cannot be stamped", batch.len());
     let epoch = i32::try_from(term.0).unwrap_or(i32::MAX);
     batch[..8].copy_from_slice(&offset.0.to_be_bytes());
     batch[EPOCH_AT..EPOCH_AT + 4].copy_from_slice(&epoch.to_be_bytes());

@@ -32,11 +32,11 @@ const SNAPPY_FRAMES_AT: usize = 16;
 pub enum PackedError {
     #[error(transparent)]
     Batch(#[from] BatchError),
-    #[error("batch is compressed with codec {0}, which is not known; gzip, snappy, lz4 and zstd are")]
+    #[error("batch is compressed with unknown codec {0}; gzip, snappy, lz4 and zstd are supported")]
     CodecUnknown(i16),
-    #[error("batch can't be unpacked: {0}")]
+    #[error("batch cannot be decompressed: {0}")]
     Broken(String),
-    #[error("batch unpacks to more than {max} bytes")]
+    #[error("batch decompresses to more than {max} bytes")]
     UnpackedTooLong { max: usize },
     #[error("record {number} of the batch is {len} bytes; at most {max} are allowed")]
     RecordTooLong { number: u32, len: usize, max: usize },
@@ -188,7 +188,7 @@ fn unpack_snappy(packed: &[u8], out: &mut Vec<u8>) -> Result<(), PackedError> {
     let mut rest = packed.get(SNAPPY_FRAMES_AT..).unwrap_or_default();
     while !rest.is_empty() {
         let len = if rest.len() < 4 { usize::MAX } else { rest.get_u32() as usize };
-        let frame = rest.get(..len).ok_or_else(|| PackedError::Broken("a block is cut off".into()))?;
+        let frame = rest.get(..len).ok_or_else(|| PackedError::Broken("a block is truncated".into()))?;
         block(frame, out)?;
         rest = &rest[len..];
     }
@@ -488,7 +488,7 @@ mod tests {
         }
         let with_a_stray_byte = [&all_codecs(&plain)[2][HEADER_LEN..], &[0]].concat();
         let refused = validate_packed(&packed(&plain, 2, with_a_stray_byte), 999);
-        assert_eq!(refused, Err(PackedError::Broken("a block is cut off".into())));
+        assert_eq!(refused, Err(PackedError::Broken("a block is truncated".into())));
     }
 
     #[test]

@@ -17,22 +17,22 @@ const NO_TIMESTAMP: i64 = -1;
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 #[allow(missing_docs)] // the texts say it all
 pub enum BatchError {
-    #[error("batch is {len} bytes; the shortest has {min}")]
+    #[error("batch is {len} bytes; the minimum is {min}")]
     TooShort { len: usize, min: usize },
     #[error("batch is {len} bytes; at most {max} are allowed")]
     TooLong { len: usize, max: usize },
-    #[error("batch says it is {said} bytes; it is {len}")]
+    #[error("batch declares {said} bytes, but has {len}")]
     LengthWrong { said: i64, len: usize },
-    #[error("batch has layout version {magic}; only 2 is known")]
+    #[error("batch has format version {magic}; only 2 is supported")]
     MagicUnknown { magic: i8 },
-    #[error("batch has checksum {said:08x}; its bytes give {actual:08x}")]
+    #[error("batch has checksum {said:08x}; the computed checksum is {actual:08x}")]
     ChecksumWrong { said: u32, actual: u32 },
-    #[error("batch has base offset {offset}; it must be 0 or more once a server has stamped it")]
+    #[error("batch has base offset {offset}; it must be 0 or more once a server has assigned it")]
     OffsetNotZero { offset: i64 },
     /// Never returned: any epoch is taken. Programs may name it.
     #[error("batch has leader epoch {epoch}")]
     EpochNotZero { epoch: i32 },
-    #[error("batch is compressed (codec {codec}); only uncompressed batches (codec 0) are taken")]
+    #[error("batch is compressed (codec {codec}); only uncompressed batches (codec 0) are accepted")]
     Compressed { codec: u8 },
     #[error("batch is transactional; transactions are not supported")]
     Transactional,
@@ -40,9 +40,9 @@ pub enum BatchError {
     Control,
     #[error("batch has attributes {attributes:#06x}; none may be set")]
     AttributesUnknown { attributes: i16 },
-    #[error("batch says it holds {count} records; at least 1 and at most {max} are allowed")]
+    #[error("batch declares {count} records; at least 1 and at most {max} are allowed")]
     RecordsCount { count: i64, max: usize },
-    #[error("batch says it holds {count} records; its last offset delta {last_offset_delta} makes that {expected}")]
+    #[error("batch declares {count} records; its last offset delta {last_offset_delta} implies {expected}")]
     CountDiffersFromDelta { count: i32, last_offset_delta: i32, expected: i64 },
     #[error("batch has timestamp {timestamp}; it must be 0 or more, or -1 for none")]
     TimestampNegative { timestamp: i64 },
@@ -62,7 +62,7 @@ pub enum BatchError {
     KeyTooLong { number: u32, len: usize, max: usize },
     #[error("record {number} of the batch has {count} headers; at most {max} are allowed")]
     HeadersTooMany { number: u32, count: usize, max: usize },
-    #[error("batch has {len} bytes behind its last record")]
+    #[error("batch has {len} bytes after its last record")]
     BytesLeft { len: usize },
 }
 

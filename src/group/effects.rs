@@ -55,7 +55,10 @@ pub struct Effects {
 
 /// A committed command, or a whole entry, of a kind that this program does not know.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("entry {index} holds kind {kind}, which only later versions of balsa know; run the version that wrote it, or a later one")]
+#[error(
+    "entry {index} has command type {kind}, which only later versions of balsa support; run the version that wrote \
+ it, or a later one"
+)]
 pub struct UnknownCommand {
     /// Where it lies.
     pub index: LogIndex,
@@ -126,7 +129,7 @@ pub enum Answer {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ProposeError {
     /// Only leaders propose. It did not happen.
-    #[error("replica does not lead in term {term}; the leader is {}", name(leader))]
+    #[error("replica is not the leader in term {term}; the leader is {}", name(leader))]
     NotLeader {
         /// Who leads, if known.
         leader: Option<ReplicaId>,
@@ -134,7 +137,7 @@ pub enum ProposeError {
         term: Term,
     },
     /// Leadership is being handed over. It did not happen.
-    #[error("leadership is being handed to {to}")]
+    #[error("leadership is being transferred to {to}")]
     TransferUnderWay {
         /// To whom.
         to: ReplicaId,
@@ -146,7 +149,7 @@ pub enum ProposeError {
         node: NodeId,
     },
     /// Too many commands or reads wait already. It did not happen.
-    #[error("{waiting} commands or reads wait; the bound is {limit}")]
+    #[error("{waiting} commands or reads are pending; the limit is {limit}")]
     TooManyWaiting {
         /// How many wait.
         waiting: u64,
@@ -154,7 +157,7 @@ pub enum ProposeError {
         limit: u64,
     },
     /// Too much waits, or is proposed and not yet committed. It did not happen.
-    #[error("{bytes} bytes wait or are not yet committed; the bound is {limit}")]
+    #[error("{bytes} bytes are queued or uncommitted; the limit is {limit}")]
     UncommittedFull {
         /// Bytes that wait or are not committed.
         bytes: u64,
@@ -162,7 +165,7 @@ pub enum ProposeError {
         limit: u64,
     },
     /// The command is larger than an entry may be. It did not happen.
-    #[error("command is {bytes} bytes; the bound is {limit}")]
+    #[error("command is {bytes} bytes; the limit is {limit}")]
     CommandTooLarge {
         /// Its size.
         bytes: u64,
@@ -170,7 +173,7 @@ pub enum ProposeError {
         limit: u64,
     },
     /// No program of this version knows such a command. It did not happen.
-    #[error("no command is of kind {kind} in this version")]
+    #[error("this version does not support command type {kind}")]
     UnknownCommand {
         /// Its first byte.
         kind: u8,

@@ -66,7 +66,7 @@ pub enum StepRejection {
         me: ReplicaId,
     },
     /// Raft sends no such message from node to node, or this version doesn't.
-    #[error("no peer sends messages of kind {kind}")]
+    #[error("message type {kind} is not valid between peers")]
     Kind {
         /// The kind's number.
         kind: i32,
@@ -75,7 +75,7 @@ pub enum StepRejection {
     #[error("malformed message: {0}")]
     Malformed(&'static str),
     /// Its entries exceed what one message may hold.
-    #[error("message has {bytes} bytes of entries; the bound is {limit}")]
+    #[error("message has {bytes} bytes of entries; the limit is {limit}")]
     TooLarge {
         /// Their size.
         bytes: u64,
@@ -93,7 +93,7 @@ pub enum StepRejection {
         leader: ReplicaId,
     },
     /// It speaks of entries as held here that are not: this replica's log, or the sender's, has lost some.
-    #[error("message speaks of entry {index} as agreed; the log ends at {last}")]
+    #[error("message treats entry {index} as replicated, but the log ends at {last}")]
     BeyondLog {
         /// The index.
         index: u64,
@@ -101,7 +101,7 @@ pub enum StepRejection {
         last: u64,
     },
     /// The leader has another entry where this replica has committed one: a majority voted with older copies of its disks.
-    #[error("the leader's entry {index} is not the one that this replica has committed")]
+    #[error("the leader's entry {index} differs from the one that this replica has committed")]
     Forked {
         /// The index.
         index: u64,
@@ -115,13 +115,13 @@ pub enum StepRejection {
         reason: String,
     },
     /// A read is asked of the leader, over one hop, and this replica does not lead.
-    #[error("replica does not lead; a read goes to the leader, over one hop")]
+    #[error("replica is not the leader, and a read is forwarded only once")]
     NotLeader,
     /// Asked to campaign at once, but it must not now.
     #[error("replica may not campaign now")]
     MayNotCampaign,
     /// Not from a member, as far as this replica knows.
-    #[error("response from replica {from}, which is no member")]
+    #[error("response from replica {from}, which is not a member")]
     NotMember {
         /// The sender.
         from: ReplicaId,
@@ -160,7 +160,7 @@ pub(super) fn check<T: Storage>(raft: &Raft<T>, message: &Message) -> Result<Mes
     let kind = MessageType::try_from(message.msg_type).map_err(|_| StepRejection::Kind { kind: message.msg_type })?;
     check_fields(kind, message)?;
     if message.term > raft.term + TERM_LEAP_MAX {
-        return Err(StepRejection::Malformed("a term far ahead of all others"));
+        return Err(StepRejection::Malformed("the term is implausibly far ahead"));
     }
     match kind {
         MessageType::MsgAppend => {
@@ -175,7 +175,7 @@ pub(super) fn check<T: Storage>(raft: &Raft<T>, message: &Message) -> Result<Mes
         MessageType::MsgSnapshot => {
             check_leader(raft, message)?;
             if message.get_snapshot().get_metadata().index > NUMBER_MAX {
-                return Err(StepRejection::Malformed("a number beyond any log"));
+                return Err(StepRejection::Malformed("an index or term is out of range"));
             }
         }
         MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse => {
@@ -187,7 +187,7 @@ pub(super) fn check<T: Storage>(raft: &Raft<T>, message: &Message) -> Result<Mes
         MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => check_read(message)?,
         MessageType::MsgTimeoutNow => {
             if message.term > raft.term || (message.term == raft.term && message.from != raft.leader_id) {
-                return Err(StepRejection::Malformed("only a replica's leader tells it to campaign"));
+                return Err(StepRejection::Malformed("only a replica's leader may ask it to campaign"));
             }
         }
         MessageType::MsgRequestVote
@@ -238,14 +238,14 @@ fn check_fields(kind: MessageType, message: &Message) -> Result<(), StepRejectio
     let numbers =
         [message.term, message.log_term, message.index, message.commit, message.reject_hint, message.commit_term];
     if numbers.iter().any(|number| *number > NUMBER_MAX) {
-        return Err(StepRejection::Malformed("a number beyond any log"));
+        return Err(StepRejection::Malformed("an index or term is out of range"));
     }
     // Raft takes a message of term zero for a local one, except reads, which carry none.
     if (message.term == 0) != (kind == MessageType::MsgReadIndex) {
         return Err(StepRejection::Malformed("term"));
     }
     if message.request_snapshot != 0 {
-        return Err(StepRejection::Malformed("asks for a snapshot"));
+        return Err(StepRejection::Malformed("snapshot requests are not supported"));
     }
     if (kind == MessageType::MsgSnapshot) != message.snapshot.is_some() {
         return Err(StepRejection::Malformed("snapshot"));
@@ -297,7 +297,7 @@ fn check_same_history<T: Storage>(raft: &Raft<T>, message: &Message) -> Result<(
 fn check_read(message: &Message) -> Result<(), StepRejection> {
     match &message.entries[..] {
         [entry] if entry.data.len() == CONTEXT_LEN => Ok(()),
-        _ => Err(StepRejection::Malformed("a read has one context")),
+        _ => Err(StepRejection::Malformed("a read must have exactly one context")),
     }
 }
 
@@ -310,12 +310,12 @@ fn check_entries(message: &Message) -> Result<(), StepRejection> {
     // Raft 0.7 gives term 0 to whatever its log does not hold: such an append would match anywhere past the log's end,
     // and abort there. Every log starts behind an entry that has a term.
     if message.log_term == 0 {
-        return Err(StepRejection::Malformed("an append names the entry before it"));
+        return Err(StepRejection::Malformed("an append must identify the preceding entry"));
     }
     let mut previous = (message.index, message.log_term);
     for entry in &message.entries {
         if entry.index != previous.0 + 1 || entry.term < previous.1 || entry.term > message.term {
-            return Err(StepRejection::Malformed("entries do not follow each other"));
+            return Err(StepRejection::Malformed("entries are not consecutive"));
         }
         check_entry(entry)?;
         previous = (entry.index, entry.term);
@@ -330,7 +330,7 @@ fn check_entry(entry: &Entry) -> Result<(), StepRejection> {
     match EntryType::try_from(entry.entry_type) {
         Ok(EntryType::EntryNormal) => Ok(()),
         Ok(EntryType::EntryConfChangeV2) if ConfChangeV2::decode(entry.data.clone()).is_ok() => Ok(()),
-        _ => Err(StepRejection::Malformed("kind of entry")),
+        _ => Err(StepRejection::Malformed("invalid entry type")),
     }
 }
 

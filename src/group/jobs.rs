@@ -193,6 +193,6 @@ async fn shortened<S: StateMachine>(job: ShortenJob, log: Logger) -> Result<Opti
 }
 
 fn stays_whole(log: &Logger, reason: &str) -> Option<Shortened> {
-    info!(log, "trimmed records keep their room until the rest of their segment is trimmed, too"; "reason" => reason);
+    info!(log, "trimmed records use disk space until the rest of their segment is trimmed too"; "reason" => reason);
     None
 }

@@ -33,9 +33,9 @@ pub enum MemberChange {
 impl std::fmt::Display for MemberChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let what = match self {
-            MemberChange::AddLearner(_) => "learns the log",
-            MemberChange::Promote(_) => "votes",
-            MemberChange::Demote(_) => "votes no more",
+            MemberChange::AddLearner(_) => "joins as a learner",
+            MemberChange::Promote(_) => "is promoted to voter",
+            MemberChange::Demote(_) => "is demoted to learner",
             MemberChange::Remove(_) => "leaves",
         };
         write!(f, "node {} {what}", self.replica().node())
@@ -59,31 +59,31 @@ impl MemberChange {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum ChangeRejection {
     /// It changes nothing, or one member twice.
-    #[error("a change of membership names each replica once, and at least one")]
+    #[error("a membership change must list at least one replica, and none twice")]
     Malformed,
     /// The leader has not committed an entry of its own term yet.
-    #[error("nothing of the leader's term is committed yet")]
+    #[error("the leader has not committed an entry in its term yet")]
     TermNotCommitted,
     /// The change before it is not complete.
-    #[error("another change of membership is under way")]
+    #[error("another membership change is in progress")]
     UnderWay,
     /// It is a member already.
-    #[error("replica {0} is a member already")]
+    #[error("replica {0} is already a member")]
     AlreadyMember(ReplicaId),
     /// It is not what the change takes it for.
-    #[error("replica {0} is no learner of this group")]
+    #[error("replica {0} is not a learner of this group")]
     NotLearner(ReplicaId),
     /// It is not what the change takes it for.
-    #[error("replica {0} is no voter of this group")]
+    #[error("replica {0} is not a voter of this group")]
     NotVoter(ReplicaId),
     /// It is no member.
-    #[error("replica {0} is no member of this group")]
+    #[error("replica {0} is not a member of this group")]
     NotMember(ReplicaId),
     /// The leader does not feed it from the log yet, or has not heard it for an election timeout.
-    #[error("replica {0} does not follow the log now")]
+    #[error("replica {0} is not replicating the log now")]
     NotFollowing(ReplicaId),
     /// The group would wait for what the learner lacks.
-    #[error("replica {replica} is {lag} entries behind; to feed them would take an election timeout or more")]
+    #[error("replica {replica} is {lag} entries behind; catching up would take an election timeout or more")]
     NotCaughtUp {
         /// Which learner.
         replica: ReplicaId,
@@ -95,7 +95,7 @@ pub enum ChangeRejection {
     NoVoter,
     /// Too few of the voters that would remain are there: nothing could be agreed on any more, not even to take the
     /// others out.
-    #[error("of the {voters} voters that would remain, {heard} were heard lately, and {majority} make a majority")]
+    #[error("of the {voters} voters that would remain, {heard} responded recently, but a majority needs {majority}")]
     NoMajority {
         /// How many would vote.
         voters: usize,
@@ -105,7 +105,7 @@ pub enum ChangeRejection {
         majority: usize,
     },
     /// Too many members.
-    #[error("the group would have {members} members; the bound is {limit}")]
+    #[error("the group would have {members} members; the limit is {limit}")]
     TooMany {
         /// How many it would have.
         members: usize,
@@ -113,7 +113,7 @@ pub enum ChangeRejection {
         limit: usize,
     },
     /// The leader itself would stop voting: leadership is being handed over first; ask the next leader.
-    #[error("the leader would stop voting; leadership is handed to {to} first")]
+    #[error("the leader would stop voting; transferring leadership to {to} first")]
     LeaderMovesFirst {
         /// To whom.
         to: ReplicaId,

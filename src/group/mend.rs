@@ -135,7 +135,7 @@ impl Helpers {
     async fn as_it_was<S: StateMachine>(&self, survey: &mut Survey) -> Result<Mending, MendError> {
         if let Some(index) = survey.lost_base() {
             if !self.find_base::<S>(survey, index).await {
-                let reason = format!("no node can tell what the log amounted to at entry {index}");
+                let reason = format!("no node can provide a snapshot at entry {index}");
                 return Ok(Mending::Lacking { lost: survey.first_lost(), reason });
             }
         }
@@ -191,7 +191,7 @@ impl Helpers {
                 }
             }
             if !helped {
-                return Ok(Mending::Lacking { lost, reason: "no node that can be reached has it".to_owned() });
+                return Ok(Mending::Lacking { lost, reason: "no reachable node has the missing entries".to_owned() });
             }
         }
         Ok(Mending::Mended(rewriting.finish().await?))

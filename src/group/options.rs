@@ -113,7 +113,10 @@ pub enum ReplicaError {
         reason: String,
     },
     /// A later version of the program took the snapshot.
-    #[error("its state is of level {level}, and this version of balsa knows level {known}; run the version that wrote it, or a later one")]
+    #[error(
+        "its state needs feature level {level}, but this version of balsa supports only level {known}; run the \
+     version that wrote it, or a later one"
+    )]
     Newer {
         /// The snapshot's level.
         level: Level,
@@ -140,6 +143,6 @@ pub enum ReplicaError {
         last: LogIndex,
     },
     /// Raft refuses the configuration.
-    #[error("raft refuses: {0}")]
+    #[error("raft error: {0}")]
     Raft(String),
 }

@@ -128,7 +128,7 @@ impl Proposals {
             if at > index {
                 break;
             }
-            assert!(at == index, "entry {at} was applied without an answer for those who wait for it");
+            assert!(at == index, "entry {at} was applied without a response to its pending proposals");
             let waiting = first.remove();
             if term != by {
                 self.fail(waiting.tokens, &ProposeError::Superseded { index, term, by }, told);

@@ -56,7 +56,7 @@ impl<S: StateMachine> Replica<S> {
     /// # Panics
     /// If the replica is not idle: a member would be left behind.
     pub fn quiesce(&mut self) {
-        assert!(self.is_idle(), "a group with something to do does not sleep");
+        assert!(self.is_idle(), "a group with pending work must not be quiescent");
         let raft = &mut self.raw_node.raft;
         let (me, term, commit) = (raft.id, raft.term, raft.raft_log.committed);
         let followers = raft.prs().iter().filter(|(id, _)| **id != me);

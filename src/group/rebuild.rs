@@ -68,7 +68,7 @@ impl<S: StateMachine> Rebuilding<S> {
             return Err(format!("entry {index} does not follow entry {}", self.at.index));
         }
         if !self.is_followed_by(frame) {
-            return Err(format!("entry {index} is not the one that the hash chain says"));
+            return Err(format!("entry {index} does not match the hash chain"));
         }
         self.replay.apply(frame)?;
         self.at = Base { index, term, timestamp, chain, tail: self.machine().tail(), ..Base::default() };
@@ -88,7 +88,7 @@ impl<S: StateMachine> Rebuilding<S> {
         let kind = match entry.entry_type() {
             EntryType::EntryNormal if data.is_empty() => EntryKind::Empty,
             EntryType::EntryNormal => {
-                let later = || format!("entry {index} is of a later version of balsa");
+                let later = || format!("entry {index} was written by a later version of balsa");
                 if entry::later_version(&data).is_some() {
                     return Err(later());
                 }
@@ -147,7 +147,7 @@ impl<S: StateMachine> Rebuilding<S> {
         let wanted = membership::sorted(ConfState::from((voters.iter().map(|voter| voter.0), Vec::new())));
         match self.replay.conf_state == wanted {
             true => Ok(frames),
-            false => Err("the new voters can't take the places of the old members".to_owned()),
+            false => Err("the new voters cannot replace the old members".to_owned()),
         }
     }
 

@@ -44,7 +44,7 @@ impl<S: StateMachine> Replay<S> {
         let results = commands.iter().map(|command| self.machine.apply(place, &command.bytes).result);
         match results.eq(frame.items.iter().map(|item| item.result)) {
             true => Ok(()),
-            false => Err(format!("a command of entry {index} has another result than it had")),
+            false => Err(format!("a command of entry {index} gave a different result on replay")),
         }
     }
 

@@ -549,7 +549,7 @@ impl<S: StateMachine> Replica<S> {
         match self.raw_node.step(message) {
             Ok(()) | Err(raft::Error::ProposalDropped) => Ok(()),
             Err(raft::Error::StepPeerNotFound) => Err(StepRejection::NotMember { from }),
-            Err(_) => Err(StepRejection::Malformed("raft refuses it")),
+            Err(_) => Err(StepRejection::Malformed("raft rejected it")),
         }
     }
 
@@ -562,13 +562,13 @@ impl<S: StateMachine> Replica<S> {
         if message.term < raft.term || index <= raft.raft_log.committed {
             // Late: Raft answers it without looking inside, unless it contradicts what is committed.
             if index > 0 && index == raft.raft_log.committed && !raft.raft_log.match_term(index, term) {
-                return Err(refuse("it contradicts what is committed"));
+                return Err(refuse("it conflicts with committed entries"));
             }
             return self.step_raft(message);
         }
         let base = decode_snapshot(snapshot, self.options.id).map_err(refuse)?;
         if term > message.term {
-            return Err(refuse("its term is beyond its sender's"));
+            return Err(refuse("its term is higher than its sender's"));
         }
         check_level::<S>(&base.state, self.options.level).map_err(|newer| refuse(&newer.to_string()))?;
         let restored = self.restored.take().filter(|(restored, _)| *restored == index);
@@ -636,10 +636,10 @@ fn check_entries(base: &Base, entries: &[Entry]) -> Result<LogIndex, ReplicaErro
 /// snapshot whose configuration lacks its receiver. So `me` takes itself for a learner meanwhile: it neither votes by
 /// its own will nor counts, and the entry that really adds it follows.
 fn decode_snapshot(snapshot: &Snapshot, me: ReplicaId) -> Result<Base, &'static str> {
-    let mut base = Base::decode(snapshot.data.clone()).ok_or("it does not decode")?;
+    let mut base = Base::decode(snapshot.data.clone()).ok_or("it cannot be decoded")?;
     let metadata = snapshot.get_metadata();
     if base.index.0 != metadata.index || base.term.0 != metadata.term || base.term == Term::ZERO {
-        return Err("its inside and outside differ");
+        return Err("its contents do not match its metadata");
     }
     if base.conf_state != *metadata.get_conf_state() || !membership::is_sound(&base.conf_state) {
         return Err("configuration");

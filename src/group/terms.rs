@@ -88,7 +88,7 @@ impl TermRuns {
     /// # Panics
     /// If `index` lies before the first kept entry.
     pub fn truncate_from(&mut self, index: LogIndex) {
-        assert!(index > self.before.0, "entry {index} lies before the log, which starts at {}", self.first_index());
+        assert!(index > self.before.0, "entry {index} precedes the log, which starts at {}", self.first_index());
         if index > self.last {
             return;
         }

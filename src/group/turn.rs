@@ -388,8 +388,8 @@ impl<S: StateMachine> Replica<S> {
         }
         let Some(payload) = entry::decode(data) else {
             // No leader proposes such; should one lie in the log all the same, every replica passes over it alike.
-            warn!(self.log, "entry is no payload, passed over"; "index" => index.0,
-                "advice" => "this is a fault of Balsa: please report it with the lines around it");
+            warn!(self.log, "skipping an entry that cannot be decoded"; "index" => index.0,
+                "advice" => "this is a bug in Balsa: please report it with the surrounding log lines");
             return Ok(Vec::new());
         };
         self.applied.timestamp = self.applied.timestamp.max(payload.timestamp);
@@ -430,8 +430,8 @@ impl<S: StateMachine> Replica<S> {
             Ok(conf_state) => self.applied.conf_state = membership::sorted(conf_state),
             Err(error) => {
                 // Leaders propose what is possible alone, one change at a time: no sound leader gets here.
-                warn!(self.log, "change of membership refused"; "index" => index.0, "reason" => %error,
-                    "advice" => "`balsa node list` shows whether the move goes on; if not, please report it");
+                warn!(self.log, "membership change rejected"; "index" => index.0, "reason" => %error,
+                    "advice" => "check with `balsa node list` that the move continues; if not, please report it");
                 return refused;
             }
         }

@@ -59,8 +59,8 @@ pub(super) async fn ask(
         Err(reason) => reason,
     };
     if *told != waits_for {
-        warn!(log, "what this node has stored can't be used; it looks again every few seconds"; "damage" => damage, "waits" => &waits_for,
-            "advice" => "put its files back, or replace the node; see docs/troubleshooting.md#damage");
+        warn!(log, "this node's data is unusable; checking again every few seconds"; "damage" => damage, "waits" => &waits_for,
+            "advice" => "restore its files, or replace the node; see docs/troubleshooting.md#damage");
         *told = waits_for;
     }
     tokio::time::sleep(LOOK_AGAIN).await;
@@ -69,9 +69,9 @@ pub(super) async fn ask(
 
 /// Says that the directory begins anew.
 pub(super) fn tell(dir: &DataDir, damage: &str, log: &Logger) {
-    warn!(log, "what this node has stored is damaged, and does not tell any more what it promised: it begins anew, and \
-        learns from the others what it held"; "damage" => damage, "kept" => %dir.journal_path().display(),
-        "advice" => "look at its disk; see docs/troubleshooting.md#damage");
+    warn!(log, "this node's data is damaged and its Raft votes are lost; it rejoins as an empty node and copies its data \
+     from the other nodes"; "damage" => damage, "kept" => %dir.journal_path().display(),
+        "advice" => "check this node's disk; see docs/troubleshooting.md#damage");
 }
 
 /// The old files can be read: whether the node's place is still its own. If nobody can tell, it goes on with them, and
@@ -95,7 +95,7 @@ pub(super) async fn is_still_ours(
             Err(dismissal::give_up(disk, dir, format!("node {} has another data directory now", dir.node())).await)
         }
         Some(_) => {
-            info!(log, "what this node has stored is whole again, and its place is still its own");
+            info!(log, "this node's data is intact again and the node was not replaced; resuming");
             Ok(true)
         }
         None => Ok(true),

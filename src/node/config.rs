@@ -198,14 +198,29 @@ impl NodeConfig {
         let client = checker.listen("listen.client", &raw.listen.client, needs("tls", clients))?;
         let peer = checker.listen("listen.peer", &raw.listen.peer, needs("tls_nodes", nodes))?;
         if client == peer {
-            let problem = "is where it listens for clients too";
-            return Err(checker.refuse("listen.peer", &raw.listen.peer, problem, "give the two different ports"));
+            let problem = "is also the listen address for clients";
+            return Err(checker.refuse(
+                "listen.peer",
+                &raw.listen.peer,
+                problem,
+                "use different ports for clients and peers",
+            ));
         }
         if raw.data_dir.get_ref().as_os_str().is_empty() {
-            return Err(checker.refuse("data_dir", &raw.data_dir, "is empty", "name a folder for this node alone"));
+            return Err(checker.refuse(
+                "data_dir",
+                &raw.data_dir,
+                "is empty",
+                "specify a directory that only this node uses",
+            ));
         }
         if let Some(way_out) = shell_path_advice(raw.data_dir.get_ref()) {
-            return Err(checker.refuse("data_dir", &raw.data_dir, "is a path that only a shell understands", &way_out));
+            return Err(checker.refuse(
+                "data_dir",
+                &raw.data_dir,
+                "needs shell expansion, which is not supported",
+                &way_out,
+            ));
         }
         let node_id = NodeId(raw.node_id.as_ref().map_or(0, |id| *id.get_ref()));
         let joining = if join.is_empty() { None } else { Some(checker.advertised(&raw, node_id)?) };
@@ -272,19 +287,19 @@ impl Checker<'_> {
     fn join(&self, raw: &Raw) -> Result<Vec<String>, ConfigError> {
         let Some(join) = &raw.join else { return Ok(Vec::new()) };
         if !raw.nodes.is_empty() {
-            let problem = "stands beside [[nodes]], which are those that found a cluster";
+            let problem = "cannot be combined with [[nodes]], which lists the initial members of a cluster";
             return Err(self.refuse(
                 "join",
                 join,
                 problem,
-                "keep join for a node that comes to a cluster later, and only [[nodes]] for the others",
+                "use join for a node that is added later, and [[nodes]] for the initial members",
             ));
         }
         let is_server = |server: &String| {
             server.rsplit_once(':').is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
         };
         if join.get_ref().is_empty() || !join.get_ref().iter().all(is_server) {
-            return Err(self.refuse("join", join, "names no servers", "write it as in [\"10.0.0.5:7400\"]"));
+            return Err(self.refuse("join", join, "lists no servers", "use the form [\"10.0.0.5:7400\"]"));
         }
         Ok(join.get_ref().clone())
     }
@@ -298,8 +313,8 @@ impl Checker<'_> {
         }
         for (key, address) in [("listen.client", &raw.listen.client), ("listen.peer", &raw.listen.peer)] {
             if address.get_ref().parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified()) {
-                let way_out = "say where others reach this node: [advertise] with client and peer";
-                return Err(self.refuse(key, address, "is no address that others can reach", way_out));
+                let way_out = "add an [advertise] section with this node's client and peer addresses";
+                return Err(self.refuse(key, address, "is not an address that other hosts can reach", way_out));
             }
         }
         Ok(NodeAddresses { id, client: raw.listen.client.get_ref().clone(), peer: raw.listen.peer.get_ref().clone() })
@@ -307,28 +322,27 @@ impl Checker<'_> {
 
     fn nodes(&self, raw: &Raw) -> Result<(), ConfigError> {
         let Some(node_id) = &raw.node_id else {
-            let way_out =
-                "add node_id, the number of this node among the [[nodes]]; or join, to come to a cluster that is there";
-            return Err(self.refuse("data_dir", &raw.data_dir, "stands there without a node_id", way_out));
+            let way_out = "add node_id, this node's id in [[nodes]]; or add join to join an existing cluster";
+            return Err(self.refuse("data_dir", &raw.data_dir, "is set, but node_id is missing", way_out));
         };
         if raw.nodes.len() > NODES_MAX {
-            let problem = format!("stands above {} [[nodes]]; at most {NODES_MAX} are allowed", raw.nodes.len());
-            return Err(self.refuse("node_id", node_id, &problem, "take some away"));
+            let problem = format!("is followed by {} [[nodes]]; at most {NODES_MAX} are allowed", raw.nodes.len());
+            return Err(self.refuse("node_id", node_id, &problem, "remove some of them"));
         }
         let mut addresses: Vec<(&str, u32)> = Vec::new();
         for (at, node) in raw.nodes.iter().enumerate() {
             if *node.id.get_ref() == 0 {
-                return Err(self.refuse("nodes.id", &node.id, "is no node id", "number the nodes from 1"));
+                return Err(self.refuse("nodes.id", &node.id, "is not a valid node id", "number the nodes from 1"));
             }
             if raw.nodes[..at].iter().any(|other| other.id.get_ref() == node.id.get_ref()) {
-                return Err(self.refuse("nodes.id", &node.id, "stands there twice", "give each node an id of its own"));
+                return Err(self.refuse("nodes.id", &node.id, "appears twice", "give each node a unique id"));
             }
             for (key, address) in [("nodes.client", &node.client), ("nodes.peer", &node.peer)] {
                 self.address(key, address)?;
                 let text = address.get_ref().as_str();
                 if let Some((_, other)) = addresses.iter().find(|(known, _)| *known == text) {
-                    let problem = format!("is an address of node {other} already");
-                    return Err(self.refuse(key, address, &problem, "give each an address of its own"));
+                    let problem = format!("is already an address of node {other}");
+                    return Err(self.refuse(key, address, &problem, "use each address only once"));
                 }
                 addresses.push((text, *node.id.get_ref()));
             }
@@ -347,20 +361,21 @@ impl Checker<'_> {
         let port = text.rsplit_once(':').filter(|(host, _)| !host.is_empty()).and_then(|(_, port)| port.parse().ok());
         if text.len() > ADDRESS_BYTES_MAX {
             let problem = format!("is {} bytes long; {ADDRESS_BYTES_MAX} are allowed", text.len());
-            return Err(self.refuse(key, address, &problem, "give a shorter host name, or its number"));
+            return Err(self.refuse(key, address, &problem, "use a shorter host name or an IP address"));
         }
         let numeric = text.parse::<SocketAddr>();
         if numeric.is_ok_and(|address| address.ip().is_unspecified()) {
-            let way_out = "write the name or address of this machine, which others are told; listen.client and \
-                           listen.peer say where it listens";
-            return Err(self.refuse(key, address, "is no address that others can reach", way_out));
+            let way_out =
+                "specify the host name or IP address to advertise; listen.client and listen.peer set the listen \
+             addresses";
+            return Err(self.refuse(key, address, "is not an address that other hosts can reach", way_out));
         }
         match port {
             None | Some(0_u16) => Err(self.refuse(
                 key,
                 address,
-                "is no host:port that others can reach",
-                "write it as in \"127.0.0.1:7400\"",
+                "is not a host:port that other hosts can reach",
+                "use the form \"127.0.0.1:7400\"",
             )),
             Some(_) => Ok(()),
         }
@@ -369,14 +384,19 @@ impl Checker<'_> {
     /// `lacking` is the setting of TLS without which the address must be one of loopback.
     fn listen(&self, key: &str, address: &Spanned<String>, lacking: Option<&str>) -> Result<SocketAddr, ConfigError> {
         let Ok(parsed) = address.get_ref().parse::<SocketAddr>() else {
-            let way_out = "write a numeric address and a port, as in \"127.0.0.1:7400\"";
-            return Err(self.refuse(key, address, "is no address to listen on", way_out));
+            let way_out = "specify an IP address and a port, as in \"127.0.0.1:7400\"";
+            return Err(self.refuse(key, address, "is not a valid listen address", way_out));
         };
         if parsed.port() == 0 {
-            return Err(self.refuse(key, address, "has no port", "name the port that the other nodes are told of"));
+            return Err(self.refuse(
+                key,
+                address,
+                "has no port",
+                "specify the port that is advertised to the other nodes",
+            ));
         }
         if let Some(setting) = lacking.filter(|_| !parsed.ip().is_loopback()) {
-            let problem = "lies beyond this machine: anybody who reaches it could read and write";
+            let problem = "is not a loopback address: anyone who can reach it could read and write";
             let way_out = format!(
                 "listen on 127.0.0.1, set {setting} = \"only\", or set insecure_beyond_loopback = true if the network is trusted"
             );
@@ -394,29 +414,29 @@ impl Checker<'_> {
         way_out: &str,
     ) -> Result<Option<T>, ConfigError> {
         let Some(number) = number else { return Ok(None) };
-        let problem = format!("lies outside {:?} to {:?}", range.start(), range.end());
+        let problem = format!("is outside the range {:?} to {:?}", range.start(), range.end());
         let is_within = range.contains(number.get_ref());
         is_within.then_some(Some(*number.get_ref())).ok_or_else(|| self.refuse(key, number, &problem, way_out))
     }
 
     fn ticks(&self, raw: &Raw) -> Result<(u64, usize), ConfigError> {
-        let tick_ms = self.within("tick_ms", &raw.tick_ms, 5..=1_000, "leave it out: 100 suits most networks")?;
+        let tick_ms = self.within("tick_ms", &raw.tick_ms, 5..=1_000, "omit it: 100 suits most networks")?;
         // A follower must be able to miss a heartbeat, and to ask its leader, without calling an election.
         if let Some(ticks) = raw.election_ticks.as_ref().filter(|ticks| !(6..=1_000).contains(ticks.get_ref())) {
-            let problem = "lies outside 6 to 1000: elections would come between two heartbeats, or never";
-            return Err(self.refuse("election_ticks", ticks, problem, "leave it out: 8 suits most networks"));
+            let problem = "is outside the range 6 to 1000: elections would start between two heartbeats, or never";
+            return Err(self.refuse("election_ticks", ticks, problem, "omit it: 8 suits most networks"));
         }
         let election_ticks = raw.election_ticks.as_ref().map_or(NodeConfig::ELECTION_TICKS, |ticks| *ticks.get_ref());
         Ok((tick_ms.unwrap_or(NodeConfig::TICK_MS), election_ticks as usize))
     }
 
     fn segment_bytes(&self, bytes: &Option<Spanned<u64>>) -> Result<u64, ConfigError> {
-        let way_out = "leave it out: 134217728 suits most disks";
+        let way_out = "omit it: 134217728 suits most disks";
         Ok(self.within("segment_bytes", bytes, SEGMENT_BYTES_RANGE, way_out)?.unwrap_or(SEGMENT_BYTES))
     }
 
     fn topic_partitions(&self, partitions: &Option<Spanned<u32>>) -> Result<Option<u32>, ConfigError> {
-        self.within("topic_partitions", partitions, 1..=TOPIC_PARTITIONS_MAX as u32, "leave it out for one partition")
+        self.within("topic_partitions", partitions, 1..=TOPIC_PARTITIONS_MAX as u32, "omit it for one partition")
     }
 
     /// Browsers name a page's origin without anything behind the port.
@@ -429,15 +449,18 @@ impl Checker<'_> {
         if origins.get_ref().iter().all(is_origin) {
             return Ok(origins.get_ref().clone());
         }
-        let way_out = "name each as browsers do, as in [\"https://console.example.org\"]";
-        Err(self.refuse("origins", origins, "has what is no origin of pages", way_out))
+        let way_out = "write each origin as browsers send it, as in [\"https://console.example.org\"]";
+        Err(self.refuse("origins", origins, "contains an invalid web origin", way_out))
     }
 
     fn level_max(&self, level: Option<&Spanned<u32>>) -> Result<Level, ConfigError> {
         match level {
-            Some(level) if *level.get_ref() == 0 => {
-                Err(self.refuse("level_max", level, "is no level", "levels begin at 1; leave it out to hold none back"))
-            }
+            Some(level) if *level.get_ref() == 0 => Err(self.refuse(
+                "level_max",
+                level,
+                "is not a valid level",
+                "feature levels start at 1; omit it to allow all of them",
+            )),
             level => Ok(level.map_or(Level(u32::MAX), |level| Level(*level.get_ref()))),
         }
     }
@@ -446,7 +469,7 @@ impl Checker<'_> {
         let Some(level) = level else { return Ok(slog::Level::Info) };
         level.get_ref().parse().map_err(|()| {
             let way_out = "choose one of critical, error, warning, info, debug, trace";
-            self.refuse("log_level", level, "is no level", way_out)
+            self.refuse("log_level", level, "is not a valid level", way_out)
         })
     }
 }
@@ -545,7 +568,7 @@ pub fn shell_path_advice(path: &Path) -> Option<String> {
     let is_name = |rest: &str| rest.trim_start_matches('{').starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
     (text.starts_with('~') || text.split('$').skip(1).any(is_name)).then(|| match path.is_absolute() {
         true => "write the path in full".to_owned(),
-        false => format!("write the path in full, or \"./{text}\" if the folder's name is really that"),
+        false => format!("write the path in full, or \"./{text}\" if that is the directory's literal name"),
     })
 }
 

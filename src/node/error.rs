@@ -22,29 +22,29 @@ pub enum NodeError {
     Tls(#[from] TlsError),
     /// Anybody could speak as a node here, and rights may be on.
     #[error(
-        "this node takes other nodes by TLS alone, and tls_nodes is off now; put it back, or give TLS up in steps: \
-         `balsa rights off`, then tls_nodes = \"also\" on all nodes, then \"off\""
+        "this node requires TLS from its peers, but tls_nodes is now off; restore the setting, or disable TLS in \
+         steps: `balsa rights off`, then tls_nodes = \"also\" on all nodes, then \"off\""
     )]
     TlsGivenUp,
     /// A recovery went on without this directory, or another one has its place.
     #[error(
-        "this directory was given up: {0}. What it holds must never be served again; start the node with an empty one, to \
-         join that cluster"
+        "this data directory was retired: {0}. Its data must never be served again; start the node with an empty \
+         directory to join that cluster"
     )]
     GivenUp(String),
     /// The journal is marked as rolled back.
     #[error(
-        "this directory holds less than the node has acknowledged, as an older or a second copy does: {0}. If most nodes went \
-         back, see `balsa recover`"
+        "this data directory is missing acknowledged writes, so it is probably an older or a duplicate copy: \
+         {0}. If most nodes were rolled back, see `balsa recover`"
     )]
     RolledBack(String),
     /// A peer has just said so, and the journal is marked. The next start treats it as damaged.
-    #[error("this directory holds less than the node has acknowledged: {0}; start the node again, and it is rebuilt")]
+    #[error("this data directory is missing acknowledged writes: {0}; restart the node to rebuild it")]
     MustRestart(String),
     /// A request of the days when its journal could not be read was granted late.
     #[error(
-        "the cluster has given this node the new place that it asked for while its files were damaged; start it again: it \
-         begins anew, and learns from the others what it held"
+        "the cluster has accepted the replacement that this node requested while its files were damaged; restart \
+         it: it rejoins as an empty node and copies its data from the other nodes"
     )]
     BeginsAnew,
     /// The clients' address can't be had, or its server failed.

@@ -46,21 +46,27 @@ pub struct FoundingOptions {
 #[derive(Debug, thiserror::Error)]
 pub enum FoundingError {
     /// The configuration does not name this node.
-    #[error("node {node} is not among the founders its configuration names ({}); correct the list", list(founders))]
+    #[error(
+        "node {node} is not among the initial members in its configuration ({}); correct the list",
+        list(founders)
+    )]
     NotNamed { node: NodeId, founders: BTreeSet<NodeId> },
     /// An address of this node that no one could use.
-    #[error("{address:?} is no address for this node: 1 to {ADDRESS_BYTES_MAX} visible characters are expected")]
+    #[error(
+        "{address:?} is not a valid address for this node: 1 to {ADDRESS_BYTES_MAX} visible characters are expected"
+    )]
     BadAddress { address: String },
     #[error(
-        "node {node} takes the founders to be {}, this node's configuration names {}; give all founders the same list",
+        "node {node} lists the initial members {}, but this node's configuration lists {}; give all initial \
+         members the same list",
         list(theirs),
         list(ours)
     )]
     FoundersDiffer { node: NodeId, theirs: BTreeSet<NodeId>, ours: BTreeSet<NodeId> },
     /// The data directory's cluster has other founders than the configuration names.
     #[error(
-        "{} belongs to cluster {cluster}, founded by nodes {}; this node's configuration names {}; correct [[nodes]], or name the \
-         cluster's own data directory",
+        "{} belongs to cluster {cluster}, bootstrapped by nodes {}; this node's configuration lists {}; correct \
+         [[nodes]], or specify the right data directory",
         path.display(),
         list(theirs),
         list(ours)
@@ -76,8 +82,9 @@ pub enum FoundingError {
     WrongNode { address: String, wanted: NodeId, found: NodeId },
     /// This node was wiped since the cluster was founded.
     #[error(
-        "node {node}'s directory is empty, but cluster {cluster} (so says node {witness}) knows node {node} under \
-         incarnation {known}; restore that directory, or let the node begin anew: balsa node replace {node}"
+        "node {node}'s directory is empty, but cluster {cluster} (according to node {witness}) has node {node} \
+         registered with directory id {known}; restore that directory, or rebuild the node: balsa node replace \
+         {node}"
     )]
     Wiped {
         node: NodeId,
@@ -90,14 +97,15 @@ pub enum FoundingError {
     },
     /// A genesis that does not follow from its founders.
     #[error(
-        "node {witness} tells of cluster {cluster}, whose id does not follow from its founders; its identity is wrong"
+        "node {witness} reports cluster id {cluster}, which does not match its initial members; its identity \
+         file is wrong"
     )]
     Forged {
         /// Who says so.
         witness: NodeId,
         cluster: ClusterId,
     },
-    #[error("the genesis can't be kept")]
+    #[error("cannot save the cluster id and the initial members")]
     Identity(#[from] IdentityError),
 }
 
@@ -126,7 +134,7 @@ pub async fn found(
             peer_server.introduce_as(founding.me.clone());
             let genesis = founding.agree(peer_server.tls(), log, PROGRESS_EVERY).await?;
             dir.record_genesis(genesis.clone()).await?;
-            info!(log, "cluster founded"; "cluster" => %genesis.cluster_id, "founders" => genesis.founders.len());
+            info!(log, "cluster bootstrapped"; "cluster" => %genesis.cluster_id, "founders" => genesis.founders.len());
             genesis
         }
     };
@@ -227,7 +235,7 @@ impl Founding {
             if Instant::now() >= next_progress {
                 next_progress = Instant::now() + every;
                 let reasons: Vec<_> = missing.into_iter().map(|(node, why)| format!("node {node} ({why})")).collect();
-                info!(log, "waiting for the other founders"; "missing" => reasons.join(", "));
+                info!(log, "waiting for the other initial members"; "missing" => reasons.join(", "));
             }
             tokio::time::sleep(backoff.next(random.draw())).await;
         }
@@ -300,7 +308,7 @@ mod tests {
         assert!(check(&[1, 2, 3]).is_ok());
         for (founders, named) in [(&[1, 2][..], "[1, 2]"), (&[1, 2, 4], "[1, 2, 4]"), (&[1, 2, 3, 4], "[1, 2, 3, 4]")] {
             let error = check(founders).unwrap_err().to_string();
-            assert!(error.contains(&format!("nodes [1, 2, 3]; this node's configuration names {named};")), "{error}");
+            assert!(error.contains(&format!("nodes [1, 2, 3]; this node's configuration lists {named};")), "{error}");
         }
     }
 
@@ -338,14 +346,17 @@ mod tests {
     async fn each_answer_that_needs_a_human_says_who_disagrees_on_what() {
         let dir = first().await;
         let unnamed = Founding::new(&dir, &options(&[2, 3])).err().unwrap().to_string();
-        assert_eq!(unnamed, "node 1 is not among the founders its configuration names ([2, 3]); correct the list");
+        assert_eq!(unnamed, "node 1 is not among the initial members in its configuration ([2, 3]); correct the list");
         let founding =
             Founding { incarnation: Incarnation([9; 16]), ..Founding::new(&dir, &options(&[1, 2])).unwrap() };
         let (cluster, known) = (genesis(2).cluster_id, "01".repeat(16));
-        let wiped = format!("node 1's directory is empty, but cluster {cluster} (so says node 2) knows node 1 under incarnation {known};");
+        let wiped = format!("node 1's directory is empty, but cluster {cluster} (according to node 2) has node 1 registered with directory id {known};");
         for (said, expected) in [
             (unfounded(3, 3), "there is the address of node 2, but node 3 answers there;"),
-            (unfounded(2, 3), "node 2 takes the founders to be [1, 2, 3], this node's configuration names [1, 2];"),
+            (
+                unfounded(2, 3),
+                "node 2 lists the initial members [1, 2, 3], but this node's configuration lists [1, 2];",
+            ),
             (introduction(NodeId(2), &genesis(2)), &wiped),
         ] {
             let error = founding.weigh(NodeId(2), "there", said).err().unwrap().to_string();
@@ -370,8 +381,8 @@ mod tests {
         assert_eq!(founded.unwrap().unwrap(), genesis(2));
         assert_eq!((dir.genesis(), ask().await), (Some(&genesis(2)), introduction(NodeId(1), &genesis(2))));
         assert_eq!(
-            one.node.logged("cluster founded"),
-            [format!("cluster founded founders=2 cluster={}", genesis(2).cluster_id)]
+            one.node.logged("cluster bootstrapped"),
+            [format!("cluster bootstrapped founders=2 cluster={}", genesis(2).cluster_id)]
         );
     }
 
@@ -383,9 +394,9 @@ mod tests {
         options.founders.extend([(NodeId(2), there.clone()), (NodeId(3), "no url".to_owned())]);
         let (founding, mut lines) = (Founding::new(&first().await, &options).unwrap(), Vec::new());
         let expected =
-            format!("founders missing=node 2 ({there} is still starting), node 3 (no url is not reachable: ");
+            format!("initial members missing=node 2 ({there} is still starting), node 3 (no url is unreachable: ");
         let logged = until(|| {
-            lines.extend(two.node.logged("waiting for the other founders"));
+            lines.extend(two.node.logged("waiting for the other initial members"));
             (lines.len() >= 2 && lines.iter().any(|line| line.contains(&expected))).then_some(lines.len() as u128)
         });
         tokio::select! {

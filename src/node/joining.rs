@@ -40,21 +40,28 @@ pub(super) struct JoinOptions {
 /// Why a cluster does not take this node in. Each needs a human.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    #[error("the cluster does not take this node in: {0}")]
+    #[error("the cluster rejected this node's request to join: {0}")]
     Refused(ClientError),
-    #[error("the place of node {0} that this directory was told is another's by now, as of a copy of it; start with an empty directory")]
+    #[error(
+        "node id {0} now belongs to another data directory, probably a copy of this one; start with an empty \
+     directory"
+    )]
     Claimed(NodeId, #[source] ClientError),
-    #[error("the cluster is at level {cluster}, this balsa knows level {known}; run the version that the cluster runs, or a later one")]
+    #[error(
+        "the cluster is at feature level {cluster}, but this balsa supports only level {known}; run the version that \
+     the cluster runs, or a later one"
+    )]
     TooOld { cluster: Level, known: Level },
     #[error(
-        "{} is the directory of node {node}, which founded its cluster, and this start is to join one; start it among its \
-         [[nodes]], with --host under the host that they name for it, or join with an empty directory",
+        "{} is the directory of node {node}, an initial member of its cluster, so it cannot be used to join; \
+         start it with its [[nodes]] list (with --host, use the host listed there), or join with an empty \
+         directory",
         path.display()
     )]
     Founder { path: PathBuf, node: NodeId },
-    #[error("no server to ask can be used")]
+    #[error("cannot use the list of servers to join")]
     Servers(#[source] ClientError),
-    #[error("the node's place can't be kept")]
+    #[error("cannot save this node's cluster membership")]
     Identity(#[from] IdentityError),
 }
 
@@ -89,7 +96,7 @@ pub(super) async fn join(dir: &mut DataDir, options: &JoinOptions, log: &Logger)
             Err(waits_for) => waits_for,
         };
         if told.as_ref() != Some(&waits_for) {
-            info!(log, "asks to be taken in"; "servers" => options.servers.join(", "), "waits" => &waits_for);
+            info!(log, "waiting to join the cluster"; "servers" => options.servers.join(", "), "waits" => &waits_for);
             told = Some(waits_for);
         }
         tokio::time::sleep(PAUSE).await;
@@ -107,7 +114,7 @@ pub(super) async fn ask_once(
     let client = options.client(options.servers.clone(), ASKED_FOR).map_err(|error| error.to_string())?;
     let answer = client.join(&options.request(dir, next, former)).await.map_err(|error| error.to_string())?;
     match answer.replica == ReplicaId::default() {
-        true => Err(format!("the cluster is at level {}, and the directory is not", answer.level)),
+        true => Err(format!("the data directory is not at the cluster's feature level {}", answer.level)),
         false => Ok(()),
     }
 }
@@ -148,7 +155,7 @@ async fn ask(
     }
     if answer.level > dir.level() {
         dir.raise_level(answer.level).await?;
-        return Ok(Err("its directory comes to the cluster's level first".to_owned()));
+        return Ok(Err("upgrading the data directory to the cluster's feature level first".to_owned()));
     }
     // The cluster's genesis is told as founders tell each other of it.
     let me = Introduction { node: dir.node(), cluster_id: None, founders: Default::default() };

@@ -176,8 +176,8 @@ impl Node {
             }
             self.service.recall_access(self.joined).await;
             if self.needs_rights && !self.service.rights_are_on(Kind::Cluster) {
-                warn!(self.log, "rights are off: whoever reaches this node by TLS may do everything";
-                    "advice" => "`balsa rights on`; see docs/security.md#switching-rights-on");
+                warn!(self.log, "access control is off: any client that reaches this node over TLS has full access";
+                    "advice" => "run `balsa rights on`; see docs/security.md#switching-rights-on");
             }
             self.clients.open(self.service.of_nobody()).await;
             self.clients.failed().await
@@ -188,7 +188,7 @@ impl Node {
             failure = serving => Err(failure.into()),
             () = self.peers.left() => {
                 if self.peers.dismissal().is_none() {
-                    info!(self.log, "the cluster has removed this node: it ends, and its directory can go");
+                    info!(self.log, "this node was removed from the cluster and is exiting; its data directory can be deleted");
                 }
                 Ok(())
             }
@@ -203,7 +203,7 @@ impl Node {
     }
 
     async fn stop(mut self) -> Result<(), NodeError> {
-        info!(self.log, "stopping: handing over leadership");
+        info!(self.log, "stopping: transferring leadership");
         self.clients.announce_stop().await;
         tokio::select! {
             biased;
@@ -238,11 +238,11 @@ async fn start(
     let tls = open_tls(&config, &mut dir, &metrics, &log).await?;
     let clients = Listener::start(listener_options(&config, &dir, tls.clone()), metrics.clone(), &log).await?;
     let peer_server = clients.for_nodes(config.listen.peer).await?;
-    info!(log, "node starts"; "node" => %dir.node(), "clients" => %clients.address(),
+    info!(log, "node starting"; "node" => %dir.node(), "clients" => %clients.address(),
         "peers" => %peer_server.local_address(), "dir" => %config.data_dir.display());
 
     if config.reserve_bytes < 4 * JOURNAL_FILE_BYTES {
-        warn!(log, "the reserve of disk space is small: a journal that has to grow on a full disk ends the node";
+        warn!(log, "the disk space reserve is small: the node exits if its journal has to grow on a full disk";
             "reserve_bytes" => config.reserve_bytes, "advice" => format!("set reserve_bytes to {} or more", 4 * JOURNAL_FILE_BYTES));
     }
     let recovering = starting.recover(&peer_server, &mut dir, &tls, shutdown.as_mut());
@@ -590,11 +590,11 @@ async fn open_journal(dir: &mut DataDir, world: &World, log: &Logger) -> Result<
     }
     let begun = Instant::now();
     let (journal, recovered) = Journal::open(disk, path, options).await?;
-    info!(log, "journal is read"; "ms" => begun.elapsed().as_millis() as u64, "bytes" => recovered.bytes_read,
+    info!(log, "journal replayed"; "ms" => begun.elapsed().as_millis() as u64, "bytes" => recovered.bytes_read,
         "group_commits" => recovered.group_commits, "replicas" => recovered.groups.len());
     if let Some(cut) = &recovered.cut {
-        warn!(log, "a half-written group commit at the journal's end was cut; nothing in it was acknowledged"; "at" => %cut,
-            "advice" => "nothing: a crash leaves that behind");
+        warn!(log, "truncated an incomplete write at the end of the journal; nothing in it was acknowledged"; "at" => %cut,
+            "advice" => "no action is needed: this is normal after a crash");
     }
     Ok((journal, recovered))
 }

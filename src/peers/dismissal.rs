@@ -33,7 +33,7 @@ impl Dismissal {
     }
 
     pub(super) fn rolled_back(witness: NodeId, error: RolledBack) -> Dismissal {
-        Dismissal::RolledBack(format!("node {witness} says that {error}"))
+        Dismissal::RolledBack(format!("according to node {witness}, {error}"))
     }
 
     pub(super) fn to_wire(&self) -> Status {

@@ -71,10 +71,10 @@ impl Peers {
         let shared = self.shared.clone();
         async move {
             let asked = tokio::time::timeout(ANSWER_TIMEOUT, ask(&shared, node, group, piece)).await;
-            match asked.unwrap_or_else(|_| Err("no answer came in time".to_owned())) {
+            match asked.unwrap_or_else(|_| Err("the request timed out".to_owned())) {
                 Ok(piece) => Some(piece).filter(|piece| !piece.is_empty()),
                 Err(reason) => {
-                    debug!(shared.log, "a node can't help with a lost piece of a log"; "node" => %node,
+                    debug!(shared.log, "cannot fetch missing log entries from a peer"; "node" => %node,
                         "group" => %group, "reason" => reason);
                     None
                 }
@@ -84,9 +84,9 @@ impl Peers {
 }
 
 async fn ask(shared: &Shared, node: NodeId, group: GroupId, piece: Piece) -> Result<Bytes, String> {
-    let peer = shared.directory.find(node).ok_or("it is not known")?;
-    let address = peer.up.borrow().clone().ok_or("it is not connected")?;
-    let incarnation = peer.known.borrow().incarnation().ok_or("it left the cluster")?;
+    let peer = shared.directory.find(node).ok_or("the peer is unknown")?;
+    let address = peer.up.borrow().clone().ok_or("the peer is not connected")?;
+    let incarnation = peer.known.borrow().incarnation().ok_or("the peer left the cluster")?;
     let mut client = connect(&address, shared.tls.as_ref(), GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
     let (from, end) = match piece {
         Piece::Frames { from, end } => (from, end),

@@ -31,13 +31,13 @@ const CALLS_AT_A_TIME: usize = 1024;
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum ForwardError {
     /// The other node answers with an error of its own; its code says whether the command may have happened.
-    #[error("node {node} answers with error {} (term {}, leader {})", failure.code, failure.term, failure.leader_replica)]
+    #[error("node {node} returned error {} (term {}, leader {})", failure.code, failure.term, failure.leader_replica)]
     Failure { node: NodeId, failure: wire::Failure },
     /// The command was not sent: it *did not happen*.
     #[error(transparent)]
     NotSent(#[from] NotSent),
     /// The connection broke, or the other node gave up, before an answer came: the command *may have happened*.
-    #[error("node {node} took the command, and no answer came before the connection broke; it may have happened")]
+    #[error("the command was sent to node {node}, but the connection broke before it responded; it may have happened")]
     Broken { node: NodeId },
 }
 
@@ -51,7 +51,7 @@ pub enum NotSent {
     #[error("node {node} is not connected; the command was not sent")]
     NotConnected { node: NodeId },
     /// Too much is unanswered.
-    #[error("{held} bytes of commands to node {node} are unanswered, {limit} are allowed; the command was not sent")]
+    #[error("{held} bytes of commands to node {node} are pending, the limit is {limit}; the command was not sent")]
     Overloaded { node: NodeId, held: usize, limit: usize },
 }
 
@@ -134,17 +134,17 @@ impl Lane {
                     reason
                 }
                 Ok(Err(reason)) => reason,
-                Err(_) => "it did not greet in time".to_owned(),
+                Err(_) => "the handshake timed out".to_owned(),
             };
-            debug!(self.log, "lane of forwarded commands closed"; "node" => %self.node, "reason" => reason);
+            debug!(self.log, "outgoing forwarding stream closed"; "node" => %self.node, "reason" => reason);
             self.refuse_waiting();
         }
     }
 
     /// Connects and greets.
     async fn open(&mut self) -> Result<(mpsc::Sender<wire::ForwardFrame>, Streaming<wire::ForwardReply>), String> {
-        let address = self.up.borrow_and_update().clone().ok_or("the link is down")?;
-        let incarnation = self.peer.known.borrow().incarnation().ok_or("it left the cluster")?;
+        let address = self.up.borrow_and_update().clone().ok_or("the peer connection is down")?;
+        let incarnation = self.peer.known.borrow().incarnation().ok_or("the peer left the cluster")?;
         let mut client =
             connect(&address, self.shared.tls.as_ref(), GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
         let (frames, outgoing) = mpsc::channel(1);
@@ -172,13 +172,13 @@ impl Lane {
         loop {
             tokio::select! {
                 biased;
-                () = down(&mut up) => return "the link broke".to_owned(),
+                () = down(&mut up) => return "the peer connection broke".to_owned(),
                 reply = replies.message() => match reply {
                     Ok(Some(wire::ForwardReply { reply: Some(Reply::Answers(answers)) })) => {
                         answers.answers.into_iter().for_each(|answer| self.settle(answer, asked));
                     }
-                    Ok(Some(_)) => return "an unexpected reply came".to_owned(),
-                    Ok(None) => return "the other side ended it".to_owned(),
+                    Ok(Some(_)) => return "received an unexpected reply".to_owned(),
+                    Ok(None) => return "closed by the peer".to_owned(),
                     Err(status) => return status.message().to_owned(),
                 },
                 permit = frames.reserve(), if !self.waiting.is_empty() => {
@@ -217,7 +217,7 @@ impl Lane {
 
     fn settle(&self, answer: wire::ForwardAnswer, asked: &mut Asked) {
         let Some((waiting, _room)) = asked.remove(&answer.number) else {
-            debug!(self.log, "an answer nobody waits for"; "node" => %self.node, "number" => answer.number);
+            debug!(self.log, "ignoring a response that matches no pending request"; "node" => %self.node, "number" => answer.number);
             return;
         };
         let node = self.node;

@@ -87,7 +87,7 @@ pub(super) async fn accept(
             biased;
             () = closed(&mut stage) => {}
             reason = receive(&shared, node, frames, answers) => {
-                debug!(shared.log, "incoming lane ended"; "node" => %node, "reason" => reason);
+                debug!(shared.log, "incoming forwarding stream closed"; "node" => %node, "reason" => reason);
             }
         }
         ended.send_replace(true);
@@ -106,15 +106,15 @@ async fn receive(
     loop {
         let requests = match frames.message().await {
             Ok(Some(wire::ForwardFrame { frame: Some(Frame::Requests(requests)) })) => requests.requests,
-            Ok(Some(_)) => return "an unexpected frame came".to_owned(),
-            Ok(None) => return "the other side ended it".to_owned(),
+            Ok(Some(_)) => return "received an unexpected frame".to_owned(),
+            Ok(None) => return "closed by the peer".to_owned(),
             Err(status) => return status.message().to_owned(),
         };
         let mut batch = Vec::with_capacity(requests.len());
         for wire::ForwardRequest { number, group, command } in requests {
             let bytes = command.len() + COMMAND_OVERHEAD_BYTES;
             let Ok(room) = room.clone().try_acquire_many_owned(bytes as u32) else {
-                return format!("more than {HELD_BYTES_MAX} bytes of its commands are unanswered");
+                return format!("more than {HELD_BYTES_MAX} bytes of the peer's commands are pending");
             };
             let respond = Responder { number, outcome: None, answers: answers.clone(), _room: room };
             batch.push(Forwarded { from, group: GroupId(group), command, respond });
@@ -123,7 +123,7 @@ async fn receive(
             continue;
         }
         if shared.events.send(PeerEvent::Forwarded(batch)).await.is_err() {
-            return "nobody listens any more".to_owned();
+            return "this node no longer processes peer messages".to_owned();
         }
     }
 }

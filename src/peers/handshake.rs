@@ -55,12 +55,12 @@ impl PeerIdentity {
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum HandshakeError {
     /// The first frame is none, or is damaged.
-    #[error("the first frame is no greeting of a Balsa node: {what}")]
+    #[error("the first frame is not a Balsa peer handshake: {what}")]
     Malformed { what: &'static str },
     /// Another version of this protocol.
     #[error(
-        "node {node} speaks version {theirs} of the protocol between nodes, this node version {ours}; \
-         run versions of balsa that follow one another"
+        "node {node} uses version {theirs} of the peer protocol, this node version {ours}; run the same or \
+         consecutive versions of balsa"
     )]
     Protocol { node: NodeId, theirs: u32, ours: u32 },
     /// Another cluster.
@@ -76,21 +76,23 @@ pub enum HandshakeError {
     #[error("node {found} answered where node {wanted} was expected; correct the address of node {wanted}")]
     WrongNode { wanted: NodeId, found: NodeId },
     /// The speaker claims our own number.
-    #[error("another process calls itself node {node} as well; give each node a number of its own")]
+    #[error("another process also claims to be node {node}; give each node a unique id")]
     SameNode { node: NodeId },
     /// The catalog does not know the speaker.
-    #[error("node {node} is not a node of this cluster; correct its configuration, or have it join with: balsa start --join")]
+    #[error(
+        "node {node} is not a member of this cluster; correct its configuration, or add it with: balsa start --join"
+    )]
     Unknown { node: NodeId },
     /// The speaker's program is older than what the cluster has agreed on.
     #[error(
-        "node {node} runs a version of balsa that knows level {theirs}, the cluster is at level {level}; run the version that \
-         the cluster runs"
+        "node {node} runs a version of balsa that supports feature level {theirs}, but the cluster is at level \
+         {level}; run the version that the cluster runs"
     )]
     TooOld { node: NodeId, theirs: Level, level: Level },
     /// The catalog knows the speaker under another incarnation.
     #[error(
-        "node {node} comes with incarnation {theirs}, the cluster knows it under {known}: its data directory was wiped \
-         or swapped; restore the directory, or let it begin anew with: balsa node replace {node}"
+        "node {node} has directory id {theirs}, but is registered with {known}: its data directory was wiped or \
+         swapped; restore the directory, or rebuild the node with: balsa node replace {node}"
     )]
     Incarnation { node: NodeId, theirs: Incarnation, known: Incarnation },
 }
@@ -149,7 +151,7 @@ pub(super) fn check_answerer(
 }
 
 fn check_common(us: &PeerIdentity, hello: Option<wire::Hello>) -> Result<(wire::Hello, Speaker), HandshakeError> {
-    let hello = hello.ok_or(HandshakeError::Malformed { what: "no greeting came first" })?;
+    let hello = hello.ok_or(HandshakeError::Malformed { what: "the handshake is missing" })?;
     let node = NodeId(hello.node_id);
     if hello.protocol != PROTOCOL {
         return Err(HandshakeError::Protocol { node, theirs: hello.protocol, ours: PROTOCOL });
@@ -163,7 +165,7 @@ fn check_common(us: &PeerIdentity, hello: Option<wire::Hello>) -> Result<(wire::
         return Err(HandshakeError::SameNode { node });
     }
     let incarnation = Incarnation::from_slice(&hello.incarnation);
-    let incarnation = incarnation.ok_or(HandshakeError::Malformed { what: "the incarnation is not 16 bytes" })?;
+    let incarnation = incarnation.ok_or(HandshakeError::Malformed { what: "the directory id is not 16 bytes" })?;
     let level = Some(Level(hello.level)).filter(|level| *level >= Level::FIRST);
     let speaker = Speaker { node, boot: hello.boot, incarnation, joined: Revision(hello.joined), level };
     Ok((hello, speaker))
@@ -186,7 +188,7 @@ pub(super) fn misattributed(us: NodeId, from: NodeId, messages: &[wire::GroupMes
         let (sender, receiver) = match (&wrapped.message, &wrapped.digest) {
             (Some(message), _) => (ReplicaId(message.from), ReplicaId(message.to)),
             (None, Some(digest)) => (ReplicaId(digest.from), ReplicaId(digest.to)),
-            (None, None) => return Some(format!("a frame for group {} holds no message", wrapped.group)),
+            (None, None) => return Some(format!("a frame for group {} contains no message", wrapped.group)),
         };
         if sender.node() != from {
             return Some(format!("a message of group {} claims to come from replica {sender}", wrapped.group));
@@ -234,17 +236,17 @@ mod tests {
             change(&mut hello);
             call(hello).expect_err("refused").to_string()
         };
-        assert!(rejection(|h| h.protocol = 7).contains("version 7 of the protocol between nodes, this node version 1"));
+        assert!(rejection(|h| h.protocol = 7).contains("version 7 of the peer protocol, this node version 1"));
         assert!(rejection(|h| h.cluster_id = vec![1; 16].into()).contains("0101010101010101"));
         assert!(rejection(|h| h.cluster_id = vec![1; 3].into()).contains("not 16 bytes"));
-        assert!(rejection(|h| h.incarnation = vec![2; 15].into()).contains("the incarnation is not 16 bytes"));
-        assert!(rejection(|h| h.protocol = 0).contains("version 0 of the protocol"));
+        assert!(rejection(|h| h.incarnation = vec![2; 15].into()).contains("the directory id is not 16 bytes"));
+        assert!(rejection(|h| h.protocol = 0).contains("version 0 of the peer protocol"));
         assert!(rejection(|h| h.to_node_id = 3).contains("meant to reach node 3, but this is node 1"));
-        assert!(rejection(|h| h.node_id = 1).contains("calls itself node 1 as well"));
-        assert!(rejection(|h| h.node_id = 8).contains("node 8 is not a node of this cluster"));
+        assert!(rejection(|h| h.node_id = 1).contains("also claims to be node 1"));
+        assert!(rejection(|h| h.node_id = 8).contains("node 8 is not a member of this cluster"));
         assert!(rejection(|h| h.incarnation = vec![4; 16].into()).contains("restore the directory"));
         assert!(check_caller(&us, None, known).is_err());
-        assert!(rejection(|h| (h.node_id, h.joined) = (8, 70)).contains("node 8 is not a node of this cluster"));
+        assert!(rejection(|h| (h.node_id, h.joined) = (8, 70)).contains("node 8 is not a member of this cluster"));
         for node_id in [2, 8] {
             let newer = wire::Hello { node_id, joined: 71, incarnation: vec![4; 16].into(), ..good.clone() };
             assert_eq!(call(newer).map(|s| s.node.0), Ok(node_id), "it joined after what is known here");

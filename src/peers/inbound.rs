@@ -58,7 +58,7 @@ pub(super) fn rejection(shared: &Shared, error: &HandshakeError) -> Status {
 /// The first message of a stream, within bounds.
 pub(super) async fn first<T: Send + 'static>(frames: &mut Streaming<T>) -> Result<Option<T>, Status> {
     let first = tokio::time::timeout(GREETING_TIMEOUT, frames.message()).await;
-    first.map_err(|_| Status::deadline_exceeded("no greeting came"))?
+    first.map_err(|_| Status::deadline_exceeded("no handshake was received"))?
 }
 
 /// Who calls, if it may.
@@ -76,7 +76,7 @@ pub(super) fn caller(
     let checked = check_caller(&shared.me, hello, |node| shared.directory.known(node));
     let speaker = checked.map_err(|error| rejection(shared, &error))?;
     let accepted = shared.sequences.accept((speaker.node, speaker.incarnation), &runs).map_err(|error| {
-        shared.log_rejection(&format!("node {} holds less than it has acknowledged: {error}", speaker.node));
+        shared.log_rejection(&format!("node {} is missing acknowledged writes: {error}", speaker.node));
         Dismissal::rolled_back(shared.me.node_id, error).to_wire()
     })?;
     let peer = match &address {
@@ -153,12 +153,12 @@ impl Inbound {
             biased;
             () = closed(&mut stage) => {}
             _ = newest.changed() => {
-                debug!(self.shared.log, "a newer link replaces this one"; "node" => %self.peer.node);
+                debug!(self.shared.log, "replaced by a newer connection"; "node" => %self.peer.node);
             }
             // It left, another life has its place, or its program is too old now. It may greet anew, and is judged by what
             // the catalog says then.
             _ = known.wait_for(is_over) => {}
-            reason = self.receive() => debug!(self.shared.log, "incoming link ended";
+            reason = self.receive() => debug!(self.shared.log, "incoming peer connection closed";
                 "node" => %self.peer.node, "reason" => reason),
         }
         drop(delivery);
@@ -173,8 +173,8 @@ impl Inbound {
                 frame = self.frames.message() => {
                     let batch = match frame {
                         Ok(Some(wire::LinkFrame { frame: Some(Frame::Batch(batch)) })) => batch,
-                        Ok(Some(_)) => return "an unexpected frame came".to_owned(),
-                        Ok(None) => return "the other side ended it".to_owned(),
+                        Ok(Some(_)) => return "received an unexpected frame".to_owned(),
+                        Ok(None) => return "closed by the peer".to_owned(),
                         Err(status) => return status.message().to_owned(),
                     };
                     if let Err(reason) = self.deliver(batch).await {
@@ -194,8 +194,8 @@ impl Inbound {
 
     async fn deliver(&mut self, mut batch: wire::Batch) -> Result<(), String> {
         if let Some(wrong) = misattributed(self.shared.me.node_id, self.peer.node, &batch.messages) {
-            warn!(self.shared.log, "link refused"; "peer" => %self.peer.node, "reason" => &wrong,
-                "advice" => "look at that node; see docs/troubleshooting.md#nodes-do-not-find-each-other");
+            warn!(self.shared.log, "peer connection rejected"; "peer" => %self.peer.node, "reason" => &wrong,
+                "advice" => "check that node; see docs/troubleshooting.md#nodes-do-not-find-each-other");
             let _ = self.replies.try_send(Err(Status::invalid_argument(&wrong)));
             return Err(wrong);
         }
@@ -211,7 +211,7 @@ impl Inbound {
             free_bytes: batch.free_bytes,
             reserve_reached: batch.reserve_reached,
         };
-        self.shared.events.send(event).await.map_err(|_| "nobody listens any more".to_owned())?;
+        self.shared.events.send(event).await.map_err(|_| "this node no longer processes peer messages".to_owned())?;
         self.taken += 1;
         self.unacknowledged += 1;
         self.unacknowledged_bytes += bytes;

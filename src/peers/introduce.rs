@@ -36,16 +36,16 @@ pub struct Introduction {
 #[derive(Debug, thiserror::Error)]
 pub enum IntroduceError {
     /// Nobody answers there, yet.
-    #[error("{address} is not reachable")]
+    #[error("{address} is unreachable")]
     Unreachable { address: String, source: tonic::transport::Error },
     /// It took too long.
     #[error("{address} did not answer within {} ms", limit.as_millis())]
     TimedOut { address: String, limit: Duration },
     /// The node there will not or can't answer.
-    #[error("{address} does not introduce itself: {reason}")]
+    #[error("{address} refused the bootstrap handshake: {reason}")]
     Refused { address: String, reason: String },
     /// The answer breaks a rule.
-    #[error("{address} introduces itself with something else: {what}")]
+    #[error("{address} sent an invalid bootstrap handshake: {what}")]
     Malformed { address: String, what: &'static str },
 }
 
@@ -92,7 +92,7 @@ impl Introduction {
 
     pub(super) fn from_wire(said: wire::Introduction) -> Result<Introduction, &'static str> {
         if said.founders.len() > limits::NODES_MAX {
-            return Err("it names more founders than a cluster may have nodes");
+            return Err("it lists more initial members than a cluster may have nodes");
         }
         let mut founders = BTreeMap::new();
         for founder in said.founders {
@@ -101,16 +101,16 @@ impl Introduction {
                 return Err("an address is too long");
             }
             if addresses.iter().any(|address| !address.chars().all(|c| c.is_ascii_graphic())) {
-                return Err("an address holds what no address holds");
+                return Err("an address contains invalid characters");
             }
             let incarnation = match founder.incarnation.len() {
                 0 => None,
-                _ => Some(Incarnation::from_slice(&founder.incarnation).ok_or("an incarnation is not 16 bytes")?),
+                _ => Some(Incarnation::from_slice(&founder.incarnation).ok_or("a directory id is not 16 bytes")?),
             };
             let (client_address, peer_address) = (founder.client_address, founder.peer_address);
             let known = Founder { incarnation, client_address, peer_address };
             if founders.insert(NodeId(founder.node_id), known).is_some() {
-                return Err("it names a founder twice");
+                return Err("it lists an initial member twice");
             }
         }
         let cluster_id = match said.cluster_id.len() {

@@ -106,17 +106,17 @@ struct Connection {
 
 #[derive(Debug, thiserror::Error)]
 enum ConnectError {
-    #[error("{address} is not reachable")]
+    #[error("{address} is unreachable")]
     Unreachable { address: String, source: tonic::transport::Error },
-    #[error("{address} did not greet within {} ms", limit.as_millis())]
+    #[error("{address} did not complete the handshake within {} ms", limit.as_millis())]
     TimedOut { address: String, limit: Duration },
     #[error("{address} is not ready: {reason}")]
     NotReady { address: String, reason: String },
-    #[error("{address} refuses us: {reason}")]
+    #[error("{address} rejected this node: {reason}")]
     Refused { address: String, reason: String },
-    #[error("we refuse {address}")]
+    #[error("this node rejected {address}")]
     Handshake { address: String, source: HandshakeError },
-    #[error("the node at {address} holds less than it has acknowledged")]
+    #[error("the node at {address} is missing acknowledged writes")]
     RolledBack { address: String, source: RolledBack },
 }
 
@@ -160,9 +160,11 @@ impl Link {
             match attempted {
                 Ok(connection) => match self.carry(connection).await {
                     End::Stopping => return,
-                    End::Changed => debug!(self.shared.log, "the catalog moved the peer"; "peer" => %self.peer.node),
+                    End::Changed => {
+                        debug!(self.shared.log, "the peer's entry in the cluster metadata changed"; "peer" => %self.peer.node)
+                    }
                     End::Broken(reason) => {
-                        debug!(self.shared.log, "link broke"; "peer" => %self.peer.node, "reason" => &reason);
+                        debug!(self.shared.log, "peer connection broke"; "peer" => %self.peer.node, "reason" => &reason);
                         self.broke = Some(reason);
                         self.peer.set_up(None);
                         if self.proven {
@@ -325,10 +327,10 @@ impl Link {
                 () = &mut timeout, if !window.is_empty() => {
                     let silence = window.silence(Instant::now());
                     if silence >= SILENCE_BROKEN {
-                        return End::Broken(format!("no batch was taken for {} ms", silence.as_millis()));
+                        return End::Broken(format!("the peer accepted no messages for {} ms", silence.as_millis()));
                     }
                     if silence >= SILENCE_LOST {
-                        self.lost("it takes nothing").await;
+                        self.lost("the peer accepts no messages").await;
                     }
                     let until = if silence >= SILENCE_LOST { SILENCE_BROKEN } else { SILENCE_LOST };
                     timeout.as_mut().reset(Instant::now() + (until - silence));
@@ -390,7 +392,7 @@ impl Link {
             info!(self.shared.log, "node is connected"; "peer" => %self.peer.node);
             self.tell(PeerEvent::Up(self.peer.node)).await;
         } else if let Some(reason) = broke {
-            info!(self.shared.log, "a link broke, and stands again"; "peer" => %self.peer.node, "reason" => reason);
+            info!(self.shared.log, "reconnected to a peer"; "peer" => %self.peer.node, "reason" => reason);
         }
     }
 
@@ -400,8 +402,8 @@ impl Link {
         if matches!(self.reported, Reported::Up { .. }) {
             self.reported = Reported::Lost;
             self.problem = Some(reason.to_owned());
-            warn!(self.shared.log, "node is lost"; "peer" => %self.peer.node, "reason" => reason,
-                "advice" => "start it, or mend its network; see docs/troubleshooting.md#a-lost-node");
+            warn!(self.shared.log, "node is unreachable"; "peer" => %self.peer.node, "reason" => reason,
+                "advice" => "start it, or repair its network; see docs/troubleshooting.md#a-lost-node");
             self.tell(PeerEvent::Lost(self.peer.node)).await;
         }
     }
@@ -415,7 +417,7 @@ impl Link {
         // That nobody listens where a node was lost is no news.
         let is_told = self.reported == Reported::Lost && errors.iter().all(|error| nobody_listens(error));
         if !is_told && self.problem.as_ref() != Some(&text) {
-            info!(self.shared.log, "no link yet"; "peer" => %self.peer.node, "reason" => &text);
+            info!(self.shared.log, "cannot connect to a peer yet"; "peer" => %self.peer.node, "reason" => &text);
             self.problem = Some(text);
         }
     }
@@ -439,7 +441,7 @@ impl Link {
 
     async fn tell(&self, event: PeerEvent) {
         if self.shared.events.send(event).await.is_err() {
-            debug!(self.shared.log, "nobody listens to the peers any more");
+            debug!(self.shared.log, "this node no longer processes peer messages");
         }
     }
 }
@@ -447,10 +449,10 @@ impl Link {
 /// Takes one reply in; says why the stream can't go on.
 fn take_reply(reply: Result<Option<wire::LinkReply>, tonic::Status>, window: &mut Window) -> Result<(), String> {
     let reply = reply.map_err(|status| status.message().to_owned())?;
-    match reply.ok_or("the other side ended it")?.reply {
+    match reply.ok_or("closed by the peer")?.reply {
         Some(Reply::Received(through)) if window.taken(through, Instant::now()) => Ok(()),
         Some(Reply::Received(through)) => Err(format!("{through} batches acknowledged, fewer were sent")),
-        Some(Reply::Hello(_)) | None => Err("an unexpected reply came".to_owned()),
+        Some(Reply::Hello(_)) | None => Err("received an unexpected reply".to_owned()),
     }
 }
 

@@ -30,7 +30,7 @@ const FETCHES_MAX: usize = 4;
 
 /// Why the server can't listen.
 #[derive(Debug, thiserror::Error)]
-#[error("can't listen for peers on {address}; free it, or choose another address for this node's peers")]
+#[error("cannot listen for peers on {address}; free it, or choose another address for this node's peers")]
 pub struct BindError {
     pub address: SocketAddr,
     pub source: std::io::Error,
@@ -79,8 +79,8 @@ impl PeerServer {
         let serving = serve(service, Box::pin(stopping));
         let server = tokio::spawn(async move {
             if let Err(error) = serving.await {
-                error!(log, "the server for peers failed"; "reason" => chain(&error),
-                    "advice" => "restart this node: the others do not reach it");
+                error!(log, "the peer listener failed"; "reason" => chain(&error),
+                    "advice" => "restart this node: the other nodes cannot reach it");
             }
         });
         PeerServer { address, tls, state, stop, server: Mutex::new(Some(server)) }
@@ -106,7 +106,7 @@ impl PeerServer {
     /// Lets links in.
     pub(super) fn open(&self, shared: Arc<Shared>) {
         let opened = self.state.opened.set(shared);
-        assert!(opened.is_ok(), "links are let in once");
+        assert!(opened.is_ok(), "peer connections are enabled only once");
     }
 
     /// Stops listening.
@@ -141,13 +141,13 @@ impl PeerService {
     /// What links need, once there is a cluster.
     fn opened(&self) -> Result<Arc<Shared>, Status> {
         let opened = self.state.opened.get().cloned();
-        opened.ok_or_else(|| Status::unavailable("the node is still starting; its cluster may not be founded yet"))
+        opened.ok_or_else(|| Status::unavailable("the node is still starting; its cluster may not be bootstrapped yet"))
     }
 
     /// A turn to greet; dropped when that is done.
     fn greeting(&self) -> Result<OwnedSemaphorePermit, Status> {
         let turn = self.state.greetings.clone().try_acquire_owned();
-        turn.map_err(|_| Status::unavailable(format!("{GREETINGS_MAX} streams have yet to greet; come again")))
+        turn.map_err(|_| Status::unavailable(format!("{GREETINGS_MAX} handshakes are already pending; retry later")))
     }
 
     fn log_ended(&self, what: &str, status: &Status) {
@@ -177,7 +177,8 @@ impl Peers for PeerService {
 
     async fn fetch(&self, request: Request<wire::FetchRequest>) -> Result<Response<wire::FetchReply>, Status> {
         let (shared, turn) = (self.opened()?, self.state.fetches.clone().try_acquire_owned());
-        let turn = turn.map_err(|_| Status::unavailable("others ask for lost pieces of logs; come again"))?;
+        let turn =
+            turn.map_err(|_| Status::unavailable("too many log repair requests are in progress; retry later"))?;
         let answered = fetch::answer(shared, turn, request.into_inner()).await;
         answered.map(Response::new).inspect_err(|status| self.log_ended("fetch", status))
     }
@@ -234,10 +235,10 @@ mod tests {
         };
         let again = |text: &str| [(); 2].map(|()| Some((Code::Unavailable, text.to_owned())));
         let both = || [true, false].map(|is_link| silent(is_link).0);
-        assert_eq!(both(), again("the node is still starting; its cluster may not be founded yet"));
+        assert_eq!(both(), again("the node is still starting; its cluster may not be bootstrapped yet"));
         let _node = Node::behind(server, 1, 2);
         let mut waiting = Vec::from_iter((0..32).map(|number| silent(number < 16)));
-        assert_eq!(both(), again("32 streams have yet to greet; come again"));
+        assert_eq!(both(), again("32 handshakes are already pending; retry later"));
         assert_eq!(waiting.pop().unwrap().0, None);
         assert_eq!(both(), [None, None]);
     }
@@ -257,7 +258,7 @@ mod tests {
     #[tokio::test]
     async fn a_server_that_fails_is_logged() {
         let (lines, error) = (Lines::default(), tonic::transport::Endpoint::from_shared("no url").unwrap_err());
-        let expected = format!("ERRO the server for peers failed reason={}", chain(&error));
+        let expected = format!("ERRO the peer listener failed reason={}", chain(&error));
         let server = PeerServer::start(ANY_PORT, None, lines.log(), |_, _| async { Err(error) });
         let serving = server.server.lock().unwrap().take();
         serving.unwrap().await.unwrap();

@@ -113,7 +113,7 @@ async fn a_directory_or_cluster_that_was_given_up_is_told_so_and_never_serves() 
         assert_eq!(refused.code(), Code::NotFound);
 
         let theirs = Peers::closed(PeerIdentity::founder(3), mpsc::channel::<PeerEvent>(1).0).await;
-        theirs.shared.dismissals.hear(&tonic::Status::not_found("node 3 is not a node of this cluster"));
+        theirs.shared.dismissals.hear(&tonic::Status::not_found("node 3 is not a member of this cluster"));
         assert_eq!(theirs.first_word().await, None);
         theirs.shared.dismissals.hear(&refused);
         assert!(
@@ -218,10 +218,10 @@ fn an_introduction_arrives_as_it_was_unless_it_breaks_a_rule() {
     type Case = (fn(&mut wire::Introduction), &'static str);
     let cases: [Case; 6] = [
         (|said| said.founders[1].peer_address.push('x'), "an address is too long"),
-        (|said| said.founders[1].client_address.push('\n'), "an address holds what no address holds"),
-        (|said| said.founders[1].peer_address = "a b".into(), "an address holds what no address holds"),
-        (|said| said.founders[1].incarnation.truncate(15), "an incarnation is not 16 bytes"),
-        (|said| said.founders[1].node_id = 1, "it names a founder twice"),
+        (|said| said.founders[1].client_address.push('\n'), "an address contains invalid characters"),
+        (|said| said.founders[1].peer_address = "a b".into(), "an address contains invalid characters"),
+        (|said| said.founders[1].incarnation.truncate(15), "a directory id is not 16 bytes"),
+        (|said| said.founders[1].node_id = 1, "it lists an initial member twice"),
         (|said| said.cluster_id.truncate(15), "the cluster id is not 16 bytes"),
     ];
     for (spoil, why) in cases {

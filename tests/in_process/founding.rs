@@ -154,7 +154,7 @@ async fn founders_that_disagree_on_who_they_are_stop_and_name_both_lists() {
     let fewer = founders(&[&one, &two]);
     let (a, b) = tokio::join!(one.found(&all, 0xa), two.found(&fewer, 0xb));
     let text = a.unwrap_err().to_string();
-    assert!(text.contains("node 2 takes the founders to be [1, 2]") && text.contains("names [1, 2, 3]"), "{text}");
+    assert!(text.contains("node 2 lists the initial members [1, 2]") && text.contains("lists [1, 2, 3]"), "{text}");
     assert!(matches!(b.unwrap_err(), FoundingError::FoundersDiffer { .. }));
 }
 
@@ -163,7 +163,7 @@ async fn a_configuration_that_is_wrong_about_this_node_or_an_address_is_refused(
     let (one, two, three) = three().await;
     let others = founders(&[&two, &three]);
     let error = one.found(&others, 0xa).await.unwrap_err().to_string();
-    assert!(error.contains("node 1 is not among the founders") && error.contains("[2, 3]"), "{error}");
+    assert!(error.contains("node 1 is not among the initial members") && error.contains("[2, 3]"), "{error}");
 
     let all = founders(&[&one, &two, &three]);
     let mut wrong = all.clone();
@@ -226,7 +226,7 @@ async fn nothing_starts_empty_over_what_it_does_not_know() {
     assert!(open(&disk, 2, 0xa).await.unwrap().journal_created());
     disk.remove_dir_all(&journal).await.unwrap();
     let text = open(&disk, 2, 0xa).await.err().unwrap().to_string();
-    assert!(text.contains("/data/journal is missing, though node 2 once had it"), "{text}");
+    assert!(text.contains("/data/journal is missing, so node 2 has lost its Raft votes"), "{text}");
 }
 
 #[tokio::test]

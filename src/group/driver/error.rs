@@ -9,16 +9,16 @@ use std::sync::Arc;
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
     /// The journal could not be written or synced; nothing was promised since.
-    #[error("the journal failed; the node stops so that it promises nothing it can't keep")]
+    #[error("the journal failed; the node is stopping because it cannot make writes durable")]
     Journal(#[source] Arc<JournalError>),
     /// The journal's writer is gone.
-    #[error("the journal's writer ended")]
+    #[error("the journal writer exited")]
     JournalGone,
     /// The driver is gone without a word: a bug, told in the log.
-    #[error("the driver ended without a reason; what went wrong stands in the log")]
+    #[error("the Raft event loop exited unexpectedly; see the node's log for the cause")]
     Gone,
     /// There is no place for segments.
-    #[error("the directory for all groups can't be made")]
+    #[error("cannot create the `groups` directory")]
     GroupsDir(#[source] SegmentsError),
     /// The groups can't go on.
     #[error(transparent)]

@@ -234,8 +234,8 @@ async fn remove_leftovers(
         let replica = path.file_name().and_then(|name| name.to_str()).and_then(replica_of_dir);
         if replica.is_some_and(|replica| known.contains(&replica.0) && !with_files.contains(&replica)) {
             if let Err(error) = disk.remove_dir_all(&path).await {
-                warn!(log, "files that nobody needs stay behind"; "reason" => %error,
-                    "advice" => "look at the permissions and the disk; the next start tries again");
+                warn!(log, "cannot delete unused files"; "reason" => %error,
+                    "advice" => "check the permissions and the disk; the node retries at its next start");
             }
         }
     }
@@ -248,7 +248,7 @@ impl<S: StateMachine> Driver<S> {
         tokio::spawn(async move {
             if let Some(error) = driver.run(sources).await {
                 // The node ends, and its last line says why.
-                debug!(driver.log, "the driver ended"; "reason" => crate::common::telemetry::chain(&error));
+                debug!(driver.log, "the Raft event loop exited"; "reason" => crate::common::telemetry::chain(&error));
                 let _ = ended.send(error);
             }
         });
@@ -438,9 +438,11 @@ impl<S: StateMachine> Driver<S> {
         let retired = self.siblings.any_slow(state == SyncState::Slow);
         if self.host.set_retired(retired) && self.siblings.is_first() {
             match retired {
-                true => warn!(self.log, "a sync of the journal takes too long; this node gives up all leadership";
-                    "advice" => "look at its disk; see docs/troubleshooting.md#a-slow-or-hanging-disk"),
-                false => info!(self.log, "the journal syncs again; this node may lead"),
+                true => {
+                    warn!(self.log, "a journal sync is taking too long; this node steps down as leader of all its partitions";
+                    "advice" => "check this node's disk; see docs/troubleshooting.md#a-slow-or-hanging-disk")
+                }
+                false => info!(self.log, "journal syncs have resumed; this node can be a leader again"),
             }
         }
         let now = self.clock.now();
@@ -598,8 +600,8 @@ impl<S: StateMachine> Driver<S> {
             return;
         }
         if leads > 0 {
-            warn!(self.log, "stopping although partitions are still led here"; "count" => leads,
-                "advice" => "the others elect leaders if they are a majority: `balsa status` shows it");
+            warn!(self.log, "stopping although this node still leads partitions"; "count" => leads,
+                "advice" => "the other nodes elect new leaders if they have a majority; check with `balsa status`");
         }
         for reply in self.handing_over.take().into_iter().flat_map(|(_, replies)| replies) {
             let _ = reply.send(());

@@ -42,7 +42,7 @@ pub async fn open<S: StateMachine>(
     let (group, verdicts) = (GroupId::CATALOG, Evidence::beside(disk, &options.groups_dir).verdicts().await);
     let on_catalog = recovered.groups.get(&group).and_then(|catalog| verdicts.get(&(group, catalog.generation)));
     if let Some(verdict) = on_catalog.filter(|verdict| verdict.kind == VerdictKind::Condemned) {
-        let reason = format!("this node's catalog differs from that of a majority at entry {}", verdict.index);
+        let reason = format!("this node's cluster metadata diverged from the majority at entry {}", verdict.index);
         return Err(HostError::Recovery { group, reason }.into());
     }
     let opening = recovered.groups.iter().map(|(group, state)| {
@@ -60,8 +60,9 @@ pub async fn open<S: StateMachine>(
             }
             Err(error) if replaces_alone && error.is_corruption() && group != GroupId::CATALOG => {
                 let reason = telemetry::chain(&error);
-                warn!(log, "a replica is damaged, and does not start"; "group" => %group, "reason" => &reason,
-                    "advice" => "the cluster replaces it if it has a majority; see docs/troubleshooting.md#damage");
+                warn!(log, "a replica is damaged and cannot start"; "group" => %group, "reason" => &reason,
+                    "advice" => "the cluster rebuilds it if the other replicas have a majority; see \
+                     docs/troubleshooting.md#damage");
                 opened.damaged.insert(group, reason);
             }
             Err(error) => return Err(error.into()),
@@ -74,7 +75,7 @@ fn log_report(group: GroupId, segments: &Segments, log: &Logger) {
     let report = segments.open_report();
     if !report.damaged.is_empty() {
         warn!(log, "segments opened: {}", report; "group" => %group,
-            "advice" => "other nodes mend what is damaged; see docs/troubleshooting.md#damage");
+            "advice" => "damaged data is repaired from other nodes automatically; see docs/troubleshooting.md#damage");
     } else if !report.removed.is_empty() || report.cut.is_some() || !report.rebuilt.is_empty() {
         info!(log, "segments opened: {}", report; "group" => %group);
     }
@@ -109,8 +110,8 @@ pub fn lacking<S: StateMachine>(segments: &Segments, base: &Base) -> Option<Stri
     let (start, agreed) = (segments.start_offset(), S::restore(&base.state).ok()?.log_start());
     (start > agreed).then(|| {
         format!(
-            "its segments start at offset {start}, but the log starts at {agreed} as of index {}: older segment files are \
-             missing; put them back",
+            "its segments start at offset {start}, but the log starts at {agreed} as of index {}: older segment \
+             files are missing; restore them",
             base.index
         )
     })

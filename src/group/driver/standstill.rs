@@ -65,15 +65,15 @@ impl Standstills {
             return;
         }
         let (reason, group) = match (cause, longest) {
-            (Cause::Machine, _) => ("the machine gave it no processor time", None),
+            (Cause::Machine, _) => ("the operating system gave it no CPU time", None),
             (Cause::Work, Some((took, group))) if took >= still / 2 => {
                 ("it was busy with one partition", Some(group.0))
             }
             (Cause::Work, _) => ("it was busy with requests", None),
         };
-        warn!(log, "this node stood still"; "ms" => still.as_millis() as u64, "reason" => reason, "group" => group,
+        warn!(log, "this node stalled"; "ms" => still.as_millis() as u64, "reason" => reason, "group" => group,
             "times_since_last_told" => std::mem::take(&mut self.untold),
-            "advice" => "see docs/troubleshooting.md#a-node-that-stands-still");
+            "advice" => "see docs/troubleshooting.md#a-stalled-node");
         self.logged = Some(now);
     }
 }
@@ -158,9 +158,9 @@ mod tests {
         let expected = [
             "100, reason: it was busy with one partition, group: 7, times_since_last_told: 1",
             "1000, reason: it was busy with requests, times_since_last_told: 3",
-            "59950, reason: the machine gave it no processor time, times_since_last_told: 1",
+            "59950, reason: the operating system gave it no CPU time, times_since_last_told: 1",
         ];
-        assert_eq!(*lines.0.lock().unwrap(), expected.map(|rest| format!("this node stood still, ms: {rest}")));
+        assert_eq!(*lines.0.lock().unwrap(), expected.map(|rest| format!("this node stalled, ms: {rest}")));
     }
 
     #[test]

@@ -232,8 +232,8 @@ impl<S: StateMachine> Hosted<S> {
             return node.fail(HostError::Segments { group: self.group, source });
         }
         if !node.reserve_reached {
-            warn!(node.log, "the disk or its quota is full; appends are refused until there is room"; "group" => %self.group,
-                "advice" => "make room, or trim topics; see docs/troubleshooting.md#a-full-disk");
+            warn!(node.log, "the disk or its quota is full; appends are refused until space is freed"; "group" => %self.group,
+                "advice" => "free disk space, or trim topics; see docs/troubleshooting.md#a-full-disk");
         }
         node.reserve_reached = true;
         node.refused_room.insert(self.group);
@@ -289,8 +289,8 @@ impl<S: StateMachine> Hosted<S> {
                 if error.is_unreadable() {
                     _ = self.suspect(error.file(), None, node);
                 }
-                warn!(node.log, "trimmed records still take room"; "group" => %self.group, "reason" => telemetry::chain(&error),
-                    "advice" => "it is tried again; if that fails too, see docs/troubleshooting.md#a-full-disk");
+                warn!(node.log, "cannot free the disk space of trimmed records yet"; "group" => %self.group, "reason" => telemetry::chain(&error),
+                    "advice" => "the node retries; if that fails too, see docs/troubleshooting.md#a-full-disk");
                 None
             }
         };

@@ -208,7 +208,7 @@ impl<S: StateMachine> Hosted<S> {
     fn tell_of_doubt(&self, node: &Common) -> bool {
         let in_doubt = self.compared.rounds.newest().filter(|round| round.is_in_doubt() && !self.is_condemned());
         let Some(round) = in_doubt else { return false };
-        warn!(node.log, "the states of replicas differ, and those that would decide have not told theirs";
+        warn!(node.log, "replica states have diverged; waiting for the digests of the remaining replicas to find the majority";
             "group" => %self.group, "entry" => %round.index, "digests" => round.describe(self.id),
             "advice" => "start the nodes that are down; see docs/troubleshooting.md#states-that-differ");
         true
@@ -264,7 +264,7 @@ impl<S: StateMachine> Hosted<S> {
                 node.comparing.verdicts.insert(self.place(), verdict);
             }
             None => {
-                info!(node.log, "a majority has the state of this replica again, and it serves"; "group" => %self.group);
+                info!(node.log, "this replica's state matches the majority again; it resumes serving"; "group" => %self.group);
                 self.compared.verdict = None;
                 node.comparing.verdicts.remove(&self.place());
             }
@@ -282,14 +282,15 @@ impl<S: StateMachine> Hosted<S> {
         match kind {
             VerdictKind::Condemned => {
                 self.replica.never_lead();
-                error!(node.log, "the state of this replica differs from that of a majority: it is fenced, and is made anew";
+                error!(node.log, "this replica's state diverged from the majority; it stops serving and will be rebuilt";
                     "group" => %group, "entry" => %index, "digests" => digests,
-                    "advice" => "look at this machine's memory, and please report it; see docs/troubleshooting.md#states-that-differ");
+                    "advice" => "test this machine's memory, and please report the incident; see \
+                     docs/troubleshooting.md#states-that-differ");
             }
             VerdictKind::Disputed => {
-                error!(node.log, "the states of the replicas differ, and no majority has one: the group stops serving, and all \
-                    copies are kept"; "group" => %group, "entry" => %index, "digests" => digests,
-                    "advice" => "restart their nodes one after the other; see docs/troubleshooting.md#states-that-differ");
+                error!(node.log, "replica states have diverged and no majority agrees; the Raft group stops serving, and all \
+                 copies are kept"; "group" => %group, "entry" => %index, "digests" => digests,
+                    "advice" => "restart their nodes one at a time; see docs/troubleshooting.md#states-that-differ");
             }
         }
     }
@@ -317,8 +318,8 @@ impl<S: StateMachine> Hosted<S> {
                 self.record_verdict(node, shell);
             }
             Err(error) => {
-                warn!(node.log, "the verdict on a replica can't be written yet"; "group" => %self.group, "reason" => %error,
-                    "advice" => "it is tried again; look at the room and the permissions of data_dir");
+                warn!(node.log, "cannot save a replica's divergence marker; retrying"; "group" => %self.group, "reason" => %error,
+                    "advice" => "check the free space and the permissions of data_dir");
                 self.look_at(node.tick + REST_TICKS, node);
             }
         }

@@ -11,23 +11,23 @@ use crate::storage::segments::SegmentsError;
 #[allow(missing_docs)]
 pub enum HostError {
     /// A sync of the journal did not return.
-    #[error("a sync of the journal has not returned for {waited_ms} ms; the disk hangs")]
+    #[error("a journal sync has not returned for {waited_ms} ms; the disk hangs")]
     SyncHung { waited_ms: u64 },
     /// A group's segments failed in a way that leaves its state unknown.
-    #[error("segments of group {group} failed")]
+    #[error("storage failure in the segments of group {group}")]
     Segments { group: GroupId, source: SegmentsError },
     /// A group holds what a later version wrote.
-    #[error("group {group} can't go on")]
+    #[error("group {group} cannot continue")]
     UnknownCommand { group: GroupId, source: UnknownCommand },
     /// A later version of the program wrote a group's state.
-    #[error("group {group} can't be opened")]
+    #[error("group {group} cannot be opened")]
     NewerState { group: GroupId, source: ReplicaError },
     /// A recovered group can't be brought up.
-    #[error("group {group} can't be recovered: {reason}")]
+    #[error("group {group} cannot be recovered: {reason}")]
     Recovery { group: GroupId, reason: String },
     /// The node's replica of the catalog is condemned. Nothing is damaged that would keep the next start from mending it.
     #[error(
-        "this node's catalog differs from that of a majority at entry {index}; start it again, and it begins anew"
+        "this node's cluster metadata diverged from the majority at entry {index}; restart the node to rebuild it"
     )]
     CatalogDiffers { index: LogIndex },
 }
@@ -57,7 +57,7 @@ pub enum CommandError {
     #[error("this node hosts no replica of group {0}")]
     NotHosted(GroupId),
     /// No majority of the group's nodes keeps its reserve of disk space. It did not happen.
-    #[error("{} full: no majority of group {group} keeps its reserve free", disks(full))]
+    #[error("{} full: group {group} has no majority of replicas with free space above the reserve", disks(full))]
     DiskFull {
         /// The group.
         group: GroupId,
@@ -65,7 +65,7 @@ pub enum CommandError {
         full: Vec<NodeId>,
     },
     /// The journal holds as much as it may until segments are synced. It did not happen.
-    #[error("the journal holds as much as it may; the disk does not keep up")]
+    #[error("the journal's backlog is at its limit; the disk cannot keep up")]
     JournalFull,
     /// The node is stopping. If the command was handed over before, it may have happened.
     #[error("the node is shutting down")]

@@ -106,10 +106,10 @@ impl<S: StateMachine> Host<S> {
         let node = &mut self.node;
         let reached = free_bytes < node.options.reserve_bytes || !node.refused_room.is_empty();
         if reached && !node.reserve_reached {
-            warn!(node.log, "the disk's reserve is reached; appends are refused"; "free_bytes" => free_bytes,
-                "advice" => "make room, or trim topics; see docs/troubleshooting.md#a-full-disk");
+            warn!(node.log, "free disk space is down to the reserve; appends are refused"; "free_bytes" => free_bytes,
+                "advice" => "free disk space, or trim topics; see docs/troubleshooting.md#a-full-disk");
         } else if node.reserve_reached && !reached {
-            info!(node.log, "there is room on the disk again"; "free_bytes" => free_bytes);
+            info!(node.log, "disk space is available again"; "free_bytes" => free_bytes);
         }
         node.reserve_reached = reached;
         node.free_bytes = free_bytes;

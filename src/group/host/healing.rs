@@ -152,7 +152,7 @@ impl<S: StateMachine> Hosted<S> {
         };
         let room = node.free_bytes.saturating_sub(node.options.reserve_bytes / 2);
         if job.bytes() > room {
-            let reason = format!("the disk has no room to write {} bytes anew", job.bytes());
+            let reason = format!("not enough disk space to rewrite {} bytes", job.bytes());
             return Err(self.lost(first, reason));
         }
         let mut nodes: Vec<_> = self.members().map(|member| member.node()).collect();
@@ -192,9 +192,9 @@ impl<S: StateMachine> Hosted<S> {
             }
             Ok(Mending::Lacking { lost, reason }) => {
                 let (from, end) = (lost.start, lost.end);
-                warn!(node.log, "a damaged segment can't be mended now"; "group" => %self.group,
+                warn!(node.log, "cannot repair a damaged segment now"; "group" => %self.group,
                     "from_entry" => %from, "before_entry" => %end, "reason" => &reason,
-                    "advice" => "bring back a node that has the partition; see docs/troubleshooting.md#damage");
+                    "advice" => "bring back a node that has a replica of the partition; see docs/troubleshooting.md#damage");
                 node.healing.failed(place, node.tick, Some(self.lost(first, reason)));
                 let is_oldest = first == self.segments.first_index();
                 if is_oldest && self.replica.machine().log_start() > self.durable_start && !self.is_moving() {
@@ -203,9 +203,9 @@ impl<S: StateMachine> Hosted<S> {
             }
             Err(source) if source.must_stop() => node.fail(HostError::Segments { group: self.group, source }),
             Err(error) => {
-                warn!(node.log, "a damaged segment is not mended yet"; "group" => %self.group,
+                warn!(node.log, "a damaged segment is not repaired yet"; "group" => %self.group,
                     "reason" => telemetry::chain(&error),
-                    "advice" => "it is tried again; see docs/troubleshooting.md#damage");
+                    "advice" => "the node keeps retrying; see docs/troubleshooting.md#damage");
                 node.healing.failed(place, node.tick, None);
                 if error.is_unreadable() {
                     self.suspect(error.file(), None, node);
@@ -224,7 +224,7 @@ impl<S: StateMachine> Hosted<S> {
         let place = (self.group, first);
         match self.segments.finish_exchange(done) {
             Ok(true) => {
-                info!(node.log, "a damaged segment was mended"; "group" => %self.group, "first_entry" => %first);
+                info!(node.log, "a damaged segment was repaired"; "group" => %self.group, "first_entry" => %first);
                 self.replica.log_trimmed(self.segments.first_index()); // it may begin later than it did
                 node.healing.mended += 1;
                 node.healing.is_healed(place);

@@ -244,8 +244,8 @@ impl<S: StateMachine> Hosted<S> {
                     "advice" => "see docs/troubleshooting.md#an-older-copy-of-a-directory");
             }
             Err(rejection) if !rejection.is_ordinary() => {
-                warn!(node.log, "message refused"; "peer" => %from, "group" => %self.group, "reason" => %rejection,
-                    "advice" => "compare the versions of the two nodes in `balsa status`; if it goes on, please report it");
+                warn!(node.log, "Raft message rejected"; "peer" => %from, "group" => %self.group, "reason" => %rejection,
+                    "advice" => "compare the versions of the two nodes in `balsa status`; if this continues, please report it");
             }
             _ => {}
         }
@@ -324,8 +324,9 @@ impl<S: StateMachine> Hosted<S> {
             JobDone::FetchedEntries { fetch, entries, .. } => match entries {
                 Ok(entries) => self.replica.entries_fetched(fetch, entries),
                 Err(error) => {
-                    warn!(node.log, "entries for a follower can't be read"; "group" => %self.group, "reason" => %error,
-                        "advice" => "other nodes mend what is damaged; see docs/troubleshooting.md#damage");
+                    warn!(node.log, "cannot read entries for a follower"; "group" => %self.group, "reason" => %error,
+                        "advice" => "damaged data is repaired from other nodes automatically; see \
+                         docs/troubleshooting.md#damage");
                     _ = self.suspect(error.file(), None, node);
                     self.replica.entries_unavailable(fetch);
                 }
@@ -334,7 +335,8 @@ impl<S: StateMachine> Hosted<S> {
                 Ok(base) => self.replica.base_fetched(base),
                 Err(error) => {
                     warn!(node.log, "snapshot unavailable"; "group" => %self.group, "reason" => %error,
-                        "advice" => "other nodes mend what is damaged; see docs/troubleshooting.md#damage");
+                        "advice" => "damaged data is repaired from other nodes automatically; see \
+                         docs/troubleshooting.md#damage");
                     _ = self.suspect(error.file(), None, node);
                     self.replica.base_unavailable();
                 }

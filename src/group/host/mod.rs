@@ -443,7 +443,7 @@ impl<S: StateMachine> Host<S> {
 
     fn end(&mut self, removal: Removal, shell: &mut impl Shell<Machine = S>) {
         let Removal { group, generation, .. } = removal;
-        debug!(self.node.log, "replica is removed"; "group" => %group);
+        debug!(self.node.log, "replica removed"; "group" => %group);
         shell.observe(group, Observed::Removed);
         let hosted = self.groups.remove(&group);
         self.node.tombstones.insert(group, generation);
@@ -669,8 +669,8 @@ impl<S: StateMachine> Host<S> {
                 return unreadable.map_or((), |file| self.suspect(group, &file, None));
             }
             JobDone::DirRemoved { result: Err(error) } => {
-                return warn!(self.node.log, "files of a removed replica stay behind"; "reason" => %error,
-                    "advice" => "look at the permissions and the disk; the next start tries again");
+                return warn!(self.node.log, "cannot delete the files of a removed replica"; "reason" => %error,
+                    "advice" => "check the permissions and the disk; the node retries at its next start");
             }
             done => done,
         };

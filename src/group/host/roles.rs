@@ -21,7 +21,7 @@ impl Roles {
 
     pub fn tell(&mut self, log: &Logger) {
         let Roles { won, lost } = std::mem::take(self);
-        for (what, groups) in [("this node leads no more", lost), ("this node leads", won)] {
+        for (what, groups) in [("this node is no longer leader", lost), ("this node became leader", won)] {
             match &groups[..] {
                 [] => {}
                 [(group, term)] => info!(log, "{what}"; "group" => %group, "term" => %term),

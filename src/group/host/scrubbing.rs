@@ -76,8 +76,9 @@ impl<S: StateMachine> Host<S> {
             Err(error) => {
                 if let Some(hosted) = self.groups.get_mut(&group) {
                     if hosted.suspect(error.file(), None, &mut self.node) {
-                        warn!(self.node.log, "damage found where nobody read"; "group" => %group, "reason" => %error,
-                            "advice" => "it is mended next; look at the disk, see docs/troubleshooting.md#damage");
+                        warn!(self.node.log, "the background scrub found a damaged segment"; "group" => %group, "reason" => %error,
+                            "advice" => "it will be repaired automatically; check the disk, and see \
+                             docs/troubleshooting.md#damage");
                     }
                 }
                 None

@@ -17,20 +17,20 @@ fn a_command_without_a_result_says_why_and_whether_it_may_have_happened_or_may_b
     use ProposeError::*;
     let (index, term, leader) = (LogIndex(9), Term(4), Some(id(2)));
     for (error, meaning, text) in [
-        (NotLeader { leader, term }, "elsewhere", "replica does not lead in term 4; the leader is 2.1"),
-        (NotLeader { leader: None, term }, "elsewhere", "replica does not lead in term 4; the leader is unknown"),
-        (TransferUnderWay { to: id(3) }, "elsewhere", "leadership is being handed to 3.1"),
+        (NotLeader { leader, term }, "elsewhere", "replica is not the leader in term 4; the leader is 2.1"),
+        (NotLeader { leader: None, term }, "elsewhere", "replica is not the leader in term 4; the leader is unknown"),
+        (TransferUnderWay { to: id(3) }, "elsewhere", "leadership is being transferred to 3.1"),
         (Superseded { index, term, by: Term(5) }, "elsewhere", "entry 9 of term 4 was superseded by one of term 5"),
-        (TooManyWaiting { waiting: 3, limit: 2 }, "later", "3 commands or reads wait; the bound is 2"),
-        (UncommittedFull { bytes: 3, limit: 2 }, "later", "3 bytes wait or are not yet committed; the bound is 2"),
+        (TooManyWaiting { waiting: 3, limit: 2 }, "later", "3 commands or reads are pending; the limit is 2"),
+        (UncommittedFull { bytes: 3, limit: 2 }, "later", "3 bytes are queued or uncommitted; the limit is 2"),
         (
             LostLeadership { index, term, leader },
             "in doubt",
             "leadership of term 4 was lost before entry 9 was known to be committed; the leader is 2.1",
         ),
         (NoVoterThere { node: NodeId(5) }, "", "no voter of the group is on node 5"),
-        (CommandTooLarge { bytes: 3, limit: 2 }, "", "command is 3 bytes; the bound is 2"),
-        (ProposeError::UnknownCommand { kind: 8 }, "", "no command is of kind 8 in this version"),
+        (CommandTooLarge { bytes: 3, limit: 2 }, "", "command is 3 bytes; the limit is 2"),
+        (ProposeError::UnknownCommand { kind: 8 }, "", "this version does not support command type 8"),
         (NoQuorum { leader, silent: Vec::new() }, "", "no majority answers; the leader is 2.1"),
         (
             NoQuorum { leader, silent: vec![id(1), id(3)] },
@@ -52,8 +52,8 @@ fn a_command_that_a_node_refuses_may_have_happened_only_if_it_was_handed_over() 
     let full = DiskFull { group: GROUP, full: vec![NodeId(2)] };
     for (error, meaning, text) in [
         (NotHosted(GROUP), "elsewhere", "this node hosts no replica of group 7"),
-        (full, "", "the disk of node 2 is full: no majority of group 7 keeps its reserve free"),
-        (JournalFull, "", "the journal holds as much as it may; the disk does not keep up"),
+        (full, "", "the disk of node 2 is full: group 7 has no majority of replicas with free space above the reserve"),
+        (JournalFull, "", "the journal's backlog is at its limit; the disk cannot keep up"),
         (ShuttingDown { handed_over: false }, "", "the node is shutting down"),
         (ShuttingDown { handed_over: true }, "in doubt", "the node is shutting down"),
     ] {
@@ -99,5 +99,8 @@ fn only_what_a_late_message_of_a_sound_peer_causes_is_ordinary() {
 fn a_change_of_members_says_what_becomes_of_which_node() {
     use MemberChange::*;
     let said = [AddLearner(id(1)), Promote(id(2)), Demote(id(3)), Remove(id(4))].map(|change| change.to_string());
-    assert_eq!(said, ["node 1 learns the log", "node 2 votes", "node 3 votes no more", "node 4 leaves"]);
+    assert_eq!(
+        said,
+        ["node 1 joins as a learner", "node 2 is promoted to voter", "node 3 is demoted to learner", "node 4 leaves"]
+    );
 }

@@ -52,7 +52,7 @@ fn nobody_of_this_term_speaks_of_entries_as_agreed_that_this_log_lacks() {
 fn a_leader_that_lacks_a_committed_entry_is_refused_unless_it_is_deposed() {
     let follower = Lone::follower();
     let of_another_history = |term| Message { from: id(3).0, term, log_term: TERM - 1, ..append(Vec::new(), BASE) };
-    assert_refused(&follower, of_another_history(TERM + 1), "entry 5 is not the one");
+    assert_refused(&follower, of_another_history(TERM + 1), "entry 5 differs from the one");
     assert_eq!(refusal(&follower, of_another_history(TERM - 1)), "");
     assert_eq!(refusal(&follower, Message { index: BASE + 1, ..of_another_history(TERM + 1) }), "", "not committed");
 }
@@ -61,7 +61,7 @@ fn a_leader_that_lacks_a_committed_entry_is_refused_unless_it_is_deposed() {
 fn fields_that_no_peer_sets_are_refused() {
     let (lone, sound) = (Lone::follower(), heartbeat(BASE));
     assert_refused(&lone, Message { from: 0, ..sound.clone() }, "reached replica 1.1");
-    assert_refused(&lone, Message { request_snapshot: 1, ..sound.clone() }, "asks for a snapshot");
+    assert_refused(&lone, Message { request_snapshot: 1, ..sound.clone() }, "snapshot requests are not supported");
     assert_refused(&lone, Message { entries: vec![Entry::default()], ..sound.clone() }, "entries");
     assert_refused(&lone, Message { context: vec![0; 25].into(), ..sound.clone() }, "context");
     assert_refused(
@@ -69,7 +69,7 @@ fn fields_that_no_peer_sets_are_refused() {
         Message { entries: vec![Entry::default()], ..lone.answer(MsgReadIndexResp, 2) },
         "one context",
     );
-    assert_refused(&lone, Message { term: TERM + (1 << 32) + 1, ..sound.clone() }, "a term far ahead");
+    assert_refused(&lone, Message { term: TERM + (1 << 32) + 1, ..sound.clone() }, "implausibly far ahead");
     assert_eq!(refusal(&lone, Message { term: TERM + (1 << 32), index: 1 << 62, ..sound }), "");
     let at = |index| snapshot(&base(index, voters(&[1, 2, 3])));
     assert_eq!([1 << 62, (1 << 62) + 1].map(|index| refusal(&lone, at(index)).is_empty()), [true, false]);
@@ -84,11 +84,11 @@ fn entries_are_refused_beyond_their_bounds_and_of_kinds_that_no_leader_makes() {
         append((6..).zip(sizes).map(entry).collect(), BASE)
     };
     assert_eq!(refusal(&lone, of_size(&[RAFT_MESSAGE_BYTES_MAX as usize, ENTRY_BYTES_MAX])), "");
-    assert_refused(&lone, of_size(&[RAFT_MESSAGE_BYTES_MAX as usize, ENTRY_BYTES_MAX, 1]), "the bound is");
+    assert_refused(&lone, of_size(&[RAFT_MESSAGE_BYTES_MAX as usize, ENTRY_BYTES_MAX, 1]), "the limit is");
     assert_refused(&lone, of_size(&[ENTRY_BYTES_MAX + 1]), "entry");
     assert_refused(&lone, append(vec![Entry { context: vec![1].into(), ..sound.clone() }], BASE), "entry");
     let no_change = Entry { entry_type: EntryType::EntryConfChangeV2.into(), data: vec![0xff].into(), ..sound };
-    assert_refused(&lone, append(vec![no_change], BASE), "kind of entry");
+    assert_refused(&lone, append(vec![no_change], BASE), "invalid entry type");
     assert!(!inbound::brings_entries(&append(Vec::new(), BASE)), "it tells of a commit also on a full disk");
 }
 
@@ -146,6 +146,6 @@ fn each_number_of_a_message_is_refused_beyond_any_log() {
         Message { reject_hint: far, ..sound.clone() },
         Message { commit_term: far, ..sound },
     ] {
-        assert_refused(&lone, message, "a number beyond any log");
+        assert_refused(&lone, message, "an index or term is out of range");
     }
 }

@@ -49,7 +49,7 @@ fn a_frame_of_another_log_is_refused() {
     assert_eq!(refusal(|frame| frame.term = Term(TERM - 1)), "entry 9 does not follow entry 8");
     assert_eq!(refusal(|frame| frame.timestamp = TimestampMs(7)), "entry 9 does not follow entry 8");
     assert!(refusal(|frame| frame.chain = Digest([1; 32])).contains("hash chain"));
-    assert!(refusal(|frame| frame.items.clear()).contains("another result"));
+    assert!(refusal(|frame| frame.items.clear()).contains("a different result"));
 }
 
 #[test]

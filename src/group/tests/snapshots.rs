@@ -31,15 +31,18 @@ fn refusal(message: Message) -> String {
 fn a_snapshot_that_no_sound_leader_sends_is_refused() {
     let later = Notes { level: 9, ..Notes::default() }.snapshot();
     for (message, why) in [
-        (with_outside(&sound(), |outside| outside.index += 1), "inside and outside differ"),
-        (with_outside(&sound(), |outside| outside.term -= 1), "inside and outside differ"),
-        (snapshot(&Base { term: Term::ZERO, ..sound() }), "inside and outside differ"),
+        (with_outside(&sound(), |outside| outside.index += 1), "contents do not match its metadata"),
+        (with_outside(&sound(), |outside| outside.term -= 1), "contents do not match its metadata"),
+        (snapshot(&Base { term: Term::ZERO, ..sound() }), "contents do not match its metadata"),
         (with_outside(&sound(), |outside| outside.set_conf_state(voters(&[1, 2]))), "configuration"),
         (snapshot(&base(9, ConfState::default())), "configuration"),
-        (snapshot(&Base { term: Term(TERM + 1), ..sound() }), "its term is beyond its sender's"),
-        (snapshot(&Base { state: later, ..sound() }), "its state is of level 9"),
+        (snapshot(&Base { term: Term(TERM + 1), ..sound() }), "its term is higher than its sender's"),
+        (snapshot(&Base { state: later, ..sound() }), "its state needs feature level 9"),
         (snapshot(&Base { state: "x".into(), ..sound() }), "it is too short"),
-        (snapshot(&Base { index: LogIndex(BASE), term: Term(TERM - 1), ..sound() }), "contradicts what is committed"),
+        (
+            snapshot(&Base { index: LogIndex(BASE), term: Term(TERM - 1), ..sound() }),
+            "conflicts with committed entries",
+        ),
     ] {
         let refusal = refusal(message);
         assert!(refusal.contains(why), "{why}: {refusal:?}");

@@ -58,7 +58,10 @@ async fn damage_in(copier: &Copier, backup: &Backup, log: &ListedLog, known: &mu
             Ok((begins, ends)) => {
                 let is_last = number + 1 == paths.len();
                 if at.is_some_and(|at| at != *begins) || (is_last && *ends != log.ends) {
-                    damage.push(format!("{}: it is whole, and of another log than the list says", path.display()));
+                    damage.push(format!(
+                        "{}: the file is intact, but belongs to a different log than the backup manifest says",
+                        path.display()
+                    ));
                 }
                 Some(ends.clone())
             }

@@ -124,7 +124,7 @@ impl List {
         let text = std::str::from_utf8(content).map_err(|_| "it is not text")?;
         let (json, digest) = text.split_once('\n').ok_or("its digest is missing")?;
         if blake3::hash(json.as_bytes()).to_hex().as_str() != digest.trim_end() {
-            return Err("it fails its digest".to_owned());
+            return Err("its digest does not match".to_owned());
         }
         match serde_json::from_str(json).map_err(|error| error.to_string())? {
             Versioned { version: VERSION } => serde_json::from_str(json).map_err(|error| error.to_string()),
@@ -151,7 +151,10 @@ impl Backup {
         let list = list.map_err(|what| RecoveryError::damaged(&self.path, what))?;
         match (list.time_ms, &list.cluster) == (self.time.0, &self.cluster) {
             true => Ok(list),
-            false => Err(RecoveryError::damaged(&self.path, "it is the list of another backup than its name says")),
+            false => Err(RecoveryError::damaged(
+                &self.path,
+                "the manifest describes a different backup than its file name says",
+            )),
         }
     }
 
@@ -180,7 +183,7 @@ impl Backup {
 /// If it is not there, or can't be read.
 pub async fn backups_in(disk: &dyn Disk, folder: &Path) -> Result<Vec<Backup>, RecoveryError> {
     let names = disk.list(folder).await.map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => RecoveryError::NotFound(format!("there is no folder {}", folder.display())),
+        io::ErrorKind::NotFound => RecoveryError::NotFound(format!("there is no directory {}", folder.display())),
         _ => RecoveryError::disk(folder, "read")(error),
     })?;
     let mut backups = Vec::new();
@@ -208,8 +211,9 @@ fn cluster_of(dir: &Path) -> Option<&str> {
 pub fn holds_none(folder: &Path) -> String {
     let around = folder.ancestors().find(|dir| cluster_of(dir).is_some()).and_then(Path::parent);
     let around = around.map(|dir| if dir.as_os_str().is_empty() { Path::new(".") } else { dir });
-    let hint = around.map(|dir| format!("; name the folder that `balsa backup` was given: {}", dir.display()));
-    format!("{} holds no backup{}", folder.display(), hint.unwrap_or_default())
+    let hint =
+        around.map(|dir| format!("; specify the directory that was passed to `balsa backup`: {}", dir.display()));
+    format!("{} contains no backup{}", folder.display(), hint.unwrap_or_default())
 }
 
 /// Makes the folder if it is not there, and keeps other writers out of it.

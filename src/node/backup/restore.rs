@@ -217,10 +217,10 @@ fn head_of(floor: &Backup, list: &List, at: Option<TimestampMs>, short: Option<&
             )
         }
         (Some(at), None) => format!(
-            "restored from the backup of cluster {cluster} of {taken}, which is the last one before {at}; what came later is \
-             lost:"
+            "restored from the backup of cluster {cluster} of {taken}, which is the last one before {at}; later \
+             writes are lost:"
         ),
-        (None, _) => format!("restored from the backup of cluster {cluster} of {taken}; what came later is lost:"),
+        (None, _) => format!("restored from the backup of cluster {cluster} of {taken}; later writes are lost:"),
     }
 }
 
@@ -235,13 +235,13 @@ fn floor_among(backups: &[Backup], choice: &Choice) -> Result<usize, RecoveryErr
     let is_in_time = |backup: &Backup| choice.at.is_none_or(|at| backup.time <= at);
     let Some(name) = &choice.backup else {
         let first = backups[0].taken();
-        let none = || RecoveryError::NotFound(format!("there is no backup of that time; name {first} or a later one"));
+        let none = || RecoveryError::NotFound(format!("no backup covers that time; specify {first} or later"));
         return backups.iter().rposition(is_in_time).ok_or_else(none);
     };
     match backups.iter().rposition(|backup| backup.is_named(name)) {
         Some(floor) if is_in_time(&backups[floor]) => Ok(floor),
         Some(floor) => Err(RecoveryError::Refused(format!(
-            "that backup was taken at {}, after the time of --at; name an earlier backup, or a later time",
+            "that backup was taken at {}, after the time of --at; specify an earlier backup or a later time",
             backups[floor].taken()
         ))),
         None => {
@@ -264,10 +264,11 @@ fn of_one_cluster(mut backups: Vec<Backup>, folder: &Path, choice: &Choice) -> R
     }
     let clusters: BTreeSet<&String> = backups.iter().map(|backup| &backup.cluster).collect();
     match (clusters.len(), folder.display()) {
-        (0, folder) => Err(RecoveryError::NotFound(format!("{folder} holds no backup of cluster {cluster}"))),
+        (0, folder) => Err(RecoveryError::NotFound(format!("{folder} contains no backup of cluster {cluster}"))),
         (1, _) => Ok(backups),
         (_, folder) => Err(RecoveryError::Refused(format!(
-            "{folder} holds backups of several clusters: {}; `balsa backup list` shows them, --cluster chooses one",
+            "{folder} contains backups of several clusters: {}; `balsa backup list` shows them, --cluster \
+             chooses one",
             listed(clusters)
         ))),
     }
@@ -282,7 +283,7 @@ pub(super) async fn catalog_of(
     let base = state_of(disk, backup, log_of(backup, list, GroupId::CATALOG)?).await?;
     let machine = Machine::restore(&base.state).map_err(|what| RecoveryError::damaged(&backup.path, what))?;
     let catalog = machine.view().catalog().map(|catalog| Catalog::clone(catalog));
-    let mut catalog = catalog.ok_or_else(|| RecoveryError::damaged(&backup.path, "its catalog is none"))?;
+    let mut catalog = catalog.ok_or_else(|| RecoveryError::damaged(&backup.path, "its cluster metadata is invalid"))?;
     list.deleted.iter().for_each(|topic| catalog.leave_out(topic));
     catalog.partitions().try_for_each(|partition| log_of(backup, list, partition.group).map(drop))?;
     Ok((catalog, base))
@@ -290,7 +291,7 @@ pub(super) async fn catalog_of(
 
 fn log_of<'a>(backup: &Backup, list: &'a List, group: GroupId) -> Result<&'a ListedLog, RecoveryError> {
     let log = list.log(group).filter(|log| !log.files.is_empty());
-    log.ok_or_else(|| RecoveryError::damaged(&backup.path, format!("it names no file of group {group}")))
+    log.ok_or_else(|| RecoveryError::damaged(&backup.path, format!("it lists no file for group {group}")))
 }
 
 async fn state_of(disk: &dyn Disk, backup: &Backup, log: &ListedLog) -> Result<Base, RecoveryError> {
@@ -298,6 +299,9 @@ async fn state_of(disk: &dyn Disk, backup: &Backup, log: &ListedLog) -> Result<B
     let base = SegmentSource::open(disk, &path, GroupId(log.group)).await?.base;
     match Place::of(&base) == log.ends {
         true => Ok(base),
-        false => Err(RecoveryError::damaged(&path, "it is whole, and of another log than the list says")),
+        false => Err(RecoveryError::damaged(
+            &path,
+            "the file is intact, but belongs to a different log than the backup manifest says",
+        )),
     }
 }

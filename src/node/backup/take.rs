@@ -67,7 +67,7 @@ pub async fn take(
     let (catalog, states) = states(client).await?;
     let now = client.time_served().await.map_err(|source| failed("the cluster", source))?.map(|served| served.end);
     let cluster = catalog.cluster().map(|cluster| cluster.id.to_string());
-    let cluster = cluster.ok_or_else(|| RecoveryError::Refused("the cluster is not founded yet".to_owned()))?;
+    let cluster = cluster.ok_or_else(|| RecoveryError::Refused("the cluster is not bootstrapped yet".to_owned()))?;
     let last = backups_in(disk, folder).await?.into_iter().rfind(|backup| backup.cluster == cluster);
     // A clock that went back must not put it among the older ones.
     let time = now.unwrap_or_else(|| clock.now()).max(last.as_ref().map_or(TimestampMs::ZERO, |last| last.time.next()));
@@ -116,14 +116,14 @@ async fn states(client: &Client) -> Result<(Arc<Catalog>, BTreeMap<GroupId, (Str
         }
         before = after;
     }
-    Err(RecoveryError::Refused("the internal topics change all the time; try again".to_owned()))
+    Err(RecoveryError::Refused("the internal topics kept changing during the backup; try again".to_owned()))
 }
 
 async fn catalog(client: &Client) -> Result<(Arc<Catalog>, Base), RecoveryError> {
     let mut source = Source { client, group: GroupId::CATALOG, name: "the catalog".to_owned(), at: None };
     let base = source.base(LogPiece::Newest).await?;
     let machine = Machine::restore(&base.state).map_err(|what| source.senseless(what))?;
-    Ok((machine.view().catalog().cloned().ok_or_else(|| source.senseless("it is no catalog"))?, base))
+    Ok((machine.view().catalog().cloned().ok_or_else(|| source.senseless("it is not valid cluster metadata"))?, base))
 }
 
 async fn is_deleted(client: &Client, partition: &CatalogPartition) -> bool {
@@ -131,7 +131,7 @@ async fn is_deleted(client: &Client, partition: &CatalogPartition) -> bool {
 }
 
 fn failed(what: &str, source: ClientError) -> RecoveryError {
-    RecoveryError::Cluster { what: format!("{what} can't be copied"), source }
+    RecoveryError::Cluster { what: format!("{what} cannot be copied"), source }
 }
 
 impl Source<'_> {
@@ -140,7 +140,7 @@ impl Source<'_> {
     }
 
     async fn base(&mut self, piece: LogPiece) -> Result<Base, RecoveryError> {
-        Base::decode(self.piece(piece).await?).ok_or_else(|| self.senseless("a base can't be read"))
+        Base::decode(self.piece(piece).await?).ok_or_else(|| self.senseless("a snapshot cannot be decoded"))
     }
 
     /// Where the log begins. If it was trimmed beyond `end` meanwhile, that becomes its present end.
@@ -162,7 +162,7 @@ impl Source<'_> {
     }
 
     fn origin(&self) -> PathBuf {
-        format!("what the cluster sent of {}", self.name).into()
+        format!("the data received for {}", self.name).into()
     }
 
     fn senseless(&self, what: impl Into<String>) -> RecoveryError {
@@ -223,7 +223,7 @@ impl Taking<'_> {
                 copy = self.begin(group, &oldest, &source.origin()).await?;
             }
         }
-        Err(RecoveryError::Refused(format!("{name} is trimmed faster than it can be copied; keep its records longer")))
+        Err(RecoveryError::Refused(format!("{name} is trimmed faster than it can be copied; increase its retention")))
     }
 
     /// Copies the log through `end`. Returns false where it is trimmed before that.

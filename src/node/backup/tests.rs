@@ -133,12 +133,11 @@ async fn the_account_says_which_backup_was_taken_and_where_records_end_early() {
             3,
             format!("cluster C: records up to 00:00:40, but orders/0 only as far as intact backups have them; {rest}"),
         ),
-        (None, 6, "the backup of cluster C of 00:01:05; what came later is lost:".to_owned()),
+        (None, 6, "the backup of cluster C of 00:01:05; later writes are lost:".to_owned()),
         (
             Some(70_000),
             6,
-            "the backup of cluster C of 00:01:05, which is the last one before 00:01:10; what came later is lost:"
-                .into(),
+            "the backup of cluster C of 00:01:05, which is the last one before 00:01:10; later writes are lost:".into(),
         ),
     ] {
         let remnant = story.restore("", at).await.unwrap();
@@ -158,7 +157,7 @@ async fn what_is_damaged_behind_the_time_does_not_hold_up_a_restore() {
 async fn a_topic_that_was_deleted_while_the_backup_was_taken_is_left_out_and_named() {
     let story = Story::of(&[(35, (1, 5))]).await;
     story.alter_list(|list| drop(list.logs.remove(2))).await;
-    assert_eq!(story.damage().await, [["0000000035000.list: it names no file of group 2"]]);
+    assert_eq!(story.damage().await, [["0000000035000.list: it lists no file for group 2"]]);
     story.alter_list(|list| list.deleted.push("orders".into())).await;
     let remnant = story.restore("", None).await.unwrap();
     assert!(remnant.head.contains("deleted while it was taken: orders)"), "{}", remnant.head);
@@ -252,7 +251,10 @@ async fn a_check_names_each_damaged_file_in_each_backup_that_needs_it() {
 
     let oldest = story.backups().await.remove(0).path;
     story.disk.rename(&oldest, &oldest.with_file_name("16000.list")).await.unwrap();
-    assert_eq!(story.damage().await[0], ["16000.list: it is the list of another backup than its name says"]);
+    assert_eq!(
+        story.damage().await[0],
+        ["16000.list: the manifest describes a different backup than its file name says"]
+    );
 }
 
 #[tokio::test]
@@ -267,7 +269,10 @@ async fn whole_files_that_are_not_the_log_of_their_list_are_damage() {
     for (number, (alter, file)) in cases.into_iter().enumerate() {
         let story = Story::of(&[(55, (1, 7))]).await;
         story.alter_list(alter).await;
-        assert_eq!(story.damage().await, [[format!("{file}: it is whole, and of another log than the list says")]]);
+        assert_eq!(
+            story.damage().await,
+            [[format!("{file}: the file is intact, but belongs to a different log than the backup manifest says")]]
+        );
         let restored = async {
             let log = &story.restore("", None).await?.logs[&GroupId(1)];
             copier(&story.disk).of_stored((log.group, Vec::new()), log).await.map(drop)
@@ -283,7 +288,7 @@ async fn a_folder_without_backups_is_not_found_and_one_inside_a_backup_names_the
     let no_id = folder().join(format!("{CLUSTER}/{}", "x".repeat(32)));
     story.disk.create_dir_all(&no_id).await.unwrap();
     replace_file(&story.disk, &no_id.join("1.list"), "".into()).await.unwrap();
-    let hint = "holds no backup; name the folder that `balsa backup` was given:";
+    let hint = "contains no backup; specify the directory that was passed to `balsa backup`:";
     for inside in [format!("/backups/{CLUSTER}"), format!("/backups/{CLUSTER}/1")] {
         let refused =
             remnant_of(&copier(&story.disk), Path::new(&inside), &Choice::default()).await.map(drop).unwrap_err();
@@ -293,7 +298,7 @@ async fn a_folder_without_backups_is_not_found_and_one_inside_a_backup_names_the
         );
     }
     assert_eq!(holds_none(Path::new(CLUSTER)), format!("{CLUSTER} {hint} ."));
-    assert_eq!(holds_none(Path::new("/other")), "/other holds no backup");
+    assert_eq!(holds_none(Path::new("/other")), "/other contains no backup");
 }
 
 #[tokio::test]
@@ -373,7 +378,7 @@ async fn a_check_reads_each_record_once_and_names_rot_and_a_list_without_files()
     assert!(story.disk.flip(&file(7, 8), 15_000, 1));
     story.alter_list(|list| list.logs[3].files.clear()).await;
     let damage = story.damage().await;
-    assert_eq!(damage[0], ["0000000045000.list: it names no file of group 3"]);
+    assert_eq!(damage[0], ["0000000045000.list: it lists no file for group 3"]);
     assert!(damage[1].len() == 1 && damage[1][0].starts_with("orders/0: 1/7-8.seg: damaged at position"), "{damage:?}");
 }
 

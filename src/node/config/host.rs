@@ -9,7 +9,10 @@ use toml::Spanned;
 impl Checker<'_> {
     /// Makes of the file of all nodes that of the node at `host`.
     pub(super) fn at_host(&self, mut raw: Raw, host: &str) -> Result<Raw, ConfigError> {
-        let (problem, way_out) = ("is one node's, and --host takes a file of all nodes", "leave out one of the two");
+        let (problem, way_out) = (
+            "applies to a single node, but --host needs a file that all nodes share",
+            "remove either the setting or --host",
+        );
         if let Some(id) = &raw.node_id {
             return Err(self.refuse("node_id", id, problem, way_out));
         }
@@ -20,15 +23,15 @@ impl Checker<'_> {
             return Err(self.refuse("advertise.client", &advertise.client, problem, way_out));
         }
         let Some(first) = raw.nodes.first() else {
-            let way_out = "list the nodes that found the cluster: --host looks for this one among them";
-            return Err(self.refuse("data_dir", &raw.data_dir, "stands there without [[nodes]]", way_out));
+            let way_out = "list the initial members of the cluster: --host selects this node from them";
+            return Err(self.refuse("data_dir", &raw.data_dir, "is set, but [[nodes]] is missing", way_out));
         };
         let is_here = |node: &&RawNode| split(&node.peer).0.eq_ignore_ascii_case(host);
         match raw.nodes.iter().filter(is_here).collect::<Vec<_>>()[..] {
             [me] => raw.node_id = Some(me.id.clone()),
             [_, second, ..] => {
-                let way_out = "--host can't tell them apart: give each a file with its node_id";
-                return Err(self.refuse("nodes.peer", &second.peer, "has the host of another node", way_out));
+                let way_out = "--host cannot distinguish them: give each node a file with its node_id";
+                return Err(self.refuse("nodes.peer", &second.peer, "has the same host as another node", way_out));
             }
             [] => {
                 let at = |listen: &Spanned<String>| Spanned::new(listen.span(), format!("{host}:{}", split(listen).1));

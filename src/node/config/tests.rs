@@ -52,25 +52,25 @@ fn an_unknown_key_is_refused_with_its_line() {
 #[test]
 fn contradictions_are_refused_with_line_key_and_way_out() {
     for (from, to, expected) in [
-        ("id = 1", "id = 2", "line 12: nodes.id = 2 stands there twice"),
+        ("id = 1", "id = 2", "line 12: nodes.id = 2 appears twice"),
         ("node_id = 2", "node_id = 3", "line 2: node_id = 3 is not among the [[nodes]] (2, 1)"),
-        ("client = \"127.0.0.1:7400\"", "client = \"127.0.0.1:7410\"", "is an address of node 2 already"),
-        ("peer = \"127.0.0.1:7401\"", "peer = \"7401\"", "is no host:port"),
+        ("client = \"127.0.0.1:7400\"", "client = \"127.0.0.1:7410\"", "is already an address of node 2"),
+        ("peer = \"127.0.0.1:7401\"", "peer = \"7401\"", "is not a host:port"),
         ("peer = \"127.0.0.1:7401\"", "peer = \"0.0.0.0:7401\"", "line 14: nodes.peer"),
-        ("client = \"127.0.0.1:7400\"", "client = \"[::]:7400\"", "no address that others can reach"),
+        ("client = \"127.0.0.1:7400\"", "client = \"[::]:7400\"", "not an address that other hosts can reach"),
         ("peer = \"127.0.0.1:7411\"", "peer = \"127.0.0.1:7410\"", "line 6: listen.peer"),
         ("client = \"127.0.0.1:7410\"", "client = \"0.0.0.0:7410\"", "insecure_beyond_loopback = true"),
-        ("client = \"127.0.0.1:7410\"", "client = \"localhost\"", "is no address to listen on"),
-        ("node_id = 2", "node_id = 2\nelection_ticks = 2", "line 3: election_ticks = 2 lies outside 6 to 1000"),
-        ("node_id = 2", "node_id = 2\nlevel_max = 0", "levels begin at 1"),
-        ("node_id = 2", "node_id = 2\ntopic_partitions = 0", "topic_partitions = 0 lies outside 1 to 10000"),
-        ("node_id = 2", "node_id = 2\norigins = [\"*\"]", "is no origin of pages"),
-        ("node_id = 2", "node_id = 2\ntls = \"on\"", "tls = \"on\" is no mode of TLS; choose off, also or only"),
+        ("client = \"127.0.0.1:7410\"", "client = \"localhost\"", "is not a valid listen address"),
+        ("node_id = 2", "node_id = 2\nelection_ticks = 2", "line 3: election_ticks = 2 is outside the range 6 to 1000"),
+        ("node_id = 2", "node_id = 2\nlevel_max = 0", "levels start at 1"),
+        ("node_id = 2", "node_id = 2\ntopic_partitions = 0", "topic_partitions = 0 is outside the range 1 to 10000"),
+        ("node_id = 2", "node_id = 2\norigins = [\"*\"]", "invalid web origin"),
+        ("node_id = 2", "node_id = 2\ntls = \"on\"", "tls = \"on\" is not a TLS mode; choose off, also or only"),
         ("node_id = 2", "node_id = 2\ntls = \"also\"", "line 3: tls = \"also\" needs a certificate and its key"),
-        ("node_id = 2", "node_id = 2\ntls_key = \"k\"", "tls_key = \"k\" stands there without tls"),
-        ("node_id = 2", "node_id = 2\ntick_ms = 0", "tick_ms = 0 lies outside 5 to 1000"),
+        ("node_id = 2", "node_id = 2\ntls_key = \"k\"", "tls_key = \"k\" has no effect without tls"),
+        ("node_id = 2", "node_id = 2\ntick_ms = 0", "tick_ms = 0 is outside the range 5 to 1000"),
         ("node_id = 2", "node_id = 2\nlog_level = \"loud\"", "critical, error"),
-        ("data_dir = \"data\"", "data_dir = \"~/x\"", "line 3: data_dir = \"~/x\" is a path that only a shell"),
+        ("data_dir = \"data\"", "data_dir = \"~/x\"", "line 3: data_dir = \"~/x\" needs shell expansion"),
     ] {
         let text = rejection(from, to);
         assert!(text.contains(expected), "{to}: {text}");
@@ -88,13 +88,13 @@ fn a_node_that_joins_names_servers_instead_of_founders() {
     let elsewhere = format!("{text}\n[advertise]\nclient = \"a:1\"\npeer = \"a:2\"\n");
     assert_eq!(read(&elsewhere).unwrap().me.client, "a:1");
     for (text, expected) in [
-        (format!("{text}\n[[nodes]]\nid = 1\nclient = \"a:1\"\npeer = \"a:2\"\n"), "stands beside [[nodes]]"),
-        (text.replace("db1:7400", "db1"), "names no servers"),
+        (format!("{text}\n[[nodes]]\nid = 1\nclient = \"a:1\"\npeer = \"a:2\"\n"), "cannot be combined with [[nodes]]"),
+        (text.replace("db1:7400", "db1"), "lists no servers"),
         (
             text.replace("127.0.0.1:7430", "0.0.0.0:7430").replace("join", "insecure_beyond_loopback = true\njoin"),
-            "say where others reach",
+            "add an [advertise] section",
         ),
-        (text.replace("join = [\"db1:7400\"]", ""), "stands there without a node_id"),
+        (text.replace("join = [\"db1:7400\"]", ""), "is set, but node_id is missing"),
     ] {
         let error = read(&text).unwrap_err().to_string();
         assert!(error.contains(expected), "{text}: {error}");
@@ -207,12 +207,12 @@ fn numbers_are_taken_up_to_their_bounds_and_no_further() {
 #[test]
 fn what_names_nothing_that_can_be_used_is_refused() {
     for (from, to, expected) in [
-        ("id = 1", "id = 0", "line 12: nodes.id = 0 is no node id"),
-        ("127.0.0.1:7401", "127.0.0.1:0", "line 14: nodes.peer = \"127.0.0.1:0\" is no host:port"),
-        ("127.0.0.1:7401", ":7401", "line 14: nodes.peer = \":7401\" is no host:port"),
+        ("id = 1", "id = 0", "line 12: nodes.id = 0 is not a valid node id"),
+        ("127.0.0.1:7401", "127.0.0.1:0", "line 14: nodes.peer = \"127.0.0.1:0\" is not a host:port"),
+        ("127.0.0.1:7401", ":7401", "line 14: nodes.peer = \":7401\" is not a host:port"),
         ("127.0.0.1:7401", "127.0.0.1:7400", "line 14: nodes.peer = \"127.0.0.1:7400\" is an address of node 1"),
         ("127.0.0.1:7411", "127.0.0.1:0", "line 6: listen.peer = \"127.0.0.1:0\" has no port"),
-        ("127.0.0.1:7411", "0.0.0.0:7411", "line 6: listen.peer = \"0.0.0.0:7411\" lies beyond this machine"),
+        ("127.0.0.1:7411", "0.0.0.0:7411", "line 6: listen.peer = \"0.0.0.0:7411\" is not a loopback address"),
         ("\"data\"", "\"\"", "line 3: data_dir = \"\" is empty"),
     ] {
         let text = rejection(from, to);
@@ -261,11 +261,14 @@ fn with_one_file_for_all_the_host_for_peers_tells_the_founder_and_any_other_host
         assert_eq!((other.join, other.nodes), (vec!["out1:7".to_owned(), "out2:7".to_owned()], vec![]));
     }
     for (text, expected) in [
-        (format!("node_id = 1\n{all}"), "node_id = 1 is one node's"),
-        (format!("join = ['a:1']\n{all}"), "join = [\"a:1\"] is one node's"),
-        (format!("{all}[advertise]\nclient = 'a:1'\npeer = 'a:2'"), "advertise.client = \"a:1\" is one node's"),
-        (all.split("[[").next().unwrap().to_owned(), "stands there without [[nodes]]"),
-        (all.replace("db2:8", "db1:9"), "line 12: nodes.peer = \"db1:9\" has the host of another node"),
+        (format!("node_id = 1\n{all}"), "node_id = 1 applies to a single node"),
+        (format!("join = ['a:1']\n{all}"), "join = [\"a:1\"] applies to a single node"),
+        (
+            format!("{all}[advertise]\nclient = 'a:1'\npeer = 'a:2'"),
+            "advertise.client = \"a:1\" applies to a single node",
+        ),
+        (all.split("[[").next().unwrap().to_owned(), "is set, but [[nodes]] is missing"),
+        (all.replace("db2:8", "db1:9"), "line 12: nodes.peer = \"db1:9\" has the same host as another node"),
     ] {
         let error = at(&text, "db1").unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
@@ -314,8 +317,8 @@ fn settings_of_tls_that_would_have_no_effect_are_refused() {
         ("tls_clients_certificate = 'required'", "has no effect by itself; add tls_clients_ca"),
         ("tls_clients_names = ['CN=*']", "has no effect by itself; add tls_clients_ca"),
         ("tls_clients_ca = 'a'\ntls_clients_certificate = 'maybe'", "choose required or optional"),
-        ("tls_clients_ca = 'a'\ntls_clients_names = ['CN=*', 'CN']", "\"CN\" is no rule"),
-        ("tls_nodes = 'on'", "tls_nodes = \"on\" is no mode of TLS"),
+        ("tls_clients_ca = 'a'\ntls_clients_names = ['CN=*', 'CN']", "\"CN\" is not a valid rule"),
+        ("tls_nodes = 'on'", "tls_nodes = \"on\" is not a TLS mode"),
     ] {
         let error = brief(&format!("tls = 'also'\n{lines}")).unwrap_err();
         assert!(error.contains(expected), "{error}");
@@ -324,7 +327,7 @@ fn settings_of_tls_that_would_have_no_effect_are_refused() {
         assert!(read_with(alone).unwrap_err().contains("has no effect by itself; add tls_clients_ca"), "{alone}");
     }
     for key in ["tls_certificate", "tls_key", "tls_ca", "tls_clients_ca"] {
-        assert!(read_with(&format!("{key} = 'f'")).unwrap_err().contains("stands there without tls"), "{key}");
+        assert!(read_with(&format!("{key} = 'f'")).unwrap_err().contains("has no effect without tls"), "{key}");
         let error = read_with(&format!("tls_nodes = 'only'\n{key} = 'f'")).unwrap_err();
         assert!(error.contains("tls_nodes = \"only\" needs a certificate and its key"), "{error}");
     }
@@ -355,7 +358,7 @@ fn addresses_of_ipv6_are_taken_wherever_others_are() {
     assert_eq!(other.me, addresses(0, "[fd00::5]:7410", "[fd00::5]:7411"));
     assert_eq!(other.join, ["[::1]:7410", "127.0.0.1:7400"]);
     for beyond in ["[::]:7411", "[fd00::5]:7411", "10.0.0.5:7411"] {
-        assert!(rejection("127.0.0.1:7411", beyond).contains("lies beyond this machine"), "{beyond}");
+        assert!(rejection("127.0.0.1:7411", beyond).contains("is not a loopback address"), "{beyond}");
     }
 }
 
@@ -364,7 +367,7 @@ fn a_full_path_is_taken_as_it_is_and_only_a_relative_one_is_advised_to_begin_wit
     let config = NodeConfig::from_toml(&GOOD.replace("\"data\"", "\"/var/data\""), Path::new("dir/node.toml"));
     assert_eq!(config.unwrap().data_dir, Path::new("/var/data"));
     assert_eq!(shell_path_advice(Path::new("/data/$1/$_x")).unwrap(), "write the path in full");
-    let relative = "write the path in full, or \"./~/x\" if the folder's name is really that";
+    let relative = "write the path in full, or \"./~/x\" if that is the directory's literal name";
     assert_eq!(shell_path_advice(Path::new("~/x")).unwrap(), relative);
 }
 

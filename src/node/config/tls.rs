@@ -25,8 +25,8 @@ impl Checker<'_> {
                     self.is_clients_certificate_optional(raw)?;
                     return self.clients_names(raw).map(|_| None);
                 };
-                let way_out = "add tls = \"also\" to take clients with TLS as well, or \"only\" to take no others";
-                return Err(self.refuse(key, file, "stands there without tls, and has no effect", way_out));
+                let way_out = "add tls = \"also\" to accept both TLS and plaintext clients, or \"only\" to require TLS";
+                return Err(self.refuse(key, file, "has no effect without tls", way_out));
             }
             _ => return Ok(None),
         };
@@ -56,7 +56,7 @@ impl Checker<'_> {
             "off" => Ok(TlsMode::Off),
             "also" => Ok(TlsMode::Also),
             "only" => Ok(TlsMode::Only),
-            _ => Err(self.refuse(key, wanted, "is no mode of TLS", "choose off, also or only")),
+            _ => Err(self.refuse(key, wanted, "is not a TLS mode", "choose off, also or only")),
         }
     }
 
@@ -66,7 +66,7 @@ impl Checker<'_> {
         if raw.tls_clients_ca.is_none() {
             return Err(refuse("has no effect by itself", "add tls_clients_ca"));
         }
-        rules.get_ref().iter().map(|rule| rule.parse().map_err(|why: String| refuse("can't be read", &why))).collect()
+        rules.get_ref().iter().map(|rule| rule.parse().map_err(|why: String| refuse("cannot be read", &why))).collect()
     }
 
     fn is_clients_certificate_optional(&self, raw: &Raw) -> Result<bool, ConfigError> {
@@ -76,7 +76,7 @@ impl Checker<'_> {
             _ if raw.tls_clients_ca.is_none() => refuse("has no effect by itself", "add tls_clients_ca"),
             "required" => Ok(false),
             "optional" => Ok(true),
-            _ => refuse("is not known", "choose required or optional"),
+            _ => refuse("is not a valid value", "choose required or optional"),
         }
     }
 }

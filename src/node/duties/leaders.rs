@@ -69,7 +69,7 @@ impl Leaders {
         if !now.lags.iter().any(|(replica, lag)| replica.node() == to && *lag <= LAG_ENTRIES_MAX) {
             return false;
         }
-        debug!(self.log, "hands leadership over to the node that should have it"; "group" => %group, "node" => %to);
+        debug!(self.log, "transferring leadership to the preferred leader"; "group" => %group, "node" => %to);
         self.router.driver().transfer(group, Some(term), to).await.is_ok()
     }
 }

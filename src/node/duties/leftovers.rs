@@ -145,7 +145,7 @@ impl Leftovers {
         let options = SegmentsOptions { group, ..self.options };
         match Segments::adopt(self.disk.clone(), &left.dirs, &dir, options).await {
             Ok(Some((base, segments))) if lacking::<Machine>(&segments, &base).is_none() => {
-                info!(log, "goes on with what was here"; "group" => %group, "through" => %base.index);
+                info!(log, "reusing the files of an earlier replica on this node"; "group" => %group, "through" => %base.index);
                 Some((base, segments))
             }
             Ok(None) => None,
@@ -154,8 +154,8 @@ impl Leftovers {
                 None
             }
             Err(error) => {
-                warn!(log, "what was here can't be used, and is learnt anew"; "group" => %group, "reason" => chain(&error),
-                    "advice" => "nothing, unless it happens again: then look at the disk");
+                warn!(log, "cannot reuse the files of an earlier replica; copying the log from the leader"; "group" => %group, "reason" => chain(&error),
+                    "advice" => "no action is needed; if it happens again, check the disk");
                 None
             }
         }
@@ -190,7 +190,7 @@ impl Leftovers {
             std::mem::take(&mut self.kept).into_iter().partition(|(group, left)| goes(*group, left));
         self.kept = kept;
         if is_low && !gone.is_empty() {
-            info!(log, "the disk runs low: what partitions left here that were moved away is removed"; "count" => gone.len());
+            info!(log, "disk space is low; deleting the files of partitions that moved away"; "count" => gone.len());
         }
         self.remove_dirs(gone.into_values().flat_map(|left| left.dirs), log).await;
     }
@@ -208,7 +208,7 @@ impl Leftovers {
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => warn!(log, "cannot move the old files of a recovered partition"; "group" => %group,
-                "reason" => %error, "advice" => "look at the permissions and the disk; the next start tries again"),
+                "reason" => %error, "advice" => "check the permissions and the disk; the node retries at its next start"),
         }
     }
 
@@ -227,10 +227,10 @@ impl Leftovers {
         match Evidence::beside(&self.disk, &self.groups_dir).take(&dir).await {
             Ok(None) => {}
             Ok(Some(kept)) => {
-                return info!(log, "the files of a replica whose state differed are kept"; "group" => %group, "in" => %kept.display());
+                return info!(log, "quarantined the files of a diverged replica"; "group" => %group, "in" => %kept.display());
             }
             Err(error) => {
-                return warn!(log, "the files of a replica whose state differed can't be kept"; "group" => %group, "reason" => %error,
+                return warn!(log, "cannot quarantine the files of a diverged replica"; "group" => %group, "reason" => %error,
                     "advice" => format!("copy {} before the next start, which may remove it", dir.display()));
             }
         }
@@ -253,8 +253,8 @@ impl Leftovers {
     async fn remove_dirs(&self, dirs: impl IntoIterator<Item = PathBuf>, log: &Logger) {
         for path in dirs {
             if let Err(error) = self.disk.remove_dir_all(&path).await {
-                warn!(log, "files that nobody needs stay behind"; "reason" => %error,
-                    "advice" => "look at the permissions and the disk; the next start tries again");
+                warn!(log, "cannot delete unused files"; "reason" => %error,
+                    "advice" => "check the permissions and the disk; the node retries at its next start");
             }
         }
     }

@@ -190,11 +190,11 @@ impl Moves {
         let (group, text) = (leader.group, crate::common::telemetry::listed(&changes));
         match self.router.driver().change_members(leader, changes).await {
             Ok(_) => {
-                info!(self.log, "members change"; "group" => %group, "changes" => text);
+                info!(self.log, "changing Raft membership"; "group" => %group, "changes" => text);
                 true
             }
             Err(error) => {
-                debug!(self.log, "members can't change yet"; "group" => %group, "changes" => text, "reason" => %error);
+                debug!(self.log, "cannot change Raft membership yet"; "group" => %group, "changes" => text, "reason" => %error);
                 false
             }
         }
@@ -237,13 +237,13 @@ impl Moves {
         match committed {
             Ok(committed) => {
                 if let CommandResult::Rejected(rejection) = committed.result {
-                    debug!(self.log, "the catalog refuses a move"; "command" => text, "reason" => %rejection);
+                    debug!(self.log, "the metadata update for a replica move was rejected"; "command" => text, "reason" => %rejection);
                     return false;
                 }
                 true
             }
             Err(error) => {
-                debug!(self.log, "the catalog could not be told of a move yet"; "command" => text, "reason" => %error);
+                debug!(self.log, "cannot record a replica move in the cluster metadata yet"; "command" => text, "reason" => %error);
                 false
             }
         }

@@ -64,17 +64,17 @@ impl NodesTls {
         let tls = self.router.tls();
         match tls.nodes_configured() {
             TlsMode::Also if catalog.access().is_on() => {
-                (TlsMode::Only, Some("rights are on, so other nodes are taken by TLS alone".to_owned()))
+                (TlsMode::Only, Some("access control is on, so peers must use TLS".to_owned()))
             }
             TlsMode::Only if tls.nodes() != TlsMode::Only && !catalog.access().is_on() => {
                 let others = catalog.nodes().map(|node| node.id).filter(|node| *node != self.router.node());
                 let awaited: Vec<NodeId> = others.filter(|node| catalog.tls_of(*node) == TlsMode::Off).collect();
                 let reason = match catalog.level() {
                     level if level < LEVEL_OF_TLS => {
-                        format!("it needs level {LEVEL_OF_TLS}, the cluster is at {level}")
+                        format!("it needs feature level {LEVEL_OF_TLS}, the cluster is at {level}")
                     }
                     _ if awaited.is_empty() => return (TlsMode::Only, None),
-                    _ => format!("these nodes have not registered that they speak TLS: {}", listed(awaited)),
+                    _ => format!("these nodes have not reported TLS support: {}", listed(awaited)),
                 };
                 (TlsMode::Also, Some(reason))
             }
@@ -102,13 +102,13 @@ impl NodesTls {
 
     async fn enforce(&self, is_enforced: bool) -> bool {
         if let Err(error) = self.dir.lock().await.record_tls_only(is_enforced).await {
-            warn!(self.log, "which nodes this one takes can't be written yet"; "reason" => chain(&error),
-                "advice" => "it is tried again; look at the room and the permissions of data_dir");
+            warn!(self.log, "cannot save the TLS-only setting for peers; retrying"; "reason" => chain(&error),
+                "advice" => "check the free space and the permissions of data_dir");
             return false;
         }
         self.router.tls().enforce(is_enforced);
-        let how = if is_enforced { "by TLS alone" } else { "without TLS as well" };
-        info!(self.log, "other nodes are taken {} from now on", how);
+        let how = if is_enforced { "over TLS only" } else { "with or without TLS" };
+        info!(self.log, "peer connections are now accepted {}", how);
         true
     }
 }

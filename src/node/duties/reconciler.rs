@@ -230,9 +230,9 @@ impl Reconciler {
                 let tries = self.leaving.entry(group).or_default();
                 if *tries == 0 {
                     let reason = match (was_recovered, deleted) {
-                        (true, _) => "they were recovered",
+                        (true, _) => "an unsafe recovery replaced them",
                         (false, true) => "their topic was deleted",
-                        (false, false) => "other nodes have them now",
+                        (false, false) => "they moved to other nodes",
                     };
                     to_tell.entry(reason).or_default().push(group);
                 }
@@ -257,7 +257,7 @@ impl Reconciler {
             }
         }
         for (reason, groups) in to_tell {
-            info!(self.log, "replicas go from this node"; "count" => groups.len(),
+            info!(self.log, "removing replicas from this node"; "count" => groups.len(),
                 "partitions" => some_groups(groups.iter().copied()), "reason" => reason);
         }
         goes
@@ -277,16 +277,16 @@ impl Reconciler {
             if !self.router.leader(GroupId::CATALOG).is_here() {
                 return false;
             }
-            return !self.propose("the genesis", CatalogCommand::Bootstrap(self.bootstrap.clone())).await;
+            return !self.propose("cluster bootstrap", CatalogCommand::Bootstrap(self.bootstrap.clone())).await;
         }
         let mut left = !self.keep_up(catalog).await;
         let me = self.registration().await;
         if !is_registered(catalog, &me) && self.router.leader(GroupId::CATALOG) != Leader::Nobody {
-            left |= !self.propose("this node", CatalogCommand::RegisterNode(me)).await;
+            left |= !self.propose("node registration", CatalogCommand::RegisterNode(me)).await;
         }
         let (node, said) = (self.router.node(), self.topic_defaults);
         if catalog.asks_for_defaults(node, said) {
-            left |= !self.propose("what its file says of topics", CatalogCommand::SetDefaults { node, said }).await;
+            left |= !self.propose("topic defaults", CatalogCommand::SetDefaults { node, said }).await;
         }
         #[cfg(planted)]
         if self.level >= rehearsal::LEVEL && !catalog.has_rehearsed(self.router.node()) {
@@ -301,7 +301,7 @@ impl Reconciler {
             .take(REPORTS_AT_A_TIME)
             .map(|(group, term)| CatalogCommand::ReportLeader { group: *group, node: self.router.node(), term: *term })
             .collect();
-        let told = reports.into_iter().map(|report| self.propose("a leader", report));
+        let told = reports.into_iter().map(|report| self.propose("leader change", report));
         left |= futures::future::join_all(told).await.contains(&false);
         left
     }
@@ -318,13 +318,14 @@ impl Reconciler {
         match dir.keep_up(level, others).await {
             Ok(()) => {
                 if before < dir.level() {
-                    info!(self.log, "all nodes know a higher level; no older version of balsa opens this directory now"; "cluster_level" => %level);
+                    info!(self.log, "all nodes support a higher feature level; older versions of balsa can no longer open this \
+                     data directory"; "cluster_level" => %level);
                 }
                 true
             }
             Err(error) => {
-                warn!(self.log, "the cluster's level and nodes can't be written yet"; "cluster_level" => %level, "reason" => crate::common::telemetry::chain(&error),
-                    "advice" => "it is tried again; look at the room and the permissions of data_dir");
+                warn!(self.log, "cannot save the cluster's feature level and node list; retrying"; "cluster_level" => %level, "reason" => crate::common::telemetry::chain(&error),
+                    "advice" => "check the free space and the permissions of data_dir");
                 false
             }
         }
@@ -334,9 +335,9 @@ impl Reconciler {
     fn name_what_is_overruled(&mut self, catalog: &Catalog) {
         let overruled = self.topic_defaults.against(catalog.topic_defaults());
         if overruled != self.overruled && overruled != TopicDefaults::default() {
-            warn!(self.log, "the configuration says what does not count: the cluster has something else";
+            warn!(self.log, "ignoring the topic defaults in the configuration file; the cluster's differ";
                 "says" => defaults_text(overruled),
-                "advice" => format!("take it out of the file, or change the cluster: {}", command_for(overruled)));
+                "advice" => format!("remove them from the file, or change the cluster's: {}", command_for(overruled)));
         }
         self.overruled = overruled;
     }
@@ -352,13 +353,13 @@ impl Reconciler {
         match self.router.propose(GroupId::CATALOG, command.encode()).await {
             Ok(committed) => {
                 if let crate::common::results::CommandResult::Rejected(rejection) = committed.result {
-                    warn!(self.log, "the catalog refuses what it was told"; "what" => what, "reason" => %rejection,
-                        "advice" => "compare this node with what `balsa node list` says of it");
+                    warn!(self.log, "a cluster metadata update was rejected"; "what" => what, "reason" => %rejection,
+                        "advice" => "compare this node's configuration with its entry in `balsa node list`");
                 }
                 true
             }
             Err(error) => {
-                debug!(self.log, "the catalog could not be told yet"; "what" => what, "reason" => %error);
+                debug!(self.log, "cannot update the cluster metadata yet"; "what" => what, "reason" => %error);
                 false
             }
         }

@@ -100,10 +100,10 @@ impl Retention {
         };
         match self.router.propose_as(leader, command.encode()).await {
             Ok(Committed { result: CommandResult::Rejected(reason), .. }) => {
-                debug!(self.log, "records are kept, by newer settings"; "reason" => %reason);
+                debug!(self.log, "retention skipped: the topic's settings have changed"; "reason" => %reason);
             }
-            Ok(_) => info!(self.log, "records are no longer kept"; "group" => %leader.group, "below" => %offset),
-            Err(error) => debug!(self.log, "records can't be let go now"; "reason" => %error),
+            Ok(_) => info!(self.log, "retention deleted old records"; "group" => %leader.group, "below" => %offset),
+            Err(error) => debug!(self.log, "cannot apply retention now"; "reason" => %error),
         }
     }
 }

@@ -105,13 +105,13 @@ impl Founder {
         while let Err(failure) = self.found(partition, succession).await {
             let reason = chain(&*failure);
             if reason != logged {
-                warn!(self.log, "a lost partition can't be taken over yet"; "partition" => &name, "reason" => &reason,
-                    "advice" => "it is tried again; see docs/backup.md#a-partition-without-a-majority");
+                warn!(self.log, "cannot complete the unsafe recovery of a partition yet"; "partition" => &name, "reason" => &reason,
+                    "advice" => "the node keeps retrying; see docs/backup.md#a-partition-without-a-majority");
                 logged = reason;
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        info!(self.log, "a lost partition goes on with what was left of it"; "partition" => name);
+        info!(self.log, "unsafe recovery finished; the partition resumes from its surviving data"; "partition" => name);
     }
 
     async fn found(&self, partition: &CatalogPartition, succession: Succession) -> Result<(), Failure> {
@@ -138,8 +138,8 @@ impl Founder {
         let mut is_logged = false;
         while partition.kind() == TopicKind::Records && !self.set_back(partition, &base).await {
             if !std::mem::replace(&mut is_logged, true) {
-                warn!(self.log, "a lost partition waits until committed offsets can be set back"; "group" => %group,
-                    "advice" => "`balsa status` says whether the catalog or :consumers has no leader");
+                warn!(self.log, "the unsafe recovery of a partition is waiting until committed offsets can be rewound"; "group" => %group,
+                    "advice" => "run `balsa status` to check that the cluster metadata and :consumers have leaders");
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
@@ -163,7 +163,7 @@ impl Founder {
         while copy.at().index < applied {
             let wanted = (copy.at().index.next(), applied.next());
             let Frames::Stored(frames) = driver.frames(source, wanted, PIECE_BYTES).await?? else {
-                return Err("the old replica's files changed meanwhile".into());
+                return Err("the old replica's files changed during the recovery".into());
             };
             copy.add(StoredFrame::all_in(frames)?, None, origin).await?;
         }

@@ -123,10 +123,10 @@ impl NodeIdentity {
         }
         let mut lines = body.lines();
         let version = lines.next().and_then(|line| line.strip_prefix("balsa identity "));
-        let version = version.ok_or(Damaged("its first line is another"))?;
+        let version = version.ok_or(Damaged("its first line is invalid"))?;
         let level = version.parse().map(Level).ok().filter(|level| (Level::FIRST..=known).contains(level));
         let level = level.ok_or_else(|| DecodeError::Version(version.to_owned()))?;
-        NodeIdentity::decode_lines(level, lines).ok_or(Damaged("a line is not as it should be"))
+        NodeIdentity::decode_lines(level, lines).ok_or(Damaged("a line is malformed"))
     }
 
     fn decode_lines<'a>(level: Level, lines: impl Iterator<Item = &'a str>) -> Option<NodeIdentity> {
@@ -281,7 +281,7 @@ mod tests {
             let body = body.replacen(from, to, 1);
             let whole = format!("{body}crc32c {:08x}\n", crc32c::crc32c(body.as_bytes()));
             let decoded = NodeIdentity::decode(whole.as_bytes(), Level(2));
-            assert!(matches!(decoded, Err(DecodeError::Damaged("a line is not as it should be"))), "{to}");
+            assert!(matches!(decoded, Err(DecodeError::Damaged("a line is malformed"))), "{to}");
         }
     }
 

@@ -80,7 +80,7 @@ pub struct Joined {
 /// Why a data directory can't be used. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    #[error("{} is in use by another process; stop that one, or give this node a directory of its own", path.display())]
+    #[error("{} is in use by another process; stop that process, or give this node its own directory", path.display())]
     InUse { path: PathBuf },
     /// The directory is of a level that this program does not know.
     #[error(
@@ -100,21 +100,20 @@ pub enum IdentityError {
     )]
     OtherNode { path: PathBuf, found: NodeId, wanted: NodeId },
     #[error(
-        "{} belongs to cluster {found}, and this would be cluster {wanted}; use the cluster's own directory, or an \
-         empty one",
+        "{} belongs to cluster {found}, not to cluster {wanted}; use the cluster's own directory, or an empty one",
         path.display()
     )]
     OtherCluster { path: PathBuf, found: ClusterId, wanted: ClusterId },
     #[error(
-        "{} is damaged ({what}); restore it from this node's own directory, or have the node begin anew: `balsa node replace N`, \
-         and an empty directory",
+        "{} is damaged ({what}); restore it from this node's own directory, or rebuild the node: run `balsa node \
+         replace N` and start it with an empty directory",
         path.display()
     )]
     Damaged { path: PathBuf, what: &'static str },
     /// The directory holds something, and no identity.
     #[error(
-        "{} holds {found} but no {IDENTITY}; a node never starts empty over what it does not know: restore the \
-         identity, or name an empty directory",
+        "{} contains {found} but no {IDENTITY} file; refusing to initialize a node over unknown data: restore \
+         the file, or specify an empty directory",
         path.display()
     )]
     NotEmpty {
@@ -123,12 +122,12 @@ pub enum IdentityError {
         found: String,
     },
     #[error(
-        "{} is missing, though node {node} once had it: what the node promised is gone; restore this node's \
-         own directory, or have it begin anew: `balsa node replace {node}`, and an empty directory",
+        "{} is missing, so node {node} has lost its Raft votes and acknowledged writes; restore this node's own \
+         directory, or rebuild the node: run `balsa node replace {node}` and start it with an empty directory",
         path.display()
     )]
     JournalMissing { path: PathBuf, node: NodeId },
-    #[error("{} can't be {action}", path.display())]
+    #[error("{} cannot be {action}", path.display())]
     Disk { path: PathBuf, action: &'static str, source: io::Error },
 }
 
@@ -298,7 +297,7 @@ impl DataDir {
         others: Vec<String>,
         genesis: Genesis,
     ) -> Result<(), IdentityError> {
-        assert!(!self.identity.journal_created, "a place is taken before the first vote");
+        assert!(!self.identity.journal_created, "a node must join before its first vote");
         let (joined, genesis) = (Some(joined), Some(genesis));
         let changed = NodeIdentity { node, former: None, joined, others, genesis, ..self.identity.clone() };
         self.replace(changed).await

@@ -197,7 +197,7 @@ async fn a_refusal_names_the_directory_and_what_is_wrong_with_it() {
     dir.raise_level(Level::FIRST).await.unwrap();
     let [found, wanted] = [1, 2].map(|nodes| genesis(nodes).cluster_id);
     let another = dir.record_genesis(genesis(2)).await.unwrap_err().to_string();
-    assert!(another.starts_with(&format!("/data belongs to cluster {found}, and this would be cluster {wanted};")));
+    assert!(another.starts_with(&format!("/data belongs to cluster {found}, not to cluster {wanted};")));
     assert_eq!(disk.operations(), operations, "nothing is written");
     drop(dir);
     assert!(refusal(&disk, 2).await.starts_with("/data is the directory of node 1, and this is node 2;"));
@@ -206,16 +206,16 @@ async fn a_refusal_names_the_directory_and_what_is_wrong_with_it() {
         other.create_dir_all(&Path::new("/data").join(name)).await.unwrap();
     }
     let strangers = refusal(&other, 1).await;
-    assert!(strangers.starts_with("/data holds a, b, c and 2 more but no IDENTITY;"), "{strangers}");
+    assert!(strangers.starts_with("/data contains a, b, c and 2 more but no IDENTITY file;"), "{strangers}");
     assert_eq!(other.files(), [Path::new("/data/LOCK")]);
 }
 
 #[tokio::test]
 async fn what_the_disk_refuses_is_named_with_its_step() {
     for (kind, path, expected) in [
-        (OperationKind::Create, "/data", "/data can't be created"),
-        (OperationKind::Read, "LOCK", "/data can't be locked"),
-        (OperationKind::Write, "IDENTITY", "/data/IDENTITY can't be written"),
+        (OperationKind::Create, "/data", "/data cannot be created"),
+        (OperationKind::Read, "LOCK", "/data cannot be locked"),
+        (OperationKind::Write, "IDENTITY", "/data/IDENTITY cannot be written"),
     ] {
         let (disk, effect) = (SimDisk::new(), FaultEffect::Fail(io::ErrorKind::PermissionDenied));
         disk.inject(Fault { kind, path_contains: path.into(), skip: 0, effect });
@@ -229,6 +229,6 @@ async fn a_journal_of_an_earlier_life_that_can_not_be_removed_is_named_and_the_n
     let mut dir = founder(&disk).await;
     dir.begin_anew(life(2)).await.unwrap();
     disk.inject(Fault { kind: OperationKind::Remove, path_contains: "journal".into(), skip: 0, effect });
-    assert_eq!(dir.begin_anew(life(3)).await.unwrap_err().to_string(), "/data/journal can't be removed");
+    assert_eq!(dir.begin_anew(life(3)).await.unwrap_err().to_string(), "/data/journal cannot be removed");
     assert_eq!(reopened(&disk).await.incarnation(), life(3));
 }

@@ -177,7 +177,7 @@ impl Copier {
             }
         }
         if let Some((last, _)) = stored.files.last().filter(|_| copy.at().chain != stored.chain) {
-            return Err(RecoveryError::damaged(last, "it does not end with the link of the hash chain that it should"));
+            return Err(RecoveryError::damaged(last, "its hash chain does not end with the expected hash"));
         }
         copy.commit(&stored.rest).await?;
         Ok(copy)
@@ -232,8 +232,10 @@ impl LogCopy {
         if is_same_place(&source.base, self.at()) {
             return Ok(());
         }
-        let what =
-            format!("it does not go on behind entry {}: it is another log's, or a file is missing", self.at().index);
+        let what = format!(
+            "it does not continue after entry {}: it belongs to another log, or a file is missing",
+            self.at().index
+        );
         Err(RecoveryError::damaged(&source.path, what))
     }
 
@@ -332,7 +334,9 @@ impl LogCopy {
         if self.layout == Layout::Replicas && !Segments::has_files(self.at()) {
             return match is_empty {
                 true => Ok(false),
-                false => Err(RecoveryError::Refused(format!("the log of group {} has no beginning", self.group))),
+                false => {
+                    Err(RecoveryError::Refused(format!("the start of the log of group {} is missing", self.group)))
+                }
             };
         }
         if self.open.is_empty() && !self.dirs.is_empty() {

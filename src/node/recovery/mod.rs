@@ -34,10 +34,10 @@ use std::path::{Path, PathBuf};
 pub enum RecoveryError {
     #[error("{}: {what}", path.display())]
     Damaged { path: PathBuf, what: String },
-    #[error("{} can't be {action}", path.display())]
+    #[error("{} cannot be {action}", path.display())]
     Disk { path: PathBuf, action: &'static str, source: io::Error },
     /// The backups in a folder have entries that the cluster does not have.
-    #[error("the backups in {} have another history of {name} than the cluster", folder.display())]
+    #[error("the backups in {} and the cluster have different histories of {name}", folder.display())]
     OtherHistory { folder: PathBuf, name: String },
     #[error("{0}")]
     NotFound(String),
@@ -83,7 +83,9 @@ impl From<SegmentsError> for RecoveryError {
             SegmentsError::Removed { .. } => "the file is missing".to_owned(),
             SegmentsError::Corrupt { position, what, .. } => format!("damaged at position {position}: {what}"),
             SegmentsError::Missing { from, .. } => format!("the log is missing from entry {from} on"),
-            SegmentsError::OtherGroup { found, wanted, .. } => format!("it is of group {found}, not of group {wanted}"),
+            SegmentsError::OtherGroup { found, wanted, .. } => {
+                format!("it belongs to group {found}, not to group {wanted}")
+            }
         };
         RecoveryError::Damaged { path, what }
     }

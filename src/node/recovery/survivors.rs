@@ -112,7 +112,7 @@ impl Survivors {
             if let Some(twin) = nodes.insert(node, dir.clone()) {
                 let (twin, dir) = (twin.display(), dir.display());
                 return Err(RecoveryError::Refused(format!(
-                    "{twin} and {dir} are both of node {node}; name the newer one"
+                    "{twin} and {dir} both belong to node {node}; specify only the newer one"
                 )));
             }
             let mut damage = Vec::new();
@@ -143,13 +143,15 @@ impl Survivors {
         for (group, stored, verdict) in condemned {
             if !best.get_mut(&group).is_some_and(|best| best.take_entries(stored)) {
                 return Err(RecoveryError::Refused(format!(
-                    "the replica that {} condemns has entries that no other directory has, and a state that is wrong; \
-                     remove that file to go on with both, or leave its directory out",
+                    "{} marks a replica as diverged: its state is wrong, but it has entries that no other \
+                     directory has; remove that file to accept both the state and the entries, or omit its \
+                     directory",
                     verdict.display()
                 )));
             }
         }
-        let no_catalog = || RecoveryError::NotFound("none of these directories holds the catalog".to_owned());
+        let no_catalog =
+            || RecoveryError::NotFound("none of these directories contains the cluster metadata".to_owned());
         let (end, _) = end_of(best.get(&GroupId::CATALOG).ok_or_else(no_catalog)?, &nodes)?;
         let Machine::Catalog(catalog) = end.machine() else { return Err(no_catalog()) };
         let catalog = Catalog::clone(catalog.catalog());
@@ -176,7 +178,8 @@ impl Survivors {
     pub async fn give_up(&self, disk: &dyn Disk, successor: ClusterId) -> Vec<(PathBuf, io::Error)> {
         let mut unmarked = Vec::new();
         for dir in self.nodes.values() {
-            let reason = format!("cluster {successor} was recovered from this directory, and goes on in others");
+            let reason =
+                format!("cluster {successor} was recovered from this directory and now uses other directories");
             unmarked.extend(given_up::write(disk, dir, &reason).await.err().map(|error| (dir.clone(), error)));
         }
         unmarked
@@ -199,8 +202,8 @@ fn forked(one: &Path, other: &Path, rolled_back: &BTreeSet<NodeId>) -> RecoveryE
 fn head(cluster: ClusterId, nodes: &BTreeMap<NodeId, PathBuf>, given_up: &[NodeId]) -> String {
     let given_up = if given_up.is_empty() { "none".to_owned() } else { listed(given_up) };
     format!(
-        "recovered from cluster {cluster}, out of what was left on nodes: {}; given up: {given_up}. What came after these ends, \
-         nobody knows:",
+        "recovered from cluster {cluster}, using the surviving data of nodes: {}; declared lost: {given_up}. Any \
+         writes after these end points are lost:",
         listed(nodes.keys())
     )
 }
@@ -214,15 +217,15 @@ async fn look_at(
     let names = disk.list(dir).await.unwrap_or_default();
     let Some(journal) = newest_dir(&names) else {
         let data = dir.join("data");
-        let hint = if names.contains(&data) { format!("; name {}", data.display()) } else { String::new() };
-        return Err(RecoveryError::NotFound(format!("{} holds no journal of a node{hint}", dir.display())));
+        let hint = if names.contains(&data) { format!("; specify {}", data.display()) } else { String::new() };
+        return Err(RecoveryError::NotFound(format!("{} contains no node journal{hint}", dir.display())));
     };
     match disk.lock(&dir.join(LOCK)).await {
         Ok(lock) => locks.push(lock),
         Err(error) if error.kind() == io::ErrorKind::ReadOnlyFilesystem => {} // no node runs there either
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
             return Err(RecoveryError::Refused(format!(
-                "{} is in use, or named twice; stop its node first",
+                "{} is in use, or was specified twice; stop its node first",
                 dir.display()
             )));
         }

@@ -44,7 +44,7 @@ async fn a_damaged_directory_takes_its_own_place_anew_and_says_where_the_old_jou
     replace_file(&*world.disk, &dir.journal_path().join("marks"), "rot".into()).await.unwrap();
     begin_anew(&mut dir, &cluster, NEXT).await;
     assert_eq!((dir.incarnation(), dir.former(), known_as(&cluster, 2)), (NEXT, Some(OLD), NEXT));
-    let logged = cluster.node.logged("it begins anew");
+    let logged = cluster.node.logged("it rejoins as an empty node");
     assert!(
         logged.len() == 1 && logged[0].contains(" kept=/2/journal ") && logged[0].contains(" damage=rot"),
         "{logged:?}"
@@ -57,7 +57,7 @@ async fn a_journal_that_is_away_is_given_up_by_an_operator_alone_and_the_first_r
     let warning = tokio::select! {
         biased;
         () = begin_anew(&mut dir, &cluster, NEXT) => panic!("its volume may yet be mounted"),
-        warning = until(|| cluster.node.logged("it looks again every few seconds").pop()) => warning,
+        warning = until(|| cluster.node.logged("checking again every few seconds").pop()) => warning,
     };
     let way_out = "/2/journal is empty or missing: is its volume mounted? If it is lost: balsa node replace 2";
     assert!(warning.contains(way_out), "{warning}");
@@ -146,7 +146,7 @@ async fn a_damaged_directory_that_has_to_wait_says_why_once() {
     for lines in [1, 0] {
         let asked = anew::ask(&mut dir, &options, NEXT, "rot", &mut logged, &cluster.node.log).now_or_never();
         assert!(asked.is_none(), "it pauses");
-        assert_eq!(cluster.node.logged("no server is given").len(), lines);
+        assert_eq!(cluster.node.logged("no server address was given").len(), lines);
     }
 }
 
@@ -179,8 +179,9 @@ async fn a_node_that_joins_says_once_what_it_waits_for() {
         () = asked_often => {}
     }
     assert!(began.elapsed().as_millis() >= 200, "it pauses between its questions");
-    let logged = lines.logged("asks to be taken in");
-    let first = format!("waits=its directory comes to the cluster's level first servers={}", cluster.address);
+    let logged = lines.logged("waiting to join the cluster");
+    let first =
+        format!("waits=upgrading the data directory to the cluster's feature level first servers={}", cluster.address);
     assert!(
         logged.iter().any(|line| line.ends_with(&first)) && logged.windows(2).all(|two| two[0] != two[1]),
         "{logged:?}"
@@ -247,7 +248,7 @@ async fn a_founder_that_is_told_to_join_is_refused_and_keeps_its_place() {
     let (log, random) = (&cluster.node.log, StdRng::from_seed(world.seed));
     let mut starting = Starting { config: &config, world: &world, log, random };
     let refused = starting.take_place(&cluster.peer_server, &mut dir, &Tls::default()).await.unwrap_err().to_string();
-    assert!(refused.starts_with("/2 is the directory of node 2, which founded its cluster,"), "{refused}");
+    assert!(refused.starts_with("/2 is the directory of node 2, an initial member of its cluster,"), "{refused}");
     assert_eq!((dir.incarnation(), dir.former(), known_as(&cluster, 2)), (OLD, None, OLD));
 }
 
@@ -258,7 +259,7 @@ async fn the_question_whose_a_place_is_leaves_the_nodes_mark_alone() {
     cluster.node.change(CatalogCommand::MarkNode { node: NodeId(2), incarnation: OLD, mark });
     dir.record_next(NEXT).await.unwrap();
     let asking = async {
-        while cluster.node.logged("is whole again, and its place is still its own").is_empty() {
+        while cluster.node.logged("is intact again and the node was not replaced").is_empty() {
             assert!(anew::is_still_ours(&*world().disk, &mut dir, &cluster.join_options(), &cluster.node.log)
                 .await
                 .unwrap());

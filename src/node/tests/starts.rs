@@ -54,7 +54,7 @@ fn asking(server: &str, level: Level) -> JoinOptions {
 #[tokio::test]
 async fn a_directory_begins_anew_only_for_damage_only_if_others_can_decide_and_from_level_3_on_it_asks_first() {
     for (level, others, is_damaged, expected) in [
-        (2, 1, true, "begins anew"),
+        (2, 1, true, "rejoins"),
         (3, 1, true, "asks"),
         (3, 0, true, "is damaged"),
         (2, 1, false, "can't be read"),
@@ -77,10 +77,10 @@ async fn a_directory_begins_anew_only_for_damage_only_if_others_can_decide_and_f
         drop(dir);
         let lines = StubNode::unfounded().await;
         let started = start(local(2), on_disk(), lines.log.clone(), pin!(ready(()))).await.map(|node| node.is_some());
-        assert_eq!(lines.logged("it begins anew").len(), usize::from(expected == "begins anew"));
+        assert_eq!(lines.logged("it rejoins as an empty node").len(), usize::from(expected == "rejoins"));
         let dir = dir_in(&on_disk()).await;
         let outcome = match (&started, dir.incarnation() == Incarnation([2; 16]), dir.next().is_some()) {
-            (Err(NodeError::Joining(_)), false, false) => "begins anew",
+            (Err(NodeError::Joining(_)), false, false) => "rejoins",
             (Ok(false), true, true) => "asks",
             (Err(error), true, false) if error.is_corruption() => "is damaged",
             (Err(_), true, false) => "can't be read",
@@ -166,7 +166,7 @@ async fn a_start_warns_of_a_reserve_below_four_files_of_the_journal() {
     for (reserve_bytes, warnings) in [(268_435_455, 1), (268_435_456, 0)] {
         let (config, lines) = (NodeConfig { reserve_bytes, ..local(1) }, StubNode::unfounded().await);
         start(config, world(), lines.log.clone(), pin!(pending())).await.unwrap().unwrap();
-        let logged = lines.logged("the reserve of disk space is small");
+        let logged = lines.logged("the disk space reserve is small");
         assert_eq!(logged.len(), warnings);
         assert!(logged.iter().all(|line| line.contains("set reserve_bytes to 268435456 or more")), "{logged:?}");
     }
@@ -181,7 +181,10 @@ async fn a_node_warns_that_rights_are_off_only_where_it_needs_them() {
         let options = ClientOptions { timeout: DEADLINE, ..ClientOptions::default() };
         let client = Client::connect(vec![node.clients.address().to_string()], options).unwrap();
         node.serve(async { drop(client.list_topics().await.unwrap()) }).await.unwrap();
-        assert_eq!(lines.logged("rights are off: whoever reaches this node").len(), usize::from(needs_rights));
+        assert_eq!(
+            lines.logged("access control is off: any client that reaches this node").len(),
+            usize::from(needs_rights)
+        );
     }
 }
 
@@ -203,7 +206,7 @@ async fn a_stop_ends_duties_and_streams_and_frees_the_directory_for_the_same_clu
     drop(dir);
     let lines = StubNode::unfounded().await;
     start(local(1), on_disk(), lines.log.clone(), pin!(pending())).await.unwrap().unwrap();
-    let logged = lines.logged("journal is read");
+    let logged = lines.logged("journal replayed");
     assert!(logged.len() == 1 && logged[0].contains(" replicas=1 "), "{logged:?}");
 }
 
@@ -253,7 +256,7 @@ async fn a_node_that_was_removed_ends_and_one_that_was_given_up_marks_its_direct
         let reason = format!("cluster {} was recovered without this directory of node 2", me.cluster_id);
         match ended {
             Err(NodeError::GivenUp(said)) if is_given_up => assert_eq!(said, reason),
-            Ok(()) if !is_given_up => assert_eq!(lines.logged("the cluster has removed this node").len(), 1),
+            Ok(()) if !is_given_up => assert_eq!(lines.logged("this node was removed from the cluster").len(), 1),
             other => panic!("{is_given_up}: {other:?}"),
         }
         assert_eq!(given_up::reason(&disk, Path::new("/2")).await, is_given_up.then_some(reason));
@@ -270,7 +273,7 @@ async fn a_node_looks_at_the_rights_once_it_has_tried_its_peers_and_knows_the_ca
         let (service, peers, joined) = (stub.service.clone(), stub.router.peers().clone(), Revision(joined));
         let mut node = Node { needs_rights: true, service, peers, joined, ..node };
         assert!(tokio::task::coop::unconstrained(node.serve(pending())).now_or_never().is_none());
-        assert_eq!(stub.logged("rights are off").len(), warnings, "{nodes}, {joined}, {are_on}");
+        assert_eq!(stub.logged("access control is off").len(), warnings, "{nodes}, {joined}, {are_on}");
     }
 }
 
@@ -312,7 +315,7 @@ async fn a_start_warns_of_a_group_commit_that_a_crash_left_half_written() {
 
     let world = on(&crashed.restart());
     let (_, recovered) = open_journal(&mut dir_in(&world).await, &world, &lines.log).await.unwrap();
-    assert_eq!((lines.logged("a half-written group commit").len(), recovered.groups.len()), (1, 0));
+    assert_eq!((lines.logged("truncated an incomplete write").len(), recovered.groups.len()), (1, 0));
 }
 
 #[tokio::test]

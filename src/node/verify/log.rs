@@ -29,7 +29,7 @@ impl LogCheck<'_> {
             let at_header = self.base.filter(|base| base.index == header.base.index).map(|_| (0, header.base.chain));
             if let (Some(base), Some((position, chain))) = (self.base, at_base.or(at_header)) {
                 if chain != base.chain {
-                    let what = format!("the hash chain at entry {} is not the one that the journal has", base.index);
+                    let what = format!("the hash chain at entry {} does not match the journal", base.index);
                     self.add(&file, position, what, header.base.tail..base.tail);
                 }
             }
@@ -53,7 +53,7 @@ impl LogCheck<'_> {
             // Whatever lies before it is left over, and removed by the next start.
             (self.before, self.damage) = (None, Vec::new());
             if self.is_whole && from > self.start {
-                let what = format!("the log begins here, and no trim beyond offset {} is known", self.start);
+                let what = format!("the log starts here, but no trim beyond offset {} is recorded", self.start);
                 self.add(file, 0, what, self.start..from);
             }
         }
@@ -70,7 +70,7 @@ impl LogCheck<'_> {
             match before.ending {
                 Ending::Exact => self.add(file, 0, what, before.tail..from),
                 Ending::Zeros { position } | Ending::Torn { position } => {
-                    let what = "no frame starts here, and the next segment goes on behind others".to_owned();
+                    let what = "no frame starts here, and the next segment continues after later entries".to_owned();
                     self.add(&path, position, what, before.tail..from);
                 }
             }
@@ -90,8 +90,10 @@ impl LogCheck<'_> {
                 Ending::Exact => last.file_bytes,
                 Ending::Zeros { position } | Ending::Torn { position } => position,
             };
-            let what =
-                format!("entries through {} were synced, says the journal; the last one here is {reached}", base.index);
+            let what = format!(
+                "the journal records entries through {} as synced, but the last one here is {reached}",
+                base.index
+            );
             self.add(&file, position, what, last.tail..base.tail);
         }
     }

@@ -33,7 +33,7 @@ use std::sync::Arc;
 pub enum VerifyDirError {
     #[error("{} is in use: stop the node first, or compare its replicas while it runs, with `balsa verify`", .0.display())]
     InUse(PathBuf),
-    #[error("{} holds nothing of a node{hint}", dir.display())]
+    #[error("{} is not a node's data directory{hint}", dir.display())]
     Nothing { dir: PathBuf, hint: String },
     /// A later version wrote it.
     #[error(transparent)]
@@ -80,7 +80,7 @@ pub async fn verify(
     let has = |name: &str| names.contains(&dir.join(name));
     let journal = newest_dir(&names);
     if journal.is_none() && !["IDENTITY", "groups"].into_iter().any(has) {
-        let hint = if has("data") { format!("; name {}", dir.join("data").display()) } else { String::new() };
+        let hint = if has("data") { format!("; specify {}", dir.join("data").display()) } else { String::new() };
         return Err(VerifyDirError::Nothing { dir: dir.to_owned(), hint });
     }
     let _lock = match disk.lock(&dir.join(LOCK)).await {
@@ -124,7 +124,7 @@ pub async fn verify(
 fn unreadable(path: &Path, error: &io::Error) -> VerifyDirError {
     match error.kind() {
         io::ErrorKind::NotFound => VerifyDirError::Nothing { dir: path.to_owned(), hint: String::new() },
-        _ => VerifyDirError::Unreadable(format!("{} can't be read: {error}", path.display())),
+        _ => VerifyDirError::Unreadable(format!("{} cannot be read: {error}", path.display())),
     }
 }
 

@@ -55,8 +55,8 @@ async fn a_whole_directory_is_counted_and_its_catalog_names_the_partitions() {
 async fn missing_segments_are_named_with_their_records_wherever_they_lay() {
     for (lost, expected) in [
         (&[3][..], "5: the segments before it are missing (0..2)"),
-        (&[5], "7: it goes on behind entry 6; the segment before it ends with entry 4 (2..4)"),
-        (&[7, 9], "5: entries through 8 were synced, says the journal; the last one here is 6 (4..6)"),
+        (&[5], "7: it starts after entry 6; the previous segment ends with entry 4 (2..4)"),
+        (&[7, 9], "5: the journal records entries through 8 as synced, but the last one here is 6 (4..6)"),
         (&[3, 5, 7, 9], "1: the segments are missing (0..6)"),
     ] {
         let disk = node_with(orders().in_segments()).await;
@@ -85,7 +85,7 @@ async fn a_log_that_begins_late_is_damage_only_on_a_voter() {
     for node in [3, 4] {
         logs.write_node(&disk, node, &[Held { from: 4, ..logs.orders[0].in_segments() }]).await;
     }
-    assert_eq!(damage(&disk, "/3").await, ["5: the log begins here, and no trim beyond offset 0 is known (0..2)"]);
+    assert_eq!(damage(&disk, "/3").await, ["5: the log starts here, but no trim beyond offset 0 is recorded (0..2)"]);
     assert_eq!(damage(&disk, "/4").await, [""; 0]);
 }
 
@@ -106,7 +106,7 @@ async fn whole_segments_of_another_log_or_another_group_are_damage() {
     let mut log = orders();
     log.bases[6].chain.0[0] ^= 1;
     let disk = node_with(Held { based: 7, ..log.in_journal() }).await;
-    assert_eq!(damage(&disk, "/1").await, ["7: the hash chain at entry 7 is not the one that the journal has (4..5)"]);
+    assert_eq!(damage(&disk, "/1").await, ["7: the hash chain at entry 7 does not match the journal (4..5)"]);
 
     let disk = node_with(Held { based: 3, ..log.in_journal() }).await;
     Log::of_records(GroupId(2), 1).write(&disk, (Layout::Replicas, DIR.into()), (1, 3)).await;
@@ -118,7 +118,7 @@ async fn segments_are_read_without_a_journal_and_without_an_identity() {
     let disk = node_with(orders().in_segments()).await;
     disk.remove_dir_all(Path::new("/1/journal")).await.unwrap();
     lose(&disk, &[5]);
-    let hole = "7: it goes on behind entry 6; the segment before it ends with entry 4 (2..4)";
+    let hole = "7: it starts after entry 6; the previous segment ends with entry 4 (2..4)";
     assert_eq!(damage(&disk, "/1").await, ["journal: the journal is missing (0..0)", hole]);
     assert!(disk.lose_file(Path::new("/1/IDENTITY")));
     assert_eq!(damage(&disk, "/1").await, ["IDENTITY: the file is missing (0..0)", hole]);
@@ -131,8 +131,11 @@ async fn a_directory_that_is_in_use_of_a_later_version_or_none_at_all_is_not_cal
     let _running = disk.lock(Path::new("/1/LOCK")).await.unwrap();
     assert!(matches!(verified(&disk, "/1").await, Err(VerifyDirError::InUse(_))));
     disk.create_dir_all(Path::new("/node/data")).await.unwrap();
-    for (dir, hint) in [("/node", "; name /node/data"), ("/node/data", ""), ("/nothing", "")] {
-        assert_eq!(verified(&disk, dir).await.unwrap_err().to_string(), format!("{dir} holds nothing of a node{hint}"));
+    for (dir, hint) in [("/node", "; specify /node/data"), ("/node/data", ""), ("/nothing", "")] {
+        assert_eq!(
+            verified(&disk, dir).await.unwrap_err().to_string(),
+            format!("{dir} is not a node's data directory{hint}")
+        );
     }
 }
 
@@ -214,7 +217,7 @@ async fn each_state_that_a_journal_has_lost_is_named_with_its_group() {
     states.iter().for_each(|file| assert!(disk.lose_file(file)));
     let found = verified(&disk, "/1").await.unwrap().damage.into_iter().map(|it| (it.at.file, it.at.what, it.groups));
     let expected =
-        |at: usize, group| (states[at].clone(), "the state's file is missing".to_owned(), [GroupId(group)].into());
+        |at: usize, group| (states[at].clone(), "the snapshot file is missing".to_owned(), [GroupId(group)].into());
     assert_eq!(Vec::from_iter(found), [expected(0, 1), expected(1, 2)]);
 }
 
@@ -245,10 +248,13 @@ async fn a_disk_that_is_read_only_needs_no_lock_and_any_other_failure_of_it_is_t
         verified(&disk, "/1").await.map(|verified| verified.segments).map_err(|error| error.to_string())
     };
     assert_eq!(failing("LOCK", io::ErrorKind::ReadOnlyFilesystem).await, Ok(4));
-    assert!(failing("LOCK", io::ErrorKind::PermissionDenied).await.unwrap_err().starts_with("/1/LOCK can't be read: "));
+    assert!(failing("LOCK", io::ErrorKind::PermissionDenied)
+        .await
+        .unwrap_err()
+        .starts_with("/1/LOCK cannot be read: "));
     disk.remove_dir_all(Path::new("/1/journal")).await.unwrap();
     let refused = failing("/1/groups", io::ErrorKind::PermissionDenied).await.unwrap_err();
-    assert!(refused.starts_with("/1/groups can't be read: "), "{refused}");
+    assert!(refused.starts_with("/1/groups cannot be read: "), "{refused}");
 }
 
 #[tokio::test]

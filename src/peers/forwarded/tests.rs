@@ -53,7 +53,7 @@ async fn a_lane_ends_when_nobody_takes_its_commands() {
     node.events.close();
     frames.send(requests(&[1])).unwrap();
     let receiving = receive(&node.shared, TWO, incoming, mpsc::unbounded_channel().0);
-    assert_eq!(poll(&mut pin!(receiving)).as_deref(), Some("nobody listens any more"));
+    assert_eq!(poll(&mut pin!(receiving)).as_deref(), Some("this node no longer processes peer messages"));
 }
 
 #[tokio::test]

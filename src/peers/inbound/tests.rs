@@ -136,7 +136,7 @@ async fn a_batch_with_a_message_in_anothers_name_ends_the_link_and_nothing_of_it
     let (status, reason) =
         (far.replies.try_recv().unwrap().unwrap_err(), "a message of group 4 claims to come from replica 3.1");
     assert_eq!((status.code(), status.message()), (tonic::Code::InvalidArgument, reason));
-    assert_eq!(node.lines.take(), [format!("WARN link refused peer=2 reason={reason}")]);
+    assert_eq!(node.lines.take(), [format!("WARN peer connection rejected peer=2 reason={reason}")]);
 }
 
 #[tokio::test]

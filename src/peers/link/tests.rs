@@ -138,10 +138,10 @@ async fn messages_wait_while_64_batches_or_four_megabytes_are_on_their_way() {
 #[tokio::test]
 async fn a_connection_breaks_with_a_reply_that_makes_no_sense_and_was_good_if_a_batch_was_taken() {
     for (replies, reason, is_proven) in [
-        (vec![], "the other side ended it", false),
-        (vec![Reply::Hello(wire::Hello::default())], "an unexpected reply came", false),
+        (vec![], "closed by the peer", false),
+        (vec![Reply::Hello(wire::Hello::default())], "received an unexpected reply", false),
         (vec![Reply::Received(2)], "2 batches acknowledged, fewer were sent", false),
-        (vec![Reply::Received(1)], "the other side ended it", true),
+        (vec![Reply::Received(1)], "closed by the peer", true),
     ] {
         let ended = undisturbed(async || {
             let ((node, link), (connection, mut far)) = (link(), connection());
@@ -217,7 +217,9 @@ async fn a_peer_that_takes_nothing_is_lost_after_a_second_and_its_stream_is_give
             }
         }
     };
-    assert!(words(end.unwrap()).starts_with("no batch was taken for ") && began.elapsed().as_millis() >= 2_000);
+    assert!(
+        words(end.unwrap()).starts_with("the peer accepted no messages for ") && began.elapsed().as_millis() >= 2_000
+    );
     assert_eq!(node.heard()[0], "2 up");
 }
 
@@ -228,10 +230,10 @@ async fn the_driver_and_the_log_hear_once_that_a_peer_is_up_or_lost_and_a_short_
     for (broke, boot, (heard, logged)) in [
         (None, None, (vec![], vec![])),
         (None, Some(1), up.clone()),
-        (Some("reset"), Some(1), (vec![], vec!["INFO a link broke, and stands again peer=2 reason=reset"])),
+        (Some("reset"), Some(1), (vec![], vec!["INFO reconnected to a peer peer=2 reason=reset"])),
         (None, Some(1), (vec![], vec![])),
         (Some("reset"), Some(2), up.clone()),
-        (Some("reset"), None, (vec!["2 lost"], vec!["WARN node is lost peer=2 reason=gone"])),
+        (Some("reset"), None, (vec!["2 lost"], vec!["WARN node is unreachable peer=2 reason=gone"])),
         (None, None, (vec![], vec![])),
         (None, Some(2), up.clone()),
     ] {
@@ -255,13 +257,13 @@ async fn a_lost_peer_is_up_again_as_soon_as_it_takes_a_batch() {
     // Both timers of the silence are due after a stall of two seconds. Then the stream is given up instead.
     tokio::select! {
         biased;
-        end = &mut carrying => return assert!(words(end).starts_with("no batch was taken")),
+        end = &mut carrying => return assert!(words(end).starts_with("the peer accepted no messages")),
         lost = tokio::time::timeout(DEADLINE, node.peers.lost(TWO)) => lost.unwrap(),
     }
     far.reply(Reply::Received(1));
     far.batches(&mut carrying);
     assert_eq!(node.heard(), ["2 up", "2 lost", "2 up"]);
-    assert_eq!(node.lines.take()[1], "WARN node is lost peer=2 reason=it takes nothing");
+    assert_eq!(node.lines.take()[1], "WARN node is unreachable peer=2 reason=the peer accepts no messages");
 }
 
 #[tokio::test]
@@ -279,7 +281,9 @@ async fn why_there_is_no_link_is_logged_when_it_is_news() {
     };
     assert!(is_news(&mut link, &[unreachable(&deaf).await]), "it was never up");
     link.failed(&[starting(), ConnectError::TimedOut { address: "b".into(), limit: RECONNECT_TIMEOUT }]);
-    let both = "INFO no link yet peer=2 reason=a is not ready: it starts; b did not greet within 300 ms";
+    let both =
+        "INFO cannot connect to a peer yet peer=2 reason=a is not ready: it starts; b did not complete the handshake \
+     within 300 ms";
     assert_eq!(node.lines.take(), [both]);
     assert_eq!([(); 2].map(|()| is_news(&mut link, &[starting()])), [true, false]);
     link.connected(1, &"a".into()).await;
@@ -354,10 +358,15 @@ async fn the_address_that_was_good_is_tried_first_and_the_first_failure_reports_
 async fn a_refusal_that_needs_a_human_is_followed_by_the_longest_pause_and_a_dismissal_ends_the_node() {
     type Case = (fn(&Node, &Node), &'static str, bool, bool);
     let cases: [Case; 4] = [
-        (|_, two| two.learn(Some(at(9, NO_URL))), "THERE refuses us: given up: it was replaced", true, true),
-        (|_, two| two.learn(None), "THERE refuses us: node 1 is not a node of this cluster", true, false),
-        (|_, two| two.peers.set_given_up(vec![[1; 16]]), "THERE refuses us: given up: cluster 0707", true, true),
-        (|one, _| one.learn(Some(at(9, NO_URL))), "we refuse THERE: node 2 comes with incarnation", false, false),
+        (|_, two| two.learn(Some(at(9, NO_URL))), "THERE rejected this node: given up: it was replaced", true, true),
+        (|_, two| two.learn(None), "THERE rejected this node: node 1 is not a member of this cluster", true, false),
+        (
+            |_, two| two.peers.set_given_up(vec![[1; 16]]),
+            "THERE rejected this node: given up: cluster 0707",
+            true,
+            true,
+        ),
+        (|one, _| one.learn(Some(at(9, NO_URL))), "this node rejected THERE: node 2 has directory id", false, false),
     ];
     for (spoil, reason, has_left, is_given_up) in cases {
         let (one, link, there) = undisturbed(async || {
@@ -370,7 +379,7 @@ async fn a_refusal_that_needs_a_human_is_followed_by_the_longest_pause_and_a_dis
         })
         .await;
         let logged = one.lines.take().concat().replace(&there, "THERE");
-        assert!(logged.starts_with(&format!("INFO no link yet peer=2 reason={reason}")), "{logged}");
+        assert!(logged.starts_with(&format!("INFO cannot connect to a peer yet peer=2 reason={reason}")), "{logged}");
         let outcome = (link.backoff.tries(), *one.shared.left.borrow(), one.peers.dismissal().is_some());
         assert_eq!(outcome, (0, has_left, is_given_up), "{reason}");
     }
@@ -397,7 +406,7 @@ async fn a_good_connection_that_breaks_is_followed_by_an_attempt_at_once_and_any
                 let _ = up.wait_for(Option::is_some).await;
             };
             run_until(&mut link, story).await;
-            let stands_again = "INFO a link broke, and stands again peer=2 reason=the other side ended it";
+            let stands_again = "INFO reconnected to a peer peer=2 reason=closed by the peer";
             (link.backoff.tries(), one.lines.take().iter().any(|line| line == stands_again))
         });
         assert_eq!(outcome.await, (tries, true));
@@ -431,6 +440,6 @@ async fn a_peer_has_a_second_to_greet_and_less_right_after_a_break() {
         let target = link.target().await.unwrap();
         link.attempt(&target).await.err().unwrap()[0].to_string()
     };
-    let late = |ms| format!("{mute} did not greet within {ms} ms");
+    let late = |ms| format!("{mute} did not complete the handshake within {ms} ms");
     assert_eq!(futures::join!(attempt(Reported::Up { boot: 1 }), attempt(Reported::Lost)), (late(300), late(1_000)));
 }

@@ -14,12 +14,14 @@ pub struct Caution {
 
 /// Overwritten bytes go to a new place, and the old one is free only afterwards.
 const COPIES: &str =
-    "what is overwritten needs new room there, so the journal can't go on once the disk is full, and the node ends; \
-    keep more free (reserve_bytes), or use ext4 or xfs";
-const MEMORY: &str = "it lies in memory: all that this node acknowledges is lost when the machine restarts; use a disk";
-const NETWORK: &str = "its syncs and locks may not hold what they promise across a network; use a disk of this machine";
-const PROGRAM: &str = "a program serves it, which may not keep what a sync promises; use a disk of this machine";
-const LAYER: &str = "this is a container's own layer, which goes with the container; mount a volume there";
+    "overwriting needs free space on this file system, so the journal fails and the node exits once the disk is \
+     full; raise reserve_bytes, or use ext4 or xfs";
+const MEMORY: &str =
+    "this file system is in memory: all writes that this node acknowledges are lost when the machine restarts; use a \
+ disk";
+const NETWORK: &str = "syncs and locks may be unreliable on a network file system; use a local disk";
+const PROGRAM: &str = "a user-space file system may not make synced writes durable; use a local disk";
+const LAYER: &str = "this is a container's writable layer, which is deleted with the container; mount a volume there";
 
 /// File systems by the magic number that `statfs` returns.
 const KNOWN: &[(u32, &str, &str)] = &[

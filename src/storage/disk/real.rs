@@ -452,7 +452,7 @@ fn write_parts(file: &File, position: u64, parts: &[Bytes]) -> io::Result<()> {
 }
 
 async fn outcome_of(done: oneshot::Receiver<io::Result<()>>) -> io::Result<()> {
-    done.await.unwrap_or_else(|_| Err(io::Error::other("the disk's thread is gone")))
+    done.await.unwrap_or_else(|_| Err(io::Error::other("the disk I/O thread has exited")))
 }
 
 /// Who waits for the sync of a directory that has not begun. One sync serves all that ask until then: a thousand groups

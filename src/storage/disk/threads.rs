@@ -63,7 +63,9 @@ impl Threads {
         self.queue.push(Box::new(move || {
             let _ = done.send(work()); // nobody waits any more: the outcome is lost, as the trait says
         }));
-        Box::pin(async move { outcome.await.unwrap_or_else(|_| Err(io::Error::other("the disk's thread is gone"))) })
+        Box::pin(
+            async move { outcome.await.unwrap_or_else(|_| Err(io::Error::other("the disk I/O thread has exited"))) },
+        )
     }
 }
 

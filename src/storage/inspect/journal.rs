@@ -17,7 +17,7 @@ pub(super) async fn report(disk: &dyn Disk, path: &Path, report: &mut Report<'_>
     let journal = inspect(disk, dir).await.map_err(|error| chain(&error))?;
     if journal.files.is_empty() && journal.identity.is_none() {
         return Err(format!(
-            "{} holds no journal; name the folder `journal` of a node's data directory",
+            "{} contains no journal; specify the `journal` subdirectory of a node's data directory",
             dir.display()
         ));
     }
@@ -49,7 +49,7 @@ pub(super) async fn report(disk: &dyn Disk, path: &Path, report: &mut Report<'_>
 
 fn head(journal: &Inspection, dir: &Path, report: &mut Report<'_>) {
     let Some(identity) = &journal.identity else {
-        return report.damage(&dir.join("identity-1"), 0, "neither copy of the journal's identity is whole");
+        return report.damage(&dir.join("identity-1"), 0, "neither copy of the journal's identity is intact");
     };
     let owner = identity.owner;
     let boundary = journal.marked.into_iter().chain([identity.boundary]).max().unwrap_or_default();
@@ -81,18 +81,18 @@ fn file_lines(found: &FileReport, must_be_whole: bool, report: &mut Report<'_>) 
         Err(reason) if must_be_whole => return report.damage(&found.path, 0, reason),
         Err(_) => {
             let json = json!({"what": "file", "file": name, "in_use": false});
-            return report.line(format!("{name}: set aside, never used"), json);
+            return report.line(format!("{name}: preallocated, never used"), json);
         }
     };
     if must_be_whole && !found.named {
-        report.damage(&found.path, 0, "it holds another life of the file than the journal uses");
+        report.damage(&found.path, 0, "the file's epoch is not the one that the journal expects");
     }
     let in_use = if found.named { "in use" } else { "not in use" };
     let (group_commits, end) = (found.group_commits.len(), found.end);
     let ends = match &found.status {
-        FileStatus::Whole => "nothing behind them".to_string(),
-        FileStatus::Torn { sequence, reason } => format!("behind them group commit {sequence}, not whole: {reason}"),
-        FileStatus::Damaged { .. } => "damaged behind them".to_string(),
+        FileStatus::Whole => "nothing after them".to_string(),
+        FileStatus::Torn { sequence, reason } => format!("followed by incomplete group commit {sequence}: {reason}"),
+        FileStatus::Damaged { .. } => "damaged after them".to_string(),
         FileStatus::Unreadable => "unreadable".to_string(),
     };
     let epoch = header.epoch;

@@ -30,7 +30,7 @@ pub(super) async fn report(disk: &dyn Disk, path: &Path, report: &mut Report<'_>
         summary_lines(file, &found, report);
         if at + 1 < files.len() {
             if let Ending::Torn { position } | Ending::Zeros { position } = found.ending {
-                report.damage(file, position, "a sealed segment ends with its last frame");
+                report.damage(file, position, "a sealed segment has data after its last frame");
             }
         } else if file != path || found.ending != Ending::Exact {
             // A sealed segment that is named alone need not be the last.
@@ -50,7 +50,8 @@ async fn files_of(disk: &dyn Disk, path: &Path) -> Result<Vec<PathBuf>, String> 
     let files: Vec<PathBuf> = names.into_iter().filter(is_segment).collect();
     if files.is_empty() {
         return Err(format!(
-            "{} holds no segments; name a folder below `groups` of a node's data directory, or a .seg file",
+            "{} contains no segments; specify a directory under `groups` in a node's data directory, or a .seg \
+             file",
             path.display()
         ));
     }
@@ -82,12 +83,15 @@ async fn hold_against_journal(
     };
     match base {
         Some(base) if base > last => {
-            let what = format!("entries through {base} were synced, says the journal; the last one here is {last}");
+            let what = format!("the journal records entries through {base} as synced, but the last one here is {last}");
             report.damage(file, position, &what);
         }
         Some(_) => {}
         None if matches!(found.ending, Ending::Torn { .. }) => report.line(
-            format!("  {position:>10}  no frame: a write that a crash cut short, or damage; without its journal nobody can tell"),
+            format!(
+                "  {position:>10}  no frame: either a write torn by a crash or damage; the journal is needed to \
+             decide which"
+            ),
             json!({"what": "torn", "position": position}),
         ),
         None => {}
@@ -113,7 +117,7 @@ async fn recorded_base(disk: &dyn Disk, dir: &Path, group: GroupId) -> Result<Op
 fn summary_lines(file: &Path, found: &SegmentReport, report: &mut Report<'_>) {
     let name = file.display().to_string();
     let ending = match found.ending {
-        Ending::Exact => "nothing behind them".to_string(),
+        Ending::Exact => "nothing after them".to_string(),
         Ending::Zeros { position } => format!("zeros from {position} on"),
         Ending::Torn { position } => format!("no frame from {position} on"),
     };
@@ -139,7 +143,7 @@ fn summary_lines(file: &Path, found: &SegmentReport, report: &mut Report<'_>) {
 fn header_text(header: &SegmentHeader) -> String {
     let SegmentHeader { group, starts_log, base } = header;
     let start = if *starts_log { ", the log's first" } else { "" };
-    format!("group {group} behind index {} term {} offset {}{start}", base.index, base.term, base.tail)
+    format!("group {group} after index {} term {} offset {}{start}", base.index, base.term, base.tail)
 }
 
 fn header_json(header: &SegmentHeader) -> Value {

@@ -140,16 +140,16 @@ fn a_segment_that_is_missing_or_of_another_log_is_damage_where_the_next_one_begi
     let node = Stopped::new("gap", "data", 10);
     assert!(node.disk.restore_file_from(&Stopped::new("gap", "else", 10).disk, &node.segment(8)));
     std::fs::create_dir_all(node.group()).unwrap(); // it went with the other one
-    let foreign = "it does not go on with the hash chain of the segment before it";
+    let foreign = "it does not continue the hash chain of the previous segment";
     assert_eq!(node.damage(Kind::Segment, &node.group()), json!([[node.segment(8), foreign]]));
     assert!(node.disk.lose_file(&node.segment(5)));
-    let gap = "it goes on behind entry 7; the segment before it ends with entry 4";
+    let gap = "it starts after entry 7; the previous segment ends with entry 4";
     assert_eq!(node.damage(Kind::Segment, &node.group()), json!([[node.segment(8), gap]]));
 }
 
 #[test]
 fn a_lost_newest_segment_is_damage_if_the_journal_says_that_it_was_synced() {
-    let synced = "entries through 8 were synced, says the journal; the last one here is 7";
+    let synced = "the journal records entries through 8 as synced, but the last one here is 7";
     for recorded in [7, 8] {
         let node = Stopped::new("newest", "data", recorded);
         assert!(node.disk.lose_file(&node.segment(8)));
@@ -161,7 +161,7 @@ fn a_lost_newest_segment_is_damage_if_the_journal_says_that_it_was_synced() {
 
 #[test]
 fn a_torn_end_is_damage_in_a_sealed_segment_and_where_the_journal_says_that_it_was_synced() {
-    let synced = "entries through 10 were synced, says the journal; the last one here is 9";
+    let synced = "the journal records entries through 10 as synced, but the last one here is 9";
     for recorded in [9, 10] {
         let node = Stopped::new("torn", "data", recorded);
         node.tear(&node.segment(8));
@@ -170,11 +170,15 @@ fn a_torn_end_is_damage_in_a_sealed_segment_and_where_the_journal_says_that_it_w
 
         now(node.disk.remove_dir_all(&node.journal())).unwrap();
         assert_eq!(node.damage(Kind::Segment, &node.group()), json!([]));
-        assert_eq!(node.lines(Kind::Segment, &node.group(), "torn", &[]), json!([[]]), "nobody can tell");
+        assert_eq!(
+            node.lines(Kind::Segment, &node.group(), "torn", &[]),
+            json!([[]]),
+            "the journal is needed to decide"
+        );
         assert!(node.disk.zero_block(&node.segment(8), 328, 112));
         assert_eq!(node.lines(Kind::Segment, &node.group(), "torn", &[]), json!([]), "zeros are no trace of a write");
         node.tear(&node.segment(2));
-        let sealed = json!([node.segment(2), "a sealed segment ends with its last frame"]);
+        let sealed = json!([node.segment(2), "a sealed segment has data after its last frame"]);
         assert_eq!(node.damage(Kind::Segment, &node.group())[0], sealed);
     }
 }
@@ -242,10 +246,12 @@ fn the_end_of_a_journal_file_is_damage_once_a_later_file_says_that_it_was_synced
 fn a_segment_reads_the_same_for_people_and_for_programs() {
     let node = Stopped::new("segment-lines", "data", 10);
     let (texts, json, _) = node.whole(Kind::Segment, &node.group());
-    let first = "DATA/groups/3/00000000000000000002.seg: group 3 behind index 1 term 1 offset 0, the log's first; \
-        440 bytes, 3 frames, last index 4, tail 6, nothing behind them; index file: good";
-    let last = "DATA/groups/3/00000000000000000008.seg: group 3 behind index 7 term 2 offset 12; \
-        65976 bytes, 3 frames, last index 10, tail 18, zeros from 440 on; index file: none";
+    let first =
+        "DATA/groups/3/00000000000000000002.seg: group 3 after index 1 term 1 offset 0, the log's first; 440 bytes, \
+     3 frames, last index 4, tail 6, nothing after them; index file: good";
+    let last =
+        "DATA/groups/3/00000000000000000008.seg: group 3 after index 7 term 2 offset 12; 65976 bytes, 3 frames, last \
+     index 10, tail 18, zeros from 440 on; index file: none";
     let frame = "         216  index 3 term 2 time 30, 112 bytes: offsets 2..4";
     assert_eq!([&texts[1], &texts[3], &texts[11]], [frame, first, last]);
 
@@ -297,11 +303,11 @@ fn all_damage_of_segments_is_listed_and_the_first_is_returned() {
     let (texts, _, first) = node.whole(Kind::Segment, &node.group());
     let damage = |first: u64, what| format!("DATA/groups/3/{first:020}.seg is damaged at position {what}");
     let expected = [
-        damage(2, "216: the frame data's checksum differs"),
+        damage(2, "216: the frame data's checksum does not match"),
         damage(2, "328: entry 4 of term 2 does not follow entry 2"),
-        damage(5, "328: a sealed segment ends with its last frame"),
-        damage(8, "0: it goes on behind entry 7; the segment before it ends with entry 6"),
-        damage(8, "104: entries through 10 were synced, says the journal; the last one here is 7"),
+        damage(5, "328: a sealed segment has data after its last frame"),
+        damage(8, "0: it starts after entry 7; the previous segment ends with entry 6"),
+        damage(8, "104: the journal records entries through 10 as synced, but the last one here is 7"),
     ];
     assert_eq!(Vec::from_iter(texts.iter().filter_map(|text| text.strip_prefix("! "))), expected);
     assert_eq!(first.as_ref(), expected.first());
@@ -327,7 +333,8 @@ fn a_journal_reads_the_same_for_people_and_for_programs() {
     let incarnation = Incarnation([7; 16]).to_string();
     let expected = [
         &*format!("journal of node 5, incarnation {incarnation}: 2 files in use, synced at least through epoch 1 position 5632"),
-        "DATA/journal/journal-000001: epoch 1, in use, 65536 bytes; 2 group commits through position 5632, nothing behind them",
+        "DATA/journal/journal-000001: epoch 1, in use, 65536 bytes; 2 group commits through position 5632, \
+         nothing after them",
         "        4096  group commit 1: 512 bytes, 1 frames; synced through epoch 0 position 0",
         "        4160    checkpoint complete  group 0  index 0 term 0, 0 bytes",
         "        4608  group commit 2: 1024 bytes, 5 frames; synced through epoch 1 position 4608",
@@ -377,7 +384,7 @@ fn a_journal_file_of_an_earlier_life_is_damage_and_so_is_each_that_is_missing() 
     let (incarnation, node_id) = (Incarnation([7; 16]), NodeId(5));
     let header = FileHeader { incarnation, node_id, epoch: 1, slot: 2, bytes: 64 << 10 }.encode_block();
     now(now(node.disk.open(&second, OpenMode::Existing, Lane::Bulk)).unwrap().write_at(0, vec![header])).unwrap();
-    let stale = "it holds another life of the file than the journal uses";
+    let stale = "the file's epoch is not the one that the journal expects";
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[second, stale]]));
     assert!(node.disk.lose_file(&second));
     let missing = "the file is missing";
@@ -391,8 +398,9 @@ fn a_folder_without_such_files_is_refused_with_the_one_to_name() {
     let node = Stopped::new("none", "data", 9);
     let refused = |kind, dir: &Path| now(report(&node.disk, kind, dir, &mut |_| {})).unwrap_err();
     let (group, journal) = (node.group(), node.journal());
-    let no_journal = "holds no journal; name the folder `journal` of a node's data directory";
-    let no_segments = "holds no segments; name a folder below `groups` of a node's data directory, or a .seg file";
+    let no_journal = "contains no journal; specify the `journal` subdirectory of a node's data directory";
+    let no_segments =
+        "contains no segments; specify a directory under `groups` in a node's data directory, or a .seg file";
     assert_eq!(refused(Kind::Journal, &group), format!("{} {no_journal}", group.display()));
     assert_eq!(refused(Kind::Segment, &journal), format!("{} {no_segments}", journal.display()));
     assert!(refused(Kind::Journal, Path::new("journal-000001")).starts_with("cannot list .:"), "a bare name lies here");
@@ -403,12 +411,12 @@ fn a_journal_without_an_identity_is_damage_and_its_files_prove_nothing_against_a
     let node = Stopped::new("nameless", "data", 10);
     let [first, second] = ["identity-1", "identity-2"].map(|name| node.journal().join(name));
     assert!(node.disk.lose_file(&first) && node.disk.lose_file(&second));
-    let nameless = "neither copy of the journal's identity is whole";
+    let nameless = "neither copy of the journal's identity is intact";
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[first, nameless]]));
     let (texts, ..) = node.whole(Kind::Journal, &node.journal().join("journal-000002"));
     let unused =
         "DATA/journal/journal-000002: epoch 2, not in use, 2162688 bytes; 0 group commits through position 4096, \
-        nothing behind them";
+         nothing after them";
     assert_eq!(texts[1..], [unused]);
     node.tear(&node.segment(8));
     assert_eq!(node.damage(Kind::Segment, &node.group()), json!([]));
@@ -421,6 +429,6 @@ fn the_newest_base_of_a_group_counts_against_its_segment() {
     let moved = |index| GroupWrite::of_base(GROUP, Base { index: LogIndex(index), ..Base::default() });
     now(journal.write_group_commit(vec![moved(9), moved(10)])).unwrap();
     node.tear(&node.segment(8));
-    let synced = "entries through 10 were synced, says the journal; the last one here is 9";
+    let synced = "the journal records entries through 10 as synced, but the last one here is 9";
     assert_eq!(node.damage(Kind::Segment, &node.group()), json!([[node.segment(8), synced]]));
 }

@@ -20,10 +20,10 @@ pub enum JournalError {
     #[error(transparent)]
     Corrupt(#[from] Corruption),
     /// There is no journal where one must be. That is damage too, never an empty journal.
-    #[error("there is no journal in {dir}; a node that was founded must have one")]
+    #[error("there is no journal in {dir}; a bootstrapped node must have one")]
     Missing { dir: PathBuf },
     /// There is a journal already, or what is left of one.
-    #[error("{dir} already holds a journal; it is not overwritten")]
+    #[error("{dir} already contains a journal; refusing to overwrite it")]
     Exists { dir: PathBuf },
     /// A write breaks the contract: a bug of the caller. The journal stops, since part of the group commit may be in
     /// memory.
@@ -72,7 +72,7 @@ impl std::fmt::Display for GroupList<'_> {
         if self.0.is_empty() {
             return Ok(());
         }
-        write!(f, "; groups concerned:")?;
+        write!(f, "; groups affected:")?;
         self.0.iter().try_for_each(|group| write!(f, " {group}"))
     }
 }

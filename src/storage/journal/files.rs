@@ -152,7 +152,7 @@ impl IdentityFile {
                 let agree = copies == [Some(identity.generation); IDENTITY_NAMES.len()];
                 Ok((identity, agree))
             }
-            None if present => Err(damage(dir.join(IDENTITY_NAMES[0]), 0, "no copy of the identity is whole").into()),
+            None if present => Err(damage(dir.join(IDENTITY_NAMES[0]), 0, "no copy of the identity is intact").into()),
             None => Err(JournalError::Missing { dir: dir.to_owned() }),
         }
     }
@@ -297,7 +297,7 @@ impl Marks {
         let salt = crc32c(&owner.incarnation.0);
         match newest_mark(salt, &content) {
             Some((count, recorded)) => Ok(Marks { handle, path, salt, count, recorded }),
-            None => Err(damage(path, 0, "neither mark is whole").into()),
+            None => Err(damage(path, 0, "neither copy of the sync marker is intact").into()),
         }
     }
 

@@ -108,16 +108,16 @@ impl FileHeader {
         let mut fields = header;
         let (magic, version, sum) = (fields.get_u64_le(), fields.get_u32_le(), fields.get_u32_le());
         if magic != FILE_MAGIC {
-            return Err("the file does not begin as a journal file does");
+            return Err("the file does not start with a journal header");
         }
         if crc32c(&summed) != sum {
             return Err("the file header fails its checksum");
         }
         if version != FILE_VERSION {
-            return Err("the file header's version is not one this program knows");
+            return Err("the file header has an unsupported version");
         }
         if rest[..REST_OF_BLOCK] != [0; REST_OF_BLOCK] {
-            return Err("the block behind the file header is not empty");
+            return Err("the block after the file header is not empty");
         }
         let mut incarnation = [0; 16];
         fields.copy_to_slice(&mut incarnation);

@@ -121,7 +121,7 @@ fn a_file_header_or_an_identity_of_a_later_version_is_not_read() {
     };
     let header = FileHeader { incarnation: INCARNATION, node_id: NodeId(2), epoch: 3, slot: 4, bytes: 8 << 20 };
     let refused = FileHeader::decode_block(&of_version_2(header.encode_block(), FILE_HEADER_LEN));
-    assert_eq!(refused, Err("the file header's version is not one this program knows"));
+    assert_eq!(refused, Err("the file header has an unsupported version"));
     assert_eq!(IdentityFile::decode(&of_version_2(IdentityFile::default().encode(), 64)), None);
 }
 

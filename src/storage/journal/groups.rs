@@ -119,7 +119,7 @@ impl Group {
         }
         for (entry, index) in entries.into_iter().zip(first..) {
             if entry.index != index {
-                return Err(format!("entry {} stands where {index} should", entry.index));
+                return Err(format!("found entry {} where {index} was expected", entry.index));
             }
             let data = self.room.keep_copy(entry.data, self.entry_bytes as usize);
             self.entries.push_back(Entry { data, ..entry });
@@ -234,7 +234,7 @@ impl Groups {
         if let Some(removed) = self.removed.get(&id).copied() {
             let returns = !write.removed && write.base.is_some() && generation > removed;
             if !returns {
-                return Err(format!("replicas of generation {removed} and below were removed for good"));
+                return Err(format!("replicas of generation {removed} and below were permanently removed"));
             }
             self.removed.remove(&id);
         }
@@ -246,7 +246,7 @@ impl Groups {
         let (group, base) = match self.groups.entry(id) {
             btree_map::Entry::Occupied(place) => (place.into_mut(), base),
             btree_map::Entry::Vacant(place) => {
-                let base = base.ok_or("the first write carries no base")?;
+                let base = base.ok_or("the first write has no base snapshot")?;
                 outcome.base_voids_entries = true;
                 self.fixed_bytes += fixed_bytes(&base);
                 (place.insert(Group::new(generation, base, HardState::default(), VecDeque::new())), None)
@@ -257,7 +257,7 @@ impl Groups {
         if let Some(base) = base {
             let (from, to) = (group.base.base.index, base.base.index);
             if to < from {
-                return Err(format!("base {to} lies below the present one, {from}"));
+                return Err(format!("base snapshot {to} is older than the current one, {from}"));
             }
             outcome.superseded = group.base.file.map(|file| file.id);
             outcome.base_voids_entries = group.voided_by(&base.base);

@@ -71,11 +71,11 @@ impl Replay {
     fn apply_frame(&mut self, frame: &JournalFrame, epoch: u64, first_file: bool) -> Result<(), &'static str> {
         let (header, group) = (&frame.header, frame.header.group);
         if matches!(header.kind, FrameKind::Base | FrameKind::RestatedBase) {
-            let base = base_of(header, &frame.payload).ok_or("the frame's base can't be decoded")?;
+            let base = base_of(header, &frame.payload).ok_or("the frame's base snapshot cannot be decoded")?;
             if let Some(file) = base.file {
                 self.state_files.insert(file.id, epoch);
             }
-            let generation = generation_of(header).ok_or("the frame's generation can't be one")?;
+            let generation = generation_of(header).ok_or("the frame's generation is invalid")?;
             if self.removed.get(&group).is_some_and(|removed| generation <= *removed) {
                 return Ok(());
             }
@@ -93,9 +93,9 @@ impl Replay {
             FrameKind::Entry | FrameKind::RestatedEntry => {
                 let live = header.kind == FrameKind::Entry;
                 let Some(known) = known.filter(|_| live || first_file) else { return Ok(()) };
-                let entry = entry_of(header, &frame.payload).ok_or("the frame's entry can't be decoded")?;
+                let entry = entry_of(header, &frame.payload).ok_or("the frame's entry cannot be decoded")?;
                 if entry.index <= known.base.base.index.0 {
-                    return Err("the entry lies at or below its group's base");
+                    return Err("the entry is at or below its group's base snapshot");
                 }
                 if live {
                     known.entries.split_off(&entry.index);
@@ -113,7 +113,7 @@ impl Replay {
                 }
             }
             FrameKind::Removed => {
-                let generation = generation_of(header).ok_or("the frame's generation can't be one")?;
+                let generation = generation_of(header).ok_or("the frame's generation is invalid")?;
                 self.groups.remove(&group);
                 self.removed.insert(group, generation);
             }

@@ -122,13 +122,13 @@ pub fn read_group_commit(
     let header =
         GroupCommitHeader::decode(salt, position, rest).ok_or_else(|| at("there is no valid group commit header"))?;
     if header.epoch != epoch {
-        return Err(at("the group commit is of another life of the file"));
+        return Err(at("the group commit is left over from another use of the file"));
     }
     if sequence.is_some_and(|sequence| sequence != header.sequence) {
-        return Err(at("the group commit's number is not the next"));
+        return Err(at("the group commit is out of sequence"));
     }
     if boundary.is_some_and(|boundary| boundary != header.boundary) {
-        return Err(at("the group commit names another boundary than its predecessor's end"));
+        return Err(at("the group commit's synced position is not the end of its predecessor"));
     }
     if header.span() > rest.len() as u64 {
         return Err(at("the group commit is longer than the file"));
@@ -161,11 +161,11 @@ fn read_frames(
         frames.push(frame);
     }
     if frames.len() != count as usize {
-        return Err(Defect::at(start, "the group commit holds another number of frames than its header says"));
+        return Err(Defect::at(start, "the group commit's frame count does not match its header"));
     }
     let padding = &bytes[end as usize..sector_up(end) as usize];
     if *padding != [0; SECTOR as usize][..padding.len()] {
-        return Err(Defect::at(end, "the group commit is not filled up with zeros"));
+        return Err(Defect::at(end, "the group commit is not padded with zeros"));
     }
     Ok(frames)
 }

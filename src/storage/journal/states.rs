@@ -104,15 +104,15 @@ pub(super) async fn read_state(
     let bytes_max = (HEADER_LEN + limits::SNAPSHOT_BYTES_MAX) as u64 * 2;
     let mut content = match read_file(disk, &path, bytes_max).await {
         Ok(content) => content,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(bad("the state's file is missing")),
-        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(bad("the state is too long")),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(bad("the snapshot file is missing")),
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => return Err(bad("the snapshot is too long")),
         Err(error) => return Err(JournalError::io("read", path)(error)),
     };
     if content.len() < HEADER_LEN || content.split_to(HEADER_LEN) != encode_header(group, file) {
-        return Err(bad("the state's header is not what the journal refers to"));
+        return Err(bad("the snapshot's header does not match the journal"));
     }
     if content.remaining() as u64 != file.len || blake3::hash(&content).as_bytes() != &file.digest.0 {
-        return Err(bad("the state fails its digest"));
+        return Err(bad("the snapshot's digest does not match"));
     }
     Ok(content)
 }

@@ -39,7 +39,7 @@ impl StoredFrame {
                     bytes = bytes.slice(view.len()..);
                     frames.push(StoredFrame(view));
                 }
-                Parsed::NeedsBytes(_) => return Err("the last frame is not whole"),
+                Parsed::NeedsBytes(_) => return Err("the last frame is incomplete"),
                 Parsed::Broken(what) => return Err(what),
             }
         }

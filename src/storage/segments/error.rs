@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 pub enum SegmentsError {
     /// There is no room. Nothing was lost: what was to be written stays in memory and goes out with a later flush. The
     /// caller refuses appends meanwhile.
-    #[error("no room to write {}", file.display())]
+    #[error("not enough disk space to write {}", file.display())]
     NoSpace { file: PathBuf, source: io::Error },
     /// A sync failed: what the disk holds is unknown from here on. Never retried, the node stops.
     #[error("sync of {} failed; the node must stop", file.display())]

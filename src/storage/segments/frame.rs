@@ -135,20 +135,20 @@ pub(super) fn parse(bytes: &Bytes) -> Parsed {
     let (count, data_len) = (from.get_u32_le() as usize, from.get_u32_le() as usize);
     let data_crc = from.get_u32_le();
     if count > ENTRY_COMMANDS_MAX || data_len > ENTRY_BYTES_MAX {
-        return Parsed::Broken("the frame's lengths are beyond their bounds");
+        return Parsed::Broken("the frame's lengths are out of range");
     }
     let items_end = FIXED_LEN + count * ITEM_LEN;
     if bytes.len() < items_end {
         return Parsed::NeedsBytes(items_end);
     }
     if crc32c::crc32c(&bytes[HEADER_CRC_COUNTS_FROM..items_end]) != header_crc {
-        return Parsed::Broken("the frame header's checksum differs");
+        return Parsed::Broken("the frame header's checksum does not match");
     }
     if bytes.len() < items_end + data_len {
         return Parsed::NeedsBytes(items_end + data_len);
     }
     if crc32c::crc32c(&bytes[items_end..items_end + data_len]) != data_crc {
-        return Parsed::Broken("the frame data's checksum differs");
+        return Parsed::Broken("the frame data's checksum does not match");
     }
     let Some(kind) = EntryKind::from_byte(kind) else { return Parsed::Broken("the frame's kind is unknown") };
     let (index, term, timestamp) = (from.get_u64_le(), from.get_u64_le(), from.get_u64_le());
@@ -162,7 +162,7 @@ pub(super) fn parse(bytes: &Bytes) -> Parsed {
     };
     match view.items_are_whole() {
         true => Parsed::Frame(view),
-        false => Parsed::Broken("the frame's items can't be decoded"),
+        false => Parsed::Broken("the frame's items cannot be decoded"),
     }
 }
 

@@ -86,7 +86,7 @@ fn header_len(first: &[u8]) -> Result<usize, &'static str> {
         return Err("no segment starts here");
     }
     match (&first[24..28]).get_u32_le() as usize {
-        base_len if base_len > BASE_BYTES_MAX => Err("the base's length is beyond its bound"),
+        base_len if base_len > BASE_BYTES_MAX => Err("the base snapshot's length is out of range"),
         base_len => Ok(FIXED_LEN + base_len),
     }
 }
@@ -100,12 +100,12 @@ fn decode(bytes: &Bytes) -> Result<SegmentHeader, &'static str> {
     let group = GroupId(fixed.get_u64_le());
     fixed.advance(4);
     if bytes.len() != len || checksum(bytes) != fixed.get_u32_le() {
-        return Err("the segment header's checksum differs");
+        return Err("the segment header's checksum does not match");
     }
     if version != VERSION {
         return Err("the segment's format version is unknown");
     }
-    let base = Base::decode(bytes.slice(FIXED_LEN..)).ok_or("the segment's base can't be decoded")?;
+    let base = Base::decode(bytes.slice(FIXED_LEN..)).ok_or("the segment's base snapshot cannot be decoded")?;
     Ok(SegmentHeader { group, starts_log, base })
 }
 

@@ -108,13 +108,10 @@ impl SegmentReport {
         let (Some(end), false) = (self.reaches(), next.starts_log) else { return None };
         let base = &next.base;
         if base.index != end {
-            return Some(format!(
-                "it goes on behind entry {}; the segment before it ends with entry {end}",
-                base.index
-            ));
+            return Some(format!("it starts after entry {}; the previous segment ends with entry {end}", base.index));
         }
         (self.chain.is_some_and(|chain| chain != base.chain))
-            .then(|| "it does not go on with the hash chain of the segment before it".to_owned())
+            .then(|| "it does not continue the hash chain of the previous segment".to_owned())
     }
 }
 
@@ -237,7 +234,7 @@ impl<F: FnMut(&FrameReport)> Found<F> {
             self.settled = self.damage.len();
         }
         if self.tail.zip(self.chain).is_some_and(|(tail, chain)| !view.is_linked(tail, chain)) {
-            self.damaged(position, "the entry is not the one that the hash chain says".to_owned());
+            self.damaged(position, "the entry does not match the hash chain".to_owned());
             let altered = self.damage.last_mut().expect("it was just told");
             altered.offsets.end = view.tail_after(altered.offsets.start);
             self.settled = self.damage.len();

@@ -38,14 +38,14 @@ impl Link {
 
     fn check(&self, frame: &FrameView) -> Result<(), &'static str> {
         if frame.index != self.index.next() {
-            return Err("the frame's index is not the next one");
+            return Err("the frame's index is out of sequence");
         }
         if frame.term < self.term || frame.timestamp < self.timestamp {
-            return Err("the frame's term or time lies before that of the one before it");
+            return Err("the frame's term or time is lower than the previous frame's");
         }
         match frame.is_linked(self.tail, self.chain) {
             true => Ok(()),
-            false => Err("the entry is not the one that the hash chain says"),
+            false => Err("the entry does not match the hash chain"),
         }
     }
 }

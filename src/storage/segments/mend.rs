@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 /// Finds out what is wrong with a sealed segment.
 #[derive(Clone)]
-#[must_use = "nothing is looked at until it is run"]
+#[must_use = "nothing is checked until it is run"]
 pub struct MendJob {
     disk: Arc<dyn Disk>,
     path: Arc<Path>,
@@ -88,7 +88,7 @@ pub struct Mended {
 #[derive(Debug, thiserror::Error)]
 pub enum MendError {
     /// What was put together is not the log that was here: others are to be asked.
-    #[error("what other nodes sent does not lead to what follows: {0}")]
+    #[error("the entries fetched from other nodes do not match the rest of the log: {0}")]
     Unproven(&'static str),
     #[error(transparent)]
     Disk(#[from] SegmentsError),
@@ -268,7 +268,7 @@ impl MendJob {
         match read_header(&*file, path).await {
             Ok((header, _)) => {
                 let leads = Link::behind(self.group, &header.base) == *link;
-                return Ok(if leads { Ok(()) } else { Err("the next segment begins with something else") });
+                return Ok(if leads { Ok(()) } else { Err("the next segment does not continue from them") });
             }
             Err(error) if error.is_unreadable() => {} // its first frame tells
             Err(error) => return Err(error),

@@ -50,15 +50,18 @@ impl fmt::Display for OpenReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut told = Vec::new();
         if let Some((file, position)) = &self.cut {
-            told.push(format!("{} was cut at position {position}; the journal has what lay behind", file.display()));
+            told.push(format!(
+                "{} was truncated at position {position}; the journal has the later entries",
+                file.display()
+            ));
         }
         if !self.removed.is_empty() {
             let files = listed(self.removed.iter().map(|path| path.display()));
-            told.push(format!("removed what a crash or a snapshot left over: {files}"));
+            told.push(format!("removed files left over from a crash or a snapshot: {files}"));
         }
         if !self.rebuilt.is_empty() {
             let files = listed(self.rebuilt.iter().map(|path| path.display()));
-            told.push(format!("built anew what was lost or damaged: {files}"));
+            told.push(format!("rebuilt missing or damaged files: {files}"));
         }
         if !self.damaged.is_empty() {
             told.push(format!("to be fetched from other nodes: {}", self.damaged.join(", ")));
@@ -378,7 +381,11 @@ impl Opening<'_> {
         let (stride, last) = (self.options.index_stride_bytes, self.base.index);
         scan::scan_through(&*file, path, &mut summary, &mut index, stride, last).await?;
         if summary.last_term() != self.base.term {
-            return Err(SegmentsError::corrupt(path, summary.end, "the last entry's term is not the base's"));
+            return Err(SegmentsError::corrupt(
+                path,
+                summary.end,
+                "the last entry's term does not match the base snapshot",
+            ));
         }
         // If that can't be read, nothing is lost: it is cut.
         let allocated = if file.is_clear_from(summary.end).await.unwrap_or(false) {
@@ -434,7 +441,11 @@ impl Opening<'_> {
         let (stride, mut index) = (self.options.index_stride_bytes, SparseIndex::default());
         scan::scan_through(&*file, path, &mut summary, &mut index, stride, next.base_index).await?;
         if summary.last_term() != next.base_term {
-            return Err(SegmentsError::corrupt(path, summary.end, "the last entry's term is not the next segment's"));
+            return Err(SegmentsError::corrupt(
+                path,
+                summary.end,
+                "the last entry's term does not match the next segment",
+            ));
         }
         if len > summary.end {
             self.cut(&*file, path, summary.end).await?;
@@ -457,7 +468,7 @@ impl Opening<'_> {
             return Err(SegmentsError::OtherGroup { file: path.to_path_buf(), found, wanted });
         }
         if header.base.index.next() != first_index {
-            return Err(SegmentsError::corrupt(path, 0, "the segment's base is not the one before its name's index"));
+            return Err(SegmentsError::corrupt(path, 0, "the segment's first index does not match its file name"));
         }
         Ok(Summary::empty(&header.base, header.starts_log, frames_at))
     }

@@ -258,7 +258,7 @@ impl FileRange {
     pub async fn open(&self) -> Result<(Arc<dyn DiskFile>, Start), SegmentsError> {
         match self.open_file().await {
             Err(SegmentsError::Removed { .. } | SegmentsError::Missing { .. }) if self.is_damaged => {
-                Err(SegmentsError::corrupt(&self.path, 0, "the file is missing, or what it held"))
+                Err(SegmentsError::corrupt(&self.path, 0, "the file is missing, or has lost its contents"))
             }
             opened => opened,
         }
@@ -317,7 +317,7 @@ impl ColdRead {
             }
         }
         match out.is_empty() {
-            true => Err(self.place.not_found("no batch holds an offset that was written here")),
+            true => Err(self.place.not_found("an offset that was written here is in no batch")),
             false => Ok(out),
         }
     }
@@ -347,7 +347,7 @@ impl ColdEntries {
         }
         match out.entries.first().is_some_and(|entry| entry.index == self.lo.0) {
             true => Ok(out.entries),
-            false => Err(self.place.not_found("an index that was written here is not there")),
+            false => Err(self.place.not_found("an index that was written here is missing")),
         }
     }
 }
@@ -424,7 +424,7 @@ impl ColdTime {
             }
             tail = frame.tail_after(tail);
         }
-        Err(self.place.not_found("a time that was written here is not there"))
+        Err(self.place.not_found("a timestamp that was written here is missing"))
     }
 }
 
@@ -464,7 +464,9 @@ impl ColdBase {
         let (_, header, _) = open_segment(&*self.disk, &self.path).await?;
         match header::first_index_of(&self.path) == Some(header.base.index.next()) {
             true => Ok(header.base),
-            false => Err(SegmentsError::corrupt(&self.path, 0, "the base is not the one before the name's index")),
+            false => {
+                Err(SegmentsError::corrupt(&self.path, 0, "the segment's first index does not match its file name"))
+            }
         }
     }
 }

@@ -79,7 +79,7 @@ impl<'a> FrameReader<'a> {
     async fn fill(&mut self, wanted: usize) -> Result<(), SegmentsError> {
         let left = self.end - self.position;
         if wanted as u64 > left {
-            return Err(self.corrupt("the frame runs past the end of what was written"));
+            return Err(self.corrupt("the frame runs past the end of the written data"));
         }
         let len = (wanted.max(self.chunk_bytes) as u64).min(left) as usize;
         let read = self.file.read_at(self.position, len).await;

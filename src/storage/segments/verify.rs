@@ -124,7 +124,7 @@ impl Walk {
     /// What the log amounts to where the walk stands. If it came here from further up, the chain must be the same.
     fn place(&mut self, tail: Offset, chain: Digest) -> Result<(), &'static str> {
         if self.at.is_placed && self.chain != chain {
-            return Err("the log does not go on here with what came before");
+            return Err("the log here does not continue from the preceding entries");
         }
         if !self.at.is_placed {
             (self.from, self.tail, self.chain) = (tail, tail, chain);
@@ -138,7 +138,7 @@ impl Walk {
             return Err("the frame does not follow the one before it");
         }
         if !frame.is_linked(self.tail, self.chain) {
-            return Err("the entry is not the one that the hash chain says");
+            return Err("the entry does not match the hash chain");
         }
         self.results.update(frame.header());
         if let Some(digests) = &mut self.records {

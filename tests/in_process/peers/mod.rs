@@ -386,20 +386,21 @@ async fn whoever_does_not_belong_here_is_refused_with_the_reason_and_the_way_out
         (|h| h.cluster_id = vec![1; 5].into(), &["not 16 bytes"]),
         (|h| h.protocol = 2, &["version 2", "this node version 1"]),
         (|h| h.to_node_id = 3, &["meant to reach node 3, but this is node 1"]),
-        (|h| h.node_id = 7, &["node 7 is not a node of this cluster", "balsa start --join"]),
-        (|h| h.node_id = 1, &["another process calls itself node 1"]),
+        (|h| h.node_id = 7, &["node 7 is not a member of this cluster", "balsa start --join"]),
+        (|h| h.node_id = 1, &["another process also claims to be node 1"]),
         (|h| h.incarnation = vec![5; 16].into(), &["it was replaced", "node 2 has another data directory"]),
     ];
     for (change, expected) in cases {
         let (_frames, answer) = raw_link(one.address, vec![hello(change)]).await;
         let status = answer.expect_err("refused");
-        let unknown = ["is not a node of this cluster", "was replaced"].iter().any(|words| expected[0].contains(words));
+        let unknown =
+            ["is not a member of this cluster", "was replaced"].iter().any(|words| expected[0].contains(words));
         let code = if unknown { tonic::Code::NotFound } else { tonic::Code::FailedPrecondition };
         assert_eq!(status.code(), code, "{status}");
         assert!(expected.iter().all(|part| status.message().contains(part)), "{expected:?} in {:?}", status.message());
     }
     let (_frames, answer) = raw_link(one.address, vec![batch(vec![])]).await;
-    assert!(answer.expect_err("refused").message().contains("no greeting"));
+    assert!(answer.expect_err("refused").message().contains("not a Balsa peer handshake"));
     let (_frames, answer) = raw_link(one.address, vec![hello(|_| {})]).await;
     assert!(answer.is_ok(), "node 2 itself is let in");
 }
@@ -553,7 +554,7 @@ async fn a_program_that_is_older_than_the_cluster_is_shut_out_also_where_it_was_
     end_of(answer.unwrap()).await;
     let (_frames, answer) = raw_link(one.address, silent()).await;
     let refused = answer.expect_err("refused").message().to_owned();
-    assert!(refused.contains("knows level 2, the cluster is at level 3"), "{refused}");
+    assert!(refused.contains("supports feature level 2, but the cluster is at level 3"), "{refused}");
     let newer = vec![hello(|hello| hello.level = 3), batch(vec![message(2, 1, 2, 0)])];
     let (_frames, _answer) = raw_link(one.address, newer).await;
     assert_eq!(one.sequences_through(2).await, [2]);
@@ -679,7 +680,7 @@ async fn commands_are_taken_from_nobody_unknown() {
     let (frames, outgoing) = mpsc::channel(1);
     frames.try_send(wire::ForwardFrame { frame: Some(wire::forward_frame::Frame::Hello(hello)) }).unwrap();
     let answer = within(PeersClient::new(channel).forward(ReceiverStream::new(outgoing))).await;
-    assert!(answer.expect_err("refused").message().contains("node 8 is not a node of this cluster"));
+    assert!(answer.expect_err("refused").message().contains("node 8 is not a member of this cluster"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -712,7 +713,7 @@ async fn a_lost_piece_of_a_log_is_had_from_a_node_that_has_it_and_given_to_nobod
     let target = format!("http://{}", one.address);
     let channel = tonic::transport::Endpoint::from_shared(target).unwrap().connect().await.unwrap();
     let answer = within(PeersClient::new(channel).fetch(wire::FetchRequest::default())).await;
-    assert!(answer.expect_err("refused").message().contains("no greeting came first"));
+    assert!(answer.expect_err("refused").message().contains("the handshake is missing"));
 }
 
 /// A peer that greets and hangs up, and notes when it was called.

@@ -81,7 +81,7 @@ async fn a_node_does_not_start_with_a_condemned_catalog_but_with_a_disputed_one(
         node.restart(|_| ()).await
     };
     let refused = restarted(VerdictKind::Condemned).await.err().unwrap();
-    assert!(refused.is_corruption() && refused.to_string().contains("catalog differs"), "{refused}");
+    assert!(refused.is_corruption() && refused.to_string().contains("cluster metadata diverged"), "{refused}");
     assert!(restarted(VerdictKind::Disputed).await.unwrap().driver.view(GroupId::CATALOG).is_some());
 }
 
@@ -96,7 +96,7 @@ async fn an_oldest_segment_that_is_gone_is_a_trim_only_if_one_was_agreed() {
     assert!(disk.lose_file(&oldest));
     disk.lose_file(&oldest.with_extension("idx"));
     let refused = Node::start(1, disk, ON_DISK).await.err().unwrap();
-    assert!(refused.is_corruption() && refused.to_string().contains("put them back"), "{refused}");
+    assert!(refused.is_corruption() && refused.to_string().contains("restore them"), "{refused}");
 
     node.trim(second.0).await;
     node.fill(60).await;

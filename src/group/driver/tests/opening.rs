@@ -35,16 +35,19 @@ async fn a_start_tells_what_it_did_to_segments_and_warns_of_damage_alone() {
 
     let (changed, index) = (disk.fork(), files[0].with_extension("idx"));
     assert!(changed.lose_file(&index));
-    assert_eq!(told(changed).await, line(format!("built anew what was lost or damaged: {}", index.display())));
+    assert_eq!(told(changed).await, line(format!("rebuilt missing or damaged files: {}", index.display())));
 
     let (changed, later) = (disk.fork(), files[0].with_file_name("00000000000000009999.seg"));
     replace_file(&changed, &later, "torn".into()).await.unwrap();
-    assert_eq!(told(changed).await, line(format!("removed what a crash or a snapshot left over: {}", later.display())));
+    assert_eq!(
+        told(changed).await,
+        line(format!("removed files left over from a crash or a snapshot: {}", later.display()))
+    );
 
     let (changed, last) = (disk.fork(), files.last().unwrap());
     let content = disk.content(last).unwrap();
     replace_file(&changed, last, [&content[..], b"torn"].concat().into()).await.unwrap();
-    let cut = format!("INFO segments opened: {} was cut at position", last.display());
+    let cut = format!("INFO segments opened: {} was truncated at position", last.display());
     assert!(matches!(&told(changed).await[..], [line] if line.starts_with(&cut)));
 
     assert!(disk.lose_file(&files[1]));
@@ -64,7 +67,7 @@ async fn a_start_removes_files_that_no_base_needs_and_tells_of_those_that_stay()
     fail(&disk, OperationKind::Remove, "7.2");
     let node = Node::start(1, disk, ON_DISK).await.unwrap();
     assert_eq!(node.disk.list(groups).await.unwrap(), ["7", "7.2", "9"].map(|name| groups.join(name)));
-    assert_eq!((node.files(".seg"), node.lines.with("WARN files that nobody needs stay behind").len()), (files, 1));
+    assert_eq!((node.files(".seg"), node.lines.with("WARN cannot delete unused files").len()), (files, 1));
 }
 
 #[tokio::test]

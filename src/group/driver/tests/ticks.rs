@@ -34,8 +34,8 @@ async fn the_first_loop_tells_once_that_a_sync_of_another_is_slow_and_that_it_ha
     loops.of(1, GROUP).on_report(JournalReport::Synced { through: 0 });
     assert_eq!([(); 3].map(|()| tick(&mut loops)), [([true, false], 1), (none, 2), (none, 2)]);
     let expected = [
-        "WARN a sync of the journal takes too long; this node gives up all leadership",
-        "INFO the journal syncs again; this node may lead",
+        "WARN a journal sync is taking too long; this node steps down as leader of all its partitions",
+        "INFO journal syncs have resumed; this node can be a leader again",
     ];
     assert_eq!(node.lines.with("journal"), expected);
 }
@@ -69,7 +69,7 @@ async fn a_handover_waits_thirty_ticks_from_the_first_request_and_says_what_is_s
     loops.tick();
     assert_eq!([first.try_recv(), second.try_recv()], [Ok(()), Ok(())]);
     loops.tick();
-    assert_eq!(leader.lines.with("stopping"), ["WARN stopping although partitions are still led here, count: 1"]);
+    assert_eq!(leader.lines.with("stopping"), ["WARN stopping although this node still leads partitions, count: 1"]);
 }
 
 #[tokio::test]
@@ -194,7 +194,7 @@ async fn a_loop_that_had_no_tick_for_a_tenth_of_a_second_says_so() {
     tokio::time::sleep(Duration::from_millis(102)).await; // the standstill itself
     loops.of(1, GROUP).on_tick();
     assert!(node.metrics.stood_still_ms.iter().map(|ms| ms.get()).sum::<u64>() >= 100);
-    assert_eq!(node.lines.with("WARN this node stood still").len(), 1);
+    assert_eq!(node.lines.with("WARN this node stalled").len(), 1);
 }
 
 #[tokio::test]

@@ -90,7 +90,10 @@ fn records_are_refused_once_no_majority_has_room_and_trims_are_not() {
     cluster.set_free(2, RESERVE_BYTES - 1);
     cluster.ticks(1);
     let refused = cluster.propose(1, &record()).unwrap_err();
-    assert_eq!(refused.to_string(), "the disks of nodes 2, 3 are full: no majority of group 7 keeps its reserve free");
+    assert_eq!(
+        refused.to_string(),
+        "the disks of nodes 2, 3 are full: group 7 has no majority of replicas with free space above the reserve"
+    );
     assert_eq!(cluster[1].host.full(), [NodeId(2), NodeId(3)]);
     cluster.commit("trim 1");
     assert_eq!(cluster[3].notes().start, 1);

@@ -17,7 +17,7 @@ use std::io::ErrorKind;
 
 /// A log that has not moved for so long is compared.
 const REST_TICKS: u64 = 100;
-const IN_DOUBT: &str = "those that would decide have not told theirs";
+const IN_DOUBT: &str = "waiting for the digests of the remaining replicas";
 
 fn comparing(nodes: u32) -> Cluster {
     let mut cluster = Cluster::of(nodes);
@@ -178,7 +178,7 @@ fn a_dispute_stops_all_replicas_until_a_majority_has_one_state_again() {
     assert!(!cluster[1].host.differing()[0].is_to_go && cluster[1].files(".disputed").len() == 1);
     assert!(ask(&mut cluster, 1, GROUP, Piece::End).is_some(), "an operator may have its log taken over");
     milestone(&mut cluster, GROUP);
-    assert_eq!(cluster[1].logged("the states of the replicas differ"), 1);
+    assert_eq!(cluster[1].logged("replica states have diverged and no majority agrees"), 1);
     cluster.restart(2);
     assert_eq!(verdict(&cluster, 2), Some(Disputed));
     cluster.until(|cluster| [1, 2].map(|node| verdict(cluster, node)) == [None; 2]);
@@ -353,7 +353,7 @@ fn a_verdict_that_cannot_be_written_in_a_group_at_rest_is_tried_again() {
     (0..2).for_each(|_| cluster[3].fail_next(OperationKind::Create, "evidence", ErrorKind::StorageFull));
     cluster.until(|cluster| verdict(cluster, 3).is_some());
     assert_eq!(cluster.until(|cluster| cluster[3].host.differing()[0].is_to_go), 2 * REST_TICKS);
-    assert_eq!(cluster[3].logged("WARN the verdict on a replica can't be written yet, group: 7"), 2);
+    assert_eq!(cluster[3].logged("WARN cannot save a replica's divergence marker; retrying, group: 7"), 2);
 }
 
 #[test]
@@ -438,13 +438,13 @@ fn the_log_tells_of_a_verdict_with_its_entry_and_who_has_which_digest() {
     milestone(&mut cluster, GROUP);
     let start = |node| String::from_iter(digest(&cluster, node).0[..6].iter().map(|byte| format!("{byte:02x}")));
     let expected = format!(
-        "ERRO the state of this replica differs from that of a majority: it is fenced, and is made anew, group: 7, \
+        "ERRO this replica's state diverged from the majority; it stops serving and will be rebuilt, group: 7, \
          entry: 5, digests: {} on node 3, {} on node 1, {} on node 2",
         start(3),
         start(1),
         start(2)
     );
-    assert_eq!(cluster[3].lines.with("differ"), [expected]);
+    assert_eq!(cluster[3].lines.with("diverged"), [expected]);
 }
 
 #[test]

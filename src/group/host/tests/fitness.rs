@@ -114,7 +114,8 @@ fn a_full_leader_hands_over_as_long_as_a_majority_has_room() {
     cluster.set_free(1, RESERVE_BYTES);
     cluster.ticks(10);
     assert_eq!(cluster.leader(), Some(2), "a leader with room stays");
-    let told = |node: u32| ["reserve is reached", "room on the disk again"].map(|line| cluster[node].logged(line));
+    let told =
+        |node: u32| ["down to the reserve", "disk space is available again"].map(|line| cluster[node].logged(line));
     assert_eq!([1, 3].map(told), [[1, 1], [0, 0]]);
 }
 

@@ -14,7 +14,7 @@ use futures::channel::oneshot;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-const NOT_MENDED: &str = "can't be mended now";
+const NOT_MENDED: &str = "cannot repair a damaged segment now";
 
 /// Two sealed segments and an active one on each node, and none of them in memory.
 fn written(nodes: u32) -> Cluster {
@@ -199,7 +199,7 @@ fn a_segment_is_not_written_anew_into_the_journals_last_room() {
     cluster.set_free(2, RESERVE_BYTES / 2 + content.len() as u64 - 1);
     drop(reader(&mut cluster[2], file));
     cluster.ticks(1);
-    assert!(cluster[2].host.lost()[0].reason.contains("no room"));
+    assert!(cluster[2].host.lost()[0].reason.contains("not enough disk space"));
     cluster.set_free(2, RESERVE_BYTES / 2 + content.len() as u64);
     assert_eq!(cluster.until(|cluster| counts(cluster, 2) == (0, 1)), 10);
 }

@@ -136,7 +136,7 @@ fn files_that_cannot_be_removed_are_told_of_and_end_nothing() {
     cluster[1].fail_next(OperationKind::Remove, "groups", ErrorKind::PermissionDenied);
     remove(&mut cluster[1], 1);
     cluster.settle();
-    assert_eq!(cluster[1].logged("files of a removed replica stay behind"), 1);
+    assert_eq!(cluster[1].logged("cannot delete the files of a removed replica"), 1);
 }
 
 #[test]
@@ -326,7 +326,7 @@ fn the_log_tells_of_leaders_of_removals_and_of_messages_that_no_sound_peer_sends
     let mut cluster = Cluster::of(3);
     cluster[1].host.transfer(GROUP, NodeId(2)).unwrap();
     cluster.ticks(2);
-    let told = |node: &Node| [node.logged("this node leads"), node.logged("leads no more")];
+    let told = |node: &Node| [node.logged("this node became leader"), node.logged("is no longer leader")];
     assert_eq!([1, 2, 3].map(|node| told(&cluster[node])), [[2, 1], [1, 0], [0, 0]]);
     cluster.change(MemberChange::Remove(id(3)));
     cluster.ticks(2);
@@ -336,10 +336,10 @@ fn the_log_tells_of_leaders_of_removals_and_of_messages_that_no_sound_peer_sends
     message.set_msg_type(MessageType::MsgHeartbeat);
     let Node { host, wanted, .. } = &mut cluster[1];
     host.step(NodeId(2), GROUP, Message { to: ReplicaId::new(NodeId(1), 2).0, ..message.clone() }, wanted);
-    assert_eq!(cluster[1].logged("message refused"), 0, "it was for another replica of this node");
+    assert_eq!(cluster[1].logged("Raft message rejected"), 0, "it was for another replica of this node");
     let Node { host, wanted, .. } = &mut cluster[1];
     host.step(NodeId(2), GROUP, Message { term: 0, ..message }, wanted);
-    assert_eq!(cluster[1].logged("message refused"), 1);
+    assert_eq!(cluster[1].logged("Raft message rejected"), 1);
 }
 
 /// The simulator's rules are blind to what an onlooker is not shown.

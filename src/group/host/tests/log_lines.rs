@@ -15,12 +15,12 @@ fn leaderships_of_one_tick_are_told_in_one_line_and_the_lost_ones_first() {
     cluster[1].host.transfer(GROUP, NodeId(2)).unwrap();
     cluster.ticks(2);
     let expected = [
-        "INFO this node leads, group: 7, term: 2",
-        "INFO this node leads no more, group: 7, term: 2",
-        "INFO this node leads, count: 2, partitions: 8, 9",
+        "INFO this node became leader, group: 7, term: 2",
+        "INFO this node is no longer leader, group: 7, term: 2",
+        "INFO this node became leader, count: 2, partitions: 8, 9",
     ];
     assert_eq!(cluster[1].lines.with(""), expected);
-    assert_eq!(cluster[2].lines.with(""), ["INFO this node leads, group: 7, term: 3"]);
+    assert_eq!(cluster[2].lines.with(""), ["INFO this node became leader, group: 7, term: 3"]);
 }
 
 #[test]
@@ -28,8 +28,8 @@ fn the_reserve_is_told_of_when_it_is_reached_and_when_it_is_free_again() {
     let mut cluster = Cluster::empty(1, |_| ());
     [RESERVE_BYTES, 5, 4, RESERVE_BYTES, RESERVE_BYTES + 1].into_iter().for_each(|free| cluster.set_free(1, free));
     let expected = [
-        "WARN the disk's reserve is reached; appends are refused, free_bytes: 5",
-        "INFO there is room on the disk again, free_bytes: 1048576",
+        "WARN free disk space is down to the reserve; appends are refused, free_bytes: 5",
+        "INFO disk space is available again, free_bytes: 1048576",
     ];
     assert_eq!(cluster[1].lines.with(""), expected);
 }
@@ -37,11 +37,11 @@ fn the_reserve_is_told_of_when_it_is_reached_and_when_it_is_free_again() {
 #[test]
 fn a_repair_names_its_segment_or_the_entries_that_nobody_has() {
     for (nodes, expected) in [
-        (2, "INFO a damaged segment was mended, group: 7, first_entry: 11"),
+        (2, "INFO a damaged segment was repaired, group: 7, first_entry: 11"),
         (
             1,
-            "WARN a damaged segment can't be mended now, group: 7, from_entry: 12, before_entry: 13, \
-             reason: no node that can be reached has it",
+            "WARN cannot repair a damaged segment now, group: 7, from_entry: 12, before_entry: 13, reason: no \
+             reachable node has the missing entries",
         ),
     ] {
         let mut cluster = Cluster::of(nodes);
@@ -64,7 +64,7 @@ fn a_header_that_nobody_has_is_told_as_lost_with_the_entry_that_it_stands_for() 
     drop(reader(&mut cluster[1], file));
     cluster.ticks(1);
     let lost = Vec::from_iter(cluster[1].host.lost().into_iter().map(|lost| (lost.group, lost.reason)));
-    assert_eq!(lost, [(GROUP, "no node can tell what the log amounted to at entry 1".to_owned())]);
+    assert_eq!(lost, [(GROUP, "no node can provide a snapshot at entry 1".to_owned())]);
 }
 
 #[test]
@@ -80,10 +80,11 @@ fn nothing_is_built_on_a_log_whose_commands_have_other_results_now() {
     let has_base = |index| ask(&mut cluster, 1, GROUP, Piece::Base { index: LogIndex(index) }).is_some();
     assert_eq!([3, 4].map(has_base), [true, false]);
     cluster.commit("trim 6");
-    cluster.until(|cluster| cluster[1].logged("keep their room") > 0);
+    cluster.until(|cluster| cluster[1].logged("use disk space until") > 0);
     cluster.ticks(20);
-    let expected = "INFO trimmed records keep their room until the rest of their segment is trimmed, too, group: 7, \
-                    reason: a command of entry 4 has another result than it had";
-    assert_eq!(cluster[1].lines.with("keep their room"), [expected]);
+    let expected =
+        "INFO trimmed records use disk space until the rest of their segment is trimmed too, group: 7, reason: a \
+     command of entry 4 gave a different result on replay";
+    assert_eq!(cluster[1].lines.with("use disk space until"), [expected]);
     assert_eq!(cluster[1].hosted().segments.first_index(), LogIndex(2));
 }

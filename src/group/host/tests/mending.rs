@@ -173,7 +173,9 @@ fn a_segment_is_lost_if_the_frames_of_all_nodes_lead_elsewhere() {
     let (file, _) = diverge(&cluster, 1, &[2, 3]);
     drop(reader(&mut cluster[1], file));
     cluster.ticks(1);
-    let reason = "what other nodes sent does not lead to what follows: the next segment begins with something else";
+    let reason =
+        "the entries fetched from other nodes do not match the rest of the log: the next segment does not continue \
+     from them";
     assert_eq!(
         cluster[1].host.lost(),
         [LostRange { group: GROUP, offsets: Offset(8)..Offset(16), reason: reason.into() }]
@@ -250,5 +252,5 @@ fn a_header_that_all_nodes_have_lost_is_told_as_such() {
     assert!((1..=3).all(|node| cluster[node].disk.flip(&file, 60, 1)));
     drop(reader(&mut cluster[1], file));
     cluster.ticks(1);
-    assert_eq!(cluster[1].host.lost()[0].reason, "no node can tell what the log amounted to at entry 1");
+    assert_eq!(cluster[1].host.lost()[0].reason, "no node can provide a snapshot at entry 1");
 }

@@ -117,7 +117,7 @@ fn damage_that_a_copy_meets_is_mended() {
     cluster.commit("trim 6");
     rot(&cluster[1], 0);
     cluster.until(|cluster| cluster[1].host.healing_counts().mended == 1);
-    assert_eq!(cluster[1].logged("trimmed records still take room"), 1);
+    assert_eq!(cluster[1].logged("cannot free the disk space of trimmed records yet"), 1);
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn a_copy_without_room_is_tried_again_and_one_that_the_disk_fails_ends_the_node(
     let mut cluster = written(1);
     cluster.commit("trim 6");
     cluster[1].fail_next(OperationKind::Create, ".part", ErrorKind::StorageFull);
-    cluster.until(|cluster| cluster[1].logged("trimmed records still take room") == 1);
+    cluster.until(|cluster| cluster[1].logged("cannot free the disk space of trimmed records yet") == 1);
     assert_eq!(cluster[1].host.healing_counts().damaged, 0);
     cluster.may_fail = true;
     cluster[1].fail_next(OperationKind::Sync, ".part", ErrorKind::Other);

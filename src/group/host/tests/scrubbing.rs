@@ -46,7 +46,7 @@ fn damage_is_found_in_any_segment_where_nobody_reads() {
         let mut cluster = written();
         rot(&cluster[1], segment);
         assert!(cluster.until(|cluster| cluster[1].host.healing_counts().damaged == 1) <= 2 * PIECES);
-        assert_eq!(cluster[1].logged("damage found where nobody read"), 1);
+        assert_eq!(cluster[1].logged("the background scrub found a damaged segment"), 1);
     }
 }
 
@@ -61,7 +61,7 @@ fn a_segment_that_was_trimmed_while_it_was_read_is_no_damage() {
     cluster.propose_to(1, GroupId(8), "trim 8").unwrap();
     cluster[1].wanted.jobs.extend(piece);
     cluster.ticks(1);
-    assert_eq!((cluster[1].logged("damage found"), pieces(&cluster)), (0, 2));
+    assert_eq!((cluster[1].logged("scrub found"), pieces(&cluster)), (0, 2));
 }
 
 #[test]

@@ -268,7 +268,7 @@ async fn a_partition_that_can_not_be_copied_fails_the_backup_unless_its_topic_wa
         };
         match futures::join!(story.take(), goes).0 {
             Ok(list) if is_deleted => assert_eq!((list.log(ORDERS), &list.deleted), (None, &vec!["orders".to_owned()])),
-            Err(RecoveryError::Cluster { what, .. }) if !is_deleted => assert_eq!(what, "orders/0 can't be copied"),
+            Err(RecoveryError::Cluster { what, .. }) if !is_deleted => assert_eq!(what, "orders/0 cannot be copied"),
             other => panic!("{is_deleted}: {other:?}"),
         }
     }

@@ -104,7 +104,7 @@ async fn files_stay_while_the_disk_tells_nothing_and_go_when_its_reserve_is_reac
     let reached = DiskSpace { free_bytes: 1 << 40, reserve_bytes: 100, reserve_reached: true };
     for (space, kept, lines) in [(None, 2, 0), (Some(reached), 0, 1), (Some(reached), 0, 0)] {
         left.look(&node.catalog(), |_| false, space, &node.log).await;
-        assert_eq!((dirs(&disk).await.len(), node.logged("the disk runs low").len()), (kept, lines));
+        assert_eq!((dirs(&disk).await.len(), node.logged("disk space is low").len()), (kept, lines));
         assert_eq!(left.bytes(), disk.bytes_used());
     }
 }

@@ -155,7 +155,7 @@ async fn a_move_is_planned_carried_out_and_reported_without_long_pauses() {
     story.node.set_majority(T, true);
     assert_eq!(story.tick().await, Duration::ZERO);
     assert_eq!(story.node.orders().await, ["1: node 2 leaves"; 2]);
-    assert_eq!(story.node.logged("members"), ["members change changes=node 2 leaves group=1"]);
+    assert_eq!(story.node.logged("members"), ["changing Raft membership changes=node 2 leaves group=1"]);
 
     story.set_members(T, &[&members(&[(1, 1)], &[])]);
     assert_eq!((story.tick().await, story.partition().members.nodes()), (Duration::ZERO, vec![ME]));
@@ -213,7 +213,7 @@ async fn a_group_takes_no_step_while_a_voter_that_is_to_come_is_not_up() {
         story.set_members(CATALOG, &[&members(&[(1, 1), (2, 1)], &[])]);
         assert_eq!(story.take_steps(&[1, 2]).await, (false, false));
         assert_eq!(story.take_steps(&[1, 3]).await, (true, true));
-        assert_eq!(story.node.orders().await, [format!("{group}: node 3 learns the log")]);
+        assert_eq!(story.node.orders().await, [format!("{group}: node 3 joins as a learner")]);
     }
 }
 

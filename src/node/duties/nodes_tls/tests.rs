@@ -75,7 +75,7 @@ async fn a_node_waits_until_every_other_one_speaks_tls_and_says_once_for_whom() 
     for (awaited, next) in [("2, 3", 2), ("3", 3)] {
         settle().await;
         let logged = story.node.logged("does not take effect yet");
-        assert!(logged.len() == 1 && logged[0].ends_with(&format!("speak TLS: {awaited}")), "{logged:?}");
+        assert!(logged.len() == 1 && logged[0].ends_with(&format!("TLS support: {awaited}")), "{logged:?}");
         assert_eq!((router.tls().nodes(), story.node.catalog().tls_of(ME)), (Also, Also));
         story.register(next, Also);
     }
@@ -88,7 +88,7 @@ async fn a_node_waits_until_every_other_one_speaks_tls_and_says_once_for_whom() 
 async fn a_node_that_took_tls_alone_waits_for_nobody_and_an_older_cluster_is_told_nothing() {
     assert_eq!(Story::start(Level::NEWEST, Only, true).await.round().await, (true, true, Only, Only));
     let old = Story::start(Level(2), Only, false).await;
-    assert_eq!(old.duty.wanted(&old.node.catalog()).1.unwrap(), "it needs level 3, the cluster is at 2");
+    assert_eq!(old.duty.wanted(&old.node.catalog()).1.unwrap(), "it needs feature level 3, the cluster is at 2");
     assert_eq!(old.round().await, (true, false, Also, Off));
 }
 
@@ -161,16 +161,16 @@ async fn a_directory_that_the_catalog_does_not_know_yet_registers_nothing() {
 #[tokio::test]
 async fn the_log_says_when_a_node_begins_or_ceases_to_take_tls_alone() {
     for (configured, was_only, how) in [
-        (Only, false, Some("by TLS alone")),
-        (Also, true, Some("without TLS as well")),
+        (Only, false, Some("over TLS only")),
+        (Also, true, Some("with or without TLS")),
         (Only, true, None),
         (Also, false, None),
     ] {
         let story = Story::start(Level::NEWEST, configured, was_only).await;
         (2..=3).for_each(|node| story.register(node, Also));
         story.round().await;
-        let expected = how.map(|how| format!("other nodes are taken {how} from now on"));
-        assert_eq!(story.node.logged("from now on"), Vec::from_iter(expected));
+        let expected = how.map(|how| format!("peer connections are now accepted {how}"));
+        assert_eq!(story.node.logged("peer connections are now accepted"), Vec::from_iter(expected));
     }
 }
 
@@ -183,7 +183,7 @@ async fn a_failure_is_followed_by_a_pause_and_the_duty_ends_with_the_driver() {
     let running = tokio::spawn(story.duty.run());
     until(|| (story.node.catalog().tls_of(ME) == Only).then_some(())).await;
     assert!(began.elapsed().as_millis() >= 200);
-    assert_eq!(story.node.logged("which nodes this one takes can't be written yet").len(), 1);
+    assert_eq!(story.node.logged("cannot save the TLS-only setting for peers; retrying").len(), 1);
     story.node.driver().drop_replica(GroupId::CATALOG);
     at_once(running).await.unwrap();
 }

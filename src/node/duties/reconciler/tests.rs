@@ -135,7 +135,7 @@ async fn the_catalogs_leader_founds_the_cluster_and_brings_it_to_the_newest_leve
     story.node.set_majority(CATALOG, true);
     story.come_to_rest().await;
     assert_eq!(story.registered(), format!("1.0.0 level {0}/{0}", Level::NEWEST));
-    assert_eq!(story.node.logged("no older version of balsa opens this directory").len(), 1);
+    assert_eq!(story.node.logged("older versions of balsa can no longer open this data directory").len(), 1);
 }
 
 #[tokio::test]
@@ -177,18 +177,18 @@ async fn a_node_that_has_moved_says_so_until_the_catalog_knows() {
 #[tokio::test]
 async fn the_log_says_once_what_of_a_nodes_file_does_not_count() {
     let mut story = Story::among(1).await;
-    assert_eq!(story.node.logged("does not count"), NOTHING);
+    assert_eq!(story.node.logged("ignoring the topic defaults"), NOTHING);
     story.reconciler.topic_defaults.topic_partitions = Some(4);
     story.node.set_majority(CATALOG, false);
     assert_eq!(story.round().await, Some(RETRY_PAUSE));
     story.node.set_majority(CATALOG, true);
     story.come_to_rest().await;
-    assert_eq!(story.node.logged("does not count").len(), 1);
+    assert_eq!(story.node.logged("ignoring the topic defaults").len(), 1);
     assert_eq!(story.node.catalog().overruled_defaults().count(), 1, "a status shows it too");
 
     story.node.change(CatalogCommand::SetDefaults { node: NodeId(0), said: story.reconciler.topic_defaults });
     story.come_to_rest().await;
-    assert_eq!(story.node.logged("does not count"), NOTHING);
+    assert_eq!(story.node.logged("ignoring the topic defaults"), NOTHING);
 }
 
 #[tokio::test]
@@ -301,7 +301,7 @@ async fn a_replica_that_moves_away_stays_until_its_leader_has_reported_members_w
         assert_eq!(story.orders().await, NOTHING);
         report(&story.node, group);
         assert_eq!(story.orders().await, ["set aside 1"]);
-        assert_eq!(story.node.logged("other nodes have them now").len(), 1);
+        assert_eq!(story.node.logged("they moved to other nodes").len(), 1);
 
         story.node.place(group, &[1]);
         assert_eq!(story.orders().await, [next]);
@@ -331,7 +331,7 @@ async fn a_replica_whose_files_never_come_to_rest_goes_with_them_in_the_end() {
         story.round().await;
     }
     assert_eq!(story.node.orders().await, [vec!["set aside 1"; SET_ASIDE_TRIES as usize], vec!["remove 1"]].concat());
-    let logged = story.node.logged("replicas go from this node");
+    let logged = story.node.logged("removing replicas from this node");
     assert!(matches!(&logged[..], [line] if line.contains("partitions=t/0")), "{logged:?}");
 }
 
@@ -455,7 +455,7 @@ async fn a_replica_that_is_omitted_is_told_so_though_an_earlier_one_of_its_group
 async fn what_the_catalog_refuses_is_warned_of_and_not_proposed_again_at_once() {
     let story = Story::among(1).await;
     assert!(story.reconciler.propose("a deletion", CatalogCommand::DeleteTopic { name: "t".into() }).await);
-    let logged = story.node.logged("the catalog refuses what it was told");
+    let logged = story.node.logged("a cluster metadata update was rejected");
     assert!(logged.len() == 1 && logged[0].ends_with(" what=a deletion"), "{logged:?}");
 }
 

@@ -82,7 +82,7 @@ async fn what_is_older_than_its_topic_keeps_goes_in_every_partition_that_is_led_
     story.tick().await;
     let trimmed = vec![QUESTION, story.let_go(2)];
     assert_eq!(groups.map(|group| story.proposed(group)), [trimmed.clone(), vec![], vec![], trimmed]);
-    let logged = [1, 4].map(|group| format!("records are no longer kept below=2 group={group}"));
+    let logged = [1, 4].map(|group| format!("retention deleted old records below=2 group={group}"));
     assert_eq!(story.node.logged("records"), logged);
 }
 

@@ -100,7 +100,7 @@ async fn a_partition_is_not_hosted_while_committed_offsets_can_not_be_set_back()
         story.lose(GroupId(2), None);
         story.node.set_majority(without_majority, false);
         let waits = async {
-            while story.node.logged("waits until committed offsets can be set back").is_empty() {
+            while story.node.logged("is waiting until committed offsets can be rewound").is_empty() {
                 assert_eq!(story.node.orders().await, [""; 0]);
             }
             story.node.set_majority(without_majority, true);
@@ -181,7 +181,10 @@ async fn a_founding_that_fails_is_tried_again_and_begins_in_the_catalogs_term_wi
     assert_eq!(until(|| bases.try_recv().ok()).await, (succession.term, vec![replica(1, 2).0], true));
     assert!(began.elapsed().as_secs() >= 2, "a pause follows each failure");
     let logged = story.node.logged("partition=orders/1");
-    assert!(logged.len() == 2 && logged[0].starts_with("a lost partition can't be taken over yet"), "{logged:?}");
+    assert!(
+        logged.len() == 2 && logged[0].starts_with("cannot complete the unsafe recovery of a partition yet"),
+        "{logged:?}"
+    );
 }
 
 #[tokio::test]
@@ -197,5 +200,5 @@ async fn offsets_that_were_not_set_back_are_asked_for_again_each_second_and_warn
     }
     crate::server::stub::settle().await;
     assert!(began.elapsed().as_secs() >= 1);
-    assert_eq!(story.node.logged("waits until committed offsets can be set back").len(), 1);
+    assert_eq!(story.node.logged("is waiting until committed offsets can be rewound").len(), 1);
 }

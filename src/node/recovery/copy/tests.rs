@@ -44,8 +44,8 @@ async fn a_file_that_is_missing_or_of_another_group_is_damage() {
     let (disk, log) = (SimDisk::new(), Log::of_records(GROUP, 6));
     log.write(&disk, (Layout::Replicas, "/1".into()), (1, 8)).await;
     for (group, files, expected) in [
-        (1, [(3, 4), (7, 8)], "it does not go on behind entry 4: it is another log's, or a file is missing"),
-        (2, [(3, 4), (5, 6)], "it is of group 1, not of group 2"),
+        (1, [(3, 4), (7, 8)], "it does not continue after entry 4: it belongs to another log, or a file is missing"),
+        (2, [(3, 4), (5, 6)], "it belongs to group 1, not to group 2"),
     ] {
         let files = files.map(|(first, last)| (segment(&disk, "/1", first), LogIndex(last))).into();
         let stored = StoredLog { group: GroupId(group), files, ..StoredLog::default() };
@@ -133,7 +133,7 @@ async fn a_replica_gets_no_copy_that_ends_before_the_logs_first_entry() {
     let (disk, log) = (SimDisk::new(), Log::of_records(GROUP, 1));
     let copy = copier(&disk).begin((GROUP, Layout::Replicas, vec!["/1".into()]), log.base(1), Path::new("")).await;
     let refused = copy.unwrap().finish().await.unwrap_err();
-    assert!(matches!(&refused, RecoveryError::Refused(text) if text == "the log of group 1 has no beginning"));
+    assert!(matches!(&refused, RecoveryError::Refused(text) if text == "the start of the log of group 1 is missing"));
 }
 
 #[tokio::test]

@@ -129,16 +129,18 @@ async fn the_plan_names_all_that_may_be_lost_and_changes_nothing() {
         Vec::from_iter(files.map(|file| (disk.content(&file), file)))
     };
     let (before, survivors) = (contents(), plan(&disk, &["/2"]).await.unwrap());
-    assert!(survivors.remnant.head.contains("left on nodes: 2; given up: 1, 3, 4."), "{}", survivors.remnant.head);
+    assert!(
+        survivors.remnant.head.contains("surviving data of nodes: 2; declared lost: 1, 3, 4."),
+        "{}",
+        survivors.remnant.head
+    );
     assert_eq!(
         Vec::from_iter(survivors.endings.iter().map(ToString::to_string)),
         [
-            "committed offsets end with the last known one, of 1970-01-01 00:00:03 UTC",
+            "committed offsets end at the last known commit, written 1970-01-01 00:00:03 UTC",
             "no key is left",
-            "orders/0 ends at offset 4, of 1970-01-01 00:00:40 UTC; from offset 3 on, other records than these may have \
-             been acknowledged; it lacks offsets 0 to 0; consumer group \"billing\" had read to 5, and is set back",
-            "orders/1 has nothing left, and begins at offset 0 again; consumer group \"billing\" had read to 1, and is set \
-             back",
+            "orders/0 ends at offset 4, written 1970-01-01 00:00:40 UTC; from offset 3 on, different records may have been acknowledged; it lacks offsets 0 to 0; consumer group \"billing\" had read to 5, and is rewound",
+            "orders/1 has nothing left, and begins at offset 0 again; consumer group \"billing\" had read to 1, and is rewound",
         ]
     );
     assert!(contents() == before);
@@ -210,7 +212,7 @@ async fn a_condemned_replica_is_never_the_one_that_counts() {
         [],
         "those are the condemned one's"
     );
-    assert!(refusal(&disk, &["/2"]).await.starts_with("refused: the replica that /2/evidence/1.condemned condemns"));
+    assert!(refusal(&disk, &["/2"]).await.starts_with("refused: /2/evidence/1.condemned marks a replica as diverged"));
 }
 
 #[tokio::test]
@@ -241,12 +243,12 @@ async fn directories_are_refused_that_are_not_of_different_nodes_of_one_cluster_
     write_dir(&disk, Path::new("/copy/data"), (1, genesis(4)), &[]).await;
     write_dir(&disk, Path::new("/stranger"), (2, genesis(3)), &[]).await;
     for (dirs, expected) in [
-        (&["/1", "/1"][..], "refused: /1 is in use, or named twice; stop its node first"),
-        (&["/1", "/copy/data"], "refused: /1 and /copy/data are both of node 1; name the newer one"),
+        (&["/1", "/1"][..], "refused: /1 is in use, or was specified twice; stop its node first"),
+        (&["/1", "/copy/data"], "refused: /1 and /copy/data both belong to node 1; specify only the newer one"),
         (&["/1", "/stranger"], "refused: /1 and /stranger belong to different clusters"),
-        (&["/1", "/copy"], "not found: /copy holds no journal of a node; name /copy/data"),
-        (&["/1", "/nothing"], "not found: /nothing holds no journal of a node"),
-        (&["/stranger"], "not found: none of these directories holds the catalog"),
+        (&["/1", "/copy"], "not found: /copy contains no node journal; specify /copy/data"),
+        (&["/1", "/nothing"], "not found: /nothing contains no node journal"),
+        (&["/stranger"], "not found: none of these directories contains the cluster metadata"),
     ] {
         assert_eq!(refusal(&disk, dirs).await, expected);
     }
@@ -276,7 +278,8 @@ async fn directories_on_a_disk_that_is_read_only_need_no_lock_and_all_of_them_gi
     fail(io::ErrorKind::ReadOnlyFilesystem);
     let Survivors { remnant, .. } = plan(&disk, &["/1", "/2", "/3", "/4"]).await.unwrap();
     let head = format!(
-        "recovered from cluster {}, out of what was left on nodes: 1, 2, 3, 4; given up: none. What came after these ends, nobody knows:",
+        "recovered from cluster {}, using the surviving data of nodes: 1, 2, 3, 4; declared lost: none. Any \
+         writes after these end points are lost:",
         "07".repeat(16)
     );
     assert_eq!((remnant.head, remnant.time.0, remnant.gives_up), (head, 1_000, true));
@@ -290,7 +293,7 @@ async fn a_condemned_replica_whose_entries_do_not_join_the_best_log_stops_the_re
     let verdict = Verdict { kind: VerdictKind::Condemned, index: LogIndex(5), digests: String::new() };
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
     Evidence::beside(&shared, Path::new("/2/groups")).record((GROUP, 1), Some(&verdict)).await.unwrap();
-    assert!(refusal(&disk, &["/1", "/2"]).await.starts_with("refused: the replica that /2/evidence/1.condemned"));
+    assert!(refusal(&disk, &["/1", "/2"]).await.starts_with("refused: /2/evidence/1.condemned marks a replica"));
 }
 
 #[tokio::test]

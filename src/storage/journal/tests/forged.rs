@@ -58,23 +58,18 @@ fn a_scan_ends_at_a_group_commit_that_is_not_the_next_one_or_not_what_its_header
     let spliced = |header: Vec<u8>, body: Vec<u8>| [&header[..64], &body[64..]].concat();
     let ninth = forged(3, B, (9, 3, C), &[0]);
     let cases = [
-        (forged(4, B, (9, 3, B), &[]), 0, "the group commit is of another life of the file", None),
-        (ninth.clone(), 0, "the group commit's number is not the next", Some(9)),
+        (forged(4, B, (9, 3, B), &[]), 0, "the group commit is left over from another use of the file", None),
+        (ninth.clone(), 0, "the group commit is out of sequence", Some(9)),
         (
             forged(3, B, (8, 3, A), &[]),
             0,
-            "the group commit names another boundary than its predecessor's end",
+            "the group commit's synced position is not the end of its predecessor",
             Some(8),
         ),
         (next(&[393])[..1_023].to_vec(), 0, "the group commit is longer than the file", Some(8)),
         (spliced(next(&[0]), ninth), 64, "the frame is part of another group commit", Some(8)),
-        (
-            spliced(next(&[0, 0]), next(&[56])),
-            64,
-            "the group commit holds another number of frames than its header says",
-            Some(8),
-        ),
-        ([&next(&[0])[..511], &[1]].concat(), 120, "the group commit is not filled up with zeros", Some(8)),
+        (spliced(next(&[0, 0]), next(&[56])), 64, "the group commit's frame count does not match its header", Some(8)),
+        ([&next(&[0])[..511], &[1]].concat(), 120, "the group commit is not padded with zeros", Some(8)),
         (spliced(vec![0; 64], next(&[0])), 0, "there is no valid group commit header", Some(8)),
         ([&[0; 200][..], &[8], &[0; 200]].concat(), 0, "there is no valid group commit header", None),
         (vec![0; 64], 0, "there is no valid group commit header", None),
@@ -168,17 +163,22 @@ fn files_that_do_not_continue_one_another_are_damage() {
             C,
             "group commit 3 of a later file does not follow at position 5000",
         ),
-        (&[&[FIRST], &[(3, 1, C)]], 1, B, "a later file says that it was synced through position 5120"),
-        (&[&[FIRST], &[], &[(3, 2, B)]], 2, A, "a later file says that it was synced through position 4608"),
+        (&[&[FIRST], &[(3, 1, C)]], 1, B, "a later file records it as synced through position 5120"),
+        (&[&[FIRST], &[], &[(3, 2, B)]], 2, A, "a later file records it as synced through position 4608"),
         (
             &[&[FIRST, HOLE, (3, 1, C)], &[(4, 1, D)]],
             1,
             B,
-            "a later group commit says that all was synced through position 5120",
+            "a later group commit records it as synced through position 5120",
         ),
-        (&[&[FIRST], &[SECOND], &[SECOND]], 2, B, "it holds group commits, and a later file continues epoch 1 instead"),
-        (&[&[], &[FIRST]], 1, A, "its checkpoint is gone"),
-        (&[&[]], 1, A, "its checkpoint is gone"),
+        (
+            &[&[FIRST], &[SECOND], &[SECOND]],
+            2,
+            B,
+            "it contains group commits, but a later file continues epoch 1 instead",
+        ),
+        (&[&[], &[FIRST]], 1, A, "its checkpoint is missing"),
+        (&[&[]], 1, A, "its checkpoint is missing"),
     ];
     for (files, slot, position, reason) in cases {
         let damage = damage_in(&journal_of(files, |_| vec![complete()]));
@@ -186,13 +186,13 @@ fn files_that_do_not_continue_one_another_are_damage() {
         assert_eq!((damage.file, damage.position, damage.reason), (file(slot), position, reason));
     }
     let empty = damage_in(&journal_of(&[], |_| Vec::new()));
-    assert_eq!(empty.to_string(), "/j is damaged at position 0: the identity names no file");
+    assert_eq!(empty.to_string(), "/j is damaged at position 0: the journal's identity lists no file");
 }
 
 #[test]
 fn a_later_checkpoint_does_not_make_up_for_that_of_the_first_file() {
     let disk = journal_of(&[&[FIRST, SECOND], &[SECOND]], |epoch| Vec::from_iter((epoch == 2).then(complete)));
-    let reason = "the checkpoint that the identity relies on is not complete";
+    let reason = "the checkpoint that replay must start from is incomplete";
     assert_eq!(damage_in(&disk).to_string(), format!("/j/journal-000001 is damaged at position 4608: {reason}"));
 }
 
@@ -236,16 +236,25 @@ fn a_file_whose_header_is_not_the_one_that_the_identity_names_is_damage() {
         block
     };
     let (ours, other) = (owner().incarnation, Incarnation([8; 16]));
-    let foreign = format!("the file belongs to incarnation {other}, not {ours}");
+    let foreign = format!("the file belongs to directory id {other}, not {ours}");
     for (mut bytes, reason) in [
         (block(FileHeader { incarnation: other, ..header(1) }), &*foreign),
-        (block(FileHeader { epoch: 5, ..header(1) }), "the file is stale: its epoch is 5; the identity names 1"),
-        (block(FileHeader { slot: 5, ..header(1) }), "the file is stale: its epoch is 1; the identity names 1"),
-        (block(FileHeader { bytes: 4_096, ..header(1) }), "the file is stale: its epoch is 1; the identity names 1"),
-        (changed(7), "the file does not begin as a journal file does"),
+        (
+            block(FileHeader { epoch: 5, ..header(1) }),
+            "the file is stale: its epoch is 5; the journal's identity file expects 1",
+        ),
+        (
+            block(FileHeader { slot: 5, ..header(1) }),
+            "the file is stale: its epoch is 1; the journal's identity file expects 1",
+        ),
+        (
+            block(FileHeader { bytes: 4_096, ..header(1) }),
+            "the file is stale: its epoch is 1; the journal's identity file expects 1",
+        ),
+        (changed(7), "the file does not start with a journal header"),
         (changed(63), "the file header fails its checksum"),
-        (resealed(changed(8), 64), "the file header's version is not one this program knows"),
-        (changed(4_095), "the block behind the file header is not empty"),
+        (resealed(changed(8), 64), "the file header has an unsupported version"),
+        (changed(4_095), "the block after the file header is not empty"),
     ] {
         let disk = journal_of(&[&[FIRST]], |_| vec![complete()]);
         bytes.resize(8_192, 0);
@@ -280,7 +289,7 @@ fn an_identity_needs_its_magic_its_version_and_as_many_files_as_it_says_within_t
 fn a_mark_needs_its_magic_and_a_file_that_is_gone_is_named() {
     let (disk, marks) = (journal_of(&[&[FIRST]], |_| vec![complete()]), Path::new("/j/marks"));
     assert!(disk.flip(marks, 0, 1) && disk.flip(marks, 4_096, 1));
-    assert_eq!(damage_in(&disk).reason, "neither mark is whole");
+    assert_eq!(damage_in(&disk).reason, "neither copy of the sync marker is intact");
     for gone in [marks, &file(1)] {
         let disk = journal_of(&[&[FIRST]], |_| vec![complete()]);
         assert!(disk.lose_file(gone));

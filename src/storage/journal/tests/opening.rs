@@ -64,7 +64,7 @@ fn a_torn_end_is_cut_and_named_by_its_header_or_by_a_frame() {
 #[test]
 fn a_group_commit_is_rotten_and_not_torn_once_the_next_one_or_a_mark_says_that_it_was_synced() {
     for (rotten, is_marked, synced, proof) in [
-        (THIRD, false, FOURTH, "a later group commit says that all was synced through position 5632"),
+        (THIRD, false, FOURTH, "a later group commit records it as synced through position 5632"),
         (FOURTH, true, END, "it was recorded as synced through position 6144"),
     ] {
         let (disk, mut journal) = written();
@@ -74,7 +74,7 @@ fn a_group_commit_is_rotten_and_not_torn_once_the_next_one_or_a_mark_says_that_i
         assert_eq!(status(&disk), FileStatus::Whole);
         assert!(disk.flip(&first_file(), rotten + PAYLOAD, 1));
         let (position, what) = (rotten + FRAME, "the frame's payload fails its checksum");
-        let text = format!("/j/journal-000001 is damaged at position {position}: {what}; {proof}; groups concerned: 1");
+        let text = format!("/j/journal-000001 is damaged at position {position}: {what}; {proof}; groups affected: 1");
         assert_eq!(damage_in(&disk).to_string(), text);
         let (reason, synced) = (format!("{what} at position {position}"), Boundary { epoch: 1, position: synced });
         assert_eq!(status(&disk), FileStatus::Damaged { reason, synced });
@@ -111,7 +111,10 @@ fn marks_take_turns_so_that_rot_in_one_leaves_the_one_before() {
     };
     assert_eq!([marked(&[]), marked(&[0]), marked(&[4_096])], [boundaries[2], boundaries[2], boundaries[1]]);
     assert!(disk.flip(&path("marks"), 20, 1) && disk.flip(&path("marks"), 4_116, 1));
-    assert_eq!(damage_in(&disk).to_string(), "/j/marks is damaged at position 0: neither mark is whole");
+    assert_eq!(
+        damage_in(&disk).to_string(),
+        "/j/marks is damaged at position 0: neither copy of the sync marker is intact"
+    );
 }
 
 #[test]
@@ -126,7 +129,7 @@ fn the_newer_copy_of_the_identity_counts_and_one_must_be_whole() {
         assert_eq!((read.generation, read.files.len()), (2, 2), "{name}");
     }
     assert!(disk.flip(&path("identity-1"), 20, 1) && disk.flip(&path("identity-2"), 20, 1));
-    assert_eq!(damage_in(&disk).reason, "no copy of the identity is whole");
+    assert_eq!(damage_in(&disk).reason, "no copy of the identity is intact");
 }
 
 #[test]
@@ -137,7 +140,7 @@ fn an_identity_that_is_older_than_the_marks_is_damage() {
     rest(&mut journal);
     assert!(old.restore_file_from(&later, &path("marks")));
     let damage = damage_in(&old);
-    let reason = "the identity, generation 2, does not name epoch 3, which was used";
+    let reason = "the journal's identity, generation 2, does not list epoch 3, which was used";
     assert_eq!((damage.file, &*damage.reason), (path("identity-1"), reason));
 }
 
@@ -146,7 +149,7 @@ fn a_file_that_was_cut_short_is_damage_though_its_group_commits_are_whole() {
     let (disk, _) = written();
     let file = now(disk.open(&first_file(), OpenMode::Existing, Lane::Bulk)).expect("it is there");
     now(file.set_len(32_767)).expect("cut");
-    assert_eq!(damage_in(&disk).reason, "the file is 32767 bytes; the identity names 32768");
+    assert_eq!(damage_in(&disk).reason, "the file is 32767 bytes; the journal's identity file expects 32768");
 }
 
 #[test]
@@ -166,9 +169,9 @@ fn frames_that_are_whole_but_make_no_sense_are_damage_of_their_group() {
     let entry = |index| FrameDraft { index, term: 1, ..FrameDraft::bare(FrameKind::Entry, GroupId(1)) };
     for (draft, reason) in [
         (entry(5), "entry 4 of group 1 is missing before entry 5"),
-        (entry(1), "the entry lies at or below its group's base"),
-        (FrameDraft { detail: 9, ..entry(4) }, "the frame's entry can't be decoded"),
-        (FrameDraft::bare(FrameKind::Base, GroupId(1)), "the frame's base can't be decoded"),
+        (entry(1), "the entry is at or below its group's base snapshot"),
+        (FrameDraft { detail: 9, ..entry(4) }, "the frame's entry cannot be decoded"),
+        (FrameDraft::bare(FrameKind::Base, GroupId(1)), "the frame's base snapshot cannot be decoded"),
     ] {
         let (disk, journal) = written();
         let (salt, boundary) = (Salt::new(owner().incarnation, 1), journal.boundary);

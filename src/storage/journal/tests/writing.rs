@@ -13,13 +13,13 @@ fn with_state(group: u64, len: usize) -> GroupWrite {
 #[test]
 fn a_write_that_does_not_continue_its_group_is_refused_and_stops_the_journal() {
     let scattered = GroupWrite { entries: vec![entry(5, "x"), entry(7, "x")], ..append(1, 5, "x") };
-    let for_good = "replicas of generation 2 and below were removed for good";
+    let for_good = "replicas of generation 2 and below were permanently removed";
     for (write, expected) in [
         (append(1, 6, "x"), "entry 6 does not continue a log that holds (2, 4]"),
         (append(1, 2, "x"), "entry 2 does not continue a log that holds (2, 4]"),
-        (scattered, "entry 7 stands where 6 should"),
-        (first_write(1), "base 1 lies below the present one, 2"),
-        (append(3, 2, "x"), "the first write carries no base"),
+        (scattered, "found entry 7 where 6 was expected"),
+        (first_write(1), "base snapshot 1 is older than the current one, 2"),
+        (append(3, 2, "x"), "the first write has no base snapshot"),
         (GroupWrite { generation: 2, ..first_write(2) }, for_good),
         (GroupWrite { generation: 3, ..append(2, 2, "x") }, for_good),
     ] {

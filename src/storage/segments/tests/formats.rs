@@ -66,7 +66,7 @@ fn an_index_file_has_the_golden_bytes_and_no_flipped_bit_changes_what_it_tells()
 
 #[test]
 fn a_frame_whose_checksums_hold_is_none_if_its_kind_result_or_batch_is_none() {
-    for (at, expected) in [(8, "kind is unknown"), (80, "items can't be decoded"), (104, "items can't be decoded")] {
+    for (at, expected) in [(8, "kind is unknown"), (80, "items cannot be decoded"), (104, "items cannot be decoded")] {
         let mut bytes = view(&one_record(2, 0)).bytes.to_vec();
         bytes[at] = 250;
         let sum = crc(&bytes[8..108]);
@@ -119,11 +119,11 @@ fn inspection_names_the_records_of_each_damage_and_of_an_entry_that_was_altered(
         offsets: Offset(offsets.start)..Offset(offsets.end),
     };
     let expected = [
-        damage(3, 2, 1..3, "the frame data's checksum differs"),
+        damage(3, 2, 1..3, "the frame data's checksum does not match"),
         damage(5, 2, 1..3, "entry 5 of term 1 does not follow entry 2"),
-        damage(6, 5, 4..5, "the frame data's checksum differs"),
+        damage(6, 5, 4..5, "the frame data's checksum does not match"),
         damage(7, 5, 4..5, "entry 7 of term 1 does not follow entry 5"),
-        damage(9, 8, 7..8, "the entry is not the one that the hash chain says"),
+        damage(9, 8, 7..8, "the entry does not match the hash chain"),
     ];
     assert_eq!((found.damage, found.ending, found.index), (expected.into(), Ending::Exact, IndexStatus::Good));
 }
@@ -149,7 +149,7 @@ fn inspection_lists_the_frames_behind_a_damaged_header_and_across_its_reads() {
     let (disk, _) = sealed();
     assert!(disk.flip(&segment(12), 40, 1));
     let (found, frames) = report(&disk, &segment(12));
-    assert_eq!((found.damage[0].position, &*found.damage[0].what), (0, "the segment header's checksum differs"));
+    assert_eq!((found.damage[0].position, &*found.damage[0].what), (0, "the segment header's checksum does not match"));
     assert_eq!((frames.len(), found.reaches(), found.tail), (10, Some(LogIndex(21)), Offset(20)));
     assert_eq!(found.chain, Some(chained(21)[19].chain));
 
@@ -173,7 +173,7 @@ fn a_frames_lengths_are_held_against_their_bounds_before_they_are_believed() {
         let is_beyond = |len: usize| {
             let mut bytes = view(&one_record(2, 0)).bytes.to_vec();
             bytes[at..at + 4].copy_from_slice(&(len as u32).to_le_bytes());
-            matches!(frame::parse(&bytes.into()), frame::Parsed::Broken("the frame's lengths are beyond their bounds"))
+            matches!(frame::parse(&bytes.into()), frame::Parsed::Broken("the frame's lengths are out of range"))
         };
         assert_eq!([max, max + 1].map(is_beyond), [false, true], "{at}");
     }
@@ -200,7 +200,7 @@ fn a_frame_that_is_cut_off_says_whether_the_file_or_what_was_written_ends_in_it(
     let read = read_cold(&segments, 9, 1).expect_err("it is cut off").to_string();
     assert!(read.ends_with("at position 1810: the file ends before the frame does"), "{read}");
     let opened = open_with(&disk, options(), &base_at(&segments)).open_report().damaged.concat();
-    assert!(opened.ends_with("at position 1810: the frame runs past the end of what was written"), "{opened}");
+    assert!(opened.ends_with("at position 1810: the frame runs past the end of the written data"), "{opened}");
 }
 
 #[test]

@@ -74,13 +74,13 @@ fn an_end_that_cannot_be_read_is_cut_and_reported_only_if_there_is_one() {
 fn a_segment_under_another_name_or_of_another_term_than_the_next_one_says_is_named() {
     let (disk, _, base) = in_one_term();
     write(&disk, 22, 0, disk.content(&segment(12)).expect("it is there"));
-    let renamed = "22.seg is damaged at position 0: the segment's base is not the one before its name's index";
+    let renamed = "22.seg is damaged at position 0: the segment's first index does not match its file name";
     assert_eq!(verdict(&disk, &base), Ok(renamed.into()));
 
     let (disk, segments, base) = in_one_term();
     assert!(disk.lose_file(&index_of(12)));
     write(&disk, 12, position_of(&segments, 11), encoded(21, 2));
-    let other_term = "12.seg is damaged at position 1999: the last entry's term is not the next segment's";
+    let other_term = "12.seg is damaged at position 1999: the last entry's term does not match the next segment";
     assert_eq!(verdict(&disk, &base), Err(other_term.into()));
 }
 
@@ -158,10 +158,10 @@ fn a_damaged_header_says_what_is_wrong_with_it() {
     let len_max = (19 << 20) + (64 << 10);
     for (bytes, what) in [
         (whole[..31].to_vec(), "the file is shorter than a segment's header"),
-        (whole[..32].to_vec(), "the segment header's checksum differs"),
+        (whole[..32].to_vec(), "the segment header's checksum does not match"),
         ([b"B", &whole[1..]].concat(), "no segment starts here"),
-        (with_len(len_max), "the segment header's checksum differs"),
-        (with_len(len_max + 1), "the base's length is beyond its bound"),
+        (with_len(len_max), "the segment header's checksum does not match"),
+        (with_len(len_max + 1), "the base snapshot's length is out of range"),
     ] {
         let (disk, ..) = in_one_term();
         now(replace_file(&disk, &segment(2), bytes.into())).expect("there is room");

@@ -70,9 +70,9 @@ fn a_report_names_all_that_was_done() {
     let (removed, rebuilt, damaged) =
         (vec!["a".into()], vec!["b".into()], vec!["c is missing".into(), "d, too".into()]);
     let report = OpenReport { removed, cut: Some(("e".into(), 7)), rebuilt, damaged };
-    let expected = "e was cut at position 7; the journal has what lay behind; \
-        removed what a crash or a snapshot left over: a; built anew what was lost or damaged: b; \
-        to be fetched from other nodes: c is missing, d, too";
+    let expected =
+        "e was truncated at position 7; the journal has the later entries; removed files left over from a crash or a \
+     snapshot: a; rebuilt missing or damaged files: b; to be fetched from other nodes: c is missing, d, too";
     assert_eq!(report.to_string(), expected);
 }
 
