@@ -264,6 +264,7 @@ async fn start(
     let timeout = Duration::from_millis(2 * config.election_timeout_ms());
     let options = starting.join_options(&dir, &tls);
     let router = Router::new(node, driver.clone(), peers.clone(), tls, catalog_view, timeout);
+    let journal_dir = dir.journal_path();
     let dir = Arc::new(Mutex::new(dir));
     let place = anew::Place { dir: dir.clone(), router: router.clone(), options };
     let (segment_bytes, index_stride_bytes) = (segments.segment_bytes, segments.index_stride_bytes);
@@ -290,7 +291,7 @@ async fn start(
     };
     let (stopping, stopping_seen) = watch::channel(false);
     let service = Service::new(router, stopping_seen, starting.random.gen(), world.clock.clone(), metrics, log.clone());
-    let duties = Duties::start(reconciler, elected, &service, world.clock.clone());
+    let duties = Duties::start(reconciler, elected, &service, world.clock.clone(), world.disk.clone(), journal_dir);
     let joined = joined.map_or(Revision::ZERO, |joined| joined.revision);
     let needs_rights = needs_rights(&config);
     Ok(Some(Node {

@@ -1,6 +1,6 @@
 //! The peers that this node knows.
 //!
-//! A node that left the cluster keeps its entry, without an address; should it come back, its tasks go on.
+//! A node that left the cluster keeps its entry, without an address. If it returns, its tasks resume.
 
 use super::forward::Call;
 use super::handshake::{HandshakeError, Known};
@@ -49,13 +49,13 @@ pub(super) struct Peer {
     dropped_messages: AtomicU64,
     dropped_bytes: AtomicU64,
     pub calls: mpsc::UnboundedSender<Call>,
-    /// Bytes of commands that may still be passed on to it.
+    /// The remaining budget, in bytes, for commands forwarded to this peer.
     pub calls_room: Arc<Semaphore>,
 }
 
-/// Where a peer may be. It may have moved, and any of these may be the old place: the catalog's word until the peer has
-/// registered anew, the configuration's until somebody corrects it. So none is preferred for good; whoever dials tries
-/// them all.
+/// The candidate addresses of a peer. Any of them may be stale if the peer has moved: the catalog's until the peer
+/// registers again, the configuration's until an operator corrects it. So none is always preferred, and the dialer
+/// tries them all.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct Whereabouts {
     /// The catalog's word; `None` while the peer is not in the catalog, and must not be spoken with.

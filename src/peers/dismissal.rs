@@ -1,6 +1,8 @@
-//! Tells a caller that its directory must never serve again, and hears the same of this node.
+//! Notifies a connecting node that its data directory must never serve again, and handles the same notice about this
+//! node.
 //!
-//! Such nodes may be a majority of what they take for their cluster. They would acknowledge records that nobody else has.
+//! Such nodes may form a majority of the cluster as they remember it, and would acknowledge records that no other node
+//! has.
 
 use super::sequences::RolledBack;
 use super::{wire, PeerIdentity, Peers};
@@ -59,7 +61,7 @@ impl Dismissal {
 
 #[derive(Default)]
 pub(super) struct Dismissals {
-    /// The clusters and incarnations that recoveries have given up.
+    /// The clusters and incarnations that unsafe recoveries have retired.
     given_up: Mutex<Vec<[u8; 16]>>,
     /// What another node said of this one.
     heard: OnceLock<Dismissal>,
@@ -85,7 +87,7 @@ impl Dismissals {
 }
 
 impl Peers {
-    /// The clusters and incarnations that the catalog says were given up.
+    /// Sets the clusters and incarnations that the catalog lists as retired.
     pub fn set_given_up(&self, ids: Vec<[u8; 16]>) {
         *self.shared.dismissals.given_up.lock().unwrap_or_else(PoisonError::into_inner) = ids;
     }

@@ -1,4 +1,4 @@
-//! What the peers have for the driver, and which of its loops it is for.
+//! The events that peers deliver to the driver, and their routing to its loops.
 
 use super::fetch::Asked;
 use super::forwarded::Forwarded;
@@ -25,7 +25,7 @@ pub enum PeerEvent {
     /// The connection broke and one immediate attempt to reconnect failed, or nothing was taken for a second. Once for
     /// each `Up`. What was on its way is gone; until the next `Up` everything sent is dropped.
     Lost(NodeId),
-    /// Commands that another node passes on, in the order in which they must be proposed.
+    /// Commands forwarded by another node, in the order in which they must be proposed.
     Forwarded(Vec<Forwarded>),
     /// Another node has lost a piece of a group's log.
     Asked(Asked),

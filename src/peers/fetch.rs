@@ -1,8 +1,8 @@
-//! Asks another node for a piece of a group's log that this one has lost, and answers such questions.
+//! Fetches a lost range of a group's log from another node, and serves such requests.
 //!
-//! One question, one answer, both with a greeting: whoever does not pass the handshake's checks gets nothing, and is
-//! not believed. What comes is a piece of a few megabytes; whoever asks holds it against the chain. A node whose program
-//! is older and does not know the question has nothing.
+//! There is one request and one response, and both carry a handshake. A node that fails the handshake's checks gets no
+//! data, and its data is not accepted. A response has a few megabytes, which the requester verifies against the hash
+//! chain. An older version that does not support the request counts as not having the data.
 
 use super::handshake::check_answerer;
 use super::inbound::caller;
@@ -23,7 +23,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// A piece of a group's log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Piece {
-    /// The frames from one index on, up to another, as they lie in a segment: as many as the other node likes to send.
+    /// The frames in a range of indexes, encoded as in a segment. The other node decides how many it sends.
     Frames { from: LogIndex, end: LogIndex },
     /// What the log amounts to behind an index.
     Base { index: LogIndex },
@@ -33,7 +33,7 @@ pub enum Piece {
     End,
 }
 
-/// Where no log comes to: whoever does not know this question has nothing there.
+/// An index that no log reaches, so a version that does not support this request finds nothing there.
 const PAST_ALL: LogIndex = LogIndex(u64::MAX);
 const PAST_ALL_BUT_ONE: LogIndex = LogIndex(u64::MAX - 1);
 

@@ -1,10 +1,10 @@
-//! Commands passed on to the node that leads their group: the asking end.
+//! Forwards commands to the node that leads their group: the sending side.
 //!
-//! One lane per peer, on a connection of its own so that large commands never delay Raft's messages; it opens with the
-//! first command and breaks with the link. A command is sent once, over one hop: if the lane breaks while it is
-//! unanswered it *may have happened*, and nobody here sends it again.
+//! Each peer has one forwarding stream (a *lane*) on a separate connection, so that large commands never delay Raft
+//! messages. It opens with the first command and closes when the link breaks. A command is sent once, over one hop. If
+//! the lane breaks before the response, the command *may have happened*, and this module does not retry it.
 //!
-//! Bounded by `limits::FORWARD_HELD_BYTES_MAX` of unanswered commands per peer; beyond that they are refused at once.
+//! Pending commands are limited to `limits::FORWARD_HELD_BYTES_MAX` per peer; further ones are rejected immediately.
 
 use super::directory::Peer;
 use super::handshake::check_answerer;
@@ -27,7 +27,7 @@ pub(super) const COMMAND_OVERHEAD_BYTES: usize = 64;
 /// Calls taken up at a time.
 const CALLS_AT_A_TIME: usize = 1024;
 
-/// Why a command that was passed on has no result.
+/// Why a forwarded command has no result.
 #[derive(Clone, PartialEq, Debug, thiserror::Error)]
 pub enum ForwardError {
     /// The other node answers with an error of its own; its code says whether the command may have happened.

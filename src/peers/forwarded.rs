@@ -1,10 +1,10 @@
-//! Commands that other nodes pass on to us: the answering end.
+//! Commands that other nodes forward to this one: the receiving side.
 //!
-//! Hands them to the driver in the order in which they must be proposed, and streams the answers back as they come, in
-//! any order, as many at a time as there are. One task per stream, none per command. A command whose [`Responder`] is
-//! dropped unanswered is answered as *may have happened*.
+//! Submits them to the driver in the order in which they must be proposed, and streams the responses back in batches as
+//! they complete, in any order. There is one task per stream and none per command. If a [`Responder`] is dropped
+//! without a response, the command is reported as *may have happened*.
 //!
-//! A node that has more unanswered here than any honest one would send is cut off.
+//! A node that has more pending commands than a correct node would send is disconnected.
 
 use super::forward::COMMAND_OVERHEAD_BYTES;
 use super::inbound::{caller, first};
@@ -28,7 +28,7 @@ const ANSWERS_AT_A_TIME: usize = 1024;
 /// The answers of a lane.
 pub(super) type ForwardStream = BoxStream<'static, Result<wire::ForwardReply, Status>>;
 
-/// A command that another node passes on.
+/// A command forwarded by another node.
 #[derive(Debug)]
 pub struct Forwarded {
     /// Who passes it on.

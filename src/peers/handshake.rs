@@ -1,12 +1,12 @@
-//! Who may speak to whom: the checks that both sides of every stream make on the first frame.
+//! The peer handshake: the checks that both sides of every stream apply to the first frame.
 //!
-//! Pure. Refuses whoever belongs to another cluster, speaks another protocol, meant somebody else, or is not the node
-//! that the catalog knows under that number and incarnation (promise 7: a wiped node is a new node). Nothing of a
-//! stream is looked at before its Hello passed. Raft aborts on what an impostor could send, so it stands behind this
-//! check.
+//! Pure. Rejects a node that belongs to another cluster, uses another protocol version, meant to reach a different
+//! node, or does not match the id and incarnation in the catalog (promise 7: a wiped node is a new node). Nothing on a
+//! stream is processed until its Hello has passed. This protects Raft, which aborts on messages that an impostor could
+//! send.
 //!
-//! A node that joined after the catalog's revision that is known here is believed: this node has yet to hear of it, and
-//! may need it for that. Only the catalog's group tells a node at which revision it joined.
+//! A node that joined after the locally known catalog revision is accepted: this node has not learned of it yet, and
+//! may need that very node to catch up. A node learns the revision at which it joined only from the catalog's group.
 
 use super::wire;
 use crate::common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
@@ -26,7 +26,7 @@ pub struct PeerIdentity {
     pub incarnation: Incarnation,
     /// Random, one per start of the process.
     pub boot: u64,
-    /// The catalog's revision at which this incarnation joined the cluster; zero if it founded it.
+    /// The catalog revision at which this incarnation joined the cluster; zero for an initial member.
     pub joined: Revision,
     /// The newest level that its program knows.
     pub level: Level,
@@ -134,7 +134,7 @@ pub(super) fn check_caller(
     Ok(speaker)
 }
 
-/// Checks the greeting of whoever answered where we called `wanted`. `as_of` is the catalog's revision known here.
+/// Checks the handshake of the node that responded when we dialed `wanted`. `as_of` is the local catalog revision.
 pub(super) fn check_answerer(
     us: &PeerIdentity,
     hello: Option<wire::Hello>,

@@ -1,14 +1,15 @@
-//! The receiving end of a link: checks the greeting, hands batches on in order, and says how many it took.
+//! The receiving side of a link: checks the handshake, delivers batches in order, and acknowledges them.
 //!
-//! A batch counts as taken when the queues of all loops have their parts, so a driver that falls behind closes its
-//! peers' windows. Acknowledged are [`ACK_BATCHES`] batches or [`ACK_BYTES`] at a time, and what is left when the
-//! stream falls quiet, so that an idle link costs nothing.
+//! A batch counts as delivered once every loop's queue has its part, so a slow driver applies backpressure to its
+//! peers. An acknowledgement is sent every [`ACK_BATCHES`] batches or [`ACK_BYTES`], and for the remainder when the
+//! stream goes quiet, so that an idle link costs nothing.
 //!
-//! Refuses a message whose sender is not a replica on the node that shook hands: Raft believes what it is stepped with.
+//! A message is rejected unless its sender is a replica on the node that made the handshake, because Raft trusts its
+//! input.
 //!
-//! What a batch decodes to shares the memory of the whole batch, and logs keep their newest entries for long. So what
-//! is small beside a full batch gets memory of its own here: else an entry of a quiet partition keeps the megabyte of a
-//! busy one that it came with.
+//! Decoded messages share the buffer of their whole batch, and logs cache their newest entries for a long time. Data
+//! that is small compared with a full batch is therefore copied. Otherwise one entry of a quiet partition would pin the
+//! megabyte of a busy partition that arrived with it.
 
 use super::directory::{Peer, Whereabouts};
 use super::handshake::{check_caller, misattributed, HandshakeError, Speaker};
@@ -94,7 +95,7 @@ pub(super) fn caller(
     if let Some(address) = address {
         peer.hear(address);
     }
-    // Whoever calls can be called: a link that waits for its next attempt need not.
+    // A node that connects to us is reachable, so our link to it can skip its backoff.
     if !peer.is_up() {
         peer.dial_now.notify_one();
     }
@@ -155,8 +156,8 @@ impl Inbound {
             _ = newest.changed() => {
                 debug!(self.shared.log, "replaced by a newer connection"; "node" => %self.peer.node);
             }
-            // It left, another life has its place, or its program is too old now. It may greet anew, and is judged by what
-            // the catalog says then.
+            // The peer left, another incarnation replaced it, or its version is now too old. It may reconnect, and is
+            // then checked against the current catalog.
             _ = known.wait_for(is_over) => {}
             reason = self.receive() => debug!(self.shared.log, "incoming peer connection closed";
                 "node" => %self.peer.node, "reason" => reason),

@@ -1,7 +1,9 @@
-//! How founders tell each other who they are, before there is a cluster and at every later start.
+//! The bootstrap handshake, with which initial members identify each other before the cluster exists and at every later
+//! start.
 //!
-//! One question, one answer: each side says its number, its incarnation, whom it takes for the founders, and, once it
-//! has synced a genesis, what that says. Draws no conclusion; `node::founding` does.
+//! There is one request and one response. Each side sends its id, its incarnation, its list of initial members and,
+//! once it has synced a genesis, the contents of that. This module only exchanges the data; the bootstrap code in
+//! `node` evaluates it.
 
 use super::{connect, wire};
 use crate::common::ids::{ClusterId, Incarnation, NodeId};
@@ -10,7 +12,7 @@ use crate::common::tls::Connector;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A founding node, as far as the speaker knows it.
+/// An initial member, as far as the sender knows it.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Founder {
     /// The life of its data directory.
@@ -21,14 +23,15 @@ pub struct Founder {
     pub peer_address: String,
 }
 
-/// What a node says about itself and the founding of its cluster.
+/// A node's description of itself and of its cluster's bootstrap.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Introduction {
     /// Who speaks.
     pub node: NodeId,
     /// Its cluster, once it has synced a genesis.
     pub cluster_id: Option<ClusterId>,
-    /// Whom it takes for the founders. Before there is a cluster it says more than the number only of itself.
+    /// The sender's list of initial members. Before the cluster exists, only the sender's own entry has more than an
+    /// id.
     pub founders: BTreeMap<NodeId, Founder>,
 }
 
@@ -49,11 +52,11 @@ pub enum IntroduceError {
     Malformed { address: String, what: &'static str },
 }
 
-/// Introduces `me` to whoever answers at `address`, which should be `to`, and returns what it says of itself. The
-/// caller checks who it was.
+/// Introduces `me` to the node at `address`, which should be `to`, and returns that node's introduction. The caller
+/// checks which node responded.
 ///
 /// # Errors
-/// [`IntroduceError`]; all of them may pass with time.
+/// [`IntroduceError`]; all of them may be temporary.
 pub async fn introduce(
     address: &str,
     tls: Option<&Connector>,

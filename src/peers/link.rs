@@ -1,14 +1,17 @@
-//! The dialing end of a link: one task per peer that connects, greets, sends what waits, and reconnects.
+//! The dialing side of a link: one task per peer that connects, performs the handshake, sends queued messages, and
+//! reconnects.
 //!
-//! The break of a good connection is followed by one attempt at once; if that fails the peer is reported lost, what
-//! waits for it is dropped, and attempts go on with growing pauses, cut short when the peer calls us. A peer may have
-//! moved, so each attempt tries all addresses that are known, first the one that was good last; the greeting tells
-//! whether it is the right node. A killed process resets its sockets and refuses connections, so its loss is known
-//! within milliseconds. A dead connection that stays open is known by its silence: batches unacknowledged for
-//! [`SILENCE_LOST`] report the peer lost, for [`SILENCE_BROKEN`] break the stream. An idle one costs nothing and shows
+//! When a working connection breaks, the task reconnects once immediately. If that fails, it reports the peer as lost,
+//! drops the peer's queued messages, and retries with a growing backoff, which an incoming connection from the peer
+//! cuts short. A peer may have moved, so each attempt tries all known addresses, starting with the last one that
+//! worked; the handshake shows whether it reached the right node.
+//!
+//! A killed process resets its sockets and refuses connections, so its loss is detected within milliseconds. A dead
+//! connection that stays open is detected by timeout: if batches are unacknowledged for [`SILENCE_LOST`] the peer is
+//! reported as lost, and after [`SILENCE_BROKEN`] the stream is closed. An idle connection costs nothing and reveals
 //! nothing; Raft's heartbeats give it something to acknowledge.
 //!
-//! Refuses to retry messages: what was on its way when a stream broke is gone, and Raft sends it again.
+//! The link never retries messages. Those in flight when a stream breaks are lost, and Raft resends them.
 
 use super::directory::{Peer, Whereabouts};
 use super::handshake::{check_answerer, HandshakeError};
@@ -39,7 +42,7 @@ use tonic::Streaming;
 const RECONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long batches may be on their way before the peer is reported lost.
 const SILENCE_LOST: Duration = Duration::from_secs(1);
-/// How long batches may be on their way before the stream is given up.
+/// How long batches may stay unacknowledged before the stream is closed.
 const SILENCE_BROKEN: Duration = Duration::from_secs(2);
 /// Between two attempts to connect, at first and at last.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
@@ -446,7 +449,7 @@ impl Link {
     }
 }
 
-/// Takes one reply in; says why the stream can't go on.
+/// Processes one reply. Returns the reason if the stream cannot continue.
 fn take_reply(reply: Result<Option<wire::LinkReply>, tonic::Status>, window: &mut Window) -> Result<(), String> {
     let reply = reply.map_err(|status| status.message().to_owned())?;
     match reply.ok_or("closed by the peer")?.reply {

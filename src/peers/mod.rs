@@ -1,9 +1,9 @@
-//! One link to each peer: Raft messages of all groups in order, commands passed on to leaders, and the introductions of
-//! founders.
+//! The transport between nodes. One link per peer carries the Raft messages of all groups in order. The module also
+//! forwards commands to leaders and carries the bootstrap handshake.
 //!
-//! Knows nothing of groups: what arrives leaves through a channel of [`PeerEvent`]s that the node wires to its driver,
-//! and what is to be sent comes in by [`Peers::send`] and [`Peers::forward`]. Decides nothing but whom to believe
-//! ([`handshake`]) and what to drop when a peer does not keep up ([`outbox`]).
+//! It knows nothing about groups. Incoming data leaves through a channel of [`PeerEvent`]s that the node connects to
+//! its driver, and outgoing data enters through [`Peers::send`] and [`Peers::forward`]. It decides only which peers to
+//! accept ([`handshake`]) and what to drop when a peer cannot keep up ([`outbox`]).
 //!
 //! ```text
 //!  driver ── send ───> mailbox ──> link (outbox, window) ══ Link stream ═══> inbound ───> PeerEvent ──> driver
@@ -11,9 +11,9 @@
 //!         ── fetch ──────────────────────────────────────── Fetch ─────────> fetch ─────> PeerEvent ──> driver
 //! ```
 //!
-//! Invariants: messages of one node reach the driver of another in the order of the calls to [`Peers::send`] (some may
-//! be missing, none doubled); two streams of the same node never deliver at the same time; everything queued is bounded
-//! by bytes, and so is what is on its way, since the simulated network does not push back.
+//! Invariants: one node's messages reach another node's driver in the order of the calls to [`Peers::send`] (some may
+//! be lost, none is duplicated); two streams from the same node never deliver at the same time; queued data is limited
+//! in bytes, and so is data in flight, because the simulated network has no backpressure.
 //!
 //! One task per peer dials and sends; one per incoming stream receives.
 
@@ -86,7 +86,8 @@ pub struct PeerAddress {
     pub incarnation: Option<Incarnation>,
     /// `host:port` of its server for peers.
     pub address: String,
-    /// The cluster's level: whoever knows less is refused, since it would pass over what it does not know.
+    /// The cluster's feature level. A peer that supports less is rejected, because it would skip data that it does not
+    /// understand.
     pub level: Level,
     /// What its program knows if it does not say so itself.
     pub known: Level,
@@ -153,7 +154,7 @@ struct Shared {
     events: Events,
     report: LocalReport,
     stage: watch::Receiver<Stage>,
-    /// The rejections that were logged last, so that stubborn strangers fill no log.
+    /// The most recently logged rejections, so that a caller that keeps retrying does not flood the log.
     rejections: Mutex<VecDeque<String>>,
     links: Mutex<Vec<JoinHandle<()>>>,
     /// Another node said that the cluster does not know this one any more.
@@ -248,9 +249,9 @@ impl Peers {
         self.shared.report.spare_bytes.load(Ordering::Relaxed)
     }
 
-    /// The catalog changed, and is told as of a revision: links to new nodes start, those to nodes that are gone or are in another life end. One that
-    /// stands at an address which the catalog no longer names goes on if the node is known there by other word. Must be
-    /// called inside the runtime.
+    /// Applies the catalog as of a revision: starts links to new nodes, and closes links to nodes that were removed or
+    /// have a new incarnation. A link to an address that the catalog no longer lists stays open if another source still
+    /// lists it. Must be called inside the runtime.
     pub fn set_peers(&self, mut peers: BTreeMap<NodeId, PeerAddress>, as_of: Revision) {
         self.shared.directory.set_revision(as_of);
         let told = peers.values().filter(|_| as_of > Revision::ZERO); // else it is the configuration's word
@@ -338,7 +339,7 @@ impl Peers {
         self.life.peer_server.close().await;
     }
 
-    /// Ends all links and the server when the returned value is dropped, whoever holds a handle then.
+    /// Closes all links and the server when the returned value is dropped, even if handles still exist.
     #[must_use]
     pub fn cut_on_drop(&self) -> CutOnDrop {
         CutOnDrop(self.life.clone())

@@ -1,7 +1,6 @@
-//! What waits for one peer: messages in the order in which they must arrive, put together into batches when the link
-//! can take one.
+//! The send queue of one peer. It keeps messages in order, and assembles a batch whenever the link can send one.
 //!
-//! How much may wait is decided before, by `Peer::queue`.
+//! `Peer::queue` enforces the size limit before messages get here.
 
 use super::wire::GroupMessage;
 use prost::Message;

@@ -1,12 +1,12 @@
-//! Notices a node that holds less than it has acknowledged: one whose directory is an older copy, or a second one.
+//! Detects a node that is missing acknowledged writes because its directory is an older or a duplicate copy.
 //!
-//! With each batch a node reports its journal's *sequence*, the number of group commits that it has synced. Its peers remember
-//! the last report. The sequence alone is not enough, because an older copy counts on and may pass it. So each process is a
-//! *run* with a random id, and a node greets with the last runs of its journal and the sequence at which each began. A
-//! peer accepts it only if those runs include the report that it remembers.
+//! With each batch a node reports its journal's *sequence*, the number of group commits that it has synced. Its peers
+//! remember the last report. The sequence alone is not enough, because an older copy keeps counting and may pass it. So
+//! each process is a *run* with a random id, and a node's handshake lists the last runs of its journal and the sequence
+//! at which each began. A peer accepts it only if those runs include the report that it remembers.
 //!
-//! A peer that remembers less, or nothing, accuses nobody. So these reports are saved only now and then, and no crash raises
-//! the alarm. Pure: `node::rollback` reads and writes the file.
+//! A peer that remembers an older report, or none, rejects no correct node. Reports therefore need to be saved only
+//! occasionally, and a crash never causes a false alarm. Pure: `node::rollback` reads and writes the file.
 
 use super::wire::{self, Run};
 use crate::common::ids::{Incarnation, NodeId};

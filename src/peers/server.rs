@@ -1,10 +1,11 @@
-//! What peers are answered, from before the cluster is founded until the node stops. The listener takes their connections.
+//! Serves peer requests from before the cluster is bootstrapped until the node stops. The listener accepts the
+//! connections.
 //!
-//! It opens in two steps: bound, it answers introductions (as soon as there is something to say) and tells links to
-//! come again; once [`super::Peers::start`] opens it, links and forwarded commands are served too. So there is no
-//! moment at which a peer is turned away for good because of where we are in our own start.
+//! The server opens in two steps. Once bound, it answers introductions (as soon as it has one) and asks links to retry.
+//! After [`super::Peers::start`] it also serves links and forwarded commands. So a peer never gets a permanent
+//! rejection just because this node is still starting.
 //!
-//! Nothing that comes in is believed, and nothing is taken beyond `limits::PEER_MESSAGE_BYTES_MAX` at a time.
+//! All input is untrusted, and a message is limited to `limits::PEER_MESSAGE_BYTES_MAX`.
 
 use super::introduce::Introduction;
 use super::wire::peers_server::{Peers, PeersServer};
@@ -47,7 +48,8 @@ pub struct PeerServer {
 
 struct State {
     log: Logger,
-    /// Bounds what strangers can make us hold: a first frame is decoded before we know whose it is.
+    /// Limits the memory that unauthenticated connections can use: the first frame is decoded before its sender is
+    /// known.
     greetings: Arc<Semaphore>,
     fetches: Arc<Semaphore>,
     introduction: Mutex<Option<Introduction>>,

@@ -1,4 +1,4 @@
-//! Pieces of a group's log for whoever copies it: a backup, or a group that takes the place of a lost one.
+//! Serves ranges of a group's log to a backup, or to a group that replaces a lost one.
 
 use super::{CommandError, DriverHandle, DriverRequest};
 use crate::common::aside;
@@ -25,7 +25,7 @@ pub enum CopyRequest {
 }
 
 pub enum Frames {
-    /// As they lie in a segment, at least one.
+    /// At least one frame, encoded as in a segment.
     Stored(Bytes),
     Trimmed,
     /// This replica has not applied the first one yet.

@@ -1,4 +1,4 @@
-//! Why a driver ends, and with it the node.
+//! The errors that stop a driver, and therefore the node.
 
 use crate::group::host::HostError;
 use crate::storage::journal::JournalError;
@@ -20,7 +20,7 @@ pub enum DriverError {
     /// There is no place for segments.
     #[error("cannot create the `groups` directory")]
     GroupsDir(#[source] SegmentsError),
-    /// The groups can't go on.
+    /// The groups cannot continue.
     #[error(transparent)]
     Host(#[from] HostError),
 }

@@ -1,4 +1,4 @@
-//! Outcomes of commands that another node passed on, in the words of the wire between nodes.
+//! Converts the outcomes of forwarded commands to and from the peer protocol.
 
 use super::handle::{CommitResult, Committed};
 use super::CommandError;
@@ -23,7 +23,7 @@ enum FailureCode {
     Unknown = 5,
 }
 
-/// Answers a command that another node passed on.
+/// Responds to a command that another node forwarded.
 pub(super) fn answer(responder: Responder, outcome: CommitResult) {
     responder.answer(outcome.map(|committed| applied(&committed)).map_err(|error| failure(&error)));
 }
@@ -60,7 +60,7 @@ fn failure(error: &CommandError) -> wire::Failure {
     wire::Failure { code: code as u32, leader_replica, term, detail: 0 }
 }
 
-/// Whether a command that was passed on may take effect all the same. A code of a later version is taken for the worst.
+/// Whether a forwarded command may take effect despite the error. An unknown code from a later version counts as yes.
 #[must_use]
 pub fn may_have_happened(error: &ForwardError) -> bool {
     match error {
@@ -70,7 +70,7 @@ pub fn may_have_happened(error: &ForwardError) -> bool {
     }
 }
 
-/// Whether a command that was passed on failed because too much is under way.
+/// Whether a forwarded command failed because of overload.
 #[must_use]
 pub fn is_overload(error: &ForwardError) -> bool {
     match error {
@@ -80,7 +80,7 @@ pub fn is_overload(error: &ForwardError) -> bool {
     }
 }
 
-/// Whether a command that was passed on may succeed elsewhere, or a little later, and did not happen.
+/// Whether a forwarded command did not happen, and may succeed on another node or a little later.
 #[must_use]
 pub fn is_not_leader(error: &ForwardError) -> bool {
     match error {
@@ -90,7 +90,7 @@ pub fn is_not_leader(error: &ForwardError) -> bool {
     }
 }
 
-/// Whether a command that was passed on failed because the disks are full.
+/// Whether a forwarded command failed because the disks are full.
 #[must_use]
 pub fn is_disk_full(error: &ForwardError) -> bool {
     matches!(error, ForwardError::Failure { failure, .. } if failure.code == FailureCode::DiskFull as u32)

@@ -1,8 +1,8 @@
-//! What the rest of the node holds of the driver: commands go in, views come out.
+//! The handle through which the rest of the node sends commands to the driver and reads its views.
 //!
-//! Refuses to know how anything is done. Groups are divided among loops; whoever holds a handle need not know. Appends
-//! have a queue of their own, so that they can wait (the journal is over its cap) while reads and everything else go
-//! on. Both queues of a loop are bounded; a full one makes the sender wait.
+//! The handle has no logic of its own, and hides how groups are divided among loops. Appends have a separate queue, so
+//! that they can wait (while the journal is over its cap) without blocking reads and other requests. Both queues of a
+//! loop are bounded; a sender waits when its queue is full.
 
 use super::copies::CopyRequest;
 use super::status::DriverStatus;
@@ -61,11 +61,11 @@ pub struct Settled {
     pub outcome: CommitResult,
 }
 
-/// Where the outcome of a command goes. Whoever hands over many shares one channel and tells them apart by number.
+/// Where the outcome of a command is sent. A caller that submits many commands uses one channel and numbers them.
 pub enum Waiter {
     /// One answer.
     Once(oneshot::Sender<CommitResult>),
-    /// One answer to whoever took room for the command, which is free again then.
+    /// A single response to a caller that reserved memory for the command. Responding releases the reservation.
     Roomed(oneshot::Sender<CommitResult>, OwnedSemaphorePermit),
     /// One of many requests; the receiver bounds how many it has under way. The only one who may wait for several
     /// commands.
@@ -125,7 +125,7 @@ pub struct GroupView<V> {
     pub chain: Digest,
     /// The state machine's own view.
     pub machine: V,
-    /// Its state may be wrong, or stand still for ever: a handle shows such a view to nobody.
+    /// The replica's state may be wrong or may never advance again, so a handle never exposes such a view.
     pub(super) is_fenced: bool,
 }
 
@@ -195,7 +195,7 @@ pub enum DriverRequest {
         /// Who waits.
         reply: oneshot::Sender<Result<ReadOutcome, CommandError>>,
     },
-    /// Where in a log a time lies.
+    /// The place in a log that corresponds to a timestamp.
     OffsetForTime {
         /// The group.
         group: GroupId,
@@ -227,7 +227,7 @@ pub enum DriverRequest {
         group: GroupId,
         /// Who gets the directory of its files; without anybody they go.
         heir: Option<futures::channel::oneshot::Sender<PathBuf>>,
-        /// The heir gets them however few they are.
+        /// The new owner receives the files, however small they are.
         keeps_all: bool,
     },
     /// Where the segments end that an earlier replica left on this node.
@@ -457,8 +457,8 @@ impl<S: StateMachine> DriverHandle<S> {
         self.of(group).ask(|reply| DriverRequest::OffsetForTime { group, time, made_from: None, reply }).await?
     }
 
-    /// Where to look, from `from` on, for the first record whose producer gave it that time or a later one: none lies
-    /// between. The tail if there is none.
+    /// Where to start searching, at or after `from`, for the first record with a producer timestamp at or after the
+    /// given time: no such record precedes the result. Returns the end offset if there is none.
     ///
     /// # Errors
     /// As for [`DriverHandle::offset_for_time`].
@@ -522,8 +522,8 @@ impl<S: StateMachine> DriverHandle<S> {
         self.of(group).command(DriverRequest::Host { group, id, base, segments }).await
     }
 
-    /// Says whether the catalog omits the replica here. Such a replica may still vote, but it may never get another entry:
-    /// unless it leads, it has no view, so that its readers go on elsewhere.
+    /// Sets whether the catalog omits the local replica. Such a replica may still vote, but may never receive another
+    /// entry. Unless it is the leader it therefore publishes no view, and its readers continue on another node.
     ///
     /// # Errors
     /// If the node is shutting down.
@@ -609,7 +609,7 @@ impl<S: StateMachine> DriverHandle<S> {
     }
 }
 
-/// What an answer of the replica means to whoever proposed.
+/// Converts a replica's response into the proposer's result.
 pub(super) fn outcome_of(answer: Answer) -> CommitResult {
     match answer {
         Answer::Applied { index, term, timestamp, result, chain, answer, .. } => {

@@ -1,4 +1,4 @@
-//! What the peers say of their clocks and their disks, and what this node makes of it: the time, and who is full.
+//! Tracks the clocks and disk space that peers report, and derives the cluster time and the set of full nodes.
 
 use crate::common::ids::{NodeId, TimestampMs};
 use crate::group::host::Present;
@@ -88,12 +88,13 @@ impl Health {
         (self.present, jumped || before.trust != trust)
     }
 
-    /// The time that more than half of the nodes heard lately agree on: this node's own, if that is near it. Otherwise
-    /// another's, but only if more than half of the cluster says so: nobody's clock is set aside for those of a few.
-    /// Where they agree on none, the latest that more than half of the cluster's clocks have reached, and `false`.
+    /// The time on which a majority of the recently heard nodes agree. This node's own clock is used if it is close to
+    /// that time. Another node's is used only if a majority of the whole cluster supports it, so a few clocks never
+    /// override the local one. Without agreement, returns the latest time that a majority of the cluster's clocks have
+    /// reached, and `false`.
     ///
-    /// A leader has heard from a majority of its group lately by definition; whoever hasn't is no leader for long, and
-    /// nothing that it stamps is committed.
+    /// A leader has by definition heard from a majority of its group recently. One that has not will soon step down,
+    /// and no entry that it timestamps is committed.
     pub fn time(&self, now: TimestampMs, nodes: impl FnOnce() -> usize) -> (TimestampMs, bool) {
         // Reckoned by ticks, so that a jump of this node's own clock is seen at once.
         let told = |report: &PeerReport| report.clock.0 + (self.tick - report.at_tick) * self.tick_ms;

@@ -1,13 +1,13 @@
-//! Runs the replicas of this node: events come in, and what the [`Host`] wants done goes to the disk, the journal, the
-//! links and the clients.
+//! The event loop that runs this node's replicas. It passes events to the [`Host`] and executes the resulting effects
+//! on the disk, the journal, the peer links and the clients.
 //!
-//! Groups are divided among loops, each a task that owns a host; on a machine with few cores one loop owns all. They
-//! share the disk, the journal and the links, and nothing of a group. A turn of a loop takes what arrived (client
-//! commands, peer messages, sync reports, finished jobs, a tick), has the host look at the groups concerned, and sends
-//! the effects out in bulk: one group commit for the journal, one batch of messages per peer. Nothing is waited for
-//! inside a turn, though others may run between the batches that many groups' effects leave in.
+//! Groups are divided among loops. Each loop is a task that owns a host; a machine with few cores has only one. Loops
+//! share the disk, the journal and the links, but no group state. In one iteration (a *turn*) a loop takes the pending
+//! events (client commands, peer messages, sync reports, finished jobs, a tick), lets the host process the affected
+//! groups, and sends the effects in bulk: one group commit for the journal, one batch of messages per peer. A turn
+//! never waits for IO, but it yields between batches when many groups have effects.
 //!
-//! Invariant: a group commit that fails ends the loop, and with it the node.
+//! Invariant: a failed group commit stops the loop, and therefore the node.
 
 mod copies;
 mod error;
@@ -62,11 +62,11 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Most events of one kind taken in one turn, so that no kind starves the others.
+/// The maximum number of events of one kind per turn, so that no kind starves the others.
 const EVENTS_PER_TURN: usize = 1_024;
-/// Groups whose effects go out together. Simulated nodes have few.
+/// The number of groups whose effects are sent together. It is lower in the simulator, whose nodes have few groups.
 const GROUPS_PER_BATCH: usize = if cfg!(madsim) { 2 } else { 24 };
-/// Ticks that handing over leadership may take at a planned stop.
+/// The time limit, in ticks, for transferring leadership during a graceful shutdown.
 const HAND_OVER_TICKS: u64 = 30;
 
 /// Everything that a driver is connected to.
@@ -77,26 +77,26 @@ pub struct Connections {
     pub clock: Clock,
     /// Links to the other nodes.
     pub peers: Peers,
-    /// What each loop is connected to, in the order of [`loop_of`].
+    /// The connections of each loop, in the order of [`loop_of`].
     pub loops: Vec<LoopConnections>,
     pub metrics: Arc<Metrics>,
-    /// Told of each leadership won here.
+    /// Notified whenever a local replica becomes leader.
     pub led: mpsc::UnboundedSender<Leadership>,
-    /// Whoever looks on.
+    /// An optional observer of the replicas.
     pub observer: Option<Observer>,
 }
 
-/// What one loop is connected to.
+/// The connections of one loop.
 pub struct LoopConnections {
-    /// What arrives from the other nodes for its groups.
+    /// Events from other nodes for this loop's groups.
     pub peer_events: mpsc::Receiver<PeerEvent>,
     /// The journal's writer.
     pub journal: JournalHandle,
-    /// Its reports.
+    /// The journal's reports.
     pub reports: mpsc::UnboundedReceiver<JournalReport>,
 }
 
-/// One loop, with the replicas that it owns. See the module's text.
+/// One loop and the replicas that it owns. See the module documentation.
 struct Driver<S: StateMachine> {
     options: HostOptions,
     siblings: Siblings,
@@ -110,33 +110,33 @@ struct Driver<S: StateMachine> {
     journal: JournalHandle,
     queues: Queues<S::View>,
     cache_bytes: usize,
-    /// Until which tick leadership is handed over, and who waits for that.
+    /// During shutdown: the deadline, in ticks, for the leadership transfers, and the callers that wait for them.
     handing_over: Option<(u64, Vec<oneshot::Sender<()>>)>,
     standstills: Standstills,
     failure: Option<DriverError>,
 }
 
-/// What the driver's loop listens to.
+/// The event sources of a loop.
 struct Sources {
     reports: mpsc::UnboundedReceiver<JournalReport>,
     peer_events: mpsc::Receiver<PeerEvent>,
     finished: mpsc::UnboundedReceiver<Finished>,
 }
 
-/// A loop before its first turn, with the way to it.
+/// A loop that has not started yet, with its event sources and its handle.
 type Unstarted<S> = (Driver<S>, Sources, LoopHandle<S>);
 
-/// Why the driver ended by itself: the first of its loops to do so says it.
+/// Resolves when the driver fails, with the error of the first loop that failed.
 pub type Ended = BoxFuture<'static, DriverError>;
 
-/// Brings up all recovered groups with their segments, and starts the loops, which divide the journal's bounds among
-/// themselves.
+/// Restores all recovered groups with their segments and starts the loops. Each loop gets an equal share of the
+/// journal's limits.
 ///
 /// # Errors
-/// If a group's state can't be restored.
+/// If a group's state cannot be restored.
 ///
 /// # Panics
-/// If a group is neither intact nor damaged: [`open`] gives all of them.
+/// If a group is listed as neither intact nor damaged; [`open`] lists every group.
 pub async fn start<S: StateMachine>(
     options: HostOptions,
     connections: Connections,
@@ -150,7 +150,7 @@ pub async fn start<S: StateMachine>(
     Ok((DriverHandle::new(to_loops), ended.boxed()))
 }
 
-/// Makes the loops, and brings up their groups.
+/// Creates the loops and restores their groups.
 async fn bring_up<S: StateMachine>(
     options: HostOptions,
     connections: Connections,
@@ -204,7 +204,7 @@ async fn bring_up<S: StateMachine>(
         let its = verdicts.clone().into_iter().filter(|((group, _), _)| loop_of(*group, count) == drivers.len());
         driver.host.recall(its.collect());
         if let Some(free_bytes) = free_bytes {
-            driver.host.space(free_bytes, &mut driver.shell); // or bases would move on a full disk until the first look
+            driver.host.space(free_bytes, &mut driver.shell); // or bases would advance on a full disk until the first check
         }
         for (group, state, segments) in share {
             let id = ReplicaId::new(driver.options.node, state.generation);
@@ -220,8 +220,9 @@ async fn bring_up<S: StateMachine>(
     Ok(drivers)
 }
 
-/// Removes the directories that a crash left behind, of groups that have another replica here now, or one whose first base
-/// behind the founding one was not durable. Those of groups that have none are left to whoever hosts groups.
+/// Removes directories left by a crash: those of groups that now have a different replica on this node, or a replica
+/// whose first base after the initial one was not durable. Directories of groups with no local replica are left to the
+/// code that decides which groups to host.
 async fn remove_leftovers(
     disk: &dyn Disk,
     groups_dir: &Path,
@@ -242,12 +243,12 @@ async fn remove_leftovers(
 }
 
 impl<S: StateMachine> Driver<S> {
-    /// Starts the loop. The receiver gets the reason when it ends by itself.
+    /// Starts the loop. If the loop fails, the receiver gets the error.
     fn spawn((mut driver, sources, to_it): Unstarted<S>) -> (LoopHandle<S>, oneshot::Receiver<DriverError>) {
         let (ended, reason) = oneshot::channel();
         tokio::spawn(async move {
             if let Some(error) = driver.run(sources).await {
-                // The node ends, and its last line says why.
+                // The node exits, and its last log line gives the reason.
                 debug!(driver.log, "the Raft event loop exited"; "reason" => crate::common::telemetry::chain(&error));
                 let _ = ended.send(error);
             }
@@ -264,7 +265,7 @@ impl<S: StateMachine> Driver<S> {
             }
             tokio::select! {
                 biased;
-                // First, or a node that is never idle would notice no lost quorum and no hung disk.
+                // Ticks come first; otherwise a node that is never idle would not notice a lost quorum or a hung disk.
                 _ = ticks.tick() => self.on_tick(),
                 report = sources.reports.recv() => match report {
                     Some(report) => self.on_report(report),
@@ -282,7 +283,7 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    /// Takes what else is there, so that one turn's effects go out together.
+    /// Takes the other pending events, so that their effects are sent together in this turn.
     fn take_what_waits(&mut self, sources: &mut Sources) {
         for _ in 0..EVENTS_PER_TURN {
             let Ok(report) = sources.reports.try_recv() else { break };
@@ -309,8 +310,8 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    /// Collects the effects of every group that something happened to and sends them out in bulk; of many groups in
-    /// several batches, so that others have work before the last is done. Once something has failed nothing leaves.
+    /// Collects the effects of all groups that had events, and sends them in bulk. Many groups are split into several
+    /// batches, so that other tasks can start before the last group is done. After a failure nothing is sent.
     async fn finish_turn(&mut self) -> Option<DriverError> {
         loop {
             if let Some(failure) = self.failure() {
@@ -336,25 +337,24 @@ impl<S: StateMachine> Driver<S> {
         None
     }
 
-    /// Behind a failed flush nothing more is pending, which looks as if all were synced: the journal must not hear of
-    /// that.
+    /// After a failed flush nothing is pending, which looks as if everything were synced. That state must not reach the
+    /// journal.
     fn failure(&mut self) -> Option<DriverError> {
         self.failure.take().or_else(|| self.host.take_failure().map(DriverError::Host))
     }
 
-    /// Tells of groups that came or went, and hands messages to the links and writes to the journal.
+    /// Publishes added and removed groups, sends messages to the links, and submits writes to the journal.
     fn hand_out(&mut self) {
         self.publish_directory();
-        // Messages first: a leader's own write is durable before its followers' answers are back.
+        // Send messages first: the leader's own write is durable before its followers' responses arrive.
         self.shell.send_out(&self.peers);
         if let Some((number, writes)) = self.host.take_group_commit() {
             self.journal.submit(number, writes);
         }
     }
 
-    /// Tells of groups that came or went, if any did, and divides what a node keeps in memory of its logs among the
-    /// groups anew: an equal share for each loop, half of it entries as Raft sends them, half frames as readers get
-    /// them.
+    /// If groups were added or removed, publishes the change and redistributes the node's log cache. Each loop gets an
+    /// equal share: half for Raft entries, and half for the frames that readers fetch.
     fn publish_directory(&mut self) {
         let Some(directory) = self.shell.changed_directory() else { return };
         self.queues.directory.send_replace(directory);
@@ -417,7 +417,7 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    /// Tells the replicas what time it is if that has changed since the last tick by more than what has passed.
+    /// Updates the replicas' time if the clock has jumped since the last tick.
     fn look_at_clock(&mut self) {
         let (present, changed) = self.health.look_at_clock(self.clock.now(), || self.peers.status().len() + 1);
         if changed {
@@ -434,7 +434,7 @@ impl<S: StateMachine> Driver<S> {
             self.failure = Some(HostError::SyncHung { waited_ms }.into());
             return;
         }
-        // They share the journal: a slow sync costs all of them their leadership.
+        // The loops share the journal, so a slow sync makes the leaders of all loops step down.
         let retired = self.siblings.any_slow(state == SyncState::Slow);
         if self.host.set_retired(retired) && self.siblings.is_first() {
             match retired {
@@ -488,7 +488,8 @@ impl<S: StateMachine> Driver<S> {
         self.host.act(group, |hosted| hosted.replica.propose(commands, token));
     }
 
-    /// What a leader decided is void once another may have led, also if this node leads again.
+    /// A leader's decision is invalid once the term has changed, even if this node is leader again: another node may
+    /// have led in between.
     fn check_term(&self, group: GroupId, decided_in: Option<Term>) -> Result<(), CommandError> {
         let Some(decided_in) = decided_in else { return Ok(()) };
         let replica = &self.host.get(group).ok_or(CommandError::NotHosted(group))?.replica;
@@ -609,8 +610,8 @@ impl<S: StateMachine> Driver<S> {
     }
 }
 
-/// Into how many shares the caches of so many groups are divided: up to a quarter more, so that all others have theirs
-/// changed with few of the groups that come.
+/// The number of shares into which the cache is divided. It rounds `groups` up by at most a quarter, so that adding a
+/// group rarely resizes the caches of all others.
 fn shares(groups: usize) -> usize {
     groups.max(1).next_multiple_of((groups / 8).next_power_of_two())
 }

@@ -1,4 +1,4 @@
-//! Opens the segments of all groups that a journal recovered, before anything of them runs.
+//! Opens the segments of all groups that the journal recovered, before any of the groups runs.
 
 use super::DriverError;
 use crate::common::ids::GroupId;
@@ -27,10 +27,10 @@ pub struct Opened {
     pub damaged: BTreeMap<GroupId, String>,
 }
 
-/// Opens them. With `replaces_alone`, a partition's damaged replica is no error: the cluster replaces it.
+/// Opens the segments. With `replaces_alone`, a damaged partition replica is not an error: the cluster replaces it.
 ///
 /// # Errors
-/// Of any other group that can't go on from what is there. A condemned catalog is one: its node has to begin anew.
+/// If any other group cannot resume from its files. This includes a diverged catalog, whose node has to rejoin.
 pub async fn open<S: StateMachine>(
     disk: &Arc<dyn Disk>,
     options: &HostOptions,
@@ -81,11 +81,11 @@ fn log_report(group: GroupId, segments: &Segments, log: &Logger) {
     }
 }
 
-/// Opens the segments of a replica that the journal knows. What of them is damaged is marked, to be mended while the
-/// replica goes on.
+/// Opens the segments of a replica that the journal knows. Damaged segments are marked, and repaired while the replica
+/// runs.
 ///
 /// # Errors
-/// Those of the disk; and if there is damage that can't be mended in its place.
+/// Disk errors, and damage that cannot be repaired in place.
 pub async fn open_segments<S: StateMachine>(
     disk: Arc<dyn Disk>,
     dir: PathBuf,

@@ -1,4 +1,4 @@
-//! Readers of a group's log: answered at once from memory, else after a read of the file.
+//! Serves reads of a group's log, immediately from memory if possible, otherwise from the segment file.
 
 use super::handle::ReadOutcome;
 use super::shell::DamageReports;

@@ -1,5 +1,5 @@
-//! Carries out what the host of a loop wants done: messages go to the links, jobs to tasks of their own, answers to
-//! those who wait, and views of the groups to the rest of the node.
+//! Executes the effects of a loop's host: sends messages to the links, spawns jobs as tasks, responds to waiting
+//! callers, and publishes the groups' views to the rest of the node.
 
 use super::handle::{outcome_of, Directory, GroupView, Leadership, TailPoint, Waiter};
 use super::CommandError;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// How long a reader waits for a damaged segment to be mended.
+/// How long a reader waits for a damaged segment to be repaired.
 const MENDED_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What comes back to the loop from tasks that it started.
@@ -82,7 +82,7 @@ pub(super) struct LoopShell<S: StateMachine> {
 pub(super) struct DamageReports(mpsc::UnboundedSender<Finished>);
 
 impl DamageReports {
-    /// Has a file looked into. Whether it is worth to ask again: it was mended, or is whole.
+    /// Requests a check of a file. Returns whether a retry can succeed: the file was repaired, or is intact.
     pub async fn is_mended(&self, group: GroupId, file: &Path) -> bool {
         let (waiting, mended) = futures::channel::oneshot::channel();
         let unreadable = JobDone::Unreadable { group, file: file.to_path_buf(), waiting: Some(waiting) };
@@ -228,7 +228,7 @@ impl<S: StateMachine> Shell for LoopShell<S> {
         let (group, replica) = (hosted.group, &hosted.replica);
         // A leader keeps its view: its duties tell the catalog who the members are.
         let is_out = self.omitted.contains(&group) && !replica.is_leader();
-        // A node can't be without a view of the catalog. It ends if its own is condemned.
+        // A node always needs a view of the catalog. It exits if its catalog replica has diverged.
         let is_fenced = (hosted.is_fenced() || is_out) && group != GroupId::CATALOG;
         let view = GroupView {
             is_fenced,

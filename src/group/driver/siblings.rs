@@ -1,4 +1,4 @@
-//! What the loops of one driver know of each other.
+//! The state that the loops of one driver share.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! Notices when a loop stood still: it had no turn for a tenth of a second. Its groups hear no heartbeats then, nobody is
-//! answered, and other nodes may take this one for lost.
+//! Detects a stalled loop: one that had no turn for a tenth of a second. During a stall its groups process no
+//! heartbeats, clients get no responses, and other nodes may consider this node down.
 //!
-//! Either something computed on the loop's thread for so long, which is a fault of ours, or the machine gave the process
-//! no time. The log says which, once a minute at most.
+//! Either a computation blocked the loop's thread, which is a bug in Balsa, or the operating system gave the process no
+//! CPU time. The log reports which, at most once a minute.
 
 use crate::common::ids::GroupId;
 use crate::common::metrics::{Cause, Metrics};

@@ -1,4 +1,4 @@
-//! What the loops of a driver say of their node and its groups, and how that adds up.
+//! The status that each loop reports about the node and its groups, and how the reports are merged.
 
 use crate::common::ids::{GroupId, NodeId, TimestampMs};
 use crate::group::host::{DamagedReplica, Differing, HealingCounts, LostRange};
@@ -10,7 +10,7 @@ pub struct DriverStatus {
     /// By how many entries each member is behind, for the groups that are led here and awake. Of one that is quiescent
     /// nobody is.
     pub lags: BTreeMap<GroupId, Vec<(NodeId, u64)>>,
-    /// In how many groups that are led here a node has yet to be fed.
+    /// For each node, the number of groups led here in which it is still catching up.
     pub fed: BTreeMap<NodeId, u32>,
     /// Nodes whose free space is below their reserve, as far as they told.
     pub full: Vec<NodeId>,

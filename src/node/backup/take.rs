@@ -96,7 +96,9 @@ pub async fn take(
     }
     list.logs.sort_by_key(|log| log.group);
     list.deleted = deleted.into_iter().collect();
-    Ok((list.write(disk, &taking.dir).await?, list))
+    let backup = list.write(disk, &taking.dir).await?;
+    client.report_backup(&Vec::from_iter(taking.up.values().cloned()), time).await;
+    Ok((backup, list))
 }
 
 /// The catalog, and the states of all logs that nobody reads, each with its name.

@@ -18,10 +18,13 @@ use crate::common::clock::Clock;
 use crate::group::driver::Leadership;
 use crate::server::coordinator::{duty, leases};
 use crate::server::service::Service;
+use crate::storage::disk::Disk;
 use leaders::Leaders;
 use moves::Moves;
 use nodes_tls::NodesTls;
 use retention::Retention;
+use std::path::PathBuf;
+use std::sync::Arc;
 use timestamp_types::MissedTimestampTypes;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -35,6 +38,8 @@ impl Duties {
         elected: mpsc::UnboundedReceiver<Leadership>,
         service: &Service,
         clock: Clock,
+        disk: Arc<dyn Disk>,
+        journal_dir: PathBuf,
     ) -> Duties {
         let (router, log) = (reconciler.router.clone(), reconciler.log.clone());
         let (dir, incarnation) = (reconciler.dir.clone(), reconciler.me.incarnation);
@@ -48,6 +53,8 @@ impl Duties {
             tokio::spawn(duty::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
             tokio::spawn(duty::run(router.clone(), Retention { router, clock, log: log.clone() })),
             tokio::spawn(service.clone().coordinate(log)),
+            tokio::spawn(service.clone().record_events()),
+            tokio::spawn(service.clone().persist_last_backup(disk, journal_dir)),
         ])
     }
 
