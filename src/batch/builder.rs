@@ -1,7 +1,7 @@
-//! Builds a batch, for clients. The size after one more record is known before it is added, so that a batch can be cut
+//! Builds a batch, for clients. The builder knows the resulting size before it adds a record, so a batch can be closed
 //! at a byte limit without encoding anything twice.
 //!
-//! Records beyond the limits are refused here, as the server would refuse them.
+//! It rejects records that exceed the limits, as the server would.
 
 use super::header::{BatchHeader, BatchProducer, CRC_AT, CRC_COUNTS_FROM, HEADER_LEN, LENGTH_COUNTS_FROM, MAGIC};
 use super::validate::BatchError;
@@ -168,7 +168,7 @@ impl BatchBuilder {
         if record.timestamp.0 > i64::MAX as u64 {
             return Err(BatchError::RecordTimestamp { number, base: record.timestamp.0 as i64, delta: 0 });
         }
-        // The fixed part's length field holds 31 bits. The caller's own limit lies far below; this one keeps it honest.
+        // The header's length field has 31 bits. The caller's own limit is far lower; this one is a safeguard.
         let len = self.bytes_with_any(record);
         let max = i32::MAX as usize;
         if len > max {

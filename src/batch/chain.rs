@@ -1,7 +1,7 @@
-//! The hash chain: each link commits to all before it.
+//! The hash chain: each hash covers all entries before it.
 //!
-//! It makes tampering and rot visible, and repair safe: what a peer sends for a damaged range is right if it leads to
-//! the same link.
+//! It reveals tampering and bit rot, and makes repair safe: the data that a peer sends for a damaged range is correct
+//! if it produces the same hash.
 
 use crate::common::ids::{Digest, LogIndex, Offset, Term};
 

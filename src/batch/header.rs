@@ -1,6 +1,6 @@
-//! The fixed part of a record batch, and the two fields of it that a server may write.
+//! The fixed-size header of a record batch, and the two header fields that a server may write.
 //!
-//! Decoding checks nothing but the length: `validate` holds the numbers against their bounds.
+//! Decoding checks only the length; `validate` checks the values.
 
 use crate::common::ids::{Offset, ProducerId, Term, TimestampMs};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -18,7 +18,7 @@ pub(super) const MAGIC: i8 = 2;
 
 const EPOCH_AT: usize = 12;
 
-/// The fixed part of a batch, as it lies in its bytes (big-endian there).
+/// The fixed-size header of a batch, as it is encoded (in big-endian).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchHeader {
     /// Offset of the first record; zero until stamped.
@@ -153,8 +153,8 @@ pub fn peek(batch: &[u8]) -> Option<BatchSummary> {
     (header.magic == MAGIC).then(|| header.summary())
 }
 
-/// Takes batches apart that lie one behind the other, by the length that each says. Where that can't be, the rest is
-/// left in one piece for [`validate`](super::validate) to refuse.
+/// Splits concatenated batches by their length fields. At an invalid length the remainder is returned in one piece,
+/// which [`validate`](super::validate) then rejects.
 pub fn split(batches: &Bytes) -> impl Iterator<Item = Bytes> {
     let mut rest = Some(batches.clone());
     std::iter::from_fn(move || {
@@ -168,12 +168,12 @@ pub fn split(batches: &Bytes) -> impl Iterator<Item = Bytes> {
     })
 }
 
-/// Writes base offset and leader epoch into a validated batch, for readers. Both lie outside the checksum.
+/// Writes the base offset and the leader epoch into a validated batch, for readers. The checksum covers neither.
 ///
-/// The epoch field has 31 bits; a term beyond them (none lives so long) is written as the largest.
+/// The epoch field has 31 bits. A higher term, which no group reaches in practice, is written as the maximum.
 ///
 /// # Panics
-/// If `batch` is shorter than a batch's fixed part.
+/// If `batch` is shorter than a batch header.
 pub fn stamp(batch: &mut [u8], offset: Offset, term: Term) {
     assert!(batch.len() >= HEADER_LEN, "a batch of {} bytes cannot be stamped", batch.len());
     let epoch = i32::try_from(term.0).unwrap_or(i32::MAX);

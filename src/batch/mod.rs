@@ -1,16 +1,18 @@
-//! The record batch: the unit that a client appends, the log orders and a reader gets, byte for byte the same. Pure.
+//! The record batch: the unit that a client appends, the log orders and a reader receives, byte for byte. Pure.
 //!
-//! The layout is Kafka's record batch, version 2. Base offset and leader epoch lie outside its checksum, so the bytes
-//! that the client encoded are the bytes on the network, in the journal, in the segment and in the answer. The server
-//! only stamps those two fields. As sent they may hold anything, inside Raft both are zero. One exception: a Kafka
-//! producer's header that lacks the highest timestamp of its records gets it, and a new checksum, as the batch arrives.
+//! The format is Kafka's record batch, version 2. Its checksum does not cover the base offset and the leader epoch, so
+//! the bytes that the client encoded are the same on the network, in the journal, in the segment and in the response.
+//! The server writes only those two fields. A client may send any value in them; inside Raft both are zero. There is
+//! one exception: if a Kafka producer's header lacks the highest timestamp of its records, the server sets it and
+//! recomputes the checksum on arrival.
 //!
-//! [`validate`] is the one full check, as a batch arrives. Everything behind it trusts what passed: [`peek`] and
-//! [`records`] check nothing again, but never panic either, whatever the bytes.
+//! [`validate`] is the only full check, and runs on arrival. Later code trusts a validated batch: [`peek`] and
+//! [`records`] do not check it again, but they never panic on any input.
 //!
-//! Transactions and control batches are refused, each with an error of its own, and so is anything whose counts, lengths or
-//! deltas do not add up. No memory is taken on the word of a count from outside. Compressed batches come through Kafka's
-//! protocol alone: [`validate_packed`] checks what is in them, and [`unpack`] is for readers who would not know them.
+//! Transactional batches and control batches are rejected, each with its own error, and so is a batch with inconsistent
+//! counts, lengths or deltas. No memory is allocated based on an untrusted count. Compressed batches arrive only
+//! through Kafka's protocol: [`validate_packed`] checks their contents, and [`unpack`] decompresses them for readers
+//! that do not support compression.
 
 mod builder;
 mod chain;

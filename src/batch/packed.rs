@@ -1,8 +1,8 @@
-//! Batches whose records are compressed, as Kafka's producers send them.
+//! Compressed batches, as Kafka producers send them.
 //!
-//! Their records are stored and served as they came. So what is in them is checked once, as they arrive: unpacked up to a bound,
-//! every record like one of a plain batch. A record must fit into a plain batch: readers who take no codecs get the
-//! records in such ones.
+//! Their records are stored and served unchanged, so they are checked once, on arrival: the batch is decompressed up to
+//! a size limit, and every record is validated as in an uncompressed batch. Each record must fit into an uncompressed
+//! batch, because readers without codec support receive the records in that form.
 
 use super::builder::{BatchBuilder, RecordRef};
 use super::header::{stamp, BatchHeader, BatchSummary, CRC_AT, CRC_COUNTS_FROM, HEADER_LEN};

@@ -1,6 +1,6 @@
-//! The records inside a batch: one walker over their bytes, used by the full check and by the reader's iterator alike.
+//! Parses the records inside a batch. Validation and the reader's iterator use the same parser.
 //!
-//! Walking takes no memory. Keys, values and headers come out as slices of the batch.
+//! Parsing does not allocate. Keys, values and headers are returned as slices of the batch.
 
 use super::header::{BatchHeader, HEADER_LEN};
 use super::validate::BatchError;
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use std::borrow::Cow;
 use std::ops::Range;
 
-/// Where the parts of one record lie in its batch. `None` is a null, which is not the same as an empty one.
+/// The byte ranges of one record's fields in its batch. `None` is null, which differs from empty.
 pub(super) struct RecordSpan {
     pub timestamp_delta: i64,
     pub offset_delta: i32,

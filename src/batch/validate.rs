@@ -1,7 +1,7 @@
-//! The full check of a batch: once, as it arrives, before anything else looks at it.
+//! The full validation of a batch. It runs once, on arrival, before any other code reads the batch.
 //!
-//! Bounded by the batch's own length: counts are held against the bytes there before they are believed, and no memory
-//! is taken at all. Every rejection means that nothing happened.
+//! The work is bounded by the batch's length: counts are checked against the available bytes before they are used, and
+//! nothing is allocated. Every rejection means that nothing happened.
 
 use super::header::{BatchHeader, BatchSummary, CRC_COUNTS_FROM, HEADER_LEN, LENGTH_COUNTS_FROM, MAGIC};
 use super::records::{read_record, walk_headers};

@@ -1,7 +1,7 @@
-//! Variable-length integers as record batches use them: zigzag, seven bits a byte, lowest first.
+//! Variable-length integers as record batches use them: zigzag, seven bits per byte, least significant first.
 //!
-//! Refuses numbers that run past the bytes at hand, or past the width of their type. Overlong forms are taken as other
-//! implementations take them; the encoder never writes one.
+//! The decoder rejects numbers that exceed the input or the width of their type. Like other implementations it accepts
+//! overlong encodings; the encoder never writes one.
 
 use bytes::{BufMut, BytesMut};
 

@@ -1,5 +1,5 @@
-//! What goes into a journal that holds more than its cap: what makes room, and what the catalog has to hear of; and of
-//! that a bounded part. And what goes into one whose disk is behind.
+//! Admission control for the journal. Over its cap, the journal accepts only a bounded amount of entries that free
+//! space or that the catalog needs. This module also limits what it accepts while its disk cannot keep up.
 
 use crate::common::ids::GroupId;
 use crate::storage::journal::GroupWrite;
@@ -79,9 +79,8 @@ impl JournalCap {
         self.unsynced_bytes.all >= self.unsynced_bytes_max
     }
 
-    /// Whether what is led here has its half of that. More of it is not taken in, or it would leave no room for what
-    /// other leaders send: theirs is dropped, and sent again later, when this node's own clients have long filled the
-    /// room again.
+    /// Whether the groups led here have used their half of that budget. They get no more, or they would starve other
+    /// leaders, whose entries would be dropped and resent only after local clients had filled the budget again.
     #[must_use]
     pub const fn is_behind_with_led(&self) -> bool {
         self.unsynced_bytes.led >= self.unsynced_bytes_max / 2

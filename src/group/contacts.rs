@@ -1,7 +1,7 @@
-//! What passed between a replica and each other member of its group.
+//! A replica's record of its communication with each other member of its group.
 //!
-//! Each message and each tick looks here, on a node with thousands of groups mostly at memory that no processor's cache
-//! holds: so one place tells all there is of a member, and Raft's own tables are left alone.
+//! Every message and tick reads this, and on a node with thousands of groups most reads miss the CPU cache. So all data
+//! about a member is kept together, and Raft's own tables are not consulted.
 
 /// Another member, as this replica deals with it. Times are ticks of this replica.
 pub(super) struct Contact {
@@ -19,12 +19,13 @@ pub(super) struct Contact {
     pub(super) inflight_messages: usize,
     /// When the last snapshot left for it, until it was looked whether that arrived.
     pub(super) snapshot_sent: Option<u64>,
-    /// How it is fed.
+    /// Its catch-up progress.
     pub(super) round: Option<Round>,
 }
 
-/// A member is fed in rounds, each of which brings what there was when it began. One that took less than an election
-/// timeout leaves so little that the group would not wait for a learner if it voted (Ongaro 2014, 4.2.1).
+/// A member catches up in rounds, each of which sends the entries that existed when it began. After a round shorter
+/// than an election timeout, so little remains that a learner would not delay the group if it voted (Ongaro 2014,
+/// 4.2.1).
 #[derive(Clone, Copy)]
 pub(super) struct Round {
     /// The log's last index when it began.

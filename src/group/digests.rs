@@ -1,8 +1,9 @@
-//! Whether the replicas of a group have made the same of its log. Pure.
+//! Detects whether the replicas of a group have computed the same state from its log. Pure.
 //!
-//! All replicas hash their state at the same entries, the *milestones*, and tell each other. Each judges itself alone, and
-//! by the digests of voters alone: a learner may have its state from the replica that is wrong. Nothing of this enters the
-//! log or wakes a group. `host::comparing` acts on what is found; `docs/decisions/0036-states-are-compared.md` has the reasons.
+//! All replicas hash their state at the same entries, the *milestones*, and exchange the digests. Each replica
+//! evaluates only itself, and only against voters, because a learner may have copied its state from the faulty replica.
+//! None of this enters the log or wakes a group. `host::comparing` acts on the result;
+//! `docs/decisions/0036-states-are-compared.md` gives the reasons.
 
 use super::machine::StateMachine;
 use super::replica::Replica;
@@ -40,8 +41,8 @@ pub(super) struct Milestone<S> {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// The state as applied. `None` if there is nobody to compare it with, or it is the founding one: a replica that
-    /// comes to a group which took over a log begins with a state that the group never had.
+    /// The applied state. `None` if there is no replica to compare it with, or if it is the initial state: a replica
+    /// added to a group that took over a log starts with a state that the group never had.
     pub(super) fn milestone_now(&self) -> Option<Milestone<S>> {
         let is_compared = self.applied.conf_state.voters.len() > 1 && Segments::has_files(&self.applied);
         let (index, machine) = (self.applied.index, &self.machine);

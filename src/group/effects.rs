@@ -1,6 +1,6 @@
-//! What a replica wants done, and what it tells those who wait.
+//! The effects that a replica requests, and its responses to waiting callers.
 //!
-//! Values only. The driver performs them and decides nothing; the order it must keep stands at [`Effects`].
+//! These are plain values. The driver executes them and decides nothing; [`Effects`] documents the required order.
 
 use super::membership::ChangeRejection;
 use crate::common::ids::{Digest, LogIndex, NodeId, Offset, ReplicaId, Term, TimestampMs};
@@ -12,18 +12,18 @@ use crate::storage::segments::Frame;
 use bytes::Bytes;
 use raft::eraftpb::Message;
 
-/// Names whoever waits for an answer; the driver's own numbering.
+/// Identifies a caller that waits for a response. The driver assigns the numbers.
 pub type Token = u64;
 
-/// One turn's wishes. In this order:
+/// The effects of one turn, to be executed in this order:
 ///
-/// 1. `send_now` may leave at once.
-/// 2. `installed`: the segments start anew from the base in `write`, durably, before that is submitted.
-/// 3. `frames` go into the segments (in memory), `write` into the journal's next group commit.
-/// 4. Once the write is durable, *and* so are the writes of all effects numbered lower, `send_after_sync` leaves and
-///    [`persisted`](super::replica::Replica::persisted) is called with `number`. An empty write has nothing of its own
-///    to wait for, but still waits for the lower ones.
-/// 5. `answers` and `fetch` wait for nothing: what is answered was committed by a majority's disks before.
+/// 1. `send_now` may be sent immediately.
+/// 2. `installed`: the segments are durably reset to the base in `write`, before `write` is submitted.
+/// 3. `frames` are added to the segments (in memory), and `write` to the journal's next group commit.
+/// 4. Once the write is durable, *and* so are the writes of all lower-numbered effects, `send_after_sync` is sent and
+///    [`persisted`](super::replica::Replica::persisted) is called with `number`. An empty write needs no sync itself,
+///    but still waits for the lower ones.
+/// 5. `answers` and `fetch` do not wait: an answered command is already durable on a majority.
 #[derive(Debug, Default)]
 pub struct Effects {
     /// Ascends by one from one to the next.
@@ -38,7 +38,7 @@ pub struct Effects {
     pub frames: Vec<Frame>,
     /// A snapshot was installed: its base stands in `write`; `frames` is empty.
     pub installed: bool,
-    /// Outcomes for those who wait. Whoever proposed several commands together may get several.
+    /// Outcomes for waiting callers. A caller that proposed several commands together may get several.
     pub answers: Vec<(Token, Answer)>,
     /// What Raft needs out of the segments.
     pub fetch: Vec<Fetch>,
@@ -48,8 +48,8 @@ pub struct Effects {
     /// ticked and vote, until the leader's status says that the change is settled and the catalog has dropped it: until
     /// then the group may need its vote (see [`ReplicaStatus::settled`](super::status::ReplicaStatus::settled)).
     pub left: bool,
-    /// A committed command that this program does not know, and which was not applied: this replica can't go on, and
-    /// nothing else of these effects may be carried out.
+    /// A committed command that this version does not support and did not apply. The replica cannot continue, and none
+    /// of the other effects may be executed.
     pub unknown: Option<UnknownCommand>,
 }
 
@@ -60,7 +60,7 @@ pub struct Effects {
  it, or a later one"
 )]
 pub struct UnknownCommand {
-    /// Where it lies.
+    /// Its index in the log.
     pub index: LogIndex,
     /// Its first byte.
     pub kind: u8,

@@ -1,12 +1,12 @@
-//! When this replica campaigns. Raft's own draw of election timeouts ignores the simulator's seed, so the timeout is
-//! set from a seeded generator before every tick; and the timer is held back while campaigning would be wrong, or
-//! hurried when the leader's node is known to be gone.
+//! Decides when this replica campaigns. Raft's own randomized election timeout ignores the simulator's seed, so the
+//! timeout is set from a seeded generator before every tick. The timer is paused while campaigning would be wrong, and
+//! shortened when the leader's node is known to be down.
 //!
-//! Held back: while the node may not lead (its disk hangs, or it is about to stop), and while an entry or a snapshot is
-//! not durable yet (Raft aborts if such a replica wins). A held-back replica still votes: its timer stands still short
-//! of the timeout, but beyond the span in which a follower ignores candidates.
+//! The timer is paused while the node may not lead (its disk hangs, or it is shutting down), and while an entry or a
+//! snapshot is not durable yet (Raft aborts if such a replica wins). The replica still votes: its timer stops short of
+//! the timeout, but after the period in which a follower ignores candidates.
 //!
-//! A condemned replica is held back too, but not for ever: its log may be the only one that can win.
+//! The timer of a diverged replica is paused too, but not indefinitely: its log may be the only one that can win.
 
 use crate::common::random::Random;
 use raft::StateRole;
@@ -59,7 +59,7 @@ pub(super) struct Elections {
     /// What `timeout` was drawn for: another term, role or campaign gets another draw.
     drawn_for: Option<(u64, StateRole)>,
     hurry: Option<Hurry>,
-    /// Ticks for which the timer has stood still.
+    /// Ticks for which the timer has been paused.
     held_ticks: usize,
 }
 
@@ -75,7 +75,8 @@ impl Elections {
         self.hurry = Some(Hurry { rank, wait_ticks: rank * RANK_STEP_TICKS, tries_left: HURRY_TRIES, term });
     }
 
-    /// The same, but a hurry under way in that term goes on: one begun anew each time would never come to its campaign.
+    /// The same, but a shortened timeout that is already running in that term continues. If it restarted each time, the
+    /// replica would never campaign.
     pub(super) fn hurry_once(&mut self, rank: u64, term: u64) {
         if self.hurry.is_none_or(|hurry| hurry.term != term) {
             self.hurry(rank, term);

@@ -1,7 +1,7 @@
 //! The payload of a Raft entry: the log's time and the commands that one turn coalesced.
 //!
-//! Commands are opaque here. Nothing in this file trusts the bytes: what does not decode is `None`, and the replica
-//! applies such an entry as one without commands, on every node alike.
+//! Commands are opaque here. The input is untrusted: a payload that cannot be decoded yields `None`, and every replica
+//! applies such an entry as if it had no commands.
 //!
 //! ```text
 //! | version = 1, u8 | zero, 3 bytes | timestamp in ms, u64 le | count, u32 le | count x { length, u32 le | command } |
@@ -42,7 +42,7 @@ pub struct Command {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Commands {
     count: u32,
-    /// One alone lies bare; several lie as they will in the entry.
+    /// A single command is stored without framing; several are encoded as they will be in the entry.
     data: Bytes,
 }
 
@@ -116,7 +116,7 @@ impl CommandsBuilder {
         self.count += 1;
     }
 
-    /// What is there, if anything is; the next ones start anew.
+    /// Takes the collected commands, if any, and starts a new collection.
     pub fn take(&mut self) -> Option<Commands> {
         let (count, mut data) = (std::mem::take(&mut self.count), self.data.split().freeze());
         if count == 1 {
@@ -169,7 +169,7 @@ pub fn decode(data: &Bytes) -> Option<Payload> {
     (at == data.len()).then_some(Payload { timestamp, commands })
 }
 
-/// The command whose length stands at `at`, which moves behind it; `None` if it does not lie within `data`.
+/// Reads the command whose length is at `at`, and advances `at` past it. `None` if it does not fit within `data`.
 fn take_command(data: &Bytes, at: &mut usize) -> Option<Command> {
     let begins = *at + COMMAND_HEADER_LEN;
     let mut len = data.get(*at..begins)?;

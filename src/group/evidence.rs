@@ -1,13 +1,14 @@
-//! The directory `evidence` of a node: verdicts on replicas whose state differed, and the segments that they left.
+//! A node's quarantine, the directory `evidence`: the markers (*verdicts*) and segments of replicas with a digest
+//! mismatch.
 //!
 //! ```text
-//! 7.2.condemned      `entry 812: ...`, for whoever reads it; named as the replica's directory is
+//! 7.2.condemned      `entry 812: ...`, for the operator; named after the replica's directory
 //! 7.2.disputed       the same
-//! 7.2/               its segments, once it has gone
+//! 7.2/               its segments, once the replica is removed
 //! ```
 //!
-//! A verdict keeps its replica fenced across restarts, and keeps the next replica from going on with its segments. Only an
-//! operator removes that of a condemned one.
+//! A marker keeps its replica fenced across restarts, and prevents the next replica from reusing its segments. Only an
+//! operator removes a `.condemned` marker, which means that the replica diverged from the majority.
 
 use super::host::{dir_name, replica_of_dir};
 use crate::common::ids::{GroupId, LogIndex};
@@ -73,7 +74,7 @@ pub struct Evidence {
 }
 
 impl Evidence {
-    /// That of the node whose groups lie in this directory.
+    /// The quarantine of the node whose groups are stored in this directory.
     #[must_use]
     pub fn beside(disk: &Arc<dyn Disk>, groups_dir: &Path) -> Evidence {
         Evidence { disk: disk.clone(), dir: groups_dir.with_file_name(DIR) }
@@ -103,11 +104,11 @@ impl Evidence {
         self.disk.sync_dir(&self.dir).await
     }
 
-    /// Takes the directory that a replica has left, if there is a verdict on it: where it lies then. It takes the place
-    /// of an earlier one of the group, or a fault that comes back would fill the disk.
+    /// Quarantines the directory of a removed replica if it has a divergence marker, and returns the new path. It
+    /// replaces an earlier one of the same group, so that a recurring fault cannot fill the disk.
     ///
     /// # Errors
-    /// Those of the disk, and only if there is a verdict.
+    /// Disk errors, and only if there is a marker.
     pub async fn take(&self, left: &Path) -> io::Result<Option<PathBuf>> {
         let replica_at = |path: &Path| replica_of_dir(path.file_name()?.to_str()?);
         let Some((group, generation)) = replica_at(left) else { return Ok(None) };
@@ -130,7 +131,7 @@ impl Evidence {
     }
 }
 
-/// The file that condemns each such replica of a stopped node, by group and generation.
+/// The marker file of each diverged replica of a stopped node, by group and generation.
 pub async fn condemned_in(disk: &dyn Disk, data_dir: &Path) -> BTreeMap<(GroupId, u32), PathBuf> {
     let (dir, kind) = (data_dir.join(DIR), VerdictKind::Condemned);
     let condemned = read_verdicts(disk, &dir).await.into_iter().filter(|(_, verdict)| verdict.kind == kind);

@@ -1,8 +1,8 @@
-//! Holds messages from peers against what a sound peer can send, before Raft sees them: Raft 0.7 aborts the process on
-//! many that no sound peer sends, and a process must not die by a message.
+//! Validates peer messages before Raft sees them. Raft 0.7 aborts on many messages that a correct peer never sends, and
+//! a message must never kill the process.
 //!
-//! Who the sender is was checked at the connection. What is merely late or doubled is let through: Raft copes. Where it
-//! doesn't, it is mended rather than refused, see [`mend`].
+//! The sender's identity was checked when it connected. Delayed and duplicate messages pass, because Raft handles them.
+//! Those that it mishandles are corrected rather than rejected, see [`mend`].
 
 use super::cap::JournalCap;
 use super::reads::CONTEXT_LEN;
@@ -206,14 +206,14 @@ pub(super) fn check<T: Storage>(raft: &Raft<T>, message: &Message) -> Result<Mes
     Ok(kind)
 }
 
-/// Mends what Raft 0.7 mishandles. `None` if nothing of the message is of use.
+/// Corrects messages that Raft 0.7 mishandles. `None` if the message should be dropped.
 ///
-/// A delayed rejection made a leader's next index fall to or below what the follower has acknowledged
-/// (mended on raft's master only): one at or below the match is dropped, one above it does not reach below it.
+/// A delayed rejection could lower a leader's next index to or below the follower's match index (fixed only on raft's
+/// master branch). So a rejection at or below the match index is dropped, and one above it is clamped to it.
 ///
-/// A delayed grant of a pre-vote was counted for the one under way, though it was given for an earlier term, when the
-/// log or the leader that spoke against a campaign were not known yet (Ongaro 2014, 9.6). A grant carries the term that
-/// was asked for; a rejection carries its sender's own, and is left to Raft.
+/// A delayed pre-vote grant was counted for the current campaign, although it was given for an earlier term, before the
+/// voter knew of the log or the leader that would make it refuse (Ongaro 2014, 9.6). A grant carries the requested
+/// term; a rejection carries its sender's own term, and is left to Raft.
 pub(super) fn mend<T: Storage>(raft: &Raft<T>, mut message: Message) -> Option<Message> {
     let grants = message.msg_type() == MessageType::MsgRequestPreVoteResponse && !message.reject;
     if grants && message.term != raft.term + 1 {

@@ -1,5 +1,5 @@
-//! What the replicas of a node want from its disk, beside the journal. Whoever runs a [`Host`](super::host::Host) runs
-//! these futures too, and hands their outcomes back to it.
+//! The disk jobs of a node's replicas, other than journal writes. The owner of a [`Host`](super::host::Host) runs these
+//! futures and returns their outcomes to it.
 
 use super::digests::Round;
 use super::effects::Fetch;
@@ -36,13 +36,13 @@ pub type Job = BoxFuture<'static, JobDone>;
 /// What became of a job.
 #[allow(missing_docs)]
 pub enum JobDone {
-    /// What a group's log amounted to is written down, and lies in a file unless there is no room for one.
+    /// A group's state was serialized, and written to a file unless the disk is too full.
     Captured { owner: Owner, base: Box<Base>, state: Result<StateFile, JournalError> },
     /// A snapshot that a peer sent was read.
     Restored { owner: Owner, restored: Box<Restored> },
     /// Frames were written and synced.
     Flushed { owner: Owner, done: FlushDone },
-    /// The segments start anew behind an installed snapshot.
+    /// The segments were reset after an installed snapshot.
     Reset { owner: Owner, done: Result<ResetDone, SegmentsError> },
     /// The trimmed part of a segment is gone, or stays.
     Shortened { owner: Owner, done: Result<Option<Shortened>, SegmentsError> },
@@ -52,7 +52,7 @@ pub enum JobDone {
     FetchedEntries { owner: Owner, fetch: Fetch, entries: Result<Vec<Entry>, SegmentsError> },
     /// The oldest base, for a follower that is behind the log's start.
     FetchedBase { owner: Owner, base: Result<Base, SegmentsError> },
-    /// A damaged segment was looked into, and written anew if that can be.
+    /// A damaged segment was examined, and rewritten if possible.
     Mended { owner: Owner, first: LogIndex, done: Result<Mending, SegmentsError> },
     /// It is in its place.
     Exchanged { owner: Owner, first: LogIndex, done: Exchanged },
@@ -64,7 +64,7 @@ pub enum JobDone {
     VerdictsListed { verdicts: Verdicts },
     /// A piece of a segment was read in the background; the next one, if there is more.
     Scrubbed { group: GroupId, first: LogIndex, done: Result<Option<Scrubbing>, SegmentsError> },
-    /// A file of a group could not be read by somebody, who may wait until it is mended.
+    /// A reader failed on one of a group's files, and may be waiting for its repair.
     Unreadable { group: GroupId, file: PathBuf, waiting: Option<oneshot::Sender<()>> },
     /// Another node was answered that has lost a piece of the log; the file could not be read if it is named.
     Answered { group: GroupId, unreadable: Option<PathBuf> },
@@ -97,7 +97,7 @@ impl JobDone {
         }
     }
 
-    /// Whether the job may have made files, also anew in a directory that was removed meanwhile.
+    /// Whether the job may have created files, possibly in a directory that was removed meanwhile.
     pub(super) fn may_make_files(&self) -> bool {
         use JobDone::{Exchanged, Flushed, Mended, Reset, Shortened};
         matches!(self, Flushed { .. } | Reset { .. } | Shortened { .. } | Mended { .. } | Exchanged { .. })

@@ -1,7 +1,7 @@
-//! Who leads, as far as it is ours to decide: handing over, giving up, hurrying after a lost leader, and what a leader
-//! has to look after at each tick.
+//! Leadership decisions outside Raft: transferring leadership, stepping down, electing early when the leader's node is
+//! lost, and the leader's work on each tick.
 //!
-//! Elections themselves are Raft's; when to campaign is decided in `elections`.
+//! Raft runs the elections; `elections` decides when to campaign.
 
 use super::effects::ProposeError;
 use super::machine::StateMachine;
@@ -77,8 +77,8 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Whether this replica may lead. If not it hands leadership over, stops leading after an election timeout in any
-    /// case, and neither campaigns nor accepts a transfer; it goes on voting and replicating.
+    /// Sets whether this replica may lead. If not, it transfers leadership, steps down after an election timeout at the
+    /// latest, and neither campaigns nor accepts a transfer. It keeps voting and replicating.
     pub fn set_may_lead(&mut self, may_lead: bool) {
         self.wake();
         self.may_lead = may_lead && !self.never_leads;

@@ -1,15 +1,17 @@
-//! The log's own time: the stamp a leader puts on an entry.
+//! Log time: the timestamp that a leader gives each entry.
 //!
-//! It never goes backwards, on any replica. A node that knows no time which a majority agrees on is told the latest one
-//! that more than half of the clocks have reached, and otherwise lets the log's time run on by its own ticks. Without the
-//! first, what is appended after a quiet week would look a week old to the next leader, and retention would take it. And a leader's log time can't outrun those ticks as soon as a clock jumps
-//! ahead, so that one which is wrong for a moment expires nobody's session. Once the time has been steady for so long
-//! that all which speaks for it was heard since, the log's time catches up: machines that were suspended together all
-//! jump, and are right. Order and acknowledgement never depend on any of this.
+//! Log time never decreases, on any replica. If no majority of clocks agrees on a time, a node uses the latest time
+//! that a majority has reached, and otherwise advances log time by its own ticks. Without the first rule, records
+//! appended after an idle week would look a week old to the next leader, and retention would delete them.
 //!
-//! Where the log's time moves on by more than ticks account for, the state is told with the same entry: nothing ages by what
-//! was jumped over, see `state::partition`. As long as a node does not know whether all others can apply that, as right after
-//! its start, there are no jumps.
+//! When a clock jumps ahead, a leader's log time still advances no faster than its ticks, so a briefly wrong clock
+//! expires no session. Log time catches up once the time has been stable long enough that all reports supporting it
+//! arrived after the jump: machines that were suspended together all jump, and are right. Ordering and acknowledgements
+//! never depend on time.
+//!
+//! If log time advances by more than the ticks explain, the state machine is notified along with that entry, and
+//! nothing ages by the skipped interval; see `state::partition`. Log time does not jump until the node knows whether
+//! all others can apply that notification, which it does not know right after startup.
 
 use crate::common::ids::TimestampMs;
 use crate::common::level::Level;

@@ -1,11 +1,11 @@
-//! Raft's window on the log: `raft::Storage` over the newest entries in memory and the older ones in segments.
+//! Raft's view of the log: implements `raft::Storage` over the newest entries in memory and the older ones in segments.
 //!
-//! Keeps in memory every entry that is not applied, applied ones that a member was not sent yet within a bound of
-//! bytes, and the terms of all. Reads no file: what lies below the cache becomes a [`Fetch`], and Raft is told to wait.
-//! It refuses with nothing but "compacted" and "temporarily unavailable": Raft 0.7 aborts on any other error.
+//! Memory holds every unapplied entry, applied entries not yet sent to some member (up to a byte limit), and the terms
+//! of all entries. This module reads no file: a request below the cache becomes a [`Fetch`], and Raft has to wait. Its
+//! only errors are "compacted" and "temporarily unavailable", because Raft 0.7 aborts on any other.
 //!
-//! Entries are held from the moment a `Ready` shows them, before they are durable: Raft drops its own copy
-//! in `advance_append_async` and asks here from then on.
+//! Entries are stored as soon as a `Ready` contains them, before they are durable: Raft drops its own copy in
+//! `advance_append_async` and reads them here afterwards.
 
 use super::effects::Fetch;
 use super::terms::TermRuns;
@@ -28,7 +28,7 @@ pub struct LogView {
     cached_bytes: usize,
     cached_bytes_max: usize,
     applied: LogIndex,
-    /// Where changes of membership lie whose commit is not on disk yet.
+    /// The indexes of membership changes whose commit is not on disk yet.
     changes: BTreeSet<u64>,
     /// What a replica gets that must start at the log's oldest base.
     oldest: Option<Box<Snapshot>>,
@@ -57,10 +57,10 @@ struct OpenFetch {
 }
 
 impl LogView {
-    /// A log whose entries through `terms.last_index()` lie in segments, followed by `entries`.
+    /// A log with entries through `terms.last_index()` in segments, followed by `entries`.
     ///
     /// # Panics
-    /// If `entries` do not follow; the caller has checked.
+    /// If `entries` do not continue the log; the caller has checked that.
     pub(super) fn new(
         hard_state: HardState,
         conf_state: ConfState,
@@ -84,10 +84,10 @@ impl LogView {
         log
     }
 
-    /// Takes in new entries. The first may lie at or below the last held one: it replaces the suffix.
+    /// Stores new entries. If the first is at or below the last stored one, they replace that suffix.
     ///
     /// # Panics
-    /// If an applied entry would be replaced, or a gap arise.
+    /// If that would replace an applied entry or leave a gap.
     pub(super) fn hold(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         let first = LogIndex(first.index);
@@ -113,13 +113,13 @@ impl LogView {
         }
     }
 
-    /// Bounds the applied entries in memory anew.
+    /// Changes the limit on applied entries in memory.
     pub(super) fn set_cache_bytes(&mut self, bytes: usize) {
         self.cached_bytes_max = bytes;
         self.applied_to(self.applied, LogIndex::ZERO);
     }
 
-    /// Starts anew behind an installed snapshot.
+    /// Resets the log after an installed snapshot.
     pub(super) fn install(&mut self, index: LogIndex, term: Term) {
         self.terms = TermRuns::empty(index, term);
         self.cached.clear();
@@ -150,7 +150,7 @@ impl LogView {
         self.cached.shrink_to_fit();
     }
 
-    /// Whether a change of membership lies in `(written, commit]`. Those at or below `written` are forgotten.
+    /// Whether there is a membership change in `(written, commit]`. Forgets those at or below `written`.
     pub(super) fn has_change_within(&mut self, written: u64, commit: u64) -> bool {
         self.changes = self.changes.split_off(&(written + 1));
         self.changes.first().is_some_and(|change| *change <= commit)

@@ -1,7 +1,7 @@
-//! What a group asks of its state machine, and the frame of commands inside a Raft entry.
+//! The interface between a group and its state machine, and the framing of commands inside a Raft entry.
 //!
-//! A state machine is pure: its next state follows from its present one, the command, and where in the log the command
-//! lies. It sees no clock, no randomness and no hash map order, so that all replicas stay identical.
+//! A state machine is pure: its next state depends only on its current state, the command, and the command's place in
+//! the log. It uses no clock, no randomness and no hash map order, so that all replicas stay identical.
 
 use crate::common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
 use crate::common::level::Level;
@@ -9,7 +9,7 @@ use crate::common::limits::COMMAND_BYTES_MAX;
 use crate::common::results::CommandResult;
 use bytes::Bytes;
 
-/// Where in the log a command lies.
+/// A command's place in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EntryStamp {
     /// Index of the entry that holds the command.
@@ -23,12 +23,12 @@ pub struct EntryStamp {
 /// What became of one command.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Applied {
-    /// The decision, kept in the segment and sent to whoever waits.
+    /// The result, stored in the segment and sent to the waiting caller.
     pub result: CommandResult,
     /// Where in the command a record batch starts, if it holds one. The segment stamps it there when the result is
     /// `Appended`.
     pub batch_at: Option<u32>,
-    /// What whoever sent the command is to be told besides. It is kept nowhere.
+    /// Additional output for the command's sender. It is not stored.
     pub answer: Bytes,
 }
 
@@ -49,7 +49,8 @@ pub trait Command {
         COMMAND_BYTES_MAX
     }
 
-    /// Whether the command adds data, and so is refused while the disks are full; what deletes or trims goes on.
+    /// Whether the command adds data, and is therefore rejected while the disks are full. Deletes and trims are still
+    /// allowed.
     fn adds_data(command: &Bytes) -> bool;
 
     /// Whether the command goes even into a journal that is beyond its cap: it makes room, or the catalog can't do

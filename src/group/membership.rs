@@ -1,11 +1,10 @@
-//! Changes of a group's membership: what may be asked for, and the Raft change it becomes.
+//! Validates membership changes and converts them to Raft configuration changes.
 //!
-//! A newcomer learns first and votes only once it has caught up, so that no commit ever waits for a replica that is
-//! still being fed. Changes are proposed one at a time and only after the term's first commit (the bug found in
-//! single-server changes in 2015: Ongaro, raft-dev), and changes of several voters go through joint consensus (Ongaro
-//! 2014, 4.3). Who should be a member is the catalog's to decide, not this file's; nothing here promotes by itself. A
-//! removed replica stays and votes until the change is settled, see
-//! [`ReplicaStatus::settled`](super::status::ReplicaStatus::settled).
+//! A new replica starts as a learner and votes only once it has caught up, so that no commit waits for it. Changes are
+//! proposed one at a time and only after the term's first commit (the bug found in single-server changes in 2015:
+//! Ongaro, raft-dev). Changes of several voters use joint consensus (Ongaro 2014, 4.3). The catalog decides who should
+//! be a member; this module never promotes a learner on its own. A removed replica keeps voting until the change is
+//! settled, see [`ReplicaStatus::settled`](super::status::ReplicaStatus::settled).
 
 use crate::common::ids::{ReplicaId, TimestampMs};
 use crate::common::limits::REPLICAS_MAX;
@@ -160,7 +159,7 @@ pub(super) struct Situation<'a> {
     pub(super) answers: &'a dyn Fn(ReplicaId) -> bool,
     /// How many entries a member is behind the leader's last, if it follows the log.
     pub(super) lag_of: &'a dyn Fn(ReplicaId) -> Option<u64>,
-    /// Whether what a learner lacks can be fed within an election timeout.
+    /// Whether a learner can catch up within an election timeout.
     pub(super) is_level: &'a dyn Fn(ReplicaId) -> bool,
 }
 
@@ -224,8 +223,8 @@ pub(super) fn check(changes: &[MemberChange], situation: &Situation<'_>) -> Resu
     Ok(())
 }
 
-/// Whoever takes a voter away that is there has to leave a majority that surely is. Those that are gone may always be
-/// taken out, and come first.
+/// Removing a live voter must leave a majority that is known to be live. Unreachable voters may always be removed, and
+/// go first.
 fn check_majority(conf: &ConfState, voters: &BTreeSet<u64>, situation: &Situation<'_>) -> Result<(), ChangeRejection> {
     let is_heard = |id: &&u64| (situation.is_heard)(ReplicaId(**id));
     let leaves = conf.voters.iter().filter(|id| !voters.contains(*id)).any(|id| is_heard(&id));

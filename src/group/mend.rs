@@ -1,5 +1,5 @@
-//! Has a damaged segment made anew, out of what is good of it and what other nodes have; and answers other nodes that
-//! want the same. What is believed decides [`segments`](crate::storage::segments), by the chain.
+//! Repairs a damaged segment from its intact frames and from other nodes' copies, and serves the same requests from
+//! other nodes. [`segments`](crate::storage::segments) checks fetched frames against the hash chain.
 
 use super::jobs::{Job, JobDone, Owner};
 use super::machine::StateMachine;
@@ -23,7 +23,7 @@ pub type Ask = Arc<dyn Fn(NodeId, GroupId, Piece) -> BoxFuture<'static, Option<B
 pub enum Mending {
     /// Nothing is wrong with it.
     Whole,
-    /// It was written anew.
+    /// The segment was rewritten.
     Mended(Box<Mended>),
     /// Something of it can't be had now.
     Lacking {
@@ -93,7 +93,7 @@ pub(super) fn answer_end<S: StateMachine>(asked: Asked, remains: Remains<S>) -> 
     })
 }
 
-/// Makes a state anew from an earlier one. `None` if that can't be.
+/// Recomputes a state from an earlier one. `None` if that is impossible.
 async fn state_at<S: StateMachine>(to: &HistoryTo) -> Result<Option<Base>, SegmentsError> {
     let mut history = to.begin().await?;
     let Ok(mut replay) = Replay::<S>::begin(history.base()) else { return Ok(None) };
@@ -131,7 +131,7 @@ impl Helpers {
         }
     }
 
-    /// Makes the whole segment anew.
+    /// Rebuilds the whole segment.
     async fn as_it_was<S: StateMachine>(&self, survey: &mut Survey) -> Result<Mending, MendError> {
         if let Some(index) = survey.lost_base() {
             if !self.find_base::<S>(survey, index).await {

@@ -1,4 +1,4 @@
-//! Consensus: a majority agrees on the order of a group's commands before anybody is told "yes".
+//! Consensus: a majority agrees on the order of a group's commands before any of them is acknowledged.
 //!
 //! [`replica`] is the pure core: events in, effects out. It wraps the `raft` crate and keeps the rules that the
 //! crate leaves to its user:
@@ -8,26 +8,26 @@
 //! | [`replica`], `turn` | persist before promise; what a turn's effects are, and in which order |
 //! | [`log_view`], [`terms`] | what Raft may ask of the log, and what of it is in memory |
 //! | `proposals` | every command gets a result, or learns whether it may have happened |
-//! | `reads` | a read sees all that was committed when it came, whoever leads |
-//! | `leading` | handing leadership over, giving it up, what a leader looks after |
-//! | `contacts` | what each member was told and when it was heard: who gets a heartbeat |
+//! | `reads` | a read sees everything committed before it arrived, under any leader |
+//! | `leading` | leadership transfer, stepping down, a leader's periodic work |
+//! | `contacts` | the last contact with each member, and which members need a heartbeat |
 //! | `elections` | when to campaign, from a seed |
 //! | [`quiescence`] | a group that nobody uses costs nothing |
 //! | `leftover` | reads the segments that a replica left, for a recovery |
 //! | `log_time` | the log's own time never goes back and never outruns ticks |
 //! | [`membership`] | learners first, one change at a time, leaders move before they leave |
-//! | [`moving`] | the steps from the members that a group has to those that it is to have |
+//! | [`moving`] | the steps from a group's current members to its target members |
 //! | [`inbound`] | no message can make Raft abort the process |
-//! | [`cap`] | what goes into a journal that holds more than it should |
+//! | [`cap`] | admission control for a journal over its cap |
 //! | [`entry`] | the bytes of an entry |
-//! | [`replay`] | an earlier state, made again |
-//! | [`rebuild`] | a log that goes on without a replica |
-//! | [`mend`] | a damaged segment, made again |
-//! | [`digests`], [`evidence`] | replicas with the same log have the same state, or are found out |
+//! | [`replay`] | recomputes an earlier state |
+//! | [`rebuild`] | applies and extends a log without a replica |
+//! | [`mend`] | repairs a damaged segment |
+//! | [`digests`], [`evidence`] | diverged replicas are detected and quarantined |
 //! | [`machine`] | what a state machine owes the group |
-//! | [`observe`] | what an onlooker sees of all this |
+//! | [`observe`] | the simulator's view of all this |
 //!
-//! Protocol behaviour is told in `tests/scenarios/*.txt`.
+//! `tests/scenarios/*.txt` describe the protocol's behaviour.
 
 pub mod cap;
 mod contacts;

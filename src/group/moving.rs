@@ -1,11 +1,11 @@
-//! What is next on the way from the members that a group has to those that it is to have. Pure.
+//! Computes the next step from a group's current members to its target members. Pure.
 //!
-//! Newcomers learn first. Once all of them have caught up they take the places of the others in one joint step, so that
-//! the group never has fewer voters than it had, and never one that lacks the log. Where no voter stays that could lead
-//! there are two steps: for a moment old and new ones vote. The caller does the step and asks again; it may ask a later
-//! leader, or want other members meanwhile.
+//! New replicas start as learners. Once all have caught up, they replace the old voters in one joint step, so the group
+//! never has fewer voters than before, nor a voter without the log. If no remaining voter could lead, there are two
+//! steps, and old and new replicas briefly vote together. The caller executes the step and asks again; the leader or
+//! the target may change in between.
 //!
-//! No step leads to voters of whom no majority is there: such a group could not even take the step back.
+//! No step produces a set of voters without a live majority, because such a group could not even undo the step.
 
 use super::contacts::Round;
 use super::machine::StateMachine;
@@ -46,10 +46,10 @@ pub enum Step {
     Change(Vec<MemberChange>),
 }
 
-/// See the module's text. Both lists of those wanted are complete: who is in none of them goes.
+/// See the module documentation. Both target lists are complete: a member that is in neither is removed.
 ///
-/// `there` are the nodes that can be reached and were not given up. What the leader has heard is not enough: a node that
-/// has died counts as heard for an election timeout more.
+/// `there` are the nodes that are reachable and not declared lost. The leader's own view is not enough, because a dead
+/// node counts as responsive for one more election timeout.
 #[must_use]
 pub fn next_step(now: &Membership, voters: &[ReplicaId], learners: &[ReplicaId], there: &BTreeSet<NodeId>) -> Step {
     let step = step_towards(now, voters, learners);
@@ -140,7 +140,7 @@ impl<S: StateMachine> Replica<S> {
         })
     }
 
-    /// Nodes whose members lack more of the log than can be fed within a moment, as its leader knows it.
+    /// Nodes whose members, according to the leader, lag too far to catch up quickly.
     pub fn fed_nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
         let others = self.contacts.iter().filter(move |_| self.is_leader()).map(|contact| ReplicaId(contact.id));
         let ticks = (self.options.election_ticks as u64).max(FED_WITHIN_MS / self.options.tick_ms.max(1));
@@ -166,7 +166,7 @@ impl<S: StateMachine> Replica<S> {
         self.contacts.iter_mut().filter_map(|contact| contact.round.as_mut()).for_each(|round| round.begin(now));
     }
 
-    /// Whether a member has the log, or lacks no more of it than can be fed within an election timeout.
+    /// Whether a member is up to date, or can catch up within an election timeout.
     pub(super) fn is_level(&self, member: ReplicaId) -> bool {
         self.is_level_within(member, self.options.election_ticks as u64)
     }

@@ -1,8 +1,8 @@
-//! What an onlooker sees of the groups of a node: what its replicas want, what they are told, what leaves and what
-//! arrives.
+//! The observer interface to a node's groups: the effects and inputs of its replicas, and the messages sent and
+//! received.
 //!
-//! The simulator checks its rules on this, in both of its worlds, at every step; nothing else listens. An onlooker gets
-//! no say: it is handed references and answers nothing.
+//! Only the simulator uses it, to check its rules at every step in both of its worlds. An observer cannot influence
+//! anything: it receives references and returns nothing.
 
 use super::effects::Effects;
 use super::evidence::Verdict;
@@ -24,7 +24,7 @@ pub enum Observed<'a> {
         recovered: &'a RecoveredGroup,
         /// It is hosted for the first time: what it starts from is not on disk yet.
         created: bool,
-        /// Segments of it are damaged, and yet to be mended.
+        /// Some of its segments are damaged and not repaired yet.
         damaged: bool,
     },
     /// Its effects were taken, and will be performed.

@@ -1,4 +1,4 @@
-//! What a replica is told at its start, and why it may refuse to start.
+//! The options with which a replica starts, and the errors that prevent it from starting.
 
 use crate::common::ids::{GroupId, LogIndex, ReplicaId};
 use crate::common::level::Level;

@@ -1,8 +1,9 @@
-//! The order in which what a replica wants done is carried out: what may leave leaves, the write becomes part of a
-//! group commit, and what promises durability leaves once that is synced, and so is all before it.
+//! Executes a replica's effects in the right order. Messages that promise nothing are sent immediately, and the write
+//! joins a group commit. Messages that promise durability are sent once that group commit and all earlier ones are
+//! synced.
 //!
-//! Written once: the node and the simulator run it inside a [`Host`](super::host::Host), the text scenarios by itself.
-//! Where things go is an [`EffectSink`]'s matter.
+//! The node and the simulator run this code inside a [`Host`](super::host::Host), and the text scenarios run it
+//! directly. An [`EffectSink`] determines where the effects go.
 
 use super::effects::{Answer, Effects, Fetch, Token};
 use super::machine::StateMachine;
@@ -13,42 +14,42 @@ use crate::storage::segments::Frame;
 use raft::eraftpb::Message;
 use std::collections::VecDeque;
 
-/// Where a replica's effects go.
+/// The destination of a replica's effects.
 pub trait EffectSink {
-    /// Shows a step to whoever looks on.
+    /// Reports a step to the observer, if there is one.
     fn observe(&mut self, what: Observed<'_>);
-    /// Makes a write part of the next group commit, and returns its number. Numbers ascend.
+    /// Adds a write to the next group commit, and returns that group commit's number. Numbers increase.
     fn persist(&mut self, write: GroupWrite) -> u64;
     /// Sends a message to the node of its receiver.
     fn send(&mut self, message: Message);
     /// Adds an applied entry to the segments.
     fn append(&mut self, frame: Frame);
-    /// Reads something from the segments; it goes back to the replica.
+    /// Starts a read from the segments. The result is returned to the replica.
     fn fetch(&mut self, fetch: Fetch);
-    /// Tells those who wait.
+    /// Responds to the waiting callers.
     fn answer(&mut self, answers: Vec<(Token, Answer)>);
 }
 
-/// Effects whose write is not durable yet, or that stand behind such ones.
+/// Effects whose write is not durable yet, or that are queued after such effects.
 struct Pending {
     number: u64,
-    /// The last group commit that holds a write of this replica, as of these effects; nothing to wait for if there was
-    /// none.
+    /// The last group commit with a write of this replica, as of these effects. `None` means that there is nothing to
+    /// wait for.
     group_commit: Option<u64>,
     after_sync: Vec<Message>,
 }
 
-/// One replica's effects under way.
+/// One replica's pending effects.
 #[derive(Default)]
 pub struct EffectOrder {
-    /// Invariant: numbers ascend, group commits never descend.
+    /// Invariant: effect numbers increase, and group commit numbers never decrease.
     pending: VecDeque<Pending>,
-    /// The last group commit that holds a write of this replica and is not reported synced.
+    /// The last group commit that contains a write of this replica and has not been reported as synced.
     unsynced: Option<u64>,
 }
 
 impl EffectOrder {
-    /// Carries out what waits for no disk, and keeps the rest until [`EffectOrder::synced`].
+    /// Executes the effects that do not depend on the disk, and keeps the rest until [`EffectOrder::synced`].
     pub fn carry_out<S: StateMachine>(
         &mut self,
         replica: &mut Replica<S>,
@@ -70,12 +71,13 @@ impl EffectOrder {
         self.release(replica, None, sink);
     }
 
-    /// All group commits through `through` are durable.
+    /// Reports that all group commits up to and including `through` are durable.
     pub fn synced<S: StateMachine>(&mut self, replica: &mut Replica<S>, through: u64, sink: &mut impl EffectSink) {
         self.release(replica, Some(through), sink);
     }
 
-    /// Sends what waited for no more than these group commits, and tells the replica, in order of number.
+    /// Sends the messages that waited only for these group commits, and notifies the replica, in order of effect
+    /// number.
     fn release<S: StateMachine>(&mut self, replica: &mut Replica<S>, through: Option<u64>, sink: &mut impl EffectSink) {
         if self.unsynced <= through {
             self.unsynced = None;
@@ -91,7 +93,7 @@ impl EffectOrder {
     }
 }
 
-/// Whether a write has nothing to be synced.
+/// Whether a write contains nothing to sync.
 fn is_empty(write: &GroupWrite) -> bool {
     write.hard_state.is_none() && write.entries.is_empty() && write.base.is_none() && !write.removed
 }

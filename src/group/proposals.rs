@@ -1,9 +1,9 @@
-//! Commands on their way through the log: queued for this turn, then waiting for their entry to be applied.
+//! Pending proposals: commands are queued for the current turn, and then wait until their entry is applied.
 //!
-//! Raft never proposes an entry a second time, so an entry is named by (index, term) for good. Once *another* entry is
-//! applied at that index, the command did not happen and never will; until then, a leader that lost its leadership
-//! can't tell. It does not guess: it waits a bounded time and then answers "may have happened". Coalescing changes no
-//! outcome: each command has its own result.
+//! Raft never proposes an entry twice, so (index, term) identifies it permanently. Once a *different* entry is applied
+//! at that index, the command did not happen and never will. Until then a deposed leader cannot know the outcome, so it
+//! waits for a bounded time and then responds "may have happened". Coalescing commands changes no outcome: each has its
+//! own result.
 
 use super::effects::{Answer, ProposeError, Token};
 use super::entry::{Commands, HEADER_LEN};
@@ -13,20 +13,20 @@ use crate::common::results::CommandResult;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Commands of one turn that go into one entry, with whoever waits for them.
+/// The commands of one turn that go into one entry, with their waiting callers.
 pub(super) struct Batch {
     pub(super) commands: Vec<Commands>,
     pub(super) tokens: Vec<TokenWaiter>,
 }
 
-/// Whoever waits for some commands.
+/// A caller that waits for some commands.
 #[derive(Clone, Copy)]
 pub(super) struct TokenWaiter {
     pub(super) token: Token,
     pub(super) commands: u32,
 }
 
-/// Whoever waits for one entry.
+/// The callers that wait for one entry.
 struct Waiting {
     /// They wait for the entry's commands, in order.
     tokens: Vec<TokenWaiter>,

@@ -1,13 +1,12 @@
-//! Groups that nobody uses sleep: no ticks, no heartbeats, no elections, so that a partition costs nothing while it is
-//! quiet.
+//! Quiescence: an idle group has no ticks, heartbeats or elections, so an idle partition costs nothing.
 //!
-//! A leader may quiesce its group when every member has, and knows to be committed, all there is, and nobody waits for
-//! anything. It tells its followers with a last heartbeat that carries [`QUIESCE`]; each is quiescent if the same holds
-//! for it, and stays awake otherwise: it will miss its leader, ask for votes, and that wakes the group. Whatever
-//! reaches a quiescent replica wakes it, but for the late answers to that heartbeat.
+//! A leader may quiesce its group when every member has the whole log and knows that it is committed, and no request is
+//! pending. It notifies the followers with a last heartbeat that carries [`QUIESCE`]. A follower quiesces if the same
+//! conditions are true for it. Otherwise it stays awake, times out and requests votes, which wakes the group. Every
+//! message wakes a quiescent replica, except late responses to that heartbeat.
 //!
-//! Who watches over a quiescent group is not decided here: the driver lets a replica quiesce only while the links
-//! between the nodes concerned stand, and wakes it when one breaks or is made again.
+//! Failure detection is the driver's job: it lets a replica quiesce only while the links between the group's nodes are
+//! up, and wakes it when one breaks or reconnects.
 
 use super::machine::StateMachine;
 use super::replica::Replica;

@@ -1,10 +1,10 @@
-//! Linearizable reads: asks the leader how far the log was committed when the read came, and waits until that is
-//! applied here.
+//! Linearizable reads (ReadIndex): asks the leader for its commit index as of the read's arrival, and waits until that
+//! index is applied locally.
 //!
-//! Three rules, each against a failure seen with `raft` 0.7. A context is never used twice (replica, boot, counter): a
-//! reused one got a stale answer from a deposed leader. A read asked for before the first commit of the leader's term
-//! is dropped without a word, so it stays queued here. And any message may be lost, so an unanswered read is asked
-//! again under a new context, while the old contexts stay good: whatever index was read after the read came serves it.
+//! Three rules each prevent a failure seen with `raft` 0.7. First, a context (replica, boot, counter) is never reused,
+//! because a reused one got a stale response from a deposed leader. Second, Raft silently drops a read before the first
+//! commit of the leader's term, so such a read stays queued here. Third, any message may be lost, so an unanswered read
+//! is retried under a new context. The old contexts stay valid: any index obtained after the read arrived can serve it.
 
 use super::effects::{Answer, ProposeError, Token};
 use crate::common::ids::{LogIndex, Offset, ReplicaId};

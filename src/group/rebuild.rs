@@ -1,7 +1,8 @@
-//! A log that goes on without a replica: what it amounts to, entry by entry. Pure.
+//! Applies and extends a log without a running replica, entry by entry. Pure.
 //!
-//! Backups and recoveries follow stored frames with it, and so prove each by the chain and by its results. They also add
-//! entries of their own. These are ordinary ones: a replica that is fed the log later applies them as any other.
+//! Backups and recoveries replay stored frames with it, which verifies each against the hash chain and its recorded
+//! results. They also append their own entries. These are ordinary entries, which a replica that catches up later
+//! applies like any other.
 
 use super::entry;
 use super::machine::{Command, EntryStamp, StateMachine};
@@ -58,10 +59,10 @@ impl<S: StateMachine> Rebuilding<S> {
             == batch::chain_next(self.at.chain, frame.index, frame.term, self.at.tail, batch::digest(&frame.data))
     }
 
-    /// Goes on behind a frame that was stored.
+    /// Applies the next stored frame.
     ///
     /// # Errors
-    /// If it is not the next one of this log. Nothing can be built on this any more.
+    /// If it is not the next frame of this log. This value is unusable afterwards.
     pub fn follow(&mut self, frame: &Frame) -> Result<(), String> {
         let Frame { index, term, timestamp, chain, .. } = *frame;
         if index != self.at.index.next() || term < self.at.term || timestamp < self.at.timestamp {

@@ -1,7 +1,7 @@
-//! An earlier state, made again out of a still earlier one and the entries between.
+//! Recomputes a past state from an earlier snapshot and the entries in between.
 //!
-//! State machines are deterministic, so what comes out is the state that the replica had there. The results of then lie
-//! beside the entries, and are held against those of now: where they differ, nothing is built on the result.
+//! State machines are deterministic, so the outcome is the state that the replica had at that index. The original
+//! results are stored with the entries and compared with the new ones. If they differ, the state is not used.
 
 use super::entry;
 use super::machine::{EntryStamp, StateMachine};

@@ -1,12 +1,11 @@
 //! One replica of one group: events go in, effects come out, nothing is awaited.
 //!
-//! Owns the Raft state, the log's newest entries, the state machine, and whoever waits for an outcome. Reads no file,
-//! no clock and no socket: time comes as ticks, what lies on disk is asked for through effects. How a turn's effects
-//! come about stands in `turn`.
+//! It owns the Raft state, the newest log entries, the state machine, and the pending requests. It uses no file, clock
+//! or socket: time arrives as ticks, and disk reads are requested through effects. `turn` builds the effects.
 //!
-//! Invariants: an answer follows commit and apply; a message that promises durability leaves after
-//! [`Replica::persisted`]; while a term or vote of ours is unsynced no message leaves at all; nothing is applied twice
-//! or out of order.
+//! Invariants: a response follows commit and apply; a message that promises durability is sent after
+//! [`Replica::persisted`]; no message is sent while our term or vote is unsynced; no entry is applied twice or out of
+//! order.
 
 use super::contacts::Contacts;
 use super::digests::Milestone;
@@ -78,7 +77,7 @@ pub struct Replica<S: StateMachine> {
     persisted: u64,
     pub(super) answers: Vec<(Token, Answer)>,
     pub(super) view_changed: bool,
-    /// Its removal was applied. It goes on voting, see [`ReplicaStatus::settled`].
+    /// Its removal was applied. It keeps voting, see [`ReplicaStatus::settled`].
     pub(super) left: bool,
     pub(super) left_told: bool,
     /// Index of the last change of membership that was applied; the base if there was none since the start.
@@ -101,7 +100,7 @@ pub struct Replica<S: StateMachine> {
     pub(super) log: Logger,
 }
 
-/// Where Raft itself logs: what it tells of its ways is of interest to whoever debugs it, and to nobody else.
+/// The logger for the Raft library, whose messages are useful only for debugging.
 fn raft_log(log: &Logger) -> Logger {
     if log.is_debug_enabled() {
         return log.clone();
@@ -223,7 +222,7 @@ impl<S: StateMachine> Replica<S> {
         self.ask_silent_leader();
     }
 
-    /// So many ticks have passed while it was quiescent, and it was told of none of them: the log's time went on.
+    /// Accounts for ticks that the replica missed while it was quiescent, during which log time advanced.
     pub fn woke_after(&mut self, ticks: u64, now: TimestampMs, trust: ClockTrust) {
         self.time.tick(ticks, now, trust);
     }
@@ -332,7 +331,7 @@ impl<S: StateMachine> Replica<S> {
         self.raw_node.mut_store().trim_to(first);
     }
 
-    /// Bounds the applied entries in memory anew.
+    /// Changes the limit on applied entries in memory.
     pub fn set_log_cache_bytes(&mut self, bytes: usize) {
         self.raw_node.mut_store().set_cache_bytes(bytes);
     }
@@ -346,8 +345,8 @@ impl<S: StateMachine> Replica<S> {
         self.raw_node.mut_store().forget_fetched();
     }
 
-    /// Entries that were asked for can't be read. Whoever needs them stays behind until they can; everybody else is
-    /// served.
+    /// Reports that requested entries cannot be read. Followers that need them lag until they can; the others are
+    /// unaffected.
     pub fn entries_unavailable(&mut self, fetch: super::effects::Fetch) {
         self.entries_fetched(fetch, Vec::new());
     }

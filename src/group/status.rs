@@ -1,4 +1,4 @@
-//! What a replica knows of itself and its group, for `balsa status` and for whoever routes requests.
+//! A replica's view of itself and its group, for `balsa status` and for request routing.
 
 use super::machine::StateMachine;
 use super::membership;

@@ -1,7 +1,7 @@
-//! The terms of a log's entries, as runs: what Raft may ask for any kept entry, in memory at all times.
+//! The terms of all retained log entries, run-length encoded and always in memory.
 //!
-//! A log of a million entries under five leaders is five runs. Raft aborts when a term it may ask for is not there
-//! at once, so these are never on disk alone.
+//! A log of a million entries under five leaders has five runs. Raft aborts if a term is not available immediately, so
+//! terms are never only on disk.
 
 use crate::common::ids::{LogIndex, Term};
 use std::collections::VecDeque;
@@ -44,7 +44,7 @@ impl TermRuns {
         Some(terms)
     }
 
-    /// The first kept entry; absent if it lies beyond [`Self::last_index`].
+    /// The first retained entry; it does not exist if it is beyond [`Self::last_index`].
     #[must_use]
     pub fn first_index(&self) -> LogIndex {
         self.before.0.next()
@@ -56,7 +56,7 @@ impl TermRuns {
         self.last
     }
 
-    /// The term at `index`, if it lies between the entry before the first kept one and the last.
+    /// The term at `index`, if that is a retained entry or the one just before them.
     #[must_use]
     pub fn term_of(&self, index: LogIndex) -> Option<Term> {
         if index == self.before.0 {
@@ -86,7 +86,7 @@ impl TermRuns {
     /// Forgets all entries from `index` on.
     ///
     /// # Panics
-    /// If `index` lies before the first kept entry.
+    /// If `index` precedes the first retained entry.
     pub fn truncate_from(&mut self, index: LogIndex) {
         assert!(index > self.before.0, "entry {index} precedes the log, which starts at {}", self.first_index());
         if index > self.last {
@@ -101,7 +101,7 @@ impl TermRuns {
     /// Forgets all entries before `first`, except the term of the one right before it.
     ///
     /// # Panics
-    /// If `first` lies beyond the entry after the last.
+    /// If `first` is more than one past the last entry.
     pub fn trim_to(&mut self, first: LogIndex) {
         if first <= self.first_index() {
             return;

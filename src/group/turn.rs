@@ -1,9 +1,9 @@
-//! One turn of a replica: everything that happened since the last becomes one set of effects.
+//! One turn of a replica: converts all events since the previous turn into one set of effects.
 //!
-//! The order inside a turn is the one `raft` 0.7 needs under asynchronous persistence. New entries are held by the log
-//! view before `advance_append_async`, where Raft drops its own copy; a snapshot is installed before that, too. Entries
-//! are applied only when they are committed *and* durable here (Raft sees to it), so that no base ever covers what this
-//! disk does not hold.
+//! The steps follow the order that `raft` 0.7 requires for asynchronous persistence. The log view stores new entries,
+//! and any snapshot is installed, before `advance_append_async`, where Raft drops its own copy. Raft releases entries
+//! for applying only when they are committed *and* locally durable, so a base never covers entries that are not on this
+//! disk.
 
 use super::digests::is_milestone;
 use super::effects::{Answer, Effects, ProposeError, Token, UnknownCommand};
@@ -25,12 +25,11 @@ use slog::{info, warn};
 
 /// Appends that may be in flight to a follower, however large they are.
 const INFLIGHT_MESSAGES_MIN: usize = 4;
-/// Ticks after which an unanswered read is asked for again.
+/// Ticks after which an unanswered ReadIndex request is retried.
 const READ_RETRY_TICKS: u64 = 4;
 
 impl<S: StateMachine> Replica<S> {
-    /// Turns all that happened since the last call into effects; performs none of them. To be called until there are no
-    /// more.
+    /// Converts all events since the last call into effects, without executing them. Call it until it returns `None`.
     pub fn take_effects(&mut self) -> Option<Effects> {
         self.propose_queued();
         self.full = None;
@@ -56,7 +55,7 @@ impl<S: StateMachine> Replica<S> {
         Some(effects)
     }
 
-    /// Whether [`Replica::take_effects`] has something to do. Most ticks of most replicas leave nothing.
+    /// Whether [`Replica::take_effects`] has work to do. Most ticks produce none.
     #[must_use]
     pub fn has_effects(&self) -> bool {
         self.proposals.has_queued() || self.reads.count() > 0 || self.has_news()
@@ -66,8 +65,8 @@ impl<S: StateMachine> Replica<S> {
         self.view_changed || !self.answers.is_empty() || self.raw_node.store().wants() || self.raw_node.has_ready()
     }
 
-    /// Proposes a change of membership, answered under `token` once it is applied; one of several voters is then half
-    /// way and completes by itself.
+    /// Proposes a membership change, and responds under `token` once it is applied. A change of several voters is then
+    /// in joint consensus, and completes automatically.
     pub fn change_members(&mut self, changes: &[MemberChange], token: Token) {
         self.wake();
         if let Err(error) = self.propose_change(changes, token) {
@@ -84,8 +83,8 @@ impl<S: StateMachine> Replica<S> {
         let is_heard = |id: ReplicaId| id == self.options.id || self.is_heard(id);
         let lag_of = |id: ReplicaId| {
             let progress = raft.prs().get(id.0).filter(|_| is_heard(id))?;
-            // Raft leaves a member alone that could not be reached for a moment and has all there is: it goes on being
-            // probed until something is appended, which may take for ever.
+            // Raft keeps an up-to-date member that was briefly unreachable in the probe state until the next append,
+            // which may never come.
             let follows = progress.state == ProgressState::Replicate || progress.matched == last;
             follows.then(|| last - progress.matched.min(last))
         };
@@ -102,7 +101,7 @@ impl<S: StateMachine> Replica<S> {
         membership::check(changes, &situation)?;
         let me = self.options.id;
         if changes.contains(&MemberChange::Remove(me)) || changes.contains(&MemberChange::Demote(me)) {
-            // A leader that is removed goes on leading in Raft 0.7; so it hands over first, to one that stays.
+            // In Raft 0.7 a removed leader keeps leading, so it first transfers leadership to a remaining voter.
             let leaves = |id: &ReplicaId| changes.iter().any(|change| change.replica() == *id);
             let to = self.best_successor_but(leaves).ok_or(ChangeRejection::NoVoter)?;
             self.raw_node.transfer_leader(to.0);
@@ -115,25 +114,25 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// A leader that finds itself in a joint configuration nobody leaves (its predecessor lost leadership between the
-    /// two entries) leaves it.
+    /// Leaves a joint configuration that would otherwise persist, because the previous leader lost leadership between
+    /// the two entries.
     pub(super) fn leave_joint(&mut self) {
         let raft = &self.raw_node.raft;
         let stuck = membership::is_joint(&self.applied.conf_state) && !raft.has_pending_conf();
         if stuck && raft.commit_to_current_term() && raft.lead_transferee.is_none() {
             let _ = self.propose_entry(EntryType::EntryConfChangeV2, Bytes::new());
-            // tried again with the next tick
+            // retried at the next tick
         }
     }
 
     fn propose_queued(&mut self) {
         while self.proposals.has_queued() {
             if self.is_leader() && self.raw_node.raft.uncommitted_size() as u64 >= self.options.pipeline_bytes {
-                return; // the next commit makes room, or the loss of leadership refuses them
+                return; // the next commit frees capacity, or losing leadership rejects them
             }
             let rejection = self.refuse_leading().or_else(|| self.propose_batch().err());
             if let Some(error) = rejection {
-                // All that follows too: a producer's commands are admitted in order or not at all.
+                // Reject all later commands too: a producer's commands are admitted in order or not at all.
                 self.proposals.refuse_queued(&error, &mut self.answers);
             }
         }
@@ -152,8 +151,8 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// The stamp of the next entry. If the log's time jumps with it, the state is told in an entry before: what the next one
-    /// holds must find nobody expired by that.
+    /// The timestamp of the next entry. If log time jumps, a preceding entry notifies the state machine, so that the
+    /// jump expires nothing before the next entry's commands are applied.
     fn stamp(&mut self) -> Result<TimestampMs, ProposeError> {
         let stamp = self.time.stamp();
         if let Some(command) = self.time.jumped_from().and_then(|from| self.machine.jumped(from)) {
@@ -163,7 +162,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(stamp)
     }
 
-    /// Appends an entry at this leader.
+    /// Appends an entry to this leader's log.
     fn propose_entry(&mut self, kind: EntryType, data: Bytes) -> Result<(), ProposeError> {
         let entry = Entry { entry_type: kind.into(), data, ..Entry::default() };
         let mut message = Message { from: self.options.id.0, entries: vec![entry], ..Message::default() };
@@ -171,8 +170,8 @@ impl<S: StateMachine> Replica<S> {
         let pending = self.raw_node.raft.pending_conf_index;
         self.expect_messages(self.contacts.count());
         if self.raw_node.raft.step(message).is_err() {
-            // Raft 0.7 takes a change for pending before it finds that there is no room for it, until something else is
-            // appended.
+            // Raft 0.7 marks a change as pending before it checks the size limit, and keeps that mark until the next
+            // append.
             self.raw_node.raft.pending_conf_index = pending;
             let bytes = self.raw_node.raft.uncommitted_size() as u64;
             let limit = self.options.uncommitted_bytes_max;
@@ -192,7 +191,7 @@ impl<S: StateMachine> Replica<S> {
         self.proposals.wait(index, term, tokens, self.ticks);
     }
 
-    /// Asks the leader for the index of the reads that came, and again for those that got no answer.
+    /// Sends a ReadIndex request for new reads, and retries those that got no response.
     fn ask_reads(&mut self) {
         if self.reads.count() == 0 {
             return;
@@ -213,7 +212,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// What is to become durable: a snapshot, entries, term and vote. The log view holds the entries from here on.
+    /// Collects the data to persist: a snapshot, entries, term and vote. The log view serves the entries from now on.
     fn hold(&mut self, ready: &mut Ready, effects: &mut Effects) {
         effects.write = GroupWrite { group: self.options.group, ..GroupWrite::default() };
         if !ready.snapshot().is_empty() {
@@ -231,8 +230,9 @@ impl<S: StateMachine> Replica<S> {
             self.term_and_vote.unsynced = Some(effects.number);
             self.view_changed = true;
         }
-        // A commit that moved alone is not worth a write, it is found out again after a restart; except past a change
-        // of membership, where nobody may be left to find it out from (see `ReplicaStatus::settled`).
+        // A change of only the commit index needs no write, because the replica learns it again after a restart. The
+        // exception is a commit past a membership change, after which no peer may be left to learn it from (see
+        // `ReplicaStatus::settled`).
         let (written, commit) = (self.written_commit(), hard_state.commit);
         let past_change = commit > written && self.raw_node.mut_store().has_change_within(written, commit);
         if ready.must_sync() || past_change {
@@ -268,12 +268,13 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Votes and append responses promise durability, so they wait for the sync; a leader's own appends may overlap its
-    /// disk write (Ongaro 2014, 10.2.1). While our term or vote is itself unsynced nothing leaves: a crash could let us
-    /// live the same term twice.
+    /// disk write (Ongaro 2014, 10.2.1). While our term or vote is unsynced no message is sent: after a crash we could
+    /// otherwise act in the same term twice.
     fn sort_messages(&mut self, ready: &mut Ready, effects: &mut Effects) {
         let bytes_max = self.options.message_bytes_max;
         let (mut promises, mut messages) = (ready.take_persisted_messages(), ready.take_messages());
-        // Of a leader that stepped down in this turn Raft counts its last appends among the promises.
+        // If the leader stepped down in this turn, Raft puts its last appends among the messages that wait for the
+        // sync.
         promises.retain_mut(|message| self.mend_append(message));
         messages.retain_mut(|message| self.mend_append(message));
         effects.send_after_sync = sendable(promises, bytes_max);
@@ -285,10 +286,10 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Raft 0.7 adds entries to an append to the same follower that waits to be sent, and looks only at the entries in
-    /// it: to an empty one it adds any. If the follower's rejection came between the two, the append names an entry
-    /// before it that is not the one before its entries. Sound followers refuse such a one, and would wait for the
-    /// next. False if it can't be sent at all.
+    /// Works around a bug in Raft 0.7, which merges entries into a queued append to the same follower and checks only
+    /// that append's entries, so an empty append accepts any. If the follower's rejection arrived in between, the
+    /// append's previous index does not precede its entries. A correct follower rejects such an append and would wait
+    /// for the next. Returns false if the append cannot be sent at all.
     fn mend_append(&self, message: &mut Message) -> bool {
         let Some(first) = message.entries.first().map(|entry| entry.index) else { return true };
         if message.msg_type() != MessageType::MsgAppend || first == message.index + 1 {
@@ -299,8 +300,8 @@ impl<S: StateMachine> Replica<S> {
         true
     }
 
-    /// Notes what goes to a member, and bounds the appends in flight to it by bytes: Raft counts messages, and a
-    /// follower with a slow disk would keep 256 of a mebibyte in memory.
+    /// Records a message to a member, and limits the bytes of appends in flight to it. Raft only counts messages, so a
+    /// follower with a slow disk would keep 256 messages of 1 MiB in memory.
     fn note_sent(&mut self, message: &Message) {
         let Some(contact) = self.contacts.get_mut(message.to) else { return };
         match message.msg_type() {
@@ -334,7 +335,7 @@ impl<S: StateMachine> Replica<S> {
         self.raw_node.mut_store().applied_to(LogIndex(last), unsent);
     }
 
-    /// From where on some member was not sent the log by this replica. A follower sends nobody anything.
+    /// The first index that this replica has not yet sent to every member. A follower sends no entries.
     fn first_unsent(&self) -> LogIndex {
         let progress = self.raw_node.raft.prs().iter().filter(|_| self.is_leader());
         progress.map(|(_, progress)| LogIndex(progress.next_idx)).min().unwrap_or(LogIndex(u64::MAX))
@@ -375,7 +376,7 @@ impl<S: StateMachine> Replica<S> {
         Ok(())
     }
 
-    /// `answers` gets what the machine says besides its results, if anybody waits for it and there is anything.
+    /// `answers` receives any output of the state machine besides its results, if a caller waits for it.
     fn apply_commands(
         &mut self,
         index: LogIndex,
@@ -387,7 +388,7 @@ impl<S: StateMachine> Replica<S> {
             return Err(UnknownCommand { index, kind });
         }
         let Some(payload) = entry::decode(data) else {
-            // No leader proposes such; should one lie in the log all the same, every replica passes over it alike.
+            // No leader proposes such an entry. If the log contains one anyway, every replica skips it.
             warn!(self.log, "skipping an entry that cannot be decoded"; "index" => index.0,
                 "advice" => "this is a bug in Balsa: please report it with the surrounding log lines");
             return Ok(Vec::new());
@@ -412,14 +413,13 @@ impl<S: StateMachine> Replica<S> {
         Ok(items)
     }
 
-    /// The command's kind, if this program has none such.
+    /// The command's kind, if this version does not support it.
     pub(super) fn unknown_kind(&self, command: &Bytes) -> Option<u8> {
         let is_known = S::Command::level_of(command).is_some_and(|level| level <= self.options.level);
         command.first().copied().filter(|_| !is_known)
     }
 
-    /// A change that Raft finds impossible is refused alike on every replica: the configuration it starts from is
-    /// agreed.
+    /// Every replica rejects an invalid change in the same way, because all start from the same configuration.
     fn apply_change(&mut self, index: LogIndex, data: &Bytes) -> CommandResult {
         let refused = CommandResult::Rejected(Rejection::Conflict { wanted: index.0, actual: 0 });
         let Ok(change) = ConfChangeV2::decode(data.clone()) else { return refused };
@@ -429,7 +429,7 @@ impl<S: StateMachine> Replica<S> {
         match self.raw_node.apply_conf_change(&change) {
             Ok(conf_state) => self.applied.conf_state = membership::sorted(conf_state),
             Err(error) => {
-                // Leaders propose what is possible alone, one change at a time: no sound leader gets here.
+                // Leaders propose only valid changes, one at a time, so a correct leader never causes this.
                 warn!(self.log, "membership change rejected"; "index" => index.0, "reason" => %error,
                     "advice" => "check with `balsa node list` that the move continues; if not, please report it");
                 return refused;
@@ -446,8 +446,8 @@ impl<S: StateMachine> Replica<S> {
         CommandResult::Done { value: index.0, extra: 0 }
     }
 
-    /// A leader whose removal or demotion was proposed by the leader before it stops at once: Raft 0.7 lets it go on
-    /// leading, and aborts when the next of its entries becomes durable. Its best successor need not wait for a
+    /// A leader whose removal or demotion was proposed by its predecessor steps down immediately. Raft 0.7 would let it
+    /// keep leading, and abort when its next entry becomes durable. The best successor does not have to wait for a
     /// timeout.
     fn stop_leading_unless_voter(&mut self) {
         let conf = &self.applied.conf_state;
@@ -471,8 +471,8 @@ impl<S: StateMachine> Replica<S> {
     }
 }
 
-/// Raft merges appends to one follower without regard to size; this splits them again. Most turns have nothing to
-/// split: their messages go out as they came.
+/// Raft merges appends to one follower regardless of size; this splits them again. Most turns have nothing to split,
+/// and their messages are returned unchanged.
 fn sendable(messages: Vec<Message>, bytes_max: u64) -> Vec<Message> {
     if !messages.iter().any(|message| is_oversized(message, bytes_max)) {
         return messages;
@@ -493,8 +493,7 @@ fn is_oversized(message: &Message, bytes_max: u64) -> bool {
     message.msg_type() == MessageType::MsgAppend && bytes() > bytes_max
 }
 
-/// Splits an append into appends that follow each other; each holds at least one entry and, if it holds several, at
-/// most `bytes_max`.
+/// Splits an append into consecutive appends. Each has at least one entry, and at most `bytes_max` if it has several.
 fn split_append(mut message: Message, bytes_max: u64, parts: &mut Vec<Message>) {
     let entries = std::mem::take(&mut message.entries);
     let (mut part, mut part_bytes) = (message.clone(), 0);

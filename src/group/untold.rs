@@ -1,10 +1,10 @@
-//! Commits that followers have not been told of.
+//! Tracks commits that followers have not been notified of.
 //!
-//! What a majority holds is committed the moment its leader counts it, and acknowledged then; followers hear of it with
-//! the next append. A message of its own would cost them and the leader as much as an append does, and under load an
-//! append follows at once. Where none does for a moment the driver has the commit told, so that those who read from
-//! followers wait no longer. Of many groups at a time it does not: their next appends or heartbeats tell, within three
-//! ticks.
+//! An entry is committed and acknowledged as soon as the leader sees it on a majority. Followers learn the commit index
+//! with the next append. A separate message would cost as much as an append, and under load the next append follows
+//! immediately. If none follows shortly, the driver sends the commit index, so that readers on followers are not
+//! delayed. It skips this when many groups are affected at once; their next appends or heartbeats carry the index
+//! within three ticks.
 
 use crate::common::ids::{GroupId, LogIndex};
 use std::collections::BTreeMap;

@@ -1,12 +1,13 @@
-//! A node whose journal can't be read asks the cluster for a new place before it gives up the old one.
+//! Rejoining: a node whose journal is unreadable asks the cluster to replace it before it discards its old state.
 //!
-//! It keeps its identity meanwhile, and asks under a second one that lies beside it. The cluster refuses as long as
-//! partitions would have no majority without what this node held: if several nodes are damaged at once, one after the
-//! other begins anew. Every few seconds the old files are looked at again. They may be whole by then, as when a volume
-//! was mounted late or a copy was put back; the node goes on with them if its place is still its own.
+//! Until then the node keeps its identity, and makes the request under a second incarnation that is stored next to the
+//! first. The cluster refuses while any partition would lose its majority without this node's data, so nodes that are
+//! damaged at the same time rejoin one at a time. The node checks its old files again every few seconds. They may be
+//! intact by then, for example if a volume was mounted late or a copy was restored. The node then resumes with them,
+//! unless it has been replaced.
 //!
-//! A request may still be under way then, and be granted at any later time. So the second incarnation is never forgotten,
-//! and a node that has one watches its place for as long as it runs.
+//! A request may still be in flight at that point, and may be granted at any later time. So the second incarnation is
+//! never forgotten, and a node that has one keeps checking whether it was replaced for as long as it runs.
 
 use super::identity::{DataDir, IdentityError};
 use super::joining::{ask_once, JoinOptions};
@@ -28,11 +29,11 @@ const ASKED_FOR: Duration = Duration::from_secs(5);
 /// The same at a start: the others may be unable to answer without this node.
 const ASKED_AT_START: Duration = Duration::from_secs(2);
 
-/// Asks once whether the directory may begin anew, and has it do so. Otherwise this returns after a while, and the old
-/// files are to be looked at again. `told` is what was logged last.
+/// Asks once whether the directory may rejoin, and starts its new incarnation if so. Otherwise returns after a pause,
+/// and the caller should check the old files again. `told` is the last reason that was logged.
 ///
 /// # Errors
-/// Those of the disk.
+/// Disk errors.
 pub(super) async fn ask(
     dir: &mut DataDir,
     options: &JoinOptions,
@@ -67,18 +68,18 @@ pub(super) async fn ask(
     Ok(())
 }
 
-/// Says that the directory begins anew.
+/// Logs that the node rejoins under a new incarnation.
 pub(super) fn tell(dir: &DataDir, damage: &str, log: &Logger) {
     warn!(log, "this node's data is damaged and its Raft votes are lost; it rejoins as an empty node and copies its data \
      from the other nodes"; "damage" => damage, "kept" => %dir.journal_path().display(),
         "advice" => "check this node's disk; see docs/troubleshooting.md#damage");
 }
 
-/// The old files can be read: whether the node's place is still its own. If nobody can tell, it goes on with them, and
-/// [`Place::given_away`] asks again.
+/// Called when the old files are readable. Returns whether the node id still belongs to this incarnation. If no node
+/// can answer, the node resumes with the files, and [`Place::given_away`] keeps checking.
 ///
 /// # Errors
-/// If another directory has its place; those of the disk.
+/// If another directory has replaced this one; disk errors.
 pub(super) async fn is_still_ours(
     disk: &dyn Disk,
     dir: &mut DataDir,
@@ -124,7 +125,8 @@ impl Place {
         }
     }
 
-    /// Its own catalog tells, as long as that has a leader. But whoever knows of the new place refuses this node's links.
+    /// The local catalog is enough while it has a leader. But nodes that know of the replacement reject this node's
+    /// links.
     async fn known_as(&self) -> Option<Incarnation> {
         let (me, catalog) = (self.router.node(), self.router.catalog());
         let known = catalog.node(me).map(|node| node.incarnation);

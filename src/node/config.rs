@@ -1,8 +1,8 @@
-//! What a node is told before it starts: who it is, where it listens, which nodes founded the cluster, or which of them
-//! it asks to be taken in.
+//! A node's configuration: its id, its listen addresses, and either the cluster's initial members or the servers
+//! through which it joins.
 //!
-//! Unknown keys, and settings that contradict each other, are refused with file, line, key and the way out. The command
-//! line reads the file; this module sees only text. A relative data directory is relative to the file's folder.
+//! Unknown keys and conflicting settings are rejected with the file, the line, the key and a remedy. The command line
+//! reads the file; this module only parses text. A relative data directory is relative to the file's directory.
 
 mod host;
 mod tls;
@@ -33,7 +33,7 @@ pub struct NodeConfig {
     pub listen: Listen,
     /// The nodes that found the cluster, by id; the same on each. Invariant: this one is among them, unless it joins.
     pub nodes: Vec<NodeAddresses>,
-    /// Servers of the cluster that it joins. Invariant: empty where the founding nodes are named.
+    /// Servers of the cluster to join. Invariant: empty if the initial members are listed.
     pub join: Vec<String>,
     /// Where clients and the other nodes reach this one.
     pub me: NodeAddresses,
@@ -405,7 +405,7 @@ impl Checker<'_> {
         Ok(parsed)
     }
 
-    /// A number that may be left out, and has to lie in a range.
+    /// An optional number that must be within a range.
     fn within<T: Copy + PartialOrd + std::fmt::Debug>(
         &self,
         key: &str,

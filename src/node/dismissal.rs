@@ -1,4 +1,5 @@
-//! What a node does when a peer dismisses it: it records that in its directory, so that a restart does not undo it, and exits.
+//! Handles a peer's notice that this directory must not serve: the node records it on disk, so that a restart does not
+//! undo it, and exits.
 
 use super::identity::DataDir;
 use super::recovery::given_up;

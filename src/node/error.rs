@@ -1,4 +1,4 @@
-//! Why a node could not start, or ended.
+//! The errors that prevent a node from starting, or make it exit.
 
 use super::founding::FoundingError;
 use super::identity::IdentityError;
@@ -26,7 +26,7 @@ pub enum NodeError {
          steps: `balsa rights off`, then tls_nodes = \"also\" on all nodes, then \"off\""
     )]
     TlsGivenUp,
-    /// A recovery went on without this directory, or another one has its place.
+    /// An unsafe recovery retired this directory, or another directory replaced it.
     #[error(
         "this data directory was retired: {0}. Its data must never be served again; start the node with an empty \
          directory to join that cluster"
@@ -50,7 +50,7 @@ pub enum NodeError {
     /// The clients' address can't be had, or its server failed.
     #[error(transparent)]
     Listen(#[from] ListenError),
-    /// The cluster can't be founded.
+    /// The cluster cannot be bootstrapped.
     #[error(transparent)]
     Founding(#[from] FoundingError),
     /// The cluster does not take it in.

@@ -1,14 +1,15 @@
-//! How a cluster begins: its founders learn each other's incarnations, derive the cluster's id from them, and each
-//! syncs that genesis before its first vote.
+//! Cluster bootstrap. The initial members learn each other's incarnations and derive the cluster id from them. Each
+//! syncs the result, the *genesis*, before its first vote.
 //!
-//! So a founder whose directory is wiped can't help found a second history: its new incarnation belongs to no cluster,
-//! and the others, who know the old one, say so (promise 7). A cluster is founded only if *all* founders answer when
-//! they are asked in turn. Earlier answers count for nothing, because a founder may have been wiped since.
+//! An initial member whose directory was wiped therefore cannot help to start a second history: its new incarnation
+//! belongs to no cluster, and the others, which know the old one, report that (promise 7). Bootstrap succeeds only if
+//! *all* initial members respond in the same round. Earlier responses do not count, because a member may have been
+//! wiped since.
 //!
-//! A founder may hear of a genesis that holds its own incarnation. Then it had told it to another founder, and crashed
-//! before it synced its own genesis: it adopts that one, word for word.
+//! A member may receive a genesis that contains its own incarnation. It then had sent that incarnation to another
+//! member and crashed before syncing its own genesis, so it adopts the received one unchanged.
 //!
-//! Founders that disagree on who they are stop with an error that names both lists.
+//! Members that disagree on the member list exit with an error that shows both lists.
 
 use super::identity::{DataDir, FoundingNode, Genesis, IdentityError};
 use crate::common::backoff::Backoff;
@@ -27,16 +28,16 @@ use tokio::time::Instant;
 
 /// How long one introduction may take.
 const INTRODUCE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Between two attempts to ask all founders, at first and at last.
+/// The initial and the maximum pause between two rounds of asking all initial members.
 const FIRST_PAUSE: Duration = Duration::from_millis(25);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// How often to log who is missing.
 const PROGRESS_EVERY: Duration = Duration::from_secs(5);
 
-/// What the configuration says of the founding.
+/// The bootstrap settings from the configuration.
 #[derive(Clone, Debug)]
 pub struct FoundingOptions {
-    /// All founders with the addresses at which they listen for peers, this node included.
+    /// All initial members with their peer addresses, including this node.
     pub founders: BTreeMap<NodeId, String>,
     pub client_address: String,
     pub peer_address: String,
@@ -63,7 +64,7 @@ pub enum FoundingError {
         list(ours)
     )]
     FoundersDiffer { node: NodeId, theirs: BTreeSet<NodeId>, ours: BTreeSet<NodeId> },
-    /// The data directory's cluster has other founders than the configuration names.
+    /// The data directory and the configuration list different initial members.
     #[error(
         "{} belongs to cluster {cluster}, bootstrapped by nodes {}; this node's configuration lists {}; correct \
          [[nodes]], or specify the right data directory",
@@ -80,7 +81,7 @@ pub enum FoundingError {
     },
     #[error("{address} is the address of node {wanted}, but node {found} answers there; correct the address")]
     WrongNode { address: String, wanted: NodeId, found: NodeId },
-    /// This node was wiped since the cluster was founded.
+    /// This node was wiped after the cluster was bootstrapped.
     #[error(
         "node {node}'s directory is empty, but cluster {cluster} (according to node {witness}) has node {node} \
          registered with directory id {known}; restore that directory, or rebuild the node: balsa node replace \
@@ -95,7 +96,7 @@ pub enum FoundingError {
         /// What it was known under.
         known: Incarnation,
     },
-    /// A genesis that does not follow from its founders.
+    /// A genesis whose cluster id does not match its initial members.
     #[error(
         "node {witness} reports cluster id {cluster}, which does not match its initial members; its identity \
          file is wrong"
@@ -113,11 +114,11 @@ fn list(nodes: &BTreeSet<NodeId>) -> String {
     format!("[{}]", listed(nodes))
 }
 
-/// Returns the genesis of this node's cluster, founding it together with the others if it has none yet. From then on
-/// the server answers for it. This takes as long as founders are missing; the log names them every few seconds.
+/// Returns the genesis of this node's cluster, bootstrapping the cluster with the other nodes if necessary. The peer
+/// server then serves that genesis. Waits while initial members are missing, and logs them every few seconds.
 ///
 /// # Errors
-/// [`FoundingError`]; each needs a human.
+/// [`FoundingError`]; each needs an operator.
 pub async fn found(
     peer_server: &PeerServer,
     dir: &mut DataDir,
@@ -142,7 +143,7 @@ pub async fn found(
     Ok(genesis)
 }
 
-/// Founders may move, but they stay the same ones: a configuration that names others is of another cluster.
+/// Initial members may change address but not id: a configuration that lists other ids belongs to another cluster.
 fn check_founders(dir: &DataDir, genesis: &Genesis, options: &FoundingOptions) -> Result<(), FoundingError> {
     let theirs: BTreeSet<_> = genesis.founders.keys().copied().collect();
     let ours: BTreeSet<_> = options.founders.keys().copied().collect();
@@ -174,9 +175,9 @@ struct Founding {
 
 /// What one answer amounts to.
 enum Heard {
-    /// The founder as it announces itself.
+    /// The initial member's description of itself.
     Founder(FoundingNode),
-    /// The cluster is founded, and this node belongs to it.
+    /// The cluster is already bootstrapped, and this node belongs to it.
     Founded(Genesis),
     /// It knows nothing of itself yet.
     Nothing,
@@ -200,8 +201,8 @@ impl Founding {
         Ok(Founding { me: Introduction { node, cluster_id: None, founders }, incarnation, others })
     }
 
-    /// Asks all other founders again and again, until all answer in one attempt or one knows the genesis of this node's
-    /// cluster. The log names those that are missing `every` so often.
+    /// Polls the other initial members until all respond in one round, or one knows the genesis of this node's cluster.
+    /// Logs the missing members at the interval `every`.
     async fn agree(&self, tls: Option<&Connector>, log: &Logger, every: Duration) -> Result<Genesis, FoundingError> {
         let mut random = Random::new(self.me.node.0.into());
         let mut backoff = Backoff::between(FIRST_PAUSE, LONGEST_PAUSE);
@@ -273,7 +274,7 @@ pub(super) fn genesis_of(said: &Introduction, cluster: ClusterId) -> Result<Gene
     (genesis.cluster_id == cluster).then_some(genesis).ok_or(FoundingError::Forged { witness: said.node, cluster })
 }
 
-/// A founder that is known in full.
+/// An initial member whose details are all known.
 fn to_founding_node(founder: &Founder) -> Option<FoundingNode> {
     let Founder { incarnation, client_address, peer_address } = founder.clone();
     Some(FoundingNode { incarnation: incarnation?, client_address, peer_address })

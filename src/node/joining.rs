@@ -1,9 +1,10 @@
-//! How a node comes into a cluster that is there already: as a new one, or in the place of one whose directory is gone.
+//! Joins an existing cluster, as a new node or as the replacement of a node whose directory is lost.
 //!
-//! It draws and syncs its incarnation first, then asks the cluster for its place until an answer comes: whoever asks
-//! twice is told the same. So are copies of a directory, as of a machine's image; if there may be any, it claims the place
-//! under another incarnation, which only one of them can. From the answer on it is one of the cluster's nodes, and the
-//! others, which may not have heard of it yet, let it in by the revision that it was told (`peers::handshake`).
+//! The node first generates and syncs its incarnation, then repeats the join request until it gets a response. The
+//! request is idempotent, so copies of a directory (from a machine image, for example) get the same response too. If
+//! copies may exist, the node claims its id under another incarnation, which only one copy can do. After the response
+//! it is a member. Nodes that have not learned of it yet admit it based on the catalog revision in that response
+//! (`peers::handshake`).
 
 use super::founding::genesis_of;
 use super::identity::{DataDir, Genesis, IdentityError, Joined};
@@ -22,7 +23,7 @@ const ASKED_FOR: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(200);
 const INTRODUCE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a node needs to be taken in.
+/// The settings that a node needs to join.
 pub(super) struct JoinOptions {
     /// Nodes of the cluster, where they serve clients.
     pub servers: Vec<String>,
@@ -157,7 +158,7 @@ async fn ask(
         dir.raise_level(answer.level).await?;
         return Ok(Err("upgrading the data directory to the cluster's feature level first".to_owned()));
     }
-    // The cluster's genesis is told as founders tell each other of it.
+    // Fetch the genesis with the same handshake that initial members use.
     let me = Introduction { node: dir.node(), cluster_id: None, founders: Default::default() };
     let tls = options.tls.to_nodes_port();
     let said = introduce(&answer.peer_address, tls.as_ref(), NodeId::default(), &me, INTRODUCE_TIMEOUT).await;

@@ -1,9 +1,9 @@
-//! One node: the only place that constructs everything, in order, and takes it down again, in order.
+//! A node. This is the only module that constructs all components and shuts them down, each in a fixed order.
 //!
-//! Up: data directory, the addresses' listeners, genesis, journal, links, driver, reconciler, service; until then
-//! clients are refused. Down: leadership is handed over, streams end, listeners close, links flush. After a failure of
-//! the journal the node skips all of that and ends where it stands, because it could keep nothing that it would still
-//! say.
+//! Startup order: data directory, listeners, genesis, journal, peer links, driver, reconciler, service. Clients are
+//! refused until startup is complete. Shutdown order: transfer leadership, close client streams, close the listeners,
+//! flush the links. After a journal failure the node skips these steps and exits immediately, because it can no longer
+//! make anything durable.
 
 mod anew;
 pub mod backup;
@@ -65,47 +65,47 @@ use std::time::Duration;
 use tokio::sync::{mpsc, Mutex};
 use tokio::time::Instant;
 
-/// Events of peers that wait for the driver before the links wait.
+/// The capacity of the driver's queue of peer events. The links wait when it is full.
 const PEER_EVENTS_QUEUED_MAX: usize = 256;
-/// A sync that takes longer than this costs the node its leadership.
+/// If a sync takes longer than this, the node steps down as leader.
 const SYNC_SLOW_MS: u64 = 2_000;
-/// A sync that takes longer than this ends the node.
+/// If a sync takes longer than this, the node exits.
 const SYNC_HUNG_MS: u64 = 30_000;
-/// Room that a snapshot needs beside its own bytes: the header of the segment that it becomes, a group commit of the
-/// journal.
+/// The disk space that a snapshot needs beyond its own size: a segment header and one group commit of the journal.
 const SNAPSHOT_ROOM_BYTES: u64 = 64 << 10;
-/// Ticks between two looks at the room of trimmed records, and the most time.
+/// The interval between attempts to reclaim the space of trimmed records, in ticks, and its upper limit in
+/// milliseconds.
 const RECLAIM_TICKS: u64 = 100;
 const RECLAIM_MS_MAX: u64 = 10_000;
-/// How long a planned stop waits for the journal's last group commit and its mark.
+/// How long a graceful shutdown waits for the journal's last group commit and its sync marker.
 const JOURNAL_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What a node registers as its version, with its levels. A founder is first registered without any, by whoever founds
-/// the cluster.
+/// The version that a node registers, together with its feature levels. The node that bootstraps the cluster first
+/// registers the initial members without levels.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What surrounds a node: the parts that the simulator replaces.
+/// A node's environment: the parts that the simulator replaces.
 pub struct World {
     pub disk: Arc<dyn Disk>,
     pub clock: Clock,
-    /// Where all its randomness comes from.
+    /// The seed of all of the node's randomness.
     pub seed: [u8; 32],
     pub observer: Option<Observer>,
     pub sizes: Sizes,
-    /// The newest level that this program knows.
+    /// The highest feature level that this version supports.
     pub level: Level,
-    /// Among how many loops its groups are divided; at least one. More than one is of use where there are cores for
-    /// them.
+    /// The number of event loops among which the groups are divided; at least one. More help only if there are cores
+    /// for them.
     pub loops: usize,
 }
 
-/// How large a node lets its files and caches get, where nobody needs a choice. The simulator takes small ones, so that
-/// a short run rolls journals, seals segments and reads behind the caches.
+/// File and cache sizes that are not configurable. The simulator uses small values, so that a short run rolls journals,
+/// seals segments and misses the caches.
 #[derive(Clone, Copy, Debug)]
 pub struct Sizes {
     pub journal: JournalOptions,
-    /// Bytes of entries that may wait for the disk; beyond them, nothing that peers send is taken in. A quarter of it
-    /// is written, and reported, at once.
+    /// The limit on entry bytes that wait for the disk; above it, entries from peers are dropped. A quarter of it is
+    /// written and reported at a time.
     pub unsynced_bytes_max: u64,
     /// Bytes of a segment between two entries of its sparse index.
     pub index_stride_bytes: u64,
@@ -124,10 +124,10 @@ impl Default for Sizes {
     }
 }
 
-/// Runs a node until `shutdown` completes or something fails that it must not survive.
+/// Runs a node until `shutdown` completes or a fatal error occurs.
 ///
 /// # Errors
-/// [`NodeError`], whose text says what to do about it.
+/// [`NodeError`], whose message includes the remedy.
 pub async fn run(
     config: NodeConfig,
     world: World,
@@ -139,19 +139,20 @@ pub async fn run(
         return Err(NodeError::GivenUp(reason));
     }
     let Some(mut node) = start(config, world, log, shutdown.as_mut()).await? else { return Ok(()) };
-    // The server at the nodes' port holds the service, which holds the links: they would outlive a node that failed.
+    // The server on the peer port owns the service, which owns the links. Without this guard they would outlive a
+    // failed node.
     let _links = node.peers.cut_on_drop();
     node.serve(shutdown).await?;
     node.stop().await
 }
 
-/// The parts of a node that serves.
+/// The components of a running node.
 struct Node {
     clients: Listener,
     service: Service,
-    /// The catalog's revision that took this node in.
+    /// The catalog revision at which this node joined.
     joined: Revision,
-    /// It listens beyond loopback on the strength of TLS, which asks nobody for a name.
+    /// The node may listen beyond loopback because it uses TLS, but TLS does not require clients to authenticate.
     needs_rights: bool,
     duties: Duties,
     driver: DriverHandle<Machine>,
@@ -160,19 +161,19 @@ struct Node {
     journal: JournalHandle,
     sequences: SequencesFile,
     disk: Arc<dyn Disk>,
-    /// Ends the streams of clients.
+    /// Closes the clients' streams.
     stopping: watch::Sender<bool>,
     log: Logger,
-    /// Holds the directory's lock until the node has ended.
+    /// Holds the data directory's lock until the node exits.
     place: anew::Place,
 }
 
 impl Node {
-    /// Returns when the node has failed or is to stop. Its duties end then.
+    /// Serves until the node fails or is asked to stop, then stops the background tasks.
     async fn serve(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
         let serving = async {
             if self.peers.first_word().await.is_some() {
-                return std::future::pending().await; // `left` ends the node
+                return std::future::pending().await; // `left` stops the node
             }
             self.service.recall_access(self.joined).await;
             if self.needs_rights && !self.service.rights_are_on(Kind::Cluster) {
@@ -198,7 +199,7 @@ impl Node {
         };
         self.duties.end();
         let Some(dismissal) = self.peers.dismissal() else { return ended };
-        drop(self.peers.cut_on_drop()); // no vote may leave while the disk is written
+        drop(self.peers.cut_on_drop()); // no vote may be sent while the disk is written
         Err(dismissal::record(&*self.disk, &*self.place.dir.lock().await, dismissal).await)
     }
 
@@ -213,7 +214,7 @@ impl Node {
         self.stopping.send_replace(true);
         self.clients.stop().await;
         self.peers.shutdown().await;
-        // A disk that hangs must not hold up the stop: nothing that is not synced was promised.
+        // A hung disk must not block the shutdown. No unsynced write was acknowledged.
         let closed = futures::future::join(self.journal.close(), self.sequences.save());
         let _ = tokio::time::timeout(JOURNAL_CLOSE_TIMEOUT, closed).await;
         info!(self.log, "stopped");
@@ -221,7 +222,7 @@ impl Node {
     }
 }
 
-/// Brings the parts up in order. `None` if `shutdown` completes while the node waits for others.
+/// Starts the components in order. Returns `None` if `shutdown` completes while the node waits for other nodes.
 async fn start(
     config: NodeConfig,
     world: World,
@@ -233,7 +234,7 @@ async fn start(
     let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
     let fresh = draw_incarnation(&mut starting.random);
     let mut dir = DataDir::open(world.disk.clone(), &config.data_dir, config.node_id, fresh, world.level).await?;
-    // Addresses first: one that is in use must be reported before anything is founded.
+    // Bind first, so that an address in use is reported before the cluster is bootstrapped.
     let metrics = Arc::new(Metrics::default());
     let tls = open_tls(&config, &mut dir, &metrics, &log).await?;
     let clients = Listener::start(listener_options(&config, &dir, tls.clone()), metrics.clone(), &log).await?;
@@ -312,7 +313,7 @@ async fn start(
     }))
 }
 
-/// What each step of a start needs.
+/// The context that all startup steps share.
 struct Starting<'a> {
     config: &'a NodeConfig,
     world: &'a World,
@@ -320,7 +321,7 @@ struct Starting<'a> {
     random: StdRng,
 }
 
-/// The Raft groups of a node, running.
+/// The running Raft groups of a node.
 struct Groups {
     driver: DriverHandle<Machine>,
     failed: Ended,
@@ -334,7 +335,8 @@ struct Groups {
 }
 
 impl Starting<'_> {
-    /// Takes the node's place in its cluster and opens what it has stored. A damaged directory begins anew.
+    /// Establishes the node's cluster membership and opens its data. A damaged directory rejoins under a new
+    /// incarnation.
     async fn recover(
         &mut self,
         peer_server: &PeerServer,
@@ -349,7 +351,7 @@ impl Starting<'_> {
                 placed = self.take_place(peer_server, dir, tls) => placed?,
                 () = &mut shutdown => return Ok(None),
             };
-            // A node that waits looks again and again, and has said what it finds.
+            // A waiting node retries repeatedly, and has already logged its findings.
             let quiet = if logged.is_empty() { log.clone() } else { telemetry::silent_logger() };
             match self.open_stored(dir, &quiet).await {
                 Err(error) if error.is_corruption() && dir.can_begin_anew() && dir.asks_first() => {
@@ -403,7 +405,7 @@ impl Starting<'_> {
         let (seed, own) = (random.next_u64(), sequences.sequences.clone());
         let known = PeersOptions { me, address, peers, seed, sequences: own, log: log.clone() };
         let peers = Peers::start(peer_server, known, events);
-        // Before any replica runs: a directory that is dismissed must not vote.
+        // Check before any replica runs: a retired, replaced or rolled-back directory must not vote.
         if let Some(dismissal) = peers.first_word().await {
             return Err(dismissal::record(&*world.disk, dir, dismissal).await);
         }
@@ -441,8 +443,8 @@ impl Starting<'_> {
         Ok(Groups { driver, failed, peers, journal, sequences, elected, left, damaged })
     }
 
-    /// Finds out which cluster this node belongs to, and has its directory keep that: it founds one together with others,
-    /// or is taken in by one that is there.
+    /// Determines this node's cluster and records it in the data directory. The node either bootstraps a cluster with
+    /// the other initial members, or joins an existing one.
     async fn take_place(
         &mut self,
         peer_server: &PeerServer,
@@ -453,7 +455,7 @@ impl Starting<'_> {
         let mut wiped = None;
         if config.join.is_empty() && dir.joined().is_none() && dir.former().is_none() {
             match found(peer_server, dir, &founding_options(config), log).await {
-                // The cluster knows another directory, and may have given that one up.
+                // The cluster has another directory registered for this node, but may have declared it lost.
                 Err(error @ FoundingError::Wiped { .. }) => wiped = Some(error),
                 founded => return Ok(founded?),
             }
@@ -469,7 +471,7 @@ impl Starting<'_> {
         Ok(genesis)
     }
 
-    /// Whom to ask for a place, and what for.
+    /// The servers to ask, and the contents of the join request.
     fn join_options(&mut self, dir: &DataDir, tls: &Tls) -> JoinOptions {
         let (config, seed) = (self.config, self.random.next_u64());
         JoinOptions {
@@ -484,7 +486,7 @@ impl Starting<'_> {
         }
     }
 
-    /// Opens all that this directory holds of the groups' logs.
+    /// Opens the journal and the segments of all groups.
     async fn open_stored(&mut self, dir: &mut DataDir, log: &Logger) -> Result<Stored, NodeError> {
         if let Some(reason) = rollback::reason(&*self.world.disk, &dir.journal_path()).await? {
             return Err(NodeError::RolledBack(reason));
@@ -492,7 +494,8 @@ impl Starting<'_> {
         let (mut journal, mut recovered) = open_journal(dir, self.world, log).await?;
         tombstones::forget(&mut journal, &mut recovered);
         let (options, begun) = (self.host_options(dir, &journal), Instant::now());
-        // Only from the level at which a node asks first does the catalog know when a replica is gone for good.
+        // The catalog knows that a replica is permanently gone only from the feature level at which nodes ask before
+        // they rejoin.
         let segments = driver::open::<Machine>(&self.world.disk, &options, &recovered, dir.asks_first(), log).await?;
         Ok(Stored { journal, recovered, options, segments, begun })
     }
@@ -530,14 +533,14 @@ impl Starting<'_> {
     }
 }
 
-/// Where other nodes of its cluster serve clients, as far as a node can tell before it has a catalog.
+/// The client addresses of the other nodes, as far as they are known before the catalog is loaded.
 fn other_servers(config: &NodeConfig, dir: &DataDir) -> Vec<String> {
     let others = config.nodes.iter().filter(|node| node.id != config.node_id).map(|node| &node.client);
     let servers: BTreeSet<&String> = config.join.iter().chain(others).chain(dir.others()).collect();
     servers.into_iter().take(NODES_MAX).cloned().collect()
 }
 
-/// Reads the certificates, and has TLS enforced between nodes if that is due before the node listens.
+/// Reads the certificates and, if required, enforces TLS between nodes before the node listens.
 async fn open_tls(
     config: &NodeConfig,
     dir: &mut DataDir,
@@ -570,13 +573,13 @@ fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> ListenerOpt
     }
 }
 
-/// What a node's directory held at its start, ready to go on with.
+/// The contents of a node's data directory at startup, opened and ready for use.
 struct Stored {
     journal: Journal,
     recovered: Recovered,
     options: HostOptions,
     segments: driver::Opened,
-    /// When the segments began to be opened.
+    /// When opening the segments began.
     begun: Instant,
 }
 
@@ -600,7 +603,7 @@ async fn open_journal(dir: &mut DataDir, world: &World, log: &Logger) -> Result<
     Ok((journal, recovered))
 }
 
-/// Has the driver host the catalog's group, unless the journal holds it, and waits until it does.
+/// Makes the driver host the catalog's group, unless the journal already contains it, and waits for its view.
 async fn host_catalog(
     driver: &DriverHandle<Machine>,
     replica: ReplicaId,
@@ -613,7 +616,7 @@ async fn host_catalog(
         let base = first_base(numbers(&members.voters), numbers(&members.learners), Machine::initial_catalog());
         let _ = driver.host(GroupId::CATALOG, replica, base, None).await;
     }
-    // The driver publishes a group once it is open; if it fails instead, the node ends through its own signal.
+    // The driver publishes a group once it is open. If the driver fails instead, its failure signal stops the node.
     match driver.view_once_hosted(GroupId::CATALOG).await {
         Some(view) => view,
         None => std::future::pending().await,
@@ -635,7 +638,8 @@ fn founding_options(config: &NodeConfig) -> FoundingOptions {
     }
 }
 
-/// The founders at the addresses that the configuration has, if it names them: they may have moved since the genesis.
+/// The initial members. Addresses from the configuration take precedence, because a member may have moved since
+/// bootstrap.
 fn founders(genesis: &Genesis, config: &NodeConfig) -> BTreeMap<NodeId, PeerAddress> {
     let configured = |id| config.nodes.iter().find(|node| node.id == id).map(|node| node.peer.clone());
     let founders = genesis.founders.iter().map(|(id, founder)| {

@@ -1,11 +1,12 @@
-//! The two files by which a rolled-back directory is noticed (`peers::sequences`), and stays out.
+//! The two files that detect a rolled-back directory (`peers::sequences`) and keep it out of the cluster.
 //!
-//! Both are in the journal's folder, so they are copied, restored and replaced together with the journal that they describe.
+//! Both are in the journal's directory, so they are copied, restored and replaced together with the journal that they
+//! describe.
 //!
 //! | file | what it holds |
 //! |---|---|
 //! | `SEQUENCES` | the journal's last runs, and what each peer has reported |
-//! | `ROLLED_BACK` | a peer's words: the journal lacks what it has acknowledged, and counts as damaged |
+//! | `ROLLED_BACK` | a peer's report that the journal lacks acknowledged writes; it then counts as damaged |
 
 use crate::peers::Sequences;
 use crate::storage::disk::{self, Disk};

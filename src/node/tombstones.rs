@@ -1,8 +1,9 @@
-//! Lets the journal forget replicas of partitions that were deleted.
+//! Drops the journal's tombstones for replicas of deleted partitions.
 //!
-//! A replica that was removed leaves a tombstone: after a start the node's catalog may be older than the removal, and
-//! would bring it up again. A deleted partition's number is never used again. So once the catalog that this journal goes
-//! on from knows of the deletion, no later one can name it, and the tombstone has done its duty.
+//! A removed replica leaves a tombstone, because after a restart the node's catalog may predate the removal and would
+//! start the replica again. The group id of a deleted partition is never reused. So once the catalog state from which
+//! this journal replays includes the deletion, no later state can refer to the group, and the tombstone is no longer
+//! needed.
 
 use crate::common::ids::GroupId;
 use crate::group::machine::StateMachine;

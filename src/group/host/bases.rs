@@ -1,7 +1,9 @@
-//! The files of one group: when its base moves, what is trimmed, and how an installed snapshot replaces its segments.
+//! Manages the files of one group: advances its base, trims its log, and replaces its segments with an installed
+//! snapshot.
 //!
-//! A base is the group's state as of an index. Its segments are synced through there first, then the journal records it
-//! and may forget the entries before it, and what lies below the log's start as of it goes last.
+//! A base is a snapshot of the group's state at an index. First the segments are synced through that index. Then the
+//! journal records the base, and may drop the entries before it. Last, the data below the base's log start offset is
+//! deleted.
 
 use super::{Common, HostError, Hosted, Shell};
 use crate::common::limits::LARGE_SNAPSHOT_BYTES;
@@ -22,7 +24,7 @@ impl<S: StateMachine> Hosted<S> {
         }
         // A trim waits for no more appends: on a full disk there are none, and it is there to make room.
         let trims = || self.unsynced_bases.is_empty() && self.trimmed_bytes() > 0;
-        // A large state is written anew with each base: it is worth as much of the log.
+        // Each base rewrites a large state in full, which pays off only after an equal amount of log.
         let worth_it = |unsynced| unsynced >= node.options.base_move_bytes.max(self.snapshot_bytes());
         if self.base_wanted || worth_it(self.segments.unsynced_bytes()) || trims() {
             self.move_base(node, shell);
@@ -205,7 +207,7 @@ impl<S: StateMachine> Hosted<S> {
         shell.run(jobs::reset(self.owner(), job));
     }
 
-    /// The segments start anew behind an installed snapshot: what the replica wanted done goes on from here.
+    /// Called once the segments are reset after an installed snapshot. Resumes the replica's pending effects.
     pub(super) fn reset_done(
         &mut self,
         done: Result<ResetDone, SegmentsError>,
@@ -252,8 +254,8 @@ impl<S: StateMachine> Hosted<S> {
         }
     }
 
-    /// Seals the active segment, so that a later replica can go on with all that is here. Whether that is done, and
-    /// nothing is being written any more.
+    /// Seals the active segment, so that a later replica can reuse all local data. Returns whether that is done and no
+    /// write is in progress.
     pub(super) fn comes_to_rest(&mut self, node: &mut Common, shell: &mut impl Shell<Machine = S>) -> bool {
         if !self.segments.rest() || self.is_moving() || self.reset_running {
             return false;

@@ -1,4 +1,4 @@
-//! The group commits of one host: what goes into the next one, and who waits for those under way.
+//! The group commits of one host: the writes for the next one, and the groups that wait for those in flight.
 
 use crate::common::ids::GroupId;
 use crate::storage::journal::GroupWrite;

@@ -1,15 +1,17 @@
-//! When a replica hashes its state, whom it tells, and what becomes of it if the [digests](crate::group::digests) differ.
+//! Decides when a replica hashes its state, where it sends the digest, and what happens if the
+//! [digests](crate::group::digests) differ.
 //!
-//! Beside its milestones a replica hashes once when its log has come to rest, and once after a start: all replicas of a
-//! quiet group stand at the same entry. After that an idle group costs nothing.
+//! Besides its milestones, a replica hashes once when its log becomes idle and once after a restart, because all
+//! replicas of an idle group are at the same entry. After that an idle group costs nothing.
 //!
-//! A replica with a verdict is *fenced*: it takes no command, answers no reader, and gives nobody its state. It goes on
-//! voting and acknowledging, since its log is as good as any. A condemned one leads only to hand over, and its node has it
-//! taken out of the group (`node::duties::moves`). Those in a dispute still elect a leader: only so do they come to the same
-//! entry again, where a later comparison can end it.
+//! A replica with a digest mismatch is *fenced*: it accepts no commands, serves no reads, and sends no snapshots. It
+//! keeps voting and acknowledging, because its log is still correct. A replica that diverged from the majority leads
+//! only to transfer leadership, and its node has it removed from the group (`node::duties::moves`). If no majority
+//! agrees, the replicas still elect a leader: only then do they reach the same entry again, where a later comparison
+//! can resolve the mismatch.
 //!
-//! A replica *in doubt* knows of a voter with another state, and those that would decide are silent. It serves, and gives
-//! nobody its state: a copy of it would be taken for a witness.
+//! A replica is *in doubt* if it knows of a voter with a different state and the deciding voters have not responded. It
+//! serves, but sends no snapshots, because a copy of its state would count as independent confirmation.
 
 use super::{Common, Host, HostError, Hosted, Shell};
 use crate::common::ids::{GroupId, LogIndex, NodeId, ReplicaId};
@@ -36,7 +38,8 @@ pub struct Differing {
     pub verdict: Verdict,
     /// The replica is still here. Otherwise only the evidence is.
     pub is_hosted: bool,
-    /// It is here, and the disk says that it is condemned. Taken out earlier, it might leave its segments without a verdict.
+    /// The replica is hosted here, and its divergence marker is durable. If it were removed earlier, it might leave its
+    /// segments without a marker.
     pub is_to_go: bool,
 }
 
@@ -176,7 +179,8 @@ impl<S: StateMachine> Hosted<S> {
         self.begin(round, node, shell);
     }
 
-    /// Whoever comes to a milestone later asks for the digests that it was told too early. So none is kept before.
+    /// A replica that reaches a milestone late requests the digests that it received too early, so none is stored in
+    /// advance.
     fn begin(&mut self, round: Round, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
         if self.is_condemned() {
             return; // it is no witness: as one of two voters it would put the right replica into a dispute

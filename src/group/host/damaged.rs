@@ -1,7 +1,8 @@
-//! Groups of which this node has files, and no running replica.
+//! Groups for which this node has files but no running replica.
 //!
-//! A replica that could not be opened stays in the journal, and is silent. So nothing can start under its id, and it continues
-//! at the next start if its files are back by then. It goes like any other replica, once the catalog says that it has left.
+//! A replica that could not be opened stays in the journal and sends no messages. So nothing else can start under its
+//! id, and it resumes at the next start if its files have been restored. It is removed like any other replica once the
+//! catalog no longer lists it.
 
 use super::Host;
 use crate::common::ids::{GroupId, ReplicaId};

@@ -1,4 +1,4 @@
-//! Why a host can't go on, and with it the node; and why it does not take a command.
+//! The errors that stop a host, and therefore the node, and those with which it rejects a command.
 
 use crate::common::ids::{GroupId, LogIndex, NodeId};
 use crate::common::telemetry::listed;
@@ -6,7 +6,7 @@ use crate::group::effects::{ProposeError, UnknownCommand};
 use crate::group::replica::ReplicaError;
 use crate::storage::segments::SegmentsError;
 
-/// Why a host can't go on. Each ends the node.
+/// Why a host cannot continue. Each of these makes the node exit.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum HostError {
@@ -25,7 +25,7 @@ pub enum HostError {
     /// A recovered group can't be brought up.
     #[error("group {group} cannot be recovered: {reason}")]
     Recovery { group: GroupId, reason: String },
-    /// The node's replica of the catalog is condemned. Nothing is damaged that would keep the next start from mending it.
+    /// The node's catalog replica has diverged. No damage prevents the next start from rebuilding it.
     #[error(
         "this node's cluster metadata diverged from the majority at entry {index}; restart the node to rebuild it"
     )]

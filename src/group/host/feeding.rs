@@ -1,8 +1,8 @@
-//! Feeds replicas that come to a group: as fast as can be while nobody else needs the disk, and at a bounded rate beside
-//! clients' appends, which would wait behind it.
+//! Throttles the catch-up of new replicas. It runs at full speed while the disk is otherwise idle, and at a limited
+//! rate while clients append, because their appends would queue behind it.
 //!
-//! What is appended meanwhile comes on top twice, or a replica would never catch up. Only what is read from segments
-//! for a group that has learners waits here: voters that were away catch up at once.
+//! Twice the volume of new appends is added to that rate; otherwise a replica would never catch up. Only segment reads
+//! for groups with learners are throttled: voters that were down catch up without delay.
 
 use super::{Common, Host, Hosted, Shell};
 use crate::common::ids::GroupId;

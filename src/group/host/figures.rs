@@ -1,4 +1,4 @@
-//! A replica in numbers. Looking at them wakes nothing.
+//! The metrics of a replica. Reading them does not wake its group.
 
 use crate::common::ids::{GroupId, Offset, ReplicaId, Term};
 use std::ops::AddAssign;
@@ -16,8 +16,8 @@ pub struct ReplicaFigures {
     pub led: Volume,
 }
 
-/// Counts the entries of the term that a replica led last. Of a group's replicas one at most counts an entry, whoever
-/// leads when it is committed, and none counts it again after a restart.
+/// Counts the entries of the last term in which this replica led. At most one replica of a group counts an entry,
+/// regardless of which one leads when it commits, and none counts it again after a restart.
 #[derive(Default)]
 pub(super) struct Tally {
     pub term: Option<Term>,
@@ -32,7 +32,7 @@ pub struct Volume {
 }
 
 impl Volume {
-    /// What was added since. A count that is lower than before began anew, and all of it was added.
+    /// The increase since an earlier reading. A lower count means that the counter was reset, so all of it is new.
     #[must_use]
     pub fn since(self, earlier: Volume) -> Volume {
         match (self.records.checked_sub(earlier.records), self.bytes.checked_sub(earlier.bytes)) {

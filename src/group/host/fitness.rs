@@ -1,4 +1,5 @@
-//! Who leads when nodes come and go, and when this node gives up leading: its disk is slow or full, or it stops.
+//! Manages leadership when nodes connect and disconnect, and steps down when the disk is slow or full or the node is
+//! stopping.
 
 use super::{CommandError, Common, Host, Shell};
 use crate::common::ids::{GroupId, NodeId};
@@ -50,8 +51,8 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// Gives up, or takes back, the right to lead: a disk whose sync hangs must not go on heartbeating as if all were
-    /// well. Whether that is new.
+    /// Suspends or restores this node's eligibility to lead: a leader whose sync hangs must not keep sending
+    /// heartbeats. Returns whether that changed.
     pub fn set_retired(&mut self, retired: bool) -> bool {
         if self.node.retired == retired || self.node.stopping {
             return false;
@@ -61,7 +62,7 @@ impl<S: StateMachine> Host<S> {
         true
     }
 
-    /// Whether it has given up the right to lead because of a slow disk.
+    /// Whether the node is ineligible to lead because of a slow disk.
     #[must_use]
     pub fn is_retired(&self) -> bool {
         self.node.retired

@@ -1,8 +1,9 @@
-//! Damaged segments: who noticed one, when it is mended, and what is told of those that can't be.
+//! Tracks damaged segments, schedules their repair, and reports those that cannot be repaired.
 //!
-//! The replica goes on meanwhile: its state is in memory, and all that the journal holds was applied. Readers that need
-//! what is damaged wait a moment. One segment is mended at a time, in the background. One of which something is lost
-//! everywhere is tried again ever more seldom, and soon when another node comes back. An active segment is sealed first.
+//! The replica keeps running meanwhile: its state is in memory, and everything in the journal was applied. Readers that
+//! need the damaged range wait briefly. One segment is repaired at a time, in the background. If no node has some of
+//! its data, the repair is retried with a growing backoff, and soon after another node returns. An active segment is
+//! sealed first.
 
 use super::{Common, Host, Hosted, Shell};
 use crate::common::ids::{GroupId, LogIndex, Offset};
@@ -39,9 +40,9 @@ pub struct LostRange {
 /// Damaged segments in numbers.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HealingCounts {
-    /// Those that wait to be mended.
+    /// Segments that are waiting for repair.
     pub damaged: u64,
-    /// Those that were mended since the start.
+    /// Segments repaired since startup.
     pub mended: u64,
     /// Bytes that were read in the background since the start, to find damage.
     pub scrubbed_bytes: u64,
@@ -60,9 +61,9 @@ impl HealingCounts {
 #[derive(Default)]
 pub(super) struct Healing {
     damaged: BTreeMap<(GroupId, LogIndex), Damaged>,
-    /// The one that is being mended.
+    /// The segment that is being repaired.
     under_way: Option<(GroupId, LogIndex)>,
-    /// Segments that were mended since the start.
+    /// Segments repaired since startup.
     mended: u64,
 }
 
@@ -82,7 +83,7 @@ impl Healing {
         self.damaged.entry((group, first)).or_default()
     }
 
-    /// Whether a segment of this group is being written anew.
+    /// Whether a segment of this group is being rewritten.
     pub fn mends(&self, group: GroupId) -> bool {
         self.under_way.is_some_and(|(of, _)| of == group)
     }
@@ -129,10 +130,10 @@ impl<S: StateMachine> Hosted<S> {
         }
     }
 
-    /// Begins to mend a segment, if that can be now. Whether it did.
+    /// Starts repairing a segment if that is possible now, and returns whether it did.
     ///
     /// # Errors
-    /// If there is no room for it.
+    /// If there is not enough disk space.
     fn mend(
         &mut self,
         first: LogIndex,
@@ -240,7 +241,7 @@ impl<S: StateMachine> Hosted<S> {
 }
 
 impl<S: StateMachine> Host<S> {
-    /// Begins to mend a damaged segment, if one is due and none is being mended. To be called in each tick.
+    /// Starts repairing a damaged segment, if one is due and no repair is running. Call it on every tick.
     pub fn heal(&mut self, shell: &mut impl Shell<Machine = S>) {
         let (tick, healing) = (self.node.tick, &mut self.node.healing);
         if healing.under_way.is_some() {
@@ -269,7 +270,7 @@ impl<S: StateMachine> Host<S> {
         }
     }
 
-    /// A segment is no longer being mended, whatever came of it.
+    /// Records that a segment's repair has finished, whatever its outcome.
     pub(super) fn mending_ended(&mut self, done: &JobDone) {
         if matches!(done, JobDone::Mended { .. } | JobDone::Exchanged { .. }) {
             self.node.healing.under_way = None;
@@ -298,7 +299,7 @@ impl<S: StateMachine> Host<S> {
             },
             Piece::Size => asked.answer(hosted.segments.bytes().to_le_bytes().to_vec().into()),
             Piece::Base { index } => {
-                // Whoever lacks what is trimmed here may begin where this log does.
+                // A node that lacks data which is trimmed here may start where this log starts.
                 let begins = LogIndex(hosted.segments.first_index().0 - 1);
                 if let Some(history) = hosted.segments.history_to(index.max(begins)) {
                     shell.run_aside(mend::answer_base::<S>(asked, history));

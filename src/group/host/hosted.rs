@@ -1,4 +1,4 @@
-//! One hosted group: its replica, its segments, and what of its effects is still under way.
+//! One hosted group: its replica, its segments, and its pending effects.
 
 use super::comparing::Compared;
 use super::figures::Tally;
@@ -32,7 +32,7 @@ pub struct Hosted<S: StateMachine> {
     /// Its committed log.
     pub segments: Segments,
     order: EffectOrder,
-    /// Effects that wait until the segments start anew behind an installed snapshot.
+    /// Effects that wait until the segments are reset after an installed snapshot.
     pub(super) held: Option<Box<Effects>>,
     /// The index at which a large state is being written down; no flush begins meanwhile.
     pub(super) capturing: Option<LogIndex>,
@@ -56,9 +56,9 @@ pub struct Hosted<S: StateMachine> {
     /// The log's agreed start as of the last durable base. Files are dropped by this one: after a crash the log starts
     /// there.
     pub(super) durable_start: Offset,
-    /// The job that starts the segments anew is under way.
+    /// The job that resets the segments is running.
     pub(super) reset_running: bool,
-    /// The segments start anew; the older ones go once this group commit is durable.
+    /// The segments are reset; the older ones are deleted once this group commit is durable.
     pub(super) resetting: Option<(u64, ResetDone)>,
     /// The file system had no room at the last flush.
     pub(super) no_space: bool,
@@ -126,7 +126,7 @@ impl<S: StateMachine> Hosted<S> {
         ReplicaFigures { group: self.group, id: self.id, start, tail, bytes, led: self.led_tally.volume }
     }
 
-    /// Whether effects wait until the segments start anew.
+    /// Whether effects are waiting for the segments to be reset.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.held.is_some()
@@ -143,14 +143,14 @@ impl<S: StateMachine> Hosted<S> {
         self.replica.set_log_cache_bytes(entries);
     }
 
-    /// Whether a majority of this group's voters lies on other nodes than these.
+    /// Whether a majority of this group's voters is on nodes other than these.
     pub(super) fn majority_outside(&self, nodes: &[NodeId]) -> bool {
         let voters = self.replica.voters();
         let outside = voters.iter().filter(|voter| !nodes.contains(&voter.node())).count();
         outside > voters.len() / 2
     }
 
-    /// Whether a majority of this group's voters lies on other nodes that are linked and have room.
+    /// Whether a majority of this group's voters is on other nodes that are connected and have disk space.
     pub(super) fn can_spare(&self, node: &Common) -> bool {
         let voters = self.replica.voters();
         let is_there = |other: &NodeId| node.connected.contains(other) && !node.full.contains(other);

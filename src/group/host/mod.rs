@@ -1,9 +1,9 @@
-//! All replicas that a node, or one loop of it, hosts: what happens to them, and what becomes of their effects, in
-//! which order. No IO.
+//! The host: owns all replicas of a node, or of one of its loops, delivers their events, and orders their effects. No
+//! IO.
 //!
-//! Written once: the node's event loop ([`driver`](super::driver)) and the simulator's core world run it, each with a
-//! [`Shell`] of its own. Its owner tells it what happened, calls [`Host::perform`] for the groups in
-//! [`Host::take_dirty`] until there are none, and hands what [`Host::take_group_commit`] gives to the journal.
+//! The node's event loop ([`driver`](super::driver)) and the simulator's core world run this same code, each with its
+//! own [`Shell`]. The owner reports events, calls [`Host::perform`] for the groups in [`Host::take_dirty`] until there
+//! are none, and submits the result of [`Host::take_group_commit`] to the journal.
 //!
 //! | file | what it decides |
 //! |---|---|
@@ -11,15 +11,16 @@
 //! | `bases` | when a group's base moves, what is trimmed, how an installed snapshot replaces the segments |
 //! | `fitness` | who leads when nodes come and go, disks are slow or full, or the node stops |
 //! | `restoring` | where large snapshots are read |
-//! | `roles` | what the log says of who leads |
+//! | `roles` | how leader changes are logged |
 //! | `commits` | who waits for which group commit |
-//! | `feeding` | how fast replicas that come to a group learn its log |
-//! | `healing` | when damaged segments are mended |
-//! | `comparing` | when states are hashed, and what becomes of a replica whose state differs |
+//! | `feeding` | how fast new replicas catch up |
+//! | `healing` | when damaged segments are repaired |
+//! | `comparing` | when states are hashed, and what happens to a diverged replica |
 //! | `scrubbing` | what is read in the background |
 //!
-//! Invariants: messages that promise durability leave after the group commit that holds their group's write was
-//! reported synced; an answer follows commit and apply; a group's files go after its tombstone is durable.
+//! Invariants: a message that promises durability is sent only after the group commit with its group's write is
+//! reported as synced; a response follows commit and apply; a group's files are deleted only after its tombstone is
+//! durable.
 
 mod bases;
 mod commits;
@@ -84,11 +85,11 @@ const WORTH_KEEPING_PART: u64 = 64;
 pub trait Shell {
     /// The groups' state machine.
     type Machine: StateMachine;
-    /// Shows a step of a replica to whoever looks on.
+    /// Reports a step of a replica to the observer, if there is one.
     fn observe(&mut self, group: GroupId, what: Observed<'_>);
     /// Sends a message to the node of its receiver, in order.
     fn send(&mut self, group: GroupId, message: Message);
-    /// The same for a digest. Only whoever calls [`Host::compare`] is given any.
+    /// The same for a digest. Only a caller of [`Host::compare`] receives any.
     fn send_digest(&mut self, _group: GroupId, _digest: StateDigest) {}
     /// Runs a job, and hands its outcome to [`Host::job_done`].
     fn run(&mut self, job: Job);
@@ -96,7 +97,7 @@ pub trait Shell {
     fn run_aside(&mut self, job: Job) {
         self.run(job);
     }
-    /// Tells whoever waits for a token. The group is `None` if it is hosted no more.
+    /// Responds to the caller that waits for a token. The group is `None` if it is no longer hosted.
     fn answer(&mut self, token: Token, answer: Answer, hosted: Option<&Hosted<Self::Machine>>);
     /// A group is new here, or its role, leader, log or state may be.
     fn changed(&mut self, hosted: &Hosted<Self::Machine>);
@@ -143,7 +144,7 @@ pub struct HostOptions {
     pub states: StateWriter,
     /// Bytes of segments that are read in a tick for replicas that come, while clients append.
     pub feed_tick_bytes: u64,
-    /// Bytes of entries that wait for the journal's disk beyond which what peers send is not taken in.
+    /// The limit on entry bytes that wait for the journal's disk; above it, entries from peers are dropped.
     pub unsynced_bytes_max: u64,
 }
 
@@ -188,7 +189,7 @@ struct Common {
     jumps: JumpsTold,
     /// Nodes whose links stand: only these are watched over, see [`quiescence`].
     connected: BTreeSet<NodeId>,
-    /// Leadership has been given up because the disk is slow.
+    /// The node has stepped down as leader because the disk is slow.
     retired: bool,
     /// The node stops: nothing is led here any more.
     stopping: bool,
@@ -197,7 +198,7 @@ struct Common {
     free_bytes: u64,
     /// Free space is below the reserve, or a write found no room.
     reserve_reached: bool,
-    /// A group had no room for its segments, and is to go on once there is some.
+    /// A group had no disk space for its segments, and resumes once there is some.
     lacks_space: bool,
     /// Groups whose last write found no room. What is free does not tell of a quota that is full.
     refused_room: BTreeSet<GroupId>,
@@ -281,7 +282,7 @@ impl<S: StateMachine> Host<S> {
         Host { groups: BTreeMap::new(), node }
     }
 
-    /// Why it can't go on. Nothing may be handed to the journal any more.
+    /// Why the host cannot continue. Nothing more may be submitted to the journal.
     pub fn take_failure(&mut self) -> Option<HostError> {
         self.node.failure.take()
     }
@@ -366,8 +367,8 @@ impl<S: StateMachine> Host<S> {
         Ok(())
     }
 
-    /// Starts hosting a group, unless it is hosted. `segments` hold its log up to `base`; without them it is a founding
-    /// base, and there are no files before the first flush.
+    /// Starts hosting a group, unless it is already hosted. `segments` contain its log up to `base`. Without them
+    /// `base` is an initial base, and no files exist until the first flush.
     pub fn host(
         &mut self,
         group: GroupId,
@@ -400,9 +401,9 @@ impl<S: StateMachine> Host<S> {
         self.end(Removal { group, generation, heir: None }, shell);
     }
 
-    /// The same, but its files stay if they are evidence, hold more than is soon fed again, or `keeps_all`.
-    /// `heir` gets their directory once the tombstone is durable. Returns false while something is being written to them: it
-    /// is still hosted, and this is to be called again.
+    /// The same, but keeps the files if they must be quarantined, would take long to copy again, or `keeps_all` is set.
+    /// Their new owner receives the directory once the tombstone is durable. Returns false while a write to them is in
+    /// progress; the group is then still hosted, and the caller must retry.
     pub fn set_aside(
         &mut self,
         group: GroupId,
@@ -425,7 +426,8 @@ impl<S: StateMachine> Host<S> {
         true
     }
 
-    /// Removes this node's replica of a group, damaged or not; with a heir it sets it aside. Returns whether it is gone now.
+    /// Removes this node's replica of a group, damaged or not. If its files have a new owner, they are set aside.
+    /// Returns whether the replica is gone.
     pub fn drop_replica(
         &mut self,
         group: GroupId,
@@ -648,7 +650,7 @@ impl<S: StateMachine> Host<S> {
         self.node.awake.iter().filter_map(lags).collect()
     }
 
-    /// In how many groups that are led here and awake a node has yet to be fed.
+    /// For each node, the number of active groups led here in which it is still catching up.
     #[must_use]
     pub fn fed(&self) -> BTreeMap<NodeId, u32> {
         let mut fed = BTreeMap::new();
@@ -679,8 +681,8 @@ impl<S: StateMachine> Host<S> {
         if let Some(hosted) = self.groups.get_mut(&owner.group).filter(|hosted| hosted.id == owner.replica) {
             hosted.job_done(done, node, shell);
         } else if done.may_make_files() && !node.commits.is_removing(owner.group, generation) {
-            // It was removed before its job ended, which may have made the directory anew. As long as the tombstone is
-            // not durable the files stay: after a crash the group needs them.
+            // The group was removed before its job finished, and the job may have recreated the directory. The files
+            // stay until the tombstone is durable, because the group would need them after a crash.
             shell.run(jobs::remove_dir(&*node.disk, &node.group_dir(owner.group, generation)));
         }
     }

@@ -1,4 +1,4 @@
-//! Gives back the room of trimmed records that share a segment with younger ones.
+//! Reclaims the disk space of trimmed records that share a segment with newer ones.
 
 use super::{Host, Shell};
 use crate::common::ids::{GroupId, ReplicaId};
@@ -14,12 +14,12 @@ impl<S: StateMachine> Host<S> {
         self.node.tick.is_multiple_of(self.node.options.reclaim_ticks)
     }
 
-    /// Gives back, now and then, the room of trimmed records while younger ones in the same segment are kept:
-    /// `segments::shorten` says what has to be done next and whether it is worth it. Whole segments below the log's
-    /// start go without any of this. The catalog is left out: its log starts anew by itself, and is small.
+    /// Periodically reclaims the space of trimmed records in a segment that also has live ones. `segments::shorten`
+    /// decides the next step and whether it is worthwhile. Whole segments below the log start are deleted without this.
+    /// The catalog is skipped: its log is small and truncates itself.
     ///
-    /// What is left of a segment lies on the disk twice for a while, so one is copied at a time. Says whether that
-    /// begins. The replicas of a group take turns, since the copy takes time that its clients would miss.
+    /// The rest of a segment is briefly stored twice, so only one is copied at a time. Returns whether a copy starts.
+    /// The replicas of a group take turns, because copying slows down its clients.
     pub fn reclaim_trimmed(&mut self, may_copy: bool, shell: &mut impl Shell<Machine = S>) -> bool {
         let mut copies = false;
         for group in std::mem::take(&mut self.node.trimmed) {

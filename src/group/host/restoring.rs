@@ -1,4 +1,4 @@
-//! Restores a large snapshot aside, before the replica takes it: that takes longer than the other groups should wait.
+//! Decodes a large snapshot in the background before the replica installs it, so that other groups are not delayed.
 
 use super::{Host, Hosted, Shell};
 use crate::common::ids::NodeId;

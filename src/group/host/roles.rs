@@ -1,5 +1,5 @@
-//! Says in the log for which groups this node began and ceased to lead: one line for all of a tick, since a lost node or
-//! a pause concerns thousands.
+//! Logs the groups in which this node gained or lost leadership. One line covers a whole tick, because a node failure
+//! or a pause can affect thousands of groups.
 
 use crate::common::ids::{GroupId, Term};
 use crate::common::telemetry::some_groups;

@@ -1,7 +1,8 @@
-//! Reads in the background what nobody reads, so that damage is found while other nodes still have what is lost.
+//! Scrubs cold data in the background, so that damage is found while other nodes still have a good copy.
 //!
-//! In each tick a piece of one sealed segment, and none while the disk is behind. All of them take their turn; a round
-//! begins a good while after the last one began. Where it is, is kept in memory: after a start it begins with any group.
+//! Each tick reads one chunk of one sealed segment, or nothing while the disk has a backlog. A round covers all
+//! segments, and rounds start a long interval apart. Progress is kept only in memory, so after a restart scrubbing
+//! starts at an arbitrary group.
 
 use super::{Host, Shell};
 use crate::common::ids::{GroupId, LogIndex};

@@ -1,4 +1,5 @@
-//! Follows the chains of all backups in a folder, without a cluster. Each file is read once, however many lists name it.
+//! Verifies the hash chains of all backups in a directory, without a cluster. Each file is read once, even if several
+//! manifests list it.
 
 use super::list::{backups_in, Backup, List, ListedLog, Place};
 use super::restore::catalog_of;

@@ -1,4 +1,4 @@
-//! The list that makes files a backup: one line of JSON, then a line with its BLAKE3 digest.
+//! The manifest of a backup (its `.list` file): one line of JSON, then a line with its BLAKE3 digest.
 
 use crate::common::clock::utc_text;
 use crate::common::ids::{Digest, GroupId, LogIndex, TimestampMs};
@@ -33,7 +33,7 @@ pub struct ListedLog {
     pub group: u64,
     /// For people: `orders/3`.
     pub name: String,
-    /// What lies below this offset is trimmed.
+    /// Records below this offset are trimmed.
     pub start: u64,
     /// The log's time at its oldest record; `None` if it has none.
     pub since_ms: Option<u64>,
@@ -206,7 +206,7 @@ fn cluster_of(dir: &Path) -> Option<&str> {
     dir.file_name()?.to_str().filter(is_id)
 }
 
-/// Says that a folder holds no backup, and which one to name if it lies inside one that does.
+/// The error for a directory without backups. If an enclosing directory has backups, it suggests that one.
 #[must_use]
 pub fn holds_none(folder: &Path) -> String {
     let around = folder.ancestors().find(|dir| cluster_of(dir).is_some()).and_then(Path::parent);

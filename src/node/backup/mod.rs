@@ -1,23 +1,23 @@
-//! Backups: a folder of files that never change, and for each backup one list that names them.
+//! Backups: a directory of immutable files, and for each backup one manifest (a `.list` file) that lists them.
 //!
 //! ```text
-//! FOLDER/LOCK                                     held while a backup is taken or thinned out
+//! FOLDER/LOCK                                     held while a backup is taken or pruned
 //! FOLDER/CLUSTER/1797861737000.list               one backup, named by its time
 //! FOLDER/CLUSTER/GROUP/000000000002-000000004711.seg     a segment, by its first and its last entry
 //! ```
 //!
-//! A partition is a chain of such segments. A log that nobody reads is one segment without frames: its state.
+//! A partition is a chain of such segments. A log without readers is stored as its state: one segment without frames.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `list` | the list's format; finds the lists of a folder, and thins them out |
+//! | `list` | the manifest format; finds and prunes the manifests of a directory |
 //! | `take` | takes a backup of a running cluster |
 //! | `window` | says which period `--keep` covers |
-//! | `check` | follows the chains of all backups |
+//! | `check` | verifies the hash chains of all backups |
 //! | `intact` | finds how far the files of one log are intact |
-//! | `restore` | chooses what a new cluster is founded from |
+//! | `restore` | chooses what a new cluster is created from |
 //!
-//! Invariant: a list is written after all its files are durable, and removed before any of them is.
+//! Invariant: a manifest is written after all its files are durable, and removed before any of them is.
 
 mod check;
 mod intact;

@@ -1,11 +1,12 @@
 //! Takes a backup of a running cluster, as a client.
 //!
-//! The order matters: committed offsets first, then keys and catalog, then the records. So no offset lies beyond the records
-//! that are there. Each log is copied through a linearizable end: all that was acknowledged before the backup began is in it.
+//! The order matters: committed offsets first, then keys and catalog, then the records. So no committed offset points
+//! beyond the copied records. Each log is copied up to an end obtained by a linearizable read, so it contains
+//! everything that was acknowledged before the backup began.
 //!
-//! What lies in the folder is used again, whether a list names it or a backup broke off. The folder may be of another
-//! history of the same cluster, after all nodes went back to older copies of their directories. So each log must end with
-//! the index, term and hash that the cluster has just named.
+//! Existing files in the directory are reused, whether a manifest lists them or an interrupted backup left them. They
+//! may belong to another history of the same cluster, if all nodes were rolled back to older copies of their
+//! directories. So each log must end with the index, term and hash that the cluster has just reported.
 
 use super::intact::Reading;
 use super::list::{self, backups_in, group_dir, Backup, List, ListedLog, Place};
@@ -28,7 +29,7 @@ use std::sync::Arc;
 
 /// Partitions that are copied side by side.
 const COPIED_AT_ONCE: usize = 4;
-/// How often a copy begins anew because retention has overtaken it, or the internal topics changed.
+/// How many times a copy restarts because retention has overtaken it, or the internal topics changed.
 const TRIES: usize = 8;
 
 /// The first and the last entry of each file.
@@ -263,7 +264,7 @@ impl Taking<'_> {
         self.copier.begin((group, Layout::Backup, vec![group_dir(&self.dir, group)]), base, origin).await
     }
 
-    /// Goes on behind a log's last file. A small one is written again with what follows; a large one stays among `files`.
+    /// Continues after a log's last file. A small file is rewritten with the new entries; a large one stays in `files`.
     async fn go_on(
         &self,
         group: GroupId,

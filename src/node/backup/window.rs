@@ -1,7 +1,7 @@
-//! Which period `--keep` covers. Pure.
+//! Computes the period that `--keep` covers. Pure.
 //!
-//! Time in which no cluster served must age no backup. A node only knows that the cluster has served since it started. So a
-//! pause between two backups before that counts for at most twice their usual interval.
+//! Backups must not age while the cluster is down. A node only knows that the cluster has been serving since the node
+//! started. So an earlier gap between two backups counts for at most twice their usual interval.
 
 use crate::common::ids::TimestampMs;
 use std::ops::Range;

@@ -1,7 +1,7 @@
-//! One file for all nodes of a cluster: the host that a node is told to be decides which node it is.
+//! One configuration file for all nodes of a cluster: the `--host` option selects the node.
 //!
-//! The founder whose address for peers has that host is this node. Any other host joins the founders, and is reached under
-//! that name at the ports on which it listens.
+//! This node is the initial member whose peer address has that host. Any other host joins the initial members, and
+//! advertises its name with the ports on which it listens.
 
 use super::{Checker, ConfigError, Raw, RawAdvertise, RawNode};
 use toml::Spanned;

@@ -1,4 +1,4 @@
-//! The settings of TLS: which belong together.
+//! Validates the TLS settings and their combinations.
 
 use super::{Checker, ConfigError, Raw};
 use crate::server::tls::{NameRule, TlsMode, TlsOptions};
@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use toml::Spanned;
 
 impl Checker<'_> {
-    /// How the node speaks TLS; `None` if it does not. Relative files lie beside the configuration.
+    /// The node's TLS options; `None` if TLS is off. Relative paths start at the configuration file's directory.
     pub(super) fn tls(&self, raw: &Raw, folder: &Path) -> Result<Option<TlsOptions>, ConfigError> {
         let files = [
             ("tls_certificate", &raw.tls_certificate),

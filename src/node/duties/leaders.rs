@@ -1,9 +1,9 @@
-//! Hands groups over to the nodes that should lead them.
+//! Transfers leadership to the preferred leaders.
 //!
-//! After a failure whoever is elected leads on, and a node that comes back leads nothing. So each leader looks whether
-//! another node is to lead its groups (`state::catalog::balance` sees to it that these are spread), and hands over one
-//! group at a time, once that node has been there for a while and has the log. Where leadership comes back, something
-//! speaks against that node, as a slow disk does: the group stays for a good while.
+//! After a failure the newly elected leaders stay in place, and a node that returns leads nothing. So each leader
+//! checks whether its groups prefer another node (`state::catalog::balance` spreads the preferred leaders). It
+//! transfers one group at a time, once that node has been up for a while and has caught up. If leadership comes back,
+//! the preferred node probably has a problem, such as a slow disk, and the next attempt is delayed for a long time.
 
 use crate::common::ids::{GroupId, NodeId};
 use crate::group::driver::Leadership;

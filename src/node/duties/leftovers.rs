@@ -1,13 +1,13 @@
-//! Segments that no replica of this node has any more: an earlier life of this directory held them, or a replica that
-//! was moved away.
+//! Leftover segments, which belong to no current replica of this node. They come from an earlier incarnation of this
+//! directory, or from a replica that moved away.
 //!
-//! A replica that comes to such a group goes on with them, instead of being fed all of it again. They hold committed
-//! entries alone, and a group's number is never used again, so that they are the beginning of whatever its log is by now;
-//! votes and terms are not taken over. Whatever waits here is dropped once its partition is deleted, when the disk runs
-//! low, and after a day. What a replica leaves whose state differed is evidence, and nobody goes on with it.
+//! A new replica of such a group reuses them instead of copying the whole log again. This is safe because they contain
+//! only committed entries and group ids are never reused, so they are a prefix of the group's current log. Votes and
+//! terms are not reused. Leftovers are deleted when their partition is deleted, when disk space is low, and after a
+//! day. The files of a diverged replica are quarantined and never reused.
 //!
-//! They may be the last copy of a partition that has lost its majority. So they stay until it is recovered, and then they
-//! move to the folder `unrecovered`, where only an operator deletes them.
+//! Leftovers may be the last copy of a partition that has lost its majority. In that case they stay until it is
+//! recovered, and then move to the directory `unrecovered`, where only an operator deletes them.
 
 use crate::common::ids::{GroupId, ReplicaId};
 use crate::common::telemetry::chain;
@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{timeout, Instant};
 
-/// For how long they are kept. A start begins it anew.
+/// How long leftovers are kept. A restart resets the timer.
 const KEPT_FOR: Duration = Duration::from_secs(24 * 60 * 60);
 /// Between two looks at what is kept, and at the disk's room.
 pub(super) const LOOK_EVERY: Duration = Duration::from_secs(5);
@@ -64,7 +64,7 @@ struct Left {
 }
 
 impl Leftovers {
-    /// What lies among the groups' directories and was not recovered. The catalog is small, and learnt anew.
+    /// Finds the group directories that the journal did not recover. The catalog is small, and is always copied again.
     pub async fn of(
         disk: Arc<dyn Disk>,
         groups_dir: PathBuf,
@@ -110,7 +110,7 @@ impl Leftovers {
         self.going.push((group, left));
     }
 
-    /// What lies there of this group is somebody else's from now on.
+    /// This group's leftover files have another owner from now on.
     pub fn forget(&mut self, group: GroupId) {
         self.kept.remove(&group);
     }
@@ -119,12 +119,12 @@ impl Leftovers {
         self.kept.is_empty() && self.going.is_empty()
     }
 
-    /// Bytes of what is kept: room that whoever needs it can have.
+    /// The size of the leftovers in bytes: disk space that can be freed on demand.
     pub fn bytes(&self) -> u64 {
         self.kept.values().map(|left| left.bytes).sum()
     }
 
-    /// The log that a new replica can go on with, and where it ends.
+    /// The log that a new replica can reuse, and where it ends.
     pub async fn adopt(&mut self, group: GroupId, replica: ReplicaId, log: &Logger) -> Option<(Base, Segments)> {
         self.take_in(log).await;
         if let Some(at) = self.going.iter().position(|(going, _)| *going == group) {
@@ -161,8 +161,8 @@ impl Leftovers {
         }
     }
 
-    /// Removes what nobody will need, and all of it when the disk runs low. `is_hosted` tells the groups that have a
-    /// replica here, which goes on without it.
+    /// Deletes leftovers that are no longer needed, and all of them when disk space is low. `is_hosted` identifies the
+    /// groups with a local replica, which does not need them.
     pub async fn look(
         &mut self,
         catalog: &Catalog,

@@ -1,4 +1,4 @@
-//! What a node does without being asked: one set of tasks that start together and end together.
+//! A node's background tasks, which start together and stop together.
 
 mod leaders;
 mod leftovers;

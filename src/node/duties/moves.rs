@@ -1,11 +1,11 @@
-//! Moves replicas as the catalog wants it.
+//! Moves replicas according to the catalog's plans.
 //!
-//! The node that leads the catalog's group says which groups are to change (`state::catalog::balance`); the node that
-//! leads such a group takes it there, step by step (`group::moving`), and reports its new members, which ends the plan.
-//! Each step can be taken again, by whoever leads then: nothing is remembered here.
+//! The catalog's leader decides which groups change (`state::catalog::balance`). The leader of each such group applies
+//! the change step by step (`group::moving`) and reports the new members, which completes the plan. Any later leader
+//! can repeat any step, so this task keeps no state.
 //!
-//! A node whose replica is condemned or damaged asks that the partition go on without it. The partition has too few then, and is given
-//! a new one like any other.
+//! A node with a diverged or damaged replica asks for it to be removed from the partition. The partition is then
+//! under-replicated, and gets a new replica in the usual way.
 
 use crate::common::ids::{GroupId, NodeId, Revision};
 use crate::common::results::CommandResult;
@@ -39,7 +39,7 @@ const AWAY_AFTER: Duration = Duration::from_secs(60);
 const GONE_AFTER: Duration = Duration::from_secs(600);
 /// How long what a partition takes on a disk is taken for what it was.
 const MEASURED_FOR: Duration = Duration::from_secs(60);
-/// How often the partitions that are to move are chosen anew because some of them find no room.
+/// How many times the partitions to move are chosen again because there is no disk space for some of them.
 const CHOICES: usize = 4;
 
 pub(super) struct Moves {
@@ -100,7 +100,8 @@ impl Moves {
         Standing { away: since(AWAY_AFTER), gone: since(GONE_AFTER), up, room: Room::default() }
     }
 
-    /// Asks for as long as a plan wants them. Condemned ones vote until their groups have settled without them.
+    /// Repeats the request while a plan still includes them. Diverged replicas vote until their groups have settled
+    /// without them.
     async fn take_out(&self, catalog: &Catalog, differing: &[Differing], damaged: &[DamagedReplica]) {
         let condemned = differing.iter().filter(|one| one.is_to_go).map(|one| (one.group, one.replica));
         let going = condemned.chain(damaged.iter().map(|one| (one.group, one.replica)));
@@ -172,9 +173,8 @@ impl Moves {
         (!leaders.is_empty(), stepped)
     }
 
-    /// What a group is to become is looked up anew once it is known that this node leads, and in which term. So a change
-    /// that was decided by an earlier plan ends with an earlier leader, and a report that names a plan speaks for all that
-    /// was done until then.
+    /// A group's plan is read again once this node is known to lead it, and in which term. So a change from an earlier
+    /// plan cannot outlive its leader, and a report that names a plan covers all changes made until then.
     async fn take_step(&self, leader: Leadership) -> bool {
         let Ok(Some(now)) = self.router.driver().membership(leader).await else { return false };
         let Ok(catalog) = self.router.fresh_catalog().await else { return false };
@@ -200,9 +200,9 @@ impl Moves {
         }
     }
 
-    /// Tells the catalog of the members, if they are settled and this node has led since `before`: whoever was followed by
-    /// another leader meanwhile knows nothing of what that one does. Whoever went out may drop its files then, so those that
-    /// came in its place have to have all of it first.
+    /// Reports the members to the catalog if they are settled and this node has led since `before`; a deposed leader
+    /// does not know what its successor does. Removed members may delete their files after the report, so their
+    /// replacements must have the whole log first.
     async fn report(
         &self,
         leader: Leadership,

@@ -1,8 +1,8 @@
-//! Decides when this node takes other nodes by TLS alone, and registers in the catalog which nodes it takes.
+//! Decides when this node requires TLS from its peers, and registers that mode in the catalog.
 //!
-//! The catalog never says more than holds. A node syncs that it takes TLS alone, enforces it, and registers then; so it
-//! enforces it from the start after a crash, before it has any catalog. It ceases to only after the catalog has agreed,
-//! which that refuses while rights are on.
+//! The catalog never claims more than is enforced. A node first syncs the TLS-only setting, then enforces it, and then
+//! registers it. After a crash it therefore enforces TLS from the start, before it has a catalog. It stops enforcing
+//! only after the catalog has accepted that change, which the catalog refuses while access control is on.
 
 use crate::common::ids::{GroupId, Incarnation, NodeId};
 use crate::common::results::CommandResult;

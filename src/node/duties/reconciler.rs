@@ -1,9 +1,9 @@
-//! Makes this node what the catalog says, and tells the catalog what this node knows.
+//! Reconciles this node with the catalog, and reports the node's state to the catalog.
 //!
-//! Groups exist only because the catalog says so: the reconciler watches the catalog and has the driver host what
-//! belongs here and drop what was deleted. In the other direction it tells the catalog's group who this node is, which
-//! level it has reached, and which groups it leads. Everything it proposes is idempotent, so it is proposed again until
-//! it is in the catalog.
+//! The catalog alone determines which groups exist. The reconciler watches it, and makes the driver host the replicas
+//! assigned to this node and drop the deleted ones. In the other direction it registers this node, its feature level,
+//! and the groups that it leads. All of its proposals are idempotent, so it repeats them until they appear in the
+//! catalog.
 
 use super::leftovers::{Leftovers, LOOK_EVERY};
 use super::succession::Successions;
@@ -93,7 +93,7 @@ impl Progress {
     }
 }
 
-/// The base that the founding replicas of a group start from.
+/// The base from which the initial replicas of a group start.
 pub(in crate::node) fn first_base(voters: Vec<u64>, learners: Vec<u64>, state: Bytes) -> Base {
     Base {
         index: LogIndex(FIRST),
@@ -106,7 +106,8 @@ pub(in crate::node) fn first_base(voters: Vec<u64>, learners: Vec<u64>, state: B
     }
 }
 
-/// Where any replica of a partition starts. One that came later is fed the whole log by the others, or a snapshot first.
+/// The base from which every replica of a partition starts. A replica added later receives the whole log from the
+/// others, or a snapshot first.
 fn founding_base(catalog: &Catalog, partition: &CatalogPartition) -> Base {
     let voters = partition.founding.iter().map(|node| ReplicaId::founding(*node).0).collect();
     let state = Machine::initial_partition(partition.group, partition.kind(), catalog.keys_floor());
@@ -273,7 +274,7 @@ impl Reconciler {
     /// Tells the catalog's group what it does not know yet. Returns whether something is left to be told.
     async fn tell(&self, catalog: &Catalog, to_report: &mut BTreeMap<GroupId, Term>) -> bool {
         if catalog.cluster().is_none() {
-            // The leader of the catalog's group founds; the others wait for it to be applied.
+            // The catalog's leader proposes the bootstrap; the other nodes wait until it is applied.
             if !self.router.leader(GroupId::CATALOG).is_here() {
                 return false;
             }
@@ -371,7 +372,7 @@ fn peers_in(catalog: &Catalog) -> BTreeMap<NodeId, PeerAddress> {
     let level = catalog.level();
     let peers = catalog.nodes().map(|node| {
         let (address, known) = (node.peer_address.to_string(), node.program().known_if_silent());
-        // A link with a directory that was given up ends, as if another had its place.
+        // A link to a retired directory is closed, as if the directory had been replaced.
         let is_given_up = catalog.given_up().any(|id| id == node.incarnation.0);
         let incarnation = if is_given_up { Incarnation::default() } else { node.incarnation };
         (node.id, PeerAddress { incarnation: Some(incarnation), address, level, known })
@@ -379,8 +380,8 @@ fn peers_in(catalog: &Catalog) -> BTreeMap<NodeId, PeerAddress> {
     peers.collect()
 }
 
-/// The replica of a partition that a node is to begin to host: one that is to come, or a founding one of a group whose
-/// members never changed. Any other was hosted before, and is there.
+/// The replica of a partition that a node should start hosting: one that is being added, or an initial replica of a
+/// group whose members never changed. Any other replica was hosted before and already exists.
 fn to_host(partition: &CatalogPartition, node: NodeId) -> Option<ReplicaId> {
     let replica = partition.replica_on(node)?;
     let is_wanted = partition.plan.wanted.as_ref().is_some_and(|wanted| wanted.replicas().any(|one| one == replica));

@@ -1,17 +1,18 @@
-//! Lets records go that a topic keeps no longer, in the partitions that this node leads.
+//! Applies retention to the partitions that this node leads.
 //!
-//! Where a log starts is agreed on like everything else in it, so all replicas have the same records. How old a record
-//! is follows from the log's time alone. This node's clock only says when it is worth to ask for that: the time that
-//! counts is the stamp of an entry, which no clock gives that a majority speaks against. So a clock that is wrong costs
-//! an entry now and then, and no record.
+//! The log start offset is replicated through the log, so all replicas have the same records. A record's age depends
+//! only on log time. The local clock merely decides when to check. The time that counts is an entry's timestamp, and a
+//! clock that disagrees with the majority never sets that. So a wrong clock costs an occasional extra entry, but never
+//! a record.
 //!
-//! Where the log's time jumps ahead, records don't age by that: see `state::partition`. To a node that has started anew all
-//! time since the last entry looks like a jump. So a partition in which nothing happens gets an entry now and then.
+//! Records do not age when log time jumps ahead: see `state::partition`. To a restarted node, all the time since the
+//! last entry looks like a jump. So an idle partition gets an entry occasionally.
 //!
-//! What a topic keeps may change while it is looked at. So the newest settings are read right before anything goes, and
-//! the partition refuses what follows older ones than it was told of.
+//! A topic's retention may change during a check. So the newest settings are read just before anything is deleted, and
+//! the partition rejects a trim based on older settings than it has seen.
 //!
-//! A partition in which nothing is old costs a look a minute, and is not woken for it, but for those few entries.
+//! A partition without expired records costs one check per minute, and is not woken except for those occasional
+//! entries.
 
 use crate::common::clock::Clock;
 use crate::common::ids::{Offset, ProducerId};

@@ -1,8 +1,10 @@
-//! Founds the groups that the catalog puts in the places of lost ones, where this node is their founder.
+//! Unsafe recovery of single partitions: creates the groups with which the catalog replaces lost ones, if this node is
+//! their initial member.
 //!
-//! The founder copies the log of its old replica, or of the files that one left. It hands it over to itself, sets back committed offsets beyond its end, and
-//! hosts it. After a crash all of that begins anew: the old replica stays until the new group's leader has reported. The
-//! other replicas come later, as to any partition that has too few.
+//! The node copies the log of its old replica, or the leftover files of one. It makes itself the new member of that
+//! log, rewinds committed offsets that point beyond its end, and hosts it. After a crash the whole procedure restarts:
+//! the old replica is kept until the new group's leader has reported. The other replicas are added later, as for any
+//! under-replicated partition.
 
 use super::first_base;
 use crate::common::aside;
@@ -81,7 +83,7 @@ impl Successions {
         }
         for (group, succession) in catalog.successions().filter(|(_, it)| it.founder.node() == router.node()) {
             let is_begun = self.under_way.contains_key(&group) || router.driver().replica(group).is_some();
-            // The founder's directory may be lost since, and this one has come in its place.
+            // The initial member's directory may have been lost since then, and replaced by this one.
             let is_its = |partition: &&Arc<CatalogPartition>| !is_begun && !partition.plan.is_lost(succession.founder);
             let Some(partition) = catalog.partition(group).filter(is_its).cloned() else { continue };
             on_begin(group);
@@ -215,7 +217,8 @@ impl Founder {
     }
 
     fn empty(&self, partition: &CatalogPartition) -> Base {
-        // Keys that begin so lie above the lost ones even before their leap; the catalog has counted one more for that.
+        // Keys that start like this are above the lost ones even before their id gap; the catalog has counted one more
+        // for that.
         let again = self.router.catalog().keys_made_again().saturating_sub(1);
         let state = Machine::initial_partition(partition.group, partition.kind(), u64::from(again) * LEAP);
         first_base(vec![ReplicaId::new(NodeId::default(), 1).0], Vec::new(), state)

@@ -7,9 +7,9 @@
 //! life 2                                             how many incarnations it has had, if there was more than one
 //! former 8be2...                                     the incarnation before, until the cluster knows this one
 //! next 31f0...                                       the incarnation for which it has asked, once its journal could not be read
-//! joined 712 8589934594                              if it did not found the cluster: revision, replica of the catalog
+//! joined 712 8589934594                              unless it is an initial member: revision, replica of the catalog
 //! other 10.0.0.1:7400                                of those who vote on the catalog, if they are a majority without it
-//! tls only                                           it takes other nodes by TLS alone, from the moment it listens
+//! tls only                                           it requires TLS from peers, from the moment it listens
 //! cluster 77a0...                                    from here on only once the genesis is synced
 //! founder 1 8be2... 10.0.0.1:7400 10.0.0.1:7401      node, incarnation, address for clients, address for peers
 //! founder 2 5d1c... 10.0.0.2:7400 10.0.0.2:7401
@@ -17,7 +17,7 @@
 //! crc32c 1b2c3d4e                                    of all bytes before this line
 //! ```
 //!
-//! A node that has yet to be given its number is node 0.
+//! A node that has no id yet is node 0.
 
 use super::{FoundingNode, Genesis, Joined, LEVEL_OF_LIVES};
 use crate::common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
@@ -28,7 +28,8 @@ use bytes::Bytes;
 use std::fmt::Write;
 use std::iter;
 
-/// Largest identity file, in bytes: all founders and others with their addresses, and some.
+/// The maximum size of an identity file, in bytes: all initial members and other nodes with their addresses, plus a
+/// margin.
 pub(super) const IDENTITY_BYTES_MAX: u64 = (limits::NODES_MAX * (3 * limits::ADDRESS_BYTES_MAX + 72) + 1024) as u64;
 
 /// What the identity file says.

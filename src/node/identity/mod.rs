@@ -1,12 +1,12 @@
-//! Whose data directory this is: the lock, the format's version, the node, its incarnation, and its cluster.
+//! The identity of a data directory: its lock, format version, node id, incarnation (the directory id) and cluster.
 //!
-//! `IDENTITY` is a small text file (`format`), and is replaced whole. It is written before anything else. So a directory
-//! that holds something but no identity has lost it, and is refused rather than started empty (promise 6); so is one whose
-//! journal should be there and is not. A wiped directory gets a new incarnation, by which the other nodes know it for a
-//! new node (promise 7).
+//! `IDENTITY` is a small text file (`format`) that is always replaced as a whole. It is written before anything else.
+//! So a directory with data but no identity has lost the file, and the node refuses to start rather than start empty
+//! (promise 6). The same applies if the journal should exist but is missing. A wiped directory gets a new incarnation,
+//! by which the other nodes recognize it as a new node (promise 7).
 //!
-//! Invariants: the node's number is set once; the level only rises; the cluster is set once; a life's `journal created`
-//! is set once, after the journal is synced and before its first vote.
+//! Invariants: the node id is set once; the feature level only rises; the cluster is set once; `journal created` is set
+//! once per incarnation, after the journal is synced and before its first vote.
 
 mod format;
 
@@ -24,20 +24,20 @@ use std::sync::Arc;
 const IDENTITY: &str = "IDENTITY";
 const IDENTITY_NEW: &str = "IDENTITY.new";
 pub(crate) const LOCK: &str = "LOCK";
-/// From this level on a directory may begin anew.
+/// The first feature level at which a directory may rejoin under a new incarnation.
 const LEVEL_OF_LIVES: Level = Level(2);
 /// From this level on it asks first.
 const LEVEL_OF_QUESTIONS: Level = Level(3);
 
-/// How a cluster began. The same on all its founders.
+/// The record of a cluster's bootstrap. It is the same on all initial members.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Genesis {
-    /// Derives from the founders.
+    /// Derived from the initial members.
     pub cluster_id: ClusterId,
     pub founders: BTreeMap<NodeId, FoundingNode>,
 }
 
-/// One founder, as it announced itself at the founding.
+/// One initial member, as it described itself at bootstrap.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct FoundingNode {
     /// Of its data directory.
@@ -49,8 +49,8 @@ pub struct FoundingNode {
 }
 
 impl Genesis {
-    /// The genesis of these founders. The cluster id commits to all that is said of them. So founders that disagree on
-    /// anything found different clusters and refuse each other, rather than differ in silence.
+    /// The genesis of these initial members. The cluster id is a hash of all their details. So members that disagree on
+    /// anything create different clusters and reject each other, instead of diverging silently.
     #[must_use]
     pub fn new(founders: BTreeMap<NodeId, FoundingNode>) -> Genesis {
         let mut hasher = blake3::Hasher::new_derive_key("balsa 2026 cluster id from founders");
@@ -233,7 +233,7 @@ impl DataDir {
         self.identity.next
     }
 
-    /// Whether it has to ask before it begins anew.
+    /// Whether the node needs the cluster's approval before it rejoins.
     #[must_use]
     pub fn asks_first(&self) -> bool {
         self.identity.level >= LEVEL_OF_QUESTIONS
@@ -245,7 +245,7 @@ impl DataDir {
         listed.iter().all(|path| path.file_name().is_some_and(|name| name == "lost+found"))
     }
 
-    /// How it came into the cluster; `None` if it founded it, or belongs to none yet.
+    /// How the node joined the cluster; `None` if it is an initial member, or belongs to no cluster yet.
     #[must_use]
     pub fn joined(&self) -> Option<Joined> {
         self.identity.joined
@@ -263,8 +263,8 @@ impl DataDir {
         self.identity.genesis.as_ref()
     }
 
-    /// Whether the journal was created: if so it must be opened, never created. If not, whatever lies there is an
-    /// attempt that a crash cut short, on which nothing was promised.
+    /// Whether the journal was created. If so it must be opened, never created again. If not, any files there are from
+    /// an attempt that a crash interrupted, and nothing in them was acknowledged.
     #[must_use]
     pub fn journal_created(&self) -> bool {
         self.identity.journal_created
@@ -326,27 +326,27 @@ impl DataDir {
         self.identity.life == 1 && self.identity.former.is_some()
     }
 
-    /// Whether what is lost here can be had from others: then the directory may begin anew.
+    /// Whether other nodes can supply data that is lost here. Only then may the directory rejoin.
     #[must_use]
     pub fn can_begin_anew(&self) -> bool {
         self.identity.can_begin_anew()
     }
 
-    /// Keeps the incarnation under which a new place is asked for, until the directory begins anew; durable when this
-    /// returns. It must come before the question: whoever asks again under another one is a stranger.
+    /// Durably records the incarnation under which the node asks to be replaced, until it rejoins. Call this before the
+    /// request: the cluster would treat a retry under a different incarnation as an unknown node.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Disk errors.
     pub async fn record_next(&mut self, next: Incarnation) -> Result<(), IdentityError> {
         self.update(NodeIdentity { next: Some(next), ..self.identity.clone() }).await
     }
 
-    /// Ends this incarnation, whose journal can't be trusted any more: from here on the directory is that of another
-    /// one, which has yet to take the place of this one in the cluster. The journal stays where it is, for whoever wants
-    /// to look into it; that of the life before goes. Durable when this returns.
+    /// Ends this incarnation, whose journal can no longer be trusted, and starts a new one that still has to replace it
+    /// in the cluster. The journal is kept for inspection, and that of the previous incarnation is deleted. Durable
+    /// when this returns.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Disk errors.
     pub async fn begin_anew(&mut self, fresh: Incarnation) -> Result<(), IdentityError> {
         let life_before = self.identity.life.saturating_sub(1);
         let changed = NodeIdentity {
@@ -447,7 +447,8 @@ pub async fn place_of(disk: &dyn Disk, dir: &Path, known: Level) -> Result<(Node
     Ok((identity.node, identity.genesis.map(|genesis| genesis.cluster_id)))
 }
 
-/// Gives a founder's identity to a directory whose journal and segments were written by a restore or a recovery.
+/// Gives an initial member's identity to a directory whose journal and segments were written by a restore or a
+/// recovery.
 pub(super) async fn write_founder(
     disk: &dyn Disk,
     dir: &Path,

@@ -1,7 +1,7 @@
-//! Writes a group's log anew: into the directories of replicas, or into a backup.
+//! Rewrites a group's log into replica directories or into a backup.
 //!
-//! Each entry is applied on the way. That proves it by the chain and by its results, and gives each new file the state that
-//! it begins with. Memory holds one piece of the log at a time.
+//! Each entry is applied as it is copied. This verifies it against the hash chain and its recorded results, and yields
+//! the state with which each new file starts. Only one chunk of the log is in memory at a time.
 
 use super::RecoveryError;
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
@@ -51,7 +51,7 @@ pub struct Copier {
     bytes: Arc<AtomicU64>,
 }
 
-/// A log that lies in files, with what a journal had behind them.
+/// A log stored in segment files, plus the later entries from a journal.
 #[derive(Clone, Debug, Default)]
 pub struct StoredLog {
     /// The group that the files name.
@@ -80,9 +80,9 @@ impl StoredLog {
     }
 }
 
-/// How a log goes on with other replicas.
+/// How a log continues under new replicas.
 ///
-/// Its time stays where it is. The first leader finds that time has jumped, so nothing ages while no cluster serves.
+/// Log time is left unchanged. The first leader sees a time jump, so nothing ages while the cluster is down.
 #[derive(Clone, Debug)]
 pub(in crate::node) struct Handover {
     pub term: Term,
@@ -325,11 +325,11 @@ impl LogCopy {
         Ok(self.files)
     }
 
-    /// Opens files for the next entry. Returns false if that entry is left out.
+    /// Opens files for the next entry. Returns false if that entry is omitted.
     ///
-    /// A replica's copy leaves out a log's very first entry, a leader's empty one. So it never begins with a founding
-    /// base, and whoever comes to the group later gets its beginning as a snapshot. By itself that replica would start
-    /// from other members and another state than the old log did.
+    /// A replica's copy omits the very first entry of a log, the leader's no-op. So it never starts at an initial base,
+    /// and a replica added later receives the start as a snapshot. On its own, that replica would start from different
+    /// members and a different state than the old log did.
     async fn make_ready(&mut self, is_empty: bool) -> Result<bool, RecoveryError> {
         if self.layout == Layout::Replicas && !Segments::has_files(self.at()) {
             return match is_empty {

@@ -27,7 +27,7 @@ impl Committed {
         Ok((Segments::has_files(&stored.base) || at.index > stored.base.index).then_some(at))
     }
 
-    /// Whether the log of another replica, which lies in `dir`, lacks this entry. False if that part is trimmed or damaged.
+    /// Whether the log of another replica, stored in `dir`, lacks this entry. False if that part is trimmed or damaged.
     pub async fn is_missing_in(
         self,
         disk: &dyn Disk,

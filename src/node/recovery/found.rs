@@ -1,9 +1,10 @@
-//! Writes the directories of a new cluster that goes on with what is left of an old one.
+//! Writes the data directories of a new cluster from the surviving data of an old one.
 //!
-//! It is another cluster: its id, its nodes' numbers and their incarnations are new. Its counters and ids continue where no
-//! earlier history has been (`state::catalog::counters`). Partitions are placed anew, and each replica gets the whole log.
+//! The cluster id, the node ids and the incarnations are all new. Counters and ids continue from values that no earlier
+//! history has reached (`state::catalog::counters`). Partitions are reassigned, and each replica gets the whole log.
 //!
-//! A directory gets its identity last. One without it is refused by every node, so a founding that broke off starts nothing.
+//! A directory's identity is written last. No node accepts a directory without one, so an interrupted run leaves
+//! nothing that can start.
 
 use super::copy::{Copier, Handover, StoredLog};
 use super::RecoveryError;
@@ -50,7 +51,7 @@ pub struct Remnant {
     pub gives_up: bool,
 }
 
-/// A founder of the new cluster.
+/// An initial member of the new cluster.
 #[derive(Clone, Debug)]
 pub struct NewNode {
     pub id: NodeId,
@@ -79,10 +80,10 @@ struct Founding<'a> {
     restart: Restart,
 }
 
-/// Founds the cluster. `seed` draws its incarnations and ids.
+/// Creates the cluster. Its incarnations and ids are generated from `seed`.
 ///
 /// # Errors
-/// If something of the remnant is damaged, or a directory can't be written. Nothing can be started then.
+/// If the surviving data is damaged, or a directory cannot be written. No node can be started then.
 pub async fn found(
     copier: &Copier,
     remnant: &Remnant,
@@ -142,7 +143,7 @@ fn genesis_of(nodes: &[NewNode], random: &mut StdRng) -> Genesis {
     Genesis::new(nodes.iter().map(founder).collect())
 }
 
-/// The founders, at the newest level from the start: their logs hold commands of it.
+/// The initial members. They start at the newest feature level, because their logs contain commands of that level.
 fn registered(genesis: &Genesis) -> crate::state::catalog::Bootstrap {
     let program = Program { version: VERSION, written: Level::NEWEST, known: Level::NEWEST };
     let mut bootstrap = bootstrap(genesis);
@@ -152,7 +153,7 @@ fn registered(genesis: &Genesis) -> crate::state::catalog::Bootstrap {
 
 pub(super) type Endings = BTreeMap<(TopicId, u32), Ending>;
 
-/// Sets back the offsets that lie beyond these endings, and names them there.
+/// Rewinds the committed offsets that point beyond these endings, and lists them there.
 pub(super) fn set_back(consumers: &mut Consumers, endings: &mut Endings) {
     let end_of = |topic, partition| endings.get(&(topic, partition)).map(|ending| ending.tail);
     for one in consumers.cut(end_of) {

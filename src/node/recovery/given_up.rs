@@ -1,4 +1,4 @@
-//! The file `GIVEN_UP` in a data directory: a recovery went on without this directory, and no node starts with it again.
+//! The marker file `GIVEN_UP`: an unsafe recovery has retired this data directory, and no node may start with it again.
 
 use crate::storage::disk::{self, Disk};
 use std::io;
@@ -12,7 +12,7 @@ pub(in crate::node) async fn write(disk: &dyn Disk, dir: &Path, reason: &str) ->
     disk::replace_file(disk, &dir.join(NAME), format!("{reason}\n").into()).await
 }
 
-/// Why a directory was given up; `None` if it was not.
+/// Why a directory was retired; `None` if it was not.
 pub(in crate::node) async fn reason(disk: &dyn Disk, dir: &Path) -> Option<String> {
     let path = dir.join(NAME);
     disk.list(dir).await.ok()?.contains(&path).then_some(())?;

@@ -1,17 +1,18 @@
-//! Going on with what is left: of a backup, of a few nodes, of one partition.
+//! Restore and unsafe recovery: resumes from a backup, from a few surviving nodes, or from one replica of a partition.
 //!
-//! Raft can't be told to forget a majority. So nothing here repairs a group: other replicas *take its log over*, under ids
-//! that nobody had, and whoever held the old one belongs to nothing afterwards.
+//! Raft cannot be made to ignore a lost majority, so this module never repairs a group. Instead, replicas with unused
+//! ids *take over* its log, and the old replicas no longer belong to any group.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `copy` | writes a log anew, proves each entry on the way, and hands it over to other replicas |
+//! | `copy` | rewrites a log, verifies each entry, and assigns the log to new replicas |
 //! | `found` | writes the directories of a new cluster from a [`Remnant`] |
-//! | `survivors` | makes a remnant of the directories of stopped nodes |
+//! | `survivors` | reads the surviving data from the directories of stopped nodes |
 //! | `forks` | notices replicas that have committed different entries |
 //! | `given_up` | marks a directory that must never run again |
 //!
-//! [`backup`](super::backup) makes a remnant of a backup; `duties::succession` takes over one partition in a running cluster.
+//! [`backup`](super::backup) reads the surviving data from a backup; `duties::succession` recovers one partition in a
+//! running cluster.
 
 pub(super) mod copy;
 mod forks;

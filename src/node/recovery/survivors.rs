@@ -1,8 +1,8 @@
-//! What the directories of stopped nodes hold of a cluster whose catalog has lost its majority.
+//! Reads the surviving data of a cluster whose catalog has lost its majority from the directories of stopped nodes.
 //!
-//! Of each group the replica counts that would win an election: the highest last term, then the longest log. All of its
-//! entries count, committed or not. Any of them may have been acknowledged. A condemned replica lends its entries, never its
-//! state. Files that a replica left behind count if they have more than any replica.
+//! For each group it picks the replica that would win an election: the highest last term, then the longest log. All of
+//! its entries are kept, committed or not, because any of them may have been acknowledged. A diverged replica
+//! contributes its entries, never its state. Leftover files are used if they contain more than any replica.
 
 use super::copy::StoredLog;
 use super::forks::Committed;
@@ -70,7 +70,7 @@ struct Best {
 }
 
 impl Best {
-    /// Goes on with the entries of a replica whose state is wrong, if it has further ones. False if they don't join these.
+    /// Appends any further entries of a diverged replica. False if they do not continue this log.
     fn take_entries(&mut self, other: RecoveredGroup) -> bool {
         self.term = self.term.max(Term(other.hard_state.term.max(last_of(&other).0)));
         if last_of(&other) <= last_of(&self.stored) {
@@ -93,11 +93,11 @@ fn last_of(stored: &RecoveredGroup) -> (u64, u64) {
 }
 
 impl Survivors {
-    /// Reads the directories, and changes nothing in them.
+    /// Reads the directories without changing them.
     ///
     /// # Errors
-    /// If one is in use, damaged or of another cluster; none holds the catalog; their logs have forked; or a
-    /// condemned replica is needed.
+    /// If one is in use, is damaged or belongs to another cluster; none contains the catalog; their logs have forked;
+    /// or a diverged replica is needed.
     pub async fn read(disk: &dyn Disk, dirs: &[PathBuf]) -> Result<Survivors, RecoveryError> {
         let (mut nodes, mut locks, mut cluster) = (BTreeMap::new(), Vec::new(), None);
         let mut best: BTreeMap<GroupId, Best> = BTreeMap::new();
@@ -208,7 +208,7 @@ fn head(cluster: ClusterId, nodes: &BTreeMap<NodeId, PathBuf>, given_up: &[NodeI
     )
 }
 
-/// Locks a directory. Returns its node, its cluster, and where its journal lies.
+/// Locks a directory. Returns its node, its cluster, and the path of its journal.
 async fn look_at(
     disk: &dyn Disk,
     dir: &Path,

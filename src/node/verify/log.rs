@@ -1,4 +1,4 @@
-//! Holds the segments of one group against each other, and against what the journal says of them. Pure.
+//! Checks the segments of one group against each other and against the journal. Pure.
 
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset};
 use crate::storage::inspect::FileDamage;
@@ -12,7 +12,7 @@ pub(super) struct LogCheck<'a> {
     pub group: GroupId,
     /// The journal's; `None` if it can't be read.
     pub base: Option<&'a Base>,
-    /// Where the log starts: what lies below is nobody's loss.
+    /// The log start offset. Data missing below it is not a loss.
     pub start: Offset,
     /// Whether this replica has all that there is behind that: it votes, and its log has readers.
     pub is_whole: bool,
@@ -22,7 +22,8 @@ pub(super) struct LogCheck<'a> {
 }
 
 impl LogCheck<'_> {
-    /// Takes the next segment. `at_base` is where in it the entry of the journal's base lies, with the chain there.
+    /// Checks the next segment. `at_base` is the position in it of the entry of the journal's base, with the hash
+    /// there.
     pub fn next(&mut self, file: PathBuf, found: SegmentReport, at_base: Option<(u64, Digest)>) {
         if let Ok(header) = &found.header {
             self.header(&file, header);
@@ -37,7 +38,7 @@ impl LogCheck<'_> {
         let before = self.before.as_ref().map_or(self.start, |(_, before)| before.tail);
         let through = self.base.map_or(LogIndex(u64::MAX), |base| base.index);
         let mut told = None;
-        // What lies behind the base is cut by the next start. What lies in the same hole is told once.
+        // The next start truncates everything after the base. Damage within the same gap is reported once.
         for damage in found.damage.iter().filter(|damage| damage.after < through) {
             if told.replace(damage.after) != Some(damage.after) {
                 let offsets = damage.offsets.start.max(before)..damage.offsets.end;
@@ -50,7 +51,7 @@ impl LogCheck<'_> {
     fn header(&mut self, file: &Path, header: &SegmentHeader) {
         let from = header.base.tail;
         if header.starts_log {
-            // Whatever lies before it is left over, and removed by the next start.
+            // Earlier segments are leftovers, which the next start removes.
             (self.before, self.damage) = (None, Vec::new());
             if self.is_whole && from > self.start {
                 let what = format!("the log starts here, but no trim beyond offset {} is recorded", self.start);
@@ -78,7 +79,7 @@ impl LogCheck<'_> {
         self.before = Some((path, before));
     }
 
-    /// There are no more: the journal's base must lie in the last one, or at its end.
+    /// Called after the last segment, which must contain the journal's base or end at it.
     pub fn end(&mut self, dir: &Path) {
         let Some(base) = self.base else { return };
         let Some((file, last)) = self.before.take() else {

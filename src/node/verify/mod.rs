@@ -1,8 +1,8 @@
-//! Goes through all that a stopped node has stored, and says what is damaged, whose it is, and which records that
-//! concerns. Changes nothing, but for the lock that keeps the node from starting meanwhile.
+//! Verifies all data of a stopped node, and reports the damaged files with the affected groups and records. It changes
+//! nothing, except that it takes the lock so that the node cannot start meanwhile.
 //!
-//! The journal says through which entry each group's segments were synced, and what the log amounted to there. So what
-//! lies behind that is no concern of this: a start cuts it, and appends it again.
+//! The journal records the entry through which each group's segments were synced, and the state of the log at that
+//! entry. Later data does not matter here: the next start truncates it and appends it again.
 
 mod log;
 
@@ -223,7 +223,7 @@ impl VerifiedDir {
         let mut files = segments_in(disk, dir).await.map_err(failed)?;
         files.retain(|(first, _)| first.0 <= through.0.saturating_add(1));
         let state = stored.and_then(newest_state);
-        // One that is being fed has yet to hear of trims that came before.
+        // A replica that is catching up has not applied the earlier trims yet.
         let id = self.node.zip(stored).map(|(node, stored)| ReplicaId::new(node, stored.generation));
         let votes = id.zip(base).is_some_and(|(id, base)| base.conf_state.voters.contains(&id.0));
         let is_whole = votes && state.as_ref().is_some_and(Machine::has_readers);

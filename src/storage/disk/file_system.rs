@@ -1,11 +1,10 @@
-//! What the file system below a data directory fails to keep of what Balsa relies on.
+//! Detects file systems that lack guarantees on which Balsa relies.
 //!
-//! Balsa relies on two things: synced bytes last, and files that were filled beforehand can be overwritten on a full
-//! disk.
+//! Balsa relies on two: synced bytes are durable, and preallocated files can be overwritten on a full disk.
 
 use std::path::Path;
 
-/// A weakness of the file system that whoever chose the place should know.
+/// A weakness of the file system that the operator should know about.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Caution {
     pub file_system: &'static str,
@@ -43,8 +42,8 @@ const KNOWN: &[(u32, &str, &str)] = &[
     (0x794c_7630, "overlayfs", LAYER),
 ];
 
-/// What to know of the file system where `path` lies or will be made; `None` if nothing speaks against it, or the
-/// system does not tell.
+/// The weakness of the file system on which `path` is or will be created; `None` if there is none, or its type is
+/// unknown.
 #[must_use]
 pub fn caution(path: &Path) -> Option<Caution> {
     let there = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("."));

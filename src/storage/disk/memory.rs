@@ -1,7 +1,7 @@
-//! The memory that the disk reads from and writes to directly; each of the disk's threads has a part.
+//! The buffers for direct IO, one per disk thread.
 //!
-//! A device needs one request for each stretch of memory that is contiguous. Ordinary memory is so only within a page
-//! of 4 KiB. So all parts share one huge page, where the system has one.
+//! A device needs one request per physically contiguous range of memory, and ordinary memory is contiguous only within
+//! a 4 KiB page. So all buffers share one huge page, if the system provides one.
 
 use super::threads::PIECE_BYTES_MAX;
 use memmap2::MmapMut;

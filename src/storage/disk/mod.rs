@@ -1,11 +1,11 @@
 //! The only code that touches files.
 //!
-//! One trait, two worlds. [`real`] performs what it is told on threads of its own, off the event loop. [`sim`] keeps
-//! live and durable bytes apart and injects faults from a seed. Nothing here knows what a journal or a segment is, and
-//! nothing here retries: a failed write or sync is for the caller to act on.
+//! The trait has two implementations. [`real`] runs operations on its own threads, off the event loop. [`sim`] tracks
+//! live and durable bytes separately and injects faults from a seed. This module knows nothing about journals or
+//! segments, and never retries: the caller must handle a failed write or sync.
 //!
-//! Durability is never implied. Bytes are durable once [`DiskFile::sync`] returned; names (creations, renames,
-//! removals) once [`Disk::sync_dir`] of their directory returned.
+//! Durability is never implied. Bytes are durable once [`DiskFile::sync`] has returned; names (creations, renames,
+//! removals) once [`Disk::sync_dir`] of their directory has returned.
 
 use bytes::Bytes;
 use std::future::Future;

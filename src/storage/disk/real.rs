@@ -1,16 +1,14 @@
-//! The disk of the machine: `std::fs` on threads of its own, off the event loop.
+//! The real disk: `std::fs` on dedicated threads, off the event loop.
 //!
-//! One thread serves [`Lane::Journal`], one [`Lane::Fill`] and two [`Lane::Bulk`]. So the journal's sync never waits
-//! behind a cold read, nor its next file behind the syncs of segments.
+//! One thread serves [`Lane::Journal`], one [`Lane::Fill`] and two [`Lane::Bulk`]. So a journal sync never waits for a
+//! cold read, and preparing the next journal file never waits for segment syncs.
 //!
-//! Nothing is retried. An interrupted call and a short write are carried on, but a failed write or sync is reported and
-//! never repeated. After a failed sync Linux marks the pages clean, and a second sync would report a success that never
-//! was (Rebello et al. 2020).
+//! An interrupted call or a short write is continued, but a failed write or sync is reported and never retried. After a
+//! failed sync Linux marks the pages clean, and a second sync would falsely report success (Rebello et al. 2020).
 //!
-//! Journals and segments are written past the page cache (`O_DIRECT`) where the file system and the disk take that. The
-//! kernel then moves only whole blocks of aligned memory, so bytes are copied into such memory once. What lies before
-//! the first and behind the last whole block goes through the page cache, which the kernel keeps in step. Either way,
-//! only what was synced is durable.
+//! Journals and segments bypass the page cache (`O_DIRECT`) if the file system and the disk support it. The kernel then
+//! transfers only whole blocks of aligned memory, so the bytes are copied once into an aligned buffer. Partial blocks
+//! at either end go through the page cache, which the kernel keeps coherent. In both cases only synced data is durable.
 
 use super::threads::{LastWrite, Pace, Queue, Threads, PIECE_BYTES_MAX};
 use super::{memory, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
@@ -259,7 +257,7 @@ impl DiskFile for RealFile {
 
     fn allocate(&self, position: u64, len: u64) -> BoxFuture<io::Result<()>> {
         self.run(move |opened| {
-            // What lies there already would stay as it is.
+            // Existing data there would stay unchanged.
             let beyond = opened.file.metadata()?.len() <= position;
             if beyond && reserve(&opened.file, position, len)? {
                 return Ok(());
@@ -393,7 +391,7 @@ fn reserve(_file: &File, _position: u64, _len: u64) -> io::Result<bool> {
     Ok(false)
 }
 
-/// Whether the block in which `position` lies is zero from there on, and nothing was ever written behind it.
+/// Whether the block that contains `position` is zero from there on, and nothing was ever written after it.
 #[cfg(target_os = "linux")]
 fn is_clear_from(file: &File, position: u64) -> io::Result<bool> {
     const BLOCK: u64 = 4_096;

@@ -1,17 +1,16 @@
-//! The simulated disk of one node: an in-memory file system that knows what a crash may take.
+//! The simulated disk of one node: an in-memory file system that models data loss in a crash.
 //!
-//! Every file has *live* bytes (what reads see, the page cache) and *durable* bytes (what is left after a power
-//! failure). Every directory has live and durable names. After a crash each unsynced write is lost, kept or torn, at
-//! sector edges or anywhere, and each unsynced name is lost or kept: as drawn from a seed, or as a test orders. The
-//! disk of the old life is then *frozen*: it answers errors and writes nothing, so that tasks that outlive their node
-//! can't reach into the next life.
+//! Every file has *live* bytes (the page cache, which reads see) and *durable* bytes (which survive a power failure).
+//! Every directory has live and durable names. In a crash each unsynced write is lost, kept or torn, at a sector
+//! boundary or anywhere, and each unsynced name is lost or kept. A seed or the test decides. The old disk is then
+//! *frozen*: it returns errors and writes nothing, so that tasks that outlive their node cannot affect the restarted
+//! one.
 //!
-//! A failed sync leaves what it should have made durable in doubt for good: a later sync that succeeds does not cover
-//! it, as on Linux.
+//! After a failed sync its data stays uncertain permanently: as on Linux, a later successful sync does not cover it.
 //!
-//! Tests order faults: the n-th write or sync that fails or hangs, a capacity, delays, rot. The disk draws none by
-//! itself. Futures are ready at once unless a delay or a hang was asked for, so that pure tests need no runtime. An
-//! [`Onlooker`] is told of each operation the moment it is done, and may freeze the disk right there.
+//! Tests inject faults: a failure or hang of the n-th write or sync, a capacity, delays, bit rot. The disk injects none
+//! by itself. Futures are ready immediately unless a delay or a hang was requested, so pure tests need no runtime. An
+//! [`Onlooker`] is notified as each operation completes, and may freeze the disk at that point.
 
 mod paged;
 mod state;
@@ -98,7 +97,7 @@ pub enum Survival {
     Sectors(u64),
 }
 
-/// Told of each operation that changed the disk, on the task that asked for it, before that task goes on.
+/// Notified of each operation that changed the disk, on the calling task, before that task continues.
 pub type Onlooker = Arc<dyn Fn(&Operation) + Send + Sync>;
 
 /// The simulated disk; clones are handles on the same one.
@@ -177,7 +176,7 @@ impl SimDisk {
         self.state().log.get_or_insert_default();
     }
 
-    /// The log so far; it goes on empty.
+    /// Returns the log so far and clears it.
     #[must_use]
     pub fn take_log(&self) -> Vec<Operation> {
         self.state().log.as_mut().map(std::mem::take).unwrap_or_default()
@@ -261,8 +260,8 @@ impl SimDisk {
         self.state().room()
     }
 
-    /// Rot: flips bits of the byte at `position`, wherever it lies: in the live bytes, the durable ones, and writes
-    /// under way. False if the file has no such byte.
+    /// Bit rot: flips bits of the byte at `position` in the live bytes, the durable bytes and any pending writes. False
+    /// if the file has no such byte.
     pub fn flip(&self, path: &Path, position: u64, mask: u8) -> bool {
         self.rot(path, position, 1, &|bytes| bytes[0] ^= mask)
     }

@@ -1,7 +1,7 @@
-//! The threads that do the disk's work, and how a write leaves room for others there.
+//! The disk's worker threads, and the pacing that keeps one write from blocking others.
 //!
-//! The queues in front of them are not bounded: whoever asks awaits the answer, so there are never more jobs than
-//! callers, and those bound themselves. The threads end when the last handle on the disk or one of its files is gone.
+//! Their queues are unbounded: every caller awaits its result, so there are never more jobs than callers, and callers
+//! limit their own number. The threads exit when the last handle to the disk or to one of its files is dropped.
 
 use super::BoxFuture;
 use std::collections::VecDeque;
@@ -140,11 +140,11 @@ impl LastWrite {
     }
 }
 
-/// How fast a write goes on.
+/// The pace of a write.
 ///
-/// A disk that is given megabytes at once keeps every journal's sync waiting meanwhile, and all replicas of a group
-/// write their segments at the same moment. So a write that has time goes out evenly, in small pieces. One that is
-/// late, or that another job waits for, goes out at once, in large ones.
+/// Writing megabytes at once delays every journal sync on that disk, and all replicas of a group write their segments
+/// at the same moment. So a write that is not urgent is spread evenly in small chunks. One that is late, or that blocks
+/// another job, is written immediately in large chunks.
 pub(super) struct Pace<'a> {
     spread: Option<(&'a Queue, Instant, Duration)>,
 }

@@ -1,5 +1,5 @@
-//! Reports on a journal's folder, or one of its files: group commits, frames, what is proven to be synced, and what
-//! contradicts that.
+//! Reports on a journal directory or one of its files: group commits, frames, the range that is proven to be synced,
+//! and any contradictions.
 
 use super::Report;
 use crate::common::telemetry::chain;

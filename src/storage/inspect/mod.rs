@@ -1,7 +1,7 @@
-//! Read-only tools over data directories: what a journal or a segment holds, as lines for people and for programs.
+//! Read-only tools that list the contents of a journal or a segment, as text and as JSON.
 //!
-//! They change nothing, and guess nothing: damage is reported with its file and position. Lines are handed on as they
-//! are found, so that a large file takes no memory.
+//! They change nothing and guess nothing: damage is reported with its file and position. Lines are streamed, so a large
+//! file needs no extra memory.
 
 mod journal;
 mod segments;

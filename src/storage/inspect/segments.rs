@@ -1,7 +1,7 @@
-//! Reports on a group's folder, or one of its segment files: frames, the results of their commands, and damage.
+//! Reports on a group's directory or one of its segment files: frames, the results of their commands, and damage.
 //!
-//! What follows the last good frame of the newest segment may be a torn write or damage; the segment alone can't tell.
-//! The journal of the same node can: what its base covers was synced, so it must be there.
+//! Bytes after the last valid frame of the newest segment may be a torn write or damage. Only the node's journal can
+//! decide which: everything that its base covers was synced, and must be present.
 
 use super::Report;
 use crate::common::ids::{GroupId, LogIndex};

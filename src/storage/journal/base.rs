@@ -1,7 +1,8 @@
-//! A group's base: everything that the log up to some index amounted to.
+//! A group's base: a snapshot of everything that results from its log up to some index.
 //!
-//! The journal holds each group's base, hard state and all entries after the base; a segment opens with one; a snapshot
-//! is one. To recover a group: cut its segments to the base, load its state, apply what follows.
+//! The journal stores each group's base, its hard state and all entries after the base. Every segment starts with a
+//! base, and a Raft snapshot is one. To recover a group, truncate its segments to the base, load its state, and apply
+//! the later entries.
 
 use crate::common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
 use bytes::{Buf, BufMut, Bytes, BytesMut};

@@ -1,7 +1,8 @@
-//! The open journal: writes group commits, marks, and portions of the checkpoint.
+//! The open journal: writes group commits, sync markers, and portions of the checkpoint.
 //!
-//! It has one owner and one write in flight. Whatever fails stops the journal for good. So does a call whose future was
-//! dropped before it was done: then nobody knows what the disk holds. Files come and go in `upkeep`.
+//! It has one owner and one write in flight. Any failure stops the journal permanently. So does dropping a call's
+//! future before it completes, because the contents of the disk are then unknown. `upkeep` creates and recycles the
+//! files.
 
 use super::base::Base;
 use super::error::JournalError;
@@ -24,9 +25,9 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::Arc;
 
-/// A portion of the checkpoint is at most so many times as large as the live part that it rides on, unless both are
-/// small. With smaller portions, a heavy load over many groups would fill a file before its checkpoint is complete, and
-/// the files before it could not go.
+/// The maximum ratio of checkpoint data to new writes in one group commit, unless both are small. With a lower ratio, a
+/// heavy load on many groups would fill a file before its checkpoint is complete, and the older files could not be
+/// released.
 const PORTION_TO_LIVE_MAX: u64 = 4;
 
 /// Whether an idle journal has more to do.
@@ -34,14 +35,13 @@ const PORTION_TO_LIVE_MAX: u64 = 4;
 pub enum IdleProgress {
     /// Call again.
     More,
-    /// A file is being prepared, or an old one put away; await [`Journal::background`], which may be dropped and called
-    /// again at any time.
+    /// A file is being prepared or retired. Await [`Journal::background`], which is cancel-safe.
     Background,
     /// There is nothing to do until the next group commit.
     Done,
 }
 
-/// A file that must exist, open.
+/// An open journal file that must exist.
 #[derive(Clone)]
 pub(super) struct OpenFile {
     pub(super) entry: FileEntry,
@@ -56,62 +56,61 @@ pub struct Journal {
     pub(super) identity: IdentityFile,
     pub(super) epoch_next: u64,
     pub(super) slot_next: u64,
-    /// The file that group commits go to.
+    /// The active file, to which group commits are written.
     pub(super) file: OpenFile,
-    /// Where in it the next group commit goes.
+    /// The position of the next group commit in the active file.
     pub(super) position: u64,
     pub(super) checkpoint: Checkpoint,
-    /// Files before it that replay still needs. Invariant: ascending epochs.
+    /// Older files that replay still needs. Invariant: ascending epochs.
     pub(super) older: Vec<OpenFile>,
-    /// The file that comes next: the identity names it.
+    /// The next file, already listed in the identity.
     pub(super) next: Option<OpenFile>,
-    /// A file that could come next: filled, but not named yet.
+    /// A candidate for the next file: preallocated, but not yet listed in the identity.
     pub(super) spare: Option<Filled>,
     pub(super) job: Option<UpkeepJob>,
-    /// The disk was too full to prepare a file; tried again when files come or go.
+    /// The disk was too full to prepare a file. Retried when files are added or removed.
     pub(super) fill_refused: bool,
     pub(super) unneeded: Vec<PathBuf>,
     pub(super) sequence_next: u64,
     /// See [`Journal::synced_sequence`].
     pub(super) synced: Arc<AtomicU64>,
-    /// Through where all is synced.
+    /// The position up to which everything is synced.
     pub(super) boundary: Boundary,
     pub(super) marks: Marks,
-    /// A live group commit was written since the last mark.
+    /// A group commit with new writes was written since the last sync marker.
     pub(super) mark_due: bool,
     pub(super) groups: Groups,
     pub(super) states: StateFiles,
     pub(super) buffer: BytesMut,
-    /// Why nothing is written any more.
+    /// Why the journal has stopped writing.
     pub(super) stopped: Option<String>,
 }
 
 impl Journal {
-    /// Writes large states beside the group commits.
+    /// A writer that stores large snapshots concurrently with the group commits.
     #[must_use]
     pub fn state_writer(&self) -> StateWriter {
         self.states.writer(self.disk.clone(), self.dir.clone())
     }
 
-    /// All group commits below this number are synced, and no start continues below it. A group commit that only restates
-    /// does not raise it, because a start may use that number again.
+    /// All group commits below this number are synced, and a restart never resumes below it. A group commit with only
+    /// checkpoint data does not raise it, because a restart may reuse that number.
     #[must_use]
     pub fn synced_sequence(&self) -> Arc<AtomicU64> {
         self.synced.clone()
     }
 
-    /// Writes what all groups want, in one group commit unless it is too large for one. Durable once this returns.
+    /// Persists the writes of all groups, in one group commit if they fit. They are durable when this returns.
     ///
     /// # Errors
-    /// What the disk said, or what is wrong with a write. What was written *may have happened*; the journal writes
-    /// nothing any more.
+    /// A disk error, or an invalid write. The writes *may have happened*, and the journal accepts no more.
     pub async fn write_group_commit(&mut self, writes: Vec<GroupWrite>) -> Result<(), JournalError> {
         self.begin()?;
         let result = self.write_parts(writes).await;
         self.settle(result)
     }
 
-    /// One bounded step of what can wait: the mark, a portion of the checkpoint. Never to be dropped before it is done.
+    /// Performs one bounded step of deferred work: the sync marker, or a portion of the checkpoint. Not cancel-safe.
     ///
     /// # Errors
     /// As [`Journal::write_group_commit`].
@@ -121,7 +120,7 @@ impl Journal {
         self.settle(result)
     }
 
-    /// Waits for what goes on beside the group commits. May be dropped and called again.
+    /// Waits for the journal's background job. Cancel-safe.
     ///
     /// # Errors
     /// As [`Journal::write_group_commit`].
@@ -134,7 +133,7 @@ impl Journal {
         result
     }
 
-    /// One step of what can wait, preparations included.
+    /// Performs one step of deferred work, including the preparation of files.
     ///
     /// # Errors
     /// As [`Journal::write_group_commit`].
@@ -148,19 +147,19 @@ impl Journal {
         }
     }
 
-    /// Restates no more that these groups were removed. Whoever calls this answers for it that nothing is written to them
-    /// again; a start may tell of them once more.
+    /// Omits the tombstones of these groups from future checkpoints. The caller guarantees that the groups are never
+    /// written again. A restart may still report them as removed.
     pub fn forget_removed(&mut self, groups: &[GroupId]) {
         self.groups.forget_removed(groups);
     }
 
-    /// How much waits for bases to move, and whose.
+    /// How much data the journal retains until bases advance, and for which groups.
     #[must_use]
     pub fn pressure(&self) -> Pressure {
         self.groups.pressure()
     }
 
-    /// Whom to ask for a new base, and whether the cap is passed; `None` when there is nothing new to say.
+    /// The groups that should advance their base, and whether the cap is exceeded; `None` if nothing has changed.
     pub fn wanted_bases(&mut self) -> Option<(Vec<GroupId>, bool)> {
         self.groups.wanted_bases(&self.options)
     }
@@ -171,8 +170,8 @@ impl Journal {
         self.groups.holds_much(&self.options)
     }
 
-    /// Whom to ask for a new base because nothing was appended there since the last call, and whether the cap is
-    /// passed.
+    /// The groups that should advance their base because they had no append since the last call, and whether the cap is
+    /// exceeded.
     pub fn quiet_bases(&mut self, at_rest: bool) -> Option<(Vec<GroupId>, bool)> {
         self.groups.quiet_bases(&self.options, at_rest)
     }
@@ -184,7 +183,7 @@ impl Journal {
         }
     }
 
-    /// Every operation counts as failed until it is done: its future may be dropped half way.
+    /// Every operation counts as failed until it completes, because its future may be dropped halfway.
     fn begin(&mut self) -> Result<(), JournalError> {
         self.refuse_if_stopped()?;
         self.stopped = Some("a write was abandoned before it was done".to_owned());
@@ -234,7 +233,7 @@ impl Journal {
         Ok(())
     }
 
-    /// Puts large states into files of their own, synced, before a frame may refer to them.
+    /// Writes large snapshots to separate files and syncs them, before any frame refers to them.
     async fn store_states(&mut self, writes: &[GroupWrite]) -> Result<Vec<Option<StoredBase>>, JournalError> {
         let mut bases = Vec::with_capacity(writes.len());
         let mut named = false;
@@ -269,8 +268,8 @@ impl Journal {
         GroupCommitBuilder::new(place, std::mem::take(&mut self.buffer))
     }
 
-    /// Applies one write and puts its frames into the group commit. Returns the state file that this makes superfluous,
-    /// if any.
+    /// Applies one write and adds its frames to the group commit. Returns the snapshot file that it makes obsolete, if
+    /// any.
     fn put_write(
         &mut self,
         write: GroupWrite,
@@ -304,8 +303,8 @@ impl Journal {
         Ok(outcome.superseded)
     }
 
-    /// Puts the next portion of the checkpoint into a group commit whose live part takes `live` bytes. It is large
-    /// enough for the checkpoint to be complete by the time about half of the room beyond it is used up.
+    /// Adds the next portion of the checkpoint to a group commit with `live` bytes of new writes. The portion is sized
+    /// so that the checkpoint completes by the time about half of the file's remaining space is used.
     fn put_portion(&mut self, live: u64, builder: &mut GroupCommitBuilder) {
         if self.checkpoint.progress != Progress::Running {
             return;
@@ -323,7 +322,7 @@ impl Journal {
         self.checkpoint.restate(&self.groups, &mut self.states, self.file.entry.epoch, builder, allowance);
     }
 
-    /// Writes a group commit and syncs it: one trip to the disk.
+    /// Writes and syncs a group commit in one disk operation.
     async fn finish_group_commit(&mut self, builder: GroupCommitBuilder) -> Result<(), JournalError> {
         let (parts, span, buffer) = builder.finish();
         self.buffer = buffer;

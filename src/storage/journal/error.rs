@@ -1,4 +1,4 @@
-//! What can go wrong with a journal, and what is known about it.
+//! Journal errors and damage reports.
 
 use crate::common::ids::GroupId;
 use crate::storage::disk;

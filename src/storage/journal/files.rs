@@ -1,15 +1,15 @@
-//! The journal's directory: which files must exist, and through where they are synced.
+//! The journal's directory: which files must exist, and how far they are synced.
 //!
 //! ```text
 //!  identity-1, identity-2   which files must exist, with their epochs; replaced whole, one after the other
-//!  marks                    two places, written in turn when the node falls idle: through where all is synced
+//!  marks                    two sync markers, written alternately when the node is idle: the synced position
 //!  journal-NNNNNN           the group commits; NNNNNN is the file's slot, kept when it is recycled under a new epoch
-//!  state-NNNN...            a base's state that is too large to lie inline (`states`)
+//!  state-NNNN...            a base's state that is too large to store inline (`states`)
 //! ```
 //!
 //! Both copies of the identity are written before anything relies on either. So they differ only after a crash between
-//! the two, and then either of them is true: a damaged one can be passed over. The marks lie apart from the group
-//! commits, so that damage at the end of the newest file can't take the record that the end was synced along with it.
+//! the two writes, and then either is valid: a damaged copy can be ignored. The sync markers are stored apart from the
+//! group commits, so that damage at the end of the newest file cannot also destroy the record that the end was synced.
 
 use super::error::{Corruption, JournalError};
 use super::format::{Boundary, FileHeader};
@@ -248,7 +248,7 @@ pub(super) async fn begin_life(
 const MARKS_NAME: &str = "marks";
 const MARK_MAGIC: u32 = u32::from_le_bytes(*b"MARK");
 const MARK_LEN: usize = 40;
-/// The two places lie in blocks of their own: a torn or rotten one leaves the other.
+/// The two copies are in separate blocks, so a torn or corrupt one does not affect the other.
 const MARK_PLACES: [u64; 2] = [0, 4_096];
 const MARKS_BYTES: u64 = 8_192;
 

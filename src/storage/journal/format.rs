@@ -1,9 +1,9 @@
-//! The bytes of a journal file: file header, group commit header, frame header. Pure.
+//! The format of a journal file: file header, group commit header, frame header. Pure.
 //!
-//! The checksum of every header also covers the file's epoch, the node's incarnation and the header's own position. So
-//! neither the bytes of a recycled file's earlier life nor a copy of journal bytes inside somebody's record is ever
-//! taken for a header. Group commits fill whole sectors: a crash that tears one can't touch its neighbour, and a search
-//! for group commits behind a bad spot looks at sector edges only. `docs/formats.md` draws the layouts.
+//! Every header's checksum also covers the file's epoch, the node's incarnation and the header's own position. So
+//! neither stale bytes in a recycled file nor a copy of journal bytes inside a record can be mistaken for a header.
+//! Group commits fill whole sectors: a torn one cannot damage its neighbour, and a search for group commits after a
+//! damaged spot checks only sector boundaries. `docs/formats.md` shows the layouts.
 
 use crate::common::ids::{GroupId, Incarnation, NodeId};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -20,7 +20,7 @@ pub const FRAME_HEADER_LEN: usize = 56;
 /// Longer payloads are handed to the disk as they are, shorter ones are copied beside their headers.
 pub const SHARED_PAYLOAD_MIN: usize = 4 << 10;
 
-/// Where in a frame header the group commit's number lies.
+/// The position of the group commit's number in a frame header.
 pub(super) const FRAME_SEQUENCE_AT: usize = 16;
 const REST_OF_BLOCK: usize = GROUP_COMMITS_START as usize - FILE_HEADER_LEN;
 const FILE_MAGIC: u64 = u64::from_le_bytes(*b"BALSAJRN");
@@ -134,8 +134,8 @@ pub struct GroupCommitHeader {
     pub epoch: u64,
     /// Its number: one more than the group commit before, in whichever file.
     pub sequence: u64,
-    /// Where all before it ends, synced. In a file's first group commit this is where the file before ends; whatever
-    /// lies behind that place there is void.
+    /// The end of all earlier data, which is synced. In a file's first group commit this is the end of the previous
+    /// file; any later bytes in that file are invalid.
     pub boundary: Boundary,
     /// Bytes of frames behind the header.
     pub body_len: u32,
@@ -165,7 +165,7 @@ impl GroupCommitHeader {
         into[4..8].copy_from_slice(&sum.to_le_bytes());
     }
 
-    /// The header at `position` of a file; `None` unless a whole and valid one lies there.
+    /// The header at `position` of a file; `None` unless it is complete and valid.
     #[must_use]
     pub fn decode(salt: Salt, position: u64, bytes: &[u8]) -> Option<GroupCommitHeader> {
         let mut fields = bytes.get(..GROUP_COMMIT_HEADER_LEN)?;
@@ -239,7 +239,7 @@ impl FrameKind {
     }
 }
 
-/// In [`FrameHeader::detail`] of a base: its state lies in a file of its own, to which the payload refers.
+/// In [`FrameHeader::detail`] of a base: its state is in a separate file, to which the payload refers.
 pub const BASE_STATE_IN_FILE: u8 = 1;
 /// In [`FrameHeader::detail`] of a base: all entries that the group had are void.
 pub const BASE_VOIDS_ENTRIES: u8 = 2;
@@ -287,7 +287,7 @@ impl FrameHeader {
         header
     }
 
-    /// The header at `position` of a file; `None` unless a whole and valid one lies there.
+    /// The header at `position` of a file; `None` unless it is complete and valid.
     #[must_use]
     pub fn decode(salt: Salt, position: u64, bytes: &[u8]) -> Option<FrameHeader> {
         let mut fields = bytes.get(..FRAME_HEADER_LEN)?;
@@ -337,7 +337,7 @@ impl FrameDraft<'_> {
     }
 }
 
-/// Where a group commit will lie, and its number.
+/// The position and the number of a group commit that is about to be written.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupCommitPlace {
     pub salt: Salt,

@@ -1,4 +1,4 @@
-//! Translates what a group holds to frames, and back. Pure.
+//! Converts a group's data to frames and back. Pure.
 
 use super::base::Base;
 use super::format::{FrameDraft, FrameHeader, FrameKind, BASE_STATE_IN_FILE};

@@ -1,8 +1,8 @@
-//! What each group holds now: base, hard state, entries after the base. Pure.
+//! The current contents of each group: base, hard state, and the entries after the base. Pure.
 //!
-//! The journal keeps this in memory so that it can restate it; payloads are shared with whoever else holds them. This
-//! module applies writes, rejects those that break the contract, and tells whose bases should move. Invariant: a
-//! group's entries are contiguous and begin right after its base.
+//! The journal keeps them in memory so that it can write checkpoints; payloads are shared with their other users. This
+//! module applies writes, rejects those that break the contract, and reports which groups should advance their base.
+//! Invariant: a group's entries are contiguous and begin right after its base.
 
 use super::base::Base;
 use super::format::FRAME_HEADER_LEN;
@@ -13,7 +13,7 @@ use raft::eraftpb::{Entry, HardState};
 use std::collections::{btree_map, vec_deque, BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 
-/// A state that is too large to lie inline.
+/// A state that is too large to store inline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct StateFile {
     pub(super) id: u64,
@@ -85,7 +85,7 @@ impl Group {
         self.asked_at.map_or(0, |_| self.entry_bytes)
     }
 
-    /// Whether a base voids all entries: it lies beyond them, or another term stands where it stands.
+    /// Whether a base invalidates all entries: it is beyond them, or the entry at its index has a different term.
     fn voided_by(&self, base: &Base) -> bool {
         let held = base.index.0.checked_sub(self.base.base.index.0 + 1);
         match held.map(|at| self.entries.get(at as usize)) {

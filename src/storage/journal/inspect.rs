@@ -1,5 +1,5 @@
-//! What a journal's directory holds, for tools that read it offline. Read-only; works on damaged journals, and says
-//! what is wrong where.
+//! Reads a journal directory for offline tools. It is read-only, works on damaged journals, and reports where the
+//! damage is.
 
 use super::error::JournalError;
 use super::files::{read_mark, slot_of, IdentityFile};

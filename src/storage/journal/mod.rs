@@ -1,28 +1,29 @@
 //! The node's write-ahead log: one per node, for all its groups, one `fdatasync` per group commit.
 //!
-//! It holds every group's base, hard state and the entries after the base. What was reported durable is there after any
-//! crash, and damage is told from a torn tail. The journal never retries a failed write or sync, never appends behind a
-//! cut, and never starts empty because a file is damaged or gone. It does not know what an entry means, and does not
-//! repair itself from peers: it says what is damaged, where, and which groups it concerns.
+//! It stores every group's base, hard state and the entries after the base. Data that was reported durable survives any
+//! crash, and damage is distinguished from a torn final write. The journal never retries a failed write or sync, never
+//! appends to a file after a torn write, and never starts empty because a file is damaged or missing. It does not
+//! interpret entries, and does not repair itself from peers: it reports the damage, its position, and the affected
+//! groups.
 //!
 //! ```text
 //!  submissions ─> task ─> core: group commit ─────────> format ─> disk       a write and its sync
 //!                          │  groups: what each group holds now
 //!                          │  restating: the checkpoint that a new file carries
-//!                          │  states: bases too large to lie inline
+//!                          │  states: bases too large to store inline
 //!                          └─ upkeep: rolls, preparing, recycling ─> files: identity, marks
-//!  open: files ─> scan (what is whole, what is proven) ─> replay (what it amounts to) ─> core, in a new file
+//!  open: files ─> scan (intact data, proofs of sync) ─> replay (the groups' contents) ─> core, in a new file
 //! ```
 //!
 //! Invariants:
 //! - One write is in flight at a time and is synced before the next begins. So a valid group commit header proves that
-//!   all before it in its file was synced; recovery searches for such proof behind every bad spot.
-//! - A group commit is whole or it is not there. Group commits are numbered without gaps, across files.
-//! - Restating frames repeat a group *as of the moment they are written*, behind the live frames of the same group
-//!   commit. So replay in order is always right: a reader that knows the group already skips them, and one that does
+//!   everything before it in its file was synced; recovery searches for such proof after every invalid spot.
+//! - A group commit is atomic. Group commits are numbered without gaps, across files.
+//! - Checkpoint frames repeat a group *as of the moment they are written*, after the live frames of the same group
+//!   commit. So replay in order is always correct: a reader that already knows the group skips them, and one that does
 //!   not starts from them.
-//! - The first file that the identity names holds a complete checkpoint. A file leaves the identity, and is recycled,
-//!   only after a later one is complete, synced, and named as the first in both copies of the identity.
+//! - The first file that the identity lists contains a complete checkpoint. A file is unlisted and recycled only after
+//!   a later one is complete, synced, and listed first in both copies of the identity.
 
 pub mod base;
 mod core;
@@ -103,12 +104,12 @@ pub struct GroupWrite {
     pub generation: u32,
     /// `None` if it did not change.
     pub hard_state: Option<HardState>,
-    /// Contiguous entries, all above the base. The first may lie at or below the last known index: it replaces what is
-    /// there and all after it.
+    /// Contiguous entries, all above the base. If the first is at or below the last known index, they replace that
+    /// suffix.
     pub entries: Vec<Entry>,
-    /// Moves the base: entries at or below it are forgotten. All of them are if a snapshot was installed, that is, if
-    /// the base lies beyond the last entry or contradicts the term of the one it covers. A group's first write must
-    /// carry a base.
+    /// Advances the base, and drops the entries at or below it. All entries are dropped if a snapshot was installed,
+    /// that is, if the base is beyond the last entry or conflicts with the term at its index. A group's first write
+    /// must carry a base.
     pub base: Option<Box<Base>>,
     /// The file that has the base's state, if that was written before, see [`StateWriter`].
     pub state: Option<StateFile>,
@@ -117,7 +118,7 @@ pub struct GroupWrite {
 }
 
 impl GroupWrite {
-    /// One that moves the group's base, or founds the group.
+    /// A write that advances the group's base, or creates the group.
     #[must_use]
     pub fn of_base(group: GroupId, base: Base) -> GroupWrite {
         GroupWrite { group, base: Some(Box::new(base)), ..GroupWrite::default() }

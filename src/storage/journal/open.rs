@@ -1,11 +1,12 @@
-//! Founding a journal, and opening one again: what is whole, what is proven, what it amounts to.
+//! Creates a journal, or reopens one: finds the intact data, checks it against the proofs of sync, and replays it.
 //!
-//! Opening changes nothing that the identity names. It removes what earlier openings left unnamed, writes a new file,
-//! and then the identity that names it. So a crash half way leaves the next start where this one began.
+//! Opening never changes a file that the identity lists. It removes unlisted files from earlier attempts, writes a new
+//! file, and then writes the identity that lists it. So after a crash halfway, the next start sees the same journal as
+//! this one.
 //!
-//! The last whole group commit may have been read from the page cache only, after a sync that failed or never came.
-//! Unless something proves that it was synced, its live frames are written once more, into the new file, under their
-//! old number. What lies behind its predecessor in the old file is then void.
+//! The last complete group commit may exist only in the page cache, if its sync failed or never ran. Unless something
+//! proves that it was synced, its live frames are written again into the new file, under their old number. Everything
+//! after its predecessor in the old file is then invalid.
 
 use super::core::{Journal, OpenFile};
 use super::error::{Corruption, JournalError};
@@ -65,19 +66,19 @@ struct Continuation {
 }
 
 impl Journal {
-    /// Whether a journal was founded in `dir`.
+    /// Whether a journal was created in `dir`.
     ///
     /// # Errors
-    /// What the disk said.
+    /// Disk errors.
     pub async fn exists(disk: &dyn Disk, dir: &Path) -> Result<bool, JournalError> {
         IdentityFile::exists(disk, dir).await
     }
 
-    /// Founds an empty journal. What a founding that crashed half way left behind is cleared away; one that was done, and
-    /// holds nothing yet, is gone on with.
+    /// Creates an empty journal. Files from an interrupted attempt are removed; a completed journal that is still empty
+    /// is reused.
     ///
     /// # Errors
-    /// `Exists` if there is another's journal, or one that holds something; what the disk said.
+    /// `Exists` if there is a journal that has another owner or is not empty; disk errors.
     pub async fn create(
         disk: Arc<dyn Disk>,
         dir: PathBuf,
@@ -195,7 +196,7 @@ async fn read(disk: &dyn Disk, dir: &Path, mode: OpenMode) -> Result<(Reopened, 
     Ok((Reopened { identity, marks, files, continuation, replayed }, copies_agree, cut))
 }
 
-/// Removes what a founding that crashed left behind; refuses if any file holds a group commit.
+/// Removes the files of an interrupted creation; refuses if any file contains a group commit.
 async fn clear_unborn(disk: &dyn Disk, dir: &Path) -> Result<(), JournalError> {
     let paths = disk.list(dir).await.map_err(JournalError::io("list", dir))?;
     for path in paths.iter().filter(|path| slot_of(path).is_some()) {
@@ -205,7 +206,7 @@ async fn clear_unborn(disk: &dyn Disk, dir: &Path) -> Result<(), JournalError> {
         let Ok(header) = FileHeader::decode_block(&block) else { continue };
         let bytes = file.read_at(0, header.bytes as usize).await.map_err(io("read"))?;
         let group_commits = scan_file(Salt::new(header.incarnation, header.epoch), header.epoch, &bytes).group_commits;
-        // The founding itself writes one group commit: a complete checkpoint of nothing.
+        // Creation itself writes one group commit: a complete, empty checkpoint.
         if header.epoch != FIRST_EPOCH || group_commits.len() > 1 {
             return Err(JournalError::Exists { dir: dir.to_owned() });
         }
@@ -301,8 +302,8 @@ fn settle_ends(dir: &Path, files: &mut [Read]) -> Result<Option<Cut>, Corruption
                 }
                 read.scan.end = end.position;
             }
-            // A file without group commits was named and prepared, but never used before the journal went on in a later
-            // one.
+            // A file without group commits was listed and prepared, but the journal continued in a later one without
+            // using it.
             Some(_) if read.scan.group_commits.is_empty() => {}
             Some((end, _)) => {
                 let reason =
@@ -362,7 +363,7 @@ fn is_synced_through(end: Boundary, recorded: &[Boundary]) -> bool {
     recorded.iter().any(proves)
 }
 
-/// Where the journal goes on.
+/// Where the journal resumes.
 fn continue_after(dir: &Path, files: &[Read], recorded: &[Boundary]) -> Result<Continuation, Corruption> {
     let newest = files.iter().rev().find(|read| !read.scan.group_commits.is_empty());
     let Some((read, last)) = newest.and_then(|read| Some((read, read.scan.group_commits.last()?))) else {
@@ -404,8 +405,8 @@ fn senseless(file: PathBuf, nonsense: Nonsense) -> Corruption {
     Corruption { file, position, reason, groups: [group].into() }
 }
 
-/// Reads the states that lie in files of their own, and returns all that was recovered. What `on_damage` does not
-/// return as an error is passed over, and its state is empty.
+/// Reads the states that are stored in separate files, and returns all recovered data. If `on_damage` returns no error,
+/// the damage is skipped and that state is empty.
 async fn collect(
     disk: &dyn Disk,
     dir: &Path,

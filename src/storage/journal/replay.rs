@@ -1,11 +1,11 @@
-//! What a journal's frames amount to, in order. Pure.
+//! Replays a journal's frames in order. Pure.
 //!
-//! Replay begins in a file that holds a complete checkpoint. There a group becomes known by its restated base or, if it
-//! is new, by its first live one. Frames before that are about entries that the restatement holds again. In later files
-//! every group is known, and restating frames, which say nothing new, are skipped.
+//! Replay starts in a file with a complete checkpoint. There a group first appears with its checkpointed base or, if it
+//! is new, with its first live base. Earlier frames of the group concern entries that the checkpoint repeats. In later
+//! files every group is known, so checkpoint frames add nothing and are skipped.
 //!
-//! While a group's restatement is under way, its entries may have holes: live frames put newer ones above those that
-//! are still to be restated. Once the checkpoint is complete there are no holes left.
+//! While a group's checkpoint is in progress its entries may have gaps, because live frames add newer entries above
+//! those not yet repeated. No gaps remain once the checkpoint is complete.
 
 use super::format::{FrameKind, BASE_VOIDS_ENTRIES, TOMBSTONES_WITH_GENERATIONS};
 use super::frames::{base_of, entry_of, generation_of, hard_state_of};
@@ -52,10 +52,10 @@ pub(super) struct Replayed {
 }
 
 impl Replay {
-    /// Replays one group commit. `first_file`: it lies in the file that replay began with.
+    /// Replays one group commit. `first_file`: it is in the file where replay started.
     ///
     /// # Errors
-    /// If a frame makes no sense.
+    /// If a frame is invalid.
     pub(super) fn apply(&mut self, group_commit: &GroupCommit, first_file: bool) -> Result<(), Nonsense> {
         self.group_commits += 1;
         for frame in &group_commit.frames {

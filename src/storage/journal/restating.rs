@@ -1,10 +1,10 @@
-//! The checkpoint that a new file carries: every group restated, in portions that ride on live group commits or fill
-//! idle moments. Pure.
+//! The checkpoint in each new file. It repeats (*restates*) the contents of every group, in portions that are added to
+//! live group commits or written while the journal is idle. Pure.
 //!
-//! Invariant: what is restated is the group's state as of that moment, behind all live frames of the same group commit.
+//! Invariant: a portion reflects the group at the moment of writing, after all live frames of the same group commit.
 //!
-//! A group whose entries do not fit one portion goes on in the next. Live writes in between need no care: replay puts
-//! live entries in their place and truncates above them, and restated ones never truncate.
+//! A group whose entries do not fit in one portion continues in the next. Live writes in between need no special
+//! handling: on replay a live entry truncates the entries above it, and a restated one never truncates.
 
 use super::format::{FrameDraft, FrameKind, GroupCommitBuilder, FRAME_HEADER_LEN, SECTOR, TOMBSTONES_WITH_GENERATIONS};
 use super::frames::{base_draft, entry_draft, hard_state_draft};
@@ -43,10 +43,10 @@ pub(super) struct Checkpoint {
 #[derive(Clone, Copy, Debug)]
 struct Part {
     group: GroupId,
-    /// The index to go on from.
+    /// The index at which to continue.
     from: u64,
-    /// The last index when the base was restated. Later entries lie in this file as they were written. Without this
-    /// bound, a group that is written to faster than it is restated would never be done.
+    /// The last index when the base was restated. Later entries are already in this file as live writes. Without this
+    /// limit, a group that is written faster than it is restated would never finish.
     through: u64,
 }
 

@@ -1,10 +1,9 @@
-//! Reads the group commits of one file's bytes, and says how far they are whole and what proves that there was more.
-//! Pure.
+//! Scans the group commits of one file, and reports how far they are intact and whether there is proof of more. Pure.
 //!
-//! A scan ends at the first spot that is not a whole group commit of the expected number. That may be the end, a group
-//! commit that a crash tore, or rot. One thing proves rot here: a valid group commit header behind the spot, in this
-//! file, that names a boundary beyond it. It was written only after all before it had been synced. The caller holds
-//! marks, the identity and later files against the scan.
+//! A scan stops at the first position without a complete group commit of the expected number. That may be the end of
+//! the data, a write torn by a crash, or corruption. Within one file there is only one proof of corruption: a later
+//! valid header that records a synced position beyond that spot, since it was written only after everything before it
+//! was synced. The caller also checks the scan against the sync markers, the identity and later files.
 
 use super::format::{
     sector_up, Boundary, FrameHeader, FrameKind, GroupCommitHeader, Salt, FRAME_HEADER_LEN, FRAME_SEQUENCE_AT,

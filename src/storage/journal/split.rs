@@ -1,4 +1,4 @@
-//! Divides what the groups want written among group commits. Pure.
+//! Splits the groups' writes into group commits. Pure.
 
 use super::format::FRAME_HEADER_LEN;
 use super::groups::{entry_bytes, STATE_REFERENCE_LEN};

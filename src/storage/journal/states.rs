@@ -1,8 +1,8 @@
-//! States of bases that are too large to lie inline. Each has a file, written and synced before the frame that refers
-//! to it.
+//! Snapshot files, for base states that are too large to store inline. Each is written and synced before the frame that
+//! refers to it.
 //!
-//! A file lives as long as a replay could end on a frame that refers to it: until another base took its place and every
-//! journal file with such a frame has left the identity. It is not rewritten when the base is restated.
+//! A file is kept while a replay could end on such a frame: until another base has replaced it and the identity lists
+//! no journal file with such a frame. A checkpoint does not rewrite it.
 
 use super::error::JournalError;
 use super::files::damage;

@@ -1,18 +1,18 @@
 //! The task that owns the journal and forms group commits.
 //!
-//! While one group commit is on its way to the disk, everything that the groups submit queues up. The next one takes
-//! all of it, with one write and one sync, unless it is so much that the first submission would wait long for the last.
-//! A lone submission waits for nobody.
+//! While one group commit is being written, new submissions queue up. The next one takes all of them, with one write
+//! and one sync, unless they are so large that the first would wait too long for the last. A single submission is
+//! written immediately.
 //!
-//! When nothing came for a moment, the task records that all is synced and catches up on preparations. Then it sleeps
-//! until something comes or, if the journal holds much, until it may ask quiet groups for new bases.
+//! After a short idle period the task writes the sync marker and prepares files. It then sleeps until the next
+//! submission or, if the journal is large, until it may ask idle groups for new bases.
 //!
-//! Several loops of a driver may share the task: each has a handle with numbers and reports of its own, and what they
-//! submit shares group commits.
+//! Several loops of a driver may share the task. Each has a handle with its own numbers and reports, and their
+//! submissions share group commits.
 //!
-//! The queues are unbounded on purpose. The driver bounds what it has in flight by bytes (`WantBases { over_cap }`
-//! tells it to hold appends back), so only a bug could reach a bound here. A writer that blocks would stall votes and
-//! heartbeats. When the last handle is dropped, the task writes what is queued, and a mark, and ends.
+//! The queues are unbounded on purpose. The driver limits its bytes in flight (`WantBases { over_cap }` makes it delay
+//! appends), so only a bug could reach a limit here, and a blocked writer would stall votes and heartbeats. When the
+//! last handle is dropped, the task writes the queued data and a sync marker, and exits.
 
 use super::core::{IdleProgress, Journal};
 use super::error::JournalError;

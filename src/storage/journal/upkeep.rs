@@ -1,8 +1,8 @@
-//! Keeps the journal supplied with files: rolls, preparations, recycling.
+//! Manages the journal's files: rolling, preallocation and recycling.
 //!
-//! One job at a time runs beside the group commits, on the disk's other threads. Busy group commits let it go on as far
-//! as it can without waiting; idle moments wait for it. A group commit that finds the next file unprepared makes one at
-//! once: up to twice as large as the present file, or a small one where there is no room for that.
+//! One job at a time runs on the disk's other threads, concurrently with the group commits. A busy journal polls the
+//! job without waiting; an idle one awaits it. If a group commit needs the next file before it is ready, one is created
+//! immediately: up to twice the size of the current file, or a small one if disk space is short.
 
 use super::core::{Journal, OpenFile};
 use super::error::JournalError;
@@ -82,7 +82,7 @@ impl Journal {
         sector_up(self.checkpoint_file_bytes().next_multiple_of(self.options.file_bytes))
     }
 
-    /// Goes on in the next file. If none is ready, one is made at once, for `span` bytes of group commits at least.
+    /// Switches to the next file. If none is ready, creates one for at least `span` bytes of group commits.
     pub(super) async fn roll(&mut self, span: u64) -> Result<(), JournalError> {
         if self.job.as_ref().is_some_and(|job| job.replaces_identity) {
             self.await_job().await?; // there must be one writer of the identity
@@ -183,7 +183,7 @@ impl Journal {
         })
     }
 
-    /// Lets the job go on as far as it can without waiting, and begins the next one.
+    /// Polls the job without waiting, and starts the next one.
     pub(super) fn advance_job(&mut self) -> Result<(), JournalError> {
         loop {
             let Some(job) = &mut self.job else {
@@ -247,7 +247,7 @@ impl Journal {
         match done {
             UpkeepDone::Filled(_, Ok(filled)) => self.spare = Some(filled),
             UpkeepDone::Filled(slot, Err(error)) if error.is_no_room() => {
-                // Nothing was promised to lie there. A roll tries again, and recycled files need no room.
+                // No acknowledged data is in that file. A roll retries, and recycled files need no new space.
                 self.fill_refused = true;
                 self.unneeded.push(file_path(&self.dir, slot));
             }

@@ -1,12 +1,12 @@
-//! What an earlier replica of this node left of a group's log becomes the beginning of the next one's.
+//! Adopts the segments of an earlier replica on this node as the start of a new replica's log.
 //!
-//! Segments hold committed entries alone, which stay what they are whoever holds them. So a node that lost its journal
-//! need not be sent them again, nor one to which a group comes back. The new replica starts from the newest header that can
-//! be read: a segment is synced before the next one begins. It learns what follows. Frames before it are verified whenever
-//! they are read, and what is damaged is mended.
+//! Segments contain only committed entries, which are the same on every replica. So they need not be copied again to a
+//! node that lost its journal, or to which a group returns. The new replica starts at the newest readable header, since
+//! a segment is synced before the next one begins, and receives the rest from the leader. Earlier frames are verified
+//! whenever they are read, and repaired if damaged.
 //!
-//! Files are moved one by one: a crash on the way leaves some in each directory, and the next attempt takes all of them.
-//! Where one is missing between others, a crash cut a removal short: the rest goes as well.
+//! Files are moved one by one. A crash leaves some in each directory, and the next attempt collects them all. A gap
+//! between files means that a crash interrupted a removal, so the rest is removed too.
 
 use super::header::{first_index_of, open_segment};
 use super::{Segments, SegmentsError, SegmentsOptions};
@@ -38,10 +38,11 @@ impl Segments {
         damaged.all(|segment| is_there(&segment.path) && is_there(&segment.path.with_extension("idx")))
     }
 
-    /// Opens in `dir` what lies in the directories `left`, which are removed. `None` if there is nothing of use.
+    /// Moves the segments in the directories `left` to `dir`, opens them, and removes those directories. `None` if
+    /// nothing is usable.
     ///
     /// # Errors
-    /// Those of the disk. What is there then can be adopted later.
+    /// Disk errors. The remaining files can be adopted later.
     pub async fn adopt(
         disk: Arc<dyn Disk>,
         left: &[PathBuf],
@@ -51,7 +52,7 @@ impl Segments {
         let mut files = BTreeMap::new();
         for from in left {
             let names = disk.list(from).await.map_err(|error| SegmentsError::read(from, error))?;
-            // With their indexes, or all of it would be read to make them anew.
+            // Include the index files; rebuilding them would read every segment.
             let is_log = |path: &PathBuf| first_index_of(&path.with_extension("seg")).is_some();
             let is_wanted = |path: &PathBuf| path.extension().is_some_and(|kind| kind == "seg" || kind == "idx");
             let found = names.into_iter().filter(|path| is_wanted(path) && is_log(path));
@@ -81,7 +82,7 @@ impl Segments {
     }
 }
 
-/// The base of the newest segment whose header can be read, unless it is the founding one.
+/// The base of the newest segment with a readable header, unless it is the initial base.
 async fn newest_base(disk: &dyn Disk, files: &BTreeMap<OsString, PathBuf>, options: SegmentsOptions) -> Option<Base> {
     for path in files.values().rev().filter(|path| first_index_of(path).is_some()) {
         let Ok((_, header, _)) = open_segment(disk, path).await else { continue };

@@ -1,7 +1,7 @@
-//! The newest frames of a group, encoded, in memory: all that is not yet written, and as many older ones as fit.
+//! The cache of a group's newest encoded frames: all unwritten ones, and as many older ones as fit.
 //!
-//! Readers and followers near the tail are served from here with slices. Frames are dropped from the front, never
-//! before they were written.
+//! Readers and followers near the end of the log get slices of it. Frames are evicted oldest first, and never before
+//! they are written.
 
 use super::frame::{self, FrameView};
 use super::{Frame, ReadBatch};
@@ -103,8 +103,8 @@ impl TailCache {
         Some(out.entries)
     }
 
-    /// The tail before the first frame of that time or a later one; `None` if it may lie before the cache. `Some(None)`
-    /// if there is no such frame.
+    /// The end offset before the first frame at or after that time; `None` if the frame may precede the cache,
+    /// `Some(None)` if there is no such frame.
     pub fn offset_for_time(&self, time: TimestampMs) -> Option<Option<Offset>> {
         if self.first()?.timestamp_before >= time {
             return None;

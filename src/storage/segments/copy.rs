@@ -17,7 +17,7 @@ use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A frame as it lies in a file.
+/// A frame as it is stored in a file.
 #[derive(Clone, Debug)]
 pub struct StoredFrame(FrameView);
 

@@ -41,10 +41,10 @@ impl LogDir {
     }
 }
 
-/// Makes the directory that all groups' directories lie in.
+/// Creates the parent directory of all groups' directories.
 ///
 /// # Errors
-/// Those of the disk.
+/// Disk errors.
 pub async fn make_groups_dir(disk: &dyn Disk, path: &Path) -> Result<(), SegmentsError> {
     disk.create_dir_all(path).await.map_err(|error| SegmentsError::write(path, error))
 }

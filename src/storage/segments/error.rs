@@ -1,4 +1,4 @@
-//! What can go wrong with segments, told apart by what the caller must do about it.
+//! Segment errors, classified by how the caller must handle them.
 
 use crate::common::ids::LogIndex;
 use crate::storage::disk;
@@ -36,13 +36,13 @@ pub enum SegmentsError {
         /// Through which index the log must be there at least.
         base: LogIndex,
     },
-    /// A file of another group lies in the directory.
+    /// The directory contains a file of another group.
     #[error("{} belongs to group {found}, not to group {wanted}", file.display())]
     OtherGroup { file: PathBuf, found: crate::common::ids::GroupId, wanted: crate::common::ids::GroupId },
 }
 
 impl SegmentsError {
-    /// Whether the node must stop: what lies on the disk is unknown.
+    /// Whether the node must stop because the contents of the disk are unknown.
     #[must_use]
     pub fn must_stop(&self) -> bool {
         matches!(self, SegmentsError::SyncFailed { .. } | SegmentsError::WriteFailed { .. })

@@ -1,16 +1,16 @@
-//! Puts a segment that was written anew in the place of the damaged one.
+//! Replaces a damaged segment with its repaired copy.
 //!
 //! This order survives a crash at any point:
 //!
-//! 1. The new file is whole and synced under a name that means nothing (`mend`).
-//! 2. The damaged one gets a second name, by which it is kept for whoever wants to know what happened to it.
-//! 3. The new one takes its name, at once: a crash finds either of the two there.
-//! 4. The index is written anew. Until then the old one tells the truth, or is built again when it is needed.
+//! 1. The new file is written and synced under a temporary name (`mend`).
+//! 2. The damaged file gets a second name, under which it is kept for diagnosis.
+//! 3. The new file atomically takes the original name, so a crash leaves one of the two there.
+//! 4. The index is rewritten. Until then the old one is either still correct or rebuilt when needed.
 //!
-//! One that begins later than the damaged one did has a name of its own. It says that the log starts there, so opening
-//! takes the damaged one for left over; it goes at the end.
+//! A copy that starts later than the damaged segment has its own name. Its header marks the start of the log, so
+//! opening treats the damaged file as a leftover; that file is deleted last.
 //!
-//! Meanwhile no file is dropped and no snapshot replaces the log, as while a segment is shortened.
+//! As while a segment is shortened, no file is deleted and no snapshot replaces the log during the exchange.
 
 use super::index;
 use super::mend::Mended;
@@ -52,10 +52,10 @@ impl Segments {
         ExchangeJob { disk: self.disk.clone(), dir: self.dir.clone(), mended, has_place }
     }
 
-    /// Takes a job's result. Whether the segment is whole again.
+    /// Applies a job's result. Returns whether the segment is intact again.
     ///
     /// # Errors
-    /// `WriteFailed`, `SyncFailed`: the node stops. `NoSpace`: it is to be mended once more.
+    /// `WriteFailed`, `SyncFailed`: the node stops. `NoSpace`: the repair must be repeated.
     pub fn finish_exchange(&mut self, done: Exchanged) -> Result<bool, SegmentsError> {
         let Exchanged { mended, has_place, result } = done;
         if !has_place {

@@ -1,9 +1,10 @@
-//! Writes what was appended: frames, seals, new segments.
+//! Writes appended frames to disk, seals segments, and creates new ones.
 //!
-//! [`Segments::begin_flush`] collects all that is pending into a job that knows every position. So a job that failed
-//! for want of room is simply repeated later: the same bytes go to the same places. A failed sync is never repeated.
+//! [`Segments::begin_flush`] collects all pending work into a job with fixed file positions. So a job that failed for
+//! lack of space can simply be repeated: it writes the same bytes to the same positions. A failed sync is never
+//! repeated.
 //!
-//! A seal (exact length, sync, index file) is always synced; the rest only when asked for.
+//! A seal (exact length, sync, index file) is always synced; other writes only on request.
 
 use super::dir::LogDir;
 use super::index;
@@ -19,8 +20,9 @@ use std::sync::Arc;
 /// writes then can't fail for want of it.
 const ALLOCATE_BYTES: std::ops::RangeInclusive<u64> = (64 << 10)..=(1 << 20);
 
-/// The index beside the active segment is written anew when the segment has grown by a part of its size, within these
-/// numbers of index entries. Opening scans what came after, for each group; but the whole index is written each time.
+/// The active segment's index file is rewritten whenever the segment has grown by a fraction of its size, clamped to
+/// this range of index entries. The trade-off: opening scans each group's unindexed part, but every rewrite writes the
+/// whole index.
 const INDEX_EVERY_STRIDES: std::ops::RangeInclusive<u64> = 16..=64;
 const INDEX_EVERY_PART: u64 = 64;
 
@@ -38,8 +40,8 @@ struct Part {
     allocated: u64,
     /// The index file's content, if the segment is to be sealed.
     seal: Option<Bytes>,
-    /// The same for a segment that goes on, written once the frames it describes are synced. It is not synced itself,
-    /// since it only spares a scan.
+    /// The same for a segment that stays active, written once the frames it describes are synced. It is not synced
+    /// itself, since it only saves a scan.
     index_so_far: Option<Bytes>,
     /// `index_so_far` was written.
     indexed: bool,
@@ -259,9 +261,9 @@ impl Part {
         }
         let mode = if self.create { OpenMode::CreateNew } else { OpenMode::Existing };
         let opened = match disk.open(&self.path, mode, Lane::Bulk).await {
-            // An open that created the file and then failed, or a crash, leaves a name without a meaning: its bytes are
-            // written anew. (Opening segments removes what crashes leave, and no simulated disk fails half way through
-            // an open, so no simulation comes here.)
+            // A crash, or an open that failed after creating the file, leaves a meaningless file, which is overwritten.
+            // (The simulator never gets here: opening segments removes crash leftovers, and no simulated disk fails
+            // halfway through an open.)
             Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {
                 disk.open(&self.path, OpenMode::Existing, Lane::Bulk).await
             }

@@ -1,11 +1,11 @@
-//! One committed entry in a segment: the codec of frames. Pure.
+//! The codec of frames. A frame is one committed entry in a segment. Pure.
 //!
-//! A frame carries what the log and the state machine agreed on: index, term, kind, time, chain, one result per
-//! command, and the entry's bytes. Appended batches lie in it stamped, as readers get them; [`FrameView::entry`] takes
-//! the stamps off again for Raft. The header (with the items) and the data have a checksum each, so that a frame with
-//! rotten data can still be skipped, and named.
+//! A frame contains the index, term, kind, time, chain hash, one result per command, and the entry's bytes. Appended
+//! batches are stored with their offset and leader epoch filled in, as readers receive them; [`FrameView::entry`]
+//! clears those fields again for Raft. The header (with the items) and the data have separate checksums, so a frame
+//! with corrupt data can still be identified and skipped.
 //!
-//! No length or count is believed before its bound is checked, and no byte before its checksum is.
+//! Every length and count is range-checked, and every byte is checksummed, before it is used.
 
 use super::{EntryKind, Frame, Item, ReadBatch};
 use crate::batch;
@@ -20,7 +20,7 @@ use raft::eraftpb::{Entry, EntryType};
 pub(super) const MARK: u32 = u32::from_le_bytes(*b"bfrm");
 /// Bytes of a frame before its items.
 pub(super) const FIXED_LEN: usize = 80;
-/// Where in them the chain lies, at their end.
+/// The position of the chain hash, at the end of these bytes.
 const CHAIN_AT: usize = FIXED_LEN - 32;
 /// Bytes of one item: a result and the batch's position.
 const ITEM_LEN: usize = CommandResult::ENCODED_LEN + 4;
@@ -50,7 +50,7 @@ pub(super) struct FrameView {
     pub kind: EntryKind,
     /// Where its data begins, behind the items.
     data_at: u32,
-    /// The frame as it lies in its file.
+    /// The frame as it is stored in its file.
     pub bytes: Bytes,
 }
 
@@ -179,7 +179,7 @@ impl FrameView {
         Digest(chain)
     }
 
-    /// All that it says of the entry, and the checksum of its bytes as they lie here.
+    /// The entry's metadata, and the checksum of its bytes as stored here.
     pub fn header(&self) -> &[u8] {
         &self.bytes[HEADER_CRC_COUNTS_FROM..self.data_at as usize]
     }
@@ -316,7 +316,7 @@ fn decode_item(mut bytes: &[u8]) -> Option<Item> {
     Some(Item { result, batch_at: (batch_at != NO_BATCH).then_some(batch_at) })
 }
 
-/// Where the batch that starts at `at` lies in `data`, by its own length field; `None` if it does not fit.
+/// The range in `data` of the batch that starts at `at`, according to its length field; `None` if it does not fit.
 fn batch_range(data: &[u8], at: u32) -> Option<std::ops::Range<usize>> {
     let at = at as usize;
     let len = batch::BatchHeader::decode(data.get(at..)?)?.batch_length;

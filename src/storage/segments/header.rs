@@ -1,6 +1,6 @@
-//! A segment's name and its first bytes: whose it is, and the base it starts from.
+//! A segment's file name and header: its group, and the base from which it starts.
 //!
-//! Pure, but for [`open_segment`] and [`read_header`], which fetch the bytes.
+//! Pure, except for [`open_segment`] and [`read_header`], which read the bytes.
 
 use super::SegmentsError;
 use crate::common::ids::{GroupId, LogIndex};
@@ -15,7 +15,7 @@ const MAGIC: &[u8; 8] = b"balsaseg";
 const VERSION: u32 = 1;
 /// Before the base.
 const FIXED_LEN: usize = 32;
-/// Where the checksum lies; it counts everything else.
+/// The position of the checksum, which covers everything else.
 const CRC_AT: usize = 28;
 /// Largest encoded base: its state, and room for numbers and a configuration.
 const BASE_BYTES_MAX: usize = SNAPSHOT_BYTES_MAX + (64 << 10);

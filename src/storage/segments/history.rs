@@ -1,4 +1,4 @@
-//! Reads a segment from its beginning, for whoever makes a later state out of the one that it begins with.
+//! Reads a segment from its start, so that the caller can compute a later state from its base.
 
 use super::frame::FrameView;
 use super::header::open_segment;

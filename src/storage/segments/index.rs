@@ -1,15 +1,14 @@
-//! What is known of a segment beyond its bytes: its summary, and a sparse index of its frames. Pure: `scan` fetches and
-//! rebuilds both.
+//! A segment's metadata: its summary, and a sparse index of its frames. Pure; `scan` loads and rebuilds both.
 //!
-//! For a sealed segment both lie in a small file beside it, so that opening a node reads a page per segment instead of
-//! the segment. The file holds nothing that a scan would not find again; lost or damaged, it is rebuilt. Summary and
-//! entries carry a checksum each, since opening reads only the summary.
+//! A sealed segment has both in a small index file, so startup reads one page per segment instead of the whole segment.
+//! A scan can recompute everything in that file, so it is rebuilt if lost or damaged. The summary and the entries have
+//! separate checksums, because startup reads only the summary.
 //!
-//! The active segment has such a file as well. It covers what was synced when it was last written, so that opening
-//! scans only what came after.
+//! The active segment has an index file too. It covers the data that was synced when it was last written, so startup
+//! scans only the rest.
 //!
-//! Both also tell the highest time that a producer gave to a record in each stretch, by which consumers look for records.
-//! Files that were written before that was so say nothing of it, and older programs pass over it.
+//! Both also record the highest producer timestamp in each range, for lookups by time. Files from older versions lack
+//! it, and older versions ignore it.
 
 use super::frame::FrameView;
 use crate::common::ids::{LogIndex, Offset, Term, TimestampMs};
@@ -132,7 +131,7 @@ impl Summary {
         Summary { newest: other.newest, ..self.clone() } == *other
     }
 
-    /// Takes note of the frame that lies at `self.end`.
+    /// Records the frame at `self.end`.
     pub fn add(&mut self, frame: &FrameView) {
         self.end += frame.len() as u64;
         self.last_index = frame.index;
@@ -163,7 +162,7 @@ impl Summary {
         Some(self.runs[after.checked_sub(1)?].term)
     }
 
-    /// Where its first frame lies.
+    /// The position of its first frame.
     pub fn start(&self) -> Start {
         Start { position: self.frames_at, tail: self.base_tail }
     }
@@ -179,7 +178,7 @@ pub(super) fn may_hold(newest: TimestampMs, logged: TimestampMs, time: Timestamp
 }
 
 impl SparseIndex {
-    /// Takes note of a frame, unless the last one noted lies less than `stride` bytes before it.
+    /// Records a frame, unless the last recorded one is less than `stride` bytes before it.
     pub fn add(&mut self, stride: u64, entry: IndexEntry) {
         match self.entries.last_mut() {
             Some(last) if entry.position - last.position < stride => last.newest = last.newest.max(entry.newest),
@@ -267,7 +266,7 @@ fn get_time(from: &mut &[u8]) -> TimestampMs {
     TimestampMs(from.get_u64_le().wrapping_sub(1))
 }
 
-/// Where the entries lie in the index file, and their checksum.
+/// The position of the entries in the index file, and their checksum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct EntriesAt {
     pub position: u64,

@@ -1,8 +1,7 @@
-//! What a segment file holds, for tools that read it offline. Read-only; works on damaged files, and says what is wrong
-//! where.
+//! Reads a segment file for offline tools. It is read-only, works on damaged files, and reports where the damage is.
 //!
-//! Frames go to the caller one by one, so that a large segment takes no memory. Behind damage it looks for the next
-//! good frame; between the two nothing is reported but the damage.
+//! Frames are streamed to the caller, so a large segment needs no extra memory. After damage it searches for the next
+//! valid frame, and reports only the damage for the bytes in between.
 
 use super::dir::names_in;
 use super::frame::FrameView;
@@ -101,8 +100,8 @@ impl SegmentReport {
         self.last_index.or(self.header.as_ref().ok().map(|header| header.base.index))
     }
 
-    /// Why the segment with this header does not go on where this one ends. One that starts the log anew need not: a
-    /// crash may have left older files beside it, which opening removes.
+    /// Why the segment with this header does not continue this one. A segment that starts the log does not have to: a
+    /// crash may have left older files, which opening removes.
     #[must_use]
     pub fn broken_before(&self, next: &SegmentHeader) -> Option<String> {
         let (Some(end), false) = (self.reaches(), next.starts_log) else { return None };
@@ -274,7 +273,7 @@ pub(super) async fn next_frame(
                 return Ok(Some(position));
             }
         }
-        // The mark may lie across two chunks.
+        // The marker may span two chunks.
         at += chunk.len().saturating_sub(mark.len() - 1).max(1) as u64;
     }
     Ok(None)

@@ -1,7 +1,7 @@
-//! What an entry has to follow: what the log amounted to behind the one before it, but for the state. Pure.
+//! Checks that an entry continues the log, given a summary of the log before it (a base without the state). Pure.
 //!
-//! It holds an entry's own words (index, term, time, offsets) against what came before, and makes the chain again from
-//! its content. Checksums tell that bytes are as they were written; only this tells that they belong here.
+//! It compares the entry's index, term, time and offsets with the preceding ones, and recomputes the hash chain from
+//! its contents. Checksums show only that bytes are unchanged; this check shows that they belong at this place.
 
 use super::frame::FrameView;
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};

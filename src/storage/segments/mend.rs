@@ -1,16 +1,16 @@
-//! Makes a damaged segment anew: from what of it is good, and from what other nodes have of the rest.
+//! Rebuilds a damaged segment from its intact frames and from frames that other nodes supply.
 //!
-//! A job reads the whole file first, and finds which indexes can't be read, or do not follow from those before them.
-//! Then it writes the segment once more, beside the old one. The caller gets the frames that are missing, wherever it
-//! can; replicas have the same frame at each index, though their files begin elsewhere.
+//! A job first reads the whole file to find the indexes that are unreadable or do not continue their predecessors. It
+//! then writes a new segment next to the old one. The caller fetches the missing frames from any replica: all have the
+//! same frame at each index, although their segment boundaries differ.
 //!
-//! Nothing is believed for its checksum alone. Each frame must follow from the one before it, see [`Link`], and the last
-//! must lead to what the next segment begins with. So whatever others sent, the new file holds the log that was here.
+//! A valid checksum is not enough. Each frame must continue the previous one, see [`Link`], and the last must lead to
+//! the start of the next segment. So the new file contains the original log, whatever other nodes sent.
 //!
-//! Where others have given back the room of trimmed records, nobody may have the oldest segment's beginning any more. It
-//! may begin later then, as one that was [shortened](super::shorten) does, and the chain proves that beginning as well.
+//! If the other nodes have reclaimed trimmed records, none may have the start of the oldest segment. The new segment
+//! then starts later, like a [shortened](super::shorten) one, and the hash chain verifies that start too.
 //!
-//! Nothing under a name that means something is touched; [`exchange`](super::exchange) puts the new file in its place.
+//! This module writes only temporary files; [`exchange`](super::exchange) installs the result.
 
 use super::frame::{self, Parsed};
 use super::header::{read_header, segment_path, SegmentHeader};
@@ -38,7 +38,7 @@ pub struct MendJob {
     path: Arc<Path>,
     group: GroupId,
     summary: Summary,
-    /// The next segment, and where its first frame lies.
+    /// The next segment, and the position of its first frame.
     next: (Arc<Path>, u64),
     stride: u64,
     /// The log's start, if the segment may begin anywhere before it.
@@ -63,7 +63,7 @@ enum Piece {
     Lost(LogIndex),
 }
 
-/// A segment that is being written anew.
+/// A segment that is being rewritten.
 pub struct Rewriting<'a> {
     survey: &'a Survey,
     /// What it will be called.
@@ -73,18 +73,18 @@ pub struct Rewriting<'a> {
     writer: SegmentWriter,
 }
 
-/// A segment that was written anew, and waits for its place.
+/// A rewritten segment that is not installed yet.
 pub struct Mended {
     pub(super) path: Arc<Path>,
     /// The damaged one, which has another name if it began earlier.
     pub(super) replaces: Arc<Path>,
-    /// Where it lies until then.
+    /// Its temporary path.
     pub(super) at: PathBuf,
     pub(super) summary: Summary,
     pub(super) index: SparseIndex,
 }
 
-/// Why a segment could not be written anew.
+/// Why a segment could not be rewritten.
 #[derive(Debug, thiserror::Error)]
 pub enum MendError {
     /// What was put together is not the log that was here: others are to be asked.
@@ -230,7 +230,7 @@ impl MendJob {
         }
     }
 
-    /// The next good frame with one of these indexes, from a position on: where it lies, and its index.
+    /// The position and index of the next valid frame with one of these indexes, searching from a given position.
     async fn next_good(
         &self,
         file: &dyn DiskFile,
@@ -256,11 +256,11 @@ impl MendJob {
         }
     }
 
-    /// Whether the log goes on from here with the next segment: with its base, or, if its header is damaged as well,
-    /// with its first frame. Says what is wrong if not.
+    /// Checks that the next segment continues from here, using its base or, if its header is damaged too, its first
+    /// frame. Returns the reason if it does not.
     ///
     /// # Errors
-    /// Those of the disk; and if the next segment does not tell, which has to be mended first then.
+    /// Disk errors; and if the next segment is too damaged to check, so that it must be repaired first.
     async fn leads_on(&self, link: &Link) -> Result<Result<(), &'static str>, SegmentsError> {
         let (path, frames_at) = &self.next;
         let file = self.disk.open(path, OpenMode::ReadOnly, Lane::Bulk).await;
@@ -340,10 +340,10 @@ impl Survey {
         std::mem::replace(&mut self.pieces, all.clone()) != all
     }
 
-    /// Begins to write the segment anew.
+    /// Starts rewriting the segment.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Disk errors.
     ///
     /// # Panics
     /// If its base is lost.
@@ -399,10 +399,10 @@ impl Rewriting<'_> {
         Ok(())
     }
 
-    /// Adds missing frames, as they lie in a segment of another node, as far as they follow. Whether any did.
+    /// Adds missing frames from another node's segment, as far as they continue the log. Returns whether any did.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Disk errors.
     pub async fn add(&mut self, mut frames: Bytes) -> Result<bool, SegmentsError> {
         let Some(Piece::Lost(end)) = self.pieces.front().cloned() else { return Ok(false) };
         let begun = self.link.index;

@@ -1,9 +1,8 @@
-//! The committed log of each group on disk: what every entry was, and the results of its commands.
+//! The committed log of each group on disk: every entry, and the results of its commands.
 //!
-//! A [`Segments`] belongs to its group's driver and never waits. Frames are appended to memory; whatever touches a file
-//! goes out as a job that the driver runs, and whose result it hands back. Two jobs never write the same group at a
-//! time. When to flush, sync, roll or trim is the driver's decision. Offsets come from the state machine, in the
-//! results.
+//! A [`Segments`] belongs to its group's driver and never blocks. Frames are appended in memory. Every file operation
+//! is a job, which the driver runs and whose result it passes back. Two jobs never write the same group at a time. The
+//! driver decides when to flush, sync, roll or trim. Offsets come from the state machine, in the results.
 //!
 //! ```text
 //!   append ──> tail cache ──begin_flush──> FlushJob ──> 00000000000000000002.seg   header with base, frames
@@ -15,8 +14,8 @@
 //! Invariants:
 //! - Indexes are consecutive over all kept segments. A segment's name is its first index. A sealed segment never
 //!   changes.
-//! - What lies at or below the journal's base was synced here before the base was recorded. So damage there is
-//!   reported, never cut. What lies above it is cut when opening, and appended again.
+//! - Entries at or below the journal's base were synced here before the base was recorded, so damage there is reported,
+//!   never truncated. Entries above it are truncated on opening, and appended again.
 
 mod adopt;
 mod cache;
@@ -168,7 +167,7 @@ struct Segment {
     written: u64,
     /// The file is at least this long; zeros follow what was written.
     allocated: u64,
-    /// The file beside the active segment covers what lies before this position.
+    /// The active segment's index file covers the bytes before this position.
     indexed: u64,
     /// No more frames are added.
     sealed: bool,
@@ -246,9 +245,11 @@ impl Segments {
         self.cache.shrink(bytes, self.written_through);
     }
 
-    /// Whether the active segment is full: the caller captures the state machine's state and calls [`Segments::roll`].
+    /// Whether the active segment is full. The caller then captures the state machine's state and calls
+    /// [`Segments::roll`].
     ///
-    /// It holds at least as much log as state. A state that fills a segment by itself would be written anew with each entry.
+    /// A full segment contains at least as much log as state. Otherwise a state that fills a segment by itself would be
+    /// rewritten for every entry.
     #[must_use]
     pub fn wants_roll(&self) -> bool {
         let summary = &self.active().summary;
@@ -292,7 +293,7 @@ impl Segments {
         self.appended_bytes - self.synced_bytes
     }
 
-    /// The journal recorded a base at this index: what lies only below it may be dropped from now on.
+    /// The journal has recorded a base at this index, so data entirely below it may now be deleted.
     pub fn base_moved(&mut self, index: LogIndex) {
         self.recorded_base = self.recorded_base.max(index);
     }
@@ -360,7 +361,7 @@ impl Segments {
         self.segments.iter().map(|segment| segment.summary.end).sum()
     }
 
-    /// The highest offset below which whole segments lie that can go, with so many bytes left.
+    /// The highest offset below which whole segments can be deleted while the given number of bytes remains.
     #[must_use]
     pub fn offset_leaving(&self, bytes: u64) -> Offset {
         let mut left = self.bytes();

@@ -1,15 +1,13 @@
-//! Opens a group's directory and cuts it to the journal's base.
+//! Opens a group's directory and truncates it to the journal's base.
 //!
-//! What lies at or below the base was synced before the base was recorded: it must be there and good, else opening
-//! fails and names what is wrong. What lies above is cut away; the journal holds those entries and they are appended
-//! again.
+//! Entries at or below the base were synced before the base was recorded. They must be present and valid, or opening
+//! fails and reports the problem. Entries above it are truncated; the journal has them, and they are appended again.
 //!
-//! Only the segment that holds the base is scanned, from where its index file ends. Of the sealed ones before it, only
-//! the summaries are read.
+//! Only the segment that contains the base is scanned, from the end of its index file. For earlier, sealed segments
+//! only the summaries are read.
 //!
-//! A segment that is damaged or gone does not hold up the others. If its index file says what it held, or what lies
-//! before and behind it, it is taken for what it was, and marked to be mended. The segment that holds the base counts
-//! as sealed then.
+//! A damaged or missing segment does not block the others. If its index file or its neighbours show what it contained,
+//! it keeps its place in the log and is marked for repair. The segment that contains the base then counts as sealed.
 
 use super::cache::TailCache;
 use super::dir::{names_in, LogDir};
@@ -29,8 +27,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A base at or below this index is a group's founding one. Nothing was committed before it, so nothing can be missing,
-/// and the journal holds all that was committed since.
+/// A base at or below this index is a group's initial base. Nothing was committed before it, so nothing can be missing,
+/// and the journal has everything committed since.
 const FOUNDING_INDEX_MAX: LogIndex = LogIndex(1);
 
 /// What opening did to a directory, for the caller's log.
@@ -40,7 +38,7 @@ pub struct OpenReport {
     pub removed: Vec<PathBuf>,
     /// The segment that was cut, and at which position, if there was anything behind it.
     pub cut: Option<(PathBuf, u64)>,
-    /// Index files that were lost or damaged, and built anew by scanning.
+    /// Index files that were lost or damaged, and were rebuilt by scanning.
     pub rebuilt: Vec<PathBuf>,
     /// Sealed segments that are damaged or gone, and what is wrong with each.
     pub damaged: Vec<String>,
@@ -83,11 +81,11 @@ struct Opening<'a> {
 }
 
 impl Segments {
-    /// Opens the group's directory, cut to `base`: everything behind its index is dropped, to be appended again. With a
-    /// founding base (index 1 at most) that would be everything, so the log begins as a new one does.
+    /// Opens the group's directory and truncates it to `base`; later entries will be appended again. With an initial
+    /// base (index 1 at most) nothing would remain, so the log starts like a new one.
     ///
     /// # Errors
-    /// `Corrupt` and `Missing` if what lies at or below the base is not all there; those of the disk.
+    /// `Corrupt` and `Missing` if the data at or below the base is incomplete; disk errors.
     pub async fn open(
         disk: Arc<dyn Disk>,
         dir: PathBuf,
@@ -115,17 +113,17 @@ impl Segments {
         Ok(Segments::assemble(disk, LogDir::made(dir), options, base, segments, report))
     }
 
-    /// Whether anything that lies in a group's directory belongs to the log, if this is the journal's base.
+    /// Whether any file in a group's directory belongs to the log, given the journal's base.
     #[must_use]
     pub fn has_files(base: &Base) -> bool {
         base.index > FOUNDING_INDEX_MAX
     }
 
-    /// The log of a new group, which begins with its founding base. It has no files: the first flush makes them, and
-    /// until then the journal holds everything.
+    /// The log of a new group, which starts at its initial base. It has no files until the first flush; until then the
+    /// journal has everything.
     ///
     /// # Panics
-    /// If that is no founding base: after a crash its segments would be missing.
+    /// If the base is not an initial one: its segments would be missing after a crash.
     #[must_use]
     pub fn create(disk: Arc<dyn Disk>, dir: PathBuf, options: SegmentsOptions, base: &Base) -> Segments {
         assert!(!Segments::has_files(base), "a log that begins at {} has segments", base.index);
@@ -234,8 +232,8 @@ impl Opening<'_> {
         Ok(Some((path, whole)))
     }
 
-    /// The terms of a damaged segment's entries, from those of its frames that are good. `None` if one of them may have
-    /// begun in what is lost: a wrong term would be a lie to the others.
+    /// Infers the terms of a damaged segment's entries from its valid frames. `None` if a term may have begun in the
+    /// lost range, because a wrong term would mislead other replicas.
     async fn terms_through(
         &self,
         next: &Summary,
@@ -351,7 +349,7 @@ impl Opening<'_> {
         self.files.range(..=index).next_back().map(|(first, path)| (*first, path.clone()))
     }
 
-    /// The segment that the base lies in or before: scanned, and cut behind the base.
+    /// Scans the segment that contains or directly follows the base, and truncates it after the base.
     async fn active(&mut self) -> Result<Segment, SegmentsError> {
         let next = self.base.index.next();
         let mut refused = None;

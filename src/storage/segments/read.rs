@@ -1,8 +1,8 @@
-//! Finds batches, entries and times: in the tail cache at once, in files as jobs.
+//! Looks up batches, entries and timestamps: immediately in the cache, or through a job that reads a file.
 //!
-//! A job knows its file, where to start in it and where what was written ends. It reads by position, a chunk at a time,
-//! verifies every frame, and hands out slices of the chunk. It touches nothing of its group, so any number may run at a
-//! time. If its segment is trimmed before it starts, it answers `Removed` and the caller locates again.
+//! A job knows its file, its start position and the end of the written data. It reads one chunk at a time by position,
+//! verifies every frame, and returns slices of the chunk. It uses no group state, so any number of jobs may run
+//! concurrently. If its segment is trimmed before it starts, it returns `Removed` and the caller repeats the lookup.
 
 use super::cache::EntriesWithin;
 use super::frame::FrameView;
@@ -25,9 +25,9 @@ pub enum Located {
     Cached(Vec<ReadBatch>),
     /// In a file; the job returns at least one.
     Cold(ColdRead),
-    /// The offset is the tail or lies beyond it.
+    /// The offset is at or beyond the end offset.
     AtTail,
-    /// The offset lies before the log's start.
+    /// The offset is before the log start offset.
     Trimmed {
         /// The first offset that can be read.
         start: Offset,
@@ -35,7 +35,7 @@ pub enum Located {
 }
 
 pub enum LocatedEntries {
-    /// In memory; none if the range is empty or lies beyond the last index.
+    /// In memory; none if the range is empty or beyond the last index.
     Cached(Vec<Entry>),
     /// In a file; the job returns at least one.
     Cold(ColdEntries),
@@ -142,7 +142,7 @@ impl Segments {
         LocatedEntries::Cold(ColdEntries { place, lo, hi, bytes_max })
     }
 
-    /// Finds the frames of these indexes, as many as `bytes_max` allows but at least one, as they lie in a file.
+    /// Finds the encoded frames of these indexes: as many as `bytes_max` allows, but at least one.
     #[must_use]
     pub fn frames(&self, wanted: Range<LogIndex>, bytes_max: usize) -> LocatedFrames {
         let Range { start, end } = wanted;
@@ -179,8 +179,8 @@ impl Segments {
         TimeLocated::Cold(ColdTime { place: self.place(segment, Wanted::Time(time)), time, start })
     }
 
-    /// Finds where to look for the first record from `from` on whose producer gave it this time or a later one: none lies
-    /// between. The tail if there is none.
+    /// Finds where to start searching, at or after `from`, for the first record with a producer timestamp at or after
+    /// this time: no such record precedes the result. Returns the end offset if there is none.
     #[must_use]
     pub fn offset_for_made(&self, time: TimestampMs, from: Offset) -> MadeLocated {
         let from = from.max(self.start_offset());
@@ -274,7 +274,7 @@ impl FileRange {
                         shelf.put(summary.first_index(), index);
                         start
                     }
-                    // What lies before the damage can be read.
+                    // The data before the damage is readable.
                     Err(error) if self.is_damaged && error.is_unreadable() => summary.start(),
                     Err(error) => return Err(error),
                 }
@@ -382,10 +382,10 @@ pub struct ColdFrames {
 }
 
 impl ColdFrames {
-    /// The frames from the first wanted one on, one behind the other. What lies behind damage is left out.
+    /// Consecutive frames, starting with the first requested one and stopping at any damage.
     ///
     /// # Errors
-    /// `Corrupt`, `ReadFailed`, or `Removed` if not even the first can be had.
+    /// `Corrupt`, `ReadFailed`, or `Removed` if even the first is unavailable.
     pub async fn run(self) -> Result<Bytes, SegmentsError> {
         let (file, start) = self.place.open().await?;
         let mut frames = self.place.frames(&*file, start, self.bytes_max as u64);

@@ -1,17 +1,18 @@
-//! A snapshot replaces the log: a new first segment has the snapshot as its base, and the old ones go.
+//! Replaces the log with a snapshot: a new first segment has the snapshot as its base, and the old segments are
+//! deleted.
 //!
 //! This order survives a crash at any point:
 //!
-//! 0. A flush that is under way ends.
-//! 1. The new segment is written and synced under its name.
+//! 0. Any running flush finishes.
+//! 1. The new segment is written and synced under its final name.
 //! 2. The caller journals the base.
-//! 3. The old files are dropped.
+//! 3. The old files are deleted.
 //!
-//! Opening with the old base finds the old segments and drops the new one. Opening with the new base, or any later one,
-//! finds that the new segment starts the log, and drops what is older.
+//! Opening with the old base finds the old segments and deletes the new one. Opening with the new base, or any later
+//! one, finds that the new segment starts the log, and deletes the older ones.
 //!
-//! Without step 0 the flush could create an old file again after step 3. Nothing would ever drop or sync it, and once
-//! the segment that starts the log was trimmed, it would be taken for a damaged part of the log.
+//! Without step 0 the flush could recreate an old file after step 3. Nothing would ever delete or sync it, and once the
+//! segment that starts the log was trimmed, it would be mistaken for a damaged part of the log.
 
 use super::dir::LogDir;
 use super::trim::DropJob;
@@ -47,8 +48,8 @@ pub struct ResetDone {
 }
 
 impl Segments {
-    /// Replaces everything by `base`. Appends go on right behind it, in memory; reads see only what follows it. Nothing
-    /// is flushed before [`Segments::finish_reset`]; [`Segments::begin_reset`] makes the files.
+    /// Replaces the whole log with `base`. Appends continue right after it, in memory, and reads see only later
+    /// entries. Nothing is flushed before [`Segments::finish_reset`]; [`Segments::begin_reset`] creates the files.
     pub fn reset(&mut self, base: Base) {
         let unfinished = self.resetting.take().map(|reset| reset.old).unwrap_or_default();
         let old = self.segments.iter().map(|segment| segment.path.clone());

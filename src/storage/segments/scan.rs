@@ -1,8 +1,7 @@
-//! Walks a segment file's frames from a position on, a chunk of the file at a time, and rebuilds what a scan can
-//! rebuild.
+//! Scans a segment file's frames from a position, one chunk at a time, and rebuilds its summary and index.
 //!
-//! Every frame that comes out had its checksums verified. What does not parse before the given end is damage, and named
-//! by file and position; nothing is skipped here.
+//! Every returned frame has verified checksums. Bytes before the given end that cannot be parsed are reported as
+//! damage, with file and position; nothing is skipped.
 
 use super::frame::{self, FrameView, Parsed, FIXED_LEN, FRAME_BYTES_MAX};
 use super::index::{self, IndexEntry, SparseIndex, Summary};
@@ -122,7 +121,7 @@ pub(super) async fn scan_through(
     Ok(())
 }
 
-/// Takes note, in both, of a frame that lies at the summary's end.
+/// Records the frame at the summary's end in both.
 pub(super) fn add_frame(summary: &mut Summary, index: &mut SparseIndex, stride: u64, frame: &FrameView) {
     let (offset, position) = (summary.tail, summary.end);
     let newest = frame.newest();
@@ -164,7 +163,7 @@ pub(super) async fn load_index(
     let mut index = SparseIndex::default();
     match scan_through(&*file, path, &mut again, &mut index, stride, summary.last_index).await {
         Ok(()) => Ok(Arc::new(index)),
-        // Under the file's own name, by which it is mended.
+        // Use the file's own name, which identifies it for repair.
         Err(SegmentsError::Missing { .. }) => {
             Err(SegmentsError::corrupt(path, again.end, "the file ends before its last entry"))
         }

@@ -1,5 +1,4 @@
-//! Reads a sealed segment that nobody else may read for long, a piece at a time, and holds it against checksums and
-//! chain.
+//! Scrubs a sealed segment: reads it one chunk at a time, and verifies its checksums and hash chain.
 
 use super::header::open_segment;
 use super::link::Link;

@@ -1,21 +1,21 @@
-//! Gives back the room of trimmed records whose segment holds younger ones as well.
+//! Reclaims the disk space of trimmed records whose segment also contains newer ones.
 //!
-//! Whole segments go as soon as they lie below the log's start. One that lies mostly below it is shortened: what is
-//! left moves to a file of its own. An active segment is sealed for that first. So a log that is trimmed from many
-//! records to few soon takes the room of few.
+//! A segment entirely below the log start is simply deleted. One that is mostly below it is shortened: its remainder is
+//! copied to a new file. An active segment is sealed first. So a heavily trimmed log soon uses only the space of its
+//! remaining records.
 //!
-//! A segment begins with the state before its first frame, which was never kept for its new beginning. The caller makes
-//! it anew, from the old base and the entries between.
+//! A segment starts with the state before its first frame, which was never saved for the new start. The caller
+//! recomputes it from the old base and the entries in between.
 //!
 //! This order survives a crash at any point:
 //!
-//! 1. The new file is written under a name that means nothing, and synced.
+//! 1. The new file is written and synced under a temporary name.
 //! 2. So is its index.
-//! 3. It gets its name. It says that the log starts there, so opening takes older files for left over.
-//! 4. The old file is dropped.
+//! 3. The file gets its final name. Its header marks the start of the log, so opening treats older files as leftovers.
+//! 4. The old file is deleted.
 //!
-//! Meanwhile no file is dropped and no snapshot replaces the log: behind a gap, or before another log, the new file
-//! would be taken for a damaged part of it.
+//! Meanwhile no file is deleted and no snapshot replaces the log: next to a gap, or before another log, the new file
+//! would be mistaken for a damaged part of it.
 
 use super::header::{segment_path, SegmentHeader};
 use super::history::History;
@@ -101,7 +101,8 @@ impl Segments {
         Some(Reclaim::Shorten(job))
     }
 
-    /// Whether the oldest segment is on disk and most of it lies below `start`: half of it, and a little of a full one.
+    /// Whether the oldest segment is on disk and enough of it is below `start`: half of its size, and a small fraction
+    /// of a full segment.
     #[must_use]
     pub fn holds_much_below(&self, start: Offset) -> bool {
         let oldest = self.oldest();

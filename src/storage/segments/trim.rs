@@ -1,9 +1,9 @@
-//! Drops whole segments that lie below the agreed start of the log.
+//! Deletes whole segments below the replicated log start offset.
 //!
-//! Files go one by one, oldest first, each removal synced before the next. So a crash always leaves the newest part of
-//! the log without a hole, and a hole is damage, never a trim. A segment's index goes before it: an index without a
-//! segment tells of one that was lost. All that is to go waits in one queue, and every job
-//! works it off from its front: a trim never overtakes the removal of what a snapshot replaced.
+//! Files are deleted one by one, oldest first, and each removal is synced before the next. So a crash always leaves a
+//! suffix of the log without gaps, and a gap always means damage. A segment's index file is deleted first, so an index
+//! without a segment indicates a lost segment. All removals share one queue, which every job processes from the front:
+//! a trim never overtakes the removal of files that a snapshot replaced.
 
 use super::dir::LogDir;
 use super::exchange::DAMAGED;
@@ -51,8 +51,8 @@ pub struct DropJob {
 }
 
 impl Segments {
-    /// Raises the agreed start of the log to `offset`, and lets go of the segments that lie wholly below it. The active
-    /// one stays, and so do those that something still needs. `None` if no file can go, or one is being shortened.
+    /// Raises the log start to `offset`, and releases the segments entirely below it. The active segment stays, and so
+    /// do those that are still needed. `None` if no file can be deleted, or one is being shortened.
     pub fn drop_before(&mut self, offset: Offset) -> Option<DropJob> {
         self.agreed_start = self.agreed_start.max(offset);
         let mut dropped = Vec::new();
@@ -79,7 +79,7 @@ impl Segments {
         self.segments.get(1).map(|second| (second.summary.base_index, second.summary.base_tail))
     }
 
-    /// Bytes of the segments that lie wholly below `offset` and would go if the journal's base were that of the newest
+    /// The size of the segments entirely below `offset` that could be deleted if the journal's base were at the newest
     /// entry.
     #[must_use]
     pub fn could_drop_before(&self, offset: Offset) -> u64 {

@@ -1,9 +1,8 @@
-//! Verifies what is kept of a log, a stretch at a time: each entry, as it lies in its file, must be the one that the
-//! hash chain says.
+//! Verifies the retained log one range at a time: each stored entry must match the hash chain.
 //!
-//! What is not written yet comes out of memory. A stretch may lie in several segments: [`Segments::verify`] finds the
-//! next part of it, a job that reads, and [`Walk`] holds what the parts amount to. So two replicas whose stretches
-//! begin behind the same entry and have equal sums hold the same there, wherever their segments begin and end.
+//! Unwritten entries are read from memory. A range may span several segments: [`Segments::verify`] finds its next part
+//! as a read job, and [`Walk`] accumulates the results. So two replicas whose ranges start after the same entry and
+//! have equal sums contain the same data there, regardless of their segment boundaries.
 
 use super::frame::FrameView;
 use super::header::{read_header, SegmentHeader};
@@ -183,7 +182,7 @@ pub struct ToVerify {
     pub part: Option<VerifyPart>,
 }
 
-/// Verifies what lies together, as far as the walk goes.
+/// Verifies contiguous frames, up to the end of the walk.
 #[must_use = "a part is not verified until it is run"]
 pub struct VerifyPart {
     from: Source,
@@ -211,7 +210,7 @@ enum Source {
 }
 
 impl Segments {
-    /// Finds where a walk goes on. Out of memory it takes `bytes_max` at a time.
+    /// Finds where a walk continues. From memory it takes `bytes_max` at a time.
     #[must_use]
     pub fn verify(&self, at: WalkAt, bytes_max: u64) -> ToVerify {
         let kept = self.first_index()..self.last_index().next();

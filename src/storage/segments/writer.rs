@@ -1,4 +1,4 @@
-//! Writes a whole segment file, frame by frame, under a name that means nothing yet.
+//! Writes a whole segment file, frame by frame, under a temporary name.
 
 use super::frame::FrameView;
 use super::header::SegmentHeader;

@@ -1,4 +1,4 @@
-//! What the simulated disk holds, and what a crash leaves of it. No IO, no waiting.
+//! The contents of the simulated disk, and the effect of a crash on them. No IO, no waiting.
 
 use super::paged::Paged;
 use super::{Fault, FaultEffect, Onlooker, Operation, OperationKind, Survival, Unsynced, SECTOR_BYTES};
@@ -175,7 +175,7 @@ impl State {
         next
     }
 
-    /// What lies in a directory whose own name was lost is lost with it.
+    /// If a directory's own name is lost, so are its contents.
     fn drop_unreachable(&mut self) {
         let mut dirs = BTreeSet::from([PathBuf::new(), PathBuf::from("/")]);
         Arc::make_mut(&mut self.durable_names).retain(|path, node| {
