@@ -77,7 +77,7 @@ has_begun() {
 # Steps 4 and 5. Groups that no client of this run belongs to have the same left to read on both sides.
 finish_move() {
     follow "4. Stop the programs, and let the copy finish"
-    follow "5. Carry the positions over"
+    follow "5. Translate the committed offsets"
     carry compare
     shop unread "$from" > unread.from
     shop unread "$to" > unread.to
@@ -199,6 +199,6 @@ part_timed() {
     timed "copying $TIMED_RECORDS records" carry wait
     timed "comparing them" follow "3. Compare both sides"
     timed "step 4" follow "4. Stop the programs, and let the copy finish"
-    timed "step 5" follow "5. Carry the positions over"
+    timed "step 5" follow "5. Translate the committed offsets"
     cat figures
 }

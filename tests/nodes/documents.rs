@@ -31,7 +31,6 @@ const ELSEWHERE: &[(&str, &str)] = &[
 
 /// What has to be there before a command of a page: run before the first one that begins so.
 const BEFORE: &[(&str, &str, &[&str])] = &[
-    ("README.md", "balsa lock", &["balsa topic create jobs"]),
     ("docs/backup.md", "balsa backup", &["balsa topic create orders", "seq 9 | balsa append orders"]),
     (
         "docs/command-line.md",
@@ -69,19 +68,22 @@ const BEFORE: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("docs/running.md", "balsa topic alter", &["balsa topic create access"]),
+    ("docs/tutorial.md", "balsa kv put", &["until balsa status --check; do sleep 0.1; done"]),
 ];
 
 /// What changes while a command looks on: repeated until it has printed something.
 const MEANWHILE: &[(&str, &str)] = &[("balsa kv watch", "balsa kv put /app/leader node-8")];
 
-/// What is put in place of what the documents say: measurements are as good when they are short, and a terminal
-/// shows what `kcat` prints at once.
+/// Substitutions in commands: short benchmarks, unbuffered `kcat` output, and this run's process ids and ports.
 const INSTEAD: &[(&str, &str)] = &[
     ("bench append", "bench append --duration 300ms --warmup 50ms"),
     ("bench latency", "bench latency --duration 300ms --warmup 50ms"),
     ("bench idle", "bench idle --duration 300ms"),
     ("--times 20", "--times 1 --port $another_port"),
     ("kcat -b", "kcat -u -b"),
+    ("kill -9 PID", "end 1"),
+    ("--port 7500", "--port $another_port"),
+    ("127.0.0.1:7500", "127.0.0.1:$another_port"),
 ];
 
 /// Of this one the document shows what it prints while much happens: only the first line is always the same.
@@ -136,7 +138,8 @@ fn examples(text: &str) -> Vec<Example> {
 fn goes_on(command: &str) -> bool {
     let words: Vec<&str> = command.split_whitespace().collect();
     let has = |word: &str| words.contains(&word);
-    has("--follow") || has("--watch") || has("watch") || has("kcat") && has("-G") || command.starts_with("balsa start")
+    let starts_nodes = command.starts_with("balsa start") || command.starts_with("balsa up");
+    has("--follow") || has("--watch") || has("watch") || has("kcat") && has("-G") || starts_nodes
 }
 
 /// Lines as they are compared: times and the width of columns change.
