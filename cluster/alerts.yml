@@ -8,78 +8,79 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
+          summary: "{{ $labels.instance }} is not responding"
           description: >-
-            The cluster goes on while a majority is left, one failure closer to standing still. Look at the node's last
-            log line, and start it again. See docs/troubleshooting.md#a-lost-node
+            The cluster stays available while a majority of its nodes is up. Read the last line of the node's log, then
+            restart it. See docs/troubleshooting.md#a-lost-node
 
       - alert: BalsaNodeNotReady
         expr: balsa_ready == 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} does not serve as it should"
+          summary: "{{ $labels.instance }} is not ready"
           description: >-
-            curl http://{{ $labels.instance }}/readyz says why. Don't restart a node that waits for others: bring those
-            back. See docs/troubleshooting.md#nodes-do-not-find-each-other
+            curl http://{{ $labels.instance }}/readyz shows the reason. If the node is waiting for other nodes, start those
+            instead of restarting it. See docs/troubleshooting.md#nodes-do-not-find-each-other
 
       - alert: BalsaNodeRestarts
         expr: changes(process_start_time_seconds{job="balsa"}[1h]) > 2
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} was started {{ $value }} times within an hour"
+          summary: "{{ $labels.instance }} restarted {{ $value }} times in the last hour"
           description: >-
-            The last line of its log before each start says why it ended. See docs/troubleshooting.md#a-node-does-not-start
+            The last log line before each restart shows why the node exited. See
+            docs/troubleshooting.md#a-node-does-not-start
 
       - alert: BalsaPartitionsWithoutLeader
         expr: max by (job) (balsa_partitions_without_leader) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "Some node sees no leader of {{ $value }} partitions"
+          summary: "At least one node sees {{ $value }} partitions without a leader"
           description: >-
-            Nobody can append to them. balsa status names them and the nodes that are missing: bring back enough of those.
-            See docs/troubleshooting.md#reading-balsa-status
+            A partition without a leader rejects appends. Run balsa status to list the partitions and the missing nodes,
+            then start those nodes. See docs/troubleshooting.md#reading-balsa-status
 
-      # A node that is cut off sees none that can be written. So it takes all nodes that answer.
+      # An isolated node sees every partition as unwritable, so take the minimum over all nodes.
       - alert: BalsaPartitionsUnwritable
         expr: min by (job) (balsa_partitions_unwritable) > 0
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partitions take no appends"
+          summary: "{{ $value }} partitions cannot accept appends"
           description: >-
-            They have no leader, or no majority of their nodes is there and has room on its disk. balsa status says which:
-            bring nodes back, or make room. See docs/troubleshooting.md#reading-balsa-status
+            They have no leader, or no majority of replicas that are reachable and have disk space. Run balsa status, then
+            start the missing nodes or free disk space. See docs/troubleshooting.md#reading-balsa-status
 
-      # Choose the number for your topics. The node that tells it changes, hence the max.
+      # Adjust the threshold to your topics. The max keeps the alert stable when the group coordinator moves.
       - alert: BalsaConsumersBehind
         expr: max by (job, group, topic) (balsa_consumer_lag_records) > 10000
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.group }} is {{ $value }} records behind in {{ $labels.topic }}"
+          summary: "Consumer group {{ $labels.group }} lags by {{ $value }} records in {{ $labels.topic }}"
           description: >-
-            Its consumers are gone, stuck or too slow. balsa consumers describe GROUP shows who reads which partition. See
+            Its consumers are stopped, stuck or too slow. balsa consumers describe GROUP shows the partition assignment. See
             docs/troubleshooting.md#consumers-are-behind
 
       - alert: BalsaCertificateEnds
         expr: balsa_certificate_remaining_seconds < 14 * 24 * 3600
         labels: { severity: warning }
         annotations:
-          summary: "The certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left"
+          summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
           description: >-
-            Then clients and other nodes refuse it. Put a new one in its place; the node takes it without a restart. See
-            docs/tls.md#changing-certificates
+            Clients and other nodes reject an expired certificate. Replace the file; the node reloads it without a restart.
+            See docs/tls.md#changing-certificates
 
       - alert: BalsaPartitionsUnderReplicated
         expr: max by (job) (balsa_partitions_under_replicated) > 0
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} partitions have a replica out of reach"
+          summary: "{{ $value }} partitions have an unreachable replica"
           description: >-
-            They go on, one failure closer to standing still. Start the node that is down, or mend its network. See
+            Another failure may make them unavailable. Start the node that is down, or repair its network. See
             docs/troubleshooting.md#a-lost-node
 
       - alert: BalsaFollowerBehind
@@ -87,63 +88,133 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Node {{ $labels.peer }} is {{ $value }} entries behind what {{ $labels.instance }} leads"
+          summary: "Node {{ $labels.peer }} lags {{ $value }} entries behind the leader on {{ $labels.instance }}"
           description: >-
-            Its disk or its network does not keep up, or its disk is full. See
+            The follower's disk or network is too slow, or its disk is full. See
             docs/troubleshooting.md#a-slow-or-hanging-disk
 
       - alert: BalsaDiskFull
         expr: balsa_disk_full == 1
         labels: { severity: critical }
         annotations:
-          summary: "The disk of {{ $labels.instance }} is full: its reserve is reached"
+          summary: "Free disk space on {{ $labels.instance }} is below reserve_bytes"
           description: >-
-            Appends are refused once no majority has room. Trim or delete topics, or make room on the disk. See
-            docs/troubleshooting.md#a-full-disk
+            A partition rejects appends unless a majority of its replicas has disk space. Trim or delete topics, or free
+            disk space. See docs/troubleshooting.md#a-full-disk
 
       - alert: BalsaDiskFillsUp
         expr: predict_linear(balsa_disk_free_bytes[6h], 24 * 3600) < balsa_disk_reserve_bytes
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "The disk of {{ $labels.instance }} will be full within a day, as it goes"
+          summary: "At the current rate, the disk of {{ $labels.instance }} will be full within a day"
           description: >-
-            A topic keeps all records unless it has a retention: balsa topic alter NAME --retention 7d. balsa topic trim
-            gives back room at once. See docs/troubleshooting.md#a-full-disk
+            A topic keeps all records unless you set a retention: balsa topic alter NAME --retention 7d. balsa topic trim
+            frees disk space now. See docs/troubleshooting.md#a-full-disk
 
       - alert: BalsaJournalSyncsSlowly
         expr: histogram_quantile(0.99, rate(balsa_journal_sync_duration_seconds_bucket[5m])) > 0.5
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "One in a hundred syncs of {{ $labels.instance }} takes {{ $value | humanizeDuration }} or more"
+          summary: "The p99 latency of journal syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           description: >-
-            Appends wait for it. Look at what else writes to the disk, and whether the disk fails. See
-            docs/troubleshooting.md#a-slow-or-hanging-disk
+            Every append waits for a sync of the write-ahead log. Check for a failing disk, and for other processes that
+            write to it. See docs/troubleshooting.md#a-slow-or-hanging-disk
 
       - alert: BalsaAppendsFail
         expr: sum by (job, reason) (rate(balsa_append_failures_total{reason!="refused"}[5m])) > 0
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "Appends fail: {{ $labels.reason }}"
+          summary: "Appends are failing: {{ $labels.reason }}"
           description: >-
-            balsa status says what is wrong with the cluster. See docs/troubleshooting.md#a-command-fails
+            Run balsa status to find the cause. See docs/troubleshooting.md#a-command-fails
 
       - alert: BalsaDataDamaged
         expr: increase(balsa_read_failures_total{reason="corruption"}[10m]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has records that it can't read"
+          summary: "Reads on {{ $labels.instance }} failed because of corrupt data"
           description: >-
-            Its log names file and position. Readers find the same records on other nodes. See
+            The node's log names the file and position. Clients can read the same records from other replicas. See
             docs/troubleshooting.md#damage
 
       - alert: BalsaStateDiffers
         expr: balsa_differing_replicas > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} has, or had, a replica whose state differs from that of the others"
+          summary: "A replica on {{ $labels.instance }} diverged from the other replicas"
           description: >-
-            balsa status names it, and says whether it was made anew. See
+            balsa status names the replica and shows whether it has been rebuilt. See
             docs/troubleshooting.md#states-that-differ
+
+      - alert: BalsaSegmentsDamaged
+        expr: balsa_damaged_segments > 0
+        for: 15m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} has {{ $value }} damaged segments that are not repaired"
+          description: >-
+            A node repairs segments from other replicas. Check that those are up, and read the node's log. See
+            docs/troubleshooting.md#damage
+
+      # History is compacted automatically when space runs out, so only live data counts.
+      - alert: BalsaKeysNearLimit
+        expr: max by (job) (balsa_keys_live_bytes / balsa_keys_limit_bytes) > 0.8
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Keys use {{ $value | humanizePercentage }} of their size limit"
+          description: >-
+            At the limit, puts fail with NOSPACE. Delete keys that you no longer need. See docs/limits.md#keys
+
+      - alert: BalsaKeyRequestsFail
+        expr: sum by (job, reason) (rate(balsa_key_failures_total{reason!="refused"}[5m])) > 0
+        for: 5m
+        labels: { severity: critical }
+        annotations:
+          summary: "Key requests are failing: {{ $labels.reason }}"
+          description: >-
+            Run balsa status to find the cause. See docs/troubleshooting.md#a-command-fails
+
+      # A restart moves each of the node's leaders away and back, so the threshold scales with the number of partitions.
+      - alert: BalsaLeadersUnstable
+        expr: max by (job) (increase(balsa_leader_changes_total[1h]) / (balsa_partitions + 1)) > 4
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The average partition changed its leader {{ $value | humanize }} times in the last hour"
+          description: >-
+            Unless you are restarting nodes or moving partitions, look for an overloaded node, a slow disk or an unreliable
+            network. See docs/troubleshooting.md#a-slow-or-hanging-disk
+
+      - alert: BalsaClockSkew
+        expr: abs(balsa_peer_clock_skew_seconds) > 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "The clocks of {{ $labels.instance }} and node {{ $labels.peer }} differ by {{ $value | humanizeDuration }}"
+          description: >-
+            Record timestamps and retention depend on the clocks. Check NTP on both machines. See
+            docs/troubleshooting.md#clocks
+
+      - alert: BalsaPeerSlow
+        expr: balsa_peer_round_trip_seconds > 0.25
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A round trip from {{ $labels.instance }} to node {{ $labels.peer }} takes {{ $value | humanizeDuration }}"
+          description: >-
+            Slow links delay appends and can cause elections. Check the network, and the CPU load of both nodes. See
+            docs/troubleshooting.md#a-lost-node
+
+      # For daily backups. It also fires if there has never been one; remove it if you do not use balsa backup.
+      - alert: BalsaBackupTooOld
+        expr: min by (job) (balsa_last_backup_age_seconds) > 25 * 3600
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The cluster has no completed backup from the last 25 hours"
+          description: >-
+            Check the job that runs balsa backup. See docs/backup.md#taking-backups

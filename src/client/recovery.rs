@@ -53,7 +53,8 @@ impl Client {
             LogPiece::Frames { from, end } => Some(wire::IndexRange { from: from.0, end: end.0 }),
             LogPiece::Newest | LogPiece::Oldest => None,
         };
-        let request = wire::CopyLogRequest { group: group.0, oldest: piece == LogPiece::Oldest, frames, time: false };
+        let request =
+            wire::CopyLogRequest { group: group.0, oldest: piece == LogPiece::Oldest, frames, ..Default::default() };
         let call = |channel, request| async move {
             ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).copy_log(request).await
         };
@@ -70,12 +71,35 @@ impl Client {
     /// From the server's start until now, by the time on which most nodes' clocks agree; `None` if it is too old to say that.
     pub(crate) async fn time_served(&self) -> Result<Option<Range<TimestampMs>>, ClientError> {
         // An older server sends the cheapest piece instead.
-        let request = wire::CopyLogRequest { group: GroupId::CATALOG.0, oldest: true, frames: None, time: true };
+        let request =
+            wire::CopyLogRequest { group: GroupId::CATALOG.0, oldest: true, time: true, ..Default::default() };
         let call = |channel, request| async move {
             ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).copy_log(request).await
         };
         let wire::CopyLogResponse { time_ms, uptime_ms, .. } = self.ask(None, request, call).await.map_err(of_older)?;
         Ok((time_ms > 0).then_some(TimestampMs(time_ms.saturating_sub(uptime_ms))..TimestampMs(time_ms)))
+    }
+
+    /// Reports a completed backup to each of `nodes`, or to any server if none of them confirms. Failures are ignored: the
+    /// backup is valid regardless, and only its age in the metrics is too high.
+    pub(crate) async fn report_backup(&self, nodes: &[String], started: TimestampMs) {
+        // An older server ignores the report, and responds without a time.
+        let request = wire::CopyLogRequest { oldest: true, time: true, completed_ms: started.0, ..Default::default() };
+        let call = |channel, request| async move {
+            ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).copy_log(request).await
+        };
+        let mut reports = Vec::new();
+        for address in nodes {
+            reports.push(self.attempt(
+                address,
+                self.shared.options.attempt_timeout,
+                |channel| call(channel, request),
+                pending(),
+            ));
+        }
+        if !futures::future::join_all(reports).await.iter().flatten().any(|response| response.time_ms > 0) {
+            let _ = self.ask(None, request, call).await;
+        }
     }
 
     /// Plans the recovery of a partition, and carries it out if `group` is the one that an earlier plan named.

@@ -1,10 +1,9 @@
-//! What a node counts of its own work, for whoever watches it.
+//! A node's counters, gauges and histograms.
 //!
-//! The parts of the node add to these numbers, and never read them. An addition is one relaxed atomic operation: each
-//! number is right, and two of them may be a moment apart. What can be looked up when somebody asks, such as how many
-//! partitions are led here, is not counted.
+//! Each update is one relaxed atomic operation, so every value is exact, but two values may be from slightly different
+//! moments. Values that can be computed at scrape time, such as the number of partitions led here, are not kept here.
 //!
-//! To show another number: a field here, its line in `src/server/http/metrics.rs`, its row in `docs/monitoring.md`.
+//! To add a metric, add a field here, a line in `src/server/http/table.rs` and a row in `docs/monitoring.md`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -20,6 +19,9 @@ pub struct Metrics {
     pub appends: Requests,
     /// Bytes and records are those that went to readers.
     pub reads: Requests,
+    pub keys: KeyRequests,
+    /// Changes of leader that this node has observed, in all Raft groups of the cluster.
+    pub leader_changes: Counter,
     /// Each write to the journal, with its sync.
     pub journal_syncs: Durations,
     /// Milliseconds in which a loop of the driver had no turn, by [`Cause`]. Less than a tenth of a second counts for
@@ -47,11 +49,34 @@ impl Requests {
     }
 }
 
-/// Why something failed, as far as it makes a difference to whoever runs the node. What clients are told has more to
-/// it.
+/// Requests to the key-value store.
+#[derive(Debug, Default)]
+pub struct KeyRequests {
+    /// By [`KeyOperation`], including failed requests.
+    pub requests: [Counter; KeyOperation::NAMES.len()],
+    /// By [`Failure`].
+    pub failures: [Counter; Failure::ALL.len()],
+    /// Of successful requests.
+    pub durations: Durations,
+}
+
+/// A transaction counts as a write if either of its branches writes.
+#[derive(Clone, Copy, Debug)]
+pub enum KeyOperation {
+    Read,
+    Write,
+    Lease,
+}
+
+impl KeyOperation {
+    /// In the order of the enum.
+    pub const NAMES: [&'static str; 3] = ["read", "write", "lease"];
+}
+
+/// The reason for a failure, as operators need it. Clients get more detailed errors.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Failure {
-    /// The request can't be granted as it is, whoever is asked: the client's matter.
+    /// A client error: every node would reject the request.
     Refused,
     NoLeader,
     NoQuorum,
@@ -78,7 +103,7 @@ impl Failure {
     ];
 }
 
-/// Why a node stood still.
+/// Why a node stalled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
     /// It computed something on the threads that serve.
@@ -159,7 +184,7 @@ impl Durations {
         self.sum_ns.add(duration.as_nanos() as u64 * times);
     }
 
-    /// Their sum in seconds, and how many lie in each bucket. The last one has no bound.
+    /// The sum in seconds, and the count of each bucket. The last bucket has no upper bound.
     #[must_use]
     pub fn get(&self) -> (f64, [u64; Durations::BOUNDS_US.len() + 1]) {
         (self.sum_ns.get() as f64 / 1e9, std::array::from_fn(|bucket| self.buckets[bucket].get()))

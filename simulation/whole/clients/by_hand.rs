@@ -212,9 +212,15 @@ async fn look_at_logs(client: &mut Client) {
     let mut cluster = stubs::cluster(node);
     let from = client.rng.gen_range(0..200);
     let frames = client.rng.gen_bool(0.5).then(|| wire::IndexRange { from, end: client.rng.gen_range(0..400) });
-    let copy =
-        wire::CopyLogRequest { group: log.group, oldest: client.rng.gen(), frames, time: client.rng.gen_bool(0.2) };
+    let copy = wire::CopyLogRequest {
+        group: log.group,
+        oldest: client.rng.gen(),
+        frames,
+        time: client.rng.gen_bool(0.2),
+        completed_ms: from % 3,
+    };
     let _ = ask(client, cluster.copy_log(sent(copy))).await;
+    let _ = ask(client, cluster.ping(sent(wire::PingRequest {}))).await;
     let measure = wire::MeasureReplicasRequest { with_consumers: client.rng.gen() };
     let _ = ask(client, cluster.measure_replicas(sent(measure))).await;
     let _ = ask(client, stubs::topics(node).measure_topics(sent(wire::MeasureTopicsRequest {}))).await;

@@ -72,7 +72,8 @@ async fn a_log_is_copied_from_the_chosen_server_until_that_fails() {
     assert_eq!(any.asked(""), [of_frames; 2]);
 
     let range = Some(wire::IndexRange { from: 3, end: 9 });
-    let piece_of = |(oldest, frames)| LogPiece::from(&wire::CopyLogRequest { group: 5, oldest, frames, time: false });
+    let piece_of =
+        |(oldest, frames)| LogPiece::from(&wire::CopyLogRequest { group: 5, oldest, frames, ..Default::default() });
     assert_eq!(
         [(false, None), (true, None), (true, range)].map(piece_of),
         [LogPiece::Newest, LogPiece::Oldest, frames]

@@ -3,7 +3,7 @@
 use super::{encode, GrpcService};
 use crate::client::{CatalogChange, NodeStatus, PartitionStatus};
 use crate::common::access::Operation;
-use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, Revision};
+use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, Revision, TimestampMs};
 use crate::common::telemetry::chain;
 use crate::common::wire;
 use crate::server::rpc::Reply;
@@ -50,6 +50,11 @@ impl wire::cluster_server::Cluster for GrpcService {
         Ok(Response::new(self.service.holdings(request.into_inner().with_consumers).await?.into()))
     }
 
+    async fn ping(&self, _: Request<wire::PingRequest>) -> Reply<wire::PingResponse> {
+        let pong = self.service.pong()?;
+        Ok(Response::new(wire::PingResponse { clock_ms: pong.clock.0, last_backup_ms: pong.last_backup.0 }))
+    }
+
     async fn verify(&self, request: Request<wire::VerifyRequest>) -> Reply<wire::VerifyResponse> {
         let request = request.into_inner();
         let wire::VerifyRequest { topic, partition, after_index, through_index, .. } = request;
@@ -68,6 +73,9 @@ impl wire::cluster_server::Cluster for GrpcService {
 
     async fn copy_log(&self, request: Request<wire::CopyLogRequest>) -> Reply<wire::CopyLogResponse> {
         let request = request.into_inner();
+        if request.completed_ms > 0 {
+            self.service.report_backup(TimestampMs(request.completed_ms)).await?;
+        }
         if request.time {
             let (time, uptime) = self.service.cluster_time().await?;
             let (time_ms, uptime_ms) = (time.0, uptime.as_millis() as u64);

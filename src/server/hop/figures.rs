@@ -1,9 +1,11 @@
 //! Requests between nodes that collect cluster-wide metrics.
 
 use super::Hop;
-use crate::common::ids::{GroupId, Offset, ReplicaId};
+use crate::common::ids::{GroupId, Offset, ReplicaId, TimestampMs};
 use crate::common::wire::measure_replicas_response::{Consumers, Position, Replica};
-use crate::common::wire::{cluster_client::ClusterClient, MeasureReplicasRequest, MeasureReplicasResponse};
+use crate::common::wire::{
+    cluster_client::ClusterClient, MeasureReplicasRequest, MeasureReplicasResponse, PingRequest,
+};
 use crate::group::host::{ReplicaFigures, Volume};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,7 +29,21 @@ pub struct GroupOffsets {
     pub offsets: BTreeMap<GroupId, Offset>,
 }
 
+/// The response to a ping.
+pub struct Pong {
+    pub clock: TimestampMs,
+    /// Zero if the node knows of no backup.
+    pub last_backup: TimestampMs,
+}
+
 impl Hop {
+    /// `None` if the request fails.
+    pub async fn ping(&self) -> Option<Pong> {
+        let call = |channel, request| async move { ClusterClient::new(channel).ping(request).await };
+        let response = self.call(PingRequest {}, call).await.ok()?.ok()?.into_inner();
+        Some(Pong { clock: TimestampMs(response.clock_ms), last_backup: TimestampMs(response.last_backup_ms) })
+    }
+
     /// What the other node holds; `None` if it does not answer, or its program is older than this question.
     pub async fn holdings(self, with_consumers: bool) -> Option<Holdings> {
         let call = |channel, asked| async move {

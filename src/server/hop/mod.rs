@@ -19,7 +19,7 @@ mod figures;
 mod whole;
 
 pub use command::pass_on as pass_command_on;
-pub use figures::{GroupOffsets, Holdings};
+pub use figures::{GroupOffsets, Holdings, Pong};
 
 use crate::client::connections::for_much;
 use crate::common::dial::{self, Channels, Stream};

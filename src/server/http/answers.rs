@@ -1,4 +1,5 @@
-//! The paths and their answers. One of HTTP/1 is the last on its connection, which then need not be watched.
+//! HTTP routes, health checks and `/metrics`. An HTTP/1 connection closes after one response, so it needs no idle
+//! timeout.
 
 use super::{files, origins, overview, records, table, Http, Shared};
 use crate::common::access::Kind;
@@ -22,14 +23,14 @@ const WELCOME: &str = concat!(
     env!("CARGO_PKG_VERSION"),
     ", a replicated log.
 
-Clients speak gRPC with it, over HTTP/2: the services of balsa.v1, reflection, health checks.
+This port serves gRPC (balsa.v1, reflection, health checks), the Kafka protocol and the etcd API.
 Try: balsa status --servers HOST:PORT
 
-Over plain HTTP there is
-  /metrics   what it counts and measures, for Prometheus
-  /healthz   200 as long as the process lives
+HTTP endpoints:
+  /metrics   Prometheus metrics
+  /healthz   200 while the process is running
   /v3/...    etcd's API as JSON
-  /readyz    200 while the node serves and sees what it needs, else 503 with the reasons
+  /readyz    200 while the node is ready, otherwise 503 with the reasons
 "
 );
 
@@ -47,7 +48,7 @@ impl Http {
             .route(const { open("/page/{file}") }, get(files::file))
             .route(const { open("/token") }, post(files::token))
             .route(const { judged("/overview") }, get(overview::answer))
-            .route(const { open("/healthz") }, get("the process lives\n"))
+            .route(const { open("/healthz") }, get("the process is running\n"))
             .route(const { open("/livez") }, get("ok\n"))
             .route(const { open("/livez/serializable_read") }, get("ok\n"))
             .route(const { open("/readyz") }, get(readiness))
@@ -68,7 +69,9 @@ impl Shared {
         match self.entrance.service() {
             _ if self.stopping.load(Ordering::Relaxed) => Some("the node is stopping".into()),
             Some(_) => None,
-            None => Some("the node is starting: it waits for the other founders, or reads what it has stored".into()),
+            None => {
+                Some("the node is starting: it is waiting for the other initial members, or loading its data".into())
+            }
         }
     }
 
@@ -107,14 +110,14 @@ async fn readiness(State(shared): State<Arc<Shared>>, uri: Uri) -> Response {
     }
     let listed = if asks(&uri, "verbose") { listed } else { String::new() };
     match complaints.is_empty() {
-        true => (listed + "the node serves\n").into_response(),
+        true => (listed + "the node is ready\n").into_response(),
         false => (StatusCode::SERVICE_UNAVAILABLE, listed + &complaints.join("\n") + "\n").into_response(),
     }
 }
 
 async fn check(State(shared): State<Arc<Shared>>, Path(wanted): Path<String>) -> Response {
     let Some((_, needs_majority)) = CHECKS.iter().find(|(name, _)| *name == wanted) else {
-        return (StatusCode::NOT_FOUND, format!("there is no check {wanted}\n")).into_response();
+        return (StatusCode::NOT_FOUND, format!("unknown check {wanted}\n")).into_response();
     };
     let complaints = shared.complaints(*needs_majority).await;
     match complaints.is_empty() {
@@ -158,7 +161,7 @@ async fn nothing_here(uri: Uri, headers: HeaderMap) -> Response {
     if headers.get(CONTENT_TYPE).is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         return Status::unimplemented("").into_http::<Body>().into_response();
     }
-    (StatusCode::NOT_FOUND, format!("there is no {}; / says what there is\n", uri.path())).into_response()
+    (StatusCode::NOT_FOUND, format!("{} not found; GET / lists the endpoints\n", uri.path())).into_response()
 }
 
 async fn last_on_its_connection(request: Request, next: Next) -> Response {

@@ -1,6 +1,6 @@
-//! The page's files, which lie in `page/` and are part of the program, and the token with which it logs in.
+//! Serves the web page's files, which are compiled in from `page/`, and issues its login tokens.
 //!
-//! The content policy lets the page load nothing from elsewhere, run nothing but these files, and parse no text as HTML.
+//! The content security policy forbids loading from other origins, running other scripts, and parsing text as HTML.
 
 use super::streams::Format;
 use super::Shared;
@@ -42,7 +42,7 @@ pub(super) fn index() -> Response {
 
 pub(super) async fn file(Path(wanted): Path<String>) -> Response {
     let Some((name, text)) = FILES.iter().find(|(name, _)| *name == wanted) else {
-        return (StatusCode::NOT_FOUND, "the page has no such file\n").into_response();
+        return (StatusCode::NOT_FOUND, "file not found\n").into_response();
     };
     let kind = match name.rsplit('.').next() {
         Some("css") => "text/css; charset=utf-8",

@@ -1,8 +1,8 @@
-//! Plain HTTP for people, pages and monitoring, at the address that gRPC has: `/metrics`, `/healthz`, `/readyz`, what etcd's
-//! probes ask (`answers`), topics as streams (`records`), and the page (`files`, `overview`). `origins` keeps foreign pages out.
+//! Plain HTTP on the client port: metrics and health checks (`answers`), topics as streams (`records`), and the web
+//! page (`files`, `overview`). `origins` rejects cross-origin requests.
 //!
-//! It only translates: what a node knows comes from the service, what it counts from [`Metrics`]. Nothing here changes
-//! anything. The simulation has no such server.
+//! This module is read-only, and only formats data from the service and from [`Metrics`]. The simulator does not run
+//! it.
 
 #[cfg(not(madsim))]
 mod answers;

@@ -1,10 +1,10 @@
-//! What a foreign page sends changes nothing and shows nothing. Any page in a browser can reach `127.0.0.1`.
+//! Rejects cross-origin requests, because any web page can make a browser connect to `127.0.0.1`.
 //!
-//! - A request with an `Origin` is refused unless that is the node's own, or named in the configuration.
-//! - Images, scripts and frames come without an origin. The browser says that another site asks, and that is refused too.
-//! - A page whose name was made to point at this machine has the node's own origin. So a node on loopback knows its names.
+//! - A request's `Origin` must be the node's own, or listed in the configuration.
+//! - Images, scripts and frames send no origin. They are rejected if the browser marks them as cross-site.
+//! - DNS rebinding gives a page the node's own origin, so a node on loopback also checks the host name.
 //!
-//! Programs send none of these headers. Calls of gRPC don't pass here: `rpc::transport` keeps pages from them.
+//! Other clients do not send these headers. gRPC calls bypass this module; `rpc::transport` protects them.
 
 use super::answers::end_connection;
 use super::{Origins, Shared};
@@ -17,9 +17,11 @@ use axum::response::{IntoResponse, Response};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-const FOREIGN_PAGE: &str = "a page from another origin asks; `origins` in the node's configuration lets one in\n";
-const FOREIGN_NAME: &str = "this node listens on loopback, and is not known by that name; ask for localhost or \
-                            127.0.0.1, or add http://NAME:PORT to `origins` in the node's configuration\n";
+const FOREIGN_PAGE: &str =
+    "requests from another origin are not allowed; add the page's origin to `origins` in the node's configuration\n";
+const FOREIGN_NAME: &str =
+    "this node listens on loopback and does not accept that host name; use localhost or 127.0.0.1, or add \
+ http://NAME:PORT to `origins` in the node's configuration\n";
 
 /// Refuses foreign pages, answers what browsers ask before a request, and marks the answers that a named page may read.
 pub(super) async fn guard(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {

@@ -1,4 +1,4 @@
-//! The parameters of a request. One that nobody takes is refused: a misspelt `from` must not read a whole topic.
+//! Parses query parameters. Unknown ones are rejected, so that a misspelled `from` does not read a whole topic.
 
 use axum::http::Uri;
 use percent_encoding::percent_decode_str;
@@ -28,7 +28,7 @@ impl Query {
 
     /// A value, which is described as `kind` if it can't be read.
     pub fn parsed<T: FromStr>(&mut self, name: &str, kind: &str) -> Result<Option<T>, Status> {
-        let parse = |text: String| text.parse().map_err(|_| Status::invalid_argument(format!("{name} takes {kind}")));
+        let parse = |text: String| text.parse().map_err(|_| Status::invalid_argument(format!("{name} must be {kind}")));
         self.text(name).map(parse).transpose()
     }
 
@@ -39,7 +39,9 @@ impl Query {
     /// Refuses what is left, and names what is `known` instead.
     pub fn finish(self, known: &str) -> Result<(), Status> {
         match self.0.into_keys().next() {
-            Some(name) => Err(Status::invalid_argument(format!("there is no parameter {name:.40}; there are {known}"))),
+            Some(name) => {
+                Err(Status::invalid_argument(format!("unknown parameter {name:.40}; the parameters are {known}")))
+            }
             None => Ok(()),
         }
     }

@@ -1,7 +1,7 @@
-//! What all streams over plain HTTP share: who asks, their bound, their two formats, and how they end.
+//! Code shared by all HTTP streams: authentication, the stream limit, the two output formats, and shutdown.
 //!
-//! A stream is a task that writes into a [`Sink`]. It ends when its reader goes, its right is gone or the node stops, and
-//! never for its age. It waits while its reader does not take what it has written.
+//! A stream is a task that writes to a [`Sink`], and waits while the client is slow. It closes when the client
+//! disconnects, the user loses permission or the node stops. It has no time limit.
 
 use super::Shared;
 use crate::common::limits::HTTP_STREAMS_MAX;
@@ -67,7 +67,7 @@ impl Slot {
     pub fn take(shared: &Arc<Shared>, head: &Parts) -> Result<Slot, Status> {
         let (open, slot) = (shared.streams.fetch_add(1, Ordering::Relaxed), Slot(shared.clone()));
         if open >= HTTP_STREAMS_MAX {
-            let why = format!("this node sends {HTTP_STREAMS_MAX} streams over HTTP already");
+            let why = format!("this node has reached its limit of {HTTP_STREAMS_MAX} HTTP streams");
             return Err(ServiceError::from(Cause::Overloaded(why)).into());
         }
         head.extensions.get::<Arrival>().inspect(|arrival| arrival.stay());

@@ -1,14 +1,15 @@
-//! What `/metrics` shows: each name, what it means, and where its number comes from.
+//! The name, help text and source of every metric in `/metrics`.
 //!
-//! `docs/monitoring.md` has the same names; `tests/nodes/monitoring` holds the two together. Names, units and types are as
-//! Prometheus' users expect them: base units, `_total` behind counters (which the encoder puts there), few labels.
+//! `tests/nodes/monitoring` checks that `docs/monitoring.md` lists the same metrics. They follow the Prometheus
+//! conventions: base units, few labels, and the suffix `_total` on counters, which the encoder adds.
 
 use crate::common::clock::Clock;
 use crate::common::ids::{NodeId, TimestampMs};
-use crate::common::metrics::{Cause, Durations, Failure, Metrics, Requests};
+use crate::common::limits::KEYS_BYTES_MAX;
+use crate::common::metrics::{self, Cause, Durations, Failure, KeyOperation, KeyRequests, Metrics, Requests};
 use crate::common::usage::Usage;
 use crate::group::driver::DriverStatus;
-use crate::server::service::{Figures, NamedFigures, PartitionFigures, TopicHere};
+use crate::server::service::{Figures, NamedFigures, PartitionFigures, PeerTiming, TopicHere};
 use prometheus_client::encoding::{prometheus_text, text, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
@@ -29,7 +30,7 @@ pub(super) enum Format {
 }
 
 impl Format {
-    /// The one that suits whoever accepts these types.
+    /// Chooses the format from an `Accept` header.
     pub fn accepted_by(accepted: &str) -> Format {
         match accepted.contains("application/openmetrics-text") {
             true => Format::OpenMetrics,
@@ -64,12 +65,15 @@ pub(super) fn text(
     figures: Option<&Figures>,
 ) -> String {
     let mut table = Table(Registry::default());
-    table.gauge("balsa_ready", "Whether the node serves and sees what it needs, as /readyz says", ready);
-    table.gauge("balsa_client_connections", "Open connections of clients", metrics.connections.get());
+    table.gauge("balsa_ready", "Whether /readyz returns 200", ready);
+    table.gauge("balsa_client_connections", "Open client connections", metrics.connections.get());
     table.certificate(metrics.certificate_end_ms.get());
     table.appends(&metrics.appends);
     table.reads(&metrics.reads);
-    let help = "Time that a group commit took to be written to the journal and synced";
+    table.key_requests(&metrics.keys);
+    let help = "Leader changes that this node has observed in the whole cluster";
+    table.counter("balsa_leader_changes", help, metrics.leader_changes.get());
+    let help = "Time to write and sync a group commit to the journal (write-ahead log)";
     table.durations("balsa_journal_sync_duration_seconds", help, &metrics.journal_syncs);
     table.standstills(metrics);
     table.process(started);
@@ -77,6 +81,7 @@ pub(super) fn text(
         table.node(figures);
         table.partitions(&figures.partitions);
         table.peers(figures);
+        table.timings(&figures.timings);
         table.topics(&figures.named);
         table.lags(&figures.named);
     }
@@ -101,7 +106,7 @@ impl Table {
             0 => f64::INFINITY,
             end_ms => (end_ms as f64 - Clock::default().now().0 as f64) / 1e3,
         };
-        let help = "Time until this node's certificate or one of its issuers expires, below zero if it has; infinite without TLS";
+        let help = "Time until this node's certificate chain expires; negative once expired, infinite without TLS";
         self.0.register("balsa_certificate_remaining_seconds", help, ConstGauge::new(left));
     }
 
@@ -131,9 +136,9 @@ impl Table {
         self.gauges(name, help, values.map(|(peer, value)| (of_peer(peer), value)));
     }
 
-    fn failures(&mut self, name: &str, help: &str, requests: &Requests) {
+    fn failures(&mut self, name: &str, help: &str, failures: &[metrics::Counter]) {
         let reasons = Failure::ALL.iter().map(|(_, reason)| vec![("reason", (*reason).to_owned())]);
-        self.counters(name, help, reasons.zip(requests.failures.iter().map(|count| count.get())));
+        self.counters(name, help, reasons.zip(failures.iter().map(|count| count.get())));
     }
 
     fn standstills(&mut self, metrics: &Metrics) {
@@ -141,7 +146,7 @@ impl Table {
         for ((_, cause), ms) in Cause::ALL.iter().zip(&metrics.stood_still_ms) {
             family.get_or_create(&vec![("cause", (*cause).to_owned())]).inc_by(ms.get() as f64 / 1e3);
         }
-        let help = "Time in which the node did nothing for anybody, a tenth of a second or longer at once";
+        let help = "Time that the node spent in stalls of 100 ms or longer";
         self.0.register("balsa_standstill_seconds", help, family);
     }
 
@@ -152,32 +157,36 @@ impl Table {
     }
 
     fn appends(&mut self, appends: &Requests) {
-        self.counter("balsa_append_requests", "Requests to append, whatever became of them", appends.requests.get());
-        self.counter("balsa_append_bytes", "Bytes of the batches in them", appends.bytes.get());
+        self.counter("balsa_append_requests", "Append requests, including failed ones", appends.requests.get());
+        self.counter("balsa_append_bytes", "Bytes of record batches received in append requests", appends.bytes.get());
         self.counter("balsa_append_records", "Records that were acknowledged", appends.records.get());
-        self.failures("balsa_append_failures", "Batches that were not acknowledged", appends);
+        self.failures("balsa_append_failures", "Batches that were not acknowledged", &appends.failures);
         let help = "Time from a batch's arrival to its acknowledgement";
         self.durations("balsa_append_duration_seconds", help, &appends.durations);
     }
 
     fn reads(&mut self, reads: &Requests) {
-        self.counter("balsa_read_requests", "Reads that were begun, whatever became of them", reads.requests.get());
-        self.counter("balsa_read_bytes", "Bytes of the batches that went to readers", reads.bytes.get());
-        self.counter("balsa_read_records", "Records in them", reads.records.get());
-        self.failures("balsa_read_failures", "Reads that failed", reads);
-        let help = "Time that it took to find what one answer holds; waiting for new records is left out";
+        self.counter("balsa_read_requests", "Read requests, including failed ones", reads.requests.get());
+        self.counter("balsa_read_bytes", "Bytes of record batches sent to readers", reads.bytes.get());
+        self.counter("balsa_read_records", "Records sent to readers", reads.records.get());
+        self.failures("balsa_read_failures", "Reads that failed", &reads.failures);
+        let help = "Time to prepare one read response, excluding waits for new records";
         self.durations("balsa_read_duration_seconds", help, &reads.durations);
     }
 
     /// The names that Prometheus' own libraries give to these.
     fn process(&mut self, started: TimestampMs) {
         let started = ConstGauge::new(started.0 as f64 / 1e3);
-        self.0.register("process_start_time_seconds", "When the node started, since 1970", started);
+        self.0.register(
+            "process_start_time_seconds",
+            "Start time of the node, in seconds since the Unix epoch",
+            started,
+        );
         let Some(usage) = Usage::of_this_process() else { return };
         let cpu = ConstCounter::new(usage.cpu_us as f64 / 1e6);
-        self.0.register("process_cpu_seconds", "Processor time of all threads", cpu);
-        self.gauge("process_resident_memory_bytes", "Memory held by the process", usage.resident_bytes);
-        self.counter("balsa_disk_written_bytes", "Bytes that the process handed to its disks", usage.written_bytes);
+        self.0.register("process_cpu_seconds", "CPU time of all threads", cpu);
+        self.gauge("process_resident_memory_bytes", "Resident memory of the process", usage.resident_bytes);
+        self.counter("balsa_disk_written_bytes", "Bytes that the process wrote to disk", usage.written_bytes);
     }
 
     fn node(&mut self, figures: &Figures) {
@@ -187,39 +196,58 @@ impl Table {
             ("node", figures.node.to_string()),
             ("cluster", figures.cluster.map(|cluster| cluster.to_string()).unwrap_or_default()),
         ];
-        self.0.register(
-            "balsa_build",
-            "Version of the program, level of the cluster, and which node it is",
-            Info::new(labels),
+        self.0.register("balsa_build", "Version, feature level, node id and cluster id", Info::new(labels));
+        self.gauge(
+            "balsa_catalog_has_leader",
+            "Whether the cluster metadata has a leader that this node can reach",
+            figures.catalog_led,
         );
-        self.gauge("balsa_catalog_has_leader", "Whether this node sees a leader of the catalog", figures.catalog_led);
-        let help = "What groups of consumers and their positions take, if this node has a replica of their log";
+        let help = "Size of consumer groups and their committed offsets; 0 without a local replica";
         self.gauge("balsa_consumers_bytes", help, figures.consumers_bytes);
+        self.gauge(
+            "balsa_keys_bytes",
+            "Size of keys, leases and history; 0 without a local replica",
+            figures.keys.bytes,
+        );
+        self.gauge("balsa_keys_live_bytes", "Size of keys and leases without history", figures.keys.live_bytes);
+        self.gauge("balsa_keys_limit_bytes", "Size of keys and leases at which puts fail", KEYS_BYTES_MAX as u64);
+        if let Some(age) = figures.backup_age {
+            let help = "Time since the last completed backup started; infinite if there has been none";
+            self.0.register("balsa_last_backup_age_seconds", help, ConstGauge::new(age));
+        }
         let Some(DriverStatus { disk, healing, differing, doubts, agreed, .. }) = &figures.status else { return };
-        self.gauge("balsa_disk_free_bytes", "Bytes that can still be written to the node's disk", disk.free_bytes);
-        self.gauge("balsa_disk_reserve_bytes", "Free bytes below which the node counts as full", disk.reserve_bytes);
-        self.gauge("balsa_disk_full", "Whether the node counts as full", disk.reserve_reached);
-        self.gauge("balsa_damaged_segments", "Segments that are damaged and not mended yet", healing.damaged);
-        self.counter("balsa_mended_segments", "Damaged segments that were mended from other nodes", healing.mended);
+        self.gauge("balsa_disk_free_bytes", "Free space on the node's disk", disk.free_bytes);
+        self.gauge("balsa_disk_reserve_bytes", "Free space below which the disk counts as full", disk.reserve_bytes);
+        self.gauge("balsa_disk_full", "Whether the node's disk counts as full", disk.reserve_reached);
+        self.gauge("balsa_damaged_segments", "Damaged segments that are not repaired yet", healing.damaged);
+        self.counter(
+            "balsa_mended_segments",
+            "Damaged segments that were repaired from other replicas",
+            healing.mended,
+        );
         let help = "Bytes of segments read in the background to find damage";
         self.counter("balsa_scrubbed_bytes", help, healing.scrubbed_bytes);
-        let help = "Replicas whose state differs from that of others, or did: their evidence is still here";
+        let help = "Replicas that diverged, counted until their quarantined files are deleted";
         self.gauge("balsa_differing_replicas", help, (differing.len() + doubts.len()) as u64);
-        self.counter("balsa_equal_states", "Comparisons in which a replica had the state of a majority", *agreed);
+        self.counter("balsa_equal_states", "State comparisons in which a local replica matched a majority", *agreed);
     }
 
     fn partitions(&mut self, figures: &PartitionFigures) {
-        self.gauge("balsa_partitions", "Partitions of the cluster", figures.all);
-        let help = "Those whose leader this node does not see";
+        self.gauge("balsa_partitions", "Partitions in the cluster", figures.all);
+        let help = "Partitions without a leader that this node can reach";
         self.gauge("balsa_partitions_without_leader", help, figures.without_leader);
-        let help = "Those with so many replicas out of this node's reach that the others are no majority";
+        let help = "Partitions without a majority of replicas that this node can reach";
         self.gauge("balsa_partitions_without_majority", help, figures.without_majority);
-        let help = "Those that take no appends: without a leader, or without a majority that has room";
+        let help = "Partitions without a leader, or without a reachable majority that has disk space";
         self.gauge("balsa_partitions_unwritable", help, figures.unwritable);
-        self.gauge("balsa_partitions_under_replicated", "Those with a replica out of this node's reach", figures.short);
-        self.gauge("balsa_partitions_moving", "Those whose replicas are to change, and did not yet", figures.moving);
-        self.gauge("balsa_partitions_hosted", "Those with a replica on this node", figures.hosted);
-        self.gauge("balsa_partitions_led", "Those that this node leads", figures.led);
+        self.gauge(
+            "balsa_partitions_under_replicated",
+            "Partitions with a replica that this node cannot reach",
+            figures.short,
+        );
+        self.gauge("balsa_partitions_moving", "Partitions whose replicas are being moved", figures.moving);
+        self.gauge("balsa_partitions_hosted", "Partitions with a replica on this node", figures.hosted);
+        self.gauge("balsa_partitions_led", "Partitions that this node leads", figures.led);
         let help = "Producer sessions in the partitions that this node leads";
         self.gauge("balsa_producer_sessions", help, figures.sessions);
     }
@@ -233,7 +261,7 @@ impl Table {
         self.gauges("balsa_topic_disk_bytes", help, each(|topic| topic.disk_bytes));
         let help = "Records appended to a topic's partitions while this node led them";
         self.counters("balsa_topic_appended_records", help, each(|topic| topic.appended.records));
-        let help = "Bytes of the entries that hold those records";
+        let help = "Bytes appended to a topic's partitions while this node led them";
         self.counters("balsa_topic_appended_bytes", help, each(|topic| topic.appended.bytes));
     }
 
@@ -241,21 +269,41 @@ impl Table {
         let labels = |group: &str, topic: &str| vec![("group", group.to_owned()), ("topic", topic.to_owned())];
         let named = figures.lags.iter().map(|lag| (labels(&lag.group, &lag.topic), lag.records));
         let others = figures.other_lags.map(|records| (labels(OTHERS, OTHERS), records));
-        let help = "Records of a topic behind a consumer group's committed offsets; told by the groups' coordinator";
+        let help = "A consumer group's lag in a topic, reported by the group coordinator";
         self.gauges("balsa_consumer_lag_records", help, named.chain(others));
+    }
+
+    fn key_requests(&mut self, keys: &KeyRequests) {
+        let operations = KeyOperation::NAMES.into_iter().map(|name| vec![("operation", name.to_owned())]);
+        let requests = operations.zip(keys.requests.iter().map(metrics::Counter::get));
+        self.counters("balsa_key_requests", "Key and lease requests served here, including failed ones", requests);
+        self.failures("balsa_key_failures", "Key and lease requests that failed", &keys.failures);
+        self.durations("balsa_key_duration_seconds", "Latency of successful key and lease requests", &keys.durations);
+    }
+
+    fn timings(&mut self, timings: &[PeerTiming]) {
+        let [round_trips, skews]: [Family<Labels, Gauge<f64, AtomicU64>>; 2] = Default::default();
+        for PeerTiming { node, round_trip, skew_ms } in timings {
+            round_trips.get_or_create(&of_peer(*node)).set(round_trip.as_secs_f64());
+            if let Some(ms) = skew_ms {
+                skews.get_or_create(&of_peer(*node)).set(*ms as f64 / 1e3);
+            }
+        }
+        self.0.register("balsa_peer_round_trip_seconds", "Round-trip time of a ping to the peer", round_trips);
+        self.0.register("balsa_peer_clock_skew_seconds", "The peer's clock minus this node's clock", skews);
     }
 
     fn peers(&mut self, figures: &Figures) {
         let each = || figures.peers.iter();
         let connected = each().map(|peer| (peer.node, peer.connected.into()));
-        self.peer_gauge("balsa_peer_connected", "Whether the link to another node stands", connected);
+        self.peer_gauge("balsa_peer_connected", "Whether this node is connected to the peer", connected);
         let queued = each().map(|peer| (peer.node, peer.queued_bytes as u64));
-        self.peer_gauge("balsa_peer_queued_bytes", "Bytes of messages that wait for another node", queued);
+        self.peer_gauge("balsa_peer_queued_bytes", "Bytes of messages queued for the peer", queued);
         let dropped = each().map(|peer| (of_peer(peer.node), peer.dropped_messages));
-        let help = "Messages to another node that were dropped: it was away, or did not keep up";
+        let help = "Messages dropped because the peer was down or too slow";
         self.counters("balsa_peer_dropped_messages", help, dropped);
         let behind = figures.behind.iter().map(|(node, entries)| (*node, *entries));
-        let help = "By how many entries another node is behind, in that partition led here where it is furthest behind";
+        let help = "The peer's largest lag, in Raft log entries, in any partition that this node leads";
         self.peer_gauge("balsa_follower_lag_entries", help, behind);
     }
 }
@@ -264,7 +312,7 @@ impl Table {
 #[derive(Debug)]
 struct Histogram {
     sum: f64,
-    /// Upper bounds in seconds, and how many lie below each and above the one before.
+    /// Each bucket's upper bound in seconds, and its count, which is not cumulative.
     buckets: Vec<(f64, u64)>,
 }
 

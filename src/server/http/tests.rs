@@ -8,12 +8,12 @@ use super::*;
 use crate::common::access::{AccessChange, Kind, Operation};
 use crate::common::ids::{GroupId, NodeId};
 use crate::common::level::Level;
-use crate::common::metrics::{Cause, Failure};
+use crate::common::metrics::{Cause, Failure, KeyOperation};
 use crate::group::driver::{DiskSpace, DriverStatus};
 use crate::group::host::Volume;
 use crate::peers::PeerStatus;
 use crate::server::arrival::Proof;
-use crate::server::service::{ConsumerLag, Figures, NamedFigures, PartitionFigures, TopicHere};
+use crate::server::service::{ConsumerLag, Figures, KeysSize, NamedFigures, PartitionFigures, PeerTiming, TopicHere};
 use crate::server::stub::callers::{client, grant};
 use crate::server::stub::serving::ServingNode;
 use crate::state::catalog::CatalogCommand;
@@ -84,14 +84,14 @@ async fn probes_fail_while_a_node_starts_or_stops_and_without_a_leader_only_thos
     expect(&starting, [503, 503]).await;
     expect(&stopping, [503, 503]).await;
     expect(&http, [200, 200]).await;
-    assert_eq!(http.get("/readyz").await.1, "the node serves\n");
+    assert_eq!(http.get("/readyz").await.1, "the node is ready\n");
     assert_eq!(http.get("/health").await.1, r#"{"health":"true","reason":""}"#);
     assert_eq!(stopping.get("/health").await.1, r#"{"health":"false","reason":"the node is stopping"}"#);
     assert_eq!(stopping.get("/overview").await.0, 503);
 
     stub.node.driver().group(GroupId::CATALOG).elect(None);
     expect(&http, [503, 200]).await;
-    let why = "the catalog has no leader; an election may be under way; try again shortly";
+    let why = "the cluster metadata has no leader; an election may be under way; try again shortly";
     let listed = format!("[+]data_corruption ok\n[-]linearizable_read failed: {why}\n[+]serializable_read ok\n{why}\n");
     assert_eq!(http.get("/readyz?exclude=non_learner&verbose=").await.1, listed);
     assert!(http.get("/metrics").await.1.contains("\nbalsa_ready 0\n"));
@@ -113,7 +113,7 @@ async fn a_password_gets_a_token_that_is_not_stored_and_no_browser_is_made_to_as
     for line in ["POST /token", "GET /overview", "GET /topics/t/records"] {
         let refused = http.ask(Proof::Anonymous, line, &[("accept", "text/event-stream")]).await;
         assert_eq!(refused.headers()["www-authenticate"], "Bearer");
-        let error = json!({"error": "this needs a user, and the request names none", "status": 401});
+        let error = json!({"error": "authentication is required, but the request has no credentials", "status": 401});
         assert_eq!(whole(refused).await, (401, format!("{error}\n")), "{line}");
     }
     assert_eq!(http.ask(Proof::Client("ann".into()), "GET /topics/t/records", &[]).await.status(), 403);
@@ -204,6 +204,9 @@ fn figures() -> Figures {
             other_lags: Some(47),
         },
         consumers_bytes: 30,
+        keys: KeysSize { bytes: 60, live_bytes: 61 },
+        backup_age: Some(62.5),
+        timings: vec![PeerTiming { node: NodeId(2), round_trip: Duration::from_millis(63), skew_ms: Some(-64) }],
         peers: vec![PeerStatus {
             node: NodeId(2),
             connected: true,
@@ -223,6 +226,10 @@ fn each_number_stands_under_its_own_name() {
     let counters = [&appends.requests, &appends.bytes, &appends.records, &reads.requests, &reads.bytes, &reads.records];
     (2..).zip(counters).for_each(|(amount, counter)| counter.add(amount));
     metrics.connections.set(8);
+    metrics.leader_changes.add(65);
+    metrics.keys.requests[KeyOperation::Write as usize].add(66);
+    metrics.keys.failures[Failure::NoQuorum as usize].add(67);
+    metrics.keys.durations.add(Duration::ZERO, 68);
     appends.failed(Failure::DiskFull, 9);
     reads.failed(Failure::Corruption, 10);
     metrics.stood_still_ms[Cause::Machine as usize].add(1_500);
@@ -244,7 +251,10 @@ fn each_number_stands_under_its_own_name() {
         topic_appended_bytes_total{topic="t"} 42, topic_disk_bytes{topic="(others)"} 43,
         consumer_lag_records{group="g",topic="t"} 46, consumer_lag_records{group="(others)",topic="(others)"} 47,
         peer_connected{peer="2"} 1, peer_queued_bytes{peer="2"} 50, peer_dropped_messages_total{peer="2"} 51,
-        follower_lag_entries{peer="2"} 53"#;
+        follower_lag_entries{peer="2"} 53, keys_bytes 60, keys_live_bytes 61, keys_limit_bytes 16711680,
+        last_backup_age_seconds 62.5, peer_round_trip_seconds{peer="2"} 0.063, peer_clock_skew_seconds{peer="2"} -0.064,
+        leader_changes_total 65, key_requests_total{operation="write"} 66, key_failures_total{reason="no_quorum"} 67,
+        key_duration_seconds_count 68"#;
     for series in expected.replace('\n', " ").split(", ") {
         assert!(text.contains(&format!("\nbalsa_{}\n", series.trim())), "{series} is not in {text}");
     }
@@ -259,7 +269,7 @@ async fn events_cover_4096_partitions_at_most_and_lines_any_number() {
     stub.node.change(CatalogCommand::AlterTopic { name: "t".into(), partitions: Some(4_097), batch_bytes_max: None });
     let http = serving(&stub);
     for (accepted, query, status, says) in [
-        ("text/event-stream", "", 400, "these are 4097 of t: add partition=0-4095"),
+        ("text/event-stream", "", 400, "4097 of t were requested; add partition=0-4095"),
         ("text/event-stream", "partition=1-4096", 200, "has no leader"),
         ("*/*", "", 503, "has no leader"),
     ] {
@@ -275,7 +285,7 @@ async fn what_is_not_there_is_said_in_the_callers_own_words() {
     let paths = ["/nothing", "/readyz/nothing", "/page/nothing.js", "/livez/serializable_read"];
     assert_eq!(futures::future::join_all(paths.map(async |path| http.get(path).await.0)).await, [404, 404, 404, 200]);
     let of_a_form = http.ask(Proof::Plain, "POST /form", &[("content-type", "text/plain")]).await;
-    assert_eq!(whole(of_a_form).await, (404, "there is no /form; / says what there is\n".into()));
+    assert_eq!(whole(of_a_form).await, (404, "/form not found; GET / lists the endpoints\n".into()));
     let of_grpc = http.ask(Proof::Plain, "POST /no.Service/Call", &[("content-type", "application/grpc+proto")]).await;
     assert_eq!((of_grpc.status().as_u16(), of_grpc.headers()["grpc-status"].to_str().unwrap()), (200, "12"));
 }
@@ -411,7 +421,7 @@ async fn another_site_may_link_to_a_node_and_ask_nothing_else_and_only_a_named_p
         assert_eq!((answer.status().as_u16(), allowed), (status, None), "{line} {headers:?}");
     }
     for (header, why) in
-        [(("origin", "null"), "a page from another origin"), (("host", "x.invalid"), "this node listens on loopback")]
+        [(("origin", "null"), "requests from another origin"), (("host", "x.invalid"), "this node listens on loopback")]
     {
         assert!(whole(http.ask(Proof::Plain, "GET /healthz", &[header]).await).await.1.starts_with(why));
     }

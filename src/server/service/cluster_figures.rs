@@ -1,8 +1,8 @@
-//! The whole cluster in numbers, from any node: what topics hold, what is appended to them, how far consumers are behind.
+//! Cluster-wide metrics, collected by any node: topic sizes, append volumes and consumer lag.
 //!
-//! Each node that can be reached says what its replicas have applied. Nobody asks a majority, so no partition wakes, and
-//! the numbers may be a moment old. A node without a link is not asked, and one that hangs is left out after
-//! [`NODE_TIMEOUT`]. Nothing is computed while nobody asks.
+//! Each reachable node reports what its replicas have applied. No quorum read is involved, so idle partitions stay
+//! quiescent and values may be slightly stale. A node that does not respond within [`NODE_TIMEOUT`] is left out.
+//! Everything is computed on demand.
 
 use super::consumers::assigned;
 use super::{Cause, Service, ServiceError};
@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 /// How long a node may take to say what it holds.
-const NODE_TIMEOUT: Duration = Duration::from_millis(500);
+pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// What the caller may see of the cluster.
 pub struct ClusterFigures {

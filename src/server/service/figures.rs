@@ -1,9 +1,9 @@
-//! What a node can say of itself in numbers, for monitoring, and whether it is fit to serve.
+//! A node's metrics that are computed at scrape time, and its readiness check.
 //!
-//! Numbers are of the node or the cluster, never of one partition: there may be 20,000. Whoever wants to know which ones
-//! asks for the status. Those of topics and consumer groups are in `named_figures`.
+//! There are no per-partition metrics, because a cluster may have 20,000 partitions; the status lists them instead.
+//! Metrics for topics and consumer groups are in `named_figures`.
 
-use super::{NamedFigures, Service};
+use super::{KeysSize, NamedFigures, PeerTiming, Service};
 use crate::common::ids::{ClusterId, GroupId, NodeId, ReplicaId};
 use crate::common::level::Level;
 use crate::group::driver::{DiskSpace, DriverStatus};
@@ -24,7 +24,7 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// A node in numbers.
 pub struct Figures {
     pub node: NodeId,
-    /// `None` before the cluster is founded.
+    /// `None` before the cluster is bootstrapped.
     pub cluster: Option<ClusterId>,
     /// The cluster's.
     pub level: Level,
@@ -34,6 +34,10 @@ pub struct Figures {
     pub named: NamedFigures,
     /// What groups of consumers take of the room for them; nothing if this node has no replica of their log.
     pub consumers_bytes: u64,
+    pub keys: KeysSize,
+    /// In seconds, and infinite without a backup. `None` until the node has loaded it.
+    pub backup_age: Option<f64>,
+    pub timings: Vec<PeerTiming>,
     /// The links to the other nodes.
     pub peers: Vec<PeerStatus>,
     /// By how many entries each other node is behind where it is furthest behind, in the groups that are led here.
@@ -102,13 +106,17 @@ impl Service {
         let reachable = self.up();
         let is_full = |node: &NodeId| status.as_ref().is_some_and(|status| status.full.contains(node));
         let with_room = reachable.iter().copied().filter(|node| !is_full(node)).collect();
+        let (timings, named) = futures::join!(self.ping_peers(), self.named_figures());
         Figures {
             node: self.node(),
             cluster: catalog.cluster().map(|cluster| cluster.id),
             level: catalog.level(),
             catalog_led: self.is_led(GroupId::CATALOG, &reachable),
             partitions: self.partition_figures(&catalog, &reachable, &with_room).await,
-            named: self.named_figures().await,
+            named,
+            timings,
+            keys: self.keys_size().await,
+            backup_age: self.backup_age(),
             consumers_bytes: self.consumer_groups.applied().map_or(0, |consumers| consumers.bytes() as u64),
             peers,
             behind,
@@ -120,15 +128,16 @@ impl Service {
     pub async fn complaints(&self) -> Vec<String> {
         let mut complaints = Vec::new();
         if !self.is_led(GroupId::CATALOG, &self.up()) {
-            complaints.push(self.no_leader("the catalog".into(), GroupId::CATALOG).to_string());
+            complaints.push(self.no_leader("the cluster metadata".into(), GroupId::CATALOG).to_string());
         }
         match timeout(ANSWER_TIMEOUT, self.router.driver().status()).await {
             Ok(Ok(DriverStatus { retired: true, .. })) => {
-                complaints.push("a sync of the journal takes too long; the node leads nothing until it returns".into());
+                complaints
+                    .push("a journal sync is taking too long; the node leads no partitions until it completes".into());
             }
             Ok(Ok(_)) => {}
             Ok(Err(error)) => complaints.push(error.to_string()),
-            Err(_) => complaints.push("the node is too busy to say how it stands".into()),
+            Err(_) => complaints.push("the node is too busy to report its status".into()),
         }
         complaints
     }
@@ -249,8 +258,8 @@ mod tests {
         stub.node.driver().status.retired = true;
         stub.node.driver().group(GroupId::CATALOG).elect(Some(replica(2, 1)));
         let complaints = [
-            "the catalog has no leader: without nodes 2, 3 there is no majority",
-            "a sync of the journal takes too long; the node leads nothing until it returns",
+            "the cluster metadata has no leader: without nodes 2, 3 there is no majority",
+            "a journal sync is taking too long; the node leads no partitions until it completes",
         ];
         assert_eq!(stub.service.complaints().await, complaints);
         assert!(!stub.service.figures().await.catalog_led);
@@ -294,7 +303,7 @@ mod tests {
         let mut held = stub.hold(|request| matches!(request, DriverRequest::Status { .. }));
         let (ended, ()) = tokio::join!(stub.service.complaints(), async { drop(held.recv().await) });
         assert_eq!(ended.len(), 1);
-        assert_eq!(stub.service.complaints().await, ["the node is too busy to say how it stands"]);
+        assert_eq!(stub.service.complaints().await, ["the node is too busy to report its status"]);
     }
 
     #[tokio::test]

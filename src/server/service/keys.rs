@@ -8,6 +8,7 @@ use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::common::limits::COMMAND_BYTES_MAX;
+use crate::common::metrics::KeyOperation;
 use crate::common::results::{KeysRejection, Rejection};
 use crate::common::watch;
 use crate::group::driver::GroupView;
@@ -202,9 +203,12 @@ impl KeysHere {
     /// # Errors
     /// If its revision can't be read, or no majority answers.
     pub async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ServiceError> {
-        self.service.permit_keys(Operation::Read, &request.key, &request.range_end)?;
-        let keys = if request.serializable { self.recent().await } else { self.newest().await? };
-        keys.range(request).map_err(ServiceError::from)
+        let work = async {
+            self.service.permit_keys(Operation::Read, &request.key, &request.range_end)?;
+            let keys = if request.serializable { self.recent().await } else { self.newest().await? };
+            keys.range(request).map_err(ServiceError::from)
+        };
+        self.service.count_key_request(KeyOperation::Read, work).await
     }
 
     /// Carries out a transaction. One that changes nothing does not go through the log.
@@ -212,16 +216,21 @@ impl KeysHere {
     /// # Errors
     /// If it is refused; `Unknown` if it may have happened.
     pub async fn transact(&self, request: TxnRequest) -> Result<TxnResponse, ServiceError> {
-        self.permit_transaction(&request).await?;
-        let keys = match Needs::of(&request) {
-            Needs::Anything => Some(self.recent().await),
-            Needs::Newest => Some(self.newest().await?),
-            Needs::Log => None,
+        let needs = Needs::of(&request);
+        let operation = if matches!(needs, Needs::Log) { KeyOperation::Write } else { KeyOperation::Read };
+        let work = async {
+            self.permit_transaction(&request).await?;
+            let keys = match needs {
+                Needs::Anything => Some(self.recent().await),
+                Needs::Newest => Some(self.newest().await?),
+                Needs::Log => None,
+            };
+            if let Some(keys) = keys {
+                return keys.look(&request).map_err(ServiceError::from);
+            }
+            self.change(KeysCommand::transact(request)).await
         };
-        if let Some(keys) = keys {
-            return keys.look(&request).map_err(ServiceError::from);
-        }
-        self.change(KeysCommand::transact(request)).await
+        self.service.count_key_request(operation, work).await
     }
 
     /// Forgets what was changed again by this revision. Returns the revision of the whole.
@@ -229,8 +238,11 @@ impl KeysHere {
     /// # Errors
     /// As for a transaction.
     pub async fn compact(&self, revision: i64) -> Result<i64, ServiceError> {
-        self.service.permit_all_keys(Operation::Write)?;
-        self.change(KeysCommand::Compact { revision }.change()).await
+        let work = async {
+            self.service.permit_all_keys(Operation::Write)?;
+            self.change(KeysCommand::Compact { revision }.change()).await
+        };
+        self.service.count_key_request(KeyOperation::Write, work).await
     }
 
     /// Grants a lease.
@@ -238,7 +250,8 @@ impl KeysHere {
     /// # Errors
     /// If there is one of that id, or as for a transaction.
     pub async fn grant(&self, id: i64, seconds: i64) -> Result<i64, ServiceError> {
-        self.change(KeysCommand::GrantLease { id, seconds }.change()).await
+        let work = self.change(KeysCommand::GrantLease { id, seconds }.change());
+        self.service.count_key_request(KeyOperation::Lease, work).await
     }
 
     /// Ends a lease, and deletes its keys.
@@ -246,8 +259,11 @@ impl KeysHere {
     /// # Errors
     /// If there is none, or as for a transaction.
     pub async fn revoke(&self, id: i64) -> Result<i64, ServiceError> {
-        self.permit_leases([id].into()).await?;
-        self.change(KeysCommand::RevokeLease { id }.change()).await
+        let work = async {
+            self.permit_leases([id].into()).await?;
+            self.change(KeysCommand::RevokeLease { id }.change()).await
+        };
+        self.service.count_key_request(KeyOperation::Lease, work).await
     }
 
     /// Gives a lease its full time again, and says how many seconds that is.
@@ -255,8 +271,11 @@ impl KeysHere {
     /// # Errors
     /// If there is none, or as for a transaction.
     pub async fn renew(&self, id: i64) -> Result<i64, ServiceError> {
-        self.permit_leases([id].into()).await?;
-        self.agree(KeysCommand::renew_lease(id)).await
+        let work = async {
+            self.permit_leases([id].into()).await?;
+            self.agree(KeysCommand::renew_lease(id)).await
+        };
+        self.service.count_key_request(KeyOperation::Lease, work).await
     }
 
     /// What a lease has left, in milliseconds.
@@ -264,7 +283,8 @@ impl KeysHere {
     /// # Errors
     /// If there is none, or as for a transaction.
     pub async fn left_of(&self, id: i64) -> Result<u64, ServiceError> {
-        self.agree(KeysCommand::look_at_lease(id)).await
+        let work = self.agree(KeysCommand::look_at_lease(id));
+        self.service.count_key_request(KeyOperation::Lease, work).await
     }
 
     /// Asks the leader, which must be here, to hand over to the replica on another node.

@@ -26,14 +26,18 @@ mod epochs;
 mod error;
 mod figures;
 mod internal;
+mod key_figures;
 mod keys;
+mod last_backup;
 mod leaders;
 mod named_figures;
 mod nodes;
+mod peer_figures;
 mod placement;
 mod problem;
 mod produce;
 mod read;
+mod recent_events;
 mod records;
 mod recovery;
 mod room;
@@ -56,11 +60,14 @@ pub use consume::{Found, Position};
 pub use defaults::{command_for, defaults_text};
 pub use error::{Cause, ServiceError};
 pub use figures::{Figures, PartitionFigures, StoredTopic};
+pub use key_figures::KeysSize;
 pub use keys::{KeysAt, KeysHere};
 pub use named_figures::{NamedFigures, TopicHere};
+pub use peer_figures::PeerTiming;
 pub use placement::{PartitionPlacement, TopicPlacement};
 pub use problem::{AffectedLog, Problem, ProblemKind, Severity};
 pub use read::{ReadAnswer, ReadRequest};
+pub use recent_events::{EventKind, Outage, RecentEvent};
 pub use records::{PlainRecord, SessionPosition};
 pub use recovery::RecoveryPlan;
 pub use room::Room;
@@ -127,6 +134,8 @@ pub struct Shared {
     keys_caught_up: CaughtUp,
     /// Scrapes take turns: older numbers behind newer ones would look like a restart.
     ledger: tokio::sync::Mutex<Ledger>,
+    recent_events: Mutex<recent_events::RecentEvents>,
+    last_backup: last_backup::LastBackup,
     started: Instant,
     /// True once the node is about to stop: long streams end.
     stopping: value::Receiver<bool>,
@@ -160,6 +169,8 @@ impl Service {
             produced: UnderWay::default(),
             keys_caught_up: CaughtUp::default(),
             ledger: Default::default(),
+            recent_events: Default::default(),
+            last_backup: Default::default(),
             started: Instant::now(),
             stopping,
         };

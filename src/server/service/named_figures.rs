@@ -1,8 +1,8 @@
-//! The figures for monitoring that name topics and consumer groups, bounded in number: the largest are named, and the
-//! others summed.
+//! Metrics labelled by topic and consumer group. To bound cardinality, only the largest get a label and the rest are
+//! summed.
 //!
-//! A node tells of its own replicas, so the sum over all nodes is the cluster's. Lag is told by the node that coordinates
-//! consumers, so that it is told once.
+//! A node reports its own replicas, so the sum over all nodes covers the cluster. Only the group coordinator reports
+//! lag.
 
 use super::figures::ANSWER_TIMEOUT;
 use super::{ConsumerLag, Service};
@@ -114,7 +114,7 @@ impl Service {
         }]
     }
 
-    /// All lags, whoever asks; `None` unless this node coordinates consumers.
+    /// All lags, regardless of the caller's permissions; `None` unless this node is the group coordinator.
     async fn coordinated_lags(&self) -> Option<Vec<ConsumerLag>> {
         self.router.leadership(self.router.catalog().internal_group(TopicKind::Consumers)?)?;
         Some(self.of_node().cluster_figures().await.lags)

@@ -76,16 +76,18 @@ async fn a_lost_node_is_one_line_and_elections_name_their_partitions() {
     };
     cluster.nodes[leader].kill();
     let (lost, others) = (cluster.nodes[leader].id, [1, 2].map(|step| &cluster.nodes[(leader + step) % 3]));
-    wait_for("the election in a log", || others.iter().flat_map(|node| saying(node, "this node leads")).find(names_it));
+    wait_for("the election in a log", || {
+        others.iter().flat_map(|node| saying(node, "this node became leader")).find(names_it)
+    });
     expect(&cluster.balsa(&["topic", "delete", "2026"]), 0, &[]);
     for node in others {
-        let gone = wait_for("the deletion in the log", || saying(node, "replicas go from this node").pop());
+        let gone = wait_for("the deletion in the log", || saying(node, "removing replicas from this node").pop());
         assert!(names_it(&gone), "{gone}");
         let all = lines(node);
         let of_it = all.iter().filter(|line| line["peer"] == lost).rev();
         let since_up: Vec<&Value> = of_it.take_while(|line| line["message"] != "node is connected").collect();
         let [line] = since_up[..] else { panic!("one line for one event: {since_up:?}") };
-        assert_eq!((&line["level"], &line["message"]), (&json!("warning"), &json!("node is lost")));
+        assert_eq!((&line["level"], &line["message"]), (&json!("warning"), &json!("node is unreachable")));
         assert!(names_a_section(line["advice"].as_str().expect("advice")), "{line}");
         let is_raw = |line: &&Value| line.get("raft_id").or(line.get("group")).is_some();
         assert_eq!(all.iter().find(is_raw), None, "Raft's own lines, and numbers of groups, are for debugging");

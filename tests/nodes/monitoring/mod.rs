@@ -69,7 +69,7 @@ async fn the_page_names_every_metric() {
     expect(&cluster.balsa(&["consumers", "reset", "readers", "t", "--to", "earliest"]), 0, &[]);
     let coordinates = |address: &SocketAddr| get(*address, "/metrics").1.contains("group=\"readers\"");
     let address = wait_for("the coordinator", || cluster.nodes.iter().map(|node| node.client).find(coordinates));
-    let (_, text) = get(address, "/metrics");
+    let text = wait_for("a ping", || Some(get(address, "/metrics").1).filter(|text| text.contains("skew_seconds{")));
     assert_eq!(told(&text), documented(), "what a node tells, and what docs/monitoring.md says");
     let (_, open) = ask(address, "GET", "/metrics", &format!("accept: {OPEN_METRICS}\r\n"));
     assert!(open.ends_with("# EOF\n") && open.contains("# TYPE balsa_build info\n"), "{open}");
@@ -139,6 +139,37 @@ async fn the_numbers_move_with_what_clients_do() {
 }
 
 #[tokio::test]
+async fn the_backup_age_counts_completed_backups_survives_restarts_and_reaches_a_node_that_was_down() {
+    let mut cluster = Cluster::start("monitoring-backup", 3).await;
+    let age = |address| {
+        wait_for("the age", || {
+            TcpStream::connect(address).ok()?;
+            scrape(address).remove("balsa_last_backup_age_seconds")
+        })
+    };
+    let [first, _, third] = [0, 1, 2].map(|node| cluster.nodes[node].client);
+    let dir = cluster.scratch.0.join("backups");
+    let backup = ["backup", dir.to_str().expect("a path")];
+    expect(&cluster.balsa(&["topic", "create", "t"]), 0, &[]);
+
+    // A file in place of the partition's directory makes the backup fail after it has copied the metadata.
+    let of_cluster = dir.join(cluster.client().status(true).await.expect("a status").cluster_id);
+    fs::create_dir_all(&of_cluster).and_then(|()| fs::write(of_cluster.join("1"), "")).expect("a file");
+    assert!(!cluster.balsa(&backup).status.success());
+    assert_eq!(age(first), f64::INFINITY);
+    fs::remove_file(of_cluster.join("1")).expect("it exists");
+
+    cluster.nodes[2].stop();
+    expect(&cluster.balsa(&backup), 0, &[]);
+    let since_backup = age(first)..600.0;
+    cluster.nodes[..2].iter_mut().for_each(|node| node.kill());
+    cluster.nodes.iter_mut().for_each(|node| node.start());
+    for node in [first, third] {
+        wait_for("the age to keep growing", || since_backup.contains(&age(node)).then_some(()));
+    }
+}
+
+#[tokio::test]
 async fn the_port_says_what_it_speaks() {
     let cluster = Cluster::start("monitoring-paths", 1).await;
     let address = cluster.nodes[0].client;
@@ -182,7 +213,7 @@ async fn a_node_says_why_it_is_not_ready_and_when_it_is_again() {
         TcpStream::connect(address).ok()?;
         Some(get(address, "/readyz"))
     });
-    assert_eq!((status, said.contains("waits for the other founders")), (503, true), "{said}");
+    assert_eq!((status, said.contains("waiting for the other initial members")), (503, true), "{said}");
     assert_eq!(get(address, "/healthz").0, 200);
     assert_eq!(scrape(address)["balsa_ready"], 0.0);
 
@@ -194,7 +225,11 @@ async fn a_node_says_why_it_is_not_ready_and_when_it_is_again() {
 
     cluster.nodes[..2].iter_mut().for_each(|node| node.kill());
     let said = wait_for("the node to notice", || Some(get(address, "/readyz")).filter(|(status, _)| *status == 503));
-    assert!(said.1.contains("the catalog has no leader: without nodes 1, 2 there is no majority"), "{}", said.1);
+    assert!(
+        said.1.contains("the cluster metadata has no leader: without nodes 1, 2 there is no majority"),
+        "{}",
+        said.1
+    );
     assert_eq!(get(address, "/healthz").0, 200);
     let told = scrape(address);
     assert_eq!((told["balsa_catalog_has_leader"], told["balsa_peer_connected{peer=\"1\"}"]), (0.0, 0.0));

@@ -56,5 +56,10 @@ async fn the_overview_has_the_words_of_the_status_and_the_work_of_all_nodes_and_
         assert!(problems.iter().all(is_advised), "{problems:?}");
         (texts == status["problems"] && texts.to_string().contains("no majority")).then_some(())
     });
+
+    let mut opened_later = Stream::open(cluster.nodes[0].client, "/overview", "");
+    let look = look_until(&mut opened_later, "the outage", |look| look["nodes"][1]["down"]["is_exact"] == true);
+    let event = json!({"time_ms": look["nodes"][1]["down"]["since_ms"], "text": "node 2 is down", "tone": "grave"});
+    assert!(look["events"].as_array().expect("events").contains(&event), "{look}");
     cluster.nobody_panicked();
 }

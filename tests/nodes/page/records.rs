@@ -63,6 +63,7 @@ async fn lines_are_the_records_that_were_asked_for_wherever_they_lie() {
             ("first=3", &digits(&printed[..3])),
             ("first=2&from=1,1,0,1", &digits(&among("345678")[..2])),
             ("key=k1", "1357"),
+            ("key=k1&contains=5", "5"),
             ("key=a+b%26c", "8"),
             ("from=latest", ""),
             ("from=1h", "012345678"),
@@ -71,12 +72,12 @@ async fn lines_are_the_records_that_were_asked_for_wherever_they_lie() {
             assert_eq!(digits(&ask(query).json_lines()), expected, "{query}");
         }
         for (query, status, says) in [
-            ("form=1", 400, "there is no parameter form"),
-            ("from=7", 400, "take an offset each"),
-            ("from=0,0,0,0,0", 400, "take an offset each"),
-            ("from=soon", 400, "from takes"),
+            ("form=1", 400, "unknown parameter form"),
+            ("from=7", 400, "one offset for each"),
+            ("from=0,0,0,0,0", 400, "one offset for each"),
+            ("from=soon", 400, "from must be"),
             ("last=1001", 400, "up to 1000"),
-            ("first=1&follow", 400, "has an end"),
+            ("first=1&follow", 400, "cannot be combined"),
             ("partition=4", 404, "partition"),
             ("partition=0-4294967295", 404, "partition"),
             ("partition=0&from=3", 410, "ends at offset 2"),

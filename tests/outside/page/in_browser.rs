@@ -57,9 +57,9 @@ pub async fn kill_the_leader(cluster: &mut Cluster, browser: &mut Browser) -> Du
     browser.shows(&["All is well", &format!("as node {} sees it", serving + 1)]);
     let killed = Instant::now();
     cluster.nodes[leader].kill();
-    browser.shows(&[&format!("node {lost} can't be reached"), "start it", "2 of 3 nodes up"]);
+    browser.shows(&[&format!("node {lost} is unreachable"), "start it", "2 of 3 nodes up"]);
     let taken = killed.elapsed();
-    browser.shows(&[&format!("over from node {lost}"), "The cluster serves, but not all is well"]);
+    browser.shows(&[&format!("changed from node {lost}"), "The cluster is available, but degraded"]);
     taken
 }
 
@@ -75,10 +75,21 @@ async fn the_page_shows_a_killed_leader_within_a_second_and_says_when_its_own_no
 
     let leader = cluster.nodes.iter_mut().position(|node| !node.runs()).expect("one was killed");
     let (serving, third) = ((leader + 1) % 3, cluster.nodes[(leader + 2) % 3].client);
+    // A page that is opened later has the same events.
+    browser.go("about:blank");
+    browser.wait_until("location.href === 'about:blank'");
+    browser.go(&format!("http://{third}/"));
+    browser.shows(&[&format!("{} is down", leader + 1), "changed from node", "down since"]);
+    browser.wait_until("new Set([...document.querySelectorAll('.axis time')].map((it) => it.innerText)).size === 3");
+    browser.go(&format!("http://{}/#/topics/t", cluster.nodes[serving].client));
+    let marked = vec![format!("{} (down)", leader + 1); 3].join(",");
+    browser.wait_until(&format!(
+        "[...document.querySelectorAll('.replicas .grave')].map((it) => it.innerText).join() === '{marked}'"
+    ));
     cluster.nodes[leader].start();
     browser.shows(&["All is well"]);
     cluster.nodes[serving].kill();
-    browser.shows(&["which serves this page, does not answer", "What you see is from", &format!("at {third}")]);
+    browser.shows(&["which serves this page, is not responding", "Last updated at", &format!("at {third}")]);
     cluster.nodes[serving].start();
     browser.shows(&["All is well"]);
     browser.had_no_fault();
@@ -123,6 +134,17 @@ async fn records_keys_and_names_are_looked_through_by_keyboard_and_stay_text() {
     browser.press("Enter");
     browser.shows(&[r#""id": 12345678901234567890,"#, &format!("header {header}: {header}")]);
     nothing_was_planted(&mut browser);
+    browser.call("Browser.grantPermissions", json!({"permissions": ["clipboardReadWrite", "clipboardSanitizedWrite"]}));
+    browser.press("Tab");
+    browser.press("Enter");
+    browser.wait_until(&format!("navigator.clipboard.readText().then((text) => text === {inner:?})"));
+    // As over plain HTTP from another machine, where the browser has no clipboard API.
+    browser.value("navigator.clipboard.writeText = undefined");
+    browser.press("Tab");
+    browser.press("Enter");
+    browser.wait_until(&format!("navigator.clipboard.readText().then((text) => JSON.parse(text).key === {key:?})"));
+    browser.go(&format!("{page}#/topics/t?contains=ord-14"));
+    assert!(!browser.shows(&["151 records: 11 found", "record-14.", "record-149."]).contains("record-13"));
     browser.go(&format!("{page}#/topics/t?as=bytes"));
     browser.shows(&["3c 69 6d 67"]);
 
@@ -172,7 +194,7 @@ async fn a_named_page_follows_a_topic_across_a_restart_and_a_foreign_one_gets_no
     );
 
     browser.go(&format!("http://127.0.0.1:{port}/healthz"));
-    browser.shows(&["the process lives"]);
+    browser.shows(&["the process is running"]);
     let put = format!(
         r#"fetch('http://{node}/v3/kv/put', {{method: 'POST', mode: 'no-cors', body: '{{"key": "YQ=="}}'}}).catch(() => 0)"#
     );
@@ -212,12 +234,12 @@ fn with_rights_on_the_page_asks_who_you_are_and_shows_what_you_may_see() {
     secure.administer("read orders --as auditors");
     let page = format!("https://{}/", secure.cluster.nodes[0].client);
     browser.go(&page);
-    assert!(!browser.shows(&["Who are you?"]).contains("orders"));
+    assert!(!browser.shows(&["Log in to Balsa"]).contains("orders"));
     browser.write("ann", "Tab");
     browser.write("wrong", "Enter");
-    browser.shows(&["the name or the password is wrong"]);
+    browser.shows(&["wrong user name or password"]);
     browser.write(PASSWORD, "Enter");
-    let text = browser.shows(&["orders", "Log out ann", "only what your rights show"]);
+    let text = browser.shows(&["orders", "Log out ann", "Your permissions limit this view"]);
     assert!(!text.contains("payroll") && !text.contains("auditors"), "{text}");
 
     browser.go(&format!("{page}#/keys"));
@@ -229,6 +251,6 @@ fn with_rights_on_the_page_asks_who_you_are_and_shows_what_you_may_see() {
     secure.administer("revoke ann read topic orders");
     browser.shows(&["user ann may not read topic"]);
     secure.administer("user remove ann");
-    assert!(!browser.shows(&["Who are you?", "log in again"]).contains("first-order"));
+    assert!(!browser.shows(&["Log in to Balsa", "log in again"]).contains("first-order"));
     browser.had_no_fault();
 }

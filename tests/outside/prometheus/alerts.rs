@@ -49,6 +49,28 @@ const STORIES: &[Story] = &[
     ),
     ("BalsaDataDamaged", &[("balsa_read_failures_total{reason='corruption'}", "0+0x9 1+0x30")], [9, 11, 25]),
     ("BalsaStateDiffers", &[("balsa_differing_replicas", UP_AND_DOWN)], [9, 10, 30]),
+    ("BalsaSegmentsDamaged", &[("balsa_damaged_segments", UP_AND_DOWN)], [20, 26, 31]),
+    (
+        "BalsaKeysNearLimit",
+        &[("balsa_keys_live_bytes", "80+0x9 81+0x19 5+0x9"), ("balsa_keys_limit_bytes", "100+0x40")],
+        [12, 16, 31],
+    ),
+    (
+        "BalsaKeyRequestsFail",
+        &[
+            ("balsa_key_failures_total{reason='no_leader'}", "0+0x9 1+1x19 20+0x30"),
+            ("balsa_key_failures_total{reason='refused'}", "0+1x60"),
+        ],
+        [9, 20, 40],
+    ),
+    (
+        "BalsaLeadersUnstable",
+        &[("balsa_leader_changes_total", "0 20+0x39 22+2x39 100+0x60"), ("balsa_partitions", "9+0x140")],
+        [35, 75, 135],
+    ),
+    ("BalsaClockSkew", &[("balsa_peer_clock_skew_seconds{peer='2'}", "0+0x9 -2+0x19 0+0x9")], [12, 16, 31]),
+    ("BalsaPeerSlow", &[("balsa_peer_round_trip_seconds{peer='2'}", "0+0x9 0.5+0x19 0+0x9")], [15, 21, 31]),
+    ("BalsaBackupTooOld", &[("balsa_last_backup_age_seconds", "89400+60x79 0+60x9")], [65, 75, 81]),
 ];
 
 /// Whether an alert is to fire at a minute.

@@ -56,6 +56,8 @@ async fn prometheus_answers_each_query_of_the_dashboard() {
     expect(&cluster.balsa(&["consumers", "reset", "readers", "t", "--to", "earliest"]), 0, &[]);
     wait_for("a scrape of each node", || prometheus.answers("sum(balsa_ready) == 3").then_some(()));
     append(&cluster, "t", 0, 100);
+    expect(&cluster.balsa(&["kv", "put", "k", "v"]), 0, &[]);
+    expect(&cluster.balsa(&["backup", &cluster.scratch.0.join("backups").display().to_string()]), 0, &[]);
     for query in queries {
         let query = query.replace("$job", "balsa").replace("$__rate_interval", "5m");
         wait_for(&format!("an answer to {query}"), || prometheus.answers(&query).then_some(()));

@@ -187,6 +187,7 @@ async fn copied() -> (ServingNode, GroupId) {
 fn frames(group: GroupId, from: u64) -> Request<wire::CopyLogRequest> {
     Request::new(wire::CopyLogRequest {
         time: false,
+        completed_ms: 0,
         group: group.0,
         oldest: false,
         frames: Some(wire::IndexRange { from, end: 9 }),
@@ -199,7 +200,7 @@ async fn only_the_end_of_a_log_needs_a_majority_and_only_that_of_the_catalog_is_
     let calls = calls(&node);
     for (group, lines) in [(partition, 0), (CATALOG, 1)] {
         let base = |oldest| {
-            calls.copy_log(Request::new(wire::CopyLogRequest { group: group.0, oldest, frames: None, time: false }))
+            calls.copy_log(Request::new(wire::CopyLogRequest { group: group.0, oldest, ..Default::default() }))
         };
         assert_eq!(Base::decode(answer(base(false)).await.piece).unwrap().index, LogIndex(8));
         assert_eq!(node.logged("copy the cluster metadata for a backup").len(), lines);

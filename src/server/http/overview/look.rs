@@ -7,7 +7,9 @@ use crate::common::ids::NodeId;
 use crate::common::level::Program;
 use crate::common::metrics::Durations;
 use crate::common::wire;
-use crate::server::service::{ClusterFigures, Problem, ProblemKind, Service, Severity, TopicFigures, TopicPlacement};
+use crate::server::service::{
+    ClusterFigures, EventKind, Problem, ProblemKind, RecentEvent, Service, Severity, TopicFigures, TopicPlacement,
+};
 use crate::server::survey::{self, Survey};
 use crate::state::catalog::NodeMark;
 use serde_json::{json, Value};
@@ -90,6 +92,7 @@ impl Look {
             "is_whole": self.is_whole,
             "problems": list(problems.map(problem)),
             "notes": if self.is_whole { &notes[..] } else { &[] },
+            "events": list(service.recent_events().iter().map(event)),
             "bounds_us": Durations::BOUNDS_US,
             "nodes": list(status.nodes.iter().map(|node| self.node(service, node))),
             "topics": list(self.placement.iter().map(|placement| self.topic(placement, earlier))),
@@ -125,6 +128,7 @@ impl Look {
         json!({
             "id": node.id.0, "address": node.address, "state": node.state.name(), "mark": mark.filter(|_| self.is_whole),
             "version": Program::registered(&node.version).version, "work": work,
+            "down": service.outage_of(node.id).map(|it| json!({"since_ms": it.since.0, "is_exact": it.is_exact})),
             "leads": partitions().filter(|partition| partition.leader == Some(node.id)).count(),
             "replicas": partitions().filter(|partition| partition.replicas.contains(&node.id)).count(),
         })
@@ -180,6 +184,15 @@ fn problem(problem: &Problem) -> Value {
     let kind = problem.kind.definition();
     let is_grave = kind.severity == Severity::Critical;
     json!({"kind": kind.name, "text": problem.to_string(), "advice": kind.advice, "is_grave": is_grave})
+}
+
+fn event(event: &RecentEvent) -> Value {
+    let tone = match event.kind {
+        EventKind::NodeDown(_) => "grave",
+        EventKind::NodeUp(_) => "well",
+        _ => "",
+    };
+    json!({"time_ms": event.time.0, "text": event.text, "tone": tone})
 }
 
 fn partition(status: &PartitionStatus) -> Value {

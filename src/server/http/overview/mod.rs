@@ -1,7 +1,7 @@
-//! `GET /overview`: the page's one stream. It brings a look at the cluster each second, and the records that the page shows.
+//! `GET /overview`: the web page's event stream. It sends the cluster's state every second, and the records on display.
 //!
-//! Each look is taken as the page's user, so the service judges what it holds. Nothing runs while no page is open. The
-//! JSON belongs to the page of the same program, and is no interface.
+//! Every poll runs as the page's user, so the service applies that user's permissions. Polling stops when no page is
+//! open. The JSON is internal, and may change in any version.
 
 mod look;
 

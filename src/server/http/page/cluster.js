@@ -1,10 +1,8 @@
-// The first view: load, nodes, topics, consumers, and what has happened.
+// The cluster view: load, nodes, topics, consumer groups and recent events.
 
-import { card, clock, counted, duration, h, link, NOTHING, number, patch, remark, sentence, size, sum, table } from "./dom.js";
-import { events } from "./history.js";
+import { card, counted, duration, h, link, NOTHING, number, patch, remark, sentence, size, sum, table, when } from "./dom.js";
+import { recentEvents } from "./history.js";
 import { lagsTable, more, nodeName, retention, ROWS_MAX, strip, tile } from "./parts.js";
-
-const EVENTS_SHOWN = 14;
 
 export function clusterView() {
   const [load, nodes, topics, count, consumers, recent] = ["div.tiles", "div", "div", "span.dim", "div", "div"].map((kind) => h(kind));
@@ -21,9 +19,9 @@ export function clusterView() {
     patch(count, `${number(look.topics.length)}, with ${counted(sum(look.topics.map((topic) => topic.leaders.length)), "partition")}`);
     patch(topics, topicsTable(look, look.topics.filter((topic) => fits(topic.name))));
     const lags = look.lags.filter((lag) => fits(lag.group, lag.topic));
-    const none = remark(look.lags.length ? "No group fits the filter." : "No group has read anything yet.");
-    patch(consumers, card("Consumers", null, lags.length ? lagsTable(lags) : none, more(lags.length, "row")));
-    patch(recent, card("Events", h("span.dim", "UTC"), eventsList()));
+    const none = remark(look.lags.length ? "No consumer group matches the filter." : "There are no consumer groups yet.");
+    patch(consumers, card("Consumer groups", null, lags.length ? lagsTable(lags) : none, more(lags.length, "row")));
+    patch(recent, card("Events", h("span.dim", "UTC"), eventsList(look)));
   }
 
   const tables = h("div.stack", nodes, card("Topics", [count, filter], topics), consumers);
@@ -36,13 +34,15 @@ function tiles({ rates, lags }) {
   return [
     tile("Records appended/s", number(rates.appended), [`${size(rates.appendedBytes)}/s`, failed], "appended"),
     tile("Records read/s", number(rates.read), `${size(rates.readBytes)}/s`, "read"),
-    tile("Append latency, p99", duration(rates.p99), rates.p50 ? `median ${duration(rates.p50)}` : "no appends lately", "p99"),
-    tile("Consumers behind by", number(sum(lags.map((lag) => lag.records))), groups.size ? `records, in ${counted(groups.size, "group")}` : "records", "behind"),
+    tile("Append latency, p99", duration(rates.p99), rates.p50 ? `median ${duration(rates.p50)}` : "no recent appends", "p99"),
+    tile("Consumer lag", number(sum(lags.map((lag) => lag.records))), groups.size ? `records, in ${counted(groups.size, "group")}` : "records", "behind"),
   ];
 }
 
 function nodesTable(look) {
-  const state = ({ state, mark }) => [h(state === "up" ? "span.well" : "b.grave", state), mark && h("span.warn", `, ${mark}`)];
+  const since = ({ since_ms: ms, is_exact: isExact }) =>
+    h("span.dim", { title: `for ${isExact ? "" : "at least "}${duration(look.time_ms - ms)}` }, ` since ${isExact ? "" : "before "}${when(ms, look.time_ms)}`);
+  const state = ({ state, mark, down }) => [h(state === "up" ? "span.well" : "b.grave", state), state !== "up" && down && since(down), mark && h("span.warn", `, ${mark}`)];
   const disk = ({ work }) => {
     const tone = work?.free_bytes <= work?.reserve_bytes ? "grave" : work?.free_bytes < 2 * work?.reserve_bytes ? "warn" : "";
     return h(`span.${tone}`, size(work?.free_bytes));
@@ -51,7 +51,7 @@ function nodesTable(look) {
     ["Node", (node) => nodeName(node.id, node.id)],
     ["Address", (node) => node.address, "wide"],
     ["State", state],
-    ["Leads", (node) => [number(node.leads), h("span.dim", ` of ${number(node.replicas)}`)], "number"],
+    ["Leader of", (node) => [number(node.leads), h("span.dim", ` / ${number(node.replicas)}`)], "number"],
     look.is_whole && ["Appends/s", (node) => number(node.rates.appended), "number.wide"],
     look.is_whole && ["Sync p99", (node) => duration(node.rates.syncP99), "number.wide"],
     look.is_whole && ["Disk free", disk, "number"],
@@ -62,26 +62,27 @@ function nodesTable(look) {
   return table(look.nodes, columns.filter(Boolean));
 }
 
-/** Where not all fit, those without a leader and the busiest are shown. */
+/** If there are too many topics, shows those with a leaderless partition and the busiest ones. */
 function topicsTable(look, topics) {
   if (!look.topics.length) {
-    return remark(sentence(look.is_whole ? "There is none yet: `balsa topic create NAME` makes one." : "There is none that you may see."));
+    return remark(sentence(look.is_whole ? "There are no topics yet. Create one with `balsa topic create NAME`." : "There are no topics that you have permission to see."));
   }
   const weight = (topic) => (topic.leaders.includes(0) ? 1e15 : topic.records_second ?? 0);
   const shown = new Set(topics.toSorted((a, b) => weight(b) - weight(a)).slice(0, ROWS_MAX));
   const columns = [
-    ["Topic", ({ name }) => (name.startsWith(":") ? h("span.dim", { title: "Balsa's own" }, name) : link("topics", name)), "long"],
+    ["Topic", ({ name }) => (name.startsWith(":") ? h("span.dim", { title: "Internal topic" }, name) : link("topics", name)), "long"],
     ["Partitions, by leader", (topic) => [h("span.count", number(topic.leaders.length)), strip(topic)]],
     ["Records", (topic) => number(topic.records), "number.wide"],
     ["Records/s", (topic) => number(topic.records_second), "number"],
     ["Size", (topic) => size(topic.bytes), "number.wide"],
-    ["Kept", (topic) => h("span.dim", topic.name.startsWith(":") ? NOTHING : retention(topic)), "wide"],
+    ["Retention", (topic) => h("span.dim", topic.name.startsWith(":") ? NOTHING : retention(topic)), "wide"],
   ];
-  return [table(topics.filter((topic) => shown.has(topic)), columns), more(topics.length, "topic", "The filter finds them.")];
+  return [table(topics.filter((topic) => shown.has(topic)), columns), more(topics.length, "topic", "Use the filter to find them.")];
 }
 
-function eventsList() {
-  if (!events.length) return remark("Elections, moves and nodes that come or go show here while this page is open.");
-  const line = ({ time, text, tone }) => h("li", h("time", clock(time)), h(`span.${tone || ""}`, text));
-  return h("ol.events", events.slice(0, EVENTS_SHOWN).map(line));
+function eventsList(look) {
+  const events = recentEvents(look);
+  if (!events.length) return remark("No events yet. Leader changes, partition moves and node failures appear here.");
+  const line = ({ time, text, tone }) => h("li", h("time", when(time, look.time_ms)), h(`span.${tone || ""}`, text));
+  return h("ol.events", { tabindex: 0, "aria-label": "Events" }, events.map(line));
 }

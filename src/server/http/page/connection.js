@@ -1,6 +1,6 @@
-// The page's one stream, and its user's token. `EventSource` can't send a token, so the events are read with `fetch`.
+// The page's event stream and the user's login token. `EventSource` cannot send a token, so the events are read with `fetch`.
 
-/** A node that says nothing for so long counts as gone: a frozen one keeps its connections. */
+/** A node that sends nothing for this long is treated as down, because a frozen node keeps its connections open. */
 const SILENCE_MS = 8000;
 const RETRY_MS = 1000;
 
@@ -10,7 +10,7 @@ export const token = {
   forget: () => sessionStorage.removeItem("token"),
 };
 
-/** Asks the node as the user. Throws an error with the answer's `status` if that refuses. */
+/** Sends a request with the user's token. If it fails, throws an error with the response's `status`. */
 export async function ask(path, options = {}) {
   const headers = { ...(token.get() && { authorization: `Bearer ${token.get()}` }), ...options.headers };
   const answer = await fetch(path, { ...options, headers });
@@ -30,7 +30,7 @@ export async function logIn(user, password) {
 
 /**
  * Follows the overview until the returned function is called. `hear(name, data, id)` gets each event, and `lose(error)`
- * each break. After a break it tries again, unless the node wants a user.
+ * each disconnect. It then reconnects, unless the node requires a login.
  */
 export function follow(query, hear, lose) {
   let attempt, timer, isOver = false;
@@ -49,7 +49,7 @@ export function follow(query, hear, lose) {
         if (event === "failure") throw refusal(JSON.parse(data));
         hear(event, data && JSON.parse(data), id);
       }
-      throw new Error("the stream has ended");
+      throw new Error("the stream was closed");
     } catch (error) {
       if (isOver) return;
       attempt.abort();

@@ -1,4 +1,4 @@
-// Elements and words. Whatever comes from the cluster becomes a text node: no file of this page parses HTML, and the
+// DOM and formatting helpers. Data from the cluster becomes a text node: no file of this page parses HTML, and the
 // content policy forbids it.
 
 const SVG = new Set(["svg", "path"]);
@@ -35,7 +35,7 @@ export function patch(parent, ...children) {
 export const card = (title, aside, ...body) => h("section.card", h("div.top", h("h2", title), aside), body);
 export const remark = (...words) => h("p.remark", words);
 
-/** A column is `[title, cell(row), classes]`. Those of the class `wide` are left out on a telephone. */
+/** A column is `[title, cell(row), classes]`. Those of the class `wide` are hidden on narrow screens. */
 export function table(rows, columns) {
   const head = columns.map(([title, , classes = ""]) => h(`th.${classes}`, { scope: "col" }, title));
   const line = (row) => h("tr", columns.map(([, cell, classes = ""]) => h(`td.${classes}`, cell(row) ?? NOTHING)));
@@ -50,7 +50,7 @@ export function href(view, name, parameters = {}) {
 
 export const link = (view, name) => h("a", { href: href(view, name) }, name);
 
-/** A sentence of the node's, in which commands stand between backticks. */
+/** Renders a message from the node. Text between backticks becomes code. */
 export const sentence = (text) => text.split("`").map((part, place) => (place % 2 ? h("code", part) : part));
 
 export const NOTHING = "–";
@@ -72,6 +72,8 @@ export const duration = known((ms) => {
   return `${THREE_DIGITS.format(Number((ms / scale).toFixed(2)))} ${unit}`;
 });
 
-/** Times are in UTC, as the logs' and as `from` takes them. */
+/** Times are in UTC, as in the logs and in the `from` parameter. */
 export const moment = (ms) => new Date(ms).toISOString().replace("T", " ").slice(0, -1);
 export const clock = (ms) => moment(ms).slice(11, 19);
+/** The time of day, with the date unless it is today. */
+export const when = (ms, now) => (moment(ms).slice(0, 10) === moment(now).slice(0, 10) ? clock(ms) : moment(ms).slice(0, 16));

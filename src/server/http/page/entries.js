@@ -1,8 +1,8 @@
-// Records and keys: bytes as text, JSON or hex, a list of lines that open, and the form above it.
+// Shared by the record and key views: formatting as text, JSON or hex, expandable rows, and the search form.
 
 import { counted, h, href } from "./dom.js";
 
-/** Of a value, a line has so many bytes, and an open entry so many. */
+/** How many bytes of a value a collapsed row and an expanded row show. */
 const LINE_BYTES = 400;
 const OPEN_BYTES = 64 << 10;
 const JSON_TOKEN = /"(?:[^"\\]|\\.)*"\s*:?|[{[]\s*[}\]]|[{}[\],]|[^\s{}[\],"]+/g;
@@ -37,7 +37,7 @@ function dump(bytes) {
   return Array.from({ length: Math.ceil(bytes.length / width) }, line).join("\n");
 }
 
-/** Token by token: parsed and printed again, long numbers would lose digits. What is no JSON stays as it is. */
+/** Indents JSON token by token, because parsing it would round long numbers. Other text is returned unchanged. */
 function indented(text) {
   try {
     JSON.parse(text);
@@ -55,17 +55,48 @@ function indented(text) {
   });
 }
 
-/** A line that opens. What it holds is made then. */
-export function entry(cells, contents) {
+/** An expandable row. `contents` and `buttons` are called when it is first opened. */
+export function entry(cells, contents, buttons) {
   const element = h("details.entry", h("summary", cells.map((cell) => h("span", cell))));
-  element.addEventListener("toggle", () => element.append(h("pre", contents())), { once: true });
+  element.addEventListener("toggle", () => element.append(h("div.actions", buttons()), h("pre", contents())), { once: true });
   return element;
 }
 
-/** Whether somebody reads in a list: it stands still then. */
+export function copyButton(label, text) {
+  const button = h("button", { type: "button", "aria-live": "polite" }, label);
+  button.onclick = async () => {
+    button.textContent = (await copy(text)) ? "Copied" : "The browser blocked copying";
+    setTimeout(() => (button.textContent = label), 1500);
+  };
+  return button;
+}
+
+/** Copies the complete value, even if the row truncates it. The clipboard takes text, so binary data is copied as `base64`. */
+export function copyValueButton(bytes, base64) {
+  try {
+    return copyButton("Copy value", new TextDecoder("utf-8", { fatal: true, ignoreBOM: true }).decode(bytes));
+  } catch {
+    return copyButton("Copy value as base64", base64);
+  }
+}
+
+async function copy(text) {
+  try {
+    await navigator.clipboard.writeText(text);
+    return true;
+  } catch {
+    // Browsers offer `navigator.clipboard` only over HTTPS and on localhost.
+    document.oncopy = (event) => (event.clipboardData.setData("text/plain", text), false);
+    const isCopied = document.execCommand("copy");
+    document.oncopy = null;
+    return isCopied;
+  }
+}
+
+/** Whether the user is reading the list. Live updates pause meanwhile. */
 export const isHeld = (list) => list.scrollTop > 0 || !!list.querySelector("[open], :focus-visible");
 
-/** Has a list hold these elements. Those that stay are not touched. */
+/** Sets the children of a list, without touching those that stay. */
 export function arrange(list, elements) {
   const staying = new Set(elements);
   for (const old of [...list.children]) if (!staying.has(old)) old.remove();
@@ -80,7 +111,7 @@ export function controls(view, name, parameters, fields, ...others) {
     "form.controls",
     fields.map(field),
     others,
-    choice("As", "as", parameters, [["", "JSON or text"], ["text", "text"], ["bytes", "bytes"]]),
+    choice("Format", "as", parameters, [["", "JSON or text"], ["text", "text"], ["bytes", "bytes"]]),
     h("label", h("input", { type: "checkbox", name: "live", checked: !parameters.paused }), "Live"),
     h("button", "Show"),
   );

@@ -1,4 +1,4 @@
-// One consumer group: how far it is behind in each topic and partition, and who reads what.
+// The consumer group view: lag by topic and partition, members, and their assignments.
 
 import { card, counted, h, link, number, patch, remark, table } from "./dom.js";
 import { lagsTable, more, ROWS_MAX } from "./parts.js";
@@ -8,8 +8,8 @@ export function groupView(name) {
 
   function show({ lags, group }) {
     const own = lags.filter((lag) => lag.group === name);
-    if (!own.length) return patch(body, card("Topics", null, remark("There is no such group with a position that you may see.")));
-    const silent = card("Members", null, remark("The node that coordinates consumers does not answer."));
+    if (!own.length) return patch(body, card("Topics", null, remark("This group does not exist, or has no committed offsets that you have permission to see.")));
+    const silent = card("Members", null, remark("The group coordinator is not responding."));
     patch(body, card("Topics", null, lagsTable(own)), group ? [membersCard(group), positionsCard(group)] : silent);
   }
 
@@ -23,7 +23,7 @@ function membersCard({ state, members }) {
     ["Partitions", (member) => number(member.partitions), "number"],
     ["Id", (member) => h("span.dim", member.id), "long.wide"],
   ];
-  const rows = members.length ? table(members.slice(0, ROWS_MAX), columns) : remark("Nobody has joined it.");
+  const rows = members.length ? table(members.slice(0, ROWS_MAX), columns) : remark("The group has no members.");
   return card("Members", h("span.dim", `${counted(members.length, "member")} · ${state}`), rows, more(members.length, "member"));
 }
 
@@ -31,10 +31,10 @@ function positionsCard({ positions }) {
   const columns = [
     ["Topic", (row) => link("topics", row.topic), "long"],
     ["Partition", (row) => row.partition, "number"],
-    ["Position", (row) => number(row.offset), "number.wide"],
-    ["Behind", (row) => number(row.behind), "number"],
+    ["Committed offset", (row) => number(row.offset), "number.wide"],
+    ["Lag", (row) => number(row.behind), "number"],
     ["Client", (row) => row.client, "long.wide"],
   ];
   const rows = positions.toSorted((a, b) => b.behind - a.behind).slice(0, ROWS_MAX);
-  return card("Positions", h("span.dim", "furthest behind first"), table(rows, columns), more(positions.length, "partition"));
+  return card("Offsets", h("span.dim", "largest lag first"), table(rows, columns), more(positions.length, "partition"));
 }

@@ -1,8 +1,8 @@
-// What only several looks at the cluster tell: rates, latencies, and what has happened. It begins when the page is opened.
+// Rates, latencies and lag trends, computed from successive updates since the page was opened, and the list of events.
 
 import { counted, sum } from "./dom.js";
 
-/** How much of the past goes into lines, rates, latencies and the trend of a lag. */
+/** The time windows of charts, rates, latencies and lag trends. */
 export const PAST_MS = 120_000;
 const RATE_MS = 2500;
 const LATENCY_MS = 10_000;
@@ -11,8 +11,8 @@ const EVENTS_MAX = 200;
 
 /** `{time, ...figures}`, oldest first. */
 export const points = [];
-/** `{time, text, tone}`, newest first. */
-export const events = [];
+/** Events that the page derives itself, as `{time, text, tone}`, newest first. */
+const events = [];
 
 let looks = [];
 /** The last leader of each partition, also while it has none. */
@@ -27,7 +27,7 @@ export function forget() {
   points.length = events.length = 0;
 }
 
-/** Takes in a look, and adds to it: `rates` of each node and of the cluster, and the `growth` of each lag. */
+/** Stores an update, and adds to it the `rates` of each node and of the cluster, and the `growth` of each lag. */
 export function remember(look) {
   const before = looks.at(-1);
   if (before) events.unshift(...happened(before, look).map(([text, tone]) => ({ time: look.time_ms, text, tone })).reverse());
@@ -51,7 +51,7 @@ export function remember(look) {
   while (points[0].time < look.time_ms - PAST_MS) points.shift();
 }
 
-/** Of nodes that told their counters both times, and did not start again between. */
+/** Covers the nodes that reported their counters both times and did not restart in between. */
 function rates(nodes, look, recent, oldest) {
   const pairs = (old) =>
     nodes
@@ -103,40 +103,31 @@ function addGrowth({ lags, time_ms: time }) {
   }
 }
 
-/** `[text, tone]` for what differs between two looks. Partitions with the same fate share a line. */
+/** The node's events merged with the page's own, newest first. */
+export function recentEvents(look) {
+  const ofNode = look.events.map(({ time_ms: time, text, tone }) => ({ time, text, tone }));
+  return [...events, ...ofNode].sort((a, b) => b.time - a.time);
+}
+
+/** `[text, tone]` for changes that only a poll of the whole cluster reveals. The node does not record these. */
 function happened(before, look) {
-  const lines = [];
-  const compare = (key, old, now, changed) => {
-    const [olds, nows] = [old, now].map((things) => new Map(things.map((thing) => [thing[key], thing])));
-    for (const name of new Set([...olds.keys(), ...nows.keys()])) changed(name, olds.get(name), nows.get(name));
-  };
-  compare("id", before.nodes, look.nodes, (id, old, now) => {
-    if (!old || !now) lines.push([`node ${id} ${now ? "has joined" : "was removed"}`]);
-    else if (old.state !== now.state) lines.push([`node ${id} is ${now.state}`, now.state === "up" ? "well" : "grave"]);
-    else if (old.version !== now.version) lines.push([`node ${id} runs ${now.version}`]);
-  });
-  // In a fate, # stands for its partitions.
-  const fates = new Map();
-  const note = (fate, place) => (fates.get(fate) ?? fates.set(fate, []).get(fate)).push(place);
-  compare("name", before.topics, look.topics, (name, old, now) => {
-    if (!old || !now) return lines.push([`topic ${name} was ${now ? "created" : "deleted"}`]);
-    now.leaders.forEach((node, partition) => {
-      const last = leaders.get(name)?.[partition];
-      if (!last || node === old.leaders[partition]) return;
-      const fate = node === last ? `node ${node} leads # again` : `node ${node} takes # over from node ${last}`;
-      note(node ? fate : "no leader for #", `${name}/${partition}`);
+  const [lost, regained] = [[], []];
+  const oldLeaders = new Map(before.topics.map((topic) => [topic.name, topic.leaders]));
+  for (const { name, leaders: now } of look.topics) {
+    now.forEach((node, partition) => {
+      const [old, last] = [oldLeaders, leaders].map((all) => all.get(name)?.[partition]);
+      if (old && !node) lost.push(`${name}/${partition}`);
+      if (!old && node && node === last) regained.push(`${name}/${partition}`);
     });
-    compare("partition", old.moves, now.moves, (partition, was, is) => {
-      if (!was || !is) note(is ? `moving # to nodes ${is.to.join(", ")}` : "done moving #", `${name}/${partition}`);
-    });
-  });
-  for (const [fate, places] of fates) {
-    const which = places.length > 3 ? counted(places.length, "partition") : places.join(", ");
-    lines.push([fate.replace("#", which), fate.startsWith("no leader") && "grave"]);
   }
-  compare("group", before.lags, look.lags, (group, old, now) => {
-    if (old && now && old.members !== now.members) lines.push([`group ${group} has ${counted(now.members, "member")}`]);
-  });
+  const which = (names) => (names.length > 3 ? counted(names.length, "partition") : names.join(", "));
+  const lines = [];
+  if (lost.length) lines.push([`no leader for ${which(lost)}`, "grave"]);
+  if (regained.length) lines.push([`the previous leader of ${which(regained)} is back`]);
+  const [oldMembers, members] = [before, look].map(({ lags }) => new Map(lags.map((lag) => [lag.group, lag.members])));
+  for (const [group, count] of members) {
+    if ((oldMembers.get(group) ?? count) !== count) lines.push([`group ${group} has ${counted(count, "member")}`]);
+  }
   if (before.problems.length && !look.problems.length) lines.push(["all is well again", "well"]);
   return lines;
 }

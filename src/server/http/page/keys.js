@@ -1,8 +1,8 @@
-// Coordination data, read through etcd's JSON. It asks again only when the revision has moved.
+// The key view. It reads through etcd's JSON API, and reloads only when the revision changes.
 
 import { ask } from "./connection.js";
 import { card, counted, h, href, number, patch, remark, sentence } from "./dom.js";
-import { arrange, brief, choice, controls, entry, fromBase64, fromText, isHeld, toBase64, whole } from "./entries.js";
+import { arrange, brief, choice, controls, copyValueButton, entry, fromBase64, fromText, isHeld, toBase64, whole } from "./entries.js";
 
 const KEYS_MAX = 200;
 
@@ -24,12 +24,12 @@ export function keysView(_, parameters) {
     lines = new Map(kvs.map((kv) => lineOf(kv, `${kv.key} ${kv.mod_revision}`)));
     revision = header.revision;
     arrange(list, [...lines.values()]);
-    patch(foot, remark(count > KEYS_MAX ? `${KEYS_MAX} of ${counted(+count, "key")}. A longer prefix finds the others.` : `${counted(+count, "key")}.`));
+    patch(foot, remark(count > KEYS_MAX ? `${KEYS_MAX} of ${counted(+count, "key")}. Enter a longer prefix to see the others.` : `${counted(+count, "key")}.`));
   }
 
   async function show({ keys }) {
-    // Whoever asks for keys first makes their topic, and this page changes nothing.
-    if (!keys.exist) return patch(foot, remark(sentence("There are no keys yet: `balsa kv put KEY VALUE` makes one.")));
+    // The first key request creates the internal topic, and this page must not change anything.
+    if (!keys.exist) return patch(foot, remark(sentence("There are no keys yet. Create one with `balsa kv put KEY VALUE`.")));
     if (isAsking || (revision && !isLive)) return;
     const holds = isHeld(list);
     isAsking = true;
@@ -39,10 +39,10 @@ export function keysView(_, parameters) {
       const readable = keys.prefixes.map((prefix) => h("a", { href: href("keys", null, { prefix }) }, prefix));
       revision = null;
       arrange(list, []);
-      patch(foot, h("p.remark.grave", error.message), readable.length > 0 && remark("You may read keys that begin with", readable));
+      patch(foot, h("p.remark.grave", error.message), readable.length > 0 && remark("You have permission to read these prefixes:", readable));
     }
     isAsking = false;
-    patch(state, revision && [`revision ${number(+(parameters.revision ?? revision))}`, isLive && (holds ? " · held while you read" : " · live")]);
+    patch(state, revision && [`revision ${number(+(parameters.revision ?? revision))}`, isLive && (holds ? " · paused while you read" : " · live")]);
   }
 
   const fields = [["Prefix", "prefix", "all keys"], ["At revision", "revision", "now"]];
@@ -53,9 +53,10 @@ export function keysView(_, parameters) {
 
 function line(kv, as, isFresh) {
   const [key, value] = [fromBase64(kv.key), fromBase64(kv.value ?? "")];
-  const lease = kv.lease ? `, held by lease ${BigInt(kv.lease).toString(16)}` : "";
+  const lease = kv.lease ? `, attached to lease ${BigInt(kv.lease).toString(16)}` : "";
   const about = () => h("span.dim", whole(key, "text"), `\ncreated at revision ${kv.create_revision}${lease}\n`);
-  const element = entry([brief(key), h("span.dim", kv.mod_revision), h("span.dim", kv.version), brief(value, as)], () => [about(), whole(value, as)]);
+  const cells = [brief(key), h("span.dim", kv.mod_revision), h("span.dim", kv.version), brief(value, as)];
+  const element = entry(cells, () => [about(), whole(value, as)], () => copyValueButton(value, kv.value));
   element.classList.toggle("fresh", isFresh);
   return element;
 }

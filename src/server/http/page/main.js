@@ -1,7 +1,7 @@
-// Puts the page together: the view that the address names, the stream that feeds it, and the verdict above all views.
+// The entry point: routes the URL to a view, connects the event stream, and shows the health banner.
 //
-// A view is `{title, elements, query, show(look), hear(event, data, id)}`. `query` adds to what the stream brings, `show`
-// gets each look at the cluster, and `hear` all other events.
+// A view is `{title, elements, query, show(look), hear(event, data, id)}`. `query` holds the stream's parameters, `show`
+// gets each cluster update, and `hear` all other events.
 
 import { clusterView } from "./cluster.js";
 import { follow, logIn, token } from "./connection.js";
@@ -12,7 +12,7 @@ import { keysView } from "./keys.js";
 import { topicView } from "./topic.js";
 
 const VIEWS = new Map([["topics", topicView], ["groups", groupView], ["keys", keysView]]);
-/** Records that could not be read for a passing reason are asked for again after so long. */
+/** The delay before reading records again after a transient error. */
 const REREAD_MS = 3000;
 
 const [main, verdict, source, user, login, loginNote] = ["main", "#verdict", "#source", "#user", "#login", "#login-note"].map((selector) =>
@@ -35,7 +35,7 @@ function route() {
   connect();
 }
 
-/** A page that nobody sees asks nothing of the cluster. */
+/** A hidden tab closes its stream. */
 function connect() {
   hangUp?.();
   clearTimeout(reread);
@@ -59,7 +59,7 @@ function hear(event, data, id) {
   view.show(look);
 }
 
-/** `lines` are `[what is so, what to do]`. */
+/** `lines` are `[problem, advice]`. */
 function tell(tone, headline, aside, lines = []) {
   verdict.className = tone;
   patch(verdict, h("h2", headline), h("span.dim", aside), h("ul", lines.map(([what, advice]) => h("li", h("b", what), h("span.dim", advice)))));
@@ -70,30 +70,30 @@ function judge() {
   const { problems, notes, nodes, topics, is_whole: isWhole } = look;
   const up = nodes.filter((node) => node.state === "up").length;
   const unled = sum(topics.map((topic) => topic.leaders.filter((node) => !node).length));
-  // A problem without advice says behind its first colon or semicolon what to do.
+  // A problem without advice has it after its first colon or semicolon.
   const halves = ({ text, advice }) => (advice ? [text, advice] : text.match(/^(.*?)[:;] (.*)$/s)?.slice(1) ?? [text, ""]);
   const lines = problems.map((problem) => halves(problem).map(sentence));
-  const aside = `${up} of ${counted(nodes.length, "node")} up${isWhole ? "" : ". You see only what your rights show"}`;
+  const aside = `${up} of ${counted(nodes.length, "node")} up${isWhole ? "" : ". Your permissions limit this view"}`;
   const noted = notes.map((note) => [h("span.dim", "note"), sentence(note)]);
-  if (unled) tell("grave", `${counted(unled, "partition")} can't be written`, aside, [...lines, ...noted]);
-  else if (problems.some((problem) => problem.is_grave)) tell("grave", "Something needs you now", aside, [...lines, ...noted]);
-  else if (problems.length) tell("warn", "The cluster serves, but not all is well", aside, [...lines, ...noted]);
-  else tell("well", isWhole ? "All is well" : "Nothing that you see is wrong", aside, noted);
+  if (unled) tell("grave", `No leader for ${counted(unled, "partition")}`, aside, [...lines, ...noted]);
+  else if (problems.some((problem) => problem.is_grave)) tell("grave", "The cluster needs attention now", aside, [...lines, ...noted]);
+  else if (problems.length) tell("warn", "The cluster is available, but degraded", aside, [...lines, ...noted]);
+  else tell("well", isWhole ? "All is well" : "No problems visible", aside, noted);
 }
 
 function lose(error) {
   if (error.status === 401) return askWho(token.get() || look ? error.message : "");
   main.classList.add("old");
-  const headline = `${look ? `Node ${look.node}` : "The node"}, which serves this page, ${error.status ? "refuses" : "does not answer"}`;
+  const headline = `${look ? `Node ${look.node}` : "The node"}, which serves this page, ${error.status ? "refused the request" : "is not responding"}`;
   const others = (look?.nodes ?? []).filter((node) => node.id !== look.node);
   const pageOf = ({ id, address }) => h("a", { href: `${location.protocol}//${address}/${location.hash}` }, `node ${id} at ${address}`);
-  tell("grave", headline, look ? `What you see is from ${clock(look.time_ms)} UTC` : "", [
-    [error.status ? error.message : "it has ended, hangs, or is out of this browser's reach", "This page asks again each second."],
-    ...(others.length ? [["the cluster may well go on without it", ["Look at ", others.map(pageOf)]]] : []),
+  tell("grave", headline, look ? `Last updated at ${clock(look.time_ms)} UTC` : "", [
+    [error.status ? error.message : "the node has stopped, is hanging, or is unreachable from this browser", "Retrying every second."],
+    ...(others.length ? [["the rest of the cluster may still be available", ["Try ", others.map(pageOf)]]] : []),
   ]);
 }
 
-/** Nothing of the last user's stays on the page. */
+/** Clears the previous user's data and shows the login form. */
 function askWho(why) {
   token.forget();
   look = null;
@@ -105,7 +105,7 @@ function askWho(why) {
 
 function openLogin(why) {
   loginNote.className = why ? "grave" : "dim";
-  patch(loginNote, why || "This cluster shows each user what its rights allow.");
+  patch(loginNote, why || "Your permissions determine what you can see.");
   login.hidden = false;
   login.elements[login.elements.user.value ? "password" : "user"].focus();
 }
@@ -114,7 +114,7 @@ login.onsubmit = async (event) => {
   event.preventDefault();
   const { user, password } = Object.fromEntries(new FormData(login));
   login.elements.password.value = "";
-  if (location.protocol !== "https:") return openLogin("Passwords travel within TLS alone: open this page by https.");
+  if (location.protocol !== "https:") return openLogin("Passwords are only sent over TLS. Open this page with https.");
   try {
     await logIn(user, password);
     login.hidden = true;

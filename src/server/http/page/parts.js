@@ -1,9 +1,9 @@
-// What several views show: a node's name, partitions as cells, figures with their past, and lags.
+// Components shared by the views: node names, partition maps, tiles with charts, and the lag table.
 
-import { counted, duration, h, link, number, size, table } from "./dom.js";
+import { clock, counted, duration, h, link, number, size, table } from "./dom.js";
 import { PAST_MS, points } from "./history.js";
 
-/** A table has no more rows: those that matter most come first, and a filter finds the others. */
+/** The row limit of a table. The most important rows come first. */
 export const ROWS_MAX = 50;
 const HUES = 6;
 
@@ -30,7 +30,7 @@ export function shares(topic) {
 
 const described = (topic) => shares(topic).map(([node, count]) => `${node ? `node ${node}` : "nobody"} leads ${count}`).join(", ");
 
-/** A cell for each partition in its leader's hue, `columns` in a row. A bar below it says that it is short or moves. */
+/** A cell for each partition in its leader's hue, `columns` in a row. A bar below it marks it as under-replicated or moving. */
 export function cells(topic, classes, columns) {
   const { short, moving } = troubles(topic);
   const boxes = topic.leaders.flatMap((node, partition) => {
@@ -50,7 +50,7 @@ export function strip(topic) {
   return drawing("strip", 144, 14, described(topic), [...boxes, ["short", 0, 12, width(topic.short.length), 1.5]]);
 }
 
-/** A figure, a line about it, and its past if it is one of the history's. */
+/** A number with a caption, and a chart if `figure` names a series of the history. */
 export function tile(title, value, detail, figure) {
   return h("section.card.tile", h("h2", title), h("b", value), h("small", detail), figure && spark(figure));
 }
@@ -62,11 +62,13 @@ function spark(figure) {
   const x = (point) => (100 - ((points.at(-1).time - point.time) / span) * 100).toFixed(1);
   const line = shown.map((point) => `${x(point)} ${(31 - (point[figure] / top) * 26).toFixed(1)}`).join("L");
   const paths = line && [h("path.area", { d: `M${line}V32H${x(shown[0])}z` }), h("path.line", { d: `M${line}` })];
-  return h("svg.spark", { viewBox: "0 0 100 32", preserveAspectRatio: "none", "aria-hidden": true }, paths || null);
+  const grid = h("path.grid", { d: "M0 0V32H100V0M50 0V32" });
+  const chart = h("svg.spark", { viewBox: "0 0 100 32", preserveAspectRatio: "none", "aria-hidden": true }, grid, paths || null);
+  return [chart, h("div.axis", { title: "UTC" }, [span, span / 2, 0].map((ago) => h("time", clock(points.at(-1).time - ago))))];
 }
 
 export function retention({ retention_ms: ms, retention_bytes: bytes }) {
-  return [ms != null && duration(ms), bytes != null && size(bytes)].filter(Boolean).join(", ") || "for ever";
+  return [ms != null && duration(ms), bytes != null && size(bytes)].filter(Boolean).join(", ") || "unlimited";
 }
 
 function trend({ records, growth, members, silent_partitions: silent }) {
@@ -75,17 +77,17 @@ function trend({ records, growth, members, silent_partitions: silent }) {
   if (Number.isNaN(growth)) return null;
   if (growth >= 1) return h("span.warn", `grows by ${number(growth)}/s`);
   if (growth <= -1) return `catches up in ${duration((records / -growth) * 1e3)}`;
-  return h("span.dim", members ? "steady" : "stands still");
+  return h("span.dim", members ? "steady" : "no members");
 }
 
-/** Those that are furthest behind first. */
+/** Largest lag first. */
 export function lagsTable(lags) {
-  const silent = (lag) => lag.silent_partitions > 0 && h("span.warn", ` + ${counted(lag.silent_partitions, "silent partition")}`);
+  const silent = (lag) => lag.silent_partitions > 0 && h("span.warn", ` + ${counted(lag.silent_partitions, "unreachable partition")}`);
   return table(lags.toSorted((a, b) => b.records - a.records).slice(0, ROWS_MAX), [
     ["Group", (lag) => link("groups", lag.group), "long"],
     ["Topic", (lag) => link("topics", lag.topic), "long"],
     ["Members", (lag) => number(lag.members), "number.wide"],
-    ["Behind", (lag) => [number(lag.records), silent(lag)], "number"],
+    ["Lag", (lag) => [number(lag.records), silent(lag)], "number"],
     ["Trend", trend, "wide"],
   ]);
 }

@@ -1,4 +1,4 @@
-//! The part of an event's id after `~`. It says in which history the offsets before it count.
+//! The part of an event id after `~`: a fingerprint of the topic history that the id's offsets refer to.
 
 use std::fmt;
 

@@ -1,7 +1,7 @@
-//! `GET /topics/NAME/records`: a topic as server-sent events, or as lines of JSON.
+//! `GET /topics/NAME/records`: a topic as server-sent events or JSON lines, in the format of `balsa read -o json`.
 //!
-//! `wanted` reads the request, `spans` finds where each partition begins and ends, `reader` goes through them, and
-//! `partition` asks the node that has one. A record looks as `balsa read -o json` prints it.
+//! `wanted` parses the request, `spans` finds each partition's offset range, `reader` iterates over the ranges, and
+//! `partition` fetches from a replica.
 
 mod mark;
 mod partition;

@@ -1,6 +1,6 @@
-//! The partitions of a topic, wherever they lie: this node's replica answers, or another node's over one hop.
+//! Reads a topic's partitions from the local replica, or forwards the read to another node.
 //!
-//! Each call looks its partition up anew. So it is judged by the present rights, and finds replicas that have moved.
+//! Every call looks the partition up again, so it uses the current permissions and finds replicas that have moved.
 
 use crate::batch;
 use crate::client::ReadFrom;
@@ -66,7 +66,7 @@ impl Partitions {
     }
 
     pub fn made_again(&self) -> Status {
-        Status::out_of_range(format!("{} was deleted and made again: its earlier records are gone", self.topic))
+        Status::out_of_range(format!("{} was deleted and recreated; its earlier records are gone", self.topic))
     }
 
     /// Fails if a recovery has put another Raft group in a partition's place: its offsets may be those of other records.
@@ -75,7 +75,8 @@ impl Partitions {
             return Ok(());
         }
         Err(Status::out_of_range(format!(
-            "{}/{number} was recovered, and may have lost records that were read; `balsa recover show` says where it was cut",
+            "{}/{number} was recovered, and may have lost records that were already read; `balsa recover show` \
+             shows where it was truncated",
             self.topic
         )))
     }
@@ -143,7 +144,8 @@ impl Partitions {
         // The other node may be cut off from the catalog, and not have heard that the topic or the right is gone.
         self.target(partition).await?;
         let batches = answer.batches.into_iter().map(|wire::ReadBatch { batch, timestamp_ms, hash }| {
-            let summary = batch::peek(&batch).ok_or_else(|| Status::data_loss("another node sent what is no batch"))?;
+            let summary =
+                batch::peek(&batch).ok_or_else(|| Status::data_loss("another node sent an invalid record batch"))?;
             let (base_offset, count) = (summary.base_offset, summary.count);
             Ok(ReadBatch { batch, base_offset, count, timestamp: TimestampMs(timestamp_ms), hash })
         });

@@ -1,9 +1,9 @@
-//! Goes through the partitions of a stream in turn, and writes their records.
+//! Reads a stream's partitions in turn, and writes their records to the client.
 //!
-//! It reads one partition at a time and waits for the others without holding anything. So a stream takes one answer of the
-//! node's memory, however many partitions it has and however slow its reader is.
+//! Only one partition is read at a time. A stream therefore keeps at most one read response in memory, regardless of
+//! the number of partitions and the client's speed.
 //!
-//! Invariant: an id names the offsets behind the last records that were written before it, or left out on purpose.
+//! Invariant: an event id contains the offsets after the last records that were sent or deliberately skipped.
 
 use super::mark::{Hashes, Mark};
 use super::partition::{Found, Partitions};
@@ -232,7 +232,7 @@ impl Reader {
                 }
                 (span.next, span.hash) = (record.offset.plus(1), Some(read.hash));
                 (span.may_start_later, self.has_moved) = (false, true);
-                if self.wanted.key.is_none() || self.wanted.key.as_deref() == record.key.as_deref() {
+                if self.wanted.matches(record.key.as_deref(), record.value.as_deref()) {
                     self.push(&JsonRecord::of(&self.partitions.topic.clone(), partition, read.timestamp, &record));
                 }
                 if self.chunk.len() >= CHUNK_BYTES {

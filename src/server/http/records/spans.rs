@@ -1,4 +1,4 @@
-//! Where a stream begins and ends in each partition.
+//! Finds a stream's start and end offset in each partition.
 
 use super::mark::{Hashes, Mark};
 use super::partition::Partitions;
@@ -52,15 +52,16 @@ pub(super) async fn find(partitions: &Partitions, wanted: &Wanted) -> Result<Vec
                 if mark.topic != partitions.mark(groups.iter().take(offsets.len()).copied()) =>
             {
                 return Err(Status::out_of_range(format!(
-                    "{} was restored, or deleted and made again, or a partition of it was recovered: the id may name other records",
+                    "the event id is no longer valid: {} was restored or recreated, or one of its partitions was \
+                     recovered",
                     partitions.topic
                 )));
             }
             // An event's id has fewer if partitions were added since.
             Place::Offsets(offsets, mark) if offsets.len() > count || (offsets.len() < count && mark.is_none()) => {
                 let (topic, given) = (&partitions.topic, offsets.len());
-                let why = format!("{count} partitions of {topic} take an offset each, and there are {given}");
-                return Err(Status::invalid_argument(why + "; or name one partition"));
+                let why = format!("expected one offset for each of the {count} partitions of {topic}, but got {given}");
+                return Err(Status::invalid_argument(why + "; or select one partition"));
             }
             _ => {}
         }
@@ -101,8 +102,8 @@ async fn check_history(partitions: &Partitions, wanted: &Wanted, spans: &mut [Sp
     let hashes: Vec<Option<u64>> = hashes.buffered(READ_MAX).try_collect().await?;
     if given.is_some_and(|(count, given)| given.contradicts(Hashes::of(hashes.iter().take(count).copied()))) {
         return Err(Status::out_of_range(format!(
-            "{} no longer has the records that were read before this id: did its nodes go back to older copies of their \
-             directories?",
+            "{} no longer has the records that were read before this id; its nodes may have been rolled back to \
+             older copies of their data directories",
             partitions.topic
         )));
     }
@@ -116,7 +117,8 @@ pub(super) fn hold_count(partitions: &Partitions, wanted: &Wanted, count: usize)
     }
     let (topic, last) = (&partitions.topic, EVENT_PARTITIONS_MAX - 1);
     Err(Status::invalid_argument(format!(
-        "events cover {EVENT_PARTITIONS_MAX} partitions at most, and these are {count} of {topic}: add partition=0-{last}"
+        "an event stream covers at most {EVENT_PARTITIONS_MAX} partitions, but {count} of {topic} were \
+         requested; add partition=0-{last}"
     )))
 }
 
@@ -139,7 +141,8 @@ async fn span_of(
             kept = partitions.offsets(partition, false).await?;
         }
         if offset > kept.end {
-            let why = format!("{}/{partition} ends at offset {}; {offset} is not there", partitions.topic, kept.end);
+            let why =
+                format!("{}/{partition} ends at offset {}; offset {offset} does not exist", partitions.topic, kept.end);
             return Err(Status::out_of_range(why));
         }
         if offset < kept.start && !wanted.skips {
@@ -215,7 +218,8 @@ async fn runs(
 ) -> Result<Vec<Run>, Status> {
     let mut runs = Vec::new();
     while !of.is_empty() {
-        let moved = || Status::unavailable(format!("{}/{partition} has changed; ask again", partitions.topic));
+        let moved =
+            || Status::unavailable(format!("{}/{partition} changed during the request; try again", partitions.topic));
         let batches = match partitions.fetch(partition, of.start).await {
             Err(status) if status.code() == tonic::Code::OutOfRange => return Err(moved()),
             Ok(found) if found.batches.is_empty() => return Err(moved()),

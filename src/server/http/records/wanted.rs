@@ -1,4 +1,4 @@
-//! What a request for records asks for.
+//! Parses and validates the parameters of a request for records.
 
 use super::mark::Mark;
 use crate::client::ReadFrom;
@@ -9,10 +9,11 @@ use crate::common::moment::moment;
 use crate::server::http::query::Query;
 use crate::server::http::streams::Format;
 use axum::http::request::Parts;
+use memchr::memmem::Finder;
 use std::ops::RangeInclusive;
 use tonic::Status;
 
-const PARAMETERS: &str = "from, until, first, last, partition, key, follow, skip and stale";
+const PARAMETERS: &str = "from, until, first, last, partition, key, contains, follow, skip and stale";
 
 #[derive(Clone)]
 pub(in crate::server::http) struct Wanted {
@@ -26,6 +27,8 @@ pub(in crate::server::http) struct Wanted {
     pub(super) until: Option<Place>,
     pub(super) pick: Option<Pick>,
     pub(super) key: Option<Vec<u8>>,
+    /// Searches the value.
+    pub(super) contains: Option<Finder<'static>>,
     /// Records that come faster than a person can look at them are left out.
     pub(super) skips: bool,
     pub(super) stale: bool,
@@ -56,14 +59,14 @@ impl Wanted {
             (None, Some(count @ 0..=PICKED_RECORDS_MAX)) => Some(Pick::Last(count)),
             _ => {
                 return Err(Status::invalid_argument(format!(
-                    "name first or last, with a number up to {PICKED_RECORDS_MAX}"
+                    "specify either first or last, with a number up to {PICKED_RECORDS_MAX}"
                 )))
             }
         };
         let has_end = until.is_some() || matches!(pick, Some(Pick::First(_)));
         let follows = query.flag("follow")?.unwrap_or(format == Format::Events && !has_end);
         if follows && has_end {
-            return Err(Status::invalid_argument("a stream with until or first has an end, and can't follow"));
+            return Err(Status::invalid_argument("follow cannot be combined with until or first"));
         }
         let mut began = None;
         // A browser that comes again asks for the same address, and says where it was.
@@ -79,10 +82,17 @@ impl Wanted {
             until: (!follows).then(|| until.unwrap_or(Place::Alike(ReadFrom::Latest))),
             pick,
             key: query.bytes("key"),
+            contains: query.bytes("contains").map(|bytes| Finder::new(&bytes).into_owned()),
             skips: query.flag("skip")?.unwrap_or(false),
             stale: query.flag("stale")?.unwrap_or(false),
         };
         query.finish(PARAMETERS).map(|()| wanted)
+    }
+
+    /// Whether a record passes the filters. A null value contains nothing.
+    pub(super) fn matches(&self, key: Option<&[u8]>, value: Option<&[u8]>) -> bool {
+        self.key.as_deref().is_none_or(|wanted| key == Some(wanted))
+            && self.contains.as_ref().is_none_or(|finder| value.is_some_and(|value| finder.find(value).is_some()))
     }
 }
 
@@ -96,7 +106,7 @@ impl Place {
             (_, Ok(offsets)) => Place::Offsets(offsets, mark),
             _ => Place::Alike(ReadFrom::Time(moment(text, &Clock::default()).map_err(|why| {
                 Status::invalid_argument(format!(
-                    "{name} takes earliest, latest, an offset for each partition, or a time: {why:.600}"
+                    "{name} must be earliest, latest, an offset for each partition, or a time: {why:.600}"
                 ))
             })?)),
         })
@@ -107,7 +117,7 @@ fn partitions(text: &str) -> Result<RangeInclusive<u32>, Status> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     match (first.parse(), last.parse()) {
         (Ok(first), Ok(last)) if first <= last => Ok(first..=last),
-        _ => Err(Status::invalid_argument("partition takes a number, or the first and the last as in 0-7")),
+        _ => Err(Status::invalid_argument("partition must be a number, or a range such as 0-7")),
     }
 }
 
@@ -146,6 +156,22 @@ mod tests {
         assert!(again.pick.is_none());
         assert!(matches!(wanted(Format::Events, "last=5", "").unwrap().pick, Some(Pick::Last(5))));
         assert!(matches!(wanted(Format::Events, "first=5", "3").unwrap().pick, Some(Pick::First(5))));
+    }
+
+    #[test]
+    fn a_record_must_pass_both_filters_and_values_are_searched_as_bytes() {
+        let matches = |query, value| wanted(Format::Lines, query, "").unwrap().matches(Some(b"k"), value);
+        for (query, expected) in [
+            ("contains=b+%ff", true),
+            ("contains=B", false),
+            ("contains=k", false),
+            ("contains=", true),
+            ("contains=b&key=k", true),
+            ("contains=b&key=x", false),
+        ] {
+            assert_eq!(matches(query, Some(b"ab \xffc")), expected, "{query}");
+            assert!(!matches(query, None), "{query}");
+        }
     }
 
     #[test]

@@ -82,7 +82,7 @@ fn a_browser_is_told_to_come_again_only_after_an_error_that_passes() {
 
 #[tokio::test]
 async fn a_stream_ends_when_its_partition_is_recovered_or_its_topic_is_made_again_and_its_ids_count_no_more() {
-    for (is_recovered, why) in [(true, "t/0 was recovered"), (false, "t was deleted and made again")] {
+    for (is_recovered, why) in [(true, "t/0 was recovered"), (false, "t was deleted and recreated")] {
         let stub = ServingNode::among(1).await;
         let (mut events, group) = following(&stub).await;
         let again = format!("/topics/t/records?from=1~{:08x}", 0x7474_7474 + group.0);

@@ -124,6 +124,7 @@ pub const TABLE: &[Row] = &[
         &[
             "/balsa.v1.Cluster/Verify",
             "/balsa.v1.Cluster/MeasureReplicas",
+            "/balsa.v1.Cluster/Ping",
             "/balsa.v1.Nodes/ListNodes",
             "/balsa.v1.Access/ListRefusals",
             "/balsa.v1.Access/AwaitAccess",

@@ -1,0 +1,87 @@
+//! Measures round-trip time and clock skew by pinging each peer during a scrape.
+//!
+//! As in NTP, the fastest of several exchanges counts, and the peer is assumed to read its clock halfway through. The skew
+//! is therefore accurate to half the round trip. The response also carries the time of the peer's last known backup.
+
+use super::cluster_figures::NODE_TIMEOUT;
+use super::{Service, ServiceError};
+use crate::common::access::Operation;
+use crate::common::ids::NodeId;
+use crate::common::level::Level;
+use crate::server::hop::Pong;
+use futures::future::join_all;
+use std::time::Duration;
+use tokio::time::{timeout, Instant};
+
+/// The first ping may have to open a connection.
+const PINGS: usize = 3;
+/// Older versions do not implement the request.
+const LEVEL_OF_PINGS: Level = Level(4);
+
+pub struct PeerTiming {
+    pub node: NodeId,
+    /// The timeout, if the peer did not respond within it.
+    pub round_trip: Duration,
+    /// The peer's clock minus this node's; `None` if it did not respond.
+    pub skew_ms: Option<i64>,
+}
+
+impl Service {
+    /// Responds to a ping.
+    ///
+    /// # Errors
+    /// If the caller may not describe the cluster.
+    pub fn pong(&self) -> Result<Pong, ServiceError> {
+        self.permit_cluster(Operation::Describe)?;
+        Ok(Pong { clock: self.clock.now(), last_backup: self.last_backup().unwrap_or_default() })
+    }
+
+    pub(super) async fn ping_peers(&self) -> Vec<PeerTiming> {
+        let responds =
+            |node: &NodeId| self.router.peers().reached_at(*node).is_some_and(|(_, level)| level >= LEVEL_OF_PINGS);
+        join_all(self.up().into_iter().filter(responds).map(|node| self.ping(node)))
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+
+    async fn ping(&self, node: NodeId) -> Option<PeerTiming> {
+        let (hop, mut best) = (self.of_node().hop(node), PeerTiming { node, round_trip: NODE_TIMEOUT, skew_ms: None });
+        let pings = async {
+            for _ in 0..PINGS {
+                let (sent, own_clock) = (Instant::now(), self.clock.now());
+                let Some(Pong { clock, last_backup }) = hop.ping().await else { return };
+                let round_trip = sent.elapsed();
+                if round_trip < best.round_trip {
+                    let halfway = own_clock.0 + round_trip.as_millis() as u64 / 2;
+                    best = PeerTiming { node, round_trip, skew_ms: Some(clock.0.wrapping_sub(halfway) as i64) };
+                }
+                self.learn_of_backup(last_backup);
+            }
+        };
+        let timed_out = timeout(NODE_TIMEOUT, pings).await.is_err();
+        (timed_out || best.skew_ms.is_some()).then_some(best)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::ids::TimestampMs;
+    use crate::server::stub::serving::{once_answered, ServingNode};
+
+    #[tokio::test]
+    async fn a_ping_measures_skew_and_fetches_the_last_backup_unless_the_peer_is_too_old() {
+        let (stub, peer) = (ServingNode::among(3).await, ServingNode::among(3).await);
+        let _ports = stub.link(2, &peer).await;
+        peer.clock.set_skew_ms(-7_000);
+        peer.service.learn_of_backup(TimestampMs(5));
+        let timing =
+            once_answered(async || stub.service.ping_peers().await.pop().filter(|it| it.skew_ms.is_some())).await;
+        assert!(timing.skew_ms.unwrap().abs_diff(-7_000) < 500 && timing.round_trip < NODE_TIMEOUT);
+        assert_eq!((timing.node, stub.service.last_backup()), (NodeId(2), Some(TimestampMs(5))));
+        stub.router.peers().set_level_of(NodeId(2), Level(3));
+        assert!(stub.service.ping_peers().await.is_empty());
+    }
+}
