@@ -1,10 +1,10 @@
-//! `balsa backup`: takes a backup, lists those of a folder, and verifies them.
+//! `balsa backup`: takes, lists and verifies backups.
 
-use super::copying::{copier, shown};
+use super::copying::{copier, shown, with_bar};
 use super::exit::Failure;
 use super::local::folder;
 use super::output::{bytes_text, cell, counted, Table};
-use super::{moment, Common};
+use super::{values, Common};
 use crate::client::{Client, ClientOptions};
 use crate::common::clock::{utc_text, Clock};
 use crate::common::ids::TimestampMs;
@@ -13,6 +13,8 @@ use crate::node::recovery::{Copier, RecoveryError};
 use clap::builder::TypedValueParser;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
+use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -23,12 +25,13 @@ const COMMAND_WORDS: &str = "add all cat check clean create del delete describe 
     inspect list ls make new now prune purge put remove restore rm run save show snapshot start stat stats status take test \
     validate verify";
 
-/// Copy the whole cluster into a folder, while it serves; only what is new is written
+/// Take an incremental backup of a running cluster
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true, args_conflicts_with_subcommands = true)]
 #[command(after_help = "\
-A backup has the records, topics, keys, committed offsets, users and settings. Its files never change, so any tool
-can copy the folder elsewhere. `balsa restore` founds a new cluster from it.
+A backup contains records, topics, keys, committed offsets, users and settings.
+Its files are immutable, so any tool can copy the directory elsewhere. `balsa
+restore` creates a new cluster from it.
 
 Examples:
   balsa backup /mnt/backups --keep 30d
@@ -37,28 +40,28 @@ Examples:
 pub(super) struct BackupArgs {
     #[command(subcommand)]
     verb: Option<Verb>,
-    /// Where the backups lie; it is made if it is not there
-    #[arg(value_name = "FOLDER", value_parser = backup_folder(), required = true)]
+    /// The backup directory; created if it does not exist
+    #[arg(value_name = "DIR", value_parser = backup_folder(), required = true)]
     folder: Option<PathBuf>,
-    /// Keep what a restore to any moment of this last period needs, and remove older backups: 36h, 30d [default: keep all]
-    #[arg(long, value_name = "TIME", value_parser = moment::duration)]
+    /// Delete backups that are not needed to restore to any time in this period: 36h, 30d [default: keep all]
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
     keep: Option<Duration>,
 }
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Show the backups in a folder, and from when to when they have records
+    /// List the backups in a directory and the time range of each
     #[command(after_help = "Example:\n  balsa backup list /mnt/backups")]
     List {
-        /// Where the backups lie
-        #[arg(value_parser = backup_folder())]
+        /// The backup directory
+        #[arg(value_name = "DIR", value_parser = backup_folder())]
         folder: PathBuf,
     },
-    /// Read all backups in a folder and follow their hash chains; needs no cluster
+    /// Check the integrity of all backups in a directory, offline
     #[command(after_help = "Example:\n  balsa backup verify /mnt/backups")]
     Verify {
-        /// Where the backups lie
-        #[arg(value_parser = backup_folder())]
+        /// The backup directory
+        #[arg(value_name = "DIR", value_parser = backup_folder())]
         folder: PathBuf,
     },
 }
@@ -68,18 +71,20 @@ pub(super) async fn run(common: &Common, args: BackupArgs) -> Result<(), Failure
         (Some(Verb::List { folder }), _) => list(common, &folder).await,
         (Some(Verb::Verify { folder }), _) => verify(common, &folder).await,
         (None, Some(folder)) => take(common, &folder, args.keep).await,
-        (None, None) => Err(Failure::usage("name the folder for the backups")),
+        (None, None) => Err(Failure::usage("specify the backup directory")),
     }
 }
 
 /// Reads the name of a folder of backups.
 pub(super) fn backup_folder() -> impl TypedValueParser<Value = PathBuf> {
     folder().try_map(|path| {
-        let is_scheme = |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "+-".contains(c));
+        let is_scheme =
+            |text: &str| !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "+-".contains(c));
         match path.to_str().and_then(|text| text.split_once(":/")) {
-            Some((scheme, _)) if is_scheme(scheme) => Err(
-                "backups can't be stored at a URL yet; name a local folder, and copy it (docs/backup.md#to-another-store)",
-            ),
+            Some((scheme, _)) if is_scheme(scheme) => {
+                Err("backups cannot be stored at a URL yet; use a local directory, and copy it \
+                 (docs/backup.md#to-another-store)")
+            }
             _ => Ok(path),
         }
     })
@@ -105,12 +110,20 @@ async fn take(common: &Common, folder: &Path, keep: Option<Duration>) -> Result<
     if looks_like_command(folder) && !folder.is_dir() {
         let word = folder.display();
         return Err(Failure::usage(format!(
-            "`balsa backup` has the subcommands list and verify; to back up into a folder named {word}, write ./{word}"
+            "`balsa backup` has the subcommands list and verify; to back up into a directory named {word}, write \
+             ./{word}"
         )));
     }
     let options = ClientOptions { timeout: common.timeout, attempt_timeout: PIECE_TIMEOUT, ..ClientOptions::default() };
     let (client, copier, clock, began) = (common.client_with(options)?, copier()?, Clock::default(), Instant::now());
-    let take = || shown(&copier, "copied", backup::take(&client, &copier, folder, &clock));
+    let take = || {
+        with_bar(
+            &copier,
+            "copied",
+            estimate_bytes(&client, &copier, folder),
+            backup::take(&client, &copier, folder, &clock),
+        )
+    };
     let mut taken = take().await;
     if let (Some(keep), true) = (keep, taken.as_ref().is_err_and(RecoveryError::is_no_room)) {
         let cluster = client.status(true).await?.cluster_id;
@@ -133,20 +146,44 @@ async fn take(common: &Common, folder: &Path, keep: Option<Duration>) -> Result<
     common.print(json, &text)?;
     if let Some(keep) = keep {
         let thinned = thin_out((&client, &copier), (folder, &backup.cluster), keep, Some(&list)).await;
-        thinned.map_err(|failure| failure.advised("the new backup stands; older ones stay"))?;
+        thinned.map_err(|failure| failure.advised("the new backup is complete, but older backups were not removed"))?;
     }
     Ok(())
 }
 
+/// Estimates the size of the next backup: the records that the previous one lacks, at their topic's average size.
+async fn estimate_bytes(client: &Client, copier: &Copier, folder: &Path) -> Option<u64> {
+    let (status, sizes) = futures::future::try_join(client.status(false), client.topic_sizes()).await.ok()?;
+    let backups = backup::backups_in(&*copier.disk, folder).await.ok()?;
+    let previous = match backups.iter().rfind(|backup| backup.cluster == status.cluster_id) {
+        Some(backup) => backup.list(&*copier.disk).await.ok()?.logs,
+        None => Vec::new(),
+    };
+    let copied_ends = BTreeMap::from_iter(previous.into_iter().map(|log| (log.name, log.ends.offset)));
+    let estimates = status.partitions.iter().filter_map(|partition| {
+        let size = sizes.get(&partition.topic)?;
+        let copied_end = copied_ends.get(&format!("{}/{}", partition.topic, partition.partition));
+        let records = new_records(partition.start.0..partition.tail?.0, copied_end.copied());
+        (u128::from(records) * u128::from(size.bytes)).checked_div(size.records.into())
+    });
+    estimates.sum::<u128>().try_into().ok()
+}
+
+/// An end outside `offsets` means that the copied records were trimmed, or that the topic was recreated.
+fn new_records(offsets: Range<u64>, copied_end: Option<u64>) -> u64 {
+    let first = copied_end.filter(|end| (offsets.start..=offsets.end).contains(end));
+    offsets.end.saturating_sub(first.unwrap_or(offsets.start))
+}
+
 fn advised(error: RecoveryError) -> Failure {
     let advice = match &error {
-        RecoveryError::Damaged { .. } => "remove what is damaged, and take the backup again: it is copied anew",
+        RecoveryError::Damaged { .. } => "delete the damaged files and run the backup again to replace them",
         RecoveryError::OtherHistory { .. } => {
-            "there is no new backup. Did the nodes go back to older copies of their directories? Keep this folder, which may \
-             have records that they lost, and back up into another one"
+            "no backup was taken. Were the nodes rolled back to older copies of their data directories? Keep \
+             this directory, which may contain records that they lost, and back up into another one"
         }
-        error if error.is_no_room() => "there is no new backup; free some disk space, or give --keep a shorter time",
-        _ => "there is no new backup; the next one goes on with what was copied",
+        error if error.is_no_room() => "no backup was taken; free some disk space, or shorten --keep",
+        _ => "no backup was taken; the next run reuses the data copied so far",
     };
     Failure::from(error).advised(advice)
 }
@@ -204,7 +241,7 @@ async fn verify(common: &Common, folder: &Path) -> Result<(), Failure> {
     for one in &checked {
         let (Backup { time, cluster, .. }, name) = (&one.backup, format!("the backup of {}", one.backup.taken()));
         let damage: Vec<String> = one.damage.iter().map(|what| format!("! {name}: {what}")).collect();
-        let text = if damage.is_empty() { format!("{name} is whole") } else { damage.join("\n") };
+        let text = if damage.is_empty() { format!("{name} is intact") } else { damage.join("\n") };
         out.print(json!({"time_ms": time.0, "cluster": cluster, "damage": one.damage}), &text)?;
     }
     out.flush()?;
@@ -212,10 +249,10 @@ async fn verify(common: &Common, folder: &Path) -> Result<(), Failure> {
         (0, _) => Err(Failure::not_found(backup::holds_none(folder))),
         (_, 0) => Ok(()),
         (all, damaged) => {
-            Err(Failure::corruption(format!("{damaged} of {} can't be restored", counted(all as u64, "backup")))
+            Err(Failure::corruption(format!("{damaged} of {} cannot be restored", counted(all as u64, "backup")))
                 .advised(
-                    "fetch these files from a copy of the folder; or remove them and take a new backup, which does without them. \
-                     `balsa restore --force` restores what is intact",
+                    "replace these files from a copy of the directory, or delete them and take a new backup. \
+                     `balsa restore --force` restores the intact data",
                 ))
         }
     }
@@ -247,6 +284,12 @@ fn backup_json(backup: &Backup, list: &List) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_estimate_counts_only_records_that_the_previous_backup_lacks() {
+        let copied_ends = [None, Some(5), Some(25), Some(30), Some(99)];
+        assert_eq!(copied_ends.map(|end| new_records(10..30, end)), [20, 20, 5, 0, 20]);
+    }
 
     #[test]
     fn a_word_that_looks_like_a_subcommand_is_no_folder_unless_it_is_written_as_a_path() {

@@ -1,4 +1,4 @@
-//! A command that runs for the user, and is told to end when it may run no longer.
+//! Runs the user's command as a child process, and terminates it on request.
 
 use std::io;
 use std::process::{Child, Command, ExitStatus};

@@ -1,7 +1,7 @@
-//! `balsa completions`: what a shell needs to complete commands, flags and the names of topics.
+//! `balsa completions`: shell completion for commands, flags and topic names.
 //!
-//! The scripts know commands and flags by themselves. For names they run `balsa` with the command line so far in
-//! [`LINE_ENV`]. It then prints nothing but names, and never keeps anybody waiting: without a server there are none.
+//! Commands and flags are built into the scripts. For topic names, a script runs `balsa` with the partial command line
+//! in [`LINE_ENV`]. That run prints only names, and times out quickly if no server responds.
 
 use super::exit::{Failure, DONE};
 use super::{runtime, servers, Cli, Common};
@@ -42,7 +42,8 @@ end
 /// Print a shell's completion script
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Names of topics are completed, too, as the servers know them that --servers or BALSA_SERVERS names.
+The script also completes topic names, which it fetches from --servers or
+BALSA_SERVERS.
 
 Example:
   balsa completions bash > ~/.local/share/bash-completion/completions/balsa")]
@@ -98,7 +99,7 @@ fn with_topics(command: Command) -> Command {
 fn takers(command: &Command, above: &str) -> Vec<String> {
     let below = command.get_subcommands().flat_map(|below| {
         let seen = if above.is_empty() { "" } else { "; and __fish_seen_subcommand_from " };
-        let condition = format!("{above}{seen}{}", below.get_name());
+        let condition = format!("{above}{seen}{}", below.get_name_and_visible_aliases().join(" "));
         let takes_topic = below.get_arguments().any(|argument| is_topic(below.get_name(), argument));
         let itself = takes_topic.then(|| condition.clone());
         itself.into_iter().chain(takers(below, &condition)).collect::<Vec<String>>()
@@ -131,7 +132,8 @@ async fn names(line: &str) -> Result<String, Failure> {
 
 /// The value of the last `--servers` of a command line.
 fn servers_named(line: &str) -> Option<String> {
-    let (_, behind) = line.rsplit_once("--servers")?;
+    let option = line.rsplit([' ', '\t', '=']).find(|word| servers::is_option(word))?;
+    let (_, behind) = line.rsplit_once(option)?;
     let value = behind.strip_prefix('=').unwrap_or(behind.trim_start());
     let value = match value.chars().next()? {
         quote @ ('"' | '\'') => value[1..].split(quote).next()?,
@@ -151,9 +153,9 @@ mod tests {
             .map(|verb| format!("topic; and __fish_seen_subcommand_from {verb}"));
         let of_partition =
             ["move", "transfer-leader"].map(|verb| format!("partition; and __fish_seen_subcommand_from {verb}"));
-        let of_consumers = ["consumers; and __fish_seen_subcommand_from reset".to_owned()];
+        let of_consumers = ["consumers group; and __fish_seen_subcommand_from reset".to_owned()];
         let others: [&[String]; 2] = [
-            &["append", "read"].map(str::to_owned),
+            &["append produce", "read consume"].map(str::to_owned),
             &["view", "machine; and __fish_seen_subcommand_from check", "leaders"].map(str::to_owned),
         ];
         assert_eq!(
@@ -161,7 +163,7 @@ mod tests {
             [&of_topic[..], &of_partition, others[0], &of_consumers, others[1], &["verify".to_owned()]].concat()
         );
         assert_eq!(script(Shell::Bash).matches("$(_balsa_topics)").count(), takers.len());
-        assert_eq!(script(Shell::Zsh).matches(":_balsa_topics'").count(), takers.len());
+        assert_eq!(script(Shell::Zsh).matches(":_balsa_topics'").count(), takers.len() + 3, "zsh repeats aliases");
         assert_eq!(script(Shell::Fish).matches("(__balsa_topics)").count(), takers.len());
         for shell in [Shell::Bash, Shell::Zsh, Shell::Fish, Shell::Elvish, Shell::PowerShell] {
             assert!(!script(shell).contains(TOPICS), "{shell} would offer the placeholder");
@@ -171,6 +173,7 @@ mod tests {
     #[test]
     fn the_servers_of_the_line_are_asked() {
         assert_eq!(servers_named("balsa read acc"), None);
+        assert_eq!(servers_named("balsa read --endpoints=a:1 acc").as_deref(), Some("a:1"));
         assert_eq!(servers_named("balsa read --servers a:1,b:2 acc").as_deref(), Some("a:1,b:2"));
         assert_eq!(servers_named("balsa read --servers='a:1, b:2' acc").as_deref(), Some("a:1, b:2"));
         assert_eq!(servers_named("balsa read --servers"), None);

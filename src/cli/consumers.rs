@@ -1,4 +1,4 @@
-//! `balsa consumers`: groups that share topics, who is in them, how far behind they are; and their positions moved.
+//! `balsa consumers`: shows consumer groups with their members and lag, and resets their committed offsets.
 
 use super::exit::Failure;
 use super::output::{cell, counted, Format, Table};
@@ -11,12 +11,12 @@ use futures::future::join_all;
 use serde_json::{json, Value};
 use std::collections::BTreeMap;
 
-/// Show groups of consumers and how far behind they are, and move their positions
+/// Manage consumer groups and show their lag
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "\
-Kafka's clients share topics in such groups; `balsa read TOPIC --as NAME` goes on
-where the group NAME stopped.
+Kafka consumers and `balsa read TOPIC --as NAME` use the same consumer groups
+and committed offsets.
 
 Examples:
   balsa consumers list
@@ -32,15 +32,15 @@ enum Verb {
     /// List all groups
     #[command(after_help = "Examples:\n  balsa consumers list\n  balsa consumers list -o json")]
     List,
-    /// Show a group's positions, and who reads what
+    /// Show a group's committed offsets, lag and assignments
     #[command(after_help = "Example:\n  balsa consumers describe billing")]
     Describe {
         /// The group
         group: String,
     },
-    /// Move a group's positions in a topic. Nobody may be in it
+    /// Reset the committed offsets of a group without active members
     #[command(after_help = "\
---to takes what `balsa read --from` takes.
+--to accepts the same values as `balsa read --from`.
 
 Examples:
   balsa consumers reset billing access --to earliest
@@ -57,7 +57,7 @@ Examples:
         #[arg(long, short, value_name = "N")]
         partition: Option<u32>,
     },
-    /// Forget a group and its positions. Nobody may be in it
+    /// Delete a group without active members, and its committed offsets
     #[command(after_help = "Example:\n  balsa consumers delete billing")]
     Delete {
         /// The group
@@ -75,8 +75,8 @@ pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Fail
             let members = client.consumer_group(&group).await?.map_or(0, |known| known.members.len());
             if members > 0 {
                 return Err(Failure::failed(format!(
-                    "{} read as {group}, and would go on where they are; stop them first",
-                    counted(members as u64, "program")
+                    "cannot reset the offsets: {} still active in consumer group {group}; stop them first",
+                    counted(members as u64, "member")
                 )));
             }
             let mut positions = Vec::new();
@@ -86,7 +86,7 @@ pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Fail
             }
             client.set_positions(&group, &positions).await?;
             for GroupPosition { topic, partition, offset } in positions {
-                eprintln!("{topic}/{partition}: {group} reads on at offset {offset}");
+                eprintln!("{topic}/{partition}: {group} resumes at offset {offset}");
             }
         }
         Verb::Delete { group } => {
@@ -99,7 +99,8 @@ pub(super) async fn run(common: &Common, args: ConsumersArgs) -> Result<(), Fail
 }
 
 async fn existing(client: &Client, name: &str) -> Result<ConsumerGroup, Failure> {
-    let missing = || Failure::not_found(format!("there is no group {name}; `balsa consumers list` shows all"));
+    let missing =
+        || Failure::not_found(format!("there is no group {name}; `balsa consumers list` lists the consumer groups"));
     client.consumer_group(name).await?.ok_or_else(missing)
 }
 
@@ -147,7 +148,7 @@ async fn places(client: &Client, group: &ConsumerGroup) -> Vec<PartitionLag> {
 async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     let groups = client.consumer_groups().await?;
     if groups.is_empty() && common.output != Format::Json {
-        eprintln!("there are no groups of consumers");
+        eprintln!("there are no consumer groups");
         return Ok(());
     }
     let (mut table, mut lines) = (Table::new(&["GROUP", "STATE", "MEMBERS", "PARTITIONS", "BEHIND"]), Vec::new());

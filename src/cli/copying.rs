@@ -1,16 +1,18 @@
-//! What `backup`, `restore` and `recover` have in common: their disk, their progress, and what their errors mean.
+//! Code shared by `backup`, `restore` and `recover`: disk access, the progress bar and exit codes.
 
+use super::bar::{self, Bar};
 use super::exit::Failure;
-use super::output::{bytes_text, clear, show};
+use super::output::stderr_is_terminal;
 use crate::common::telemetry::chain;
 use crate::node::identity::IdentityError;
 use crate::node::recovery::{Copier, CopySizes, RecoveryError};
+use futures::FutureExt;
 use rustix::fs::Mode;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// From here on only the owner can read the files that this process makes: they hold verifiers of passwords.
 pub(super) fn copier() -> Result<Copier, Failure> {
@@ -18,16 +20,30 @@ pub(super) fn copier() -> Result<Copier, Failure> {
     Ok(Copier::new(Arc::new(super::disk()?), CopySizes::default()))
 }
 
-/// Shows how much is `done` while `work` goes on.
-pub(super) async fn shown<T>(copier: &Copier, done: &str, work: impl Future<Output = T>) -> T {
-    let (mut work, mut last) = (std::pin::pin!(work), None);
+/// Runs `work`, and shows the bytes that it has processed.
+pub(super) async fn shown<T>(copier: &Copier, verb: &'static str, work: impl Future<Output = T>) -> T {
+    with_bar(copier, verb, async { None }, work).await
+}
+
+/// Runs `work` with a progress bar. `total_bytes` runs concurrently, and only if the bar is drawn.
+pub(super) async fn with_bar<T>(
+    copier: &Copier,
+    verb: &'static str,
+    total_bytes: impl Future<Output = Option<u64>>,
+    work: impl Future<Output = T>,
+) -> T {
+    let (mut bar, mut work) = (Bar::new(verb), std::pin::pin!(work));
+    if !stderr_is_terminal() {
+        return work.await;
+    }
+    let mut estimate = std::pin::pin!(tokio::time::sleep(bar::DELAY).then(|()| total_bytes).fuse());
+    let mut total = None;
     loop {
-        match tokio::time::timeout(LOOK, &mut work).await {
-            Ok(result) => {
-                clear(&mut last);
-                return result;
-            }
-            Err(_) => show(&mut last, || format!("{} {done}", bytes_text(copier.bytes()))),
+        tokio::select! {
+            biased;
+            result = &mut work => return result,
+            estimated = &mut estimate => total = estimated,
+            () = tokio::time::sleep(POLL_INTERVAL) => bar.update(copier.bytes(), total),
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Who the command line says it is. An option goes before the environment, and that before the file of credentials.
+//! The command line's credentials. Options override the environment, which overrides the credentials file.
 //!
-//! No option takes a password or a token itself: everybody on a machine can read a command line.
+//! No option takes a password or token directly, because every local user can read a process's arguments.
 
 use super::exit::Failure;
 use crate::client::Tls;
@@ -21,16 +21,17 @@ const FILE_BYTES_MAX: u64 = 64 << 10;
 /// What every command takes.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct CredentialsArgs {
-    /// Take servers, certificates, user and password from this file [env: BALSA_CREDENTIALS]
+    /// Read servers, certificates, user and password from this file [env: BALSA_CREDENTIALS]
     #[arg(long, global = true, value_name = "FILE")]
     credentials: Option<PathBuf>,
-    /// Come as this user [env: BALSA_USER]
+    /// Authenticate as this user [env: BALSA_USER]
     #[arg(long, global = true, value_name = "NAME")]
     user: Option<String>,
-    /// Read that user's password from this file, or with - from the first line of standard input [env: BALSA_PASSWORD has it itself]
+    /// Read the password from this file, or - for the first line of standard input. Alternatively, set BALSA_PASSWORD
+    /// to the password
     #[arg(long, global = true, value_name = "FILE")]
     user_password_file: Option<PathBuf>,
-    /// Come with the token in this file [env: BALSA_TOKEN has it itself]
+    /// Authenticate with the token in this file. Alternatively, set BALSA_TOKEN to the token
     #[arg(long, global = true, value_name = "FILE")]
     token_file: Option<PathBuf>,
 }
@@ -83,8 +84,7 @@ impl CredentialsArgs {
             (file.user.clone(), file.token.clone()),
         ];
         let Some((user, token)) = sources.into_iter().find(|source| *source != (None, None)) else { return Ok(tls) };
-        let tls =
-            tls.ok_or_else(|| Failure::usage("passwords and tokens travel within TLS alone: add --tls-ca FILE"))?;
+        let tls = tls.ok_or_else(|| Failure::usage("passwords and tokens require TLS: add --tls-ca FILE"))?;
         let tls = match (token, user.unwrap_or_default()) {
             (Some(token), _) => tls.with_token(&token),
             (None, user) => tls.with_password(&user, &self.password_of(&user, file)?),
@@ -158,7 +158,7 @@ fn secret_in(file: &Path, what: &str, read: impl FnOnce() -> Result<String, Fail
     let fault = match text.trim_matches('\n') {
         "" => "is empty".into(),
         line if line.contains('\n') => "has several lines".into(),
-        line if line.trim() != line => "begins or ends with a blank, which is seldom meant".into(),
+        line if line.trim() != line => "begins or ends with whitespace, which is probably a mistake".into(),
         line if line.len() > PASSWORD_BYTES_MAX => format!("is longer than {PASSWORD_BYTES_MAX} bytes"),
         line => return Ok(line.to_owned()),
     };
@@ -185,6 +185,6 @@ fn text_in(file: &Path, source: impl Read) -> Result<String, Failure> {
         return Err(unreadable(&"it is too long"));
     }
     let text = String::from_utf8(bytes).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or_else(|| unreadable(&"its encoding is not UTF-8; save it as that"))?;
+    let text = text.ok_or_else(|| unreadable(&"its encoding is not UTF-8; convert it"))?;
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
 }

@@ -1,26 +1,27 @@
-//! `balsa topic defaults`: what holds in the whole cluster for topics that Kafka's clients don't describe.
+//! `balsa topic defaults`: the cluster-wide defaults for topics that Kafka clients create.
 
 use super::exit::Failure;
 use super::output::{cell, Table};
-use super::Common;
+use super::{values, Common};
 use crate::client::{Client, TopicDefaults};
 use clap::Args;
 use serde_json::json;
 
-/// Show or change what holds for topics that Kafka's clients don't describe
+/// Show or set the defaults for topics that Kafka clients create
 #[derive(Clone, Copy, Debug, Args)]
 #[command(after_help = "\
-It holds in the whole cluster, whatever the nodes' configurations say.
+These defaults apply to the whole cluster and override the nodes' configuration
+files.
 
 Examples:
   balsa topic defaults
   balsa topic defaults --create-topics false")]
 pub(super) struct DefaultsArgs {
-    /// Whether they make a topic with its first use, mistyped ones too
+    /// Whether a topic is created automatically on first use
     #[arg(long, value_name = "true|false")]
     create_topics: Option<bool>,
-    /// Partitions of a topic for which they say no number
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Number of partitions if the client specifies none
+    #[arg(long, value_name = "N", value_parser = values::partition_count())]
     topic_partitions: Option<u32>,
 }
 
@@ -29,7 +30,7 @@ pub(super) async fn run(common: &Common, client: &Client, args: DefaultsArgs) ->
     (change.create_topics, change.topic_partitions) = (args.create_topics, args.topic_partitions);
     let TopicDefaults { create_topics, topic_partitions } = client.topic_defaults(change).await?;
     let mut table = Table::new(&["CREATE-TOPICS", "TOPIC-PARTITIONS"]);
-    let by_file = "each node's file says it";
+    let by_file = "set per node";
     table.row(&[&cell(create_topics, by_file), &cell(topic_partitions, by_file)]);
     common.print(json!({ "create_topics": create_topics, "topic_partitions": topic_partitions }), &table.text())
 }

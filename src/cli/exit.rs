@@ -1,4 +1,4 @@
-//! Exit codes, and the one place where failures become one of them. The table in [`HELP`] is the documented contract.
+//! Exit codes, and the mapping from failures to them. The table in [`HELP`] is the documented contract.
 
 use crate::client::{ClientError, Outcome, Reason};
 use std::io;
@@ -27,24 +27,24 @@ pub(super) const DENIED: u8 = 9;
 
 /// Shown below the help of `balsa`.
 pub(super) const HELP: &str = "\
-Try it:
-  balsa up                                    three nodes on this machine, in the foreground
-  balsa topic create access --partitions 4    then, in another terminal
-  balsa append access < access.log            one record per line
+Examples:
+  balsa up                                   # three local nodes
+  balsa topic create access --partitions 4   # in another terminal
+  balsa append access < access.log           # one record per line
   balsa read access --follow
   balsa status --watch
 
 Exit codes:
-  0  done
-  1  failed
-  2  wrong usage, or an argument that is not allowed
+  0  success
+  1  failure
+  2  invalid usage or argument
   3  not found: topic, partition or offset
-  4  precondition failed: it exists already, the log does not end at the expected offset, ...
+  4  precondition failed: the topic exists, the expected offset is wrong, ...
   5  unavailable, and nothing was done: safe to run again
-  6  outcome unknown: it may have been done
+  6  outcome unknown: the operation may have happened
   7  corruption found
-  8  `status --check`: the cluster answered, and something is wrong with it
-  9  not permitted: no user, a wrong password, or a missing right";
+  8  `status --check`: the cluster responded, but has a problem
+  9  authentication failed or permission denied";
 
 const NO_SERVER: &str = "start a cluster with `balsa up`, or name its servers with --servers or BALSA_SERVERS";
 
@@ -134,7 +134,11 @@ impl Failure {
     /// If no server was reached: the same failure, for when one answers after all.
     pub(super) fn with_server_found(&self) -> Option<Failure> {
         let what = self.message.strip_suffix(NO_SERVER)?;
-        Some(Failure::new(self.code, format!("{what}a server does answer if it gets more time: raise --timeout")))
+        Some(Failure::new(self.code, format!("{what}a server is reachable but responds slowly: raise --timeout")))
+    }
+
+    pub(super) fn is_not_found(&self) -> bool {
+        self.code == NOT_FOUND
     }
 
     pub(super) fn is_outage(&self) -> bool {
@@ -227,14 +231,18 @@ fn code_of_reason(reason: Reason) -> u8 {
 /// What to do next, where that is known better here than the message says.
 fn advice(error: &ClientError) -> Option<&'static str> {
     match error {
-        ClientError::Unreachable { tried } => tried.iter().all(|(_, why)| !why.contains("certificate")).then_some(NO_SERVER),
-        _ if error.is_unauthenticated() => {
-            Some("say who you are with --credentials FILE, --user NAME or a certificate")
+        ClientError::Unreachable { tried } => {
+            tried.iter().all(|(_, why)| !why.contains("certificate")).then_some(NO_SERVER)
         }
-        _ if error.is_denied() => Some("`balsa rights` shows what you may do; an administrator can `balsa grant` more"),
-        ClientError::Refused { reason: Reason::UnknownTopic, .. } => Some("`balsa topic list` shows those there are"),
+        _ if error.is_unauthenticated() => Some("authenticate with --credentials FILE, --user NAME or a certificate"),
+        _ if error.is_denied() => {
+            Some("`balsa rights` lists your permissions; an administrator can add more with `balsa grant`")
+        }
+        ClientError::Refused { reason: Reason::UnknownTopic, .. } => {
+            Some("`balsa topic list` shows the existing topics")
+        }
         ClientError::Refused { reason: Reason::UnknownPartition, .. } | ClientError::NoSuchPartition { .. } => {
-            Some("`balsa topic describe NAME` shows those there are")
+            Some("`balsa topic describe NAME` shows the topic's partitions")
         }
         ClientError::Refused { reason: Reason::NoLeader | Reason::NoQuorum, .. } => {
             Some("`balsa status` shows which nodes are missing")
@@ -243,19 +251,20 @@ fn advice(error: &ClientError) -> Option<&'static str> {
             Some("`balsa topic describe NAME` shows where its partitions start and end")
         }
         ClientError::Refused { reason: Reason::SessionUnknown, .. } => {
-            Some("compare what the log holds with what you sent before you send it again")
+            Some("check which of your records are in the log before you resend them")
         }
         ClientError::Refused { reason: Reason::SessionEpochOld, .. } => {
-            Some("somebody else opened the session since; only the latest holder appends")
+            Some("another producer has opened this session; only the latest one can append")
         }
         ClientError::Refused { reason: Reason::Corruption, .. } => Some(
-            "other nodes hold the same records: name one of them with --servers, or skip the damage with `balsa read --from`",
+            "other replicas store the same records: select one of them with --servers, or skip the damage with \
+             `balsa read --from`",
         ),
         ClientError::RecordTooLarge { .. } => {
-            Some("`balsa topic alter NAME --batch-bytes-max N` raises a topic's own bound")
+            Some("`balsa topic alter NAME --batch-bytes-max N` raises the topic's limit")
         }
         _ if error.outcome() == Outcome::MayHaveHappened => {
-            Some("it may have been done: check that before you run it again")
+            Some("the operation may have happened: check before you run it again")
         }
         _ => None,
     }
@@ -312,8 +321,8 @@ mod tests {
             assert_eq!(code_of(&error), code, "{error:?}");
         }
         let said = |failure: Failure| (failure.code, failure.message);
-        let more = |failure: Failure| said(failure.about("t").advised_if_corruption("mend it"));
-        assert_eq!(more(Failure::corruption("rot")), (7, "t: rot\n  mend it".into()));
+        let more = |failure: Failure| said(failure.about("t").advised_if_corruption("repair it"));
+        assert_eq!(more(Failure::corruption("rot")), (7, "t: rot\n  repair it".into()));
         assert_eq!(more(Failure::not_found("gone")), (3, "t: gone".into()));
         assert_eq!(said(Failure::corruption("rot").without_words()), (7, String::new()));
         assert_eq!(Failure::of_command(None).code, 1);
@@ -330,13 +339,13 @@ mod tests {
             (definite(Reason::OffsetPastTail), "`balsa topic describe NAME` shows where"),
             (
                 ClientError::NoSuchPartition { topic: topic(), partition: 2, count: 1 },
-                "`balsa topic describe NAME` shows those",
+                "`balsa topic describe NAME` shows the topic's partitions",
             ),
             (
                 ClientError::RecordTooLarge { topic: topic(), bytes: 2, max: 1 },
                 "`balsa topic alter NAME --batch-bytes-max N`",
             ),
-            (refused(Reason::TimedOut, Outcome::MayHaveHappened), "it may have been done: check"),
+            (refused(Reason::TimedOut, Outcome::MayHaveHappened), "the operation may have happened: check"),
         ] {
             assert!(Failure::from(&error).message.starts_with(&format!("{error}\n  {expected}")), "{error:?}");
         }

@@ -1,4 +1,4 @@
-//! Fences: a log refuses appends of whoever holds a lock no more.
+//! Fencing: a log rejects appends from a client that has lost its lock.
 
 use super::exit::Failure;
 use super::lock::{OUTER_TOKEN_ENV, TOKEN_ENV};
@@ -11,34 +11,36 @@ pub(super) type Fence = (String, u64);
 
 /// Reads `NAME=TOKEN`, or a name alone inside of `balsa lock`.
 pub(super) fn parse(text: &str) -> Result<Fence, String> {
-    let number = |token: &str| token.parse().map_err(|_| format!("{token:?} is no token: a whole number"));
+    let number =
+        |token: &str| token.parse().map_err(|_| format!("invalid fencing token {token:?}: expected an integer"));
     let (name, token) = match text.rsplit_once('=') {
         Some((name, token)) => (name, number(token)?),
         None if std::env::var_os(OUTER_TOKEN_ENV).is_some() => {
-            return Err(format!("two locks are held here: write {text}=TOKEN"));
+            return Err(format!("the fencing token is ambiguous inside nested locks: write {text}=TOKEN"));
         }
         None => {
-            let token = std::env::var(TOKEN_ENV)
-                .map_err(|_| format!("there is no token: write {text}=TOKEN, or run this inside of `balsa lock`"))?;
+            let token = std::env::var(TOKEN_ENV).map_err(|_| {
+                format!("the fencing token is missing: write {text}=TOKEN, or run this under `balsa lock`")
+            })?;
             (text, number(&token)?)
         }
     };
     Ok((name.to_owned(), token))
 }
 
-/// Shut out earlier holders of a lock: their appends are refused from here on
+/// Reject further appends from previous holders of a lock
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The new holder does this before it reads anything: what it reads then is all that earlier
-holders ever appended. It appends with `append --fence` under the same name. Partitions that
-are added later have to be fenced as well.
+Run this after acquiring the lock and before reading, so that you see everything
+that previous holders appended. Then use `append --fence` with the same name.
+Partitions that are added later must be fenced too.
 
 Example, inside of `balsa lock nightly -- ...`:
   balsa topic fence jobs nightly")]
 pub(super) struct FenceArgs {
     /// The topic
     topic: String,
-    /// The fence: a name for the role that one holder has at a time
+    /// The fence's name, and optionally the fencing token
     #[arg(value_name = "NAME[=TOKEN]", value_parser = parse)]
     fence: Fence,
 }
@@ -50,6 +52,9 @@ pub(super) async fn raise(client: &Client, args: &FenceArgs) -> Result<(), Failu
         client.raise_fence(&args.topic, partition.partition, name, *token).await?;
     }
     let partitions = counted(partitions.len() as u64, "partition");
-    eprintln!("appends to {partitions} of {} under {name} and a token below {token} are refused now", args.topic);
+    eprintln!(
+        "fenced {partitions} of {}: appends under {name} with a token below {token} are now rejected",
+        args.topic
+    );
     Ok(())
 }

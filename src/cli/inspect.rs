@@ -1,4 +1,4 @@
-//! `balsa inspect`: looks into the files of a node that is not running, and changes nothing.
+//! `balsa inspect`: prints the contents of a stopped node's files without changing them.
 
 use super::exit::Failure;
 use super::Common;
@@ -6,11 +6,11 @@ use crate::storage::inspect::Kind;
 use clap::{Args, Subcommand};
 use std::path::{Path, PathBuf};
 
-/// Look into journal and segment files, offline and read-only
+/// Dump journal and segment files, offline and read-only
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "\
-Exits with 7 if it finds damage, and says at which position of which file.
+Exits with 7 if it finds corruption, and prints the file and byte position.
 
 Examples:
   balsa inspect journal balsa-data/node1/data/journal
@@ -22,16 +22,16 @@ pub(super) struct InspectArgs {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    /// The node's journal: group commits, bases, the synced boundary
+    /// Dump the write-ahead log: group commits, snapshots, sync position
     #[command(after_help = "Example:\n  balsa inspect journal balsa-data/node1/data/journal")]
     Journal {
-        /// A journal's folder, or one of its files
+        /// The journal directory, or one of its files
         path: PathBuf,
     },
-    /// One partition's committed log: frames, offsets, the hash chain
+    /// Dump a partition's committed log: frames, offsets, hash chain
     #[command(after_help = "Example:\n  balsa inspect segment balsa-data/node1/data/groups/1")]
     Segment {
-        /// A group's folder, or one of its segment files
+        /// A Raft group's directory, or one of its segment files
         path: PathBuf,
     },
 }
@@ -62,7 +62,7 @@ fn check(kind: Kind, path: &Path) -> Result<(), Failure> {
     let groups_dir = path.parent().filter(|dir| dir.ends_with("groups") && dir.is_dir());
     let hint = match (kind, groups_dir) {
         (Kind::Segment, Some(dir)) => format!(
-            " yet: a partition has files once it holds some MiB; until then look into {}",
+            " yet: a partition gets segment files after a few MiB; until then inspect {}",
             dir.with_file_name("journal").display()
         ),
         _ => String::new(),

@@ -1,4 +1,4 @@
-//! `balsa leaders`: who leads which partition, and as it changes.
+//! `balsa leaders`: prints partition leaders and follows their changes.
 
 use super::exit::Failure;
 use super::output::Out;
@@ -9,10 +9,10 @@ use clap::Args;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// Print who leads which partition, and with --follow each change
+/// Print the leader of each partition
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A line for each: topic/partition, node, its address; separated by tabs.
+Prints one tab-separated line per partition: topic/partition, node, address.
 
 Examples:
   balsa leaders
@@ -20,7 +20,7 @@ Examples:
 pub(super) struct LeadersArgs {
     /// Only this topic
     topic: Option<String>,
-    /// Go on with what changes, until Ctrl-C
+    /// Keep printing leader changes until Ctrl-C
     #[arg(long, short)]
     pub(super) follow: bool,
 }
@@ -34,7 +34,7 @@ pub(super) async fn run(common: &Common, args: LeadersArgs) -> Result<(), Failur
         }
         // A watch connects again for as long as it takes.
         tokio::time::timeout(common.timeout, following).await.map_err(|_| {
-            Failure::unavailable(format!("no server told the leaders within {} ms", common.timeout.as_millis()))
+            Failure::unavailable(format!("no server reported the leaders within {} ms", common.timeout.as_millis()))
         })?
     };
     signals::while_wanted(printing).await?;

@@ -1,11 +1,11 @@
-//! `balsa lock` and `balsa elect`: a command that runs on one machine at a time.
+//! `balsa lock` and `balsa elect`: run a command on one machine at a time.
 //!
-//! The command is told its token in its environment. When the lock is lost it is asked to end, and then made to: its
-//! token protects what it would still do meanwhile.
+//! The command receives a fencing token in its environment. If the lock is lost, the command gets SIGTERM and then
+//! SIGKILL. The token guards against any writes that it makes in between.
 
 use super::child::{self, Running};
 use super::exit::Failure;
-use super::{moment, signals, Common};
+use super::{signals, values, Common};
 use crate::client::{Campaign, ClientError, LockOptions, Outcome};
 use clap::Args;
 use std::process::{Command, ExitStatus};
@@ -19,14 +19,16 @@ pub(super) const OUTER_TOKEN_ENV: &str = "BALSA_LOCK_OUTER_TOKEN";
 /// How long a command may take to end once it is asked to and the lock is lost.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Run a command while holding a lock: one at a time in the whole cluster
+/// Run a command while holding a distributed lock
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Whoever came first runs first. The command finds a token in BALSA_LOCK_TOKEN, higher than
-that of everybody before it: with `append --fence` a log refuses whoever lost the lock
-without noticing. If the lock is lost the command is ended.
+Waiters acquire the lock in order of arrival. The command receives an increasing
+fencing token in BALSA_LOCK_TOKEN. With `append --fence`, a topic rejects a
+writer that has lost the lock without noticing. If the lock is lost, the command
+is terminated.
 
-The exit code is the command's own; 4 if the lock was lost, or not free within --wait.
+Exits with the command's exit code, or with 4 if the lock was lost or not
+acquired within --wait.
 
 Examples:
   balsa lock nightly -- ./import.sh
@@ -41,19 +43,20 @@ pub(super) struct LockArgs {
     command: Vec<String>,
 }
 
-/// Lead a name: print when it is won, and hold it until Ctrl-C, or while a command runs
+/// Campaign in an election and stay leader
 #[derive(Debug, Args)]
 #[command(after_help = "\
-All others see VALUE in `balsa kv get NAME/ --prefix -o json`, where who leads has the lowest
-`created`; or with `etcdctl elect -l NAME`.
+Prints a line when elected, and stays leader until Ctrl-C or until COMMAND
+exits. To see the leader's VALUE, run `etcdctl elect -l NAME`, or take the key
+with the lowest `created` from `balsa kv get NAME/ --prefix -o json`.
 
 Examples:
   balsa elect scheduler $HOSTNAME
   balsa elect scheduler $HOSTNAME -- ./scheduler")]
 pub(super) struct ElectArgs {
-    /// What is to be led
+    /// The election's name
     name: String,
-    /// What the others are told
+    /// The value to publish as leader
     value: String,
     #[command(flatten)]
     holding: Holding,
@@ -64,11 +67,11 @@ pub(super) struct ElectArgs {
 
 #[derive(Debug, Args)]
 struct Holding {
-    /// Give up if it is not free after this time
-    #[arg(long, value_name = "TIME", value_parser = moment::duration)]
+    /// Fail after waiting this long
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
     wait: Option<Duration>,
-    /// How long a holder that is not heard of keeps it
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = moment::duration)]
+    /// Lease TTL: how long an unresponsive holder keeps the lock
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = values::duration)]
     lease: Duration,
 }
 
@@ -91,7 +94,7 @@ pub(super) async fn elect(common: &Common, args: ElectArgs) -> Result<(), Failur
 }
 
 fn lost(name: &str) -> Failure {
-    Failure::precondition(format!("{name} was lost: the cluster did not hear of its holder in time"))
+    Failure::precondition(format!("{name} was lost: its lease was not renewed in time"))
 }
 
 async fn enter(common: &Common, name: &str, value: &str, holding: &Holding) -> Result<Campaign, Failure> {
@@ -99,10 +102,10 @@ async fn enter(common: &Common, name: &str, value: &str, holding: &Holding) -> R
     (options.lease, options.wait) = (holding.lease, holding.wait);
     let keys = common.client()?.keys();
     let entered = keys.elect(name, value.as_bytes().to_vec(), &options);
-    let interrupted = || Failure::unavailable(format!("interrupted while {name} was waited for"));
+    let interrupted = || Failure::unavailable(format!("interrupted while waiting for {name}"));
     signals::unless_stopped(entered).await.ok_or_else(interrupted)?.map_err(|error| match error {
         ClientError::TimedOut { outcome: Outcome::DidNotHappen, .. } if holding.wait.is_some() => {
-            Failure::precondition(format!("{name} is held by somebody else"))
+            Failure::precondition(format!("{name} is held by another client"))
         }
         error => error.into(),
     })
@@ -126,7 +129,7 @@ async fn hold(place: Campaign, name: &str, command: &[String]) -> Result<(), Fai
         biased;
         status = running.ended() => status,
         () = place.lost() => {
-            eprintln!("balsa: {name} was lost; {:?} is ended", command[0]);
+            eprintln!("balsa: {name} was lost; terminating {:?}", command[0]);
             end(&mut running, &place).await
         }
         () = signals::stop_asked() => end(&mut running, &place).await,

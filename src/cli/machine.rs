@@ -1,7 +1,8 @@
-//! `balsa machine check`: replays a machine's log in two programs, and names the first command after which they differ.
+//! `balsa machine check`: replays a state machine's log in two programs, and names the first command after which they
+//! differ.
 //!
-//! Writing a state down after every command would take too long. So the programs are compared block by block, then started
-//! again and compared record by record in the first block that differs.
+//! Serializing the state after every command would take too long. So the programs are compared block by block, then
+//! started again and compared record by record in the first block that differs.
 
 use super::exit::Failure;
 use super::output::{self, counted, grouped};
@@ -42,7 +43,7 @@ enum MachineCommand {
     Check(CheckArgs),
 }
 
-/// Replay a machine's log in two programs, and name the first command after which they differ
+/// Replay a state machine's log in two programs and report where they diverge
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each program must call balsa::machine::replay. Nothing in the cluster changes.
@@ -51,15 +52,15 @@ Exits with 4 if they differ. With -o json: {\"equal\",\"commands\",\"from\",\"to
 Examples:
   balsa machine check ledger --old './ledger-1 replay' --new './ledger-2 replay'")]
 struct CheckArgs {
-    /// The machine's topic
+    /// The state machine's topic
     topic: String,
-    /// The program that runs today, as a command for the shell
+    /// The current program, as a shell command
     #[arg(long, value_name = "COMMAND")]
     old: String,
-    /// The program that is to replace it
+    /// The new program, as a shell command
     #[arg(long, value_name = "COMMAND")]
     new: String,
-    /// Begin at the newest shared snapshot, even if the log is whole
+    /// Start at the latest shared snapshot, even if the log is complete
     #[arg(long)]
     from_snapshot: bool,
 }
@@ -105,7 +106,7 @@ pub(super) async fn run(common: &Common, args: MachineArgs) -> Result<(), Failur
     }
     let mut text = format!("equal in {} since {since}, at offset {start}", counted(commands, "command"));
     if parting.is_some() && what.is_none() {
-        text += &format!("\nat offset {to} a version begins that only the new program knows");
+        text += &format!("\na version that only the new program supports begins at offset {to}");
     }
     let json = json!({
         "equal": what.is_none(), "commands": commands, "from": start.0, "to": to.0, "record": record, "difference": what,
@@ -246,7 +247,7 @@ impl Program {
     }
 
     fn silent(&self) -> Failure {
-        Failure::failed(format!("`{}` ended without an answer; it must call balsa::machine::replay", self.command))
+        Failure::failed(format!("`{}` exited without a response; it must call balsa::machine::replay", self.command))
     }
 }
 

@@ -1,11 +1,12 @@
 //! The command line: parses, runs one command, and turns its outcome into an exit code.
 //!
 //! One file per command. Data goes to standard output, everything else to standard error. Progress is shown on a
-//! terminal only. A reader that goes away (a broken pipe) is no error. Errors say what to do next.
+//! terminal only. A broken pipe is not an error. Errors say what to do next.
 
 mod access;
 mod append;
 mod backup;
+mod bar;
 mod bench;
 mod certificate;
 mod child;
@@ -16,6 +17,8 @@ mod credentials;
 mod defaults;
 mod exit;
 mod fence;
+mod habits;
+mod help;
 mod input;
 mod inspect;
 mod kv;
@@ -37,52 +40,59 @@ mod recover;
 mod restore;
 mod servers;
 mod signals;
+mod similar_topic;
 mod start;
 mod status;
 mod tls;
 mod topic;
 mod trim;
 mod up;
+mod values;
 mod verify;
 mod view;
 
 use crate::client::{json_record, Client, ClientOptions};
 use crate::common::moment;
 use crate::storage::disk::real::RealDisk;
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use exit::Failure;
 use output::{Format, Out, Table};
+use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// A replicated log: what it says is appended, a majority of nodes has on disk.
+/// Balsa is a replicated log and key-value store. It serves Kafka and etcd clients.
 #[derive(Debug, Parser)]
-#[command(name = "balsa", version, about, after_help = exit::HELP, max_term_width = 110)]
+#[command(name = "balsa", version, max_term_width = 110)]
 #[command(propagate_version = true)]
 struct Cli {
     #[command(flatten)]
     common: Common,
     #[command(subcommand)]
     command: CliCommand,
+    /// The subcommand's topic argument, for suggestions.
+    #[arg(skip)]
+    topic: Option<String>,
 }
 
-/// What every command takes.
+/// The global options.
 #[derive(Clone, Debug, Default, Args)]
 struct Common {
-    /// Servers to ask, as host:port, separated by commas [default: 127.0.0.1:7400, then the other nodes of `balsa up`]
+    /// Comma-separated servers, as host:port [default: 127.0.0.1:7400, then the other nodes of `balsa up`]
     #[arg(
         long,
         global = true,
+        visible_aliases = servers::ALIASES,
         env = servers::ENV,
         value_name = "LIST",
         hide_env_values = true
     )]
     servers: Vec<String>,
-    /// What to print: tables and plain lines for people, or JSON (one object a line for streams)
+    /// Output format: text for people, or one JSON object per line
     #[arg(short, long, global = true, value_enum, default_value = "table", value_name = "FORMAT")]
     output: Format,
-    /// Give up an operation after this time: 500ms, 30s, 2m
-    #[arg(long, global = true, default_value = "30s", value_name = "TIME", value_parser = moment::duration)]
+    /// Time limit for each operation: 500ms, 30s, 2m
+    #[arg(long, global = true, default_value = "30s", value_name = "TIME", value_parser = values::duration)]
     timeout: Duration,
     #[command(flatten)]
     tls: tls::TlsArgs,
@@ -98,8 +108,11 @@ enum CliCommand {
     Node(node::NodeArgs),
     Topic(topic::TopicArgs),
     Partition(partition::PartitionArgs),
+    #[command(visible_alias = "produce")]
     Append(append::AppendArgs),
+    #[command(visible_alias = "consume")]
     Read(read::ReadArgs),
+    #[command(visible_alias = "group")]
     Consumers(consumers::ConsumersArgs),
     View(view::ViewArgs),
     Machine(machine::MachineArgs),
@@ -116,10 +129,11 @@ enum CliCommand {
     Certificate(certificate::CertificateArgs),
     User(access::user::UserArgs),
     Role(access::role::RoleArgs),
-    /// Allow or deny a user or a role something
+    /// Grant or deny permissions to a user or role
     Grant(access::grant::GrantArgs),
-    /// Take back what was granted
+    /// Revoke permissions from a user or role
     Revoke(access::grant::GrantArgs),
+    #[command(visible_alias = "acl")]
     Rights(access::rights::RightsArgs),
     Completions(completions::CompletionsArgs),
 }
@@ -165,10 +179,16 @@ impl Common {
     }
 }
 
-/// The command line's definition, for manual pages.
+/// The command line's definition, also used for manual pages.
 #[must_use]
 pub fn command() -> clap::Command {
-    Cli::command()
+    help::lay_out(Cli::command())
+}
+
+fn parse_arguments(arguments: impl Iterator<Item = OsString>) -> Result<Cli, clap::Error> {
+    let matches = habits::parse(servers::joined(arguments))?;
+    let cli = Cli::from_arg_matches(&matches).map_err(|error| error.format(&mut command()))?;
+    Ok(Cli { topic: similar_topic::topic_argument(&matches), ..cli })
 }
 
 /// Threads of the event loop at most.
@@ -180,7 +200,7 @@ pub fn main() -> ExitCode {
     if let Some(line) = std::env::var_os(completions::LINE_ENV) {
         return completions::print_topics(&line.to_string_lossy());
     }
-    let cli = match Cli::try_parse_from(servers::joined(std::env::args_os())) {
+    let cli = match parse_arguments(std::env::args_os()) {
         Ok(cli) => cli,
         Err(error) => {
             // Printing can only fail where nobody reads. Help asked for is no failure; everything else is a usage
@@ -226,7 +246,7 @@ fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
     }
 }
 
-async fn run(Cli { common, command }: Cli) -> Result<(), Failure> {
+async fn run(Cli { common, command, topic }: Cli) -> Result<(), Failure> {
     let reads_one_node = match &command {
         CliCommand::Node(args) => args.is_list(),
         CliCommand::User(args) => args.is_list(),
@@ -237,6 +257,7 @@ async fn run(Cli { common, command }: Cli) -> Result<(), Failure> {
         _ => false,
     };
     if let Err(failure) = run_command(&common, command).await {
+        let failure = similar_topic::suggest(&common, topic.as_deref(), failure).await;
         return Err(outage::explained(&common, failure).await);
     }
     if reads_one_node {

@@ -1,6 +1,6 @@
-//! What commands that move partitions have in common: they print what moves, and show how far it is.
+//! Prints planned partition moves and their progress.
 //!
-//! The cluster moves by itself. Whoever waits here only looks on, and can stop that at any time.
+//! The cluster performs the moves. The command only watches them, and can be interrupted at any time.
 
 use super::exit::Failure;
 use super::output::{counted, stderr_is_terminal, Table};
@@ -64,7 +64,7 @@ where
                 }
                 Err(error) if error.reason() == Some(Reason::UnknownTopic) => return Err(error.into()),
                 Err(error) if error.is_denied() || error.is_unauthenticated() => {
-                    return Err(Failure::from(error).about("it goes on, and can't be watched"));
+                    return Err(Failure::from(error).about("the move continues, but its progress is unavailable"));
                 }
                 // A server that is away for a moment is no reason to give up: the cluster goes on without it.
                 Err(_) => {}
@@ -73,7 +73,7 @@ where
         }
     };
     let Some(moved) = signals::unless_stopped(watching).await.transpose()? else {
-        eprintln!("\nit goes on without this command; `balsa node list` shows how far it is, and {undo}");
+        eprintln!("\nthe move continues in the background; `balsa node list` shows its progress, and {undo}");
         return Ok(false);
     };
     if stderr_is_terminal() && moved > 0 {

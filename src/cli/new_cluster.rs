@@ -1,13 +1,13 @@
-//! The folder of a cluster that `restore` or `recover apply` founds: for each node a `node.toml` and its `data`.
+//! The directory of a cluster created by `restore` or `recover apply`: a `node.toml` and `data` for each node.
 //!
-//! The configurations are written last, so nothing starts from a folder that is half made.
+//! The configurations are written last, so no node can start from an incomplete directory.
 
-use super::copying::shown;
+use super::copying::with_bar;
 use super::exit::Failure;
 use super::local::{config_file, folder, make_certificates, node_dir, PORT_DEFAULT};
 use super::output::{counted, Out};
 use super::start::read_config;
-use super::Common;
+use super::{values, Common};
 use crate::common::clock::Clock;
 use crate::common::directories;
 use crate::common::ids::NodeId;
@@ -28,18 +28,19 @@ const FILES: [&str; 4] = ["tls_certificate", "tls_key", "tls_ca", "tls_clients_c
 
 #[derive(Debug, Args)]
 pub(super) struct NewClusterArgs {
-    /// Where the new cluster is written: an empty folder, or none yet
+    /// A new or empty directory for the new cluster
     #[arg(long, value_name = "DIR", value_parser = folder())]
     dir: PathBuf,
-    /// A configuration for each new node, such as those of the old ones; DIR gets copies with the new numbers [default: nodes
-    /// on this machine, for `balsa up`]
+    /// One configuration file per new node [default: local nodes, for `balsa up`]
+    ///
+    /// You can use the old nodes' files. DIR receives copies with the new node ids.
     #[arg(long, value_name = "FILE", num_args = 1.., conflicts_with_all = ["nodes", "port"])]
     config: Vec<PathBuf>,
-    /// How many nodes on this machine [default: as many as the old cluster had]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=NODES_MAX as i64))]
+    /// Number of local nodes [default: as in the old cluster]
+    #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, NODES_MAX as i64))]
     nodes: Option<u32>,
-    /// The first one's port for clients [default: 7400]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=64_000))]
+    /// The first node's client port [default: 7400]
+    #[arg(long, value_name = "PORT", value_parser = values::between::<u16>(1, 64_000))]
     port: Option<u16>,
 }
 
@@ -58,7 +59,7 @@ impl NewClusterArgs {
     pub(super) fn check_dir(&self) -> Result<(), Failure> {
         match self.entries().next().map(|entry| entry.file_name()) {
             Some(name) => Err(Failure::precondition(format!(
-                "{} is not empty: it holds {name:?}; name another --dir",
+                "{} is not empty: it contains {name:?}; choose another --dir",
                 self.dir.display()
             ))),
             None => Ok(()),
@@ -85,7 +86,9 @@ impl NewClusterArgs {
         let planned = self.plan(remnant)?;
         let nodes: Vec<NewNode> = planned.iter().map(|planned| planned.node.clone()).collect();
         let founding = recovery::found(copier, remnant, &nodes, (Clock::default().now(), rand::random()));
-        let founded = shown(copier, "copied", founding).await?;
+        let files = remnant.logs.values().flat_map(|log| &log.files);
+        let total_bytes = async { files.map(|(path, _)| Some(fs::metadata(path).ok()?.len())).sum() };
+        let founded = with_bar(copier, "copied", total_bytes, founding).await?;
         for Planned { node, settings } in planned {
             let file = config_file(&self.dir, node.id.0);
             let written =
@@ -104,7 +107,7 @@ impl NewClusterArgs {
         let addresses: BTreeSet<&String> = configs.iter().flat_map(|(it, _)| [&it.me.client, &it.me.peer]).collect();
         if addresses.len() < 2 * configs.len() || configs.len() > NODES_MAX {
             return Err(Failure::usage(format!(
-                "name up to {NODES_MAX} configurations, each of a node with addresses of its own"
+                "specify at most {NODES_MAX} configuration files, with different addresses in each"
             )));
         }
         let planned = (first..).zip(configs).map(|(id, (config, settings))| {
@@ -146,18 +149,18 @@ impl NewClusterArgs {
         }
         out.flush()?;
         let dir = self.dir.display();
-        eprintln!("cluster {} is founded in {dir}, with {}", founded.cluster, counted(nodes.len() as u64, "node"));
+        eprintln!("cluster {} was created in {dir}, with {}", founded.cluster, counted(nodes.len() as u64, "node"));
         if self.config.is_empty() {
             eprintln!("start it with: balsa up --dir {dir}");
             if nodes[0].is_tls_only {
                 eprintln!(
-                    "rights are on: its users log in as before, with --tls-ca {}",
+                    "access control is on: users log in as before, with --tls-ca {}",
                     self.dir.join("ca.pem").display()
                 );
             }
             return Ok(());
         }
-        eprintln!("move each folder to its machine, and start it there; never start two copies of one:");
+        eprintln!("move each directory to its machine and start the node there; never start two copies of a node:");
         nodes
             .iter()
             .for_each(|node| eprintln!("  {}  balsa start --config {}", node.client_address, config(node).display()));
@@ -193,7 +196,7 @@ fn is_tls_only(config: &NodeConfig) -> bool {
 fn given(file: &Path, has_rights: bool) -> Result<(NodeConfig, Table), Failure> {
     let config = read_config(file, None)?;
     if has_rights && !is_tls_only(&config) {
-        return Err(Failure::usage(format!("rights are on, so {} needs tls_nodes = \"only\"", file.display())));
+        return Err(Failure::usage(format!("access control is on, so {} needs tls_nodes = \"only\"", file.display())));
     }
     let mut settings: Table = fs::read_to_string(file).unwrap_or_default().parse().unwrap_or_default();
     for (_, value) in settings.iter_mut().filter(|(key, _)| FILES.contains(&key.as_str())) {

@@ -1,7 +1,7 @@
-//! The last records of a topic over all its partitions, for `balsa read --last`.
+//! Finds the last N records of a topic across all partitions, for `balsa read --last`.
 //!
-//! At most as many records as are wanted are read from before each partition's tail. Of those, the newest by the log's
-//! time are kept: never more than are wanted, and the rest of a batch.
+//! It reads at most N records from the end of each partition and keeps the newest by log time. Memory use is bounded by
+//! N records plus one batch.
 
 use super::exit::Failure;
 use crate::client::{Chunk, Client, ClientError, ReadFrom, Subscription, SubscriptionOptions};

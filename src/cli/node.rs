@@ -1,4 +1,4 @@
-//! `balsa node`: which nodes there are and what they hold; nodes are added, emptied, removed and replaced.
+//! `balsa node`: lists, adds, drains, removes and replaces nodes.
 
 use super::exit::Failure;
 use super::moves::{self, Standing};
@@ -17,11 +17,12 @@ use std::path::PathBuf;
 /// Partitions that a message names.
 const NAMED_MAX: usize = 3;
 
-/// List the nodes, add, empty, remove and replace them
+/// List, add, drain, remove and replace nodes
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "\
-What is asked for here the cluster carries out by itself. The command looks on, and can be stopped.
+The cluster performs these changes in the background. The command only shows
+progress, and you can interrupt it safely.
 
 Examples:
   balsa node list
@@ -39,13 +40,14 @@ impl NodeArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Show what each node holds, leads and is doing
+    /// List nodes with their state, partitions and leaderships
     #[command(after_help = "Examples:\n  balsa node list\n  balsa node list -o json")]
     List,
-    /// Print the configuration with which a new node joins this cluster
+    /// Print a configuration file for a new node
     #[command(after_help = "\
-On the new machine: balsa start --config node.toml. Without a configuration: balsa start --join HOST:PORT.
-In a cluster with TLS it names ca.pem and the files of `balsa certificate node IP`: put them beside it.
+Run `balsa start --config node.toml` on the new machine. To join without a file,
+run `balsa start --join HOST:PORT`. With TLS, put ca.pem and the files from
+`balsa certificate node IP` next to the configuration file.
 
 Example:
   balsa node add --client 10.0.0.9:7400 --peer 10.0.0.9:7401 > /etc/balsa/node9.toml")]
@@ -56,49 +58,50 @@ Example:
         /// Where it listens for the other nodes
         #[arg(long, value_name = "IP:PORT")]
         peer: SocketAddr,
-        /// Where it keeps its data [default: /var/lib/balsa/node-PORT, where the systemd unit lets it]
+        /// Its data directory [default: /var/lib/balsa/node-PORT, which the systemd unit can write]
         #[arg(long, value_name = "DIR")]
         data_dir: Option<PathBuf>,
     },
-    /// Let a node whose directory is gone begin anew: whoever comes up under its number takes its place
+    /// Declare a node's data lost, so that an empty node can take its id
     #[command(after_help = "\
-The node is stopped, its directory gone. Then start it as before, with an empty directory, on the same machine or
-another: it takes over its number and gets its partitions again.
+Use this for a stopped node whose data directory is lost. Then start the node
+with an empty directory, on any machine. It keeps its id, and its replicas are
+rebuilt.
 
 Examples:
   balsa node replace 3
   balsa node replace 3 --undo        the directory was found again")]
     Replace {
-        /// Its number
+        /// The node id
         node: u32,
-        /// Give up partitions that have no majority without it
+        /// Proceed even if partitions lose their majority permanently
         #[arg(long, conflicts_with = "undo")]
         force: bool,
-        /// Say what follows, and change nothing
+        /// Show the consequences without changing anything
         #[arg(long)]
         dry_run: bool,
-        /// Take it back, as long as nobody has its place
+        /// Cancel the replacement, unless a new node has already joined
         #[arg(long)]
         undo: bool,
     },
-    /// Move everything away from a node, which stays in the cluster
+    /// Move all replicas off a node, but keep it in the cluster
     #[command(after_help = "Examples:\n  balsa node drain 2\n  balsa node drain 2 --undo")]
     Drain {
-        /// Its number
+        /// The node id
         node: u32,
-        /// Say what would move, and move nothing
+        /// Show the planned moves without making them
         #[arg(long)]
         dry_run: bool,
-        /// Let it be given partitions again
+        /// Allow replicas on the node again
         #[arg(long)]
         undo: bool,
     },
-    /// Move everything away from a node, then forget it
+    /// Move all replicas off a node, then remove it from the cluster
     #[command(after_help = "Examples:\n  balsa node remove 2 --dry-run\n  balsa node remove 2")]
     Remove {
-        /// Its number
+        /// The node id
         node: u32,
-        /// Say what would move, and move nothing
+        /// Show the planned moves without making them
         #[arg(long)]
         dry_run: bool,
     },
@@ -123,7 +126,9 @@ pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> 
             client.mark_node(NodeId(node), mark, dry_run, force).await?;
             match (dry_run, undo) {
                 (true, _) => eprintln!("node {node} could be replaced; nothing was changed"),
-                (false, true) => eprintln!("node {node} is expected with its own directory again"),
+                (false, true) => {
+                    eprintln!("replacement cancelled; node {node} can rejoin with its original data directory")
+                }
                 (false, false) => eprintln!("{}", after_replace(&client, NodeId(node), force).await),
             }
         }
@@ -140,7 +145,7 @@ pub(super) async fn run(common: &Common, args: NodeArgs) -> Result<(), Failure> 
 
 /// What the operator does next with a node that is now declared lost.
 async fn after_replace(client: &Client, node: NodeId, force: bool) -> String {
-    let start = format!("start node {node} with an empty directory: it takes its place, and gets its partitions again");
+    let start = format!("start node {node} with an empty directory: it rejoins, and its replicas are rebuilt");
     let (true, Ok(status)) = (force, client.status(false).await) else { return start };
     let is_up = |id: &&NodeId| status.nodes.iter().any(|known| known.id == **id && known.state == NodeState::Up);
     let lost = status
@@ -152,8 +157,8 @@ async fn after_replace(client: &Client, node: NodeId, force: bool) -> String {
         return start;
     }
     format!(
-        "no majority is left of {}, and a new node can't restore one. Declare their other missing nodes lost, and run \
-         `balsa partition recover`\nthen {start}",
+        "the majority of {} is lost, and a new node cannot restore it. Declare their other missing nodes lost, \
+         and run `balsa partition recover`\nthen {start}",
         listed_up_to(NAMED_MAX, lost.iter())
     )
 }
@@ -166,13 +171,15 @@ async fn empty(common: &Common, client: &Client, node: NodeId, mark: NodeMark, d
         return Ok(());
     }
     if mark == NodeMark::None {
-        eprintln!("node {node} takes partitions again");
+        eprintln!("node {node} accepts partitions again");
         return Ok(());
     }
-    let undo = format!("`balsa node drain {node} --undo` takes it back");
+    let undo = format!("`balsa node drain {node} --undo` cancels it");
     if moves::wait(client, &undo, || standing(client, node, mark)).await? {
         match mark {
-            NodeMark::Leaving => eprintln!("node {node} has left the cluster and ends; its directory can go"),
+            NodeMark::Leaving => {
+                eprintln!("node {node} has left the cluster and shuts down; you can delete its data directory")
+            }
             _ => eprintln!("node {node} holds no partitions"),
         }
     }
@@ -218,8 +225,8 @@ fn doing(node: &NodeEntry) -> String {
         NodeMark::Draining if node.replicas == 0 => "drained".to_string(),
         NodeMark::Draining => "drains".to_string(),
         NodeMark::Leaving => "leaves".to_string(),
-        NodeMark::None if node.coming > 0 => "is given partitions".to_string(),
-        NodeMark::None if node.going > 0 => "gives partitions away".to_string(),
+        NodeMark::None if node.coming > 0 => "is receiving partitions".to_string(),
+        NodeMark::None if node.going > 0 => "is moving partitions away".to_string(),
         NodeMark::None => "-".to_string(),
     }
 }

@@ -1,7 +1,7 @@
-//! Says why the cluster did not serve a command.
+//! Explains why the cluster did not serve a command.
 //!
-//! A node that waits for a majority is as silent as one that hangs, and a short `--timeout` is over before it gives up. But it
-//! says at once which nodes it reaches.
+//! To a client, a node that waits for a majority looks like a hung node, and a short `--timeout` expires before the
+//! node reports the cause. A status request, however, immediately returns which peers the node can reach.
 
 use super::exit::Failure;
 use super::Common;
@@ -24,7 +24,7 @@ pub(super) async fn explained(common: &Common, failure: Failure) -> Failure {
             lost_majority(&status).iter().fold(if_found.unwrap_or(failure), |failure, lost| failure.advised(lost))
         }
         None if if_found.is_some() => failure,
-        None => failure.advised("no server reports its status either: look at the nodes' processes and logs"),
+        None => failure.advised("no server reports its status either: check the nodes' processes and logs"),
     }
 }
 
@@ -68,5 +68,5 @@ fn lost_majority(status: &ClusterStatus) -> Option<String> {
             (first, more) => format!("{}/{} and {more} more partitions have", first.topic, first.partition),
         },
     };
-    Some(format!("{what} no majority: node {} can't reach {}", status.answered_by, nodes_text(&down)))
+    Some(format!("{what} no majority: node {} cannot reach {}", status.answered_by, nodes_text(&down)))
 }

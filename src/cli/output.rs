@@ -1,4 +1,4 @@
-//! What goes to standard output: JSON lines and aligned tables.
+//! Output formatting: JSON lines and aligned tables.
 
 use rustix::event::{poll, PollFd, PollFlags};
 use rustix::io::Errno;

@@ -1,4 +1,4 @@
-//! `balsa partition`: puts one partition on other nodes, has another of its nodes lead, or recovers it.
+//! `balsa partition`: moves a partition, transfers its leadership, or recovers it.
 
 use super::exit::Failure;
 use super::moves::{self, Standing};
@@ -7,7 +7,7 @@ use crate::client::{Client, ClientError};
 use crate::common::ids::NodeId;
 use clap::{Args, Subcommand};
 
-/// Move a partition, hand over its leadership, or recover it
+/// Move a partition, transfer its leadership, or recover it
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Example:\n  balsa partition move access --partition 2 --to 1,3,4")]
@@ -18,9 +18,9 @@ pub(super) struct PartitionArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Put a partition's replicas on these nodes
+    /// Move a partition's replicas to other nodes
     #[command(after_help = "\
-The new replicas learn the log first; then they take the places of the old ones in one step.
+The new replicas catch up as learners, then replace the old ones atomically.
 
 Example:
   balsa partition move access --partition 2 --to 1,3,4")]
@@ -30,14 +30,14 @@ Example:
         /// The partition
         #[arg(long, short, value_name = "N", default_value_t = 0)]
         partition: u32,
-        /// The nodes, as many as it has replicas; the first one should lead
+        /// One node per replica; the first is the preferred leader
         #[arg(long, value_name = "NODES", value_delimiter = ',', required = true)]
         to: Vec<u32>,
-        /// Say what would move, and move nothing
+        /// Show the planned moves without making them
         #[arg(long)]
         dry_run: bool,
     },
-    /// Have another of its nodes lead a partition
+    /// Transfer leadership to another replica
     #[command(after_help = "Example:\n  balsa partition transfer-leader access --partition 2 --to 3")]
     TransferLeader {
         /// The topic
@@ -45,23 +45,24 @@ Example:
         /// The partition
         #[arg(long, short, value_name = "N", default_value_t = 0)]
         partition: u32,
-        /// The node that shall lead
+        /// The new leader's node id
         #[arg(long, value_name = "NODE")]
         to: u32,
     },
-    /// Go on with what is left of partitions whose majority is gone for good; acknowledged records may be lost
+    /// Recover partitions that permanently lost their majority; acknowledged records may be lost
     #[command(after_help = "\
-First give the missing nodes up: balsa node replace N --force. Without --force this only says what may be lost.
-The directories of those nodes never take part again.
+First declare the missing nodes lost with `balsa node replace N --force`. Their
+data directories can never rejoin. Without --force, this command only reports
+which data may be lost.
 
 Examples:
   balsa partition recover orders/3
   balsa partition recover --force")]
     Recover {
-        /// The partitions; :keys and :consumers are one each [default: all that are lost]
+        /// The partitions, or :keys or :consumers [default: all lost partitions]
         #[arg(value_name = "TOPIC/N", value_parser = recover::partition_named)]
         partitions: Vec<(String, u32)>,
-        /// Carry it out
+        /// Perform the unsafe recovery
         #[arg(long)]
         force: bool,
     },
@@ -78,15 +79,15 @@ pub(super) async fn run(common: &Common, args: PartitionArgs) -> Result<(), Fail
                 eprintln!("nothing was changed");
                 return Ok(());
             }
-            let undo = "moving it to other nodes takes it back";
+            let undo = "another `balsa partition move` overrides it";
             if moves::wait(&client, undo, || standing(&client, &topic, partition, &to)).await? {
-                eprintln!("{topic}/{partition} lies on nodes {}", moves::nodes_text(&to));
+                eprintln!("{topic}/{partition} is on nodes {}", moves::nodes_text(&to));
             }
         }
         Verb::Recover { partitions, force } => recover::partitions(common, partitions, force).await?,
         Verb::TransferLeader { topic, partition, to } => {
             client.transfer_leader(&topic, partition, to).await?;
-            eprintln!("{topic}/{partition}: its leader was asked to hand over to node {to}");
+            eprintln!("{topic}/{partition}: requested a leadership transfer to node {to}");
         }
     }
     Ok(())
@@ -103,8 +104,9 @@ async fn standing(client: &Client, topic: &str, partition: u32, to: &[NodeId]) -
         return Ok(Standing::Left(0));
     }
     let Ok(layout) = layout else { return Ok(Standing::Left(1)) };
-    let replaced =
-        |nodes| Standing::Replaced(format!("{topic}/{partition} is to lie on nodes {}", moves::nodes_text(nodes)));
+    let replaced = |nodes| {
+        Standing::Replaced(format!("{topic}/{partition} is now assigned to nodes {}", moves::nodes_text(nodes)))
+    };
     Ok(match layout.moves.iter().find(|planned| planned.topic == topic && planned.partition == partition) {
         Some(planned) if are_wanted(&planned.to) => Standing::Left(1),
         Some(planned) => replaced(&planned.to[..]),

@@ -1,4 +1,4 @@
-//! A place in a log as people write it, for `--from` and `--before`: an offset, a time, or one of its ends.
+//! Parses the value of `--from` and `--before`: an offset, a time, `earliest` or `latest`.
 
 use super::exit::Failure;
 use super::moment::{moment, moment_text};
@@ -21,11 +21,11 @@ impl OffsetArgument {
     pub(super) fn parse(option: &'static str, text: &str) -> Result<OffsetArgument, Failure> {
         let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let at = match text {
-            "earliest" => ReadFrom::Earliest,
-            "latest" => ReadFrom::Latest,
+            "earliest" | "beginning" | "start" => ReadFrom::Earliest,
+            "latest" | "end" => ReadFrom::Latest,
             _ if digits => {
                 let offset =
-                    text.parse().map_err(|_| Failure::usage(format!("{option} {text}: no offset is that high")))?;
+                    text.parse().map_err(|_| Failure::usage(format!("{option} {text}: the offset is too large")))?;
                 ReadFrom::Offset(Offset(offset))
             }
             _ => ReadFrom::Time(moment(text, &Clock::default()).map_err(|error| {
@@ -107,11 +107,12 @@ mod tests {
             OffsetArgument::parse("--from", text).map(|place| place.at).map_err(|failure| failure.message().to_string())
         };
         assert_eq!(at("earliest"), Ok(ReadFrom::Earliest));
+        assert_eq!(["beginning", "start", "end"].map(at), ["earliest", "earliest", "latest"].map(at));
         assert_eq!(at("latest"), Ok(ReadFrom::Latest));
         assert_eq!(at("1797881743"), Ok(ReadFrom::Offset(Offset(1_797_881_743))));
         assert_eq!(at("@1797881743"), Ok(ReadFrom::Time(TimestampMs(1_797_881_743_000))));
         assert!(at("").unwrap_err().contains("--from takes earliest, latest, an offset or a time"));
-        assert!(at("99999999999999999999").unwrap_err().contains("no offset is that high"));
+        assert!(at("99999999999999999999").unwrap_err().contains("too large"));
     }
 
     #[test]

@@ -1,6 +1,5 @@
-//! How far `balsa read --as` has come: what was printed is committed to a group of consumers, now and then and at the
-//! end. Whatever ends the command, the next one prints what was not committed: a record may come twice, and none is
-//! left out.
+//! Commits offsets for `balsa read --as`, periodically and on exit. Only printed records are committed, so delivery is
+//! at least once: after a crash the next run may repeat records, but never skips one.
 
 use super::consumers::offset_at;
 use super::exit::Failure;
@@ -37,7 +36,7 @@ impl Progress {
         let known = client.consumer_group(group).await?;
         if let Some(members) = known.as_ref().map(|known| known.members.len()).filter(|members| *members > 0) {
             return Err(Failure::failed(format!(
-                "{members} other programs share topics as {group}, and divide them among themselves; choose another name, or stop them"
+                "consumer group {group} has active members ({members}); choose another name, or stop them"
             )));
         }
         let mut begins = BTreeMap::new();

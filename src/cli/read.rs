@@ -1,4 +1,4 @@
-//! `balsa read`: records to standard output, from anywhere in the log, once or for ever.
+//! `balsa read`: prints records from any offset, and optionally follows the log.
 
 use super::exit::Failure;
 use super::json_record::JsonRecord;
@@ -12,24 +12,25 @@ use clap::Args;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 
-/// Print records, one a line
+/// Print a topic's records, one per line
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without --partition all partitions are read, merged as they come; each keeps its
-order. With -o json, a line per record:
-  {\"topic\",\"partition\",\"offset\",\"timestamp\",\"create_time\",\"key\",\"value\"}
-where timestamp is the log's time and create_time the producer's, both in
-milliseconds. If key or value is not UTF-8,
-both are base64, and \"encoding\":\"base64\" says so. Headers, if there are any, are
-in \"headers\":[{\"key\",\"value\"}]. `balsa append --json` takes such lines.
+Without --partition, all partitions are interleaved; order is kept within each.
+-o json prints one line per record:
+  {\"topic\",\"partition\",\"offset\",\"timestamp\",\"create_time\",\"key\",\"va
+lue\"}
+timestamp is the log append time and create_time the producer's time, both in
+milliseconds. If the key or value is not UTF-8, both are base64 and the line has
+\"encoding\":\"base64\". Headers appear as \"headers\":[{\"key\",\"value\"}].
+`balsa append --json` accepts this format.
 
---as NAME goes on where the last command with that name stopped, and Kafka's
-consumers of the group NAME: see `balsa consumers`. --from counts for the first.
+--as NAME resumes at the committed offsets of a consumer group (see `balsa
+consumers`). --from then applies only where no offset is committed.
 
 --from takes an offset, earliest, latest, or a time:
-  10m, \"3 hours ago\", yesterday            counted back from now
-  \"2026-12-21 19:35:43\", 2026-12-21        UTC, unless a zone stands behind it: +0100
-  \"$(date)\", @1797881743                   what `date` prints, seconds since 1970
+  10m, \"3 hours ago\", yesterday        relative to now
+  \"2026-12-21 19:35:43\", 2026-12-21    UTC, unless a zone follows: +0100
+  \"$(date)\", @1797881743               the output of `date`, or Unix time
 
 Examples:
   balsa read access | sort
@@ -44,25 +45,38 @@ pub(super) struct ReadArgs {
     /// Only this partition
     #[arg(long, short, value_name = "N")]
     partition: Option<u32>,
-    /// Where to start: earliest, latest, an offset, or a time as below
-    #[arg(long, value_name = "WHERE", default_value = "earliest", allow_hyphen_values = true)]
+    /// Start at earliest, latest, an offset or a time
+    #[arg(
+        long,
+        visible_alias = "offset",
+        value_name = "WHERE",
+        default_value = "earliest",
+        allow_hyphen_values = true
+    )]
     from: String,
-    /// Only the last N records there are, oldest first: N over all partitions, by the log's time
+    /// Same as --from earliest, the default
+    #[arg(long, conflicts_with_all = ["from", "last"])]
+    from_beginning: bool,
+    /// Print the last N records across all partitions
+    ///
+    /// They are chosen by log append time and printed oldest first.
     #[arg(long, value_name = "N", conflicts_with = "from")]
     last: Option<u64>,
-    /// Go on where the group NAME stopped, and remember how far it came
-    #[arg(long = "as", value_name = "NAME", conflicts_with = "last")]
+    /// Resume from and commit to this consumer group
+    #[arg(long = "as", visible_alias = "group", value_name = "NAME", conflicts_with = "last")]
     group: Option<String>,
-    /// Go on with what is appended later, until Ctrl-C
+    /// Wait for new records until Ctrl-C
     #[arg(long, short)]
     follow: bool,
-    /// End after this many records
-    #[arg(long, short = 'n', value_name = "N")]
+    /// Exit after this many records
+    #[arg(long, short = 'n', alias = "max-messages", value_name = "N")]
     count: Option<u64>,
-    /// Put partition, offset, time and key before each value, separated by tabs
+    /// Also print partition, offset, time and key
+    ///
+    /// They precede each value, separated by tabs.
     #[arg(long, short)]
     verbose: bool,
-    /// Take the end of the log as the answering node knows it, without asking a majority
+    /// Allow a stale read, which needs no majority
     #[arg(long)]
     stale: bool,
 }
@@ -71,7 +85,7 @@ pub(super) struct ReadArgs {
 type Records = BoxStream<'static, Result<Chunk, ClientError>>;
 
 pub(super) async fn run(common: &Common, args: ReadArgs) -> Result<(), Failure> {
-    let from = OffsetArgument::parse("--from", &args.from)?;
+    let from = OffsetArgument::parse("--from", if args.from_beginning { "earliest" } else { &args.from })?;
     let client = common.client()?;
     let partitions = from.partitions(&client, &args.topic, args.partition).await?;
     let mut progress = match &args.group {

@@ -1,5 +1,5 @@
-//! `balsa recover`: goes on with what is left of a cluster, and shows the accounts of what was lost. `partition recover`
-//! does it for single partitions.
+//! `balsa recover`: unsafe recovery of a cluster from its surviving nodes, and the data-loss reports. `partition
+//! recover` recovers single partitions.
 
 use super::copying::copier;
 use super::exit::Failure;
@@ -20,14 +20,16 @@ use std::time::Duration;
 
 const LOOK: Duration = Duration::from_millis(200);
 const HAS_MAJORITY: &str =
-    "these nodes are a majority of the catalog: start them, and use `balsa partition recover` for what has none";
+    "these nodes still form a majority for the cluster metadata: start them, and use `balsa partition recover` \
+     for partitions without a majority";
 
-/// Go on after most nodes are gone for good; acknowledged records may be lost
+/// Recover from the loss of most nodes; may lose acknowledged data
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "\
-Stop the nodes that are left, and bring all their data directories to one machine. If `balsa status` still shows a
-leader of the catalog, use `balsa partition recover` instead.
+Stop the surviving nodes and move their data directories to one machine. If
+`balsa status` shows that the cluster metadata still has a leader, use `balsa
+partition recover` instead.
 
 Examples:
   balsa recover plan node1/data
@@ -46,30 +48,31 @@ impl RecoverArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Say what is left, what may be lost and which nodes are given up; changes nothing
+    /// Show the surviving data, possible losses and nodes to be retired
     #[command(after_help = "Example:\n  balsa recover plan node1/data node4/data")]
     Plan {
-        /// The data directories of all nodes that are left
+        /// The data directories of all surviving nodes
         #[arg(value_name = "DATA", value_parser = folder(), required = true)]
         dirs: Vec<PathBuf>,
     },
-    /// Found a new cluster from the best replica of each partition
+    /// Create a new cluster from the best replica of each partition
     #[command(after_help = "\
-Give a new node the addresses of an old one: nodes that were given up end when they reach it.
+Give a new node the addresses of an old one, so that retired nodes shut down
+when they connect to it.
 
 Example:
   balsa recover apply node1/data --dir new --config node1.toml node2.toml node3.toml")]
     Apply {
-        /// The data directories of all nodes that are left; no node starts with them afterwards
+        /// The data directories of all surviving nodes; no node can start from them afterwards
         #[arg(value_name = "DATA", value_parser = folder(), required = true)]
         dirs: Vec<PathBuf>,
         #[command(flatten)]
         new: NewClusterArgs,
-        /// Also if these nodes are a majority, and could simply be started
+        /// Proceed even if these nodes form a majority and could simply be started
         #[arg(long)]
         force: bool,
     },
-    /// Show what each restore and recovery of this cluster says may be lost, and mark it as read
+    /// Show the data-loss reports of past restores and recoveries, and mark them as read
     #[command(after_help = "Example:\n  balsa recover show")]
     Show,
 }
@@ -81,7 +84,7 @@ pub(super) async fn run(common: &Common, args: RecoverArgs) -> Result<(), Failur
             tell_endings(&mut out, &survivors.remnant.head, &survivors.endings)?;
             out.flush()?;
             let next =
-                if survivors.has_majority { HAS_MAJORITY } else { "`balsa recover apply` with --dir carries it out" };
+                if survivors.has_majority { HAS_MAJORITY } else { "run `balsa recover apply` with --dir to recover" };
             eprintln!("nothing was changed; {next}");
             Ok(())
         }
@@ -96,8 +99,8 @@ async fn read(copier: &Copier, dirs: &[PathBuf]) -> Result<Survivors, Failure> {
 
 fn advised(failure: Failure) -> Failure {
     failure.advised_if_corruption(
-        "leave that directory out; or, of a segment, move it and the older ones of its folder away: the plan then names \
-         the records that are lacking",
+        "omit that directory; or, if a segment is damaged, move it and all older segments out of their \
+         directory, and the plan will list the missing records",
     )
 }
 
@@ -106,11 +109,11 @@ async fn apply(common: &Common, dirs: &[PathBuf], new: &NewClusterArgs, force: b
     let copier = copier()?;
     let survivors = read(&copier, dirs).await?;
     if survivors.has_majority && !force {
-        return Err(Failure::precondition(format!("{HAS_MAJORITY}; --force founds a new cluster all the same")));
+        return Err(Failure::precondition(format!("{HAS_MAJORITY}; --force creates a new cluster anyway")));
     }
     let founded = new.found(&copier, &survivors.remnant).await.map_err(advised)?;
     for (dir, error) in survivors.give_up(&*copier.disk, founded.0.cluster).await {
-        eprintln!("{} can't be marked as given up ({error}): never start a node with it", dir.display());
+        eprintln!("cannot mark {} as retired ({error}): never start a node with it", dir.display());
     }
     new.tell(common, &survivors.remnant.head, &founded)
 }
@@ -126,11 +129,11 @@ async fn show(common: &Common) -> Result<(), Failure> {
     match accounts.iter().rfind(|account| !account.read) {
         Some(last) => match client.accounts(last.number).await {
             Err(error) if error.is_denied() => {
-                eprintln!("it counts as read once somebody has seen it who may alter the cluster")
+                eprintln!("the report stays unread until a user with permission to alter the cluster views it")
             }
             marked => drop(marked?),
         },
-        None if accounts.is_empty() => eprintln!("this cluster was never restored, and nothing of it recovered"),
+        None if accounts.is_empty() => eprintln!("this cluster was never restored or recovered"),
         None => {}
     }
     Ok(())
@@ -161,7 +164,7 @@ pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, f
             Ok(plan) => plans.push((topic, partition, plan)),
             Err(error) if is_all && error.reason() == Some(Reason::InvalidArgument) => {
                 if !has_leader.contains(&(topic, partition)) {
-                    eprintln!("left as it is: {error}");
+                    eprintln!("skipped: {error}");
                 }
             }
             Err(error) => return Err(error.into()),
@@ -190,22 +193,27 @@ pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, f
         }
     }
     if !force {
-        return Err(Failure::precondition("nothing was changed; --force carries it out, and can't be taken back"));
+        return Err(Failure::precondition(
+            "nothing was changed; --force performs the recovery, which cannot be undone",
+        ));
     }
     if have_leaders(&client, &recovered).await {
-        eprintln!("served again, by one replica each until the cluster has made the others");
+        eprintln!("available again, with one replica each until the others are rebuilt");
     }
     Ok(())
 }
 
 /// A damaged log can't be taken over, and that must be known before anything is given up.
 async fn check_survivor(client: &Client, (topic, partition): (&str, u32), node: NodeId) -> Result<(), Failure> {
-    eprintln!("reading what node {node} has of {topic}/{partition}");
+    eprintln!("checking node {node}'s replica of {topic}/{partition}");
     match client.verify(Some(topic)).await?.damage_in(partition, node).await {
-        Some(damage) => Err(Failure::corruption(format!("what is left of {topic}/{partition} is damaged: {damage}"))
-            .advised(
-                "nothing was changed; restore a backup, or stop all nodes: `balsa recover` can go on behind the damage",
-            )),
+        Some(damage) => {
+            Err(Failure::corruption(format!("the surviving replica of {topic}/{partition} is damaged: {damage}"))
+                .advised(
+                    "nothing was changed; restore a backup, or stop all nodes: `balsa recover` can recover the \
+                 records after the damage",
+                ))
+        }
         None => Ok(()),
     }
 }
@@ -224,9 +232,7 @@ async fn have_leaders(client: &Client, partitions: &BTreeSet<(String, u32)>) -> 
     };
     let are_led = signals::unless_stopped(led).await.is_some();
     if !are_led {
-        eprintln!(
-            "\nthe log is being copied; it goes on without this command, and `balsa status` shows when it is done"
-        );
+        eprintln!("\nthe log is still being copied in the background; `balsa status` shows when it is done");
     }
     are_led
 }

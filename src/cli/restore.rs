@@ -1,4 +1,4 @@
-//! `balsa restore`: founds a new cluster from a backup.
+//! `balsa restore`: creates a new cluster from a backup.
 
 use super::backup::backup_folder;
 use super::copying::{copier, shown};
@@ -10,29 +10,32 @@ use crate::node::backup::{remnant_of, Choice};
 use clap::Args;
 use std::path::PathBuf;
 
-/// Found a new cluster from a backup; says for each partition how far it got
+/// Create a new cluster from a backup
 #[derive(Debug, Args)]
 #[command(after_help = "\
-It needs no running cluster, and changes nothing in the backups. With --at the records end exactly at that time;
-topics, keys, committed offsets and users are those of the last backup before it.
+Works offline, leaves the backups unchanged, and reports where each partition
+ends. With --at, records are restored up to exactly that time. Topics, keys,
+committed offsets and users come from the last backup before it.
 
 Examples:
   balsa restore /mnt/backups --dir new && balsa up --dir new
   balsa restore /mnt/backups --at '2026-12-21 14:00' --dir new --config node1.toml node2.toml node3.toml")]
 pub(super) struct RestoreArgs {
-    /// Where the backups lie
-    #[arg(value_parser = backup_folder())]
+    /// The backup directory
+    #[arg(value_name = "BACKUPS", value_parser = backup_folder())]
     folder: PathBuf,
-    /// Go back to this time: '2026-12-21 14:00', 2h, @1797861600 [default: the newest backup]
+    /// Restore to this time: '2026-12-21 14:00', 2h, @1797861600 [default: the newest backup]
     #[arg(long, value_name = "TIME", allow_hyphen_values = true)]
     at: Option<String>,
-    /// Restore this backup, by its name in `balsa backup list`; with --at, later ones add records
+    /// Restore this backup from `balsa backup list`
+    ///
+    /// With --at, records from later backups are added.
     #[arg(long, value_name = "NAME")]
     backup: Option<String>,
-    /// Continue past damaged files: a partition ends where its damage begins
+    /// Truncate damaged partitions instead of failing
     #[arg(long)]
     force: bool,
-    /// The cluster's id, or its beginning, if the folder has backups of several
+    /// Cluster id or prefix, if several share the directory
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
     #[command(flatten)]

@@ -1,7 +1,7 @@
-//! The servers that `--servers` and `BALSA_SERVERS` name, in the forms in which people have them at hand.
+//! Parses the server addresses in `--servers` and `BALSA_SERVERS`.
 //!
-//! A scheme is dropped and a missing port is the default one. What can't be meant, or can be read in two ways, is
-//! refused with the form to write. The client checks whether the rest is an address.
+//! A scheme is dropped, and a missing port gets the default. An invalid or ambiguous address is rejected with the
+//! correct form. The client validates the rest.
 
 use super::exit::Failure;
 use super::local::PORT_DEFAULT;
@@ -9,6 +9,9 @@ use std::ffi::{OsStr, OsString};
 
 /// The variable that names the servers where no option does.
 pub(super) const ENV: &str = "BALSA_SERVERS";
+
+/// The names of `--servers` in Kafka's tools and etcdctl.
+pub(super) const ALIASES: [&str; 2] = ["bootstrap-server", "endpoints"];
 
 /// Where clients look unless told otherwise: the first node of `balsa up`, then its other two.
 const DEFAULT: [&str; 3] = ["127.0.0.1:7400", "127.0.0.1:7410", "127.0.0.1:7420"];
@@ -26,10 +29,18 @@ pub(super) fn joined(arguments: impl Iterator<Item = OsString>) -> Vec<OsString>
             list.push(argument);
             continue;
         }
-        is_list = text.starts_with("--servers=") || joined.last().is_some_and(|last| last == "--servers");
+        let is_assigned = text.split_once('=').is_some_and(|(option, _)| is_option(option));
+        let follows_option = joined.last().is_some_and(|last| is_option(&last.to_string_lossy()));
+        // The arguments after `--` are data, or belong to another program.
+        is_list = (is_assigned || follows_option) && !joined.iter().any(|earlier| earlier == "--");
         joined.push(argument);
     }
     joined
+}
+
+/// Whether an argument is `--servers` or one of its aliases.
+pub(super) fn is_option(argument: &str) -> bool {
+    argument.strip_prefix("--").is_some_and(|name| name == "servers" || ALIASES.contains(&name))
 }
 
 fn ends_with_comma(list: &OsStr) -> bool {
@@ -47,7 +58,7 @@ pub(super) fn addresses(lists: &[String], by_tls: bool) -> Result<Vec<String>, F
     if named.is_empty() {
         return Ok(DEFAULT.map(String::from).to_vec());
     }
-    let bad = |name: &str, cause: String| Failure::usage(format!("{name:?} is no server address: {cause}"));
+    let bad = |name: &str, cause: String| Failure::usage(format!("{name:?} is not a valid server address: {cause}"));
     named.into_iter().map(|name| address(name, by_tls).map_err(|cause| bad(name, cause))).collect()
 }
 
@@ -57,24 +68,22 @@ fn address(name: &str, by_tls: bool) -> Result<String, String> {
         Some(("tcp", rest)) => rest,
         Some(("http" | "grpc", rest)) if !by_tls => rest,
         Some(("https" | "grpcs", rest)) if by_tls => rest,
-        Some(("https" | "grpcs", _)) => {
-            return Err("TLS needs the authority by which servers are trusted: add --tls-ca FILE".to_string())
-        }
+        Some(("https" | "grpcs", _)) => return Err("TLS needs a CA to verify servers: add --tls-ca FILE".to_string()),
         Some(("http" | "grpc", rest)) => {
             return Err(format!(
-                "that is without TLS, which --tls-ca or BALSA_TLS_CA asks for; write {}",
+                "this scheme is without TLS, which --tls-ca or BALSA_TLS_CA asks for; write {}",
                 host_and_port(rest)
             ))
         }
-        Some((scheme, rest)) => return Err(format!("{scheme} is not spoken here; write {}", host_and_port(rest))),
+        Some((scheme, rest)) => return Err(format!("{scheme} is not supported; write {}", host_and_port(rest))),
     };
     let address = rest.strip_suffix('/').unwrap_or(rest);
     if address.contains(['/', '?', '#', '@']) {
-        return Err(format!("only host and port are taken; write {}", host_and_port(address)));
+        return Err(format!("only host and port are allowed; write {}", host_and_port(address)));
     }
     let colons = address.matches(':').count();
     if colons > 1 && !address.starts_with('[') {
-        return Err("an IPv6 address stands in brackets, its port behind them: write it like [::1]:7400".to_string());
+        return Err("an IPv6 address needs brackets, as in [::1]:7400".to_string());
     }
     if !address.is_empty() && address.bytes().all(|byte| byte.is_ascii_digit()) {
         return Err(format!("it has no host; write 127.0.0.1:{address}"));
@@ -130,9 +139,9 @@ mod tests {
             ("http://a:1/status?x", "write a:1"),
             ("me@a:1", "write a:1"),
             ("grpcs://a:1", "add --tls-ca FILE"),
-            ("dns://me:secret@a/b:1", "dns is not spoken here; write a:7400"),
-            ("[::1]?x", "only host and port are taken; write [::1]:7400"),
-            ("[::1]:1#x", "only host and port are taken; write [::1]:1"),
+            ("dns://me:secret@a/b:1", "dns is not supported; write a:7400"),
+            ("[::1]?x", "only host and port are allowed; write [::1]:7400"),
+            ("[::1]:1#x", "only host and port are allowed; write [::1]:1"),
             ("::1", "[::1]:7400"),
             ("::1:7400", "[::1]:7400"),
             ("7410", "write 127.0.0.1:7410"),

@@ -1,4 +1,4 @@
-//! `balsa start`: one node, from its configuration file, or alone on this machine.
+//! `balsa start`: runs one node, from a configuration file or as a single-node cluster.
 
 use super::exit::Failure;
 use super::local::{check_ports_of_new, first_node, folder, joined, node_dir, ClusterDir};
@@ -24,8 +24,8 @@ use std::sync::Arc;
 const DIR_DEFAULT: &str = "./balsa-data";
 /// What to do about damage, as long as a node can't repair itself from the others.
 const DAMAGE_WAY_OUT: &str =
-    "nothing of it was dropped: put back the very files that this node left, or leave it stopped and keep \
-    its directory; the other nodes hold the same records";
+    "no data was deleted: restore this node's exact files, or leave it stopped and keep its directory; the other \
+     nodes store the same records";
 /// Files that a node with as many partitions as possible has open: two for each, connections, and some to spare.
 const OPEN_FILES_WANTED: u64 = 3 * PARTITIONS_MAX as u64;
 /// Files of the journal are as large as a checkpoint of all groups may need.
@@ -35,12 +35,14 @@ const OPEN_FILES_ENOUGH: u64 = 8_192;
 /// The variable that names the process with which a node ends; `balsa up` sets it for its children.
 pub(super) const PARENT_ENV: &str = "BALSA_PARENT_PID";
 
-/// Start one node, in the foreground; Ctrl-C or SIGTERM stops it cleanly
+/// Run one node in the foreground
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without --config it is a cluster of one, on 127.0.0.1:7400, with its data in ./balsa-data.
-With --join it comes to a cluster that is there, which gives it a number and its share. It goes on in the same
-folder the next time. cluster/ in the sources holds configuration files, a script and a systemd unit.
+Without --config, this runs a single-node cluster on 127.0.0.1:7400 with its
+data in ./balsa-data. With --join, the node joins an existing cluster, which
+assigns it an id and partitions; a restart reuses the directory. Ctrl-C or
+SIGTERM stops the node cleanly. The source directory cluster/ has sample
+configurations, a script and a systemd unit.
 
 Examples:
   balsa start --config node1.toml
@@ -50,27 +52,35 @@ pub(super) struct StartArgs {
     /// The node's configuration file (TOML)
     #[arg(long, short, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// The name under which others reach this node, with one configuration for all: it is the one of the [[nodes]] at
-    /// that host, or else joins them
+    /// This node's host, in a shared configuration
+    ///
+    /// The node becomes the entry of [[nodes]] with this host. If there is none, it joins those nodes.
     #[arg(long, value_name = "NAME", value_parser = host, requires = "config", conflicts_with_all = ["join", "dir"])]
     host: Option<String>,
-    /// Join the cluster of these servers, as host:port, separated by commas
+    /// Join the cluster at these host:port addresses
+    ///
+    /// Separate the addresses with commas.
     #[arg(long, value_name = "LIST", conflicts_with = "config")]
     join: Vec<String>,
-    /// Where a node without a configuration keeps everything
+    /// The node's directory, without --config
     #[arg(long, value_name = "DIR", default_value = DIR_DEFAULT, value_parser = folder(), conflicts_with = "config")]
     dir: PathBuf,
-    /// Listen beyond this machine, where anybody could read and write: the network is trusted
+    /// Allow plaintext on non-loopback addresses
+    ///
+    /// Anyone who can reach the node can read and write. Use this only on a trusted network.
     #[arg(long)]
     insecure_beyond_loopback: bool,
-    /// Whether clients come by TLS, whatever the configuration says: its files may be named by --tls-certificate,
-    /// --tls-key and --tls-ca
+    /// TLS mode for clients
+    ///
+    /// Overrides the configuration file. --tls-certificate, --tls-key and --tls-ca specify the node's files.
     #[arg(long, value_name = "MODE", value_enum)]
     tls: Option<TlsMode>,
-    /// Whether other nodes do, whatever the configuration says
+    /// TLS mode for peers
+    ///
+    /// Overrides the configuration file.
     #[arg(long, value_name = "MODE", value_enum)]
     tls_nodes: Option<TlsMode>,
-    /// Take TLS only from clients with a certificate of this authority (PEM)
+    /// Require TLS clients to have a certificate from this CA (PEM)
     #[arg(long, value_name = "FILE")]
     tls_clients_ca: Option<PathBuf>,
 }
@@ -80,7 +90,7 @@ fn host(name: &str) -> Result<String, &'static str> {
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || ".-_".contains(c));
     match is_name || format!("{name}:1").parse::<SocketAddr>().is_ok() {
         true => Ok(name.to_owned()),
-        false => Err("write a name or number without a port, as in db1.example.org, 10.0.0.1 or [fd00::1]"),
+        false => Err("write a host name or IP address without a port, as in db1.example.org, 10.0.0.1 or [fd00::1]"),
     }
 }
 
@@ -88,7 +98,7 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
     let config = config_of(&args, &common.tls)?;
     let logger = telemetry::stderr_logger(config.log_level, config.log_format);
     if let Some(Caution { file_system, consequence }) = caution(&config.data_dir) {
-        warn!(logger, "the data lies on {}: {}", file_system, consequence; "dir" => %config.data_dir.display(),
+        warn!(logger, "the data directory is on {}: {}", file_system, consequence; "dir" => %config.data_dir.display(),
             "advice" => "choose a data_dir on a local disk; see docs/running.md#what-a-node-needs");
     }
     keep_private(&config.data_dir, &logger);
@@ -136,7 +146,7 @@ fn keep_private(data_dir: &Path, log: &Logger) {
         let _ = rustix::fs::chmod(data_dir, Mode::RWXU); // another user may own it
     }
     if rustix::fs::stat(data_dir).is_ok_and(|found| Mode::from_raw_mode(found.st_mode).intersects(Mode::RWXO)) {
-        warn!(log, "every local account can enter the data directory"; "dir" => %data_dir.display(),
+        warn!(log, "the data directory is accessible to all local users"; "dir" => %data_dir.display(),
             "advice" => format!("run chmod 700 {}", data_dir.display()));
     }
 }
@@ -176,7 +186,7 @@ fn logged(failure: Failure, format: LogFormat) -> Failure {
     if format == LogFormat::Text {
         return failure;
     }
-    crit!(telemetry::direct_logger(format), "the node ends"; "reason" => failure.message(),
+    crit!(telemetry::direct_logger(format), "the node is exiting"; "reason" => failure.message(),
         "advice" => "see docs/troubleshooting.md#a-node-does-not-start");
     failure.without_words()
 }
@@ -188,7 +198,7 @@ fn tls_of(args: &StartArgs, files: &TlsArgs, configured: Option<TlsOptions>) -> 
     if clients.max(nodes) == TlsMode::Off {
         let names_files = files.names_any() || args.tls_clients_ca.is_some();
         return match names_files && args.tls.or(args.tls_nodes).is_none() {
-            true => Err(Failure::usage("files for TLS are named, and TLS is off: add --tls also, or only")),
+            true => Err(Failure::usage("TLS files are specified, but TLS is off: add `--tls also` or `--tls only`")),
             false => Ok(None),
         };
     }
@@ -212,8 +222,8 @@ fn refuse_less_tls(args: &StartArgs, config: &NodeConfig) -> Result<(), Failure>
         let is_opened = configured == TlsMode::Only && wanted.is_some_and(|wanted| wanted != TlsMode::Only);
         if is_opened && !address.ip().is_loopback() && !args.insecure_beyond_loopback {
             return Err(Failure::usage(format!(
-                "{address} lies beyond this machine and would take callers without TLS; add --insecure-beyond-loopback if \
-                 the network is trusted"
+                "{address} is not a loopback address and would accept connections without TLS; add \
+                 --insecure-beyond-loopback if the network is trusted"
             )));
         }
     }
@@ -223,8 +233,7 @@ fn refuse_less_tls(args: &StartArgs, config: &NodeConfig) -> Result<(), Failure>
 /// Reads and checks a configuration file: one node's, or with a `host` that of all nodes.
 pub(super) fn read_config(file: &Path, host: Option<&str>) -> Result<NodeConfig, Failure> {
     let text = std::fs::read_to_string(file).map_err(|error| {
-        let hint =
-            shell_path_advice(file).map(|way_out| format!("\n  the shell left the path as it stands; {way_out}"));
+        let hint = shell_path_advice(file).map(|way_out| format!("\n  the shell did not expand the path; {way_out}"));
         let hint = hint.unwrap_or_default();
         Failure::usage(format!("cannot read the configuration {}: {error}{hint}", file.display()))
     })?;
@@ -233,12 +242,12 @@ pub(super) fn read_config(file: &Path, host: Option<&str>) -> Result<NodeConfig,
 
 /// The configuration of a cluster of one, written if there is none.
 fn alone(dir: &Path) -> Result<PathBuf, Failure> {
-    let way_out = "stop what listens there, or start with other addresses in a --config";
+    let way_out = "stop the process that uses the port, or set other addresses with --config";
     check_ports_of_new(dir, 1, None, way_out)?;
     let cluster = ClusterDir::open(dir, None, None, 1, false)?;
     if cluster.nodes() != 1 {
         return Err(Failure::usage(format!(
-            "{} holds a cluster of {} nodes: `balsa up` starts them all, `balsa start --config {}` the first",
+            "{} contains a cluster of {} nodes: `balsa up` starts them all, `balsa start --config {}` the first",
             dir.display(),
             cluster.nodes(),
             cluster.config_file(cluster.ids().start).display()
@@ -246,7 +255,7 @@ fn alone(dir: &Path) -> Result<PathBuf, Failure> {
     }
     cluster.check_ports(way_out)?;
     eprintln!(
-        "a cluster of one: listens on {}, data in {}",
+        "single-node cluster: listening on {}, data in {}",
         cluster.client_address(cluster.ids().start),
         dir.display()
     );
@@ -259,7 +268,7 @@ fn refuse_cluster(dir: &Path, verb: &str) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::usage(format!(
-        "{} holds a cluster already; to {verb} another one, give this node a folder of its own: --dir",
+        "{} already contains a cluster; to {verb} another one, choose a different --dir",
         dir.display()
     )))
 }
@@ -277,7 +286,7 @@ fn raise_open_files(log: &Logger) {
             now = most;
         }
         if now < OPEN_FILES_ENOUGH {
-            warn!(log, "few files may be open at a time";
+            warn!(log, "the open file limit is low";
                 "limit" => now,
                 "advice" => "raise the limit (ulimit -Hn, LimitNOFILE) before there are many partitions");
         }
@@ -294,7 +303,8 @@ fn lift_file_size(config: &NodeConfig) -> Result<(), Failure> {
         let wanted = FILE_SIZE_WANTED.max(2 * config.segment_bytes);
         if bound.maximum.is_some_and(|most| most < wanted) {
             return Err(Failure::failed(format!(
-                "files may have at most {} bytes here, and a node's grow up to {wanted}; raise the limit (ulimit -Hf, LimitFSIZE)",
+                "the file size limit is {} bytes, but a node's files grow up to {wanted}; raise the limit \
+                 (ulimit -Hf, LimitFSIZE)",
                 bound.maximum.unwrap_or_default()
             )));
         }

@@ -49,12 +49,17 @@ pub(super) fn own_ip() -> Ipv4Addr {
 }
 
 pub(super) fn parse(line: &str) -> Result<Cli, clap::Error> {
-    Cli::try_parse_from(["balsa"].into_iter().chain(line.split_whitespace()))
+    parse_arguments(["balsa"].into_iter().chain(line.split_whitespace()).map(OsString::from))
+}
+
+/// A valid command line in a form that can be compared.
+pub(super) fn meaning(line: &str) -> String {
+    format!("{:?}", parse(line).unwrap_or_else(|error| panic!("{line}: {error}")))
 }
 
 #[test]
 fn the_grammar_of_all_commands_holds_together() {
-    Cli::command().debug_assert();
+    command().debug_assert();
 }
 
 #[test]
@@ -71,7 +76,7 @@ fn options_have_the_defaults_that_scripts_rely_on() {
         ("", "output=table timeout=30s"),
         ("up", "dir=./balsa-data fault-every=5s fault-for=2s"),
         ("start", "dir=./balsa-data"),
-        ("append", "linger=2 batch-bytes=262144"),
+        ("append", "linger=2ms batch-bytes=262144"),
         ("read", "from=earliest"),
         ("bench append", &format!("clients=1 in-flight=64 {load}")),
         ("bench latency", load),
@@ -92,6 +97,11 @@ fn options_have_the_defaults_that_scripts_rely_on() {
 fn a_number_is_taken_at_both_its_bounds_and_refused_beyond_them() {
     for (line, least, most) in [
         ("up --nodes", 1, 64),
+        ("topic create t --partitions", 1, 10_000),
+        ("topic alter t --partitions", 1, 10_000),
+        ("topic defaults --topic-partitions", 1, 10_000),
+        ("topic create t --replication", 1, 9),
+        ("topic create t --batch-bytes-max", 1, 1_048_576),
         ("up --port", 1, 65_535),
         ("restore b --dir d --nodes", 1, 64),
         ("restore b --dir d --port", 1, 64_000),
@@ -109,6 +119,8 @@ fn a_number_is_taken_at_both_its_bounds_and_refused_beyond_them() {
     ] {
         let taken = [least - 1, least, most, most + 1].map(|number: i64| parse(&format!("{line}={number}")).is_ok());
         assert_eq!(taken, [false, true, true, false], "{line}");
+        let error = parse(&format!("{line}=99999999999")).unwrap_err().to_string();
+        assert!(error.contains(&format!(" {most}")), "the error names the limit: {error}");
     }
 }
 
@@ -118,7 +130,8 @@ fn an_option_that_another_would_make_void_is_refused() {
         ("up", &["--seed 1", "--fault-every 1s", "--fault-for 1s", "--dir ~/d", "--dir $HOME"][..]),
         ("append t", &["--session s --expected-offset 1", "v --session s", "--key k --key-separator ="]),
         ("append t --json --keep-partitions", &["--expected-offset 1"]),
-        ("read t --last 1", &["--from 1"]),
+        ("read t --last 1", &["--from 1", "--from-beginning"]),
+        ("read t --from-beginning", &["--offset 1"]),
         ("bench append", &["--unary --stream", "--linger 1 --batch 2", "--linger 1 --unary"]),
         ("bench latency", &["--rate 1", "--clients 2"]),
         ("backup list b", &["--keep 1d"]),

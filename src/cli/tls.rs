@@ -1,4 +1,4 @@
-//! How the command line speaks TLS with servers: by options, or else the environment, or else the file of credentials.
+//! The command line's TLS settings. Options override the environment, which overrides the credentials file.
 
 use super::credentials::Credentials;
 use super::exit::Failure;
@@ -14,14 +14,14 @@ const CA_ENV: &str = "BALSA_TLS_CA";
 const CERTIFICATE_ENV: &str = "BALSA_TLS_CERTIFICATE";
 const KEY_ENV: &str = "BALSA_TLS_KEY";
 
-/// What every command takes. The environment is not clap's affair here: `balsa start` has the same options for the node
-/// itself, which must not take a client's certificate for its own.
+/// The global TLS options. clap must not fill them from the environment: `balsa start` uses the same options for the
+/// node itself, which must not pick up a client's certificate.
 #[derive(Clone, Debug, Default, Args)]
 pub(super) struct TlsArgs {
-    /// Speak TLS, and trust servers by this authority (PEM) [env: BALSA_TLS_CA]
+    /// Use TLS, and verify servers with this CA (PEM) [env: BALSA_TLS_CA]
     #[arg(long, global = true, value_name = "FILE")]
     pub tls_ca: Option<PathBuf>,
-    /// Show servers this certificate (PEM) [env: BALSA_TLS_CERTIFICATE]
+    /// Present this certificate (PEM) [env: BALSA_TLS_CERTIFICATE]
     #[arg(long, global = true, value_name = "FILE")]
     pub tls_certificate: Option<PathBuf>,
     /// The certificate's key (PEM) [env: BALSA_TLS_KEY]
@@ -32,7 +32,7 @@ pub(super) struct TlsArgs {
 impl TlsArgs {
     /// Trusts by the authority of a file of credentials, whatever options and the environment say.
     pub(super) fn of_file(file: &Credentials) -> Result<Tls, Failure> {
-        tls(file.tls_ca.as_deref().ok_or_else(|| Failure::usage("the credentials name no tls_ca"))?, None)
+        tls(file.tls_ca.as_deref().ok_or_else(|| Failure::usage("the credentials file has no tls_ca"))?, None)
     }
 
     pub(super) fn names_any(&self) -> bool {
@@ -59,9 +59,7 @@ impl TlsArgs {
             (None, None, None) => Ok(None),
             (Some(ca), None, None) => tls(&ca, None).map(Some),
             (Some(ca), Some(certificate), Some(key)) => tls(&ca, Some((&certificate, &key))).map(Some),
-            (None, ..) => Err(Failure::usage(
-                "a certificate for TLS is given, and no authority to trust servers by: add --tls-ca FILE",
-            )),
+            (None, ..) => Err(Failure::usage("a client certificate needs a CA to verify servers: add --tls-ca FILE")),
             (_, Some(_), None) => Err(Failure::usage("--tls-certificate needs its key: add --tls-key FILE")),
             (_, None, Some(_)) => Err(Failure::usage("--tls-key needs its certificate: add --tls-certificate FILE")),
         }
@@ -114,7 +112,7 @@ fn tls(ca: &Path, identity: Option<(&Path, &Path)>) -> Result<Tls, Failure> {
         None => Tls::trusting(&read(ca)?),
     };
     let certificate = identity.map(|(certificate, _)| format!(" with {}", certificate.display())).unwrap_or_default();
-    tls.map_err(|error| Failure::usage(format!("no TLS by {}{certificate}: {error}", ca.display())))
+    tls.map_err(|error| Failure::usage(format!("cannot set up TLS from {}{certificate}: {error}", ca.display())))
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
 //! `balsa topic`: create, list, describe, alter, delete; trimming and defaults have files of their own.
 
 use super::exit::Failure;
-use super::moment::{duration, duration_text};
+use super::moment::duration_text;
 use super::moves::Standing;
 use super::output::{bytes_text, cell, counted, Format, Out, Table};
-use super::{defaults, fence, moves, trim, Common};
+use super::{defaults, fence, moves, trim, values, Common};
 use crate::client::{Client, ClientError, NewTopic, Partition, Reason, Retention, Topic};
 use crate::common::wire::TopicSize;
 use clap::{Args, Subcommand};
@@ -26,64 +26,67 @@ enum Verb {
     Create {
         /// Its name: letters, digits, `.`, `_` and `-`
         topic: String,
-        /// How many partitions: order holds within each
-        #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
+        /// Number of partitions
+        ///
+        /// Records are ordered within each partition.
+        #[arg(long, short, value_name = "N", default_value_t = 1, value_parser = values::partition_count())]
         partitions: u32,
-        /// On how many nodes each partition lies [default: 3, or all nodes if there are fewer]
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        /// Replication factor [default: 3, or all nodes if there are fewer]
+        #[arg(long, short, alias = "replication-factor", value_name = "N", value_parser = values::replication())]
         replication: Option<u32>,
-        /// Largest batch it takes, in bytes [default: 1048576]
-        #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..))]
+        /// Maximum batch size [default: 1048576]
+        #[arg(long, value_name = "BYTES", value_parser = values::batch_bytes())]
         batch_bytes_max: Option<u32>,
         #[command(flatten)]
         kept: Kept,
     },
-    /// List all topics, with their sizes and how long they keep records
+    /// List topics with their sizes and retention
     #[command(after_help = "\
-SIZE is that of one replica of each partition, ON-DISK that of all replicas that answer.
-? stands where a partition has none that answers.
+SIZE counts one replica of each partition; ON-DISK counts all reachable
+replicas. ? means that a partition has no reachable replica.
 
 Examples:
   balsa topic list
   balsa topic list -o json")]
     List,
-    /// Show a topic's partitions: leaders, replicas, start and tail
+    /// Show each partition's leader, replicas, and start and end offsets
     #[command(after_help = "Example:\n  balsa topic describe access")]
     Describe {
         /// The topic
         topic: String,
     },
-    /// Add partitions, or change limits. Partitions are never taken away
+    /// Add partitions, or change replication, retention or limits
     #[command(
         after_help = "Examples:\n  balsa topic alter access --partitions 8\n  balsa topic alter access --replication 3"
     )]
     Alter {
         /// The topic
         topic: String,
-        /// How many partitions it shall have. New ones change where keys go
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        /// Increase the number of partitions to N; this changes which partition a key maps to
+        #[arg(long, short, value_name = "N", value_parser = values::partition_count())]
         partitions: Option<u32>,
-        /// Largest batch it takes, in bytes
-        #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..))]
+        /// Maximum batch size
+        #[arg(long, value_name = "BYTES", value_parser = values::batch_bytes())]
         batch_bytes_max: Option<u32>,
-        /// On how many nodes each partition shall lie
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        /// Replication factor
+        #[arg(long, short, alias = "replication-factor", value_name = "N", value_parser = values::replication())]
         replication: Option<u32>,
         #[command(flatten)]
         kept: Kept,
-        /// Say what would move because of --replication, and change nothing
+        /// Only show the moves that --replication would cause
         #[arg(long, requires = "replication")]
         dry_run: bool,
     },
     Defaults(defaults::DefaultsArgs),
     Trim(trim::TrimArgs),
     Fence(fence::FenceArgs),
-    /// Delete a topic and all its records, for good
+    /// Permanently delete a topic and its records
     #[command(after_help = "Example:\n  balsa topic delete access")]
     Delete {
         /// The topic
         topic: String,
-        /// Also one that Balsa keeps for itself: `:keys` has all keys, leases and locks, `:consumers` all positions
+        /// Allow deleting an internal topic: `:keys` stores all keys, leases and locks, `:consumers` all committed
+        /// offsets
         #[arg(long)]
         force: bool,
     },
@@ -92,11 +95,11 @@ Examples:
 /// How long records are kept.
 #[derive(Clone, Copy, Debug, Args)]
 struct Kept {
-    /// Let records go that are older: 12h, 7d, or none to keep them for ever [default: none]
-    #[arg(long, value_name = "TIME", value_parser = age)]
+    /// Delete records older than this: 12h, 7d; none or -1 for no limit [default: none]
+    #[arg(long, value_name = "TIME", value_parser = age, allow_negative_numbers = true)]
     retention: Option<Limit>,
-    /// Let a partition's oldest records go as long as so many bytes are left: 10GB, 500MiB, or none [default: none]
-    #[arg(long, value_name = "BYTES", value_parser = bytes)]
+    /// Delete a partition's oldest records beyond this size: 10GB, 500MiB, none or -1 [default: none]
+    #[arg(long, value_name = "BYTES", value_parser = bytes, allow_negative_numbers = true)]
     retention_bytes: Option<Limit>,
 }
 
@@ -106,8 +109,8 @@ struct Limit(Option<u64>);
 
 fn age(text: &str) -> Result<Limit, String> {
     match text {
-        "none" => Ok(Limit(None)),
-        text => duration(text).map(|age| Limit(Some(age.as_millis() as u64))),
+        "none" | "-1" => Ok(Limit(None)),
+        text => values::duration(text).map(|age| Limit(Some(age.as_millis() as u64))),
     }
 }
 
@@ -115,7 +118,7 @@ fn age(text: &str) -> Result<Limit, String> {
 const BYTES_WITHOUT_UNIT_MIN: u64 = 1_000_000;
 
 fn bytes(text: &str) -> Result<Limit, String> {
-    if text == "none" {
+    if matches!(text, "none" | "-1") {
         return Ok(Limit(None));
     }
     let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
@@ -192,7 +195,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
                 false => None,
             };
             if let Some(replication) = replication {
-                let undo = "asking for the former number takes it back";
+                let undo = "setting the previous --replication reverts it";
                 if !moves::wait(&client, undo, || standing(&client, &topic, replication)).await? {
                     return Ok(());
                 }
@@ -214,7 +217,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             deleted.map_err(|error| match error.reason() {
                 // The server's own words say how to create it.
                 Some(Reason::UnknownTopic) => Failure::not_found(format!("there is no topic {topic:?}"))
-                    .advised("`balsa topic list` shows those there are"),
+                    .advised("`balsa topic list` shows the existing topics"),
                 _ => error.into(),
             })?;
             eprintln!("deleted topic {topic}");
@@ -229,7 +232,7 @@ async fn standing(client: &Client, name: &str, replication: u32) -> Result<Stand
     let left = topic.partitions.iter().filter(|partition| partition.replicas.len() != replication as usize);
     Ok(match topic.replication == replication {
         true => Standing::Left(left.count()),
-        false => Standing::Replaced(format!("{name} is to have {}", counted(topic.replication.into(), "replica"))),
+        false => Standing::Replaced(format!("{name} is now set to {}", counted(topic.replication.into(), "replica"))),
     })
 }
 
@@ -245,7 +248,7 @@ fn done(out: &mut Out, what: &str, topic: &Topic) -> Result<(), Failure> {
 async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     let (topics, sizes) = (client.list_topics_kept().await?, client.topic_sizes().await?);
     if topics.is_empty() && common.output != Format::Json {
-        eprintln!("there are no topics; `balsa topic create NAME` makes one");
+        eprintln!("there are no topics; `balsa topic create NAME` creates one");
         return Ok(());
     }
     let heads = ["TOPIC", "PARTITIONS", "REPLICAS", "SIZE", "ON-DISK", "RETENTION", "BATCH-BYTES-MAX", "ID"];
@@ -353,7 +356,7 @@ mod tests {
         }
         assert_eq!((bytes("none"), age("none")), (Ok(Limit(None)), Ok(Limit(None))));
         assert_eq!(age("7d"), Ok(Limit(Some(7 * 86_400_000))));
-        for text in ["", "GB", "10 elephants", "-1", "99999999999TB"] {
+        for text in ["", "GB", "10 elephants", "-2", "99999999999TB"] {
             assert!(bytes(text).is_err(), "{text}");
         }
         let refused = bytes("10").expect_err("ten bytes are hardly meant");

@@ -8,12 +8,13 @@ use crate::common::ids::Offset;
 use clap::Args;
 use serde_json::json;
 
-/// Drop a topic's oldest records, for good
+/// Permanently delete a topic's oldest records
 #[derive(Debug, Args)]
 #[command(after_help = "\
---before takes what `balsa read --from` takes. An offset belongs to one partition; a time
-and latest (all records there are now) go for all, or for the one that --partition names.
-With -o json, a line per partition: {\"topic\",\"partition\",\"start\",\"trimmed\"}.
+--before accepts the same values as `balsa read --from`. An offset applies to
+one partition. A time or latest applies to all, unless you give --partition. -o
+json prints one line per partition:
+{\"topic\",\"partition\",\"start\",\"trimmed\"}.
 
 Examples:
   balsa topic trim access --before 7d --dry-run
@@ -28,7 +29,7 @@ pub(super) struct TrimArgs {
     /// Only this partition
     #[arg(long, short, value_name = "N")]
     partition: Option<u32>,
-    /// Say what would go, and drop nothing
+    /// Only show which records would be deleted
     #[arg(long)]
     dry_run: bool,
 }
@@ -42,7 +43,7 @@ pub(super) async fn run(out: &mut Out, client: &Client, args: &TrimArgs) -> Resu
         if out.is_json() {
             out.json(&json!({"topic": args.topic, "partition": partition, "start": start.0, "trimmed": trimmed}))?;
         }
-        let goes = if args.dry_run { "would go" } else { "trimmed" };
+        let goes = if args.dry_run { "would be trimmed" } else { "trimmed" };
         match trimmed {
             0 => eprintln!("{place}: nothing to trim, it starts at offset {start}"),
             _ => eprintln!("{place}: {} {goes}, offsets {from} to {}", counted(trimmed, "record"), start.0 - 1),

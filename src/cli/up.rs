@@ -1,13 +1,12 @@
-//! `balsa up`: a local cluster of real processes, in the foreground.
+//! `balsa up`: runs a local cluster of real processes in the foreground.
 //!
-//! It waits until the nodes serve, prints what to try, and stops the nodes when it is stopped. A node that dies is
-//! reported and not started again, so that one can see how the others take it. With `--faults` it strikes at the nodes
-//! itself (`local::faults`).
+//! It waits until the nodes are ready, prints commands to try, and stops the nodes on exit. A node that dies is
+//! reported but not restarted, so the user can watch the failover. `--faults` injects failures (`local::faults`).
 
 use super::exit::Failure;
 use super::local::{check_ports_of_new, folder, ClusterDir, FaultArgs, Faults, Nodes, ADMINISTRATOR, PORT_DEFAULT};
 use super::output::counted;
-use super::{credentials, signals, Common};
+use super::{credentials, signals, values, Common};
 use crate::common::limits::NODES_MAX;
 use clap::Args;
 use serde_json::{json, Value};
@@ -18,14 +17,17 @@ use std::time::{Duration, Instant};
 const NODES_DEFAULT: u32 = 3;
 /// What to do about a port in use.
 const WAY_OUT: &str =
-    "stop what listens there, or choose another --port (a folder keeps its ports: with another --dir)";
+    "stop the process that uses the port, or choose another --port (and another --dir: an existing cluster keeps \
+     its ports)";
 const LOOK: Duration = Duration::from_millis(100);
 
-/// Run a cluster on this machine, in the foreground; Ctrl-C stops it cleanly
+/// Run a local cluster in the foreground
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Node k listens for clients on port+(k-1)*10 and for the other nodes on the port above, on 127.0.0.1 only. Its settings,
-data and log lie in DIR/nodeK. Run again in the same folder, it goes on with what is there, nodes that run already included.
+Node K listens on 127.0.0.1, at PORT+(K-1)*10 for clients and at the next port
+for peers. DIR/nodeK contains its configuration, data and log. Ctrl-C stops the
+cluster cleanly. Running the command again reuses the data and any nodes that
+are still running.
 
 Examples:
   balsa up
@@ -33,16 +35,18 @@ Examples:
   balsa up --faults kill,freeze --seed 7
   balsa up --nodes 5 --dir /tmp/five --port 9000")]
 pub(super) struct UpArgs {
-    /// How many nodes [default: 3, or as many as DIR holds]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=NODES_MAX as i64))]
+    /// Number of nodes [default: 3, or as in DIR]
+    #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, NODES_MAX as i64))]
     nodes: Option<u32>,
-    /// Where everything lies
+    /// The cluster's directory
     #[arg(long, value_name = "DIR", default_value = "./balsa-data", value_parser = folder())]
     dir: PathBuf,
-    /// The first node's port for clients [default: 7400, or as DIR says]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    /// First client port [default: 7400, or as in DIR]
+    #[arg(long, value_name = "PORT", value_parser = values::between::<u16>(1, 65_535))]
     port: Option<u16>,
-    /// Make an authority, certificates and an administrator, take TLS alone, and switch rights on; DIR stays so
+    /// Require TLS and turn access control on
+    ///
+    /// Creates a CA, certificates and an administrator. The setting is saved in DIR.
     #[arg(long)]
     secure: bool,
     #[command(flatten)]
@@ -61,7 +65,7 @@ pub(super) async fn run(common: &Common, args: UpArgs) -> Result<(), Failure> {
     };
     nodes.stop().await;
     for id in cluster.running() {
-        eprintln!("node {id} goes on: another command started it");
+        eprintln!("node {id} keeps running: another command started it");
     }
     result
 }
@@ -91,7 +95,10 @@ async fn live(nodes: &mut Nodes<'_>, running: &[u32], faults: Option<Faults>, co
         tokio::time::sleep(LOOK).await;
         nodes.report_deaths();
     }
-    Err(Failure::failed(format!("all nodes that it started are gone; their logs are in {}", nodes.cluster().logs())))
+    Err(Failure::failed(format!(
+        "all nodes started by this command have exited; their logs are in {}",
+        nodes.cluster().logs()
+    )))
 }
 
 /// What is printed once the nodes serve. Those that somebody else started have no process id in `started`.
@@ -110,7 +117,7 @@ fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, 
         let address = cluster.client_address(id);
         lines.push(match started.get(&id) {
             Some(pid) => format!("  node {id}  {address}  pid {pid}  log {}", cluster.log_file(id).display()),
-            None => format!("  node {id}  {address}  ran already"),
+            None => format!("  node {id}  {address}  already running"),
         });
     }
     lines.push("\nTry in another terminal:".into());
@@ -128,20 +135,23 @@ fn greeting(cluster: &ClusterDir, started: &BTreeMap<u32, u32>, took: Duration, 
     }
     let scheme = if credentials.is_some() { "https" } else { "http" };
     lines.push(format!("A browser shows the cluster at {scheme}://{}/", cluster.client_address(cluster.ids().start)));
-    lines.push("Clients of Kafka and etcd find the cluster at the same addresses.".into());
+    lines.push("Kafka and etcd clients connect to the same addresses.".into());
     lines.extend(credentials.iter().flat_map(|file| lines_of_users(cluster, file)));
     lines.push(String::new());
     if let Some(seed) = seed {
-        lines.push(format!("Faults strike at one node after the other; --seed {seed} repeats their order."));
+        lines.push(format!("Injecting faults into one node at a time; --seed {seed} repeats their order."));
     }
-    lines.push("Ctrl-C stops the nodes cleanly; `balsa up` goes on with their data.".into());
+    lines.push("Ctrl-C stops the nodes cleanly; `balsa up` restarts them with their data.".into());
     (json, lines.join("\n"))
 }
 
 fn lines_of_users(cluster: &ClusterDir, credentials: &Path) -> [String; 6] {
     let (server, ca) = (cluster.client_address(cluster.ids().start), quoted(&credentials.with_file_name("ca.pem")));
     [
-        format!("They come by TLS, as users. That file has the password of {ADMINISTRATOR}, who may do everything:"),
+        format!(
+            "Clients must use TLS and authenticate. The credentials file has the password of {ADMINISTRATOR}, who \
+         has all permissions:"
+        ),
         "  balsa user add billing --password-file -".to_owned(),
         "  balsa grant billing read topic access group billing".to_owned(),
         format!("  etcdctl --endpoints https://{server} --cacert {ca} --user {ADMINISTRATOR} get --prefix /"),

@@ -1,6 +1,6 @@
-//! `balsa view`: a topic as a table, the newest value of each key.
+//! `balsa view`: presents a topic as a table with the latest value of each key.
 //!
-//! The table lies in a database on this machine, which follows the topic from where it stood the last time.
+//! The table is stored in a local database, and each run resumes at the offsets that the previous run reached.
 
 use super::exit::Failure;
 use super::json_record::JsonRecord;
@@ -18,10 +18,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often progress is shown.
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
-/// Look at a topic as a table: the newest value of each key
+/// Query a topic as a table of the latest value of each key
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A record without a value deletes its key. Records without a key are passed over.
+A record without a value deletes its key. Records without a key are skipped.
 
 Examples:
   balsa append users --key-separator , < users.csv
@@ -30,10 +30,10 @@ Examples:
 pub(super) struct ViewArgs {
     /// The topic
     topic: String,
-    /// Where views are kept; what lies there can always be built anew
+    /// Cache directory for views; safe to delete
     #[arg(long, global = true, default_value = "balsa-views", value_name = "DIR")]
     dir: PathBuf,
-    /// Answer with what the view has seen so far, without going on to the end of the topic first
+    /// Use the cached view without catching up first
     #[arg(long, global = true)]
     now: bool,
     #[command(subcommand)]
@@ -48,20 +48,20 @@ enum Action {
         /// The key
         key: String,
     },
-    /// Print keys and values, separated by a tab, in the order of the keys
+    /// Print tab-separated keys and values, sorted by key
     #[command(after_help = "Example:\n  balsa view users list --prefix user --follow -o json")]
     List {
-        /// Only keys that begin with this
+        /// Only keys with this prefix
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         prefix: String,
-        /// Go on with what changes, until Ctrl-C; a deleted key has no tab behind it
+        /// Keep printing changes until Ctrl-C; a deletion prints only the key
         #[arg(long, short)]
         follow: bool,
     },
-    /// Say how many entries there are, and what of the topic they count
+    /// Show the number of entries and the offsets they cover
     #[command(after_help = "Example:\n  balsa view users describe")]
     Describe,
-    /// Build the view anew, from the first record there is
+    /// Rebuild the view from the earliest record
     #[command(after_help = "Example:\n  balsa view users rebuild")]
     Rebuild,
 }
@@ -72,7 +72,7 @@ pub(super) async fn run(common: &Common, args: ViewArgs) -> Result<(), Failure> 
     options.anew = matches!(args.action, Action::Rebuild);
     let view = View::open(&common.client()?, &args.topic, Newest, options).await?;
     if let Some(reason) = view.built_anew() {
-        eprintln!("balsa: the view is built anew: {reason}");
+        eprintln!("balsa: rebuilding the view: {reason}");
     }
     let answered = answer(common, &view, &args).await;
     let _ = tokio::time::timeout(CLOSE_TIMEOUT, view.close()).await; // what is not written is read again
@@ -116,7 +116,7 @@ async fn go_on(out: &mut Out, view: &View, mut changes: Changes, topic: &str) ->
         out.flush()?;
         let Some(batch) = changes.next().await else {
             view.reach_end().await?; // says why it is written no more
-            return Err(Failure::failed("too much changed since the last line was taken; list again"));
+            return Err(Failure::failed("the output fell too far behind the changes; run the command again"));
         };
         batch.iter().try_for_each(|change| print(out, topic, change))?;
     }
@@ -175,7 +175,9 @@ impl From<&ViewError> for Failure {
         match error {
             ViewError::Client(error) => error.into(),
             ViewError::Stopped(error) => Failure::from(&**error),
-            ViewError::InUse(_) => Failure::precondition(error.to_string()).advised("--dir names another directory"),
+            ViewError::InUse(_) => {
+                Failure::precondition(error.to_string()).advised("choose another directory with --dir")
+            }
             error => Failure::failed(crate::common::telemetry::chain(error)),
         }
     }

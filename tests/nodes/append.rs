@@ -98,7 +98,7 @@ async fn a_keyed_import_passes_blank_lines_and_finds_wrong_ones_before_it_append
     long.push_str("\nno key\n");
     let keyed = ["t", "--key-separator", "="];
     let refused = append_file(&cluster, &keyed, "long.txt", long.as_bytes());
-    expect(&refused, 1, &["0 records", "long.txt: line 400002", "\"=\"", "\"no key\"", "take it out"]);
+    expect(&refused, 1, &["0 records", "long.txt: line 400002", "\"=\"", "\"no key\"", "remove the line"]);
     let piped = shell(&cluster, "tail -n 1000 long.txt | balsa append t --key-separator =");
     expect(&piped, 1, &["0 records", "standard input: line 1000"]);
     assert_eq!(printed(&cluster.balsa(&["read", "t"])), "");

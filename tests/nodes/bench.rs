@@ -38,7 +38,7 @@ async fn appends_are_measured_closed_and_open_and_all_of_them_are_there() {
     least += float(&shared["records"]);
     for other in [&["--unary"][..], &["--batch", "2"]] {
         let refused = cluster.balsa(&[&["bench", "append", "--linger", "0"], other].concat());
-        expect(&refused, 2, &["'--linger <MS>' cannot be used with", other[0]]);
+        expect(&refused, 2, &["'--linger <TIME>' cannot be used with", other[0]]);
     }
     let open = measured(&cluster, &["--rate", "100"]);
     // Never more than were due, however fast the cluster is.
@@ -70,7 +70,7 @@ async fn idling_is_told_of_each_node_and_a_dead_one_is_said_to_be_missing() {
         }
         missing = cluster.balsa(&["bench", "idle", "--duration", "100ms"]);
     }
-    expect(&missing, 1, &["not every node told what it uses"]);
+    expect(&missing, 1, &["did not report its resource usage"]);
 }
 
 #[test]

@@ -171,7 +171,7 @@ async fn trim_drops_what_lies_before_a_place_and_says_what_went() {
     expect(&trim(&["--before", "2"]), 2, &["has 2", "--partition N to --before 2"]);
     expect(&trim(&["--before", "5", "--partition", "0"]), 3, &["ends at offset 4", "nothing was trimmed"]);
     expect(&trim(&["--before", "1797881743000", "-p", "0"]), 3, &["milliseconds", "--before 2026-12-21T19:35:43Z"]);
-    expect(&trim(&["--before", "3", "-p", "0", "--dry-run"]), 0, &["t/0: 3 records would go, offsets 0 to 2"]);
+    expect(&trim(&["--before", "3", "-p", "0", "--dry-run"]), 0, &["t/0: 3 records would be trimmed, offsets 0 to 2"]);
     assert_eq!(left("0"), "a\nb\nc\nd\n");
     expect(&trim(&["--before", "3", "-p", "0"]), 0, &["t/0: 3 records trimmed, offsets 0 to 2"]);
     expect(&trim(&["--before", "1", "-p", "0"]), 0, &["nothing to trim, it starts at offset 3"]);

@@ -1,4 +1,4 @@
-//! `balsa grant` and `balsa revoke`: rights as people write them.
+//! `balsa grant` and `balsa revoke`: parse permissions, and add or remove them.
 
 use super::change;
 use crate::cli::exit::Failure;
@@ -9,8 +9,9 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 #[command(after_help = "\
-A name that ends with * stands for all that begin so; it is no regular expression. '[a,b)' is a range of keys.
-A denial beats every right that allows. `revoke` takes the words that `grant` took, and fails if there is no such right.
+A name that ends with * matches by prefix; it is not a regular expression.
+'[a,b)' is a key range. A deny rule overrides every allow rule. `revoke` takes
+the same arguments as `grant`, and fails if the permission does not exist.
 
 Examples:
   balsa grant billing read topic 'orders.*' group billing
@@ -21,15 +22,15 @@ pub struct GrantArgs {
     /// A user, role:NAME, or '*' for all users
     #[arg(value_parser = subject)]
     who: Subject,
-    /// With commas: read, write, create, delete, alter, describe, describe-configs, alter-configs, all
+    /// Comma-separated: read, write, create, delete, alter, describe, describe-configs, alter-configs, all
     operations: String,
     /// One or more of: topic NAME, group NAME, keys NAME, cluster
     #[arg(required = true)]
     things: Vec<String>,
-    /// A right that forbids it
+    /// Deny the operations instead of allowing them
     #[arg(long)]
     deny: bool,
-    /// Each name is one name, even if it ends with * or looks like a range
+    /// Match names exactly, even if they end with * or look like a range
     #[arg(long)]
     literal: bool,
 }
@@ -40,7 +41,9 @@ pub(in crate::cli) async fn grant(common: &Common, args: GrantArgs) -> Result<()
         if *kind == Kind::Topic {
             check_topics(names).map_err(Failure::usage)?;
         } else if *kind == Kind::Group && *names == Names::one("*") {
-            return Err(Failure::usage("Kafka's tools would show a right on the group * as one on all groups"));
+            return Err(Failure::usage(
+                "Kafka's tools would show a permission on the group named * as applying to all groups",
+            ));
         } else if !args.literal && names.start().contains(&b'*') {
             eprintln!("balsa: a * is a wildcard only at the end of a name; elsewhere in '{names}' it is an ordinary character");
         }
@@ -51,12 +54,14 @@ pub(in crate::cli) async fn grant(common: &Common, args: GrantArgs) -> Result<()
         _ => None,
     };
     if let Some(name) = stranger.as_ref().filter(|name| rules.roles.contains(name)) {
-        return Err(Failure::usage(format!("{name} is a role, and no user: write role:{name}")));
+        return Err(Failure::usage(format!("{name} is a role, not a user: write role:{name}")));
     }
     let done: Vec<String> = rights.iter().map(ToString::to_string).collect();
     change(common, &client, &rights.into_iter().map(AccessChange::Grant).collect::<Vec<_>>(), &done.join("\n")).await?;
     if let Some(name) = stranger {
-        eprintln!("balsa: there is no user {name}; the right counts for a certificate, or a later user, of that name");
+        eprintln!(
+            "balsa: there is no user {name}; the permission applies to a certificate, or a later user, of that name"
+        );
     }
     Ok(())
 }
@@ -105,7 +110,7 @@ fn subject(text: &str) -> Result<Subject, String> {
 fn operation(word: &str) -> Result<Operation, String> {
     let known = "read, write, create, delete, alter, describe, describe-configs, alter-configs and all";
     Operation::from_str_name(&word.trim().to_uppercase().replace('-', "_"))
-        .ok_or_else(|| format!("{word:?} is no operation; there are {known}"))
+        .ok_or_else(|| format!("unknown operation {word:?}; the operations are {known}"))
 }
 
 fn kind(word: &str) -> Result<Kind, String> {
@@ -114,7 +119,9 @@ fn kind(word: &str) -> Result<Kind, String> {
         "group" => Ok(Kind::Group),
         "key" => Ok(Kind::Keys),
         "cluster" => Ok(Kind::Cluster),
-        _ => Err(format!("{word:?} is none of topic, group, keys and cluster; a name with * needs quotes in a shell")),
+        _ => Err(format!(
+            "expected topic, group, keys or cluster, found {word:?}; a name with * needs quotes in a shell"
+        )),
     }
 }
 
@@ -149,7 +156,7 @@ mod tests {
         for (line, why) in [
             ("a read topic", "a name must follow"),
             ("a read topic Cargo.lock Cargo.toml", "needs quotes"),
-            ("a consume topic t", "no operation"),
+            ("a consume topic t", "unknown operation"),
             ("a delete keys k", "read and write"),
             ("a read keys [b,a)", "is empty"),
         ] {

@@ -18,8 +18,8 @@ async fn change(common: &Common, client: &Client, changes: &[AccessChange], done
     common.print(json!({ "revision": changed.revision, "lagging_nodes": changed.lagging_nodes }), done)?;
     if !changed.lagging_nodes.is_empty() {
         eprintln!(
-            "balsa: these nodes have not heard of it, and serve by the earlier rights until they do: {}\n  \
-             stop them if that matters; `balsa rights check` says when all have it",
+            "balsa: these nodes have not applied the change yet, and still enforce the old permissions: {}\n  \
+             stop them if that matters; `balsa rights check` succeeds once all nodes have applied it",
             listed(changed.lagging_nodes)
         );
     }

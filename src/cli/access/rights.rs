@@ -1,4 +1,4 @@
-//! `balsa rights`: shows all rights, and switches them on and off.
+//! `balsa rights`: lists permissions, and turns access control on and off.
 
 use super::{change, or_dash};
 use crate::cli::exit::Failure;
@@ -11,7 +11,7 @@ use crate::common::wire::AccessRules;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 
-/// Show who may do what, or switch rights on or off
+/// List permissions, or turn access control on or off
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -31,17 +31,17 @@ impl RightsArgs {
 
 #[derive(Debug, Subcommand)]
 enum RightsCommand {
-    /// Refuse from now on what no right permits. You must come as a user who may alter the cluster
+    /// Turn access control on. Requires permission to alter the cluster
     #[command(after_help = "Example:\n  balsa rights on --dry-run")]
     On {
-        /// Change nothing, and list what the present rights would have refused since yesterday
+        /// Only list the requests of the last 24 hours that would have been denied
         #[arg(long)]
         dry_run: bool,
     },
-    /// Let everybody do everything again; users and rights are kept
+    /// Turn access control off. Users and permissions are kept
     #[command(after_help = "Example:\n  balsa rights off")]
     Off,
-    /// End with 0 if the newest rights hold on every node, else with 8
+    /// Exit with 0 if every node has the latest permissions, or else 8
     #[command(after_help = "Example:\n  balsa rights check")]
     Check,
 }
@@ -54,11 +54,13 @@ pub(in crate::cli) async fn run(common: &Common, args: RightsArgs) -> Result<(),
         Some(RightsCommand::On { dry_run: true }) => show_refusals(&mut out, &client.refusals().await?)?,
         Some(RightsCommand::On { dry_run: false }) => {
             // Until now anybody could make one.
-            let done =
-                format!("rights are on; administrators: {}", listed(administrators(&client.describe_access().await?)));
+            let done = format!(
+                "access control is on; administrators: {}",
+                listed(administrators(&client.describe_access().await?))
+            );
             change(common, &client, &switch(true), &done).await?;
         }
-        Some(RightsCommand::Off) => change(common, &client, &switch(false), "rights are off").await?,
+        Some(RightsCommand::Off) => change(common, &client, &switch(false), "access control is off").await?,
         Some(RightsCommand::Check) => check(&client).await?,
     }
     Ok(out.flush()?)
@@ -67,7 +69,9 @@ pub(in crate::cli) async fn run(common: &Common, args: RightsArgs) -> Result<(),
 async fn check(client: &Client) -> Result<(), Failure> {
     match &client.change_access(&[]).await?.lagging_nodes[..] {
         [] => Ok(()),
-        nodes => Err(Failure::not_well(format!("these nodes have not heard of the newest rights: {}", listed(nodes)))),
+        nodes => {
+            Err(Failure::not_well(format!("these nodes have not applied the latest permissions: {}", listed(nodes))))
+        }
     }
 }
 
@@ -87,7 +91,7 @@ fn with(mut row: Value, Permission { kind, names, operation }: &Permission) -> V
 
 fn show(out: &mut Out, rules: &AccessRules) -> Result<(), Failure> {
     let rights: Result<Vec<Right>, _> = rules.rights.iter().cloned().map(Right::try_from).collect();
-    let rights = rights.map_err(|why| Failure::failed(format!("a right can't be read by this version: {why}")))?;
+    let rights = rights.map_err(|why| Failure::failed(format!("this version cannot decode a permission: {why}")))?;
     if out.is_json() {
         let row =
             |one: &Right| with(json!({ "subject": one.subject.to_string(), "denies": one.denies }), &one.permission);
@@ -102,14 +106,20 @@ fn show(out: &mut Out, rules: &AccessRules) -> Result<(), Failure> {
     }
     let state = match (rules.is_on_for_keys, rules.is_on_for_rest) {
         (true, true) => "on",
-        (true, false) => "on for keys alone",
+        (true, false) => "on for keys only",
         (false, true) => "on, but not for keys",
-        (false, false) => "off: everybody may do everything",
+        (false, false) => "off: all requests are allowed",
     };
     let caller = if rules.caller.is_empty() { "nobody" } else { &rules.caller };
-    out.line(&format!("rights are {state}; you are {caller}; administrators: {}", or_dash(&administrators(rules))))?;
+    out.line(&format!(
+        "access control is {state}; you are {caller}; administrators: {}",
+        or_dash(&administrators(rules))
+    ))?;
     if !rules.nodes_without_tls.is_empty() {
-        eprintln!("Rights need tls_nodes = \"only\", which these nodes lack: {}", listed(&rules.nodes_without_tls));
+        eprintln!(
+            "Access control requires tls_nodes = \"only\", which is not set on these nodes: {}",
+            listed(&rules.nodes_without_tls)
+        );
     }
     Ok(rights.iter().try_for_each(|right| out.line(&right.to_string()))?)
 }
@@ -129,14 +139,19 @@ fn show_refusals(out: &mut Out, refusals: &Refusals) -> Result<(), Failure> {
     for (one, count) in counts {
         table.row(&[&one.user.as_deref().unwrap_or("(nobody)"), &one.host, &grouped(*count), &one.permission]);
     }
-    out.line(&if counts.is_empty() { "nothing would have been refused".to_owned() } else { table.text() })?;
+    out.line(&if counts.is_empty() { "no request would have been denied".to_owned() } else { table.text() })?;
     out.flush()?;
-    eprintln!("Nodes keep count for a day, from their start and from the first user on.");
+    eprintln!(
+        "Each node reports the last 24 hours, but nothing from before it started or before the first user was added."
+    );
     if *unlisted > 0 {
-        eprintln!("{} more requests found no room in the list: grant what is due, and look again.", grouped(*unlisted));
+        eprintln!(
+            "{} more requests did not fit in the list: grant the missing permissions, and run this again.",
+            grouped(*unlisted)
+        );
     }
     if !silent.is_empty() {
-        eprintln!("These nodes did not answer, and their part is missing: {}", listed(silent));
+        eprintln!("These nodes did not respond, so their requests are not listed: {}", listed(silent));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! `balsa role`: names for rights that several users share.
+//! `balsa role`: named sets of permissions that several users share.
 
 use super::{change, denials_of, or_dash};
 use crate::cli::exit::Failure;
@@ -11,10 +11,10 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Add, list and remove roles, and give them to users
+/// Manage roles and assign them to users
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The role root is always there, and may do everything.
+The built-in role root has all permissions.
 
 Examples:
   balsa role add readers
@@ -36,14 +36,14 @@ enum RoleCommand {
     /// Add a role
     #[command(after_help = "Example:\n  balsa role add readers")]
     Add(Named),
-    /// Remove a role with its rights
+    /// Remove a role and its permissions
     #[command(alias = "delete")]
     #[command(after_help = "Example:\n  balsa role remove readers")]
     Remove(Named),
-    /// Give a role to a user
+    /// Assign a role to a user
     #[command(after_help = "Example:\n  balsa role assign readers billing")]
     Assign(Membership),
-    /// Take a role from a user
+    /// Remove a role from a user
     #[command(after_help = "Example:\n  balsa role unassign readers billing")]
     Unassign(Membership),
     /// List roles and their users
@@ -75,7 +75,7 @@ pub(in crate::cli) async fn run(common: &Common, args: RoleArgs) -> Result<(), F
         RoleCommand::Remove(Named { role }) => {
             let denials = denials_of(&client, &Subject::Role(role.clone())).await?;
             change(common, &client, &[AccessChange::RemoveRole(role.clone())], &format!("removed role {role}")).await?;
-            denials.iter().for_each(|denial| eprintln!("balsa: a denial is removed with it: {denial}"));
+            denials.iter().for_each(|denial| eprintln!("balsa: also removed the role's deny rule: {denial}"));
             return Ok(());
         }
         RoleCommand::Assign(Membership { role, member: user }) => {

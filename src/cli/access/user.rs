@@ -4,7 +4,7 @@ use super::{change, denials_of, or_dash};
 use crate::cli::credentials::read_secret;
 use crate::cli::exit::Failure;
 use crate::cli::output::Table;
-use crate::cli::{moment, Common};
+use crate::cli::{values, Common};
 use crate::client::Client;
 use crate::common::access::{check_name, AccessChange, Subject};
 use clap::{Args, Subcommand};
@@ -13,13 +13,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Add, list and remove users, set passwords, get tokens
+/// Manage users, passwords and tokens
 #[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  balsa user add billing --password-file -
-  balsa user add ann --role root --password-file ann.txt      an administrator
-  balsa user add shop --role readers                          one that comes with a certificate")]
+#[command(
+    after_help = "Examples:\n  balsa user add billing --password-file -\n  balsa user add ann --role root --password-file \
+ ann.txt   # an administrator\n  balsa user add shop --role readers   # authenticates with a certificate"
+)]
 pub struct UserArgs {
     #[command(subcommand)]
     command: UserCommand,
@@ -33,30 +32,30 @@ impl UserArgs {
 
 #[derive(Debug, Subcommand)]
 enum UserCommand {
-    /// Add a user; it may do nothing until it is granted something
+    /// Add a user, initially without permissions
     #[command(after_help = "Example:\n  balsa user add billing --password-file -")]
     Add {
         /// The user's name
         #[arg(value_parser = check_name)]
         name: Arc<str>,
-        /// Read its password from this file, or with - from standard input [default: it has none]
+        /// Read the password from this file, or - for standard input [default: no password]
         #[arg(long, value_name = "FILE")]
         password_file: Option<PathBuf>,
-        /// Give it a role; root may do everything
+        /// Assign this role; root has all permissions
         #[arg(long, value_parser = check_name)]
         role: Vec<Arc<str>>,
     },
-    /// Set a user's password; its tokens and logins end
+    /// Set a user's password, which invalidates their tokens and logins
     #[command(after_help = "Example:\n  balsa user password billing --password-file new.txt")]
     Password {
         /// The user's name
         #[arg(value_parser = check_name)]
         name: Arc<str>,
-        /// Read it from this file, or with - from standard input
+        /// Read the password from this file, or - for standard input
         #[arg(long, value_name = "FILE", default_value = "-")]
         password_file: PathBuf,
     },
-    /// Remove a user with its rights; its denials stay
+    /// Remove a user and their permissions. Deny rules are kept
     #[command(alias = "delete")]
     #[command(after_help = "Example:\n  balsa user remove billing")]
     Remove {
@@ -67,11 +66,11 @@ enum UserCommand {
     /// List users and their roles
     #[command(after_help = "Example:\n  balsa user list -o json")]
     List,
-    /// Print a token that stands for your name and password
+    /// Print a token to use instead of your name and password
     #[command(after_help = "Example:\n  balsa user token --for 1h")]
     Token {
-        /// How long it counts
-        #[arg(long = "for", value_name = "TIME", default_value = "24h", value_parser = moment::duration)]
+        /// How long the token is valid
+        #[arg(long = "for", value_name = "TIME", default_value = "24h", value_parser = values::duration)]
         lasts: Duration,
     },
 }
@@ -93,9 +92,9 @@ pub(in crate::cli) async fn run(common: &Common, args: UserArgs) -> Result<(), F
             change(common, &client, &[AccessChange::RemoveUser(name.clone())], &format!("removed user {name}")).await?;
             // An administrator who has removed itself can't ask any more.
             let denials = denials_of(&client, &Subject::User(name)).await.unwrap_or_default();
-            denials
-                .iter()
-                .for_each(|denial| eprintln!("balsa: a denial stays, for a certificate of that name: {denial}"));
+            denials.iter().for_each(|denial| {
+                eprintln!("balsa: keeping a deny rule, which still applies to a certificate of that name: {denial}")
+            });
             return Ok(());
         }
         UserCommand::List => return list(common, &client).await,
@@ -106,7 +105,10 @@ pub(in crate::cli) async fn run(common: &Common, args: UserArgs) -> Result<(), F
 
 fn set_password(name: &str, file: &Path) -> Result<[AccessChange; 2], Failure> {
     if name.contains(':') {
-        return Err(Failure::usage("a user with a password has no colon in its name: HTTP puts one between the two"));
+        return Err(Failure::usage(
+            "the name of a user with a password cannot contain a colon, which HTTP basic authentication uses as a \
+         separator",
+        ));
     }
     let password = read_secret(file, &format!("new password of {name}"))?;
     Ok(AccessChange::set_password(name, password.as_bytes(), rand::random()))

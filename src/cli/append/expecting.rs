@@ -1,6 +1,7 @@
-//! Appends records behind an expected offset: batch by batch, each expecting to follow the one before.
+//! Appends records at an expected offset, one batch at a time. Each batch must directly follow the previous one.
 
 use super::feed::Feed;
+use super::file_progress::FileProgress;
 use super::report::{conclude, End, Printer, Tally};
 use super::AppendArgs;
 use crate::batch::BatchBuilder;
@@ -21,9 +22,11 @@ pub(super) async fn append_expecting(
     let partitions = client.describe_topic(&args.topic).await?.partitions.len() as u32;
     args.check_expected_offset(partitions)?;
     let mut feed = Feed::new(args, partitions)?;
+    feed.progress = FileProgress::new(common, args);
     let input = Input::open(args.form(partitions)?);
     let (builder, tally, printer) = (BatchBuilder::new(), Tally::default(), Printer::new(common, args));
-    let mut expecting = Expecting { client, args, next: first, builder, tally, printer };
+    let mut expecting =
+        Expecting { client, args, next: first, builder, tally, printer, progress: feed.progress.clone() };
     let end = signals::unless_stopped(expecting.send_all(&mut feed, input)).await.unwrap_or(End::Interrupted);
     // Interrupted with an append under way: nobody waits for its answer any more.
     if matches!(end, End::Interrupted) {
@@ -39,6 +42,7 @@ struct Expecting<'a> {
     builder: BatchBuilder,
     tally: Tally,
     printer: Printer,
+    progress: FileProgress,
 }
 
 impl Expecting<'_> {
@@ -74,6 +78,7 @@ impl Expecting<'_> {
         let next = result.as_ref().map(|receipt| receipt.offset.plus(u64::from(count))).ok();
         self.tally.note(&mut self.printer, count, result);
         self.next = next.ok_or(End::Failed)?;
+        self.progress.count_done(count.into());
         Ok(())
     }
 }

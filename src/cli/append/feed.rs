@@ -1,5 +1,6 @@
-//! The records of the input on their way into the log: where each goes, and which of them an earlier run has appended.
+//! Routes input records to partitions, and skips those that an earlier run appended.
 
+use super::file_progress::FileProgress;
 use super::report::End;
 use super::AppendArgs;
 use crate::batch::RecordRef;
@@ -34,6 +35,7 @@ pub(super) struct Feed<'a> {
     pub(super) blank: u64,
     /// Per partition: records that the session had appended before, still to be skipped.
     pub(super) to_skip: Vec<u64>,
+    pub(super) progress: FileProgress,
 }
 
 impl<'a> Feed<'a> {
@@ -53,6 +55,7 @@ impl<'a> Feed<'a> {
             skipped: 0,
             blank: 0,
             to_skip: Vec::new(),
+            progress: FileProgress::default(),
         })
     }
 
@@ -78,9 +81,9 @@ impl<'a> Feed<'a> {
             // Lines would go to other partitions than they did: some would be appended twice, others never.
             let name = args.session.as_deref().unwrap_or_default();
             return Err(Failure::precondition(format!(
-                "session {name:?} has appended to partition {old} of {}, and is new in partition {new}: the topic got more \
-                 partitions since, the session expired there, or an earlier run named a --partition\n  append the rest of \
-                 the input under another --session name, from where that run ended",
+                "session {name:?} has appended to partition {old} of {}, but does not exist in partition {new}: \
+                 partitions were added, the session expired there, or an earlier run used --partition\n  append \
+                 the rest of the input under another --session name, from where that run ended",
                 args.topic
             )));
         }
@@ -109,6 +112,8 @@ impl<'a> Feed<'a> {
             };
             self.now = self.clock.now();
             self.blank += block.blank;
+            self.progress.count_read(&block);
+            let skipped_before = self.skipped;
             for item in block.items() {
                 self.line = item.line;
                 self.records += 1;
@@ -116,6 +121,7 @@ impl<'a> Feed<'a> {
                     return end;
                 }
             }
+            self.progress.count_done(self.skipped - skipped_before);
         }
     }
 

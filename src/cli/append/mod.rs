@@ -1,20 +1,20 @@
-//! `balsa append`: one record from the command line, or those of standard input: one a line, or as JSON.
+//! `balsa append`: appends one record from the command line, or lines or JSON records from standard input.
 //!
-//! Records go through a producer in sessions, so that a retry never doubles one. Whatever ends it early, the summary on
-//! standard error says what was acknowledged.
+//! The producer is idempotent, so a retry never duplicates a record. Even if the command fails, the summary on standard
+//! error reports which records were acknowledged.
 //!
-//! With `--session NAME`, records that an earlier run of the same input appended are skipped. The input alone decides
-//! which partition a record goes to, so the n-th that goes to a partition is the n-th record of that partition's
-//! session.
+//! With `--session NAME`, records that an earlier run appended are skipped. Partitioning depends only on the input, so
+//! the n-th record routed to a partition is the n-th record of that partition's session.
 
 mod expecting;
 mod feed;
+mod file_progress;
 mod report;
 
 use super::exit::Failure;
 use super::fence::{self, Fence};
 use super::input::{self, Form, Input, Item, JsonRules, LineKey, LineRules, Traces};
-use super::{signals, Common};
+use super::{signals, values, Common};
 use crate::batch::{BatchBuilder, RecordRef};
 use crate::client::{
     check_partition, partition_of_key, AppendConditions, Client, ClientError, Producer, ProducerOptions, SessionChoice,
@@ -24,6 +24,7 @@ use crate::common::ids::Offset;
 use clap::Args;
 use expecting::append_expecting;
 use feed::Feed;
+use file_progress::FileProgress;
 use report::{conclude, report, End, Printer, Tally};
 use std::io::IsTerminal;
 use std::path::Path;
@@ -36,20 +37,20 @@ const GRACE: Duration = Duration::from_secs(2);
 /// How long the end waits for its session to be closed.
 const CLOSE: Duration = Duration::from_millis(500);
 
-/// Append records: one from the command line, or one per line of standard input
+/// Append records to a topic
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Prints nothing on standard output unless asked. With -o json, a line per batch:
+Standard output is empty by default. -o json prints one line per batch:
   {\"topic\",\"partition\",\"offset\",\"term\",\"hash\",\"count\"}
-where offset is its first record's (no count for a single RECORD). A summary goes
-to standard error.
+offset is that of the first record; count is omitted for a single RECORD.
+A summary goes to standard error.
 
 Examples:
   balsa append access < access.log
   balsa append access --key-field 1 < access.log
-                       the first word is the key, the line stays whole
+                       the first word is the key, the whole line the value
   balsa append users --key-separator = < users.txt
-                       the text before the first = is the key, the rest the value
+                       splits each line into key and value at the first =
   balsa append access --session import-7 < access.log
                        may be run again: nothing is appended twice
   balsa read users -o json | balsa append copy --json --keep-partitions
@@ -60,49 +61,60 @@ Examples:
 pub(super) struct AppendArgs {
     /// The topic
     topic: String,
-    /// The record; without it, each line of standard input is one
+    /// One record [default: one record per line of standard input]
     record: Option<String>,
-    /// To this partition [default: by key, or in turn where there is none]
+    /// Target partition [default: by key, or rotating]
     #[arg(long, short, value_name = "N")]
     partition: Option<u32>,
     /// The key of every record
     #[arg(long, short, value_name = "K", conflicts_with_all = ["key_separator", "key_field"])]
     key: Option<String>,
-    /// Each line is KEY, this separator, VALUE; \t is a tab
+    /// Split lines into key and value at C; \t is a tab
     #[arg(long, value_name = "C", conflicts_with = "record")]
     key_separator: Option<String>,
-    /// The key is field N of each line, which stays whole. Fields are words, or what stands between --key-separator
-    #[arg(long, value_name = "N", conflicts_with = "record", value_parser = clap::value_parser!(u16).range(1..))]
+    /// Use field N of each line as the key
+    ///
+    /// The value is the whole line. Fields are separated by whitespace, or by --key-separator.
+    #[arg(long, value_name = "N", conflicts_with = "record", value_parser = values::between::<u16>(1, 65_535))]
     key_field: Option<u16>,
-    /// Take records as `balsa read -o json` prints them, with key, value (null: a tombstone) and headers
+    /// Parse JSON records, as `read -o json` prints them
+    ///
+    /// A record has a key, a value (null for a tombstone) and headers.
     #[arg(long, conflicts_with_all = ["key", "key_separator", "key_field", "text", "raw"])]
     json: bool,
-    /// With --json: each record goes to the partition that it names
+    /// With --json, keep each record's partition
     #[arg(long, requires = "json", conflicts_with_all = ["partition", "expected_offset"])]
     keep_partitions: bool,
-    /// Lines are text from anywhere: leave out a byte-order mark, and the \r of Windows' line ends
+    /// Strip a byte-order mark and the \r of CRLF
     #[arg(long, conflicts_with = "record")]
     text: bool,
-    /// Lines are any bytes: take compressed files and UTF-16 too, and don't warn of \r or a byte-order mark
+    /// Accept any bytes, without warnings
+    ///
+    /// Accepts compressed files and UTF-16, and does not warn about \r or a byte-order mark.
     #[arg(long, conflicts_with_all = ["record", "text"])]
     raw: bool,
-    /// Append only if the partition ends at this offset, which the first record then gets
+    /// Append only if the first record gets this offset
     #[arg(long, value_name = "N", conflicts_with = "session")]
     expected_offset: Option<u64>,
-    /// As the holder of a lock: refused if a later holder has raised this fence. The token is that of `balsa lock`, unless
-    /// it is given
+    /// Fail if a later lock holder has raised this fence
+    ///
+    /// TOKEN defaults to the fencing token that `balsa lock` provides.
     #[arg(long, value_name = "NAME[=TOKEN]", value_parser = fence::parse)]
     fence: Option<Fence>,
-    /// Append in the sessions of this name: run again with the same input, it goes on where it stopped
+    /// Make the run resumable under this name
+    ///
+    /// A second run with the same name and input skips the records that are already appended.
     #[arg(long, value_name = "NAME", conflicts_with = "record")]
     session: Option<String>,
-    /// How long a batch that is not full waits for more lines, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 2)]
+    /// Wait this long to fill a batch
+    ///
+    /// A number without a unit means milliseconds.
+    #[arg(long, value_name = "TIME", default_value = "2ms", value_parser = values::linger_ms(u64::MAX))]
     linger: u64,
-    /// A batch is full at so many bytes
-    #[arg(long, value_name = "BYTES", default_value_t = 262_144, value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
+    /// Target batch size
+    #[arg(long, value_name = "BYTES", default_value_t = 262_144, value_parser = values::batch_bytes())]
     batch_bytes: u32,
-    /// Print where each batch went
+    /// Print the partition and offsets of each batch
     #[arg(long, short)]
     verbose: bool,
 }
@@ -137,7 +149,7 @@ impl AppendArgs {
             return Ok(Form::Json(self.json_rules(partitions)));
         }
         if self.key_separator.as_deref() == Some("") {
-            return Err(Failure::usage("--key-separator is empty; give the text that stands between key and value"));
+            return Err(Failure::usage("--key-separator is empty; give the text that separates key and value"));
         }
         let separator = self.key_separator.as_ref().map(|text| input::separator(&text.replace("\\t", "\t")));
         let key = match (self.key_field, separator) {
@@ -156,7 +168,7 @@ impl AppendArgs {
 
 async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Result<(), Failure> {
     if std::io::stdin().is_terminal() {
-        eprintln!("type records{}; Ctrl-D ends", if args.json { " as JSON" } else { ", one a line" });
+        eprintln!("type records{}; press Ctrl-D to finish", if args.json { " as JSON" } else { ", one per line" });
     }
     let options = ProducerOptions {
         linger: Duration::from_millis(args.linger),
@@ -170,9 +182,16 @@ async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Re
     let form = args.form(producer.partitions())?;
     let mut feed = Feed::new(args, producer.partitions())?;
     feed.skip_appended(args, &producer).await?;
+    feed.progress = FileProgress::new(common, args);
     let tally: Arc<Mutex<Tally>> = Arc::default();
     let failed = Arc::new(Notify::new());
-    let reporter = tokio::spawn(report(deliveries, Printer::new(common, args), tally.clone(), failed.clone()));
+    let reporter = tokio::spawn(report(
+        deliveries,
+        Printer::new(common, args),
+        feed.progress.clone(),
+        tally.clone(),
+        failed.clone(),
+    ));
     let mut stop = std::pin::pin!(signals::stop_asked());
     let mut end = tokio::select! {
         biased;
@@ -240,7 +259,8 @@ async fn append_one(common: &Common, args: &AppendArgs, client: &Client, text: &
     if !args.json && Path::new(text).is_file() {
         let topic = &args.topic;
         eprintln!(
-            "there is a file {text}: its name was appended, not its lines; those are: balsa append {topic} < {text}"
+            "appended the file name {text}, not the file's contents; to append its lines, run: balsa append \
+             {topic} < {text}"
         );
     }
     Ok(Printer::new(common, args).print(&receipt)?)

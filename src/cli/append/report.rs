@@ -1,7 +1,7 @@
-//! What an append prints: receipts on standard output, then a summary and an exit code that say what became of every
-//! record.
+//! The output of `balsa append`: receipts on standard output, then a summary and an exit code that cover every record.
 
 use super::feed::Feed;
+use super::file_progress::FileProgress;
 use super::AppendArgs;
 use crate::cli::exit::Failure;
 use crate::cli::output::{bytes_text, counted, grouped, stderr_is_terminal, Out};
@@ -107,13 +107,17 @@ impl Tally {
 pub(super) async fn report(
     mut deliveries: Deliveries,
     mut printer: Printer,
+    file_progress: FileProgress,
     shared: Arc<Mutex<Tally>>,
     failed: Arc<Notify>,
 ) {
     let started = Instant::now();
     let mut shown = started;
-    let progress = stderr_is_terminal() && !std::io::stdin().is_terminal();
+    let progress = stderr_is_terminal() && !std::io::stdin().is_terminal() && !file_progress.is_file();
     while let Some(delivery) = deliveries.next().await {
+        if delivery.result.is_ok() {
+            file_progress.count_done(delivery.count.into());
+        }
         let mut tally = shared.lock().unwrap_or_else(PoisonError::into_inner);
         tally.note(&mut printer, delivery.count, delivery.result);
         if tally.failure.is_some() {
@@ -149,6 +153,7 @@ pub(super) fn conclude(
     end: End,
     elapsed: Duration,
 ) -> Result<(), Failure> {
+    feed.progress.finish();
     let seconds = elapsed.as_secs_f64().max(0.001);
     let Tally { acknowledged, unknown, refused, .. } = tally;
     let rate = grouped((acknowledged as f64 / seconds) as u64);
@@ -168,7 +173,7 @@ pub(super) fn conclude(
         summary.push_str(&format!("; {} may or may not be appended", grouped(unknown)));
     }
     if refused > 0 {
-        summary.push_str(&format!("; {} taken from the input and not appended", grouped(refused)));
+        summary.push_str(&format!("; {} read but not appended", grouped(refused)));
     }
     eprintln!("{summary}");
     let mut ranges = tally.ranges;
@@ -179,8 +184,8 @@ pub(super) fn conclude(
         }
     }
     let again = match &args.session {
-        Some(_) => "run the same command again to go on: nothing is appended twice",
-        None => "with --session NAME such a run can be run again without appending anything twice",
+        Some(_) => "run the same command again to resume: nothing is appended twice",
+        None => "use --session NAME to make a run resumable without duplicates",
     };
     if let Some(failure) = tally.failure {
         let line = feed.line;
@@ -191,7 +196,7 @@ pub(super) fn conclude(
         End::BadInput(failure) if unknown > 0 => return Err(failure.turned_unknown()),
         End::BadInput(failure) => return Err(failure),
         End::Interrupted if unknown > 0 => return Err(Failure::unknown(format!("interrupted\n  {again}"))),
-        _ if unknown > 0 => return Err(Failure::unknown(format!("not all was answered in time\n  {again}"))),
+        _ if unknown > 0 => return Err(Failure::unknown(format!("timed out waiting for acknowledgements\n  {again}"))),
         End::Interrupted => return Err(Failure::failed(format!("interrupted after line {}\n  {again}", feed.line))),
         End::Failed => return Err(Failure::failed("appending stopped")),
         End::AtEof => {}
@@ -200,7 +205,8 @@ pub(super) fn conclude(
     if missing > 0 {
         let name = args.session.as_deref().unwrap_or_default();
         return Err(Failure::precondition(format!(
-            "session {name:?} had already appended {} more than this input holds: was it another input?",
+            "session {name:?} had already appended {} more than this input contains: did the earlier run use \
+             different input?",
             counted(missing, "record")
         )));
     }

@@ -34,7 +34,7 @@ fn an_append_with_a_record_whose_outcome_is_open_ends_as_unknown() {
     let bad = || End::BadInput(Failure::usage("wrong"));
     for (end, unknown, expected) in [
         (End::AtEof, 0, "none"),
-        (End::AtEof, 1, "6: not all was answered in time\n  AGAIN"),
+        (End::AtEof, 1, "6: timed out waiting for acknowledgements\n  AGAIN"),
         (End::Interrupted, 0, "1: interrupted after line 4\n  AGAIN"),
         (End::Interrupted, 1, "6: interrupted\n  AGAIN"),
         (End::Failed, 0, "1: appending stopped"),
@@ -43,7 +43,7 @@ fn an_append_with_a_record_whose_outcome_is_open_ends_as_unknown() {
     ] {
         let mut tally = Tally::default();
         tally.unknown = unknown;
-        let expected = expected.replace("AGAIN", "run the same command again to go on: nothing is appended twice");
+        let expected = expected.replace("AGAIN", "run the same command again to resume: nothing is appended twice");
         assert_eq!(dir.refusal(conclude(&args, &feed, tally, end, Duration::ZERO)), expected);
     }
 }

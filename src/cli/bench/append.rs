@@ -1,9 +1,10 @@
-//! Appending: closed loops, or at a fixed rate.
+//! The append benchmark, closed-loop or at a fixed rate.
 
 use super::measured::{used_within, Measured, Window};
 use super::worker_failed;
-use super::{bytes_text, grouped, moment, Common, Failure};
+use super::{bytes_text, grouped, Common, Failure};
 use crate::batch::{BatchBuilder, RecordRef};
+use crate::cli::values;
 use crate::client::{
     AppendConditions, Client, ClientError, Deliveries, NewTopic, Outgoing, Producer, ProducerOptions, Reason,
 };
@@ -28,15 +29,16 @@ const SESSIONS_OPENED_AT_ONCE: usize = 64;
 /// How many appends are under way, and when they begin.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Flow {
-    /// Clients, each with its own connections
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    /// Clients, with separate connections
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = values::between::<u32>(1, 1024))]
     clients: u32,
-    /// Appends in flight, over all clients
-    #[arg(long, default_value_t = 64, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    /// Total appends in flight
+    #[arg(long, default_value_t = 64, value_name = "N", value_parser = values::between::<u32>(1, 100_000))]
     in_flight: u32,
-    /// Appends a second, each at its moment whatever became of those before it; --in-flight bounds how many may be
-    /// under way
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    /// Send a fixed number of appends per second
+    ///
+    /// Appends start on schedule without waiting for earlier ones, up to the --in-flight limit.
+    #[arg(long, value_name = "N", value_parser = values::between::<u32>(1, 10_000_000))]
     rate: Option<u32>,
 }
 
@@ -53,28 +55,29 @@ pub(super) struct Load {
     #[arg(long, default_value = "bench", value_name = "TOPIC")]
     topic: String,
     /// Partitions, if the topic is created
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = values::partition_count())]
     partitions: u32,
-    /// Bytes of each record
-    #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    /// Record size
+    #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = values::between::<u32>(1, 1_000_000))]
     record_bytes: u32,
-    /// Records in each append
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    /// Records per append
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = values::between::<u32>(1, 100_000))]
     batch: u32,
-    /// Let records share a batch, which waits so many milliseconds for more, as producers do by themselves [default:
-    /// each append is a batch of its own]
-    #[arg(long, value_name = "MS", conflicts_with_all = ["batch", "unary"], value_parser = clap::value_parser!(u64).range(..=60_000))]
+    /// Batch records for this long, as producers do
+    ///
+    /// A number without a unit means milliseconds. By default each append is a separate batch.
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["batch", "unary"], value_parser = values::linger_ms(60_000))]
     linger: Option<u64>,
     /// How long to measure
-    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = moment::duration)]
+    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = values::duration)]
     duration: Duration,
-    /// How long to append before measuring
-    #[arg(long, default_value = "1s", value_name = "TIME", value_parser = moment::duration)]
+    /// Warm-up time before measuring
+    #[arg(long, default_value = "1s", value_name = "TIME", value_parser = values::duration)]
     warmup: Duration,
     /// One call per append
     #[arg(long, conflicts_with = "stream")]
     unary: bool,
-    /// Pipelined streams in producer sessions (the default)
+    /// Use pipelined, idempotent streams (the default)
     #[arg(long)]
     stream: bool,
 }
@@ -157,7 +160,7 @@ async fn topic_partitions(client: &Client, load: &Load) -> Result<u32, Failure> 
     };
     let count = described?.partitions.len() as u32;
     if count != load.partitions {
-        eprintln!("topic {} has {count} partitions; --partitions counts only when it is created", load.topic);
+        eprintln!("topic {} has {count} partitions; --partitions applies only to a new topic", load.topic);
     }
     Ok(count.max(1))
 }
@@ -351,7 +354,7 @@ fn report(name: &str, load: &Load, partitions: u32, total: &Measured, used: Opti
         "p50_ms": p50, "p99_ms": p99, "p999_ms": p999, "max_ms": max,
         "server_cpu_s_per_100k": cpu_s, "server_written_bytes_per_100k": written,
     });
-    let rate = load.flow.rate.map_or(String::new(), |rate| format!(", {} appends/s due", grouped(rate.into())));
+    let rate = load.flow.rate.map_or(String::new(), |rate| format!(", target {} appends/s", grouped(rate.into())));
     let batches = load.linger.map_or(format!("batches of {}", load.batch), |ms| format!("batches after {ms} ms"));
     let mut text = format!(
         "{name}: {mode}, {} in flight{rate}, {batches}, {} B records, {partitions} partitions, {} clients, {seconds} s",
@@ -401,7 +404,7 @@ mod tests {
         assert!(report("append", &load, 4, &total, used).0["server_cpu_s_per_100k"].is_null(), "no record has a cost");
         let (_, text) = report("latency", &Load { unary: false, linger: Some(5), ..load.clone() }, 4, &total, used);
         assert!(
-            text.starts_with("latency: stream, 8 in flight, 70 appends/s due, batches after 5 ms, 100 B"),
+            text.starts_with("latency: stream, 8 in flight, target 70 appends/s, batches after 5 ms, 100 B"),
             "{text}"
         );
         assert!(!text.contains("all nodes"), "{text}");
@@ -416,7 +419,7 @@ mod tests {
         });
         assert_eq!(json, expected);
         let expected = "\
-append: unary, 8 in flight, 70 appends/s due, batches of 50, 100 B records, 4 partitions, 2 clients, 10 s
+append: unary, 8 in flight, target 70 appends/s, batches of 50, 100 B records, 4 partitions, 2 clients, 10 s
   5,000 records/s, 500.0 kB/s
   latency ms: p50 1.00, p99 1.98, p99.9 2.00, max 2.00
   all nodes, per 100,000 records: 6.00 s of processor time, 8.0 MB written";

@@ -1,12 +1,12 @@
-//! How long appends stand still when a leader is killed, or hangs.
+//! Measures how long appends stall when a leader is killed or hangs.
 //!
-//! The measurement starts a cluster of its own, in a folder that is gone afterwards: clusters that others rely on are
-//! left alone. Under a light load it kills or freezes the leader, and takes the time to the acknowledgement of an
-//! append that was *sent* after that.
+//! The benchmark starts its own cluster in a temporary directory, so it never disturbs a cluster in use. Under a light
+//! load it kills or freezes the leader, then measures the time until an append *sent* after the fault is acknowledged.
 
 use super::{append, measure};
-use super::{moment, Common, Failure};
+use super::{Common, Failure};
 use crate::cli::local::{check_ports_of_new, folder, ClusterDir, Nodes};
+use crate::cli::values;
 use crate::client::{AppendConditions, Client, ClientOptions, NewTopic};
 use crate::common::clock::Clock;
 use clap::Args;
@@ -18,7 +18,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub(super) const HELP: &str = "\
-It starts a cluster of its own in a folder below --dir and removes both when it is done: --servers is not asked.
+Starts a temporary cluster under --dir and removes it afterwards. --servers is
+ignored.
 
 Examples:
   balsa bench failover --times 10
@@ -35,23 +36,23 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct FailoverArgs {
-    /// How many leaders to strike
-    #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
+    /// Number of failovers
+    #[arg(long, default_value_t = 5, value_name = "N", value_parser = values::between::<u32>(1, 1_000))]
     times: u32,
-    /// Freeze leaders (SIGSTOP), as a hung machine does, instead of killing them (SIGKILL)
+    /// Freeze leaders (SIGSTOP) instead of killing them (SIGKILL)
     #[arg(long)]
     freeze: bool,
-    /// Nodes of the cluster
-    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u32).range(3..=9))]
+    /// Number of nodes
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = values::between::<u32>(3, 9))]
     nodes: u32,
-    /// Quiet time before each blow
-    #[arg(long, default_value = "500ms", value_name = "TIME", value_parser = moment::duration)]
+    /// Pause before each failover
+    #[arg(long, default_value = "500ms", value_name = "TIME", value_parser = values::duration)]
     pause: Duration,
-    /// Where the cluster's folder is made [default: the system's folder for temporary files]
+    /// Parent directory for the cluster's data [default: the system's temporary directory]
     #[arg(long, value_name = "DIR", value_parser = folder())]
     dir: Option<PathBuf>,
-    /// The first node's port for clients
-    #[arg(long, default_value_t = 7700, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    /// The first node's client port
+    #[arg(long, default_value_t = 7700, value_name = "PORT", value_parser = values::between::<u16>(1, 65_535))]
     port: u16,
 }
 

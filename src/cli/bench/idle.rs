@@ -1,8 +1,9 @@
-//! What the nodes use while nobody asks them for anything.
+//! Measures the resource usage of idle nodes.
 
 use super::measured::NodesUsage;
-use super::{bytes_text, moment, Common, Failure};
+use super::{bytes_text, Common, Failure};
 use crate::cli::output::{counted, Table};
+use crate::cli::values;
 use crate::common::ids::NodeId;
 use crate::common::usage::Usage;
 use clap::Args;
@@ -11,8 +12,8 @@ use std::time::Duration;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct IdleArgs {
-    /// How long to look on
-    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = moment::duration)]
+    /// How long to measure
+    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = values::duration)]
     duration: Duration,
 }
 
@@ -23,7 +24,7 @@ pub(super) async fn run(common: &Common, args: IdleArgs) -> Result<(), Failure> 
     tokio::time::sleep(args.duration).await;
     let used = NodesUsage::ask(&client).await?.since(&before);
     let used = used.ok_or_else(|| {
-        Failure::failed("not every node told what it uses: is one down, or restarted meanwhile, or not on Linux?")
+        Failure::failed("a node did not report its resource usage: it is down, has restarted, or does not run on Linux")
     })?;
     let (json, text) = report(&used, partitions, args.duration.as_secs_f64());
     common.print(json, &text)

@@ -1,4 +1,4 @@
-//! What was measured: latencies, records, and what the nodes used meanwhile.
+//! Benchmark results: latencies, record counts and the nodes' resource usage.
 
 use super::Failure;
 use crate::client::Client;

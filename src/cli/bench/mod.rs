@@ -1,9 +1,8 @@
-//! `balsa bench`: load from this process, measured in this process.
+//! `balsa bench`: generates load and measures it in the same process.
 //!
-//! Without a rate, loops are closed: a fixed number of appends is in flight, the next goes out when one is answered.
-//! With `--rate` they are open: each append has its moment, whatever became of those before it, and its latency counts
-//! from that moment. Otherwise a server that stands still would look fast by what was never sent. Every latency ends at
-//! the acknowledgement.
+//! By default the load is closed-loop: a fixed number of appends is in flight. With `--rate` it is open-loop: each
+//! append has a scheduled start, from which its latency is measured. This avoids coordinated omission, which makes a
+//! stalled server look fast. Latency always ends at the acknowledgement.
 
 mod append;
 mod failover;
@@ -13,15 +12,15 @@ mod read;
 
 use super::exit::Failure;
 use super::output::{bytes_text, grouped};
-use super::{moment, signals, Common};
+use super::{signals, Common};
 use clap::{Args, Subcommand};
 
-/// Measure appends, latency, reads, failover and idling
+/// Measure throughput, latency, failover time and idle load
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "\
-The topic is created if it is not there. Latencies are from handing a record over to its acknowledgement, or, with --rate, from
-the moment at which it was due.
+The topic is created if it does not exist. Latency is the time from submitting a
+record (with --rate, from its scheduled start) to its acknowledgement.
 
 Examples:
   balsa bench append --in-flight 64 --unary
@@ -49,16 +48,16 @@ Examples:
         #[command(flatten)]
         load: append::Load,
     },
-    /// Append one at a time, and look at the latency alone
+    /// Measure latency with one append in flight
     #[command(after_help = "Example:\n  balsa bench latency --record-bytes 1000")]
     Latency(append::Load),
     /// Read the topic from its start
     #[command(after_help = "Example:\n  balsa bench read --clients 4")]
     Read(read::ReadLoad),
-    /// Start a cluster of its own and kill or freeze its leaders
+    /// Measure failover time on a temporary cluster
     #[command(after_help = failover::HELP)]
     Failover(failover::FailoverArgs),
-    /// What the nodes use while nobody asks them for anything
+    /// Measure the resource usage of idle nodes
     #[command(after_help = "Example:\n  balsa bench idle --duration 30s")]
     Idle(idle::IdleArgs),
 }

@@ -1,7 +1,8 @@
 //! Reading a topic from its start.
 
 use super::worker_failed;
-use super::{bytes_text, grouped, moment, Common, Failure};
+use super::{bytes_text, grouped, Common, Failure};
+use crate::cli::values;
 use crate::client::{Client, ClientError, Subscription, SubscriptionOptions};
 use clap::Args;
 use serde_json::json;
@@ -14,10 +15,10 @@ pub(super) struct ReadLoad {
     #[arg(long, default_value = "bench", value_name = "TOPIC")]
     topic: String,
     /// Clients, each of which reads everything
-    #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1024))]
+    #[arg(long, default_value_t = 1, value_name = "N", value_parser = values::between::<u32>(1, 1024))]
     clients: u32,
     /// Stop after this time, if the end is not reached sooner
-    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = moment::duration)]
+    #[arg(long, default_value = "10s", value_name = "TIME", value_parser = values::duration)]
     duration: Duration,
 }
 

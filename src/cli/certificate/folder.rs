@@ -1,4 +1,4 @@
-//! A folder with an authority, and the certificates that it issued. Each is `NAME.pem` beside `NAME.key`.
+//! A directory with a CA and the certificates it issued. Each is stored as `NAME.pem` and `NAME.key`.
 
 use crate::cli::exit::Failure;
 use crate::common::clock::Clock;
@@ -44,8 +44,8 @@ impl Folder {
     pub fn make_authority(&self, name: Option<String>) -> Result<Pair, Failure> {
         if self.has_authority() {
             return Err(Failure::precondition(format!(
-                "{} holds an authority already; what it issued counts only with it: choose another --dir for a new one, or \
-                 change it with `balsa certificate rotate`",
+                "{} already contains a CA, and replacing it would invalidate its certificates: choose another \
+                 --dir, or use `balsa certificate rotate`",
                 self.dir.display()
             )));
         }
@@ -69,7 +69,7 @@ impl Folder {
     fn issue(&self, name: &str, holder: &Holder<'_>) -> Result<Pair, Failure> {
         let is_taken = [AUTHORITY, NEXT_AUTHORITY].iter().any(|taken| taken.eq_ignore_ascii_case(name));
         if is_taken || name.is_empty() || name.starts_with('.') || name.contains(['/', '\\']) {
-            return Err(Failure::usage(format!("{name:?} can't name files")));
+            return Err(Failure::usage(format!("{name:?} is not a valid file name")));
         }
         let (trusted, key) = (self.read(AUTHORITY, "pem")?, self.read(AUTHORITY, "key")?);
         self.write(name, &tls::certificate((&trusted, &key), holder, self.span(DAYS)).map_err(unissued)?)
@@ -88,8 +88,8 @@ impl Folder {
     pub(super) fn read(&self, name: &str, extension: &str) -> Result<Vec<u8>, Failure> {
         let file = self.file(name, extension);
         fs::read(&file).map_err(|error| {
-            Failure::not_found(format!("cannot read the authority, {}: {error}", file.display()))
-                .advised("make one with `balsa certificate authority`, or name its folder with --dir")
+            Failure::not_found(format!("cannot read the CA, {}: {error}", file.display()))
+                .advised("create one with `balsa certificate authority`, or specify its directory with --dir")
         })
     }
 
@@ -102,7 +102,7 @@ impl Folder {
 }
 
 fn unissued(Unfit(why): Unfit) -> Failure {
-    Failure::failed(format!("no certificate comes about: {why}"))
+    Failure::failed(format!("cannot create the certificate: {why}"))
 }
 
 /// Writes a file. One that is there already is replaced as a whole: a node may be reading it.

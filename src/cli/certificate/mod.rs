@@ -1,6 +1,6 @@
-//! `balsa certificate`: an authority, and certificates for nodes and clients, as PEM files.
+//! `balsa certificate`: creates a CA and node and client certificates as PEM files.
 //!
-//! For clusters that have none from elsewhere. Only `rotate` talks to a cluster.
+//! It serves clusters without an existing PKI. Only `rotate` connects to a cluster.
 
 mod folder;
 mod rotate;
@@ -10,7 +10,7 @@ pub(super) use folder::{place, Folder};
 use super::exit::Failure;
 use super::local::folder;
 use super::moment;
-use super::Common;
+use super::{values, Common};
 use crate::common::clock::Clock;
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -20,10 +20,11 @@ use std::time::Duration;
 
 const DIR_DEFAULT: &str = "./certificates";
 
-/// Make an authority, and certificates for nodes and clients, for TLS
+/// Create a CA and TLS certificates for nodes and clients
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The authority's key (ca.key) makes new certificates: keep it off the nodes. Everybody needs its certificate (ca.pem).
+The CA's key (ca.key) signs new certificates: keep it off the nodes. All nodes
+and clients need the CA certificate (ca.pem).
 
 Examples:
   balsa certificate authority
@@ -32,37 +33,37 @@ Examples:
 pub(super) struct CertificateArgs {
     #[command(subcommand)]
     command: CertificateCommand,
-    /// Where all files lie [default: beside the credentials if an authority is there, else ./certificates]
+    /// The certificate directory [default: that of the credentials file if it contains a CA, or else ./certificates]
     #[arg(long, global = true, value_name = "DIR", value_parser = folder())]
     dir: Option<PathBuf>,
-    /// From when on it counts [default: now]
+    /// Start of the validity period [default: now]
     #[arg(long, global = true, value_name = "TIME")]
     from: Option<String>,
-    /// For how long it counts [default: 3650d for an authority, 365d for others]
-    #[arg(long, global = true, value_name = "TIME", value_parser = moment::duration)]
+    /// Length of the validity period [default: 3650d for a CA, 365d otherwise]
+    #[arg(long, global = true, value_name = "TIME", value_parser = values::duration)]
     valid: Option<Duration>,
 }
 
 #[derive(Debug, Subcommand)]
 enum CertificateCommand {
-    /// Make an authority: ca.pem and ca.key
+    /// Create a CA: ca.pem and ca.key
     #[command(after_help = "Example:\n  balsa certificate authority --dir ~/certificates")]
     Authority {
-        /// What it is called [default: Balsa, and a number that no other has]
+        /// The CA's name [default: Balsa and a random number]
         #[arg(long)]
         name: Option<String>,
     },
-    /// Make a node's certificate: NAME.pem and NAME.key
+    /// Create a node certificate: NAME.pem and NAME.key
     #[command(after_help = "Example:\n  balsa certificate node db1.example.org 10.0.0.5")]
     Node {
-        /// Names and numbers at which clients and other nodes reach it; the first names the files
+        /// The node's host names and IP addresses; the files are named after the first
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Make a client's certificate: NAME.pem and NAME.key
+    /// Create a client certificate: NAME.pem and NAME.key
     #[command(after_help = "Example:\n  balsa certificate client billing --valid 30d")]
     Client {
-        /// Who it is
+        /// The user name
         name: String,
     },
     Rotate(rotate::RotateArgs),
@@ -94,7 +95,7 @@ fn host(name: &str) -> Result<String, Failure> {
     let bare = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
     match bare.contains([':', '/', ',']) && bare.parse::<IpAddr>().is_err() {
         true => Err(Failure::usage(format!(
-            "{name:?} is no name or number of a machine: write each by itself, without a port"
+            "{name:?} is not a host name or IP address: pass each as a separate argument, without a port"
         ))),
         false => Ok(bare.to_owned()),
     }

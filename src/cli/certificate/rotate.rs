@@ -1,12 +1,12 @@
-//! `balsa certificate rotate`: changes the authority in three steps, without a moment in which a node refuses another.
+//! `balsa certificate rotate`: replaces the CA in three steps, so that nodes trust each other throughout.
 //!
-//! The folder's files say which step is due. The nodes say in their status whether the last one has reached them.
+//! The files in the directory determine the next step. Each node's status shows whether it completed the previous one.
 //!
 //! ```text
-//! step      ca.pem      ca.key   ca-next.key   needs of every node
-//! trust     old, new    old      new           it trusts the old one alone
+//! step      ca.pem      ca.key   ca-next.key   precondition on every node
+//! trust     old, new    old      new           it trusts only the old CA
 //! switch    old, new    new                    it trusts the new one
-//! retire    new         new                    its certificate is of the new one
+//! retire    new         new                    its certificate is from the new CA
 //! ```
 
 use super::folder::{place, Folder, AUTHORITY, NEXT_AUTHORITY};
@@ -18,31 +18,32 @@ use clap::{Args, ValueEnum};
 use rustls::pki_types::CertificateDer;
 use serde_json::json;
 
-/// Change the authority in three steps; each is refused while a node has not done the last
+/// Replace the CA in three steps, without downtime
 #[derive(Debug, Args)]
 #[command(after_help = "\
-The cluster is asked as by `balsa status`. Nodes read their files every five seconds.
+Each step is refused until all nodes have completed the previous one. The
+command connects like `balsa status`. Nodes reload their files every 5 seconds.
 
 Examples:
-  balsa certificate rotate trust       then give ca.pem to all nodes and clients
-  balsa certificate rotate switch      then make all certificates anew, and put them in place
-  balsa certificate rotate retire      then give ca.pem to all nodes and clients")]
+  balsa certificate rotate trust    # then copy ca.pem to all nodes and clients
+  balsa certificate rotate switch   # then reissue and install all certificates
+  balsa certificate rotate retire   # then copy ca.pem to all nodes and clients")]
 pub(super) struct RotateArgs {
     /// Which step to take
     #[arg(value_enum)]
     step: Step,
-    /// Take it without asking the nodes; one that has not done the last step is cut off
+    /// Skip the check; a node that has not completed the previous step is disconnected
     #[arg(long)]
     force: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Step {
-    /// Make a new authority, and add it to ca.pem
+    /// Create a new CA and add it to ca.pem
     Trust,
-    /// Have the new authority issue from now on
+    /// Sign new certificates with the new CA
     Switch,
-    /// Take the old authority out of ca.pem
+    /// Remove the old CA from ca.pem
     Retire,
 }
 
@@ -67,7 +68,7 @@ pub(super) async fn run(common: &Common, folder: &Folder, args: RotateArgs) -> R
     let held = Held::read(folder)?;
     if args.step != held.due() {
         return Err(Failure::precondition(format!(
-            "the step that is due is `balsa certificate rotate {}`",
+            "the next step is `balsa certificate rotate {}`",
             held.due().name()
         )));
     }
@@ -88,8 +89,8 @@ async fn ask_nodes(common: &Common, held: &Held) -> Result<(), Failure> {
     if lacking.is_empty() {
         return Ok(());
     }
-    Err(Failure::precondition(format!("the last step has not reached all nodes: {}", lacking.join("; ")))
-        .advised("put the files in place there, and ask again in five seconds"))
+    Err(Failure::precondition(format!("not all nodes have completed the previous step: {}", lacking.join("; ")))
+        .advised("install the files on those nodes, and retry in five seconds"))
 }
 
 impl Held {
@@ -118,10 +119,10 @@ impl Held {
         let (issuer, next) = (fingerprint(&self.issuer), self.next.as_ref().map(fingerprint).unwrap_or_default());
         let refuses_clients = node.of_clients.contains(&issuer) && !node.of_clients.contains(&next);
         match self.due() {
-            Step::Trust if node.of_nodes != [issuer.clone()] => Some("trusts others than the authority in ca.pem"),
-            Step::Switch if !node.of_nodes.contains(&next) => Some("does not trust the new authority"),
-            Step::Switch if refuses_clients => Some("lacks the new authority in its tls_clients_ca"),
-            Step::Retire if node.issuer != issuer => Some("has no certificate of the new authority"),
+            Step::Trust if node.of_nodes != [issuer.clone()] => Some("trusts CAs other than the one in ca.pem"),
+            Step::Switch if !node.of_nodes.contains(&next) => Some("does not trust the new CA"),
+            Step::Switch if refuses_clients => Some("lacks the new CA in its tls_clients_ca"),
+            Step::Retire if node.issuer != issuer => Some("has no certificate from the new CA"),
             _ => None,
         }
     }
@@ -135,18 +136,21 @@ impl Held {
                 let new = folder.new_authority(None)?;
                 place(&next_key, &new.key, true)?;
                 place(&file, &(issuer + &new.certificate), false)?;
-                format!("{shown} holds a new authority too: give it to all nodes and clients, then `balsa certificate rotate switch`")
+                format!(
+                    "added a new CA to {shown}: copy the file to all nodes and clients, then run `balsa certificate \
+                 rotate switch`"
+                )
             }
             Step::Switch => {
                 std::fs::rename(&next_key, folder.file(AUTHORITY, "key"))
                     .map_err(|error| Failure::failed(format!("cannot rename {}: {error}", next_key.display())))?;
-                "the new authority issues from now on: make the certificates of all nodes and clients anew, put them in \
-                 place, then `balsa certificate rotate retire`"
+                "the new CA now signs certificates: reissue and install all node and client certificates, then \
+                 run `balsa certificate rotate retire`"
                     .to_owned()
             }
             Step::Retire => {
                 place(&file, &issuer, false)?;
-                format!("{shown} holds the new authority alone: give it to all nodes and clients")
+                format!("{shown} now contains only the new CA: copy it to all nodes and clients")
             }
         })
     }
@@ -164,7 +168,7 @@ mod tests {
             let of_clients = of_clients.iter().map(|one| fingerprint(one)).collect();
             held.lack_of(&Authorities { of_nodes: vec![fingerprint(&new)], of_clients, ..Authorities::default() })
         };
-        assert_eq!(lack(&[&old]), Some("lacks the new authority in its tls_clients_ca"));
+        assert_eq!(lack(&[&old]), Some("lacks the new CA in its tls_clients_ca"));
         assert_eq!([lack(&[&old, &new]), lack(&[&foreign]), lack(&[])], [None; 3]);
     }
 

@@ -1,4 +1,4 @@
-//! Records of the input that were read together: their bytes in one piece, and where in it each lies.
+//! A block of input records: one buffer, and the position of each record in it.
 
 use crate::common::ids::TimestampMs;
 use bytes::Bytes;
@@ -16,6 +16,8 @@ pub(in crate::cli) struct Block {
     pub(super) extras: Vec<Extra>,
     /// Blank lines that were left out.
     pub(in crate::cli) blank: u64,
+    /// Bytes of input up to the end of this block.
+    pub(in crate::cli) input_end: u64,
     /// What the user should know of these bytes.
     pub(in crate::cli) warnings: Vec<String>,
 }

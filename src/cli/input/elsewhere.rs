@@ -1,7 +1,7 @@
-//! Records in JSON that other programs wrote: `kcat -J` among them, or people by hand.
+//! Parses JSON records written by hand or by other programs, such as `kcat -J`.
 //!
-//! Names of fields differ, headers are an object or a plain list, and keys and values need not be text. What is none is
-//! stored as its JSON text.
+//! Field names vary, and headers may be an object or a flat list. A key or value that is not a string is stored as its
+//! JSON text.
 
 use crate::cli::json_record::{Encoding, JsonHeader, JsonRecord};
 use serde::de::IgnoredAny;

@@ -1,4 +1,4 @@
-//! Recognises by an input's first bytes that it was compressed, or saved in another encoding than UTF-8.
+//! Detects compressed input and encodings other than UTF-8 from the first bytes.
 
 use super::InputError;
 

@@ -1,7 +1,6 @@
-//! Records as JSON: one a line, as `read -o json` prints them, or in whatever other layout they were saved since.
+//! Parses JSON records, either one per line as `read -o json` prints them, or in any other layout.
 //!
-//! It finds where each record ends without holding more than one, so that a list in a single line is as good as lines.
-//! Errors name line and column.
+//! The parser buffers only one record at a time, even in an array on a single line. Errors include line and column.
 
 use super::block::{Block, Extra, Header, RecordSpans, Span};
 use super::head::BYTE_ORDER_MARK;
@@ -104,7 +103,7 @@ impl Json {
             }
         }
         if let (true, List::Begun(at) | List::BehindRecord(at) | List::BehindComma(at)) = (ended, &self.list) {
-            return Err(wrong(*at, "the list that begins here has no end: is the input cut off?"));
+            return Err(wrong(*at, "the list that begins here is not closed: is the input truncated?"));
         }
         block.bytes = bytes.into();
         Ok((!block.places.is_empty()).then_some(block))
@@ -132,10 +131,12 @@ impl Json {
                 self.list = List::Outside;
                 None
             }
-            (b',', List::Outside) => Some("commas stand between records in a list [...] only".to_string()),
-            (b']', List::BehindComma(_)) => Some("the list ends behind a comma: take the comma out".to_string()),
-            (byte, _) if byte.is_ascii_graphic() => Some(format!("{:?} begins no record; {SHAPE}", char::from(byte))),
-            _ => Some(format!("this begins no record; {SHAPE}")),
+            (b',', List::Outside) => Some("commas between records are only allowed in a list [...]".to_string()),
+            (b']', List::BehindComma(_)) => Some("the list has a trailing comma: remove it".to_string()),
+            (byte, _) if byte.is_ascii_graphic() => {
+                Some(format!("expected a record, found {:?}; {SHAPE}", char::from(byte)))
+            }
+            _ => Some(format!("expected a record; {SHAPE}")),
         };
         self.looked += 1;
         (self.line, self.column) = if byte == b'\n' { (self.line + 1, 0) } else { (self.line, self.column + 1) };
@@ -170,7 +171,7 @@ impl Json {
         let (field, timestamp) =
             record.create_time.map_or(("timestamp", record.timestamp), |time| ("create_time", Some(time)));
         if timestamp.is_some_and(|timestamp| timestamp > i64::MAX as u64) {
-            return Err(wrong(at, format!("{field:?} is no time in milliseconds")));
+            return Err(wrong(at, format!("{field:?} is not a time in milliseconds")));
         }
         if record.headers.len() > RECORD_HEADERS_MAX {
             let problem = format!("{} headers; at most {RECORD_HEADERS_MAX} are allowed", record.headers.len());
@@ -192,18 +193,19 @@ impl Json {
         let Some(count) = self.rules.partitions_kept else {
             let source = record.partition.or(self.source);
             if self.rules.repeatable && self.source.is_some() && self.source != source {
-                return Err("the record is of another partition than those before it, and they come in another order at the next run, so \
-                            that --session can't tell which are appended: add --keep-partitions, or append them from a file"
+                return Err("the input mixes records of several partitions, whose order can change between runs, so \
+                 --session cannot resume it: add --keep-partitions, or append them from a file"
                     .to_string());
             }
             self.source = source;
             return Ok(None);
         };
-        let way_out = "without --keep-partitions keys decide";
+        let way_out = "without --keep-partitions the key selects the partition";
         match record.partition {
-            None => Err(format!("the record names no \"partition\" to keep; {way_out}")),
+            None => Err(format!("the record has no \"partition\" field; {way_out}")),
             Some(partition) if partition >= count => Err(format!(
-                "there is no partition {partition}, the topic has {count}: `balsa topic alter` gives it more; {way_out}"
+                "there is no partition {partition}, the topic has {count}: `balsa topic alter` adds partitions; \
+                 {way_out}"
             )),
             kept => Ok(kept),
         }
@@ -247,7 +249,8 @@ impl Open {
 }
 
 fn decoded(name: &str, text: Cow<'_, str>, encoding: Option<Encoding>) -> Result<Vec<u8>, String> {
-    bytes_of(text, encoding).map_err(|error| format!("{name} is not the base64 that \"encoding\" says: {error}"))
+    bytes_of(text, encoding)
+        .map_err(|error| format!("{name} is not valid base64, which \"encoding\" specifies: {error}"))
 }
 
 fn wrong(at: At, problem: impl Into<String>) -> InputError {
@@ -258,7 +261,7 @@ fn wrong(at: At, problem: impl Into<String>) -> InputError {
 fn unfinished(text: &[u8], at: At, ended: bool) -> InputError {
     match serde_json::from_slice::<JsonRecord<'_>>(text) {
         Err(error) if !error.is_eof() => misread(text, at, &error),
-        _ if ended => wrong(at, "the record that begins here has no end: is the input cut off?"),
+        _ if ended => wrong(at, "the record that begins here is not closed: is the input truncated?"),
         _ => wrong(at, format!("the record that begins here is longer than {RECORD_TEXT_BYTES_MAX} bytes")),
     }
 }

@@ -1,7 +1,7 @@
-//! Lines as records: each is one, whole or divided into key and value.
+//! Parses one record per line, optionally split into key and value.
 //!
-//! A value keeps every byte of its line unless the rules say otherwise. What another system left in the text (a
-//! byte-order mark, `\r` before line ends) is invisible, so the user is told of it; it never becomes part of a key.
+//! By default a value keeps every byte of its line. A byte-order mark or a `\r` before the newline is invisible, so the
+//! parser warns about it and keeps it out of keys.
 
 use super::block::{Block, RecordSpans, Span};
 use super::head::BYTE_ORDER_MARK;
@@ -79,17 +79,18 @@ impl Lines {
         match self.traces {
             Traces::Meant => return,
             Traces::Told if marked && !self.is_keyed() => self.warn(
-                "begins with a byte-order mark, which the first record keeps: --text leaves it out, --raw says that it is meant",
+                "begins with a byte-order mark, which the first record keeps: --text strips it, --raw silences \
+                 this warning",
             ),
             Traces::Told if marked => {
-                self.warn("begins with a byte-order mark; it is left out, being no part of the first key (--raw keeps it)");
+                self.warn("begins with a byte-order mark; it is stripped from the first key (--raw keeps it)");
                 rest.advance(BYTE_ORDER_MARK.len());
             }
             Traces::Dropped if marked => rest.advance(BYTE_ORDER_MARK.len()),
             Traces::Told | Traces::Dropped => {}
         }
         if memchr(0, rest).is_some() {
-            self.warn("holds zero bytes, as text does not: a binary file has no lines (--raw says that this one has)");
+            self.warn("contains zero bytes and may be a binary file (--raw silences this warning)");
         }
     }
 
@@ -114,8 +115,8 @@ impl Lines {
                 self.told_of_cr = true;
                 let line = self.line;
                 self.warn(&format!(
-                    "has lines that end in \\r\\n, as Windows writes them (line {line} is the first), and records keep the \\r: \
-                     --text leaves it out, --raw says that it is meant"
+                    "has lines that end in \\r\\n, as Windows writes them (line {line} is the first), and \
+                     records keep the \\r: --text strips it, --raw silences this warning"
                 ));
             }
             self.record(whole, start..end, &mut block)?;
@@ -123,9 +124,7 @@ impl Lines {
         }
         let one_line = ended && self.line == 1 && self.traces != Traces::Meant;
         if one_line && memchr(b'\r', whole.trim_ascii_end()).is_some() {
-            self.warn(
-                "has no line end but \\r, as old Macs wrote, and is one record: `tr '\\r' '\\n'` makes lines of it",
-            );
+            self.warn("uses only \\r as a line ending, so it becomes one record: convert it with `tr '\\r' '\\n'`");
         }
         block.warnings = std::mem::take(&mut self.warnings);
         block.bytes = bytes;
@@ -172,8 +171,8 @@ impl Lines {
         if let Some(key) = quoted.filter(|_| self.traces != Traces::Meant && !self.told_of_quotes) {
             self.told_of_quotes = true;
             self.warn(&format!(
-                "has cells in quotes, which are not taken apart: the key of line {} is {}, quotes and all (--raw says that it \
-                 is meant)",
+                "has quoted fields, which are not parsed as CSV: the key of line {} is {}, including the quotes \
+                 (--raw silences this warning)",
                 self.line,
                 beginning(key)
             ));

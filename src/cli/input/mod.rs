@@ -1,7 +1,7 @@
-//! Standard input as records, in blocks: one hand-over per block, no copy per line but the one into the batch.
+//! Reads standard input as blocks of records. A line is copied only once, into its batch.
 //!
-//! What can't be appended is found before anything is, as far as the input can be read ahead: a file whole, a pipe
-//! until it pauses. Lines longer than any batch are refused, so that a file without line ends does not fill the memory.
+//! Input is validated before the first append as far as it can be read ahead: a whole file, or a pipe until it pauses.
+//! Lines longer than the batch limit are rejected, so a file without newlines cannot exhaust memory.
 
 mod block;
 mod elsewhere;
@@ -13,6 +13,7 @@ mod stdin;
 pub(super) use block::{Block, Item};
 pub(super) use json::JsonRules;
 pub(super) use lines::{separator, LineKey, LineRules, Traces};
+pub(super) use stdin::file_bytes;
 
 use super::exit::Failure;
 use bytes::BytesMut;
@@ -47,15 +48,15 @@ pub(super) enum Form {
 pub(super) enum InputError {
     #[error("cannot be read: {0}")]
     Unreadable(io::Error),
-    #[error("compressed with {format}, so its lines are no records")]
+    #[error("compressed with {format}, so it cannot be split into lines")]
     Compressed { format: &'static str, unpack: &'static str },
-    #[error("saved as {encoding}, and records are UTF-8, or bytes with \\n between them")]
+    #[error("saved as {encoding}, but the input must be UTF-8 or bytes separated by \\n")]
     Encoded { encoding: &'static str },
-    #[error("line {line} is longer than {max} bytes, the most that a record may have: split it")]
+    #[error("line {line} is longer than {max} bytes, the maximum record size: split it")]
     LineTooLong { line: u64, max: usize },
     #[error("line {line} has a key of {len} bytes; at most {max} are allowed")]
     KeyTooLong { line: u64, len: usize, max: usize },
-    #[error("line {line} holds no separator {separator:?}: {text:?}")]
+    #[error("line {line} has no separator {separator:?}: {text:?}")]
     NoSeparator { line: u64, separator: String, text: String },
     #[error("line {line} has no field {field} for the key: {text:?}")]
     NoField { line: u64, field: usize, text: String },
@@ -68,15 +69,17 @@ pub(super) enum InputError {
 impl InputError {
     /// What to do about it.
     fn way_out(&self) -> Option<String> {
-        let piped = |command: &str| format!("put `{command}` before it: {command} FILE | balsa append ...");
+        let piped = |command: &str| format!("convert it first: {command} FILE | balsa append ...");
         match self {
             InputError::Compressed { unpack, .. } => Some(piped(unpack)),
             InputError::Encoded { encoding } => Some(piped(&format!("iconv -f {encoding} -t UTF-8"))),
             InputError::NoSeparator { .. } | InputError::NoField { .. } => {
-                Some("correct the line or take it out; without a key option whole lines are appended".to_string())
+                Some("fix or remove the line; without a key option whole lines are appended".to_string())
             }
             InputError::Json { .. } => Some(
-                "--json takes what `balsa read -o json` prints; without it each line is a record as it is".to_string(),
+                "--json expects the format of `balsa read -o json`; without --json each line is appended \
+                 unchanged"
+                    .to_string(),
             ),
             InputError::Unreadable(_)
             | InputError::LineTooLong { .. }
@@ -92,7 +95,7 @@ impl InputError {
         }
         let of_bytes = matches!(self, InputError::Compressed { .. } | InputError::Encoded { .. });
         if of_bytes && matches!(form, Form::Lines(_)) {
-            text.push_str("\n  or take its bytes as they are, with --raw");
+            text.push_str("\n  or append its bytes unchanged with --raw");
         }
         Failure::failed(text)
     }
@@ -168,7 +171,7 @@ pub(super) fn json_record(text: &str, rules: JsonRules) -> Result<Block, Failure
     let fail = |error: InputError| Failure::usage(format!("RECORD: {error}"));
     match reader.next(&mut text.as_bytes()).map_err(fail)? {
         Some(block) if block.items().count() == 1 => Ok(block),
-        _ => Err(Failure::usage("RECORD: --json takes one record here; give more of them on standard input")),
+        _ => Err(Failure::usage("RECORD: --json takes one record here; pass several on standard input")),
     }
 }
 
@@ -220,6 +223,7 @@ impl Form {
 /// Cuts a stream of bytes behind its last whole record so far.
 struct Reader {
     rest: BytesMut,
+    read_bytes: u64,
     parser: Parser,
     raw: bool,
     begun: bool,
@@ -237,7 +241,7 @@ impl Reader {
             Form::Lines(rules) => Parser::Lines(Lines::new(rules)),
             Form::Json(rules) => Parser::Json(Json::new(*rules)),
         };
-        Reader { rest: BytesMut::new(), parser, raw: form.is_raw(), begun: false, ended: false }
+        Reader { rest: BytesMut::new(), read_bytes: 0, parser, raw: form.is_raw(), begun: false, ended: false }
     }
 
     /// The next whole records; `None` at the end.
@@ -255,8 +259,9 @@ impl Reader {
                 Parser::Lines(lines) => lines.take(&mut self.rest, self.ended)?,
                 Parser::Json(json) => json.take(&mut self.rest, self.ended)?,
             };
-            if block.is_some() {
-                return Ok(block);
+            if let Some(mut block) = block {
+                block.input_end = self.read_bytes - self.rest.len() as u64;
+                return Ok(Some(block));
             }
         }
         Ok(None)
@@ -281,6 +286,7 @@ impl Reader {
             match input.read(&mut self.rest[held..]) {
                 Ok(read) => {
                     self.rest.truncate(held + read);
+                    self.read_bytes += read as u64;
                     return Ok(read);
                 }
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -1,4 +1,4 @@
-//! Standard input: its file's name, if it is one, and a way to read ahead without taking anything from it.
+//! Standard input, if it is a file: its name, and reading ahead without consuming it.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -17,6 +17,12 @@ impl Stdin {
         let name = ahead.as_ref().and_then(|_| name()).unwrap_or_else(|| "standard input".to_string());
         Stdin { name, ahead }
     }
+}
+
+/// The unread bytes of standard input, if it is a file.
+pub(in crate::cli) fn file_bytes() -> Option<u64> {
+    let Ahead { file, at } = Ahead::of_stdin()?;
+    file.metadata().ok()?.len().checked_sub(at)
 }
 
 /// The path of the file, relative to the working directory if it lies below.

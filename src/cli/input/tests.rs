@@ -108,7 +108,7 @@ fn plain_lines_keep_every_byte_and_what_nobody_sees_is_told() {
         ("", vec![], vec![]),
         ("\u{feff}a\n", vec!["\u{feff}a"], vec!["byte-order mark", "--text", "--raw"]),
         ("a\nb\r\n\r\n", vec!["a", "b\r", "\r"], vec!["line 2 is the first", "--text", "--raw"]),
-        ("a\rb\rc\r", vec!["a\rb\rc\r"], vec!["old Macs"]),
+        ("a\rb\rc\r", vec!["a\rb\rc\r"], vec!["as a line ending"]),
         ("a\0\nb\n", vec!["a\0", "b"], vec!["zero bytes", "--raw"]),
     ] {
         assert_eq!(values(&told, input), lines, "{input:?}");
@@ -323,17 +323,17 @@ fn wrong_json_is_refused_with_line_column_and_cause() {
         (r#"{"value":"a","partition":-1}"#, "line 1", "-1"),
         (r#"{"value":"a","headers":"b"}"#, "line 1", "expected a sequence"),
         (r#"{"value":"a","encoding":"hex"}"#, "line 1", "unknown variant `hex`"),
-        (r#"{"value":"a b","encoding":"base64"}"#, "line 1, column 1", "value is not the base64"),
+        (r#"{"value":"a b","encoding":"base64"}"#, "line 1, column 1", "value is not valid base64"),
         ("{\"value\":\"a\"}\n\n{\"value\":\"b\n{\"value\":\"c\"}\n", "line 3", "control character"),
-        ("{\"value\":\"a\"}\n{\"value\":", "line 2, column 1", "cut off"),
-        ("[{\"value\":\"a\"}", "line 1, column 1", "cut off"),
-        ("[{\"value\":\"a\"},]", "line 1, column 16", "behind a comma"),
+        ("{\"value\":\"a\"}\n{\"value\":", "line 2, column 1", "truncated"),
+        ("[{\"value\":\"a\"}", "line 1, column 1", "truncated"),
+        ("[{\"value\":\"a\"},]", "line 1, column 16", "trailing comma"),
         ("[{\"value\":\"a\"}{\"value\":\"a\"}]", "line 1, column 15", "comma is missing"),
         ("{\"value\":\"a\"},\n{\"value\":\"b\"}", "line 1, column 14", "in a list"),
-        ("// mine\n{\"value\":\"a\"}", "line 1, column 1", "'/' begins no record"),
-        ("```json\n{\"value\":\"a\"}\n```", "line 1, column 1", "'`' begins no record"),
-        ("plain text\n", "line 1, column 1", "'p' begins no record"),
-        ("\n\"text\"\n", "line 2, column 1", "begins no record"),
+        ("// mine\n{\"value\":\"a\"}", "line 1, column 1", "found '/'"),
+        ("```json\n{\"value\":\"a\"}\n```", "line 1, column 1", "found '`'"),
+        ("plain text\n", "line 1, column 1", "found 'p'"),
+        ("\n\"text\"\n", "line 2, column 1", "expected a record"),
     ] {
         let error = rejection(&json(), input.as_bytes());
         assert!(error.contains(place) && error.contains(part), "{input}: {error}");
@@ -422,7 +422,7 @@ fn a_record_is_taken_at_each_limit_and_refused_beyond_it() {
     check(json(), 1 << 20, &second, "key and value are 1048577 bytes");
     let headers = |count| format!(r#"{{"value":null,"headers":[{}]}}"#, vec![r#""h",null"#; count].join(","));
     check(json(), 1_000, &headers, "1001 headers");
-    check(json(), i64::MAX as usize, &|time| format!(r#"{{"value":null,"timestamp":{time}}}"#), "is no time");
+    check(json(), i64::MAX as usize, &|time| format!(r#"{{"value":null,"timestamp":{time}}}"#), "is not a time");
 
     let endless = format!(r#"{{"value":"{}"#, x(9 << 20));
     let refused = read(&json(), endless.as_bytes(), usize::MAX).unwrap_err();
@@ -464,14 +464,14 @@ fn an_input_that_fails_is_not_taken_for_ended_and_one_that_is_interrupted_is_rea
 
 #[test]
 fn a_complaint_about_json_names_its_place_once_and_its_way_out() {
-    let no_record = r#"begins no record; a record is {"key":"k","value":"v"}"#;
+    let shape = r#"a record is {"key":"k","value":"v"}"#;
     for (input, expected) in [
         (r#"  {"key":"a"}"#, "line 1, column 13: missing field `value`; null makes a tombstone"),
         ("  {\n\"value\" 1}", "line 2, column 9: expected `:`"),
         (r#"{"value" 1"#, "line 1, column 10: expected `:`"),
         ("{\"value\":\"a\nb\"}", r"line 1, column 11: control character (\u0000-\u001F) found while parsing a string"),
-        ("{\n\"value\":\"a\\\"b\"} x", &format!("line 2, column 17: 'x' {no_record}")),
-        (" é", &format!("line 1, column 2: this {no_record}")),
+        ("{\n\"value\":\"a\\\"b\"} x", &format!("line 2, column 17: expected a record, found 'x'; {shape}")),
+        (" é", &format!("line 1, column 2: expected a record; {shape}")),
     ] {
         for piece in [1, 1_000] {
             assert_eq!(read(&json(), input.as_bytes(), piece).unwrap_err().to_string(), expected, "{input}");

@@ -5,18 +5,18 @@ mod script;
 use super::exit::Failure;
 use super::json_record::texts;
 use super::output::Out;
-use super::{signals, Common};
+use super::{signals, values, Common};
 use crate::client::{KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::io::{self, Read};
 
-/// Read, put, delete and watch keys: coordination data, in the API of etcd
+/// Get, put, delete and watch keys in the etcd-compatible store
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "\
-Keys are for configuration and coordination: all of them together take 16 MiB.
-etcdctl and etcd's clients work with the same keys, at the same address.
+Keys are meant for configuration and coordination; their total size is limited
+to 16 MiB. etcdctl and etcd clients see the same keys at the same address.
 
 Examples:
   balsa kv put /app/leader node-7
@@ -29,68 +29,68 @@ pub(super) struct KvArgs {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Print the value of a key, or keys and values with --prefix, separated by a tab
+    /// Print a key's value, or tab-separated keys and values with --prefix
     #[command(after_help = "Examples:\n  balsa kv get /app/leader\n  balsa kv get /app/ --prefix -o json")]
     Get {
-        /// The key, or with --prefix its beginning
+        /// The key, or the prefix with --prefix
         key: String,
-        /// All keys that begin so
+        /// Select all keys with this prefix
         #[arg(long)]
         prefix: bool,
-        /// As it was at this revision
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
+        /// Read at this revision
+        #[arg(long, value_name = "N", value_parser = values::between::<i64>(1, i64::MAX))]
         revision: Option<i64>,
-        /// At most so many keys
-        #[arg(long, value_name = "N", requires = "prefix", value_parser = clap::value_parser!(u32).range(1..))]
+        /// Maximum number of keys
+        #[arg(long, value_name = "N", requires = "prefix", value_parser = values::between::<u32>(1, u32::MAX.into()))]
         limit: Option<u32>,
     },
-    /// Put a key; without a VALUE it is read from standard input, as it comes
+    /// Set the value of a key
     #[command(after_help = "Examples:\n  balsa kv put /app/leader node-7\n  balsa kv put /app/config < config.json")]
     Put {
         /// The key
         key: String,
-        /// What it is to hold
+        /// The value [default: standard input, unchanged]
         value: Option<String>,
     },
-    /// Delete a key, or all that begin so
+    /// Delete a key, or all keys with a prefix
     #[command(after_help = "Example:\n  balsa kv delete /app/ --prefix")]
     Delete {
-        /// The key, or with --prefix its beginning
+        /// The key, or the prefix with --prefix
         key: String,
-        /// All keys that begin so
+        /// Select all keys with this prefix
         #[arg(long)]
         prefix: bool,
     },
-    /// Compare, then read and change, all at once; read from standard input
+    /// Run an atomic transaction from standard input
     #[command(after_help = "\
-Three blocks, with an empty line between them: what must hold, what happens then, and what
-happens otherwise. The last two may be missing.
+The input has three blocks, separated by empty lines: conditions, operations on
+success, and operations on failure. The last two are optional.
 
   value(KEY) = VALUE      also version, created, modified and lease; and != < >
   put KEY VALUE           get KEY, delete KEY; both take --prefix
 
-The exit code is 4 if not all of it held.
+The exit code is 4 if a condition is false.
 
-Text with blanks stands in quotes, in which \\\" \\\\ \\n and \\t have their usual meaning.
+Quote text that contains spaces. The escapes \\\" \\\\ \\n and \\t work in quotes.
 
 Example:
   printf 'created(lead) = 0\\n\\nput lead me\\n\\nget lead\\n' | balsa kv txn")]
     Txn,
     /// Print changes as they happen, until Ctrl-C
     #[command(after_help = "\
-A line for each change: key, tab, value; a deleted key has no tab behind it. Where values
-have several lines, -o json tells them apart.
+Prints one line per change: key, tab, value. A deletion prints only the key. Use
+-o json if values contain newlines.
 
 Example:
   balsa kv watch /app/ --prefix")]
     Watch {
-        /// The key, or with --prefix its beginning
+        /// The key, or the prefix with --prefix
         key: String,
-        /// All keys that begin so
+        /// Select all keys with this prefix
         #[arg(long)]
         prefix: bool,
-        /// Begin with the changes of this revision [default: with the next]
-        #[arg(long, value_name = "N", value_parser = clap::value_parser!(i64).range(1..))]
+        /// Start at this revision [default: the next one]
+        #[arg(long, value_name = "N", value_parser = values::between::<i64>(1, i64::MAX))]
         revision: Option<i64>,
     },
 }
@@ -133,7 +133,7 @@ pub(super) async fn run(common: &Common, args: KvArgs) -> Result<(), Failure> {
 fn range(key: &str, is_prefix: bool) -> Result<KeyRange, Failure> {
     match is_prefix {
         true => Ok(KeyRange::prefix(key.as_bytes().to_vec())),
-        false if key.is_empty() => Err(Failure::usage("a key has at least one character")),
+        false if key.is_empty() => Err(Failure::usage("the key must not be empty")),
         false => Ok(KeyRange::one(key.as_bytes().to_vec())),
     }
 }
@@ -167,7 +167,7 @@ async fn transact(keys: &Keys, out: &mut Out) -> Result<(), Failure> {
         true => Ok(()),
         false => {
             out.flush()?;
-            Err(Failure::precondition("not all of it held"))
+            Err(Failure::precondition("a condition of the transaction is false"))
         }
     }
 }

@@ -1,11 +1,11 @@
 //! The language of `balsa kv txn`: three blocks of lines, with an empty line between them.
 //!
 //! ```text
-//! value(KEY) = VALUE          what must hold: value, version, created, modified, lease; = != < >
+//! value(KEY) = VALUE          conditions: value, version, created, modified, lease; = != < >
 //!
-//! put KEY VALUE               what happens then: put, get, delete (the last two with --prefix)
+//! put KEY VALUE               on success: put, get, delete (the last two with --prefix)
 //!
-//! get KEY                     what happens otherwise
+//! get KEY                     on failure
 //! ```
 
 use crate::client::{Condition, Is, KeyRange, Operation, Transaction};
@@ -31,18 +31,21 @@ pub(super) fn read(text: &str) -> Result<Transaction, String> {
             0 => condition(line).map(|(key, is, condition)| transaction.clone().when(key, is, condition)),
             1 => operation(line).map(|operation| transaction.clone().then(operation)),
             2 => operation(line).map(|operation| transaction.clone().otherwise(operation)),
-            _ => Err("there are three blocks: what must hold, what happens then, what happens otherwise".to_owned()),
+            _ => {
+                Err("a transaction has at most three blocks: conditions, operations on success, operations on failure"
+                    .to_owned())
+            }
         };
         transaction = read.map_err(|error| format!("line {number}: {error}"))?;
     }
     if transaction == Transaction::new() {
-        return Err("there is nothing to do; see `balsa kv txn --help`".to_owned());
+        return Err("the transaction is empty; see `balsa kv txn --help`".to_owned());
     }
     Ok(transaction)
 }
 
 fn condition(line: &str) -> Result<(Vec<u8>, Is, Condition), String> {
-    let form = || format!("{line:?} is no condition; write it as in value(KEY) = VALUE");
+    let form = || format!("{line:?} is not a condition; write it as in value(KEY) = VALUE");
     let (what, rest) = line.split_once('(').ok_or_else(form)?;
     let (key, rest) = word(rest, |c| c == ')').map_err(|error| format!("{}: {error}", form()))?;
     let rest = rest.trim_start().strip_prefix(')').ok_or_else(form)?.trim_start();
@@ -50,14 +53,14 @@ fn condition(line: &str) -> Result<(Vec<u8>, Is, Condition), String> {
     let (is, rest) = signs.into_iter().find_map(|(sign, is)| Some((is, rest.strip_prefix(sign)?))).ok_or_else(form)?;
     let mut given = words(rest)?;
     let given = given.pop().filter(|_| given.is_empty()).ok_or_else(form)?;
-    let number = || given.parse::<i64>().map_err(|_| format!("{given:?} is no whole number"));
+    let number = || given.parse::<i64>().map_err(|_| format!("{given:?} is not an integer"));
     let condition = match what.trim() {
         "value" => Condition::Value(given.into_bytes().into()),
         "version" => Condition::Version(number()?),
         "created" => Condition::Created(number()?),
         "modified" => Condition::Modified(number()?),
         "lease" => Condition::Lease(number()?),
-        other => return Err(format!("{other:?} is not known; there are value, version, created, modified and lease")),
+        other => return Err(format!("unknown field {other:?}; expected value, version, created, modified or lease")),
     };
     Ok((key.into_bytes(), is, condition))
 }
@@ -74,7 +77,7 @@ fn operation(line: &str) -> Result<Operation, String> {
         ["delete" | "del", key, "--prefix"] | ["delete" | "del", "--prefix", key] => {
             Operation::Delete(KeyRange::prefix(owned(key)))
         }
-        _ => return Err(format!("{line:?} is not known; there are put KEY VALUE, get KEY and delete KEY")),
+        _ => return Err(format!("unknown operation {line:?}; expected put KEY VALUE, get KEY or delete KEY")),
     })
 }
 
@@ -88,7 +91,7 @@ fn words(mut line: &str) -> Result<Vec<String>, String> {
         }
         let (next, rest) = word(line, char::is_whitespace)?;
         if !rest.is_empty() && !rest.starts_with(char::is_whitespace) {
-            return Err(format!("a blank is missing before {rest:?}"));
+            return Err(format!("a space is missing before {rest:?}"));
         }
         words.push(next);
         line = rest;
@@ -110,7 +113,7 @@ fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<(String, &str), Strin
                 Some((_, 'n')) => word.push('\n'),
                 Some((_, 't')) => word.push('\t'),
                 Some((_, same @ ('"' | '\\'))) => word.push(same),
-                _ => return Err("behind \\ there can be \" \\ n or t".to_owned()),
+                _ => return Err("\\ must be followed by \" \\ n or t".to_owned()),
             },
             character => word.push(character),
         }
@@ -144,15 +147,15 @@ mod tests {
     #[test]
     fn what_is_wrong_is_said_with_its_line() {
         for (text, told) in [
-            ("", "nothing to do"),
-            ("put a 1", "line 1: \"put a 1\" is no condition"),
+            ("", "is empty"),
+            ("put a 1", "line 1: \"put a 1\" is not a condition"),
             ("value(a = 1", "line 1"),
-            ("size(a) = 1", "there are value, version"),
-            ("version(a) = x", "no whole number"),
+            ("size(a) = 1", "expected value, version"),
+            ("version(a) = x", "not an integer"),
             ("\nput a", "line 2"),
             ("\nput a \"b", "not closed"),
-            ("\nput \"a\"b c", "a blank is missing"),
-            ("version(a) = 1\n\nget a\n\nget a\n\nget a", "line 7: there are three blocks"),
+            ("\nput \"a\"b c", "a space is missing"),
+            ("version(a) = 1\n\nget a\n\nget a\n\nget a", "line 7: a transaction has at most three blocks"),
         ] {
             let error = read(text).expect_err(text);
             assert!(error.contains(told), "{text:?}: {error}");

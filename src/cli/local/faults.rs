@@ -1,14 +1,15 @@
-//! Strikes at the nodes of `balsa up`, in an order that a seed repeats, and says what it did and when.
+//! Injects faults into the nodes of `balsa up`, in an order determined by a seed, and logs each one.
 //!
-//! Invariant: one node is struck at a time, and only while all nodes serve. So a majority of three or more stays.
-//! A fault that has to wait comes later, and is never left out: the order does not depend on how fast the machine is.
+//! Invariant: a fault affects one node, and starts only while all nodes are serving, so a cluster of three or more
+//! keeps its majority. A fault may be delayed but is never skipped, so the order does not depend on the machine's
+//! speed.
 
 use super::Nodes;
 use crate::cli::exit::Failure;
-use crate::cli::Common;
+use crate::cli::{values, Common};
 use crate::common::clock::Clock;
 use crate::common::ids::TimestampMs;
-use crate::common::moment::{self, moment_text};
+use crate::common::moment::moment_text;
 use crate::common::random::Random;
 use crate::common::telemetry::listed;
 use clap::{Args, ValueEnum};
@@ -26,17 +27,17 @@ const WAIT_TOLD_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Args)]
 pub(in crate::cli) struct FaultArgs {
-    /// Strike at one node after the other with these faults, and bring each back
+    /// Inject these faults into one node at a time
     #[arg(long, value_name = "KINDS", value_delimiter = ',')]
     faults: Vec<Kind>,
-    /// The same seed gives the same faults in the same order [default: drawn, and printed]
+    /// Seed for the fault sequence [default: random]
     #[arg(long, value_name = "N", requires = "faults")]
     seed: Option<u64>,
-    /// About so long all nodes run between two faults
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = moment::duration, requires = "faults")]
+    /// Average time between faults
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = values::duration, requires = "faults")]
     fault_every: Duration,
-    /// About so long a fault lasts
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = moment::duration, requires = "faults")]
+    /// Average duration of a fault
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = values::duration, requires = "faults")]
     fault_for: Duration,
 }
 
@@ -158,7 +159,7 @@ async fn await_all(nodes: &mut Nodes<'_>, fault: &Fault) -> Result<bool, Failure
         }
         if !is_told && began.elapsed() >= WAIT_TOLD_AFTER {
             eprintln!(
-                "fault {} waits until all nodes serve; down, or missing another: node {}",
+                "fault {} is delayed until all nodes are serving; down or not fully connected: node {}",
                 fault.number,
                 listed(unready)
             );
@@ -192,8 +193,8 @@ impl Fault {
             (Event::Struck, Kind::Freeze) => format!("is frozen for {seconds:.1} s"),
             (Event::Struck, Kind::Stop) => format!("is stopped for {seconds:.1} s"),
             (Event::Back, Kind::Kill | Kind::Stop) => "is started again".to_owned(),
-            (Event::Back, Kind::Freeze) => "goes on".to_owned(),
-            (Event::Spared, _) => "is spared: another command started it".to_owned(),
+            (Event::Back, Kind::Freeze) => "is resumed".to_owned(),
+            (Event::Spared, _) => "is skipped: another command started it".to_owned(),
         };
         let json =
             json!({"fault": number, "kind": kind, "node": node, "event": event, "for_ms": for_ms, "time_ms": now.0});
@@ -248,9 +249,9 @@ mod tests {
             (Kind::Freeze, Event::Struck, ["freeze", "struck"], "is frozen for 1.5 s"),
             (Kind::Stop, Event::Struck, ["stop", "struck"], "is stopped for 1.5 s"),
             (Kind::Kill, Event::Back, ["kill", "back"], "is started again"),
-            (Kind::Freeze, Event::Back, ["freeze", "back"], "goes on"),
+            (Kind::Freeze, Event::Back, ["freeze", "back"], "is resumed"),
             (Kind::Stop, Event::Back, ["stop", "back"], "is started again"),
-            (Kind::Stop, Event::Spared, ["stop", "spared"], "is spared: another command started it"),
+            (Kind::Stop, Event::Spared, ["stop", "spared"], "is skipped: another command started it"),
         ] {
             let json =
                 json!({"fault": 4, "kind": names[0], "node": 2, "event": names[1], "for_ms": 1_500, "time_ms": now});

@@ -1,4 +1,4 @@
-//! A node of its own folder that joins a cluster: `DIR/node.toml`, `DIR/data`.
+//! The directory of a node that joins an existing cluster: `DIR/node.toml` and `DIR/data`.
 
 use crate::cli::exit::Failure;
 use crate::node::config::ConfigFile;
@@ -44,8 +44,8 @@ fn refuse_open(ip: IpAddr, server: &str, tls: Option<&TlsOptions>, beyond_loopba
     let is_secured = tls.is_some_and(TlsOptions::is_all_only);
     if !ip.is_loopback() && !beyond_loopback && !is_secured {
         return Err(Failure::usage(format!(
-            "{server} lies beyond this machine: anybody who reaches this node could read and write; add \
-             --tls only --tls-nodes only, or --insecure-beyond-loopback if the network is trusted"
+            "{server} is not a loopback address: anybody who reaches this node could read and write; add --tls \
+             only --tls-nodes only, or --insecure-beyond-loopback if the network is trusted"
         )));
     }
     Ok(())
@@ -54,7 +54,7 @@ fn refuse_open(ip: IpAddr, server: &str, tls: Option<&TlsOptions>, beyond_loopba
 /// The address of this machine on the way to the first server that has one.
 fn own_address(servers: &[String]) -> Result<IpAddr, Failure> {
     let resolved = servers.iter().find_map(|server| server.to_socket_addrs().ok()?.next());
-    let server = resolved.ok_or_else(|| Failure::usage(format!("{} can't be found", servers.join(", "))))?;
+    let server = resolved.ok_or_else(|| Failure::usage(format!("cannot find {}", servers.join(", "))))?;
     if server.ip().is_loopback() {
         return Ok(server.ip());
     }
@@ -65,7 +65,7 @@ fn own_address(servers: &[String]) -> Result<IpAddr, Failure> {
         socket.connect(server)?;
         socket.local_addr()
     });
-    way.map(|address| address.ip()).map_err(|error| Failure::failed(format!("there is no way to {server}: {error}")))
+    way.map(|address| address.ip()).map_err(|error| Failure::failed(format!("there is no route to {server}: {error}")))
 }
 
 #[cfg(test)]
@@ -101,6 +101,6 @@ mod tests {
     fn a_node_listens_on_the_loopback_address_of_the_first_server_that_has_one() {
         let servers = ["without-a-port".to_owned(), format!("{}:9", own_ip())];
         assert_eq!(own_address(&servers).unwrap(), own_ip());
-        assert_eq!(own_address(&servers[..1]).unwrap_err().message(), "without-a-port can't be found");
+        assert_eq!(own_address(&servers[..1]).unwrap_err().message(), "cannot find without-a-port");
     }
 }

@@ -1,7 +1,7 @@
-//! Clusters of real processes on this machine: a folder with a configuration per node, and the nodes as children.
+//! Local clusters: a directory with one configuration per node, and the nodes as child processes.
 //!
-//! The configuration of each node is written into `DIR/nodeK/node.toml` once, and kept to afterwards. `balsa up`, a
-//! node alone, and measurements that have to kill a leader use this.
+//! Each node's configuration is written once to `DIR/nodeK/node.toml` and reused afterwards. `balsa up`, a single-node
+//! `balsa start` and the failover benchmark use this module.
 
 mod faults;
 pub(super) mod joined;
@@ -34,7 +34,7 @@ pub(super) const PORT_DEFAULT: u16 = 7400;
 /// Reads the name of a folder that may have to be made.
 pub(in crate::cli) fn folder() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| match shell_path_advice(&path) {
-        Some(way_out) => Err(format!("the shell left it as it stands; {way_out}")),
+        Some(way_out) => Err(format!("the shell did not expand the path; {way_out}")),
         None => Ok(path),
     })
 }
@@ -60,7 +60,8 @@ impl ClusterDir {
             let cluster = ClusterDir::reopen(dir, there, nodes, port)?;
             if secure && !cluster.tls(cluster.ids().start).is_some_and(TlsOptions::is_all_only) {
                 return Err(Failure::usage(format!(
-                    "{} holds a cluster that was made without --secure: choose another --dir, or secure it as docs/tls.md says",
+                    "{} contains a cluster that was created without --secure: choose another --dir, or secure it \
+                     as docs/tls.md says",
                     dir.display()
                 )));
             }
@@ -68,7 +69,8 @@ impl ClusterDir {
         }
         if let Some(id) = node_folders(dir).filter(|id| u64::from(*id) > SMALL_LEAP).min() {
             return Err(Failure::precondition(format!(
-                "{} has no node.toml: a restore or a recovery into {} did not finish; empty the folder, and run it again",
+                "{} has no node.toml: a restore or a recovery into {} did not finish; empty the directory, and \
+                 run it again",
                 node_dir(dir, id).display(),
                 dir.display()
             )));
@@ -95,22 +97,23 @@ impl ClusterDir {
         let founded = cluster.configs[0].nodes.len() as u32;
         if founded != there {
             return Err(Failure::usage(format!(
-                "{} was made for {founded} nodes but holds {there} of their node.toml: put back what is missing, or choose \
-                 another --dir",
+                "{} was created for {founded} nodes but contains {there} node.toml files: restore the missing \
+                 ones, or choose another --dir",
                 dir.display()
             )));
         }
         if let Some(nodes) = nodes.filter(|nodes| *nodes != there) {
             return Err(Failure::usage(format!(
-                "{} holds a cluster of {there} nodes, not {nodes}: leave --nodes out to go on with it, or choose another --dir",
+                "{} contains a cluster of {there} nodes, not {nodes}: omit --nodes to start it, or choose \
+                 another --dir",
                 dir.display()
             )));
         }
         let first = cluster.configs[0].listen.client.port();
         if let Some(port) = port.filter(|port| *port != first) {
             return Err(Failure::usage(format!(
-                "{} holds a cluster whose first port is {first}, not {port}: leave --port out to go on with it, or choose \
-                 another --dir",
+                "{} contains a cluster whose first port is {first}, not {port}: omit --port to start it, or \
+                 choose another --dir",
                 dir.display()
             )));
         }
@@ -126,7 +129,10 @@ impl ClusterDir {
             let file = config_file(dir, folder);
             if config.node_id.0 != folder {
                 let id = config.node_id;
-                return Err(Failure::usage(format!("{} is of node {id}; node{folder} belongs there", file.display())));
+                return Err(Failure::usage(format!(
+                    "{} configures node {id}, but is in the directory node{folder}",
+                    file.display()
+                )));
             }
             if config.nodes != configs[0].nodes {
                 let first = config_file(dir, ids.start);
@@ -202,8 +208,8 @@ impl ClusterDir {
         if running.len() == self.configs.len() {
             let (dir, servers) = (self.dir.display(), self.servers());
             return Err(Failure::failed(format!(
-                "the cluster in {dir} runs already; in use by its nodes: {}\n  nothing was started; `balsa status --servers \
-                 {}` shows it",
+                "the cluster in {dir} is already running; in use by its nodes: {}\n  nothing was started; `balsa \
+                 status --servers {}` shows it",
                 servers.join(", "),
                 servers[0]
             )));
@@ -251,7 +257,7 @@ fn check_port(address: SocketAddr, node: u32, way_out: &str) -> Result<(), Failu
         ErrorKind::AddrInUse => "is in use; does another cluster run there?".to_string(),
         _ => format!("cannot be listened on: {error}"),
     };
-    Err(Failure::failed(format!("{address}, wanted by node {node}, {why}\n  nothing was started; {way_out}")))
+    Err(Failure::failed(format!("{address}, needed by node {node}, {why}\n  nothing was started; {way_out}")))
 }
 
 /// The number of the first node in a folder: 1, unless a restore or a recovery made the folder.

@@ -240,7 +240,7 @@ fn ending(status: ExitStatus) -> String {
     }
     match status.code() {
         Some(0) => "stopped".to_string(),
-        Some(code) => format!("ended with exit code {code}"),
+        Some(code) => format!("exited with code {code}"),
         None => "died".to_string(),
     }
 }
@@ -253,6 +253,6 @@ mod tests {
     #[test]
     fn the_end_of_a_node_is_told_by_its_signal_or_its_code() {
         let told = [9, 0, 7 << 8].map(|status| ending(ExitStatus::from_raw(status)));
-        assert_eq!(told, ["died (signal 9)", "stopped", "ended with exit code 7"]);
+        assert_eq!(told, ["died (signal 9)", "stopped", "exited with code 7"]);
     }
 }

@@ -1,13 +1,13 @@
-//! What makes a local cluster secure: an authority, a certificate, an administrator, and rights that are on.
+//! Secures a local cluster: creates a CA, a certificate and an administrator, and turns access control on.
 //!
 //! ```text
-//! DIR/ca.pem, ca.key                  the authority, as `balsa certificate --dir DIR` keeps it
+//! DIR/ca.pem, ca.key                  the CA, as `balsa certificate --dir DIR` keeps it
 //! DIR/127.0.0.1.pem, 127.0.0.1.key    the certificate of all nodes
-//! DIR/credentials.toml                servers, authority, and the administrator with its password
+//! DIR/credentials.toml                servers, CA, and the administrator with its password
 //! ```
 //!
-//! The credentials lie under another name until rights are on. So a start that was cut short is finished by the next one,
-//! and rights that somebody switched off stay off.
+//! The credentials file has a temporary name until access control is on. The next start therefore completes an
+//! interrupted setup, but does not turn access control back on after an operator has turned it off.
 
 use super::ClusterDir;
 use crate::cli::certificate::{self, Folder};

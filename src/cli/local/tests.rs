@@ -28,7 +28,7 @@ fn contradicting_what_is_there_is_refused() {
     assert!(port.message().contains("first port is 9000, not 9100"), "{}", port.message());
     fs::remove_dir_all(node_dir(&dir.0, 3)).unwrap();
     let missing = ClusterDir::open(&dir.0, None, None, 3, false).err().unwrap();
-    assert!(missing.message().contains("made for 3 nodes but holds 2"), "{}", missing.message());
+    assert!(missing.message().contains("created for 3 nodes but contains 2"), "{}", missing.message());
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_folder_whose_nodes_do_not_fit_together_is_refused() {
         ClusterDir::open(&dir.0, None, None, 3, false).err().unwrap().message().to_owned()
     };
     let copied = refusal("copied", |second| drop(write_config(second, &ConfigFile::on_loopback(1, 2, 9000))));
-    assert!(copied.contains("is of node 1; node2 belongs there"), "{copied}");
+    assert!(copied.contains("configures node 1, but is in the directory node2"), "{copied}");
     let foreign = refusal("foreign", |second| drop(write_config(second, &ConfigFile::on_loopback(2, 2, 9100))));
     assert!(foreign.contains("name different [[nodes]]"), "{foreign}");
 }
@@ -60,7 +60,7 @@ fn a_port_in_use_is_found_before_anything_starts() {
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     let failure = check_ports_of_new(&dir.0, 1, Some(port), "choose another --port").err().unwrap();
-    assert!(failure.message().contains(&format!("127.0.0.1:{port}, wanted by node 1, is in use")));
+    assert!(failure.message().contains(&format!("127.0.0.1:{port}, needed by node 1, is in use")));
     assert!(!dir.0.exists(), "no folder holds on to that port");
 }
 
@@ -69,7 +69,7 @@ fn secure_makes_nodes_that_take_tls_alone_and_is_refused_for_a_cluster_that_is_n
     let (plain, dir) = (TempDir::new("plain"), TempDir::new("secure"));
     assert!(ClusterDir::open(&plain.0, None, None, 2, false).ok().unwrap().tls(1).is_none());
     let refused = ClusterDir::open(&plain.0, None, None, 2, true).err().unwrap();
-    assert!(refused.message().contains("made without --secure"), "{}", refused.message());
+    assert!(refused.message().contains("created without --secure"), "{}", refused.message());
 
     for secure in [true, true, false] {
         let cluster = ClusterDir::open(&dir.0, None, None, 2, secure).ok().unwrap();
@@ -93,7 +93,7 @@ fn a_node_runs_while_its_directory_is_locked_and_a_cluster_that_runs_is_not_star
     second.lock().unwrap();
     assert_eq!(cluster.running(), [2]);
     first.lock().unwrap();
-    assert!(cluster.check_ports("").err().unwrap().message().contains("runs already"));
+    assert!(cluster.check_ports("").err().unwrap().message().contains("is already running"));
 }
 
 #[test]
@@ -145,7 +145,7 @@ fn both_ports_of_each_node_that_does_not_run_must_be_free() {
     for (port, node) in [(9121, 3), (9110, 2)] {
         taken.push(take(port));
         let why = "is in use; does another cluster run there?\n  nothing was started; go away";
-        assert_eq!(dir.refusal(cluster.check_ports("go away")), format!("1: IP:{port}, wanted by node {node}, {why}"));
+        assert_eq!(dir.refusal(cluster.check_ports("go away")), format!("1: IP:{port}, needed by node {node}, {why}"));
     }
 }
 
@@ -184,7 +184,7 @@ async fn a_secure_cluster_keeps_an_authority_that_is_there_and_has_an_administra
 
     // Without an authority nobody is asked.
     fs::write(&pending, "").unwrap();
-    assert_eq!(dir.refusal(cluster.finish_securing().await), "2: the credentials name no tls_ca");
+    assert_eq!(dir.refusal(cluster.finish_securing().await), "2: the credentials file has no tls_ca");
     fs::rename(pending, &done).unwrap();
     assert_eq!((dir.refusal(cluster.finish_securing().await), cluster.credentials()), ("none".into(), Some(done)));
 }

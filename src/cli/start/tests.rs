@@ -113,16 +113,16 @@ fn a_named_configuration_is_read_for_its_host_and_options_go_before_it() {
     let tls = config.tls.unwrap();
     assert_eq!((config.node_id.0, tls.clients, tls.nodes, tls.key), (2, TlsMode::Also, TlsMode::Only, "/c.key".into()));
     for (options, begins) in [
-        ("--config DIR/all.toml --host b --tls also", "2: 0.0.0.0:9400 lies beyond this machine"),
+        ("--config DIR/all.toml --host b --tls also", "2: 0.0.0.0:9400 is not a loopback address"),
         ("--config DIR/node1/node.toml --host b", "2: DIR/node1/node.toml, line 1: node_id"),
-        ("--config DIR/node1/node.toml --tls-key k", "2: files for TLS are named"),
+        ("--config DIR/node1/node.toml --tls-key k", "2: TLS files are specified"),
         ("--config DIR/node1/node.toml --tls only", "2: TLS needs the node's certificate"),
         ("--config DIR/none", "2: cannot read the configuration DIR/none: No such file"),
     ] {
         let refusal = dir.refusal(config_with(&dir, options));
         assert!(refusal.starts_with(begins) && !refusal.contains("the shell"), "{options}: {refusal}");
     }
-    assert!(dir.refusal(config_with(&dir, "--config DIR/$HOME")).ends_with("as it stands; write the path in full"));
+    assert!(dir.refusal(config_with(&dir, "--config DIR/$HOME")).ends_with("expand the path; write the path in full"));
 }
 
 #[test]
@@ -139,21 +139,21 @@ fn a_node_does_not_join_in_the_folder_of_a_restored_cluster() {
     let dir = TempDir::with_cluster("start-restored", 1, 9500);
     std::fs::rename(node_dir(&dir.0, 1), node_dir(&dir.0, crate::state::catalog::SMALL_LEAP as u32 + 1)).unwrap();
     let refusal = dir.refusal(config_with(&dir, "--dir DIR --join IP:9"));
-    assert!(refusal.starts_with("2: DIR holds a cluster already"), "{refusal}");
+    assert!(refusal.starts_with("2: DIR already contains a cluster"), "{refusal}");
 }
 
 #[test]
 fn a_node_joins_in_no_folder_of_a_cluster_and_goes_on_in_its_own() {
     let dir = TempDir::with_cluster("start-join", 2, 9500);
-    let (files, taken) = ("--tls-certificate c --tls-key k", "2: DIR holds a cluster already; to join another one");
+    let (files, taken) = ("--tls-certificate c --tls-key k", "2: DIR already contains a cluster; to join another one");
     for (options, begins) in [
         ("--join http://IP:9".into(), taken),
         ("--join http://IP:9 --tls off".into(), taken),
         (format!("--join http://IP:9 --tls-nodes only {files}"), taken),
         (format!("--join https://IP:9 --tls also {files}"), taken),
-        (format!("--join http://IP:9 --tls only {files}"), "2: \"http://IP:9\" is no server address"),
-        ("--join https://IP:9".into(), "2: \"https://IP:9\" is no server address"),
-        (format!("--join IP:9 {files}"), "2: files for TLS are named"),
+        (format!("--join http://IP:9 --tls only {files}"), "2: \"http://IP:9\" is not a valid server address"),
+        ("--join https://IP:9".into(), "2: \"https://IP:9\" is not a valid server address"),
+        (format!("--join IP:9 {files}"), "2: TLS files are specified"),
     ] {
         let refusal = dir.refusal(config_with(&dir, &format!("--dir DIR {options}")));
         assert!(refusal.starts_with(begins), "{options}: {refusal}");

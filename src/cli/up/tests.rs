@@ -22,22 +22,22 @@ fn options_must_fit_the_folder_and_none_is_made_for_a_cluster_that_is_refused() 
         (taken.local_addr().unwrap().port(), "2: --faults needs 3 nodes or more to keep a majority, not 2");
     assert_eq!(refusal(&new, &format!("--port {port} --nodes 2 --faults kill")), too_few);
     let in_use = refusal(&new, &format!("--port {port} --faults kill"));
-    assert!(in_use.starts_with(&format!("1: 127.0.0.1:{port}, wanted by node 1, is in use")), "{in_use}");
+    assert!(in_use.starts_with(&format!("1: 127.0.0.1:{port}, needed by node 1, is in use")), "{in_use}");
     assert!(!new.0.exists());
 
     let two = TempDir::with_cluster("up-two", 2, 9300);
     for (options, begins) in [
         ("--port 9300", "none"),
         ("--port 9300 --faults freeze", too_few),
-        ("--port 9300 --nodes 3", "2: DIR holds a cluster of 2 nodes, not 3"),
-        ("--port 9310", "2: DIR holds a cluster whose first port is 9300, not 9310"),
-        ("--port 9300 --secure", "2: DIR holds a cluster that was made without --secure"),
+        ("--port 9300 --nodes 3", "2: DIR contains a cluster of 2 nodes, not 3"),
+        ("--port 9310", "2: DIR contains a cluster whose first port is 9300, not 9310"),
+        ("--port 9300 --secure", "2: DIR contains a cluster that was created without --secure"),
     ] {
         assert!(refusal(&two, options).starts_with(begins), "{options}: {}", refusal(&two, options));
     }
 }
 
-/// Of three nodes, of which the first ran already.
+/// Of three nodes, of which the first already running.
 fn greeting_at(dir: &TempDir, port: u16, seed: Option<u64>) -> (Value, String) {
     let cluster = ClusterDir::open(&dir.0, None, Some(port), 3, false).unwrap();
     let (json, text) = greeting(&cluster, &[(2, 52), (3, 53)].into(), Duration::from_millis(1_300), seed);
@@ -51,7 +51,7 @@ fn the_greeting_names_each_node_and_what_to_try() {
     assert_eq!(json, json!({"nodes": [node(1, 9000, None), node(2, 9010, Some(52)), node(3, 9020, Some(53))]}));
     let expected = "\
 3 nodes up after 1.3 s, data in DIR
-  node 1  127.0.0.1:9000  ran already
+  node 1  127.0.0.1:9000  already running
   node 2  127.0.0.1:9010  pid 52  log DIR/node2/log
   node 3  127.0.0.1:9020  pid 53  log DIR/node3/log
 
@@ -62,9 +62,9 @@ Try in another terminal:
   balsa read access --follow
   balsa status --watch          and then: kill -9 52
 A browser shows the cluster at http://127.0.0.1:9000/
-Clients of Kafka and etcd find the cluster at the same addresses.
+Kafka and etcd clients connect to the same addresses.
 
-Ctrl-C stops the nodes cleanly; `balsa up` goes on with their data.";
+Ctrl-C stops the nodes cleanly; `balsa up` restarts them with their data.";
     assert_eq!(text, expected);
     assert!(!greeting_at(&TempDir::new("up-usual"), 7400, None).1.contains("export"), "clients look there anyway");
 }
@@ -81,15 +81,15 @@ fn the_greeting_names_the_credentials_and_the_seed_of_faults() {
   seq 100000 | balsa append access
   balsa read access --follow
 A browser shows the cluster at https://127.0.0.1:9000/
-Clients of Kafka and etcd find the cluster at the same addresses.
-They come by TLS, as users. That file has the password of admin, who may do everything:
+Kafka and etcd clients connect to the same addresses.
+Clients must use TLS and authenticate. The credentials file has the password of admin, who has all permissions:
   balsa user add billing --password-file -
   balsa grant billing read topic access group billing
   etcdctl --endpoints https://127.0.0.1:9000 --cacert DIR/ca.pem --user admin get --prefix /
   kcat -b 127.0.0.1:9000 -X security.protocol=SASL_SSL -X ssl.ca.location=DIR/ca.pem \
     -X sasl.mechanism=SCRAM-SHA-256 -X sasl.username=billing -X sasl.password=PASSWORD -C -t access
 
-Faults strike at one node after the other; --seed 7 repeats their order.
-Ctrl-C stops the nodes cleanly; `balsa up` goes on with their data.";
+Injecting faults into one node at a time; --seed 7 repeats their order.
+Ctrl-C stops the nodes cleanly; `balsa up` restarts them with their data.";
     assert_eq!(text.split_once("Try in another terminal:").unwrap().1, expected);
 }

@@ -1,4 +1,5 @@
-//! `balsa verify --dir`: says what is damaged in a stopped node's directory, whose it is, and which records are lost.
+//! `balsa verify --dir`: reports the damaged files in a stopped node's directory, their partitions and the lost
+//! records.
 
 use super::{clear, name, show};
 use crate::cli::exit::Failure;
@@ -42,15 +43,12 @@ pub(super) async fn verify(common: &Common, dir: &Path) -> Result<(), Failure> {
     match damage.first() {
         None => {
             let (groups, segments) = (counted(groups as u64, "group"), counted(segments as u64, "segment"));
-            eprintln!(
-                "all that {whose} has stored is whole: its journal, {groups}, {segments} of {}",
-                bytes_text(bytes)
-            );
+            eprintln!("the data of {whose} is intact: its journal, {groups}, {segments} of {}", bytes_text(bytes));
             Ok(())
         }
         Some(first) => {
             let count = counted(damage.len() as u64, "damage");
-            Err(Failure::corruption(format!("{count} in what {whose} has stored; {}", damage_text(first, &catalog))))
+            Err(Failure::corruption(format!("{count} in the data of {whose}; {}", damage_text(first, &catalog))))
         }
     }
 }
@@ -97,7 +95,7 @@ mod tests {
         let mut damage =
             StoredDamage { at, groups: [GroupId::CATALOG, GroupId(9)].into(), offsets: Offset(3)..Offset(6) };
         let (catalog, place) = (Catalog::default(), damage.at.to_string());
-        assert_eq!(damage_text(&damage, &catalog), format!("{place}; the catalog, group 9, offsets 3 to 5"));
+        assert_eq!(damage_text(&damage, &catalog), format!("{place}; the cluster metadata, group 9, offsets 3 to 5"));
         let groups = [0, 9].map(|group| json!({"group": group, "topic": null, "partition": null}));
         let expected = json!({"what": "damage", "file": "f", "position": 5, "reason": "rot", "groups": groups, "start": 3, "end": 6});
         assert_eq!(damage_json(&damage, &catalog), expected);

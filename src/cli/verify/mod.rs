@@ -1,5 +1,4 @@
-//! `balsa verify`: compares what the replicas of a running cluster hold. What a stopped node has stored is looked through
-//! in `dir`.
+//! `balsa verify`: compares the replicas of a running cluster. `dir` checks the files of a stopped node.
 
 mod dir;
 
@@ -15,15 +14,18 @@ use serde_json::{json, Value};
 use std::ops::Range;
 use std::path::PathBuf;
 
-/// Compare what all replicas hold, and find damage that nobody has read yet
+/// Compare replicas and scan them for corruption
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each node reads its own files at a bounded rate, while appends and reads go on. Without a
-topic it is all of them, and the catalog.
-Exits with 7 if a replica is damaged or differs, and names the first offset that does;
-with 5 if all that could be compared is equal, but a replica could not be.
-With --dir it goes through the files of one node that is stopped, and names those that are
-damaged, with the records that are lost there.
+Each node reads its own files at a limited rate while it keeps serving. By
+default, all topics and the cluster metadata are checked.
+
+Exits with 7 if a replica is damaged or has diverged, and prints the first
+affected offset. Exits with 5 if nothing is wrong but a replica could not be
+compared.
+
+--dir checks the files of one stopped node, and lists damaged files and the
+records lost in them.
 
 Examples:
   balsa verify
@@ -32,7 +34,7 @@ Examples:
 pub(super) struct VerifyArgs {
     /// Only this topic
     topic: Option<String>,
-    /// The data directory of a stopped node: look through that, and ask nobody
+    /// Check this data directory of a stopped node, offline
     #[arg(long, value_name = "DIR", conflicts_with = "topic")]
     dir: Option<PathBuf>,
 }
@@ -44,7 +46,7 @@ pub(super) async fn run(common: &Common, args: VerifyArgs) -> Result<(), Failure
             None => verify(common, args.topic.as_deref()).await,
         }
     };
-    signals::unless_stopped(verifying).await.ok_or_else(|| Failure::failed("interrupted: not all was looked at"))?
+    signals::unless_stopped(verifying).await.ok_or_else(|| Failure::failed("interrupted: the check is incomplete"))?
 }
 
 async fn verify(common: &Common, topic: Option<&str>) -> Result<(), Failure> {
@@ -95,12 +97,12 @@ impl Totals {
         let Totals { partitions, bytes, bad, partly } = self;
         let of = format!("of {}", counted(partitions, "partition"));
         if let (bad, Some(first)) = (bad.len(), bad.first()) {
-            return Err(Failure::corruption(format!("{bad} {of} not whole and equal on all replicas; {first}")));
+            return Err(Failure::corruption(format!("{bad} {of} damaged or diverged on some replica; {first}")));
         }
         if let (partly, Some(why)) = (partly.len(), partly.first()) {
             return Err(Failure::unavailable(format!("{partly} {of} not compared on all replicas; {why}")));
         }
-        eprintln!("all is equal: {}, {} read", counted(partitions, "partition"), bytes_text(bytes));
+        eprintln!("all replicas match: {}, {} read", counted(partitions, "partition"), bytes_text(bytes));
         Ok(())
     }
 }
@@ -113,7 +115,7 @@ fn progress_text(progress: &VerifyProgress) -> String {
 
 fn name(topic: &str, partition: u32) -> String {
     if topic.is_empty() {
-        "the catalog".to_owned()
+        "the cluster metadata".to_owned()
     } else {
         format!("{topic}/{partition}")
     }
@@ -127,7 +129,7 @@ fn lines(partition: &VerifiedPartition) -> Vec<String> {
     let summary = match (&nodes[..], offsets) {
         ([], _) | (_, None) => None,
         (nodes, Some(Range { start, end })) => {
-            let verb = if nodes.len() == 1 { "whole" } else { "equal" };
+            let verb = if nodes.len() == 1 { "intact" } else { "equal" };
             let what = if start == end { "no records".to_owned() } else { format!("offsets {start} to {}", end.0 - 1) };
             Some(format!("{}: {verb} on {}, {what}", name(&partition.topic, partition.partition), nodes_text(nodes)))
         }
@@ -146,7 +148,8 @@ fn findings(partition: &VerifiedPartition) -> impl Iterator<Item = String> + '_ 
         }
         Finding::Missing { end } => format!("{name}: node {node} lacks offsets {offset} to {}", end.0 - 1),
         Finding::StateDiffers => format!(
-            "{name}: node {node} has another state than other replicas at entry {index}; `balsa status` says more"
+            "{name}: the state of node {node} diverged from the other replicas at entry {index}; see `balsa \
+             status`"
         ),
     })
 }
@@ -154,7 +157,7 @@ fn findings(partition: &VerifiedPartition) -> impl Iterator<Item = String> + '_ 
 fn skipped(partition: &VerifiedPartition) -> impl Iterator<Item = String> + '_ {
     let name = name(&partition.topic, partition.partition);
     partition.replicas.iter().filter_map(move |VerifiedReplica { node, skipped, .. }| {
-        Some(format!("{name}: node {node} is not compared: {}", skipped.as_ref()?))
+        Some(format!("{name}: node {node} was not compared: {}", skipped.as_ref()?))
     })
 }
 
@@ -215,6 +218,6 @@ mod tests {
 
         let mut totals = Totals::default();
         [bad, partition(vec![(0..1, vec![])])].iter().for_each(|partition| totals.add(partition));
-        assert!(totals.conclude().unwrap_err().message().starts_with("1 of 2 partitions not whole"));
+        assert!(totals.conclude().unwrap_err().message().starts_with("1 of 2 partitions damaged"));
     }
 }

@@ -55,7 +55,7 @@ async fn backups_are_counted_kept_and_founded_as_the_options_say() {
     // One node is a majority of itself.
     cluster.nodes[0].stop();
     let plan = cluster.balsa(&["recover", "plan", &format!("{dir}/node1")]);
-    expect(&plan, 0, &["nothing was changed; these nodes are a majority"]);
+    expect(&plan, 0, &["nothing was changed; these nodes still form a majority"]);
     let apply = format!("recover apply {dir}/node1 --dir {dir}/again --port {port}");
     balsa(&cluster, &apply, 4);
     balsa(&cluster, &format!("{apply} --force"), 0);

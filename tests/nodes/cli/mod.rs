@@ -7,6 +7,7 @@ mod machine;
 mod records;
 pub mod running;
 mod start;
+mod suggestions;
 mod transcripts;
 
 use crate::support::{
@@ -96,13 +97,17 @@ fn up_runs_a_cluster_that_ctrl_c_stops_and_a_second_up_goes_on_with() {
     let mut by_hand = Running::start(&scratch, "by hand", "", &["start", "--config", &config]);
     wait_for("it to be back", || (balsa(&["status", "--check"], b"").status.code() == Some(0)).then_some(()));
     assert_eq!(second.interrupt(), Some(0), "{}", second.said());
-    assert!(second.said().contains("node 3 goes on: another command started it"), "{}", second.said());
+    assert!(second.said().contains("node 3 keeps running: another command started it"), "{}", second.said());
     let mut third = up(&scratch, "third", &[]);
-    assert!(third.printed().contains("3 nodes up") && third.printed().contains("ran already"), "{}", third.printed());
+    assert!(
+        third.printed().contains("3 nodes up") && third.printed().contains("already running"),
+        "{}",
+        third.printed()
+    );
     expect(&balsa(&["append", "access", "six"], b""), 0, &[]);
     assert_eq!(by_hand.interrupt(), Some(0), "{}", by_hand.said());
     assert_eq!(third.interrupt(), Some(0), "{}", third.said());
-    assert!(!third.said().contains("goes on"), "{}", third.said());
+    assert!(!third.said().contains("keeps running"), "{}", third.said());
     for node in 1..=3 {
         let log = fs::read_to_string(scratch.0.join(format!("data/node{node}/log"))).expect("the node's log");
         assert!(!log.contains("panicked"), "{log}");
@@ -319,7 +324,7 @@ async fn a_session_that_is_run_again_appends_each_line_exactly_once() {
         assert!(numbers.is_sorted() && numbers.len() > 6_000, "partition {partition}");
     }
     // Less input than was appended is another input.
-    expect(&cluster.balsa_fed(&command, b"line 0\n"), 4, &["19,999", "was it another input?"]);
+    expect(&cluster.balsa_fed(&command, b"line 0\n"), 4, &["19,999", "use different input?"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -391,7 +396,10 @@ async fn status_says_what_is_wrong_and_a_lost_quorum_is_told_in_seconds() {
         assert!(table.contains(part), "{part:?} is not shown: {table}");
     }
     let status = &json_lines(&cluster.balsa(&["status", "-o", "json"]))[0];
-    assert_eq!(keys(status), ["answered_by", "cluster_id", "level", "nodes", "notes", "partitions", "problems"].into());
+    assert_eq!(
+        keys(status),
+        ["answered_by", "cluster_id", "level", "nodes", "notes", "partitions", "problem_details", "problems"].into()
+    );
     assert_eq!(
         keys(&status["nodes"][0]),
         ["address", "id", "leads", "level", "level_known", "state", "version"].into()
@@ -500,7 +508,7 @@ fn a_port_that_takes_connections_and_says_nothing_is_told_in_seconds() {
         ] {
             let address = &address;
             scope.spawn(move || {
-                expect(&balsa_with(address, arguments, b""), 5, &["cannot reach", address, "no Balsa answers there"]);
+                expect(&balsa_with(address, arguments, b""), 5, &["cannot reach", address, "Balsa node"]);
             });
         }
     });
@@ -557,16 +565,17 @@ async fn inspect_lists_what_the_files_of_a_stopped_node_hold() {
     expect(&inspect("segment", &dir.join("nothing"), "table"), 3, &["there is no"]);
     // The catalog is small: it lies in the journal alone.
     expect(&inspect("segment", &dir.join("groups/0"), "table"), 3, &["there is no", "until then", "journal"]);
-    expect(&inspect("segment", dir, "table"), 1, &["holds no segments", "groups"]);
-    expect(&inspect("journal", dir, "table"), 1, &["holds no journal", "journal"]);
+    expect(&inspect("segment", dir, "table"), 1, &["contains no segments", "groups"]);
+    expect(&inspect("journal", dir, "table"), 1, &["contains no journal", "journal"]);
 }
 
 // ---- the command line itself ----------------------------------------------------------------------------------
 
 /// The subcommands that a help text lists.
 fn listed(help: &str) -> Vec<String> {
-    let commands = help.split("Commands:\n").nth(1).unwrap_or_default();
-    let lines = commands.lines().take_while(|line| !line.is_empty());
+    let grouped = help.split_once("Topics and records:\n").and_then(|(_, rest)| rest.split("Global options:").next());
+    let commands = grouped.or_else(|| help.split_once("Commands:\n")?.1.split("\n\n").next());
+    let lines = commands.unwrap_or_default().lines();
     let names = lines.filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     names.filter_map(|line| Some(line.split_whitespace().next()?.to_string())).filter(|name| name != "help").collect()
 }
@@ -577,7 +586,7 @@ fn check_help(path: &[String]) -> usize {
     let output = balsa_with("", &arguments, b"");
     expect(&output, 0, &[]);
     let text = printed(&output);
-    assert!(text.contains("Example") || text.contains("Try it:"), "{arguments:?} gives no example:\n{text}");
+    assert!(text.contains("Example"), "{arguments:?} gives no example:\n{text}");
     assert!(text.lines().all(|line| line.chars().count() <= 110), "{arguments:?} has long lines:\n{text}");
     let below = listed(&text);
     1 + below.iter().map(|name| check_help(&[path, std::slice::from_ref(name)].concat())).sum::<usize>()
@@ -606,7 +615,7 @@ fn a_wrong_command_line_exits_as_usage_and_says_what_is_wrong() {
         (&["append", "t", "x", "--timeout", "5"], "500ms, 30s"),
         (&["read", "t", "--count", "-1"], "-1"),
         (&["read", "t", "-o", "yaml"], "json"),
-        (&["up", "--nodes", "0"], "1..=64"),
+        (&["up", "--nodes", "0"], "from 1 to 64"),
         (&["up", "--port", "70000"], "70000"),
         (&["completions", "tcl"], "fish"),
         (&["topic"], "create"),
@@ -625,7 +634,7 @@ async fn what_people_mistype_is_answered_with_what_they_meant() {
     let file = cluster.scratch.0.join("big.txt");
     fs::write(&file, "a\nb\n").expect("written");
     let file = file.display().to_string();
-    expect(&cluster.balsa(&["append", "orders", &file]), 0, &["there is a file", &format!("< {file}")]);
+    expect(&cluster.balsa(&["append", "orders", &file]), 0, &["appended the file name", &format!("< {file}")]);
     let little = ["topic", "alter", "orders", "--retention-bytes", "10"];
     expect(&cluster.balsa(&little), 2, &["10 bytes, or 10GB?"]);
 

@@ -38,7 +38,7 @@ fn a_node_joins_on_the_first_two_free_ports_and_goes_on_in_its_folder() {
         })
     };
     await_nodes(&server, 1);
-    expect(&balsa("", &format!("start --join {server} --dir {root}")), 2, &["holds a cluster already"]);
+    expect(&balsa("", &format!("start --join {server} --dir {root}")), 2, &["already contains a cluster"]);
     expect(&balsa("", &format!("start --join {server} --dir {root}/new --tls-ca ca.pem")), 2, &["TLS is off"]);
     assert!(!scratch.0.join("new").exists());
 
@@ -63,17 +63,20 @@ fn up_fails_once_its_nodes_are_gone_and_start_goes_on_with_a_cluster_of_one_alon
     assert_eq!(told, json!({"nodes": [{"id": 1, "address": server, "pid": pid}]}));
     expect(&balsa(&server, "kv put k v"), 0, &[]);
     send_signal(pid as u32, Signal::Kill);
-    assert_eq!((first.wait().code(), first.said().contains("all nodes that it started are gone")), (Some(1), true));
+    assert_eq!(
+        (first.wait().code(), first.said().contains("all nodes started by this command have exited")),
+        (Some(1), true)
+    );
 
     let mut alone = start(&scratch, &format!("--dir {dir}"));
     wait_for("the key", || (balsa(&server, "kv get k").stdout == b"v\n").then_some(()));
-    expect(&balsa("", &format!("start --dir {dir}")), 1, &["runs already"]);
+    expect(&balsa("", &format!("start --dir {dir}")), 1, &["is already running"]);
     assert_eq!(alone.interrupt(), Some(0), "{}", alone.said());
 
     // A node that can't start fails `up`, and its log keeps what it held.
     let before = log();
     fs::remove_dir_all(format!("{dir}/node1/data")).and_then(|()| fs::write(format!("{dir}/node1/data"), "")).unwrap();
-    expect(&balsa("", &format!("up --dir {dir}")), 1, &["node 1 ended with exit code 1", "the cluster did not start"]);
+    expect(&balsa("", &format!("up --dir {dir}")), 1, &["node 1 exited with code 1", "the cluster did not start"]);
     assert!(!before.is_empty() && log().len() > before.len() && log().starts_with(&before));
 
     let addresses = [(); 2].map(|()| (free_address(), free_address()));
@@ -82,7 +85,7 @@ fn up_fails_once_its_nodes_are_gone_and_start_goes_on_with_a_cluster_of_one_alon
         fs::create_dir_all(&folder).unwrap();
         fs::write(folder.join("node.toml"), config_text(id, &folder.join("data"), &addresses)).unwrap();
     }
-    expect(&balsa("", &format!("start --dir {}/two", scratch.0.display())), 2, &["holds a cluster of 2 nodes"]);
+    expect(&balsa("", &format!("start --dir {}/two", scratch.0.display())), 2, &["contains a cluster of 2 nodes"]);
 }
 
 #[test]
@@ -126,10 +129,10 @@ fn a_node_tells_what_its_machine_lacks_and_why_it_ends_in_the_format_of_its_log(
         Command::new("bash").args(["-c", &script, BALSA]).arg(&config).output().unwrap()
     };
     // The limit on the size of files is a soft one, which the node lifts.
-    let said = expect(&start_under("-n 1000; ulimit -Sf 1", ""), 1, &["few files may be open", "in use"]);
+    let said = expect(&start_under("-n 1000; ulimit -Sf 1", ""), 1, &["open file limit is low", "in use"]);
     let lines: Vec<Value> = said.lines().map(|line| serde_json::from_str(line).expect(line)).collect();
     assert!(lines[lines.len() - 1]["reason"].as_str().is_some_and(|why| why.starts_with("node 1 in")), "{said}");
-    assert_eq!(said.contains("the data lies on"), balsa::storage::disk::file_system::caution(&data).is_some());
+    assert_eq!(said.contains("the data directory is on"), balsa::storage::disk::file_system::caution(&data).is_some());
     // 400 MiB, and a node needs twice the size of a segment.
     expect(&start_under("-f 409600", "segment_bytes = 268435456"), 1, &["grow up to 536870912"]);
 }

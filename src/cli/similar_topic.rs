@@ -1,0 +1,73 @@
+//! Suggests an existing topic for a mistyped name.
+//!
+//! The candidates come from listing topics with the user's own credentials. The server filters that list by permission,
+//! so a suggestion reveals nothing that `balsa topic list` would not.
+
+use super::exit::Failure;
+use super::Common;
+use clap::ArgMatches;
+use std::time::Duration;
+
+/// A suggestion must not delay the error noticeably.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The topic on the command line, if there is one.
+pub(super) fn topic_argument(matches: &ArgMatches) -> Option<String> {
+    let own = matches.try_get_one::<String>("topic").ok().flatten().cloned();
+    own.or_else(|| topic_argument(matches.subcommand()?.1))
+}
+
+/// Adds a suggestion to a "not found" failure if `topic` does not exist and a similar one does.
+pub(super) async fn suggest(common: &Common, topic: Option<&str>, failure: Failure) -> Failure {
+    let Some(topic) = topic.filter(|_| failure.is_not_found()) else { return failure };
+    let Ok(client) = common.client() else { return failure };
+    let Ok(Ok(topics)) = tokio::time::timeout(TIMEOUT, client.list_topics()).await else { return failure };
+    match nearest(topic, &Vec::from_iter(topics.iter().map(|topic| topic.name.as_str()))) {
+        Some(name) => failure.advised(&format!("did you mean {name:?}?")),
+        None => failure,
+    }
+}
+
+/// Ignores case, and allows one edit per three characters, up to three edits.
+fn nearest<'a>(typed: &str, names: &[&'a str]) -> Option<&'a str> {
+    if names.contains(&typed) {
+        return None;
+    }
+    let edits_max = (typed.len() / 3).min(3);
+    let candidates = names.iter().filter(|name| name.len().abs_diff(typed.len()) <= edits_max);
+    let (edits, name) = candidates.map(|name| (edit_distance(typed.as_bytes(), name.as_bytes()), *name)).min()?;
+    (edits <= edits_max).then_some(name)
+}
+
+/// Counts insertions, deletions, substitutions and swaps of adjacent characters.
+fn edit_distance(a: &[u8], b: &[u8]) -> usize {
+    let same = |i: usize, j: usize| a[i].eq_ignore_ascii_case(&b[j]);
+    let mut rows = vec![Vec::from_iter(0..=b.len())];
+    for i in 0..a.len() {
+        let mut row = vec![i + 1];
+        for j in 0..b.len() {
+            let edits = (rows[i][j] + usize::from(!same(i, j))).min(rows[i][j + 1] + 1).min(row[j] + 1);
+            let is_swap = i > 0 && j > 0 && same(i, j - 1) && same(i - 1, j);
+            row.push(if is_swap { edits.min(rows[i - 1][j - 1] + 1) } else { edits });
+        }
+        rows.push(row);
+    }
+    rows[a.len()][b.len()]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_close_name_is_suggested_and_the_closest_wins() {
+        let names = ["borders", "orders", "logs", "t"];
+        for typed in ["order", "orderss", "ordars", "odrers", "ORDERS"] {
+            assert_eq!(nearest(typed, &names), Some("orders"), "{typed}");
+        }
+        assert_eq!(nearest("lgos", &names), Some("logs"), "a swap is one edit");
+        for typed in ["orders", "payments", "jobs", "u", ""] {
+            assert_eq!(nearest(typed, &names), None, "{typed}");
+        }
+    }
+}
