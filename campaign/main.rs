@@ -1,7 +1,7 @@
-//! `cargo campaign`: runs every test that can go on for as long as there is time, one after the other.
+//! `cargo campaign`: runs the long-running tests, one after the other.
 //!
 //! These are simulated clusters, planted bugs, crashes of journal and segments, storms over replicas, real
-//! processes that are struck, and soaks. Each part is a command that can be run by itself. This program decides how long each
+//! processes under faults, and soaks. Each part is a command that can be run by itself. This program decides how long each
 //! takes, and reports the results. Mutants take hours, and run only if they are asked for.
 //!
 //! An example to Cargo: built with the tests, and never with the program.
@@ -13,27 +13,27 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 const ABOUT: &str = "\
 Looks for bugs in Balsa for as long as you let it.
 
-Each part is told with the command that runs it alone. At the end stands what held and what did not.";
+Prints the command that runs each part on its own, and ends with a summary of which parts passed.";
 
 const EXAMPLES: &str = "\
 Try it:
   cargo campaign                          an hour, and the planted bugs
   cargo campaign --minutes 600            a night
-  cargo campaign --only ring,journal      these parts alone
-  cargo campaign --only mutants           which changes of the code does no test find? `-- --help` tells more
+  cargo campaign --only ring,journal      only these parts
+  cargo campaign --only mutants           mutation testing; `-- --help` lists its options
 
-Exit codes: 0 all held, 1 something did not, 2 wrong usage.";
+Exit codes: 0 all parts passed, 1 a part failed, 2 usage error.";
 
 #[derive(Parser)]
 #[command(name = "cargo campaign", bin_name = "cargo campaign", about = ABOUT, after_help = EXAMPLES)]
 struct Options {
-    /// For so long, shared by the parts; planted bugs are hunted until they are found, some ten minutes in all
+    /// Minutes to run, divided among the parts; finding the planted bugs takes about ten more
     #[arg(long, value_name = "M", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     minutes: u64,
     /// Only these parts
     #[arg(long, value_name = "PART,..", value_delimiter = ',', value_parser = PARTS.map(|part| part.name))]
     only: Vec<String>,
-    /// The first seed of each part [default: another one each time]
+    /// The first seed of each part [default: different on every run]
     #[arg(long, value_name = "N")]
     from: Option<u64>,
     /// Options of the part `mutants`
@@ -63,7 +63,7 @@ const PARTS: [Part; 12] = [
     Part { name: "planted", what: "is every planted bug found?", share: 0, run: Run::Simulator(&["planted"]) },
     Part {
         name: "journal",
-        what: "the journal after crashes and rot",
+        what: "the journal after crashes and corruption",
         share: 3,
         run: Run::Test("pure", "journal_crash::what_was_synced"),
     },
@@ -75,7 +75,7 @@ const PARTS: [Part; 12] = [
     },
     Part {
         name: "storms",
-        what: "replicas under commands drawn by chance",
+        what: "replicas under random commands",
         share: 1,
         run: Run::Test("pure", "the_rules_hold_in_a_storm"),
     },
@@ -87,7 +87,7 @@ const PARTS: [Part; 12] = [
     },
     Part {
         name: "ring",
-        what: "real processes whose disks fail, fill up and rot",
+        what: "real processes whose disks fail, fill up and corrupt data",
         share: 4,
         run: Run::Test("nodes", "ring::no_acknowledged_record_is_lost_whatever"),
     },
@@ -115,7 +115,7 @@ const PARTS: [Part; 12] = [
         share: 0,
         run: Run::Test("outside", "page::heavy::"),
     },
-    Part { name: "mutants", what: "which changes of the code does no test find?", share: 0, run: Run::Mutants },
+    Part { name: "mutants", what: "code mutations that no test detects", share: 0, run: Run::Mutants },
 ];
 
 impl Part {
@@ -174,19 +174,19 @@ fn main() -> ExitCode {
         let held = match command.status() {
             Ok(status) => status.success(),
             Err(error) => {
-                eprintln!("cargo can't be started: {error}");
+                eprintln!("cannot start cargo: {error}");
                 false
             }
         };
-        let what = if held { "held  " } else { "BROKEN" };
+        let what = if held { "passed" } else { "FAILED" };
         told.push((held, format!("{what}  {:<9} {:>10}  {alone}", part.name, minutes(started.elapsed()))));
     }
     println!("\nafter {}:", minutes(began.elapsed()));
     told.iter().for_each(|(_, line)| println!("{line}"));
     let broken = told.iter().filter(|(held, _)| !held).count();
     match broken {
-        0 => println!("all held"),
-        _ => println!("{broken} of {} did not hold; what broke stands above, behind the command", told.len()),
+        0 => println!("all passed"),
+        _ => println!("{broken} of {} parts failed; see the output after each command above", told.len()),
     }
     ExitCode::from(u8::from(broken > 0))
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Builds what operators install: a Debian package and a plain archive, in target/dist, optimised as a whole. With another
-# profile of Cargo's, such as `release` or `dev`, it takes less time, and they are in that one's folder: build.sh [PROFILE]
-# Needs what every build needs, and dpkg-deb for the package.
+# Builds a Debian package and a tar archive in target/dist, with whole-program optimisation. Another Cargo profile,
+# such as `release` or `dev`, builds faster and writes to that profile's directory: build.sh [PROFILE]
+# Requires the usual build tools, and dpkg-deb for the package.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -16,7 +16,7 @@ else
     cargo build --locked --example manual
 fi
 
-# As it is unpacked below /usr or /usr/local.
+# The tree to unpack under /usr or /usr/local.
 tree=$out/balsa-$version-$machine-linux
 rm -rf "$tree"
 install -D "$out/balsa" "$tree/bin/balsa"
@@ -37,7 +37,7 @@ tar -C "$out" --owner=0 --group=0 -czf "$tree.tar.gz" "$(basename "$tree")"
 echo "$tree.tar.gz"
 
 if ! command -v dpkg-deb > /dev/null; then
-    echo "there is no dpkg-deb here, so no .deb was built" >&2
+    echo "dpkg-deb is not installed, so no .deb was built" >&2
     exit 0
 fi
 architecture=$(dpkg --print-architecture)
@@ -61,8 +61,8 @@ Section: database
 Priority: optional
 Installed-Size: $(du -sk --exclude=DEBIAN "$root" | cut -f 1)
 Description: replicated log
- A record that is appended is written to disk by a majority of nodes, which agree on its place, before
- anybody is told yes. From then on everybody reads the same record at the same offset.
+ A majority of nodes agree on each record's offset and write the record to disk before
+ it is acknowledged. From then on every client reads the same record at the same offset.
 CONTROL
 package=$out/balsa_${version}_$architecture.deb
 dpkg-deb --root-owner-group --build "$root" "$package" > /dev/null

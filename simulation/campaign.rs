@@ -25,16 +25,16 @@ const PASSED_OVER_MAX: u32 = 20;
 
 #[derive(Args)]
 pub struct PlantedArgs {
-    /// Only these bugs, with commas between
+    /// Comma-separated names of the bugs to search for
     #[arg(long, value_name = "NAME,..", value_delimiter = ',')]
     only: Vec<String>,
-    /// Only print the names, one a line; `cargo sim list planted` says what they mean
+    /// Print only the names, one per line; `cargo sim list planted` describes them
     #[arg(long)]
     list: bool,
-    /// For so long at most, each
+    /// Time limit for each bug
     #[arg(long, value_name = "M", default_value = "10", value_parser = crate::command_line::minutes)]
     minutes_each: Duration,
-    /// Where to look; both worlds are searched side by side
+    /// World to search; `both` searches the two in parallel
     #[arg(long, value_enum, default_value = "both")]
     world: Worlds,
     /// The first seed
@@ -82,7 +82,7 @@ pub fn run(args: &PlantedArgs) -> u8 {
     let unknown: Vec<&String> =
         args.only.iter().filter(|name| plants::PLANTS.iter().all(|one| one.name != **name)).collect();
     if !unknown.is_empty() {
-        eprintln!("no bug is planted under the name of {unknown:?}; `cargo sim list planted` prints them");
+        eprintln!("unknown planted bug {unknown:?}; `cargo sim list planted` prints the names");
         return USAGE;
     }
     let wanted = |plant: &&Plant| args.only.is_empty() || args.only.iter().any(|name| name == plant.name);
@@ -134,7 +134,7 @@ fn summary(wanted: usize, found: &[(Duration, &str)], passed_over: u32) -> Strin
         text = format!("{text}; median {median:.1} s, worst {worst:.1} s ({name})");
     }
     if passed_over > 0 {
-        text = format!("{text}; {passed_over} times a seed failed that fails without the bug too");
+        text = format!("{text}; ignored {passed_over} failures that also occur without the bug");
     }
     text
 }

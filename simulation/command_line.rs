@@ -28,19 +28,19 @@ const SEEDS_DEFAULT: u64 = 200;
 const ABOUT: &str = "\
 Runs clusters in a simulated world, under faults, and checks every rule at every step.
 
-Each run follows from its seed: the same seed gives the same run, to the byte. Without options, a short sweep of both worlds.";
+Runs are deterministic: the same seed gives the same run. Without options, runs a short sweep of both worlds.";
 
 const EXAMPLES: &str = "\
 Try it:
   cargo sim                                    200 seeds of each world
-  cargo sim --minutes 60                       as many as there is time for, half of it for each world
-  cargo sim --world core --seed 123 --log      one seed again, with everything that happened
+  cargo sim --minutes 60                       run for an hour, half of it in each world
+  cargo sim --world core --seed 123 --log      replay one seed and print every event
   cargo sim --faults kill,power-loss,rot-bit   only these classes of faults
-  cargo sim planted                            are all planted bugs found?
-  cargo sim coverage                           was everything that can happen seen?
+  cargo sim planted                            check that every planted bug is found
+  cargo sim coverage                           check that every reachable event occurs
   cargo sim list                               all faults, triggers, rules and planted bugs, and what they mean
 
-Exit codes: 0 all held, 1 something did not, 2 wrong usage. docs/simulation.md tells the rest.";
+Exit codes: 0 all checks passed, 1 a check failed, 2 usage error. See docs/simulation.md.";
 
 #[derive(Parser)]
 #[command(name = "cargo sim", bin_name = "cargo sim", about = ABOUT, after_help = EXAMPLES)]
@@ -54,22 +54,22 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Tests the checker of histories: good ones must be accepted, and mutated ones refused by the right rule
+    /// Test the history checker: it must accept valid histories, and reject mutated ones under the right rule
     Checker {
-        /// So many good histories
+        /// Number of valid histories
         #[arg(long, value_name = "N", default_value_t = 200)]
         histories: u64,
-        /// So many seeds of the whole world, whose histories are mutated too; more while a rule has refused none
+        /// Number of whole-world seeds whose histories are also mutated; more are run while a rule has rejected none
         #[arg(long, value_name = "N", default_value_t = 20)]
         runs: u64,
     },
-    /// Switches each planted bug on, and runs seeds until it is found
+    /// Enable each planted bug in turn, and run seeds until it is found
     Planted(PlantedArgs),
-    /// Sweeps, tells how often everything was seen, and fails if something was not that can happen
+    /// Run a sweep, print the coverage counters, and fail if a reachable event never occurred
     Coverage(SweepArgs),
-    /// Prints the names of faults, triggers, rules and planted bugs, and what each means
+    /// List and describe the faults, triggers, rules and planted bugs
     List {
-        /// Only these
+        /// List only these categories
         #[arg(value_name = "WHAT")]
         names: Vec<Names>,
     },
@@ -80,11 +80,11 @@ enum Command {
 /// Which worlds.
 #[derive(Clone, Copy, ValueEnum)]
 pub enum Worlds {
-    /// Pure replicas over real journals and segments, in one event queue: quick, and reorders single messages
+    /// Replicas with real journals and segments in one event queue; fast, and reorders individual messages
     Core,
     /// The shipped node and client, from the gRPC services down to the disk, under a simulated network and clock
     Whole,
-    /// One after the other
+    /// Both worlds, one after the other
     Both,
 }
 
@@ -109,19 +109,19 @@ impl Worlds {
 /// What each run may hold; it goes into the command that replays a seed.
 #[derive(Args, Clone)]
 pub struct Conditions {
-    /// Only these classes of faults, with commas between, or `none`; each seed switches some of them off
+    /// Comma-separated fault classes to allow, or `none`; each seed disables some of them
     #[arg(long, value_name = "LIST", value_parser = fault_set)]
     pub faults: Option<FaultSet>,
-    /// Damage more than a minority of the copies of records: then only refusing to serve is right, never a wrong answer
+    /// Corrupt more than a minority of a record's copies; nodes may refuse requests, but must never return wrong data
     #[arg(long)]
     pub over_budget: bool,
-    /// Have operators change where replicas lie all the time, and take half of it back; whole world only
+    /// Reassign replicas continuously, and revert half of the changes; whole world only
     #[arg(long)]
     pub restless: bool,
     /// Make runs short, take backups in all of them, and end each with a disaster; whole world only
     #[arg(long)]
     pub disasters: bool,
-    /// Switch on a planted bug, by its name
+    /// Enable the planted bug with this name
     #[arg(long, value_name = "NAME")]
     pub plant: Option<String>,
 }
@@ -162,30 +162,30 @@ impl Conditions {
 
 #[derive(Args)]
 struct SweepArgs {
-    /// Which world
+    /// World to simulate
     #[arg(long, value_enum, default_value = "both")]
     world: Worlds,
-    /// So many seeds, of each world
+    /// Number of seeds per world
     #[arg(long, value_name = "N")]
     seeds: Option<u64>,
-    /// The first seed; the others follow one by one
+    /// First seed; the following seeds are consecutive
     #[arg(long, value_name = "K", default_value_t = 1)]
     from: u64,
-    /// This seed alone
+    /// Run only this seed
     #[arg(long, value_name = "K", conflicts_with_all = ["seeds", "from", "minutes"])]
     seed: Option<u64>,
-    /// For so long, shared by the worlds
+    /// Minutes to run, divided between the worlds
     #[arg(long, value_name = "M", value_parser = minutes)]
     minutes: Option<Duration>,
     #[command(flatten)]
     conditions: Conditions,
-    /// Tell everything that happens, in simulated time; see the legend in docs/simulation.md
+    /// Print every event with its simulated time; see the legend in docs/simulation.md
     #[arg(long, requires = "seed")]
     log: bool,
-    /// Run each seed twice: equal hashes, or the rule `determinism` is broken
+    /// Run each seed twice; different trace hashes violate the rule `determinism`
     #[arg(long)]
     twice: bool,
-    /// Go on until so many seeds failed
+    /// Stop after this many seeds have failed
     #[arg(long, value_name = "N", default_value_t = 1)]
     failures: usize,
     #[command(flatten)]
@@ -195,7 +195,7 @@ struct SweepArgs {
 /// How many at once.
 #[derive(Args, Clone, Copy)]
 pub struct Jobs {
-    /// Seeds at once [default: one for each processor]
+    /// Number of seeds to run in parallel [default: one per processor]
     #[arg(long, value_name = "N")]
     pub jobs: Option<usize>,
 }
@@ -215,7 +215,7 @@ fn fault_set(list: &str) -> Result<FaultSet, String> {
     let class = |name: &str| {
         FaultClass::from_name(name.trim()).ok_or_else(|| {
             let known: Vec<&str> = FaultClass::ALL.iter().map(|class| class.name()).collect();
-            format!("there is no class of faults {name:?}; there are: {}", known.join(", "))
+            format!("unknown fault class {name:?}; expected one of: {}", known.join(", "))
         })
     };
     list.split(',').map(class).collect::<Result<_, _>>().map(FaultSet)
@@ -223,8 +223,8 @@ fn fault_set(list: &str) -> Result<FaultSet, String> {
 
 /// A time in minutes, parts of one included.
 pub fn minutes(text: &str) -> Result<Duration, String> {
-    let minutes: f64 = text.parse().map_err(|_| "minutes are a number".to_owned())?;
-    Duration::try_from_secs_f64(minutes * 60.0).map_err(|_| "minutes are a number that is not negative".to_owned())
+    let minutes: f64 = text.parse().map_err(|_| "expected a number of minutes".to_owned())?;
+    Duration::try_from_secs_f64(minutes * 60.0).map_err(|_| "expected a non-negative number of minutes".to_owned())
 }
 
 /// Parses the command line and does what it says.
@@ -247,7 +247,7 @@ pub fn run() -> ExitCode {
 fn swept(args: &SweepArgs) -> u8 {
     let worlds = args.world.registered();
     if worlds.is_empty() {
-        eprintln!("this build holds no such world");
+        eprintln!("this build does not include that world");
         return USAGE;
     }
     balsa::common::probe::plant(args.conditions.plant.as_deref());
@@ -333,7 +333,7 @@ fn with_events(plan: &Plan, failed: &Report) -> Report {
     if again.violation.as_ref().map(|violation| violation.rule) != rule {
         again = first();
         if let Some(violation) = &mut again.violation {
-            violation.what.push_str("\n(run again, it came out otherwise: the run is not deterministic)");
+            violation.what.push_str("\n(a replay gave a different result: the run is not deterministic)");
         }
     }
     again

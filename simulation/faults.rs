@@ -35,43 +35,43 @@ named! {
     /// A class of faults. A seed switches whole classes off (swarm testing).
     FaultClass {
         // Network.
-        Loss = "loss" => "single messages are lost; in the whole world packets, so that links break and connect again",
-        Delay = "delay" => "messages take long, at random",
-        Reorder = "reorder" => "messages overtake each other; a link of the whole world keeps their order",
+        Loss = "loss" => "individual messages are lost; the whole world drops packets, so connections break and reconnect",
+        Delay = "delay" => "messages are delayed at random",
+        Reorder = "reorder" => "messages are reordered; in the whole world each connection preserves their order",
         Double = "double" => "messages arrive twice",
         OneWayCut = "one-way-cut" => "one direction between two nodes is cut",
-        PartialPartition = "partial-partition" => "some pairs of nodes are cut and the others are not: nobody is alone",
+        PartialPartition = "partial-partition" => "some pairs of nodes are disconnected, but no node is isolated",
         Flap = "flap" => "a link goes up and down quickly",
         SlowLink = "slow-link" => "a link is slow for a while",
-        SplitBrain = "split-brain" => "the nodes fall into groups: 2/1, 3/2, 2/2/1",
+        SplitBrain = "split-brain" => "the network is partitioned: 2/1, 3/2, 2/2/1",
         LeaderFromFollowers = "leader-from-followers" => "a leader is cut off from its followers, not from clients",
         NodeFromClients = "node-from-clients" => "a node is cut off from clients, not from its peers",
         // Nodes.
         Kill = "kill" =>
-            "a process ends; what it wrote and did not sync survives; in the whole world some are asked to stop in \
-             order",
+            "a process is killed, and its unsynced writes survive; in the whole world some processes shut down \
+             gracefully",
         PowerLoss = "power-loss" => "the power of one node fails: unsynced bytes are lost, kept, torn and reordered",
         AllAtOnce = "all-at-once" => "the power of all nodes fails at once",
-        Pause = "pause" => "a node stands still for a while",
+        Pause = "pause" => "a node stalls for a while",
         Wipe = "wipe" => "a node comes back with an empty directory; it must be rejected, and replaced",
         Membership = "membership" => "replicas are added, removed and replaced",
-        Transfer = "transfer" => "leadership is handed over",
+        Transfer = "transfer" => "leadership is transferred",
         ClockStep = "clock-step" =>
-            "a clock jumps; in the whole world at times all of them, by hours: the machines were suspended, and \
+            "a clock jumps; in the whole world all clocks sometimes jump by hours, as after a suspend, and \
              sessions expire",
         ClockDrift = "clock-drift" => "a clock runs fast or slow",
         // Disks.
         WriteFails = "write-fails" => "a write fails",
         SyncFails = "sync-fails" => "a sync fails",
-        RotBit = "rot-bit" => "a bit rots in a file of a node that is down",
+        RotBit = "rot-bit" => "a bit is flipped in a file of a node that is down",
         RotBlock = "rot-block" => "a block is zeroed in a file of a node that is down",
-        RotFile = "rot-file" => "a file of a node that is down is gone, or an old one is back",
-        DiskFull = "disk-full" => "there is no room left on a disk",
-        DiskSlow = "disk-slow" => "a disk is slow for a while, or only what is read from it",
-        DiskHung = "disk-hung" => "a disk answers no more",
+        RotFile = "rot-file" => "a file of a node that is down is deleted, or reverts to an old version",
+        DiskFull = "disk-full" => "a disk is full",
+        DiskSlow = "disk-slow" => "a disk is slow for a while, for all operations or only for reads",
+        DiskHung = "disk-hung" => "a disk stops responding",
         // Versions. Last, since the core world has none.
         Upgrade = "upgrade" =>
-            "a node comes back with the next release, or with the present one again, at times too late",
+            "a node is upgraded to the next release or rolled back, sometimes too late for a rollback",
     }
 }
 
@@ -84,21 +84,21 @@ impl FaultClass {
 named! {
     /// An event that a crash, or another fault, is aimed at.
     Trigger {
-        AfterVote = "after-vote" => "a vote was granted: the write that carries it is on its way, or just synced",
+        AfterVote = "after-vote" => "a vote was granted, and its write is in flight or was just synced",
         BetweenWriteAndSync = "between-write-and-sync" => "a group commit was written and is not synced",
-        AfterSyncBeforeAnswer = "after-sync-before-answer" => "a group commit was synced, and nobody was answered yet",
+        AfterSyncBeforeAnswer = "after-sync-before-answer" => "a group commit was synced, and no response has been sent yet",
         SegmentSeal = "segment-seal" => "a segment is being sealed",
         FileRecycling = "file-recycling" => "a journal file is being recycled",
-        Rename = "rename" => "a file takes its final name: a snapshot's, a base's, an identity's",
+        Rename = "rename" => "a snapshot, base or identity file is renamed to its final name",
         FirstEntryOfTerm = "first-entry-of-term" => "a leader appends the first entry of its term",
-        MidTransfer = "mid-transfer" => "leadership is being handed over",
+        MidTransfer = "mid-transfer" => "leadership is being transferred",
         ConfigurationAppended = "configuration-appended" => "a change of configuration is appended and not applied",
         SnapshotInstall = "snapshot-install" => "a snapshot is being installed",
         BaseMoved = "base-moved" => "a base was recorded",
         GroupCreated = "group-created" => "a group was created",
-        JournalIdle = "journal-idle" => "an idle journal has recorded through where it is synced",
+        JournalIdle = "journal-idle" => "an idle journal has recorded its sync boundary",
         JointEntered = "joint-entered" =>
-            "a leader has entered a joint configuration, and is yet to say that it is left",
+            "a leader has entered a joint configuration, and has not yet proposed to leave it",
         JointInherited = "joint-inherited" => "a leader was elected in a joint configuration that another one entered",
     }
 }
@@ -116,19 +116,20 @@ named! {
     /// Rare things that the whole world makes meet, step by step, in runs that have the classes of faults for it.
     Meeting {
         LateGrant = "late-grant" =>
-            "a node asks for a new place and goes on with its files, which are whole again; then its request arrives",
+            "a node asks to rejoin, but resumes with its files, which are intact again; then its request arrives",
         VoterOutAtElection = "voter-out-at-election" =>
-            "a leader ends, and its successor finds a plan that takes a voter out",
+            "a leader exits, and its successor finds a reassignment that removes a voter",
         LeadsBehindSnapshot = "leads-behind-snapshot" =>
             "a replica has installed a snapshot; its clock jumps, and it is made the leader",
         PlanChangedBehindVote = "plan-changed-behind-vote" =>
-            "a newcomer votes, and the plan is taken back before the catalog has heard of that",
+            "a new replica becomes a voter, and the reassignment is reverted before the cluster metadata records \
+             that",
         TwoFilesDamaged = "two-files-damaged" => "two files of one node are damaged at once",
         OldProgramLeaves = "old-program-leaves" => "all nodes but one are upgraded, and that one leaves the cluster",
         BatchAtDeafLeader = "batch-at-deaf-leader" =>
-            "a Kafka batch comes to a leader that reaches its followers, and hears them no more",
+            "a Kafka batch reaches a leader that can send to its followers but cannot receive from them",
         ProgressBehindPause = "progress-behind-pause" =>
-            "a node stands still when it has applied a change of keys, and a watch there asks for progress",
+            "a node stalls after applying a key change, and a watch on that node requests progress",
     }
 }
 

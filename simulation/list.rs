@@ -17,7 +17,7 @@ pub enum Names {
     Faults,
     /// Events that faults wait for
     Triggers,
-    /// What a run is held against
+    /// Rules that every run must satisfy
     Rules,
     /// Planted bugs, for `--plant`, and which real ones they are modelled on
     Planted,
@@ -55,14 +55,14 @@ fn sections(names: Names) -> Vec<(&'static str, Vec<Row>)> {
             let meeting = |one: &Meeting| (one.name(), one.what().to_owned());
             vec![
                 ("Events that faults wait for", Trigger::ALL.iter().map(row).collect()),
-                ("Events that operators wait for who never rest", Moment::ALL.iter().map(moment).collect()),
-                ("Rare things that the whole world makes meet", Meeting::ALL.iter().map(meeting).collect()),
+                ("Events that trigger operator actions under --restless", Moment::ALL.iter().map(moment).collect()),
+                ("Rare coincidences that the whole world provokes", Meeting::ALL.iter().map(meeting).collect()),
             ]
         }
         Names::Rules => vec![
             ("Rules checked at every step of every replica", rules(rule::EVERY_STEP)),
-            ("Rules checked on what clients saw, when a run is over", rules(rule::ON_HISTORY)),
-            ("Rules judged by the worlds and by what runs them", rules(rule::ON_THE_RUN)),
+            ("Rules checked on the client history after a run", rules(rule::ON_HISTORY)),
+            ("Rules checked by the worlds and the test harness", rules(rule::ON_THE_RUN)),
         ],
         Names::Planted => {
             let rows = PLANTS.iter().map(|plant| {

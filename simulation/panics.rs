@@ -57,7 +57,7 @@ fn said(info: &PanicHookInfo<'_>) -> String {
         .downcast_ref::<String>()
         .map(String::as_str)
         .or_else(|| payload.downcast_ref::<&str>().copied())
-        .unwrap_or("a panic without words");
+        .unwrap_or("a panic without a message");
     match info.location() {
         Some(at) => {
             // The simulator's build compiles a copy of `src/`, with the same lines.

@@ -51,42 +51,46 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "boundary-not-recorded",
-        what: "an idle journal does not record through where it is synced: rot in the last group commit passes for a torn tail",
+        what: "an idle journal does not record its sync boundary: corruption in the last group commit is mistaken for \
+         a torn write",
         incident: "Alagappan et al., FAST 2018: without a record of its own the last entry's rot can't be told from a crash",
         worlds: BOTH,
         found_by: rule::DURABILITY_LOST,
     },
     Plant {
         name: "rot-in-last-commit-cut-as-torn",
-        what: "the recorded boundary is not held against what is read: a rotten last group commit is cut, though it was acknowledged",
+        what: "recovery ignores the recorded sync boundary: a corrupt last group commit is truncated although it was \
+         acknowledged",
         incident: "ZooKeeper, etcd and others in Alagappan et al., FAST 2018; the reason for TigerBeetle's redundant headers",
         worlds: BOTH,
         found_by: rule::DURABILITY_LOST,
     },
     Plant {
         name: "rot-taken-for-the-end",
-        what: "a rotten group commit in the middle ends the journal: all behind it is cut in silence",
+        what: "a corrupt group commit in the middle of the journal silently truncates everything after it",
         incident: "Alagappan et al., FAST 2018: LogCabin and ZooKeeper truncated at any bad checksum; NATS 2.12.1, nats-server #7549",
         worlds: BOTH,
         found_by: rule::DURABILITY_LOST,
     },
     Plant {
         name: "recycled-frames-taken-for-new",
-        what: "headers do not commit to the life of their file: group commits of a recycled file's earlier life pass for new ones",
+        what: "headers are not tied to the current use of their file: old group commits in a recycled file are \
+         mistaken for new ones",
         incident: "RocksDB, recycled write-ahead logs against its recovery modes, 2018 and later",
         worlds: BOTH,
         found_by: rule::REFUSED_UNHARMED,
     },
     Plant {
         name: "torn-batch-replayed",
-        what: "a payload's checksum is not held against it: the part of a torn group commit that made it is replayed",
+        what: "payload checksums are not verified: the surviving part of a torn group commit is replayed",
         incident: "LevelDB, torn log records replayed where checksums are not verified: Pillai et al., OSDI 2014",
         worlds: BOTH,
         found_by: rule::DURABILITY_LOST,
     },
     Plant {
         name: "appending-behind-a-cut",
-        what: "a last group commit that may lie in the page cache alone counts as synced, and the journal goes on behind it",
+        what: "a last group commit that may be only in the page cache counts as synced, and the journal continues \
+         after it",
         incident: "PostgreSQL and LMDB in Rebello et al., ATC 2020: after a failed sync and a restart they read what was never written",
         worlds: BOTH,
         found_by: rule::REFUSED_UNHARMED,
@@ -107,7 +111,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "files-recycled-before-checkpoint",
-        what: "older journal files leave before the newest one restates every group",
+        what: "older journal files are released before the newest one has a checkpoint of every group",
         incident: "the rule that PostgreSQL's and InnoDB's logs keep: nothing is recycled before the checkpoint is on disk",
         worlds: BOTH,
         found_by: rule::FAILED_UNHARMED,
@@ -122,7 +126,7 @@ pub const PLANTS: &[Plant] = &[
     // Versions
     Plant {
         name: "unknown-command-skipped",
-        what: "a committed command that an older program does not know is passed over, and its replica goes on in another state",
+        what: "an older release skips a committed command that it does not know, and its replica diverges",
         incident: "etcd #6457 of 2016: after a reboot an older version opened what a newer one had written, and the state was damaged",
         worlds: WHOLE,
         found_by: rule::STATE_DIFFERS,
@@ -152,7 +156,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "new-segment-name-not-synced",
         what: "a new segment's name is not synced before the base that relies on it",
-        incident: "Kafka, KAFKA-3968: a new log segment was synced and its directory was not, mended 2021",
+        incident: "Kafka, KAFKA-3968: a new log segment was synced and its directory was not; fixed in 2021",
         worlds: BOTH,
         found_by: rule::REFUSED_UNHARMED,
     },
@@ -165,14 +169,14 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "snapshot-overtakes-a-flush",
-        what: "a snapshot's old segments are dropped while a flush into them is under way, which makes some of them anew",
+        what: "a snapshot's old segments are dropped during a flush, which recreates some of them",
         incident: "Balsa's own simulator; Apache Kafka, KAFKA-15391 and KAFKA-15572, 2023: a flush beside the removal of its files, first forgiven, then made to wait",
         worlds: CORE,
         found_by: rule::FAILED_UNHARMED,
     },
     Plant {
         name: "off-by-one-after-install",
-        what: "after a snapshot the first entry behind it counts as written, and never is",
+        what: "the first entry after a snapshot counts as written, but is never written",
         incident: "dqlite's raft, canonical/raft #149: the start index behind a snapshot was off, 2020",
         worlds: BOTH,
         found_by: rule::READ_WRONG,
@@ -222,7 +226,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "vote-without-up-to-date-check",
-        what: "votes are given to whoever asks first, however short its log",
+        what: "a replica votes for the first candidate that asks, however short its log",
         incident: "Ongaro 2014, 3.6.1; Kafka's unclean leader election, off by default since KIP-106",
         worlds: BOTH,
         found_by: rule::VOTE_FOR_OUTDATED,
@@ -243,7 +247,8 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "no-check-quorum",
-        what: "a leader that hears nobody leads on: those who still hear it elect no other",
+        what: "a leader that receives no messages does not step down, and the followers that it still reaches elect no \
+         other",
         incident: "Howard and Abraham, 2020, on Cloudflare's outage: Raft without it is not live under partial partitions",
         worlds: BOTH,
         found_by: rule::LEADS_ALONE,
@@ -272,28 +277,28 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "truncation-into-the-committed",
-        what: "an append cuts off all behind its entries, so that a late one takes acknowledged entries with it",
+        what: "an append truncates everything after its entries, so a delayed append removes acknowledged entries",
         incident: "Gjengset, Students' Guide to Raft, 2016: truncating where nothing conflicts takes back promises",
         worlds: BOTH,
         found_by: rule::PANIC,
     },
     Plant {
         name: "commit-beyond-last-index",
-        what: "heartbeats tell the leader's commit whatever their receiver holds, and it believes them",
+        what: "heartbeats carry the leader's commit index regardless of the follower's log, and the follower accepts it",
         incident: "etcd, tocommit out of range: #3519 of 2015, #15699 of 2023 and others",
         worlds: BOTH,
         found_by: rule::PANIC,
     },
     Plant {
         name: "commit-beyond-the-matched",
-        what: "a follower takes the leader's commit for its own log as far as that goes, matched or not",
+        what: "a follower commits its log up to the leader's commit index, whether or not the entries match",
         incident: "Gjengset, Students' Guide to Raft, 2016: the minimum is with the last new entry, not with the last one",
         worlds: BOTH,
         found_by: rule::COMMITTED_CHANGED,
     },
     Plant {
         name: "commit-index-regressing",
-        what: "after a restart the commit lies below what was applied",
+        what: "after a restart the commit index is below the applied index",
         incident: "etcd and raft-rs, applied out of range at start, where a snapshot ran ahead of the hard state",
         worlds: BOTH,
         found_by: rule::PANIC,
@@ -328,7 +333,8 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "snapshot-passes-over-its-last-entry",
-        what: "a snapshot that ends at the very entry somebody waits for leaves them waiting: the next entry finds them there",
+        what: "a snapshot that ends exactly at the entry that a request waits for leaves the request pending until the \
+         next entry",
         incident: "no known incident: a range that has to include its end",
         worlds: CORE,
         found_by: rule::PANIC,
@@ -379,7 +385,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "deposed-leader-answers-locally",
-        what: "who takes itself for the leader answers reads without asking a majority",
+        what: "a replica that considers itself the leader serves reads without confirmation from a majority",
         incident: "etcd and Consul under Jepsen, 2014",
         worlds: BOTH,
         found_by: rule::TAIL_LINEARIZABLE,
@@ -393,7 +399,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "tail-answered-from-own-view",
-        what: "a linearizable tail is answered from what this node has applied",
+        what: "a linearizable end offset is served from the node's local state",
         incident: "Consul's default reads under Jepsen, 2014",
         worlds: WHOLE,
         found_by: rule::TAIL_LINEARIZABLE,
@@ -401,7 +407,7 @@ pub const PLANTS: &[Plant] = &[
     // Answers
     Plant {
         name: "superseded-acknowledged",
-        what: "whoever waits for an index is answered when it is applied, whichever term's entry that is",
+        what: "a request that waits for an index is answered when that index is applied, regardless of the entry's term",
         incident: "Gjengset, Students' Guide to Raft, 2016: the term must be compared too",
         worlds: BOTH,
         found_by: rule::PANIC,
@@ -415,14 +421,14 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "forwarded-append-acknowledged-by-deposed",
-        what: "a command that another node passed on is acknowledged by a leader that lost its leadership meanwhile",
+        what: "a forwarded command is acknowledged by a leader that has since lost its leadership",
         incident: "Elasticsearch under Jepsen, 2014: writes acknowledged by a primary that was one no more",
         worlds: WHOLE,
         found_by: rule::ACKNOWLEDGED_STAYS,
     },
     Plant {
         name: "command-forwarded-twice",
-        what: "a command passed on over a lane that broke is passed on again",
+        what: "a command is forwarded again after its connection broke",
         incident: "jetcd under Jepsen, 2024: requests that may have happened were sent again",
         worlds: WHOLE,
         found_by: rule::AT_MOST_ONCE,
@@ -451,28 +457,29 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "unknown-producers-epoch-goes-on",
-        what: "a producer that is not known is told to send again under its next epoch, and the present one goes on: what was under way is appended twice",
+        what: "an unknown producer is told to retry under its next epoch, but its current epoch stays valid: in-flight \
+         batches are appended twice",
         incident: "what the rule of UNKNOWN_PRODUCER_ID rests on: KIP-360, 2019",
         worlds: CORE,
         found_by: rule::AT_MOST_ONCE,
     },
     Plant {
         name: "replaced-member-commits",
-        what: "whoever commits positions for a group is not asked whether it still is a member: it overwrites those of its successor",
+        what: "offset commits skip the membership check: a former member overwrites its successor's offsets",
         incident: "Kafka, KIP-1251, 2025: commits of members whose partitions others had been given were let through",
         worlds: WHOLE,
         found_by: rule::GENERATION_ENDS,
     },
     Plant {
         name: "deposed-coordinator-tells-positions",
-        what: "a group's positions are told out of the coordinator's memory, and no majority is asked whether it still is one",
+        what: "a coordinator serves committed offsets from memory without confirming its leadership with a majority",
         incident: "librdkafka #2631, 2019: minutes after the coordinator had moved a consumer still dealt with the old one",
         worlds: WHOLE,
         found_by: rule::POSITIONS_KEPT,
     },
     Plant {
         name: "records-expire-by-a-nodes-clock",
-        what: "a record's age is reckoned with the clock of the node that looks, not with the log's time",
+        what: "a record's age is computed from the local clock instead of log time",
         incident: "systemd's journal lost fresh messages when the time jumped: systemd #37272, 2025",
         worlds: WHOLE,
         found_by: rule::RETENTION,
@@ -521,14 +528,15 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "log-time-stays-behind",
-        what: "a leader never makes up for what all clocks have jumped ahead: what is appended after hours of suspension is of before",
+        what: "log time never catches up after all clocks jump ahead: records appended after a long suspend get old \
+         timestamps",
         incident: "an earlier version of Balsa: time that lagged passed for harmless, and reads by time were given old records",
         worlds: WHOLE,
         found_by: rule::LOG_TIME,
     },
     Plant {
         name: "expected-offset-before-session",
-        what: "the offset that an append expects is looked at before its session: a retry of what is there is rejected as if it were not",
+        what: "an append's expected offset is checked before its session: the retry of a stored batch is rejected",
         incident: "no known incident: of the orders of these checks only one protects a retry",
         worlds: WHOLE,
         found_by: rule::ACKNOWLEDGED_STAYS,
@@ -556,14 +564,15 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "watch-resumes-behind-what-is-forgotten",
-        what: "a watcher whose revision is older than what is remembered is told what is left, and not that something is missing",
+        what: "a watcher whose revision was compacted receives the remaining changes, and no error",
         incident: "etcd, #19179 of 2025: a watch that began where a compaction had ended missed a deletion",
         worlds: WHOLE,
         found_by: rule::WATCH_COMPLETE,
     },
     Plant {
         name: "room-of-dropped-messages-kept",
-        what: "what waited for a node that was away is dropped, and its room in the outbox is not given back: it fills up over weeks",
+        what: "messages queued for an unreachable node are dropped without releasing their space: the outbox fills up \
+         over weeks",
         incident: "h2, #334 of 2018: the capacity of streams that were dropped was lost to their connection, which stalled in the end",
         worlds: WHOLE,
         found_by: rule::LIVENESS,
@@ -578,21 +587,22 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "subscription-skips-to-the-tail",
-        what: "a subscription that reconnects begins at the tail: its reader misses what came meanwhile",
+        what: "a subscription reconnects at the end offset: its reader misses the records in between",
         incident: "librdkafka, #521 of 2016: a consumer whose offset is gone goes on at the end, without a word",
         worlds: WHOLE,
         found_by: rule::SUBSCRIPTION_GOES_ON,
     },
     Plant {
         name: "subscription-goes-on-behind-a-trim",
-        what: "a subscription that began at the earliest record goes on at the new start when its log was trimmed beyond it: its reader is not told of the gap",
+        what: "a subscription that began at the earliest record silently skips to the new start when the log is \
+         trimmed past it",
         incident: "Balsa's own simulator, on a client that asked for the start again whenever it had reconnected",
         worlds: WHOLE,
         found_by: rule::SUBSCRIPTION_GOES_ON,
     },
     Plant {
         name: "last-try-speaks-for-all",
-        what: "a client that tried several times tells what became of the last try, though an earlier one may have done it",
+        what: "a client reports only the outcome of its last attempt, although an earlier one may have succeeded",
         incident: "MongoDB's drivers, DRIVERS-2327 of 2022: the error of a retry that wrote nothing hid what the first try may have written",
         worlds: WHOLE,
         found_by: rule::FAILED_NEVER_APPEARS,
@@ -642,7 +652,8 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "wiped-founder-votes-again",
-        what: "a founder whose directory was wiped takes the genesis over and votes under its old number, with an empty log",
+        what: "an initial member whose directory was wiped bootstraps again, and votes under its old id with an empty \
+         log",
         incident: "Kafka, KIP-853: why each directory has an id of its own; etcd members that re-join over lost data",
         worlds: WHOLE,
         found_by: rule::WIPED_NODE_REFUSED,
@@ -657,21 +668,21 @@ pub const PLANTS: &[Plant] = &[
     // Keys
     Plant {
         name: "keys-read-as-known-here",
-        what: "a read of keys that should be as new as all that was acknowledged tells what this node knows",
+        what: "a linearizable read of keys is served from the node's local state",
         incident: "Kingsbury, Jepsen: etcd and Consul, 2014: reads from a node's own state were stale",
         worlds: WHOLE,
         found_by: rule::KEY_REVISIONS,
     },
     Plant {
         name: "watch-forgets-the-rest-of-a-revision",
-        what: "of several changes at one revision a watch tells the first",
+        what: "a watch delivers only the first of several changes at one revision",
         incident: "python-etcd3 #729 of 2019: one change at a time, and whoever goes on behind the first loses the others",
         worlds: WHOLE,
         found_by: rule::WATCH_COMPLETE,
     },
     Plant {
         name: "lease-ends-early",
-        what: "a lease ends after half of its time",
+        what: "a lease expires after half of its TTL",
         incident: "no known incident: the simplest way to break a lease",
         worlds: WHOLE,
         found_by: rule::LEASE_KEPT,
@@ -949,7 +960,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "condemned-files-adopted",
-        what: "the next replica of a node goes on with the segments of a condemned one, and so with its state",
+        what: "a rebuilt replica reuses the segments of a diverged one, and so inherits its state",
         incident: "no known incident: what is kept to save a copy is taken for good without a look at why it was left",
         worlds: WHOLE,
         found_by: rule::STATE_DIFFERS,
@@ -971,7 +982,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "replaced-static-member-goes-on",
-        what: "a static member goes on under its old id after another has come under its name",
+        what: "a static member continues under its old id after another has joined with its name",
         incident: "Kafka, KIP-345: the reason for FENCED_INSTANCE_ID",
         worlds: WHOLE,
         found_by: rule::ONE_DIVISION,
@@ -999,7 +1010,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "holder-trusts-its-uptime",
-        what: "a lock's holder is sure of it though its wall clock has passed the lease's end",
+        what: "a lock holder considers the lock valid although the lease has expired by its wall clock",
         incident: "Balsa 0.2.0: a holder whose machine was suspended took the lock for held",
         worlds: WHOLE,
         found_by: rule::SLEEPER_KNOWS,
@@ -1029,7 +1040,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "tokens-begin-again",
-        what: "keys that are made again count their revisions from the beginning",
+        what: "a recreated key-value store restarts its revisions from the beginning",
         incident: "Balsa 0.2.0: every fence refused the holders of locks from then on",
         worlds: WHOLE,
         found_by: rule::LOCK_EXCLUSIVE,
@@ -1037,7 +1048,7 @@ pub const PLANTS: &[Plant] = &[
     // Nodes that come and go
     Plant {
         name: "request-for-a-place-forgotten",
-        what: "a node whose files are whole again forgets that it has asked for a new place, which is granted later",
+        what: "a node whose files are intact again forgets its request to rejoin, which is granted later",
         incident: "Balsa itself: the node was refused for ever, until an operator replaced it",
         worlds: WHOLE,
         found_by: rule::REPLICAS_KEPT,

@@ -61,7 +61,7 @@ impl Drop for Progress {
 /// How a sweep is getting on.
 pub fn getting_on(swept: &Swept) -> String {
     format!(
-        "{} world: {} seeds in {:.0} s, {:.1} a second, {} failed",
+        "{} world: {} seeds in {:.0} s, {:.1} per second, {} failed",
         swept.world.world,
         grouped(swept.seeds),
         swept.took.as_secs_f64(),
@@ -99,7 +99,7 @@ pub fn summary(swept: &Swept) -> String {
         let an_hour = made as f64 * 3600.0;
         let _ = write!(
             text,
-            "; {} changes of membership, {} of them taken back: {} in an hour, {} in a simulated one",
+            "; {} membership changes, {} of them reverted: {} per hour, {} per simulated hour",
             grouped(made),
             grouped(taken_back),
             grouped((an_hour / swept.took.as_secs_f64().max(1e-9)) as u64),

@@ -206,7 +206,7 @@ pub fn run_once(world: &Registered, request: &Request) -> Report {
         .spawn(move || {
             panics::keep_here();
             let outcome = catch_unwind(AssertUnwindSafe(|| run(&asked)));
-            let outcome = outcome.map_err(|_| panics::take().unwrap_or_else(|| "a panic nobody noted".to_owned()));
+            let outcome = outcome.map_err(|_| panics::take().unwrap_or_else(|| "an unrecorded panic".to_owned()));
             let outcome = outcome.map(|report| weighed(report, &asked));
             drop(told.send(outcome));
         })
@@ -218,11 +218,14 @@ pub fn run_once(world: &Registered, request: &Request) -> Report {
             outcome.unwrap_or_else(|said| without_end(world, request, rule::PANIC, said))
         }
         Err(RecvTimeoutError::Disconnected) => {
-            without_end(world, request, rule::PANIC, "the thread of the run ended without an answer".to_owned())
+            without_end(world, request, rule::PANIC, "the run's thread exited without a result".to_owned())
         }
-        Err(RecvTimeoutError::Timeout) => {
-            without_end(world, request, rule::STUCK, format!("no end after {} s of wall-clock time", RUN_MAX.as_secs()))
-        }
+        Err(RecvTimeoutError::Timeout) => without_end(
+            world,
+            request,
+            rule::STUCK,
+            format!("the run did not finish within {} s of wall-clock time", RUN_MAX.as_secs()),
+        ),
     }
 }
 
@@ -232,7 +235,7 @@ fn weighed(mut report: Report, request: &Request) -> Report {
     let bytes = memory::most();
     report.bytes = bytes;
     if bytes > bytes_max && report.violation.is_none() {
-        let what = format!("the run held {bytes} bytes at once; {bytes_max} are more than it needs");
+        let what = format!("the run used {bytes} bytes at its peak; the limit is {bytes_max}");
         report.violation = Some(Violation { rule: rule::MEMORY, what, events: Vec::new() });
     }
     report
@@ -243,7 +246,7 @@ fn without_end(world: &Registered, request: &Request, rule: Rule, what: String) 
     Report {
         seed: request.seed,
         world: world.world,
-        options: "not known: the run gave no report".to_owned(),
+        options: "unknown: the run produced no report".to_owned(),
         trace_hash: 0,
         simulated_ms: 0,
         faults: 0,

@@ -101,7 +101,7 @@ pub fn run_and_keep(request: &Request) -> (Report, History) {
         runtime.block_on(async move { world::run(world_options, world_stage, seed).await })
     }));
     if ran.is_err() {
-        let what = panics::take().unwrap_or_else(|| "a panic without words".to_owned());
+        let what = panics::take().unwrap_or_else(|| "a panic without a message".to_owned());
         stage.broke(rule::PANIC, what, &[]);
     }
     let mut kept = stage.lock();

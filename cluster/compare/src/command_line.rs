@@ -18,18 +18,18 @@ removed. The table goes to standard output, progress to standard error. A peer t
 Peers: bound, bound-grpc, bound-raft, etcd, rabbitmq, zookeeper, kafka, kafka-default, nats, nats-default, rabbitmq-stream.
 The last one and those called default acknowledge before they sync.
 Rows:  unary-64, unary-1000, one, stream-64, stream-1000, batch-100, kib-batch, keys-64, keys-1000, watch-1000, kafka-100,
-kafka-1024.
+kafka-1024, kafka-100-large, kafka-1024-large, kafka-read-100, kafka-read-1024.
 
 Examples:
   balsa-compare --balsa target/dist/balsa
   balsa-compare --only etcd,bound --rows unary-64,stream-64
-  balsa-compare --rounds 1 --seconds 2            a look, not a measurement
-  balsa-compare --failover                        how long nobody can write after kill -9 of the leader
-  balsa-compare --reads                           what is on the disk, as fast as the disk gives it?
+  balsa-compare --rounds 1 --seconds 2            a quick check, too short to be reliable
+  balsa-compare --failover                        write downtime after kill -9 of the leader
+  balsa-compare --reads                           read throughput, compared with the raw disk
   balsa-compare -o json > comparison.json
 
 Exit codes: 0 done, 1 a peer or Balsa failed (the rest is still measured), 2 wrong usage, 130 interrupted. cluster/compare/README.md
-tells what the figures mean and what they don't.")]
+explains the results and their limits.")]
 pub struct CommandLine {
     #[command(flatten)]
     pub options: Options,
@@ -71,7 +71,7 @@ pub struct Options {
     /// What to print
     #[arg(short, long, default_value = "text", value_name = "FORMAT")]
     pub output: Format,
-    /// Directory on the disk to compare on [default: the system's for temporary files]
+    /// Directory on the disk to compare on [default: the system's temporary directory]
     #[arg(long, value_name = "DIR")]
     pub dir: Option<PathBuf>,
     /// Keep data and logs
@@ -97,7 +97,7 @@ pub struct Programs {
     /// RabbitMQ's own rabbitmq-server, not a wrapper that changes the user [default: where Debian has it]
     #[arg(long, value_name = "PATH")]
     pub rabbitmq_server: Option<PathBuf>,
-    /// The folder with Kafka's jars
+    /// Directory with Kafka's jars
     #[arg(long, value_name = "DIR")]
     pub kafka: Option<PathBuf>,
     /// zookeeper.jar, whose manifest names what it needs [default: where Debian has it]
