@@ -112,7 +112,7 @@ impl<M: StateMachine> Applier<M> {
             }
             Note::Applied(ranges) => {
                 if let Some((offset, cause)) = self.foreign.noted(&ranges) {
-                    return Err(unreadable(*offset, cause));
+                    return Err(unreadable(offset, cause));
                 }
             }
             Note::Version(to) if to > self.version && checkpoints.disputed().is_none() => {
@@ -189,7 +189,7 @@ fn may_be_refused_by_all(json: &[u8]) -> bool {
 fn unreadable(offset: u64, cause: &str) -> MachineError {
     let message = format!(
         "another program accepted the command at offset {offset}, and this one cannot read it: {cause}. Keep old \
-         names readable, as with #[serde(alias = \"...\")]"
+         names readable, as with #[serde(alias = \"...\")], and raise VERSION for a new command"
     );
     MachineError::new(ErrorKind::Version, message)
 }

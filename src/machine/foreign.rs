@@ -7,46 +7,68 @@
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Of more skipped records the oldest are forgotten.
-const REMEMBERED_MAX: usize = 4_096;
-/// Ranges in one note. If junk splits the commands into more, the newest are not noted.
-const RANGES_MAX: usize = 8;
+/// The most runs of skipped records that are remembered, and of applied commands that await a note.
+const RUNS_MAX: usize = 1 << 20;
+/// The most decoding errors that are remembered.
+const CAUSES_MAX: usize = 4_096;
+/// Keeps a note small enough for any topic's batch limit.
+const RANGES_PER_NOTE: usize = 8;
+/// Keeps a backlog of notes from delaying checkpoints.
+const NOTES_AT_ONCE: usize = 1_024;
 
+/// Invariant: runs ascend, do not overlap, and begin and end with a record of an external producer.
 #[derive(Default)]
 pub(super) struct Foreign {
-    /// Each with its offset and the cause, oldest first.
-    skipped: VecDeque<(u64, String)>,
-    /// Applied here and in no note yet. Invariant: no range contains a skipped record.
-    unnoted: Vec<Range<u64>>,
+    skipped: VecDeque<Range<u64>>,
+    /// Applied here, and in no note yet.
+    unnoted: VecDeque<Range<u64>>,
+    last_applied: Option<u64>,
+    /// Why the latest records were skipped, by offset.
+    causes: VecDeque<(u64, String)>,
 }
 
 impl Foreign {
     pub fn applied(&mut self, offset: u64) {
-        let (last_skipped, has_room) =
-            (self.skipped.back().map(|(offset, _)| *offset), self.unnoted.len() < RANGES_MAX);
-        match self.unnoted.last_mut() {
-            Some(last) if last_skipped < Some(last.start) => last.end = offset + 1,
-            _ if has_room => self.unnoted.push(offset..offset + 1),
-            _ => {}
-        }
+        extend(&mut self.unnoted, offset, self.skipped.back().map(|run| run.end - 1));
+        self.last_applied = Some(offset);
     }
 
     pub fn skipped(&mut self, offset: u64, cause: String) {
-        if self.skipped.len() == REMEMBERED_MAX {
-            self.skipped.pop_front();
+        extend(&mut self.skipped, offset, self.last_applied);
+        if self.causes.len() == CAUSES_MAX {
+            self.causes.pop_front();
         }
-        self.skipped.push_back((offset, cause));
+        self.causes.push_back((offset, cause));
     }
 
-    pub fn unnoted(&self) -> Vec<Range<u64>> {
-        self.unnoted.clone()
+    /// The ranges of the next notes. They must be appended in order, because a note settles all earlier offsets.
+    pub fn unnoted(&self) -> Vec<Vec<Range<u64>>> {
+        let ranges = Vec::from_iter(self.unnoted.iter().take(NOTES_AT_ONCE * RANGES_PER_NOTE).cloned());
+        ranges.chunks(RANGES_PER_NOTE).map(<[_]>::to_vec).collect()
     }
 
-    /// Takes a note of any copy. Returns the first record in it that this copy has skipped.
-    pub fn noted(&mut self, ranges: &[Range<u64>]) -> Option<&(u64, String)> {
+    /// Takes a note of any copy. Returns the first record in it that this copy has skipped, and the cause.
+    pub fn noted(&mut self, ranges: &[Range<u64>]) -> Option<(u64, &str)> {
         let through = ranges.last().map_or(0, |last| last.end);
-        self.unnoted.iter_mut().for_each(|range| range.start = range.start.max(through));
-        self.unnoted.retain(|range| !range.is_empty());
-        self.skipped.iter().find(|(offset, _)| ranges.iter().any(|range| range.contains(offset)))
+        self.unnoted.drain(..self.unnoted.partition_point(|run| run.end <= through));
+        let offset = ranges.iter().find_map(|range| {
+            let run = self.skipped.get(self.skipped.partition_point(|run| run.end <= range.start))?;
+            Some(run.start.max(range.start)).filter(|offset| range.contains(offset))
+        })?;
+        let cause = self.causes.iter().find(|(at, _)| *at == offset);
+        Some((offset, cause.map_or("it matches none of this program's commands", |(_, cause)| cause)))
+    }
+}
+
+/// Adds `offset` to the last run, unless a record of the other sort, at `other`, came after that run.
+fn extend(runs: &mut VecDeque<Range<u64>>, offset: u64, other: Option<u64>) {
+    match runs.back_mut() {
+        Some(last) if other < Some(last.start) => last.end = offset + 1,
+        _ => {
+            if runs.len() == RUNS_MAX {
+                runs.pop_front();
+            }
+            runs.push_back(offset..offset + 1);
+        }
     }
 }

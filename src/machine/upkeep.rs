@@ -64,8 +64,11 @@ impl<M: StateMachine> Shared<M> {
             (applier.books.checkpoints.clone(), own.newest.clone(), own.passed_at, applier.foreign.unnoted())
         };
         let mut result = self.trim(&checkpoints, done).await;
-        if !applied.is_empty() {
-            result = result.and(self.note(&Note::Applied(applied)).await.map(drop));
+        for ranges in applied {
+            if let Err(error) = self.note(&Note::Applied(ranges)).await {
+                result = result.and(Err(error));
+                break;
+            }
         }
         if let Some((snapshot, checkpoint)) =
             newest.as_ref().and_then(|own| Some((own, checkpoints.at(own.head.offset)?)))

@@ -33,6 +33,7 @@ impl<M: StateMachine> Machine<M> {
     ///
     /// `next` gives the earliest deadline in a state, and the command for it. Run this in every copy. The command may then be
     /// applied several times, or early if a clock is ahead: `apply` must compare the deadline with [`At::time`](super::At::time).
+    /// Each copy uses its own clock, so the command is late if the clocks of all copies are slow.
     pub async fn fire_deadlines(&self, next: impl Fn(&M) -> Option<(TimestampMs, M::Command)>) -> MachineError {
         let (world, mut fired) = (&self.shared.world, None);
         loop {

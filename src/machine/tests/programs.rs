@@ -81,6 +81,32 @@ async fn a_copy_skips_junk_and_stops_if_it_has_skipped_a_foreign_command_that_an
 }
 
 #[tokio::test]
+async fn much_junk_does_not_hide_that_a_foreign_command_was_skipped() {
+    let stage = Stage::taking(100);
+    ["junk", "\"Sell\""].into_iter().chain(["junk"; 5_000]).for_each(|value| produce(&stage, value, &[]));
+    let first = copy::<First>(&stage);
+    stage.pass(5).await;
+    drop(first);
+    let renamed = copy::<Renamed>(&stage);
+    stage.pass(5).await;
+    let error = stage.at_once(renamed.wait_for(|_| Some(()))).await.unwrap_err();
+    assert!(error.to_string().contains("at offset 1,"), "{error}");
+}
+
+#[tokio::test]
+async fn every_foreign_command_is_noted_however_often_junk_separates_them() {
+    let stage = Stage::taking(100);
+    ["\"Sell\"", "junk"].repeat(50).into_iter().for_each(|value| produce(&stage, value, &[]));
+    let _first = copy::<First>(&stage);
+    stage.pass(5).await;
+    let noted = stage.entries().into_iter().flat_map(|entry| match entry {
+        Entry::Note(crate::machine::record::Note::Applied(ranges)) => ranges,
+        _ => Vec::new(),
+    });
+    assert_eq!(Vec::from_iter(noted.flatten()), Vec::from_iter((0..100).step_by(2)));
+}
+
+#[tokio::test]
 async fn a_call_of_an_earlier_library_stops_a_copy_unless_all_may_have_refused_it() {
     let stage = Stage::taking(100);
     let call = |session: u64, number: u64, value| {
