@@ -142,6 +142,16 @@ mod tests {
     }
 
     #[test]
+    fn runs_ignore_changes_up_to_their_start_and_changes_must_be_stored_in_order() {
+        let mut types = TimestampTypes { switches: vec![Offset(2), Offset(4)], ..TimestampTypes::all(false) };
+        assert_eq!(types.runs(Offset(4)..Offset(6)), [(Offset(4)..Offset(6), false)]);
+        types.switches.reverse();
+        let mut stored = BytesMut::new();
+        types.encode(&mut stored);
+        assert!(TimestampTypes::decode(&mut Reader::new(&stored.freeze()), Offset(0)..Offset(6)).is_err());
+    }
+
+    #[test]
     fn a_change_beyond_the_limit_is_refused_until_a_trim() {
         let (mut story, limit) = (Story::new(), SWITCHES_MAX as u64);
         for as_of in 1..=limit {

@@ -449,3 +449,38 @@ fn keys_that_are_recovered_in_a_restored_cluster_continue_at_the_time_of_that() 
     let catalog = story.machine.catalog();
     assert_eq!((catalog.keys_recovered_at(6_000), catalog.was_recovered(group)), (catalog.timestamp().0 * 1_000, true));
 }
+
+#[test]
+fn fencing_tokens_never_repeat_when_a_restored_cluster_recreates_its_keys_or_is_restored_again() {
+    let node = NodeRegistration { version: "0.4.0 level 4/4".into(), ..numbered(1_001, 101) };
+    let genesis = Bootstrap { cluster_id: ClusterId([8; 16]), founders: vec![node] };
+    let restart = super::super::Restart { since: TimestampMs(4), now: TimestampMs(5), random: [0; 2] };
+    let mut story = Story::of_level_3(1);
+    story.machine = story.machine.view().refounded(&genesis, &restart, 0).into();
+    let floors = [1, 2].map(|number| {
+        let (topic, kind) = (topic_id(number), TopicKind::Keys);
+        story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: true });
+        let floor = story.machine.catalog().keys_floor();
+        story.done(delete(":keys"));
+        floor
+    });
+    assert_eq!(floors[0], 5_000, "the first keys begin at the time of the restore");
+    assert!(floors[1] > floors[0]);
+    assert!(story.machine.view().refounded(&genesis, &restart, 0).keys_floor() > floors[1]);
+}
+
+#[test]
+fn a_lost_node_that_is_being_drained_is_no_longer_lost_once_it_is_replaced() {
+    let mut story = Story::of_level_3(3);
+    story.done(give_up(3, true));
+    story.apply(&RecoveryCommand::EmptyLost { node: NodeId(3), mark: NodeMark::Draining }.encode());
+    assert!(story.machine.catalog().is_lost(NodeId(3)));
+    story.done(CatalogCommand::BeginAnew { node: newest(numbered(3, 99)), former: node(3).incarnation });
+    assert!(!story.machine.catalog().is_lost(NodeId(3)));
+}
+
+#[test]
+fn a_snapshot_that_records_the_newer_of_two_passwords_is_of_level_4() {
+    let snapshot = Bytes::from_static(&[crate::state::access::KIND_WITH_ORDER]);
+    assert_eq!(CatalogMachine::level_of_snapshot(&snapshot), Level(4));
+}
