@@ -101,7 +101,7 @@ async fn give_up_what_clients_made(shared: &Shared, client: &Client, damaged: &B
     for node in down.filter(|node| damaged.contains(&node.id.0)) {
         let Err(refused) = client.mark_node(node.id, NodeMark::Lost, true, false).await else { continue };
         let refused = refused.to_string();
-        let names_others = refused.contains("the catalog")
+        let names_others = refused.contains("the cluster metadata")
             || shared.logs.iter().any(|log| refused.contains(&format!("{}/", log.topic)));
         if refused.contains("would have no majority without") && !names_others {
             shared.stage.hit("given-up.own-topics");

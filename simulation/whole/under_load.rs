@@ -92,7 +92,7 @@ async fn empties(shared: &Shared, client: &Client, node: Option<u32>) -> Result<
         let mark = shared.stage.lock().rules.catalog().and_then(|catalog| Some(catalog.node(node)?.mark));
         if mark != Some(catalog::NodeMark::Draining) {
             let marked = client.mark_node(node, NodeMark::Draining, false, false).await;
-            if marked.is_err_and(|error| error.to_string().contains("can't leave node")) {
+            if marked.is_err_and(|error| error.to_string().contains("cannot leave node")) {
                 return Ok(()); // a client's own topic lies on all nodes
             }
         }

@@ -4,7 +4,7 @@
 //! binary must never see a newer format. Each node therefore registers two levels in its version string: the newest
 //! that its binary supports, and the one written in its `IDENTITY`. Once all nodes support a level, each writes it to
 //! `IDENTITY` and registers again; older binaries then refuse that data directory. The cluster's level is the lowest
-//! written level, and no newer command is proposed. `docs/running.md` describes this for operators.
+//! written level, and no newer command is proposed. `docs/upgrade.md` describes this for operators.
 
 use std::fmt;
 

@@ -35,7 +35,7 @@ async fn a_reader_with_a_name_goes_on_where_it_stopped_whichever_node_died() {
     assert_eq!(printed(&cluster.balsa(&["read", "access", "--as", "billing"])), "");
 
     let reset = ["consumers", "reset", "billing", "access", "--partition", "1", "--to", "earliest"];
-    expect(&cluster.balsa(&reset), 0, &["access/1: billing reads on at offset 0"]);
+    expect(&cluster.balsa(&reset), 0, &["access/1: billing resumes at offset 0"]);
     let again = printed(&cluster.balsa(&["read", "access", "--as", "billing"]));
     let of_one = printed(&cluster.balsa(&["read", "access", "--partition", "1"]));
     assert!(!of_one.is_empty() && again == of_one, "{again:?}");
@@ -44,7 +44,7 @@ async fn a_reader_with_a_name_goes_on_where_it_stopped_whichever_node_died() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn groups_are_described_deleted_and_missed_in_words() {
     let cluster = Cluster::start("consumers-verbs", 1).await;
-    expect(&cluster.balsa(&["consumers", "list"]), 0, &["there are no groups"]);
+    expect(&cluster.balsa(&["consumers", "list"]), 0, &["there are no consumer groups"]);
     expect(&cluster.balsa(&["consumers", "describe", "billing"]), 3, &["no group billing"]);
     expect(&cluster.balsa(&["read", "access", "--as", "billing"]), 3, &["access"]);
     expect(&cluster.balsa(&["topic", "create", "access"]), 0, &[]);

@@ -49,9 +49,9 @@ async fn keys_are_put_read_compared_and_watched_from_the_command_line() {
     let script = b"value(app/leader) = node-7\ncreated(app/new) = 0\n\nput app/new \"x y\"\n\nget app/leader\n";
     expect(&cluster.balsa_fed(&["kv", "txn"], script), 0, &[]);
     let second = cluster.balsa_fed(&["kv", "txn"], script);
-    expect(&second, 4, &["not all of it held"]);
+    expect(&second, 4, &["a condition of the transaction is false"]);
     assert_eq!(printed(&second), "app/leader\tnode-7\n");
-    expect(&cluster.balsa_fed(&["kv", "txn"], b"size(a) = 1"), 2, &["line 1", "there are value, version"]);
+    expect(&cluster.balsa_fed(&["kv", "txn"], b"size(a) = 1"), 2, &["line 1", "expected value, version"]);
     expect(&cluster.balsa(&["kv", "delete", "app/", "--prefix"]), 0, &["deleted 3 keys"]);
     let expected = ["app/leader\tnode-7", "app/config\ta", "b", "app/new\tx y", "app/config", "app/leader", "app/new"];
     assert_eq!(seen.by_ref().take(expected.len()).collect::<Vec<_>>(), expected);
@@ -134,13 +134,13 @@ async fn a_command_runs_once_at_a_time_and_its_code_is_passed_on() {
         begin(&cluster, &["lock", "it", "--lease", "2s", "--", "sh", "-c", "echo $BALSA_LOCK_TOKEN; exec sleep 600"]);
     let mut told = lines(&mut held);
     let first: u64 = told.next().expect("its token").parse().expect("a number");
-    expect(&cluster.balsa(&["lock", "it", "--wait", "200ms", "--", "true"]), 4, &["held by somebody else"]);
+    expect(&cluster.balsa(&["lock", "it", "--wait", "200ms", "--", "true"]), 4, &["held by another client"]);
     // A change of leader does not cost the lock.
     let leader = json_lines(&cluster.balsa(&["status", "-o", "json"]))[0]["partitions"][0]["leader"].as_u64();
     let leader = leader.expect("the keys have a leader") as usize - 1;
     cluster.nodes[leader].kill();
     wait_until("another leader", || async { cluster.client().keys().get("x").await.ok() }).await;
-    expect(&cluster.balsa(&["lock", "it", "--wait", "3s", "--", "true"]), 4, &["held by somebody else"]);
+    expect(&cluster.balsa(&["lock", "it", "--wait", "3s", "--", "true"]), 4, &["held by another client"]);
     cluster.nodes[leader].start();
     send_signal(held.id(), Signal::Terminate);
     held.wait().expect("it ends");

@@ -51,12 +51,12 @@ async fn a_node_whose_directory_is_gone_is_replaced_also_at_another_address() {
     make_topic(&cluster, 3).await;
     let numbers = Numbers::start(cluster.servers(), TOPIC, PARTITIONS);
     for moves in [false, true] {
-        expect(&cluster.balsa(&["node", "replace", "2"]), 2, &["node 2 answers; stop it first"]);
+        expect(&cluster.balsa(&["node", "replace", "2"]), 2, &["node 2 is still running; stop it"]);
         cluster.nodes[1].kill();
         fs::remove_dir_all(&cluster.nodes[1].dir).expect("removed");
         numbers.go_on().await;
         let (_, said) = cluster.nodes[1].refuses_to_start();
-        assert!(said.contains("let the node begin anew: balsa node replace 2"), "{said}");
+        assert!(said.contains("rebuild the node: balsa node replace 2"), "{said}");
         expect(&cluster.balsa(&["node", "replace", "2"]), 0, &["start node 2 with an empty directory"]);
         if moves {
             let (client, peer) = (free_address(), free_address());
@@ -147,14 +147,14 @@ async fn a_partition_moves_where_it_is_told_and_a_drained_node_is_empty() {
     settle(&cluster, 3);
     for to in ["1,2,4", "2,3,4", "1,2,3", "1,3,4"] {
         let moved = cluster.balsa(&["partition", "move", TOPIC, "--partition", "1", "--to", to]);
-        expect(&moved, 0, &["events/1 lies on nodes"]);
+        expect(&moved, 0, &["events/1 is on nodes"]);
         let nodes: BTreeSet<u64> = to.split(',').map(|node| node.parse().expect("a number")).collect();
         assert_eq!(replicas(&cluster)[1], nodes, "a group comes back to nodes that it left");
     }
     expect(&cluster.balsa(&["partition", "move", TOPIC, "--to", "1,2"]), 2, &["has 3 replicas of each partition"]);
     expect(&cluster.balsa(&["node", "drain", "3"]), 0, &["node 3 holds no partitions"]);
     assert!(replicas(&cluster).iter().all(|nodes| *nodes == BTreeSet::from([1, 2, 4])));
-    expect(&cluster.balsa(&["node", "drain", "3", "--undo"]), 0, &["takes partitions again"]);
+    expect(&cluster.balsa(&["node", "drain", "3", "--undo"]), 0, &["accepts partitions again"]);
     settle(&cluster, 3);
     numbers.end(&cluster.servers().join(",")).await;
     cluster.nobody_panicked();
@@ -228,8 +228,8 @@ async fn a_node_whose_journal_is_damaged_begins_anew_by_itself_and_keeps_its_seg
         numbers.go_on().await;
     }
     let log = cluster.nodes[2].logged();
-    assert_eq!(log.matches("it begins anew").count(), 2, "{log}");
-    assert!(log.contains("goes on with what was here"), "{log}");
+    assert_eq!(log.matches("it rejoins as an empty node").count(), 2, "{log}");
+    assert!(log.contains("reusing the files of an earlier replica on this node"), "{log}");
     cluster.nodes[0].kill();
     numbers.go_on().await;
     cluster.nodes[0].start();
@@ -271,14 +271,14 @@ fn a_host_is_refused_where_it_does_not_tell_which_node_it_is() {
     let of_all = of_one.replace("node_id = 1\n", "");
     let (unlisted, _) = of_all.split_once("[[nodes]]").expect("a list");
     for (text, host, says) in [
-        (of_one.as_str(), "db1", "node_id = 1 is one node's"),
+        (of_one.as_str(), "db1", "node_id = 1 applies to a single node"),
         (&format!("join = ['localhost:1']\n{unlisted}"), "db1", "line 1: join"),
         (&format!("{of_all}[advertise]\nclient = 'a:1'\npeer = 'a:2'"), "db1", "advertise.client"),
-        (unlisted, "db1", "without [[nodes]]"),
-        (&of_all, "127.0.0.1", "has the host of another node"),
-        (&of_all, "0.0.0.0", "is no address that others can reach"),
+        (unlisted, "db1", "[[nodes]] is missing"),
+        (&of_all, "127.0.0.1", "has the same host as another node"),
+        (&of_all, "0.0.0.0", "is not an address that other hosts can reach"),
         (&of_all, "db1:7400", "without a port"),
-        (&of_all, "$(POD).balsa", "write a name or number"),
+        (&of_all, "$(POD).balsa", "write a host name or IP address"),
     ] {
         fs::write(file, text).expect("written");
         expect(&cluster.balsa(&["start", "--config", file, "--host", host]), 2, &[says]);
@@ -328,11 +328,11 @@ async fn a_partition_that_comes_back_to_a_node_goes_on_with_what_it_left_there()
     let before = kept();
     for (to, with) in [(away, 200..210), (first, 210..220)] {
         let to = to.to_string();
-        expect(&cluster.balsa(&["partition", "move", "big", "--partition", "0", "--to", &to]), 0, &["lies on"]);
+        expect(&cluster.balsa(&["partition", "move", "big", "--partition", "0", "--to", &to]), 0, &["is on nodes"]);
         append(with);
     }
     let log = cluster.nodes[first as usize - 1].logged();
-    assert!(log.contains("goes on with what was here"), "{log}");
+    assert!(log.contains("reusing the files of an earlier replica on this node"), "{log}");
     let read = cluster.balsa(&["read", "big", "--from", "earliest"]);
     assert_eq!(read.stdout.iter().filter(|byte| **byte == b'\n').count(), 220);
     assert_eq!(kept(), before, "what was left was taken over");
@@ -396,14 +396,14 @@ async fn nodes_that_are_damaged_at_once_wait_until_the_files_of_one_are_restored
     for node in [1, 2] {
         cluster.nodes[node].start();
         wait_for("the node to say that it waits", || {
-            cluster.nodes[node].logged().contains("looks again every few seconds").then_some(())
+            cluster.nodes[node].logged().contains("checking again every few seconds").then_some(())
         });
     }
     let (file, bytes) = whole.pop().expect("there are two");
     fs::write(file, bytes).expect("restored");
     cluster.wait_until_up().await;
-    assert_eq!(cluster.nodes[1].logged().matches("it begins anew").count(), 1);
-    assert_eq!(cluster.nodes[2].logged().matches("it begins anew").count(), 0);
+    assert_eq!(cluster.nodes[1].logged().matches("it rejoins as an empty node").count(), 1);
+    assert_eq!(cluster.nodes[2].logged().matches("it rejoins as an empty node").count(), 0);
     numbers.go_on().await;
     numbers.end(&cluster.servers().join(",")).await;
     cluster.nobody_panicked();

@@ -62,7 +62,7 @@ async fn without_a_majority_nothing_is_definitely_absent_and_the_missing_nodes_a
 
     let others: Vec<usize> = (0..3).filter(|node| *node != leader).collect();
     others.iter().for_each(|node| cluster.nodes[*node].signal(Signal::Kill));
-    let under_way = log.append(append(TOPIC, 1)).await.expect_err("no majority is left");
+    let under_way = log.append(append(TOPIC, 1)).await.expect_err("a new node cannot restore it");
     for node in &others {
         cluster.nodes[*node].wait();
     }
@@ -83,7 +83,7 @@ async fn without_a_majority_nothing_is_definitely_absent_and_the_missing_nodes_a
         async { lister.list_topics(wire::ListTopicsRequest {}).await.map(drop) },
     );
     for (place, refused) in <[_; 5]>::from(refused).into_iter().enumerate() {
-        let status = refused.expect_err("no majority is left");
+        let status = refused.expect_err("a new node cannot restore it");
         assert_eq!(status.code(), Code::Unavailable, "request {place}: {status:?}");
         assert_names(&status, &missing);
     }
@@ -371,7 +371,7 @@ async fn every_command_names_a_lost_majority_whatever_its_timeout_and_advises_on
         let words = Vec::from_iter(["--timeout", timeout].into_iter().chain(command.split(' ')));
         let said = crate::support::said(&cluster.balsa(&words));
         assert!(
-            said.contains("no majority: node 1 can't reach nodes 2, 3") && !said.contains("hangs"),
+            said.contains("no majority: node 1 can't reach nodes 2, 3") && !said.contains("is stalled"),
             "{command}: {said}"
         );
         assert!(command.starts_with("append") || !said.contains("--session"), "{command}: {said}");

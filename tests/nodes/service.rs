@@ -342,8 +342,8 @@ async fn a_planned_stop_hands_leadership_over_first() {
     client.append(append(batch_of(&["before"], None))).await.expect("appended");
     let status = cluster.nodes[leader].stop();
     assert!(status.success(), "a planned stop is a success: {status}");
-    assert!(cluster.nodes[leader].logged().contains("handing over leadership"));
-    assert!(!cluster.nodes[leader].logged().contains("partitions are still led here"));
+    assert!(cluster.nodes[leader].logged().contains("transferring leadership"));
+    assert!(!cluster.nodes[leader].logged().contains("this node still leads partitions"));
     let after = client.append(append(batch_of(&["after"], None))).await.expect("somebody leads already");
     let after = after.into_inner();
     assert_eq!(after.offset, 1);

@@ -31,7 +31,7 @@ async fn openssl_curl_kcat_and_etcdctl_connect_as_their_documentation_shows() {
         let version: Vec<&str> = version.split('=').collect();
         let url = format!("https://{server}/healthz");
         let answer = tool("curl", &[&["-sS", "--cacert", &ca, &url], &version[..]].concat(), "");
-        assert_eq!(printed(&answer), "the process lives\n", "{}", said(&answer));
+        assert_eq!(printed(&answer), "the process is running\n", "{}", said(&answer));
     }
     let ssl = ["-b", &server, "-X", "security.protocol=SSL", "-X", &format!("ssl.ca.location={ca}")];
     run(&cluster, "topic create numbers", "");

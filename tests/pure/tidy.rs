@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 #[path = "../../simulation/probes/patch.rs"]
 mod patch;
+mod words;
 
 /// The modules of the library, from the top. Each imports from itself and from what stands below its line.
 const LAYERS: &[&[&str]] = &[

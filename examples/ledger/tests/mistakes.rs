@@ -86,7 +86,7 @@ fn a_snapshot_forgets_a_field() {
             self.shipped += u64::from(self.seen.insert(order));
         }
     }
-    found(&simulation::of::<Orders>().clients(5, numbers), "a restored snapshot does not go on", 3);
+    found(&simulation::of::<Orders>().clients(5, numbers), "a restored snapshot behaves differently", 3);
 }
 
 #[derive(Default, Serialize, Deserialize)]

@@ -126,7 +126,7 @@ async fn recover(scene: &Scene, topic: &str, partition: u32) -> Judged<Option<St
     scene.until(&format!("{topic}/{partition} is recovered"), attempt).await?;
     let Some(plan) = confirmed else { return Ok(None) };
     scene.shared.stage.hit(if topic.starts_with(':') { "disaster.state-recovered" } else { "disaster.log-recovered" });
-    if let Some(founder) = number_behind(&plan, "goes on at node ") {
+    if let Some(founder) = number_behind(&plan, "resumes on node ") {
         while scene.chance(0.3) {
             scene.crash(scene.nodes[&(founder as u32)]).await?;
         }
@@ -153,6 +153,6 @@ fn end_in(account: &str, topic: &str, partition: u32) -> Option<Named> {
 }
 
 fn given_up_in(account: &str) -> Vec<u32> {
-    let list = account.split_once("given up for good:").and_then(|(_, rest)| rest.split(['.', '\n']).next());
+    let list = account.split_once("permanently retired:").and_then(|(_, rest)| rest.split(['.', '\n']).next());
     list.unwrap_or_default().split(|it: char| !it.is_ascii_digit()).filter_map(|number| number.parse().ok()).collect()
 }

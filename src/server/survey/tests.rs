@@ -97,7 +97,7 @@ async fn a_group_is_described_by_its_coordinator_over_one_hop_and_as_a_read() {
     assert_eq!(refusal("", false).await.code(), tonic::Code::InvalidArgument);
     for is_passed_on in [false, true] {
         let refused = refusal("g", is_passed_on).await;
-        assert_eq!(refused.message().contains("to which it was passed on"), !is_passed_on, "{refused}");
+        assert_eq!(refused.message().contains("the request was forwarded"), !is_passed_on, "{refused}");
         assert_eq!(refused.code(), tonic::Code::Unavailable);
     }
 }

@@ -84,7 +84,7 @@ async fn a_rotten_or_incomplete_journal_that_nobody_can_replace_is_refused_with_
     for (position, group) in [group_commits[0], group_commits[group_commits.len() / 2]] {
         flip(first, position + 100);
         let name = first.file_name().and_then(|name| name.to_str()).expect("a name");
-        refuses(&mut cluster, "a flipped byte", &[name, "damaged at position", &format!("groups concerned: {group}")]);
+        refuses(&mut cluster, "a flipped byte", &[name, "damaged at position", &format!("groups affected: {group}")]);
         let report = inspect("journal", &dir.join("journal"));
         expect(&report, 7, &[name, "position"]);
         assert!(json_lines(&report).iter().any(|line| line["what"] == "damage"));
@@ -259,8 +259,8 @@ async fn rot_in_sealed_segments_is_mended_from_the_other_nodes_whoever_finds_it(
     cluster.nodes[2].start();
     wait_for("the damage to be found and mended", || {
         let logged = cluster.nodes[2].logged();
-        let found = logged.split_once("damage found where nobody read")?.1;
-        (found.matches("a damaged segment was mended").count() == 2).then_some(())
+        let found = logged.split_once("the background scrub found a damaged segment")?.1;
+        (found.matches("a damaged segment was repaired").count() == 2).then_some(())
     });
     expect(&inspect("segment", &segments[2]), 0, &[]);
     assert!(fs::read(rotten).expect("a segment") == whole, "the file is what it was");
@@ -271,7 +271,7 @@ async fn rot_in_sealed_segments_is_mended_from_the_other_nodes_whoever_finds_it(
     flip(rotten, 2 << 20);
     let stale = ["read", "t", "--partition", "0", "--stale"];
     let damaged = balsa_with(&cluster.nodes[2].client.to_string(), &stale, b"");
-    expect(&damaged, 7, &[&name, "damaged at position", "other nodes hold the same records", "--servers"]);
+    expect(&damaged, 7, &[&name, "damaged at position", "store the same records", "--servers"]);
     let served = printed(&damaged);
     assert!(text.starts_with(&served) && served.len() > 4 << 20, "right up to the damage: {}", served.len());
     (0..2).for_each(|node| cluster.nodes[node].start());
@@ -369,7 +369,7 @@ async fn a_rotten_missing_or_wrong_index_is_built_anew_and_changes_no_answer() {
         }
     }
     every_node_tells_all(&cluster).await;
-    assert!(cluster.nodes[2].logged().contains("built anew what was lost or damaged"), "it is said in the log");
+    assert!(cluster.nodes[2].logged().contains("rebuilt missing or damaged files"), "it is said in the log");
     assert_eq!(fs::read(&index).expect("the index"), good, "what is built anew is what was there");
     cluster.nobody_panicked();
 }

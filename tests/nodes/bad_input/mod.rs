@@ -39,7 +39,7 @@ async fn what_is_over_a_limit_on_the_command_line_is_refused_with_value_and_limi
     expect(&create("a/b"), 2, &["`a/b`", "'/'", "a-z A-Z 0-9 . _ -"]);
     expect(&create(""), 2, &["empty", "1 to 249"]);
     expect(&create(".."), 2, &["`..`", "directory"]);
-    expect(&create("t"), 4, &["\"t\" exists already"]);
+    expect(&create("t"), 4, &["\"t\" already exists"]);
     let more = |option: &str, value: &str| cluster.balsa(&["topic", "create", "more", option, value]);
     expect(&more("--partitions", "99999"), 2, &["99999", "10000"]);
     expect(&more("--partitions", "0"), 2, &["--partitions"]);
@@ -233,7 +233,7 @@ async fn a_bad_batch_is_refused_and_did_not_happen() {
     *flipped.last_mut().expect("a byte") ^= 1;
     refused(&server.append(flipped.into()).await, Bad, Reason::BadChecksum, &["checksum"]);
     let truncated = one_record(b"value").slice(..65);
-    refused(&server.append(truncated).await, Bad, Reason::InvalidArgument, &["says it is"]);
+    refused(&server.append(truncated).await, Bad, Reason::InvalidArgument, &["batch declares"]);
     refused(&server.append(Bytes::new()).await, Bad, Reason::InvalidArgument, &["0 bytes", "61"]);
     refused(&server.append(vec![0xff; 400].into()).await, Bad, Reason::InvalidArgument, &[]);
     refused(&server.append(with_byte(16, 1)).await, Bad, Reason::InvalidArgument, &["version 1", "only 2"]);
@@ -368,7 +368,7 @@ fn a_config_that_cannot_be_right_is_refused_with_file_line_and_way_out() {
     refused(&changed("node_id", "colour = 1\nnode_id"), &["line 1", "colour", "expected one of"]);
     refused(&changed("[listen]\n", "[listen]\nhttp = 1\n"), &["line 5", "http"]);
     refused(&changed("node_id = 1", "node_id = 3"), &["line 1", "node_id = 3", "(1, 2)", "add a [[nodes]] entry"]);
-    refused(&changed("id = 2\n", "id = 1\n"), &["nodes.id = 1", "twice", "an id of its own"]);
+    refused(&changed("id = 2\n", "id = 1\n"), &["nodes.id = 1", "twice", "a unique id"]);
     refused(&changed("node_id = 1", "node_id = \"one\""), &["line 1", "expected u32"]);
     refused(&changed("node_id = 1\n", ""), &["node_id"]);
     refused(&changed("node_id", "= ="), &["line 1"]);
@@ -392,7 +392,7 @@ fn a_path_that_only_a_shell_understands_makes_no_folder() {
         let mut command = Command::new(BALSA);
         command.args(arguments).current_dir(&scratch.0).output().expect("the command runs")
     };
-    let parts = ["node1.toml", "line 2", "only a shell understands", "write the path in full", "\"./~/balsa\""];
+    let parts = ["node1.toml", "line 2", "needs shell expansion", "write the path in full", "\"./~/balsa\""];
     expect(&balsa(&["start", "--config", "node1.toml"]), 2, &parts);
     expect(&balsa(&["up", "--dir=~/balsa"]), 2, &["--dir", "write the path in full"]);
     expect(&balsa(&["up", "--dir", "$HOME/balsa"]), 2, &["--dir", "write the path in full"]);
@@ -408,7 +408,7 @@ fn a_node_does_not_start_where_its_files_could_not_grow() {
     fs::write(&file, config_text(1, &scratch.0.join("data"), &[(free_address(), free_address())])).expect("a file");
     let limited = ["-c", "ulimit -f 2000; exec \"$0\" start --config \"$1\"", BALSA];
     let start = Command::new("sh").args(limited).arg(&file).output().expect("the command runs");
-    expect(&start, 1, &["files may have at most", "ulimit -Hf"]);
+    expect(&start, 1, &["the file size limit is", "ulimit -Hf"]);
     assert!(!scratch.0.join("data").exists(), "nothing was started");
 }
 
@@ -427,7 +427,7 @@ async fn a_port_in_use_is_named_by_start_and_up_before_anything_is_founded() {
     let dir = cluster.scratch.0.join("up");
     let up = Command::new(BALSA).args(["up", "--nodes", "1", "--port", &port, "--dir"]).arg(&dir).output();
     let text = expect(&up.expect("the command runs"), 1, &["in use", "nothing was started", "--port"]);
-    assert!(text.contains(&format!("127.0.0.1:{port}, wanted by node 1")), "{text}");
+    assert!(text.contains(&format!("127.0.0.1:{port}, needed by node 1")), "{text}");
     assert!(!dir.exists(), "no folder holds on to a port that was never had");
     // Nothing was promised meanwhile: the node founds its cluster as on a first start.
     cluster.nodes[0].start();
@@ -464,7 +464,7 @@ async fn a_data_directory_that_is_not_this_nodes_own_is_refused_and_left_as_it_i
     fs::write(&other.nodes[0].config, config_text(1, &dir, &addresses)).expect("the configuration");
     let (code, text) = other.nodes[0].refuses_to_start();
     assert_eq!(code, 1, "{text}");
-    let parts = ["belongs to cluster", "founded by nodes [1]", "this node's configuration names [1, 2]"];
+    let parts = ["belongs to cluster", "bootstrapped by nodes [1]", "this node's configuration lists [1, 2]"];
     assert!(parts.iter().all(|part| text.contains(part)), "{text}");
 
     // Of another node.
@@ -495,7 +495,7 @@ async fn a_data_directory_that_is_not_this_nodes_own_is_refused_and_left_as_it_i
     fs::remove_file(dir.join("IDENTITY")).expect("the identity");
     let (code, text) = cluster.nodes[0].refuses_to_start();
     assert_eq!(code, 1, "{text}");
-    assert!(text.contains("no IDENTITY") && text.contains("never starts empty"), "{text}");
+    assert!(text.contains("no IDENTITY") && text.contains("refusing to initialize a node"), "{text}");
 
     fs::write(dir.join("IDENTITY"), identity).expect("the identity");
     cluster.nodes[0].start();
@@ -512,7 +512,9 @@ async fn a_wiped_node_is_refused_with_the_way_out_while_the_others_go_on() {
     fs::remove_dir_all(&cluster.nodes[1].dir).expect("the directory goes");
     let (code, text) = cluster.nodes[1].refuses_to_start();
     assert_eq!(code, 1, "{text}");
-    for part in ["node 2's directory is empty", "knows node 2", "balsa node replace 2", "restore that directory"] {
+    for part in
+        ["node 2's directory is empty", "has node 2 registered", "balsa node replace 2", "restore that directory"]
+    {
         assert!(text.contains(part), "{part:?} is not said: {text}");
     }
     let lines: String = (0..100).map(|line| format!("{line}\n")).collect();

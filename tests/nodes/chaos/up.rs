@@ -123,7 +123,9 @@ fn no_fault_strikes_while_a_node_is_down_that_died_in_the_quiet_time() {
     let text_of = |name: &str| fs::read_to_string(scratch.0.join(name)).expect("text");
     wait_for("the death to be told", || text_of("up.err").contains("node 3").then_some(()));
     let struck = text_of("up.out").matches("struck").count();
-    wait_for("the fault to wait", || text_of("up.err").contains("waits until all nodes serve").then_some(()));
+    wait_for("the fault to wait", || {
+        text_of("up.err").contains("is delayed until all nodes are serving").then_some(())
+    });
     assert_eq!(text_of("up.out").matches("struck").count(), struck);
     up.end_by(Signal::Terminate);
 }

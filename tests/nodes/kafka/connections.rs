@@ -109,9 +109,13 @@ async fn the_log_names_who_asked_for_what_is_not_served() {
         framed(&[&header[..], &[0x7f; 9]].concat())
     };
     for (node, request, told) in [
-        (0, of_librdkafka(METADATA, 99), "Metadata in version 99 is not served, 0 to 13 are; asked by \"rdkafka\""),
-        (1, of_librdkafka(26, 1), "EndTxn in version 1 is not served; asked by \"rdkafka\""),
-        (2, of_librdkafka(METADATA, 4), "Metadata in version 4 can't be read"),
+        (
+            0,
+            of_librdkafka(METADATA, 99),
+            "Metadata version 99 is not supported (supported: 0 to 13); client id \"rdkafka\"",
+        ),
+        (1, of_librdkafka(26, 1), "EndTxn version 1 is not supported; client id \"rdkafka\""),
+        (2, of_librdkafka(METADATA, 4), "cannot parse Metadata version 4"),
     ] {
         for _ in 0..2 {
             let mut connection = connect(cluster.nodes[node].client);
@@ -119,7 +123,7 @@ async fn the_log_names_who_asked_for_what_is_not_served() {
             assert_eq!(answer(&mut connection), None);
         }
         wait_for("the log to tell", || cluster.nodes[node].logged().contains(told).then_some(()));
-        assert_eq!(cluster.nodes[node].logged().matches("a client's connection is ended").count(), 1);
+        assert_eq!(cluster.nodes[node].logged().matches("closed a client connection").count(), 1);
     }
 }
 

@@ -91,7 +91,11 @@ async fn each_file_counts_until_all_nodes_are_upgraded_and_a_node_that_was_down_
     assert_eq!(defaults(&cluster), (None, None));
     assert_eq!(look_for(&cluster.nodes[1], "first"), (UNKNOWN_TOPIC_OR_PARTITION, 0));
     assert_eq!(look_for(&cluster.nodes[0], "first"), (NONE, 1));
-    expect(&cluster.balsa(&["topic", "defaults", "--create-topics", "true"]), 2, &["this needs level 3"]);
+    expect(
+        &cluster.balsa(&["topic", "defaults", "--create-topics", "true"]),
+        2,
+        &["this operation needs feature level 3"],
+    );
 
     // The last node is upgraded. Files don't agree, so the cluster begins with what does no harm.
     restart_with(&mut cluster.nodes[0], "create_topics = true");

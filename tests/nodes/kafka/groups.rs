@@ -131,7 +131,7 @@ async fn a_group_without_positions_is_shown_with_what_it_reads() {
     assert!(printed(&cluster.balsa(&["consumers", "describe", GROUP])).contains(" - "));
     let reset = cluster.balsa(&["consumers", "reset", GROUP, "read", "--to", "latest"]);
     let said = expect(&reset, 1, &["stop them first"]);
-    assert!(!said.contains("reads on at"), "{said}");
+    assert!(!said.contains("resumes at"), "{said}");
 }
 
 /// Without that, nothing could be committed until somebody joins or leaves.
@@ -248,7 +248,7 @@ async fn where_there_is_no_room_for_positions_everybody_is_told() {
     assert_eq!(refused, Some(errors::INVALID_COMMIT_OFFSET_SIZE));
     let status = cluster.balsa(&["status"]);
     assert!(printed(&status).contains("balsa consumers delete"), "{}", printed(&status));
-    wait_for("a line in the log", || cluster.nodes[0].logged().contains("there is room for no more").then_some(()));
+    wait_for("a line in the log", || cluster.nodes[0].logged().contains("have reached the limit of").then_some(()));
     expect(&cluster.balsa(&["consumers", "delete", "group 0"]), 0, &[]);
     assert_eq!(fill(99), errors::NONE);
 }

@@ -49,7 +49,7 @@ async fn a_backup_under_load_and_a_kill_is_restored_with_all_that_was_acknowledg
     done(&old, "kv put colour red");
     let revision = old.client().keys().read(&KeyRange::one("colour"), None, None).await.expect("read").revision;
     load.end(&old.servers()[1]).await;
-    assert_eq!(printed(&alone(&format!("backup verify {}", folder.display()))).matches("is whole").count(), 2);
+    assert_eq!(printed(&alone(&format!("backup verify {}", folder.display()))).matches("is intact").count(), 2);
     assert_eq!(json_lines(&alone(&format!("backup list {} -o json", folder.display()))).len(), 2);
 
     let mut new = Cluster::laid_out("backup-load-new", 3);
@@ -70,7 +70,7 @@ async fn a_backup_under_load_and_a_kill_is_restored_with_all_that_was_acknowledg
     let keys = new.client().keys();
     assert!(keys.read(&KeyRange::one("colour"), None, None).await.expect("read").revision > revision + (1 << 43));
     let refused = keys.watch(KeyRange::one("colour"), Some(revision + 1)).next().await.expect_err("it is compacted");
-    assert!(refused.to_string().contains("not kept any more"), "{refused}");
+    assert!(refused.to_string().contains("has been compacted"), "{refused}");
     assert!(done(&new, "status").contains("balsa recover show"));
     assert!(done(&new, "recover show").contains("orders/0 ends at offset 502"));
     assert!(!done(&new, "status").contains("balsa recover show"));
@@ -109,7 +109,7 @@ async fn a_restore_goes_back_to_a_moment_between_two_backups_also_behind_a_trim(
     done(&old, &format!("backup {folder}"));
 
     let mut new = Cluster::laid_out("backup-at-new", 1);
-    expect(&found(&format!("restore {folder} --at @{too_early}"), &mut new), 3, &["no backup of that time"]);
+    expect(&found(&format!("restore {folder} --at @{too_early}"), &mut new), 3, &["no backup covers that time"]);
     found_and_start(&format!("restore {folder} --at @{moment}"), &mut new).await;
     assert_eq!(numbers(&new, "orders"), Vec::from_iter(0..200));
     assert_eq!(done(&new, "kv get colour"), "green\n");
@@ -132,7 +132,7 @@ async fn a_restore_goes_back_to_a_moment_between_two_backups_also_behind_a_trim(
     let (only, mut single) = (third.scratch.0.join("backups"), Cluster::laid_out("backup-at-single", 1));
     let taken = json_lines(&run(&third, &format!("backup {} -o json", only.display()))).remove(0);
     let inside = format!("restore {}/{}", only.display(), taken["cluster"].as_str().expect("its id"));
-    expect(&found(&inside, &mut single), 3, &[&format!("was given: {}\n", only.display())]);
+    expect(&found(&inside, &mut single), 3, &[&format!("passed to `balsa backup`: {}\n", only.display())]);
     expect(&found(&format!("restore {}", only.display()), &mut single), 0, &[]);
     single.nodes[0].start();
     let status = wait_for("it to lack replicas", || {
@@ -180,13 +180,13 @@ async fn there_is_no_backup_while_a_partition_can_not_be_copied() {
     old.nodes[host].kill();
     wait_for("the catalog to go on", || run(&old, "topic list").status.success().then_some(()));
     let failed = run(&old, &format!("backup {} --timeout 3s", folder.display()));
-    assert!(!failed.status.success() && said(&failed).contains("orders/0 can't be copied"), "{failed:?}");
+    assert!(!failed.status.success() && said(&failed).contains("orders/0 cannot be copied"), "{failed:?}");
     assert!(files_below(&folder).iter().all(|file| file.extension().is_none_or(|it| it != "list")));
 
     old.nodes[host].start();
     old.wait_until_up().await;
     done(&old, &format!("backup {}", folder.display()));
-    assert_eq!(printed(&alone(&format!("backup verify {}", folder.display()))).matches("is whole").count(), 1);
+    assert_eq!(printed(&alone(&format!("backup verify {}", folder.display()))).matches("is intact").count(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -251,7 +251,7 @@ fn users_and_rights_come_back_and_only_an_administrator_takes_a_backup() {
     old.administer(&format!("backup {folder}"));
 
     let mut new = Secure { cluster: Cluster::laid_out("backup-rights-new", 1), certificates: old.certificates };
-    expect(&found(&format!("restore {folder}"), &mut new.cluster), 2, &["rights are on"]);
+    expect(&found(&format!("restore {folder}"), &mut new.cluster), 2, &["access control is on"]);
     new.cluster.nodes[0].set_tls(&new.certificates.settings_of_both("only", "only"));
     expect(&found(&format!("restore {folder}"), &mut new.cluster), 0, &[]);
     new.cluster.nodes[0].start();

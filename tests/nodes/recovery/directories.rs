@@ -79,8 +79,9 @@ async fn a_node_on_an_older_copy_of_its_directory_is_rebuilt_and_a_majority_of_t
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.nodes.iter_mut().for_each(|node| node.start());
     cluster.wait_until_up().await;
-    let is_accused =
-        |cluster: &Cluster, node: usize| cluster.nodes[node].logged().contains("this directory holds less");
+    let is_accused = |cluster: &Cluster, node: usize| {
+        cluster.nodes[node].logged().contains("this data directory is missing acknowledged writes")
+    };
     assert_eq!([0, 1, 2].map(|node| is_accused(&cluster, node)), [false, false, true]);
 
     take_snapshot(&mut cluster, 1).await;
@@ -176,7 +177,7 @@ async fn a_recovery_continues_with_the_files_that_a_move_has_left_also_after_the
     done(&cluster, "partition move t --to 3");
     append_long(&cluster, "t");
     done(&cluster, "partition move t --to 4");
-    let is_set_aside = || cluster.nodes[2].logged().contains("other nodes have them now");
+    let is_set_aside = || cluster.nodes[2].logged().contains("they moved to other nodes");
     wait_for("node 3 to drop its replica", || is_set_aside().then_some(()));
     cluster.nodes[3].kill();
     declare_lost(&cluster, 4);
@@ -218,7 +219,7 @@ async fn a_replica_without_its_folder_is_replaced_alone_while_the_other_replicas
     let only = folder_of("2");
     fs::rename(&only, &aside).expect("it is moved");
     cluster.nodes[2].start();
-    assert!(wait_for_problem(&cluster, 0, "cannot open its replica of one/0").contains("put its files back"));
+    assert!(wait_for_problem(&cluster, 0, "cannot open its replica of one/0").contains("restore its files"));
     append(&cluster, "three", 100..101);
     copy_dir(&aside, &only);
     cluster.nodes[2].stop();

@@ -159,7 +159,7 @@ async fn neither_a_backup_nor_a_reader_continues_after_all_nodes_went_back_to_co
     // First the cluster's log is shorter than the folder's, and then longer.
     for count in [1, 15] {
         (0..count).for_each(|number| append(&cluster, "t", 100 + number..101 + number));
-        expect(&run(&cluster, &format!("backup {folder}")), 7, &["another history"]);
+        expect(&run(&cluster, &format!("backup {folder}")), 7, &["different histories"]);
         assert_eq!(read(&cluster, Some(bookmark)).await.expect_err("refused").reason(), Some(Reason::OffsetPastTail));
         assert_eq!(Stream::resume(address, path, &events.id).status, 410);
     }

@@ -71,7 +71,7 @@ pub async fn dead_come_back(cluster: &mut Cluster, dead: &[usize]) {
     for node in dead {
         let node = &mut cluster.nodes[*node];
         assert_eq!(node.wait().code(), Some(1));
-        assert!(node.logged().contains("this directory was given up"), "{}", node.logged());
+        assert!(node.logged().contains("this data directory was retired"), "{}", node.logged());
         assert!(node.dir.join("GIVEN_UP").exists());
     }
 }
@@ -108,9 +108,9 @@ async fn one_node_of_three_is_left_and_what_is_gone_lies_beyond_the_end_that_the
     lanes.iter().for_each(|lane| lane.abort());
 
     let both = format!("{data} {}", old.nodes[1].dir.display());
-    expect(&alone(&format!("recover apply {both} --dir {data}.new")), 4, &["are a majority"]);
+    expect(&alone(&format!("recover apply {both} --dir {data}.new")), 4, &["still form a majority"]);
     let plan = alone(&format!("recover plan {data}"));
-    assert!(printed(&plan).contains("given up: 2, 3"), "{}", printed(&plan));
+    assert!(printed(&plan).contains("declared lost: 2, 3"), "{}", printed(&plan));
     assert_eq!(printed(&plan).matches("has nothing left").count(), 2, "{}", printed(&plan));
     let planned = json_lines(&alone(&format!("recover plan {data} -o json")));
     let mut new = Cluster::laid_out("lost-cluster-new", 3);
@@ -140,7 +140,7 @@ async fn one_node_of_three_is_left_and_what_is_gone_lies_beyond_the_end_that_the
     dead_come_back(&mut old, &[1, 2]).await;
     new.nodes.iter_mut().for_each(|node| node.kill());
     for node in &mut old.nodes {
-        assert!(node.refuses_to_start().1.contains("was given up"), "it needs nobody to tell it again");
+        assert!(node.refuses_to_start().1.contains("was retired"), "it needs nobody to tell it again");
     }
     new.nobody_panicked();
 }
@@ -180,7 +180,7 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     dead.iter().for_each(|node| cluster.nodes[*node].kill());
     cluster.nodes[survivor].start();
 
-    let is_refused = || crate::support::said(&run(&cluster, "partition recover orders/0")).contains("give it up");
+    let is_refused = || crate::support::said(&run(&cluster, "partition recover orders/0")).contains("declare it lost");
     wait_for("the dead to be missed", || is_refused().then_some(()));
     for node in [one, two] {
         wait_for("it to be given up", || {
@@ -219,7 +219,7 @@ async fn a_partition_goes_on_from_its_last_replica_while_all_else_is_served() {
     still.shutdown_background();
     assert_eq!(events.expect("failure")["status"], 410);
     assert_eq!(Stream::resume(entrance, path, &events.id).status, 410, "offset 150 is another one now");
-    expect(&run(&cluster, &format!("node replace {one} --undo")), 2, &["given up", "for good"]);
+    expect(&run(&cluster, &format!("node replace {one} --undo")), 2, &["unsafe recovery", "permanently retired"]);
     assert_eq!(epoch_end(cluster.nodes[cluster.leader_of("orders", 0).await].client, term).1, 101);
     replicas_agree(&cluster, "orders", 3);
     assert!(done(&cluster, "recover show").contains("had read to 150"));

@@ -55,9 +55,9 @@ fn found(line: &str, new: &mut Cluster) -> Output {
 /// The same for what must succeed, and starts them. Returns what it said of partitions.
 async fn found_and_start(line: &str, new: &mut Cluster) -> Vec<serde_json::Value> {
     let output = found(line, new);
-    expect(&output, 0, &["is founded"]);
+    expect(&output, 0, &["was created"]);
     for node in &mut new.nodes {
-        expect(&alone(&format!("verify --dir {}", node.dir.display())), 0, &["is whole"]);
+        expect(&alone(&format!("verify --dir {}", node.dir.display())), 0, &["is intact"]);
         node.start();
     }
     new.wait_until_up().await;

@@ -33,8 +33,11 @@ async fn a_dry_run_lists_what_all_nodes_would_refuse_and_only_an_administrator_s
         ann.call("/balsa.v1.Records/AppendRecords", &json!({"topic": "orders", "records": [{}]}))
             .await
             .expect("it may");
-        ann.call("/balsa.v1.Topics/DescribeTopic", &json!({"name": "others"})).await.expect("rights are off");
-        ann.as_user("").call("/etcdserverpb.KV/Put", &json!({"key": base64("/k")})).await.expect("rights are off");
+        ann.call("/balsa.v1.Topics/DescribeTopic", &json!({"name": "others"})).await.expect("access control is off");
+        ann.as_user("")
+            .call("/etcdserverpb.KV/Put", &json!({"key": base64("/k")}))
+            .await
+            .expect("access control is off");
     }
     let refusals = || {
         let listed = json_lines(&secure.balsa_as(ADMINISTRATOR, "rights on --dry-run -o json")).remove(0);
@@ -53,11 +56,11 @@ async fn a_dry_run_lists_what_all_nodes_would_refuse_and_only_an_administrator_s
     secure.administer("grant ann describe topic others");
     assert_eq!(of_the_three(refusals()), ["null write keys /k 3"]);
 
-    expect(&secure.balsa_as("", "rights on"), REFUSED, &["names none"]);
+    expect(&secure.balsa_as("", "rights on"), REFUSED, &["has no credentials"]);
     expect(&secure.balsa_as("ann", "rights on"), REFUSED, &["user ann may not alter cluster"]);
-    assert!(secure.administer("rights").starts_with("rights are off"));
-    assert_eq!(secure.administer("rights on"), "rights are on; administrators: admin\n");
-    expect(&secure.balsa_as("", "topic list"), REFUSED, &["names none"]);
+    assert!(secure.administer("rights").starts_with("access control is off"));
+    assert_eq!(secure.administer("rights on"), "access control is on; administrators: admin\n");
+    expect(&secure.balsa_as("", "topic list"), REFUSED, &["has no credentials"]);
     expect(&secure.balsa_as("ann", "rights off"), REFUSED, &[]);
     assert!(
         !secure.balsa_as(ADMINISTRATOR, "role unassign root admin").status.success(),
@@ -74,8 +77,8 @@ async fn rights_stay_off_while_nodes_speak_without_tls() {
         cluster.balsa(&["user", "add", "root", "--role", "root"]).status.success().then_some(())
     });
     let (status, text) = crate::support::http::post(cluster.nodes[0].client, "/v3/auth/enable", "{}");
-    assert!(status == 400 && text.contains("rights need TLS alone between all nodes"), "{text}");
-    assert!(printed(&cluster.balsa(&["rights"])).starts_with("rights are off"));
+    assert!(status == 400 && text.contains("permissions require TLS-only connections between all nodes"), "{text}");
+    assert!(printed(&cluster.balsa(&["rights"])).starts_with("access control is off"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -88,7 +91,7 @@ async fn revoke_names_who_has_not_heard_and_without_a_majority_known_users_get_i
     secure.cluster.nodes[2].signal(Signal::Stop);
     wait_for("two nodes to agree", || at(&secure, 0, "topic list").status.success().then_some(()));
     let revoked = at(&secure, 0, "revoke ann read keys /b -o json");
-    expect(&revoked, 0, &["these nodes have not heard of it", "until they do: 3"]);
+    expect(&revoked, 0, &["these nodes have not applied the change", "the old permissions: 3"]);
     assert_eq!(json_lines(&revoked)[0]["lagging_nodes"], json!([3]));
     expect(&at(&secure, 0, "rights check"), 8, &["newest rights: 3"]);
     secure.cluster.nodes[2].signal(Signal::Continue);
@@ -139,7 +142,7 @@ async fn the_log_says_who_did_what_and_counts_repeated_refusals() {
     };
     let lines: Vec<String> = lines.iter().map(short).skip_while(|line| !line.contains("switch")).collect();
     let expected = [
-        "done admin switch rights on keys on",
+        "done admin switch permissions on keys on",
         "done admin add user ann",
         "done admin grant that User:ann may create topic 'orders'",
         "done ann create topic orders",
@@ -203,7 +206,7 @@ async fn what_one_tool_wrote_the_others_show() {
     administrator.as_user("ann").kafka().await;
 
     etcd("AuthDisable", json!({})).await;
-    assert!(secure.administer("rights").starts_with("rights are on, but not for keys"));
+    assert!(secure.administer("rights").starts_with("access control is on, but not for keys"));
     expect(&secure.balsa_as("", "kv put /k v"), 0, &[]);
     expect(&secure.balsa_as("", "topic list"), REFUSED, &[]);
 }

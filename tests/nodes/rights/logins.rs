@@ -48,7 +48,9 @@ fn a_certificate_names_its_user_by_its_common_name_or_by_the_first_rule_that_fit
     );
     assert_eq!(callers(&secure), ["shop", "shop", "nobody"]);
     secure.cluster.nodes[0].stop();
-    for (rule, why) in [("CN=shop", "write one *"), ("CN=*.*", "write one *"), ("name=*", "no attribute")] {
+    for (rule, why) in
+        [("CN=shop", "exactly one *"), ("CN=*.*", "exactly one *"), ("name=*", "not a certificate subject attribute")]
+    {
         let node = secure.cluster.nodes[0].set_tls(&format!("{settings}\ntls_clients_names = [{rule:?}]"));
         let (code, said) = node.refuses_to_start();
         assert!(code == 2 && said.contains("tls_clients_names") && said.contains(why), "{said}");
@@ -66,19 +68,19 @@ async fn a_token_counts_on_every_node_until_its_end_or_the_next_password() {
     for node in 0..3 {
         assert_eq!(name_of(&Caller::at(&secure, node, "").await.with_authorization(&long)).await, "ann");
     }
-    assert!(name_of(&nobody.with_authorization(&short)).await.contains("has ended"));
+    assert!(name_of(&nobody.with_authorization(&short)).await.contains("has expired"));
     let holder = nobody.with_authorization(&long);
     holder.call("/balsa.v1.Access/IssueToken", &json!({})).await.expect_err("a token brings no other");
     secure.administer("user remove ann");
     secure.add_user("ann", &[]);
-    assert!(name_of(&holder).await.contains("another password now"));
+    assert!(name_of(&holder).await.contains("password has changed"));
     assert_eq!(name_of(&nobody.as_user("ann")).await, "ann");
 }
 
 /// A node remembers the passwords that it has found right.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_password_that_was_right_counts_for_its_user_alone_and_only_until_it_changes() {
-    const WRONG: &str = "the name or the password is wrong";
+    const WRONG: &str = "wrong user name or password";
     let secure = Secure::start("rights-passwords", 1, "");
     let (nobody, file) = (Caller::at(&secure, 0, "").await, secure.certificates.path("another-password"));
     let with = |user: &str, password: &str| {
@@ -108,7 +110,7 @@ async fn wrong_passwords_those_in_clear_and_the_headers_of_nodes_make_nobody_a_u
     let nobody = Caller::at(&secure, 0, "").await;
     for (user, password) in [(ADMINISTRATOR, "wrong"), (ADMINISTRATOR, ""), ("unknown", PASSWORD)] {
         let caller = nobody.with_authorization(&format!("Basic {}", base64(format!("{user}:{password}"))));
-        assert_eq!(name_of(&caller).await, "the name or the password is wrong");
+        assert_eq!(name_of(&caller).await, "wrong user name or password");
         assert_eq!(nobody.kafka().await.log_in(user, password).await, SASL_AUTHENTICATION_FAILED);
     }
     let name = base64(ADMINISTRATOR);
@@ -119,13 +121,13 @@ async fn wrong_passwords_those_in_clear_and_the_headers_of_nodes_make_nobody_a_u
     ] {
         let mut caller = nobody.clone();
         caller.headers = vec![(header, value), ("balsa-passed-on", "1".into())];
-        assert_eq!(name_of(&caller).await, "this needs a user, and the request names none");
+        assert_eq!(name_of(&caller).await, "authentication is required, but the request has no credentials");
     }
     let headers =
         format!("authorization: Basic {}\r\nconnection: close\r\n", base64(format!("{ADMINISTRATOR}:{PASSWORD}")));
     let (status, text) =
         crate::support::http::ask(secure.cluster.nodes[0].client, "POST", "/v3/auth/user/list", &headers);
-    assert!(status == 400 && text.contains("within TLS alone"), "{text}");
+    assert!(status == 400 && text.contains("require TLS"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -71,7 +71,7 @@ async fn certificates_and_the_authority_change_under_load_and_no_step_comes_too_
         wait_for("all nodes to answer", || Some(asked()).filter(|output| !said(output).contains("does not answer")))
     };
 
-    expect(&rotate("switch"), 4, &["the step that is due is `balsa certificate rotate trust`"]);
+    expect(&rotate("switch"), 4, &["the next step is `balsa certificate rotate trust`"]);
     expect(&rotate("trust"), 0, &[]);
     let numbers = Numbers::start_by(|options| secure.client(options), TOPIC, PARTITIONS);
     let stop = Arc::new(AtomicBool::new(false));
@@ -87,15 +87,15 @@ async fn certificates_and_the_authority_change_under_load_and_no_step_comes_too_
 
     secure.certificates.make(&["node", "127.0.0.1"]);
     hand_out(&secure, &[0, 2], &FILES);
-    expect(&rotate("retire"), 4, &["node 2 has no certificate of the new authority"]);
+    expect(&rotate("retire"), 4, &["node 2 has no certificate from the new CA"]);
     hand_out(&secure, &[1], &FILES);
     expect(&rotate("retire"), 0, &[]);
-    expect(&rotate("trust"), 4, &["node 1 trusts others than the authority in ca.pem"]);
+    expect(&rotate("trust"), 4, &["node 1 trusts CAs other than the one in ca.pem"]);
     hand_out(&secure, &[0, 1, 2], &FILES[..1]);
     numbers.go_on().await;
     stop.store(true, Ordering::SeqCst);
     connecting.await.expect("no connection failed");
-    assert!(secure.cluster.nodes.iter().all(|node| !node.logged().contains("node is lost")));
+    assert!(secure.cluster.nodes.iter().all(|node| !node.logged().contains("node is unreachable")));
 
     let outdated = secure.certificates.client_with(Some(of_old_authority));
     super::clients::ask(&outdated, secure.cluster.nodes[0].client, "/healthz")

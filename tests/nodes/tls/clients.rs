@@ -33,21 +33,22 @@ async fn clients_without_a_certificate_of_theirs_are_refused_and_the_log_says_wh
     let address = cluster.nodes[0].client;
 
     let answer = ask(&certificates.client(Some("billing")), address, "/healthz").await.expect("an answer");
-    assert!(answer.ends_with("the process lives\n"), "{answer}");
+    assert!(answer.ends_with("the process is running\n"), "{answer}");
     let strangers = Connector::new(
         &tls::certificates(&certificates.read("ca.pem")).expect("the authority"),
         Some(&Identity::new(&foreign.read("stranger.pem"), &foreign.read("stranger.key")).expect("a pair")),
     );
     for (client, seen, logged) in [
-        (certificates.client(None), "takes only clients with a certificate", "it brought no certificate"),
-        (certificates.client(Some("retired")), "has expired", "its certificate ended on 2024-01-31"),
-        (strangers.expect("a client"), "does not trust the authority", "no authority that is trusted here issued"),
+        (certificates.client(None), "requires a client certificate", "it presented no certificate"),
+        (certificates.client(Some("retired")), "has expired", "its certificate expired on 2024-01-31"),
+        (strangers.expect("a client"), "does not trust the CA", "not issued by a trusted CA"),
     ] {
         let error = ask(&client, address, "/healthz").await.expect_err("it is refused").to_string();
         assert!(error.contains(seen), "{error}");
         // A client is named once a minute, so each needs a node that has told nothing yet.
-        let log =
-            wait_for("the reason in the log", || Some(cluster.nodes[0].logged()).filter(|log| log.contains("no TLS")));
+        let log = wait_for("the reason in the log", || {
+            Some(cluster.nodes[0].logged()).filter(|log| log.contains("TLS handshake failed"))
+        });
         assert!(log.contains(logged), "{log}");
         cluster.nodes[0].stop();
         fs::remove_file(&cluster.nodes[0].log).expect("the node's log");
@@ -64,7 +65,7 @@ async fn clients_without_a_certificate_of_theirs_are_refused_and_the_log_says_wh
         assert!(!said.contains("closed the connection") && !said.contains("reset"), "{said}");
     }
     let error = ask(&foreign.client(None), address, "/healthz").await.expect_err("the node is a stranger").to_string();
-    assert!(error.contains("no authority that is trusted here issued its certificate"), "{error}");
+    assert!(error.contains("its certificate was not issued by a trusted CA"), "{error}");
 }
 
 /// Sends one request of Kafka's to a node, ApiVersions, and takes all that comes back.
@@ -116,9 +117,11 @@ async fn with_only_nobody_comes_without_tls_and_is_told_so_and_nodes_pass_reques
 
     assert_eq!(ask_as_kafka(server).await, b"", "it would take bytes of TLS for a length");
     let (status, told) = http::get(server, "/healthz");
-    assert!(status == 400 && told.contains("by TLS alone"), "{status} {told}");
-    expect(&balsa_with(&server.to_string(), &["topic", "list"], b""), 1, &["by TLS alone", "--tls-ca"]);
-    wait_for("the reason in the log", || cluster.nodes[0].logged().contains("it comes without TLS").then_some(()));
+    assert!(status == 400 && told.contains("requires TLS"), "{status} {told}");
+    expect(&balsa_with(&server.to_string(), &["topic", "list"], b""), 1, &["requires TLS", "--tls-ca"]);
+    wait_for("the reason in the log", || {
+        cluster.nodes[0].logged().contains("the connection is plaintext").then_some(())
+    });
     cluster.nobody_panicked();
 }
 
@@ -151,15 +154,12 @@ async fn files_that_do_not_do_are_refused_at_the_start_in_words() {
     let own = |extension| file(&certificates, &format!("127.0.0.1.{extension}"));
     for (settings, told) in [
         (settings.replace(&own("key"), &file(&certificates, "ca.key")), "the key belongs to another certificate"),
-        (settings.replace(&own("pem"), &own("key")), "holds no certificate, only private key"),
+        (settings.replace(&own("pem"), &own("key")), "contains no certificate, only private key"),
         (settings.replace(&own("key"), &own("none")), "No such file"),
-        (
-            settings.replace(&file(&certificates, "ca.pem"), &file(&foreign, "ca.pem")),
-            "no authority that is trusted here",
-        ),
+        (settings.replace(&file(&certificates, "ca.pem"), &file(&foreign, "ca.pem")), "not issued by a trusted CA"),
         (settings.replace("127.0.0.1.", "db1."), "its certificate is for db1, not for 127.0.0.1"),
-        (settings.replace("127.0.0.1.", "billing."), "not made for server authentication"),
-        (settings.lines().take(3).collect::<Vec<_>>().join("\n"), "name its file as tls_ca"),
+        (settings.replace("127.0.0.1.", "billing."), "does not allow server authentication"),
+        (settings.lines().take(3).collect::<Vec<_>>().join("\n"), "set tls_ca to the file"),
     ] {
         let mut cluster = Cluster::laid_out_with("tls-start", 1, &settings);
         let (code, said) = cluster.nodes[0].refuses_to_start();

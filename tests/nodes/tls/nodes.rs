@@ -11,7 +11,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-const ENFORCED: &str = "other nodes are taken by TLS alone from now on";
+const ENFORCED: &str = "peer connections are now accepted over TLS only";
 
 /// Whether the nodes' port answers as it does to a node; else why not.
 async fn ask_as_node(node: &Node, tls: Option<&Connector>) -> Result<(), String> {
@@ -47,18 +47,18 @@ async fn only_waits_for_the_last_node_and_then_ends_plain_connections_also_after
         restart(&mut secure.cluster.nodes[node], &only);
         secure.cluster.wait_until_up().await;
     }
-    secure.cluster.nodes[0].wait_to_log("have not registered that they speak TLS: 3");
+    secure.cluster.nodes[0].wait_to_log("have not reported TLS support: 3");
     let status = printed(&secure.cluster.balsa(&["status"]));
     for note in [
-        "clients came without TLS within the last hour from: 127.0.0.1",
+        "clients connected without TLS within the last hour from: 127.0.0.1",
         "these nodes have no TLS for clients: 3",
-        "these nodes speak no TLS with other nodes: 3",
-        "these nodes still take other nodes without TLS: 1, 2",
+        "these nodes have no TLS for peers: 3",
+        "these nodes still accept peers without TLS: 1, 2",
     ] {
         assert!(status.contains(note), "{note:?} is not said: {status}");
     }
     secure.add_administrator();
-    expect(&secure.balsa(&["rights", "on"]), 2, &["these lack it: 1, 2, 3"]);
+    expect(&secure.balsa(&["rights", "on"]), 2, &["these nodes still accept plaintext: 1, 2, 3"]);
     ask_as_node(&secure.cluster.nodes[0], None).await.expect("it takes nodes without TLS so far");
     let earlier = plain_http2(&secure.cluster.nodes[0]);
 
@@ -74,10 +74,10 @@ async fn only_waits_for_the_last_node_and_then_ends_plain_connections_also_after
     let node = &mut secure.cluster.nodes[0];
     fs::remove_file(crate::support::journal_files(&node.dir).pop().expect("a file").0).expect("removed");
     node.start();
-    node.wait_to_log("what this node has stored can't be used");
+    node.wait_to_log("this node's data is unusable");
     let refused = ask_as_node(node, None).await.expect_err("it has not forgotten");
-    assert!(refused.contains("takes nodes by TLS alone"), "{refused}");
-    node.wait_to_log("it comes without TLS, and this node takes other nodes by TLS alone");
+    assert!(refused.contains("peer port requires TLS"), "{refused}");
+    node.wait_to_log("the connection is plaintext, but this node requires TLS for other nodes");
     secure.cluster.nobody_panicked();
 }
 
@@ -89,10 +89,10 @@ async fn no_certificate_but_a_nodes_opens_the_nodes_port_and_the_log_says_why() 
     ours.make(&["node", "retired", "--from", "2024-01-01", "--valid", "30d"]);
     ask_as_node(node, Some(&ours.client(Some("127.0.0.1")))).await.expect("a node is answered");
     for (caller, logged) in [
-        (ours.client(None), "it brought no certificate"),
-        (ours.client(Some("admin")), "its certificate is not a node's"),
-        (ours.client(Some("retired")), "its certificate ended on 2024-01-31"),
-        (ours.client_with(Some(foreign.identity("127.0.0.1"))), "no authority that is trusted here issued"),
+        (ours.client(None), "it presented no certificate"),
+        (ours.client(Some("admin")), "its certificate is not a node certificate"),
+        (ours.client(Some("retired")), "its certificate expired on 2024-01-31"),
+        (ours.client_with(Some(foreign.identity("127.0.0.1"))), "not issued by a trusted CA"),
     ] {
         ask_as_node(node, Some(&caller)).await.expect_err(logged);
         node.wait_to_log(logged);
@@ -119,12 +119,12 @@ fn a_node_refuses_another_with_a_wrong_name_or_an_ended_or_foreign_certificate_a
     cluster.nodes.iter_mut().for_each(Node::start);
     for reason in [
         "its certificate is for localhost, not for 127.0.0.1",
-        "its certificate ended on 2024-01-31",
-        "no authority that is trusted here issued its certificate",
+        "its certificate expired on 2024-01-31",
+        "its certificate was not issued by a trusted CA",
     ] {
         cluster.nodes[0].wait_to_log(reason);
     }
-    assert!(!cluster.nodes[0].logged().contains("cluster founded"));
+    assert!(!cluster.nodes[0].logged().contains("cluster bootstrapped"));
 
     cluster.nodes[1].kill();
     fs::write(&cluster.nodes[1].config, text).expect("written");
@@ -141,7 +141,7 @@ async fn no_node_gives_tls_up_while_rights_are_on_and_all_can_afterwards() {
     let (code, said) = node.set_tls(&off).refuses_to_start();
     assert!(code == 1 && said.contains("`balsa rights off`"), "{said}");
     node.set_tls(&also).start();
-    node.wait_to_log("rights are on, so other nodes are taken by TLS alone");
+    node.wait_to_log("access control is on, so peers must use TLS");
     ask_as_node(node, None).await.expect_err("its configuration does not count");
     secure.wait_until_up();
 
@@ -149,11 +149,15 @@ async fn no_node_gives_tls_up_while_rights_are_on_and_all_can_afterwards() {
     for node in [1, 2] {
         restart(&mut secure.cluster.nodes[node], &also);
     }
-    secure.cluster.nodes.iter().for_each(|node| node.wait_to_log("other nodes are taken without TLS as well"));
-    expect(&secure.balsa(&["rights", "on"]), 2, &["these lack it"]);
+    secure
+        .cluster
+        .nodes
+        .iter()
+        .for_each(|node| node.wait_to_log("peer connections are now accepted with or without TLS"));
+    expect(&secure.balsa(&["rights", "on"]), 2, &["these nodes still accept plaintext"]);
     restart(&mut secure.cluster.nodes[0], &off);
     secure.wait_until_up();
-    let is_said = || printed(&secure.balsa(&["status"])).contains("speak no TLS with other nodes: 1");
+    let is_said = || printed(&secure.balsa(&["status"])).contains("have no TLS for peers: 1");
     wait_for("the status to say so", || is_said().then_some(()));
     secure.cluster.nobody_panicked();
 }

@@ -47,7 +47,7 @@ fn up_makes_a_secure_cluster_and_a_second_up_goes_on_securely() {
         command.output().expect("it runs")
     };
     let strangers_are_refused = || {
-        expect(&balsa_with(&server, &["topic", "list"], b""), 1, &["by TLS alone"]);
+        expect(&balsa_with(&server, &["topic", "list"], b""), 1, &["requires TLS"]);
         expect(&balsa_with(&server, &["topic", "list", "--tls-ca", &ca], b""), 9, &[]);
     };
 
@@ -77,7 +77,7 @@ fn up_makes_a_secure_cluster_and_a_second_up_goes_on_securely() {
 
     let plain = scratch.0.join("plain").display().to_string();
     Up::start(&scratch, &["--dir", &plain, "--port", &port, "--nodes", "1"]).0.stop();
-    expect(&balsa(&["up", "--secure", "--dir", &plain]), 2, &["was made without --secure"]);
+    expect(&balsa(&["up", "--secure", "--dir", &plain]), 2, &["was created without --secure"]);
 }
 
 #[test]
@@ -123,15 +123,15 @@ async fn nodes_join_are_replaced_and_begin_anew_while_rights_are_on() {
     secure.cluster.nodes[2].stop();
     fs::remove_file(journal_files(&secure.cluster.nodes[2].dir).pop().expect("a file").0).expect("removed");
     secure.cluster.nodes[2].start();
-    secure.cluster.nodes[2].wait_to_log("it begins anew");
+    secure.cluster.nodes[2].wait_to_log("it rejoins as an empty node");
     secure.wait_until_up();
 
     let joining = secure.cluster.lay_out_joining(4);
     let (_, said) = joining.refuses_to_start();
-    assert!(said.contains("by TLS alone"), "{said}");
+    assert!(said.contains("requires TLS"), "{said}");
     for mode in ["off", "also"] {
         let (_, said) = joining.set_tls(&secure.certificates.settings_of_both("only", mode)).refuses_to_start();
-        assert!(said.contains("rights are on: a node needs tls_nodes = \"only\""), "{said}");
+        assert!(said.contains("permissions are enabled: the node needs tls_nodes = \"only\""), "{said}");
     }
     let [client, peer, dir] = [joining.client.to_string(), joining.peer.to_string(), joining.dir.display().to_string()];
     let config = printed(&secure.balsa(&["node", "add", "--client", &client, "--peer", &peer, "--data-dir", &dir]));

@@ -72,7 +72,7 @@ fn findings(verified: &Value, node: usize) -> &Vec<Value> {
 async fn whole_replicas_are_equal_and_one_that_is_down_is_not_compared() {
     let mut cluster = filled("verify-whole").await;
     let output = cluster.balsa(&["verify"]);
-    expect(&output, 0, &["all is equal: 2 partitions"]);
+    expect(&output, 0, &["all replicas match: 2 partitions"]);
     let lines = printed(&output);
     assert!(lines.contains("t/0: equal on nodes 1, 2, 3, offsets 0 to 179"), "{lines}");
     assert!(lines.contains("the catalog: equal on nodes 1, 2, 3"), "{lines}");
@@ -111,7 +111,7 @@ async fn a_cluster_under_load_is_never_called_anything_but_equal() {
         for run in 0..10 {
             let output = balsa_with(&servers, &["verify", "-o", "json"], b"");
             let lines = json_lines(&output);
-            expect(&output, 0, &["all is equal: 2 partitions"]);
+            expect(&output, 0, &["all replicas match: 2 partitions"]);
             let compared = |replica: &Value| replica["tail"].as_u64().is_some_and(|tail| tail >= 180);
             let replicas = lines[1]["replicas"].as_array().expect("a list");
             assert!(replicas.len() == 3 && replicas.iter().all(compared), "run {run}: {lines:?}");
@@ -275,5 +275,5 @@ async fn damage_in_a_stopped_node_s_directory_is_named_with_the_records_that_are
     let damaged: Vec<&Value> = found.iter().filter_map(|line| line.get("file")).collect();
     assert!(damaged.contains(&&name(&dir.join("IDENTITY"))) && damaged.contains(&&name(&journal)), "{found:?}");
     let empty = cluster.scratch.0.display().to_string();
-    expect(&balsa_with("", &["verify", "--dir", &empty], b""), 3, &["holds nothing of a node"]);
+    expect(&balsa_with("", &["verify", "--dir", &empty], b""), 3, &["is not a node's data directory"]);
 }

@@ -17,8 +17,8 @@ const FIRST: u64 = 1;
 const EXPIRY_AT: usize = 10;
 const NAMED_EXPIRY_AT: usize = 18;
 
-const CONDEMNED: &str = "the state of this replica differs from that of a majority";
-const DISPUTED: &str = "the group stops serving";
+const CONDEMNED: &str = "this replica's state diverged from the majority";
+const DISPUTED: &str = "the Raft group stops serving";
 
 fn metric(node: &Node, name: &str) -> Option<u64> {
     let (_, text) = http::get(node.client, "/metrics");
@@ -114,13 +114,13 @@ async fn a_condemned_replica_stays_fenced_through_a_restart_and_votes_as_long_as
     wait_for_status(&cluster, "problems", "1 of 1 partitions are being reassigned");
     let through_it = |words: &[&str], input: &[u8]| balsa_with(&cluster.nodes[1].client.to_string(), words, input);
     assert_eq!(through_it(&["read", "t", "--from", "earliest", "--stale"], b"").stdout, b"first\nsecond\n");
-    assert!(!cluster.nodes[0].logged().contains("members change"), "the group would have lost its majority");
+    assert!(!cluster.nodes[0].logged().contains("changing Raft membership"), "the group would have lost its majority");
 
     cluster.nodes[2].start();
     wait_for("the evidence", || (kept_segments(&cluster.nodes[1], FIRST) > 0).then_some(()));
     wait_for_three_replicas(&cluster, 1);
     is_made_anew(&mut cluster, 1, "t/0", FIRST).await;
-    expect(&cluster.balsa(&["verify"]), 0, &["all is equal"]);
+    expect(&cluster.balsa(&["verify"]), 0, &["all replicas match"]);
 }
 
 /// Node 2 is condemned, and has acknowledged a record that node 3, which is down, lacks.
@@ -276,13 +276,13 @@ async fn a_node_whose_catalog_differs_ends_and_begins_anew() {
     forge_state(&cluster.nodes[2].dir, 0, |state| state[TIME_AT] = 2).await;
     let (code, said) = cluster.nodes[2].refuses_to_start();
     assert!(
-        code == 1 && said.contains("this node's catalog differs from that of a majority at entry"),
+        code == 1 && said.contains("this node's cluster metadata diverged from the majority at entry"),
         "{code}: {said}"
     );
     expect(&cluster.balsa_fed(&["append", "t"], b"second\n"), 0, &[]);
 
     cluster.nodes[2].start();
-    cluster.nodes[2].wait_to_log("it begins anew, and");
+    cluster.nodes[2].wait_to_log("it rejoins as an empty node and");
     cluster.wait_until_up().await;
     wait_for_three_replicas(&cluster, 1);
     is_made_anew(&mut cluster, 2, "the catalog", 0).await;

@@ -49,7 +49,7 @@ fn etcdctl_makes_users_and_roles_and_switches_the_rights_on_keys() {
         ] {
             prints(line);
         }
-        assert!(secure.administer("rights").starts_with("rights are on for keys alone"));
+        assert!(secure.administer("rights").starts_with("access control is on for keys only"));
         fails("get /app/a", "user name is empty");
         fails("--user ann:wrong get /app/a", "invalid user ID or password");
         for who in ["--user ann:hers".to_owned(), certificate_of(&secure, "app")] {

@@ -12,11 +12,11 @@ async fn a_group_that_loses_a_member_says_whom() {
     command.args(["-b", &cluster.servers()[0], "-X", "session.timeout.ms=6000", "-X", "client.id=two\nlines"]);
     let mut consumer = command.args(["-G", "readers", "t"]).stderr(Stdio::null()).spawn().expect("kcat starts");
     let node = &cluster.nodes[0];
-    node.wait_to_log("a consumer group has divided its partitions, consumer_group: readers, generation: 1, members: 1");
+    node.wait_to_log("a consumer group finished rebalancing, consumer_group: readers, generation: 1, members: 1");
     consumer.kill().and_then(|()| consumer.wait()).expect("it ends");
-    node.wait_to_log("client: two\\nlines, host: 127.0.0.1, reason: it was silent for 6000 ms, advice: ");
+    node.wait_to_log("client: two\\nlines, host: 127.0.0.1, reason: no heartbeat for 6000 ms, advice: ");
     let log = node.logged();
     let told: Vec<&str> = log.lines().filter(|line| line.contains("consumer_group: readers")).collect();
     assert_eq!(told.len(), 3, "{log}");
-    assert!(told[0].contains("INFO a consumer joins") && told[2].contains("WARN a consumer group has lost"), "{log}");
+    assert!(told[0].contains("INFO a consumer joined") && told[2].contains("WARN a consumer group has lost"), "{log}");
 }

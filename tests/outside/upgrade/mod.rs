@@ -80,6 +80,10 @@ async fn a_cluster_of_the_latest_release_is_upgraded_node_by_node_and_taken_back
     let mut steps = 0;
     upgrade_and_go_back(&mut cluster, &released, LATEST.level, |cluster| {
         steps += 1;
+        if steps == 2 {
+            // New nodes store the time of a backup, and one of them is downgraded next.
+            run(cluster, &format!("backup {}", cluster.scratch.0.join("backup").display()), "");
+        }
         run(cluster, &format!("kv put steps/{steps} done"), "");
         assert_eq!(printed(&cluster.balsa(&["kv", "get", "steps/", "--prefix"])).lines().count(), steps);
         run(cluster, &format!("append steps {steps}"), "");

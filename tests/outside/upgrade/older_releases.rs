@@ -75,7 +75,7 @@ async fn a_plain_cluster_of_the_second_release_is_upgraded_and_gets_tls_and_righ
         secure.cluster.wait_until_up().await;
         plain.go_on().await;
     }
-    secure.cluster.nodes.iter().for_each(|node| node.wait_to_log("taken by TLS alone from now on"));
+    secure.cluster.nodes.iter().for_each(|node| node.wait_to_log("now accepted over TLS only"));
     plain.go_on().await;
 
     secure.add_administrator();

@@ -138,7 +138,7 @@ async fn a_topic_that_would_lose_commands_or_their_order_is_refused() {
     let client = cluster.client(LONG);
     client.create_topic("wide", &NewTopic { partitions: Some(2), ..NewTopic::default() }).await.unwrap();
     assert!(cluster.balsa(&["topic", "create", "brief", "--retention", "7d"]).status.success());
-    for (topic, cause) in [("wide", "2 partitions"), ("brief", "a retention"), ("no good", "holds ' '")] {
+    for (topic, cause) in [("wide", "2 partitions"), ("brief", "a retention"), ("no good", "contains ' '")] {
         let error = client.machine::<Sum<0>>(topic).await.err().unwrap();
         assert!(error.to_string().contains(cause), "{error}");
     }

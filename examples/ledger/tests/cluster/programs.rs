@@ -149,7 +149,7 @@ fn the_ledger_outlives_kills_a_move_and_an_upgrade() {
         assert!(!copies[2].as_mut().unwrap().0.wait().unwrap().success());
         let log = fs::read_to_string(cluster.dir.join("copy2.log")).unwrap();
         let upgraded: u64 = log
-            .split_once("version 2 holds at offset ")
+            .split_once("version 2 is active at offset ")
             .and_then(|(_, rest)| rest.split_once(';')?.0.parse().ok())
             .expect(&log);
         assert!(upgraded >= before);
@@ -231,7 +231,7 @@ fn http_says_what_is_wrong_with_a_request() {
     }
     assert_eq!(ok(&address, "GET /query/balances/ann?stale", "")["answer"], OPENING_CENTS - 1);
     let second = cluster.command(Path::new(LEDGER), &["serve", &free_address(), "copy"]).output().unwrap();
-    assert!(said(&second).contains("another copy uses it"), "{}", said(&second));
+    assert!(said(&second).contains("another copy of the state machine is using it"), "{}", said(&second));
 }
 
 #[test]

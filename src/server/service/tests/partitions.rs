@@ -76,7 +76,10 @@ async fn a_full_disk_at_another_node_is_that_of_the_leader() {
         failure.code = 3;
     }
     let refused = stub.service.route_failed("t/0".into(), group, full.into()).to_string();
-    assert_eq!(refused, "t/0: the disk of node 3 is full: no majority of group 1 keeps its reserve free");
+    assert_eq!(
+        refused,
+        "t/0: the disk of node 3 is full: group 1 has no majority of replicas with free space above the reserve"
+    );
 }
 
 #[tokio::test]

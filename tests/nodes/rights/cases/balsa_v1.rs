@@ -88,6 +88,7 @@ fn cluster() -> Vec<Case> {
             .or_fails("node 9"),
         grpc("/balsa.v1.Cluster/Verify", json!({"topic": TOPIC})).needs(DESCRIBE_CLUSTER).or_fails("replica"),
         grpc("/balsa.v1.Cluster/MeasureReplicas", json!({})).needs(DESCRIBE_CLUSTER).shows("replicas"),
+        grpc("/balsa.v1.Cluster/Ping", json!({})).needs(DESCRIBE_CLUSTER).shows("clock"),
         grpc("/balsa.v1.Cluster/CopyLog", json!({})).needs(ALTER_CLUSTER).shows("piece"),
         grpc("/balsa.v1.Cluster/ListAccounts", json!({})).needs(DESCRIBE_CLUSTER),
         grpc("/balsa.v1.Nodes/RecoverPartition", json!({"topic": TOPIC}))
@@ -95,7 +96,7 @@ fn cluster() -> Vec<Case> {
             .or_fails("has a majority"),
         grpc("/balsa.v1.Nodes/Join", json!({"incarnation": base64([1; 16])}))
             .needs(ALTER_CLUSTER)
-            .or_fails("is no address for a node"),
+            .or_fails("is not a valid node address"),
         grpc("/balsa.v1.Nodes/ListNodes", json!({})).needs(DESCRIBE_CLUSTER),
         grpc("/balsa.v1.Nodes/MarkNode", json!({"node": 1, "mark": "NODE_MARK_DRAINING", "dry_run": true}))
             .needs(ALTER_CLUSTER),
