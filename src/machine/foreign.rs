@@ -16,7 +16,7 @@ const RANGES_PER_NOTE: usize = 8;
 /// Keeps a backlog of notes from delaying checkpoints.
 const NOTES_AT_ONCE: usize = 1_024;
 
-/// Invariant: runs ascend, do not overlap, and begin and end with a record of an external producer.
+/// Invariant: runs ascend, and no skipped record is inside a run of applied ones, or the reverse.
 #[derive(Default)]
 pub(super) struct Foreign {
     skipped: VecDeque<Range<u64>>,
@@ -41,7 +41,7 @@ impl Foreign {
         self.causes.push_back((offset, cause));
     }
 
-    /// The ranges of the next notes. They must be appended in order, because a note settles all earlier offsets.
+    /// The ranges of the next notes.
     pub fn unnoted(&self) -> Vec<Vec<Range<u64>>> {
         let ranges = Vec::from_iter(self.unnoted.iter().take(NOTES_AT_ONCE * RANGES_PER_NOTE).cloned());
         ranges.chunks(RANGES_PER_NOTE).map(<[_]>::to_vec).collect()
@@ -49,14 +49,24 @@ impl Foreign {
 
     /// Takes a note of any copy. Returns the first record in it that this copy has skipped, and the cause.
     pub fn noted(&mut self, ranges: &[Range<u64>]) -> Option<(u64, &str)> {
-        let through = ranges.last().map_or(0, |last| last.end);
-        self.unnoted.drain(..self.unnoted.partition_point(|run| run.end <= through));
+        ranges.iter().filter(|range| !range.is_empty()).for_each(|range| self.settle(range));
         let offset = ranges.iter().find_map(|range| {
             let run = self.skipped.get(self.skipped.partition_point(|run| run.end <= range.start))?;
             Some(run.start.max(range.start)).filter(|offset| range.contains(offset))
         })?;
         let cause = self.causes.iter().find(|(at, _)| *at == offset);
         Some((offset, cause.map_or("it matches none of this program's commands", |(_, cause)| cause)))
+    }
+
+    /// Removes only `noted`: the note's author may have skipped commands around it that this copy has applied.
+    fn settle(&mut self, noted: &Range<u64>) {
+        let first = self.unnoted.partition_point(|run| run.end <= noted.start);
+        let end = self.unnoted.partition_point(|run| run.start < noted.end);
+        if first < end {
+            let around = [noted.end..self.unnoted[end - 1].end, self.unnoted[first].start..noted.start];
+            self.unnoted.drain(first..end);
+            around.into_iter().filter(|run| !run.is_empty()).for_each(|run| self.unnoted.insert(first, run));
+        }
     }
 }
 

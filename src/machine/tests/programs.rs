@@ -81,6 +81,18 @@ async fn a_copy_skips_junk_and_stops_if_it_has_skipped_a_foreign_command_that_an
 }
 
 #[tokio::test]
+async fn a_note_of_the_copy_that_skipped_a_command_does_not_keep_others_from_noting_it() {
+    let stage = Stage::taking(100);
+    ["\"Sell\"", "\"Buy\""].iter().for_each(|value| produce(&stage, value, &[]));
+    let skipping = copy::<Renamed>(&stage);
+    stage.pass(5).await;
+    let _reads_both = copy::<String>(&stage);
+    stage.pass(5).await;
+    let error = stage.at_once(skipping.wait_for(|_| Some(()))).await.unwrap_err();
+    assert!(error.to_string().contains("at offset 0,"), "{error}");
+}
+
+#[tokio::test]
 async fn much_junk_does_not_hide_that_a_foreign_command_was_skipped() {
     let stage = Stage::taking(100);
     ["junk", "\"Sell\""].into_iter().chain(["junk"; 5_000]).for_each(|value| produce(&stage, value, &[]));
