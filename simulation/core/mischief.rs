@@ -392,7 +392,7 @@ impl World {
                 process.act(group, shared, |replica| replica.propose(nothing, NOBODY));
             });
         }
-        cut.iter().for_each(|(from, to)| self.shared.network.mend(*from, *to));
+        cut.iter().for_each(|(from, to)| self.shared.network.repair(*from, *to));
         self.pause(leader);
         let left_us = self.nodes[leader as usize].paused_until.saturating_sub(self.shared.now);
         for node in all.into_iter().filter(|node| *node != leader) {
@@ -562,7 +562,7 @@ impl World {
         let Undo::Flap { one, other, times, is_cut } = undo else { return };
         for (from, to) in [(one, other), (other, one)] {
             if is_cut {
-                self.shared.network.mend(from, to);
+                self.shared.network.repair(from, to);
             } else {
                 self.shared.network.cut(from, to);
             }
@@ -582,7 +582,7 @@ impl World {
         let Some(undo) = self.mischief.under_way.remove(&fault) else { return };
         let network = &mut self.shared.network;
         match undo {
-            Undo::Mend(pairs) => pairs.iter().for_each(|(from, to)| network.mend(*from, *to)),
+            Undo::Mend(pairs) => pairs.iter().for_each(|(from, to)| network.repair(*from, *to)),
             Undo::Quicken(pairs) => pairs.iter().for_each(|(from, to)| network.quicken(*from, *to)),
             Undo::Flap { .. } => self.flap(undo),
             Undo::Loss => network.loss = 0,

@@ -42,7 +42,7 @@ const SCRUB_ROUND_TICKS: u64 = 100;
 /// What is read in a tick for replicas that come, while clients append.
 const FEED_TICK_BYTES: u64 = 64 << 10;
 /// Room that a snapshot needs beside its own bytes.
-const SNAPSHOT_ROOM_BYTES: u64 = 4 << 10;
+const SNAPSHOT_OVERHEAD_BYTES: u64 = 4 << 10;
 /// Free bytes below which a disk counts as full.
 pub const RESERVE_BYTES: u64 = 768 << 10;
 
@@ -271,7 +271,7 @@ impl Process {
     }
 
     pub fn on_commits_due(&mut self, shared: &mut Shared) {
-        self.host.tell_commits();
+        self.host.send_commit_notices();
         self.turn(shared);
     }
 
@@ -572,12 +572,12 @@ fn host_options(node: u32, life: u64, shared: &mut Shared, journal: &Journal) ->
         base_move_bytes: drawn.base_move_bytes,
         states: journal.state_writer(),
         reserve_bytes: RESERVE_BYTES,
-        snapshot_room_bytes: SNAPSHOT_ROOM_BYTES,
+        snapshot_overhead_bytes: SNAPSHOT_OVERHEAD_BYTES,
         sync_slow_ticks: 2 * drawn.election_ticks as u64,
         sync_hung_ticks: 6 * drawn.election_ticks as u64,
         reclaim_ticks: RECLAIM_TICKS,
         scrub_tick_bytes: SCRUB_TICK_BYTES,
-        feed_tick_bytes: FEED_TICK_BYTES,
+        catch_up_tick_bytes: FEED_TICK_BYTES,
         scrub_round_ticks: SCRUB_ROUND_TICKS,
         journal_cap_bytes: drawn.journal.restated_bytes_max,
         unsynced_bytes_max: drawn.unsynced_bytes_max,

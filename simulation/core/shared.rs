@@ -234,7 +234,7 @@ impl Network {
         self.cuts[pair] += 1;
     }
 
-    pub fn mend(&mut self, from: u32, to: u32) {
+    pub fn repair(&mut self, from: u32, to: u32) {
         let pair = self.pair(from, to);
         self.cuts[pair] -= 1;
         self.whole[pair] |= self.cuts[pair] == 0;

@@ -9,7 +9,7 @@ use balsa::group::effects::{Answer, Effects, Fetch, Token};
 use balsa::group::host::{Hosted, Shell};
 use balsa::group::jobs::{Job, JobDone};
 use balsa::group::observe::Observed;
-use balsa::group::untold::COMMIT_UNTOLD;
+use balsa::group::untold::COMMIT_NOTICE_DELAY;
 use balsa::ids::{GroupId, Term};
 use balsa::state::Machine;
 use balsa::storage::segments::{ReadBatch, SegmentsError};
@@ -198,6 +198,6 @@ impl Shell for WorldShell<'_> {
 
     fn tell_commits_soon(&mut self) {
         let due = Event::CommitsDue { node: self.node, life: self.life };
-        self.shared.after(COMMIT_UNTOLD.as_micros() as u64, due);
+        self.shared.after(COMMIT_NOTICE_DELAY.as_micros() as u64, due);
     }
 }

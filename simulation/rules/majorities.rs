@@ -56,7 +56,8 @@ fn is_unforced(command: &Bytes) -> bool {
 
 /// A node that has yet to come up holds no partition.
 fn voters_on(catalog: &Catalog, node: NodeId) -> impl Iterator<Item = (GroupId, ReplicaId)> + '_ {
-    let partitions = catalog.partitions().filter(move |_| !catalog.is_coming(node)).map(|partition| partition.group);
+    let partitions =
+        catalog.partitions().filter(move |_| !catalog.is_first_start_pending(node)).map(|partition| partition.group);
     partitions.chain([GroupId::CATALOG]).filter_map(move |group| {
         let (_, members) = of(catalog, group)?;
         Some((group, *members.voters.iter().find(|voter| voter.node() == node)?))

@@ -36,7 +36,7 @@ impl Network {
         }
     }
 
-    pub fn mend(&mut self, cut: &Cut) {
+    pub fn repair(&mut self, cut: &Cut) {
         for link in cut {
             let Some(count) = self.cuts.get_mut(link) else { continue };
             *count -= 1;

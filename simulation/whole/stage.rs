@@ -18,8 +18,8 @@ use crate::run::Violation;
 use crate::trace::{Detail, Trace};
 use balsa::common::clock::Clock;
 use balsa::common::limits::NAMED_SESSION_EXPIRY_MS;
-use balsa::group::evidence::VerdictKind;
 use balsa::group::observe::Observed;
+use balsa::group::quarantine::DivergenceKind;
 use balsa::ids::{GroupId, ReplicaId};
 use balsa::storage::disk::sim::SimDisk;
 use raft::eraftpb::Message;
@@ -125,10 +125,10 @@ impl Stage {
         kept.ledger.observe(group, observed);
         if let Observed::Fenced { replica, verdict } = observed {
             match &mut kept.forged {
-                Some((forged, is_condemned))
-                    if *forged == (group, *replica) && verdict.kind == VerdictKind::Condemned =>
+                Some((forged, is_diverged))
+                    if *forged == (group, *replica) && verdict.kind == DivergenceKind::Condemned =>
                 {
-                    *is_condemned = true;
+                    *is_diverged = true;
                 }
                 _ => {
                     let what = format!("node {node} fences its replica of group {group}: {verdict:?}");
@@ -171,7 +171,7 @@ impl Stage {
     }
 
     pub fn is_forged_condemned(&self) -> bool {
-        self.lock().forged.is_some_and(|(_, is_condemned)| is_condemned)
+        self.lock().forged.is_some_and(|(_, is_diverged)| is_diverged)
     }
 
     /// Steps are traced from now on, and judged no more.

@@ -261,10 +261,10 @@ impl Strikes {
             Action::Upgrade(node) => self.upgrades.advance(&self.machines[node as usize - 1]),
             Action::OldOneLeaves(node) => self.old_one_leaves(node),
             Action::Trouble(node) => self.troubles(node),
-            Action::Mend(cut) => self.network.mend(&cut),
+            Action::Mend(cut) => self.network.repair(&cut),
             Action::Toggle { cut, is_cut, left, open_ms, cut_ms } => {
                 if is_cut {
-                    self.network.mend(&cut);
+                    self.network.repair(&cut);
                 }
                 if left > 0 && !self.healing {
                     if !is_cut {

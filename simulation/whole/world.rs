@@ -272,7 +272,7 @@ async fn calm(
         None if !stage.is_broken() => stage.broke(rule, "no end in sight".to_owned(), &[node]),
         _ => {}
     }
-    strikes.mend();
+    strikes.repair();
     if rule == rule::REFUSED_FULL {
         strikes.fill(false);
     }
@@ -327,7 +327,7 @@ async fn ask_status(
     strikes.part(paired.on);
     let asking = desk.spawn(status::of_leaderless(shared.clone(), client.clone(), paired.clone()));
     let leaderless = wait(strikes, told, asking).await;
-    strikes.mend();
+    strikes.repair();
     let asking = desk.spawn(status::of_moving(shared.clone(), client.clone(), paired));
     let moving = wait(strikes, told, asking).await;
     for what in [leaderless, moving].into_iter().flatten().filter_map(Result::err) {

@@ -13,7 +13,7 @@ use crate::common::directories;
 use crate::common::ids::NodeId;
 use crate::common::limits::NODES_MAX;
 use crate::node::config::{ConfigFile, NodeConfig};
-use crate::node::recovery::{self, Copier, Founded, NewNode, Remnant};
+use crate::node::recovery::{self, Copier, CreatedCluster, NewNode, SurvivingData};
 use crate::server::tls::TlsMode;
 use crate::state::loss::Ending;
 use clap::Args;
@@ -67,12 +67,16 @@ impl NewClusterArgs {
     }
 
     /// Writes the cluster. If that fails, the folder is left empty.
-    pub(super) async fn found(&self, copier: &Copier, remnant: &Remnant) -> Result<(Founded, Vec<NewNode>), Failure> {
+    pub(super) async fn found(
+        &self,
+        copier: &Copier,
+        surviving_data: &SurvivingData,
+    ) -> Result<(CreatedCluster, Vec<NewNode>), Failure> {
         // Only then is it known where a path such as `new/../old` leads.
         let made = directories::create_durable(&self.dir).and_then(|()| fs::read_dir(&self.dir));
         made.map_err(|error| Failure::failed(format!("cannot use {}: {error}", self.dir.display())))?;
         self.check_dir()?;
-        let written = self.write(copier, remnant).await;
+        let written = self.write(copier, surviving_data).await;
         if written.is_err() {
             for entry in self.entries() {
                 // What stays starts nothing.
@@ -82,11 +86,15 @@ impl NewClusterArgs {
         written
     }
 
-    async fn write(&self, copier: &Copier, remnant: &Remnant) -> Result<(Founded, Vec<NewNode>), Failure> {
-        let planned = self.plan(remnant)?;
+    async fn write(
+        &self,
+        copier: &Copier,
+        surviving_data: &SurvivingData,
+    ) -> Result<(CreatedCluster, Vec<NewNode>), Failure> {
+        let planned = self.plan(surviving_data)?;
         let nodes: Vec<NewNode> = planned.iter().map(|planned| planned.node.clone()).collect();
-        let founding = recovery::found(copier, remnant, &nodes, (Clock::default().now(), rand::random()));
-        let files = remnant.logs.values().flat_map(|log| &log.files);
+        let founding = recovery::found(copier, surviving_data, &nodes, (Clock::default().now(), rand::random()));
+        let files = surviving_data.logs.values().flat_map(|log| &log.files);
         let total_bytes = async { files.map(|(path, _)| Some(fs::metadata(path).ok()?.len())).sum() };
         let founded = with_bar(copier, "copied", total_bytes, founding).await?;
         for Planned { node, settings } in planned {
@@ -98,10 +106,10 @@ impl NewClusterArgs {
         Ok((founded, nodes))
     }
 
-    fn plan(&self, remnant: &Remnant) -> Result<Vec<Planned>, Failure> {
-        let (first, has_rights) = (remnant.catalog.first_successor().0, remnant.catalog.access().is_on());
+    fn plan(&self, surviving_data: &SurvivingData) -> Result<Vec<Planned>, Failure> {
+        let (first, has_rights) = (surviving_data.catalog.first_successor().0, surviving_data.catalog.access().is_on());
         let configs = match self.config.is_empty() {
-            true => self.local(remnant.catalog.nodes().count() as u32, has_rights)?,
+            true => self.local(surviving_data.catalog.nodes().count() as u32, has_rights)?,
             false => self.config.iter().map(|file| given(file, has_rights)).collect::<Result<_, _>>()?,
         };
         let addresses: BTreeSet<&String> = configs.iter().flat_map(|(it, _)| [&it.me.client, &it.me.peer]).collect();
@@ -136,7 +144,7 @@ impl NewClusterArgs {
         &self,
         common: &Common,
         head: &str,
-        (founded, nodes): &(Founded, Vec<NewNode>),
+        (founded, nodes): &(CreatedCluster, Vec<NewNode>),
     ) -> Result<(), Failure> {
         let mut out = common.out();
         tell_endings(&mut out, head, &founded.endings)?;

@@ -81,7 +81,7 @@ pub(super) async fn run(common: &Common, args: RecoverArgs) -> Result<(), Failur
     match args.verb {
         Verb::Plan { dirs } => {
             let (survivors, mut out) = (read(&copier()?, &dirs).await?, common.out());
-            tell_endings(&mut out, &survivors.remnant.head, &survivors.endings)?;
+            tell_endings(&mut out, &survivors.surviving_data.head, &survivors.endings)?;
             out.flush()?;
             let next =
                 if survivors.has_majority { HAS_MAJORITY } else { "run `balsa recover apply` with --dir to recover" };
@@ -111,11 +111,11 @@ async fn apply(common: &Common, dirs: &[PathBuf], new: &NewClusterArgs, force: b
     if survivors.has_majority && !force {
         return Err(Failure::precondition(format!("{HAS_MAJORITY}; --force creates a new cluster anyway")));
     }
-    let founded = new.found(&copier, &survivors.remnant).await.map_err(advised)?;
+    let founded = new.found(&copier, &survivors.surviving_data).await.map_err(advised)?;
     for (dir, error) in survivors.give_up(&*copier.disk, founded.0.cluster).await {
         eprintln!("cannot mark {} as retired ({error}): never start a node with it", dir.display());
     }
-    new.tell(common, &survivors.remnant.head, &founded)
+    new.tell(common, &survivors.surviving_data.head, &founded)
 }
 
 async fn show(common: &Common) -> Result<(), Failure> {

@@ -59,8 +59,8 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
             }
         })
     };
-    let remnant = shown(&copier, "read", remnant_of(&copier, &args.folder, &choice)).await;
-    let remnant = remnant.map_err(|error| advised(error.into()))?;
-    let founded = args.new.found(&super::copying::copier()?, &remnant).await.map_err(advised)?;
-    args.new.tell(common, &remnant.head, &founded)
+    let surviving_data = shown(&copier, "read", remnant_of(&copier, &args.folder, &choice)).await;
+    let surviving_data = surviving_data.map_err(|error| advised(error.into()))?;
+    let founded = args.new.found(&super::copying::copier()?, &surviving_data).await.map_err(advised)?;
+    args.new.tell(common, &surviving_data.head, &founded)
 }

@@ -239,7 +239,7 @@ pub const TAIL_CACHES_BYTES: usize = 32 << 20;
 /// Bytes of sealed segments that a node reads in the background in a second, to find damage where nobody reads.
 pub const SCRUB_SECOND_BYTES: u64 = 4 << 20;
 /// Bytes of segments that a node reads in a second for replicas that come to a group, while clients append.
-pub const FEED_SECOND_BYTES: u64 = 16 << 20;
+pub const CATCH_UP_SECOND_BYTES: u64 = 16 << 20;
 /// Time between the beginnings of two rounds of that, in milliseconds: a week.
 pub const SCRUB_ROUND_MS: u64 = bound(7 * 24 * 60 * 60 * 1_000, 8_000) as u64;
 

@@ -3,7 +3,7 @@
 //! It knows nothing of Raft groups, storage or protocols, and imports no other module.
 
 pub mod access;
-pub mod aside;
+pub mod background;
 pub mod backoff;
 pub mod clock;
 pub mod dial;

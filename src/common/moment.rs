@@ -1,4 +1,4 @@
-//! Parses times and durations as people write them: `30s`, `2026-12-21 19:35:43`, the output of `date`, `3 minutes
+//! Parses times as people write them: `2026-12-21 19:35:43`, the output of `date`, `3 minutes
 //! ago`.
 //!
 //! A time without a zone is UTC regardless of the local zone, so a command finds the same records on every machine.
@@ -9,7 +9,6 @@ use crate::common::ids::TimestampMs;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp};
-use std::time::Duration;
 
 /// What [`moment`] understands, for messages.
 const FORMS: &str =
@@ -37,28 +36,7 @@ const FORMATS: [&str; 13] = [
 /// A Unix time above this would be after the year 5000 in seconds, so it is read as milliseconds.
 const SECONDS_MAX: f64 = 1e11;
 
-/// Reads a duration with its unit: ms, s, m, h or d.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    let split = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let scale_ms = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err("write a whole number and its unit, as in 500ms, 30s, 2m, 1h or 7d".to_string()),
-    };
-    let number: u64 = number.parse().map_err(|_| "write a whole number before the unit, as in 30s".to_string())?;
-    let ms = number.checked_mul(scale_ms).filter(|ms| *ms <= 366 * 86_400_000 * 100);
-    let ms = ms.ok_or_else(|| "that is more than a hundred years".to_string())?;
-    if ms == 0 {
-        return Err("the duration must be greater than zero".to_string());
-    }
-    Ok(Duration::from_millis(ms))
-}
-
-/// The same the other way round, in the largest unit that fits.
+/// Formats a duration in the largest unit that fits.
 pub fn duration_text(ms: u64) -> String {
     let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
     let unit = units.into_iter().find(|(_, scale)| ms > 0 && ms.is_multiple_of(*scale));
@@ -296,23 +274,13 @@ mod tests {
     }
 
     #[test]
-    fn durations_need_a_unit() {
-        assert_eq!(duration("1500ms"), Ok(Duration::from_millis(1_500)));
-        assert_eq!(duration("2m"), Ok(Duration::from_secs(120)));
-        for text in ["", "5", "s", "-1s", "1.5s", "0s", "99999999999999999999s", "9999999d"] {
-            assert!(duration(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn each_unit_has_its_length_and_a_duration_is_written_in_the_largest_that_fits() {
+    fn a_duration_is_written_in_the_largest_that_fits() {
         for (text, ms) in
             [("1500ms", 1_500), ("90s", 90_000), ("61m", 3_660_000), ("25h", 90_000_000), ("7d", 604_800_000)]
         {
-            assert_eq!((duration(text), duration_text(ms).as_str()), (Ok(Duration::from_millis(ms)), text));
+            assert_eq!(duration_text(ms), text);
         }
         assert_eq!(duration_text(0), "0ms");
-        assert_eq!(["36600d", "36601d"].map(|text| duration(text).is_ok()), [true, false]);
     }
 
     #[test]

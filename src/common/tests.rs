@@ -34,7 +34,7 @@ fn a_moment_has_the_time_since_the_machines_start() {
 async fn work_aside_runs_on_other_threads_which_go_last_and_have_timers() {
     let niceness = || rustix::process::getpriority_process(None).unwrap();
     let (ours, (tell, told)) = (niceness(), tokio::sync::oneshot::channel());
-    super::aside::spawn(async move {
+    super::background::spawn(async move {
         tokio::time::timeout(std::time::Duration::ZERO, std::future::pending::<()>()).await.unwrap_err();
         tell.send((std::thread::current().name().map(String::from), niceness())).unwrap();
     });

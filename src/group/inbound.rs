@@ -2,7 +2,7 @@
 //! a message must never kill the process.
 //!
 //! The sender's identity was checked when it connected. Delayed and duplicate messages pass, because Raft handles them.
-//! Those that it mishandles are corrected rather than rejected, see [`mend`].
+//! Those that it mishandles are corrected rather than rejected, see [`repair`].
 
 use super::cap::JournalCap;
 use super::reads::CONTEXT_LEN;
@@ -214,7 +214,7 @@ pub(super) fn check<T: Storage>(raft: &Raft<T>, message: &Message) -> Result<Mes
 /// A delayed pre-vote grant was counted for the current campaign, although it was given for an earlier term, before the
 /// voter knew of the log or the leader that would make it refuse (Ongaro 2014, 9.6). A grant carries the requested
 /// term; a rejection carries its sender's own term, and is left to Raft.
-pub(super) fn mend<T: Storage>(raft: &Raft<T>, mut message: Message) -> Option<Message> {
+pub(super) fn repair<T: Storage>(raft: &Raft<T>, mut message: Message) -> Option<Message> {
     let grants = message.msg_type() == MessageType::MsgRequestPreVoteResponse && !message.reject;
     if grants && message.term != raft.term + 1 {
         return None;

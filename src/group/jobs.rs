@@ -3,10 +3,10 @@
 
 use super::digests::Round;
 use super::effects::Fetch;
-use super::evidence::{Evidence, Verdict, VerdictKind, Verdicts};
 use super::host::Restored;
 use super::machine::StateMachine;
-use super::mend::Mending;
+use super::quarantine::{DivergenceKind, DivergenceMarker, DivergenceMarkers, Quarantine};
+use super::repair::RepairOutcome;
 use super::replay::Replay;
 use crate::common::ids::{GroupId, LogIndex, ReplicaId};
 use crate::storage::disk::Disk;
@@ -53,15 +53,15 @@ pub enum JobDone {
     /// The oldest base, for a follower that is behind the log's start.
     FetchedBase { owner: Owner, base: Result<Base, SegmentsError> },
     /// A damaged segment was examined, and rewritten if possible.
-    Mended { owner: Owner, first: LogIndex, done: Result<Mending, SegmentsError> },
+    Repaired { owner: Owner, first: LogIndex, done: Result<RepairOutcome, SegmentsError> },
     /// It is in its place.
     Exchanged { owner: Owner, first: LogIndex, done: Exchanged },
     /// A large state was hashed.
     Hashed { owner: Owner, round: Box<Round> },
     /// The disk holds this verdict on the replica.
-    VerdictRecorded { owner: Owner, done: io::Result<Option<VerdictKind>> },
+    VerdictRecorded { owner: Owner, done: io::Result<Option<DivergenceKind>> },
     /// The verdicts that the disk holds were looked at.
-    VerdictsListed { verdicts: Verdicts },
+    VerdictsListed { verdicts: DivergenceMarkers },
     /// A piece of a segment was read in the background; the next one, if there is more.
     Scrubbed { group: GroupId, first: LogIndex, done: Result<Option<Scrubbing>, SegmentsError> },
     /// A reader failed on one of a group's files, and may be waiting for its repair.
@@ -85,7 +85,7 @@ impl JobDone {
             | JobDone::Dropped { owner, .. }
             | JobDone::FetchedEntries { owner, .. }
             | JobDone::FetchedBase { owner, .. }
-            | JobDone::Mended { owner, .. }
+            | JobDone::Repaired { owner, .. }
             | JobDone::Hashed { owner, .. }
             | JobDone::VerdictRecorded { owner, .. }
             | JobDone::Exchanged { owner, .. } => Some(*owner),
@@ -99,8 +99,8 @@ impl JobDone {
 
     /// Whether the job may have created files, possibly in a directory that was removed meanwhile.
     pub(super) fn may_make_files(&self) -> bool {
-        use JobDone::{Exchanged, Flushed, Mended, Reset, Shortened};
-        matches!(self, Flushed { .. } | Reset { .. } | Shortened { .. } | Mended { .. } | Exchanged { .. })
+        use JobDone::{Exchanged, Flushed, Repaired, Reset, Shortened};
+        matches!(self, Flushed { .. } | Reset { .. } | Shortened { .. } | Repaired { .. } | Exchanged { .. })
     }
 }
 
@@ -139,14 +139,14 @@ pub(super) fn remove_dir(disk: &dyn Disk, dir: &Path) -> Job {
     Box::pin(async move { JobDone::DirRemoved { result: removed.await } })
 }
 
-pub(super) fn record_verdict(owner: Owner, evidence: Evidence, verdict: Option<Verdict>) -> Job {
+pub(super) fn record_verdict(owner: Owner, evidence: Quarantine, verdict: Option<DivergenceMarker>) -> Job {
     Box::pin(async move {
         let done = evidence.record((owner.group, owner.replica.generation()), verdict.as_ref()).await;
         JobDone::VerdictRecorded { owner, done: done.map(|()| verdict.map(|verdict| verdict.kind)) }
     })
 }
 
-pub(super) fn list_verdicts(evidence: Evidence) -> Job {
+pub(super) fn list_verdicts(evidence: Quarantine) -> Job {
     Box::pin(async move { JobDone::VerdictsListed { verdicts: evidence.verdicts().await } })
 }
 

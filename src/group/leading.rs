@@ -59,7 +59,7 @@ impl<S: StateMachine> Replica<S> {
         }
     }
 
-    /// Through where this leader's followers have been told of commits, if that is behind; see [`super::untold`].
+    /// Through where this leader's followers have been told of commits, if that is behind; see [`super::commit_notices`].
     #[must_use]
     pub fn commits_told(&self) -> Option<LogIndex> {
         let raft = &self.raw_node.raft;
@@ -68,7 +68,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Tells them, unless an append has told them more than `told` since.
-    pub fn tell_commits(&mut self, told: LogIndex) {
+    pub fn send_commit_notices(&mut self, told: LogIndex) {
         if self.commits_told() == Some(told) {
             self.raw_node.raft.bcast_append();
             // Whom no append can be sent to now learns it from the next one, or from a heartbeat: nobody is told every

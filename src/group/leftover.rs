@@ -3,10 +3,10 @@
 //! Segments hold only committed entries. So a recovery can continue with them if no replica has more. The entries after them
 //! are in the journal that the node had before it was rebuilt, if that is intact: an older copy of a directory has such a one.
 
-use super::evidence::verdicts_beside;
 use super::host::{dir_name, replica_of_dir};
 use super::jobs::JobDone;
 use super::machine::StateMachine;
+use super::quarantine::verdicts_beside;
 use super::rebuild::{LogEnd, Rebuilding};
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ReplicaId};
 use crate::peers::Asked;

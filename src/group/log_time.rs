@@ -34,7 +34,7 @@ pub const LEVEL_OF_JUMPS: Level = Level(3);
 
 /// Whether states can be told that the log's time jumps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum JumpsTold {
+pub enum JumpNotices {
     /// This node has yet to hear whether all others' programs understand it: the log's time does not jump.
     Unclear,
     /// There are older programs.
@@ -61,7 +61,7 @@ pub(super) struct LogTime {
     last_tick: u64,
     /// The first stamp of this leadership, or the last one of a steady time, and its tick.
     anchor: Option<(TimestampMs, u64)>,
-    jumps: JumpsTold,
+    jumps: JumpNotices,
     /// By how much `last` jumped ahead, until the state is told.
     jumped_ms: u64,
 }
@@ -69,7 +69,7 @@ pub(super) struct LogTime {
 impl LogTime {
     pub(super) fn new(tick_ms: u64, slack_ms: u64, last: TimestampMs) -> LogTime {
         let trust = ClockTrust::Untrusted;
-        let (jumps, jumped_ms) = (JumpsTold::No, 0);
+        let (jumps, jumped_ms) = (JumpNotices::No, 0);
         LogTime { tick_ms, slack_ms, ticks: 0, now: last, trust, last, last_tick: 0, anchor: None, jumps, jumped_ms }
     }
 
@@ -96,13 +96,13 @@ impl LogTime {
         }
     }
 
-    pub(super) fn set_jumps(&mut self, jumps: JumpsTold) {
+    pub(super) fn set_jumps(&mut self, jumps: JumpNotices) {
         self.jumps = jumps;
     }
 
     /// What the last stamp would be by ticks alone, if the state is to be told that it jumped.
     pub(super) fn jumped_from(&self) -> Option<TimestampMs> {
-        let is_told = self.jumps == JumpsTold::Yes && self.jumped_ms > 0;
+        let is_told = self.jumps == JumpNotices::Yes && self.jumped_ms > 0;
         is_told.then(|| TimestampMs(self.last.0.saturating_sub(self.jumped_ms)))
     }
 
@@ -137,8 +137,8 @@ impl LogTime {
         let is_first = self.last == TimestampMs::ZERO;
         let most = if is_first { u64::MAX } else { ran.saturating_add(ticked / 8 + JUMP_MS_MIN) };
         let stamp = match self.jumps {
-            JumpsTold::Unclear => wanted.min(bound).min(TimestampMs(most)),
-            JumpsTold::No | JumpsTold::Yes => wanted.min(bound),
+            JumpNotices::Unclear => wanted.min(bound).min(TimestampMs(most)),
+            JumpNotices::No | JumpNotices::Yes => wanted.min(bound),
         };
         let is_jump = stamp.0 > most;
         let jumped_ms = self.jumped_ms + if is_jump { stamp.0 - ran } else { 0 };
@@ -212,10 +212,10 @@ mod tests {
     #[test]
     fn a_jump_is_told_until_it_is_known() {
         let mut time = log_time();
-        time.set_jumps(JumpsTold::Unclear);
+        time.set_jumps(JumpNotices::Unclear);
         time.tick(1, TimestampMs(90_000), Trusted);
         assert_eq!(time.stamp(), TimestampMs(1_000 + 50 + 6 + JUMP_MS_MIN), "nobody could be told yet");
-        time.set_jumps(JumpsTold::Yes);
+        time.set_jumps(JumpNotices::Yes);
         time.tick(2, TimestampMs(90_000), Steady);
         let last = 1_000 + 50 + 6 + JUMP_MS_MIN;
         assert_eq!((time.jumped_from(), time.stamp()), (None, TimestampMs(90_000)));
@@ -232,7 +232,7 @@ mod tests {
         time.saw(TimestampMs(900_100));
         assert_eq!(time.jumped_from(), None, "another leader has told of it");
         let mut new = LogTime::new(50, 500, TimestampMs::ZERO);
-        new.set_jumps(JumpsTold::Yes);
+        new.set_jumps(JumpNotices::Yes);
         new.tick(1, TimestampMs(90_000), Trusted);
         assert_eq!((new.stamp(), new.jumped_from()), (TimestampMs(90_000), None), "there was nothing before");
     }
@@ -241,7 +241,7 @@ mod tests {
     fn a_jump_is_more_than_ten_seconds_and_an_eighth_beyond_the_ticks() {
         for (now, jumped_from) in [(15_500, None), (15_501, Some(TimestampMs(5_000)))] {
             let mut time = log_time();
-            time.set_jumps(JumpsTold::Yes);
+            time.set_jumps(JumpNotices::Yes);
             time.tick(80, TimestampMs(now), Steady);
             assert_eq!((time.stamp(), time.jumped_from()), (TimestampMs(now), jumped_from));
         }

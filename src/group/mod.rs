@@ -22,7 +22,7 @@
 //! | [`entry`] | the bytes of an entry |
 //! | [`replay`] | recomputes an earlier state |
 //! | [`rebuild`] | applies and extends a log without a replica |
-//! | [`mend`] | repairs a damaged segment |
+//! | [`repair`] | repairs a damaged segment |
 //! | [`digests`], [`evidence`] | diverged replicas are detected and quarantined |
 //! | [`machine`] | what a state machine owes the group |
 //! | [`observe`] | the simulator's view of all this |
@@ -30,13 +30,13 @@
 //! `tests/scenarios/*.txt` describe the protocol's behaviour.
 
 pub mod cap;
+pub mod commit_notices;
 mod contacts;
 pub mod digests;
 pub mod driver;
 pub mod effects;
 mod elections;
 pub mod entry;
-pub mod evidence;
 pub mod host;
 pub mod inbound;
 pub mod jobs;
@@ -46,21 +46,21 @@ pub mod log_time;
 pub mod log_view;
 pub mod machine;
 pub mod membership;
-pub mod mend;
 pub mod moving;
 pub mod observe;
 pub mod options;
 pub mod order;
 mod proposals;
+pub mod quarantine;
 pub mod quiescence;
 mod reads;
 pub mod rebuild;
+pub mod repair;
 pub mod replay;
 pub mod replica;
 pub mod status;
 pub mod terms;
 mod turn;
-pub mod untold;
 
 #[cfg(test)]
 mod tests;

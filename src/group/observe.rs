@@ -5,7 +5,7 @@
 //! anything: it receives references and returns nothing.
 
 use super::effects::Effects;
-use super::evidence::Verdict;
+use super::quarantine::DivergenceMarker;
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, ReplicaId, Term};
 use crate::storage::journal::RecoveredGroup;
 use raft::eraftpb::Message;
@@ -65,7 +65,7 @@ pub enum Observed<'a> {
         /// Its id.
         replica: ReplicaId,
         /// What was found.
-        verdict: &'a Verdict,
+        verdict: &'a DivergenceMarker,
     },
     /// The replica is hosted no more.
     Removed,

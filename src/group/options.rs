@@ -92,7 +92,7 @@ impl ReplicaOptions {
             check_quorum: true,
             pre_vote: true,
             read_only_option: ReadOnlyOption::Safe,
-            skip_bcast_commit: true, // told with the next append, or by `Replica::tell_commits`
+            skip_bcast_commit: true, // told with the next append, or by `Replica::send_commit_notices`
             batch_append: true,
             max_uncommitted_size: self.uncommitted_bytes_max,
             max_committed_size_per_ready: APPLIED_BYTES_PER_TURN_MAX,

@@ -50,12 +50,7 @@ pub struct EffectOrder {
 
 impl EffectOrder {
     /// Executes the effects that do not depend on the disk, and keeps the rest until [`EffectOrder::synced`].
-    pub fn carry_out<S: StateMachine>(
-        &mut self,
-        replica: &mut Replica<S>,
-        effects: Effects,
-        sink: &mut impl EffectSink,
-    ) {
+    pub fn execute<S: StateMachine>(&mut self, replica: &mut Replica<S>, effects: Effects, sink: &mut impl EffectSink) {
         for message in effects.send_now {
             sink.observe(Observed::Sent { message: &message });
             sink.send(message);

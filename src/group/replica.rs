@@ -13,7 +13,7 @@ use super::effects::{Answer, ProposeError, Token};
 use super::elections::{Elections, Standing};
 use super::entry::{self, Commands, COMMAND_HEADER_LEN};
 use super::inbound::{self, StepRejection};
-use super::log_time::{ClockTrust, JumpsTold, LogTime};
+use super::log_time::{ClockTrust, JumpNotices, LogTime};
 use super::log_view::LogView;
 use super::machine::{Command, StateMachine};
 use super::membership;
@@ -228,12 +228,12 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Whether the wall clock can be trusted changed since the last tick; `now` is what it says.
-    pub fn look_at_clock(&mut self, now: TimestampMs, trust: ClockTrust) {
+    pub fn check_clock(&mut self, now: TimestampMs, trust: ClockTrust) {
         self.time.look(now, trust);
     }
 
     /// Whether the state can be told that the log's time jumps.
-    pub fn set_jumps(&mut self, jumps: JumpsTold) {
+    pub fn set_jumps(&mut self, jumps: JumpNotices) {
         self.time.set_jumps(jumps);
     }
 
@@ -260,7 +260,7 @@ impl<S: StateMachine> Replica<S> {
             MessageType::MsgSnapshot => self.step_snapshot(message)?,
             MessageType::MsgTimeoutNow if !self.may_campaign() => return Err(StepRejection::MayNotCampaign),
             _ => {
-                let Some(message) = inbound::mend(&self.raw_node.raft, message) else { return Ok(()) };
+                let Some(message) = inbound::repair(&self.raw_node.raft, message) else { return Ok(()) };
                 self.step_raft(message)?;
                 if kind == MessageType::MsgAppendResponse {
                     self.note_fed(leader);

@@ -3,7 +3,6 @@
 
 mod elections;
 mod errors;
-mod evidence;
 mod inbound;
 mod leading;
 pub(super) mod lines;
@@ -13,6 +12,7 @@ mod members;
 pub(super) mod notes;
 mod opening;
 mod proposals;
+mod quarantine;
 mod reads;
 mod rebuild;
 mod resting;

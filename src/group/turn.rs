@@ -33,8 +33,8 @@ impl<S: StateMachine> Replica<S> {
     pub fn take_effects(&mut self) -> Option<Effects> {
         self.propose_queued();
         self.full = None;
-        self.ask_reads();
-        if !self.has_news() {
+        self.request_read_indexes();
+        if !self.has_pending_output() {
             return None;
         }
         let mut ready = self.raw_node.ready();
@@ -58,10 +58,10 @@ impl<S: StateMachine> Replica<S> {
     /// Whether [`Replica::take_effects`] has work to do. Most ticks produce none.
     #[must_use]
     pub fn has_effects(&self) -> bool {
-        self.proposals.has_queued() || self.reads.count() > 0 || self.has_news()
+        self.proposals.has_queued() || self.reads.count() > 0 || self.has_pending_output()
     }
 
-    fn has_news(&self) -> bool {
+    fn has_pending_output(&self) -> bool {
         self.view_changed || !self.answers.is_empty() || self.raw_node.store().wants() || self.raw_node.has_ready()
     }
 
@@ -192,7 +192,7 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Sends a ReadIndex request for new reads, and retries those that got no response.
-    fn ask_reads(&mut self) {
+    fn request_read_indexes(&mut self) {
         if self.reads.count() == 0 {
             return;
         }
@@ -275,8 +275,8 @@ impl<S: StateMachine> Replica<S> {
         let (mut promises, mut messages) = (ready.take_persisted_messages(), ready.take_messages());
         // If the leader stepped down in this turn, Raft puts its last appends among the messages that wait for the
         // sync.
-        promises.retain_mut(|message| self.mend_append(message));
-        messages.retain_mut(|message| self.mend_append(message));
+        promises.retain_mut(|message| self.fix_merged_append(message));
+        messages.retain_mut(|message| self.fix_merged_append(message));
         effects.send_after_sync = sendable(promises, bytes_max);
         messages.iter().for_each(|message| self.note_sent(message));
         let messages = sendable(messages, bytes_max);
@@ -290,7 +290,7 @@ impl<S: StateMachine> Replica<S> {
     /// that append's entries, so an empty append accepts any. If the follower's rejection arrived in between, the
     /// append's previous index does not precede its entries. A correct follower rejects such an append and would wait
     /// for the next. Returns false if the append cannot be sent at all.
-    fn mend_append(&self, message: &mut Message) -> bool {
+    fn fix_merged_append(&self, message: &mut Message) -> bool {
         let Some(first) = message.entries.first().map(|entry| entry.index) else { return true };
         if message.msg_type() != MessageType::MsgAppend || first == message.index + 1 {
             return true;

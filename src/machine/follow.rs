@@ -7,8 +7,8 @@ use super::checkpoints::{Checkpoints, RECENT_MAX};
 use super::error::{ErrorKind, MachineError};
 use super::handle::{lock, Shared};
 use super::record::{Entry, Note};
-use super::shelf;
 use super::snapshot::Snapshot;
+use super::snapshot_topic;
 use super::surroundings::{Surroundings, Topic};
 use super::StateMachine;
 use crate::client::{Chunk, ClientError, Reason};
@@ -107,7 +107,7 @@ impl<M: StateMachine> Shared<M> {
         let own = file.as_ref().and_then(Snapshot::from_file).filter(|own| own.head.version >= M::OLDEST_VERSION);
         let found = match first_fitting(world, own, &span).await? {
             Some(own) => Some(own),
-            None => first_fitting(world, shelf::all(world).await?, &span).await?,
+            None => first_fitting(world, snapshot_topic::all(world).await?, &span).await?,
         };
         let applier = match found.clone() {
             Some(snapshot) => self.aside(move || Applier::restore(&snapshot)).await?,

@@ -21,8 +21,8 @@ mod http;
 mod record;
 pub(crate) mod replay;
 mod sessions;
-mod shelf;
 pub(crate) mod snapshot;
+mod snapshot_topic;
 pub(crate) mod surroundings;
 #[cfg(test)]
 mod tests;

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, Write};
 
 #[cfg(feature = "server")]
-pub(crate) use super::{follow::first_fitting, follow::no_beginning, shelf::all as shared_snapshots};
+pub(crate) use super::{follow::first_fitting, follow::no_beginning, snapshot_topic::all as shared_snapshots};
 
 /// Begins our lines, so that what the program prints itself does no harm.
 pub(crate) const MARK: &str = "balsa-replay ";

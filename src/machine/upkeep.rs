@@ -6,8 +6,8 @@ use super::checkpoints::{self, Checkpoint, Checkpoints};
 use super::error::{ErrorKind, MachineError};
 use super::handle::{lock, Shared};
 use super::record::{Note, Report};
-use super::shelf;
 use super::snapshot::Snapshot;
+use super::snapshot_topic;
 use super::surroundings::Topic;
 use super::StateMachine;
 use crate::common::ids::Offset;
@@ -117,7 +117,7 @@ impl<M: StateMachine> Shared<M> {
             // The log may be trimmed below it, so it must be readable.
             let again = snapshot.clone();
             self.aside(move || Applier::<M>::restore(&again).map(drop)).await?;
-            let from = shelf::put(&*self.world, snapshot).await?.0;
+            let from = snapshot_topic::put(&*self.world, snapshot).await?.0;
             self.note(&Note::Shared { checkpoint: checkpoint.offset, digest: snapshot.digest.clone(), from }).await?;
             done.shared = Some(checkpoint.offset);
         }

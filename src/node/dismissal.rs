@@ -2,7 +2,7 @@
 //! undo it, and exits.
 
 use super::identity::DataDir;
-use super::recovery::given_up;
+use super::recovery::retired;
 use super::{rollback, NodeError};
 use crate::peers::Dismissal;
 use crate::storage::disk::Disk;
@@ -11,7 +11,7 @@ use crate::storage::disk::Disk;
 pub(super) async fn record(disk: &dyn Disk, dir: &DataDir, dismissal: &Dismissal) -> NodeError {
     match dismissal {
         // Its own request for a new place may have been granted. The next start finds out.
-        Dismissal::Replaced(_) if dir.next().is_some() => NodeError::BeginsAnew,
+        Dismissal::Replaced(_) if dir.next().is_some() => NodeError::MustRejoin,
         Dismissal::Replaced(reason) | Dismissal::GivenUp(reason) => give_up(disk, dir, reason.clone()).await,
         Dismissal::RolledBack(reason) => match rollback::mark(disk, &dir.journal_path(), reason).await {
             Ok(()) => NodeError::MustRestart(reason.clone()),
@@ -21,6 +21,6 @@ pub(super) async fn record(disk: &dyn Disk, dir: &DataDir, dismissal: &Dismissal
 }
 
 pub(super) async fn give_up(disk: &dyn Disk, dir: &DataDir, reason: String) -> NodeError {
-    let _ = given_up::write(disk, dir.path(), &reason).await; // otherwise a peer says it again at the next start
+    let _ = retired::write(disk, dir.path(), &reason).await; // otherwise a peer says it again at the next start
     NodeError::GivenUp(reason)
 }

@@ -1,6 +1,6 @@
 //! The errors that prevent a node from starting, or make it exit.
 
-use super::founding::FoundingError;
+use super::bootstrap::BootstrapError;
 use super::identity::IdentityError;
 use super::joining::JoinError;
 use crate::group::driver::DriverError;
@@ -25,7 +25,7 @@ pub enum NodeError {
         "this node requires TLS from its peers, but tls_nodes is now off; restore the setting, or disable TLS in \
          steps: `balsa rights off`, then tls_nodes = \"also\" on all nodes, then \"off\""
     )]
-    TlsGivenUp,
+    TlsStillRequired,
     /// An unsafe recovery retired this directory, or another directory replaced it.
     #[error(
         "this data directory was retired: {0}. Its data must never be served again; start the node with an empty \
@@ -46,13 +46,13 @@ pub enum NodeError {
         "the cluster has accepted the replacement that this node requested while its files were damaged; restart \
          it: it rejoins as an empty node and copies its data from the other nodes"
     )]
-    BeginsAnew,
+    MustRejoin,
     /// The clients' address can't be had, or its server failed.
     #[error(transparent)]
     Listen(#[from] ListenError),
     /// The cluster cannot be bootstrapped.
     #[error(transparent)]
-    Founding(#[from] FoundingError),
+    Founding(#[from] BootstrapError),
     /// The cluster does not take it in.
     #[error(transparent)]
     Joining(#[from] JoinError),
@@ -75,9 +75,9 @@ impl NodeError {
             NodeError::RolledBack(_) => true,
             NodeError::Tls(_)
             | NodeError::MustRestart(_)
-            | NodeError::TlsGivenUp
+            | NodeError::TlsStillRequired
             | NodeError::GivenUp(_)
-            | NodeError::BeginsAnew
+            | NodeError::MustRejoin
             | NodeError::Bind(_)
             | NodeError::Listen(_)
             | NodeError::Founding(_)

@@ -6,7 +6,7 @@
 //! it is a member. Nodes that have not learned of it yet admit it based on the catalog revision in that response
 //! (`peers::handshake`).
 
-use super::founding::genesis_of;
+use super::bootstrap::genesis_of;
 use super::identity::{DataDir, Genesis, IdentityError, Joined};
 use crate::client::{Client, ClientError, ClientOptions, JoinAnswer, JoinRequest};
 use crate::common::ids::{Incarnation, NodeId, ReplicaId};

@@ -5,17 +5,17 @@
 //! flush the links. After a journal failure the node skips these steps and exits immediately, because it can no longer
 //! make anything durable.
 
-mod anew;
 pub mod backup;
+pub mod bootstrap;
 pub mod config;
 mod dismissal;
-mod duties;
 mod error;
-pub mod founding;
 pub mod identity;
 pub mod joining;
 pub mod recovery;
+mod rejoin;
 mod rollback;
+mod tasks;
 mod tombstones;
 #[cfg(not(madsim))]
 pub mod verify;
@@ -27,7 +27,7 @@ use crate::common::clock::Clock;
 use crate::common::ids::{GroupId, Incarnation, NodeId, ReplicaId, Revision};
 use crate::common::level::Level;
 use crate::common::limits::{
-    BASE_MOVE_BYTES, FEED_SECOND_BYTES, JOURNAL_FILE_BYTES, JOURNAL_UNSYNCED_BYTES_MAX, NODES_MAX, SCRUB_ROUND_MS,
+    BASE_MOVE_BYTES, CATCH_UP_SECOND_BYTES, JOURNAL_FILE_BYTES, JOURNAL_UNSYNCED_BYTES_MAX, NODES_MAX, SCRUB_ROUND_MS,
     SCRUB_SECOND_BYTES, SEGMENT_INDEX_STRIDE_BYTES, TAIL_CACHE_BYTES,
 };
 use crate::common::metrics::Metrics;
@@ -47,14 +47,13 @@ use crate::state::Machine;
 use crate::storage::disk::Disk;
 use crate::storage::journal::{self, Journal, JournalHandle, JournalIdentity, JournalOptions, Recovered};
 use crate::storage::segments::SegmentsOptions;
+use bootstrap::{found, introduction, BootstrapError, BootstrapOptions};
 use config::NodeConfig;
-use duties::{enforce_from_start, first_base, Duties, Founder, Leftovers, Reconciler, Successions};
-use founding::{found, introduction, FoundingError, FoundingOptions};
 use identity::{DataDir, Genesis};
 use joining::{join, JoinError, JoinOptions};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
-use recovery::{given_up, Copier, CopySizes};
+use recovery::{retired, Copier, CopySizes};
 use rollback::SequencesFile;
 use slog::{info, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
@@ -62,6 +61,9 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
+use tasks::{
+    enforce_from_start, first_base, BackgroundTasks, Leftovers, PartitionRecoverer, PartitionRecoveries, Reconciler,
+};
 use tokio::sync::{mpsc, Mutex};
 use tokio::time::Instant;
 
@@ -72,7 +74,7 @@ const SYNC_SLOW_MS: u64 = 2_000;
 /// If a sync takes longer than this, the node exits.
 const SYNC_HUNG_MS: u64 = 30_000;
 /// The disk space that a snapshot needs beyond its own size: a segment header and one group commit of the journal.
-const SNAPSHOT_ROOM_BYTES: u64 = 64 << 10;
+const SNAPSHOT_OVERHEAD_BYTES: u64 = 64 << 10;
 /// The interval between attempts to reclaim the space of trimmed records, in ticks, and its upper limit in
 /// milliseconds.
 const RECLAIM_TICKS: u64 = 100;
@@ -135,13 +137,13 @@ pub async fn run(
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), NodeError> {
     tokio::pin!(shutdown);
-    if let Some(reason) = given_up::reason(&*world.disk, &config.data_dir).await {
+    if let Some(reason) = retired::reason(&*world.disk, &config.data_dir).await {
         return Err(NodeError::GivenUp(reason));
     }
     let Some(mut node) = start(config, world, log, shutdown.as_mut()).await? else { return Ok(()) };
     // The server on the peer port owns the service, which owns the links. Without this guard they would outlive a
     // failed node.
-    let _links = node.peers.cut_on_drop();
+    let _links = node.peers.close_on_drop();
     node.serve(shutdown).await?;
     node.stop().await
 }
@@ -153,8 +155,8 @@ struct Node {
     /// The catalog revision at which this node joined.
     joined: Revision,
     /// The node may listen beyond loopback because it uses TLS, but TLS does not require clients to authenticate.
-    needs_rights: bool,
-    duties: Duties,
+    needs_access_control: bool,
+    tasks: BackgroundTasks,
     driver: DriverHandle<Machine>,
     failed: Ended,
     peers: Peers,
@@ -165,18 +167,18 @@ struct Node {
     stopping: watch::Sender<bool>,
     log: Logger,
     /// Holds the data directory's lock until the node exits.
-    place: anew::Place,
+    replacement: rejoin::ReplacementWatch,
 }
 
 impl Node {
     /// Serves until the node fails or is asked to stop, then stops the background tasks.
     async fn serve(&mut self, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
         let serving = async {
-            if self.peers.first_word().await.is_some() {
+            if self.peers.first_contact().await.is_some() {
                 return std::future::pending().await; // `left` stops the node
             }
             self.service.recall_access(self.joined).await;
-            if self.needs_rights && !self.service.rights_are_on(Kind::Cluster) {
+            if self.needs_access_control && !self.service.rights_are_on(Kind::Cluster) {
                 warn!(self.log, "access control is off: any client that reaches this node over TLS has full access";
                     "advice" => "run `balsa rights on`; see docs/security.md#switching-rights-on");
             }
@@ -194,13 +196,13 @@ impl Node {
                 Ok(())
             }
             never = self.sequences.keep_saved() => match never {},
-            ended = self.place.given_away() => Err(ended),
+            ended = self.replacement.wait_until_replaced() => Err(ended),
             () = shutdown => Ok(()),
         };
-        self.duties.end();
+        self.tasks.end();
         let Some(dismissal) = self.peers.dismissal() else { return ended };
-        drop(self.peers.cut_on_drop()); // no vote may be sent while the disk is written
-        Err(dismissal::record(&*self.disk, &*self.place.dir.lock().await, dismissal).await)
+        drop(self.peers.close_on_drop()); // no vote may be sent while the disk is written
+        Err(dismissal::record(&*self.disk, &*self.replacement.dir.lock().await, dismissal).await)
     }
 
     async fn stop(mut self) -> Result<(), NodeError> {
@@ -232,7 +234,7 @@ async fn start(
     let names = telemetry::GroupNames::default();
     let log = names.logger(log);
     let mut starting = Starting { config: &config, world: &world, log: &log, random: StdRng::from_seed(world.seed) };
-    let fresh = draw_incarnation(&mut starting.random);
+    let fresh = random_incarnation(&mut starting.random);
     let mut dir = DataDir::open(world.disk.clone(), &config.data_dir, config.node_id, fresh, world.level).await?;
     // Bind first, so that an address in use is reported before the cluster is bootstrapped.
     let metrics = Arc::new(Metrics::default());
@@ -267,15 +269,21 @@ async fn start(
     let router = Router::new(node, driver.clone(), peers.clone(), tls, catalog_view, timeout);
     let journal_dir = dir.journal_path();
     let dir = Arc::new(Mutex::new(dir));
-    let place = anew::Place { dir: dir.clone(), router: router.clone(), options };
+    let replacement = rejoin::ReplacementWatch { dir: dir.clone(), router: router.clone(), options };
     let (segment_bytes, index_stride_bytes) = (segments.segment_bytes, segments.index_stride_bytes);
     let copier =
         Copier::new(world.disk.clone(), CopySizes { segment_bytes, index_stride_bytes, ..CopySizes::default() });
-    let founder =
-        Founder { router: router.clone(), copier, groups_dir, segments, log: log.clone(), turns: Founder::turns() };
+    let founder = PartitionRecoverer {
+        router: router.clone(),
+        copier,
+        groups_dir,
+        segments,
+        log: log.clone(),
+        turns: PartitionRecoverer::turns(),
+    };
     let reconciler = Reconciler {
         router: router.clone(),
-        successions: Successions::new(founder),
+        successions: PartitionRecoveries::new(founder),
         left,
         damaged,
         leaving: BTreeMap::new(),
@@ -292,15 +300,16 @@ async fn start(
     };
     let (stopping, stopping_seen) = watch::channel(false);
     let service = Service::new(router, stopping_seen, starting.random.gen(), world.clock.clone(), metrics, log.clone());
-    let duties = Duties::start(reconciler, elected, &service, world.clock.clone(), world.disk.clone(), journal_dir);
+    let tasks =
+        BackgroundTasks::start(reconciler, elected, &service, world.clock.clone(), world.disk.clone(), journal_dir);
     let joined = joined.map_or(Revision::ZERO, |joined| joined.revision);
-    let needs_rights = needs_rights(&config);
+    let needs_access_control = needs_access_control(&config);
     Ok(Some(Node {
         clients,
         service,
         joined,
-        needs_rights,
-        duties,
+        needs_access_control,
+        tasks,
         driver,
         failed,
         peers,
@@ -309,7 +318,7 @@ async fn start(
         disk: world.disk.clone(),
         stopping,
         log,
-        place,
+        replacement,
     }))
 }
 
@@ -348,28 +357,28 @@ impl Starting<'_> {
         loop {
             let genesis = tokio::select! {
                 biased;
-                placed = self.take_place(peer_server, dir, tls) => placed?,
+                placed = self.bootstrap_or_join(peer_server, dir, tls) => placed?,
                 () = &mut shutdown => return Ok(None),
             };
             // A waiting node retries repeatedly, and has already logged its findings.
             let quiet = if logged.is_empty() { log.clone() } else { telemetry::silent_logger() };
             match self.open_stored(dir, &quiet).await {
-                Err(error) if error.is_corruption() && dir.can_begin_anew() && dir.asks_first() => {
+                Err(error) if error.is_corruption() && dir.can_rejoin() && dir.needs_approval_to_rejoin() => {
                     let options = self.join_options(dir, tls);
-                    let (fresh, damage) = (draw_incarnation(&mut self.random), telemetry::chain(&error));
+                    let (fresh, damage) = (random_incarnation(&mut self.random), telemetry::chain(&error));
                     tokio::select! {
                         biased;
-                        asked = anew::ask(dir, &options, fresh, &damage, &mut logged, log) => asked?,
+                        asked = rejoin::ask(dir, &options, fresh, &damage, &mut logged, log) => asked?,
                         () = &mut shutdown => return Ok(None),
                     }
                 }
-                Err(error) if error.is_corruption() && dir.can_begin_anew() => {
-                    anew::tell(dir, &telemetry::chain(&error), log);
-                    dir.begin_anew(draw_incarnation(&mut self.random)).await?;
+                Err(error) if error.is_corruption() && dir.can_rejoin() => {
+                    rejoin::tell(dir, &telemetry::chain(&error), log);
+                    dir.start_new_incarnation(random_incarnation(&mut self.random)).await?;
                 }
                 opened => {
                     let opened = opened?;
-                    if anew::is_still_ours(&*self.world.disk, dir, &self.join_options(dir, tls), log).await? {
+                    if rejoin::is_still_ours(&*self.world.disk, dir, &self.join_options(dir, tls), log).await? {
                         return Ok(Some((genesis, opened)));
                     }
                 }
@@ -406,7 +415,7 @@ impl Starting<'_> {
         let known = PeersOptions { me, address, peers, seed, sequences: own, log: log.clone() };
         let peers = Peers::start(peer_server, known, events);
         // Check before any replica runs: a retired, replaced or rolled-back directory must not vote.
-        if let Some(dismissal) = peers.first_word().await {
+        if let Some(dismissal) = peers.first_contact().await {
             return Err(dismissal::record(&*world.disk, dir, dismissal).await);
         }
         let loops: Vec<LoopConnections> = journal::spawn(
@@ -445,7 +454,7 @@ impl Starting<'_> {
 
     /// Determines this node's cluster and records it in the data directory. The node either bootstraps a cluster with
     /// the other initial members, or joins an existing one.
-    async fn take_place(
+    async fn bootstrap_or_join(
         &mut self,
         peer_server: &PeerServer,
         dir: &mut DataDir,
@@ -454,9 +463,9 @@ impl Starting<'_> {
         let (config, log, options) = (self.config, self.log, self.join_options(dir, tls));
         let mut wiped = None;
         if config.join.is_empty() && dir.joined().is_none() && dir.former().is_none() {
-            match found(peer_server, dir, &founding_options(config), log).await {
+            match found(peer_server, dir, &bootstrap_options(config), log).await {
                 // The cluster has another directory registered for this node, but may have declared it lost.
-                Err(error @ FoundingError::Wiped { .. }) => wiped = Some(error),
+                Err(error @ BootstrapError::Wiped { .. }) => wiped = Some(error),
                 founded => return Ok(founded?),
             }
         }
@@ -482,7 +491,7 @@ impl Starting<'_> {
             version: VERSION,
             level: self.world.level.min(config.level_max),
             seed,
-            fresh: draw_incarnation(&mut StdRng::seed_from_u64(seed)),
+            fresh: random_incarnation(&mut StdRng::seed_from_u64(seed)),
         }
     }
 
@@ -496,7 +505,9 @@ impl Starting<'_> {
         let (options, begun) = (self.host_options(dir, &journal), Instant::now());
         // The catalog knows that a replica is permanently gone only from the feature level at which nodes ask before
         // they rejoin.
-        let segments = driver::open::<Machine>(&self.world.disk, &options, &recovered, dir.asks_first(), log).await?;
+        let segments =
+            driver::open::<Machine>(&self.world.disk, &options, &recovered, dir.needs_approval_to_rejoin(), log)
+                .await?;
         Ok(Stored { journal, recovered, options, segments, begun })
     }
 
@@ -520,11 +531,11 @@ impl Starting<'_> {
             base_move_bytes: BASE_MOVE_BYTES,
             states: journal.state_writer(),
             reserve_bytes: config.reserve_bytes,
-            snapshot_room_bytes: SNAPSHOT_ROOM_BYTES,
+            snapshot_overhead_bytes: SNAPSHOT_OVERHEAD_BYTES,
             sync_slow_ticks: SYNC_SLOW_MS / config.tick_ms,
             sync_hung_ticks: SYNC_HUNG_MS / config.tick_ms,
             reclaim_ticks: RECLAIM_TICKS.min(RECLAIM_MS_MAX / config.tick_ms),
-            feed_tick_bytes: FEED_SECOND_BYTES * config.tick_ms / 1_000,
+            catch_up_tick_bytes: CATCH_UP_SECOND_BYTES * config.tick_ms / 1_000,
             scrub_tick_bytes: SCRUB_SECOND_BYTES * config.tick_ms / 1_000,
             scrub_round_ticks: SCRUB_ROUND_MS / config.tick_ms,
             journal_cap_bytes: world.sizes.journal.restated_bytes_max,
@@ -551,15 +562,15 @@ async fn open_tls(
     let tls = Tls::new(config.tls.clone().unwrap_or_default(), at, metrics.clone(), log)?;
     enforce_from_start(&tls, dir).await?;
     match tls.nodes_configured() {
-        TlsMode::Off if dir.is_tls_only() => Err(NodeError::TlsGivenUp),
+        TlsMode::Off if dir.is_tls_only() => Err(NodeError::TlsStillRequired),
         _ => Ok(tls),
     }
 }
 
-fn needs_rights(config: &NodeConfig) -> bool {
-    let takes_anybody = |tls: &TlsOptions| tls.clients_ca.is_none() || tls.is_clients_certificate_optional;
-    let by_tls_alone = config.tls.as_ref().filter(|tls| tls.clients == TlsMode::Only);
-    !config.listen.client.ip().is_loopback() && by_tls_alone.is_some_and(takes_anybody)
+fn needs_access_control(config: &NodeConfig) -> bool {
+    let allows_anonymous = |tls: &TlsOptions| tls.clients_ca.is_none() || tls.is_clients_certificate_optional;
+    let tls_only = config.tls.as_ref().filter(|tls| tls.clients == TlsMode::Only);
+    !config.listen.client.ip().is_loopback() && tls_only.is_some_and(allows_anonymous)
 }
 
 fn listener_options(config: &NodeConfig, dir: &DataDir, tls: Tls) -> ListenerOptions {
@@ -623,15 +634,15 @@ async fn host_catalog(
     }
 }
 
-fn draw_incarnation(random: &mut StdRng) -> Incarnation {
+fn random_incarnation(random: &mut StdRng) -> Incarnation {
     let mut incarnation = Incarnation::default();
     random.fill_bytes(&mut incarnation.0);
     incarnation
 }
 
-fn founding_options(config: &NodeConfig) -> FoundingOptions {
+fn bootstrap_options(config: &NodeConfig) -> BootstrapOptions {
     let me = &config.me;
-    FoundingOptions {
+    BootstrapOptions {
         founders: config.nodes.iter().map(|node| (node.id, node.peer.clone())).collect(),
         client_address: me.client.clone(),
         peer_address: me.peer.clone(),

@@ -47,7 +47,10 @@ async fn replicas_get_the_sizes_of_the_file_and_count_all_times_in_its_ticks() {
     assert_eq!((options.reserve_bytes, options.segments.segment_bytes), (7, 5_000_000));
     assert_eq!((options.replica.tick_ms, options.replica.election_ticks), (500, 20));
     assert_eq!((options.sync_slow_ticks, options.sync_hung_ticks, options.reclaim_ticks), (4, 60, 20));
-    assert_eq!((options.feed_tick_bytes, options.scrub_tick_bytes), (FEED_SECOND_BYTES / 2, SCRUB_SECOND_BYTES / 2));
+    assert_eq!(
+        (options.catch_up_tick_bytes, options.scrub_tick_bytes),
+        (CATCH_UP_SECOND_BYTES / 2, SCRUB_SECOND_BYTES / 2)
+    );
     assert_eq!(options.scrub_round_ticks, SCRUB_ROUND_MS / 500);
     let next = starting.open_stored(&mut dir, &log).await.unwrap().options;
     assert_ne!(next.replica.boot, options.replica.boot);
@@ -93,7 +96,7 @@ fn rights_are_missed_where_anybody_beyond_this_machine_gets_in_by_tls() {
         if !is_local {
             config.listen.client.set_ip([0, 0, 0, 0].into());
         }
-        assert_eq!(needs_rights(&config), needs, "{lines}");
+        assert_eq!(needs_access_control(&config), needs, "{lines}");
     }
 }
 
@@ -116,16 +119,16 @@ fn only_damage_counts_as_corruption() {
     let of_host = |error: HostError| NodeError::from(DriverError::from(error));
     assert!(of_host(HostError::Recovery { group, reason: String::new() }).is_corruption());
     for error in [
-        NodeError::TlsGivenUp,
+        NodeError::TlsStillRequired,
         NodeError::GivenUp(String::new()),
-        NodeError::BeginsAnew,
+        NodeError::MustRejoin,
         JournalError::Stopped { reason: String::new() }.into(),
         DriverError::JournalGone.into(),
         of_host(HostError::UnknownCommand { group, source: UnknownCommand { index, kind: 255 } }),
         of_host(HostError::NewerState { group, source: ReplicaError::Newer { level: Level(4), known: Level(3) } }),
         of_host(HostError::SyncHung { waited_ms: 1 }),
         of_host(HostError::CatalogDiffers { index }),
-        FoundingError::BadAddress { address: String::new() }.into(),
+        BootstrapError::BadAddress { address: String::new() }.into(),
         JoinError::TooOld { cluster: Level(3), known: Level(2) }.into(),
     ] {
         assert!(!error.is_corruption(), "{error}");
@@ -147,7 +150,7 @@ async fn replicas_get_their_node_their_level_and_the_sizes_of_their_world() {
     );
     assert_eq!((options.unsynced_bytes_max, options.segments.index_stride_bytes), (11, 22));
     assert_eq!((options.segments.tail_cache_bytes, options.replica.log_cache_bytes_max), (33, 33));
-    assert_eq!((options.journal_cap_bytes, options.snapshot_room_bytes), (44 << 20, 65_536));
+    assert_eq!((options.journal_cap_bytes, options.snapshot_overhead_bytes), (44 << 20, 65_536));
     assert_eq!((options.sync_slow_ticks, options.sync_hung_ticks, options.reclaim_ticks), (20, 300, 100));
 }
 
@@ -179,7 +182,7 @@ fn a_node_registers_and_founds_with_the_addresses_at_which_others_reach_it() {
     );
     let founders = bootstrap(&genesis(2)).founders.into_iter().map(words);
     assert_eq!(Vec::from_iter(founders), [1, 2].map(|id| format!("{id} {id} host{id}:1 host{id}:2 {VERSION}")));
-    let FoundingOptions { founders, client_address, peer_address } = founding_options(&config(""));
+    let BootstrapOptions { founders, client_address, peer_address } = bootstrap_options(&config(""));
     assert_eq!(founders, [(NodeId(1), "new1:2".to_owned()), (NodeId(2), "new2:2".to_owned())].into());
     assert_eq!([client_address, peer_address], ["new2:1", "new2:2"]);
 }

@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 const GIVEN_UP: &str = "given up: ";
 const REPLACED: &str = "it was replaced: ";
 /// How long a node that starts waits for its first word with the others. The simulator has no time to spare.
-const FIRST_WORD_WITHIN: Duration = Duration::from_millis(if cfg!(madsim) { 100 } else { 500 });
+const FIRST_CONTACT_WITHIN: Duration = Duration::from_millis(if cfg!(madsim) { 100 } else { 500 });
 
 /// Why a directory must not serve, each with the reason in words.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -107,11 +107,11 @@ impl Peers {
     }
 
     /// Waits until each known peer was tried, or for a moment. Returns whether one of them has dismissed this node.
-    pub async fn first_word(&self) -> Option<&Dismissal> {
+    pub async fn first_contact(&self) -> Option<&Dismissal> {
         let tried = self.shared.directory.all().into_iter().map(|peer| async move {
             let _ = peer.tried.subscribe().wait_for(|tried| *tried).await.is_ok();
         });
-        let _ = tokio::time::timeout(FIRST_WORD_WITHIN, join_all(tried)).await;
+        let _ = tokio::time::timeout(FIRST_CONTACT_WITHIN, join_all(tried)).await;
         self.dismissal()
     }
 }

@@ -341,12 +341,12 @@ impl Peers {
 
     /// Closes all links and the server when the returned value is dropped, even if handles still exist.
     #[must_use]
-    pub fn cut_on_drop(&self) -> CutOnDrop {
+    pub fn close_on_drop(&self) -> CutOnDrop {
         CutOnDrop(self.life.clone())
     }
 }
 
-/// See [`Peers::cut_on_drop`].
+/// See [`Peers::close_on_drop`].
 pub struct CutOnDrop(Arc<Life>);
 
 impl Drop for CutOnDrop {

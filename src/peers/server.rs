@@ -284,7 +284,7 @@ mod tests {
             let (node, _ends) = Node::start();
             assert!(!*node.peers.life.peer_server.stop.borrow());
             match is_cut {
-                true => drop(node.peers.cut_on_drop()),
+                true => drop(node.peers.close_on_drop()),
                 false => node.peers.shutdown().await,
             }
             let stage = *node.shared.stage.borrow();

@@ -114,10 +114,10 @@ async fn a_directory_or_cluster_that_was_given_up_is_told_so_and_never_serves() 
 
         let theirs = Peers::closed(PeerIdentity::founder(3), mpsc::channel::<PeerEvent>(1).0).await;
         theirs.shared.dismissals.hear(&tonic::Status::not_found("node 3 is not a member of this cluster"));
-        assert_eq!(theirs.first_word().await, None);
+        assert_eq!(theirs.first_contact().await, None);
         theirs.shared.dismissals.hear(&refused);
         assert!(
-            matches!(theirs.first_word().await, Some(Dismissal::GivenUp(why)) if why.contains("was recovered without"))
+            matches!(theirs.first_contact().await, Some(Dismissal::GivenUp(why)) if why.contains("was recovered without"))
         );
     }
 }
@@ -234,12 +234,12 @@ fn an_introduction_arrives_as_it_was_unless_it_breaks_a_rule() {
 #[tokio::test]
 async fn a_node_that_starts_waits_for_a_first_word_with_each_peer() {
     let (peers, _events) = node().await;
-    let mut first_word = peers.first_word().boxed();
+    let mut first_contact = peers.first_contact().boxed();
     let tried = |node| peers.shared.directory.find(NodeId(node)).unwrap().tried.send_replace(true);
     tried(2);
-    assert_eq!((&mut first_word).now_or_never(), None);
+    assert_eq!((&mut first_contact).now_or_never(), None);
     tried(3);
-    assert_eq!(first_word.now_or_never(), Some(None));
+    assert_eq!(first_contact.now_or_never(), Some(None));
 }
 
 #[tokio::test]

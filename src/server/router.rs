@@ -9,7 +9,7 @@ use crate::common::watch;
 use crate::group::driver::{forwarded, CommandError, Committed, DriverHandle, GroupView, Leadership};
 use crate::group::machine::Command;
 use crate::peers::{ForwardError, Peers};
-use crate::server::hop::{pass_command_on, Hops};
+use crate::server::hop::{forward_command, Hops};
 use crate::server::tls::Tls;
 use crate::state::catalog::{Catalog, CatalogPartition};
 use crate::state::{Machine, MachineView};
@@ -80,7 +80,7 @@ impl RouteError {
     }
 
     /// Whether a retry may succeed, and cannot apply the command twice.
-    fn is_worth_another_try(&self) -> bool {
+    fn is_retriable(&self) -> bool {
         match self {
             RouteError::NoLeader | RouteError::LevelTooLow { .. } => false,
             RouteError::Here(error) => error.is_not_leader(),
@@ -188,7 +188,7 @@ impl Router {
 
     /// The node that leads `group`, which may be this one.
     #[must_use]
-    pub fn leaders_node(&self, group: GroupId) -> Option<NodeId> {
+    pub fn leader_node(&self, group: GroupId) -> Option<NodeId> {
         match self.leader(group) {
             Leader::Here(_) => Some(self.node),
             Leader::At(node, _) => Some(node),
@@ -206,7 +206,7 @@ impl Router {
     /// Another reachable node that hosts the partition, preferably its leader.
     #[must_use]
     pub fn reachable_host(&self, partition: &CatalogPartition) -> Option<NodeId> {
-        let (leader, up) = (self.leaders_node(partition.group), self.up());
+        let (leader, up) = (self.leader_node(partition.group), self.up());
         let hosts = partition.members.nodes().into_iter().filter(|node| *node != self.node && up.contains(node));
         hosts.min_by_key(|node| (Some(*node) != leader, *node))
     }
@@ -237,10 +237,10 @@ impl Router {
     /// # Errors
     /// [`RouteError`], which distinguishes *did not happen* from *may have happened*.
     pub async fn propose(&self, group: GroupId, command: Bytes) -> Result<Committed, RouteError> {
-        self.hold_level(&command).await?;
+        self.require_level(&command).await?;
         let deadline = Instant::now() + self.timeout;
         loop {
-            let error = match self.leaders_node(group) {
+            let error = match self.leader_node(group) {
                 Some(node) => {
                     let proposed = match node == self.node {
                         true => self.driver.propose(group, None, command.clone()).await.map_err(RouteError::from),
@@ -249,7 +249,7 @@ impl Router {
                     };
                     match proposed {
                         Ok(committed) => return Ok(committed),
-                        Err(error) if !error.is_worth_another_try() => return Err(error),
+                        Err(error) if !error.is_retriable() => return Err(error),
                         Err(error) => error,
                     }
                 }
@@ -258,7 +258,7 @@ impl Router {
             if Instant::now() >= deadline {
                 return Err(error);
             }
-            Box::pin(self.something_changes(group)).await;
+            Box::pin(self.wait_for_leader_change(group)).await;
         }
     }
 
@@ -268,7 +268,7 @@ impl Router {
     /// # Errors
     /// As [`Router::propose`].
     pub async fn propose_as(&self, leadership: Leadership, command: Bytes) -> Result<Committed, RouteError> {
-        self.hold_level(&command).await?;
+        self.require_level(&command).await?;
         Ok(self.driver.propose(leadership.group, Some(leadership.term), command).await?)
     }
 
@@ -279,7 +279,7 @@ impl Router {
     ///
     /// # Errors
     /// `LevelTooLow` if the cluster has not reached the command's feature level.
-    pub async fn hold_level(&self, command: &Bytes) -> Result<(), RouteError> {
+    pub async fn require_level(&self, command: &Bytes) -> Result<(), RouteError> {
         let wanted = Machine::level_of(command).unwrap_or(Level::FIRST);
         if wanted == Level::FIRST || self.catalog().level() >= wanted {
             return Ok(());
@@ -302,11 +302,11 @@ impl Router {
             let driver = self.driver.clone();
             return Either::Left(async move { driver.propose(group, None, command).await.map_err(RouteError::from) });
         }
-        Either::Right(pass_command_on(&self.peers, node, group, command).err_into())
+        Either::Right(forward_command(&self.peers, node, group, command).err_into())
     }
 
     /// Waits until a leader may have become known: the group's own view or the catalog changed, or a moment passed.
-    async fn something_changes(&self, group: GroupId) {
+    async fn wait_for_leader_change(&self, group: GroupId) {
         const MOMENT: Duration = Duration::from_millis(50);
         let mut catalog_view = self.catalog_view.clone();
         catalog_view.mark_unchanged();

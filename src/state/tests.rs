@@ -237,7 +237,7 @@ fn a_reply_takes_each_number_of_a_result_for_what_it_is() {
     assert_eq!(reply(read.change(), &read.encode()), (Revision(5), GroupId(extra)));
     assert_eq!(reply(ConfigureTopic::default().change(), &ConfigureTopic::default().encode()), Revision(5));
     let give = CatalogCommand::GiveProducers { count: 3 }.encode();
-    assert_eq!(reply(CatalogCommand::give_producers(3), &give), ProducerId(extra));
+    assert_eq!(reply(CatalogCommand::allocate_producer_ids(3), &give), ProducerId(extra));
 
     let open = PartitionCommand::OpenSession { name: Some("n".into()) }.encode();
     let opened = reply(PartitionCommand::open_session(Some("n".into())), &open);

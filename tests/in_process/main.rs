@@ -2,8 +2,8 @@
 #![cfg(not(madsim))]
 
 mod backups;
+mod bootstrap;
 mod faults;
-mod founding;
 mod machines;
 mod nodes_port;
 mod peers;

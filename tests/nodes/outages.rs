@@ -13,7 +13,7 @@ use balsa::common::wire::{
     topics_client::TopicsClient,
 };
 use balsa::server::kafka::apis::{self, Api};
-use balsa::server::kafka::asking::{exchange, Asked};
+use balsa::server::kafka::client_side::{exchange, Asked};
 use balsa::server::kafka::codec::Field;
 use balsa::server::kafka::messages::{
     ListGroupsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic, ProducePartition, ProduceRequest,

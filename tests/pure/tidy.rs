@@ -43,8 +43,13 @@ const PURE: &[&str] = &[
 ];
 
 /// Below `src/group`, what performs effects may await.
-const NOT_PURE: &[&str] =
-    &["src/group/driver", "src/group/evidence.rs", "src/group/jobs.rs", "src/group/leftover.rs", "src/group/mend.rs"];
+const NOT_PURE: &[&str] = &[
+    "src/group/driver",
+    "src/group/quarantine.rs",
+    "src/group/jobs.rs",
+    "src/group/leftover.rs",
+    "src/group/repair.rs",
+];
 
 const FORBIDDEN_IN_PURE: &[&str] = &[
     "async fn",
@@ -250,7 +255,7 @@ const BECAME_ONE: &[(&str, &[&str], &str)] = &[
     ),
     ("src/server", &["driver().propose(", "driver.propose("], "src/server/router.rs"),
     ("src/node", &["driver().propose(", "driver.propose("], "src/server/router.rs"),
-    ("src/server", &["Semaphore::new", "acquire_many_owned"], "src/server/service/room.rs"),
+    ("src/server", &["Semaphore::new", "acquire_many_owned"], "src/server/service/memory.rs"),
     ("src/peers", &["TcpListener", "Server::builder"], "src/server/listener"),
     ("src/server", &["TcpListener", "Server::builder"], "src/server/listener"),
     ("src", &["struct Backoff"], "src/common/backoff.rs"),

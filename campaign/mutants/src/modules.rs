@@ -38,7 +38,7 @@ pub const MODULES: [Module; 27] = [
     state("state/partition", &["src/state/partition/"]),
     state("state/shared", &["src/state/"]),
     Module { name: "group/host", paths: &["src/group/host/"], unit_tests: "group::", suites: &[Unit, Simulator] },
-    outer("group/driver", &["src/group/driver/", "src/group/jobs.rs", "src/group/mend.rs"], "group::"),
+    outer("group/driver", &["src/group/driver/", "src/group/jobs.rs", "src/group/repair.rs"], "group::"),
     Module {
         name: "group/replica",
         paths: &["src/group/"],
@@ -53,7 +53,7 @@ pub const MODULES: [Module; 27] = [
     },
     Module {
         name: "duties",
-        paths: &["src/node/duties/moves.rs", "src/node/duties/reconciler.rs"],
+        paths: &["src/node/tasks/moves.rs", "src/node/tasks/reconciler.rs"],
         unit_tests: "node::duties::",
         suites: &[Unit, Simulator],
     },

@@ -68,8 +68,8 @@ pub async fn outlive(scene: &mut Scene) -> Judged {
             let (machines, choice) = (scene.loaded.clone(), Choice { backup: Some(backup), ..Choice::default() });
             scene.end();
             scene.pause(scene.draw(1..3_000)).await?;
-            let remnant = remnant_of(&copier, Path::new(FOLDER), &choice).await.map_err(successor::refused)?;
-            successor::start(scene, &disk.fork(), &remnant, machines).await?;
+            let surviving_data = remnant_of(&copier, Path::new(FOLDER), &choice).await.map_err(successor::refused)?;
+            successor::start(scene, &disk.fork(), &surviving_data, machines).await?;
             scene.shared.stage.hit(if history > 1 { "disaster.restored-again" } else { "disaster.clients-live-on" });
             clients.receipts.clear();
         }

@@ -81,16 +81,16 @@ pub async fn write(
     at: Option<TimestampMs>,
     seed: [u8; 32],
 ) -> Result<Vec<Ending>, RecoveryError> {
-    let remnant = remnant_of(copier, Path::new(FOLDER), &Choice { at, ..Choice::default() }).await?;
+    let surviving_data = remnant_of(copier, Path::new(FOLDER), &Choice { at, ..Choice::default() }).await?;
     let node = NewNode {
-        id: remnant.catalog.first_successor(),
+        id: surviving_data.catalog.first_successor(),
         dir: DIR.into(),
         client_address: "10.0.4.1:7400".to_owned(),
         peer_address: "10.0.4.1:7401".to_owned(),
         is_tls_only: shared.options.rights,
     };
     let now = TimestampMs(shared.stage.true_ms());
-    Ok(found(copier, &remnant, &[node], (now, seed)).await?.endings)
+    Ok(found(copier, &surviving_data, &[node], (now, seed)).await?.endings)
 }
 
 /// Judges what [`write`] has left on a disk.

@@ -14,7 +14,7 @@ use balsa::common::telemetry::chain;
 use balsa::ids::{GroupId, NodeId, TimestampMs};
 use balsa::node::backup::{remnant_of, Choice};
 use balsa::node::config::NodeAddresses;
-use balsa::node::recovery::{found, Copier, NewNode, RecoveryError, Remnant, Survivors};
+use balsa::node::recovery::{found, Copier, NewNode, RecoveryError, SurvivingData, Survivors};
 use balsa::state::loss::Ending;
 use balsa::storage::disk::sim::SimDisk;
 use balsa::storage::disk::{Disk, Lane, OpenMode};
@@ -48,10 +48,10 @@ pub async fn recover(scene: &mut Scene) -> Judged {
         dirs.push(dir);
     }
     let plan = Survivors::read(&disk, &dirs).await.map_err(refused)?;
-    scene.shared.stage.event(0, "plan", &[], || format!("{} {:?}", plan.remnant.head, plan.endings));
+    scene.shared.stage.event(0, "plan", &[], || format!("{} {:?}", plan.surviving_data.head, plan.endings));
     promise.named = named(scene, &plan.endings);
     promise.are_keys_recovered = true;
-    start(scene, &disk, &plan.remnant, survivors).await?;
+    start(scene, &disk, &plan.surviving_data, survivors).await?;
     scene.shared.stage.hit("disaster.cluster-recovered");
     scene.raise(&dead).await?;
     take_newcomer(scene).await?;
@@ -74,8 +74,8 @@ pub async fn restore(scene: &mut Scene, mut archive: Archive) -> Judged {
         *left = owed.tail(group, promise.ledger.of(group), trimmed(&scene.shared, group));
     }
     let (copier, choice) = (archive.copier(&archive.disk), Choice { at, ..Choice::default() });
-    let remnant = remnant_of(&copier, Path::new(FOLDER), &choice).await.map_err(refused)?;
-    let endings = start(scene, &archive.disk, &remnant, machines[..1].to_vec()).await?;
+    let surviving_data = remnant_of(&copier, Path::new(FOLDER), &choice).await.map_err(refused)?;
+    let endings = start(scene, &archive.disk, &surviving_data, machines[..1].to_vec()).await?;
     scene.shared.stage.hit("disaster.cluster-restored");
     promise.named = named(scene, &endings);
     promise.are_keys_recovered = true;
@@ -99,7 +99,7 @@ fn named(scene: &Scene, endings: &[Ending]) -> Vec<Option<Named>> {
 pub async fn start(
     scene: &mut Scene,
     disk: &SimDisk,
-    remnant: &Remnant,
+    surviving_data: &SurvivingData,
     mut machines: Vec<u32>,
 ) -> Judged<Vec<Ending>> {
     while machines.len() < 3 && scene.chance(0.85) {
@@ -112,10 +112,10 @@ pub async fn start(
         peer_address: peer_address(*machine).to_string(),
         is_tls_only: scene.shared.options.rights,
     };
-    let nodes: Vec<NewNode> = (remnant.catalog.first_successor().0..).zip(&machines).map(node).collect();
+    let nodes: Vec<NewNode> = (surviving_data.catalog.first_successor().0..).zip(&machines).map(node).collect();
     let copier = Copier::new(Arc::new(disk.clone()), draw_sizes(&scene.shared, scene.rng.get_mut()));
     let (now, seed) = (TimestampMs(scene.shared.stage.true_ms()), scene.rng.get_mut().gen());
-    let founded = found(&copier, remnant, &nodes, (now, seed)).await.map_err(refused)?;
+    let founded = found(&copier, surviving_data, &nodes, (now, seed)).await.map_err(refused)?;
     let disk = disk.crash(scene.draw(0..u64::MAX));
     let addresses = |node: &NewNode| NodeAddresses {
         id: node.id,

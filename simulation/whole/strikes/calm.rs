@@ -107,7 +107,7 @@ impl Strikes {
     }
 
     /// Mends all links.
-    pub fn mend(&mut self) {
+    pub fn repair(&mut self) {
         self.network.mend_all();
     }
 

@@ -5,7 +5,7 @@
 use super::super::upgrades::{names_others, written, PRESENT};
 use super::{Action, End, FaultClass, Machine, Process, Strikes, Struck};
 use crate::rule;
-use balsa::node::founding::FoundingError;
+use balsa::node::bootstrap::BootstrapError;
 use balsa::node::NodeError;
 use rand::Rng;
 use std::ops::Range;
@@ -124,11 +124,11 @@ impl Strikes {
                 self.stage.hit("operator.removed");
                 machine.gives_up("it left the cluster".to_owned());
             }
-            Err(NodeError::Founding(FoundingError::Wiped { .. }) | NodeError::Joining(_)) if wiped => {
+            Err(NodeError::Founding(BootstrapError::Wiped { .. }) | NodeError::Joining(_)) if wiped => {
                 self.stage.hit("refused.wiped");
                 self.give_up(&machine, why);
             }
-            Err(NodeError::BeginsAnew) if damaged => self.stage.hit("ended.begins-anew"),
+            Err(NodeError::MustRejoin) if damaged => self.stage.hit("ended.begins-anew"),
             // Rot in the last group commit can pass for a torn write.
             Err(NodeError::MustRestart(_)) if damaged => self.stage.hit("ended.holds-less"),
             Err(_) if self.restored.contains(&node) => self.stage.hit("refused.for-now"),

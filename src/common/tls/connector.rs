@@ -1,6 +1,6 @@
 //! The client side of TLS: trusted CAs and the client certificate.
 
-use super::words::{of_stream, speaks_none, NO_NODE};
+use super::messages::{of_stream, speaks_none, NO_NODE};
 use super::{provider, Identity, Subject, Unfit};
 use crate::common::watch;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};

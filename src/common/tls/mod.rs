@@ -8,22 +8,22 @@ mod expiry;
 mod identity;
 #[cfg(feature = "server")]
 mod issue;
+mod messages;
 mod mode;
 mod pem;
 mod plain;
 mod subject;
-mod words;
 
 pub use connector::Connector;
 pub use expiry::{end_of, first_to_expire};
 pub use identity::Identity;
 #[cfg(feature = "server")]
 pub use issue::{authority, certificate, Holder, Issued, Span};
+pub use messages::{of_stream as why_broken, why};
 pub use mode::TlsMode;
 pub use pem::{certificates, private_key, written};
 pub use plain::Plain;
 pub use subject::{fingerprint, Subject, NODES_UNIT};
-pub use words::{of_stream as why_broken, why};
 
 use rustls::crypto::{ring, CryptoProvider};
 use std::sync::{Arc, LazyLock};

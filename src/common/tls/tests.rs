@@ -263,7 +263,7 @@ fn only_nonsense_or_a_closed_connection_says_that_a_server_speaks_no_tls() {
         (alert(Alert::ProtocolVersion), false, "offers no supported TLS version"),
         (alert(Alert::InternalError), false, "it closed the connection: InternalError"),
     ] {
-        assert_eq!(words::speaks_none(&error), speaks_none, "{error}");
+        assert_eq!(messages::speaks_none(&error), speaks_none, "{error}");
         assert!(why_broken(&error).contains(words), "{}", why_broken(&error));
     }
 }

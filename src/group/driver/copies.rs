@@ -1,7 +1,7 @@
 //! Serves ranges of a group's log to a backup, or to a group that replaces a lost one.
 
 use super::{CommandError, DriverHandle, DriverRequest};
-use crate::common::aside;
+use crate::common::background;
 use crate::common::ids::{GroupId, LogIndex, Term};
 use crate::group::host::Hosted;
 use crate::group::machine::StateMachine;
@@ -48,11 +48,11 @@ pub(super) fn answer<S: StateMachine>(hosted: &Hosted<S>, request: CopyRequest) 
         },
         CopyRequest::Agreed(reply) => {
             let remains = hosted.replica.remains();
-            aside::spawn(async move { drop(reply.send(remains.agreed())) });
+            background::spawn(async move { drop(reply.send(remains.agreed())) });
         }
         CopyRequest::End(reply) => {
             let remains = hosted.replica.remains();
-            aside::spawn(async move { drop(reply.send(remains.end())) });
+            background::spawn(async move { drop(reply.send(remains.end())) });
         }
         CopyRequest::Rest(reply) => {
             let remains = hosted.replica.remains();

@@ -12,7 +12,7 @@ use crate::common::shared_map::SharedMap;
 use crate::common::watch;
 use crate::group::effects::Answer;
 use crate::group::entry::Commands;
-use crate::group::host::{CommandError, ReplicaFigures};
+use crate::group::host::{CommandError, ReplicaMetrics};
 use crate::group::machine::StateMachine;
 use crate::group::membership::MemberChange;
 use crate::group::moving::Membership;
@@ -226,7 +226,7 @@ pub enum DriverRequest {
         /// The group.
         group: GroupId,
         /// Who gets the directory of its files; without anybody they go.
-        heir: Option<futures::channel::oneshot::Sender<PathBuf>>,
+        new_owner: Option<futures::channel::oneshot::Sender<PathBuf>>,
         /// The new owner receives the files, however small they are.
         keeps_all: bool,
     },
@@ -269,7 +269,7 @@ pub enum DriverRequest {
         reply: oneshot::Sender<DriverStatus>,
     },
     /// Each replica in numbers.
-    Figures { reply: oneshot::Sender<Vec<ReplicaFigures>> },
+    Figures { reply: oneshot::Sender<Vec<ReplicaMetrics>> },
     /// Hand over all leadership, then stop. Answered when no group is led here any more, or the time is up.
     HandOver {
         /// Who waits.
@@ -536,7 +536,7 @@ impl<S: StateMachine> DriverHandle<S> {
     /// # Errors
     /// If the node is shutting down.
     pub async fn remove(&self, group: GroupId) -> Result<(), CommandError> {
-        self.of(group).command(DriverRequest::Remove { group, heir: None, keeps_all: false }).await
+        self.of(group).command(DriverRequest::Remove { group, new_owner: None, keeps_all: false }).await
     }
 
     /// The same, but its files stay, for a later replica. The receiver gets their directory once nothing here needs it; or
@@ -549,8 +549,8 @@ impl<S: StateMachine> DriverHandle<S> {
         group: GroupId,
         keeps_all: bool,
     ) -> Result<futures::channel::oneshot::Receiver<PathBuf>, CommandError> {
-        let (heir, left) = futures::channel::oneshot::channel();
-        self.of(group).command(DriverRequest::Remove { group, heir: Some(heir), keeps_all }).await?;
+        let (new_owner, left) = futures::channel::oneshot::channel();
+        self.of(group).command(DriverRequest::Remove { group, new_owner: Some(new_owner), keeps_all }).await?;
         Ok(left)
     }
 
@@ -594,7 +594,7 @@ impl<S: StateMachine> DriverHandle<S> {
     }
 
     /// Each replica in numbers; `None` if the node is shutting down.
-    pub async fn figures(&self) -> Option<Vec<ReplicaFigures>> {
+    pub async fn figures(&self) -> Option<Vec<ReplicaMetrics>> {
         let asked = self.loops.iter().map(|one| one.ask(|reply| DriverRequest::Figures { reply }));
         Some(futures::future::try_join_all(asked).await.ok()?.concat())
     }

@@ -61,7 +61,7 @@ impl Health {
     }
 
     /// The same peer told how many bytes can still be written to its disk.
-    pub fn heard_of_room(&mut self, from: NodeId, free_bytes: u64) {
+    pub fn record_free_space(&mut self, from: NodeId, free_bytes: u64) {
         if let Some(report) = self.peers.get_mut(&from) {
             report.free_bytes = Some(free_bytes);
         }
@@ -70,7 +70,7 @@ impl Health {
     /// What is to be taken for the present by a node whose clock says `now`, in a cluster of `nodes`. Also says whether
     /// replicas have to be told before the next tick: a leader that was elected by those who contradict its clock
     /// stamps its first entry before that.
-    pub fn look_at_clock(&mut self, now: TimestampMs, nodes: impl FnOnce() -> usize) -> (Present, bool) {
+    pub fn check_clock(&mut self, now: TimestampMs, nodes: impl FnOnce() -> usize) -> (Present, bool) {
         let (time, is_agreed) = self.time(now, nodes);
         let expected = self.present.time.0 + (self.tick - self.told_at) * self.tick_ms;
         let jumped = time.0.abs_diff(expected) > CLOCK_JUMP_MS;
@@ -136,7 +136,7 @@ mod tests {
     const TICK_MS: u64 = 50;
 
     fn present(health: &mut Health, now: u64) -> Present {
-        health.look_at_clock(TimestampMs(now), || 3).0
+        health.check_clock(TimestampMs(now), || 3).0
     }
 
     /// Ticks for so long, on a node whose clock says `now` at first. All others say the same as it, or are silent.
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!(present(&mut health, 1_000_000), trusted(1_060_000), "both others are a minute ahead");
         health.tick();
         assert_eq!(present(&mut health, 1_000_050), trusted(1_060_050), "their clocks go on");
-        assert_eq!(health.look_at_clock(TimestampMs(1_000_050), || 5).0.trust, ClockTrust::Untrusted, "two of five");
+        assert_eq!(health.check_clock(TimestampMs(1_000_050), || 5).0.trust, ClockTrust::Untrusted, "two of five");
         health.heard(NodeId(3), TimestampMs(1_000_100), false);
         assert_eq!(present(&mut health, 1_000_050), trusted(1_000_050), "one other agrees");
         for _ in 0..=REPORT_AGE_TICKS_MAX {
@@ -202,7 +202,7 @@ mod tests {
         let mut health = Health::new(TICK_MS);
         for (peer, is_full, free_bytes) in [(2, true, 20), (3, true, 30), (3, false, 300)] {
             health.heard(NodeId(peer), TimestampMs(1), is_full);
-            health.heard_of_room(NodeId(peer), free_bytes);
+            health.record_free_space(NodeId(peer), free_bytes);
         }
         (0..REPORT_AGE_TICKS_MAX).for_each(|_| health.tick());
         assert_eq!(
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn replicas_are_told_at_once_of_a_jump_of_more_than_a_second_and_of_a_change_of_trust() {
         let mut health = Health::new(TICK_MS);
-        let is_told = |health: &mut Health, now| health.look_at_clock(TimestampMs(now), || 3).1;
+        let is_told = |health: &mut Health, now| health.check_clock(TimestampMs(now), || 3).1;
         assert!(is_told(&mut health, 100_000));
         (0..100).for_each(|_| health.tick());
         let told = [105_000, 106_000, 107_001, 106_001, 105_000].map(|now| is_told(&mut health, now));
@@ -255,7 +255,7 @@ mod tests {
             health.heard(NodeId(node), TimestampMs(clock), false);
         }
         let expected = Present { time: TimestampMs(300_000), trust: ClockTrust::Untrusted };
-        assert_eq!(health.look_at_clock(TimestampMs(300_000), || 1).0, expected, "two of four");
+        assert_eq!(health.check_clock(TimestampMs(300_000), || 1).0, expected, "two of four");
     }
 
     #[test]
@@ -266,7 +266,7 @@ mod tests {
             let mut health = Health::new(TICK_MS);
             (2..).zip(others).for_each(|(node, second)| health.heard(NodeId(node), TimestampMs(second * 1_000), false));
             let expected = Present { time: TimestampMs(time * 1_000), trust: ClockTrust::Untrusted };
-            assert_eq!(health.look_at_clock(TimestampMs(300_000), || 5).0, expected, "{others:?}");
+            assert_eq!(health.check_clock(TimestampMs(300_000), || 5).0, expected, "{others:?}");
         }
     }
 }

@@ -18,7 +18,7 @@ mod opening;
 mod reads;
 mod shell;
 mod siblings;
-mod standstill;
+mod stalls;
 mod status;
 #[cfg(test)]
 pub(crate) mod stub;
@@ -38,12 +38,12 @@ use crate::common::ids::{GroupId, ReplicaId, Term};
 use crate::common::limits::TAIL_CACHES_BYTES;
 use crate::common::metrics::Metrics;
 use crate::group::digests::{StateDigest, LEVEL_OF_DIGESTS};
-use crate::group::evidence::Evidence;
 use crate::group::host::{replica_of_dir, DamagedReplica, Host, HostError, HostOptions, SyncState};
 use crate::group::jobs::JobDone;
-use crate::group::log_time::{JumpsTold, LEVEL_OF_JUMPS};
+use crate::group::log_time::{JumpNotices, LEVEL_OF_JUMPS};
 use crate::group::machine::StateMachine;
 use crate::group::observe::Observer;
+use crate::group::quarantine::Quarantine;
 use crate::peers::{PeerEvent, Peers};
 use crate::storage::disk::Disk;
 use crate::storage::journal::{JournalHandle, JournalReport, Recovered};
@@ -55,7 +55,7 @@ use health::Health;
 use shell::{Finished, LoopShell};
 use siblings::{siblings, Siblings};
 use slog::{debug, info, warn, Logger};
-use standstill::Standstills;
+use stalls::StallDetector;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
@@ -67,7 +67,7 @@ const EVENTS_PER_TURN: usize = 1_024;
 /// The number of groups whose effects are sent together. It is lower in the simulator, whose nodes have few groups.
 const GROUPS_PER_BATCH: usize = if cfg!(madsim) { 2 } else { 24 };
 /// The time limit, in ticks, for transferring leadership during a graceful shutdown.
-const HAND_OVER_TICKS: u64 = 30;
+const LEADER_TRANSFER_TICKS: u64 = 30;
 
 /// Everything that a driver is connected to.
 pub struct Connections {
@@ -111,8 +111,8 @@ struct Driver<S: StateMachine> {
     queues: Queues<S::View>,
     cache_bytes: usize,
     /// During shutdown: the deadline, in ticks, for the leadership transfers, and the callers that wait for them.
-    handing_over: Option<(u64, Vec<oneshot::Sender<()>>)>,
-    standstills: Standstills,
+    transferring_leadership: Option<(u64, Vec<oneshot::Sender<()>>)>,
+    stalls: StallDetector,
     failure: Option<DriverError>,
 }
 
@@ -144,14 +144,14 @@ pub async fn start<S: StateMachine>(
     segments: Opened,
     log: Logger,
 ) -> Result<(DriverHandle<S>, Ended), DriverError> {
-    let drivers = bring_up(options, connections, recovered, segments, log).await?;
+    let drivers = build_loops(options, connections, recovered, segments, log).await?;
     let (to_loops, reasons): (Vec<LoopHandle<S>>, Vec<_>) = drivers.into_iter().map(Driver::spawn).unzip();
     let ended = select_all(reasons).map(|(reason, ..)| reason.unwrap_or(DriverError::Gone));
     Ok((DriverHandle::new(to_loops), ended.boxed()))
 }
 
 /// Creates the loops and restores their groups.
-async fn bring_up<S: StateMachine>(
+async fn build_loops<S: StateMachine>(
     options: HostOptions,
     connections: Connections,
     recovered: Recovered,
@@ -165,7 +165,7 @@ async fn bring_up<S: StateMachine>(
     let with_files: BTreeSet<(GroupId, u32)> = with_files.map(|(group, known)| (*group, known.generation)).collect();
     let count = loops.len();
     let free_bytes = disk.free_bytes(&options.groups_dir).await.ok();
-    let verdicts = Evidence::beside(&disk, &options.groups_dir).verdicts().await;
+    let verdicts = Quarantine::beside(&disk, &options.groups_dir).verdicts().await;
     let mut shares: Vec<Vec<_>> = loops.iter().map(|_| Vec::new()).collect();
     for (group, recovered) in groups {
         let segments = segments.intact.remove(&group).ok_or_else(|| segments.damaged[&group].clone());
@@ -175,13 +175,13 @@ async fn bring_up<S: StateMachine>(
         journal_cap_bytes: options.journal_cap_bytes / count as u64,
         unsynced_bytes_max: options.unsynced_bytes_max / count as u64,
         scrub_tick_bytes: options.scrub_tick_bytes / count as u64,
-        feed_tick_bytes: options.feed_tick_bytes / count as u64,
+        catch_up_tick_bytes: options.catch_up_tick_bytes / count as u64,
         ..options
     };
     let mut drivers = Vec::with_capacity(count);
     for ((siblings, share), connections) in siblings(count).into_iter().zip(shares).zip(loops) {
         let LoopConnections { peer_events, journal, reports } = connections;
-        let (to_it, queues) = queues::<S>();
+        let (loop_handle, queues) = queues::<S>();
         let (finished, finished_end) = mpsc::unbounded_channel();
         let mut driver = Driver {
             host: Host::new(options.clone(), disk.clone(), tombstones.clone(), log.clone()),
@@ -196,11 +196,11 @@ async fn bring_up<S: StateMachine>(
             peers: peers.clone(),
             journal,
             queues,
-            handing_over: None,
-            standstills: Standstills::new(Duration::from_millis(options.replica.tick_ms), metrics.clone()),
+            transferring_leadership: None,
+            stalls: StallDetector::new(Duration::from_millis(options.replica.tick_ms), metrics.clone()),
             failure: None,
         };
-        driver.host.set_jumps(JumpsTold::Unclear);
+        driver.host.set_jumps(JumpNotices::Unclear);
         let its = verdicts.clone().into_iter().filter(|((group, _), _)| loop_of(*group, count) == drivers.len());
         driver.host.recall(its.collect());
         if let Some(free_bytes) = free_bytes {
@@ -214,7 +214,7 @@ async fn bring_up<S: StateMachine>(
             }
         }
         driver.publish_directory();
-        drivers.push((driver, Sources { reports, peer_events, finished: finished_end }, to_it));
+        drivers.push((driver, Sources { reports, peer_events, finished: finished_end }, loop_handle));
     }
     remove_leftovers(&*disk, &options.groups_dir, &known, &with_files, &log).await;
     Ok(drivers)
@@ -244,7 +244,7 @@ async fn remove_leftovers(
 
 impl<S: StateMachine> Driver<S> {
     /// Starts the loop. If the loop fails, the receiver gets the error.
-    fn spawn((mut driver, sources, to_it): Unstarted<S>) -> (LoopHandle<S>, oneshot::Receiver<DriverError>) {
+    fn spawn((mut driver, sources, loop_handle): Unstarted<S>) -> (LoopHandle<S>, oneshot::Receiver<DriverError>) {
         let (ended, reason) = oneshot::channel();
         tokio::spawn(async move {
             if let Some(error) = driver.run(sources).await {
@@ -253,7 +253,7 @@ impl<S: StateMachine> Driver<S> {
                 let _ = ended.send(error);
             }
         });
-        (to_it, reason)
+        (loop_handle, reason)
     }
 
     async fn run(&mut self, mut sources: Sources) -> Option<DriverError> {
@@ -279,12 +279,12 @@ impl<S: StateMachine> Driver<S> {
                 },
                 Some(append) = self.queues.appends.recv(), if !self.host.appends_wait() => self.on_append(append),
             }
-            self.take_what_waits(&mut sources);
+            self.drain_events(&mut sources);
         }
     }
 
     /// Takes the other pending events, so that their effects are sent together in this turn.
-    fn take_what_waits(&mut self, sources: &mut Sources) {
+    fn drain_events(&mut self, sources: &mut Sources) {
         for _ in 0..EVENTS_PER_TURN {
             let Ok(report) = sources.reports.try_recv() else { break };
             self.on_report(report);
@@ -326,14 +326,14 @@ impl<S: StateMachine> Driver<S> {
                     if let Some(failure) = self.failure() {
                         return Some(failure);
                     }
-                    self.hand_out();
+                    self.flush_effects();
                     tokio::task::yield_now().await;
                 }
-                let Driver { host, shell, standstills, .. } = self;
-                standstills.watch(group, || host.perform(group, shell));
+                let Driver { host, shell, stalls, .. } = self;
+                stalls.watch(group, || host.perform(group, shell));
             }
         }
-        self.hand_out();
+        self.flush_effects();
         None
     }
 
@@ -344,7 +344,7 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Publishes added and removed groups, sends messages to the links, and submits writes to the journal.
-    fn hand_out(&mut self) {
+    fn flush_effects(&mut self) {
         self.publish_directory();
         // Send messages first: the leader's own write is durable before its followers' responses arrive.
         self.shell.send_out(&self.peers);
@@ -385,7 +385,7 @@ impl<S: StateMachine> Driver<S> {
             }
             Finished::Space(Ok(free_bytes)) => self.host.space(free_bytes, &mut self.shell),
             Finished::Space(Err(_)) => {}
-            Finished::CommitsDue => self.host.tell_commits(),
+            Finished::CommitsDue => self.host.send_commit_notices(),
         }
     }
 
@@ -393,8 +393,8 @@ impl<S: StateMachine> Driver<S> {
         match event {
             PeerEvent::Messages { from, messages, clock, free_bytes, reserve_reached } => {
                 self.health.heard(from, clock, reserve_reached);
-                self.health.heard_of_room(from, free_bytes);
-                self.look_at_clock();
+                self.health.record_free_space(from, free_bytes);
+                self.check_clock();
                 for message in messages {
                     let group = GroupId(message.group);
                     if let Some(message) = message.message {
@@ -418,15 +418,15 @@ impl<S: StateMachine> Driver<S> {
     }
 
     /// Updates the replicas' time if the clock has jumped since the last tick.
-    fn look_at_clock(&mut self) {
-        let (present, changed) = self.health.look_at_clock(self.clock.now(), || self.peers.status().len() + 1);
+    fn check_clock(&mut self) {
+        let (present, changed) = self.health.check_clock(self.clock.now(), || self.peers.status().len() + 1);
         if changed {
             self.host.set_present(present);
         }
     }
 
     fn on_tick(&mut self) {
-        self.standstills.ticked(&self.log);
+        self.stalls.ticked(&self.log);
         self.health.tick();
         let state = self.host.tick();
         if state == SyncState::Hung {
@@ -446,7 +446,7 @@ impl<S: StateMachine> Driver<S> {
             }
         }
         let now = self.clock.now();
-        let present = self.health.look_at_clock(now, || self.peers.status().len() + 1).0;
+        let present = self.health.check_clock(now, || self.peers.status().len() + 1).0;
         let full = self.health.full_nodes(self.host.reserve_reached().then_some(self.options.node));
         if self.siblings.is_first() {
             self.peers.set_local_report(now, self.host.free_bytes(), self.host.reserve_reached());
@@ -454,8 +454,8 @@ impl<S: StateMachine> Driver<S> {
         let jumps =
             self.peers
                 .cluster_level()
-                .map(|level| if level >= LEVEL_OF_JUMPS { JumpsTold::Yes } else { JumpsTold::No });
-        self.host.set_jumps(jumps.unwrap_or(JumpsTold::Unclear));
+                .map(|level| if level >= LEVEL_OF_JUMPS { JumpNotices::Yes } else { JumpNotices::No });
+        self.host.set_jumps(jumps.unwrap_or(JumpNotices::Unclear));
         self.host.tick_groups(present, full);
         if self.siblings.is_first() {
             self.peers.beat();
@@ -475,7 +475,7 @@ impl<S: StateMachine> Driver<S> {
         if self.peers.cluster_level() >= Some(LEVEL_OF_DIGESTS) {
             self.host.compare(&mut self.shell);
         }
-        self.check_hand_over();
+        self.check_leader_transfers();
     }
 
     fn on_append(&mut self, append: Append) {
@@ -518,21 +518,21 @@ impl<S: StateMachine> Driver<S> {
             },
             DriverRequest::Segments { group, look } => look(self.host.get(group).map(|hosted| &hosted.segments)),
             DriverRequest::Copy { group, wanted } => {
-                if let Some(hosted) = self.host.get(group).filter(|hosted| !hosted.is_condemned()) {
+                if let Some(hosted) = self.host.get(group).filter(|hosted| !hosted.is_diverged()) {
                     copies::answer(hosted, wanted);
                 }
             }
             DriverRequest::Host { group, id, base, segments } => {
                 self.host.host(group, id, base, segments.map(|segments| *segments), &mut self.shell);
             }
-            DriverRequest::Remove { group, heir, keeps_all } => {
-                if self.host.drop_replica(group, heir.map(|heir| (heir, keeps_all)), &mut self.shell) {
+            DriverRequest::Remove { group, new_owner, keeps_all } => {
+                if self.host.drop_replica(group, new_owner.map(|new_owner| (new_owner, keeps_all)), &mut self.shell) {
                     self.shell.forget(group);
                 }
             }
             DriverRequest::Leftover { group, reply } => {
                 let end = self.host.leftover_end(group);
-                crate::common::aside::spawn(async move { drop(reply.send(end.await)) });
+                crate::common::background::spawn(async move { drop(reply.send(end.await)) });
             }
             DriverRequest::SetOmitted { group, is_omitted } => {
                 if let Some(hosted) = self.host.get(group) {
@@ -556,8 +556,8 @@ impl<S: StateMachine> Driver<S> {
             DriverRequest::Status { reply } => drop(reply.send(self.status())),
             DriverRequest::Figures { reply } => drop(reply.send(self.host.hosted().map(|it| it.figures()).collect())),
             DriverRequest::HandOver { reply } => {
-                let until = self.host.ticks() + HAND_OVER_TICKS;
-                self.handing_over.get_or_insert((until, Vec::new())).1.push(reply);
+                let until = self.host.ticks() + LEADER_TRANSFER_TICKS;
+                self.transferring_leadership.get_or_insert((until, Vec::new())).1.push(reply);
                 self.host.stop_leading();
             }
         }
@@ -594,8 +594,8 @@ impl<S: StateMachine> Driver<S> {
         }
     }
 
-    fn check_hand_over(&mut self) {
-        let Some((until, _)) = &self.handing_over else { return };
+    fn check_leader_transfers(&mut self) {
+        let Some((until, _)) = &self.transferring_leadership else { return };
         let leads = self.host.led();
         if leads > 0 && self.host.ticks() < *until {
             return;
@@ -604,7 +604,7 @@ impl<S: StateMachine> Driver<S> {
             warn!(self.log, "stopping although this node still leads partitions"; "count" => leads,
                 "advice" => "the other nodes elect new leaders if they have a majority; check with `balsa status`");
         }
-        for reply in self.handing_over.take().into_iter().flat_map(|(_, replies)| replies) {
+        for reply in self.transferring_leadership.take().into_iter().flat_map(|(_, replies)| replies) {
             let _ = reply.send(());
         }
     }

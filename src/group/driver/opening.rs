@@ -3,9 +3,9 @@
 use super::DriverError;
 use crate::common::ids::GroupId;
 use crate::common::telemetry;
-use crate::group::evidence::{Evidence, VerdictKind};
 use crate::group::host::{dir_name, HostError, HostOptions};
 use crate::group::machine::StateMachine;
+use crate::group::quarantine::{DivergenceKind, Quarantine};
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use crate::storage::journal::Recovered;
@@ -39,9 +39,9 @@ pub async fn open<S: StateMachine>(
     log: &Logger,
 ) -> Result<Opened, DriverError> {
     make_groups_dir(&**disk, &options.groups_dir).await.map_err(DriverError::GroupsDir)?;
-    let (group, verdicts) = (GroupId::CATALOG, Evidence::beside(disk, &options.groups_dir).verdicts().await);
+    let (group, verdicts) = (GroupId::CATALOG, Quarantine::beside(disk, &options.groups_dir).verdicts().await);
     let on_catalog = recovered.groups.get(&group).and_then(|catalog| verdicts.get(&(group, catalog.generation)));
-    if let Some(verdict) = on_catalog.filter(|verdict| verdict.kind == VerdictKind::Condemned) {
+    if let Some(verdict) = on_catalog.filter(|verdict| verdict.kind == DivergenceKind::Condemned) {
         let reason = format!("this node's cluster metadata diverged from the majority at entry {}", verdict.index);
         return Err(HostError::Recovery { group, reason }.into());
     }

@@ -3,17 +3,17 @@
 
 use super::handle::{outcome_of, Directory, GroupView, Leadership, TailPoint, Waiter};
 use super::CommandError;
-use crate::common::aside;
+use crate::common::background;
 use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
 use crate::common::watch;
+use crate::group::commit_notices::COMMIT_NOTICE_DELAY;
 use crate::group::digests::StateDigest;
 use crate::group::effects::{Answer, Token};
 use crate::group::host::{Hosted, Shell};
 use crate::group::jobs::{Job, JobDone};
 use crate::group::machine::StateMachine;
-use crate::group::mend::Ask;
 use crate::group::observe::{Observed, Observer};
-use crate::group::untold::COMMIT_UNTOLD;
+use crate::group::repair::Ask;
 use crate::peers::wire::GroupMessage;
 use crate::peers::Peers;
 use crate::storage::disk::Disk;
@@ -84,10 +84,10 @@ pub(super) struct DamageReports(mpsc::UnboundedSender<Finished>);
 impl DamageReports {
     /// Requests a check of a file. Returns whether a retry can succeed: the file was repaired, or is intact.
     pub async fn is_mended(&self, group: GroupId, file: &Path) -> bool {
-        let (waiting, mended) = futures::channel::oneshot::channel();
+        let (waiting, repaired) = futures::channel::oneshot::channel();
         let unreadable = JobDone::Unreadable { group, file: file.to_path_buf(), waiting: Some(waiting) };
         let told = self.0.send(Finished::Job(unreadable));
-        told.is_ok() && matches!(tokio::time::timeout(MENDED_TIMEOUT, mended).await, Ok(Ok(())))
+        told.is_ok() && matches!(tokio::time::timeout(MENDED_TIMEOUT, repaired).await, Ok(Ok(())))
     }
 }
 
@@ -193,7 +193,7 @@ impl<S: StateMachine> Shell for LoopShell<S> {
 
     fn run_aside(&mut self, job: Job) {
         let finished = self.finished.clone();
-        aside::spawn(async move {
+        background::spawn(async move {
             let _ = finished.send(Finished::Job(job.await));
         });
     }
@@ -268,7 +268,7 @@ impl<S: StateMachine> Shell for LoopShell<S> {
 
     fn tell_commits_soon(&mut self) {
         self.spawn(async {
-            tokio::time::sleep(COMMIT_UNTOLD).await;
+            tokio::time::sleep(COMMIT_NOTICE_DELAY).await;
             Finished::CommitsDue
         });
     }

@@ -101,23 +101,24 @@ mod tests {
             full: vec![NodeId(9), NodeId(number)],
             free: [(NodeId(number), 5)].into(),
             retired: true,
-            healing: HealingCounts { mended: 2, ..HealingCounts::default() },
+            healing: HealingCounts { repaired: 2, ..HealingCounts::default() },
             doubts: vec![(GroupId(number.into()), NodeId(9))],
             agreed: 3,
             ..DriverStatus::default()
         };
         let whole = DriverStatus::of_all(vec![of_loop(2), of_loop(1)]);
         assert_eq!((whole.lags.len(), whole.free.len(), whole.doubts.len()), (2, 2, 2));
-        assert_eq!((whole.fed[&NodeId(9)], whole.healing.mended, whole.agreed, whole.retired), (3, 4, 6, true));
+        assert_eq!((whole.fed[&NodeId(9)], whole.healing.repaired, whole.agreed, whole.retired), (3, 4, 6, true));
         assert_eq!(whole.full, [1, 2, 9].map(NodeId));
     }
 
     #[test]
     fn losses_and_differences_of_each_loop_count() {
         use crate::common::ids::{LogIndex, Offset, ReplicaId};
-        use crate::group::evidence::{Verdict, VerdictKind};
+        use crate::group::quarantine::{DivergenceKind, DivergenceMarker};
         let of_loop = |group| {
-            let verdict = Verdict { kind: VerdictKind::Disputed, index: LogIndex(2), digests: String::new() };
+            let verdict =
+                DivergenceMarker { kind: DivergenceKind::Disputed, index: LogIndex(2), digests: String::new() };
             DriverStatus {
                 lost: vec![LostRange { group, offsets: Offset(1)..Offset(2), reason: String::new() }],
                 differing: vec![Differing { group, replica: ReplicaId(1), verdict, is_hosted: true, is_to_go: false }],

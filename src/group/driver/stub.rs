@@ -149,12 +149,12 @@ impl<S: StateMachine> StubDriver<S> {
                 }
             }
             DriverRequest::Leftover { reply, .. } => drop(reply.send(Ok(None))),
-            DriverRequest::Remove { group, heir, .. } => {
-                self.told.push(format!("{} {group}", if heir.is_some() { "set aside" } else { "remove" }));
+            DriverRequest::Remove { group, new_owner, .. } => {
+                self.told.push(format!("{} {group}", if new_owner.is_some() { "set aside" } else { "remove" }));
                 if !self.is_busy {
                     self.drop_replica(group);
-                    if let Some((heir, dir)) = heir.zip(self.left.take()) {
-                        let _ = heir.send(dir);
+                    if let Some((new_owner, dir)) = new_owner.zip(self.left.take()) {
+                        let _ = new_owner.send(dir);
                     }
                 }
             }

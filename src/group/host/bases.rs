@@ -222,7 +222,7 @@ impl<S: StateMachine> Hosted<S> {
                 self.resetting = Some((node.commits.next(), done));
                 self.recorded_base = self.replica.applied_index();
                 self.durable_start = self.segments.start_offset();
-                self.carry_out(*effects, node, shell);
+                self.execute(*effects, node, shell);
                 shell.changed(self);
             }
             Err(error) => self.write_failed(error, node, shell),

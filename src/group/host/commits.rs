@@ -37,7 +37,7 @@ pub(super) struct Removal {
     pub group: GroupId,
     pub generation: u32,
     /// Who gets the directory of its files. Without anybody they go.
-    pub heir: Option<oneshot::Sender<PathBuf>>,
+    pub new_owner: Option<oneshot::Sender<PathBuf>>,
 }
 
 /// Whom a report of the journal concerns.
@@ -120,7 +120,7 @@ mod tests {
     fn a_report_concerns_those_whose_writes_it_covers_each_once() {
         let mut commits = GroupCommits::default();
         assert_eq!([write(7), write(7)].map(|one| commits.add(one)), [0, 0]);
-        commits.remove(Removal { group: GroupId(8), generation: 1, heir: None });
+        commits.remove(Removal { group: GroupId(8), generation: 1, new_owner: None });
         assert_eq!(commits.take(1).map(|(number, writes)| (number, writes.len())), Some((0, 3)));
         assert!(commits.take(1).is_none(), "there is nothing to write");
         assert_eq!((commits.add(write(9)), commits.next()), (1, 1));

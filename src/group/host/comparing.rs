@@ -6,7 +6,7 @@
 //!
 //! A replica with a digest mismatch is *fenced*: it accepts no commands, serves no reads, and sends no snapshots. It
 //! keeps voting and acknowledging, because its log is still correct. A replica that diverged from the majority leads
-//! only to transfer leadership, and its node has it removed from the group (`node::duties::moves`). If no majority
+//! only to transfer leadership, and its node has it removed from the group (`node::tasks::moves`). If no majority
 //! agrees, the replicas still elect a leader: only then do they reach the same entry again, where a later comparison
 //! can resolve the mismatch.
 //!
@@ -17,10 +17,10 @@ use super::{Common, Host, HostError, Hosted, Shell};
 use crate::common::ids::{GroupId, LogIndex, NodeId, ReplicaId};
 use crate::common::limits::LARGE_SNAPSHOT_BYTES;
 use crate::group::digests::{Finding, Milestone, Round, Rounds, StateDigest};
-use crate::group::evidence::{Evidence, Verdict, VerdictKind, Verdicts};
 use crate::group::jobs::{self, JobDone};
 use crate::group::machine::StateMachine;
 use crate::group::observe::Observed;
+use crate::group::quarantine::{DivergenceKind, DivergenceMarker, DivergenceMarkers, Quarantine};
 use slog::{error, info, warn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -35,7 +35,7 @@ const GROUPS_PER_TICK: usize = 32;
 pub struct Differing {
     pub group: GroupId,
     pub replica: ReplicaId,
-    pub verdict: Verdict,
+    pub verdict: DivergenceMarker,
     /// The replica is still here. Otherwise only the evidence is.
     pub is_hosted: bool,
     /// The replica is hosted here, and its divergence marker is durable. If it were removed earlier, it might leave its
@@ -51,7 +51,7 @@ pub(super) struct Comparing {
     /// At which tick groups are looked at: all whose `is_due` is set.
     due: BTreeSet<(u64, GroupId)>,
     /// Also on replicas that have gone, as long as their files are there.
-    verdicts: Verdicts,
+    verdicts: DivergenceMarkers,
     /// The replicas in doubt, each with the voter that contradicts it and the first entry at which it did.
     doubts: BTreeMap<(GroupId, u32), (ReplicaId, LogIndex)>,
     /// Milestones since the start at which a replica had the digest of a majority.
@@ -69,15 +69,15 @@ pub(super) struct Compared {
     is_hashing: bool,
     /// The newest entry at which something was found. What is found of an earlier one neither begins nor ends a dispute.
     judged: LogIndex,
-    pub verdict: Option<VerdictKind>,
+    pub verdict: Option<DivergenceKind>,
     /// The verdict that a restart would find.
-    pub recorded: Option<VerdictKind>,
+    pub recorded: Option<DivergenceKind>,
     is_recording: bool,
 }
 
 impl Common {
-    fn evidence(&self) -> Evidence {
-        Evidence::beside(&self.disk, &self.options.groups_dir)
+    fn evidence(&self) -> Quarantine {
+        Quarantine::beside(&self.disk, &self.options.groups_dir)
     }
 }
 
@@ -90,8 +90,8 @@ impl<S: StateMachine> Hosted<S> {
 
     /// Whether its state is known to be wrong.
     #[must_use]
-    pub fn is_condemned(&self) -> bool {
-        self.compared.verdict == Some(VerdictKind::Condemned)
+    pub fn is_diverged(&self) -> bool {
+        self.compared.verdict == Some(DivergenceKind::Condemned)
     }
 
     /// Whether it gives nobody its state. An operator ends a doubt by stopping the node that is not to be trusted.
@@ -182,7 +182,7 @@ impl<S: StateMachine> Hosted<S> {
     /// A replica that reaches a milestone late requests the digests that it received too early, so none is stored in
     /// advance.
     fn begin(&mut self, round: Round, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
-        if self.is_condemned() {
+        if self.is_diverged() {
             return; // it is no witness: as one of two voters it would put the right replica into a dispute
         }
         self.tell_of_doubt(node);
@@ -210,7 +210,7 @@ impl<S: StateMachine> Hosted<S> {
 
     /// Whether the last milestone showed a difference that nobody can decide.
     fn tell_of_doubt(&self, node: &Common) -> bool {
-        let in_doubt = self.compared.rounds.newest().filter(|round| round.is_in_doubt() && !self.is_condemned());
+        let in_doubt = self.compared.rounds.newest().filter(|round| round.is_in_doubt() && !self.is_diverged());
         let Some(round) = in_doubt else { return false };
         warn!(node.log, "replica states have diverged; waiting for the digests of the remaining replicas to find the majority";
             "group" => %self.group, "entry" => %round.index, "digests" => round.describe(self.id),
@@ -243,14 +243,14 @@ impl<S: StateMachine> Hosted<S> {
             Finding::Open if is_in_doubt => return self.look_at(node.tick + REST_TICKS, node),
             Finding::Open => return,
             Finding::Agreed => None,
-            Finding::Condemned => Some(VerdictKind::Condemned),
-            Finding::Disputed => Some(VerdictKind::Disputed),
+            Finding::Condemned => Some(DivergenceKind::Condemned),
+            Finding::Disputed => Some(DivergenceKind::Disputed),
         };
         if finding == Finding::Agreed && before != finding {
             node.comparing.agreed += 1;
         }
-        let verdict = kind.map(|kind| Verdict { kind, index, digests: round.describe(self.id) });
-        if self.is_condemned() || (index < self.compared.judged && finding != Finding::Condemned) {
+        let verdict = kind.map(|kind| DivergenceMarker { kind, index, digests: round.describe(self.id) });
+        if self.is_diverged() || (index < self.compared.judged && finding != Finding::Condemned) {
             return;
         }
         self.compared.judged = index;
@@ -260,7 +260,7 @@ impl<S: StateMachine> Hosted<S> {
     }
 
     /// The verdict on this replica changes.
-    fn judge(&mut self, verdict: Option<Verdict>, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
+    fn judge(&mut self, verdict: Option<DivergenceMarker>, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
         match verdict {
             Some(verdict) => {
                 shell.observe(self.group, Observed::Fenced { replica: self.id, verdict: &verdict });
@@ -278,20 +278,20 @@ impl<S: StateMachine> Hosted<S> {
         node.dirty.push(self.group);
     }
 
-    fn fence(&mut self, verdict: &Verdict, node: &Common) {
-        let (group, Verdict { kind, index, digests }) = (self.group, verdict);
+    fn fence(&mut self, verdict: &DivergenceMarker, node: &Common) {
+        let (group, DivergenceMarker { kind, index, digests }) = (self.group, verdict);
         (self.compared.verdict, self.compared.judged) = (Some(*kind), *index);
         self.catch_up(node);
         self.replica.give_up_waiting();
         match kind {
-            VerdictKind::Condemned => {
+            DivergenceKind::Condemned => {
                 self.replica.never_lead();
                 error!(node.log, "this replica's state diverged from the majority; it stops serving and will be rebuilt";
                     "group" => %group, "entry" => %index, "digests" => digests,
                     "advice" => "test this machine's memory, and please report the incident; see \
                      docs/troubleshooting.md#states-that-differ");
             }
-            VerdictKind::Disputed => {
+            DivergenceKind::Disputed => {
                 error!(node.log, "replica states have diverged and no majority agrees; the Raft group stops serving, and all \
                  copies are kept"; "group" => %group, "entry" => %index, "digests" => digests,
                     "advice" => "restart their nodes one at a time; see docs/troubleshooting.md#states-that-differ");
@@ -311,7 +311,7 @@ impl<S: StateMachine> Hosted<S> {
 
     pub(super) fn verdict_recorded(
         &mut self,
-        done: io::Result<Option<VerdictKind>>,
+        done: io::Result<Option<DivergenceKind>>,
         node: &mut Common,
         shell: &mut impl Shell<Machine = S>,
     ) {
@@ -328,7 +328,7 @@ impl<S: StateMachine> Hosted<S> {
             }
         }
         // A node judges rights and drops replicas by its catalog: it can't do anything with a wrong one.
-        if self.group == GroupId::CATALOG && self.is_condemned() && !self.compared.is_recording {
+        if self.group == GroupId::CATALOG && self.is_diverged() && !self.compared.is_recording {
             node.fail(HostError::CatalogDiffers { index: self.compared.judged });
         }
     }
@@ -336,7 +336,7 @@ impl<S: StateMachine> Hosted<S> {
 
 impl<S: StateMachine> Host<S> {
     /// Takes up the verdicts that the disk holds. To be called before a group is brought up.
-    pub fn recall(&mut self, verdicts: Verdicts) {
+    pub fn recall(&mut self, verdicts: DivergenceMarkers) {
         self.node.comparing.verdicts = verdicts;
     }
 
@@ -357,7 +357,7 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Forgets the verdicts on replicas that have gone, if an operator has removed them.
-    pub(super) fn verdicts_listed(&mut self, listed: &Verdicts) {
+    pub(super) fn verdicts_listed(&mut self, listed: &DivergenceMarkers) {
         let is_hosted = |place: &(GroupId, u32)| self.groups.get(&place.0).is_some_and(|it| it.place() == *place);
         self.node.comparing.verdicts.retain(|place, _| listed.contains_key(place) || is_hosted(place));
     }
@@ -378,10 +378,10 @@ impl<S: StateMachine> Host<S> {
     /// The verdicts on replicas that are here, or have left evidence.
     #[must_use]
     pub fn differing(&self) -> Vec<Differing> {
-        let one = |(&(group, generation), verdict): (&(GroupId, u32), &Verdict)| {
+        let one = |(&(group, generation), verdict): (&(GroupId, u32), &DivergenceMarker)| {
             let replica = ReplicaId::new(self.node.options.node, generation);
             let hosted = self.get(group).filter(|hosted| hosted.id == replica);
-            let is_to_go = hosted.is_some_and(|hosted| hosted.compared.recorded == Some(VerdictKind::Condemned));
+            let is_to_go = hosted.is_some_and(|hosted| hosted.compared.recorded == Some(DivergenceKind::Condemned));
             Differing { group, replica, verdict: verdict.clone(), is_hosted: hosted.is_some(), is_to_go }
         };
         self.node.comparing.verdicts.iter().map(one).collect()

@@ -5,7 +5,7 @@ use std::ops::AddAssign;
 
 /// What a replica holds, as far as it has applied its log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ReplicaFigures {
+pub struct ReplicaMetrics {
     pub group: GroupId,
     pub id: ReplicaId,
     pub start: Offset,

@@ -12,7 +12,7 @@ use crate::group::host::HostError;
 use crate::group::jobs::JobDone;
 use crate::group::leftover;
 use crate::group::machine::StateMachine;
-use crate::group::mend::{self, Helpers, Mending};
+use crate::group::repair::{self, Helpers, RepairOutcome};
 use crate::peers::{Asked, Piece};
 use crate::storage::segments::{Exchanged, LocatedFrames, SegmentsError};
 use futures::channel::oneshot;
@@ -43,7 +43,7 @@ pub struct HealingCounts {
     /// Segments that are waiting for repair.
     pub damaged: u64,
     /// Segments repaired since startup.
-    pub mended: u64,
+    pub repaired: u64,
     /// Bytes that were read in the background since the start, to find damage.
     pub scrubbed_bytes: u64,
 }
@@ -52,7 +52,7 @@ impl HealingCounts {
     /// Adds those of another loop.
     pub fn add(&mut self, other: HealingCounts) {
         self.damaged += other.damaged;
-        self.mended += other.mended;
+        self.repaired += other.repaired;
         self.scrubbed_bytes += other.scrubbed_bytes;
     }
 }
@@ -64,7 +64,7 @@ pub(super) struct Healing {
     /// The segment that is being repaired.
     under_way: Option<(GroupId, LogIndex)>,
     /// Segments repaired since startup.
-    mended: u64,
+    repaired: u64,
 }
 
 #[derive(Default)]
@@ -84,7 +84,7 @@ impl Healing {
     }
 
     /// Whether a segment of this group is being rewritten.
-    pub fn mends(&self, group: GroupId) -> bool {
+    pub fn repairs(&self, group: GroupId) -> bool {
         self.under_way.is_some_and(|(of, _)| of == group)
     }
 
@@ -134,7 +134,7 @@ impl<S: StateMachine> Hosted<S> {
     ///
     /// # Errors
     /// If there is not enough disk space.
-    fn mend(
+    fn repair(
         &mut self,
         first: LogIndex,
         node: &mut Common,
@@ -145,7 +145,7 @@ impl<S: StateMachine> Hosted<S> {
             self.sync_segments(node, shell);
             return Ok(false);
         }
-        let Some(job) = self.segments.mend(first) else {
+        let Some(job) = self.segments.repair(first) else {
             if !self.is_moving() {
                 self.sync_segments(node, shell); // what follows has yet to be written
             }
@@ -165,7 +165,7 @@ impl<S: StateMachine> Hosted<S> {
         }
         let before = self.segments.history_to(LogIndex(first.0 - 1));
         let helpers = Helpers { owner: self.owner(), nodes, ask: shell.ask(), before };
-        shell.run_aside(mend::mend::<S>(first, job, helpers));
+        shell.run_aside(repair::repair::<S>(first, job, helpers));
         Ok(true)
     }
 
@@ -173,25 +173,25 @@ impl<S: StateMachine> Hosted<S> {
         LostRange { group: self.group, offsets: self.segments.offsets_of(first).unwrap_or_default(), reason }
     }
 
-    pub(super) fn mended(
+    pub(super) fn repaired(
         &mut self,
         first: LogIndex,
-        done: Result<Mending, SegmentsError>,
+        done: Result<RepairOutcome, SegmentsError>,
         node: &mut Common,
         shell: &mut impl Shell<Machine = S>,
     ) {
         let place = (self.group, first);
         match done {
-            Ok(Mending::Mended(mended)) => {
+            Ok(RepairOutcome::Repaired(repaired)) => {
                 node.healing.under_way = Some(place);
-                let job = self.segments.begin_exchange(mended);
-                shell.run(mend::exchange(self.owner(), first, job));
+                let job = self.segments.begin_exchange(repaired);
+                shell.run(repair::exchange(self.owner(), first, job));
             }
-            Ok(Mending::Whole) => {
+            Ok(RepairOutcome::Whole) => {
                 self.segments.is_whole(first);
                 node.healing.is_healed(place);
             }
-            Ok(Mending::Lacking { lost, reason }) => {
+            Ok(RepairOutcome::Lacking { lost, reason }) => {
                 let (from, end) = (lost.start, lost.end);
                 warn!(node.log, "cannot repair a damaged segment now"; "group" => %self.group,
                     "from_entry" => %from, "before_entry" => %end, "reason" => &reason,
@@ -227,7 +227,7 @@ impl<S: StateMachine> Hosted<S> {
             Ok(true) => {
                 info!(node.log, "a damaged segment was repaired"; "group" => %self.group, "first_entry" => %first);
                 self.replica.log_trimmed(self.segments.first_index()); // it may begin later than it did
-                node.healing.mended += 1;
+                node.healing.repaired += 1;
                 node.healing.is_healed(place);
             }
             Err(source) if source.must_stop() => {
@@ -256,7 +256,7 @@ impl<S: StateMachine> Host<S> {
         let Some(hosted) = hosted else {
             return healing.is_healed(place); // trimmed, or replaced by a snapshot
         };
-        match hosted.mend(place.1, &mut self.node, shell) {
+        match hosted.repair(place.1, &mut self.node, shell) {
             Ok(true) => self.node.healing.under_way = Some(place),
             Ok(false) => self.node.healing.note(place.0, place.1).next = tick + PAUSE_TICKS,
             Err(lost) => self.node.healing.failed(place, tick, Some(lost)),
@@ -271,8 +271,8 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Records that a segment's repair has finished, whatever its outcome.
-    pub(super) fn mending_ended(&mut self, done: &JobDone) {
-        if matches!(done, JobDone::Mended { .. } | JobDone::Exchanged { .. }) {
+    pub(super) fn repair_finished(&mut self, done: &JobDone) {
+        if matches!(done, JobDone::Repaired { .. } | JobDone::Exchanged { .. }) {
             self.node.healing.under_way = None;
         }
     }
@@ -290,11 +290,11 @@ impl<S: StateMachine> Host<S> {
             // The chain proves neither states nor results. An operator may still have a disputed log taken over.
             Piece::Frames { .. } | Piece::Base { .. } if hosted.is_fenced() => {}
             Piece::Base { .. } if hosted.withholds_state(&self.node) => {}
-            Piece::End if hosted.is_condemned() => {}
-            Piece::End => shell.run_aside(mend::answer_end(asked, hosted.replica.remains())),
+            Piece::End if hosted.is_diverged() => {}
+            Piece::End => shell.run_aside(repair::answer_end(asked, hosted.replica.remains())),
             Piece::Frames { from, end } => match hosted.segments.frames(from..end, PIECE_BYTES) {
                 LocatedFrames::Cached(frames) => asked.answer(frames),
-                LocatedFrames::Cold(read) => shell.run(mend::answer_frames(asked, read)),
+                LocatedFrames::Cold(read) => shell.run(repair::answer_frames(asked, read)),
                 LocatedFrames::Absent => {}
             },
             Piece::Size => asked.answer(hosted.segments.bytes().to_le_bytes().to_vec().into()),
@@ -302,7 +302,7 @@ impl<S: StateMachine> Host<S> {
                 // A node that lacks data which is trimmed here may start where this log starts.
                 let begins = LogIndex(hosted.segments.first_index().0 - 1);
                 if let Some(history) = hosted.segments.history_to(index.max(begins)) {
-                    shell.run_aside(mend::answer_base::<S>(asked, history));
+                    shell.run_aside(repair::answer_base::<S>(asked, history));
                 }
             }
         }
@@ -318,6 +318,6 @@ impl<S: StateMachine> Host<S> {
     #[must_use]
     pub fn healing_counts(&self) -> HealingCounts {
         let (healing, scrubbed_bytes) = (&self.node.healing, self.node.scrub.bytes);
-        HealingCounts { damaged: healing.damaged.len() as u64, mended: healing.mended, scrubbed_bytes }
+        HealingCounts { damaged: healing.damaged.len() as u64, repaired: healing.repaired, scrubbed_bytes }
     }
 }

@@ -2,7 +2,7 @@
 
 use super::comparing::Compared;
 use super::figures::Tally;
-use super::{Common, HostError, ReplicaFigures, Shell, Volume};
+use super::{Common, HostError, ReplicaMetrics, Shell, Volume};
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::group::effects::{Answer, Effects, Fetch, Token};
 use crate::group::inbound::{brings_entries, StepRejection};
@@ -121,9 +121,9 @@ impl<S: StateMachine> Hosted<S> {
     }
 
     #[must_use]
-    pub fn figures(&self) -> ReplicaFigures {
+    pub fn figures(&self) -> ReplicaMetrics {
         let (start, tail, bytes) = (self.start(), self.segments.tail(), self.segments.bytes());
-        ReplicaFigures { group: self.group, id: self.id, start, tail, bytes, led: self.led_tally.volume }
+        ReplicaMetrics { group: self.group, id: self.id, start, tail, bytes, led: self.led_tally.volume }
     }
 
     /// Whether effects are waiting for the segments to be reset.
@@ -213,9 +213,9 @@ impl<S: StateMachine> Hosted<S> {
                 self.begin_reset(shell);
                 break;
             }
-            self.carry_out(effects, node, shell);
+            self.execute(effects, node, shell);
         }
-        if self.replica.commits_told().is_some_and(|told| node.untold.note(self.group, told)) {
+        if self.replica.commits_told().is_some_and(|told| node.commit_notices.note(self.group, told)) {
             shell.tell_commits_soon();
         }
         if changed {
@@ -251,13 +251,13 @@ impl<S: StateMachine> Hosted<S> {
         }
     }
 
-    pub(super) fn carry_out(&mut self, effects: Effects, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
+    pub(super) fn execute(&mut self, effects: Effects, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
         if effects.left {
             // It stays and votes until the catalog drops it: the group may need its vote to settle the change.
             info!(node.log, "replica is no longer a member"; "group" => %self.group);
         }
         let mut answers = Vec::new();
-        self.with_order(node, shell, &mut answers, |order, replica, sink| order.carry_out(replica, effects, sink));
+        self.with_order(node, shell, &mut answers, |order, replica, sink| order.execute(replica, effects, sink));
         if self.segments.wants_roll() {
             self.roll(node, shell);
         }
@@ -341,7 +341,7 @@ impl<S: StateMachine> Hosted<S> {
                     self.replica.base_unavailable();
                 }
             },
-            JobDone::Mended { first, done, .. } => self.mended(first, done, node, shell),
+            JobDone::Repaired { first, done, .. } => self.repaired(first, done, node, shell),
             JobDone::Exchanged { first, done, .. } => self.exchanged(first, done, node, shell),
             JobDone::Hashed { round, .. } => return self.hashed(*round, node, shell),
             JobDone::VerdictRecorded { done, .. } => return self.verdict_recorded(done, node, shell),
@@ -396,7 +396,7 @@ impl<T: Shell> EffectSink for Sink<'_, T> {
     }
 
     fn fetch(&mut self, fetch: Fetch) {
-        let now = if self.has_learners { self.node.feeds_now(self.owner, fetch) } else { Some(fetch) };
+        let now = if self.has_learners { self.node.may_catch_up_now(self.owner, fetch) } else { Some(fetch) };
         if let Some(fetch) = now {
             self.shell.run(jobs::fetch(self.owner, self.segments, fetch));
         }

@@ -13,7 +13,7 @@
 //! | `restoring` | where large snapshots are read |
 //! | `roles` | how leader changes are logged |
 //! | `commits` | who waits for which group commit |
-//! | `feeding` | how fast new replicas catch up |
+//! | `throttle` | how fast new replicas catch up |
 //! | `healing` | when damaged segments are repaired |
 //! | `comparing` | when states are hashed, and what happens to a diverged replica |
 //! | `scrubbing` | what is read in the background |
@@ -27,7 +27,6 @@ mod commits;
 mod comparing;
 mod damaged;
 mod error;
-mod feeding;
 mod figures;
 mod fitness;
 mod healing;
@@ -36,29 +35,30 @@ mod reclaim;
 mod restoring;
 mod roles;
 mod scrubbing;
+mod throttle;
 
 pub use commits::SyncState;
 pub use comparing::Differing;
 pub use damaged::DamagedReplica;
 pub use error::{CommandError, HostError};
-pub use figures::{ReplicaFigures, Volume};
+pub use figures::{ReplicaMetrics, Volume};
 pub use healing::{HealingCounts, LostRange};
 pub use hosted::Hosted;
 pub use restoring::Restored;
 
 use super::cap::JournalCap;
+use super::commit_notices::CommitNotices;
 use super::digests::StateDigest;
 use super::effects::{Answer, Token};
 use super::entry::Commands;
 use super::inbound;
 use super::jobs::{self, Job, JobDone};
-use super::log_time::{ClockTrust, JumpsTold};
+use super::log_time::{ClockTrust, JumpNotices};
 use super::machine::{Command, StateMachine};
-use super::mend::Ask;
 use super::observe::Observed;
 use super::quiescence;
+use super::repair::Ask;
 use super::replica::{Replica, ReplicaError, ReplicaOptions};
-use super::untold::Untold;
 use crate::common::ids::{GroupId, NodeId, ReplicaId, TimestampMs};
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
@@ -66,7 +66,6 @@ use crate::storage::journal::{GroupWrite, RecoveredGroup, StateWriter};
 use crate::storage::segments::{Segments, SegmentsOptions};
 use commits::{GroupCommits, Removal};
 use comparing::Comparing;
-use feeding::{is_for_clients, Feeding};
 use futures::channel::oneshot;
 use futures::future::ready;
 use healing::Healing;
@@ -77,6 +76,7 @@ use slog::{debug, o, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+use throttle::{is_for_clients, CatchUpThrottle};
 
 /// What a removed replica leaves is kept from this part of a full segment on.
 const WORTH_KEEPING_PART: u64 = 64;
@@ -105,7 +105,7 @@ pub trait Shell {
     fn ask(&self) -> Ask {
         Arc::new(|_, _, _| Box::pin(ready(None)))
     }
-    /// Has [`Host::tell_commits`] called when [`COMMIT_UNTOLD`](super::untold::COMMIT_UNTOLD) has passed.
+    /// Has [`Host::send_commit_notices`] called when [`COMMIT_NOTICE_DELAY`](super::commit_notices::COMMIT_UNTOLD) has passed.
     fn tell_commits_soon(&mut self);
 }
 
@@ -126,7 +126,7 @@ pub struct HostOptions {
     pub reserve_bytes: u64,
     /// Room that a snapshot needs beside its own bytes: the header of the segment that it becomes, a group commit of
     /// the journal.
-    pub snapshot_room_bytes: u64,
+    pub snapshot_overhead_bytes: u64,
     /// A sync that takes longer than this many ticks costs this node its leadership.
     pub sync_slow_ticks: u64,
     /// A sync that takes longer than this many ticks ends the node.
@@ -143,7 +143,7 @@ pub struct HostOptions {
     /// Writes large states for the journal.
     pub states: StateWriter,
     /// Bytes of segments that are read in a tick for replicas that come, while clients append.
-    pub feed_tick_bytes: u64,
+    pub catch_up_tick_bytes: u64,
     /// The limit on entry bytes that wait for the journal's disk; above it, entries from peers are dropped.
     pub unsynced_bytes_max: u64,
 }
@@ -179,14 +179,14 @@ struct Common {
     tombstones: BTreeMap<GroupId, u32>,
     damaged: BTreeMap<GroupId, DamagedReplica>,
     leftover_ends: super::leftover::Ends,
-    untold: Untold,
+    commit_notices: CommitNotices,
     roles: Roles,
     cap: JournalCap,
     /// The tick at which the journal went beyond its cap.
     over_cap_since: u64,
     tick: u64,
     present: Present,
-    jumps: JumpsTold,
+    jumps: JumpNotices,
     /// Nodes whose links stand: only these are watched over, see [`quiescence`].
     connected: BTreeSet<NodeId>,
     /// The node has stepped down as leader because the disk is slow.
@@ -208,7 +208,7 @@ struct Common {
     trimmed: BTreeSet<GroupId>,
     healing: Healing,
     scrub: Scrub,
-    feeding: Feeding,
+    throttle: CatchUpThrottle,
     comparing: Comparing,
 }
 
@@ -257,13 +257,13 @@ impl<S: StateMachine> Host<S> {
             tombstones,
             damaged: BTreeMap::new(),
             leftover_ends: Default::default(),
-            untold: Untold::default(),
+            commit_notices: CommitNotices::default(),
             roles: Roles::default(),
             cap,
             over_cap_since: 0,
             tick: 0,
             present: Present { time: TimestampMs::ZERO, trust: ClockTrust::Untrusted },
-            jumps: JumpsTold::No,
+            jumps: JumpNotices::No,
             connected: BTreeSet::new(),
             retired: false,
             stopping: false,
@@ -276,7 +276,7 @@ impl<S: StateMachine> Host<S> {
             trimmed: BTreeSet::new(),
             healing: Healing::default(),
             scrub: Scrub::default(),
-            feeding: Feeding::default(),
+            throttle: CatchUpThrottle::default(),
             comparing: Comparing::default(),
         };
         Host { groups: BTreeMap::new(), node }
@@ -398,7 +398,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Stops hosting a group for good, also one that was not brought up: tombstone first, then its files.
     pub fn remove(&mut self, group: GroupId, generation: u32, shell: &mut impl Shell<Machine = S>) {
-        self.end(Removal { group, generation, heir: None }, shell);
+        self.end(Removal { group, generation, new_owner: None }, shell);
     }
 
     /// The same, but keeps the files if they must be quarantined, would take long to copy again, or `keeps_all` is set.
@@ -407,7 +407,7 @@ impl<S: StateMachine> Host<S> {
     pub fn set_aside(
         &mut self,
         group: GroupId,
-        (heir, keeps_all): (oneshot::Sender<PathBuf>, bool),
+        (new_owner, keeps_all): (oneshot::Sender<PathBuf>, bool),
         shell: &mut impl Shell<Machine = S>,
     ) -> bool {
         let Some(hosted) = self.groups.get_mut(&group) else { return true };
@@ -417,12 +417,12 @@ impl<S: StateMachine> Host<S> {
         }
         let is_worth_it =
             keeps_all || hosted.is_fenced() || (hosted.segments.bytes() >= least && !self.node.reserve_reached);
-        if is_worth_it && (self.node.healing.mends(group) || !hosted.comes_to_rest(&mut self.node, shell)) {
+        if is_worth_it && (self.node.healing.repairs(group) || !hosted.comes_to_rest(&mut self.node, shell)) {
             self.node.dirty.push(group);
             return false;
         }
         let generation = hosted.id.generation();
-        self.end(Removal { group, generation, heir: Some(heir).filter(|_| is_worth_it) }, shell);
+        self.end(Removal { group, generation, new_owner: Some(new_owner).filter(|_| is_worth_it) }, shell);
         true
     }
 
@@ -431,14 +431,15 @@ impl<S: StateMachine> Host<S> {
     pub fn drop_replica(
         &mut self,
         group: GroupId,
-        heir: Option<(oneshot::Sender<PathBuf>, bool)>,
+        new_owner: Option<(oneshot::Sender<PathBuf>, bool)>,
         shell: &mut impl Shell<Machine = S>,
     ) -> bool {
         let damaged = self.node.damaged.remove(&group).map(|damaged| damaged.replica);
         let Some(replica) = damaged.or(self.get(group).map(|hosted| hosted.id)) else { return false };
-        match heir {
-            Some(heir) if damaged.is_none() => return self.set_aside(group, heir, shell),
-            heir => self.end(Removal { group, generation: replica.generation(), heir: heir.map(|it| it.0) }, shell),
+        match new_owner {
+            Some(new_owner) if damaged.is_none() => return self.set_aside(group, new_owner, shell),
+            new_owner => self
+                .end(Removal { group, generation: replica.generation(), new_owner: new_owner.map(|it| it.0) }, shell),
         }
         true
     }
@@ -502,9 +503,9 @@ impl<S: StateMachine> Host<S> {
                 hosted.synced(through, &mut self.node, shell);
             }
         }
-        for Removal { group, generation, heir } in synced.removed {
+        for Removal { group, generation, new_owner } in synced.removed {
             let dir = self.node.group_dir(group, generation);
-            if heir.is_none_or(|heir| heir.send(dir.clone()).is_err()) {
+            if new_owner.is_none_or(|new_owner| new_owner.send(dir.clone()).is_err()) {
                 shell.run(jobs::remove_dir(&*self.node.disk, &dir));
             }
         }
@@ -550,7 +551,7 @@ impl<S: StateMachine> Host<S> {
         if inbound::brings_entries(&message) && is_for_clients(group) && hosted.votes() {
             node.note_appended(message.entries.iter().map(|entry| entry.data.len() as u64).sum());
         }
-        if inbound::lacks_room(&message, node.free_bytes, node.options.snapshot_room_bytes) {
+        if inbound::lacks_room(&message, node.free_bytes, node.options.snapshot_overhead_bytes) {
             return;
         }
         if quiescence::asks_to_quiesce(&message) && !node.connected.contains(&from) {
@@ -600,20 +601,20 @@ impl<S: StateMachine> Host<S> {
     }
 
     /// Commits have waited long enough for an append that tells of them.
-    pub fn tell_commits(&mut self) {
-        for (group, told) in self.node.untold.due() {
-            self.act(group, |hosted| hosted.replica.tell_commits(told));
+    pub fn send_commit_notices(&mut self) {
+        for (group, told) in self.node.commit_notices.due() {
+            self.act(group, |hosted| hosted.replica.send_commit_notices(told));
         }
     }
 
     /// What the time is taken for changed by more than what has passed since the last tick.
     pub fn set_present(&mut self, present: Present) {
         self.node.present = present;
-        self.groups.values_mut().for_each(|hosted| hosted.replica.look_at_clock(present.time, present.trust));
+        self.groups.values_mut().for_each(|hosted| hosted.replica.check_clock(present.time, present.trust));
     }
 
     /// Whether states can be told that the log's time jumps.
-    pub fn set_jumps(&mut self, jumps: JumpsTold) {
+    pub fn set_jumps(&mut self, jumps: JumpNotices) {
         if std::mem::replace(&mut self.node.jumps, jumps) != jumps {
             self.groups.values_mut().for_each(|hosted| hosted.replica.set_jumps(jumps));
         }
@@ -661,7 +662,7 @@ impl<S: StateMachine> Host<S> {
 
     /// A job came back.
     pub fn job_done(&mut self, done: JobDone, shell: &mut impl Shell<Machine = S>) {
-        self.mending_ended(&done);
+        self.repair_finished(&done);
         let done = match done {
             JobDone::Restored { owner, restored } => return self.restored(owner, *restored, shell),
             JobDone::Scrubbed { group, first, done } => return self.scrubbed(group, first, done),

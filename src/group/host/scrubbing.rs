@@ -7,7 +7,7 @@
 use super::{Host, Shell};
 use crate::common::ids::{GroupId, LogIndex};
 use crate::group::machine::StateMachine;
-use crate::group::mend;
+use crate::group::repair;
 use crate::storage::segments::{Scrubbing, SegmentsError};
 use slog::warn;
 
@@ -39,7 +39,7 @@ impl<S: StateMachine> Host<S> {
         let Some((group, first, piece)) = &mut self.node.scrub.at else { return };
         if let Some(piece) = piece.take() {
             self.node.scrub.bytes += bytes;
-            shell.run(mend::scrub(*group, *first, piece, bytes as usize));
+            shell.run(repair::scrub(*group, *first, piece, bytes as usize));
         }
     }
 

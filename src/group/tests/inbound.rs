@@ -126,13 +126,13 @@ fn a_late_rejection_never_leads_below_what_a_follower_has_acknowledged() {
         log_term: TERM,
         ..message(MsgAppendResponse, from, term)
     };
-    let mended = |message| inbound::mend(raft, message).map(|message| (message.reject_hint, message.log_term));
-    assert_eq!(mended(rejection(2, TERM + 1, 7, 3)), None);
-    assert_eq!(mended(rejection(2, TERM + 1, 8, 3)), Some((7, 0)));
-    assert_eq!(mended(rejection(2, TERM + 1, 8, 7)), Some((7, TERM)));
-    assert_eq!(mended(rejection(3, TERM + 1, 0, 0)), Some((0, TERM)), "it has acknowledged nothing");
-    assert_eq!(mended(rejection(2, TERM + 2, 7, 3)), Some((3, TERM)), "it tells of a later term");
-    assert_eq!(mended(Message { reject: false, ..rejection(2, TERM + 1, 7, 3) }), Some((3, TERM)));
+    let repaired = |message| inbound::repair(raft, message).map(|message| (message.reject_hint, message.log_term));
+    assert_eq!(repaired(rejection(2, TERM + 1, 7, 3)), None);
+    assert_eq!(repaired(rejection(2, TERM + 1, 8, 3)), Some((7, 0)));
+    assert_eq!(repaired(rejection(2, TERM + 1, 8, 7)), Some((7, TERM)));
+    assert_eq!(repaired(rejection(3, TERM + 1, 0, 0)), Some((0, TERM)), "it has acknowledged nothing");
+    assert_eq!(repaired(rejection(2, TERM + 2, 7, 3)), Some((3, TERM)), "it tells of a later term");
+    assert_eq!(repaired(Message { reject: false, ..rejection(2, TERM + 1, 7, 3) }), Some((3, TERM)));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::lone::*;
 use crate::common::ids::{LogIndex, NodeId, TimestampMs};
 use crate::group::effects::Answer;
-use crate::group::log_time::{ClockTrust, JumpsTold};
+use crate::group::log_time::{ClockTrust, JumpNotices};
 use crate::group::replica::ReplicaOptions;
 use raft::eraftpb::Message;
 use raft::eraftpb::MessageType::*;
@@ -35,10 +35,10 @@ fn a_commit_is_told_by_itself_only_if_no_append_has_told_it() {
     lone.propose("trim 0", 2);
     lone.acknowledges(2);
     lone.sent.clear();
-    lone.replica.tell_commits(LogIndex(6));
+    lone.replica.send_commit_notices(LogIndex(6));
     lone.settle();
     assert!(lone.sent.is_empty(), "the moment began before the last append");
-    lone.replica.tell_commits(LogIndex(7));
+    lone.replica.send_commit_notices(LogIndex(7));
     lone.settle();
     assert_eq!((lone.sent_to(2, MsgAppend)[0].commit, lone.replica.commits_told()), (8, None));
 }
@@ -127,11 +127,11 @@ fn a_leader_whose_clock_is_behind_stamps_no_earlier_than_what_it_applied_or_inst
 
 #[test]
 fn a_jump_is_told_once_and_only_where_all_programs_understand_it() {
-    for (jumps, told) in [(JumpsTold::Yes, 1), (JumpsTold::No, 0)] {
+    for (jumps, told) in [(JumpNotices::Yes, 1), (JumpNotices::No, 0)] {
         let mut lone = Lone::leader();
         lone.replica.set_jumps(jumps);
         stamp(&mut lone, 1);
-        lone.replica.look_at_clock(TimestampMs(90_000), ClockTrust::Steady);
+        lone.replica.check_clock(TimestampMs(90_000), ClockTrust::Steady);
         assert_eq!([stamp(&mut lone, 2), stamp(&mut lone, 3)], [90_000; 2]);
         assert_eq!((lone.replica.machine().jumps, lone.last()), (told, 9 + told));
     }
@@ -140,7 +140,7 @@ fn a_jump_is_told_once_and_only_where_all_programs_understand_it() {
 #[test]
 fn while_it_is_unclear_who_understands_jumps_the_logs_time_follows_a_sound_clock() {
     let mut lone = Lone::leader();
-    lone.replica.set_jumps(JumpsTold::Unclear);
+    lone.replica.set_jumps(JumpNotices::Unclear);
     assert_eq!(stamp(&mut lone, 1), lone.time.0);
     lone.heard_ticks(&[2], 1);
     assert_eq!(stamp(&mut lone, 2), lone.time.0);

@@ -4,8 +4,8 @@ use super::stage::{Plain, Stage, TOPIC_ID};
 use crate::common::ids::{Offset, TimestampMs};
 use crate::machine::applier::Applier;
 use crate::machine::record::{session_of, Call, CallId, Entry, Note, Report, Unsent};
-use crate::machine::shelf;
 use crate::machine::snapshot::{difference, digest, short, Head, Snapshot};
+use crate::machine::snapshot_topic;
 use crate::machine::surroundings::Topic;
 use crate::machine::{At, MachineOptions, StateMachine};
 use serde::{Deserialize, Serialize};
@@ -94,11 +94,11 @@ async fn snapshots_are_put_together_from_pieces_that_come_twice_or_mixed_and_tho
     let world = &*copy.shared.world;
     for (topic, offset, from) in [(TOPIC_ID, 5, 0), (TOPIC_ID, 9, 2), ("another id", 7, 4), (TOPIC_ID, 11, 6)] {
         let snapshot = Snapshot::of(Head::new(topic, offset, 0, 1), b"", &[7; 200]);
-        assert_eq!(shelf::put(world, &snapshot).await.unwrap(), Offset(from));
+        assert_eq!(snapshot_topic::put(world, &snapshot).await.unwrap(), Offset(from));
     }
     let pieces = stage.change(|world| std::mem::take(&mut world.logs[1].chunks));
     for piece in [1, 2, 1, 4, 6, 6, 0, 5, 3] {
         world.append(Topic::Snapshots, pieces[piece].batch.clone()).await.unwrap();
     }
-    assert_eq!(Vec::from_iter(shelf::all(world).await.unwrap().iter().map(|it| it.head.offset)), [9, 5]);
+    assert_eq!(Vec::from_iter(snapshot_topic::all(world).await.unwrap().iter().map(|it| it.head.offset)), [9, 5]);
 }

@@ -5,12 +5,12 @@
 //! are intact and continue the same log.
 
 use super::intact::{Intact, Reading};
-use super::list::{backups_in, holds_none, Backup, List, ListedLog, Place};
+use super::list::{backups_in, holds_none, Backup, List, ListedLog, ReplacementWatch};
 use crate::common::clock::utc_text;
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::common::telemetry::{chain, listed, listed_up_to};
 use crate::group::machine::StateMachine;
-use crate::node::recovery::{Copier, RecoveryError, Remnant, StoredLog};
+use crate::node::recovery::{Copier, RecoveryError, StoredLog, SurvivingData};
 use crate::state::catalog::{Catalog, TopicKind};
 use crate::state::Machine;
 use crate::storage::disk::Disk;
@@ -50,7 +50,7 @@ struct Lists<'a>(Vec<(&'a Backup, Option<Option<List>>)>);
 /// # Errors
 /// If there is no such backup, or its list or its catalog is damaged. Without `force` also if another of its states is; its
 /// records are then verified when they are copied.
-pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Result<Remnant, RecoveryError> {
+pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Result<SurvivingData, RecoveryError> {
     let (disk, at) = (&*copier.disk, choice.at);
     let backups = of_one_cluster(backups_in(disk, folder).await?, folder, choice)?;
     let (earlier, rest) = backups.split_at(floor_among(&backups, choice)?);
@@ -59,30 +59,30 @@ pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Resu
     let (catalog, base) = catalog_of(disk, floor, &list).await?;
     let (states, logs, damage) = (BTreeMap::from([(GroupId::CATALOG, base)]), BTreeMap::new(), BTreeMap::new());
     let head = String::new();
-    let mut remnant = Remnant { catalog, states, logs, damage, head, time: floor.time, gives_up: false };
+    let mut surviving_data = SurvivingData { catalog, states, logs, damage, head, time: floor.time, gives_up: false };
     let (before, after) = later.split_at(later.partition_point(|backup| Some(backup.time) <= at));
     let (earlier, extending) = (Lists::of(earlier.iter().rev()), Lists::of(after.iter().chain(before.iter().rev())));
     let mut restoring = Restoring { copier, choice, floor, earlier, later: extending };
     let mut short = Vec::new();
-    for partition in remnant.catalog.clone().partitions() {
+    for partition in surviving_data.catalog.clone().partitions() {
         let log = log_of(floor, &list, partition.group)?;
         if partition.kind() != TopicKind::Records {
-            restoring.take_state(log, &mut remnant).await?;
-        } else if !restoring.take_records(log, &mut remnant).await {
+            restoring.take_state(log, &mut surviving_data).await?;
+        } else if !restoring.take_records(log, &mut surviving_data).await {
             short.push(&log.name);
         }
     }
-    remnant.head = head_of(floor, &list, at, (!later.is_empty()).then_some(&short));
-    Ok(remnant)
+    surviving_data.head = head_of(floor, &list, at, (!later.is_empty()).then_some(&short));
+    Ok(surviving_data)
 }
 
 impl Restoring<'_> {
     /// Takes the state of the keys or the consumer groups.
-    async fn take_state(&mut self, log: &ListedLog, remnant: &mut Remnant) -> Result<(), RecoveryError> {
+    async fn take_state(&mut self, log: &ListedLog, surviving_data: &mut SurvivingData) -> Result<(), RecoveryError> {
         let (disk, group) = (&*self.copier.disk, GroupId(log.group));
         let mut state = state_of(disk, self.floor, log).await;
         if let (Err(error), true) = (&state, self.choice.force) {
-            remnant.damage.insert(group, chain(error));
+            surviving_data.damage.insert(group, chain(error));
             for at in 0..self.earlier.0.len() {
                 let Some((backup, log)) = self.earlier.log(disk, at, group).await else { continue };
                 state = state_of(disk, backup, &log).await;
@@ -90,24 +90,24 @@ impl Restoring<'_> {
                     break;
                 }
             }
-            remnant.states.extend(state.map(|state| (group, state)));
+            surviving_data.states.extend(state.map(|state| (group, state)));
             return Ok(());
         }
-        remnant.states.insert(group, state?);
+        surviving_data.states.insert(group, state?);
         Ok(())
     }
 
     /// Takes a partition's records. Returns false if they end before the time, for lack of a later backup that has more.
-    async fn take_records(&mut self, log: &ListedLog, remnant: &mut Remnant) -> bool {
+    async fn take_records(&mut self, log: &ListedLog, surviving_data: &mut SurvivingData) -> bool {
         let (group, until) = (GroupId(log.group), self.choice.at);
         let (files, chain, term) = (log.paths(self.floor.cluster_dir()), log.ends.link(), log.ends.term.into());
         let mut stored = StoredLog { group, files, chain, until, term, ..StoredLog::default() };
         let reaches_time = until.is_none_or(|until| log.ends.time_ms > until.0) || self.extend(log, &mut stored).await;
         if self.choice.force {
-            remnant.damage.extend(self.end_at_damage(&mut stored).await.map(|damage| (group, damage)));
+            surviving_data.damage.extend(self.end_at_damage(&mut stored).await.map(|damage| (group, damage)));
         }
         if !stored.files.is_empty() {
-            remnant.logs.insert(group, stored);
+            surviving_data.logs.insert(group, stored);
         }
         reaches_time
     }
@@ -297,7 +297,7 @@ fn log_of<'a>(backup: &Backup, list: &'a List, group: GroupId) -> Result<&'a Lis
 async fn state_of(disk: &dyn Disk, backup: &Backup, log: &ListedLog) -> Result<Base, RecoveryError> {
     let (path, _) = log.paths(backup.cluster_dir()).swap_remove(0);
     let base = SegmentSource::open(disk, &path, GroupId(log.group)).await?.base;
-    match Place::of(&base) == log.ends {
+    match ReplacementWatch::of(&base) == log.ends {
         true => Ok(base),
         false => Err(RecoveryError::damaged(
             &path,

@@ -5,7 +5,7 @@ use super::list::{group_dir, lock};
 use super::*;
 use crate::common::ids::{GroupId, TimestampMs};
 use crate::node::recovery::copy::Layout;
-use crate::node::recovery::{RecoveryError, Remnant};
+use crate::node::recovery::{RecoveryError, SurvivingData};
 use crate::node::tests::stored::{copier, Log, Logs, KEYS};
 use crate::state::keys::command::KeysCommand;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk, Survival, Unsynced};
@@ -49,7 +49,7 @@ impl Story {
             let files = log.write(&self.disk, (Layout::Backup, group_dir(&dir, log.group)), (after, through)).await;
             let files = files.into_iter().map(|(first, last)| (first.0, last.0)).collect();
             let (group, name, [begins, ends]) =
-                (log.group.0, name.into(), [after, through].map(|at| Place::of(log.base(at))));
+                (log.group.0, name.into(), [after, through].map(|at| ReplacementWatch::of(log.base(at))));
             list.logs.push(ListedLog { group, name, start: 0, since_ms: None, begins, ends, files, bytes: 0 });
         }
         list.write(&self.disk, &dir).await.unwrap();
@@ -66,17 +66,17 @@ impl Story {
         list.write(&self.disk, &folder().join(CLUSTER)).await.unwrap();
     }
 
-    async fn restore(&self, cluster: &str, at: Option<u64>) -> Result<Remnant, RecoveryError> {
+    async fn restore(&self, cluster: &str, at: Option<u64>) -> Result<SurvivingData, RecoveryError> {
         self.choose(Choice { cluster: cluster.into(), at: at.map(TimestampMs), ..Choice::default() }).await
     }
 
-    async fn choose(&self, choice: Choice) -> Result<Remnant, RecoveryError> {
+    async fn choose(&self, choice: Choice) -> Result<SurvivingData, RecoveryError> {
         remnant_of(&copier(&self.disk), folder(), &choice).await
     }
 
     /// How many records of `orders/0` a restore copies.
-    async fn records(&self, remnant: &Remnant) -> u64 {
-        let log = &remnant.logs[&GroupId(1)];
+    async fn records(&self, surviving_data: &SurvivingData) -> u64 {
+        let log = &surviving_data.logs[&GroupId(1)];
         copier(&self.disk).of_stored((log.group, Vec::new()), log).await.unwrap().at().tail.0
     }
 
@@ -110,8 +110,13 @@ async fn states_come_from_the_last_backup_before_a_time_and_records_from_the_fir
         (Some(99_000), 6, 5, 65_000),
         (None, 6, 5, 65_000),
     ] {
-        let remnant = story.restore("", at).await.unwrap();
-        let restored = (story.records(&remnant).await, remnant.states[&KEYS].index.0, remnant.time.0, remnant.gives_up);
+        let surviving_data = story.restore("", at).await.unwrap();
+        let restored = (
+            story.records(&surviving_data).await,
+            surviving_data.states[&KEYS].index.0,
+            surviving_data.time.0,
+            surviving_data.gives_up,
+        );
         assert_eq!(restored, (records, keys_at, time, false), "{at:?}");
     }
     let too_early = story.restore("", Some(34_999)).await.map(drop).unwrap_err();
@@ -140,9 +145,9 @@ async fn the_account_says_which_backup_was_taken_and_where_records_end_early() {
             "the backup of cluster C of 00:01:05, which is the last one before 00:01:10; later writes are lost:".into(),
         ),
     ] {
-        let remnant = story.restore("", at).await.unwrap();
-        let said = remnant.head.replace(CLUSTER, "C").replace("1970-01-01 ", "").replace(" UTC", "");
-        assert_eq!((story.records(&remnant).await, said), (records, format!("restored from {head}")));
+        let surviving_data = story.restore("", at).await.unwrap();
+        let said = surviving_data.head.replace(CLUSTER, "C").replace("1970-01-01 ", "").replace(" UTC", "");
+        assert_eq!((story.records(&surviving_data).await, said), (records, format!("restored from {head}")));
     }
 }
 
@@ -159,9 +164,9 @@ async fn a_topic_that_was_deleted_while_the_backup_was_taken_is_left_out_and_nam
     story.alter_list(|list| drop(list.logs.remove(2))).await;
     assert_eq!(story.damage().await, [["0000000035000.list: it lists no file for group 2"]]);
     story.alter_list(|list| list.deleted.push("orders".into())).await;
-    let remnant = story.restore("", None).await.unwrap();
-    assert!(remnant.head.contains("deleted while it was taken: orders)"), "{}", remnant.head);
-    assert_eq!((remnant.catalog.topic("orders").is_none(), remnant.logs.len()), (true, 0));
+    let surviving_data = story.restore("", None).await.unwrap();
+    assert!(surviving_data.head.contains("deleted while it was taken: orders)"), "{}", surviving_data.head);
+    assert_eq!((surviving_data.catalog.topic("orders").is_none(), surviving_data.logs.len()), (true, 0));
     assert!(story.damage().await[0].is_empty());
 }
 
@@ -359,13 +364,13 @@ async fn a_partition_that_the_later_backup_lacks_comes_from_the_earlier_one_with
     let mut later = story.backups().await[1].list(&story.disk).await.unwrap();
     later.logs.drain(1..3);
     later.write(&story.disk, &folder().join(CLUSTER)).await.unwrap();
-    let remnant = story.restore("", Some(60_000)).await.unwrap();
+    let surviving_data = story.restore("", Some(60_000)).await.unwrap();
     assert!(
-        remnant.head.contains(", but orders/0, orders/1 only as far as intact backups have them;"),
+        surviving_data.head.contains(", but orders/0, orders/1 only as far as intact backups have them;"),
         "{}",
-        remnant.head
+        surviving_data.head
     );
-    assert_eq!((story.records(&remnant).await, remnant.logs[&GroupId(1)].term.0), (3, 2));
+    assert_eq!((story.records(&surviving_data).await, surviving_data.logs[&GroupId(1)].term.0), (3, 2));
 }
 
 #[tokio::test]
@@ -394,8 +399,11 @@ async fn a_later_backup_extends_the_floor_only_as_far_as_it_is_intact() {
     for (lost, records) in [(None, 5), (Some((7, 7)), 4), (Some((5, 6)), 3)] {
         let story = Story::of(&[(35, (1, 5)), (55, (1, 7))]).await;
         assert!(lost.is_none_or(|(first, last)| story.disk.lose_file(&file(first, last))));
-        let remnant = story.restore("", Some(54_999)).await.unwrap();
-        assert_eq!((story.records(&remnant).await, remnant.head.contains("but orders/0")), (records, lost.is_some()));
+        let surviving_data = story.restore("", Some(54_999)).await.unwrap();
+        assert_eq!(
+            (story.records(&surviving_data).await, surviving_data.head.contains("but orders/0")),
+            (records, lost.is_some())
+        );
     }
 }
 
@@ -404,9 +412,9 @@ async fn with_force_a_log_ends_at_its_damage_or_where_an_earlier_backup_does() {
     for (lost, records) in [((7, 7), 4), ((5, 6), 3)] {
         let story = Story::of(&[(35, (1, 5)), (55, (1, 7))]).await;
         assert!(story.disk.lose_file(&file(lost.0, lost.1)));
-        let remnant = story.choose(Choice { force: true, ..Choice::default() }).await.unwrap();
+        let surviving_data = story.choose(Choice { force: true, ..Choice::default() }).await.unwrap();
         assert_eq!(
-            (story.records(&remnant).await, Vec::from_iter(remnant.damage.keys())),
+            (story.records(&surviving_data).await, Vec::from_iter(surviving_data.damage.keys())),
             (records, vec![&GroupId(1)])
         );
     }

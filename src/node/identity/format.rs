@@ -19,7 +19,7 @@
 //!
 //! A node that has no id yet is node 0.
 
-use super::{FoundingNode, Genesis, Joined, LEVEL_OF_LIVES};
+use super::{Genesis, InitialMember, Joined, LEVEL_OF_LIVES};
 use crate::common::ids::{ClusterId, Incarnation, NodeId, ReplicaId, Revision};
 use crate::common::level::Level;
 use crate::common::limits;
@@ -76,7 +76,7 @@ impl NodeIdentity {
         }
     }
 
-    pub fn can_begin_anew(&self) -> bool {
+    pub fn can_rejoin(&self) -> bool {
         self.level >= LEVEL_OF_LIVES && !self.others.is_empty()
     }
 
@@ -103,7 +103,7 @@ impl NodeIdentity {
         if let Some(genesis) = &self.genesis {
             let _ = writeln!(text, "cluster {}", genesis.cluster_id);
             for (node, founder) in &genesis.founders {
-                let FoundingNode { incarnation, client_address, peer_address } = founder;
+                let InitialMember { incarnation, client_address, peer_address } = founder;
                 let _ = writeln!(text, "founder {node} {incarnation} {client_address} {peer_address}");
             }
         }
@@ -169,12 +169,12 @@ fn field<'a>(lines: &mut iter::Peekable<impl Iterator<Item = &'a str>>, what: &s
     lines.next_if(|line| line.starts_with(what))?.strip_prefix(what)
 }
 
-fn decode_founder(line: &str) -> Option<(NodeId, FoundingNode)> {
+fn decode_founder(line: &str) -> Option<(NodeId, InitialMember)> {
     let mut words = line.split(' ');
     let node = NodeId(words.next()?.parse().ok()?);
     let incarnation = Incarnation(sixteen(words.next()?)?);
     let (client_address, peer_address) = (words.next()?.to_owned(), words.next()?.to_owned());
-    words.next().is_none().then_some((node, FoundingNode { incarnation, client_address, peer_address }))
+    words.next().is_none().then_some((node, InitialMember { incarnation, client_address, peer_address }))
 }
 
 fn sixteen(hex: &str) -> Option<[u8; 16]> {
@@ -190,7 +190,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     fn identity() -> NodeIdentity {
-        let founder = |byte: u8| FoundingNode {
+        let founder = |byte: u8| InitialMember {
             incarnation: Incarnation([byte; 16]),
             client_address: format!("host{byte}:7400"),
             peer_address: format!("host{byte}:7401"),
@@ -251,7 +251,7 @@ mod tests {
     #[test]
     fn the_cluster_id_commits_to_every_founder_and_all_it_says_of_itself() {
         let genesis = identity().genesis.unwrap();
-        let change = |change: fn(&mut FoundingNode)| {
+        let change = |change: fn(&mut InitialMember)| {
             let mut founders = genesis.founders.clone();
             change(founders.get_mut(&NodeId(1)).unwrap());
             Genesis::new(founders).cluster_id
@@ -288,9 +288,6 @@ mod tests {
 
     #[test]
     fn a_directory_of_the_first_level_never_begins_anew() {
-        assert_eq!(
-            [1, 2].map(|level| NodeIdentity { level: Level(level), ..identity() }.can_begin_anew()),
-            [false, true]
-        );
+        assert_eq!([1, 2].map(|level| NodeIdentity { level: Level(level), ..identity() }.can_rejoin()), [false, true]);
     }
 }

@@ -34,12 +34,12 @@ const LEVEL_OF_QUESTIONS: Level = Level(3);
 pub struct Genesis {
     /// Derived from the initial members.
     pub cluster_id: ClusterId,
-    pub founders: BTreeMap<NodeId, FoundingNode>,
+    pub founders: BTreeMap<NodeId, InitialMember>,
 }
 
 /// One initial member, as it described itself at bootstrap.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct FoundingNode {
+pub struct InitialMember {
     /// Of its data directory.
     pub incarnation: Incarnation,
     /// Where it served clients.
@@ -52,7 +52,7 @@ impl Genesis {
     /// The genesis of these initial members. The cluster id is a hash of all their details. So members that disagree on
     /// anything create different clusters and reject each other, instead of diverging silently.
     #[must_use]
-    pub fn new(founders: BTreeMap<NodeId, FoundingNode>) -> Genesis {
+    pub fn new(founders: BTreeMap<NodeId, InitialMember>) -> Genesis {
         let mut hasher = blake3::Hasher::new_derive_key("balsa 2026 cluster id from founders");
         for (node, founder) in &founders {
             hasher.update(&node.0.to_le_bytes());
@@ -235,7 +235,7 @@ impl DataDir {
 
     /// Whether the node needs the cluster's approval before it rejoins.
     #[must_use]
-    pub fn asks_first(&self) -> bool {
+    pub fn needs_approval_to_rejoin(&self) -> bool {
         self.identity.level >= LEVEL_OF_QUESTIONS
     }
 
@@ -328,8 +328,8 @@ impl DataDir {
 
     /// Whether other nodes can supply data that is lost here. Only then may the directory rejoin.
     #[must_use]
-    pub fn can_begin_anew(&self) -> bool {
-        self.identity.can_begin_anew()
+    pub fn can_rejoin(&self) -> bool {
+        self.identity.can_rejoin()
     }
 
     /// Durably records the incarnation under which the node asks to be replaced, until it rejoins. Call this before the
@@ -347,7 +347,7 @@ impl DataDir {
     ///
     /// # Errors
     /// Disk errors.
-    pub async fn begin_anew(&mut self, fresh: Incarnation) -> Result<(), IdentityError> {
+    pub async fn start_new_incarnation(&mut self, fresh: Incarnation) -> Result<(), IdentityError> {
         let life_before = self.identity.life.saturating_sub(1);
         let changed = NodeIdentity {
             incarnation: fresh,
@@ -482,7 +482,7 @@ fn check(path: &Path, found: &NodeIdentity, node: NodeId, has_journal: bool) -> 
     if found.node != node && ![found.node, node].contains(&NodeId::default()) {
         return Err(IdentityError::OtherNode { path: path.to_owned(), found: found.node, wanted: node });
     }
-    if found.journal_created && !has_journal && !found.can_begin_anew() {
+    if found.journal_created && !has_journal && !found.can_rejoin() {
         return Err(IdentityError::JournalMissing { path: journal::dir_of(path, found.life), node: found.node });
     }
     Ok(())

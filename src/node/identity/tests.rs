@@ -1,4 +1,4 @@
-//! What a directory remembers of its lives, its level and its place. `tests/in_process/founding.rs` has its first start.
+//! What a directory remembers of its lives, its level and its place. `tests/in_process/bootstrap.rs` has its first start.
 
 use super::*;
 use crate::node::tests::stored::genesis;
@@ -71,7 +71,7 @@ async fn the_level_only_rises_and_says_whether_a_directory_may_begin_anew_and_ha
         dir.keep_up(Level(level), others).await.unwrap();
         dir.raise_level(Level(level)).await.unwrap();
         let kept = reopened(&disk).await;
-        assert_eq!((kept.level().0, kept.others().len(), kept.can_begin_anew(), kept.asks_first()), expected);
+        assert_eq!((kept.level().0, kept.others().len(), kept.can_rejoin(), kept.needs_approval_to_rejoin()), expected);
     }
 }
 
@@ -99,7 +99,7 @@ async fn each_life_has_a_journal_of_its_own_and_the_one_before_stays_as_evidence
     for number in [2, 3] {
         dir.record_next(life(number)).await.unwrap();
         assert_eq!(reopened(&disk).await.next(), Some(life(number)));
-        dir.begin_anew(life(number)).await.unwrap();
+        dir.start_new_incarnation(life(number)).await.unwrap();
         let anew = reopened(&disk).await;
         assert_eq!((anew.incarnation(), anew.former(), anew.next()), (life(number), Some(life(number - 1)), None));
         assert_eq!(
@@ -166,7 +166,7 @@ async fn an_identity_that_is_too_large_is_damaged_and_one_that_can_not_be_read_i
 #[tokio::test]
 async fn the_identity_of_the_largest_cluster_with_the_longest_addresses_is_read_back() {
     let (disk, address) = (SimDisk::new(), || "h".repeat(300));
-    let founder = || FoundingNode { incarnation: life(1), client_address: address(), peer_address: address() };
+    let founder = || InitialMember { incarnation: life(1), client_address: address(), peer_address: address() };
     let genesis = Genesis::new((1..=64).map(|node| (NodeId(node), founder())).collect());
     let mut dir = open(&disk, 1).await.unwrap();
     dir.record_genesis(genesis.clone()).await.unwrap();
@@ -227,8 +227,8 @@ async fn what_the_disk_refuses_is_named_with_its_step() {
 async fn a_journal_of_an_earlier_life_that_can_not_be_removed_is_named_and_the_new_life_has_begun() {
     let (disk, effect) = (SimDisk::new(), FaultEffect::Fail(io::ErrorKind::PermissionDenied));
     let mut dir = founder(&disk).await;
-    dir.begin_anew(life(2)).await.unwrap();
+    dir.start_new_incarnation(life(2)).await.unwrap();
     disk.inject(Fault { kind: OperationKind::Remove, path_contains: "journal".into(), skip: 0, effect });
-    assert_eq!(dir.begin_anew(life(3)).await.unwrap_err().to_string(), "/data/journal cannot be removed");
+    assert_eq!(dir.start_new_incarnation(life(3)).await.unwrap_err().to_string(), "/data/journal cannot be removed");
     assert_eq!(reopened(&disk).await.incarnation(), life(3));
 }

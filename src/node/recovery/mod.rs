@@ -6,22 +6,22 @@
 //! | file | what it does |
 //! |---|---|
 //! | `copy` | rewrites a log, verifies each entry, and assigns the log to new replicas |
-//! | `found` | writes the directories of a new cluster from a [`Remnant`] |
+//! | `new_cluster` | writes the directories of a new cluster from a [`SurvivingData`] |
 //! | `survivors` | reads the surviving data from the directories of stopped nodes |
 //! | `forks` | notices replicas that have committed different entries |
-//! | `given_up` | marks a directory that must never run again |
+//! | `retired` | marks a directory that must never run again |
 //!
-//! [`backup`](super::backup) reads the surviving data from a backup; `duties::succession` recovers one partition in a
+//! [`backup`](super::backup) reads the surviving data from a backup; `tasks::succession` recovers one partition in a
 //! running cluster.
 
 pub(super) mod copy;
 mod forks;
-mod found;
-pub(super) mod given_up;
+mod new_cluster;
+pub(super) mod retired;
 mod survivors;
 
 pub use copy::{Copier, CopySizes, StoredLog};
-pub use found::{found, Founded, NewNode, Remnant};
+pub use new_cluster::{found, CreatedCluster, NewNode, SurvivingData};
 pub use survivors::Survivors;
 
 use crate::client::ClientError;

@@ -6,15 +6,15 @@
 
 use super::copy::StoredLog;
 use super::forks::Committed;
-use super::found::{in_order, set_back, Endings, Remnant};
-use super::{given_up, RecoveryError};
+use super::new_cluster::{in_order, set_back, Endings, SurvivingData};
+use super::{retired, RecoveryError};
 use crate::common::ids::{ClusterId, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::common::level::Level;
 use crate::common::telemetry::listed;
-use crate::group::evidence::condemned_in;
 use crate::group::host::{dir_name, replica_of_dir};
 use crate::group::leftover::{former_journal, LeftoverLog};
 use crate::group::machine::StateMachine;
+use crate::group::quarantine::diverged_in;
 use crate::group::rebuild::Rebuilding;
 use crate::node::identity::{self, LOCK};
 use crate::node::rollback;
@@ -33,7 +33,7 @@ use std::path::{Path, PathBuf};
 
 /// The plan of a recovery. No node starts with one of the directories as long as this lives.
 pub struct Survivors {
-    pub remnant: Remnant,
+    pub surviving_data: SurvivingData,
     /// The nodes whose directories are there.
     pub nodes: BTreeMap<NodeId, PathBuf>,
     /// The directories are a majority of the catalog's voters: they could simply be started.
@@ -123,7 +123,7 @@ impl Survivors {
                 rolled_back.insert(node);
             }
             unused.push(Unused::of(disk, dir, &recovered).await);
-            let mut verdicts = condemned_in(disk, dir).await;
+            let mut verdicts = diverged_in(disk, dir).await;
             for (group, stored) in recovered.groups {
                 match verdicts.remove(&(group, stored.generation)) {
                     Some(verdict) => condemned.push((group, stored, verdict)),
@@ -161,7 +161,7 @@ impl Survivors {
         let voting = voters.iter().map(|voter| ReplicaId(*voter).node());
         let there = voting.filter(|node| nodes.contains_key(node) && !rolled_back.contains(node));
         let has_majority = there.count() > voters.len() / 2;
-        let mut remnant = Remnant {
+        let mut surviving_data = SurvivingData {
             states: BTreeMap::from([(GroupId::CATALOG, Base { term: best[&GroupId::CATALOG].term, ..end.base() })]),
             logs: BTreeMap::new(),
             damage: BTreeMap::new(),
@@ -170,8 +170,8 @@ impl Survivors {
             gives_up: true,
             catalog,
         };
-        let endings = remnant.take_in(disk, (best, &unused), &nodes).await?;
-        Ok(Survivors { remnant, nodes, has_majority, endings, _locks: locks })
+        let endings = surviving_data.take_in(disk, (best, &unused), &nodes).await?;
+        Ok(Survivors { surviving_data, nodes, has_majority, endings, _locks: locks })
     }
 
     /// Keeps the old directories from running again, once the new cluster stands. Returns those that can't be marked.
@@ -180,7 +180,7 @@ impl Survivors {
         for dir in self.nodes.values() {
             let reason =
                 format!("cluster {successor} was recovered from this directory and now uses other directories");
-            unmarked.extend(given_up::write(disk, dir, &reason).await.err().map(|error| (dir.clone(), error)));
+            unmarked.extend(retired::write(disk, dir, &reason).await.err().map(|error| (dir.clone(), error)));
         }
         unmarked
     }
@@ -259,7 +259,7 @@ fn end_of(best: &Best, dirs: &BTreeMap<NodeId, PathBuf>) -> Result<(Rebuilding<M
     Ok((log, agreed))
 }
 
-impl Remnant {
+impl SurvivingData {
     /// Takes in the best replica of each partition, and says where they end.
     async fn take_in(
         &mut self,

@@ -22,11 +22,11 @@ async fn founder(world: &World) -> DataDir {
 }
 
 /// Asks until the directory has begun anew.
-async fn begin_anew(dir: &mut DataDir, cluster: &Served, fresh: Incarnation) {
+async fn start_new_incarnation(dir: &mut DataDir, cluster: &Served, fresh: Incarnation) {
     let (options, mut logged) = (cluster.join_options(), String::new());
     let asking = async {
         while dir.incarnation() == OLD {
-            anew::ask(dir, &options, fresh, "rot", &mut logged, &cluster.node.log).await.unwrap();
+            rejoin::ask(dir, &options, fresh, "rot", &mut logged, &cluster.node.log).await.unwrap();
         }
     };
     timeout(DEADLINE, asking).await.unwrap();
@@ -42,7 +42,7 @@ async fn a_damaged_directory_takes_its_own_place_anew_and_says_where_the_old_jou
     let mut dir = founder(&world).await;
     world.disk.create_dir_all(&dir.journal_path()).await.unwrap();
     replace_file(&*world.disk, &dir.journal_path().join("marks"), "rot".into()).await.unwrap();
-    begin_anew(&mut dir, &cluster, NEXT).await;
+    start_new_incarnation(&mut dir, &cluster, NEXT).await;
     assert_eq!((dir.incarnation(), dir.former(), known_as(&cluster, 2)), (NEXT, Some(OLD), NEXT));
     let logged = cluster.node.logged("it rejoins as an empty node");
     assert!(
@@ -56,7 +56,7 @@ async fn a_journal_that_is_away_is_given_up_by_an_operator_alone_and_the_first_r
     let (cluster, mut dir) = (Served::among(3).await, founder(&world()).await);
     let warning = tokio::select! {
         biased;
-        () = begin_anew(&mut dir, &cluster, NEXT) => panic!("its volume may yet be mounted"),
+        () = start_new_incarnation(&mut dir, &cluster, NEXT) => panic!("its volume may yet be mounted"),
         warning = until(|| cluster.node.logged("checking again every few seconds").pop()) => warning,
     };
     let way_out = "/2/journal is empty or missing: is its volume mounted? If it is lost: balsa node replace 2";
@@ -64,7 +64,7 @@ async fn a_journal_that_is_away_is_given_up_by_an_operator_alone_and_the_first_r
     assert_eq!((dir.incarnation(), dir.next(), known_as(&cluster, 2)), (OLD, Some(NEXT), OLD));
 
     cluster.node.change(CatalogCommand::GiveUpNode { node: NodeId(2), incarnation: OLD, forced: false });
-    begin_anew(&mut dir, &cluster, Incarnation([9; 16])).await;
+    start_new_incarnation(&mut dir, &cluster, Incarnation([9; 16])).await;
     assert_eq!((dir.incarnation(), known_as(&cluster, 2)), (NEXT, NEXT));
 }
 
@@ -86,8 +86,9 @@ async fn a_node_whose_catalog_has_no_leader_hears_from_others_that_its_place_is_
 
     let mut dir = DataDir::open(world().disk, Path::new("/1"), ME, former, Level::NEWEST).await.unwrap();
     dir.record_next(NEXT).await.unwrap();
-    let place = anew::Place { dir: Arc::new(Mutex::new(dir)), router: own.node.router.clone(), options };
-    assert!(matches!(timeout(DEADLINE, place.given_away()).await, Ok(NodeError::BeginsAnew)));
+    let replacement =
+        rejoin::ReplacementWatch { dir: Arc::new(Mutex::new(dir)), router: own.node.router.clone(), options };
+    assert!(matches!(timeout(DEADLINE, replacement.wait_until_replaced()).await, Ok(NodeError::MustRejoin)));
 }
 
 #[tokio::test]
@@ -111,7 +112,7 @@ async fn a_directory_that_has_joined_asks_nobody_whatever_its_file_names_and_tel
     dir.record_joined(NodeId(2), joined, Vec::new(), genesis(3)).await.unwrap();
     let (log, random) = (&ports.node.log, StdRng::from_seed(world.seed));
     let mut starting = Starting { config: &config, world: &world, log, random };
-    assert_eq!(starting.take_place(&ports.peer_server, &mut dir, &Tls::default()).await.unwrap(), genesis(3));
+    assert_eq!(starting.bootstrap_or_join(&ports.peer_server, &mut dir, &Tls::default()).await.unwrap(), genesis(3));
 
     let newcomer = Introduction { node: NodeId(0), cluster_id: None, founders: BTreeMap::new() };
     let said = introduce(&ports.peer_server.local_address().to_string(), None, NodeId(0), &newcomer, DEADLINE).await;
@@ -133,8 +134,9 @@ async fn a_node_whose_catalogs_leader_is_out_of_reach_asks_the_nodes_that_its_ca
     let mut dir = DataDir::open(world().disk, Path::new("/1"), ME, former, Level::NEWEST).await.unwrap();
     dir.record_next(NEXT).await.unwrap();
     let options = JoinOptions { servers: Vec::new(), ..options };
-    let place = anew::Place { dir: Arc::new(Mutex::new(dir)), router: own.node.router.clone(), options };
-    assert!(matches!(timeout(DEADLINE, place.given_away()).await, Ok(NodeError::BeginsAnew)));
+    let replacement =
+        rejoin::ReplacementWatch { dir: Arc::new(Mutex::new(dir)), router: own.node.router.clone(), options };
+    assert!(matches!(timeout(DEADLINE, replacement.wait_until_replaced()).await, Ok(NodeError::MustRejoin)));
 }
 
 #[tokio::test]
@@ -144,7 +146,7 @@ async fn a_damaged_directory_that_has_to_wait_says_why_once() {
     open_journal(&mut dir, &world, &cluster.node.log).await.unwrap();
     let options = JoinOptions { servers: Vec::new(), ..cluster.join_options() };
     for lines in [1, 0] {
-        let asked = anew::ask(&mut dir, &options, NEXT, "rot", &mut logged, &cluster.node.log).now_or_never();
+        let asked = rejoin::ask(&mut dir, &options, NEXT, "rot", &mut logged, &cluster.node.log).now_or_never();
         assert!(asked.is_none(), "it pauses");
         assert_eq!(cluster.node.logged("no server address was given").len(), lines);
     }
@@ -204,10 +206,10 @@ async fn a_wiped_founder_takes_its_place_again_only_after_an_operator_has_given_
     let mut starting = Starting { config: &config, world: &world, log, random };
     let mut dir = DataDir::open(world.disk.clone(), Path::new("/2"), NodeId(2), NEXT, Level::NEWEST).await.unwrap();
     dir.raise_level(Level::NEWEST).await.unwrap();
-    let refused = starting.take_place(&own.peer_server, &mut dir, &Tls::default()).await;
-    assert!(matches!(refused, Err(NodeError::Founding(FoundingError::Wiped { known: OLD, .. }))), "{refused:?}");
+    let refused = starting.bootstrap_or_join(&own.peer_server, &mut dir, &Tls::default()).await;
+    assert!(matches!(refused, Err(NodeError::Founding(BootstrapError::Wiped { known: OLD, .. }))), "{refused:?}");
     cluster.node.change(CatalogCommand::GiveUpNode { node: NodeId(2), incarnation: OLD, forced: false });
-    assert_eq!(starting.take_place(&own.peer_server, &mut dir, &Tls::default()).await.unwrap(), genesis(2));
+    assert_eq!(starting.bootstrap_or_join(&own.peer_server, &mut dir, &Tls::default()).await.unwrap(), genesis(2));
     assert_eq!((dir.joined().is_some(), known_as(&cluster, 2)), (true, NEXT));
 }
 
@@ -247,7 +249,8 @@ async fn a_founder_that_is_told_to_join_is_refused_and_keeps_its_place() {
     let config = NodeConfig { join: vec![cluster.address.clone()], nodes: Vec::new(), ..config("") };
     let (log, random) = (&cluster.node.log, StdRng::from_seed(world.seed));
     let mut starting = Starting { config: &config, world: &world, log, random };
-    let refused = starting.take_place(&cluster.peer_server, &mut dir, &Tls::default()).await.unwrap_err().to_string();
+    let refused =
+        starting.bootstrap_or_join(&cluster.peer_server, &mut dir, &Tls::default()).await.unwrap_err().to_string();
     assert!(refused.starts_with("/2 is the directory of node 2, an initial member of its cluster,"), "{refused}");
     assert_eq!((dir.incarnation(), dir.former(), known_as(&cluster, 2)), (OLD, None, OLD));
 }
@@ -260,7 +263,7 @@ async fn the_question_whose_a_place_is_leaves_the_nodes_mark_alone() {
     dir.record_next(NEXT).await.unwrap();
     let asking = async {
         while cluster.node.logged("is intact again and the node was not replaced").is_empty() {
-            assert!(anew::is_still_ours(&*world().disk, &mut dir, &cluster.join_options(), &cluster.node.log)
+            assert!(rejoin::is_still_ours(&*world().disk, &mut dir, &cluster.join_options(), &cluster.node.log)
                 .await
                 .unwrap());
         }

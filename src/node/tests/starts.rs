@@ -39,7 +39,7 @@ fn local(founders: usize) -> NodeConfig {
 /// A cluster of node 2 alone, at the newest level. Gives its router, and where it serves.
 async fn cluster() -> (Router, String) {
     let mut node = start(local(1), world(), silent_logger(), pin!(pending())).await.unwrap().unwrap();
-    let (router, address) = (node.place.router.clone(), node.clients.address().to_string());
+    let (router, address) = (node.replacement.router.clone(), node.clients.address().to_string());
     tokio::spawn(async move { node.serve(pending()).await });
     router.catalog_when(DEADLINE, |catalog| catalog.level() == Level::NEWEST).await.unwrap();
     (router, address)
@@ -95,9 +95,9 @@ async fn old_files_whose_place_belongs_to_a_third_directory_are_given_up() {
     let ((_router, server), log, world) = (cluster().await, silent_logger(), world());
     let (mut dir, options) = (dir_in(&world).await, asking(&server, Level::NEWEST));
     dir.record_next(Incarnation([8; 16])).await.unwrap();
-    let answered = async { while anew::is_still_ours(&*world.disk, &mut dir, &options, &log).await.is_ok() {} };
+    let answered = async { while rejoin::is_still_ours(&*world.disk, &mut dir, &options, &log).await.is_ok() {} };
     tokio::time::timeout(DEADLINE, answered).await.unwrap();
-    assert!(given_up::reason(&*world.disk, dir.path()).await.is_some());
+    assert!(retired::reason(&*world.disk, dir.path()).await.is_some());
 }
 
 #[tokio::test]
@@ -105,11 +105,11 @@ async fn old_files_that_are_whole_again_are_used_unless_the_cluster_has_granted_
     let ((router, server), log) = (cluster().await, silent_logger());
     let (granted, mut dir) = (router.catalog().node(NodeId(2)).unwrap().incarnation, dir_in(&world()).await);
     dir.record_next(granted).await.unwrap();
-    assert!(anew::is_still_ours(&*world().disk, &mut dir, &asking(NOWHERE, Level::NEWEST), &log).await.unwrap());
+    assert!(rejoin::is_still_ours(&*world().disk, &mut dir, &asking(NOWHERE, Level::NEWEST), &log).await.unwrap());
     assert_eq!((dir.incarnation(), dir.next()), (Incarnation([2; 16]), Some(granted)));
     // An answer that comes late counts as none.
     let answered = async {
-        while anew::is_still_ours(&*world().disk, &mut dir, &asking(&server, Level::NEWEST), &log).await.unwrap() {}
+        while rejoin::is_still_ours(&*world().disk, &mut dir, &asking(&server, Level::NEWEST), &log).await.unwrap() {}
     };
     tokio::time::timeout(DEADLINE, answered).await.unwrap();
     assert_eq!((dir.incarnation(), dir.former()), (granted, Some(Incarnation([2; 16]))));
@@ -120,15 +120,15 @@ async fn a_running_node_ends_when_the_place_that_it_once_asked_for_is_granted() 
     let (node, old, granted) = (StubNode::among(1, Level::NEWEST).await, Incarnation([7; 16]), Incarnation([1; 16]));
     let dir = DataDir::open(Arc::new(SimDisk::new()), Path::new("/1"), ME, old, Level::NEWEST).await.unwrap();
     let (dir, options) = (Arc::new(Mutex::new(dir)), asking(NOWHERE, Level::NEWEST));
-    let place = anew::Place { dir: dir.clone(), router: node.router.clone(), options };
+    let replacement = rejoin::ReplacementWatch { dir: dir.clone(), router: node.router.clone(), options };
     for next in [Incarnation([8; 16]), granted] {
-        let mut ended = pin!(place.given_away());
+        let mut ended = pin!(replacement.wait_until_replaced());
         assert!(ended.as_mut().now_or_never().is_none());
         settle().await;
         assert!(ended.now_or_never().is_none());
         dir.lock().await.record_next(next).await.unwrap();
     }
-    assert!(matches!(at_once(place.given_away()).await, NodeError::BeginsAnew));
+    assert!(matches!(at_once(replacement.wait_until_replaced()).await, NodeError::MustRejoin));
     assert_eq!(dir.lock().await.incarnation(), granted);
 }
 
@@ -174,16 +174,16 @@ async fn a_start_warns_of_a_reserve_below_four_files_of_the_journal() {
 
 #[tokio::test]
 async fn a_node_warns_that_rights_are_off_only_where_it_needs_them() {
-    for needs_rights in [true, false] {
+    for needs_access_control in [true, false] {
         let lines = StubNode::unfounded().await;
         let node = start(local(1), world(), lines.log.clone(), pin!(pending())).await.unwrap().unwrap();
-        let mut node = Node { needs_rights, ..node };
+        let mut node = Node { needs_access_control, ..node };
         let options = ClientOptions { timeout: DEADLINE, ..ClientOptions::default() };
         let client = Client::connect(vec![node.clients.address().to_string()], options).unwrap();
         node.serve(async { drop(client.list_topics().await.unwrap()) }).await.unwrap();
         assert_eq!(
             lines.logged("access control is off: any client that reaches this node").len(),
-            usize::from(needs_rights)
+            usize::from(needs_access_control)
         );
     }
 }
@@ -193,11 +193,11 @@ async fn a_stop_ends_duties_and_streams_and_frees_the_directory_for_the_same_clu
     let disk = SimDisk::new();
     let on_disk = || World { disk: Arc::new(disk.clone()), ..world() };
     let mut node = start(local(1), on_disk(), silent_logger(), pin!(pending())).await.unwrap().unwrap();
-    let (stopping, router) = (node.stopping.subscribe(), node.place.router.clone());
+    let (stopping, router) = (node.stopping.subscribe(), node.replacement.router.clone());
     let founded = async { drop(router.catalog_when(DEADLINE, |it| it.level() == Level::NEWEST).await.unwrap()) };
     node.serve(founded).await.unwrap();
     assert!(!*stopping.borrow(), "streams go on until leadership is handed over");
-    until(|| (Arc::strong_count(&node.place.dir) == 1).then_some(())).await;
+    until(|| (Arc::strong_count(&node.replacement.dir) == 1).then_some(())).await;
     node.stop().await.unwrap();
     assert!(*stopping.borrow() && router.peers().is_closed());
     let dir = dir_in(&on_disk()).await;
@@ -214,7 +214,7 @@ async fn a_stop_ends_duties_and_streams_and_frees_the_directory_for_the_same_clu
 async fn a_directory_that_was_given_up_is_left_untouched() {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/2")).await.unwrap();
-    given_up::write(&disk, Path::new("/2"), "others go on").await.unwrap();
+    retired::write(&disk, Path::new("/2"), "others go on").await.unwrap();
     let disk = disk.crash_with(&mut |_| Survival::Lost);
     let ended = run(local(1), World { disk: Arc::new(disk.clone()), ..world() }, silent_logger(), ready(())).await;
     assert!(matches!(&ended, Err(NodeError::GivenUp(reason)) if reason == "others go on"), "{ended:?}");
@@ -231,8 +231,8 @@ async fn a_start_is_refused_with_other_founders_or_without_the_tls_that_its_dire
         dir.record_tls_only(is_tls_only).await.unwrap();
         drop(dir);
         match start(local(1), world, silent_logger(), pin!(ready(()))).await.map(|node| node.is_some()) {
-            Err(NodeError::TlsGivenUp) if is_tls_only => {}
-            Err(NodeError::Founding(FoundingError::OtherFounders { .. })) if !is_tls_only => {}
+            Err(NodeError::TlsStillRequired) if is_tls_only => {}
+            Err(NodeError::Founding(BootstrapError::OtherFounders { .. })) if !is_tls_only => {}
             other => panic!("{is_tls_only}: {other:?}"),
         }
     }
@@ -259,7 +259,7 @@ async fn a_node_that_was_removed_ends_and_one_that_was_given_up_marks_its_direct
             Ok(()) if !is_given_up => assert_eq!(lines.logged("this node was removed from the cluster").len(), 1),
             other => panic!("{is_given_up}: {other:?}"),
         }
-        assert_eq!(given_up::reason(&disk, Path::new("/2")).await, is_given_up.then_some(reason));
+        assert_eq!(retired::reason(&disk, Path::new("/2")).await, is_given_up.then_some(reason));
     }
 }
 
@@ -271,7 +271,7 @@ async fn a_node_looks_at_the_rights_once_it_has_tried_its_peers_and_knows_the_ca
         stub.administer(Vec::from_iter(are_on.then_some(AccessChange::SwitchRest(true)))).await;
         let node = start(local(1), world(), stub.log.clone(), pin!(pending())).await.unwrap().unwrap();
         let (service, peers, joined) = (stub.service.clone(), stub.router.peers().clone(), Revision(joined));
-        let mut node = Node { needs_rights: true, service, peers, joined, ..node };
+        let mut node = Node { needs_access_control: true, service, peers, joined, ..node };
         assert!(tokio::task::coop::unconstrained(node.serve(pending())).now_or_never().is_none());
         assert_eq!(stub.logged("access control is off").len(), warnings, "{nodes}, {joined}, {are_on}");
     }
@@ -324,7 +324,7 @@ async fn a_node_tells_its_cluster_of_the_level_that_its_file_or_its_program_allo
         let config = NodeConfig { level_max: Level(level_max), ..local(1) };
         let world = World { level: Level(level), loops, ..world() };
         let node = start(config, world, silent_logger(), pin!(pending())).await.unwrap().unwrap();
-        let catalog = node.place.router.catalog_when(DEADLINE, |it| it.level() >= Level(2)).await.unwrap();
+        let catalog = node.replacement.router.catalog_when(DEADLINE, |it| it.level() >= Level(2)).await.unwrap();
         assert_eq!(*catalog.node(NodeId(2)).unwrap().version, format!("{VERSION} level 2/2"));
     }
 }

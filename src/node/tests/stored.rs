@@ -6,10 +6,10 @@ use crate::common::level::Level;
 use crate::common::results::CommandResult;
 use crate::group::entry;
 use crate::group::rebuild::Rebuilding;
-use crate::node::duties::first_base;
-use crate::node::identity::{write_founder, FoundingNode, Genesis};
+use crate::node::identity::{write_founder, Genesis, InitialMember};
 use crate::node::recovery::copy::{backup_file, Layout};
 use crate::node::recovery::{Copier, CopySizes};
+use crate::node::tasks::first_base;
 use crate::server::stub;
 use crate::state::catalog::{CatalogCommand, TopicKind, TopicSettings};
 use crate::state::consumers::{ConsumersCommand, Generation, OffsetCommit};
@@ -66,7 +66,7 @@ pub struct Logs {
 pub fn genesis(nodes: u8) -> Genesis {
     let founder = |node: u8| {
         let [client_address, peer_address] = [1, 2].map(|port| format!("host{node}:{port}"));
-        (NodeId(node.into()), FoundingNode { incarnation: Incarnation([node; 16]), client_address, peer_address })
+        (NodeId(node.into()), InitialMember { incarnation: Incarnation([node; 16]), client_address, peer_address })
     };
     Genesis::new((1..=nodes).map(founder).collect())
 }

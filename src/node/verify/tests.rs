@@ -181,12 +181,12 @@ async fn what_the_disk_refuses_to_read_is_neither_damaged_nor_whole() {
 }
 
 /// Node 1 begins anew. Its second journal has these bases, of replicas of the third generation, each state in a file.
-async fn begin_anew(disk: &SimDisk, bases: &[(u64, &Base)]) {
+async fn start_new_incarnation(disk: &SimDisk, bases: &[(u64, &Base)]) {
     let (shared, owner) =
         (copier(disk).disk, JournalIdentity { node_id: NodeId(1), incarnation: Incarnation([9; 16]) });
     let dir = DataDir::open(shared.clone(), "/1".as_ref(), NodeId(1), Incarnation::default(), Level::NEWEST);
     let mut dir = dir.await.unwrap();
-    dir.begin_anew(owner.incarnation).await.unwrap();
+    dir.start_new_incarnation(owner.incarnation).await.unwrap();
     let options = JournalOptions { base_inline_bytes_max: 0, ..copier(disk).sizes.journal };
     let mut journal = Journal::create(shared, dir.journal_path(), options, owner).await.unwrap();
     dir.record_journal_created().await.unwrap();
@@ -203,7 +203,7 @@ async fn the_newest_journal_says_which_replicas_a_directory_has() {
     let disk = node_with(log.in_segments()).await;
     lose(&disk, &[5]);
     log.write(&disk, (Layout::Replicas, "/1/groups/1.3".into()), (1, 5)).await;
-    begin_anew(&disk, &[(1, log.base(5))]).await;
+    start_new_incarnation(&disk, &[(1, log.base(5))]).await;
     let verified = verified(&disk, "/1").await.unwrap();
     assert_eq!((verified.damage, verified.groups, verified.segments), (vec![], 1, 2));
 }
@@ -211,7 +211,7 @@ async fn the_newest_journal_says_which_replicas_a_directory_has() {
 #[tokio::test]
 async fn each_state_that_a_journal_has_lost_is_named_with_its_group() {
     let (log, disk) = (orders(), node_with(orders().in_journal()).await);
-    begin_anew(&disk, &[(1, log.base(1)), (2, log.base(1))]).await;
+    start_new_incarnation(&disk, &[(1, log.base(1)), (2, log.base(1))]).await;
     let is_state = |file: &PathBuf| file.starts_with("/1/journal-2") && file.to_string_lossy().contains("state");
     let states = Vec::from_iter(disk.files().into_iter().filter(is_state));
     states.iter().for_each(|file| assert!(disk.lose_file(file)));

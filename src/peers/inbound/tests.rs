@@ -164,7 +164,7 @@ async fn a_link_ends_once_its_node_would_not_be_let_in_again_or_this_one_is_clos
         (|node, _| node.learn(Some(at(2, "moved"))), false),
         (|node, _| node.learn(Some(PeerAddress { incarnation: None, ..at(2, NO_URL) })), false),
         (|node, _| _ = node.peers.life.stage.send_replace(Stage::Flushing), false),
-        (|node, _| drop(node.peers.cut_on_drop()), true),
+        (|node, _| drop(node.peers.close_on_drop()), true),
         (|_, far| far.send(Frame::Hello(wire::Hello::default())), true),
     ];
     for (number, (change, ends)) in cases.into_iter().enumerate() {

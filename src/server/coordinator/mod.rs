@@ -1,4 +1,4 @@
-//! The leaders' background tasks. [`duty`] runs them. This file adds in-memory state for the leader of an internal
+//! The leaders' background tasks. [`leader_task`] runs them. This file adds in-memory state for the leader of an internal
 //! topic, which expires leases or coordinates consumer groups.
 //!
 //! That state is a [`Shard`], and it lives for one [`Leadership`]. It is *loaded* once the replica has applied all
@@ -7,7 +7,7 @@
 //!
 //! Retention, replica moves and leadership transfers keep no per-term state, and have no shard.
 
-pub mod duty;
+pub mod leader_task;
 pub mod leases;
 #[cfg(test)]
 mod tests;
@@ -16,7 +16,7 @@ use super::router::Router;
 use crate::group::driver::{CommandError, Leadership};
 use crate::state::catalog::TopicKind;
 use crate::state::MachineView;
-use duty::{Duty, Next, Tick};
+use leader_task::{LeaderTask, Next, Tick};
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -57,7 +57,7 @@ struct ShardTicks<'a, S, T> {
     tick: T,
 }
 
-impl<S: Shard, F: Future<Output = ()>, T: Fn(Loaded<S>) -> F> Duty for ShardTicks<'_, S, T> {
+impl<S: Shard, F: Future<Output = ()>, T: Fn(Loaded<S>) -> F> LeaderTask for ShardTicks<'_, S, T> {
     const FIRST: Next = Next::After(TICK);
 
     async fn tick(&mut self, _: &Tick) -> Next {
@@ -76,7 +76,7 @@ impl<S: Shard> Coordinator<S> {
 
     /// Calls `tick` regularly while a shard is loaded. Runs until the node stops.
     pub async fn run<F: Future<Output = ()>>(&self, tick: impl Fn(Loaded<S>) -> F) {
-        duty::run(self.router.clone(), ShardTicks { coordinator: self, tick }).await;
+        leader_task::run(self.router.clone(), ShardTicks { coordinator: self, tick }).await;
     }
 
     /// Unloads the shard of a leadership that is over, and loads that of a new one. `None` if this node does not lead.

@@ -85,7 +85,7 @@ async fn a_request_that_loads_late_does_not_replace_the_shard() {
 /// Tells of each tick with the catalog's revision, and wants the next one as it is told.
 struct Told(tokio::sync::mpsc::UnboundedSender<u64>, fn() -> Next);
 
-impl Duty for Told {
+impl LeaderTask for Told {
     const FIRST: Next = Next::Now;
 
     async fn tick(&mut self, tick: &Tick) -> Next {
@@ -101,7 +101,7 @@ async fn a_duty_ticks_when_the_catalog_changes_but_not_before_its_earliest_time_
     let node = ServingNode::among(1).await;
     let start = |next| {
         let (tell, ticks) = tokio::sync::mpsc::unbounded_channel();
-        (tokio::spawn(duty::run(node.router.clone(), Told(tell, next))), ticks)
+        (tokio::spawn(leader_task::run(node.router.clone(), Told(tell, next))), ticks)
     };
     let (on_change, mut changes) = start(|| Next::OnChange { earliest: Duration::ZERO, latest: HOUR });
     let (_, mut patient) = start(|| Next::OnChange { earliest: HOUR, latest: HOUR });

@@ -3,7 +3,7 @@
 
 use super::{bolt, header, VERSION};
 use crate::common::wire::etcd::etcdserverpb::SnapshotResponse;
-use crate::server::service::KeysHere;
+use crate::server::service::LocalKeys;
 use crate::state::keys::store::is_deletion;
 use crate::state::keys::Keys;
 use bytes::{BufMut, Bytes};
@@ -25,7 +25,7 @@ struct StoredLease {
 }
 
 /// The database in pieces, and behind it its checksum.
-pub(super) fn stream(keys: &KeysHere, known: &Keys) -> BoxStream<'static, Result<SnapshotResponse, Status>> {
+pub(super) fn stream(keys: &LocalKeys, known: &Keys) -> BoxStream<'static, Result<SnapshotResponse, Status>> {
     let (header, mut file) = (header(keys, None, known.revision()), database(known).freeze());
     let checksum = Bytes::copy_from_slice(&Sha256::digest(&file));
     let pieces = std::iter::from_fn(move || {

@@ -12,7 +12,7 @@ use crate::common::wire::etcd::v3electionpb::{
 };
 use crate::server::rpc::errors::in_other_words;
 use crate::server::rpc::Reply;
-use crate::server::service::{Cause, KeysHere};
+use crate::server::service::{Cause, LocalKeys};
 use crate::state::keys::Keys;
 use futures::stream::{self, BoxStream, StreamExt};
 use std::collections::VecDeque;
@@ -90,7 +90,7 @@ impl Election for EtcdService {
 
 /// Tells who leads and what they say, each time that it changes.
 struct Observing {
-    keys: KeysHere,
+    keys: LocalKeys,
     queue: Queue,
     /// Through which revision it has looked.
     seen: i64,

@@ -4,7 +4,7 @@
 //! is unsubscribed. It then reads the missed changes itself and subscribes again.
 
 use crate::common::ids::{GroupId, ReplicaId};
-use crate::server::service::KeysHere;
+use crate::server::service::LocalKeys;
 use crate::state::keys::{Change, KeyRange, Keys};
 use crate::state::stepped::SteppedState;
 use bytes::Bytes;
@@ -63,7 +63,7 @@ pub(super) struct Subscription {
 
 impl Feed {
     /// A place for a new stream, in the feed of these keys. That is the `present` one, unless nobody watches them yet.
-    pub fn subscribe(present: &Mutex<Weak<Feed>>, keys: &KeysHere) -> Subscription {
+    pub fn subscribe(present: &Mutex<Weak<Feed>>, keys: &LocalKeys) -> Subscription {
         let mut present = present.lock().unwrap_or_else(PoisonError::into_inner);
         let feed = present.upgrade().filter(|feed| feed.replica == keys.replica()).unwrap_or_else(|| {
             let feed = Arc::new(Feed { replica: keys.replica(), watched: Mutex::default() });
@@ -81,11 +81,11 @@ impl Feed {
 }
 
 /// Runs until nobody watches, or the replica is gone.
-async fn follow(feed: Weak<Feed>, keys: KeysHere) {
+async fn follow(feed: Weak<Feed>, keys: LocalKeys) {
     let mut view = keys.follow();
     while view.changed().await.is_ok() {
         let Some(feed) = feed.upgrade() else { return };
-        feed.watched().go_on(&keys.local());
+        feed.watched().advance_to(&keys.local());
     }
     if let Some(feed) = feed.upgrade() {
         let mut watched = feed.watched();
@@ -96,7 +96,7 @@ async fn follow(feed: Weak<Feed>, keys: KeysHere) {
 
 impl Watched {
     /// Goes through what is new in these keys, if anything is.
-    fn go_on(&mut self, keys: &Arc<Keys>) {
+    fn advance_to(&mut self, keys: &Arc<Keys>) {
         if keys.steps() <= self.keys.steps() {
             return;
         }
@@ -161,16 +161,16 @@ impl Subscription {
     }
 
     /// Has the changes in these keys told. Returns the newest keys of which all is.
-    pub fn go_on(&self, keys: &Arc<Keys>) -> Arc<Keys> {
+    pub fn advance_to(&self, keys: &Arc<Keys>) -> Arc<Keys> {
         let mut watched = self.feed.watched();
-        watched.go_on(keys);
+        watched.advance_to(keys);
         watched.keys.clone()
     }
 
     /// Adds a watch. Changes behind the keys that are returned are news.
     pub fn watch(&self, id: i64, range: &KeyRange, keys: &Arc<Keys>) -> Arc<Keys> {
         let (mut watched, watch) = (self.feed.watched(), (self.stream, id));
-        watched.go_on(keys);
+        watched.advance_to(keys);
         match range.single() {
             Some(key) => drop(watched.singles.insert((key.clone(), watch))),
             None => drop(watched.ranges.insert(watch, range.clone())),
@@ -257,7 +257,7 @@ mod tests {
         let mut slow = Subscription::new(feed.clone());
         let first = slow.watch(1, &KeyRange::new(&"a".into(), &Bytes::new()), &machine.view()).revision() + 1;
         let puts = NEWS_QUEUED_MAX as i64 + 3;
-        (0..puts).for_each(|_| feed.watched().go_on(&put(&mut machine, "a")));
+        (0..puts).for_each(|_| feed.watched().advance_to(&put(&mut machine, "a")));
         let mut told = Vec::new();
         while let Ok(news) = slow.news.try_recv() {
             told.extend(news.changes[&1].iter().map(|change| change.mod_revision));
@@ -265,7 +265,7 @@ mod tests {
         let (through, keys) = slow.come_back().expect("the keys are there");
         assert_eq!((told.len(), told.last()), (NEWS_QUEUED_MAX, Some(&through)));
         told.extend(keys.changes_from(through + 1).map(|change| change.mod_revision));
-        feed.watched().go_on(&put(&mut machine, "a"));
+        feed.watched().advance_to(&put(&mut machine, "a"));
         told.extend(slow.news.try_recv().expect("it is back").changes[&1].iter().map(|change| change.mod_revision));
         assert_eq!(told, (first..=first + puts).collect::<Vec<i64>>());
     }
@@ -275,6 +275,6 @@ mod tests {
         let (stream, mut machine) = (Subscription::new(feed()), KeysMachine::default());
         let [older, newer] = ["a", "a"].map(|key| put(&mut machine, key));
         let range = KeyRange::new(&"a".into(), &Bytes::new());
-        assert_eq!([stream.watch(1, &range, &newer).revision(), stream.go_on(&older).revision()], [3, 3]);
+        assert_eq!([stream.watch(1, &range, &newer).revision(), stream.advance_to(&older).revision()], [3, 3]);
     }
 }

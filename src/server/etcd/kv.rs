@@ -12,7 +12,7 @@ use crate::common::wire::etcd::etcdserverpb::{
     RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse,
 };
 use crate::server::rpc::Reply;
-use crate::server::service::KeysHere;
+use crate::server::service::LocalKeys;
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
@@ -87,7 +87,7 @@ impl EtcdService {
     }
 
     /// A transaction of one operation.
-    async fn alone(&self, keys: &KeysHere, operation: Operation) -> Result<Option<Done>, Status> {
+    async fn alone(&self, keys: &LocalKeys, operation: Operation) -> Result<Option<Done>, Status> {
         let request = only_if(Vec::new(), operation);
         checks::transaction(&request)?;
         let mut answer = keys.transact(request).await.map_err(to_status)?;

@@ -13,7 +13,7 @@ use crate::common::wire::etcd::etcdserverpb::{
 };
 use crate::server::hop::{is_passed_on, Hop};
 use crate::server::rpc::Reply;
-use crate::server::service::{KeysAt, KeysHere};
+use crate::server::service::{KeysAt, LocalKeys};
 use crate::state::keys::Keys;
 use crate::state::stepped::SteppedSnapshot;
 use futures::stream::BoxStream;
@@ -115,7 +115,7 @@ impl EtcdService {
     }
 }
 
-async fn status_of(keys: &KeysHere) -> StatusResponse {
+async fn status_of(keys: &LocalKeys) -> StatusResponse {
     // A member of etcd serves only once it has caught up, so its clients never see the revision fall after a restart.
     keys.recent_or_stored().await;
     let has_leader = keys.has_leader().await;
@@ -142,7 +142,7 @@ async fn status_of(keys: &KeysHere) -> StatusResponse {
     }
 }
 
-fn alarms(keys: &KeysHere, known: &Keys) -> Vec<AlarmMember> {
+fn alarms(keys: &LocalKeys, known: &Keys) -> Vec<AlarmMember> {
     let is_full = known.bytes() + FULL_BYTES_LEFT > KEYS_BYTES_MAX && known.compacted() == known.revision();
     let member_id = keys.service().node().0.into();
     is_full.then_some(AlarmMember { member_id, alarm: AlarmType::Nospace as i32 }).into_iter().collect()

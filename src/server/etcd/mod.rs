@@ -29,7 +29,7 @@ pub(super) use entrance::Etcd;
 pub(super) use gateway::Gateway;
 
 use crate::common::wire::etcd::etcdserverpb::ResponseHeader;
-use crate::server::service::{KeysAt, KeysHere, Service};
+use crate::server::service::{KeysAt, LocalKeys, Service};
 use errors::{to_status, NO_LEADER};
 use feed::Feed;
 use std::sync::{Arc, Mutex, Weak};
@@ -48,7 +48,7 @@ pub struct EtcdService {
 
 impl EtcdService {
     /// The local replica of the keys. A node without one has forwarded the request before this point.
-    async fn keys(&self) -> Result<KeysHere, Status> {
+    async fn keys(&self) -> Result<LocalKeys, Status> {
         match self.service.keys(true).await.map_err(to_status)? {
             KeysAt::Here(keys) => Ok(keys),
             KeysAt::There(..) => Err(NO_LEADER.into()),
@@ -57,7 +57,7 @@ impl EtcdService {
 }
 
 /// A header, with the revision that the state machine put into it, or this one.
-fn header(keys: &KeysHere, said: Option<ResponseHeader>, revision: i64) -> Option<ResponseHeader> {
+fn header(keys: &LocalKeys, said: Option<ResponseHeader>, revision: i64) -> Option<ResponseHeader> {
     let revision = said.map(|said| said.revision).filter(|revision| *revision != 0).unwrap_or(revision);
     header_of(keys.service(), revision, keys.term().0)
 }

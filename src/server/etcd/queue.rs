@@ -16,7 +16,7 @@ use crate::common::wire::etcd::etcdserverpb::{
 };
 use crate::common::wire::etcd::mvccpb::KeyValue;
 use crate::server::rpc::errors::in_other_words;
-use crate::server::service::{KeysHere, ServiceError};
+use crate::server::service::{LocalKeys, ServiceError};
 use crate::state::keys::Keys;
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -44,7 +44,7 @@ pub(super) struct Ticket {
 
 /// Removes a waiter's key when its client disconnects, unless the client has retried, possibly on another node.
 struct Waiting {
-    keys: KeysHere,
+    keys: LocalKeys,
     /// The key, and the revision at which it was taken.
     place: Option<(Bytes, i64)>,
 }
@@ -59,12 +59,12 @@ impl Queue {
     }
 
     /// A caller that stands in a queue, or looks at it, learns who else does.
-    pub fn permit(&self, keys: &KeysHere) -> Result<(), ServiceError> {
+    pub fn permit(&self, keys: &LocalKeys) -> Result<(), ServiceError> {
         keys.service().permit_keys(Operation::Read, &self.prefix, &self.end())
     }
 
     /// Takes a place, or the one that this lease has already.
-    pub async fn enter(&self, keys: &KeysHere, lease: i64, value: &Bytes) -> Result<Ticket, Status> {
+    pub async fn enter(&self, keys: &LocalKeys, lease: i64, value: &Bytes) -> Result<Ticket, Status> {
         self.permit(keys).map_err(to_status)?;
         let lease = match lease {
             0 => {
@@ -96,7 +96,7 @@ impl Queue {
 
     /// Completes when this waiter is first in the queue. A client that cancels loses its position; one that this node
     /// can no longer serve keeps it.
-    pub async fn wait(&self, keys: &KeysHere, place: &Ticket) -> Result<(), Status> {
+    pub async fn wait(&self, keys: &LocalKeys, place: &Ticket) -> Result<(), Status> {
         let mut waiting = Waiting { keys: keys.clone(), place: Some((place.key.clone(), place.taken)) };
         let mut view = keys.follow();
         let mut leaderless_since: Option<Instant> = None;
@@ -170,7 +170,7 @@ pub(super) fn created_at(key: &Bytes, revision: i64) -> Compare {
 }
 
 /// Deletes one key.
-pub(super) async fn delete(keys: &KeysHere, key: Bytes, compare: Vec<Compare>) -> Result<TxnResponse, Status> {
+pub(super) async fn delete(keys: &LocalKeys, key: Bytes, compare: Vec<Compare>) -> Result<TxnResponse, Status> {
     let delete = Request::RequestDeleteRange(DeleteRangeRequest { key, ..DeleteRangeRequest::default() });
     keys.transact(only_if(compare, delete)).await.map_err(to_status)
 }

@@ -16,7 +16,7 @@ use crate::common::wire::etcd::etcdserverpb::{
 };
 use crate::common::wire::etcd::mvccpb::{event::EventType, Event, KeyValue};
 use crate::server::rpc::Reply;
-use crate::server::service::{Cause, KeysHere, ServiceError};
+use crate::server::service::{Cause, LocalKeys, ServiceError};
 use crate::state::keys::store::is_deletion;
 use crate::state::keys::{Change, KeyRange, Keys};
 use bytes::Bytes;
@@ -62,7 +62,7 @@ struct Watcher {
 
 /// A stream of watches.
 struct Watching {
-    keys: KeysHere,
+    keys: LocalKeys,
     feed: Subscription,
     watchers: BTreeMap<i64, Watcher>,
     next_id: i64,
@@ -231,7 +231,7 @@ impl Watching {
         };
         self.watchers.insert(id, watcher);
         self.send(WatchResponse { created: true, ..self.about(id, &keys) }).await?;
-        self.tell_watch(id, &keys, None).await
+        self.notify_watch(id, &keys, None).await
     }
 
     /// Whether a watch still has its right. Otherwise it is cancelled.
@@ -262,7 +262,7 @@ impl Watching {
 
     async fn tell(&mut self, news: &News) -> Result<(), Ended> {
         for (id, changes) in &news.changes {
-            self.tell_watch(*id, &news.keys, Some(changes)).await?;
+            self.notify_watch(*id, &news.keys, Some(changes)).await?;
         }
         Ok(())
     }
@@ -274,14 +274,14 @@ impl Watching {
         self.watchers.values_mut().for_each(|watcher| watcher.next = watcher.next.max(told + 1));
         let ids: Vec<i64> = self.watchers.keys().copied().collect();
         for id in ids {
-            self.tell_watch(id, &keys, None).await?;
+            self.notify_watch(id, &keys, None).await?;
         }
         Ok(keys)
     }
 
     /// Tells every watch all that this node knows. Returns the keys of which that is so.
     async fn tell_all(&mut self) -> Result<Arc<Keys>, Ended> {
-        let mut keys = self.feed.go_on(&self.keys.local());
+        let mut keys = self.feed.advance_to(&self.keys.local());
         loop {
             match self.feed.news.try_recv() {
                 Ok(news) => {
@@ -304,7 +304,7 @@ impl Watching {
     }
 
     /// Tells a watch of changes that came as news, or of all that it has not been told.
-    async fn tell_watch(&mut self, id: i64, keys: &Keys, news: Option<&[Change]>) -> Result<(), Ended> {
+    async fn notify_watch(&mut self, id: i64, keys: &Keys, news: Option<&[Change]>) -> Result<(), Ended> {
         while let Some(answer) = self.next_answer(id, keys, news) {
             if !self.judge(id).await? {
                 break;

@@ -6,7 +6,7 @@ use crate::common::wire::measure_replicas_response::{Consumers, Position, Replic
 use crate::common::wire::{
     cluster_client::ClusterClient, MeasureReplicasRequest, MeasureReplicasResponse, PingRequest,
 };
-use crate::group::host::{ReplicaFigures, Volume};
+use crate::group::host::{ReplicaMetrics, Volume};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ const HOLDINGS_BYTES_MAX: usize = 32 << 20;
 /// What one node holds.
 #[derive(Default)]
 pub struct Holdings {
-    pub replicas: Vec<ReplicaFigures>,
+    pub replicas: Vec<ReplicaMetrics>,
     /// Empty unless they were asked for, and the node has a replica of their log.
     pub consumers: Vec<GroupOffsets>,
 }
@@ -79,7 +79,7 @@ impl From<Holdings> for MeasureReplicasResponse {
 
 impl From<MeasureReplicasResponse> for Holdings {
     fn from(answer: MeasureReplicasResponse) -> Holdings {
-        let replicas = answer.replicas.into_iter().map(|replica| ReplicaFigures {
+        let replicas = answer.replicas.into_iter().map(|replica| ReplicaMetrics {
             group: GroupId(replica.group),
             id: ReplicaId(replica.id),
             start: Offset(replica.start),

@@ -18,7 +18,7 @@ mod figures;
 #[cfg(not(madsim))]
 mod whole;
 
-pub use command::pass_on as pass_command_on;
+pub use command::pass_on as forward_command;
 pub use figures::{GroupOffsets, Holdings, Pong};
 
 use crate::client::connections::for_much;

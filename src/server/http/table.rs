@@ -223,7 +223,7 @@ impl Table {
         self.counter(
             "balsa_mended_segments",
             "Damaged segments that were repaired from other replicas",
-            healing.mended,
+            healing.repaired,
         );
         let help = "Bytes of segments read in the background to find damage";
         self.counter("balsa_scrubbed_bytes", help, healing.scrubbed_bytes);

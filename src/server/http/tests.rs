@@ -175,7 +175,7 @@ fn figures() -> Figures {
     let disk = DiskSpace { free_bytes: 31, reserve_bytes: 32, reserve_reached: true };
     let mut status =
         DriverStatus { disk, agreed: 33, doubts: vec![(GroupId(1), NodeId(2)); 2], ..DriverStatus::default() };
-    (status.healing.damaged, status.healing.mended, status.healing.scrubbed_bytes) = (34, 35, 36);
+    (status.healing.damaged, status.healing.repaired, status.healing.scrubbed_bytes) = (34, 35, 36);
     let topic = |name: Option<&str>, disk_bytes| TopicHere {
         name: name.map(Into::into),
         disk_bytes,
@@ -349,9 +349,10 @@ async fn metrics_name_a_topic_only_for_a_caller_who_may_describe_the_cluster() {
 #[test]
 fn the_numbers_of_process_and_certificate_are_in_seconds_and_bytes_and_disputes_add_up() {
     use crate::common::usage::Usage;
-    use crate::group::evidence::{Verdict, VerdictKind};
+    use crate::group::quarantine::{DivergenceKind, DivergenceMarker};
     let (metrics, mut figures) = (Metrics::default(), figures());
-    let verdict = Verdict { kind: VerdictKind::Disputed, index: Default::default(), digests: String::new() };
+    let verdict =
+        DivergenceMarker { kind: DivergenceKind::Disputed, index: Default::default(), digests: String::new() };
     let (group, replica) = (GroupId(1), Default::default());
     let differing = crate::group::host::Differing { group, replica, verdict, is_hosted: true, is_to_go: false };
     figures.status.as_mut().unwrap().differing.push(differing);

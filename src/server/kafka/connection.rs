@@ -7,7 +7,7 @@
 //! only its own connection.
 
 use super::apis::{self, Api};
-use super::asking::Asked;
+use super::client_side::Asked;
 use super::codec::{Field, Malformed, Reader, Writer};
 use super::errors::{is_clients_fault, UNSUPPORTED_VERSION};
 use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse};
@@ -19,7 +19,7 @@ use crate::common::access::Kind;
 use crate::common::ids::{GroupId, Term};
 use crate::common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use crate::server::arrival::Arrival;
-use crate::server::service::{Room, ServiceError};
+use crate::server::service::{Reservation, ServiceError};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -62,7 +62,7 @@ pub(super) struct Caller {
 }
 
 /// An answer in pieces, and the room that it takes until they are written; `None` if the client wants none.
-pub(super) type Answer = Result<Option<(Vec<Bytes>, Vec<Room>)>, End>;
+pub(super) type Answer = Result<Option<(Vec<Bytes>, Vec<Reservation>)>, End>;
 
 /// Why a connection is ended by this side.
 #[derive(Debug, thiserror::Error)]
@@ -182,7 +182,7 @@ async fn next_request<S: AsyncRead + Unpin>(
     handlers: &Handlers,
     incoming: &mut S,
     len: usize,
-) -> io::Result<(Bytes, Room)> {
+) -> io::Result<(Bytes, Reservation)> {
     let room = handlers.room_for(len).await?;
     Ok((timeout(BODY_TIMEOUT, read_whole(incoming, len)).await??, room))
 }
@@ -251,7 +251,7 @@ impl Header {
         self.caller.leader_terms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn answer(&self, message: &impl Field, rooms: Vec<Room>) -> Answer {
+    pub(super) fn answer(&self, message: &impl Field, rooms: Vec<Reservation>) -> Answer {
         let is_flexible = self.api.is_flexible(self.version);
         let mut into = Writer::new(self.version, is_flexible);
         self.correlation.write(&mut into);
@@ -276,7 +276,7 @@ impl Header {
 
 impl Handlers {
     /// Room for so much of a request, once there is some.
-    pub(super) async fn room_for(&self, len: usize) -> io::Result<Room> {
+    pub(super) async fn room_for(&self, len: usize) -> io::Result<Reservation> {
         let room = self.service.room_for(len).await;
         room.map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error.to_string()))
     }
@@ -296,7 +296,7 @@ impl Handlers {
         &'a self,
         mut request: Bytes,
         client: &Arc<Caller>,
-        room: Option<Room>,
+        room: Option<Reservation>,
     ) -> Result<BoxFuture<'a, Answer>, End> {
         let whole = request.clone();
         let header = match Header::read(&mut request, client)? {

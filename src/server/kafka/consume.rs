@@ -7,7 +7,7 @@ use super::messages::*;
 use super::{offset, Handlers};
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, Term, TimestampMs};
-use crate::server::service::{Cause, Found, Position, Room, ServiceError, Target};
+use crate::server::service::{Cause, Found, Position, Reservation, ServiceError, Target};
 use std::time::Duration;
 
 /// Longest that a fetch waits for records.
@@ -22,14 +22,14 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 impl Handlers {
     /// The answer, and the room that its batches take until the client has them.
-    pub(super) async fn fetch(&self, header: &Header, request: FetchRequest) -> (FetchResponse, Vec<Room>) {
-        if self.passes_on(header) {
+    pub(super) async fn fetch(&self, header: &Header, request: FetchRequest) -> (FetchResponse, Vec<Reservation>) {
+        if self.forwards_requests(header) {
             return self.fetch_anywhere(header, request).await;
         }
         self.fetch_here(header, request).await
     }
 
-    pub(super) async fn fetch_here(&self, header: &Header, request: FetchRequest) -> (FetchResponse, Vec<Room>) {
+    pub(super) async fn fetch_here(&self, header: &Header, request: FetchRequest) -> (FetchResponse, Vec<Reservation>) {
         let mut positions = Vec::new();
         // For each partition that was asked for: its place in `positions`, or why it has none.
         let mut asked = Vec::new();

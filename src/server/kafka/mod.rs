@@ -6,7 +6,7 @@
 
 mod acls;
 pub mod apis;
-pub mod asking;
+pub mod client_side;
 mod cluster;
 pub mod codec;
 mod configs;

@@ -5,7 +5,7 @@
 //! identity.
 
 use super::apis::{self, Api};
-use super::asking::{exchange, Asked};
+use super::client_side::{exchange, Asked};
 use super::codec::Field;
 use super::connection::{read_whole, write_parts, Header};
 use super::errors::{NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT};
@@ -16,7 +16,7 @@ use crate::common::ids::NodeId;
 use crate::common::limits::{BATCH_BYTES_MAX, READ_RESPONSE_BYTES_MAX};
 use crate::server::arrival::Port;
 use crate::server::hop::{Hop, A_NODE};
-use crate::server::service::Room;
+use crate::server::service::Reservation;
 use bytes::Bytes;
 use futures::future::join_all;
 use std::collections::BTreeMap;
@@ -170,13 +170,13 @@ pub(super) fn add<T: TopicAnswer>(topics: &mut Vec<T>, topic: T) {
 
 impl Handlers {
     /// Whether this node forwards the client's requests to other leaders.
-    pub(super) fn passes_on(&self, header: &Header) -> bool {
+    pub(super) fn forwards_requests(&self, header: &Header) -> bool {
         self.options.one_address && !header.caller.others.is_a_node.load(Ordering::Relaxed)
     }
 
     /// The answer of the node that coordinates consumers, if that is another.
     pub(super) async fn coordinators_answer(&self, header: &Header, request: Bytes) -> Option<Bytes> {
-        if !self.passes_on(header) || !apis::OF_CONSUMERS.contains(&header.api.key) {
+        if !self.forwards_requests(header) || !apis::OF_CONSUMERS.contains(&header.api.key) {
             return None;
         }
         let hop = self.service.coordinator_elsewhere().await.ok()??;
@@ -235,7 +235,7 @@ impl Handlers {
 
     /// Takes out the batches whose partitions others lead, and has them appended there. They are waited for:
     /// what the same client sends next comes behind them.
-    pub(super) async fn produce_elsewhere(&self, header: &Header, request: &mut ProduceRequest) -> Vec<ProducedTopic> {
+    pub(super) async fn forward_produce(&self, header: &Header, request: &mut ProduceRequest) -> Vec<ProducedTopic> {
         let elsewhere = self.take_out(&mut request.topics);
         let (timeout_ms, transactional_id) = (request.timeout_ms, request.transactional_id.clone());
         // Without acks there would be no answer to wait for.
@@ -251,7 +251,7 @@ impl Handlers {
         &self,
         header: &Header,
         mut request: FetchRequest,
-    ) -> (FetchResponse, Vec<Room>) {
+    ) -> (FetchResponse, Vec<Reservation>) {
         let elsewhere = self.take_out(&mut request.topics);
         if elsewhere.is_empty() {
             return self.fetch_here(header, request).await;
@@ -293,7 +293,7 @@ impl Handlers {
         to_topics: fn(A) -> Vec<T::Answer>,
         here: impl Fn(T::Name, T::Part) -> F,
     ) -> Vec<T::Answer> {
-        let elsewhere = if self.passes_on(header) { self.take_out(&mut topics) } else { BTreeMap::new() };
+        let elsewhere = if self.forwards_requests(header) { self.take_out(&mut topics) } else { BTreeMap::new() };
         let others = elsewhere.into_iter().map(|(node, topics)| self.ask(header, node, topics, &request, to_topics));
         let own = async move {
             let mut answers = Vec::new();

@@ -26,7 +26,7 @@ use tokio::time::timeout;
 /// More than the fields before the first topic take.
 const HEAD_BYTES: usize = 128 << 10;
 /// Bytes of one request whose outcome is waited for at a time.
-const UNDER_WAY_BYTES: usize = 16 << 20;
+const IN_FLIGHT_BYTES: usize = 16 << 20;
 /// Partitions in one request.
 const PARTITIONS_MAX: usize = 100_000;
 
@@ -94,13 +94,13 @@ impl<S: AsyncRead + Unpin> Arriving<S> {
 
 /// Outcomes in the order of their batches, and what these take of the node's memory.
 #[derive(Default)]
-struct UnderWay {
+struct InFlight {
     outcomes: VecDeque<(usize, BoxFuture<'static, ProduceResponse>)>,
     bytes: usize,
     done: ProduceResponse,
 }
 
-impl UnderWay {
+impl InFlight {
     fn add(&mut self, bytes: usize, outcome: BoxFuture<'static, ProduceResponse>) {
         self.bytes += bytes;
         self.outcomes.push_back((bytes, outcome));
@@ -136,7 +136,7 @@ impl Handlers {
             _ => Some(arriving.text().await?).filter(|id| !id.is_empty()),
         };
         let (acks, timeout_ms) = (arriving.incoming.read_i16().await?, arriving.incoming.read_i32().await?);
-        let (mut under_way, mut left) = (UnderWay::default(), PARTITIONS_MAX);
+        let (mut under_way, mut left) = (InFlight::default(), PARTITIONS_MAX);
         for _ in 0..arriving.len(false).await? {
             let name = timeout(BODY_TIMEOUT, arriving.topic(header.version)).await??;
             for _ in 0..arriving.len(false).await? {
@@ -164,7 +164,7 @@ impl Handlers {
         arriving: &mut Arriving<S>,
         name: &RecordsTopic,
         request: impl FnOnce(ProducePartition) -> ProduceRequest,
-        under_way: &mut UnderWay,
+        under_way: &mut InFlight,
     ) -> io::Result<()> {
         let (index, len) = (arriving.incoming.read_i32().await?, arriving.len(false).await?);
         if len > BATCH_BYTES_MAX {
@@ -177,7 +177,7 @@ impl Handlers {
             under_way.add(0, std::future::ready(refused).boxed());
             return arriving.skip_tagged().await;
         }
-        while under_way.bytes + len > UNDER_WAY_BYTES && under_way.wait().await {}
+        while under_way.bytes + len > IN_FLIGHT_BYTES && under_way.wait().await {}
         let room = self.room_for(len).await?;
         let batch: Bytes = timeout(BODY_TIMEOUT, read_whole(&mut arriving.incoming, len)).await??;
         arriving.skip_tagged().await?;

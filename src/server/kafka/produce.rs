@@ -33,8 +33,8 @@ impl Handlers {
                 "acks must be 0, 1 or all; Balsa replicates to a majority in each case",
             )),
         };
-        let elsewhere = match refused.is_none() && self.passes_on(header) {
-            true => self.produce_elsewhere(header, &mut request).await,
+        let elsewhere = match refused.is_none() && self.forwards_requests(header) {
+            true => self.forward_produce(header, &mut request).await,
             false => Vec::new(),
         };
         let mut outcomes = Vec::new();
@@ -42,11 +42,11 @@ impl Handlers {
             let mut of_topic: Vec<PendingPartition> = Vec::new();
             for ProducePartition { index, records } in partitions {
                 let records = records.unwrap_or_default();
-                let handed_over = match refused.or_else(|| old_format(&records)) {
+                let submitted = match refused.or_else(|| old_format(&records)) {
                     Some((code, text)) => Err((code, text.to_owned())),
                     None => {
-                        let handed_over = self.hand_over(&name, index, records).await;
-                        handed_over.map_err(|error| match name.code_of(&error, code_of(&error)) {
+                        let submitted = self.submit(&name, index, records).await;
+                        submitted.map_err(|error| match name.code_of(&error, code_of(&error)) {
                             errors::UNKNOWN_TOPIC_ID => {
                                 (errors::UNKNOWN_TOPIC_ID, "no topic has this id: it was deleted".into())
                             }
@@ -54,7 +54,7 @@ impl Handlers {
                         })
                     }
                 };
-                of_topic.push(handed_over.unwrap_or_else(|(code, text)| {
+                of_topic.push(submitted.unwrap_or_else(|(code, text)| {
                     self.refuse(header, code, &format_args!("topic {:?}: {text}", name.named(&self.service)));
                     Box::pin(ready(failed(index, code, text)))
                 }));
@@ -71,16 +71,11 @@ impl Handlers {
         }
     }
 
-    async fn hand_over(
-        &self,
-        topic: &RecordsTopic,
-        index: i32,
-        batch: Bytes,
-    ) -> Result<PendingPartition, ServiceError> {
+    async fn submit(&self, topic: &RecordsTopic, index: i32, batch: Bytes) -> Result<PendingPartition, ServiceError> {
         let target = self.target_of(Operation::Write, topic, index).await?;
         let (service, outcome) = (self.service.clone(), self.service.produce(&target, batch).await?);
         Ok(Box::pin(async move {
-            let told = match outcome.await {
+            let response_part = match outcome.await {
                 Ok(Acknowledgement { receipt, .. }) => ProducedPartition {
                     index,
                     base_offset: receipt.offset.0 as i64,
@@ -96,7 +91,7 @@ impl Handlers {
                 Err(error) => failed(index, code_of_produced(&error), error.to_string()),
             };
             // Without the log start offset, the Java producer retries forever under a closed epoch.
-            ProducedPartition { log_start_offset: service.start_known(&target).0 as i64, ..told }
+            ProducedPartition { log_start_offset: service.local_start_offset(&target).0 as i64, ..response_part }
         }))
     }
 

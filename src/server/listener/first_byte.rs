@@ -22,13 +22,13 @@ use tokio_stream::wrappers::ReceiverStream;
 /// Connections queued for the HTTP server.
 const ACCEPTED_QUEUED_MAX: usize = 64;
 /// The most significant byte of a Kafka request's length.
-const KAFKAS: u8 = 0;
+const KAFKA: u8 = 0;
 /// The record type of a TLS handshake (RFC 8446, 5.1).
 const TLS: u8 = 22;
 
 /// Dispatches each new connection to its protocol. Clones share their state.
 #[derive(Clone)]
-pub(super) struct Entry {
+pub(super) struct Dispatcher {
     pub port: Port,
     pub connections: Connections,
     pub tls: Tls,
@@ -40,9 +40,9 @@ pub(super) struct Entry {
 
 pub(super) type Accepted = io::Result<Connection<Stream>>;
 
-impl Entry {
+impl Dispatcher {
     /// Serves Kafka connections, and returns a stream of the HTTP connections.
-    pub fn sort(
+    pub fn dispatch_all(
         self,
         mut incoming: impl futures::Stream<Item = io::Result<TcpStream>> + Send + Unpin + 'static,
     ) -> ReceiverStream<Accepted> {
@@ -75,12 +75,12 @@ impl Entry {
     /// An error closes only this connection.
     async fn receive(self, connection: Connection<Stream>, mode: TlsMode, http: mpsc::Sender<Accepted>) {
         let arrival = connection.arrival();
-        if let Err(error) = self.pass(connection, mode, http).await {
+        if let Err(error) = self.dispatch(connection, mode, http).await {
             self.unreadable.tell(arrival.host(), &error);
         }
     }
 
-    async fn pass(
+    async fn dispatch(
         &self,
         mut connection: Connection<Stream>,
         mode: TlsMode,
@@ -93,7 +93,7 @@ impl Entry {
         } else if first.is_some() && mode == TlsMode::Only {
             connection.keep_on_trial();
             match first {
-                Some(KAFKAS) => refusal::of_kafka(connection).await?,
+                Some(KAFKA) => refusal::of_kafka(connection).await?,
                 _ => drop(self.refused.send(Ok(connection)).await),
             }
             return Err(io::Error::new(io::ErrorKind::InvalidData, refusal::without_tls(self.port)));
@@ -101,7 +101,7 @@ impl Entry {
             connection.note_as(self.tls.note_plain_client(connection.arrival().host()));
         }
         match first {
-            Some(KAFKAS) => {
+            Some(KAFKA) => {
                 connection.accept();
                 let arrival = connection.arrival();
                 self.kafka.serve(connection, arrival).await

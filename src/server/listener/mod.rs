@@ -10,21 +10,21 @@
 #[cfg(not(madsim))]
 mod first_byte;
 #[cfg(not(madsim))]
-mod places;
-#[cfg(not(madsim))]
 mod refusal;
 #[cfg(not(madsim))]
 mod serving;
 #[cfg(madsim)]
 #[path = "simulated.rs"]
 mod serving;
-mod standard;
 #[cfg(not(madsim))]
-mod strangers;
+mod slots;
+mod standard;
 #[cfg(not(madsim))]
 mod stream;
 #[cfg(not(madsim))]
 mod trials;
+#[cfg(not(madsim))]
+mod unauthenticated;
 #[cfg(not(madsim))]
 mod unreadable;
 

@@ -1,6 +1,6 @@
 //! The TCP server, with its gRPC and HTTP routes.
 
-use super::first_byte::Entry;
+use super::first_byte::Dispatcher;
 use super::refusal;
 use super::trials::Connections;
 use super::unreadable::Unreadable;
@@ -52,8 +52,8 @@ pub(super) async fn serve(
     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEPALIVE_INTERVAL));
     let unreadable = Arc::new(Unreadable::new(port, log.clone()));
     let (connections, refused) = (Connections::new(metrics), refusal::of_http(port));
-    let strangers = connections.strangers.clone();
-    let entry = Entry { port, connections, tls: tls.clone(), refused, kafka, unreadable };
+    let unauthenticated = connections.unauthenticated.clone();
+    let dispatcher = Dispatcher { port, connections, tls: tls.clone(), refused, kafka, unreadable };
     let server = Server::builder()
         .accept_http1(port == Port::Clients)
         .max_concurrent_streams(CONNECTION_STREAMS_MAX)
@@ -63,7 +63,8 @@ pub(super) async fn serve(
         .initial_stream_window_size(stream_window)
         .initial_connection_window_size(connection_window)
         .max_frame_size(HTTP2_FRAME_BYTES_MAX);
-    let serving = server.serve_with_incoming_shutdown(Receiving(routes.prepare()), entry.sort(incoming), stopping);
+    let serving =
+        server.serve_with_incoming_shutdown(Receiving(routes.prepare()), dispatcher.dispatch_all(incoming), stopping);
     let renewing = async {
         if port == Port::Clients {
             tls.keep_current(&log).await;
@@ -74,7 +75,7 @@ pub(super) async fn serve(
         biased;
         ended = serving => ended,
         ended = renewing => ended,
-        () = strangers.follow_rights(&entrance), if port == Port::Clients => Ok(()),
+        () = unauthenticated.follow_rights(&entrance), if port == Port::Clients => Ok(()),
     }
 }
 

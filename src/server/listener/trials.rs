@@ -3,12 +3,12 @@
 //! An HTTP/2 client identifies itself in its first bytes, and keep-alive pings then monitor it. Any other connection is
 //! silent or carries an HTTP/1 request, which is short unless it is an API call or a stream. Such a connection is *on
 //! trial*: its lifetime and total bytes are limited, and the oldest is evicted if there are too many. These connections
-//! therefore cannot exhaust a node or lock out HTTP/2 clients. For every protocol, the limits of `strangers` also apply
+//! therefore cannot exhaust a node or lock out HTTP/2 clients. For every protocol, the limits of `unauthenticated` also apply
 //! until the client authenticates.
 
-use super::places::{Place, Places};
-use super::strangers::Strangers;
+use super::slots::{Slot, Slots};
 use super::stream::{poll_first_byte, Stream};
+use super::unauthenticated::Unauthenticated;
 use crate::common::limits::{HTTP1_CONNECTIONS_MAX, HTTP1_CONNECTION_MS_MAX, HTTP1_REQUEST_BYTES_MAX};
 use crate::common::metrics::Metrics;
 use crate::server::arrival::{Arrival, Port};
@@ -31,8 +31,8 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 #[derive(Clone)]
 pub(super) struct Connections {
     metrics: Arc<Metrics>,
-    trials: Places,
-    pub strangers: Strangers,
+    trials: Slots,
+    pub unauthenticated: Unauthenticated,
 }
 
 /// One of them.
@@ -54,7 +54,7 @@ struct Stay {
 }
 
 struct Trial {
-    _place: Place,
+    _place: Slot,
     /// How much has come.
     bytes: usize,
     /// Whether all of it belongs to the preface.
@@ -66,8 +66,8 @@ struct Trial {
 
 impl Connections {
     pub fn new(metrics: Arc<Metrics>) -> Connections {
-        let trials = Places::new(HTTP1_CONNECTIONS_MAX, Duration::from_millis(HTTP1_CONNECTION_MS_MAX));
-        Connections { metrics, trials, strangers: Strangers::default() }
+        let trials = Slots::new(HTTP1_CONNECTIONS_MAX, Duration::from_millis(HTTP1_CONNECTION_MS_MAX));
+        Connections { metrics, trials, unauthenticated: Unauthenticated::default() }
     }
 
     /// Takes in a new connection.
@@ -75,7 +75,7 @@ impl Connections {
         self.metrics.connections.rise();
         let (_place, ends) = self.trials.take();
         let trial = Trial { _place, bytes: 0, is_preface: true, ends: Box::pin(ends), is_over: false };
-        let (stranger, metrics) = (Some(self.strangers.time_is_up()), self.metrics.clone());
+        let (stranger, metrics) = (Some(self.unauthenticated.time_is_up()), self.metrics.clone());
         Connection { stream, stay: Stay { trial: Some(trial), stranger, arrival, plain_client: None, metrics } }
     }
 }
@@ -242,7 +242,7 @@ mod tests {
     const SHORT: Duration = Duration::from_millis(20);
 
     fn connections(trials_max: usize, timeout: Duration) -> Connections {
-        Connections { trials: Places::new(trials_max, timeout), ..Connections::new(Arc::default()) }
+        Connections { trials: Slots::new(trials_max, timeout), ..Connections::new(Arc::default()) }
     }
 
     /// A connection, and the client's end of it.

@@ -104,10 +104,10 @@ async fn a_command_waits_for_a_leader_and_is_proposed_once() {
 fn what_may_have_happened_is_never_tried_again() {
     let broken = RouteError::There(ForwardError::Broken { node: NodeId(2) });
     for error in [broken, RouteError::Here(CommandError::ShuttingDown { handed_over: true })] {
-        assert!(error.may_have_happened() && !error.is_worth_another_try(), "{error}");
+        assert!(error.may_have_happened() && !error.is_retriable(), "{error}");
     }
     let full = RouteError::Here(CommandError::JournalFull);
-    assert!(!full.may_have_happened() && !full.is_worth_another_try());
+    assert!(!full.may_have_happened() && !full.is_retriable());
 }
 
 #[tokio::test]
@@ -149,7 +149,7 @@ async fn a_read_is_passed_on_to_the_leader_or_else_to_any_host_that_can_be_reach
 async fn a_command_waits_a_moment_for_its_level() {
     let node = StubNode::among(1, Level(2)).await;
     let command = AccessCommand { secret: [0; 32], changes: Vec::new() }.change().command;
-    let mut held = Box::pin(node.router.hold_level(&command));
+    let mut held = Box::pin(node.router.require_level(&command));
     assert!(futures::poll!(&mut held).is_pending());
     node.change(CatalogCommand::RegisterNode(registration(1, Level(3))));
     assert!(at_once(held).await.is_ok());
@@ -177,7 +177,7 @@ async fn the_catalog_misses_its_own_voters_and_a_command_goes_to_the_node_that_i
     assert!(!node.router.lacks_majority(GroupId::CATALOG, &[NodeId(2)]));
     let command = CatalogCommand::GiveProducers { count: 1 }.encode();
     let away = node.router.propose_at(NodeId(2), GroupId::CATALOG, command.clone()).await.unwrap_err();
-    assert!(matches!(away, RouteError::There(_)) && away.is_worth_another_try() && !away.may_have_happened());
+    assert!(matches!(away, RouteError::There(_)) && away.is_retriable() && !away.may_have_happened());
     assert!(node.router.propose_at(NodeId(1), GroupId::CATALOG, command.clone()).await.is_ok());
     assert_eq!(node.proposed(GroupId::CATALOG), [command]);
 }
@@ -188,7 +188,7 @@ async fn a_replica_that_is_gone_is_no_news_of_a_leader() {
     let node = StubNode::among(1, Level::NEWEST).await;
     node.driver().drop_replica(GroupId::CATALOG);
     let began = Instant::now();
-    node.router.something_changes(GroupId::CATALOG).await;
+    node.router.wait_for_leader_change(GroupId::CATALOG).await;
     assert!(began.elapsed() >= Duration::from_millis(50));
 }
 
@@ -205,7 +205,7 @@ async fn a_command_that_waits_for_a_leader_wakes_at_an_election_here_or_a_report
         (groups[1], &|| report(6)),
     ];
     for (group, happen) in news {
-        let mut waiting = Box::pin(node.router.something_changes(group));
+        let mut waiting = Box::pin(node.router.wait_for_leader_change(group));
         assert!(futures::poll!(&mut waiting).is_pending());
         happen();
         assert!(futures::poll!(waiting).is_ready());

@@ -13,20 +13,25 @@ impl Service {
     ///
     /// # Errors
     /// `Rejected` if the state machine refuses it; `Unknown` if it may have happened.
-    pub(super) async fn agree<R>(&self, what: &str, group: GroupId, proposal: Proposal<R>) -> Result<R, Cause> {
+    pub(super) async fn replicate<R>(&self, what: &str, group: GroupId, proposal: Proposal<R>) -> Result<R, Cause> {
         let committed = self.router.propose(group, proposal.command).await;
         self.reply(what, group, proposal.read, committed)
     }
 
     /// The same for what this node decided as a leader.
-    pub(super) async fn agree_as<R>(&self, what: &str, leader: Leadership, proposal: Proposal<R>) -> Result<R, Cause> {
+    pub(super) async fn replicate_as<R>(
+        &self,
+        what: &str,
+        leader: Leadership,
+        proposal: Proposal<R>,
+    ) -> Result<R, Cause> {
         let committed = self.router.propose_as(leader, proposal.command).await;
         self.reply(what, leader.group, proposal.read, committed)
     }
 
     /// Changes the catalog, and waits until the change is applied here, so that this node's next answer knows it.
     pub(super) async fn change_catalog(&self, what: &str, change: Proposal<Revision>) -> Result<(), Cause> {
-        let revision = self.agree(what, GroupId::CATALOG, change).await?;
+        let revision = self.replicate(what, GroupId::CATALOG, change).await?;
         let reached = self.router.catalog_at(revision.0).await;
         reached.map(drop).map_err(|_| Cause::Unknown {
             what: what.into(),

@@ -8,7 +8,7 @@ use super::consumers::assigned;
 use super::{Cause, Service, ServiceError};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, NodeId, Offset, ReplicaId};
-use crate::group::host::{ReplicaFigures, Volume};
+use crate::group::host::{ReplicaMetrics, Volume};
 use crate::server::hop::{GroupOffsets, Holdings};
 use crate::state::catalog::{Catalog, Topic, TopicKind};
 use crate::state::consumers::{ConsumerGroup, NO_OFFSET};
@@ -70,15 +70,15 @@ impl TopicFigures {
 
 /// The replicas of each partition that answered.
 #[derive(Default)]
-struct Replicas(BTreeMap<GroupId, Vec<ReplicaFigures>>);
+struct Replicas(BTreeMap<GroupId, Vec<ReplicaMetrics>>);
 
 impl Replicas {
-    fn add(&mut self, replicas: Vec<ReplicaFigures>) {
+    fn add(&mut self, replicas: Vec<ReplicaMetrics>) {
         replicas.into_iter().for_each(|replica| self.0.entry(replica.group).or_default().push(replica));
     }
 
     /// The one that has come furthest.
-    fn newest(&self, group: GroupId) -> Option<&ReplicaFigures> {
+    fn newest(&self, group: GroupId) -> Option<&ReplicaMetrics> {
         self.0.get(&group)?.iter().max_by_key(|replica| (replica.tail, replica.start))
     }
 
@@ -225,7 +225,7 @@ mod tests {
         let mut replicas = Replicas::default();
         for [group, node, start, tail, bytes, records] in rows.iter().copied() {
             let (group, id, led) = (GroupId(group), replica(node as u32, 1), Volume { records, bytes: 10 * records });
-            replicas.add(vec![ReplicaFigures { group, id, start: Offset(start), tail: Offset(tail), bytes, led }]);
+            replicas.add(vec![ReplicaMetrics { group, id, start: Offset(start), tail: Offset(tail), bytes, led }]);
         }
         replicas
     }

@@ -3,7 +3,7 @@
 //! Only the leader serves a partition. A deposed leader that has not noticed yet would stall its readers, so it
 //! confirms the end offset with a majority before its first response to a reader; see [`Position::is_known`].
 
-use super::room::Room;
+use super::memory::Reservation;
 use super::target::hold_within;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
@@ -40,7 +40,7 @@ pub struct Found {
     /// The leader's, for the next time.
     pub term: Term,
     /// Of the node's memory, for as long as the batches are held.
-    pub room: Option<Room>,
+    pub room: Option<Reservation>,
 }
 
 type FetchResult = Result<Found, ServiceError>;

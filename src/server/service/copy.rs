@@ -7,7 +7,7 @@ use crate::client::LogPiece;
 use crate::common::access::Operation;
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::group::driver::{CommandError, Frames};
-use crate::group::evidence::VerdictKind;
+use crate::group::quarantine::DivergenceKind;
 use crate::state::catalog::GroupStanding;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::SegmentsError;
@@ -50,7 +50,7 @@ impl Service {
             );
         }
         let what = super::nodes::named(&catalog, &[group]);
-        if self.verdict_on(group).await.is_some_and(|verdict| verdict.kind == VerdictKind::Disputed) {
+        if self.verdict_on(group).await.is_some_and(|verdict| verdict.kind == DivergenceKind::Disputed) {
             return Err(Cause::Invalid(format!(
                 "the replicas of {what} have diverged, so it is unavailable; restart their nodes one at a time \
                  (docs/troubleshooting.md#states-that-differ)"

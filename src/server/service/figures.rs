@@ -170,7 +170,7 @@ impl Service {
 
     /// Whether a group has a leader that can be reached from here.
     fn is_led(&self, group: GroupId, reachable: &BTreeSet<NodeId>) -> bool {
-        self.router.leaders_node(group).is_some_and(|node| reachable.contains(&node))
+        self.router.leader_node(group).is_some_and(|node| reachable.contains(&node))
     }
 }
 

@@ -37,7 +37,7 @@ const CATCH_UP_PAUSE: Duration = Duration::from_millis(50);
 /// Where keys are served.
 #[allow(clippy::large_enum_variant)] // made for each request, and taken apart at once
 pub enum KeysAt {
-    Here(KeysHere),
+    Here(LocalKeys),
     /// On another node.
     There(Hop),
 }
@@ -48,7 +48,7 @@ pub(super) struct CaughtUp(AtomicU64);
 
 /// The replica of this node. Cheap to clone.
 #[derive(Clone)]
-pub struct KeysHere {
+pub struct LocalKeys {
     service: Service,
     group: GroupId,
     view: View,
@@ -65,7 +65,7 @@ impl Service {
         if partition.members.voters.iter().any(|voter| voter.node() == me) {
             let hosted = tokio::time::timeout(HERE_TIMEOUT, self.router.driver().view_once_hosted(group)).await;
             if let Ok(Some(view)) = hosted {
-                return Ok(KeysAt::Here(KeysHere { service: self.clone(), group, view }));
+                return Ok(KeysAt::Here(LocalKeys { service: self.clone(), group, view }));
             }
         }
         match self.router.reachable_host(&partition).filter(|_| !passed_on) {
@@ -106,7 +106,7 @@ impl Service {
     }
 }
 
-impl KeysHere {
+impl LocalKeys {
     /// As this node knows them.
     #[must_use]
     pub fn local(&self) -> Arc<Keys> {
@@ -273,7 +273,7 @@ impl KeysHere {
     pub async fn renew(&self, id: i64) -> Result<i64, ServiceError> {
         let work = async {
             self.permit_leases([id].into()).await?;
-            self.agree(KeysCommand::renew_lease(id)).await
+            self.replicate(KeysCommand::renew_lease(id)).await
         };
         self.service.count_key_request(KeyOperation::Lease, work).await
     }
@@ -283,7 +283,7 @@ impl KeysHere {
     /// # Errors
     /// If there is none, or as for a transaction.
     pub async fn left_of(&self, id: i64) -> Result<u64, ServiceError> {
-        let work = self.agree(KeysCommand::look_at_lease(id));
+        let work = self.replicate(KeysCommand::look_at_lease(id));
         self.service.count_key_request(KeyOperation::Lease, work).await
     }
 
@@ -298,20 +298,20 @@ impl KeysHere {
 
     /// Has a change agreed on, and waits until this node has applied it as well.
     async fn change<R>(&self, change: Proposal<(R, Offset)>) -> Result<R, ServiceError> {
-        let (reply, tail) = self.agree(change).await?;
+        let (reply, tail) = self.replicate(change).await?;
         self.at_step(tail.0).await.map(|_| reply).map_err(|_| {
             let reason = "the change is committed, but this node has not applied it yet".into();
             Cause::Unknown { what: KEYS.into(), reason, missing: Vec::new() }.into()
         })
     }
 
-    async fn agree<R>(&self, proposal: Proposal<R>) -> Result<R, ServiceError> {
+    async fn replicate<R>(&self, proposal: Proposal<R>) -> Result<R, ServiceError> {
         let (actual, limit) = (proposal.command.len() as u64, COMMAND_BYTES_MAX as u64);
         let _held = self.service.request_room.take_now(proposal.command.len())?;
-        if actual > limit && self.service.router.hold_level(&proposal.command).await.is_err() {
+        if actual > limit && self.service.router.require_level(&proposal.command).await.is_err() {
             return Err(Cause::TooLarge { what: "the transaction size in bytes", actual, limit }.into());
         }
-        Ok(self.service.agree(KEYS, self.group, proposal).await?)
+        Ok(self.service.replicate(KEYS, self.group, proposal).await?)
     }
 
     fn failed(&self, error: RouteError) -> ServiceError {

@@ -49,7 +49,7 @@ impl Service {
     #[must_use]
     pub fn leads_elsewhere(&self, topic: &str, partition: u32) -> Option<NodeId> {
         let group = *self.router.catalog().topic(topic)?.groups.get(partition as usize)?;
-        self.router.leaders_node(group).filter(|node| *node != self.node())
+        self.router.leader_node(group).filter(|node| *node != self.node())
     }
 
     /// The way to the node that coordinates consumers; `None` if this one does.
@@ -135,7 +135,7 @@ impl Service {
             RouteError::LevelTooLow { .. } => Cause::Invalid(error.to_string()),
             RouteError::Here(source) if !source.is_not_leader() => Cause::Command { what, source },
             RouteError::There(error) if forwarded::is_disk_full(&error) => {
-                let full = self.router.leaders_node(group).into_iter().collect();
+                let full = self.router.leader_node(group).into_iter().collect();
                 Cause::Command { what, source: CommandError::DiskFull { group, full } }
             }
             RouteError::There(error) if forwarded::is_overload(&error) => Cause::Overloaded(format!("{what}: {error}")),

@@ -30,6 +30,7 @@ mod key_figures;
 mod keys;
 mod last_backup;
 mod leaders;
+mod memory;
 mod named_figures;
 mod nodes;
 mod peer_figures;
@@ -40,7 +41,6 @@ mod read;
 mod recent_events;
 mod records;
 mod recovery;
-mod room;
 mod sessions;
 mod space;
 mod status;
@@ -61,7 +61,8 @@ pub use defaults::{command_for, defaults_text};
 pub use error::{Cause, ServiceError};
 pub use figures::{Figures, PartitionFigures, StoredTopic};
 pub use key_figures::KeysSize;
-pub use keys::{KeysAt, KeysHere};
+pub use keys::{KeysAt, LocalKeys};
+pub use memory::Reservation;
 pub use named_figures::{NamedFigures, TopicHere};
 pub use peer_figures::PeerTiming;
 pub use placement::{PartitionPlacement, TopicPlacement};
@@ -70,7 +71,6 @@ pub use read::{ReadAnswer, ReadRequest};
 pub use recent_events::{EventKind, Outage, RecentEvent};
 pub use records::{PlainRecord, SessionPosition};
 pub use recovery::RecoveryPlan;
-pub use room::Room;
 pub use sessions::OpenedSession;
 pub use status::{Scope, StatusReport};
 pub use stream::{BatchRange, ClientGone, NumberedAppend, NumberedOutcome};
@@ -88,11 +88,11 @@ use access::{Caller, Guard};
 use consumers::ConsumerGroups;
 use copy::CopyPace;
 use keys::CaughtUp;
+use memory::MemoryBudget;
 use named_figures::Ledger;
-use produce::{ProducerIds, UnderWay};
+use produce::{InFlight, ProducerIds};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
-use room::Allowance;
 use slog::{warn, Logger};
 use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
@@ -119,8 +119,8 @@ pub struct Shared {
     log: Logger,
     refused_clients: OnceAMinute,
     router: Router,
-    request_room: Allowance,
-    read_room: Allowance,
+    request_room: MemoryBudget,
+    read_room: MemoryBudget,
     verify_pace: VerifyPace,
     copy_pace: CopyPace,
     /// Draws secrets, topics' ids, and partitions for records without a key.
@@ -129,7 +129,7 @@ pub struct Shared {
     clock: Clock,
     metrics: Arc<Metrics>,
     producer_ids: ProducerIds,
-    produced: UnderWay,
+    produced: InFlight,
     consumer_groups: Coordinator<ConsumerGroups>,
     keys_caught_up: CaughtUp,
     /// Scrapes take turns: older numbers behind newer ones would look like a restart.
@@ -158,15 +158,15 @@ impl Service {
             refused_clients: OnceAMinute::default(),
             consumer_groups: Coordinator::new(router.clone()),
             router,
-            request_room: Allowance::new(APPENDS_HELD_BYTES_MAX, "pending requests"),
-            read_room: Allowance::new(READS_HELD_BYTES_MAX, "responses that clients have not read"),
+            request_room: MemoryBudget::new(APPENDS_HELD_BYTES_MAX, "pending requests"),
+            read_room: MemoryBudget::new(READS_HELD_BYTES_MAX, "responses that clients have not read"),
             verify_pace: VerifyPace::default(),
             copy_pace: CopyPace::default(),
             random: Mutex::new(StdRng::from_seed(seed)),
             clock,
             metrics,
             producer_ids: ProducerIds::default(),
-            produced: UnderWay::default(),
+            produced: InFlight::default(),
             keys_caught_up: CaughtUp::default(),
             ledger: Default::default(),
             recent_events: Default::default(),
@@ -217,7 +217,7 @@ impl Service {
     ///
     /// # Errors
     /// If others hold all of it for too long.
-    pub async fn room_for(&self, bytes: usize) -> Result<Room, ServiceError> {
+    pub async fn room_for(&self, bytes: usize) -> Result<Reservation, ServiceError> {
         Ok(self.request_room.take(bytes).await?)
     }
 
@@ -225,7 +225,7 @@ impl Service {
     ///
     /// # Errors
     /// If readers that do not take theirs hold all of it for too long.
-    pub async fn room_for_answer(&self, bytes: usize) -> Result<Room, ServiceError> {
+    pub async fn room_for_answer(&self, bytes: usize) -> Result<Reservation, ServiceError> {
         Ok(self.read_room.take(bytes).await?)
     }
 }

@@ -9,7 +9,7 @@ use super::{ConsumerLag, Service};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, ReplicaId};
 use crate::common::limits::METRICS_NAMED_MAX;
-use crate::group::host::{ReplicaFigures, Volume};
+use crate::group::host::{ReplicaMetrics, Volume};
 use crate::state::catalog::TopicKind;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -49,10 +49,10 @@ pub(super) struct Ledger {
 
 impl Ledger {
     /// Adds what was appended since the last look. Returns the largest topics, and then the others as one.
-    fn look(&mut self, replicas: impl Iterator<Item = (Arc<str>, ReplicaFigures)>) -> Vec<TopicHere> {
+    fn look(&mut self, replicas: impl Iterator<Item = (Arc<str>, ReplicaMetrics)>) -> Vec<TopicHere> {
         let (seen, mut named) = (std::mem::take(&mut self.seen), std::mem::take(&mut self.named));
         let mut topics: BTreeMap<Arc<str>, (u64, Volume)> = BTreeMap::new();
-        for (topic, ReplicaFigures { group, id, bytes, led, .. }) in replicas {
+        for (topic, ReplicaMetrics { group, id, bytes, led, .. }) in replicas {
             let (disk_bytes, added) = topics.entry(topic).or_default();
             *disk_bytes += bytes;
             *added += led.since(seen.get(&(group, id)).copied().unwrap_or_default());
@@ -102,7 +102,7 @@ impl Service {
             return Vec::new();
         };
         let catalog = self.router.catalog();
-        let of_topic = |replica: ReplicaFigures| Some((catalog.partition(replica.group)?.topic_name.clone(), replica));
+        let of_topic = |replica: ReplicaMetrics| Some((catalog.partition(replica.group)?.topic_name.clone(), replica));
         let topics = ledger.look(replicas.into_iter().filter_map(of_topic));
         if sees_names {
             return topics;
@@ -138,7 +138,7 @@ mod tests {
         let mut look = |replicas: &[(u64, u32, u64)]| {
             let replicas = replicas.iter().map(|&(group, generation, records)| {
                 let (group, id, led) = (GroupId(group), replica(1, generation), Volume { records, bytes: 0 });
-                ("t".into(), ReplicaFigures { group, id, start: Offset::ZERO, tail: Offset::ZERO, bytes: 100, led })
+                ("t".into(), ReplicaMetrics { group, id, start: Offset::ZERO, tail: Offset::ZERO, bytes: 100, led })
             });
             let topic = ledger.look(replicas).remove(0);
             (topic.disk_bytes, topic.appended.records, ledger.all.records)
@@ -150,9 +150,9 @@ mod tests {
     }
 
     /// It has led so many records, which take ten bytes each.
-    fn figures(group: u64, records: u64) -> ReplicaFigures {
+    fn figures(group: u64, records: u64) -> ReplicaMetrics {
         let (group, id, led) = (GroupId(group), replica(1, 1), Volume { records, bytes: 0 });
-        ReplicaFigures { group, id, start: Offset::ZERO, tail: Offset(records), bytes: 10 * records, led }
+        ReplicaMetrics { group, id, start: Offset::ZERO, tail: Offset(records), bytes: 10 * records, led }
     }
 
     #[test]

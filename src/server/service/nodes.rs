@@ -1,7 +1,7 @@
 //! Joins, drains, removes and replaces nodes, and moves partitions between them.
 //!
 //! This module validates an operator's request and reports its consequences. The catalog records the request, and the
-//! nodes carry it out (`node::duties::moves`).
+//! nodes carry it out (`node::tasks::moves`).
 
 use super::error::at_most;
 use super::{Cause, Service, ServiceError, Target};
@@ -40,10 +40,10 @@ impl Service {
     pub(crate) async fn join(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
         self.permit_node()?;
         let action = format!("admit a node at {:.300}", asked.peer_address);
-        self.audited_for(Some(asked.incarnation), action, self.take_in(asked)).await
+        self.audited_for(Some(asked.incarnation), action, self.admit_node(asked)).await
     }
 
-    async fn take_in(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
+    async fn admit_node(&self, asked: JoinRequest) -> Result<JoinAnswer, ServiceError> {
         let JoinRequest { node, incarnation, former, client_address, peer_address, version, tls_nodes } = asked;
         for address in [&client_address, &peer_address] {
             if !is_address(address) {
@@ -94,7 +94,7 @@ impl Service {
             true => CatalogCommand::BeginAnew { node: registration, former },
             false => CatalogCommand::Join { node: registration, former },
         };
-        let rejection = match self.agree("the join request", GroupId::CATALOG, command.join()).await {
+        let rejection = match self.replicate("the join request", GroupId::CATALOG, command.join()).await {
             Ok((revision, replica)) => return Ok(JoinAnswer { level, replica, revision, peer_address: mine }),
             Err(Cause::Rejected { rejection, .. }) => rejection,
             Err(cause) => return Err(cause.into()),
@@ -170,7 +170,7 @@ impl Service {
             let lost = partition.plan.lost.iter().map(|replica| replica.node()).filter(|node| present.contains(node));
             let coming = wanted.iter().copied().filter(|node| !present.contains(node)).chain(lost);
             coming.for_each(|node| count(node, |entry| &mut entry.coming));
-            if let Some(node) = self.router.leaders_node(partition.group) {
+            if let Some(node) = self.router.leader_node(partition.group) {
                 count(node, |entry| &mut entry.leads);
             }
         }
@@ -266,7 +266,7 @@ impl Service {
                         if catalog.is_lost(node) && catalog.level() >= LEVEL_OF_SECTIONS =>
                     {
                         let agreed =
-                            self.agree(&what, GroupId::CATALOG, RecoveryCommand::EmptyLost { node, mark }.change());
+                            self.replicate(&what, GroupId::CATALOG, RecoveryCommand::EmptyLost { node, mark }.change());
                         let _ = self.router.catalog_at(agreed.await?.0 .0).await;
                         return Ok(());
                     }
@@ -442,7 +442,7 @@ impl Service {
 
     /// Has the catalog agree on a change, and waits until this node knows it.
     async fn change(&self, what: &str, command: CatalogCommand) -> Result<(), ServiceError> {
-        let revision = self.agree(what, GroupId::CATALOG, command.change()).await?;
+        let revision = self.replicate(what, GroupId::CATALOG, command.change()).await?;
         let _ = self.router.catalog_at(revision.0).await; // it is agreed on, whether this node knows it or not
         Ok(())
     }

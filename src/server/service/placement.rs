@@ -34,7 +34,7 @@ impl Service {
         let own = [TopicKind::Consumers, TopicKind::Keys].into_iter().filter_map(|kind| catalog.internal_topic(kind));
         let placement = |topic: &Arc<Topic>| {
             let partitions = catalog.partitions_of(topic).map(|partition| PartitionPlacement {
-                leader: self.router.leaders_node(partition.group).filter(|node| up.contains(node)),
+                leader: self.router.leader_node(partition.group).filter(|node| up.contains(node)),
                 replicas: partition.members.nodes(),
                 moves_to: partition.plan.wanted.is_some().then(|| partition.nodes()),
             });

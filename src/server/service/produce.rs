@@ -5,7 +5,7 @@
 //! would be resent out of order. Only the leader accepts batches. Forwarding would be just as safe, but the producer
 //! would never learn the leader.
 
-use super::room::{Allowance, Room};
+use super::memory::{MemoryBudget, Reservation};
 use super::{Acknowledgement, Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::common::access::Operation;
@@ -29,15 +29,15 @@ use tokio::time::Instant;
 pub(super) struct ProducerIds(Mutex<Range<u64>>);
 
 /// The limit on one partition's in-flight bytes on this node. Raft refuses proposals beyond twice this amount.
-const UNDER_WAY_BYTES: usize = RAFT_UNCOMMITTED_BYTES_MAX as usize / 2;
+const IN_FLIGHT_BYTES: usize = RAFT_UNCOMMITTED_BYTES_MAX as usize / 2;
 
 /// Each partition's memory budget for in-flight batches.
 #[derive(Default)]
-pub(super) struct UnderWay(Mutex<BTreeMap<GroupId, Allowance>>);
+pub(super) struct InFlight(Mutex<BTreeMap<GroupId, MemoryBudget>>);
 
-impl UnderWay {
-    async fn room(&self, group: GroupId, bytes: usize) -> Result<Room, Cause> {
-        let new = || Allowance::new(UNDER_WAY_BYTES, "pending batches for this partition");
+impl InFlight {
+    async fn room(&self, group: GroupId, bytes: usize) -> Result<Reservation, Cause> {
+        let new = || MemoryBudget::new(IN_FLIGHT_BYTES, "pending batches for this partition");
         let room = self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(group).or_insert_with(new).clone();
         room.take(bytes).await
     }
@@ -49,7 +49,7 @@ const _: () = assert!(IDS_AT_ONCE <= PRODUCERS_GIVEN_MAX);
 impl Service {
     /// The log start offset, as far as this node knows.
     #[must_use]
-    pub fn start_known(&self, target: &Target) -> Offset {
+    pub fn local_start_offset(&self, target: &Target) -> Offset {
         self.router.driver().look(target.group(), |view| view.start).unwrap_or_default()
     }
 
@@ -65,7 +65,7 @@ impl Service {
         self.permit_at(Operation::Write, target)?;
         let began = Instant::now();
         self.count_append(&batch);
-        let handed_over = self.hand_over_produced(target, batch).await;
+        let handed_over = self.submit_produced(target, batch).await;
         let outcome = handed_over.map_err(|cause| self.error_at(target, cause));
         let outcome = outcome.inspect_err(|error| self.metrics.appends.failed(error.failure(), 1))?;
         let (service, target) = (self.clone(), target.clone());
@@ -78,7 +78,7 @@ impl Service {
         })
     }
 
-    async fn hand_over_produced(
+    async fn submit_produced(
         &self,
         target: &Target,
         batch: Bytes,
@@ -93,7 +93,7 @@ impl Service {
         };
         let command = command.encode();
         let failed = |error| self.route_failed(target.to_string(), target.group(), error);
-        self.router.hold_level(&command).await.map_err(failed)?;
+        self.router.require_level(&command).await.map_err(failed)?;
         let room = self.produced.room(target.group(), command.len()).await?;
         let (reply, outcome) = oneshot::channel();
         let waiter = Waiter::Roomed(reply, room.into_permit());
@@ -113,8 +113,8 @@ impl Service {
         if let Some(id) = next() {
             return Ok(ProducerId(id));
         }
-        let give = CatalogCommand::give_producers(IDS_AT_ONCE);
-        let ProducerId(first) = self.agree("producer ids", GroupId::CATALOG, give).await?;
+        let give = CatalogCommand::allocate_producer_ids(IDS_AT_ONCE);
+        let ProducerId(first) = self.replicate("producer ids", GroupId::CATALOG, give).await?;
         // A concurrent call may have reserved another range. Its remaining ids are discarded.
         *self.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner) = first + 1..first + u64::from(IDS_AT_ONCE);
         Ok(ProducerId(first))

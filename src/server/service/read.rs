@@ -1,10 +1,10 @@
 //! Reads from the local replica: batches from an offset, end offsets, and offsets by time.
 //!
 //! Only committed batches are visible. A linearizable end offset determines where a read stops and whether an offset is
-//! out of range, unless the caller explicitly asks for a stale read. `room` limits the memory that responses use.
+//! out of range, unless the caller explicitly asks for a stale read. `memory` limits the memory that responses use.
 
 use super::consume::unpacked;
-use super::room::Room;
+use super::memory::Reservation;
 use super::target::hold_within;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
@@ -59,7 +59,7 @@ pub struct ReadAnswer {
     pub leader: Option<Leader>,
     /// At `from`, in the first answer, if the request had one.
     pub bookmark: Option<Bookmark>,
-    _room: Option<Room>,
+    _room: Option<Reservation>,
 }
 
 /// Where a read on this node stands: finds what comes next, and waits for more.
@@ -276,7 +276,7 @@ impl Cursor {
     }
 
     /// The batches from `next` on, which the caller and room for them; `None` at the tail.
-    async fn batches(&mut self) -> Result<Option<(Vec<ReadBatch>, Room)>, ServiceError> {
+    async fn batches(&mut self) -> Result<Option<(Vec<ReadBatch>, Reservation)>, ServiceError> {
         let asked = self.asked.take().unwrap_or_else(Instant::now);
         let found = self.found().await;
         self.service.permit_at(Operation::Read, &self.target)?;
@@ -286,7 +286,7 @@ impl Cursor {
         found.map_err(|cause| self.service.error_at(&self.target, cause))
     }
 
-    async fn found(&mut self) -> Result<Option<(Vec<ReadBatch>, Room)>, Cause> {
+    async fn found(&mut self) -> Result<Option<(Vec<ReadBatch>, Reservation)>, Cause> {
         let what = || self.target.to_string();
         let mut tries = 0..MOVES_MAX;
         loop {
@@ -417,7 +417,7 @@ impl Reader {
         true
     }
 
-    async fn send(&mut self, from: Offset, batches: Vec<ReadBatch>, room: Option<Room>) -> bool {
+    async fn send(&mut self, from: Offset, batches: Vec<ReadBatch>, room: Option<Reservation>) -> bool {
         let leader = if self.first { self.cursor.service.leader(&self.cursor.target) } else { None };
         self.first = false;
         self.cursor.may_start_later = false;

@@ -228,7 +228,7 @@ impl Service {
     fn poll_events(&self) {
         // Locked first, so that concurrent polls cannot record an older state after a newer one.
         let mut events = self.events();
-        let (catalog, leader) = (self.router.catalog(), self.router.leaders_node(GroupId::CATALOG));
+        let (catalog, leader) = (self.router.catalog(), self.router.leader_node(GroupId::CATALOG));
         self.metrics.leader_changes.add(events.update(&catalog, &self.up(), leader, self.clock.now()) as u64);
     }
 

@@ -1,7 +1,7 @@
 //! Unsafe recovery of a partition that has permanently lost its majority, and the resulting data-loss reports.
 //!
 //! This module decides whether recovery is allowed, and which replica's log to keep. The catalog records the decision,
-//! and that replica's node carries it out (`node::duties::succession`).
+//! and that replica's node carries it out (`node::tasks::succession`).
 
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;
@@ -99,7 +99,7 @@ impl Service {
                 given_up: lost.iter().filter_map(|node| Some(catalog.node(*node)?.incarnation)).collect(),
                 account: account.as_str().into(),
             };
-            let agreed = self.agree(&name, GroupId::CATALOG, replace.change());
+            let agreed = self.replicate(&name, GroupId::CATALOG, replace.change());
             let (revision, _) = self.audited(format!("recover {name}"), agreed).await?;
             let _ = self.router.catalog_at(revision.0).await; // it is committed, even if this node lags
         }
@@ -195,7 +195,7 @@ impl Service {
     async fn set_back(&self, catalog: &Catalog, partition: &CatalogPartition, ending: &Ending) -> Option<Vec<SetBack>> {
         let group = catalog.internal_group(TopicKind::Consumers).filter(|_| partition.kind() == TopicKind::Records);
         let Some(group) = group else { return Some(Vec::new()) };
-        let end = self.log_end(self.router.leaders_node(group)?, group).await??;
+        let end = self.log_end(self.router.leader_node(group)?, group).await??;
         let consumers: Arc<Consumers> = Machine::restore(&end.base.state).ok()?.view().consumers()?.clone();
         let is_it = |topic, number| (topic, number) == (partition.topic, partition.number);
         Some(Consumers::clone(&consumers).cut(|topic, number| is_it(topic, number).then_some(ending.tail)))
@@ -210,7 +210,7 @@ impl Service {
         if read_through > 0 {
             self.permit_cluster(Operation::Alter)?;
             let read = RecoveryCommand::Read { through: read_through }.change();
-            let agreed = self.agree("the data-loss reports", GroupId::CATALOG, read);
+            let agreed = self.replicate("the data-loss reports", GroupId::CATALOG, read);
             let (revision, _) =
                 self.audited(format!("mark data-loss reports as read, through {read_through}"), agreed).await?;
             let _ = self.router.catalog_at(revision.0).await;

@@ -35,9 +35,10 @@ impl Service {
         }
         let (what, group) = (target.to_string(), target.group());
         let open = PartitionCommand::open_session(name.map(Into::into));
-        let opened = self.agree(&what, group, open).await?;
+        let opened = self.replicate(&what, group, open).await?;
         // Asked through the log as well: the replica that answers may lag behind the one that applied the opening.
-        let (last_tail, records) = self.agree(&what, group, PartitionCommand::query_session(opened.producer)).await?;
+        let (last_tail, records) =
+            self.replicate(&what, group, PartitionCommand::query_session(opened.producer)).await?;
         let session = Session {
             producer_id: opened.producer.0,
             epoch: opened.epoch,
@@ -58,7 +59,7 @@ impl Service {
         let close = async {
             let epoch =
                 u16::try_from(epoch).map_err(|_| Cause::Invalid(format!("{epoch} is not a valid session epoch")))?;
-            self.agree(&target.to_string(), target.group(), PartitionCommand::close_session(producer, epoch)).await
+            self.replicate(&target.to_string(), target.group(), PartitionCommand::close_session(producer, epoch)).await
         };
         close.await.map_err(|cause| self.error_at(target, cause))
     }

@@ -35,7 +35,7 @@ impl Router {
     }
 
     async fn size(&self, group: GroupId) -> Option<u64> {
-        let leader = self.leaders_node(group)?;
+        let leader = self.leader_node(group)?;
         if leader == self.node() {
             return self.driver().stored_bytes(group).await.ok();
         }

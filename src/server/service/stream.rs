@@ -12,7 +12,7 @@
 //! its last outcome arrives; only its small responses wait for the client.
 
 use super::append::commands;
-use super::{Acknowledgement, AppendRequest, Cause, Room, Service, ServiceError, Target};
+use super::{Acknowledgement, AppendRequest, Cause, Reservation, Service, ServiceError, Target};
 use crate::batch;
 use crate::common::access::Operation;
 use crate::common::ids::GroupId;
@@ -67,13 +67,13 @@ pub struct BatchRange {
 }
 
 /// A request under way.
-struct UnderWay {
+struct InFlight {
     target: Target,
     began: Instant,
     /// Batches without an outcome.
     left: u32,
     /// Given back with the last outcome.
-    _held: Room,
+    _held: Reservation,
 }
 
 /// What goes back to the client, in order. Giving it an answer never waits; sending what queued up does.
@@ -112,7 +112,7 @@ type Standing = Option<(GroupId, Leader)>;
 struct AppendStream {
     service: Service,
     answers: Answers,
-    under_way: BTreeMap<u64, UnderWay>,
+    under_way: BTreeMap<u64, InFlight>,
     /// Batches in `under_way` without an outcome.
     batches_under_way: usize,
     /// Checked and on their way to the leader here, in order.
@@ -241,7 +241,7 @@ impl AppendStream {
         let left = entries.iter().map(Commands::count).sum();
         if left > 0 {
             let began = self.now();
-            self.under_way.insert(number, UnderWay { target: target.clone(), began, left, _held: held });
+            self.under_way.insert(number, InFlight { target: target.clone(), began, left, _held: held });
             self.batches_under_way += left as usize;
             let place = BatchRange { number, first: 0, batches: left };
             if let Err(cause) = self.propose(place, &target, entries).await {

@@ -7,7 +7,7 @@ use super::read::MOVES_MAX;
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset};
-use crate::group::evidence::Verdict;
+use crate::group::quarantine::DivergenceMarker;
 use crate::storage::segments::{SegmentsError, ToVerify, Walk, WalkSum};
 use std::ops::Range;
 use std::sync::Arc;
@@ -93,7 +93,7 @@ impl Service {
     }
 
     /// Why this node's replica of a group is fenced, if its state differs from that of others.
-    pub(crate) async fn verdict_on(&self, group: GroupId) -> Option<Verdict> {
+    pub(crate) async fn verdict_on(&self, group: GroupId) -> Option<DivergenceMarker> {
         let driver = self.router.driver();
         if driver.view(group).is_some() {
             return None;

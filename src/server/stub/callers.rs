@@ -6,7 +6,7 @@ use crate::common::access::{AccessChange, Kind, Names, Operation, Permission, Ri
 use crate::common::ids::{GroupId, TopicId};
 use crate::common::tls::TlsMode;
 use crate::server::arrival::{Arrival, Port, Proof};
-use crate::server::service::{KeysAt, KeysHere, Service};
+use crate::server::service::{KeysAt, LocalKeys, Service};
 use crate::state::access::AccessCommand;
 use crate::state::catalog::{CatalogCommand, TopicKind};
 use bytes::Bytes;
@@ -30,7 +30,7 @@ impl ServingNode {
         self.node.change(CatalogCommand::CreateInternalTopic { topic, kind, replication, is_counted: false });
     }
 
-    pub async fn keys(&self) -> KeysHere {
+    pub async fn keys(&self) -> LocalKeys {
         let Ok(KeysAt::Here(keys)) = at_once(self.service.keys(false)).await else { panic!("they are here") };
         keys
     }

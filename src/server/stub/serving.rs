@@ -9,7 +9,7 @@ use crate::common::metrics::Metrics;
 use crate::common::telemetry::silent_logger;
 use crate::common::watch;
 use crate::group::driver::DriverRequest;
-use crate::group::host::{ReplicaFigures, Volume};
+use crate::group::host::{ReplicaMetrics, Volume};
 use crate::peers::{PeerAddress, PeerEvent, PeerIdentity, PeerServer, Peers, PeersOptions, Piece};
 use crate::server::listener::{Listener, ListenerOptions};
 use crate::server::router::catalog_of;
@@ -205,7 +205,7 @@ impl ServingNode {
     pub fn set_figures(&self, replicas: Vec<(GroupId, u64)>) {
         let figures = |&(group, records): &(GroupId, u64)| {
             let (id, led) = (ReplicaId::founding(ME), Volume { records, bytes: 10 * records });
-            ReplicaFigures { group, id, start: Offset::ZERO, tail: Offset(records), bytes: 100 * records, led }
+            ReplicaMetrics { group, id, start: Offset::ZERO, tail: Offset(records), bytes: 100 * records, led }
         };
         self.driver().script = Some(Box::new(move |request| match request {
             DriverRequest::Figures { reply } => reply.send(replicas.iter().map(figures).collect()).ok().and(None),

@@ -6,8 +6,8 @@ use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId};
 use crate::common::level::Level;
 use crate::common::tls::{Span, TlsMode};
 use crate::group::driver::DiskSpace;
-use crate::group::evidence::{Verdict, VerdictKind};
 use crate::group::host::{Differing, LostRange};
+use crate::group::quarantine::{DivergenceKind, DivergenceMarker};
 use crate::peers::{PeerEvent, PeerIdentity, Peers};
 use crate::server::router::Router;
 use crate::server::service::ProblemKind;
@@ -32,7 +32,7 @@ async fn second() -> ServingNode {
 }
 
 fn keep_evidence(node: &ServingNode) {
-    let verdict = Verdict { kind: VerdictKind::Condemned, index: LogIndex(2), digests: String::new() };
+    let verdict = DivergenceMarker { kind: DivergenceKind::Condemned, index: LogIndex(2), digests: String::new() };
     let (group, replica) = (GroupId::CATALOG, ReplicaId::founding(node.service.node()));
     node.driver().status.differing.push(Differing { group, replica, verdict, is_hosted: false, is_to_go: false });
 }

@@ -2,7 +2,7 @@
 //!
 //! The certificates form one set (`certificates`). A reloaded set replaces the old one atomically if it is valid
 //! (`renewal`); open connections are not affected. `callers` distinguishes nodes from clients, and `report` builds the
-//! TLS status. `node::duties` decides when the peer port requires TLS.
+//! TLS status. `node::tasks` decides when the peer port requires TLS.
 
 #[cfg(not(madsim))]
 mod callers;

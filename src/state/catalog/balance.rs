@@ -6,9 +6,9 @@
 //! replica of the group, then the nodes with the fewest replicas.
 
 use super::command::CatalogCommand;
+pub use super::disk_space::DiskSpace;
 use super::kinds::TopicKind;
 use super::placement::{Load, Machines};
-pub use super::room::Room;
 use super::view::{Catalog, CatalogPartition, Node, NodeMark};
 use crate::common::ids::{GroupId, NodeId, ReplicaId};
 use crate::common::limits::CATALOG_VOTERS_MAX;
@@ -27,7 +27,7 @@ pub struct Standing {
     pub away: BTreeSet<NodeId>,
     /// Those that have not for ten. Replicas that were to come to them go elsewhere.
     pub gone: BTreeSet<NodeId>,
-    pub room: Room,
+    pub room: DiskSpace,
 }
 
 /// What is to be proposed to the catalog, with at most `most` partitions under way.
@@ -202,7 +202,7 @@ struct Balance<'a> {
     /// See [`Standing::gone`].
     gone: BTreeSet<NodeId>,
     /// What is left of it.
-    room: Room,
+    room: DiskSpace,
 }
 
 impl<'a> Balance<'a> {
@@ -210,7 +210,7 @@ impl<'a> Balance<'a> {
         let open =
             |node: NodeId| catalog.node(node).is_some_and(|node| node.mark.takes_replicas()) && up.contains(&node);
         let loads = catalog.loads.iter().filter(|(node, _)| open(**node)).map(|(node, load)| (*node, *load)).collect();
-        Balance { catalog, machines: machines(catalog), loads, gone: BTreeSet::new(), room: Room::default() }
+        Balance { catalog, machines: machines(catalog), loads, gone: BTreeSet::new(), room: DiskSpace::default() }
     }
 
     /// The best node for the next replica of a group that is hosted on these nodes.
@@ -353,7 +353,7 @@ mod tests {
         down: BTreeSet<NodeId>,
         /// For ten minutes.
         gone: BTreeSet<NodeId>,
-        room: Room,
+        room: DiskSpace,
     }
 
     fn registration(id: u32, host: u32) -> NodeRegistration {

@@ -74,7 +74,7 @@ const KIND_REPORT_AS_OF: u8 = 82;
 const KIND_BEGIN_ANEW: u8 = 83;
 const KIND_GIVE_UP_NODE: u8 = 84;
 const KIND_SET_DEFAULTS: u8 = defaults::KIND;
-const KIND_INTERNAL_COUNTED: u8 = super::again::KIND;
+const KIND_INTERNAL_COUNTED: u8 = super::recreated_keys::KIND;
 const KIND_REGISTER_TLS: u8 = super::tls::KIND;
 
 /// Longest topic name that a command of the first level may hold.

@@ -75,7 +75,7 @@ impl Catalog {
     pub fn keys_floor(&self) -> u64 {
         match self.is_restored() {
             true => self.sections.keys_floor,
-            false => u64::from(self.keys_made_again) * LEAP,
+            false => u64::from(self.keys_recreated) * LEAP,
         }
     }
 

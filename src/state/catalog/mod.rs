@@ -18,22 +18,22 @@
 //! - `proposals`: typed results of commands.
 //! - `kept`: Kafka settings that are stored but ignored.
 //! - `access`: users and permissions.
-//! - `again`: how often the key-value store was recreated.
+//! - `recreated_keys`: how often the key-value store was recreated.
 //! - `counters`: where counters continue after a restore.
 //! - `sections`: state added in feature level 4 or later.
-//! - `coming`: admitted nodes that have not started yet.
+//! - `joining`: admitted nodes that have not started yet.
 //! - `tls`: each node's TLS mode for peers.
 //! - [`TopicKind`]: user and internal topics.
 //! - [`snapshot`]: the snapshot format.
 //! - `rehearsal`: a mock future feature level, for the simulator only.
 
 mod access;
-mod again;
 pub mod balance;
-mod coming;
 pub mod command;
 mod counters;
 mod defaults;
+mod disk_space;
+mod joining;
 mod kept;
 mod kinds;
 pub mod names;
@@ -42,10 +42,10 @@ pub mod placement;
 pub mod plan;
 mod proposals;
 mod recovery;
-mod refound;
+mod recreated_keys;
 #[cfg(planted)]
 pub mod rehearsal;
-mod room;
+mod restore;
 mod sections;
 mod settings;
 pub mod snapshot;
@@ -58,7 +58,6 @@ mod histories;
 #[cfg(test)]
 mod tests;
 
-pub use again::LEVEL_OF_COUNTED;
 pub use command::{Bootstrap, CatalogCommand, NodeRegistration};
 pub use counters::{Restart, LEAP, SMALL_LEAP};
 pub use defaults::{TopicDefaults, LEVEL_OF_DEFAULTS};
@@ -67,6 +66,7 @@ pub use kinds::TopicKind;
 pub use names::{validate_topic_name, TopicNameError};
 pub use plan::{ReplicaPlan, Wanted, LEVEL_OF_PLANS, LEVEL_OF_REVISIONS};
 pub use recovery::{Account, RecoveryCommand, Succession, LEVEL_OF_RECOVERY};
+pub use recreated_keys::LEVEL_OF_COUNTED;
 pub use sections::LEVEL_OF_SECTIONS;
 pub use settings::{SettingsChange, TopicSettings};
 pub use state::{Bound, CatalogMachine, REPLICATION_DEFAULT};

@@ -39,8 +39,8 @@ impl Catalog {
         }
         self.next_node = next.max(NodeId(id.0.saturating_add(1)));
         self.set_node(NodeRegistration { id, ..node });
-        let was_coming = self.is_coming(id);
-        self.set_coming(id, true);
+        let was_coming = self.is_first_start_pending(id);
+        self.set_first_start_pending(id, true);
         if self.node(id).is_some_and(|node| node.mark == NodeMark::Lost) {
             self.mark(id, NodeMark::None);
         }
@@ -108,8 +108,9 @@ impl Catalog {
         };
         let catalog = &self.catalog_group;
         let of_catalog = is_lost(&catalog.plan, &catalog.members).then_some(GroupId::CATALOG);
-        let partitions =
-            self.partitions().filter(|partition| !self.is_coming(node) && is_lost(&partition.plan, &partition.members));
+        let partitions = self
+            .partitions()
+            .filter(|partition| !self.is_first_start_pending(node) && is_lost(&partition.plan, &partition.members));
         of_catalog.into_iter().chain(partitions.map(|partition| partition.group)).collect()
     }
 
@@ -199,7 +200,7 @@ impl Catalog {
         Arc::make_mut(&mut self.loads).remove(&id);
         self.forget_defaults_of(id);
         self.forget_lost(id);
-        self.set_coming(id, false);
+        self.set_first_start_pending(id, false);
         self.set_tls(id, TlsMode::Off);
         self.record(Change::NodeSet { node: id });
         Ok(0)

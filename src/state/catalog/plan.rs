@@ -1,7 +1,7 @@
 //! A Raft group's reassignment plan: its target replicas, as opposed to its current members.
 //!
 //! Only this module assigns replica ids, so none is reused, and a damaged or restored disk cannot revive an old voter.
-//! The group's leader executes the plan (`node::duties::moves`). A plan may be changed at any time, even halfway.
+//! The group's leader executes the plan (`node::tasks::moves`). A plan may be changed at any time, even halfway.
 //!
 //! From feature level 3, the leader's reports name the catalog revision that they are based on. The catalog can then
 //! tell which replicas are permanently gone; see [`ReplicaPlan::has_left`].

@@ -20,7 +20,7 @@ impl CatalogCommand {
 
     /// Has ids given to producers: the reply is the first.
     #[must_use]
-    pub fn give_producers(count: u32) -> Proposal<ProducerId> {
+    pub fn allocate_producer_ids(count: u32) -> Proposal<ProducerId> {
         let command = CatalogCommand::GiveProducers { count }.encode();
         Proposal { command, read: |_, first, _| Some(ProducerId(first)) }
     }

@@ -294,7 +294,7 @@ impl Catalog {
         Arc::make_mut(&mut self.recoveries).successions.insert(successor, Succession { source, founder, term });
         if lost.kind() == TopicKind::Keys {
             // Keys that are made again later have to begin above the leap of these.
-            self.keys_made_again = self.keys_made_again.saturating_add(2);
+            self.keys_recreated = self.keys_recreated.saturating_add(2);
             self.raise_keys_floor();
         }
         if self.level() >= LEVEL_OF_SECTIONS {

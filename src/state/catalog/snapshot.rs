@@ -124,8 +124,8 @@ impl Catalog {
         self.access.encode(into);
         self.encode_defaults(into);
         self.encode_kept(into);
-        self.encode_again(into);
-        self.encode_coming(into);
+        self.encode_recreated_keys(into);
+        self.encode_joining(into);
         self.encode_tls(into);
         self.encode_recoveries(into);
         let version = self.snapshot_version();
@@ -359,8 +359,8 @@ impl Catalog {
         catalog.decode_access(&mut reader)?;
         catalog.decode_defaults(&mut reader)?;
         catalog.decode_kept(&mut reader)?;
-        catalog.decode_again(&mut reader)?;
-        catalog.decode_coming(&mut reader)?;
+        catalog.decode_recreated_keys(&mut reader)?;
+        catalog.decode_joining(&mut reader)?;
         catalog.decode_tls(&mut reader)?;
         catalog.decode_recoveries(&mut reader)?;
         let version = reader.u8("version")?;
@@ -395,7 +395,7 @@ impl Catalog {
         reader.finish()?;
         catalog.check_defaults()?;
         catalog.check_kept()?;
-        catalog.check_coming()?;
+        catalog.check_joining()?;
         catalog.check_tls()?;
         catalog.check_successions()?;
         catalog.check_sections()?;

@@ -144,8 +144,8 @@ impl StateMachine for CatalogMachine {
             Some(&access::KIND) => access::LEVEL_OF_ACCESS,
             Some(&super::kept::KIND) => super::kept::LEVEL_OF_KEPT,
             Some(&super::defaults::KIND) => super::defaults::LEVEL_OF_DEFAULTS,
-            Some(&super::again::KIND) => super::again::LEVEL_OF_COUNTED,
-            Some(&super::coming::KIND) => super::coming::LEVEL_OF_COMING,
+            Some(&super::recreated_keys::KIND) => super::recreated_keys::LEVEL_OF_COUNTED,
+            Some(&super::joining::KIND) => super::joining::LEVEL_OF_COMING,
             Some(&super::tls::KIND) => super::tls::LEVEL_OF_TLS,
             Some(&super::recovery::KIND) => super::recovery::LEVEL_OF_RECOVERY,
             Some(&snapshot::VERSION_WITH_PLANS) => Level(2),
@@ -335,13 +335,13 @@ impl Catalog {
             return Err(Rejection::Malformed);
         }
         // Where it was counted before, no older program applies what a node that lags still proposes without a count.
-        let (counted, sections) = (self.keys_made_again, self.sections.clone());
+        let (counted, sections) = (self.keys_recreated, self.sections.clone());
         if kind == TopicKind::Keys && (count || counted > 0) {
             self.count_keys();
         }
         let added = self.add_topic(id, kind.name().into(), [1, replication, 0], TopicSettings::default());
         if added.is_err() {
-            (self.keys_made_again, self.sections) = (counted, sections);
+            (self.keys_recreated, self.sections) = (counted, sections);
         }
         added
     }

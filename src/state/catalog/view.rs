@@ -293,9 +293,9 @@ pub struct Catalog {
     pub(super) access: Arc<Access>,
     /// See `kept`. Invariant: of topics that are there, and none is empty.
     pub(super) kept: BTreeMap<TopicId, Arc<KeptSettings>>,
-    /// See `again`.
-    pub(super) keys_made_again: u16,
-    /// See `coming`. Invariant: each is among `nodes`.
+    /// See `recreated_keys`.
+    pub(super) keys_recreated: u16,
+    /// See `joining`. Invariant: each is among `nodes`.
     pub(super) coming: Arc<BTreeSet<NodeId>>,
     /// See `tls`. Invariant: each is among `nodes`, and none is `Off`.
     pub(super) tls: Arc<BTreeMap<NodeId, TlsMode>>,

@@ -18,7 +18,7 @@
 //! never one used within the last hour: retries arrive sooner than that, and a retry after eviction would be treated as
 //! new.
 
-use super::session::{Judgement, SEQUENCE_MODULUS};
+use super::session::{SequenceCheck, SEQUENCE_MODULUS};
 use crate::batch::BatchProducer;
 use crate::common::ids::{Offset, ProducerId, TimestampMs};
 use crate::common::limits::{PRODUCERS_MAX, PRODUCERS_REMEMBERED_MAX, PRODUCER_EXPIRY_MS, PRODUCER_KEPT_MS};
@@ -91,12 +91,12 @@ impl Producers {
     }
 
     /// Puts that back from a snapshot.
-    pub(crate) fn restore_account(&mut self, forgot: Option<bool>) {
+    pub(crate) fn restore_eviction_flag(&mut self, forgot: Option<bool>) {
         self.forgot = forgot;
     }
 
     /// From now on account is kept of whether somebody was forgotten. Where there are producers already nobody knows.
-    pub(crate) fn keep_account(&mut self) {
+    pub(crate) fn track_evictions(&mut self) {
         self.forgot = Some(self.forgot.unwrap_or(!self.all.is_empty()));
     }
 
@@ -109,28 +109,34 @@ impl Producers {
     }
 
     /// Judges a batch of `count` records; changes nothing. `SessionUnknown` asks for [`Producers::end_epoch`], `Conflict`
-    /// for [`Producers::wait_for`]. `goes_on`: somebody unknown may be at work since long.
-    pub(crate) fn judge(&self, batch: BatchProducer, count: u32, now: TimestampMs, goes_on: bool) -> Judgement {
+    /// for [`Producers::wait_for`]. `may_continue`: somebody unknown may be at work since long.
+    pub(crate) fn check_sequence(
+        &self,
+        batch: BatchProducer,
+        count: u32,
+        now: TimestampMs,
+        may_continue: bool,
+    ) -> SequenceCheck {
         let BatchProducer { id, epoch, base_sequence: sequence } = batch;
-        let unknown = Judgement::Refused(Rejection::SessionUnknown { producer: id.0 });
+        let unknown = SequenceCheck::Refused(Rejection::SessionUnknown { producer: id.0 });
         let gap = |expected: u64| {
-            Judgement::Refused(Rejection::SequenceGap {
+            SequenceCheck::Refused(Rejection::SequenceGap {
                 sequence: sequence.into(),
                 expected: expected % SEQUENCE_MODULUS,
             })
         };
         let producer = match self.known(id, now) {
             None if sequence == 0 => return self.newcomer(now),
-            None if goes_on && self.forgot == Some(false) && self.all.get(&id).is_none() => {
-                return if self.has_room(now) { again(sequence) } else { Judgement::Refused(no_room()) };
+            None if may_continue && self.forgot == Some(false) && self.all.get(&id).is_none() => {
+                return if self.has_room(now) { again(sequence) } else { SequenceCheck::Refused(no_room()) };
             }
             None => return unknown,
             Some(producer) if epoch > producer.epoch => {
-                return if sequence == 0 { Judgement::Next } else { gap(0) };
+                return if sequence == 0 { SequenceCheck::Next } else { gap(0) };
             }
             Some(producer) if epoch < producer.epoch => {
                 let current = producer.epoch.into();
-                return Judgement::Refused(Rejection::SessionEpochOld { epoch: epoch.into(), current });
+                return SequenceCheck::Refused(Rejection::SessionEpochOld { epoch: epoch.into(), current });
             }
             Some(producer) if producer.is_over => return unknown,
             Some(producer) if producer.is_awaited && producer.records != u64::from(sequence) => return again(sequence),
@@ -138,7 +144,7 @@ impl Producers {
         };
         let behind = (producer.records + SEQUENCE_MODULUS - u64::from(sequence)) % SEQUENCE_MODULUS;
         if behind == 0 {
-            return Judgement::Next;
+            return SequenceCheck::Next;
         }
         // Not all of it was appended before: something else is missing, or it is no batch of this producer.
         if behind > producer.records - producer.began || behind < count.into() {
@@ -147,20 +153,20 @@ impl Producers {
         let first = producer.records - behind;
         let same = producer.recent.iter().find(|recent| recent.first == first && recent.count == count);
         match same {
-            Some(recent) => Judgement::Repeated(recent.offset),
+            Some(recent) => SequenceCheck::Repeated(recent.offset),
             None => {
                 let oldest = producer.recent.front().map_or(producer.records, |oldest| oldest.first);
                 let oldest = oldest % SEQUENCE_MODULUS;
-                Judgement::Refused(Rejection::SequenceOld { sequence: sequence.into(), oldest })
+                SequenceCheck::Refused(Rejection::SequenceOld { sequence: sequence.into(), oldest })
             }
         }
     }
 
     /// Somebody new: taken if there is room.
-    fn newcomer(&self, now: TimestampMs) -> Judgement {
+    fn newcomer(&self, now: TimestampMs) -> SequenceCheck {
         match self.has_room(now) {
-            true => Judgement::Next,
-            false => Judgement::Refused(no_room()),
+            true => SequenceCheck::Next,
+            false => SequenceCheck::Refused(no_room()),
         }
     }
 
@@ -262,8 +268,8 @@ impl Producer {
 }
 
 /// Everything is to be sent again.
-fn again(sequence: u32) -> Judgement {
-    Judgement::Refused(Rejection::Conflict { wanted: sequence.into(), actual: 0 })
+fn again(sequence: u32) -> SequenceCheck {
+    SequenceCheck::Refused(Rejection::Conflict { wanted: sequence.into(), actual: 0 })
 }
 
 fn no_room() -> Rejection {
@@ -278,44 +284,44 @@ mod tests {
         producers: Producers,
         tail: u64,
         now: u64,
-        goes_on: bool,
+        may_continue: bool,
     }
 
     impl Story {
         fn new() -> Story {
-            Story { producers: Producers::default(), tail: 0, now: 1, goes_on: false }
+            Story { producers: Producers::default(), tail: 0, now: 1, may_continue: false }
         }
 
         /// A partition that keeps account of whom it forgot.
         fn of_new_topic() -> Story {
-            let mut story = Story { goes_on: true, ..Story::new() };
-            story.producers.keep_account();
+            let mut story = Story { may_continue: true, ..Story::new() };
+            story.producers.track_evictions();
             story
         }
 
         /// What becomes of a batch: the offset that it has, or why it has none.
         fn produce(&mut self, id: u64, epoch: u16, base_sequence: u32, count: u32) -> Result<u64, Rejection> {
             let (batch, now) = (BatchProducer { id: ProducerId(id), epoch, base_sequence }, TimestampMs(self.now));
-            match self.producers.judge(batch, count, now, self.goes_on) {
-                Judgement::Next => {
+            match self.producers.check_sequence(batch, count, now, self.may_continue) {
+                SequenceCheck::Next => {
                     let offset = self.tail;
                     self.producers.appended(batch, Offset(offset), count, now);
                     self.tail += u64::from(count);
                     Ok(offset)
                 }
-                Judgement::Repeated(offset) => {
+                SequenceCheck::Repeated(offset) => {
                     self.producers.touch(batch.id, now);
                     Ok(offset.0)
                 }
-                Judgement::Refused(unknown @ Rejection::SessionUnknown { .. }) => {
+                SequenceCheck::Refused(unknown @ Rejection::SessionUnknown { .. }) => {
                     self.producers.end_epoch(batch, now)?;
                     Err(unknown)
                 }
-                Judgement::Refused(again @ Rejection::Conflict { .. }) => {
+                SequenceCheck::Refused(again @ Rejection::Conflict { .. }) => {
                     self.producers.wait_for(batch, now);
                     Err(again)
                 }
-                Judgement::Refused(rejection) => Err(rejection),
+                SequenceCheck::Refused(rejection) => Err(rejection),
             }
         }
     }
@@ -374,7 +380,7 @@ mod tests {
 
     #[test]
     fn a_stranger_that_cannot_have_outlived_a_topic_does_not_begin_in_the_middle() {
-        let mut story = Story { goes_on: false, ..Story::of_new_topic() };
+        let mut story = Story { may_continue: false, ..Story::of_new_topic() };
         assert_eq!(story.produce(9, 0, 70, 5), Err(Rejection::SessionUnknown { producer: 9 }));
     }
 
@@ -387,8 +393,8 @@ mod tests {
         assert_eq!(story.produce(9, 0, 5, 5), Err(Rejection::SessionUnknown { producer: 9 }));
         let mut old = Story::new();
         assert_eq!(old.produce(9, 0, 0, 5), Ok(0));
-        old.producers.keep_account();
-        old.goes_on = true;
+        old.producers.track_evictions();
+        old.may_continue = true;
         assert_eq!(
             old.produce(7, 0, 5, 5),
             Err(Rejection::SessionUnknown { producer: 7 }),
@@ -423,8 +429,8 @@ mod tests {
         let new = PRODUCERS_MAX as u64 + 5;
         assert_eq!(story.produce(new, 0, 0, 1), Err(no_room()));
         assert_eq!(story.produce(new, 0, 7, 1), Err(no_room()), "it could not be remembered that its epoch is over");
-        story.goes_on = true;
-        story.producers.restore_account(Some(false));
+        story.may_continue = true;
+        story.producers.restore_eviction_flag(Some(false));
         assert_eq!(story.produce(new, 0, 7, 1), Err(no_room()), "nor that it is awaited");
         story.producers.all.get_mut(&ProducerId(5)).expect("it is there").is_over = true;
         assert_eq!(story.produce(5, 0, 1, 1), Err(Rejection::SessionUnknown { producer: 5 }), "it has its place");

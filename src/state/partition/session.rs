@@ -58,7 +58,7 @@ pub(crate) struct Session {
 
 /// What a session decides about a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Judgement {
+pub(crate) enum SequenceCheck {
     /// It is the expected one.
     Next,
     /// It was appended before, there.
@@ -82,19 +82,19 @@ impl Session {
     /// An older epoch is refused, with one exception. A batch that was appended under that very epoch keeps its first
     /// offset: the promise to its producer outlives the epoch, and *did not happen* would be false. What the present
     /// holder retries from an earlier epoch is the same work carried on, so that matches too.
-    pub(crate) fn judge(&self, batch: BatchProducer, count: u32) -> Judgement {
+    pub(crate) fn check_sequence(&self, batch: BatchProducer, count: u32) -> SequenceCheck {
         let BatchProducer { id, epoch, base_sequence: sequence } = batch;
         if epoch > self.epoch {
-            return Judgement::Refused(Rejection::SessionUnknown { producer: id.0 });
+            return SequenceCheck::Refused(Rejection::SessionUnknown { producer: id.0 });
         }
         let outdated = Rejection::SessionEpochOld { epoch: epoch.into(), current: self.epoch.into() };
         let held = epoch == self.epoch;
         let behind = (u64::from(self.next_sequence()) + SEQUENCE_MODULUS - u64::from(sequence)) % SEQUENCE_MODULUS;
         if behind == 0 || behind > self.records.min(BEHIND_MAX) {
             return match (held, behind) {
-                (false, _) => Judgement::Refused(outdated),
-                (true, 0) => Judgement::Next,
-                (true, _) => Judgement::Refused(Rejection::SequenceGap {
+                (false, _) => SequenceCheck::Refused(outdated),
+                (true, 0) => SequenceCheck::Next,
+                (true, _) => SequenceCheck::Refused(Rejection::SequenceGap {
                     sequence: sequence.into(),
                     expected: self.next_sequence().into(),
                 }),
@@ -104,12 +104,12 @@ impl Session {
         let oldest = self.window.front().map_or(self.records, |oldest| oldest.first);
         if first < oldest {
             let oldest = wrapped(oldest).into();
-            return Judgement::Refused(Rejection::SequenceOld { sequence: sequence.into(), oldest });
+            return SequenceCheck::Refused(Rejection::SequenceOld { sequence: sequence.into(), oldest });
         }
         match self.window.binary_search_by_key(&first, |remembered| remembered.first) {
-            Ok(at) if !held && self.window[at].epoch != epoch => Judgement::Refused(outdated),
-            Ok(at) if self.window[at].count == count => Judgement::Repeated(self.window[at].offset),
-            _ => Judgement::Refused(Rejection::RetryDiffers { sequence: sequence.into() }),
+            Ok(at) if !held && self.window[at].epoch != epoch => SequenceCheck::Refused(outdated),
+            Ok(at) if self.window[at].count == count => SequenceCheck::Repeated(self.window[at].offset),
+            _ => SequenceCheck::Refused(Rejection::RetryDiffers { sequence: sequence.into() }),
         }
     }
 

@@ -166,7 +166,7 @@ impl PartitionMachine {
         if version >= VERSION_OF_LEVEL_3 {
             let account = reader.u8("producer expiry flag")?;
             ensure(account <= 2, || format!("the producer expiry flag is {account}"))?;
-            self.producers.restore_account(account.checked_sub(1).map(|forgot| forgot == 1));
+            self.producers.restore_eviction_flag(account.checked_sub(1).map(|forgot| forgot == 1));
         }
         let count = reader.count("producers", PRODUCERS_MAX, PRODUCER_LEN_MIN)?;
         ensure(count > 0 || version >= VERSION_OF_LEVEL_3, || "it should have been encoded as version 1".into())?;

@@ -12,7 +12,7 @@
 use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON, PRODUCED_AT};
 use super::jumps::{Jump, Jumps};
 use super::producers::{Producer, Producers};
-use super::session::{Judgement, Session, EPOCH_MAX};
+use super::session::{SequenceCheck, Session, EPOCH_MAX};
 use super::timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};
 use crate::batch::{self, BatchProducer};
 use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, TimestampMs};
@@ -175,13 +175,13 @@ impl PartitionMachine {
     fn append(&mut self, append: &AppendCommand) -> Result<CommandResult, Rejection> {
         let (count, producer) = peek(&append.batch).ok_or(Rejection::Malformed)?;
         if let Some(batch) = producer {
-            match self.judge(batch, count) {
-                Judgement::Next => {}
-                Judgement::Repeated(offset) => {
+            match self.check_sequence(batch, count) {
+                SequenceCheck::Next => {}
+                SequenceCheck::Repeated(offset) => {
                     self.touch(batch.id);
                     return Ok(CommandResult::Repeated { offset, count });
                 }
-                Judgement::Refused(rejection) => return Err(rejection),
+                SequenceCheck::Refused(rejection) => return Err(rejection),
             }
         }
         if let Some(fence) = &append.fence {
@@ -210,41 +210,41 @@ impl PartitionMachine {
 
     /// Appends a Kafka producer's batch. Only the rejection of an unknown producer changes the state: it closes the
     /// producer's epoch, or records that a resend is expected.
-    fn produce(&mut self, batch: &[u8], goes_on: bool) -> Result<CommandResult, Rejection> {
+    fn produce(&mut self, batch: &[u8], may_continue: bool) -> Result<CommandResult, Rejection> {
         let (count, producer) = peek(batch).ok_or(Rejection::Malformed)?;
         let Some(producer) = producer else {
             let offset = self.extend(count)?;
             return Ok(CommandResult::Appended { offset, count });
         };
-        if goes_on {
-            self.producers.keep_account();
+        if may_continue {
+            self.producers.track_evictions();
         }
-        match self.producers.judge(producer, count, self.timestamp, goes_on) {
-            Judgement::Next => {
+        match self.producers.check_sequence(producer, count, self.timestamp, may_continue) {
+            SequenceCheck::Next => {
                 let offset = self.extend(count)?;
                 self.producers.appended(producer, offset, count, self.timestamp);
                 Ok(CommandResult::Appended { offset, count })
             }
-            Judgement::Repeated(offset) => {
+            SequenceCheck::Repeated(offset) => {
                 self.producers.touch(producer.id, self.timestamp);
                 Ok(CommandResult::Repeated { offset, count })
             }
-            Judgement::Refused(unknown @ Rejection::SessionUnknown { .. }) => {
+            SequenceCheck::Refused(unknown @ Rejection::SessionUnknown { .. }) => {
                 self.producers.end_epoch(producer, self.timestamp)?;
                 Err(unknown)
             }
-            Judgement::Refused(again @ Rejection::Conflict { .. }) => {
+            SequenceCheck::Refused(again @ Rejection::Conflict { .. }) => {
                 self.producers.wait_for(producer, self.timestamp);
                 Err(again)
             }
-            Judgement::Refused(rejection) => Err(rejection),
+            SequenceCheck::Refused(rejection) => Err(rejection),
         }
     }
 
-    fn judge(&self, batch: BatchProducer, count: u32) -> Judgement {
+    fn check_sequence(&self, batch: BatchProducer, count: u32) -> SequenceCheck {
         match self.open_session(batch.id) {
-            Some(session) => session.judge(batch, count),
-            None => Judgement::Refused(Rejection::SessionUnknown { producer: batch.id.0 }),
+            Some(session) => session.check_sequence(batch, count),
+            None => SequenceCheck::Refused(Rejection::SessionUnknown { producer: batch.id.0 }),
         }
     }
 
@@ -379,7 +379,7 @@ impl PartitionMachine {
         CommandResult::Done { value: self.settings_as_of.0, extra: 0 }
     }
 
-    fn let_go(&mut self, as_of: Revision, offset: Offset) -> Result<CommandResult, Rejection> {
+    fn trim_for_retention(&mut self, as_of: Revision, offset: Offset) -> Result<CommandResult, Rejection> {
         if as_of < self.settings_as_of {
             return Err(Rejection::Conflict { wanted: as_of.0, actual: self.settings_as_of.0 });
         }
@@ -398,7 +398,7 @@ impl PartitionMachine {
                 let producer = Producer { used: later(producer.used), ..producer.clone() };
                 producers.restore(id, producer, is_remembered);
             }
-            producers.restore_account(self.producers.forgot());
+            producers.restore_eviction_flag(self.producers.forgot());
             self.producers = producers;
             if self.start < self.tail {
                 self.jumps.add(Jump { at: now, by, below: self.tail });
@@ -470,7 +470,7 @@ impl StateMachine for PartitionMachine {
             Ok(PartitionCommand::RaiseFence(fence)) => self.raise_fence(&fence),
             Ok(PartitionCommand::TrimTo { offset }) => self.trim_to(offset),
             Ok(PartitionCommand::HoldSettings { as_of }) => Ok(self.hold_settings(as_of)),
-            Ok(PartitionCommand::LetGo { as_of, offset }) => self.let_go(as_of, offset),
+            Ok(PartitionCommand::LetGo { as_of, offset }) => self.trim_for_retention(as_of, offset),
             Ok(PartitionCommand::TakenOver { leap }) => self.taken_over(place.index, leap),
             Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),
             Ok(PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time }) => {

@@ -166,8 +166,8 @@ impl Journal {
 
     /// Whether [`Journal::quiet_bases`] may find something at its next call or the one after.
     #[must_use]
-    pub fn holds_much(&self) -> bool {
-        self.groups.holds_much(&self.options)
+    pub fn has_large_backlog(&self) -> bool {
+        self.groups.has_large_backlog(&self.options)
     }
 
     /// The groups that should advance their base because they had no append since the last call, and whether the cap is

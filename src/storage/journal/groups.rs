@@ -337,7 +337,7 @@ impl Groups {
     }
 
     /// Whether quiet groups are worth looking for: those that were not asked hold more than a sixteenth of the cap.
-    pub(super) fn holds_much(&self, options: &JournalOptions) -> bool {
+    pub(super) fn has_large_backlog(&self, options: &JournalOptions) -> bool {
         self.entry_bytes - self.asked_bytes > options.restated_bytes_max / 16
     }
 
@@ -356,7 +356,7 @@ impl Groups {
             }
         }
         let mut asked = Vec::new();
-        if self.holds_much(options) {
+        if self.has_large_backlog(options) {
             let bytes = options.restated_bytes_max / if at_rest { 8 } else { 128 };
             self.ask_largest(bytes, &mut asked, |id| quiet.contains(&id));
         }

@@ -230,7 +230,7 @@ impl Writer {
 
     /// The next order, however long it takes.
     async fn next_at_rest(&mut self) -> Option<Order> {
-        while self.journal.holds_much() {
+        while self.journal.has_large_backlog() {
             if let Ok(next) = tokio::time::timeout(self.quiet_after, self.queue.recv()).await {
                 return next;
             }

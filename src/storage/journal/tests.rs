@@ -456,12 +456,12 @@ fn fewer_silent_groups_are_asked_at_once_while_others_are_written_to() {
 fn groups_that_fell_silent_are_asked_for_a_base_while_much_is_held() {
     let (_, mut journal) = with_groups(3);
     commit(&mut journal, vec![append(1, 2, vec![0; 3_000]), append(2, 2, vec![0; 2_000])]);
-    assert_eq!((journal.holds_much(), journal.quiet_bases(true)), (true, None), "they grew since nobody looked");
+    assert_eq!((journal.has_large_backlog(), journal.quiet_bases(true)), (true, None), "they grew since nobody looked");
     commit(&mut journal, vec![append(1, 3, vec![0; 100])]);
     assert_eq!(journal.quiet_bases(true), Some((vec![GroupId(2)], false)), "the first one grew");
     assert_eq!(journal.quiet_bases(true), Some((vec![GroupId(1)], false)), "the other was asked before");
     commit(&mut journal, vec![GroupWrite::of_base(GroupId(1), base(3)), append(3, 2, vec![0; 100])]);
-    assert_eq!((journal.holds_much(), journal.quiet_bases(true)), (false, None), "the rest is little");
+    assert_eq!((journal.has_large_backlog(), journal.quiet_bases(true)), (false, None), "the rest is little");
     assert_eq!(journal.quiet_bases(true), None, "and stays where it is");
 }
 

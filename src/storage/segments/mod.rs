@@ -30,9 +30,9 @@ mod history;
 mod index;
 pub mod inspect;
 mod link;
-mod mend;
 mod open;
 mod read;
+mod repair;
 mod reset;
 mod scan;
 mod scrub;
@@ -47,12 +47,12 @@ pub use error::SegmentsError;
 pub use exchange::{ExchangeJob, Exchanged};
 pub use flush::{FlushDone, FlushJob};
 pub use history::{History, HistoryTo};
-pub use mend::{MendError, MendJob, Mended, Rewriting, Survey};
 pub use open::OpenReport;
 pub use read::{
     BaseLocated, ColdBase, ColdEntries, ColdFrames, ColdMade, ColdRead, ColdTime, Located, LocatedEntries,
     LocatedFrames, MadeLocated, TimeLocated,
 };
+pub use repair::{RepairError, RepairJob, Repaired, Rewriting, Survey};
 pub use reset::{ResetDone, ResetJob};
 pub use scrub::Scrubbing;
 pub use shorten::{Reclaim, ShortenJob, Shortened, Shortening};

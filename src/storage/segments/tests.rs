@@ -5,10 +5,10 @@ mod copies;
 mod flushes;
 mod formats;
 mod inferring;
-mod mending;
 mod opening;
 mod reads;
 mod reclaiming;
+mod repairing;
 mod rewriting;
 mod seeking;
 mod walks;
@@ -376,7 +376,7 @@ fn a_lost_segment_begins_where_another_replica_does_if_what_came_before_is_trimm
 
     let (disk, mut segments, end) = replica();
     assert!(disk.lose_file(&segment(2)));
-    let job = segments.mend(LogIndex(2)).expect("it is sealed");
+    let job = segments.repair(LogIndex(2)).expect("it is sealed");
     let mut survey = now(job.survey()).expect("the disk reads").expect("it is lost");
     assert!(!survey.begin_later(Base { tail: Offset(41), ..history.base().clone() }), "this is not trimmed");
     assert!(survey.begin_later(history.base().clone()));
@@ -386,8 +386,8 @@ fn a_lost_segment_begins_where_another_replica_does_if_what_came_before_is_trimm
     let LocatedFrames::Cold(read) = other.frames(lost, 1 << 20) else { panic!("it is not cached") };
     assert!(now(rewriting.add(now(read.run()).expect("it is whole"))).expect("there is room"));
     assert!(now(rewriting.next_lost()).expect("the disk reads").is_none());
-    let mended = now(rewriting.finish()).expect("it leads to what follows");
-    let done = now(segments.begin_exchange(mended).run());
+    let repaired = now(rewriting.finish()).expect("it leads to what follows");
+    let done = now(segments.begin_exchange(repaired).run());
     assert!(segments.finish_exchange(done).expect("there is room"));
     let check = |segments: &Segments| {
         assert_eq!((segments.first_index(), segments.tail()), (begins.next(), Offset(50)));

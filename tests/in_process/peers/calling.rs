@@ -198,7 +198,7 @@ async fn links_and_port_are_cut_with_their_guard_whoever_holds_a_handle() {
     let mut two = FarEnd::start(3).await;
     let one = two.caller().await;
     let mut link = two.links.recv().await.unwrap();
-    drop(one.peers.cut_on_drop());
+    drop(one.peers.close_on_drop());
     while link.next().await.is_some() {}
     within(one.peers.lost(NodeId(2))).await;
     rebind(one.address).await;

@@ -43,7 +43,7 @@ async fn what_is_over_a_limit_on_the_command_line_is_refused_with_value_and_limi
     let more = |option: &str, value: &str| cluster.balsa(&["topic", "create", "more", option, value]);
     expect(&more("--partitions", "99999"), 2, &["99999", "10000"]);
     expect(&more("--partitions", "0"), 2, &["--partitions"]);
-    expect(&more("--replication", "12"), 2, &["12", "at most 9"]);
+    expect(&more("--replication", "12"), 2, &["12", "from 1 to 9"]);
     expect(&more("--replication", "5"), 2, &["5 replicas", "1 nodes", "ask for 1 at most"]);
     expect(&more("--batch-bytes-max", "2000000"), 2, &["2000000", "1048576"]);
     expect(&cluster.balsa(&["topic", "alter", "t", "--partitions", "1"]), 2, &["has 2 partitions", "not 1"]);

@@ -5,7 +5,7 @@ use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, NewTopic};
 use balsa::ids::TimestampMs;
 use balsa::server::kafka::apis::Api;
-use balsa::server::kafka::asking::Asked;
+use balsa::server::kafka::client_side::Asked;
 use balsa::server::kafka::codec::Field;
 use balsa::server::kafka::messages::*;
 use bytes::Bytes;

@@ -74,7 +74,7 @@ async fn a_node_that_is_added_has_the_clusters_settings_whatever_its_file_says()
         assert_eq!(look_for(node, &format!("made-{}", node.id)), (NONE, 3));
     }
     assert_eq!(notes(&cluster), "[]");
-    expect(&cluster.balsa(&["topic", "defaults", "--topic-partitions", "10001"]), 2, &["1 to 10000 are allowed"]);
+    expect(&cluster.balsa(&["topic", "defaults", "--topic-partitions", "10001"]), 2, &["from 1 to 10000"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,7 +6,7 @@ use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::NewTopic;
 use balsa::ids::{ProducerId, TimestampMs};
 use balsa::server::kafka::apis::{self, Api};
-use balsa::server::kafka::asking::Asked;
+use balsa::server::kafka::client_side::Asked;
 use balsa::server::kafka::errors;
 use balsa::server::kafka::messages::*;
 use bytes::{Bytes, BytesMut};

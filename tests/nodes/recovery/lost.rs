@@ -7,7 +7,7 @@ use balsa::batch::{BatchBuilder, RecordRef};
 use balsa::client::{AppendConditions, Client, ClientOptions, KeyRange, Reason, Subscription, SubscriptionOptions};
 use balsa::ids::TimestampMs;
 use balsa::server::kafka::apis::{self, Api};
-use balsa::server::kafka::asking::Asked;
+use balsa::server::kafka::client_side::Asked;
 use balsa::server::kafka::messages::{EpochEndsRequest, EpochEndsResponse, EpochPartition, EpochTopic};
 use serde_json::{json, Value};
 use std::collections::BTreeMap;

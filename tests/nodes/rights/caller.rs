@@ -6,7 +6,7 @@ use balsa::common::access::AccessChange;
 use balsa::common::tls::{certificates, Connector};
 use balsa::common::wire;
 use balsa::server::kafka::apis::{self, Api};
-use balsa::server::kafka::asking::{exchange, Asked};
+use balsa::server::kafka::client_side::{exchange, Asked};
 use balsa::server::kafka::codec::Field;
 use balsa::server::kafka::messages::*;
 use base64::prelude::{Engine, BASE64_STANDARD};

@@ -5,7 +5,7 @@ use crate::support::run;
 use crate::support::secure::{Secure, PASSWORD};
 use crate::support::{expect, http, Cluster};
 use balsa::server::kafka::apis::{self, Api};
-use balsa::server::kafka::asking::{exchange, Asked};
+use balsa::server::kafka::client_side::{exchange, Asked};
 use balsa::server::kafka::codec::Field;
 use balsa::server::kafka::messages::*;
 use serde_json::json;

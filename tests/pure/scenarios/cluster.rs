@@ -232,7 +232,7 @@ impl Cluster {
             let node = self.nodes.get_mut(&number).expect("a node of the cluster");
             let Some(replica) = node.replica.as_mut() else { break };
             if let Some(told) = replica.commits_told() {
-                replica.tell_commits(told);
+                replica.send_commit_notices(told);
             }
             let Some(effects) = replica.take_effects() else { break };
             self.perform(number, effects);
@@ -242,7 +242,7 @@ impl Cluster {
 
     fn perform(&mut self, number: u64, effects: Effects) {
         let left = effects.left;
-        self.with_order(number, left, |order, replica, sink| order.carry_out(replica, effects, sink));
+        self.with_order(number, left, |order, replica, sink| order.execute(replica, effects, sink));
         self.sync_fast(number);
     }
 

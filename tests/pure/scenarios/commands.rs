@@ -2,7 +2,7 @@
 
 use super::cluster::{genesis, id_of, Cluster};
 use super::words;
-use balsa::group::log_time::{ClockTrust, JumpsTold};
+use balsa::group::log_time::{ClockTrust, JumpNotices};
 use balsa::group::membership::MemberChange;
 use balsa::group::replica::{Replica, Role};
 use balsa::ids::{NodeId, ReplicaId};
@@ -117,7 +117,7 @@ impl Stage {
             ("clock", [node, what]) => self.clock(node, what),
             ("jumps", ["told"]) => {
                 for node in self.all() {
-                    self.cluster.act(node, |replica| replica.set_jumps(JumpsTold::Yes));
+                    self.cluster.act(node, |replica| replica.set_jumps(JumpNotices::Yes));
                 }
             }
             ("forge", [link, kind, fields @ ..]) => self.forge(link, kind, fields),

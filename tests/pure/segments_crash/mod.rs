@@ -1,8 +1,8 @@
 //! Crashes at every disk operation of random histories, and rot: what the journal's base covers is there byte for byte,
 //! or its damage is reported; nothing else is ever served.
 
-mod mending;
 mod model;
+mod repairing;
 
 use crate::seeds;
 use balsa::ids::{LogIndex, Offset};

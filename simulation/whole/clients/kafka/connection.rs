@@ -3,7 +3,7 @@
 use super::super::{fields, Client};
 use super::fields::Request;
 use balsa::server::kafka::apis::{self, Api};
-use balsa::server::kafka::asking::Asked;
+use balsa::server::kafka::client_side::Asked;
 use balsa::server::kafka::codec::{Field, Reader};
 use bytes::Bytes;
 use madsim::net::TcpStream;

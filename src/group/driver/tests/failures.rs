@@ -5,8 +5,8 @@ use super::records::append;
 use crate::common::ids::{GroupId, Offset, ReplicaId};
 use crate::common::level::Level;
 use crate::group::driver::{CommandError, DriverError};
-use crate::group::evidence::VerdictKind;
 use crate::group::host::HostError;
+use crate::group::quarantine::DivergenceKind;
 use crate::storage::disk::sim::{OperationKind, SimDisk};
 use crate::storage::journal::base::Base;
 use crate::storage::journal::JournalError;
@@ -80,9 +80,9 @@ async fn a_node_does_not_start_with_a_condemned_catalog_but_with_a_disputed_one(
         node.judge(GroupId::CATALOG, kind).await;
         node.restart(|_| ()).await
     };
-    let refused = restarted(VerdictKind::Condemned).await.err().unwrap();
+    let refused = restarted(DivergenceKind::Condemned).await.err().unwrap();
     assert!(refused.is_corruption() && refused.to_string().contains("cluster metadata diverged"), "{refused}");
-    assert!(restarted(VerdictKind::Disputed).await.unwrap().driver.view(GroupId::CATALOG).is_some());
+    assert!(restarted(DivergenceKind::Disputed).await.unwrap().driver.view(GroupId::CATALOG).is_some());
 }
 
 #[tokio::test]
@@ -111,7 +111,7 @@ async fn a_verdict_on_an_earlier_replica_of_the_catalog_keeps_no_node_from_start
     let base = Base { conf_state: ([id.0], Vec::new()).into(), ..founding_base(&[]) };
     node.driver.host(group, id, base, None).await.unwrap();
     until("it leads", async || node.driver.propose(group, None, append(0)).await.is_ok()).await;
-    node.judge(group, VerdictKind::Condemned).await;
+    node.judge(group, DivergenceKind::Condemned).await;
     assert_eq!(node.restart(|_| ()).await.unwrap().driver.replica(group), Some(id));
 }
 

@@ -5,7 +5,7 @@ use super::records::{append, trim};
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, TimestampMs};
 use crate::common::level::Level;
 use crate::group::driver::{CommandError, Leadership};
-use crate::group::evidence::VerdictKind;
+use crate::group::quarantine::DivergenceKind;
 use crate::storage::journal::base::Base;
 use raft::eraftpb::ConfState;
 use std::path::Path;
@@ -108,7 +108,7 @@ async fn a_replica_that_the_catalog_omits_has_no_view_unless_it_leads_or_is_the_
 
 #[tokio::test]
 async fn a_verdict_fences_its_replica_at_the_start_and_a_condemned_one_is_not_even_copied() {
-    for (kind, refused) in [(VerdictKind::Disputed, (4, 0)), (VerdictKind::Condemned, (4, 3))] {
+    for (kind, refused) in [(DivergenceKind::Disputed, (4, 0)), (DivergenceKind::Condemned, (4, 3))] {
         for (fenced, other) in [(GROUP, EVEN), (EVEN, GROUP)] {
             let node = alone(|_| ()).await;
             found(&[&node], EVEN).await;

@@ -73,5 +73,5 @@ async fn a_damaged_segment_is_mended_from_another_node() {
     assert!(node.disk.flip(&file, content.windows(8).position(|bytes| bytes == b"record 0").unwrap() as u64, 1));
     let read = async || node.driver.read(GROUP, Offset(0), 1).await.unwrap();
     until("it can be read", async || matches!(read().await, ReadOutcome::Batches(_))).await;
-    assert_eq!((node.disk.content(&file), node.status().await.healing.mended), (Some(content), 1));
+    assert_eq!((node.disk.content(&file), node.status().await.healing.repaired), (Some(content), 1));
 }

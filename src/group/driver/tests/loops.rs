@@ -3,7 +3,7 @@
 use super::nodes::{founding_base, Node, Parts, Tune, GROUP};
 use super::records::Records;
 use crate::common::ids::{GroupId, NodeId, ReplicaId};
-use crate::group::driver::{bring_up, loop_of, Driver, DriverHandle, DriverRequest, Sources};
+use crate::group::driver::{build_loops, loop_of, Driver, DriverHandle, DriverRequest, Sources};
 use crate::peers::Peers;
 use crate::storage::disk::sim::SimDisk;
 use crate::storage::journal::base::Base;
@@ -25,7 +25,7 @@ impl Loops {
         let (mut loops, mut nodes) = (Loops::default(), Vec::new());
         for number in 1..=N as u32 {
             let keep = async |(options, connections, recovered, segments, log): Parts| {
-                let made = bring_up::<Records>(options, connections, recovered, segments, log).await?;
+                let made = build_loops::<Records>(options, connections, recovered, segments, log).await?;
                 let (made, handles): (Vec<_>, _) =
                     made.into_iter().map(|(driver, sources, handle)| ((driver, sources), handle)).unzip();
                 loops.0.extend(made);
@@ -90,7 +90,7 @@ impl Loops {
     /// Each loop has a turn, and then the other tasks have one.
     pub async fn turn(&mut self) {
         for (driver, sources) in &mut self.0 {
-            driver.take_what_waits(sources);
+            driver.drain_events(sources);
             let failure = driver.finish_turn().await;
             assert!(failure.is_none(), "{failure:?}");
         }

@@ -7,10 +7,10 @@ use crate::common::level::Level;
 use crate::common::metrics::Metrics;
 use crate::group::driver::{self, loop_of, Committed, Connections, DriverError, DriverHandle, DriverRequest};
 use crate::group::driver::{DriverStatus, Ended, GroupView, Leadership, LoopConnections};
-use crate::group::evidence::{Evidence, Verdict, VerdictKind};
 use crate::group::host::HostOptions;
 use crate::group::machine::StateMachine;
 use crate::group::observe::Observed;
+use crate::group::quarantine::{DivergenceKind, DivergenceMarker, Quarantine};
 use crate::group::replica::{ReplicaOptions, Role};
 use crate::group::tests::lines::Lines;
 use crate::peers::{Events, PeerIdentity, Peers};
@@ -222,10 +222,10 @@ impl Node {
     }
 
     /// Leaves a verdict on its founding replica for the next start.
-    pub async fn judge(&self, group: GroupId, kind: VerdictKind) {
+    pub async fn judge(&self, group: GroupId, kind: DivergenceKind) {
         let disk: Arc<dyn Disk> = Arc::new(self.disk.clone());
-        let verdict = Verdict { kind, index: LogIndex(2), digests: String::new() };
-        Evidence::beside(&disk, Path::new(GROUPS_DIR)).record((group, 1), Some(&verdict)).await.unwrap();
+        let verdict = DivergenceMarker { kind, index: LogIndex(2), digests: String::new() };
+        Quarantine::beside(&disk, Path::new(GROUPS_DIR)).record((group, 1), Some(&verdict)).await.unwrap();
     }
 }
 
@@ -238,7 +238,7 @@ fn options(node: NodeId, journal: &Journal, boot: u64) -> HostOptions {
         groups_dir: GROUPS_DIR.into(),
         base_move_bytes: 1 << 20,
         reserve_bytes: RESERVE_BYTES,
-        snapshot_room_bytes: 1 << 10,
+        snapshot_overhead_bytes: 1 << 10,
         sync_slow_ticks: 1 << 20,
         sync_hung_ticks: 1 << 20,
         reclaim_ticks: 1 << 20,
@@ -246,7 +246,7 @@ fn options(node: NodeId, journal: &Journal, boot: u64) -> HostOptions {
         scrub_tick_bytes: 0,
         scrub_round_ticks: 1 << 20,
         states: journal.state_writer(),
-        feed_tick_bytes: 1 << 20,
+        catch_up_tick_bytes: 1 << 20,
         unsynced_bytes_max: 8 << 20,
     }
 }

@@ -86,7 +86,7 @@ async fn the_logs_time_jumps_once_the_clusters_level_is_known_and_states_are_tol
         loops.host(1, GROUP, Base { timestamp: TimestampMs(1_000), ..founding_base(&[node.id]) });
         (0..ticks).for_each(|_| loops.tick());
         let jumps = loops.of(1, GROUP).host.act(GROUP, |hosted| {
-            hosted.replica.look_at_clock(TimestampMs(HOUR_MS), ClockTrust::Steady);
+            hosted.replica.check_clock(TimestampMs(HOUR_MS), ClockTrust::Steady);
             (hosted.replica.time.stamp().0 == HOUR_MS, hosted.replica.time.jumped_from().is_some())
         });
         assert_eq!(jumps, Some(expected), "level {level} after {ticks} ticks");

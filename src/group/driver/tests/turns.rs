@@ -37,12 +37,15 @@ fn crowd(loops: &mut Loops, more: std::ops::Range<u64>) {
 async fn the_loops_divide_the_bounds_of_their_node() {
     let (loops, [_node]) = Loops::empty(|options| {
         (options.journal_cap_bytes, options.unsynced_bytes_max) = (2_000, 4_000);
-        (options.scrub_tick_bytes, options.feed_tick_bytes, options.reserve_bytes) = (6_000, 8_000, 10_000);
+        (options.scrub_tick_bytes, options.catch_up_tick_bytes, options.reserve_bytes) = (6_000, 8_000, 10_000);
     })
     .await;
     for options in loops.0.iter().map(|(driver, _)| &driver.options) {
         assert_eq!([options.journal_cap_bytes, options.unsynced_bytes_max], [1_000, 2_000]);
-        assert_eq!([options.scrub_tick_bytes, options.feed_tick_bytes, options.reserve_bytes], [3_000, 4_000, 10_000]);
+        assert_eq!(
+            [options.scrub_tick_bytes, options.catch_up_tick_bytes, options.reserve_bytes],
+            [3_000, 4_000, 10_000]
+        );
     }
 }
 
@@ -62,7 +65,7 @@ async fn the_groups_of_a_loop_divide_its_share_of_the_memory_whenever_one_comes_
     (0..112).for_each(|number| {
         loops.of(1, GROUP).on_request(DriverRequest::Remove {
             group: GroupId(101 + 2 * number),
-            heir: None,
+            new_owner: None,
             keeps_all: false,
         });
     });
@@ -83,7 +86,7 @@ async fn a_turn_takes_1024_events_of_each_kind() {
         node.driver.append_all(&mut vec![unawaited(GROUP)]).await.unwrap();
     }
     let (driver, mut sources) = (loops.of(1, GROUP), Sources { reports, peer_events, finished });
-    driver.take_what_waits(&mut sources);
+    driver.drain_events(&mut sources);
     assert_eq!([sources.reports.len(), sources.peer_events.len(), sources.finished.len()], [1; 3]);
     assert_eq!([driver.queues.commands.len(), driver.queues.appends.len()], [1; 2]);
 }

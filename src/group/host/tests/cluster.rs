@@ -187,7 +187,7 @@ impl Cluster {
         let node = &mut self[from];
         let commits_are_due = std::mem::take(&mut node.wanted.commits_are_due);
         if commits_are_due {
-            node.host.tell_commits();
+            node.host.send_commit_notices();
         }
         commits_are_due
     }

@@ -6,9 +6,9 @@ use super::node::{Node, GROUP};
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, ReplicaId};
 use crate::group::digests::StateDigest;
 use crate::group::effects::Answer;
-use crate::group::evidence::VerdictKind::{self, Condemned, Disputed};
 use crate::group::host::{CommandError, HostError};
 use crate::group::membership::MemberChange;
+use crate::group::quarantine::DivergenceKind::{self, Condemned, Disputed};
 use crate::peers::Piece;
 use crate::storage::disk::sim::OperationKind;
 use futures::channel::oneshot;
@@ -42,7 +42,7 @@ fn milestone(cluster: &mut Cluster, group: GroupId) {
     cluster.settle();
 }
 
-fn verdict(cluster: &Cluster, node: u32) -> Option<VerdictKind> {
+fn verdict(cluster: &Cluster, node: u32) -> Option<DivergenceKind> {
     let kind = cluster[node].host.differing().first().map(|differing| differing.verdict.kind);
     assert_eq!(cluster[node].host.serving(GROUP).is_none(), kind.is_some());
     kind
@@ -138,15 +138,15 @@ fn a_condemned_replica_goes_only_with_its_verdict_on_disk_and_leaves_its_files()
     cluster[3].fail_next(OperationKind::Create, "evidence", ErrorKind::StorageFull);
     milestone(&mut cluster, GROUP);
     let set_aside = |cluster: &mut Cluster| {
-        let ((heir, mut left), Node { host, wanted, .. }) = (oneshot::channel(), &mut cluster[3]);
-        host.set_aside(GROUP, (heir, false), wanted);
+        let ((new_owner, mut left), Node { host, wanted, .. }) = (oneshot::channel(), &mut cluster[3]);
+        host.set_aside(GROUP, (new_owner, false), wanted);
         cluster.settle();
         left.try_recv().ok().flatten()
     };
     assert!((0..5).all(|_| set_aside(&mut cluster).is_none()));
     assert!(cluster.until(|cluster| cluster[3].host.differing()[0].is_to_go) <= REST_TICKS);
     cluster.restart(3);
-    assert!(cluster[3].hosted().is_condemned() && cluster[3].host.differing()[0].is_to_go);
+    assert!(cluster[3].hosted().is_diverged() && cluster[3].host.differing()[0].is_to_go);
     cluster.until(|cluster| cluster[3].applied() == cluster[1].applied());
     assert!((0..5).any(|_| set_aside(&mut cluster).is_some()));
     cluster.ticks(REST_TICKS);

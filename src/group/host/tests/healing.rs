@@ -36,14 +36,14 @@ pub fn rot(node: &Node, segment: usize) -> (PathBuf, Bytes) {
 
 /// A reader can't read a file, and waits until it is mended.
 pub fn reader(node: &mut Node, file: PathBuf) -> oneshot::Receiver<()> {
-    let (waiting, mended) = oneshot::channel();
+    let (waiting, repaired) = oneshot::channel();
     node.host.job_done(JobDone::Unreadable { group: GROUP, file, waiting: Some(waiting) }, &mut node.wanted);
-    mended
+    repaired
 }
 
 fn counts(cluster: &Cluster, node: u32) -> (u64, u64) {
-    let HealingCounts { damaged, mended, .. } = cluster[node].host.healing_counts();
-    (damaged, mended)
+    let HealingCounts { damaged, repaired, .. } = cluster[node].host.healing_counts();
+    (damaged, repaired)
 }
 
 /// What a node answers another that asks for a piece.
@@ -58,10 +58,10 @@ pub fn ask(cluster: &mut Cluster, node: u32, group: GroupId, piece: Piece) -> Op
 fn a_reader_waits_a_tick_for_a_damaged_segment_which_is_then_as_it_was() {
     let mut cluster = written(3);
     let (file, content) = rot(&cluster[1], 1);
-    let mut mended = reader(&mut cluster[1], file.clone());
-    assert_eq!((mended.try_recv(), counts(&cluster, 1)), (Ok(None), (1, 0)));
+    let mut repaired = reader(&mut cluster[1], file.clone());
+    assert_eq!((repaired.try_recv(), counts(&cluster, 1)), (Ok(None), (1, 0)));
     cluster.ticks(1);
-    assert_eq!((mended.try_recv(), counts(&cluster, 1)), (Ok(Some(())), (0, 1)));
+    assert_eq!((repaired.try_recv(), counts(&cluster, 1)), (Ok(Some(())), (0, 1)));
     assert_eq!(cluster[1].disk.content(&file), Some(content));
 }
 
@@ -69,9 +69,9 @@ fn a_reader_waits_a_tick_for_a_damaged_segment_which_is_then_as_it_was() {
 fn a_segment_that_is_whole_after_all_is_left_alone() {
     let mut cluster = written(1);
     let file = cluster[1].files(".seg").remove(0);
-    let mut mended = reader(&mut cluster[1], file);
+    let mut repaired = reader(&mut cluster[1], file);
     cluster.ticks(1);
-    assert_eq!((mended.try_recv(), counts(&cluster, 1)), (Ok(Some(())), (0, 0)));
+    assert_eq!((repaired.try_recv(), counts(&cluster, 1)), (Ok(Some(())), (0, 0)));
     assert_eq!(cluster[1].hosted().segments.damaged().count(), 0);
     assert!(reader(&mut cluster[1], "/data/groups/7/other.seg".into()).try_recv().is_err(), "it is no part of the log");
 }
@@ -80,9 +80,9 @@ fn a_segment_that_is_whole_after_all_is_left_alone() {
 fn a_damaged_active_segment_is_sealed_and_mended() {
     let mut cluster = written(3);
     let (file, _) = rot(&cluster[2], 2);
-    let mut mended = reader(&mut cluster[2], file);
+    let mut repaired = reader(&mut cluster[2], file);
     assert_eq!(cluster.until(|cluster| counts(cluster, 2) == (0, 1)), 11);
-    assert_eq!((mended.try_recv(), cluster[2].files(".seg").len()), (Ok(Some(())), 4));
+    assert_eq!((repaired.try_recv(), cluster[2].files(".seg").len()), (Ok(Some(())), 4));
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn damaged_segments_are_mended_one_at_a_time_and_the_last_one_first() {
     cluster[1].holds_jobs = true;
     cluster.ticks(3);
     assert_eq!(cluster[1].wanted.jobs.len(), 1);
-    while cluster[1].host.healing_counts().mended == 0 {
+    while cluster[1].host.healing_counts().repaired == 0 {
         assert_eq!(cluster[1].wanted.jobs.len(), 1);
         let Node { host, wanted, .. } = &mut cluster[1];
         assert!(!host.set_aside(GROUP, (oneshot::channel().0, false), wanted), "its files are being written");
@@ -159,12 +159,12 @@ fn nothing_counts_as_lost_while_no_other_replica_can_be_asked() {
     let mut cluster = written(3);
     let (file, _) = rot(&cluster[3], 1);
     cluster.cut(3);
-    let mut mended = reader(&mut cluster[3], file);
+    let mut repaired = reader(&mut cluster[3], file);
     cluster.ticks(15);
-    assert_eq!((mended.try_recv(), cluster[3].host.lost()), (Ok(None), Vec::new()));
+    assert_eq!((repaired.try_recv(), cluster[3].host.lost()), (Ok(None), Vec::new()));
     cluster.link(3);
     cluster.ticks(1);
-    assert_eq!(mended.try_recv(), Ok(Some(())));
+    assert_eq!(repaired.try_recv(), Ok(Some(())));
 }
 
 #[test]
@@ -255,9 +255,9 @@ fn a_node_tells_others_what_it_has_of_a_log() {
 
 #[test]
 fn the_counts_of_loops_add_up() {
-    let mut counts = HealingCounts { damaged: 1, mended: 2, scrubbed_bytes: 3 };
+    let mut counts = HealingCounts { damaged: 1, repaired: 2, scrubbed_bytes: 3 };
     counts.add(counts);
-    assert_eq!(counts, HealingCounts { damaged: 2, mended: 4, scrubbed_bytes: 6 });
+    assert_eq!(counts, HealingCounts { damaged: 2, repaired: 4, scrubbed_bytes: 6 });
 }
 
 #[test]

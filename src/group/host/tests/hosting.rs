@@ -6,7 +6,7 @@ use crate::common::ids::{GroupId, NodeId, Offset, ReplicaId};
 use crate::common::level::Level;
 use crate::group::effects::Answer;
 use crate::group::host::{dir_name, replica_of_dir, HostError, Volume};
-use crate::group::log_time::JumpsTold;
+use crate::group::log_time::JumpNotices;
 use crate::group::membership::MemberChange;
 use crate::storage::disk::sim::OperationKind;
 use crate::storage::journal::base::Base;
@@ -25,8 +25,8 @@ fn remove(node: &mut Node, generation: u32) {
 /// Tries as the reconciler does: again and again. Returns the directory that was left, if one was.
 fn set_aside(cluster: &mut Cluster, node: u32) -> Option<PathBuf> {
     for _ in 0..5 {
-        let ((heir, mut left), Node { host, wanted, .. }) = (oneshot::channel(), &mut cluster[node]);
-        let is_gone = host.set_aside(GROUP, (heir, false), wanted);
+        let ((new_owner, mut left), Node { host, wanted, .. }) = (oneshot::channel(), &mut cluster[node]);
+        let is_gone = host.set_aside(GROUP, (new_owner, false), wanted);
         cluster.settle();
         assert_eq!(cluster[node].host.get(GROUP).is_none(), is_gone);
         if is_gone {
@@ -219,7 +219,7 @@ fn an_idle_group_rests_and_costs_nothing_until_it_is_used() {
 #[test]
 fn a_follower_that_rested_and_then_leads_knows_how_late_it_is() {
     let mut cluster = Cluster::of(3);
-    (1..=3).for_each(|node| cluster[node].host.set_jumps(JumpsTold::Yes));
+    (1..=3).for_each(|node| cluster[node].host.set_jumps(JumpNotices::Yes));
     cluster.append(1);
     cluster.ticks(QUIET_TICKS + 300);
     cluster.cut(1);
@@ -243,7 +243,7 @@ fn a_replica_rests_only_if_a_broken_link_would_wake_it() {
 #[test]
 fn a_jump_of_the_clock_is_told_to_groups_that_are_there_and_to_those_that_come() {
     let (mut cluster, other) = (Cluster::of(1), GroupId(8));
-    cluster[1].host.set_jumps(JumpsTold::Yes);
+    cluster[1].host.set_jumps(JumpNotices::Yes);
     cluster.found(other, &[1]);
     for group in [GROUP, other] {
         cluster.propose_to(1, group, &record()).unwrap();

@@ -4,11 +4,11 @@ use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, Offset, Replica
 use crate::group::digests::StateDigest;
 use crate::group::driver;
 use crate::group::effects::{Answer, Token};
-use crate::group::evidence::Evidence;
 use crate::group::host::{Host, HostError, HostOptions, Hosted, Present, Shell, SyncState};
 use crate::group::jobs::Job;
-use crate::group::mend::Ask;
 use crate::group::observe::Observed;
+use crate::group::quarantine::Quarantine;
+use crate::group::repair::Ask;
 use crate::group::replica::ReplicaOptions;
 use crate::group::tests::lines::Lines;
 use crate::group::tests::notes::Notes;
@@ -166,7 +166,7 @@ impl Node {
         let (lines, mut wanted) = (Lines::default(), Wanted::default());
         let log = lines.logger();
         let mut segments = now(driver::open::<Notes>(&shared, &options, &recovered, false, &log)).unwrap().intact;
-        let verdicts = now(Evidence::beside(&shared, &options.groups_dir).verdicts());
+        let verdicts = now(Quarantine::beside(&shared, &options.groups_dir).verdicts());
         let mut host = Host::new(options, shared, recovered.removed, log);
         host.recall(verdicts);
         for (group, state) in recovered.groups {
@@ -293,7 +293,7 @@ fn options(node: NodeId, journal: &Journal, boot: u64) -> HostOptions {
         groups_dir: "/data/groups".into(),
         base_move_bytes: 1 << 20,
         reserve_bytes: RESERVE_BYTES,
-        snapshot_room_bytes: 1 << 10,
+        snapshot_overhead_bytes: 1 << 10,
         sync_slow_ticks: SLOW_TICKS,
         sync_hung_ticks: 3 * SLOW_TICKS,
         reclaim_ticks: 1 << 20,
@@ -301,7 +301,7 @@ fn options(node: NodeId, journal: &Journal, boot: u64) -> HostOptions {
         scrub_tick_bytes: 0,
         scrub_round_ticks: 100,
         states: journal.state_writer(),
-        feed_tick_bytes: 1 << 20,
+        catch_up_tick_bytes: 1 << 20,
         unsynced_bytes_max: 1 << 20,
     }
 }

@@ -116,7 +116,7 @@ fn damage_that_a_copy_meets_is_mended() {
     let mut cluster = written(2);
     cluster.commit("trim 6");
     rot(&cluster[1], 0);
-    cluster.until(|cluster| cluster[1].host.healing_counts().mended == 1);
+    cluster.until(|cluster| cluster[1].host.healing_counts().repaired == 1);
     assert_eq!(cluster[1].logged("cannot free the disk space of trimmed records yet"), 1);
 }
 

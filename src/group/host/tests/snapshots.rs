@@ -184,7 +184,7 @@ fn a_leader_whose_oldest_base_is_damaged_mends_it_and_sends_it_then() {
     assert!(cluster[1].disk.flip(&oldest, 60, 1));
     cluster.link(3);
     cluster.until(|cluster| cluster[3].notes() == cluster[1].notes());
-    assert!(cluster[1].logged("snapshot unavailable") > 0 && cluster[1].host.healing_counts().mended == 1);
+    assert!(cluster[1].logged("snapshot unavailable") > 0 && cluster[1].host.healing_counts().repaired == 1);
 }
 
 #[test]

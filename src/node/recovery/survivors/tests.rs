@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::common::ids::TimestampMs;
-use crate::group::evidence::{Evidence, Verdict, VerdictKind};
+use crate::group::quarantine::{DivergenceKind, DivergenceMarker, Quarantine};
 use crate::node::recovery::copy::Layout;
 use crate::node::tests::stored::{copier, genesis, one_record, segment, write_dir, Held, Log, Logs, KEYS, TERM};
 use crate::state::catalog::RecoveryCommand;
@@ -78,7 +78,7 @@ async fn every_directory_is_given_up_and_those_are_named_that_can_not_be() {
     }
     let (catalog, states, logs, head) = Default::default();
     let survivors = Survivors {
-        remnant: Remnant {
+        surviving_data: SurvivingData {
             catalog,
             states,
             logs,
@@ -95,7 +95,7 @@ async fn every_directory_is_given_up_and_those_are_named_that_can_not_be() {
     let successor = ClusterId([7; 16]);
     let unmarked: Vec<PathBuf> = survivors.give_up(&disk, successor).await.into_iter().map(|(dir, _)| dir).collect();
     for dir in there {
-        let reason = given_up::reason(&disk, dir).await;
+        let reason = retired::reason(&disk, dir).await;
         assert!(reason.is_some_and(|reason| reason.contains(&successor.to_string())), "{dir:?}");
     }
     assert_eq!(unmarked, [dirs[2].clone()]);
@@ -130,9 +130,9 @@ async fn the_plan_names_all_that_may_be_lost_and_changes_nothing() {
     };
     let (before, survivors) = (contents(), plan(&disk, &["/2"]).await.unwrap());
     assert!(
-        survivors.remnant.head.contains("surviving data of nodes: 2; declared lost: 1, 3, 4."),
+        survivors.surviving_data.head.contains("surviving data of nodes: 2; declared lost: 1, 3, 4."),
         "{}",
-        survivors.remnant.head
+        survivors.surviving_data.head
     );
     assert_eq!(
         Vec::from_iter(survivors.endings.iter().map(ToString::to_string)),
@@ -154,10 +154,10 @@ async fn each_log_comes_from_the_directory_that_has_most_of_it_and_half_of_the_v
     logs.write_node(&disk, 2, &[short(&logs.orders[0]), logs.orders[1].in_segments(), logs.keys.in_journal()]).await;
     logs.write_node(&disk, 3, &[]).await;
     assert_eq!(ends(&disk, &["/1", "/2"]).await, [(6, 6), (2, 2)]);
-    let Survivors { remnant, has_majority, .. } = plan(&disk, &["/2", "/1"]).await.unwrap();
-    let is_in = |group, dir| remnant.logs[&GroupId(group)].files.iter().all(|(path, _)| path.starts_with(dir));
+    let Survivors { surviving_data, has_majority, .. } = plan(&disk, &["/2", "/1"]).await.unwrap();
+    let is_in = |group, dir| surviving_data.logs[&GroupId(group)].files.iter().all(|(path, _)| path.starts_with(dir));
     assert!(is_in(1, "/1") && is_in(2, "/2") && !has_majority);
-    assert_eq!(remnant.states[&KEYS], Base { term: Term(TERM), ..logs.keys.base(3).clone() });
+    assert_eq!(surviving_data.states[&KEYS], Base { term: Term(TERM), ..logs.keys.base(3).clone() });
     assert!(plan(&disk, &["/1", "/2", "/3"]).await.unwrap().has_majority);
 }
 
@@ -195,7 +195,7 @@ async fn a_partition_whose_recovery_was_under_way_is_taken_from_its_old_replica(
     logs.catalog.add(4, replace.encode());
     logs.write_node(&disk, 1, &[logs.orders[0].in_segments()]).await;
     assert_eq!(ends(&disk, &["/1"]).await, [(6, 6), (0, 0)]);
-    assert_eq!(plan(&disk, &["/1"]).await.unwrap().remnant.logs[&GroupId(5)].group, GROUP);
+    assert_eq!(plan(&disk, &["/1"]).await.unwrap().surviving_data.logs[&GroupId(5)].group, GROUP);
 }
 
 #[tokio::test]
@@ -203,12 +203,12 @@ async fn a_condemned_replica_is_never_the_one_that_counts() {
     let (disk, logs) = (SimDisk::new(), Logs::default());
     logs.write_node(&disk, 1, &[Held { commit: 4, last: 6, ..logs.orders[0].in_journal() }]).await;
     logs.write_node(&disk, 2, &[Held { based: 5, commit: 7, ..logs.orders[0].in_journal() }]).await;
-    let verdict = Verdict { kind: VerdictKind::Condemned, index: LogIndex(5), digests: String::new() };
+    let verdict = DivergenceMarker { kind: DivergenceKind::Condemned, index: LogIndex(5), digests: String::new() };
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    Evidence::beside(&shared, Path::new("/2/groups")).record((GROUP, 1), Some(&verdict)).await.unwrap();
+    Quarantine::beside(&shared, Path::new("/2/groups")).record((GROUP, 1), Some(&verdict)).await.unwrap();
     assert_eq!(ends(&disk, &["/2", "/1"]).await[0], (5, 6));
     assert_eq!(
-        plan(&disk, &["/2", "/1"]).await.unwrap().remnant.logs[&GROUP].files,
+        plan(&disk, &["/2", "/1"]).await.unwrap().surviving_data.logs[&GROUP].files,
         [],
         "those are the condemned one's"
     );
@@ -220,8 +220,8 @@ async fn a_log_is_taken_from_its_last_beginning_on() {
     let (disk, logs) = (SimDisk::new(), Logs::default());
     logs.orders[0].write(&disk, (Layout::Replicas, "/1/groups/1".into()), (1, 3)).await;
     logs.write_node(&disk, 1, &[Held { from: 6, ..logs.orders[0].in_segments() }]).await;
-    let Survivors { remnant, endings, .. } = plan(&disk, &["/1"]).await.unwrap();
-    assert_eq!(remnant.logs[&GROUP].files, [(segment(&disk, "/1/groups/1", 7), LogIndex(8))]);
+    let Survivors { surviving_data, endings, .. } = plan(&disk, &["/1"]).await.unwrap();
+    assert_eq!(surviving_data.logs[&GROUP].files, [(segment(&disk, "/1/groups/1", 7), LogIndex(8))]);
     assert_eq!(endings[2].lacking, Offset(0)..Offset(4));
 }
 
@@ -276,13 +276,13 @@ async fn directories_on_a_disk_that_is_read_only_need_no_lock_and_all_of_them_gi
     fail(io::ErrorKind::PermissionDenied);
     assert_eq!(refusal(&disk, &["/1", "/2"]).await, "failed: /2 can't be locked");
     fail(io::ErrorKind::ReadOnlyFilesystem);
-    let Survivors { remnant, .. } = plan(&disk, &["/1", "/2", "/3", "/4"]).await.unwrap();
+    let Survivors { surviving_data, .. } = plan(&disk, &["/1", "/2", "/3", "/4"]).await.unwrap();
     let head = format!(
         "recovered from cluster {}, using the surviving data of nodes: 1, 2, 3, 4; declared lost: none. Any \
          writes after these end points are lost:",
         "07".repeat(16)
     );
-    assert_eq!((remnant.head, remnant.time.0, remnant.gives_up), (head, 1_000, true));
+    assert_eq!((surviving_data.head, surviving_data.time.0, surviving_data.gives_up), (head, 1_000, true));
 }
 
 #[tokio::test]
@@ -290,9 +290,9 @@ async fn a_condemned_replica_whose_entries_do_not_join_the_best_log_stops_the_re
     let (disk, logs) = (SimDisk::new(), Logs::default());
     logs.write_node(&disk, 1, &[Held { commit: 4, last: 4, ..logs.orders[0].in_journal() }]).await;
     logs.write_node(&disk, 2, &[Held { based: 6, ..logs.orders[0].in_journal() }]).await;
-    let verdict = Verdict { kind: VerdictKind::Condemned, index: LogIndex(5), digests: String::new() };
+    let verdict = DivergenceMarker { kind: DivergenceKind::Condemned, index: LogIndex(5), digests: String::new() };
     let shared: Arc<dyn Disk> = Arc::new(disk.clone());
-    Evidence::beside(&shared, Path::new("/2/groups")).record((GROUP, 1), Some(&verdict)).await.unwrap();
+    Quarantine::beside(&shared, Path::new("/2/groups")).record((GROUP, 1), Some(&verdict)).await.unwrap();
     assert!(refusal(&disk, &["/1", "/2"]).await.starts_with("refused: /2/evidence/1.condemned marks a replica"));
 }
 
@@ -302,7 +302,7 @@ async fn segments_behind_the_base_count_for_nothing_and_the_one_of_its_last_entr
     logs.write_node(&disk, 1, &[Held { based: 5, ..logs.orders[0].in_journal() }]).await;
     logs.orders[0].write(&disk, (Layout::Replicas, "/1/groups/1".into()), (7, 8)).await;
     let files = [(3, 4), (5, 5)].map(|(first, last)| (segment(&disk, "/1/groups/1", first), LogIndex(last)));
-    assert_eq!(plan(&disk, &["/1"]).await.unwrap().remnant.logs[&GROUP].files, files);
+    assert_eq!(plan(&disk, &["/1"]).await.unwrap().surviving_data.logs[&GROUP].files, files);
     assert!(disk.flip(&files[1].0, 20, 1));
     assert!(refusal(&disk, &["/1"]).await.starts_with(&format!("failed: {}: damaged", files[1].0.display())));
 }
@@ -313,7 +313,7 @@ async fn a_log_without_entries_in_files_begins_with_the_journals_base() {
         let (disk, logs) = (SimDisk::new(), Logs::default());
         logs.orders[0].write(&disk, (Layout::Replicas, "/1/groups/1".into()), (1, 3)).await;
         logs.write_node(&disk, 1, &[Held { from: index, based: index, ..logs.orders[0].in_journal() }]).await;
-        let log = plan(&disk, &["/1"]).await.unwrap().remnant.logs.remove(&GROUP).unwrap();
+        let log = plan(&disk, &["/1"]).await.unwrap().surviving_data.logs.remove(&GROUP).unwrap();
         assert_eq!((log.files, log.base.as_ref()), (vec![], Some(logs.orders[0].base(index))));
     }
 }

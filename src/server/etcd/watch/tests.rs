@@ -9,13 +9,13 @@ use crate::server::stub::{at_once, settle};
 type Heard = mpsc::Receiver<Result<WatchResponse, Status>>;
 
 /// A stream without watches, of whose answers so many can wait.
-fn watching(keys: &KeysHere, queued_max: usize) -> (Watching, Heard) {
+fn watching(keys: &LocalKeys, queued_max: usize) -> (Watching, Heard) {
     let (answers, heard) = mpsc::channel(queued_max);
     let (feed, watchers) = (Feed::subscribe(&Default::default(), keys), BTreeMap::new());
     (Watching { keys: keys.clone(), feed, watchers, next_id: 0, answers, requires_leader: false }, heard)
 }
 
-async fn put(keys: &KeysHere, key: &'static str) {
+async fn put(keys: &LocalKeys, key: &'static str) {
     let put = PutRequest { key: key.into(), ..PutRequest::default() };
     keys.transact(only_if(Vec::new(), request_op::Request::RequestPut(put))).await.unwrap();
 }

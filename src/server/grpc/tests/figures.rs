@@ -4,7 +4,7 @@ use super::*;
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{NodeId, Offset};
 use crate::group::driver::DriverRequest;
-use crate::group::host::{ReplicaFigures, Volume};
+use crate::group::host::{ReplicaMetrics, Volume};
 use crate::server::service::consumers::PartitionOffset;
 use crate::server::stub::replica;
 use crate::state::consumers::{ConsumersCommand, Generation, Member};
@@ -14,7 +14,7 @@ use wire::topics_server::Topics;
 /// A node has replicas of these Raft groups, each with its start, its tail and its bytes.
 fn hold(node: &ServingNode, number: u32, replicas: &[(GroupId, u64, u64, u64)]) {
     let (id, led) = (replica(number, 1), Volume::default());
-    let figures = |&(group, start, tail, bytes)| ReplicaFigures {
+    let figures = |&(group, start, tail, bytes)| ReplicaMetrics {
         group,
         id,
         start: Offset(start),
@@ -22,7 +22,7 @@ fn hold(node: &ServingNode, number: u32, replicas: &[(GroupId, u64, u64, u64)]) 
         bytes,
         led,
     };
-    let replicas: Vec<ReplicaFigures> = replicas.iter().map(figures).collect();
+    let replicas: Vec<ReplicaMetrics> = replicas.iter().map(figures).collect();
     node.driver().script = Some(Box::new(move |request| {
         let DriverRequest::Figures { reply } = request else { return Some(request) };
         let _ = reply.send(replicas.clone());

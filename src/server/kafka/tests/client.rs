@@ -3,7 +3,7 @@
 use crate::common::access::{Kind, Operation};
 use crate::server::arrival::{Arrival, Port, Proof};
 use crate::server::kafka::apis::{self, Api};
-use crate::server::kafka::asking::Asked;
+use crate::server::kafka::client_side::Asked;
 use crate::server::kafka::codec::Field;
 use crate::server::kafka::connection::{read_whole, write_parts};
 use crate::server::kafka::{Kafka, KafkaOptions};

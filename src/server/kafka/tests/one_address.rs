@@ -6,7 +6,7 @@ use crate::common::ids::{GroupId, NodeId};
 use crate::common::level::Level;
 use crate::server::arrival::{Port, Proof};
 use crate::server::kafka::apis::{Api, API_VERSIONS};
-use crate::server::kafka::asking::{exchange, Asked};
+use crate::server::kafka::client_side::{exchange, Asked};
 use crate::server::kafka::one_address::read_caller;
 use crate::server::kafka::KafkaOptions;
 use crate::server::listener::{Listener, ListenerOptions};

@@ -4,7 +4,7 @@
 //! Revoking or renewing a lease needs permission on its keys, because it controls their lifetime.
 
 use crate::common::access::{Kind, Names, Operation, Permission};
-use crate::server::service::{KeysHere, Service, ServiceError};
+use crate::server::service::{LocalKeys, Service, ServiceError};
 use crate::state::keys::{Keys, TxnOperation, TxnRequest};
 use std::collections::BTreeSet;
 
@@ -61,7 +61,7 @@ impl Service {
     }
 }
 
-impl KeysHere {
+impl LocalKeys {
     pub(in crate::server::service) async fn permit_transaction(
         &self,
         request: &TxnRequest,

@@ -1,12 +1,12 @@
 //! Authentication: derives each request's caller from a certificate, password or token.
 //!
-//! Invalid credentials make the caller anonymous, and `judge` reports the reason only if it matters. A program that
+//! Invalid credentials make the caller anonymous, and `authorize` reports the reason only if it matters. A program that
 //! sends an authorization header meant for a proxy therefore keeps working while permissions are disabled.
 
 use super::caller::{Caller, Credential, Identity, Unproven};
 use super::token::{sign, Token};
 use crate::common::access::{check_name, AccessChange, Mechanism, Verifier, ITERATIONS};
-use crate::common::aside;
+use crate::common::background;
 use crate::common::ids::{GroupId, Revision, TimestampMs};
 use crate::common::limits::{PASSWORD_BYTES_MAX, TOKEN_MS, TOKEN_MS_MAX};
 use crate::server::arrival::Arrival;
@@ -42,7 +42,7 @@ async fn compute<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<(T, OwnedMutexGuard<()>), Cause> {
     let (reply, result) = oneshot::channel();
-    aside::spawn(async move { drop(reply.send((work(), turn))) });
+    background::spawn(async move { drop(reply.send((work(), turn))) });
     result.await.map_err(|_| Cause::ShuttingDown)
 }
 

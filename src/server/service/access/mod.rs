@@ -1,15 +1,15 @@
 //! Authentication and authorization.
 //!
 //! A request enters through [`Service::enter`] (`login`), which returns a service bound to its [`Caller`]. Each
-//! operation then checks every resource with `judge` before it proposes or reads anything. Both steps use the local
+//! operation then checks every resource with `authorize` before it proposes or reads anything. Both steps use the local
 //! catalog, and never contact a majority. `changes` modifies users and permissions, `audit` writes the audit log, and
 //! `table` lists the permissions that each request needs.
 
 mod audit;
+mod authorize;
 mod caller;
 mod changes;
 mod implied;
-mod judge;
 mod keys;
 mod login;
 mod scram;

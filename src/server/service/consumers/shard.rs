@@ -308,7 +308,7 @@ impl Service {
         if proposal.command.len() > COMMAND_BYTES_MAX {
             return Err(GroupError::TooLarge);
         }
-        self.agree_as(CONSUMERS, leadership, proposal).await.map_err(|cause| match cause {
+        self.replicate_as(CONSUMERS, leadership, proposal).await.map_err(|cause| match cause {
             Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::OtherGeneration,
             Cause::Rejected { rejection: Rejection::NotFound, .. } => GroupError::UnknownMember,
             Cause::Rejected { rejection: Rejection::LimitReached { .. }, .. } => {

@@ -15,7 +15,7 @@ const GROUP: GroupId = GroupId(1);
 
 struct Story {
     node: StubNode,
-    keys: KeysHere,
+    keys: LocalKeys,
     _stopping: watch::Sender<bool>,
 }
 

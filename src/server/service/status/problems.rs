@@ -3,8 +3,8 @@
 use crate::client::{NodeState, NodeStatus, PartitionStatus};
 use crate::common::ids::{GroupId, NodeId, ReplicaId};
 use crate::group::driver::DriverStatus;
-use crate::group::evidence::VerdictKind;
 use crate::group::host::{DamagedReplica, Differing, LostRange};
+use crate::group::quarantine::DivergenceKind;
 use crate::server::router::Leader;
 use crate::server::service::{AffectedLog, Problem, ProblemKind as Kind, Service};
 use crate::state::catalog::{balance, Catalog, CatalogPartition};
@@ -72,8 +72,8 @@ impl Service {
         for Differing { group, verdict, is_hosted, .. } in &driver.differing {
             let (kind, detail) = match verdict.kind {
                 _ if !is_hosted => (Kind::FilesQuarantined, String::new()),
-                VerdictKind::Condemned => (Kind::ReplicaDiverged, String::new()),
-                VerdictKind::Disputed => (Kind::NoAgreedState, verdict.digests.clone()),
+                DivergenceKind::Condemned => (Kind::ReplicaDiverged, String::new()),
+                DivergenceKind::Disputed => (Kind::NoAgreedState, verdict.digests.clone()),
             };
             problems.push(Problem { index: Some(verdict.index), detail, ..of(kind, *group) });
         }

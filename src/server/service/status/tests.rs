@@ -5,8 +5,8 @@ use crate::common::ids::ReplicaId;
 use crate::common::ids::{ClusterId, Incarnation, LogIndex, Offset, Term};
 use crate::common::level::Level;
 use crate::group::driver::DriverStatus;
-use crate::group::evidence::{Verdict, VerdictKind};
 use crate::group::host::{Differing, LostRange};
+use crate::group::quarantine::{DivergenceKind, DivergenceMarker};
 use crate::server::service::tests::turns_given;
 use crate::server::service::{AffectedLog, ProblemKind, ProblemKind::*};
 use crate::server::stub::callers::KEYS;
@@ -219,7 +219,7 @@ async fn what_one_node_alone_knows_reaches_every_status_once_also_in_the_sentenc
     let group = node.topic("t", 1, 3)[0];
     node.reach(&[2, 3]);
     let differing = |kind, is_hosted| {
-        let verdict = Verdict { kind, index: LogIndex(8), digests: "digests".into() };
+        let verdict = DivergenceMarker { kind, index: LogIndex(8), digests: "digests".into() };
         Differing { group, replica: replica(1, 1), verdict, is_hosted, is_to_go: false }
     };
     node.driver().status = DriverStatus {
@@ -227,9 +227,9 @@ async fn what_one_node_alone_knows_reaches_every_status_once_also_in_the_sentenc
             .map(|group| LostRange { group, offsets: Offset(3)..Offset(5), reason: "rot".into() })
             .into(),
         differing: vec![
-            differing(VerdictKind::Condemned, true),
-            differing(VerdictKind::Disputed, true),
-            differing(VerdictKind::Condemned, false),
+            differing(DivergenceKind::Condemned, true),
+            differing(DivergenceKind::Disputed, true),
+            differing(DivergenceKind::Condemned, false),
         ],
         doubts: vec![(GroupId::CATALOG, NodeId(2))],
         fed: [(NodeId(2), 6), (NodeId(4), 1)].into(),
@@ -306,7 +306,7 @@ async fn a_status_of_the_nodes_alone_names_no_state_that_differs_and_nothing_tha
     node.reach(&[2]);
     node.place(group, &[2]);
     node.change(CatalogCommand::SetReplication { name: "t".into(), replication: 2 });
-    let verdict = Verdict { kind: VerdictKind::Condemned, index: LogIndex(8), digests: "".into() };
+    let verdict = DivergenceMarker { kind: DivergenceKind::Condemned, index: LogIndex(8), digests: "".into() };
     node.driver().status = DriverStatus {
         differing: vec![Differing { group, replica: replica(1, 1), verdict, is_hosted: true, is_to_go: false }],
         doubts: vec![(GroupId(99), NodeId(2))],

@@ -1,7 +1,7 @@
 //! Which replica is to go where next, one decision at a time.
 
 use super::*;
-use crate::state::catalog::balance::{is_stuck, needed_changes, next_changes, stuck_on, without, Room, Standing};
+use crate::state::catalog::balance::{is_stuck, needed_changes, next_changes, stuck_on, without, DiskSpace, Standing};
 use crate::state::catalog::TopicKind;
 use std::collections::BTreeSet;
 
@@ -232,7 +232,7 @@ fn what_is_on_its_way_to_a_disk_takes_room_there() {
     story.done(place(1, &[2]));
     story.done(mark(1, NodeMark::Draining));
     for (free, moves) in [(119, vec![]), (120, vec![place(2, &[2])])] {
-        let room = Room { free: [(NodeId(2), free)].into(), sizes: [(GroupId(1), 60), (GroupId(2), 60)].into() };
+        let room = DiskSpace { free: [(NodeId(2), free)].into(), sizes: [(GroupId(1), 60), (GroupId(2), 60)].into() };
         let standing = Standing { up: set(&[1, 2]), room, ..Standing::default() };
         assert_eq!(next_changes(story.machine.catalog(), &standing, 8), moves);
     }
@@ -294,7 +294,7 @@ fn a_replica_that_stays_takes_no_more_room() {
     story.done(mark(1, NodeMark::Draining));
     let (free, sizes) = ([2, 3].map(|node| (NodeId(node), 60)), [1, 2].map(|group| (GroupId(group), 60)));
     let standing =
-        Standing { up: set(&[1, 2, 3]), room: Room { free: free.into(), sizes: sizes.into() }, ..<_>::default() };
+        Standing { up: set(&[1, 2, 3]), room: DiskSpace { free: free.into(), sizes: sizes.into() }, ..<_>::default() };
     assert_eq!(next_changes(story.machine.catalog(), &standing, 8), [place(1, &[2, 3]), place(2, &[2, 3])]);
 }
 

@@ -235,7 +235,7 @@ fn a_cluster_that_follows_another_keeps_its_topics_and_nothing_of_its_nodes() {
 
     let founders = [3, 1, 2].map(|number| newest(numbered(1_000 + number, 100 + number as u8))).into();
     let restart = super::super::Restart { since: TimestampMs(4), now: TimestampMs(5), random: [11, 12] };
-    let mut new = old.refounded(&Bootstrap { cluster_id: ClusterId([8; 16]), founders }, &restart, 70);
+    let mut new = old.for_new_cluster(&Bootstrap { cluster_id: ClusterId([8; 16]), founders }, &restart, 70);
     assert!(new.is_restored() && !old.is_restored());
     assert_eq!(
         (new.revision().0, new.keys_floor(), new.next_group.0),
@@ -253,7 +253,7 @@ fn a_cluster_that_follows_another_keeps_its_topics_and_nothing_of_its_nodes() {
     assert!(!new.partition(GroupId(2)).unwrap().members.took_over(ReplicaId::founding(NodeId(1))));
     assert!(!new.catalog_group().members.took_over(ReplicaId::founding(NodeId(1_001))));
     assert_eq!(Vec::from_iter(new.accounts().map(|account| &*account.text)), ["a", "b"]);
-    assert_eq!((Vec::from_iter(new.given_up()), new.keys_made_again()), (vec![[7; 16]], 1));
+    assert_eq!((Vec::from_iter(new.given_up()), new.keys_recreated()), (vec![[7; 16]], 1));
     assert_eq!((new.tls_of(NodeId(1_001)), new.first_successor()), (TlsMode::Only, NodeId(2_001)));
     story.refused(CatalogCommand::RegisterNode(newest(numbered(1, 1))));
     assert!(story.done(CatalogCommand::GiveProducers { count: 1 }) > producer + LEAP);
@@ -440,7 +440,7 @@ fn keys_that_are_recovered_in_a_restored_cluster_continue_at_the_time_of_that() 
     let of_level_4 = NodeRegistration { version: "0.4.0 level 4/4".into(), ..numbered(1_001, 101) };
     let genesis = Bootstrap { cluster_id: ClusterId([8; 16]), founders: vec![of_level_4] };
     let restart = super::super::Restart { since: TimestampMs(4), now: TimestampMs(5), random: [0; 2] };
-    story.machine = story.machine.view().refounded(&genesis, &restart, 70).into();
+    story.machine = story.machine.view().for_new_cluster(&genesis, &restart, 70).into();
     assert_eq!(story.machine.catalog().keys_floor(), 5_000);
 
     let (group, node, term, given_up) = (GroupId(1), NodeId(1_001), Term(1), Vec::new());
@@ -456,7 +456,7 @@ fn fencing_tokens_never_repeat_when_a_restored_cluster_recreates_its_keys_or_is_
     let genesis = Bootstrap { cluster_id: ClusterId([8; 16]), founders: vec![node] };
     let restart = super::super::Restart { since: TimestampMs(4), now: TimestampMs(5), random: [0; 2] };
     let mut story = Story::of_level_3(1);
-    story.machine = story.machine.view().refounded(&genesis, &restart, 0).into();
+    story.machine = story.machine.view().for_new_cluster(&genesis, &restart, 0).into();
     let floors = [1, 2].map(|number| {
         let (topic, kind) = (topic_id(number), TopicKind::Keys);
         story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: true });
@@ -466,7 +466,7 @@ fn fencing_tokens_never_repeat_when_a_restored_cluster_recreates_its_keys_or_is_
     });
     assert_eq!(floors[0], 5_000, "the first keys begin at the time of the restore");
     assert!(floors[1] > floors[0]);
-    assert!(story.machine.view().refounded(&genesis, &restart, 0).keys_floor() > floors[1]);
+    assert!(story.machine.view().for_new_cluster(&genesis, &restart, 0).keys_floor() > floors[1]);
 }
 
 #[test]

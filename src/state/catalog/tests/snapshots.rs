@@ -125,14 +125,14 @@ fn all_parts_of_a_snapshot_stand_together_and_what_a_successor_counts_comes_back
         replace(1, vec![Incarnation([3; 16])], "lost"),
         RecoveryCommand::Read { through: 1 }.encode(),
     ]);
-    Arc::make_mut(&mut story.machine.catalog).keys_made_again = u16::MAX;
-    assert_eq!((story.machine.catalog().keys_made_again(), story.machine.must_not_go_back()), (u16::MAX, true));
+    Arc::make_mut(&mut story.machine.catalog).keys_recreated = u16::MAX;
+    assert_eq!((story.machine.catalog().keys_recreated(), story.machine.must_not_go_back()), (u16::MAX, true));
     story.assert_restored();
 
     let genesis = Bootstrap { cluster_id: ClusterId([8; 16]), founders: vec![newest(node(201))] };
     let old = story.machine.view();
     let restart = super::super::Restart { since: old.timestamp(), now: TimestampMs(9_000), random: [u64::MAX; 2] };
-    story.machine = old.refounded(&genesis, &restart, 0).into();
+    story.machine = old.for_new_cluster(&genesis, &restart, 0).into();
     story.assert_restored();
     let new = story.machine.view();
     assert_eq!((new.revision().0, new.timestamp()), (9_000_000, old.timestamp()));

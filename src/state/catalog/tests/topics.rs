@@ -118,7 +118,7 @@ fn keys_that_are_made_again_begin_above_those_that_were_taken_over() {
     for (group, times) in [(GroupId(1), 0), (GroupId(2), 2)] {
         let (node, term, given_up, account) = (NodeId(1), Term(1), Vec::new(), "".into());
         story.apply(&RecoveryCommand::Replace { group, source: None, node, term, given_up, account }.encode());
-        assert_eq!(story.machine.catalog().keys_made_again(), times);
+        assert_eq!(story.machine.catalog().keys_recreated(), times);
     }
 }
 
@@ -172,7 +172,7 @@ fn keys_that_could_not_be_made_are_not_counted_and_neither_are_other_topics() {
     story.done(delete(TopicKind::Keys.name()));
     story.refused(make(TopicKind::Keys, 2));
     story.done(make(TopicKind::Consumers, 1));
-    assert_eq!(story.machine.catalog().keys_made_again(), 0);
+    assert_eq!(story.machine.catalog().keys_recreated(), 0);
 }
 
 #[test]
@@ -225,7 +225,7 @@ fn keys_are_counted_only_from_level_3_on_and_only_if_a_group_is_gone() {
     Arc::make_mut(&mut story.machine.catalog).events.remove_before(&Revision(2));
     for command in [make(true), delete(kind.name()), make(false)] {
         story.done(command);
-        assert_eq!(story.machine.catalog().keys_made_again(), 0);
+        assert_eq!(story.machine.catalog().keys_recreated(), 0);
     }
 }
 
@@ -337,6 +337,6 @@ fn keys_count_as_made_again_if_a_group_is_gone_and_the_first_event_too() {
         Arc::make_mut(&mut story.machine.catalog).events.remove_before(&Revision(oldest));
         let (topic, kind) = (topic_id(9), TopicKind::Keys);
         story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 1, is_counted: true });
-        assert_eq!(story.machine.catalog().keys_made_again(), times);
+        assert_eq!(story.machine.catalog().keys_recreated(), times);
     }
 }

@@ -54,7 +54,7 @@ fn each_thing_comes_back_if_it_is_the_only_one_and_asks_for_the_level_that_broug
 fn an_account_of_producers_comes_back_without_any() {
     for forgot in [false, true] {
         let mut story = Story::new();
-        story.partition.producers.restore_account(Some(forgot));
+        story.partition.producers.restore_eviction_flag(Some(forgot));
         story.assert_restored();
     }
 }

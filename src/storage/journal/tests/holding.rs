@@ -80,7 +80,7 @@ fn quiet_groups_are_worth_a_look_beyond_a_sixteenth_of_the_cap() {
     assert_eq!(journal.wanted_bases(), None, "a start has nothing to say");
     for (bytes, is_much) in [(2_048, false), (2_049, true)] {
         commit(&mut journal, vec![holding(1, bytes)]);
-        assert_eq!(journal.holds_much(), is_much);
+        assert_eq!(journal.has_large_backlog(), is_much);
     }
 }
 

@@ -77,7 +77,7 @@ fn adopt(disk: &SimDisk, left: &[&str], group: u64) -> Option<(u64, u64)> {
 
 #[test]
 fn an_attempt_that_a_crash_cut_short_is_finished_and_takes_only_the_log() {
-    let (disk, _) = mending::sealed();
+    let (disk, _) = repairing::sealed();
     now(disk.create_dir_all(Path::new("/later"))).expect("created");
     now(disk.rename(&segment(2), Path::new("/later/00000000000000000002.seg"))).expect("moved");
     now(disk.open(&segment(12).with_extension("damaged"), OpenMode::CreateNew, Lane::Bulk)).expect("created");
@@ -88,7 +88,7 @@ fn an_attempt_that_a_crash_cut_short_is_finished_and_takes_only_the_log() {
 #[test]
 fn the_newest_header_that_is_whole_and_this_groups_says_how_much_is_taken_over() {
     for (damaged, group, expected) in [(&[22][..], 3, Some((2, 11))), (&[12, 22], 3, None), (&[], 4, None)] {
-        let (disk, _) = mending::sealed();
+        let (disk, _) = repairing::sealed();
         damaged.iter().for_each(|first| assert!(disk.flip(&segment(*first), 40, 1)));
         assert_eq!(adopt(&disk, &[DIR], group), expected);
         assert_eq!(disk.files().is_empty(), expected.is_none());
@@ -97,7 +97,7 @@ fn the_newest_header_that_is_whole_and_this_groups_says_how_much_is_taken_over()
 
 #[test]
 fn what_is_taken_over_outlives_the_power_in_a_directory_that_an_earlier_attempt_made() {
-    let ((disk, _), later) = (mending::sealed(), Path::new("/later"));
+    let ((disk, _), later) = (repairing::sealed(), Path::new("/later"));
     fail(&disk, OperationKind::SyncDir, "/", 0);
     assert!(now(disk.create_dir_all(later)).is_err(), "its name is not durable");
     assert_eq!(adopt(&disk, &[DIR], 3), Some((2, 21)));
@@ -107,7 +107,7 @@ fn what_is_taken_over_outlives_the_power_in_a_directory_that_an_earlier_attempt_
 
 #[test]
 fn a_move_that_fails_is_an_error_and_loses_nothing_and_a_stranger_is_not_moved() {
-    let (disk, _) = mending::sealed();
+    let (disk, _) = repairing::sealed();
     now(disk.open(Path::new("/g/notes.idx"), OpenMode::CreateNew, Lane::Bulk)).expect("created");
     fail(&disk, OperationKind::Rename, "notes", 0);
     fail(&disk, OperationKind::Rename, segment(12), 0);

@@ -1,6 +1,6 @@
 //! When a flush or a snapshot's job begins, what it makes durable, and what its failure ends.
 
-use super::mending::{sealed, unflushed};
+use super::repairing::{sealed, unflushed};
 use super::*;
 
 fn snapshot(index: u64) -> Base {

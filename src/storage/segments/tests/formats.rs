@@ -1,8 +1,8 @@
 //! The bytes of headers and index files as `docs/formats/segments.md` draws them, and what inspection makes of odd ones.
 
 use super::inspect::Damage;
-use super::mending::{position_of, sealed};
 use super::opening::set_len;
+use super::repairing::{position_of, sealed};
 use super::*;
 use crate::common::limits::{ENTRY_BYTES_MAX, ENTRY_COMMANDS_MAX};
 use crate::storage::segments::link::Link;

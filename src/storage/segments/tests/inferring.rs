@@ -1,7 +1,7 @@
 //! What opening makes of segments that are not what their names, their indexes or their neighbours say.
 
-use super::mending::position_of;
 use super::opening::{in_one_term, index_of, log_of, opened, set_len};
+use super::repairing::position_of;
 use super::*;
 use crate::storage::disk::replace_file;
 

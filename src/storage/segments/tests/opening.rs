@@ -1,6 +1,6 @@
 //! What opening cuts and removes, what it infers of a damaged segment, and what it refuses.
 
-use super::mending::position_of;
+use super::repairing::position_of;
 use super::*;
 
 /// Entries 2 to 11 and 12 to 21 in sealed segments and 22 to 24 in the active one, each in the term that `term_of` says.

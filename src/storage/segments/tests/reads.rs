@@ -1,6 +1,6 @@
 //! How much a read returns, where it looks, and what it says of a file that is gone.
 
-use super::mending::{indexes, position_of, sealed, unflushed};
+use super::repairing::{indexes, position_of, sealed, unflushed};
 use super::*;
 use std::ops::Range;
 

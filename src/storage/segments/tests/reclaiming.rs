@@ -1,6 +1,6 @@
 //! When the room of trimmed records is worth giving back, and what becomes of an attempt that fails.
 
-use super::mending::{position_of, sealed, unflushed};
+use super::repairing::{position_of, sealed, unflushed};
 use super::seeking::forbid_indexes;
 use super::*;
 

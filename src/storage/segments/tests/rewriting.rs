@@ -1,6 +1,6 @@
 //! A damaged segment is written anew: what is kept of it, what is taken from other nodes, and what proves the result.
 
-use super::mending::{indexes, position_of, sealed, survey};
+use super::repairing::{indexes, position_of, sealed, survey};
 use super::seeking::forbid_indexes;
 use super::*;
 use std::ops::Range;
@@ -34,7 +34,7 @@ fn foreign(index: u64) -> Bytes {
 }
 
 /// Mends a segment out of what another node has. Returns the indexes that it asked for.
-fn mend(segments: &mut Segments, survey: &Survey) -> Vec<Range<LogIndex>> {
+fn repair(segments: &mut Segments, survey: &Survey) -> Vec<Range<LogIndex>> {
     let (mut rewriting, mut asked) = (now(survey.rewrite()).expect("there is room"), Vec::new());
     while let Some(lost) = now(rewriting.next_lost()).expect("what is kept follows") {
         // More than was asked for.
@@ -46,8 +46,8 @@ fn mend(segments: &mut Segments, survey: &Survey) -> Vec<Range<LogIndex>> {
 }
 
 fn exchange(segments: &mut Segments, rewriting: Rewriting<'_>) {
-    let mended = now(rewriting.finish()).expect("it leads to what follows");
-    let done = now(segments.begin_exchange(mended).run());
+    let repaired = now(rewriting.finish()).expect("it leads to what follows");
+    let done = now(segments.begin_exchange(repaired).run());
     assert!(segments.finish_exchange(done).expect("there is room"));
 }
 
@@ -62,7 +62,7 @@ fn a_mended_segment_is_what_it_was_and_only_its_damaged_entries_are_fetched() {
     let whole = content(&disk, 2);
     [5, 6, 9].into_iter().for_each(|index| damage(&disk, &segments, index));
     let survey = survey(&segments, 2).expect("it is damaged");
-    assert_eq!(mend(&mut segments, &survey), [indexes(5..7), indexes(9..10)]);
+    assert_eq!(repair(&mut segments, &survey), [indexes(5..7), indexes(9..10)]);
     assert_eq!(content(&disk, 2), whole);
 }
 
@@ -74,7 +74,7 @@ fn a_lost_segment_in_the_middle_does_not_become_the_start_of_the_log() {
     assert!(disk.lose_file(&segment(12)));
     let mut survey = survey(&segments, 12).expect("it is lost");
     assert!(survey.set_base(base_behind(11)));
-    assert_eq!(mend(&mut segments, &survey), [indexes(12..22)]);
+    assert_eq!(repair(&mut segments, &survey), [indexes(12..22)]);
     assert_eq!(content(&disk, 12), whole);
 }
 
@@ -87,7 +87,7 @@ fn a_segment_that_begins_later_keeps_nothing_of_the_old_file_and_starts_the_log(
     assert!(disk.flip(&segment(12), 0, 1) && !segments.starts_log());
     let mut survey = survey(&segments, 12).expect("it is damaged");
     assert!(survey.begin_later(base_behind(15)));
-    assert_eq!(mend(&mut segments, &survey), [indexes(16..22)]);
+    assert_eq!(repair(&mut segments, &survey), [indexes(16..22)]);
     assert!(segments.starts_log());
 }
 
@@ -100,7 +100,7 @@ fn a_header_that_is_damaged_or_another_groups_costs_no_entry() {
         overwrite(&disk, 0, header);
         let mut survey = survey(&segments, 2).expect("it is damaged");
         assert_eq!((survey.lost_base(), survey.first_lost()), (Some(LogIndex(1)), indexes(2..2)));
-        assert!(survey.set_base(founding()) && mend(&mut segments, &survey).is_empty());
+        assert!(survey.set_base(founding()) && repair(&mut segments, &survey).is_empty());
         assert_eq!(content(&disk, 2), whole);
     }
 }
@@ -131,10 +131,10 @@ fn an_entry_of_another_log_behind_a_gap_is_found_out_and_then_all_is_fetched() {
     let mut rewriting = now(survey.rewrite()).expect("there is room");
     assert_eq!(now(rewriting.next_lost()).expect("the disk reads"), Some(indexes(4..5)));
     assert!(now(rewriting.add(sent(4..5))).expect("there is room"));
-    assert!(matches!(now(rewriting.next_lost()), Err(MendError::Unproven(_))));
+    assert!(matches!(now(rewriting.next_lost()), Err(RepairError::Unproven(_))));
 
     assert!(survey.forget_kept());
-    assert_eq!(mend(&mut segments, &survey), [indexes(2..12)]);
+    assert_eq!(repair(&mut segments, &survey), [indexes(2..12)]);
     assert_eq!(content(&disk, 2), whole);
 }
 
@@ -159,7 +159,7 @@ fn entries_behind_a_segments_end_are_no_damage() {
 fn what_the_disk_cannot_read_is_lost_but_a_file_that_cannot_be_opened_is_not() {
     let (disk, segments) = sealed();
     fail(&disk, OperationKind::Read, segment(2), 0);
-    assert!(now(segments.mend(LogIndex(2)).expect("it is sealed").survey()).is_err());
+    assert!(now(segments.repair(LogIndex(2)).expect("it is sealed").survey()).is_err());
 
     // The header and the length are read, and then neither the frames nor anything behind them.
     [3, 4].into_iter().for_each(|skip| fail(&disk, OperationKind::Read, segment(2), skip));
@@ -171,13 +171,13 @@ fn what_the_disk_cannot_read_is_lost_but_a_file_that_cannot_be_opened_is_not() {
 fn where_the_next_header_is_damaged_the_first_entry_behind_it_proves_a_segment() {
     let (disk, segments) = sealed();
     assert!(disk.flip(&segment(22), 0, 1));
-    assert!(now(segments.mend(LogIndex(12)).expect("it is sealed").survey()).is_err(), "nothing follows that tells");
+    assert!(now(segments.repair(LogIndex(12)).expect("it is sealed").survey()).is_err(), "nothing follows that tells");
     assert!(disk.flip(&segment(12), 0, 1));
     assert!(survey(&segments, 2).is_none());
 }
 
 /// The first segment, damaged at this entry and written anew, before it takes its place.
-fn mended(disk: &SimDisk, segments: &Segments, index: u64) -> Box<Mended> {
+fn repaired(disk: &SimDisk, segments: &Segments, index: u64) -> Box<Repaired> {
     damage(disk, segments, index);
     let survey = survey(segments, 2).expect("it is damaged");
     let mut rewriting = now(survey.rewrite()).expect("there is room");
@@ -195,8 +195,8 @@ fn a_damaged_file_is_kept_beside_the_new_one_with_one_other_at_most() {
         now(disk.open(&kept(first), OpenMode::CreateNew, Lane::Bulk)).expect("created");
     }
     for index in [4, 7] {
-        let (mended, damaged) = (mended(&disk, &segments, index), content(&disk, 2));
-        let done = now(segments.begin_exchange(mended).run());
+        let (repaired, damaged) = (repaired(&disk, &segments, index), content(&disk, 2));
+        let done = now(segments.begin_exchange(repaired).run());
         assert!(segments.finish_exchange(done).expect("there is room") && segments.rest());
         let after = disk.fork().crash_with(&mut |_| Survival::Lost);
         assert_eq!((content(&after, 2), after.content(&kept(2))), (whole.clone(), Some(damaged)));
@@ -209,13 +209,13 @@ fn a_mended_segment_that_was_trimmed_or_replaced_meanwhile_leaves_no_file() {
     for is_trimmed in [true, false] {
         let (disk, mut segments) = sealed();
         let files = disk.files();
-        let mended = mended(&disk, &segments, 4);
+        let repaired = repaired(&disk, &segments, 4);
         segments.base_moved(LogIndex(21));
         match is_trimmed {
             true => drop(segments.drop_before(Offset(10))),
             false => segments.reset(base_behind(30)),
         }
-        let done = now(segments.begin_exchange(mended).run());
+        let done = now(segments.begin_exchange(repaired).run());
         assert!(!segments.finish_exchange(done).expect("nothing failed"));
         assert_eq!((disk.files(), segments.rest()), (files, is_trimmed));
     }
@@ -229,7 +229,7 @@ fn an_exchange_does_without_room_for_the_index_but_stops_the_log_if_the_disk_fai
         (OperationKind::SyncDir, DIR, io::ErrorKind::Other),
     ] {
         let (disk, mut segments) = sealed();
-        let job = segments.begin_exchange(mended(&disk, &segments, 4));
+        let job = segments.begin_exchange(repaired(&disk, &segments, 4));
         disk.inject(Fault { kind, path_contains: name.into(), skip: 0, effect: FaultEffect::Fail(error) });
         let passes = error == io::ErrorKind::StorageFull;
         let outcome = segments.finish_exchange(now(job.run())).map_err(|error| error.must_stop());
@@ -261,9 +261,9 @@ fn a_segment_that_begins_later_leaves_no_other_file_of_the_log_also_if_a_snapsho
             let done = now(reset.run()).expect("there is room");
             now(segments.finish_reset(done).expect("it is the last").run()).expect("they go");
         }
-        let mended = vec![segment(16).with_extension("idx"), segment(16), segment(22)];
+        let repaired = vec![segment(16).with_extension("idx"), segment(16), segment(22)];
         let files = disk.crash_with(&mut |_| Survival::Lost).files();
-        assert_eq!(files, if is_overtaken { vec![segment(31)] } else { mended });
+        assert_eq!(files, if is_overtaken { vec![segment(31)] } else { repaired });
     }
 }
 
@@ -274,9 +274,9 @@ fn a_mended_segment_waits_for_no_other_job_and_takes_no_place_in_a_log_that_has_
     let replaced_under_its_name: fn(&mut Segments) = |segments| segments.reset(founding());
     for occupy in [shortening, failed, replaced_under_its_name] {
         let (disk, mut segments) = sealed();
-        let (files, mended) = (disk.files(), mended(&disk, &segments, 4));
+        let (files, repaired) = (disk.files(), repaired(&disk, &segments, 4));
         occupy(&mut segments);
-        let done = now(segments.begin_exchange(mended).run());
+        let done = now(segments.begin_exchange(repaired).run());
         assert!(!segments.finish_exchange(done).expect("nothing failed"));
         assert_eq!((disk.files(), segments.rest()), (files, false));
     }
@@ -286,11 +286,11 @@ fn a_mended_segment_waits_for_no_other_job_and_takes_no_place_in_a_log_that_has_
 fn a_mended_segment_is_damaged_no_more_and_is_read_by_its_new_index() {
     let (disk, segments) = sealed();
     let mut segments = open_with(&disk, segments.options, &base_at(&segments));
-    let job = segments.mend(LogIndex(12)).expect("it is sealed");
+    let job = segments.repair(LogIndex(12)).expect("it is sealed");
     assert!(disk.flip(&segment(12), position_of(&segments, 4), 1) && segments.suspect(&segment(12)).is_some());
     assert_eq!(job.bytes(), 1_999);
     let survey = now(job.survey()).expect("the disk reads").expect("it is damaged");
-    assert_eq!((survey.base_index(), mend(&mut segments, &survey)), (LogIndex(11), vec![indexes(14..15)]));
+    assert_eq!((survey.base_index(), repair(&mut segments, &survey)), (LogIndex(11), vec![indexes(14..15)]));
     forbid_indexes(&disk);
     assert_eq!((segments.damaged().count(), read_cold(&segments, 12, 1).expect("whole").len()), (0, 1));
 }
@@ -313,7 +313,7 @@ fn a_good_frame_of_another_index_is_passed_over_also_behind_a_gap() {
         damage(&disk, &segments, 4);
         [5, 8].into_iter().for_each(|place| overwrite(&disk, position_of(&segments, place), sent(stray..stray + 1)));
         let survey = survey(&segments, 2).expect("it is damaged");
-        assert_eq!((mend(&mut segments, &survey), content(&disk, 2)), (vec![indexes(4..6), indexes(8..9)], whole));
+        assert_eq!((repair(&mut segments, &survey), content(&disk, 2)), (vec![indexes(4..6), indexes(8..9)], whole));
     }
 }
 
@@ -324,7 +324,7 @@ fn a_segment_that_is_damaged_again_costs_no_other_its_kept_file() {
     kept.iter().for_each(|path| drop(now(disk.open(path, OpenMode::CreateNew, Lane::Bulk)).expect("created")));
     assert!(disk.flip(&segment(12), position_of(&segments, 4), 1));
     let survey = survey(&segments, 12).expect("it is damaged");
-    mend(&mut segments, &survey);
+    repair(&mut segments, &survey);
     assert_eq!(kept.map(|path| disk.content(&path).map(|bytes| bytes.len())), [Some(0), Some(1_999)]);
 }
 

@@ -1,6 +1,6 @@
 //! Where an offset, an index, a term or a time is found: in memory, in a file, and after a restart.
 
-use super::mending::{indexes, position_of, sealed, unflushed};
+use super::repairing::{indexes, position_of, sealed, unflushed};
 use super::*;
 use raft::eraftpb::{Entry, EntryType};
 

@@ -97,7 +97,7 @@ fn retention_by_size_leaves_at_least_its_bytes_and_the_active_segment() {
 
 #[test]
 fn a_walk_is_told_what_is_kept_and_where_to_go_on_behind_damage() {
-    let (_disk, mut segments) = mending::sealed();
+    let (_disk, mut segments) = repairing::sealed();
     let at = |segments: &Segments, index, is_placed| {
         let ToVerify { kept, first, next_start, part } =
             segments.verify(WalkAt { index: LogIndex(index), is_placed }, 1);

@@ -5,7 +5,7 @@ use crate::client::{AppendConditions, LogPiece, NewTopic, NodeMark, ReadFrom};
 use crate::common::ids::{LogIndex, NodeId, Offset, ProducerId, Revision};
 use crate::server::service::consumers::{Claim, JoinRequest, PartitionOffset};
 use crate::server::service::{
-    AppendRequest, KeysAt, KeysHere, PlainRecord, Position, ReadRequest, Target, VerifyRequest,
+    AppendRequest, KeysAt, LocalKeys, PlainRecord, Position, ReadRequest, Target, VerifyRequest,
 };
 use crate::server::stub::at_once;
 use crate::server::stub::callers::KEYS;
@@ -191,7 +191,7 @@ fn put_under(lease: i64) -> TxnRequest {
     request
 }
 
-async fn keys_of(caller: &Service) -> KeysHere {
+async fn keys_of(caller: &Service) -> LocalKeys {
     let Ok(KeysAt::Here(keys)) = caller.keys(false).await else { panic!("they are here") };
     keys
 }

@@ -1,0 +1,300 @@
+//! Writes the data directories of a new cluster from the surviving data of an old one.
+//!
+//! The cluster id, the node ids and the incarnations are all new. Counters and ids continue from values that no earlier
+//! history has reached (`state::catalog::counters`). Partitions are reassigned, and each replica gets the whole log.
+//!
+//! A directory's identity is written last. No node accepts a directory without one, so an interrupted run leaves
+//! nothing that can start.
+
+use super::copy::{Copier, Handover, StoredLog};
+use super::RecoveryError;
+use crate::common::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, ReplicaId, Term, TimestampMs, TopicId};
+use crate::common::level::{Level, Program};
+use crate::group::host::dir_name;
+use crate::group::machine::StateMachine;
+use crate::node::identity::{self, Genesis, InitialMember};
+use crate::node::tasks::first_base;
+use crate::node::{bootstrap, VERSION};
+use crate::state::catalog::{Catalog, CatalogPartition, Members, Restart, TopicKind};
+use crate::state::consumers::Consumers;
+use crate::state::keys::Keys;
+use crate::state::loss::{account, Ending};
+use crate::state::Machine;
+use crate::storage::journal::base::Base;
+use crate::storage::journal::{self, GroupWrite, IdleProgress, Journal, JournalIdentity};
+use futures::{FutureExt, StreamExt};
+use raft::eraftpb::HardState;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// Partitions that are copied side by side.
+const COPIED_AT_ONCE: usize = 4;
+/// Bytes of bases that wait for a journal before they are written.
+const GATHERED_BYTES_MAX: usize = 1 << 20;
+
+/// What is left of a cluster.
+pub struct SurvivingData {
+    pub catalog: Catalog,
+    /// The ends of the logs that nobody reads, with their states: the catalog's, the keys', the consumers'.
+    pub states: BTreeMap<GroupId, Base>,
+    /// The logs of partitions. One that is not here begins empty.
+    pub logs: BTreeMap<GroupId, StoredLog>,
+    /// The logs and states that end early, each with the damage that is the reason.
+    pub damage: BTreeMap<GroupId, String>,
+    /// The first line of the account.
+    pub head: String,
+    /// When the old cluster was like this.
+    pub time: TimestampMs,
+    /// Its nodes are told to end when they meet one of the new cluster. Not so after a restore, which may be a drill.
+    pub gives_up: bool,
+}
+
+/// An initial member of the new cluster.
+#[derive(Clone, Debug)]
+pub struct NewNode {
+    pub id: NodeId,
+    /// Its data directory, which holds nothing.
+    pub dir: PathBuf,
+    pub client_address: String,
+    pub peer_address: String,
+    /// It takes other nodes by TLS alone.
+    pub is_tls_only: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct CreatedCluster {
+    pub cluster: ClusterId,
+    /// Of all partitions, by topic and number.
+    pub endings: Vec<Ending>,
+}
+
+/// The journals of the new nodes, each with what waits for it.
+struct Journals(BTreeMap<NodeId, (Journal, Vec<GroupWrite>, usize)>);
+
+struct ClusterWriter<'a> {
+    copier: &'a Copier,
+    surviving_data: &'a SurvivingData,
+    nodes: &'a [NewNode],
+    restart: Restart,
+}
+
+/// Creates the cluster. Its incarnations and ids are generated from `seed`.
+///
+/// # Errors
+/// If the surviving data is damaged, or a directory cannot be written. No node can be started then.
+pub async fn found(
+    copier: &Copier,
+    surviving_data: &SurvivingData,
+    nodes: &[NewNode],
+    (now, seed): (TimestampMs, [u8; 32]),
+) -> Result<CreatedCluster, RecoveryError> {
+    let mut random = StdRng::from_seed(seed);
+    let genesis = genesis_of(nodes, &mut random);
+    let restart = Restart { since: surviving_data.time, now, random: random.gen() };
+    let mut catalog =
+        surviving_data.catalog.for_new_cluster(&registered(&genesis), &restart, surviving_data.keys_revision()?);
+    nodes.iter().filter(|node| node.is_tls_only).for_each(|node| catalog.require_tls_of(node.id));
+    let founding = ClusterWriter { copier, surviving_data, nodes, restart };
+    let mut journals = Journals::create(copier, nodes, &genesis).await?;
+
+    let mut endings = founding.partitions(&catalog, &mut journals).await?;
+    for partition in catalog.clone().partitions().filter(|partition| partition.kind() != TopicKind::Records) {
+        let old = surviving_data.states.get(&partition.group);
+        let mut machine = surviving_data.state_of(partition)?;
+        match &mut machine {
+            Machine::Keys(keys) => {
+                let mut leapt = Keys::clone(&keys.view());
+                let leap = catalog.keys_floor() - leapt.revision() as u64;
+                leapt.leap(leap);
+                *keys = leapt.into();
+            }
+            Machine::Consumers(consumers) => {
+                let mut cut = Consumers::clone(&consumers.view());
+                set_back(&mut cut, &mut endings);
+                cut.end_generations();
+                *consumers = cut.into();
+            }
+            Machine::Partition(_) | Machine::Catalog(_) => {}
+        }
+        founding.state((partition.group, &partition.members), &machine, &mut journals).await?;
+        let ending = Ending { time: old.map(|old| old.timestamp), ..surviving_data.ending_of(partition) };
+        endings.insert((partition.topic, partition.number), ending);
+    }
+    let endings = in_order(endings);
+
+    let given_up = surviving_data.catalog.cluster().map(|old| old.id).filter(|_| surviving_data.gives_up);
+    catalog.note_founding((now, &account(&surviving_data.head, &endings)), given_up);
+    // Every node has a replica of the catalog, though not all vote.
+    let members = catalog.catalog_group().members.clone();
+    founding.state((GroupId::CATALOG, &members), &Machine::Catalog(catalog.into()), &mut journals).await?;
+    journals.finish().await?;
+    for node in nodes {
+        identity::write_founder(&*copier.disk, &node.dir, (node.id, genesis.clone()), node.is_tls_only).await?;
+    }
+    Ok(CreatedCluster { cluster: genesis.cluster_id, endings })
+}
+
+fn genesis_of(nodes: &[NewNode], random: &mut StdRng) -> Genesis {
+    let founder = |node: &NewNode| {
+        let (client_address, peer_address) = (node.client_address.clone(), node.peer_address.clone());
+        (node.id, InitialMember { incarnation: Incarnation(random.gen()), client_address, peer_address })
+    };
+    Genesis::new(nodes.iter().map(founder).collect())
+}
+
+/// The initial members. They start at the newest feature level, because their logs contain commands of that level.
+fn registered(genesis: &Genesis) -> crate::state::catalog::Bootstrap {
+    let program = Program { version: VERSION, written: Level::NEWEST, known: Level::NEWEST };
+    let mut bootstrap = bootstrap(genesis);
+    bootstrap.founders.iter_mut().for_each(|founder| founder.version = program.to_string().into());
+    bootstrap
+}
+
+pub(super) type Endings = BTreeMap<(TopicId, u32), Ending>;
+
+/// Rewinds the committed offsets that point beyond these endings, and lists them there.
+pub(super) fn set_back(consumers: &mut Consumers, endings: &mut Endings) {
+    let end_of = |topic, partition| endings.get(&(topic, partition)).map(|ending| ending.tail);
+    for one in consumers.cut(end_of) {
+        endings.entry((one.topic, one.partition)).and_modify(|ending| ending.set_back.push(one));
+    }
+}
+
+pub(super) fn in_order(endings: Endings) -> Vec<Ending> {
+    let mut endings: Vec<Ending> = endings.into_values().collect();
+    endings.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+    endings
+}
+
+impl SurvivingData {
+    /// The state of the keys or the consumers; an empty one if nothing is left of it.
+    pub(super) fn state_of(&self, partition: &CatalogPartition) -> Result<Machine, RecoveryError> {
+        let state =
+            self.states.get(&partition.group).map_or_else(|| self.empty(partition).state, |it| it.state.clone());
+        Machine::restore(&state).map_err(|what| RecoveryError::damaged(Path::new(&*partition.topic_name), what))
+    }
+
+    /// The revision that the keys had reached; zero if there were none.
+    fn keys_revision(&self) -> Result<u64, RecoveryError> {
+        let keys = self.catalog.internal_group(TopicKind::Keys).and_then(|group| self.catalog.partition(group));
+        let state = keys.map(|keys| self.state_of(keys)).transpose()?;
+        Ok(state.and_then(|state| Some(state.view().keys()?.revision() as u64)).unwrap_or_default())
+    }
+
+    /// What is known of a partition's ending before its log is read.
+    fn ending_of(&self, partition: &CatalogPartition) -> Ending {
+        Ending { damage: self.damage.get(&partition.group).cloned(), ..Ending::of_nothing(partition) }
+    }
+
+    /// What a partition begins with of which nothing is left.
+    fn empty(&self, partition: &CatalogPartition) -> Base {
+        let state = Machine::initial_partition(partition.group, partition.kind(), self.catalog.keys_floor());
+        first_base(vec![ReplicaId::new(NodeId::default(), 1).0], Vec::new(), state)
+    }
+}
+
+impl ClusterWriter<'_> {
+    /// Copies the logs of all partitions that hold records.
+    async fn partitions(&self, catalog: &Catalog, journals: &mut Journals) -> Result<Endings, RecoveryError> {
+        let records = catalog.partitions().filter(|partition| partition.kind() == TopicKind::Records);
+        let copies: Vec<_> = records.map(|partition| self.partition(partition).boxed()).collect();
+        let mut copies = futures::stream::iter(copies).buffer_unordered(COPIED_AT_ONCE);
+        let mut endings = Endings::new();
+        while let Some(copied) = copies.next().await {
+            let (partition, base, ending) = copied?;
+            journals.add(partition.group, &partition.members.voters, base).await?;
+            endings.insert((partition.topic, partition.number), ending);
+        }
+        Ok(endings)
+    }
+
+    async fn partition<'p>(
+        &self,
+        partition: &'p CatalogPartition,
+    ) -> Result<(&'p CatalogPartition, Base, Ending), RecoveryError> {
+        let (group, voters) = (partition.group, &partition.members.voters);
+        let nothing = StoredLog { base: Some(self.surviving_data.empty(partition)), ..StoredLog::default() };
+        let stored = self.surviving_data.logs.get(&group);
+        let copy = self.copier.of_stored((group, self.dirs(group, voters)), stored.unwrap_or(&nothing)).await?;
+        let tail: Offset = copy.at().tail;
+        let term = copy.at().term.max(stored.map(|stored| stored.term).unwrap_or_default());
+        let handed = copy.hand_over(&self.handover(group, term, voters)).await?;
+        let (time, lacking) = (stored.map(|_| handed.base.timestamp), handed.lacking);
+        let agreed = stored.and_then(|stored| stored.agreed).unwrap_or(tail);
+        Ok((partition, handed.base, Ending { tail, agreed, time, lacking, ..self.surviving_data.ending_of(partition) }))
+    }
+
+    async fn state(
+        &self,
+        (group, members): (GroupId, &Members),
+        machine: &Machine,
+        journals: &mut Journals,
+    ) -> Result<(), RecoveryError> {
+        let replicas: Vec<ReplicaId> = members.replicas().collect();
+        let old = self.surviving_data.states.get(&group).cloned().unwrap_or_default();
+        let learners = members.learners.iter().map(|learner| learner.0).collect();
+        let handover = Handover { learners, ..self.handover(group, old.term, &members.voters) };
+        let base = self.copier.of_state((group, self.dirs(group, &replicas)), (&old, machine), &handover).await?;
+        journals.add(group, &replicas, base).await
+    }
+
+    fn handover(&self, group: GroupId, last: Term, voters: &[ReplicaId]) -> Handover {
+        let reported = self.surviving_data.catalog.leader(group).map(|leader| leader.term);
+        let succession = self.surviving_data.catalog.succession(group).map(|succession| succession.term);
+        Handover {
+            term: self.restart.term(last.max(reported.max(succession).unwrap_or_default())),
+            leap: self.restart.producers_skipped(),
+            voters: voters.to_vec(),
+            learners: Vec::new(),
+        }
+    }
+
+    fn dirs(&self, group: GroupId, replicas: &[ReplicaId]) -> Vec<PathBuf> {
+        let hosts = self.nodes.iter().filter(|node| replicas.contains(&ReplicaId::founding(node.id)));
+        hosts.map(|node| node.dir.join("groups").join(dir_name(group, 1))).collect()
+    }
+}
+
+impl Journals {
+    async fn create(copier: &Copier, nodes: &[NewNode], genesis: &Genesis) -> Result<Journals, RecoveryError> {
+        let mut journals = BTreeMap::new();
+        for node in nodes {
+            let owner = JournalIdentity { node_id: node.id, incarnation: genesis.founders[&node.id].incarnation };
+            let dir = journal::dir_of(&node.dir, 1);
+            let journal = Journal::create(copier.disk.clone(), dir, copier.sizes.journal, owner).await?;
+            journals.insert(node.id, (journal, Vec::new(), 0));
+        }
+        Ok(Journals(journals))
+    }
+
+    /// Has these replicas start from `base`, through which their segments are synced.
+    async fn add(&mut self, group: GroupId, replicas: &[ReplicaId], base: Base) -> Result<(), RecoveryError> {
+        let hard_state = Some(HardState { term: base.term.0, vote: 0, commit: base.index.0 });
+        for replica in replicas {
+            let (journal, writes, bytes) = self.0.get_mut(&replica.node()).expect("replicas lie on founders");
+            writes.push(GroupWrite { generation: 1, hard_state, ..GroupWrite::of_base(group, base.clone()) });
+            *bytes += base.encoded_len();
+            if *bytes >= GATHERED_BYTES_MAX {
+                *bytes = 0;
+                journal.write_group_commit(std::mem::take(writes)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn finish(self) -> Result<(), RecoveryError> {
+        for (mut journal, writes, _) in self.0.into_values() {
+            if !writes.is_empty() {
+                journal.write_group_commit(writes).await?;
+            }
+            // Its mark says that all is synced, so that damage is not taken for a torn end.
+            while journal.idle().await? == IdleProgress::More {}
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,64 @@
+//! A node's background tasks, which start together and stop together.
+
+mod leaders;
+mod leftovers;
+mod moves;
+mod nodes_tls;
+mod partition_recovery;
+mod reconciler;
+mod retention;
+mod timestamp_types;
+
+pub(super) use leftovers::Leftovers;
+pub(super) use nodes_tls::enforce_from_start;
+pub(super) use partition_recovery::{PartitionRecoverer, PartitionRecoveries};
+pub(super) use reconciler::{first_base, Reconciler};
+
+use crate::common::clock::Clock;
+use crate::group::driver::Leadership;
+use crate::server::coordinator::{leader_task, leases};
+use crate::server::service::Service;
+use crate::storage::disk::Disk;
+use leaders::Leaders;
+use moves::Moves;
+use nodes_tls::NodesTls;
+use retention::Retention;
+use std::path::PathBuf;
+use std::sync::Arc;
+use timestamp_types::MissedTimestampTypes;
+use tokio::sync::mpsc;
+use tokio::task::JoinHandle;
+
+pub(super) struct BackgroundTasks(Vec<JoinHandle<()>>);
+
+impl BackgroundTasks {
+    /// `elected` brings each election that this node wins.
+    pub fn start(
+        reconciler: Reconciler,
+        elected: mpsc::UnboundedReceiver<Leadership>,
+        service: &Service,
+        clock: Clock,
+        disk: Arc<dyn Disk>,
+        journal_dir: PathBuf,
+    ) -> BackgroundTasks {
+        let (router, log) = (reconciler.router.clone(), reconciler.log.clone());
+        let (dir, incarnation) = (reconciler.dir.clone(), reconciler.me.incarnation);
+        BackgroundTasks(vec![
+            tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
+            tokio::spawn(reconciler.run(elected)),
+            tokio::spawn(service.clone().follow_access()),
+            tokio::spawn(leader_task::run(router.clone(), Moves::new(router.clone(), log.clone()))),
+            tokio::spawn(leader_task::run(router.clone(), Leaders::new(router.clone(), log.clone()))),
+            tokio::spawn(leases::run(router.clone(), log.clone())),
+            tokio::spawn(leader_task::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
+            tokio::spawn(leader_task::run(router.clone(), Retention { router, clock, log: log.clone() })),
+            tokio::spawn(service.clone().coordinate(log)),
+            tokio::spawn(service.clone().record_events()),
+            tokio::spawn(service.clone().persist_last_backup(disk, journal_dir)),
+        ])
+    }
+
+    pub fn end(&self) {
+        self.0.iter().for_each(JoinHandle::abort);
+    }
+}

@@ -1,0 +1,238 @@
+//! Unsafe recovery of single partitions: creates the groups with which the catalog replaces lost ones, if this node is
+//! their initial member.
+//!
+//! The node copies the log of its old replica, or the leftover files of one. It makes itself the new member of that
+//! log, rewinds committed offsets that point beyond its end, and hosts it. After a crash the whole procedure restarts:
+//! the old replica is kept until the new group's leader has reported. The other replicas are added later, as for any
+//! under-replicated partition.
+
+use super::first_base;
+use crate::common::background;
+use crate::common::ids::{GroupId, NodeId, ReplicaId};
+use crate::common::results::CommandResult;
+use crate::common::telemetry::chain;
+use crate::group::driver::{open_segments, Frames};
+use crate::group::host::dir_name;
+use crate::group::leftover::{former_journal, LeftoverLog};
+use crate::group::machine::StateMachine;
+use crate::node::recovery::copy::{HandedOver, Handover, Layout, LogCopy};
+use crate::node::recovery::{Copier, StoredLog};
+use crate::server::router::Router;
+use crate::state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP};
+use crate::state::consumers::{Consumers, ConsumersCommand};
+use crate::state::keys::Keys;
+use crate::state::Machine;
+use crate::storage::journal::base::Base;
+use crate::storage::segments::{SegmentsOptions, StoredFrame};
+use slog::{info, warn, Logger};
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{oneshot, Semaphore};
+
+const RECOVERED_AT_ONCE: usize = 4;
+const PIECE_BYTES: usize = 4 << 20;
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// The foundings under way. Each ends when it is dropped from here.
+pub(in crate::node) struct PartitionRecoveries {
+    founder: PartitionRecoverer,
+    under_way: BTreeMap<GroupId, oneshot::Sender<()>>,
+    /// The groups whose replica on this node is taken over whole.
+    copied: BTreeSet<GroupId>,
+}
+
+#[derive(Clone)]
+pub(in crate::node) struct PartitionRecoverer {
+    pub router: Router,
+    pub copier: Copier,
+    pub groups_dir: PathBuf,
+    pub segments: SegmentsOptions,
+    pub log: Logger,
+    pub turns: Arc<Semaphore>,
+}
+
+impl PartitionRecoverer {
+    pub fn turns() -> Arc<Semaphore> {
+        Arc::new(Semaphore::new(RECOVERED_AT_ONCE))
+    }
+}
+
+impl PartitionRecoveries {
+    pub fn new(founder: PartitionRecoverer) -> PartitionRecoveries {
+        PartitionRecoveries { founder, under_way: BTreeMap::new(), copied: BTreeSet::new() }
+    }
+
+    /// Whether this node has copied its replica of a group that a recovery has replaced. A restart forgets it.
+    pub fn has_copied(&self, group: GroupId) -> bool {
+        self.copied.contains(&group)
+    }
+
+    /// Begins what the catalog has this node found, and ends what it no longer has. `on_begin` hears of each group first.
+    pub fn follow(&mut self, catalog: &Catalog, mut on_begin: impl FnMut(GroupId)) {
+        self.under_way.retain(|group, _| catalog.succession(*group).is_some());
+        let router = &self.founder.router;
+        for (group, Succession { source, .. }) in catalog.successions() {
+            // The new group's replica comes only after the copy.
+            let is_copied = |source: &GroupId| [group, *source].iter().all(|it| router.driver().replica(*it).is_some());
+            self.copied.extend(source.filter(is_copied));
+        }
+        for (group, succession) in catalog.successions().filter(|(_, it)| it.founder.node() == router.node()) {
+            let is_begun = self.under_way.contains_key(&group) || router.driver().replica(group).is_some();
+            // The initial member's directory may have been lost since then, and replaced by this one.
+            let is_its = |partition: &&Arc<CatalogPartition>| !is_begun && !partition.plan.is_lost(succession.founder);
+            let Some(partition) = catalog.partition(group).filter(is_its).cloned() else { continue };
+            on_begin(group);
+            let ((goes_on, ended), founder) = (oneshot::channel(), self.founder.clone());
+            self.under_way.insert(group, goes_on);
+            background::spawn(async move {
+                tokio::select! {
+                    biased;
+                    _ = ended => {}
+                    () = founder.run(&partition, succession) => {}
+                }
+            });
+        }
+    }
+}
+
+impl PartitionRecoverer {
+    async fn run(&self, partition: &CatalogPartition, succession: Succession) {
+        let name = format!("{}/{}", partition.topic_name, partition.number);
+        let mut logged = String::new();
+        while let Err(failure) = self.found(partition, succession).await {
+            let reason = chain(&*failure);
+            if reason != logged {
+                warn!(self.log, "cannot complete the unsafe recovery of a partition yet"; "partition" => &name, "reason" => &reason,
+                    "advice" => "the node keeps retrying; see docs/backup.md#a-partition-without-a-majority");
+                logged = reason;
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        info!(self.log, "unsafe recovery finished; the partition resumes from its surviving data"; "partition" => name);
+    }
+
+    async fn found(&self, partition: &CatalogPartition, succession: Succession) -> Result<(), Failure> {
+        let (group, disk) = (partition.group, &self.copier.disk);
+        let dir = self.groups_dir.join(dir_name(group, succession.founder.generation()));
+        let handover =
+            Handover { term: succession.term, leap: LEAP, voters: vec![succession.founder], learners: Vec::new() };
+        let base = {
+            let _turn = self.turns.acquire().await?;
+            disk.remove_dir_all(&dir).await?;
+            match partition.kind() {
+                TopicKind::Records => {
+                    let HandedOver { base, lacking } =
+                        self.copy(partition, succession, &dir).await?.hand_over(&handover).await?;
+                    if !lacking.is_empty() {
+                        warn!(self.log, "a recovered partition lacks its oldest records"; "group" => %group,
+                            "from" => %lacking.start, "below" => %lacking.end, "advice" => "a backup may have them");
+                    }
+                    base
+                }
+                _ => self.state(partition, succession, &dir, &handover).await?,
+            }
+        };
+        let mut is_logged = false;
+        while partition.kind() == TopicKind::Records && !self.set_back(partition, &base).await {
+            if !std::mem::replace(&mut is_logged, true) {
+                warn!(self.log, "the unsafe recovery of a partition is waiting until committed offsets can be rewound"; "group" => %group,
+                    "advice" => "run `balsa status` to check that the cluster metadata and :consumers have leaders");
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        let segments =
+            open_segments::<Machine>(disk.clone(), dir, SegmentsOptions { group, ..self.segments }, &base).await?;
+        Ok(self.router.driver().host(group, succession.founder, base, Some(segments)).await?)
+    }
+
+    /// Copies all that the old replica holds.
+    async fn copy(&self, partition: &CatalogPartition, succession: Succession, dir: &Path) -> Result<LogCopy, Failure> {
+        let (to, origin) = ((partition.group, Layout::Replicas, vec![dir.to_owned()]), Path::new("the old replica"));
+        let Some(source) = succession.source else {
+            return Ok(self.copier.begin(to, &self.empty(partition), origin).await?);
+        };
+        if let Some(left) = self.leftover(source).await? {
+            return Ok(self.copier.of_stored((to.0, to.2), &StoredLog::of_leftover(source, left)).await?);
+        }
+        let driver = self.router.driver();
+        let (applied, rest) = driver.rest(source).await?;
+        let mut copy = self.copier.begin(to, &driver.oldest_base(source).await??, origin).await?;
+        while copy.at().index < applied {
+            let wanted = (copy.at().index.next(), applied.next());
+            let Frames::Stored(frames) = driver.frames(source, wanted, PIECE_BYTES).await?? else {
+                return Err("the old replica's files changed during the recovery".into());
+            };
+            copy.add(StoredFrame::all_in(frames)?, None, origin).await?;
+        }
+        copy.commit(&rest).await?;
+        Ok(copy)
+    }
+
+    /// The files of the old group, if this node has no replica of it.
+    async fn leftover(&self, source: GroupId) -> Result<Option<LeftoverLog>, Failure> {
+        if self.router.driver().replica(source).is_some() {
+            return Ok(None);
+        }
+        let (disk, dir) = (&*self.copier.disk, &self.groups_dir);
+        let left = LeftoverLog::find::<Machine>(disk, dir, &former_journal(disk, dir).await, source).await?;
+        Ok(Some(left.ok_or("the files of the old replica are gone")?))
+    }
+
+    /// Writes the state that the old replica of the keys or the consumers comes to.
+    async fn state(
+        &self,
+        partition: &CatalogPartition,
+        succession: Succession,
+        dir: &Path,
+        handover: &Handover,
+    ) -> Result<Base, Failure> {
+        let old = match succession.source {
+            Some(source) => match self.leftover(source).await? {
+                Some(left) => left.ends,
+                None => self.router.driver().log_end(source).await??.base,
+            },
+            None => self.empty(partition),
+        };
+        let mut machine = Machine::restore(&old.state)?;
+        match &mut machine {
+            Machine::Keys(keys) => {
+                let mut leapt = Keys::clone(&keys.view());
+                let known = leapt.revision() as u64;
+                leapt.leap(self.router.catalog().keys_recovered_at(known) - known);
+                *keys = leapt.into();
+            }
+            Machine::Consumers(consumers) => {
+                let mut ended = Consumers::clone(&consumers.view());
+                ended.end_generations();
+                *consumers = ended.into();
+            }
+            Machine::Partition(_) | Machine::Catalog(_) => {}
+        }
+        Ok(self.copier.of_state((partition.group, vec![dir.to_owned()]), (&old, &machine), handover).await?)
+    }
+
+    fn empty(&self, partition: &CatalogPartition) -> Base {
+        // Keys that start like this are above the lost ones even before their id gap; the catalog has counted one more
+        // for that.
+        let again = self.router.catalog().keys_recreated().saturating_sub(1);
+        let state = Machine::initial_partition(partition.group, partition.kind(), u64::from(again) * LEAP);
+        first_base(vec![ReplicaId::new(NodeId::default(), 1).0], Vec::new(), state)
+    }
+
+    /// Sets back the committed offsets beyond the log's end, before anything is appended there. Whether that is done.
+    async fn set_back(&self, partition: &CatalogPartition, base: &Base) -> bool {
+        let Ok(catalog) = self.router.fresh_catalog().await else { return false };
+        let Some(consumers) = catalog.internal_group(TopicKind::Consumers) else { return true };
+        let cut = ConsumersCommand::CutOffsets { topic: partition.topic, partition: partition.number, end: base.tail };
+        let committed = self.router.propose(consumers, cut.encode()).await;
+        committed.is_ok_and(|committed| !matches!(committed.result, CommandResult::Rejected(_)))
+    }
+}
+
+#[cfg(test)]
+mod tests;

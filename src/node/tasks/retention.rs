@@ -1,0 +1,113 @@
+//! Applies retention to the partitions that this node leads.
+//!
+//! The log start offset is replicated through the log, so all replicas have the same records. A record's age depends
+//! only on log time. The local clock merely decides when to check. The time that counts is an entry's timestamp, and a
+//! clock that disagrees with the majority never sets that. So a wrong clock costs an occasional extra entry, but never
+//! a record.
+//!
+//! Records do not age when log time jumps ahead: see `state::partition`. To a restarted node, all the time since the
+//! last entry looks like a jump. So an idle partition gets an entry occasionally.
+//!
+//! A topic's retention may change during a check. So the newest settings are read just before anything is deleted, and
+//! the partition rejects a trim based on older settings than it has seen.
+//!
+//! A partition without expired records costs one check per minute, and is not woken except for those occasional
+//! entries.
+
+use crate::common::clock::Clock;
+use crate::common::ids::{Offset, ProducerId};
+use crate::common::results::CommandResult;
+use crate::group::driver::{Committed, Leadership};
+use crate::server::coordinator::leader_task::{LeaderTask, Next, Tick};
+use crate::server::router::Router;
+use crate::state::catalog::{Topic, TopicKind, TopicSettings};
+use crate::state::partition::PartitionCommand;
+use slog::{debug, info, Logger};
+use std::time::Duration;
+
+/// How often a partition with records gets an entry, in the time for which it keeps them.
+const ENTRIES_IN_RETENTION: u64 = 8;
+/// How often each partition is looked at. The simulator has no minutes to spare.
+const ROUND: Duration = if cfg!(madsim) { Duration::from_secs(1) } else { Duration::from_secs(20) };
+
+pub(super) struct Retention {
+    pub router: Router,
+    pub clock: Clock,
+    pub log: Logger,
+}
+
+impl LeaderTask for Retention {
+    const FIRST: Next = Next::After(ROUND);
+
+    async fn tick(&mut self, tick: &Tick) -> Next {
+        let keeps_all = |settings: &TopicSettings| settings.retention_ms.or(settings.retention_bytes).is_none();
+        let topics = tick.catalog.topics().filter(|topic| topic.kind() == TopicKind::Records);
+        for topic in
+            topics.filter(|topic| !keeps_all(&topic.settings) && !tick.catalog.keeps_all_by_policy(&topic.name))
+        {
+            for leader in topic.groups.iter().filter_map(|group| tick.leadership(*group)) {
+                if let Some(offset) = self.expired(leader, topic.settings).await {
+                    self.trim(leader, topic, offset).await;
+                }
+            }
+        }
+        Next::After(ROUND)
+    }
+}
+
+impl Retention {
+    /// The first offset that is to be kept, if something is below it.
+    async fn expired(&self, leader: Leadership, settings: TopicSettings) -> Option<Offset> {
+        let (driver, group) = (self.router.driver(), leader.group);
+        let start = driver.look(group, |view| view.start)?;
+        let by_size = match settings.retention_bytes {
+            Some(bytes) => driver.offset_leaving(group, bytes).await.ok()?,
+            None => start,
+        };
+        let by_age = match settings.retention_ms {
+            Some(age) => self.older_than(leader, age, start).await.unwrap_or(start),
+            None => start,
+        };
+        Some(by_size.max(by_age)).filter(|offset| *offset > start)
+    }
+
+    async fn older_than(&self, leader: Leadership, age: u64, start: Offset) -> Option<Offset> {
+        let (driver, group) = (self.router.driver(), leader.group);
+        let (now, mut view) = (self.clock.now(), driver.view(group)?);
+        let known = view.borrow().machine.partition()?;
+        let is_silent = known.tail > start && now.0.saturating_sub(known.timestamp.0) > age / ENTRIES_IN_RETENTION;
+        let guess = driver.offset_for_time(group, known.jumps.ago(now, age)).await.ok()?.ok()?;
+        if guess <= start && !is_silent {
+            return None;
+        }
+        // A question that changes nothing, for the time at which it is asked.
+        let question = PartitionCommand::QuerySession { producer: ProducerId(u64::MAX) };
+        let answer = self.router.propose_as(leader, question.encode()).await.ok()?;
+        // With the jump that this very entry may have brought.
+        let known = view.wait_for(|view| view.applied >= answer.index).await.ok()?.machine.partition()?;
+        driver.offset_for_time(group, known.jumps.ago(answer.timestamp, age)).await.ok()?.ok()
+    }
+
+    async fn trim(&self, leader: Leadership, topic: &Topic, offset: Offset) {
+        let Ok(catalog) = self.router.fresh_catalog().await else { return };
+        let is_outdated = catalog.topic_by_id(topic.id).is_none_or(|now| now.settings != topic.settings)
+            || catalog.keeps_all_by_policy(&topic.name);
+        if is_outdated {
+            return;
+        }
+        let command = match catalog.as_of() {
+            Some(as_of) => PartitionCommand::LetGo { as_of, offset },
+            None => PartitionCommand::TrimTo { offset },
+        };
+        match self.router.propose_as(leader, command.encode()).await {
+            Ok(Committed { result: CommandResult::Rejected(reason), .. }) => {
+                debug!(self.log, "retention skipped: the topic's settings have changed"; "reason" => %reason);
+            }
+            Ok(_) => info!(self.log, "retention deleted old records"; "group" => %leader.group, "below" => %offset),
+            Err(error) => debug!(self.log, "cannot apply retention now"; "reason" => %error),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

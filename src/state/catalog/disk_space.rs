@@ -1,0 +1,30 @@
+//! Whether a partition fits in a node's free disk space, as far as that is known.
+
+use crate::common::ids::{GroupId, NodeId};
+use std::collections::BTreeMap;
+
+/// What fits where.
+#[derive(Clone, Debug, Default)]
+pub struct DiskSpace {
+    /// Bytes that may still come to each node's disk. One that is not named has not told, and counts as large.
+    pub free: BTreeMap<NodeId, u64>,
+    /// Bytes that each partition takes, of those that were asked.
+    pub sizes: BTreeMap<GroupId, u64>,
+}
+
+impl DiskSpace {
+    /// Whether a node has room for a partition.
+    #[must_use]
+    pub fn fits(&self, group: GroupId, node: NodeId) -> bool {
+        let size = self.sizes.get(&group).copied().unwrap_or_default();
+        self.free.get(&node).is_none_or(|free| size <= *free)
+    }
+
+    /// A partition is on its way to a node.
+    pub(super) fn take(&mut self, group: GroupId, node: NodeId) {
+        let size = self.sizes.get(&group).copied().unwrap_or_default();
+        if let Some(free) = self.free.get_mut(&node) {
+            *free = free.saturating_sub(size);
+        }
+    }
+}
