@@ -2,7 +2,7 @@
 
 use super::exit;
 use clap::builder::styling::Styles;
-use clap::Command;
+use clap::{Arg, Command};
 
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Topics and records", &["topic", "append", "read", "consumers", "view"]),
@@ -39,7 +39,13 @@ pub(super) fn lay_out(root: Command) -> Command {
          {{before-help}}{header}{GLOBAL_OPTIONS}:{header:#}\n{{options}}{{after-help}}"
     );
     let root = root.help_template(template).before_help(short).before_long_help(long.join("\n\n"));
-    shorten(root.after_help(exit::HELP).mut_args(|option| option.help_heading(GLOBAL_OPTIONS).hide_short_help(true)))
+    shorten(root.after_help(exit::HELP).mut_args(global))
+}
+
+/// Hides an option from `-h`. Manual pages then describe it only if it has a long help.
+fn global(option: Arg) -> Arg {
+    let help = option.get_long_help().or(option.get_help()).cloned().unwrap_or_default();
+    option.help_heading(GLOBAL_OPTIONS).hide_short_help(true).long_help(help)
 }
 
 /// Moves the text below the options to `--help`. `-h` keeps the first example.

@@ -66,7 +66,7 @@ where
                 Err(error) if error.is_denied() || error.is_unauthenticated() => {
                     return Err(Failure::from(error).about("the move continues, but its progress is unavailable"));
                 }
-                // A server that is away for a moment is no reason to give up: the cluster goes on without it.
+                // A server that is away for a moment is no reason to give up: the move continues without it.
                 Err(_) => {}
             }
             tokio::time::sleep(LOOK).await;

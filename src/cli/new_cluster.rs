@@ -139,7 +139,7 @@ impl NewClusterArgs {
         (1..=count).map(config).collect()
     }
 
-    /// Says where each partition ends, and how to go on.
+    /// Says where each partition ends, and what to do next.
     pub(super) fn tell(
         &self,
         common: &Common,
@@ -214,7 +214,7 @@ fn given(file: &Path, has_rights: bool) -> Result<(NodeConfig, Table), Failure> 
     Ok((config, settings))
 }
 
-/// The configuration as that of a founder with its new number.
+/// The configuration of an initial member, with its new id.
 fn renumbered(mut settings: Table, node: &NewNode, all: &[NewNode]) -> String {
     let section = |node: &NewNode| {
         let fields = [

@@ -19,13 +19,13 @@ pub(super) struct Progress {
     /// Behind the last record written, which may wait to be printed.
     written: BTreeMap<u32, Offset>,
     printed: BTreeMap<u32, Offset>,
-    /// By this command: at first it commits where it begins, so that whoever looks sees all that it has yet to read.
+    /// By this command: at first it commits where it begins, so that its full lag is visible.
     committed: BTreeMap<u32, Offset>,
     last_commit: Instant,
 }
 
 impl Progress {
-    /// Where the group goes on in each partition: where it stopped, or at `from` if it never was there.
+    /// Where the group resumes in each partition: where it stopped, or at `from` if it never was there.
     pub(super) async fn of(
         client: &Client,
         group: &str,

@@ -203,7 +203,7 @@ pub(super) async fn partitions(common: &Common, mut named: Vec<(String, u32)>, f
     Ok(())
 }
 
-/// A damaged log can't be taken over, and that must be known before anything is given up.
+/// A damaged log can't be recovered, and that must be known before any node is retired.
 async fn check_survivor(client: &Client, (topic, partition): (&str, u32), node: NodeId) -> Result<(), Failure> {
     eprintln!("checking node {node}'s replica of {topic}/{partition}");
     match client.verify(Some(topic)).await?.damage_in(partition, node).await {

@@ -181,7 +181,7 @@ fn config_of(args: &StartArgs, files: &TlsArgs) -> Result<NodeConfig, Failure> {
     Ok(config)
 }
 
-/// Whoever collects JSON gets the last line as JSON, too.
+/// A collector of JSON logs gets the last line as JSON, too.
 fn logged(failure: Failure, format: LogFormat) -> Failure {
     if format == LogFormat::Text {
         return failure;

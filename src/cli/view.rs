@@ -183,7 +183,7 @@ impl From<&ViewError> for Failure {
     }
 }
 
-/// The database panics where its files are damaged. That is caught, and the view built anew: nobody has to read of it.
+/// The database panics where its files are damaged. That is caught, and the view is rebuilt silently.
 fn be_silent_about_damage() {
     let usual = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {

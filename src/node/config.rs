@@ -230,7 +230,7 @@ impl NodeConfig {
         Ok(NodeConfig {
             node_id,
             join,
-            me: me.expect("a node that does not join is among the founding ones"),
+            me: me.expect("a node that does not join is an initial member"),
             data_dir: folder.join(raw.data_dir.into_inner()),
             listen: Listen { client, peer },
             nodes,

@@ -180,7 +180,7 @@ fn an_ending_tells_its_time_in_the_words_of_its_kind_and_names_five_consumer_gro
     ];
     assert_eq!(
         ["t", ":keys", ":consumers"].map(dated),
-        texts.map(|text| format!("{text}, of 1970-01-02 00:00:01 UTC"))
+        texts.map(|text| format!("{text}, written 1970-01-02 00:00:01 UTC"))
     );
     let gone = |topic| Ending { time: None, ..whole(topic, 0) }.to_string();
     assert_eq!([":keys", ":consumers"].map(gone), ["no key is left", "no committed offset is left"]);

@@ -214,7 +214,7 @@ async fn nothing_starts_empty_over_what_it_does_not_know() {
     disk.create_dir_all(&journal).await.unwrap();
     let error = open(&disk, 2, 0xa).await.err().unwrap();
     assert!(matches!(error, IdentityError::NotEmpty { .. }), "{error}");
-    assert!(error.to_string().contains("/data holds journal but no IDENTITY"), "{error}");
+    assert!(error.to_string().contains("/data contains journal but no IDENTITY"), "{error}");
 
     // Once there was a journal there must be one.
     let disk = SimDisk::new();

@@ -331,7 +331,7 @@ async fn a_partition_is_moved_to_no_disk_that_is_too_small_for_it() {
     let refused =
         wait_until("the others to know", || async { client.move_partition(TOPIC, 0, &[to], true).await.err() });
     let refused = refused.await.to_string();
-    assert!(refused.contains("spread/0 takes 9") && refused.contains(&format!("node {to} has room for")), "{refused}");
+    assert!(refused.contains("spread/0 takes 9") && refused.contains(&format!("node {to} has only")), "{refused}");
     small.set_capacity(None);
     wait_until("room", || async { client.move_partition(TOPIC, 0, &[to], false).await.ok() }).await;
     wait_until("the partition to have moved", || async {

@@ -353,7 +353,7 @@ async fn every_command_names_a_lost_majority_whatever_its_timeout_and_advises_on
         crate::support::run(&cluster, line, "");
     }
     cluster.nodes[1..].iter_mut().for_each(|node| node.kill());
-    let is_missed = |output| crate::support::printed(&output).matches("can't be reached").count() == 2;
+    let is_missed = |output| crate::support::printed(&output).matches("is unreachable").count() == 2;
     wait_for("both to be missed", || is_missed(cluster.balsa(&["status"])).then_some(()));
     let commands = [
         "append t x",
@@ -371,7 +371,7 @@ async fn every_command_names_a_lost_majority_whatever_its_timeout_and_advises_on
         let words = Vec::from_iter(["--timeout", timeout].into_iter().chain(command.split(' ')));
         let said = crate::support::said(&cluster.balsa(&words));
         assert!(
-            said.contains("no majority: node 1 can't reach nodes 2, 3") && !said.contains("is stalled"),
+            said.contains("no majority: node 1 cannot reach nodes 2, 3") && !said.contains("is stalled"),
             "{command}: {said}"
         );
         assert!(command.starts_with("append") || !said.contains("--session"), "{command}: {said}");

@@ -52,9 +52,9 @@ pub const MODULES: [Module; 27] = [
         suites: &[Unit, Simulator],
     },
     Module {
-        name: "duties",
+        name: "tasks",
         paths: &["src/node/tasks/moves.rs", "src/node/tasks/reconciler.rs"],
-        unit_tests: "node::duties::",
+        unit_tests: "node::tasks::",
         suites: &[Unit, Simulator],
     },
     Module {

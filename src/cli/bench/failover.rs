@@ -31,7 +31,7 @@ const WAY_OUT: &str = "choose another --port";
 const LANES: usize = 8;
 /// Between two appends of a lane.
 const PAUSE: Duration = Duration::from_millis(5);
-/// How long no append may be acknowledged before the measurement is given up.
+/// How long no append may be acknowledged before the measurement is aborted.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Args)]

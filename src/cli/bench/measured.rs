@@ -73,7 +73,7 @@ impl NodesUsage {
         Ok(NodesUsage(nodes.into_iter().map(|node| Some((node.id, node.usage?))).collect()))
     }
 
-    /// What was used since `before`; `None` if a node did not answer each time, or was started anew between.
+    /// What was used since `before`; `None` if a node did not answer each time, or restarted in between.
     pub(super) fn since(&self, before: &NodesUsage) -> Option<Vec<(NodeId, Usage)>> {
         let (now, before) = (self.0.as_ref()?, before.0.as_ref()?);
         if !now.keys().eq(before.keys()) {

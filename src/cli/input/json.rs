@@ -213,7 +213,7 @@ impl Json {
 }
 
 impl Open {
-    /// Goes on to the record's end, or as far as there are bytes. Returns whether it reached the end.
+    /// Advances to the record's end, or as far as there are bytes. Returns whether it reached the end.
     fn reaches_end(&mut self, bytes: &[u8], looked: &mut usize, line: &mut u64, column: &mut u64) -> bool {
         while let Some(rest) = bytes.get(*looked..).filter(|rest| !rest.is_empty()) {
             let skipped = if self.in_text { memchr3(b'"', b'\\', b'\n', rest).unwrap_or(rest.len()) } else { 0 };
@@ -231,7 +231,7 @@ impl Open {
                 (false, Some(b'}' | b']')) => self.depth -= 1,
                 (in_text, Some(b'\n')) => {
                     (*looked, *line, *column) = (*looked + step, *line + 1, 0);
-                    // No text goes on in another line: the quote is missing, and what follows would be misread.
+                    // A string cannot span lines: the quote is missing, and what follows would be misread.
                     if in_text {
                         return true;
                     }

@@ -196,7 +196,7 @@ impl ClusterDir {
         self.config(id).tls.as_ref()
     }
 
-    /// The nodes that run, whoever started them: each holds the lock of its data directory.
+    /// The running nodes, however they were started: each holds the lock of its data directory.
     pub(in crate::cli) fn running(&self) -> Vec<u32> {
         let running = self.configs.iter().filter(|config| is_locked(&config.data_dir.join(LOCK)));
         running.map(|config| config.node_id.0).collect()

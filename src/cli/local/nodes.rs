@@ -79,7 +79,7 @@ impl<'a> Nodes<'a> {
         self.signal(id, Signal::STOP);
     }
 
-    /// Lets it go on.
+    /// Resumes it.
     pub(in crate::cli) fn thaw(&self, id: u32) {
         self.signal(id, Signal::CONT);
     }

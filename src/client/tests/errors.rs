@@ -44,7 +44,7 @@ fn each_failure_has_its_words_and_says_whether_it_may_have_happened_and_may_pass
         ),
         (
             ClientError::NoSuchPartition { topic: topic(), partition: 3, count: 2 },
-            "topic t has no partition 3; it has 2, from 0",
+            "topic t has no partition 3; it has 2, numbered from 0",
             DidNotHappen,
             false,
         ),

@@ -68,7 +68,7 @@ fn a_server_is_taken_by_its_authority_its_names_its_time_and_its_purpose() {
         (&good, "db2", now, "its certificate is for db1, 127.0.0.1, "),
         (&good, "db1", valid.from - 1, "its certificate is not valid before"),
         (&good, "db1", valid.until + 1, "its certificate expired on"),
-        (&of("another"), "db1", now, "not issued by a trusted CA"),
+        (&of("another"), "db1", now, "its certificate was not issued by a trusted CA"),
         (&of("ours"), "db1", now, "its certificate names a trusted CA, but the signature does not match"),
         (
             &issue(&ours, &Holder::Client("db1"), valid),

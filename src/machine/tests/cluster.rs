@@ -70,7 +70,7 @@ async fn a_topic_with_several_partitions_or_a_retention_is_unfit() {
     let several = "topic m has 2 partitions; a state machine needs exactly one";
     let kept = |name| {
         format!(
-            "topic {name} has a retention limit, which could delete commands that are in invalid snapshot yet; \
+            "topic {name} has a retention limit, which could delete commands that are in no snapshot yet; \
              remove the limit"
         )
     };
@@ -106,7 +106,7 @@ async fn a_copy_has_the_name_and_the_files_of_its_folder() {
     assert_eq!((&*copy.status().await.copy, std::fs::read(path.join("snapshot")).unwrap()), ("ann", b"state".into()));
 
     let (kind, why) = open(&client, MachineOptions::default().folder(path.join("name"))).await.err().unwrap();
-    assert!(kind == ErrorKind::Unfit && why.starts_with(&format!("folder {}/name: ", path.display())), "{why}");
+    assert!(kind == ErrorKind::Unfit && why.starts_with(&format!("directory {}/name: ", path.display())), "{why}");
     std::fs::remove_dir_all(&path).unwrap();
 }
 

@@ -126,7 +126,7 @@ async fn a_copy_that_can_not_read_its_folder_stops_and_one_that_can_not_empty_it
     stage.change(|world| world.locked_out.insert("c".into()));
     let verdict = stage.timed(wrong.stopped()).await.0;
     assert_eq!(verdict.kind(), ErrorKind::Differs);
-    assert!(verdict.to_string().ends_with("their state, once its directory is empty (no permission)"), "{verdict}");
+    assert!(verdict.to_string().ends_with("once its directory is empty (no permission)"), "{verdict}");
     let stopped = stage.at_once(stage.copy::<Plain>("c", in_folder("c")).stopped()).await;
     assert_eq!((stopped.kind(), &*stopped.to_string()), (ErrorKind::Snapshot, "no permission"));
 }

@@ -120,7 +120,7 @@ async fn states_come_from_the_last_backup_before_a_time_and_records_from_the_fir
         assert_eq!(restored, (records, keys_at, time, false), "{at:?}");
     }
     let too_early = story.restore("", Some(34_999)).await.map(drop).unwrap_err();
-    assert!(matches!(too_early, RecoveryError::NotFound(text) if text.contains("name 1970-01-01 00:00:35 UTC or")));
+    assert!(matches!(too_early, RecoveryError::NotFound(text) if text.contains("specify 1970-01-01 00:00:35 UTC or")));
 }
 
 #[tokio::test]

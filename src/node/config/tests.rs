@@ -210,7 +210,11 @@ fn what_names_nothing_that_can_be_used_is_refused() {
         ("id = 1", "id = 0", "line 12: nodes.id = 0 is not a valid node id"),
         ("127.0.0.1:7401", "127.0.0.1:0", "line 14: nodes.peer = \"127.0.0.1:0\" is not a host:port"),
         ("127.0.0.1:7401", ":7401", "line 14: nodes.peer = \":7401\" is not a host:port"),
-        ("127.0.0.1:7401", "127.0.0.1:7400", "line 14: nodes.peer = \"127.0.0.1:7400\" is an address of node 1"),
+        (
+            "127.0.0.1:7401",
+            "127.0.0.1:7400",
+            "line 14: nodes.peer = \"127.0.0.1:7400\" is already an address of node 1",
+        ),
         ("127.0.0.1:7411", "127.0.0.1:0", "line 6: listen.peer = \"127.0.0.1:0\" has no port"),
         ("127.0.0.1:7411", "0.0.0.0:7411", "line 6: listen.peer = \"0.0.0.0:7411\" is not a loopback address"),
         ("\"data\"", "\"\"", "line 3: data_dir = \"\" is empty"),

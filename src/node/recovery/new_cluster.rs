@@ -273,7 +273,7 @@ impl Journals {
     async fn add(&mut self, group: GroupId, replicas: &[ReplicaId], base: Base) -> Result<(), RecoveryError> {
         let hard_state = Some(HardState { term: base.term.0, vote: 0, commit: base.index.0 });
         for replica in replicas {
-            let (journal, writes, bytes) = self.0.get_mut(&replica.node()).expect("replicas lie on founders");
+            let (journal, writes, bytes) = self.0.get_mut(&replica.node()).expect("replicas are on members");
             writes.push(GroupWrite { generation: 1, hard_state, ..GroupWrite::of_base(group, base.clone()) });
             *bytes += base.encoded_len();
             if *bytes >= GATHERED_BYTES_MAX {

@@ -183,8 +183,8 @@ async fn a_client_of_grpc_without_tls_is_told_why_and_one_of_kafka_sees_a_clean_
 #[tokio::test]
 async fn the_log_names_the_setting_that_has_refused_a_caller() {
     for (mode, port, by_tls, why) in [
-        (Off, Clients, BY_TLS, ": tls is off"),
-        (Off, Nodes, BY_TLS, ": tls_nodes is off"),
+        (Off, Clients, BY_TLS, " tls is off"),
+        (Off, Nodes, BY_TLS, " tls_nodes is off"),
         (Only, Clients, PLAIN, "requires TLS for clients"),
         (Only, Nodes, PLAIN, "requires TLS for other nodes"),
     ] {

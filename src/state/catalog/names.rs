@@ -70,7 +70,7 @@ mod tests {
         assert!(text("").contains("1 to 249"));
         assert_eq!(text("a/b"), "topic name `a/b` contains '/'; use 1 to 249 characters of a-z A-Z 0-9 . _ -");
         assert!(text("späße").contains('ä'));
-        assert!(text("line\nbreak").contains("`line\\nbreak` holds '\\n'"));
+        assert!(text("line\nbreak").contains("`line\\nbreak` contains '\\n'"));
         assert!(text(&"x".repeat(250)).contains("is 250 bytes; at most 249"));
         assert!(text(".").contains("`.` is a reserved directory name"));
         assert!(text("..").contains("`..` is a reserved directory name"));

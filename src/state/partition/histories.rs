@@ -206,7 +206,7 @@ impl Trial {
         (client.id, client.epoch) = (id, epoch);
         client.sent = client.pieces.partition_point(|piece| piece.first < appended);
         let goes_on = client.pieces.get(client.sent).is_none_or(|piece| piece.first == appended);
-        assert!(goes_on, "it goes on where a batch ends");
+        assert!(goes_on, "it continues where a batch ends");
     }
 
     fn unacknowledged(&self, producer: usize) -> Vec<usize> {

@@ -248,7 +248,7 @@ impl Producers {
         self.remembered.insert((now, id));
         if self.remembered.len() > PRODUCERS_REMEMBERED_MAX {
             let resting = self.remembered.pop_first().expect("there are more than none");
-            let producer = self.all.get_mut(&resting.1).expect("whoever has an order is there");
+            let producer = self.all.get_mut(&resting.1).expect("a listed producer exists");
             producer.recent = VecDeque::new();
             self.resting.insert(resting, ());
         }

@@ -61,9 +61,8 @@ async fn a_node_that_is_added_has_the_clusters_settings_whatever_its_file_says()
         assert_eq!(look_for(node, "mistyped"), (UNKNOWN_TOPIC_OR_PARTITION, 0), "node {}", node.id);
     }
     let command = "balsa topic defaults --create-topics true";
-    let told = || {
-        Some(notes(&cluster)).filter(|notes| notes.contains("the configuration of node 4 says create_topics = true"))
-    };
+    let told =
+        || Some(notes(&cluster)).filter(|notes| notes.contains("create_topics = true in the configuration of node 4"));
     assert!(wait_for("the status to name the file", told).contains(command));
     wait_for("the log to name it", || cluster.nodes[3].logged().contains(command).then_some(()));
     expect(&cluster.balsa(&["status", "--check"]), 0, &[]);

@@ -219,7 +219,7 @@ async fn a_replica_without_its_folder_is_replaced_alone_while_the_other_replicas
     let only = folder_of("2");
     fs::rename(&only, &aside).expect("it is moved");
     cluster.nodes[2].start();
-    assert!(wait_for_problem(&cluster, 0, "cannot open its replica of one/0").contains("restore its files"));
+    assert!(wait_for_problem(&cluster, 0, "cannot open its replica of one/0").contains("put its files back"));
     append(&cluster, "three", 100..101);
     copy_dir(&aside, &only);
     cluster.nodes[2].stop();

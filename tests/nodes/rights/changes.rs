@@ -93,7 +93,7 @@ async fn revoke_names_who_has_not_heard_and_without_a_majority_known_users_get_i
     let revoked = at(&secure, 0, "revoke ann read keys /b -o json");
     expect(&revoked, 0, &["these nodes have not applied the change", "the old permissions: 3"]);
     assert_eq!(json_lines(&revoked)[0]["lagging_nodes"], json!([3]));
-    expect(&at(&secure, 0, "rights check"), 8, &["newest rights: 3"]);
+    expect(&at(&secure, 0, "rights check"), 8, &["latest permissions: 3"]);
     secure.cluster.nodes[2].signal(Signal::Continue);
     wait_for("all nodes to have heard", || at(&secure, 0, "rights check").status.success().then_some(()));
 

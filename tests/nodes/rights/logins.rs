@@ -127,7 +127,7 @@ async fn wrong_passwords_those_in_clear_and_the_headers_of_nodes_make_nobody_a_u
         format!("authorization: Basic {}\r\nconnection: close\r\n", base64(format!("{ADMINISTRATOR}:{PASSWORD}")));
     let (status, text) =
         crate::support::http::ask(secure.cluster.nodes[0].client, "POST", "/v3/auth/user/list", &headers);
-    assert!(status == 400 && text.contains("require TLS"), "{text}");
+    assert!(status == 400 && text.contains("only over TLS"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

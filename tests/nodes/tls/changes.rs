@@ -79,7 +79,7 @@ async fn certificates_and_the_authority_change_under_load_and_no_step_comes_too_
     // These are still of the old authority.
     secure.certificates.make(&["node", "127.0.0.1"]);
     hand_out(&secure, &[0, 1], &FILES);
-    let said = expect(&rotate("switch"), 4, &["node 3 does not trust the new authority"]);
+    let said = expect(&rotate("switch"), 4, &["node 3 does not trust the new CA"]);
     assert!(!said.contains("node 1"), "{said}");
     hand_out(&secure, &[2], &FILES[..1]);
     expect(&rotate("switch"), 0, &[]);

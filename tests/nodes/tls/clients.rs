@@ -188,7 +188,7 @@ async fn new_certificates_are_taken_while_the_node_runs_and_only_if_they_fit_tog
     ask(&before, node.client, "/healthz").await.expect("the old ones serve");
     let check = || cluster.balsa(&["status", "--check"]);
     let status = wait_for("a problem", || Some(check()).filter(|status| status.status.code() == Some(8)));
-    assert!(printed(&status).contains("node 1 needs other certificate files"), "{}", printed(&status));
+    assert!(printed(&status).contains("node 1 needs new certificate files"), "{}", printed(&status));
 
     fs::write(certificates.file("127.0.0.1.key"), new_key).expect("the key");
     wait_for("the new ones", || node.logged().contains("new certificates are in use").then_some(()));

@@ -75,7 +75,7 @@ async fn whole_replicas_are_equal_and_one_that_is_down_is_not_compared() {
     expect(&output, 0, &["all replicas match: 2 partitions"]);
     let lines = printed(&output);
     assert!(lines.contains("t/0: equal on nodes 1, 2, 3, offsets 0 to 179"), "{lines}");
-    assert!(lines.contains("the catalog: equal on nodes 1, 2, 3"), "{lines}");
+    assert!(lines.contains("the cluster metadata: equal on nodes 1, 2, 3"), "{lines}");
 
     cluster.client().trim(TOPIC, 0, Offset(100)).await.expect("trimmed");
     let whole = verified(&cluster, 0);

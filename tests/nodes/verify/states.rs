@@ -172,7 +172,7 @@ async fn a_recovery_takes_the_entries_of_a_condemned_replica_and_never_its_state
     cluster.nodes[..2].iter_mut().for_each(Node::kill);
     let [condemned, behind] = [1, 2].map(|at| cluster.nodes[at].dir.to_str().expect("a path"));
     let alone = cluster.balsa(&["recover", "plan", condemned]);
-    assert!(!alone.status.success() && said(&alone).contains("1.condemned condemns"), "{}", said(&alone));
+    assert!(!alone.status.success() && said(&alone).contains("1.condemned marks"), "{}", said(&alone));
     // By its own state the second record is refused, and the third node has never seen it.
     let both = cluster.balsa(&["recover", "plan", condemned, behind]);
     assert!(String::from_utf8_lossy(&both.stdout).contains("t/0 ends at offset 2"), "{both:?}");
@@ -285,7 +285,7 @@ async fn a_node_whose_catalog_differs_ends_and_begins_anew() {
     cluster.nodes[2].wait_to_log("it rejoins as an empty node and");
     cluster.wait_until_up().await;
     wait_for_three_replicas(&cluster, 1);
-    is_made_anew(&mut cluster, 2, "the catalog", 0).await;
+    is_made_anew(&mut cluster, 2, "the cluster metadata", 0).await;
     assert_eq!(cluster.nodes[2].logged().matches(CONDEMNED).count(), 1);
 }
 

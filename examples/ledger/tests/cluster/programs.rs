@@ -199,7 +199,7 @@ fn check_names_the_first_command_after_which_programs_differ() {
     assert!(check(&cluster, "next").status.success());
     assert!(cluster.command(&example("next"), &["upgrade"]).status().unwrap().success());
     let next = check(&cluster, "next");
-    assert!(next.status.success() && said(&next).contains("a version begins"), "{}", said(&next));
+    assert!(next.status.success() && said(&next).contains("only the new program supports"), "{}", said(&next));
     let none = cluster.balsa(&["machine", "check", "ledger", "--old", "true", "--new", "true"]);
     assert!(said(&none).contains("must call balsa::machine::replay"), "{}", said(&none));
 }

@@ -327,7 +327,7 @@ fn the_log_tells_of_leaders_of_removals_and_of_messages_that_no_sound_peer_sends
     cluster[1].host.transfer(GROUP, NodeId(2)).unwrap();
     cluster.ticks(2);
     let told = |node: &Node| [node.logged("this node became leader"), node.logged("is no longer leader")];
-    assert_eq!([1, 2, 3].map(|node| told(&cluster[node])), [[2, 1], [1, 0], [0, 0]]);
+    assert_eq!([1, 2, 3].map(|node| told(&cluster[node])), [[1, 1], [1, 0], [0, 0]]);
     cluster.change(MemberChange::Remove(id(3)));
     cluster.ticks(2);
     assert_eq!([1, 2].map(|node| cluster[node].logged("no longer a member")), [0, 0]);

@@ -274,7 +274,7 @@ async fn directories_on_a_disk_that_is_read_only_need_no_lock_and_all_of_them_gi
         });
     };
     fail(io::ErrorKind::PermissionDenied);
-    assert_eq!(refusal(&disk, &["/1", "/2"]).await, "failed: /2 can't be locked");
+    assert_eq!(refusal(&disk, &["/1", "/2"]).await, "failed: /2 cannot be locked");
     fail(io::ErrorKind::ReadOnlyFilesystem);
     let Survivors { surviving_data, .. } = plan(&disk, &["/1", "/2", "/3", "/4"]).await.unwrap();
     let head = format!(

@@ -132,7 +132,7 @@ async fn a_status_has_its_problems_notes_and_tls_and_the_work_if_that_is_asked_f
         let status = calls(&node).status(Request::new(wire::StatusRequest { with_work, ..Default::default() })).await;
         let status = status.unwrap().into_inner();
         assert!(status.problems.iter().any(|problem| problem.contains("node 2")), "{status:?}");
-        assert!(status.notes.iter().any(|note| note.starts_with("the configuration of node 2")), "{status:?}");
+        assert!(status.notes.iter().any(|note| note.contains("the configuration of node 2")), "{status:?}");
         assert_eq!((status.partitions.len(), status.tls.len(), status.work.len()), (1, 1, usize::from(with_work)));
     }
 }

@@ -204,7 +204,7 @@ async fn a_partition_moves_only_to_as_many_nodes_that_are_there_and_have_room() 
         (&[1, 7], "there is no node 7"),
         (&[1, 4], "node 4 is being drained"),
         (&[1, 5], "node 5 is unreachable"),
-        (&[3, 6], "the disk of node 6 has room for"),
+        (&[3, 6], "node 6 has only"),
         (&[3], "has 2 replicas of each partition"),
         (&[1, 2, 3], "has 2 replicas of each partition"),
     ] {
@@ -503,10 +503,7 @@ async fn the_size_of_a_partition_that_is_to_move_is_asked_of_its_leader() {
     };
     let _leader = node.answer_as(2, size).await;
     let refused = once_answered(async || calls.move_partition(move_to(&[3], true)).await.err()).await;
-    assert!(
-        refused.message().starts_with("t/0 takes 5000 bytes, and the disk of node 3 has room for 4999"),
-        "{refused}"
-    );
+    assert!(refused.message().starts_with("t/0 takes 5000 bytes, but node 3 has only 4999"), "{refused}");
 }
 
 #[tokio::test]

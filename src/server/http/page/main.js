@@ -15,7 +15,7 @@ const VIEWS = new Map([["topics", topicView], ["groups", groupView], ["keys", ke
 /** The delay before reading records again after a transient error. */
 const REREAD_MS = 3000;
 
-const [main, verdict, source, user, login, loginNote] = ["main", "#verdict", "#source", "#user", "#login", "#login-note"].map((selector) =>
+const [main, healthBanner, source, user, login, loginNote] = ["main", "#health", "#source", "#user", "#login", "#login-note"].map((selector) =>
   document.querySelector(selector),
 );
 let view, look, hangUp, reread;
@@ -61,8 +61,8 @@ function hear(event, data, id) {
 
 /** `lines` are `[problem, advice]`. */
 function tell(tone, headline, aside, lines = []) {
-  verdict.className = tone;
-  patch(verdict, h("h2", headline), h("span.dim", aside), h("ul", lines.map(([what, advice]) => h("li", h("b", what), h("span.dim", advice)))));
+  healthBanner.className = tone;
+  patch(healthBanner, h("h2", headline), h("span.dim", aside), h("ul", lines.map(([what, advice]) => h("li", h("b", what), h("span.dim", advice)))));
   document.title = `${tone === "well" ? "" : `! ${headline} · `}${view.title} · Balsa`;
 }
 
@@ -97,7 +97,7 @@ function lose(error) {
 function askWho(why) {
   token.forget();
   look = null;
-  for (const element of [main, verdict, source]) element.replaceChildren();
+  for (const element of [main, healthBanner, source]) element.replaceChildren();
   main.hidden = user.hidden = true;
   document.title = "Log in · Balsa";
   openLogin(why);
