@@ -1,8 +1,8 @@
-//! `cargo sim planted`: is every planted bug found, by which rule, at which seed, and how soon?
+//! `cargo sim planted`: reports whether each planted bug is found, by which rule, at which seed, and how soon.
 //!
-//! Each bug is hunted by a process of its own, for a bug may do anything: end the process, or never end a run. The
-//! hunter tells what it begins and ends, line by line; when it dies, what it had begun is tried again one by one. A
-//! seed counts only if it holds every rule without the bug.
+//! Each bug gets its own process, because a bug may crash the process or hang a run. That process prints a line when a
+//! run starts and ends; if it dies, its unfinished runs are retried one by one. A seed counts only if it passes without
+//! the bug.
 
 use crate::command_line::{Conditions, Jobs, Worlds, BROKEN, HELD, USAGE};
 use crate::faults::FaultSet;

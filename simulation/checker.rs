@@ -1,5 +1,4 @@
-//! `cargo sim checker`: the history checker put to the test, in words: on histories from a model, and on those of real
-//! runs.
+//! `cargo sim checker`: tests the history checker on histories from a model and from real runs, and prints the results.
 
 use crate::command_line::{BROKEN, HELD};
 use crate::faults::FaultSet;

@@ -1,4 +1,4 @@
-//! The command `cargo sim`: what can be asked for, and in which order it is done and told.
+//! The `cargo sim` command: its options, and the order in which it runs and reports its work.
 
 use crate::campaign::{self, HuntArgs, PlantedArgs};
 use crate::checker;

@@ -1,4 +1,4 @@
-//! How often each fault, event trigger and marked branch was seen: what stays at zero is a hole in the net.
+//! Counts how often each fault, trigger and marked branch occurred. A count of zero is a coverage gap.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! The vocabulary of faults that both worlds share: classes that can be switched on and off, and events that trigger
-//! some. `cargo sim list faults triggers` prints it.
+//! The fault classes, which can be enabled individually, and the events that trigger some faults. Both worlds share
+//! them. `cargo sim list faults triggers` prints them.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,9 +1,9 @@
 //! Tests your own [state machine](crate::machine) under faults, in an ordinary `cargo test`.
 //!
-//! A run has three or five nodes with their journals and segments as shipped, three copies of your machine, and your clients,
-//! all in one thread and in simulated time. Messages are lost, late and doubled, links are cut, processes crash between disk
-//! operations, files rot, disks fill up, and clocks jump. Everything follows from a seed. Begin with [`of`];
-//! `docs/state-machines.md` is the manual.
+//! A run has three or five nodes with production journals and segments, three copies of your machine, and your clients,
+//! all in one thread and in simulated time. Messages are lost, delayed and duplicated, links fail, processes crash
+//! between disk operations, files are corrupted, disks fill up, and clocks jump. A seed determines the entire run.
+//! Start with [`of`]; `docs/state-machines.md` is the manual.
 
 // The other modules are the core world, which `cargo sim` runs too. They are no interface.
 

@@ -1,6 +1,6 @@
-//! `cargo sim list`: the names of faults, triggers, rules and planted bugs, each with its sentence.
+//! `cargo sim list`: prints the names and descriptions of faults, triggers, rules and planted bugs.
 //!
-//! One line for each where the output is piped; on a terminal the sentences are wrapped.
+//! Piped output has one line per item; on a terminal, descriptions are wrapped.
 
 use crate::faults::{FaultClass, Meeting, Moment, Trigger};
 use crate::plants::PLANTS;

@@ -1,13 +1,13 @@
-//! The simulator: whole clusters, and bare consensus, under every fault, each run following from one seed.
+//! The simulator: runs entire clusters, or consensus alone, under every fault. One seed determines each run.
 //!
 //! ```text
 //!   main ─> sweep, campaign ─> run ─┬─> core    pure replicas, real journals and segments, one event queue
-//!                                   └─> whole   the shipped node and client under madsim
-//!                                        both:  faults (the vocabulary), trace, coverage, rules (at every step),
+//!                                   └─> whole   the production node and client under madsim
+//!                                        both:  faults (definitions), trace, coverage, rules (at every step),
 //!                                               history (what clients saw)
 //! ```
 //!
-//! `docs/simulation.md` tells how to run it, read its log and replay a seed.
+//! `docs/simulation.md` explains how to run it, read its log and replay a seed.
 
 #[cfg(not(all(madsim, planted)))]
 compile_error!(

@@ -1,8 +1,7 @@
-//! How much memory a run holds: what it allocated and did not give back, counted per thread, for a run has one to
-//! itself.
+//! Measures the memory that a run has allocated and not freed. It counts per thread, since each run has its own.
 //!
-//! A queue without a bound shows nowhere else: nothing breaks in a simulated minute, and the process is far from its
-//! end. Counted are the simulated disks, too. Decides nothing of what a run does.
+//! Nothing else reveals an unbounded queue, because a simulated minute is too short to exhaust memory. The count
+//! includes the simulated disks, and never affects a run's behaviour.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

@@ -1,7 +1,7 @@
-//! Keeps what a panic in a run said instead of printing it: it is a finding, and is told with its seed.
+//! Captures a run's panic message instead of printing it, so that it is reported as a failure with its seed.
 //!
-//! Only on threads that asked for it; elsewhere a panic is printed as usual. A second panic on a thread whose first was
-//! not taken yet is printed after all: it may be about to end the process, which nobody could explain afterwards.
+//! This applies only to threads that opt in. A second panic is printed if the thread's first has not been collected,
+//! because it may abort the process, which would leave no explanation.
 
 use std::cell::{Cell, RefCell};
 use std::panic::{self, PanicHookInfo};

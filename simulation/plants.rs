@@ -1,14 +1,13 @@
-//! The planted bugs: what each does, and which real one it is modelled on.
+//! The planted bugs: what each does, and which real bug it is modelled on.
 //!
-//! Each stands in `simulation/probes/` as `planted!("its-name")`, and is inserted where such a bug would stand; what would
-//! sit inside the raft crate is done to it from `tampering.rs` there. A test in `tests/pure/tidy.rs` holds this list and the
-//! probes together.
+//! Each appears in `simulation/probes/` as `planted!("its-name")`, and is inserted where such a bug would occur.
+//! `tampering.rs` in that directory imitates bugs inside the raft crate. A test in `tests/pure/tidy.rs` checks that
+//! this list matches the probes.
 //!
-//! The file is long because it is one table, which is read by name.
+//! The file is long because it is one table, in which bugs are looked up by name.
 //!
-//! One bug of the kind has no place of its own: Balsa's replicas apply an entry in the turn in which Raft hands it out,
-//! so that nothing lies between "committed" and "applied" but the disk; `campaign-with-unapplied-change` opens that gap
-//! first.
+//! One bug has no natural location. Replicas apply an entry in the turn in which Raft delivers it, so only the disk
+//! separates "committed" from "applied". `campaign-with-unapplied-change` therefore creates that gap first.
 
 use crate::faults::FaultClass;
 use crate::rule::{self, Rule};
@@ -38,7 +37,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "sync-retried-after-failure",
         what: "a group commit whose write and sync failed is synced again, and counts as durable if that succeeds",
-        incident: "PostgreSQL, fsyncgate, 2018; Rebello et al., ATC 2020: what failed is clean to the kernel afterwards",
+        incident: "PostgreSQL, fsyncgate, 2018; Rebello et al., ATC 2020: the kernel marks pages clean after a failed sync",
         worlds: BOTH,
         found_by: rule::REFUSED_UNHARMED,
     },
@@ -53,7 +52,7 @@ pub const PLANTS: &[Plant] = &[
         name: "boundary-not-recorded",
         what: "an idle journal does not record its sync boundary: corruption in the last group commit is mistaken for \
          a torn write",
-        incident: "Alagappan et al., FAST 2018: without a record of its own the last entry's rot can't be told from a crash",
+        incident: "Alagappan et al., FAST 2018: without a separate record, corruption of the last entry looks like a crash",
         worlds: BOTH,
         found_by: rule::DURABILITY_LOST,
     },
@@ -97,14 +96,14 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "hard-state-lost-at-creation",
-        what: "term and vote of a group that has not moved its first base are lost in a restart",
+        what: "a restart loses the term and vote of a Raft group whose first base has not advanced",
         incident: "CockroachDB: applying a split must keep the vote that the new replica has cast before it, 2016",
         worlds: BOTH,
         found_by: rule::DURABILITY_LOST,
     },
     Plant {
         name: "restatement-older-than-vote",
-        what: "a checkpoint restates a group's hard state without the vote that a live frame before it holds",
+        what: "a checkpoint rewrites a Raft group's hard state without the vote from an earlier live frame",
         incident: "the hazard of every fuzzy checkpoint (Mohan et al., ARIES, 1992); TiKV's raft-engine guards its log rewrite against it",
         worlds: BOTH,
         found_by: rule::DURABILITY_LOST,
@@ -118,7 +117,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "unreadable-snapshot-taken-for-none",
-        what: "a state file that is damaged or gone makes its group start empty",
+        what: "a Raft group starts empty if its state file is corrupt or missing",
         incident: "ZooKeeper, ZOOKEEPER-2325: with all snapshots unreadable a server starts from nothing, 2015",
         worlds: BOTH,
         found_by: rule::COMMITTED_CHANGED,
@@ -133,22 +132,23 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "level-raised-before-it-is-written",
-        what: "a new kind of command is proposed when all programs know it, though some directories still open for the older one",
+        what: "a new command type is proposed once all nodes support it, although the older version can still open \
+         some directories",
         incident: "etcd #12987 of 2021: a request of 3.5 reached members that still ran 3.4, and they crashed",
         worlds: WHOLE,
         found_by: rule::FAILED_UNHARMED,
     },
     Plant {
         name: "newer-snapshot-for-older-nodes",
-        what: "snapshots are written in the newest form, whatever the other nodes run",
-        incident: "Kafka, KIP-778: why metadata records are written in the form of the level that was agreed on",
+        what: "snapshots use the newest format, regardless of the other nodes' versions",
+        incident: "Kafka, KIP-778: why metadata records use the format of the agreed feature level",
         worlds: WHOLE,
         found_by: rule::LIVENESS,
     },
     // Segments
     Plant {
         name: "base-recorded-before-segments-synced",
-        what: "the journal forgets entries that the segments hold in the page cache only",
+        what: "the journal discards entries whose copies in the segments are only in the page cache",
         incident: "the order that Kafka's recovery-point checkpoint has to keep; Pillai et al., OSDI 2014",
         worlds: BOTH,
         found_by: rule::REFUSED_UNHARMED,
@@ -163,27 +163,28 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "sealed-segment-not-synced",
         what: "a segment is sealed, and no later sync covers it",
-        incident: "Pillai et al., OSDI 2014: files that are synced while they are written, but not as they are left",
+        incident: "Pillai et al., OSDI 2014: files that are synced during writing, but not in their final state",
         worlds: BOTH,
         found_by: rule::REFUSED_UNHARMED,
     },
     Plant {
         name: "snapshot-overtakes-a-flush",
         what: "a snapshot's old segments are dropped during a flush, which recreates some of them",
-        incident: "Balsa's own simulator; Apache Kafka, KAFKA-15391 and KAFKA-15572, 2023: a flush beside the removal of its files, first forgiven, then made to wait",
+        incident: "Balsa's own simulator; Apache Kafka, KAFKA-15391 and KAFKA-15572, 2023: a flush raced with the removal \
+         of its files, which was first tolerated, then serialized",
         worlds: CORE,
         found_by: rule::FAILED_UNHARMED,
     },
     Plant {
         name: "off-by-one-after-install",
         what: "the first entry after a snapshot counts as written, but is never written",
-        incident: "dqlite's raft, canonical/raft #149: the start index behind a snapshot was off, 2020",
+        incident: "dqlite's raft, canonical/raft #149: the start index after a snapshot was wrong, 2020",
         worlds: BOTH,
         found_by: rule::READ_WRONG,
     },
     Plant {
         name: "snapshot-installed-and-log-kept",
-        what: "the log that a snapshot replaces stays, in memory and, where it contradicts the snapshot, in the journal",
+        what: "a log replaced by a snapshot remains in memory, and its conflicting entries remain in the journal",
         incident: "Ongaro 2014, 5.3: the follower discards its log; hashicorp/raft #545 cleared stale entries in 2023",
         worlds: BOTH,
         found_by: rule::PANIC,
@@ -192,20 +193,20 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "vote-not-persisted",
         what: "the hard state goes to disk without the vote",
-        incident: "Ongaro 2014, 3.8: a server that forgets its vote may give two in a term",
+        incident: "Ongaro 2014, 3.8: a server that forgets its vote may vote twice in a term",
         worlds: BOTH,
         found_by: rule::PROMISE_BEFORE_SYNC,
     },
     Plant {
         name: "term-and-vote-in-two-writes",
-        what: "a new term is written first, the vote in it with a later write",
+        what: "a new term and its vote are persisted in separate writes, the term first",
         incident: "hashicorp/raft keeps term, voted term and candidate under keys of their own, written one by one",
         worlds: BOTH,
         found_by: rule::PROMISE_BEFORE_SYNC,
     },
     Plant {
         name: "vote-before-sync",
-        what: "a vote is sent while it is on its way to the disk",
+        what: "a vote is sent before it is durable",
         incident: "Ongaro 2014, 3.8; the order that etcd's raft asks of each Ready",
         worlds: BOTH,
         found_by: rule::PROMISE_BEFORE_SYNC,
@@ -220,7 +221,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "message-before-vote-synced",
         what: "a candidate asks for votes before its own is synced: after a crash it can vote for another in that term",
-        incident: "raft-rs, asynchronous Ready, 2020: what is not a leader's must wait for the disk",
+        incident: "raft-rs, asynchronous Ready, 2020: a non-leader's messages must wait for the disk",
         worlds: BOTH,
         found_by: rule::PROMISE_BEFORE_SYNC,
     },
@@ -233,14 +234,14 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "timer-reset-by-refused-vote",
-        what: "asking for a vote resets the election timer even where it is rejected: a hopeless candidate keeps a good one down",
+        what: "a rejected vote request resets the election timer: a candidate that cannot win blocks one that can",
         incident: "Gjengset, Students' Guide to Raft, 2016: livelocks",
         worlds: BOTH,
         found_by: rule::LIVENESS,
     },
     Plant {
         name: "no-pre-vote",
-        what: "a node that was cut off raises its term and brings down a leader that all others hear",
+        what: "a node that was disconnected raises its term and deposes a leader that all other nodes can reach",
         incident: "Ongaro 2014, 9.6; Cloudflare's outage of November 2020",
         worlds: BOTH,
         found_by: rule::VOTE_UNANNOUNCED,
@@ -263,7 +264,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "uncommitted-records-visible",
-        what: "a leader applies, acknowledges and serves what its own disk alone holds",
+        what: "a leader applies, acknowledges and serves entries that are only on its own disk",
         incident: "MongoDB under Jepsen, 2015: dirty reads of writes that were rolled back",
         worlds: BOTH,
         found_by: rule::COMMIT_UNSAFE,
@@ -271,14 +272,14 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "overwritten-suffix-kept-in-cache",
         what: "entries that a new leader overwrites stay in the cache that Raft reads from",
-        incident: "the rule that the entry caches of TiKV and CockroachDB keep: an append cuts off what it replaces",
+        incident: "the rule of the entry caches in TiKV and CockroachDB: an append truncates the entries that it replaces",
         worlds: BOTH,
         found_by: rule::APPLIED_GAP,
     },
     Plant {
         name: "truncation-into-the-committed",
         what: "an append truncates everything after its entries, so a delayed append removes acknowledged entries",
-        incident: "Gjengset, Students' Guide to Raft, 2016: truncating where nothing conflicts takes back promises",
+        incident: "Gjengset, Students' Guide to Raft, 2016: truncating without a conflict discards acknowledged entries",
         worlds: BOTH,
         found_by: rule::PANIC,
     },
@@ -305,14 +306,14 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "applied-index-ahead-of-data",
-        what: "a base names an index whose entry its state does not hold: after a restart it is never applied",
+        what: "a base's index is ahead of its state: after a restart an entry is never applied",
         incident: "etcd 3.5.0 to 3.5.2, 2022, #13766 and its post mortem: the consistent index was saved ahead of the data",
         worlds: BOTH,
         found_by: rule::PANIC,
     },
     Plant {
         name: "applied-index-behind-data",
-        what: "a base names an index below what its state holds: after a restart an entry is applied twice",
+        what: "a base's index lags its state: after a restart an entry is applied twice",
         incident: "etcd, 2020, #11651: with authentication on, entries were applied again after a restart",
         worlds: BOTH,
         found_by: rule::PANIC,
@@ -363,7 +364,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "removed-replica-returning",
-        what: "tombstones are not looked at: a group that was removed is hosted again, without a memory of its votes",
+        what: "tombstones are ignored: a removed Raft group is hosted again without its earlier votes",
         incident: "the reason for the replica tombstones of CockroachDB and TiKV",
         worlds: WHOLE,
         found_by: rule::DURABILITY_LOST,
@@ -371,15 +372,15 @@ pub const PLANTS: &[Plant] = &[
     // Reads
     Plant {
         name: "read-index-before-term-commit",
-        what: "a new leader answers reads at a commit that may be older than its predecessor's",
+        what: "a new leader serves reads at a commit index that may be older than its predecessor's",
         incident: "Ongaro 2014, 6.4, step 1",
         worlds: BOTH,
         found_by: rule::TAIL_LINEARIZABLE,
     },
     Plant {
         name: "read-index-context-reused",
-        what: "reads are asked for under contexts that were used before: an answer to an earlier one passes for the later one's",
-        incident: "raft-rs knows reads by their context alone; seen in Balsa with a deposed leader",
+        what: "read requests reuse contexts: the response to an earlier read is mistaken for that of a later one",
+        incident: "raft-rs identifies reads only by their context; seen in Balsa with a deposed leader",
         worlds: BOTH,
         found_by: rule::CONTEXT_REUSED,
     },
@@ -392,7 +393,7 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "read-answered-before-applied",
-        what: "a confirmed read is answered before this replica has applied as far",
+        what: "a confirmed read is served before the replica has applied up to the read index",
         incident: "Ongaro 2014, 6.4, step 3",
         worlds: BOTH,
         found_by: rule::TAIL_LINEARIZABLE,
@@ -422,7 +423,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "forwarded-append-acknowledged-by-deposed",
         what: "a forwarded command is acknowledged by a leader that has since lost its leadership",
-        incident: "Elasticsearch under Jepsen, 2014: writes acknowledged by a primary that was one no more",
+        incident: "Elasticsearch under Jepsen, 2014: a deposed primary acknowledged writes",
         worlds: WHOLE,
         found_by: rule::ACKNOWLEDGED_STAYS,
     },
@@ -437,21 +438,23 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "dedup-table-left-out-of-snapshot",
         what: "sessions are not part of the state that is saved and sent",
-        incident: "Ongaro 2014, 6.3: sessions belong to the state machine; Redpanda under Jepsen, 2022: idempotent producers doubled records",
+        incident: "Ongaro 2014, 6.3: sessions belong to the state machine; Redpanda under Jepsen, 2022: idempotent \
+         producers duplicated records",
         worlds: BOTH,
         found_by: rule::STATE_DIFFERS,
     },
     Plant {
         name: "dedup-table-only-in-leaders-memory",
         what: "only the leader remembers which batches of a session it has appended",
-        incident: "Redpanda under Jepsen, 2022: what a producer had sent was forgotten with the leader",
+        incident: "Redpanda under Jepsen, 2022: producer state was lost when the leader changed",
         worlds: BOTH,
         found_by: rule::STATE_DIFFERS,
     },
     Plant {
         name: "unknown-producer-taken-anywhere",
-        what: "a producer that opened no session and is not known may begin at any sequence: what it sent before is left out in silence",
-        incident: "Apache Kafka, ProducerAppendInfo: without the state of a producer it takes any sequence",
+        what: "an unknown producer without a session may start at any sequence number: its earlier records are \
+         silently omitted",
+        incident: "Apache Kafka, ProducerAppendInfo: without producer state it accepts any sequence number",
         worlds: CORE,
         found_by: rule::ACKNOWLEDGED_STAYS,
     },
@@ -459,14 +462,14 @@ pub const PLANTS: &[Plant] = &[
         name: "unknown-producers-epoch-goes-on",
         what: "an unknown producer is told to retry under its next epoch, but its current epoch stays valid: in-flight \
          batches are appended twice",
-        incident: "what the rule of UNKNOWN_PRODUCER_ID rests on: KIP-360, 2019",
+        incident: "the basis of the UNKNOWN_PRODUCER_ID rule: KIP-360, 2019",
         worlds: CORE,
         found_by: rule::AT_MOST_ONCE,
     },
     Plant {
         name: "replaced-member-commits",
         what: "offset commits skip the membership check: a former member overwrites its successor's offsets",
-        incident: "Kafka, KIP-1251, 2025: commits of members whose partitions others had been given were let through",
+        incident: "Kafka, KIP-1251, 2025: commits were accepted from members whose partitions had been reassigned",
         worlds: WHOLE,
         found_by: rule::GENERATION_ENDS,
     },
@@ -486,21 +489,21 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "forgotten-session-taken-for-new",
-        what: "a batch of a session that is not open is appended: a late retry doubles its records",
+        what: "a batch is appended although its session is not open: a late retry duplicates its records",
         incident: "Kafka, KIP-360, on UNKNOWN_PRODUCER_ID",
         worlds: BOTH,
         found_by: rule::AT_MOST_ONCE,
     },
     Plant {
         name: "session-expiry-by-local-clock",
-        what: "the state machine takes each node's own clock for the log's time",
+        what: "the state machine uses each node's local clock as log time",
         incident: "Ongaro 2014, 6.3: servers must agree on when a session expires",
         worlds: BOTH,
         found_by: rule::STATE_DIFFERS,
     },
     Plant {
         name: "log-time-follows-any-clock",
-        what: "a leader stamps whatever its clock says, however far that is from the others' and from its own ticks",
+        what: "a leader uses its clock for timestamps, however far it is from the other clocks and from its own ticks",
         incident: "Kafka, KIP-937: timestamps from the future hold up retention",
         worlds: BOTH,
         found_by: rule::LOG_TIME,
@@ -514,14 +517,14 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "leader-report-goes-back",
-        what: "the catalog takes a report of an older leader over that of a newer one",
+        what: "the catalog lets an older leader's report overwrite a newer leader's",
         incident: "Kafka, KIP-320: stale leader epochs; Kubernetes #59848: watchers that go back in time",
         worlds: WHOLE,
         found_by: rule::LEADERS_RISE,
     },
     Plant {
         name: "watch-skips-a-revision",
-        what: "a watcher that is behind by several changes is not told of the first",
+        what: "a watcher that lags by several changes does not receive the first",
         incident: "etcd, #15220 of 2023: progress that ran ahead of events, found by its robustness tests",
         worlds: WHOLE,
         found_by: rule::WATCH_COMPLETE,
@@ -530,7 +533,8 @@ pub const PLANTS: &[Plant] = &[
         name: "log-time-stays-behind",
         what: "log time never catches up after all clocks jump ahead: records appended after a long suspend get old \
          timestamps",
-        incident: "an earlier version of Balsa: time that lagged passed for harmless, and reads by time were given old records",
+        incident: "an earlier version of Balsa: lagging log time was considered harmless, and reads by time returned old \
+         records",
         worlds: WHOLE,
         found_by: rule::LOG_TIME,
     },
@@ -557,8 +561,8 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "one-fence-too-many",
-        what: "a partition takes one fence more than its snapshots may hold: they can't be read again",
-        incident: "no known incident: one bound, held where a thing is added and where all are read",
+        what: "a partition accepts one more fence than its snapshots may contain, which makes them unreadable",
+        incident: "no known incident: one limit is enforced separately on insertion and on reading",
         worlds: WHOLE,
         found_by: rule::FAILED_UNHARMED,
     },
@@ -588,7 +592,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "subscription-skips-to-the-tail",
         what: "a subscription reconnects at the end offset: its reader misses the records in between",
-        incident: "librdkafka, #521 of 2016: a consumer whose offset is gone goes on at the end, without a word",
+        incident: "librdkafka, #521 of 2016: a consumer whose offset no longer exists silently resumes at the end",
         worlds: WHOLE,
         found_by: rule::SUBSCRIPTION_GOES_ON,
     },
@@ -609,14 +613,14 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "records-before-the-wanted-one-counted",
-        what: "a read that begins inside a batch counts the records before that: it ends too early",
-        incident: "no known incident: batches are given whole, and a count is of records",
+        what: "a read that starts inside a batch also counts the batch's earlier records, and ends too early",
+        incident: "no known incident: reads return entire batches, but count records",
         worlds: WHOLE,
         found_by: rule::TAIL_LINEARIZABLE,
     },
     Plant {
         name: "time-found-behind-its-record",
-        what: "the offset for the very time of a record is that of the next one",
+        what: "a lookup of a record's exact timestamp returns the next record's offset",
         incident: "Kafka on Pulsar, streamnative/kop #334 of 2021: the offset for a time was that of a neighbour",
         worlds: WHOLE,
         found_by: rule::BY_TIME,
@@ -624,28 +628,29 @@ pub const PLANTS: &[Plant] = &[
     // The node
     Plant {
         name: "sync-of-another-loop-taken-for-own",
-        what: "a group commit that carries what several loops of a node submitted is reported to each of them with the highest number of all",
-        incident: "no known incident: numbers of several writers over one log",
+        what: "a group commit with writes from several of a node's loops reports the highest write number of all to \
+         each loop",
+        incident: "no known incident: several writers number their writes to one log",
         worlds: WHOLE,
         found_by: rule::DURABILITY_LOST,
     },
     Plant {
         name: "segments-dropped-before-base-moved",
-        what: "files are trimmed by a log start that no durable base holds yet: after a crash they are missing",
+        what: "files are trimmed to a log start that no durable base records yet: after a crash they are missing",
         incident: "the order that Kafka's log-start-offset checkpoint has to keep (KIP-107)",
         worlds: WHOLE,
         found_by: rule::FAILED_UNHARMED,
     },
     Plant {
         name: "trim-waits-for-appends",
-        what: "what was trimmed stays on disk until enough is appended for a base to move: on a full disk for ever",
-        incident: "an earlier version of Balsa: on a full disk a trim that was agreed on made no room",
+        what: "trimmed data stays on disk until appends advance the base, which never happens on a full disk",
+        incident: "an earlier version of Balsa: on a full disk a committed trim freed no space",
         worlds: CORE,
         found_by: rule::LIVENESS,
     },
     Plant {
         name: "hung-disk-leader-goes-on",
-        what: "a leader whose sync hangs heartbeats on, and nobody takes its place",
+        what: "a leader whose sync hangs keeps sending heartbeats, so it is never replaced",
         incident: "Huang et al., Gray Failure, HotOS 2017; CockroachDB's stalled disks that kept their leases",
         worlds: WHOLE,
         found_by: rule::HUNG_DISK_LEADS,
@@ -660,8 +665,8 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "fetched-range-not-checked",
-        what: "frames that another node sends for a damaged segment are taken as they come, and one is missing",
-        incident: "Alagappan et al., FAST 2018: repair that trusts a copy spreads what is wrong with it",
+        what: "frames fetched from a peer to repair a segment are accepted unchecked, and one is missing",
+        incident: "Alagappan et al., FAST 2018: a repair that trusts a copy spreads its corruption",
         worlds: WHOLE,
         found_by: rule::DENSE,
     },
@@ -676,7 +681,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "watch-forgets-the-rest-of-a-revision",
         what: "a watch delivers only the first of several changes at one revision",
-        incident: "python-etcd3 #729 of 2019: one change at a time, and whoever goes on behind the first loses the others",
+        incident: "python-etcd3 #729 of 2019: changes arrive one at a time, and a client that resumes after the first \
+         loses the rest",
         worlds: WHOLE,
         found_by: rule::WATCH_COMPLETE,
     },
@@ -689,22 +695,23 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "lease-expired-though-renewed",
-        what: "a renewal that reaches the log between a leader's decision to end a lease and that end is acknowledged, and lost",
-        incident: "etcd #12528 of 2020, #15247 of 2023: renewals were answered, and their leases revoked",
+        what: "a renewal appended between the leader's decision to expire a lease and the expiry is acknowledged, but \
+         lost",
+        incident: "etcd #12528 of 2020, #15247 of 2023: leases were revoked although their renewals were acknowledged",
         worlds: WHOLE,
         found_by: rule::LEASE_KEPT,
     },
     Plant {
         name: "lease-keeps-keys-that-left-it",
-        what: "a lease deletes at its end what was put under it once, and without it since",
-        incident: "datenlord's etcd-client #52 of 2023: a lease ended a key that had been put anew",
+        what: "when a lease ends, it deletes keys that have since been overwritten without the lease",
+        incident: "datenlord's etcd-client #52 of 2023: a lease deleted a key that had been put again",
         worlds: WHOLE,
         found_by: rule::KEYS_LINEARIZABLE,
     },
     Plant {
         name: "queue-in-order-of-names",
-        what: "who stands first for a lock is judged by the names of the keys, and not by their create revisions",
-        incident: "the hazard of ZooKeeper's lock recipe where names begin with something else than their number",
+        what: "a lock's waiters are ordered by key name instead of create revision",
+        incident: "the hazard of ZooKeeper's lock recipe when names do not start with their sequence number",
         worlds: WHOLE,
         found_by: rule::LOCK_EXCLUSIVE,
     },
@@ -718,7 +725,7 @@ pub const PLANTS: &[Plant] = &[
     // Nodes that come and go
     Plant {
         name: "two-changes-at-once",
-        what: "a leader changes the members again before the change before it was applied",
+        what: "a leader starts a membership change before the previous one is applied",
         incident: "Ongaro 2014, 4.3: with two changes under way two majorities need not have a member in common",
         worlds: BOTH,
         found_by: rule::CHANGE_BEFORE_COMMIT,
@@ -726,27 +733,27 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "generation-given-twice",
         what: "a replica that replaces another one is given the id of an earlier one, which may have voted",
-        incident: "CockroachDB: why the tombstone of a removed replica keeps the next id that may come back",
+        incident: "CockroachDB: why a removed replica's tombstone stores the next permitted replica id",
         worlds: WHOLE,
         found_by: rule::DURABILITY_LOST,
     },
     Plant {
         name: "replica-gone-on-silence",
-        what: "a node drops a replica that the catalog does not name, though its group's leader has not said that it is out",
-        incident: "Balsa: a move that was taken back a moment later left a group with a voter that was gone",
+        what: "a node drops a replica that the catalog does not list, before the leader confirms its removal",
+        incident: "Balsa: a quickly reverted move left a Raft group with a voter that no longer existed",
         worlds: WHOLE,
         found_by: rule::VOTER_REMOVED,
     },
     Plant {
         name: "learner-taken-for-a-voter",
-        what: "the old replica is taken out before the new one votes: the group has one voter less",
+        what: "the old replica is removed before the new one is a voter: the Raft group is one voter short",
         incident: "etcd's design of learners, 2019: a member counts from when it was promoted, not from when it was added",
         worlds: WHOLE,
         found_by: rule::REPLICAS_KEPT,
     },
     Plant {
         name: "damaged-journal-begins-empty",
-        what: "a node whose journal is damaged begins a new one under its old name, and votes again before it was taken in",
+        what: "a node with a corrupt journal starts a new one under its old identity, and votes before it is readmitted",
         incident: "Alagappan et al., FAST 2018: nodes that delete a damaged log and rejoin lose what was committed",
         worlds: WHOLE,
         found_by: rule::DURABILITY_LOST,
@@ -761,77 +768,81 @@ pub const PLANTS: &[Plant] = &[
     // What operators ask for
     Plant {
         name: "voter-unknown-to-the-catalog",
-        what: "a newcomer votes before the catalog has the members on record that it joined: taken back, the move leaves a voter that is gone",
-        incident: "Balsa: a partition was lost when a move was taken back a moment later",
+        what: "a new replica votes before the catalog records the membership that it joined: reverting the move leaves \
+         a voter that no longer exists",
+        incident: "Balsa: a partition was lost when a move was quickly reverted",
         worlds: WHOLE,
         found_by: rule::VOTER_UNKNOWN,
     },
     Plant {
         name: "earlier-plan-carried-on",
-        what: "the catalog takes a list of replicas, or a report of members, that was made from an earlier plan",
-        incident: "Balsa: of nodes that joined at the same moment one got lost between such lists",
+        what: "the catalog accepts a replica list or membership report that is based on an earlier plan",
+        incident: "Balsa: when several nodes joined at once, such lists dropped one of them",
         worlds: WHOLE,
         found_by: rule::PLAN_OVERRULED,
     },
     Plant {
         name: "learner-votes-without-the-log",
-        what: "a newcomer takes another one's place before it has the log",
-        incident: "Ongaro 2014, 4.2.1: a server that votes without the log stops its group until it has it",
+        what: "a new replica replaces an old one before it has caught up",
+        incident: "Ongaro 2014, 4.2.1: a voter without the log blocks its group until it catches up",
         worlds: WHOLE,
         found_by: rule::VOTER_UNFED,
     },
     Plant {
         name: "trimmed-by-earlier-settings",
-        what: "records go by the retention that a node knew when it began to look, though a longer one was acknowledged since",
-        incident: "Balsa: all of a topic was trimmed 4.6 s after it was to keep everything",
+        what: "a node deletes records by the retention it knew when its check began, although a longer one has since \
+         been acknowledged",
+        incident: "Balsa: an entire topic was trimmed 4.6 s after its retention became unlimited",
         worlds: WHOLE,
         found_by: rule::SETTING_HOLDS,
     },
     Plant {
         name: "leader-vouched-for-by-hearsay",
-        what: "the status tells the leader that the catalog was last told of, and asks nobody who has a replica",
+        what: "the status reports the last leader recorded in the catalog, without asking any replica",
         incident: "Balsa: `status --check` said that all was well with a partition that had no leader any more",
         worlds: WHOLE,
         found_by: rule::STATUS_TRUE,
     },
     Plant {
         name: "newcomers-not-told-of",
-        what: "the status says that all is well while newcomers are fed, or members are to change",
-        incident: "Balsa: a script went on to the next node while the one before was being fed, and the cluster stopped",
+        what: "the status says that all is well while new replicas are catching up or membership changes are pending",
+        incident: "Balsa: a script moved to the next node while the previous one was catching up, and the cluster stopped",
         worlds: WHOLE,
         found_by: rule::STATUS_TRUE,
     },
     Plant {
         name: "files-go-with-their-replica",
         what: "a replica that was moved away is removed with its segments at once",
-        incident: "Balsa: nothing was left to go on with when the new members of a partition were lost",
+        incident: "Balsa: no data remained to recover from when a partition's new members were lost",
         worlds: WHOLE,
         found_by: rule::FILES_SET_ASIDE,
     },
     Plant {
         name: "plans-end-with-the-first-leader",
-        what: "only the catalog's first leader moves what a drain or a number of replicas asks for: nobody else finishes it",
+        what: "only the catalog's first leader moves replicas for a drain or a replication change: later leaders do \
+         not finish the work",
         incident: "Balsa: a replacement that was interrupted stayed half done",
         worlds: WHOLE,
         found_by: rule::REPLICAS_KEPT,
     },
     Plant {
         name: "older-program-let-in",
-        what: "a link is made with a node whose program knows less than the cluster's level",
-        incident: "Balsa: an old program came back during an upgrade, and two replicas had different records at one offset",
+        what: "a node connects with a peer that does not support the cluster's feature level",
+        incident: "Balsa: an old version restarted during an upgrade, and two replicas had different records at one offset",
         worlds: WHOLE,
         found_by: rule::OLDER_PROGRAM_REFUSED,
     },
     Plant {
         name: "half-replaced-node-let-in",
-        what: "a node that others have registered at their level, so as to replace it, is taken to know that level",
-        incident: "Balsa: `node replace` was interrupted during an upgrade, and the old program came back",
+        what: "a node that peers registered at their own feature level, in order to replace it, is assumed to support \
+         that level",
+        incident: "Balsa: `node replace` was interrupted during an upgrade, and the old version restarted",
         worlds: WHOLE,
         found_by: rule::WHOLE_OR_NOT_AT_ALL,
     },
     Plant {
         name: "copies-become-one-node",
-        what: "a directory that may have been copied before it joined takes the place that it is told, as its copies do",
+        what: "a directory that may have been copied before it joined accepts its assigned node id, as do its copies",
         incident: "Balsa 0.2.0; machines that are started from one image",
         worlds: WHOLE,
         found_by: rule::REPLICA_IN_ONE_PLACE,
@@ -845,21 +856,22 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "short-log-verified-as-equal",
-        what: "a verification compares what replicas have, and not where each begins",
+        what: "verification compares the replicas' data, but not where each log starts",
         incident: "Balsa 0.2.0: `balsa verify` called a replica equal that lacked most of the log",
         worlds: WHOLE,
         found_by: rule::VERIFY_TRUE,
     },
     Plant {
         name: "begins-anew-whatever-is-lost",
-        what: "a node whose journal can't be read gets a new place, though a group has no majority without its old one",
-        incident: "Balsa: two volumes that were mounted a minute late ended a cluster",
+        what: "a node with an unreadable journal rejoins, although a Raft group has no majority without its old replica",
+        incident: "Balsa: a cluster was lost because two volumes were mounted a minute late",
         worlds: WHOLE,
         found_by: rule::MAJORITY_GIVEN_UP,
     },
     Plant {
         name: "newcomer-taken-to-hold-its-partitions",
-        what: "what was placed on a node that has yet to come up counts as held: killed while it joins, it never gets its place",
+        what: "replicas assigned to a node that has not started yet count as stored there: if killed while joining, it \
+         is never admitted",
         incident: "Balsa: such a node waited for ever",
         worlds: WHOLE,
         found_by: rule::LEADER_IN_TIME,
@@ -867,28 +879,29 @@ pub const PLANTS: &[Plant] = &[
     // Users and rights
     Plant {
         name: "passed-on-request-speaks-as-the-node",
-        what: "a node passes a request on in its own name: the other node lets it do everything",
+        what: "a node forwards a request under its own identity, so the receiving node permits everything",
         incident: "Hardy, The Confused Deputy, 1988",
         worlds: WHOLE,
         found_by: rule::RIGHTS_HOLD,
     },
     Plant {
         name: "watch-outlives-its-right",
-        what: "a watch is judged when it is created, and never again",
-        incident: "no known incident: a right that is checked only where a stream begins",
+        what: "a watch is authorized only when it is created",
+        incident: "no known incident: a permission that is checked only when a stream opens",
         worlds: WHOLE,
         found_by: rule::RIGHTS_HOLD,
     },
     Plant {
         name: "lagging-node-not-named",
-        what: "a change of rights takes a node that does not answer for one that has the change",
-        incident: "no known incident: silence taken for consent",
+        what: "a permission change assumes that an unresponsive node has applied it",
+        incident: "no known incident: a missing response is treated as an acknowledgement",
         worlds: WHOLE,
         found_by: rule::RIGHTS_HOLD,
     },
     Plant {
         name: "revoked-right-back-after-restart",
-        what: "a node does not write that a change of rights is committed: it starts with the earlier ones, and keeps them while it is cut off",
+        what: "a node does not persist that a permission change is committed: it restarts with the old permissions, \
+         and keeps them while disconnected",
         incident: "no known incident: Raft lets a restart forget the commit index",
         worlds: WHOLE,
         found_by: rule::RIGHTS_HOLD,
@@ -896,15 +909,15 @@ pub const PLANTS: &[Plant] = &[
     // Backups and recoveries
     Plant {
         name: "recovery-takes-the-longest-log",
-        what: "a recovery goes on with the longest log, though a shorter one is of a later term",
+        what: "unsafe recovery chooses the longest log, although a shorter one has a later term",
         incident: "Ongaro 2014, 3.6.1: the later term comes first, the length second",
         worlds: WHOLE,
         found_by: rule::LOSS_NAMED,
     },
     Plant {
         name: "recovery-drops-what-was-not-known-committed",
-        what: "a recovery leaves out the entries that the survivor had not heard to be committed",
-        incident: "etcd's --force-new-cluster discards the entries behind the commit index",
+        what: "unsafe recovery omits entries that the survivor did not know were committed",
+        incident: "etcd's --force-new-cluster discards the entries after the commit index",
         worlds: WHOLE,
         found_by: rule::LOSS_NAMED,
     },
@@ -917,21 +930,21 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "given-up-node-goes-on",
-        what: "a node that a recovery has given up is not told so",
-        incident: "no known incident: nodes that were given up are a majority of what they take for their cluster",
+        what: "a node that a recovery declared lost is not notified",
+        incident: "no known incident: nodes that were declared lost form a majority of what they consider their cluster",
         worlds: WHOLE,
         found_by: rule::GIVEN_UP_ENDS,
     },
     Plant {
         name: "restored-revisions-given-again",
-        what: "restored keys go on with the next revision, which the old cluster has given out",
+        what: "a restored key-value store continues with the next revision, which the old cluster already used",
         incident: "Kubernetes, issue 118501: caches missed all changes after etcd was restored",
         worlds: WHOLE,
         found_by: rule::BACKUP_HOLDS,
     },
     Plant {
         name: "every-epoch-ends-at-the-tail",
-        what: "every leader's epoch is said to end where the log does, though its records were lost",
+        what: "every leader epoch is reported to end at the log's end offset, although its records were lost",
         incident: "Kafka, KIP-320: consumers did not notice that the log was truncated under them",
         worlds: WHOLE,
         found_by: rule::LOSS_NAMED,
@@ -939,21 +952,21 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "position-left-beyond-the-end",
         what: "a committed offset stays beyond the end of a log that has shrunk",
-        incident: "no known incident: such a consumer passes over what is appended next",
+        incident: "no known incident: such a consumer skips the records that are appended next",
         worlds: WHOLE,
         found_by: rule::BACKUP_HOLDS,
     },
     Plant {
         name: "backup-ends-one-entry-early",
         what: "a backup leaves out the last entry of each log",
-        incident: "no known incident: a range that is taken for half-open at one end alone",
+        incident: "no known incident: only one side treats a range as half-open",
         worlds: WHOLE,
         found_by: rule::BACKUP_HOLDS,
     },
     // States compared
     Plant {
         name: "state-hashed-behind-its-entry",
-        what: "a state is hashed as it is at the end of the turn, and its digest is told for the milestone within it",
+        what: "a state is hashed at the end of a turn, but the digest is reported for a milestone within that turn",
         incident: "no known incident: replicas apply the same entries in turns of different length",
         worlds: WHOLE,
         found_by: rule::HEALTHY_FENCED,
@@ -961,15 +974,15 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "condemned-files-adopted",
         what: "a rebuilt replica reuses the segments of a diverged one, and so inherits its state",
-        incident: "no known incident: what is kept to save a copy is taken for good without a look at why it was left",
+        incident: "no known incident: files kept to avoid copying are trusted without checking why they were left",
         worlds: WHOLE,
         found_by: rule::STATE_DIFFERS,
     },
     // Kafka's and etcd's protocols
     Plant {
         name: "producer-id-given-twice",
-        what: "a node that fetches a range of producer ids gives the first one away twice",
-        incident: "no known incident: the second producer's records would be acknowledged as repetitions, and never stored",
+        what: "a node that fetches a range of producer ids assigns the first one twice",
+        incident: "no known incident: the second producer's records would be acknowledged as duplicates, and never stored",
         worlds: WHOLE,
         found_by: rule::ID_GIVEN_ONCE,
     },
@@ -989,29 +1002,30 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "deposed-leader-says-not-appended",
-        what: "a Kafka producer is told that a batch was refused, though the next leader may commit it",
-        incident: "Kafka itself: NOT_LEADER_OR_FOLLOWER may follow a write that stays (Jepsen, Redpanda 21.10.1, 2022)",
+        what: "a batch is reported to a Kafka producer as rejected, although the next leader may commit it",
+        incident: "Kafka itself: NOT_LEADER_OR_FOLLOWER may follow a write that persists (Jepsen, Redpanda 21.10.1, 2022)",
         worlds: WHOLE,
         found_by: rule::FAILED_NEVER_APPEARS,
     },
     Plant {
         name: "progress-ahead-of-events",
-        what: "a watch is told of progress before the events up to that revision",
+        what: "a watch receives a progress notification before the events up to that revision",
         incident: "etcd #15220, 2023: Kubernetes resumed from there, and missed them",
         worlds: WHOLE,
         found_by: rule::AS_MODELLED,
     },
     Plant {
         name: "generations-stored-side-by-side",
-        what: "a group's next generation does not wait for the one before, and each first asks the catalog",
-        incident: "Balsa 0.2.0: of static members that came back at once, one was on record under its old id",
+        what: "a consumer group's next generation does not wait for the previous one, and each first queries the \
+         catalog",
+        incident: "Balsa 0.2.0: when static members rejoined simultaneously, one was recorded under its old id",
         worlds: WHOLE,
         found_by: rule::GENERATIONS_IN_ORDER,
     },
     Plant {
         name: "holder-trusts-its-uptime",
         what: "a lock holder considers the lock valid although the lease has expired by its wall clock",
-        incident: "Balsa 0.2.0: a holder whose machine was suspended took the lock for held",
+        incident: "Balsa 0.2.0: a client whose machine was suspended believed that it still held the lock",
         worlds: WHOLE,
         found_by: rule::SLEEPER_KNOWS,
     },
@@ -1025,15 +1039,15 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "idle-leases-gone-through",
-        what: "the leader of the keys goes through all leases at each tick",
-        incident: "Balsa 0.2.0: 74,000 leases cost 13 % of a core at rest",
+        what: "the key-value store's leader scans all leases on every tick",
+        incident: "Balsa 0.2.0: 74,000 leases cost 13 % of a core when idle",
         worlds: WHOLE,
         found_by: rule::IDLE_IS_FREE,
     },
     // New keys
     Plant {
         name: "keys-made-before-the-founders",
-        what: "the keys get as many replicas as there are nodes in a catalog that has none yet",
+        what: "the key-value store's replica count is taken from the catalog's node count before any node is registered",
         incident: "Balsa 0.2.0: puts in a cluster's first half second were acknowledged on one replica",
         worlds: WHOLE,
         found_by: rule::KEYS_REPLICATED,
@@ -1041,7 +1055,7 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "tokens-begin-again",
         what: "a recreated key-value store restarts its revisions from the beginning",
-        incident: "Balsa 0.2.0: every fence refused the holders of locks from then on",
+        incident: "Balsa 0.2.0: from then on, every fence rejected lock holders",
         worlds: WHOLE,
         found_by: rule::LOCK_EXCLUSIVE,
     },
@@ -1055,8 +1069,8 @@ pub const PLANTS: &[Plant] = &[
     },
     Plant {
         name: "drained-node-keeps-its-replicas",
-        what: "replicas move away from a node that leaves, and not from one that is drained",
-        incident: "no known incident: one of two marks is left out of a condition",
+        what: "replicas move off a leaving node, but not off a drained one",
+        incident: "no known incident: a condition omits one of two flags",
         worlds: WHOLE,
         found_by: rule::SETTLES_UNDER_LOAD,
     },
@@ -1064,7 +1078,8 @@ pub const PLANTS: &[Plant] = &[
     Plant {
         name: "group-numbers-given-again",
         what: "a restored catalog continues with the next Raft group number, so a new topic gets an old topic's producer ids",
-        incident: "Balsa 0.3.0: batches of old and new producers passed as each other's retries, and were never stored",
+        incident: "Balsa 0.3.0: batches of old and new producers were mistaken for each other's retries, and were never \
+         stored",
         worlds: WHOLE,
         found_by: rule::ID_GIVEN_ONCE,
     },

@@ -1,7 +1,6 @@
-//! How results are shown: results on standard output, progress on standard error and on a terminal only.
+//! Prints results to standard output, and progress to standard error if that is a terminal.
 //!
-//! A reader that goes away is no error: whoever printed into a closed pipe ends quietly with what was found so far
-//! unsaid.
+//! A closed pipe is not an error: the process exits silently, without reporting its findings so far.
 
 use crate::run::{Report, World};
 use crate::sweep::Swept;

@@ -1,7 +1,7 @@
-//! The rules that a run is held against: what each is called, and what it says. `cargo sim list rules` prints them.
+//! The names and descriptions of the rules that a run must satisfy. `cargo sim list rules` prints them.
 //!
-//! Names and sentences alone. Those of every step are checked in `rules`, those on what clients saw in `history`; the
-//! rest is judged by the worlds and by what runs them.
+//! This file checks nothing. `rules` checks the per-step rules, `history` checks what clients observed, and the worlds
+//! and their runner check the rest.
 
 use std::fmt;
 

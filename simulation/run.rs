@@ -1,4 +1,4 @@
-//! One run: what is asked for, and what came of it. Both worlds take the one and give the other.
+//! The parameters and the outcome of one run, common to both worlds.
 
 use super::coverage::Coverage;
 use super::faults::{FaultClass, FaultSet, Trigger};

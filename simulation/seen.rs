@@ -1,7 +1,7 @@
-//! `cargo sim coverage`: was everything seen that can happen? What stays at zero over a sweep is a hole in the net.
+//! `cargo sim coverage`: checks that every possible event occurred. A count of zero after a sweep is a coverage gap.
 //!
-//! Each world must see every class of faults and every event that it says it knows; the worlds together must take every
-//! branch that is marked with `reached!` in `simulation/probes/`. The marks are found in these files as they are now.
+//! Each world must exercise every fault class and trigger that it declares. Together, the worlds must take every branch
+//! marked with `reached!` in `simulation/probes/`. The markers are read from the current files.
 
 use crate::command_line::{BROKEN, HELD, USAGE};
 use crate::coverage::Coverage;

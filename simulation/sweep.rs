@@ -1,9 +1,8 @@
-//! Many seeds over a few worker threads: each run on a thread of its own, its panics caught, its end waited for with a
-//! bound.
+//! Runs many seeds on a few workers. Each run gets its own thread and a timeout, and its panics are caught.
 //!
-//! A fresh thread per run is part of determinism: the hash maps of dependencies draw their keys per thread, so that
-//! they iterate alike only on one that nothing ran on before. Wall-clock time lives here, and decides only how many
-//! seeds are run, never what one of them does.
+//! Determinism requires a new thread per run: hash maps in dependencies are seeded per thread, so their iteration order
+//! repeats only on an unused thread. Wall-clock time is used here, but affects only how many seeds run, never their
+//! behaviour.
 
 use crate::coverage::Coverage;
 use crate::faults::FaultSet;

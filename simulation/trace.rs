@@ -1,7 +1,7 @@
-//! What happened in a run: always as a hash, on demand as text.
+//! Records a run's events: always as a hash, and on demand as text.
 //!
-//! Text is costly, and a run can be repeated: a sweep keeps the hash alone, and a seed that broke a rule is run again
-//! with its text kept. Numbers go into the hash, never the text, so that both runs have the same one.
+//! Text is expensive and runs are repeatable, so a sweep keeps only the hash and reruns a failing seed with text
+//! enabled. The hash covers numbers, never text, so that it is the same in both runs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, BufWriter, Stdout, Write};

@@ -1,7 +1,7 @@
-//! The worlds that this build holds, and what each of them can do. Decides nothing else: a world is a function.
+//! Lists the worlds in this build and their capabilities. It has no other logic: a world is a function.
 //!
-//! A world's module offers `run`, `FAULTS` (the classes it knows), `TRIGGERS` (the events it aims at) and `ONCE_FAILED`
-//! (seeds that found something), and is listed here.
+//! Each world's module provides `run`, `FAULTS` (its fault classes), `TRIGGERS` (its triggers) and `ONCE_FAILED` (seeds
+//! that found a bug), and is listed here.
 
 use crate::run::{Registered, World};
 use crate::{core, whole};

@@ -1,5 +1,4 @@
-//! Nothing grows without bound: what replicas and journals hold is looked at now and then, and held against what their
-//! options promise.
+//! Checks for unbounded growth: periodically compares what replicas and journals retain with their configured limits.
 
 use super::world::World;
 use crate::simulation::rule;

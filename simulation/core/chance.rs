@@ -1,4 +1,4 @@
-//! What a run draws from its seed.
+//! Random choices, derived from the run's seed.
 
 use balsa::common::random::Random;
 

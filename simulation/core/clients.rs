@@ -1,9 +1,8 @@
-//! Clients of the groups: producers with a session, without one, and those that number their records by themselves;
-//! readers, users of the catalog. They time out, retry what may be retried, and go through any node. A request that
-//! nobody waits for any more may still arrive.
+//! Clients of the Raft groups: producers (with a session, without one, or with their own sequence numbers), readers and
+//! catalog clients. They time out, retry when allowed, and use any node. An abandoned request may still arrive.
 //!
-//! What they are told is held against the ledger at once: an acknowledged record lies where it was said to lie, a
-//! denied one nowhere, and no tail is behind what was acknowledged before it was asked for.
+//! Each response is checked against the ledger immediately: an acknowledged record is at the reported offset, a
+//! rejected record is absent, and an end offset covers everything acknowledged before it was requested.
 
 use super::chance::Chance;
 use super::ledger::Ledger;

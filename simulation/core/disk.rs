@@ -1,8 +1,8 @@
-//! A node's disk, with gates: an operation that takes time waits until the world lets it pass, so that anything can
-//! happen meanwhile. A crash then finds the simulated disk just as far as the operations had come.
+//! A node's disk, with gates: an operation that takes time blocks until the world releases it, so that any event can
+//! occur meanwhile. A crash leaves the simulated disk with only the operations performed so far.
 //!
-//! Wraps the simulated disk and adds nothing to what it does. Futures are woken by nobody: whoever opened a gate polls
-//! the task that stood before it.
+//! This wraps the simulated disk without changing its behaviour. Futures are never woken: the code that opens a gate
+//! polls the blocked task.
 
 use super::chance::Chance;
 use balsa::storage::disk::sim::{OperationKind, SimDisk};

@@ -1,5 +1,5 @@
-//! The end of a run: everything is healed, all goes on within a bound, all replicas become alike, and what they hold is
-//! read through and held against what was agreed on; once more after all of them were restarted.
+//! The end of a run. All faults end, progress must resume within a time limit, and all replicas must converge. Their
+//! contents are compared with what was committed, and again after all of them restart.
 
 use super::process::Process;
 use super::shared::End;

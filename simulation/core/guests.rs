@@ -1,6 +1,7 @@
-//! The core world for guests: programs outside it that append to two partitions and read them, in place of its own clients.
+//! Runs the core world with guests instead of its own clients. Guests are external programs that append to and read two
+//! partitions.
 //!
-//! Nodes, disks, faults and the rules of every step are those of every other run. Nobody but the guests trims.
+//! Nodes, disks, faults and per-step rules are the same as in any other run. Only the guests trim.
 
 use super::chance::Chance;
 use super::ending::at_once;

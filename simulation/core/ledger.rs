@@ -1,7 +1,7 @@
-//! What a partition's log holds, as its committed entries say; and what clients were promised of it.
+//! The contents of a partition's log according to its committed entries, and the promises made to clients about it.
 //!
-//! Records carry a number each that is never used twice. Filled from the first replica that applies an entry;
-//! everything that is read or acknowledged anywhere is held against it.
+//! Each record carries a unique number. The first replica to apply an entry fills the ledger, and every read and
+//! acknowledgement is checked against it.
 
 use crate::simulation::rule::{self, Rule};
 use balsa::batch;

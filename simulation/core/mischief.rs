@@ -1,12 +1,12 @@
-//! Faults: when which one strikes, and how it ends.
+//! Decides when each fault is injected and how it ends.
 //!
-//! Some strike at once, some wait for an event (`Armed`). Damage that loses bytes stays within the budget: it strikes a
-//! node only if all that was agreed on has a majority's copies without it, and no other node's files are rotten.
+//! Some faults are immediate; others wait for an event (`Armed`). Data loss stays within the damage budget: it affects
+//! a node only if all committed data is on a majority without that node, and no other node has corrupt files.
 //!
-//! Faults that seldom meet by chance are brought together: some come in bursts, a leader is struck right after another
-//! node, a new leader is asked at once to change the members, a leader is lost within a joint configuration, a log is
-//! trimmed while its leader stands still. Rot prefers idle nodes and what they wrote last, and a node may crash between
-//! any two disk operations of its start.
+//! Rare coincidences are staged: faults come in bursts, a leader fails right after another node, a new leader is
+//! immediately asked to change membership, a leader is lost during a joint configuration, or a log is trimmed while its
+//! leader is stalled. Corruption favours idle nodes and their latest writes, and a node may crash between any two disk
+//! operations during startup.
 
 use super::chance::Chance;
 use super::operator::NOBODY;

@@ -1,18 +1,18 @@
 //! The core world: pure replicas over the real journal and the real segments, on simulated disks, in one event queue.
 //!
-//! No runtime, no sockets, no threads: the world is its own driver and performs what the replicas ask for in the
-//! documented order, each disk operation of interest behind a gate of its own, so that a crash finds everything half
-//! done. So it runs tens of thousands of seeds an hour, and can do to single messages what a link never does: lose,
-//! delay, double and reorder them.
+//! There is no runtime, socket or thread. The world acts as the driver, and performs the replicas' effects in the
+//! documented order. Each relevant disk operation blocks at its own gate, so that a crash can interrupt any work. This
+//! design runs tens of thousands of seeds an hour and, unlike a real connection, can drop, delay, duplicate and reorder
+//! individual messages.
 //!
 //! ```text
-//!   world ── event queue, nodes with clocks ──┬─ process, shell    one life of a node: journal, groups, jobs behind gates
+//!   world ── event queue, nodes with clocks ──┬─ process, shell    a node's process: journal, Raft groups, gated jobs
 //!     │                                       ├─ disk              gates over the simulated disk
 //!     ├─ clients ─ ledger                     └─ shared            time, network, rules, trace
-//!     ├─ guests      in their place: the copies of a user's state machine
-//!     ├─ operator    what the catalog would decide: replicas replaced, added, moved
-//!     ├─ mischief    faults, at random and aimed
-//!     └─ watch, ending    liveness, and what must hold once all is healed
+//!     ├─ guests      instead of clients: the copies of a user's state machine
+//!     ├─ operator    replaces, adds and moves replicas, as the catalog would
+//!     ├─ mischief    random and triggered faults
+//!     └─ watch, ending    liveness, and the checks after all faults end
 //! ```
 
 mod bounds;

@@ -1,7 +1,6 @@
-//! Who decides which nodes hold a group: the catalog's part, played by the world. Replaces replicas that are gone, and,
-//! as a fault class, moves them about.
+//! Assigns Raft groups to nodes, in place of the catalog. Replaces lost replicas and, as a fault class, moves replicas.
 //!
-//! One small step at a time, through whoever leads; a step that fails is taken again later.
+//! It submits one small step at a time to the current leader, and retries failed steps later.
 
 use super::chance::Chance;
 use super::shared::{End, Event};

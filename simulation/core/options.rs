@@ -1,4 +1,4 @@
-//! What a seed draws before anything happens.
+//! The options that are derived from the seed before a run starts.
 
 use super::chance::Chance;
 use crate::simulation::faults::{FaultClass, FaultSet};

@@ -1,7 +1,7 @@
-//! One life of a node: its host, its journal, and the tasks on its disk. The world's stand-in for the driver.
+//! One process of a node: its host, journal and disk tasks. It replaces the driver in this world.
 //!
-//! What is awaited in the real driver stands before gates here (`disk`), so that a crash finds everything half done. A
-//! turn handles one event; its writes go out as one group commit, and group commits queue up while one is being synced.
+//! Operations that the real driver awaits block at gates here (`disk`), so that a crash can interrupt any of them. A
+//! turn handles one event and submits its writes as one group commit. Group commits queue while one is being synced.
 
 use super::disk::{Gate, GatedDisk, Seen as SeenOnDisk, GROUPS_DIR, JOURNAL_DIR};
 use super::shared::{End, Event, Reply, Shared};

@@ -1,4 +1,4 @@
-//! What all parts of the world share: time and the queue of what is to happen, the network, the rules, the trace.
+//! State shared across the world: time, the event queue, the network, the rules and the trace.
 
 use super::chance::Chance;
 use super::ledger::Ledger;

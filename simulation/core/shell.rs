@@ -1,6 +1,5 @@
-//! Carries out what the host of a node wants done in this world: messages go to its network, jobs wait before the
-//! disk's gates, answers take their time. And shows each step to the rules, the trace, and the faults that wait for
-//! their moment.
+//! Performs the effects that a node's host requests: sends messages to the simulated network, queues jobs at the disk's
+//! gates, and delays responses. Reports each step to the rules, the trace and the armed faults.
 
 use super::disk::Gate;
 use super::shared::{Event, Reply, Shared};

@@ -1,5 +1,5 @@
-//! Liveness: a group with a majority of healthy nodes that all reach each other goes on, whatever the others do; and
-//! all goes on once everything is healed.
+//! Liveness: a Raft group with a healthy, fully connected majority makes progress regardless of the other nodes, and
+//! every group makes progress once all faults end.
 
 use super::shared::Event;
 use super::world::World;

@@ -1,4 +1,4 @@
-//! The world: nodes with their disks and clocks, and the loop that lets one event happen after the other.
+//! The world: nodes with their disks and clocks, and the event loop.
 
 use super::chance::Chance;
 use super::clients::{Ask, Clients};

@@ -1,4 +1,4 @@
-//! The rules for the log's own time as clients see it: it never falls, and offsets are found by it.
+//! The rules for log time as clients see it: it never decreases, and lookups by time return the right offset.
 
 use super::check::broken;
 use super::placed::Placed;

@@ -1,4 +1,4 @@
-//! Holds a history against the rules, the most telling first. See the module above for what is checked.
+//! Checks a history against the rules, starting with the most informative. The parent module describes what is checked.
 
 use super::placed::{self, Placed};
 use super::{by_time, fences, keys, leaders, leases, positions, readers, sessions, shared, sweep, topics, watches};

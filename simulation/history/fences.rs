@@ -1,7 +1,7 @@
-//! The rule for fences: exclusivity holds in log order, whatever clocks and pauses do.
+//! The rule for fences: exclusivity holds in log order, regardless of clocks and pauses.
 //!
-//! In the log, the tokens of a fence never fall from one batch to a later one. And a token that somebody was told is
-//! raised shuts out every append that is sent afterwards under a lower one.
+//! A fence's tokens never decrease along the log. Once a raised token is acknowledged, every append sent later with a
+//! lower token is rejected.
 
 use super::check::broken;
 use super::placed::{seconds, Batch, Placed};

@@ -1,4 +1,4 @@
-//! Good histories of keys, leases and locks, from a model: each operation takes effect at one moment.
+//! Generates valid histories of keys, leases and locks from a model in which each operation takes effect atomically.
 
 use super::{Held, History, KeyOperation, LeaseTold};
 use rand::rngs::StdRng;

@@ -1,4 +1,4 @@
-//! Good histories of keys, leases and locks made bad; see `mutations`.
+//! Mutations that invalidate histories of keys, leases and locks; see `mutations`.
 
 use super::{Held, History, KeyOperation, LeaseTold};
 use rand::rngs::StdRng;

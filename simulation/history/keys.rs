@@ -1,9 +1,9 @@
-//! The rules for keys: what clients are told of a key must be what one copy of it could have shown them, with each
-//! operation taking effect at one moment between its invocation and its return.
+//! The rules for keys: responses must be consistent with a single copy of each key, on which each operation takes
+//! effect atomically between its invocation and its return.
 //!
-//! The search is Wing's and Gong's (*Testing and verifying concurrent objects*, 1993), with Lowe's memory of what was
-//! tried (*Testing for linearizability*, 2017), one key at a time: a history is linearizable if each object's is. What
-//! may have happened can take its place at any time after it was sent, or nowhere.
+//! The search follows Wing and Gong (*Testing and verifying concurrent objects*, 1993), with Lowe's memoization
+//! (*Testing for linearizability*, 2017). It checks one key at a time, because a history is linearizable if each
+//! object's is. An operation with an unknown outcome may take effect at any time after it was sent, or never.
 
 use super::check::broken;
 use super::placed::seconds;

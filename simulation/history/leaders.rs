@@ -1,4 +1,4 @@
-//! The rule for what the catalog says of leaders: reports of older terms change nothing, however late they come.
+//! The rule for leaders recorded in the catalog: reports from older terms have no effect, however late they arrive.
 
 use super::check::broken;
 use super::{Broken, LeaderTold};

@@ -1,4 +1,4 @@
-//! The rules for leases and locks: what somebody was promised for a time, he has for that time.
+//! The rules for leases and locks: a client keeps them for the entire time that was granted.
 
 use super::check::broken;
 use super::placed::seconds;

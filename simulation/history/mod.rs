@@ -1,16 +1,14 @@
-//! What clients saw of a run, and whether a replicated log that keeps its promises could have shown them that.
+//! Records what clients observed, and checks whether a correct replicated log could have produced it.
 //!
-//! Worlds record every operation with the moments it was invoked and returned, and, when all is healed, each node's
-//! whole log. [`History::check`] then holds all of it against the rules of [`ON_HISTORY`](crate::rule::ON_HISTORY). It
-//! looks at nothing but what was recorded, knows nothing of nodes or Raft, and takes n log n for n recorded records.
-//! Liveness is not judged here: worlds do that.
+//! The worlds record every operation with its invocation and return times and, after all faults end, each node's entire
+//! log. [`History::check`] checks these against [`ON_HISTORY`](crate::rule::ON_HISTORY). It uses only the recorded
+//! data, knows nothing of nodes or Raft, and takes O(n log n) for n records. The worlds check liveness themselves.
 //!
-//! Invariant: a record's payload number names it for good. An append of `count` records carries the numbers `payload`,
-//! `payload + 1`, ... in its records; no two appends share one, unless they are attempts at the same batch of the same
-//! session.
+//! Invariant: a payload number permanently identifies a record. An append of `count` records carries the numbers
+//! `payload`, `payload + 1`, and so on. Two appends share a number only if they are attempts at the same batch of the
+//! same session.
 //!
-//! Part of the simulator and, for its own tests, of `tests/pure`; it therefore imports from nothing but itself
-//! and `rule`.
+//! `tests/pure` also compiles this module to test it, so it imports only from itself and `rule`.
 
 mod by_time;
 mod check;

@@ -1,8 +1,8 @@
-//! Good histories, from a model: one log per partition that every operation takes effect in at one moment between its
-//! invocation and its return. What such a log shows is right by construction, so that the checker must accept it.
+//! Generates valid histories from a model with one log per partition, in which each operation takes effect atomically
+//! between its invocation and its return. They are correct by construction, so the checker must accept them.
 //!
-//! Unknown outcomes take effect or not, some long after their client gave up; sessions retry; reads are stale at times,
-//! as reads may be; tails never are.
+//! Operations with unknown outcomes may or may not take effect, some long after their client gave up. Sessions retry.
+//! Reads are sometimes stale, which is allowed; end offsets never are.
 
 use super::{
     Answer, Append, ByTime, Counted, Fence, Fenced, FinalLog, Followed, History, LeaderTold, Opened, Outcome,

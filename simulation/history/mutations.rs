@@ -1,10 +1,10 @@
-//! Good histories made bad, each in one way that a broken log could show: the checker must refuse every one, by the
-//! right rule.
+//! Mutations that each invalidate a history as a faulty log could. The checker must reject every one, by the right
+//! rule.
 //!
-//! A mutation looks for a place in the history where it applies and answers whether it found one. It names all rules by
-//! which its result may rightly be refused, since one and the same wrong often breaks several.
+//! A mutation searches the history for a place where it applies, and returns whether it found one. It lists every rule
+//! that may reject the result, since one defect often violates several.
 //!
-//! The file is long because it holds one function for each way of being wrong.
+//! The file is long because it has one function for each kind of defect.
 
 use super::key_mutations as keys;
 use super::{Append, FinalLog, History, Outcome, PartitionKey, Receipt, SessionPlace, SharedPosition, Start};

@@ -1,7 +1,7 @@
-//! Where each batch ended up: the one log that all claims of a history add up to, or the proof that there is none.
+//! Reconstructs the one log that satisfies all claims in a history, or proves that none exists.
 //!
-//! A *claim* is one client's or node's word that a record is at an offset: a receipt, a record read, a record of a
-//! final log. All claims of a partition must agree. What comes out is each batch's place, if it has one.
+//! A *claim* is a statement by a client or node that a record is at an offset: a receipt, a record that was read, or a
+//! record in a final log. All claims for a partition must agree. The result is each batch's location, if it has one.
 
 use super::check::broken;
 use super::{Append, Broken, History, Outcome, PartitionKey, SessionPlace};

@@ -1,4 +1,4 @@
-//! The rule for positions of consumers: whoever looks finds the last one committed, or one whose outcome nobody knows.
+//! The rule for committed offsets: a lookup returns the last commit, or one whose outcome is unknown.
 
 use super::check::broken;
 use super::{Broken, Outcome, PositionSeen};

@@ -1,4 +1,4 @@
-//! The checker put to the test: good histories must be accepted, each mutated one refused by the right rule.
+//! Tests the checker: it must accept valid histories, and reject each mutated one by the right rule.
 
 #[cfg(test)]
 use super::model::good_history;

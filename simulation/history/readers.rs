@@ -1,7 +1,6 @@
-//! The rules for what one reader gets over time: a subscription, over all its connections, and a read that ends by
-//! itself.
+//! The rules for what one reader receives over time, from a subscription across its connections or from a bounded read.
 //!
-//! Where a subscription at the latest record begins is judged with everything else that time decides, in `sweep`.
+//! The starting point of a subscription to the latest record depends on timing, so `sweep` checks it.
 
 use super::check::broken;
 use super::{Answer, Broken, Counted, Followed, History, Start};

@@ -1,5 +1,5 @@
-//! The rules for producers' sessions: their batches lie in their order, and a name leads back to the session that it
-//! was given to.
+//! The rules for producer sessions: their batches are stored in order, and a name resolves to the session that it was
+//! assigned to.
 
 use super::check::broken;
 use super::placed::Placed;

@@ -1,5 +1,5 @@
-//! The rules for positions that the members of a group share: whoever is given a partition goes on where the one before
-//! it last committed, and that one commits no more.
+//! The rules for a consumer group's committed offsets: a partition's new owner resumes from the previous owner's last
+//! commit, and the previous owner can no longer commit.
 
 use super::check::broken;
 use super::placed::seconds;

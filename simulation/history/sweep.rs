@@ -1,11 +1,11 @@
-//! The rules about time: what was known before an operation began, it can't contradict.
+//! The rules for real-time order: an operation cannot contradict what was known before it began.
 //!
-//! That nothing is seen before it was sent follows: what was seen up to an offset raises the floor to it, and an append
-//! that is sent later can't lie below.
+//! The check makes one pass over a partition's events. The *floor* is the lowest end offset consistent with all
+//! completed operations; it only rises. Each operation is checked against the floor at its invocation. Times are
+//! compared strictly, so events in the same microsecond are unordered.
 //!
-//! One sweep over all moments of a partition. The *floor* is the lowest tail that everything which has ended so far
-//! allows; it only rises. Whatever begins is held against the floor of that moment. Moments are compared strictly: what
-//! happens in the same microsecond has no order.
+//! It follows that no record is observed before it was sent: observing an offset raises the floor to it, and a later
+//! append cannot be stored below the floor.
 
 use super::check::broken;
 use super::placed::{seconds, Placed};

@@ -1,4 +1,4 @@
-//! The rule for topics that are altered: whoever looks sees the last change, or one whose outcome nobody knows.
+//! The rule for altered topics: a lookup returns the last change, or one whose outcome is unknown.
 
 use super::check::broken;
 use super::{Broken, Outcome, TopicSeen, TopicShape};

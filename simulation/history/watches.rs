@@ -1,4 +1,4 @@
-//! The rules for watches: forward only, complete, and the same for all who watch the same.
+//! The rules for watches: events are ordered, complete, and identical for all watchers of the same keys.
 
 use super::check::broken;
 use super::{Broken, Watch};

@@ -1,4 +1,5 @@
-//! A client of the simulated machine, as the user's program holds it. It holds each answer against the judge's record.
+//! The client through which the user's program calls the simulated machine. It checks each response against what
+//! `judge` recorded.
 
 use super::judge::Watched;
 use super::run::Stage;

@@ -1,4 +1,4 @@
-//! The copies of the user's machine: they start, die, stand still, lose their files, and start again.
+//! The copies of the user's machine, which start, crash, stall, lose their files and restart.
 
 use super::judge::{Broken, Watched};
 use super::post::{File, Post};

@@ -1,8 +1,9 @@
-//! Holds every copy and every answer against a *model*: one machine that never stops, and is given each command as the first
-//! copy applies it.
+//! Checks every copy and every response against a *model*: a machine that never stops, and receives each command when
+//! the first copy applies it.
 //!
-//! The log's order is the witness of linearizability: each answer is the model's, and each command stands behind all that were
-//! answered before it was called. Beside the model, a machine restored from the last snapshot takes every command too.
+//! Log order is the witness of linearizability: each response matches the model's, and each command follows all
+//! commands that completed before it was invoked. A second machine, restored from the last snapshot, also applies every
+//! command.
 
 use super::Condition;
 use crate::machine::snapshot::{difference, null_hint, short, sorted};

@@ -1,9 +1,9 @@
-//! What users of `balsa::simulation` hold: a simulation is described, and then run seed by seed.
+//! The public API of `balsa::simulation`: users describe a simulation, then run it for each seed.
 //!
 //! ```text
-//!   mod ─> shrink ─> run ─┬─ client, copies    the user's programs and `balsa::machine` as shipped, in `tasks`
-//!                         ├─ post              their surroundings: requests to the core world, and its time
-//!                         └─ judge             sees every command that a copy applies
+//!   mod ─> shrink ─> run ─┬─ client, copies    the user's programs and the production `balsa::machine`, in `tasks`
+//!                         ├─ post              their environment: requests to the core world, and its time
+//!                         └─ judge             checks every command that a copy applies
 //! ```
 
 mod client;

@@ -1,4 +1,4 @@
-//! All that a run follows from, beside the user's code.
+//! All inputs that determine a run, apart from the user's code.
 
 use crate::simulation::core::FAULTS;
 use crate::simulation::faults::FaultSet;

@@ -1,6 +1,7 @@
-//! The surroundings of a simulated copy. Its requests are left on a desk, from which the run takes them to the core world.
+//! The environment of a simulated copy. It queues the copy's requests, and the run submits them to the core world.
 //!
-//! They fail as the real client's do: what did not happen is tried again for a while, what may have happened is reported.
+//! Failures are handled as in the real client: a request that did not happen is retried for a while, and one that may
+//! have happened is reported.
 
 use crate::machine::surroundings::{Setting, Surroundings, Topic};
 use crate::simulation::core::guests::{Heard, What, Wish};

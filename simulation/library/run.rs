@@ -1,4 +1,5 @@
-//! One run: ten simulated seconds of faults and calls, then everything heals, the clients end, and all copies catch up.
+//! One run: ten simulated seconds of faults and calls, after which all faults end, the clients finish, and all copies
+//! catch up.
 
 use super::client::Client;
 use super::copies::{self, COPIES};

@@ -1,7 +1,7 @@
-//! Looks for a shorter run that breaks the same rule: with fewer faults, fewer clients, and other seeds.
+//! Searches for a shorter run that violates the same rule, using fewer faults, fewer clients and other seeds.
 //!
-//! Any change makes another run of a seed, so nothing is cut out of the first one. Each attempt is a run of its own, given up
-//! once its story is longer than the best.
+//! Any change alters the run that a seed produces, so events cannot be removed from the original. Each attempt is a
+//! separate run, which is abandoned once it is longer than the best so far.
 
 use super::judge::{Broken, Finding};
 use super::plan::{Plan, FAULTS_OF_COPIES};

@@ -1,7 +1,7 @@
 //! Inserts the probes, planted bugs and marked branches, into the text of `src/`. `build.rs` does that for the simulator's
 //! build, and `tests/pure/tidy.rs` checks that it can.
 //!
-//! The `.txt` files of this folder hold the probes:
+//! The `.txt` files in this directory contain the probes:
 //!
 //! ```text
 //! === src/group/proposals.rs
@@ -12,9 +12,9 @@
 //!
 //! A line `=== PATH` names a source file, and blank lines separate the *snippets* below it. A snippet is a piece of that
 //! file with *insertions* between `{+` and `+}`. Without them it must occur in the file exactly once. White space and `//`
-//! comments do not count, here or there.
+//! comments are ignored in both.
 //!
-//! A snippet can't remove or replace anything, so the simulator always runs the production code itself. An insertion
+//! A snippet cannot remove or replace anything, so the simulator always runs the production code itself. An insertion
 //! adds no line, so line numbers stay those of `src/`.
 
 use std::collections::BTreeMap;

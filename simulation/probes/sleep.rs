@@ -1,4 +1,4 @@
-//! The clocks of a simulated machine that was suspended. `src/common/clock.rs` adds what stands here to the runtime's.
+//! Clock offsets of a simulated machine that was suspended. `src/common/clock.rs` adds them to the runtime's clocks.
 
 use madsim::task::NodeId;
 use std::cell::Cell;

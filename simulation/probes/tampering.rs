@@ -1,8 +1,8 @@
-//! Where planted bugs reach into a replica: what would be wrong with its turn, its messages, its base, and with Raft,
-//! whose code is not ours to spoil.
+//! Planted bugs that alter a replica's turn, messages or base, or imitate defects in the raft crate, which we cannot
+//! modify.
 //!
-//! `group.txt` inserts this module into `src/group`, and the calls of it. Each bug is what an implementation with it would
-//! do by itself; `cargo sim planted --list` names them.
+//! `group.txt` inserts this module and the calls to it into `src/group`. Each bug behaves as an implementation with
+//! that defect would; `cargo sim planted --list` lists them.
 
 use super::effects::Effects;
 use super::machine::{EntryStamp, StateMachine};

@@ -1,4 +1,4 @@
-//! Counts the entries of `SharedMap`s that a run goes through: a measure of work that needs no real time.
+//! Counts the `SharedMap` entries that a run visits, to measure work without a real clock.
 
 use std::cell::Cell;
 

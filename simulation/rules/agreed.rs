@@ -1,5 +1,5 @@
-//! What a group has agreed on: the committed prefix, the configurations, the leaders; and a state machine that applies
-//! the prefix once, from the beginning, without a restart or a snapshot ever.
+//! A Raft group's committed prefix, configurations and leaders, and a reference state machine that applies the prefix
+//! once from the beginning, without restarts or snapshots.
 
 use super::generations::Generations;
 use super::kept::{digest_of, EntryMark};

@@ -1,8 +1,8 @@
-//! When a replica may stand for election, judged the moment it asks for votes.
+//! The rules for starting an election, checked when a replica requests votes.
 //!
-//! It asks a majority first whether they would vote for it (Ongaro 2014, 9.6), unless its leader told it to campaign at
-//! once; and it has applied every change of membership that it knows to be committed, or it would count by a
-//! configuration that is over (etcd #7280, #12133).
+//! The replica must first win a pre-vote (Ongaro 2014, 9.6), unless its leader asked it to campaign immediately. It
+//! must also have applied every membership change that it knows is committed, or it would count votes by an obsolete
+//! configuration (etcd #7280, #12133).
 
 use super::Breach;
 use crate::simulation::rule;

@@ -1,7 +1,7 @@
-//! The rule for what is agreed on of consumer groups: a member that has gone, or was replaced, never comes back.
+//! The rule for committed consumer group state: a member that left or was replaced never reappears.
 //!
-//! No id is given twice. So a generation that has such a member is older than the one that it overwrites. Their numbers
-//! don't tell: a static member comes back under a new id and the same number.
+//! Member ids are never reused, so a generation with such a member is older than the one that it overwrites. Generation
+//! numbers cannot show this, because a static member returns with a new id under the same number.
 
 use balsa::group::machine::StateMachine;
 use balsa::state::consumers::ConsumersCommand;

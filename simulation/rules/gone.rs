@@ -1,6 +1,7 @@
-//! The rules for replicas that go: none that still votes, and none that alone has what was acknowledged.
+//! The rules for removing replicas: a removed replica must not be a voter, or have the only copy of acknowledged data.
 //!
-//! Whether a group was deleted is asked of the catalog's reference, which has applied all that any node can know of it.
+//! The catalog's reference state machine determines whether a Raft group was deleted, since it has applied everything
+//! that any node can know.
 
 use super::{Breach, GroupModel, Rules};
 use crate::simulation::rule;

@@ -1,7 +1,9 @@
-//! What one replica's journal must hold, rebuilt from what the replica wanted written and what it was told of it.
+//! The expected contents of a replica's journal, derived from the writes that it requested and the confirmations that
+//! it received.
 //!
-//! Nothing here looks into the journal: it is the other side of the comparison. Entries are remembered as term and
-//! digest. Bases that the driver records by itself are not seen, and need not be: they cover what was applied.
+//! This module never reads the journal, which is the other side of the comparison. It stores each entry as a term and a
+//! digest. It does not observe bases that the driver records on its own, and need not, since they cover only applied
+//! entries.
 
 use balsa::ids::LogIndex;
 use balsa::storage::journal::{GroupWrite, RecoveredGroup};

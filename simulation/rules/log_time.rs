@@ -1,13 +1,19 @@
-//! The rule for the log's own time: a node whose clock is far from all others' stamps nothing with it, and no leader's
-//! log time outruns its ticks.
+//! The rule for log time: a node whose clock is far from all others does not use it for timestamps, and no leader's log
+//! time advances faster than its ticks.
 //!
-//! Fed with how far each clock is off, with who heard from whom, and with what leaders append. From these alone it
-//! reckons whether a leader may take its clock for right: a node knows another's clock from the last message it got of
-//! it, and that may be older than the jump of one of the two. Where a majority of what it can have heard speaks against
-//! its clock, the log's time may run no further ahead of the true time than it was before, unless a majority of all
-//! clocks was as far ahead; and no further, whatever was heard, if this leader has stamped with a clock that all agreed
-//! with, and its own has jumped since and a moment ago. Nor may it lag: whoever reads by time would be given what is
-//! older. Once all clocks have been right for a while, what a leader stamps is near the true time.
+//! The inputs are each clock's error, which nodes heard from which, and what leaders append. These alone determine
+//! whether a leader may trust its clock. A node knows a peer's clock from the peer's last message, which may predate a
+//! jump of either clock.
+//!
+//! Log time must not move further ahead of true time than it already was in two cases:
+//!
+//! - A majority of the readings that the leader can have received contradict its clock, unless a majority of all clocks
+//!   was as far ahead.
+//! - Regardless of those readings, the leader has assigned timestamps from a clock that all nodes agreed with, and its
+//!   clock has since jumped, a moment ago.
+//!
+//! Log time must not lag either, or reads by time would return older records. Once all clocks have been correct for a
+//! while, a leader's timestamps must be close to true time.
 
 use balsa::group::entry;
 use balsa::group::observe::Observed;

@@ -1,6 +1,7 @@
-//! The rule for nodes that begin anew or are given up: unless an operator forces it, every group keeps its majority.
+//! The rule for nodes that rejoin or are declared lost: every Raft group keeps its majority, unless an operator forces
+//! the change.
 //!
-//! Which replicas are lost is found out by comparing the catalog before and after each command.
+//! Lost replicas are identified by comparing the catalog before and after each command.
 
 use super::plans::of;
 use balsa::ids::{GroupId, NodeId, ReplicaId};

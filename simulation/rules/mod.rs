@@ -1,11 +1,11 @@
-//! The rules that hold at every step of every replica, in both worlds.
+//! The rules that apply at every step of every replica, in both worlds.
 //!
-//! Fed with what the driver tells an onlooker ([`Observed`]), and with when a node went down. They trust nothing of the
-//! code under test: what a replica has on disk is rebuilt from what it wanted written and what it was told of it
-//! ([`kept`]); what the group has agreed on from what its replicas applied ([`agreed`]). The first broken rule is kept,
-//! all after it is ignored.
+//! The inputs are the events that the driver reports ([`Observed`]) and the times at which nodes stop. The rules do not
+//! trust the code under test. They derive a replica's durable state from its requested and confirmed writes ([`kept`]),
+//! and a Raft group's committed state from what its replicas applied ([`agreed`]). Only the first violation is
+//! recorded.
 //!
-//! What each rule says stands in [`crate::simulation::rule::EVERY_STEP`].
+//! [`crate::simulation::rule::EVERY_STEP`] describes each rule.
 
 pub mod agreed;
 mod campaigns;

@@ -1,8 +1,8 @@
-//! The rules for what the catalog says of groups: nothing that was made from an earlier plan takes a later one back, and
-//! nobody votes of whom it does not know.
+//! The rules for Raft group membership in the catalog: a command based on an earlier plan never reverts a later plan,
+//! and the catalog knows every voter.
 //!
-//! When a plan last changed is found out by comparing the catalog before and after each command; what the catalog itself
-//! remembers of that is not looked at.
+//! Plan changes are detected by comparing the catalog before and after each command, without using the catalog's own
+//! record of them.
 
 use super::{Breach, Rules};
 use crate::simulation::rule;

@@ -1,4 +1,4 @@
-//! One replica under the rules, and each kind of step held against them.
+//! Tracks one replica, and checks each kind of step against the rules.
 
 use super::campaigns::Campaigns;
 use super::kept::{mark_of, Kept, Written};

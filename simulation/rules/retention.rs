@@ -1,10 +1,11 @@
-//! The rules for retention: what nobody asked to be trimmed goes only once it is as old as its topic keeps records. Its
-//! age is that of the log's own time, whatever any clock says, without what that jumped over; and if no clock was wrong,
-//! that of the true time too.
+//! The rules for retention: unless a client trims it, a record is deleted only when it reaches the topic's retention
+//! age. Age is measured in log time, excluding jumps and regardless of any clock. If no clock was wrong, it is also
+//! measured in true time.
 //!
-//! What a topic keeps may change meanwhile. A change that is under way may hold or not; one that was acknowledged holds.
+//! Retention may change during a run. A pending change may or may not apply; an acknowledged change must.
 //!
-//! Fed with what the replicas of a partition apply. All apply the same, so each entry is looked at once.
+//! The input is the entries that a partition's replicas apply. All replicas apply the same entries, so each is checked
+//! once.
 
 use crate::simulation::rule::{self, Rule};
 use balsa::common::results::CommandResult;

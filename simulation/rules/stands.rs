@@ -1,4 +1,5 @@
-//! How a group stands in truth: who votes, has what, and leads. The worlds judge by it what nodes say of themselves.
+//! A Raft group's actual state: its voters, their data and its leader. The worlds check the nodes' own reports against
+//! it.
 
 use super::{GroupModel, Rules};
 use balsa::group::observe::Observed;

@@ -1,11 +1,10 @@
-//! Faults aimed at events: looks on at every step of every replica and every operation of every disk, and strikes when
-//! the event comes that a fault was armed for. Also knows who leads, and whether a node with a hung disk goes on
-//! leading.
+//! Triggered faults. Observes every replica step and disk operation, and injects an armed fault when its trigger fires.
+//! Also tracks leaders, and whether a node with a hung disk remains leader.
 //!
-//! Operators and meetings may wait for an event as well, and do then what seldom meets it by chance.
+//! Operators and staged coincidences can also wait for a trigger, to act at a moment that chance would rarely pick.
 //!
-//! Strikes on the spot, on the task that does the thing: what it would have done next never happens. Some faults come a
-//! moment later instead, so that what was just sent gets out.
+//! A fault is injected immediately, on the triggering task, so that task's next step never runs. Some faults are
+//! delayed briefly instead, so that messages just sent can leave.
 
 use super::machine::{End, Happened, Machine, Watch};
 use super::stage::{now_us, Stage};

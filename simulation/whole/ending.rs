@@ -1,5 +1,5 @@
-//! The end of a run: all is healed, appends must resume, every replica must converge, and what clients saw must hold
-//! together.
+//! The end of a run: all faults end, appends must resume, every replica must converge, and the clients' history must be
+//! consistent.
 
 use super::clients::stubs::{self, Wanted};
 use super::clients::{Log, Shared};

@@ -1,7 +1,7 @@
-//! A fault that no checksum notices: one replica of a partition comes back with another state than its log gives.
+//! A fault that no checksum detects: one replica of a partition restarts with a state that does not match its log.
 //!
-//! It strikes when all else is over, so that the replica can't hand its state to one that lags. What is forged changes no
-//! answer to a client. The replica must be condemned and made anew, also if its node's power fails on the way.
+//! It is injected last, so that the replica cannot send its state to a lagging one. The alteration affects no response
+//! to a client. The replica must be marked as diverged and rebuilt, even if its node loses power meanwhile.
 
 use super::clients::Shared;
 use super::ending::LIVENESS_BOUND;

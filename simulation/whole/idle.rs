@@ -1,8 +1,9 @@
-//! What is idle costs nothing. Clients bring many things of one kind to a cluster at rest, and leave them alone.
+//! Checks that idle objects cost nothing. Clients create many objects of one kind in an idle cluster, and leave them
+//! unused.
 //!
-//! Work is counted in *steps*: allocations, and entries of the state machines' tables that somebody goes through. A loop that
-//! does neither is not seen. Steps and bytes are those of the whole run, the simulator's own too, and differ where the trace
-//! is kept as text. So they decide the verdict alone, never what happens next.
+//! Work is counted in *steps*: allocations, and visited entries of the state machines' tables. A loop that does neither
+//! goes unnoticed. Steps and bytes cover the entire run, including the simulator, and change when the trace is kept as
+//! text. They therefore decide only whether the run passes, never what happens next.
 
 use super::clients::kafka::connection::Connection;
 use super::clients::kafka::to_coordinator;

@@ -1,4 +1,4 @@
-//! What nodes log goes into the trace, as text beside the events: it decides nothing and is no part of the hash.
+//! Copies the nodes' logs into the trace as text. They do not affect the run or its hash.
 
 use super::stage::{now_us, Stage};
 use balsa::common::telemetry::message;

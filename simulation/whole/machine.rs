@@ -1,8 +1,8 @@
-//! One machine of the cluster: its disk, its clock, and the process that runs on it or doesn't.
+//! One machine of the cluster: its disk, its clock and its process, if one is running.
 //!
-//! A process is the shipped node, `balsa::node::run`, told its small files and who looks on. It ends by itself (its
-//! world is told with what error) or is ended: then its disk is frozen first, because destructors run in the
-//! simulation, and the next life finds what a kill or a power failure leaves.
+//! The process is the production node, `balsa::node::run`, configured with small files and an observer. It either exits
+//! and reports its error to the world, or is killed. The disk is frozen before a kill, because destructors still run in
+//! the simulation. The next process then finds what a real kill or power failure would leave.
 
 use super::options::Options;
 use super::stage::{now_us, Stage};

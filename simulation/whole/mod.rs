@@ -1,15 +1,15 @@
-//! The whole world: three or five shipped nodes under madsim, from the gRPC services down to the disk, real clients, every
-//! fault.
+//! The `whole` world: three or five production nodes under madsim, from the gRPC services down to the disk, with real
+//! clients and every fault.
 //!
 //! ```text
-//!   run ─> options (drawn) ─> world: machines, clients, the agenda of faults ─> ending: heal, liveness, final reads
+//!   run ─> options by seed ─> world: machines, clients, the fault schedule ─> ending: heal, liveness, final reads
 //!                               │
 //!                               └─ stage: trace, counters, rules at every step, history
 //! ```
 //!
-//! Everything follows from the seed: each part draws from a generator of its own, and the runtime's order of tasks and
-//! delays of messages from one more. It refuses to know why a rule holds: it breaks things, and tells the rules what it
-//! sees.
+//! The seed determines everything. Each component has its own random generator, and another determines task order and
+//! message delays. The world does not know why a rule holds: it injects faults, and reports its observations to the
+//! rules.
 
 mod aims;
 mod clients;

@@ -1,7 +1,7 @@
-//! Cuts in the network. Several may lie over the same link; it is open again when the last one is mended.
+//! Network cuts. Several may affect one link, which reopens when the last of them ends.
 //!
-//! A cut loses nothing for good: the simulated network holds back what was sent over it and tries again, later and
-//! later, so that the ends have to notice by themselves. New connections over it are refused at once.
+//! A cut never drops data permanently. The simulated network holds the data and retries with backoff, so the endpoints
+//! must detect the cut themselves. New connections across it are refused immediately.
 
 use madsim::net::NetSim;
 use madsim::task::NodeId;

@@ -1,4 +1,4 @@
-//! The keys come into being when a client first asks for them: in the cluster's first moments, or after they were deleted.
+//! Tests creation of the key-value store on first use: just after bootstrap, or after the store was deleted.
 
 use super::clients::stubs;
 use super::ending::LIVENESS_BOUND;

@@ -1,5 +1,5 @@
-//! What a run is like, drawn from its seed before anything happens: how many nodes, how large files get, how slow the
-//! network and the disks are, and which classes of faults are on.
+//! The options derived from the seed before a run starts: node count, file sizes, network and disk latency, and enabled
+//! fault classes.
 
 use super::recovery::Disaster;
 use crate::faults::{FaultClass, FaultSet};

@@ -1,7 +1,8 @@
-//! The rule for rights: once a change has answered, it holds on every node that the answer did not name.
+//! The rule for permissions: an acknowledged change applies on every node that the response did not list.
 //!
-//! Each guest is given its rights once and loses them once, so a request that comes late can't give them back. Moments
-//! are payload numbers, which only rise: a record or a value in a stream tells by its number when it was made.
+//! Each guest's permissions are granted once and revoked once, so a delayed request cannot restore them. Payload
+//! numbers only increase and serve as timestamps: the number of a record or value in a stream shows when it was
+//! created.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! The rule for what a replica leaves when it is moved away: its segments stay on its node.
+//! The rule for moved replicas: their segments remain on the old node.
 //!
-//! They may go once the topic is deleted or the partition is to come back, and when the disk runs low. So the rule
-//! judges only nodes that nothing has been wrong with for a while. Segments that hold next to nothing are not kept.
+//! The segments may be deleted when the topic is deleted, the partition is about to return, or disk space is low. The
+//! rule therefore checks only nodes that have been healthy for a while. Nearly empty segments are not kept.
 
 use super::machine::DATA_DIR;
 use super::options::Options;

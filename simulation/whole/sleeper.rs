@@ -1,8 +1,8 @@
-//! The machine of a lock's holder is suspended, and another client holds the lock when it wakes.
+//! Suspends a lock holder's machine. When it resumes, another client holds the lock.
 //!
-//! Timers stand still on a suspended machine, but all simulated machines share theirs. So the sleep takes next to no simulated
-//! time, and the world brings about what a long one leaves behind: the lease is gone, the machine's connections are dead, and its
-//! clocks are ahead of its timers.
+//! Timers stop on a suspended machine, but all simulated machines share their timers. The suspension therefore takes
+//! almost no simulated time, and the world creates the effects of a long one: the lease is gone, the machine's
+//! connections are dead, and its clocks are ahead of its timers.
 
 use super::clients::{stubs, Client, Shared};
 use super::ending::{DESK, LIVENESS_BOUND};

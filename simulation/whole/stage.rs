@@ -1,6 +1,7 @@
-//! What all parts of a run share: the trace, the counters, the rules, the history, the first broken rule.
+//! State shared across a run: the trace, counters, rules, history and first violation.
 //!
-//! One lock, taken for a moment and never across an await. Whoever holds it calls nothing that could take it again.
+//! One lock protects it, and is held briefly and never across an await. Code that holds the lock must not call anything
+//! that could acquire it again.
 
 use super::options::Options;
 use super::recovery::Ledger;

@@ -1,9 +1,8 @@
-//! How each group really stands, beside what nodes say of it: whether those who should vote are there and have the log,
-//! and who leads.
+//! Tracks each Raft group's actual state, independently of what nodes report: its leader, and whether its intended
+//! voters exist and have the log.
 //!
-//! Looked at now and then, whenever a replica does something. From that follow two rules: a group whose nodes are all
-//! well has a leader before long, whatever goes wrong elsewhere; and nobody is told that all is well where something has
-//! long been wrong.
+//! The state is sampled periodically, on replica activity, for two rules. A group whose nodes are all healthy soon has
+//! a leader, regardless of faults elsewhere. The status never says "all is well" during a long-standing problem.
 
 use super::options::Options;
 use crate::rules::{Rules, Stands};

@@ -1,7 +1,7 @@
-//! Whether the status tells what is wrong, when one thing is wrong alone: nobody leads a topic, for its two nodes don't
-//! reach each other; or a replica is on its way to another node.
+//! Checks that the status reports an isolated problem: a topic has no leader because its two nodes cannot reach each
+//! other, or a replica is moving to another node.
 //!
-//! Tried once all is healed. Under faults something is always told, and nobody would notice what is missing beside it.
+//! This runs after all faults end. Under faults the status always reports some problem, which would hide an omission.
 
 use super::clients::stubs;
 use super::clients::Shared;

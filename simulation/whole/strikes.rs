@@ -1,7 +1,7 @@
-//! What goes wrong and when: one agenda of all that is to happen, from which the next thing is taken at its time.
+//! Schedules faults on a single agenda, whose items run when they are due.
 //!
-//! Each fault is drawn when the one before struck, and puts its own end on the agenda. Damage, that is what loses
-//! synced bytes, is kept to a minority of nodes. What the faults do stands in the files below, one for each kind.
+//! Each fault is chosen when the previous one is injected, and schedules its own end. Damage, meaning loss of synced
+//! data, is limited to a minority of nodes. Each submodule implements one kind of fault.
 
 mod calm;
 mod clocks;

@@ -1,7 +1,7 @@
-//! What is tried in a calm, and judged: how requests are refused while disks are full or a node sees no majority.
+//! Checks, during a calm period, how requests are rejected while disks are full or a node cannot reach a majority.
 //!
-//! Such promises can't be held against random faults, for there is always another reason why an answer may be late or
-//! different. So all is healed first, and then one thing is wrong alone.
+//! These guarantees cannot be checked under random faults, where a late or different response always has another
+//! explanation. All faults therefore end first, and then a single one is injected.
 
 use super::clients::stubs::{self, Wanted};
 use super::clients::{Log, Shared};

@@ -1,8 +1,8 @@
-//! What must get done while appends go on and one node is struck again and again: a replica catches up, a drained node
-//! empties, and a consumer group settles. Each has its bound.
+//! Checks progress while appends continue and one node fails repeatedly: a replica catches up, a drain completes, and a
+//! consumer group stabilizes, each within a time limit.
 //!
-//! The cluster is whole when this begins, and a majority stays well. Replicas are judged by their disks and by what their
-//! groups have agreed on, not by what nodes say.
+//! The cluster is intact at the start, and a majority stays healthy. The checks use the replicas' disks and committed
+//! state, not what nodes report.
 
 use super::clients::{self, Shared};
 use super::ending::{self, DESK};

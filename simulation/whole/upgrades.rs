@@ -1,9 +1,10 @@
-//! Nodes that come back with another version of the program: a next release, or the present one again as long as the
-//! cluster allows it.
+//! Restarts nodes with a different version: the next release, or the current one again while the cluster allows a
+//! downgrade.
 //!
-//! The next release knows one level more, see `balsa::state::catalog::rehearsal`. An operator may go back too late:
-//! then the older program must refuse the directory; and where an old copy of `IDENTITY` lets it open all the same, it
-//! must stop at the first thing that it does not know. A copy of the whole disk tells it nothing: the others must refuse it.
+//! The next release supports one more feature level; see `balsa::state::catalog::rehearsal`. If an operator downgrades
+//! too late, the older version must reject the directory. If an old copy of `IDENTITY` lets it open the directory
+//! anyway, it must stop at the first data that it does not understand. It cannot detect an old copy of the entire disk,
+//! so its peers must reject it.
 
 use super::ending::LIVENESS_BOUND;
 use super::machine::{End, Machine, DATA_DIR};

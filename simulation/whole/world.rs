@@ -1,8 +1,8 @@
-//! The course of a run: found a cluster, make topics, let clients loose, strike, heal, and look whether all came well
-//! out of it.
+//! The phases of a run: bootstrap a cluster, create topics, start clients, inject faults, end them, and check the
+//! outcome.
 //!
-//! Once or more in a run there is a calm: all is healed but a partial partition, or a leader that can't reach its
-//! followers, which must not keep the others from going on.
+//! Each run has at least one calm period. Its only fault is a partial network partition or a leader that cannot reach
+//! its followers, and the other nodes must still make progress.
 
 use super::aims::Aims;
 use super::clients::{self, administrator, Clients, Log, Shared};

@@ -1,7 +1,7 @@
-//! The administrator: it switches rights on before the first fault, then gives one guest after the other its rights and
-//! takes them away, in every way that there is.
+//! The administrator enables access control before the first fault, then grants and revokes each guest's permissions in
+//! turn, using every available method.
 //!
-//! The administrator and the clients that work have certificates, and keep their rights. Guests have a password.
+//! The administrator and the workload clients have certificates and keep their permissions. Guests have passwords.
 
 use super::super::machine::Happened;
 use super::super::rights::STRANGER;

@@ -1,4 +1,5 @@
-//! Clients that append by hand: one batch after the other, on a stream, or in a session that they keep themselves.
+//! Clients that append with raw requests: one batch at a time, on a stream, or in a session that they manage
+//! themselves.
 
 use super::super::stage::now_us;
 use super::{fields, stubs, Client, Log};

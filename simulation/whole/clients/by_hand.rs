@@ -1,5 +1,5 @@
-//! A client without a library, that asks for all there is to be asked: it makes a topic of its own, alters and uses it,
-//! and looks at the cluster.
+//! A client that sends every kind of request without a library. It creates, alters and uses its own topic, and inspects
+//! the cluster.
 
 use super::fields::sent;
 use super::stubs::{self, Wanted};

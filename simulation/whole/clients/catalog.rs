@@ -1,4 +1,4 @@
-//! Clients of the catalog: topics come and go, leaders are watched, the state of the cluster is asked for.
+//! Catalog clients, which create and delete topics, watch leaders and query the cluster's state.
 
 use super::super::stage::now_us;
 use super::{stubs, Client};

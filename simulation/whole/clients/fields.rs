@@ -1,9 +1,7 @@
-//! Which calls the clients of a run have made, which fields they have set, and which there are: in `balsa.v1`, in etcd's API
-//! and in Kafka's.
+//! Tracks which calls and fields of `balsa.v1`, etcd's API and Kafka's API the clients of a run have used.
 //!
-//! What there is comes from the APIs' own descriptors: a field that is added to a request counts as a hole in the net
-//! until some client sets it. Only what clients send by hand goes past here; what the shipped client sends is its own
-//! affair.
+//! The full list comes from the APIs' descriptors, so a new request field is a coverage gap until a client sets it.
+//! Only raw requests are tracked, not those of the production client.
 
 use super::kafka;
 use balsa::common::wire::{etcd, DESCRIPTORS};

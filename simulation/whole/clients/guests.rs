@@ -1,7 +1,7 @@
-//! Guests: users who have their rights for some seconds, and go on asking once these are gone.
+//! Guests: users who have permissions for a few seconds, and keep sending requests after revocation.
 //!
-//! They ask through any node, with their password or with a token, and keep streams open. Each answer is held against
-//! the rule in `rights` at once.
+//! They use any node, authenticate with a password or token, and keep streams open. Each response is checked
+//! immediately against the rule in `rights`.
 
 use super::super::rights::STRANGER;
 use super::super::stage::now_us;

@@ -1,4 +1,4 @@
-//! Clients of the keys: they read, put, delete and exchange a few of them through any node, and watch them all.
+//! Key-value clients, which read, put, delete and swap a few keys through any node, and watch all of them.
 
 use super::super::stage::now_us;
 use super::{etcd, stubs, Client};

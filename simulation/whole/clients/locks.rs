@@ -1,4 +1,4 @@
-//! Clients that hold something for a time: a lease that they renew by hand, or a lock, under whose token they append.
+//! Clients that hold a lease and renew it explicitly, or hold a lock and append with its fencing token.
 
 use super::super::stage::now_us;
 use super::{stubs, Client};

@@ -1,8 +1,8 @@
-//! The clients of a run: what they share, and one task for each, on machines of their own.
+//! The clients of a run and their shared state. Each client is a task, and clients run on their own machines.
 //!
-//! Each draws what it does from a generator of its own, goes through any node or through the shipped client, waits for
-//! answers with a wait that it draws too, and records what it was told. The history's checker judges that at the
-//! end. Guests, and clients that have their topics or keys to themselves, hold their answers against a rule at once.
+//! Each chooses its actions and timeouts with its own random generator, uses any node or the production client, and
+//! records the responses for the history checker to check at the end. Guests, and clients with exclusive topics or
+//! keys, check their responses immediately.
 
 pub mod administrator;
 mod appends;

@@ -1,4 +1,4 @@
-//! A client that commits how far it has read, for a group of its own, and looks it up through any node.
+//! A client that commits offsets for its own consumer group, and fetches them through any node.
 
 use super::by_hand::ask;
 use super::fields::sent;

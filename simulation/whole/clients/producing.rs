@@ -1,4 +1,4 @@
-//! Clients that append with the shipped producer: batches, pipelines, sessions and retries are its affair.
+//! Clients that append with the library's producer, which handles batching, pipelining, sessions and retries.
 
 use super::super::stage::now_us;
 use super::{servers, stubs, Client, Log};

@@ -1,5 +1,5 @@
-//! Clients that read: single reads, linearizable tails, offsets by time, trims at times, and the shipped subscription
-//! that follows.
+//! Reading clients: single reads, linearizable end offsets, offsets by time, occasional trims, and the production
+//! client's subscription.
 
 use super::super::stage::now_us;
 use super::fields::sent;

@@ -1,4 +1,4 @@
-//! The services as a foreign client sees them: generated stubs, status codes and their details, batches and their records.
+//! The services as a third-party client sees them: generated stubs, status codes and details, batches and records.
 
 use super::super::machine::client_address;
 use super::fields::sent;

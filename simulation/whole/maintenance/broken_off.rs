@@ -1,9 +1,9 @@
-//! An operator's request is broken off: its client ends, and mostly the node that serves it too, behind any entry that
-//! the catalog writes meanwhile. Nobody asks again before the outcome is judged.
+//! Interrupts an operator's request. The client stops, usually with the serving node, after any entry that the catalog
+//! writes meanwhile. The outcome is checked before any retry.
 //!
-//! The cluster is founded with any release and upgraded, and may lose a node on the way. A catalog of the first level
-//! can hold no plan for its replacement. That one may stay half done, if the old directory is kept out and the same
-//! request finishes it.
+//! The cluster is bootstrapped with any release and then upgraded, and may lose a node meanwhile. At feature level 1,
+//! the catalog cannot store a plan to replace that node. The replacement may then stop halfway, provided that the old
+//! directory is excluded and repeating the request completes it.
 
 use super::super::clients::patient;
 use super::super::machine::{client_address, End};

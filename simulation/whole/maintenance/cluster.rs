@@ -1,4 +1,4 @@
-//! Three nodes with small files, some spare machines, and what an operator does with them in every task.
+//! Three nodes with small files, some spare machines, and the operator actions that all tasks share.
 
 use super::super::clients::{patient, stubs};
 use super::super::machine::{client_address, peer_address, End, Machine, Watch, DATA_DIR};

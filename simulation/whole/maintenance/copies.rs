@@ -1,7 +1,8 @@
-//! An image is taken of a machine that is joining, at any moment before it has its place, and other machines start from it.
+//! Takes an image of a joining machine at any time before it is assigned a node id, and starts other machines from that
+//! image.
 //!
-//! One of them must become a node. The onlooker judges that no two become the same. A copy of a directory that has its
-//! place can't be told from the original, so none is made.
+//! One of them must become a node, and the observer checks that no two become the same node. A directory that already
+//! has its id is never copied, because the copy would be indistinguishable from the original.
 
 use super::super::machine::{client_address, DATA_DIR};
 use super::cluster::{said, Cluster, SPARES};

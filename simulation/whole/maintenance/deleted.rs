@@ -1,5 +1,5 @@
-//! Topics are made, filled and deleted, and nodes are restarted. What a node stores must not grow with all that there
-//! ever was: before long nothing on its disk tells of the first topic.
+//! Creates, fills and deletes topics while nodes restart. A node's storage must not grow with the number of past
+//! topics: soon, no trace of the first topic may remain on its disk.
 
 use super::super::machine::DATA_DIR;
 use super::cluster::{said, Cluster, NODES};

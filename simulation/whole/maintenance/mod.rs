@@ -1,15 +1,15 @@
-//! Maintenance: what operators do now and then, and what goes wrong while they do it.
+//! Occasional maintenance tasks, and the faults that occur during them.
 //!
-//! Each task has a small cluster of its own, founded when the run's cluster has ended. So it can begin with an earlier
-//! release, nothing else is wrong with it, and the simulator knows all that its disks should hold. The rules of each
-//! step have ended by then.
+//! Each task bootstraps its own small cluster after the run's main cluster has stopped. That cluster can therefore
+//! start on an earlier release and has no other faults, and the simulator knows exactly what its disks should contain.
+//! The per-step rules no longer apply.
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `cluster` | the machines, their operator, and who looks on |
-//! | `broken_off` | a request ends half way |
+//! | `cluster` | the machines, their operator, and the observer |
+//! | `broken_off` | a request is interrupted |
 //! | `copies` | machines start from an image of one that is joining |
-//! | `deleted` | topics come and go |
+//! | `deleted` | topics are created and deleted |
 //! | `verified` | a replica's files are damaged, and the replicas are verified |
 
 mod broken_off;

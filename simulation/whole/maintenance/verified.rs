@@ -1,6 +1,7 @@
-//! The segments of one replica are damaged, and an operator verifies the topic. The verdict is held against the disks.
+//! Damages one replica's segments, has an operator verify the topic, and compares the result with the disks.
 //!
-//! A node mends what it finds. So its disk is read after the verdict: what it lacks then, it has lacked all along.
+//! A node repairs damage that it finds, so its disk is read after verification: anything missing then was missing
+//! throughout.
 
 use super::super::machine::{End, DATA_DIR};
 use super::super::network::{between, Network};

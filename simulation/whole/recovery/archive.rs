@@ -1,5 +1,5 @@
-//! A folder of backups on a disk of its own. Backups are taken and thinned out while that disk crashes; after each step
-//! all that are listed must be whole, and are restored.
+//! A backup directory on its own disk. Backups are taken and pruned while that disk crashes. After each step, every
+//! listed backup must be intact, and is restored.
 
 use super::super::clients::{patient, servers, Shared};
 use super::restored::{self, Owed, Truth};

@@ -1,4 +1,4 @@
-//! Every record that a replica was seen to apply. All that was acknowledged is among them.
+//! Every record that a replica was observed to apply, which includes all acknowledged records.
 
 use super::super::clients::stubs;
 use balsa::batch;

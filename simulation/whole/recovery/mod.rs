@@ -1,19 +1,19 @@
 //! Backups, restores and lost majorities.
 //!
-//! All other rules take it that history never shrinks. So a *disaster* comes after they were judged, and has rules of
-//! its own. Backups change nothing in a cluster: they are taken all through the run.
+//! All other rules assume that committed data is never lost, so a *disaster* occurs after they are checked, and has its
+//! own rules. Backups do not change a cluster, so they are taken throughout the run.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `ledger` | keeps every record that a replica applied: the old history |
-//! | `archive` | takes backups, thins them out, crashes and damages their disk |
-//! | `restored` | reads a restored directory, and holds it against the old history |
+//! | `archive` | takes backups, prunes them, crashes and damages their disk |
+//! | `restored` | reads a restored directory, and checks it against the old history |
 //! | `scene` | the machines of a disaster, its operator and its load |
 //! | `partitions` | some partitions lose their majority, and are recovered in the running cluster |
-//! | `successor` | another cluster is founded: from what survivors hold, or from a backup |
-//! | `histories` | clients live through several restores |
-//! | `older_directory` | a node comes back with a snapshot of its disk |
-//! | `outcome` | holds what the cluster serves afterwards against the old history |
+//! | `successor` | bootstraps a new cluster from surviving data or a backup |
+//! | `histories` | clients keep running across several restores |
+//! | `older_directory` | a node restarts from a snapshot of its disk |
+//! | `outcome` | checks what the cluster serves afterwards against the old history |
 
 mod archive;
 mod histories;

@@ -1,4 +1,5 @@
-//! A node comes back with a snapshot of its disk. The others know better, so it exits, and is rebuilt at its next start.
+//! A node restarts from a snapshot of its disk. Its peers detect the stale state, so it exits, and is rebuilt at its
+//! next start.
 
 use super::super::machine::End;
 use super::super::stage::now_us;

@@ -1,4 +1,4 @@
-//! Holds what a cluster serves after a disaster against the old history, and against what the plan said.
+//! Checks what a cluster serves after a disaster against the old history and the recovery plan.
 
 use super::super::clients::kafka::connection::Connection;
 use super::super::clients::stubs::{self, Wanted};

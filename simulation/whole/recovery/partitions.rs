@@ -1,5 +1,5 @@
-//! A minority of the nodes is lost, and with it the majority of some partitions. The operator gives these nodes up, and
-//! recovers the partitions while all else goes on.
+//! A minority of the nodes is lost, which costs some partitions their majority. The operator declares those nodes lost,
+//! and recovers the partitions while the rest of the cluster keeps running.
 
 use super::super::clients::fields::sent;
 use super::super::clients::stubs;

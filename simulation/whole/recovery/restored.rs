@@ -1,4 +1,4 @@
-//! Restores a backup as a cluster of one node, reads its directory, and holds that against the old history.
+//! Restores a backup as a single-node cluster, and checks its directory against the old history.
 
 use super::super::clients::Shared;
 use super::super::stage::Stage;

@@ -1,5 +1,5 @@
-//! Another cluster is founded, from what survivors hold or from a backup. Its nodes start on the machines that are left
-//! and on new ones, crash, and take a newcomer in.
+//! Bootstraps a new cluster from surviving data or a backup. Its nodes start on surviving and new machines, crash, and
+//! admit a new node.
 
 use super::super::machine::{client_address, peer_address, DATA_DIR};
 use super::super::stage::now_us;

@@ -1,4 +1,4 @@
-//! Healing, and the single things that are wrong in a calm.
+//! Ends faults, and injects the single fault of a calm period.
 
 use super::super::network::{between, set_weather, Cut};
 use super::super::trials::Trial;

@@ -1,4 +1,4 @@
-//! Faults of the network: packets that are lost or late, and links that are cut.
+//! Network faults: lost or delayed packets, and cut links.
 
 use super::super::network::{between, set_weather, Cut};
 use super::{Action, FaultClass, Strikes, Struck};

@@ -1,5 +1,5 @@
-//! Disks that fail, fill up, are slow or hang; and what is best done meanwhile: a log is trimmed under its readers while
-//! reads take long, and a topic is made on a disk without room.
+//! Disks that fail, fill up, slow down or hang, and operations worth testing meanwhile: trimming a log during slow
+//! reads, and creating a topic on a full disk.
 
 use super::super::clients::stubs::{self, Wanted};
 use super::{Action, FaultClass, Log, Strikes, Struck};

@@ -1,4 +1,4 @@
-//! Which fault strikes next, and whom. Some strike at once, and others are aimed at an event.
+//! Chooses the next fault and its target. Some faults are immediate; others wait for a trigger.
 
 use super::super::aims::{Aim, TRIGGERS};
 use super::{now_us, End, FaultClass, Process, Strikes, Struck};

@@ -1,5 +1,5 @@
-//! Faults that strike one node alone, again and again, while all else is healed. `under_load.rs` says what the others
-//! must get done meanwhile.
+//! Faults that repeatedly affect one node while everything else is healthy. `under_load.rs` defines the progress that
+//! the other nodes must make.
 
 use super::super::under_load::{Roles, BEHIND_MS};
 use super::{Action, End, FaultClass, Strikes};

@@ -1,4 +1,4 @@
-//! Which nodes and links something is wrong with: what is, and whatever waits on the agenda to end.
+//! Determines which nodes and links are faulty, from their current state and the faults whose end is still scheduled.
 
 use super::super::standing::Ill;
 use super::rot::Rotten;

@@ -1,7 +1,8 @@
-//! A node's request for a new place is granted when it needs none any more.
+//! Grants a node's request to rejoin after the node no longer needs it.
 //!
-//! The node asks while it is cut off, and then its files are whole again. A courier plays the network that has held the
-//! request back. It delivers it while the node is away, since the others refuse it as long as they see the node.
+//! The node sends the request while disconnected, and then its files become intact again. A courier imitates a network
+//! that delayed the request. It delivers the request while the node is absent, because peers reject it as long as they
+//! can see the node.
 
 use super::super::clients::stubs;
 use super::super::machine::{client_address, peer_address};

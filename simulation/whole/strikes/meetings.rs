@@ -1,7 +1,7 @@
-//! Rare things that are made to meet; [`Meeting`] names them.
+//! Stages the rare coincidences that [`Meeting`] lists.
 //!
-//! The world arranges one every few seconds, beside the faults that strike at random, and clients offer two more. Each
-//! needs its classes of faults to be on. It sets the scene, and may then wait for an event (`aims.rs`).
+//! The world stages one every few seconds, in addition to random faults, and clients provide two more. Each requires
+//! its fault classes to be enabled. It sets up its preconditions, and may then wait for a trigger (`aims.rs`).
 
 use super::super::aims::Ambush;
 use super::super::upgrades::NEXT;

@@ -1,8 +1,8 @@
-//! What operators do: they let nodes join, empty, remove and replace them, and move partitions. And what they wait for:
-//! until a node that was damaged holds all again, no other may be damaged.
+//! Operator actions: adding, draining, removing and replacing nodes, and moving partitions. Operators also wait for
+//! repairs: no other node may be damaged until a damaged node has all its data again.
 //!
-//! Machines more than the cluster was founded with are there to join, one after the other, under the next numbers. So the
-//! cluster never has fewer nodes than its topics have replicas.
+//! Spare machines join one at a time with the next node ids, so the cluster never has fewer nodes than its topics have
+//! replicas.
 
 use super::restless::{self, Restless};
 use super::{now_us, Action, End, FaultClass, Happened, Log, Machine, Process, Stage, Strikes, Struck};

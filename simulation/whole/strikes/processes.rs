@@ -1,6 +1,6 @@
-//! Processes that are stopped, ended or paused, and whether one that ends by itself had a reason to.
+//! Stops, kills and pauses processes, and checks that a process that exits by itself had a reason.
 //!
-//! Nodes that end come back after a while, unless they refuse to: then that must be for a reason that a fault gave them.
+//! Stopped nodes restart after a while. A node may refuse to start only because of an injected fault.
 
 use super::super::upgrades::{names_others, written, PRESENT};
 use super::{Action, End, FaultClass, Machine, Process, Strikes, Struck};

@@ -1,8 +1,7 @@
-//! Operators who never rest: several of them change where replicas lie, all at the same time, and take half of it back a
-//! moment later, or want something else before it is done.
+//! Concurrent administration: several operators change replica placement at once. They revert half of the changes a
+//! moment later, or request something else before a change completes.
 //!
-//! Their commands may end after any of their steps, as a client's does that is stopped. What they leave behind the
-//! run's ending sets right.
+//! A command may stop after any step, as if its client were killed. The end of the run cleans up what remains.
 
 use super::super::aims::Aims;
 use super::super::clients::stubs;

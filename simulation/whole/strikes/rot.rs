@@ -1,5 +1,5 @@
-//! Files that rot while their node is down: one of them, two of one node, or one of several nodes, which is put right a
-//! moment later.
+//! Corrupts files while their node is down: one file, two files on one node, or one file on each of several nodes,
+//! which is restored a moment later.
 
 use super::super::machine::{End, Machine};
 use super::super::upgrades::same_life;

@@ -1,4 +1,4 @@
-//! Deadlines and retries as etcd's Go client has them, and a client that finds writes which were applied twice.
+//! Deadlines and retries that imitate etcd's Go client, and a client that detects writes applied twice.
 
 use super::super::{stubs, Client};
 use super::call;

@@ -1,4 +1,4 @@
-//! What operators' tools ask of etcd.
+//! The etcd requests that administration tools send.
 
 use super::super::Client;
 use super::call;

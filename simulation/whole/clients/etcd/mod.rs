@@ -1,6 +1,7 @@
-//! Clients that use all of etcd's API, on keys, leases and users that each of them has to itself.
+//! Clients that use all of etcd's API, each with its own keys, leases and users.
 //!
-//! So a plain model knows every answer. A client leaves its things behind once it can't tell what became of a change.
+//! A simple model can therefore predict every response. A client abandons these objects once the outcome of a change is
+//! unknown.
 
 mod deadlines;
 mod maintenance;

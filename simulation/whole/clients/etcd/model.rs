@@ -1,4 +1,4 @@
-//! What etcd's documentation says of keys, as plainly as it can be written. Answers have no headers here.
+//! A minimal model of keys, following etcd's documentation. Its responses have no headers.
 
 use balsa::common::wire::etcd::etcdserverpb::{
     compare::{CompareResult, TargetUnion},

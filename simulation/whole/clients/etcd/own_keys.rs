@@ -1,4 +1,4 @@
-//! A client that draws requests for a few keys of its own, and holds each answer against the model.
+//! A client that sends random requests for a few keys of its own, and checks each response against the model.
 
 use super::super::Client;
 use super::model::{key_of, strip, Model};

@@ -1,4 +1,4 @@
-//! Elections and locks that the server waits for. One client plays both candidates, each through another node.
+//! Elections and locks that block on the server. One client acts as both candidates, each through a different node.
 
 use super::super::fields::{called, sent};
 use super::super::{stubs, Client};

@@ -1,6 +1,7 @@
-//! The life of a user and a role as `etcdctl` makes it.
+//! The lifecycle of a user and a role, as managed by `etcdctl`.
 //!
-//! A node without a majority describes the users that it knows. So answers are judged only while one node has given all.
+//! A node without a quorum describes users from its local state, so responses are checked only while all have come from
+//! one node.
 
 use super::super::Client;
 use super::call;

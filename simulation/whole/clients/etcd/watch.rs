@@ -1,5 +1,5 @@
-//! A watch by hand over keys whose changes the model knows. Kubernetes resumes from a notice of progress, so such a notice
-//! must come behind every event up to its revision.
+//! A raw watch on keys whose changes the model knows. Kubernetes resumes from a progress notification, so that
+//! notification must follow every event up to its revision.
 
 use super::super::super::machine::Happened;
 use super::super::fields::{called, sent};

@@ -1,4 +1,4 @@
-//! A connection to a node, on which requests may be sent ahead of their answers.
+//! A connection to a node that supports pipelined requests.
 
 use super::super::{fields, Client};
 use super::fields::Request;

@@ -1,4 +1,4 @@
-//! A consumer group whose members do all that they should: they join, send heartbeats, and join again when told to.
+//! A consumer group of well-behaved members, which join, send heartbeats and rejoin on request.
 
 use super::super::Client;
 use super::members::{Member, SESSION_MS};

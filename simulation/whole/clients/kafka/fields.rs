@@ -1,8 +1,8 @@
-//! Which of Kafka's requests and fields there are, and which a request sets.
+//! Lists Kafka's requests and fields, and determines which fields a request sets.
 //!
-//! The server's lists of messages are read once more here, by a macro of the same name that counts. So a field that is
-//! added there is a hole in the net until some client sets it. A field is set if it differs from its default, in a version
-//! that has it.
+//! The server's message lists are expanded again here, by a counting macro of the same name. A field added there is
+//! therefore a coverage gap until a client sets it. A field is set if it differs from its default, in a version that
+//! has it.
 
 use super::super::fields::count;
 use balsa::server::kafka::apis::{self, SERVED};

@@ -1,6 +1,6 @@
-//! A fleet of static members of one group, whose programs are all started again at about the same time, over and over.
+//! Static members of one consumer group, which repeatedly restart at about the same time.
 //!
-//! It reads nothing and judges nothing. The rules look at what the coordinator has agreed on meanwhile.
+//! They read and check nothing. The rules check what the coordinator commits meanwhile.
 
 use super::super::Client;
 use super::connection::Connection;

@@ -1,5 +1,5 @@
-//! A group of one member, whose topic is deleted and created again while it reads; and what must work for every group
-//! once all is healed.
+//! A single-member consumer group whose topic is deleted and recreated while it reads, and the checks that every
+//! consumer group must pass after all faults end.
 
 use super::super::super::stage::now_us;
 use super::super::Client;

@@ -1,6 +1,6 @@
-//! Consumers that share partitions: each joins, reads what it is given, commits how far it has come, and leaves, vanishes,
-//! or falls silent and goes on as if nothing had been. They know different strategies. Some are static, and come back under
-//! their names.
+//! Consumers that share partitions. Each joins, reads its assignment and commits offsets. It then leaves, disappears,
+//! or pauses and resumes as if nothing had happened. They support different assignment strategies. Some are static, and
+//! rejoin under the same name.
 
 use super::super::super::stage::now_us;
 use super::super::{Client, Log};

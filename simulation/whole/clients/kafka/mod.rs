@@ -1,4 +1,4 @@
-//! Clients that speak Kafka's protocol, each request in a version that is drawn anew.
+//! Clients of Kafka's protocol, which choose a random version for each request.
 
 pub mod connection;
 pub mod crew;

@@ -1,5 +1,5 @@
-//! Producers as Kafka's are: each gets an id, numbers its records, has up to five batches of a partition under way, and
-//! sends again whatever was not acknowledged. One that gives up goes on under its next epoch.
+//! Producers that imitate Kafka's. Each obtains an id, numbers its records, keeps up to five batches in flight per
+//! partition, and resends unacknowledged batches. A producer that gives up continues with its next epoch.
 
 use super::super::super::machine::Happened;
 use super::super::super::stage::now_us;

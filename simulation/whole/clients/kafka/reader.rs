@@ -1,7 +1,7 @@
-//! A consumer without a group: it fetches from where it stands, asks for offsets and epochs, and deletes records.
+//! A consumer without a group. It fetches from its current offset, queries offsets and epochs, and deletes records.
 //!
-//! Kafka's clients skip or repeat records when they hear that an offset is out of range, or that an epoch ended below it.
-//! So these answers are held against all trims that anybody ever asked for.
+//! Kafka's clients skip or repeat records when a response says that an offset is out of range, or that an epoch ended
+//! below it. Those responses are therefore checked against every trim ever requested.
 
 use super::super::super::stage::now_us;
 use super::super::{stubs, Client, Log};

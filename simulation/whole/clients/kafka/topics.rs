@@ -1,6 +1,6 @@
-//! Clients with topics of their own: one administers them, one fills a topic that is bounded in bytes.
+//! Clients with their own topics: one administers topics, and one fills a topic that has a size limit.
 //!
-//! What a node says of a topic may lag, as in Kafka. So the administrator asks the node that made its change.
+//! A node's topic metadata may be stale, as in Kafka, so the administrator queries the node that made its change.
 
 use super::super::{stubs, Client};
 use super::connection::Connection;

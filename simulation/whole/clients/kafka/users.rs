@@ -1,6 +1,6 @@
-//! The life of a user as Kafka's tools make it: a password, a right, a login, and the end of both.
+//! The lifecycle of a user, as managed by Kafka's tools: set a password and an ACL, log in, and delete both.
 //!
-//! A node without a majority describes the users that it knows. So each step is looked at where it was made.
+//! A node without a quorum describes users from its local state, so each step is checked on the node that performed it.
 
 use super::super::Client;
 use super::connection::Connection;
