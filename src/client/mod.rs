@@ -262,7 +262,8 @@ impl Client {
         let answer = self.call(Some((topic, partition)), Repeat::Harmless, request, call).await?;
         let epoch = u16::try_from(answer.epoch).ok().filter(|epoch| *epoch <= i16::MAX as u16);
         let Some(epoch) = epoch else {
-            let what = format!("session {name:?} has epoch {}; the maximum in a batch is {}", answer.epoch, i16::MAX);
+            let what =
+                format!("producer session {name:?} has epoch {}; the maximum in a batch is {}", answer.epoch, i16::MAX);
             return Err(ClientError::BadAnswer { address: topic.to_string(), what, outcome: Outcome::MayHaveHappened });
         };
         Ok(Session {

@@ -157,7 +157,7 @@ impl fmt::Display for Rejection {
             }
             Rejection::SequenceOld { sequence, oldest } => write!(
                 f,
-                "sequence {sequence} is older than what the session remembers (from {oldest}); it may have been appended"
+                "sequence {sequence} is older than the batches kept for deduplication (from {oldest}); it may have been appended"
             ),
             Rejection::RetryDiffers { sequence } => write!(
                 f,

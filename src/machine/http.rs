@@ -97,7 +97,11 @@ async fn call<M: StateMachine>(
 fn call_id(words: &str) -> Result<CallId, Refusal> {
     let number = |name: &str| words.split('&').find_map(|word| word.strip_prefix(name)?.parse().ok());
     let id = number("session=").zip(number("number=")).map(|(session, number)| CallId { session, number });
-    id.ok_or_else(|| not_understood("a call needs both parameters of ?session=N&number=N, or neither".into()))
+    id.ok_or_else(|| {
+        not_understood(
+            "to deduplicate retries, give both a client session and a sequence number: ?session=N&number=N".into(),
+        )
+    })
 }
 
 async fn query<M: StateMachine>(

@@ -81,7 +81,7 @@ impl<'a> Feed<'a> {
             // Lines would go to other partitions than they did: some would be appended twice, others never.
             let name = args.session.as_deref().unwrap_or_default();
             return Err(Failure::precondition(format!(
-                "session {name:?} has appended to partition {old} of {}, but does not exist in partition {new}: \
+                "producer session {name:?} has appended to partition {old} of {}, but does not exist in partition {new}: \
                  partitions were added, the session expired there, or an earlier run used --partition\n  append \
                  the rest of the input under another --session name, from where that run ended",
                 args.topic

@@ -205,7 +205,7 @@ pub(super) fn conclude(
     if missing > 0 {
         let name = args.session.as_deref().unwrap_or_default();
         return Err(Failure::precondition(format!(
-            "session {name:?} had already appended {} more than this input contains: did the earlier run use \
+            "producer session {name:?} had already appended {} more than this input contains: did the earlier run use \
              different input?",
             counted(missing, "record")
         )));

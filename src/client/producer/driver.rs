@@ -307,7 +307,8 @@ impl Driver {
             return;
         }
         if let SessionChoice::Named(name) = &self.shared.options.session {
-            let message = format!("session {name:?} has appended {} records; use another name", lane.next_sequence);
+            let message =
+                format!("producer session {name:?} has appended {} records; use another name", lane.next_sequence);
             let error = ClientError::refusal(Reason::LimitReached, message, lane.next_sequence, SEQUENCE_MAX);
             return self.fail(partition, error);
         }

@@ -72,7 +72,7 @@ async fn a_numbered_call_is_applied_once_and_words_that_make_no_sense_are_refuse
     let reply = |offset: u64, reply: u64| (200, json!({"offset": offset, "reply": reply}));
     let sum = || (200, json!({"answer": 11, "age_ms": 0}));
     let unclear = |error| refusal(400, "not-understood", error);
-    let both = "a call needs both parameters of ?session=N&number=N, or neither";
+    let both = "to deduplicate retries, give both a client session and a sequence number: ?session=N&number=N";
     let forgotten =
         "the state machine does not know session 4, or no longer has the result of this call; the command may have \
          happened";

@@ -128,7 +128,7 @@ impl wire::log_server::Log for GrpcService {
     async fn raise_fence(&self, request: Request<wire::RaiseFenceRequest>) -> Reply<wire::Receipt> {
         let wire::RaiseFenceRequest { topic, partition, fence } = request.into_inner();
         let target = self.service.target_for(Operation::Write, &topic, partition).await?;
-        let missing = || self.service.error_at(&target, Cause::Invalid("the fence is missing".into()));
+        let missing = || self.service.error_at(&target, Cause::Invalid("the fencing token is missing".into()));
         let fence = fence.ok_or_else(missing)?;
         let raised = self.service.raise_fence(&target, (fence.name, fence.token)).await?;
         Ok(Response::new(encode::receipt(topic, raised)))

@@ -36,7 +36,7 @@ pub struct Acknowledgement {
 }
 
 fn fence((name, token): (String, u64)) -> Result<Fence, Cause> {
-    check_name("a fence's name", &name)?;
+    check_name("a fencing token's name", &name)?;
     Ok(Fence { name: name.into(), token })
 }
 

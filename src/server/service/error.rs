@@ -213,7 +213,7 @@ fn bound_text(which: u64) -> &'static str {
     if let Some(bound) = partition::Bound::from_code(which) {
         return match bound {
             partition::Bound::Sessions => "producer sessions in a partition",
-            partition::Bound::Fences => "fences in a partition",
+            partition::Bound::Fences => "fencing tokens in a partition",
             partition::Bound::Offsets | partition::Bound::Producers => "appends to a partition",
             partition::Bound::NumberedProducers => "producers of a partition within an hour",
             partition::Bound::TimestampTypes => "changes of a partition's timestamp type",
@@ -281,7 +281,7 @@ mod tests {
     fn a_limit_that_is_reached_says_what_it_counts() {
         for (which, counted) in [
             (partition::Bound::Sessions as u64, "producer sessions in a partition"),
-            (partition::Bound::Fences as u64, "fences in a partition"),
+            (partition::Bound::Fences as u64, "fencing tokens in a partition"),
             (partition::Bound::Offsets as u64, "appends to a partition"),
             (partition::Bound::NumberedProducers as u64, "producers of a partition within an hour"),
             (catalog::Bound::Topics as u64, "topics"),

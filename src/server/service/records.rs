@@ -60,7 +60,7 @@ impl Service {
                     Some(partition) => partition,
                     None if tied && partitions > 1 => {
                         let what =
-                            "an expected offset, a fence or a session applies to one partition: specify the partition";
+                            "an expected offset, a fencing token or an idempotent append applies to one partition: specify the partition";
                         return Err(Cause::Invalid(what.into()).into());
                     }
                     None => self.any_below(partitions),
@@ -93,7 +93,7 @@ fn batch_of(
     if let Some(SessionPosition { producer, epoch, sequence }) = session {
         // The batch has 63 and 15 bits for them, and takes what is larger for another session, or for none.
         if i64::try_from(producer.0).is_err() || i16::try_from(*epoch).is_err() {
-            return Err(Cause::Invalid(format!("no session has id {} and epoch {epoch}", producer.0)));
+            return Err(Cause::Invalid(format!("no producer session has id {} and epoch {epoch}", producer.0)));
         }
         builder.producer(*producer, *epoch as u16, (sequence % SEQUENCES) as u32);
     }

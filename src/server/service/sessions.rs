@@ -58,7 +58,7 @@ impl Service {
         self.permit_at(Operation::Write, target)?;
         let close = async {
             let epoch =
-                u16::try_from(epoch).map_err(|_| Cause::Invalid(format!("{epoch} is not a valid session epoch")))?;
+                u16::try_from(epoch).map_err(|_| Cause::Invalid(format!("{epoch} is not a valid producer epoch")))?;
             self.replicate(&target.to_string(), target.group(), PartitionCommand::close_session(producer, epoch)).await
         };
         close.await.map_err(|cause| self.error_at(target, cause))

@@ -511,7 +511,7 @@ impl CatalogCommand {
                 incarnation: Incarnation(reader.array("incarnation")?),
                 mode: super::tls::decode_mode(&mut reader)?,
             },
-            kind => return Err(DecodeError::Forbidden { field: "kind of a catalog's command", value: kind.into() }),
+            kind => return Err(DecodeError::Forbidden { field: "kind of metadata command", value: kind.into() }),
         };
         reader.finish()?;
         Ok(decoded)

@@ -355,7 +355,9 @@ impl Catalog {
             read.successions.insert(group, Succession { source, founder, term });
         }
         if read.accounts.is_empty() || read.accounts_bytes() > ACCOUNTS_BYTES_MAX {
-            return Err(DecodeError::Contradiction("there are no data-loss reports, or too many".into()));
+            return Err(DecodeError::Contradiction(
+                "the snapshot has an invalid number of reports on past recoveries".into(),
+            ));
         }
         self.recoveries = Arc::new(read);
         Ok(())

@@ -254,9 +254,11 @@ impl PartitionMachine {
     fn decode_fences(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         for _ in 0..reader.count("fences", FENCES_MAX, FENCE_LEN_MIN)? {
             let name = reader.text("fence name", NAME_BYTES_MAX)?;
-            ensure(!name.is_empty(), || "a fence has no name".into())?;
+            ensure(!name.is_empty(), || "a fencing token has no lock name".into())?;
             let last = self.fences.last_key_value().map(|(last, _)| last);
-            ensure(last.is_none_or(|last| *last < name), || format!("fence {name:?} is out of order"))?;
+            ensure(last.is_none_or(|last| *last < name), || {
+                format!("the fencing token for {name:?} is not in sorted order")
+            })?;
             self.fences.insert(name, reader.u64("fence token")?);
         }
         Ok(())
@@ -266,15 +268,15 @@ impl PartitionMachine {
         for _ in 0..reader.count("sessions", SESSIONS_MAX, SESSION_LEN_MIN)? {
             let producer = ProducerId(reader.u64("producer id")?);
             let last = self.sessions.last_key_value().map(|(last, _)| *last);
-            ensure(last < Some(producer), || format!("session {producer} is out of order"))?;
+            ensure(last < Some(producer), || format!("producer session {producer} is out of order"))?;
             ensure(producer <= self.last_producer, || {
-                format!("session {producer} is above the last one, {}", self.last_producer)
+                format!("producer session {producer} is above the last one, {}", self.last_producer)
             })?;
             let session = decode_session(reader)?;
             self.check_session(producer, &session)?;
             if let Some(name) = &session.name {
                 let twice = self.names.insert(name.clone(), producer).is_some();
-                ensure(!twice, || format!("session name {name:?} appears twice"))?;
+                ensure(!twice, || format!("producer session name {name:?} appears twice"))?;
             }
             self.sessions.insert(producer, session);
         }
@@ -282,13 +284,15 @@ impl PartitionMachine {
     }
 
     fn check_session(&self, producer: ProducerId, session: &Session) -> Result<(), DecodeError> {
-        ensure(session.epoch <= EPOCH_MAX, || format!("session {producer} has epoch {}", session.epoch))?;
-        ensure(session.used <= self.timestamp, || format!("session {producer} was used after the log's time"))?;
+        ensure(session.epoch <= EPOCH_MAX, || format!("producer session {producer} has epoch {}", session.epoch))?;
+        ensure(session.used <= self.timestamp, || {
+            format!("producer session {producer} was used after the log's time")
+        })?;
         ensure(session.tail <= self.tail, || {
-            format!("session {producer} ends at {}, past the end offset {}", session.tail, self.tail)
+            format!("producer session {producer} ends at {}, past the end offset {}", session.tail, self.tail)
         })?;
         ensure(session.records <= session.tail.0, || {
-            format!("session {producer} counts {} records below offset {}", session.records, session.tail)
+            format!("producer session {producer} counts {} records below offset {}", session.records, session.tail)
         })?;
         let mut before: Option<&Remembered> = None;
         for batch in &session.window {
@@ -297,13 +301,13 @@ impl PartitionMachine {
                     && before.epoch <= batch.epoch
             });
             ensure(batch.count > 0 && follows && batch.epoch <= session.epoch, || {
-                format!("session {producer} has a batch at invalid offset {}", batch.offset)
+                format!("producer session {producer} has a batch at invalid offset {}", batch.offset)
             })?;
             before = Some(batch);
         }
         let end = before.map(|last| last.offset.0.checked_add(last.count.into()));
         ensure(end.is_none_or(|end| end == Some(session.tail.0)), || {
-            format!("session {producer} ends at {}, and its last batch elsewhere", session.tail)
+            format!("producer session {producer} ends at {}, and its last batch elsewhere", session.tail)
         })
     }
 }

@@ -380,7 +380,7 @@ async fn a_session_is_used_up_to_its_last_sequence_and_replaced_when_a_record_wa
     assert!(bench.driver.shared.failed.get().is_none());
     bench.send(0, 1);
     let failure = bench.driver.shared.failed.get().unwrap();
-    assert_eq!(failure.to_string(), "session \"s\" has appended 2147383648 records; use another name");
+    assert_eq!(failure.to_string(), "producer session \"s\" has appended 2147383648 records; use another name");
     assert!(matches!(failure, ClientError::Refused { wanted: 2_147_383_648, limit: 2_147_383_647, .. }));
 
     let mut bench = Bench::new(SessionChoice::Off);

@@ -135,8 +135,8 @@ async fn fences_and_the_start_of_the_log_only_move_forward() {
     let raised = answer(raise(fence("f", 8))).await;
     assert_eq!((&*raised.topic, raised.partition, raised.offset, raised.count), ("t", 1, 8, 0));
     assert_eq!(refusal(raise(fence("f", 7))).await, (Reason::Fenced, 7, 8));
-    assert_refused(raise(fence("", 9)), Reason::InvalidArgument, "a fence's name is empty").await;
-    assert_refused(raise(None), Reason::InvalidArgument, "the fence is missing").await;
+    assert_refused(raise(fence("", 9)), Reason::InvalidArgument, "a fencing token's name is empty").await;
+    assert_refused(raise(None), Reason::InvalidArgument, "the fencing token is missing").await;
 
     let trim = |offset| calls.trim(Request::new(wire::TrimRequest { topic: "t".into(), partition: 1, offset }));
     assert_eq!([answer(trim(3)).await.start, answer(trim(2)).await.start], [3, 3]);
