@@ -218,7 +218,7 @@ fn knows<M: StateMachine>(version: u32, offset: Offset) -> Result<(), MachineErr
 fn guarded<T>(offset: Offset, code: impl FnOnce() -> T) -> Result<T, MachineError> {
     catch_unwind(AssertUnwindSafe(code)).map_err(|panic| {
         let said = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        let message = format!("the machine panicked at offset {offset}: {}", said.unwrap_or("no message"));
+        let message = format!("the state machine panicked at offset {offset}: {}", said.unwrap_or("no message"));
         MachineError::new(ErrorKind::Panicked, message)
     })
 }

@@ -245,7 +245,7 @@ async fn start(
         "peers" => %peer_server.local_address(), "dir" => %config.data_dir.display());
 
     if config.reserve_bytes < 4 * JOURNAL_FILE_BYTES {
-        warn!(log, "the disk space reserve is small: the node exits if its journal has to grow on a full disk";
+        warn!(log, "the disk space reserve is small: the node exits if its WAL has to grow on a full disk";
             "reserve_bytes" => config.reserve_bytes, "advice" => format!("set reserve_bytes to {} or more", 4 * JOURNAL_FILE_BYTES));
     }
     let recovering = starting.recover(&peer_server, &mut dir, &tls, shutdown.as_mut());
@@ -605,10 +605,10 @@ async fn open_journal(dir: &mut DataDir, world: &World, log: &Logger) -> Result<
     }
     let begun = Instant::now();
     let (journal, recovered) = Journal::open(disk, path, options).await?;
-    info!(log, "journal replayed"; "ms" => begun.elapsed().as_millis() as u64, "bytes" => recovered.bytes_read,
+    info!(log, "WAL replayed"; "ms" => begun.elapsed().as_millis() as u64, "bytes" => recovered.bytes_read,
         "group_commits" => recovered.group_commits, "replicas" => recovered.groups.len());
     if let Some(cut) = &recovered.cut {
-        warn!(log, "truncated an incomplete write at the end of the journal; nothing in it was acknowledged"; "at" => %cut,
+        warn!(log, "truncated an incomplete write at the end of the WAL; nothing in it was acknowledged"; "at" => %cut,
             "advice" => "no action is needed: this is normal after a crash");
     }
     Ok((journal, recovered))

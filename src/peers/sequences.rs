@@ -40,7 +40,7 @@ pub(super) struct Accepted {
 
 /// A node's journal lacks what it has reported as synced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
-#[error("it had reported journal sequence {reported} as synced, but its current journal never synced that sequence")]
+#[error("it had reported WAL sequence {reported} as synced, but its current WAL never synced that sequence")]
 pub struct RolledBack {
     reported: u64,
 }

@@ -307,7 +307,7 @@ async fn a_node_whose_disk_hangs_says_that_it_is_not_ready() {
     let appending = tokio::spawn(append_large(client, 1, Arc::default()));
     wait_until("the reason", || async {
         let (status, said) = http::get(address, "/readyz");
-        (status == 503 && said.contains("a journal sync is taking too long")).then_some(())
+        (status == 503 && said.contains("a WAL sync is taking too long")).then_some(())
     })
     .await;
     assert_eq!(http::get(address, "/healthz").0, 200);

@@ -41,7 +41,7 @@ const POLL_MAX: Duration = Duration::from_millis(250);
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A node that says so gives up its leadership, which few tests reckon with. `.ci/run` runs those again that fail then.
-const STALLED_SYNC: &str = "a journal sync is taking too long";
+const STALLED_SYNC: &str = "a WAL sync is taking too long";
 
 pub const BALSA: &str = env!("CARGO_BIN_EXE_balsa");
 

@@ -43,7 +43,7 @@ pub(super) async fn verify(common: &Common, dir: &Path) -> Result<(), Failure> {
     match damage.first() {
         None => {
             let (groups, segments) = (counted(groups as u64, "group"), counted(segments as u64, "segment"));
-            eprintln!("the data of {whose} is intact: its journal, {groups}, {segments} of {}", bytes_text(bytes));
+            eprintln!("the data of {whose} is intact: its WAL, {groups}, {segments} of {}", bytes_text(bytes));
             Ok(())
         }
         Some(first) => {

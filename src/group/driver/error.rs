@@ -9,10 +9,10 @@ use std::sync::Arc;
 #[derive(Debug, thiserror::Error)]
 pub enum DriverError {
     /// The journal could not be written or synced; nothing was promised since.
-    #[error("the journal failed; the node is stopping because it cannot make writes durable")]
+    #[error("the WAL failed; the node is stopping because it cannot make writes durable")]
     Journal(#[source] Arc<JournalError>),
     /// The journal's writer is gone.
-    #[error("the journal writer exited")]
+    #[error("the WAL writer exited")]
     JournalGone,
     /// The driver is gone without a word: a bug, told in the log.
     #[error("the Raft event loop exited unexpectedly; see the node's log for the cause")]

@@ -439,10 +439,10 @@ impl<S: StateMachine> Driver<S> {
         if self.host.set_retired(retired) && self.siblings.is_first() {
             match retired {
                 true => {
-                    warn!(self.log, "a journal sync is taking too long; this node steps down as leader of all its partitions";
+                    warn!(self.log, "a WAL sync is taking too long; this node steps down as leader of all its partitions";
                     "advice" => "check this node's disk; see docs/troubleshooting.md#a-slow-or-hanging-disk")
                 }
-                false => info!(self.log, "journal syncs have resumed; this node can be a leader again"),
+                false => info!(self.log, "WAL syncs have resumed; this node can be a leader again"),
             }
         }
         let now = self.clock.now();

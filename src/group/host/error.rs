@@ -11,7 +11,7 @@ use crate::storage::segments::SegmentsError;
 #[allow(missing_docs)]
 pub enum HostError {
     /// A sync of the journal did not return.
-    #[error("a journal sync has not returned for {waited_ms} ms; the disk hangs")]
+    #[error("a WAL sync has not returned for {waited_ms} ms; the disk hangs")]
     SyncHung { waited_ms: u64 },
     /// A group's segments failed in a way that leaves its state unknown.
     #[error("storage failure in the segments of group {group}")]
@@ -65,7 +65,7 @@ pub enum CommandError {
         full: Vec<NodeId>,
     },
     /// The journal holds as much as it may until segments are synced. It did not happen.
-    #[error("the journal's backlog is at its limit; the disk cannot keep up")]
+    #[error("the WAL's backlog is at its limit; the disk cannot keep up")]
     JournalFull,
     /// The node is stopping. If the command was handed over before, it may have happened.
     #[error("the node is shutting down")]

@@ -53,7 +53,7 @@ fn a_command_that_a_node_refuses_may_have_happened_only_if_it_was_handed_over() 
     for (error, meaning, text) in [
         (NotHosted(GROUP), "elsewhere", "this node hosts no replica of group 7"),
         (full, "", "the disk of node 2 is full: group 7 has no majority of replicas with free space above the reserve"),
-        (JournalFull, "", "the journal's backlog is at its limit; the disk cannot keep up"),
+        (JournalFull, "", "the WAL's backlog is at its limit; the disk cannot keep up"),
         (ShuttingDown { handed_over: false }, "", "the node is shutting down"),
         (ShuttingDown { handed_over: true }, "in doubt", "the node is shutting down"),
     ] {

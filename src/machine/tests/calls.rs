@@ -170,7 +170,7 @@ async fn a_panic_stops_every_copy_and_no_query_sees_what_it_left() {
     let (stage, copy) = begun().await;
     let other = stage.copy::<Plain>("b", MachineOptions::default());
     assert_eq!(brief(stage.at_once(copy.call(13)).await), Err((ErrorKind::Panicked, MayHaveHappened)));
-    assert_eq!(stage.at_once(other.stopped()).await.to_string(), "the machine panicked at offset 2: bad luck");
+    assert_eq!(stage.at_once(other.stopped()).await.to_string(), "the state machine panicked at offset 2: bad luck");
     stage.pass(1).await;
     let stopped = Err((ErrorKind::Panicked, DidNotHappen));
     assert_eq!(brief(copy.query_stale(|sum| sum.0).await.map(|aged| aged.value)), stopped);

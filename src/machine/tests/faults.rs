@@ -71,9 +71,9 @@ fn failures_of_the_users_code_are_told_with_their_kind_their_offset_and_their_wo
             "the reply to the command at offset 4 cannot be written as JSON: key must be a string",
         ),
         ("snapshot fails", Snapshot, "cannot serialize the state at offset 4: no room"),
-        ("snapshot panics", Panicked, "the machine panicked at offset 4: no snapshot"),
+        ("snapshot panics", Panicked, "the state machine panicked at offset 4: no snapshot"),
         ("restore fails", Snapshot, "the snapshot at offset 4 cannot be read: not from version 1"),
-        ("restore panics", Panicked, "the machine panicked at offset 4: no restore"),
+        ("restore panics", Panicked, "the state machine panicked at offset 4: no restore"),
     ] {
         let (mut applier, json) = (Applier::<Moody>::default(), serde_json::to_vec(&mood(text)).unwrap().into());
         let applied = applier.step(Offset(4), TimestampMs(7), Entry::Command { call: None, json });
@@ -84,7 +84,10 @@ fn failures_of_the_users_code_are_told_with_their_kind_their_offset_and_their_wo
     let mut applier = Applier::<Moody>::default();
     applier.open();
     let error = applier.take(Entry::Note(Note::Version(2))).unwrap_err();
-    assert_eq!((error.kind(), &*error.to_string()), (Panicked, "the machine panicked at offset 1: not in version 2"));
+    assert_eq!(
+        (error.kind(), &*error.to_string()),
+        (Panicked, "the state machine panicked at offset 1: not in version 2")
+    );
 }
 
 #[tokio::test]

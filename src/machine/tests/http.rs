@@ -63,7 +63,7 @@ async fn a_copy_tells_its_status_and_the_age_of_an_answer_over_http_until_it_sto
         );
         assert!(body["error"].is_string());
     }
-    assert_eq!(serving.await.unwrap().to_string(), "the machine panicked at offset 2: bad luck");
+    assert_eq!(serving.await.unwrap().to_string(), "the state machine panicked at offset 2: bad luck");
 }
 
 #[tokio::test]

@@ -167,7 +167,7 @@ impl Copier {
     ) -> Result<LogCopy, RecoveryError> {
         let (base, origin) = match stored.files.first() {
             Some((first, _)) => (SegmentSource::open(&*self.disk, first, stored.group).await?.base, first.as_path()),
-            None => (stored.base.clone().unwrap_or_default(), Path::new("the journal")),
+            None => (stored.base.clone().unwrap_or_default(), Path::new("the WAL")),
         };
         let mut copy = self.begin((group, Layout::Replicas, dirs), &base, origin).await?;
         for (path, through) in &stored.files {

@@ -218,7 +218,7 @@ async fn look_at(
     let Some(journal) = newest_dir(&names) else {
         let data = dir.join("data");
         let hint = if names.contains(&data) { format!("; specify {}", data.display()) } else { String::new() };
-        return Err(RecoveryError::NotFound(format!("{} contains no node journal{hint}", dir.display())));
+        return Err(RecoveryError::NotFound(format!("{} contains no node WAL{hint}", dir.display())));
     };
     match disk.lock(&dir.join(LOCK)).await {
         Ok(lock) => locks.push(lock),

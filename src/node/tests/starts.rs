@@ -206,7 +206,7 @@ async fn a_stop_ends_duties_and_streams_and_frees_the_directory_for_the_same_clu
     drop(dir);
     let lines = StubNode::unfounded().await;
     start(local(1), on_disk(), lines.log.clone(), pin!(pending())).await.unwrap().unwrap();
-    let logged = lines.logged("journal replayed");
+    let logged = lines.logged("WAL replayed");
     assert!(logged.len() == 1 && logged[0].contains(" replicas=1 "), "{logged:?}");
 }
 

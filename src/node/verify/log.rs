@@ -30,7 +30,7 @@ impl LogCheck<'_> {
             let at_header = self.base.filter(|base| base.index == header.base.index).map(|_| (0, header.base.chain));
             if let (Some(base), Some((position, chain))) = (self.base, at_base.or(at_header)) {
                 if chain != base.chain {
-                    let what = format!("the hash chain at entry {} does not match the journal", base.index);
+                    let what = format!("the hash chain at entry {} does not match the WAL", base.index);
                     self.add(&file, position, what, header.base.tail..base.tail);
                 }
             }
@@ -91,10 +91,8 @@ impl LogCheck<'_> {
                 Ending::Exact => last.file_bytes,
                 Ending::Zeros { position } | Ending::Torn { position } => position,
             };
-            let what = format!(
-                "the journal records entries through {} as synced, but the last one here is {reached}",
-                base.index
-            );
+            let what =
+                format!("the WAL records entries through {} as synced, but the last one here is {reached}", base.index);
             self.add(&file, position, what, last.tail..base.tail);
         }
     }

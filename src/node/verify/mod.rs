@@ -95,7 +95,7 @@ pub async fn verify(
         Ok(node) => verified.node = Some(node),
         Err(error @ IdentityError::OtherVersion { .. }) => return Err(VerifyDirError::Newer(error)),
         Err(IdentityError::Damaged { path, what }) => verified.found(&path, 0, what),
-        Err(IdentityError::JournalMissing { path, .. }) => verified.found(&path, 0, "the journal is missing"),
+        Err(IdentityError::JournalMissing { path, .. }) => verified.found(&path, 0, "the WAL is missing"),
         Err(IdentityError::Disk { path, source, .. }) if source.kind() == io::ErrorKind::NotFound => {
             verified.found(&path, 0, "the file is missing");
         }

@@ -56,7 +56,7 @@ async fn missing_segments_are_named_with_their_records_wherever_they_lay() {
     for (lost, expected) in [
         (&[3][..], "5: the segments before it are missing (0..2)"),
         (&[5], "7: it starts after entry 6; the previous segment ends with entry 4 (2..4)"),
-        (&[7, 9], "5: the journal records entries through 8 as synced, but the last one here is 6 (4..6)"),
+        (&[7, 9], "5: the WAL records entries through 8 as synced, but the last one here is 6 (4..6)"),
         (&[3, 5, 7, 9], "1: the segments are missing (0..6)"),
     ] {
         let disk = node_with(orders().in_segments()).await;
@@ -106,7 +106,7 @@ async fn whole_segments_of_another_log_or_another_group_are_damage() {
     let mut log = orders();
     log.bases[6].chain.0[0] ^= 1;
     let disk = node_with(Held { based: 7, ..log.in_journal() }).await;
-    assert_eq!(damage(&disk, "/1").await, ["7: the hash chain at entry 7 does not match the journal (4..5)"]);
+    assert_eq!(damage(&disk, "/1").await, ["7: the hash chain at entry 7 does not match the WAL (4..5)"]);
 
     let disk = node_with(Held { based: 3, ..log.in_journal() }).await;
     Log::of_records(GroupId(2), 1).write(&disk, (Layout::Replicas, DIR.into()), (1, 3)).await;
@@ -119,7 +119,7 @@ async fn segments_are_read_without_a_journal_and_without_an_identity() {
     disk.remove_dir_all(Path::new("/1/journal")).await.unwrap();
     lose(&disk, &[5]);
     let hole = "7: it starts after entry 6; the previous segment ends with entry 4 (2..4)";
-    assert_eq!(damage(&disk, "/1").await, ["journal: the journal is missing (0..0)", hole]);
+    assert_eq!(damage(&disk, "/1").await, ["journal: the WAL is missing (0..0)", hole]);
     assert!(disk.lose_file(Path::new("/1/IDENTITY")));
     assert_eq!(damage(&disk, "/1").await, ["IDENTITY: the file is missing (0..0)", hole]);
 }

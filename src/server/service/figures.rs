@@ -133,7 +133,7 @@ impl Service {
         match timeout(ANSWER_TIMEOUT, self.router.driver().status()).await {
             Ok(Ok(DriverStatus { retired: true, .. })) => {
                 complaints
-                    .push("a journal sync is taking too long; the node leads no partitions until it completes".into());
+                    .push("a WAL sync is taking too long; the node leads no partitions until it completes".into());
             }
             Ok(Ok(_)) => {}
             Ok(Err(error)) => complaints.push(error.to_string()),
@@ -259,7 +259,7 @@ mod tests {
         stub.node.driver().group(GroupId::CATALOG).elect(Some(replica(2, 1)));
         let complaints = [
             "the cluster metadata has no leader: without nodes 2, 3 there is no majority",
-            "a journal sync is taking too long; the node leads no partitions until it completes",
+            "a WAL sync is taking too long; the node leads no partitions until it completes",
         ];
         assert_eq!(stub.service.complaints().await, complaints);
         assert!(!stub.service.figures().await.catalog_led);

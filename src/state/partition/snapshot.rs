@@ -268,9 +268,9 @@ impl PartitionMachine {
         for _ in 0..reader.count("sessions", SESSIONS_MAX, SESSION_LEN_MIN)? {
             let producer = ProducerId(reader.u64("producer id")?);
             let last = self.sessions.last_key_value().map(|(last, _)| *last);
-            ensure(last < Some(producer), || format!("producer session {producer} is out of order"))?;
+            ensure(last < Some(producer), || format!("producer id {producer} is out of order"))?;
             ensure(producer <= self.last_producer, || {
-                format!("producer session {producer} is above the last one, {}", self.last_producer)
+                format!("producer id {producer} is above the last one, {}", self.last_producer)
             })?;
             let session = decode_session(reader)?;
             self.check_session(producer, &session)?;
@@ -284,15 +284,16 @@ impl PartitionMachine {
     }
 
     fn check_session(&self, producer: ProducerId, session: &Session) -> Result<(), DecodeError> {
-        ensure(session.epoch <= EPOCH_MAX, || format!("producer session {producer} has epoch {}", session.epoch))?;
-        ensure(session.used <= self.timestamp, || {
-            format!("producer session {producer} was used after the log's time")
-        })?;
+        ensure(session.epoch <= EPOCH_MAX, || format!("producer id {producer} has epoch {}", session.epoch))?;
+        ensure(session.used <= self.timestamp, || format!("producer id {producer} was used after the log's time"))?;
         ensure(session.tail <= self.tail, || {
-            format!("producer session {producer} ends at {}, past the end offset {}", session.tail, self.tail)
+            format!("producer id {producer} ends at {}, past the end offset {}", session.tail, self.tail)
         })?;
         ensure(session.records <= session.tail.0, || {
-            format!("producer session {producer} counts {} records below offset {}", session.records, session.tail)
+            format!(
+                "producer id {producer} claims {} records, more than fit below offset {}",
+                session.records, session.tail
+            )
         })?;
         let mut before: Option<&Remembered> = None;
         for batch in &session.window {
@@ -301,13 +302,13 @@ impl PartitionMachine {
                     && before.epoch <= batch.epoch
             });
             ensure(batch.count > 0 && follows && batch.epoch <= session.epoch, || {
-                format!("producer session {producer} has a batch at invalid offset {}", batch.offset)
+                format!("producer id {producer} has a batch at invalid offset {}", batch.offset)
             })?;
             before = Some(batch);
         }
         let end = before.map(|last| last.offset.0.checked_add(last.count.into()));
         ensure(end.is_none_or(|end| end == Some(session.tail.0)), || {
-            format!("producer session {producer} ends at {}, and its last batch elsewhere", session.tail)
+            format!("producer id {producer} ends at {}, and its last batch elsewhere", session.tail)
         })
     }
 }

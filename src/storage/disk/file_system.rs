@@ -13,7 +13,7 @@ pub struct Caution {
 
 /// Overwritten bytes go to a new place, and the old one is free only afterwards.
 const COPIES: &str =
-    "overwriting needs free space on this file system, so the journal fails and the node exits once the disk is \
+    "overwriting needs free space on this file system, so the WAL fails and the node exits once the disk is \
      full; raise reserve_bytes, or use ext4 or xfs";
 const MEMORY: &str =
     "this file system is in memory: all writes that this node acknowledges are lost when the machine restarts; use a \

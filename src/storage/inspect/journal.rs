@@ -40,7 +40,7 @@ pub(super) async fn report(disk: &dyn Disk, path: &Path, report: &mut Report<'_>
     }
     for (file, epoch, named, end) in ends {
         if let Some(synced) = proven.get(&epoch).filter(|synced| named && synced.position > end) {
-            report.damage(&file, end, &format!("group commits through position {} were synced", synced.position));
+            report.damage(&file, end, &format!("WAL batches through position {} were synced", synced.position));
         }
     }
     missing_files(&journal, dir, report);
@@ -49,7 +49,7 @@ pub(super) async fn report(disk: &dyn Disk, path: &Path, report: &mut Report<'_>
 
 fn head(journal: &Inspection, dir: &Path, report: &mut Report<'_>) {
     let Some(identity) = &journal.identity else {
-        return report.damage(&dir.join("identity-1"), 0, "neither copy of the journal's identity is intact");
+        return report.damage(&dir.join("identity-1"), 0, "neither copy of the WAL's identity is intact");
     };
     let owner = identity.owner;
     let boundary = journal.marked.into_iter().chain([identity.boundary]).max().unwrap_or_default();
@@ -85,19 +85,19 @@ fn file_lines(found: &FileReport, must_be_whole: bool, report: &mut Report<'_>) 
         }
     };
     if must_be_whole && !found.named {
-        report.damage(&found.path, 0, "the file's epoch is not the one that the journal expects");
+        report.damage(&found.path, 0, "the file's epoch is not the one that the WAL expects");
     }
     let in_use = if found.named { "in use" } else { "not in use" };
     let (group_commits, end) = (found.group_commits.len(), found.end);
     let ends = match &found.status {
         FileStatus::Whole => "nothing after them".to_string(),
-        FileStatus::Torn { sequence, reason } => format!("followed by incomplete group commit {sequence}: {reason}"),
+        FileStatus::Torn { sequence, reason } => format!("followed by incomplete WAL batch {sequence}: {reason}"),
         FileStatus::Damaged { .. } => "damaged after them".to_string(),
         FileStatus::Unreadable => "unreadable".to_string(),
     };
     let epoch = header.epoch;
     report.line(
-        format!("{name}: epoch {epoch}, {in_use}, {} bytes; {group_commits} group commits through position {end}, {ends}", header.bytes),
+        format!("{name}: epoch {epoch}, {in_use}, {} bytes; {group_commits} WAL batches through position {end}, {ends}", header.bytes),
         json!({
             "what": "file", "file": name, "epoch": epoch, "in_use": found.named, "bytes": header.bytes, "rounds": group_commits,
             "end": end, "torn": matches!(found.status, FileStatus::Torn { .. }),
@@ -107,7 +107,7 @@ fn file_lines(found: &FileReport, must_be_whole: bool, report: &mut Report<'_>) 
         group_commit_lines(group_commit, report);
     }
     if let (FileStatus::Damaged { reason, synced }, true) = (&found.status, found.named) {
-        let what = format!("{reason}; group commits through position {} were synced", synced.position);
+        let what = format!("{reason}; WAL batches through position {} were synced", synced.position);
         report.damage(&found.path, found.end, &what);
     }
 }
@@ -118,7 +118,7 @@ fn group_commit_lines(group_commit: &GroupCommit, report: &mut Report<'_>) {
     let count = frames.len() + copies.len();
     report.line(
         format!(
-            "  {position:>10}  group commit {sequence}: {bytes} bytes, {count} frames; synced through epoch {} position {}",
+            "  {position:>10}  WAL batch {sequence}: {bytes} bytes, {count} frames; synced through epoch {} position {}",
             boundary.epoch, boundary.position
         ),
         json!({"what": "round", "position": position, "sequence": sequence, "bytes": bytes, "synced": place(boundary)}),

@@ -83,13 +83,13 @@ async fn hold_against_journal(
     };
     match base {
         Some(base) if base > last => {
-            let what = format!("the journal records entries through {base} as synced, but the last one here is {last}");
+            let what = format!("the WAL records entries through {base} as synced, but the last one here is {last}");
             report.damage(file, position, &what);
         }
         Some(_) => {}
         None if matches!(found.ending, Ending::Torn { .. }) => report.line(
             format!(
-                "  {position:>10}  no frame: either a write torn by a crash or damage; the journal is needed to \
+                "  {position:>10}  no frame: either a write torn by a crash or damage; the WAL is needed to \
              decide which"
             ),
             json!({"what": "torn", "position": position}),

@@ -149,7 +149,7 @@ fn a_segment_that_is_missing_or_of_another_log_is_damage_where_the_next_one_begi
 
 #[test]
 fn a_lost_newest_segment_is_damage_if_the_journal_says_that_it_was_synced() {
-    let synced = "the journal records entries through 8 as synced, but the last one here is 7";
+    let synced = "the WAL records entries through 8 as synced, but the last one here is 7";
     for recorded in [7, 8] {
         let node = Stopped::new("newest", "data", recorded);
         assert!(node.disk.lose_file(&node.segment(8)));
@@ -161,7 +161,7 @@ fn a_lost_newest_segment_is_damage_if_the_journal_says_that_it_was_synced() {
 
 #[test]
 fn a_torn_end_is_damage_in_a_sealed_segment_and_where_the_journal_says_that_it_was_synced() {
-    let synced = "the journal records entries through 10 as synced, but the last one here is 9";
+    let synced = "the WAL records entries through 10 as synced, but the last one here is 9";
     for recorded in [9, 10] {
         let node = Stopped::new("torn", "data", recorded);
         node.tear(&node.segment(8));
@@ -170,11 +170,7 @@ fn a_torn_end_is_damage_in_a_sealed_segment_and_where_the_journal_says_that_it_w
 
         now(node.disk.remove_dir_all(&node.journal())).unwrap();
         assert_eq!(node.damage(Kind::Segment, &node.group()), json!([]));
-        assert_eq!(
-            node.lines(Kind::Segment, &node.group(), "torn", &[]),
-            json!([[]]),
-            "the journal is needed to decide"
-        );
+        assert_eq!(node.lines(Kind::Segment, &node.group(), "torn", &[]), json!([[]]), "the WAL is needed to decide");
         assert!(node.disk.zero_block(&node.segment(8), 328, 112));
         assert_eq!(node.lines(Kind::Segment, &node.group(), "torn", &[]), json!([]), "zeros are no trace of a write");
         node.tear(&node.segment(2));
@@ -238,7 +234,7 @@ fn the_end_of_a_journal_file_is_damage_once_a_later_file_says_that_it_was_synced
     let last = rounds.as_array().unwrap().last().unwrap()[0].as_u64().unwrap();
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([]));
     assert!(node.disk.flip(&older, last + 20, 1));
-    let synced = format!("group commits through position {end} were synced");
+    let synced = format!("WAL batches through position {end} were synced");
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[older, synced]]));
 }
 
@@ -307,7 +303,7 @@ fn all_damage_of_segments_is_listed_and_the_first_is_returned() {
         damage(2, "328: entry 4 of term 2 does not follow entry 2"),
         damage(5, "328: a sealed segment has data after its last frame"),
         damage(8, "0: it starts after entry 7; the previous segment ends with entry 6"),
-        damage(8, "104: the journal records entries through 10 as synced, but the last one here is 7"),
+        damage(8, "104: the WAL records entries through 10 as synced, but the last one here is 7"),
     ];
     assert_eq!(Vec::from_iter(texts.iter().filter_map(|text| text.strip_prefix("! "))), expected);
     assert_eq!(first.as_ref(), expected.first());
@@ -333,11 +329,11 @@ fn a_journal_reads_the_same_for_people_and_for_programs() {
     let incarnation = Incarnation([7; 16]).to_string();
     let expected = [
         &*format!("journal of node 5, incarnation {incarnation}: 2 files in use, synced at least through epoch 1 position 5632"),
-        "DATA/journal/journal-000001: epoch 1, in use, 65536 bytes; 2 group commits through position 5632, \
+        "DATA/journal/journal-000001: epoch 1, in use, 65536 bytes; 2 WAL batches through position 5632, \
          nothing after them",
-        "        4096  group commit 1: 512 bytes, 1 frames; synced through epoch 0 position 0",
+        "        4096  WAL batch 1: 512 bytes, 1 frames; synced through epoch 0 position 0",
         "        4160    checkpoint complete  group 0  index 0 term 0, 0 bytes",
-        "        4608  group commit 2: 1024 bytes, 5 frames; synced through epoch 1 position 4608",
+        "        4608  WAL batch 2: 1024 bytes, 5 frames; synced through epoch 1 position 4608",
         "        4672    base                 group 3  index 9 term 2, 72 bytes",
         "        4800    entry                group 3  index 10 term 2, 4 bytes",
         "        4860    hard state           group 3  term 4 vote 6 commit 9",
@@ -373,7 +369,7 @@ fn a_torn_end_of_a_journal_is_shown_and_is_no_damage_until_a_mark_lies_behind_it
     let (frame, end) = (last + 64, last + 512);
     assert_eq!(node.lines(Kind::Journal, &file, "journal", &["/synced/position"]), json!([[end]]));
     let what =
-        format!("there is no valid frame header at position {frame}; group commits through position {end} were synced");
+        format!("there is no valid frame header at position {frame}; WAL batches through position {end} were synced");
     assert_eq!(now(journal_damage(&node.disk, &node.journal())), Ok(vec![FileDamage { file, position: last, what }]));
 }
 
@@ -384,7 +380,7 @@ fn a_journal_file_of_an_earlier_life_is_damage_and_so_is_each_that_is_missing() 
     let (incarnation, node_id) = (Incarnation([7; 16]), NodeId(5));
     let header = FileHeader { incarnation, node_id, epoch: 1, slot: 2, bytes: 64 << 10 }.encode_block();
     now(now(node.disk.open(&second, OpenMode::Existing, Lane::Bulk)).unwrap().write_at(0, vec![header])).unwrap();
-    let stale = "the file's epoch is not the one that the journal expects";
+    let stale = "the file's epoch is not the one that the WAL expects";
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[second, stale]]));
     assert!(node.disk.lose_file(&second));
     let missing = "the file is missing";
@@ -411,11 +407,11 @@ fn a_journal_without_an_identity_is_damage_and_its_files_prove_nothing_against_a
     let node = Stopped::new("nameless", "data", 10);
     let [first, second] = ["identity-1", "identity-2"].map(|name| node.journal().join(name));
     assert!(node.disk.lose_file(&first) && node.disk.lose_file(&second));
-    let nameless = "neither copy of the journal's identity is intact";
+    let nameless = "neither copy of the WAL's identity is intact";
     assert_eq!(node.damage(Kind::Journal, &node.journal()), json!([[first, nameless]]));
     let (texts, ..) = node.whole(Kind::Journal, &node.journal().join("journal-000002"));
     let unused =
-        "DATA/journal/journal-000002: epoch 2, not in use, 2162688 bytes; 0 group commits through position 4096, \
+        "DATA/journal/journal-000002: epoch 2, not in use, 2162688 bytes; 0 WAL batches through position 4096, \
          nothing after them";
     assert_eq!(texts[1..], [unused]);
     node.tear(&node.segment(8));
@@ -429,6 +425,6 @@ fn the_newest_base_of_a_group_counts_against_its_segment() {
     let moved = |index| GroupWrite::of_base(GROUP, Base { index: LogIndex(index), ..Base::default() });
     now(journal.write_group_commit(vec![moved(9), moved(10)])).unwrap();
     node.tear(&node.segment(8));
-    let synced = "the journal records entries through 10 as synced, but the last one here is 9";
+    let synced = "the WAL records entries through 10 as synced, but the last one here is 9";
     assert_eq!(node.damage(Kind::Segment, &node.group()), json!([[node.segment(8), synced]]));
 }

@@ -326,7 +326,7 @@ impl Journal {
     async fn finish_group_commit(&mut self, builder: GroupCommitBuilder) -> Result<(), JournalError> {
         let (parts, span, buffer) = builder.finish();
         self.buffer = buffer;
-        assert!(span <= self.room(), "a group commit of {span} bytes does not fit the {} that are left", self.room());
+        assert!(span <= self.room(), "a WAL batch of {span} bytes does not fit the {} that are left", self.room());
         let written = self.file.handle.write_and_sync(self.position, parts).await;
         written.map_err(|error| JournalError::io("write and sync", self.file.entry.path(&self.dir))(error))?;
         self.position += span;

@@ -20,17 +20,17 @@ pub enum JournalError {
     #[error(transparent)]
     Corrupt(#[from] Corruption),
     /// There is no journal where one must be. That is damage too, never an empty journal.
-    #[error("there is no journal in {dir}; a bootstrapped node must have one")]
+    #[error("there is no WAL in {dir}; a bootstrapped node must have one")]
     Missing { dir: PathBuf },
     /// There is a journal already, or what is left of one.
-    #[error("{dir} already contains a journal; refusing to overwrite it")]
+    #[error("{dir} already contains a WAL; refusing to overwrite it")]
     Exists { dir: PathBuf },
     /// A write breaks the contract: a bug of the caller. The journal stops, since part of the group commit may be in
     /// memory.
     #[error("group {group}: {reason}")]
     Refused { group: GroupId, reason: String },
     /// An earlier write or sync failed, or was abandoned; nothing is written since.
-    #[error("the journal has stopped: {reason}")]
+    #[error("the WAL has stopped: {reason}")]
     Stopped { reason: String },
 }
 

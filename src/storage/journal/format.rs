@@ -108,7 +108,7 @@ impl FileHeader {
         let mut fields = header;
         let (magic, version, sum) = (fields.get_u64_le(), fields.get_u32_le(), fields.get_u32_le());
         if magic != FILE_MAGIC {
-            return Err("the file does not start with a journal header");
+            return Err("the file does not start with a WAL header");
         }
         if crc32c(&summed) != sum {
             return Err("the file header fails its checksum");

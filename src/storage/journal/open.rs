@@ -245,7 +245,7 @@ async fn read_listed(
     let io = |action| JournalError::io(action, path.clone());
     let len = handle.len().await.map_err(io("examine"))?;
     if len < entry.bytes {
-        return Err(bad(format!("the file is {len} bytes; the journal's identity file expects {}", entry.bytes)));
+        return Err(bad(format!("the file is {len} bytes; the WAL's identity file expects {}", entry.bytes)));
     }
     let bytes = handle.read_at(0, entry.bytes as usize).await.map_err(io("read"))?;
     let header = FileHeader::decode_block(&bytes).map_err(|reason| bad(reason.to_owned()))?;
@@ -254,7 +254,7 @@ async fn read_listed(
     }
     if header.epoch != entry.epoch || header.slot != entry.slot || header.bytes != entry.bytes {
         return Err(bad(format!(
-            "the file is stale: its epoch is {}; the journal's identity file expects {}",
+            "the file is stale: its epoch is {}; the WAL's identity file expects {}",
             header.epoch, entry.epoch
         )));
     }
@@ -273,7 +273,7 @@ fn settle_ends(dir: &Path, files: &mut [Read]) -> Result<Option<Cut>, Corruption
         if let Some(proof) = read.scan.proof.filter(|_| successor.is_none_or(|(end, _)| end.epoch == epoch)) {
             let limit = successor.map_or(u64::MAX, |(end, _)| end.position);
             if read.scan.end < proof.position.min(limit) {
-                let reason = format!("a later group commit records it as synced through position {}", proof.position);
+                let reason = format!("a later WAL batch records it as synced through position {}", proof.position);
                 return Err(read.corruption(dir, reason));
             }
         }
@@ -297,7 +297,7 @@ fn settle_ends(dir: &Path, files: &mut [Read]) -> Result<Option<Cut>, Corruption
                 let fits = last.is_some_and(|last| last.end() == end.position && last.header.sequence + 1 == sequence);
                 if !fits {
                     let reason =
-                        format!("group commit {sequence} of a later file does not follow at position {}", end.position);
+                        format!("WAL batch {sequence} of a later file does not follow at position {}", end.position);
                     return Err(read.corruption(dir, reason));
                 }
                 read.scan.end = end.position;
@@ -306,8 +306,7 @@ fn settle_ends(dir: &Path, files: &mut [Read]) -> Result<Option<Cut>, Corruption
             // using it.
             Some(_) if read.scan.group_commits.is_empty() => {}
             Some((end, _)) => {
-                let reason =
-                    format!("it contains group commits, but a later file continues epoch {} instead", end.epoch);
+                let reason = format!("it contains WAL batches, but a later file continues epoch {} instead", end.epoch);
                 return Err(read.corruption(dir, reason));
             }
         }
@@ -318,7 +317,7 @@ fn settle_ends(dir: &Path, files: &mut [Read]) -> Result<Option<Cut>, Corruption
     match (files.first(), successor) {
         (Some(first), Some(_)) if !first.scan.group_commits.is_empty() => {}
         (Some(first), _) => return Err(first.corruption(dir, "its checkpoint is missing".to_owned())),
-        (None, _) => return Err(damage(dir.to_owned(), 0, "the journal's identity lists no file")),
+        (None, _) => return Err(damage(dir.to_owned(), 0, "the WAL's identity lists no file")),
     }
     hold_links(dir, files)?;
     Ok(cut)
@@ -332,7 +331,7 @@ fn hold_links(dir: &Path, files: &[Read]) -> Result<(), Corruption> {
         if named != Some(pair[0].file.entry.epoch) {
             let gone = files.iter().find(|read| Some(read.file.entry.epoch) == named).unwrap_or(pair[1]);
             return Err(
-                gone.corruption(dir, "a later file records it as synced, but it contains no group commit".to_owned())
+                gone.corruption(dir, "a later file records it as synced, but it contains no WAL batch".to_owned())
             );
         }
     }
@@ -345,7 +344,7 @@ fn hold_against(dir: &Path, identity: &IdentityFile, files: &[Read], recorded: &
     for boundary in recorded.iter().filter(|boundary| boundary.epoch >= first) {
         let Some(read) = files.iter().find(|read| read.file.entry.epoch == boundary.epoch) else {
             let reason = format!(
-                "the journal's identity, generation {}, does not list epoch {}, which was used",
+                "the WAL's identity, generation {}, does not list epoch {}, which was used",
                 identity.generation, boundary.epoch
             );
             return Err(damage(dir.join("identity-1"), 0, reason));
@@ -367,7 +366,7 @@ fn is_synced_through(end: Boundary, recorded: &[Boundary]) -> bool {
 fn continue_after(dir: &Path, files: &[Read], recorded: &[Boundary]) -> Result<Continuation, Corruption> {
     let newest = files.iter().rev().find(|read| !read.scan.group_commits.is_empty());
     let Some((read, last)) = newest.and_then(|read| Some((read, read.scan.group_commits.last()?))) else {
-        return Err(damage(dir.to_owned(), 0, "no file contains a group commit"));
+        return Err(damage(dir.to_owned(), 0, "no file contains a WAL batch"));
     };
     let end = Boundary { epoch: read.file.entry.epoch, position: last.end() };
     if is_synced_through(end, recorded) {

@@ -119,18 +119,18 @@ pub fn read_group_commit(
     let at = |reason| Defect::at(position, reason);
     let rest = bytes.get(position as usize..).ok_or_else(|| at("the file ends here"))?;
     let header =
-        GroupCommitHeader::decode(salt, position, rest).ok_or_else(|| at("there is no valid group commit header"))?;
+        GroupCommitHeader::decode(salt, position, rest).ok_or_else(|| at("there is no valid WAL batch header"))?;
     if header.epoch != epoch {
-        return Err(at("the group commit is left over from another use of the file"));
+        return Err(at("the WAL batch is left over from another use of the file"));
     }
     if sequence.is_some_and(|sequence| sequence != header.sequence) {
-        return Err(at("the group commit is out of sequence"));
+        return Err(at("the WAL batch is out of sequence"));
     }
     if boundary.is_some_and(|boundary| boundary != header.boundary) {
-        return Err(at("the group commit's synced position is not the end of its predecessor"));
+        return Err(at("the WAL batch's synced position is not the end of its predecessor"));
     }
     if header.span() > rest.len() as u64 {
-        return Err(at("the group commit is longer than the file"));
+        return Err(at("the WAL batch is longer than the file"));
     }
     let body = position + GROUP_COMMIT_HEADER_LEN as u64;
     let copies = position + header.body_span();
@@ -154,17 +154,17 @@ fn read_frames(
     while position < end {
         let frame = read_frame(salt, bytes, position, end)?;
         if frame.header.sequence != sequence {
-            return Err(Defect::at(position, "the frame is part of another group commit"));
+            return Err(Defect::at(position, "the frame is part of another WAL batch"));
         }
         position += (FRAME_HEADER_LEN + frame.payload.len()) as u64;
         frames.push(frame);
     }
     if frames.len() != count as usize {
-        return Err(Defect::at(start, "the group commit's frame count does not match its header"));
+        return Err(Defect::at(start, "the WAL batch's frame count does not match its header"));
     }
     let padding = &bytes[end as usize..sector_up(end) as usize];
     if *padding != [0; SECTOR as usize][..padding.len()] {
-        return Err(Defect::at(end, "the group commit is not padded with zeros"));
+        return Err(Defect::at(end, "the WAL batch is not padded with zeros"));
     }
     Ok(frames)
 }
@@ -177,7 +177,7 @@ fn read_frame(salt: Salt, bytes: &Bytes, position: u64, end: u64) -> Result<Jour
     let payload_end = start + header.payload_len as usize;
     let bad = |reason| Defect { position, reason, group: Some(header.group) };
     if payload_end > end as usize {
-        return Err(bad("the frame is longer than its group commit"));
+        return Err(bad("the frame is longer than its WAL batch"));
     }
     let payload = bytes.slice(start..payload_end);
     if crc32c(&payload) != header.payload_sum {

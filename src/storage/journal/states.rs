@@ -109,7 +109,7 @@ pub(super) async fn read_state(
         Err(error) => return Err(JournalError::io("read", path)(error)),
     };
     if content.len() < HEADER_LEN || content.split_to(HEADER_LEN) != encode_header(group, file) {
-        return Err(bad("the snapshot's header does not match the journal"));
+        return Err(bad("the snapshot's header does not match the WAL"));
     }
     if content.remaining() as u64 != file.len || blake3::hash(&content).as_bytes() != &file.digest.0 {
         return Err(bad("the snapshot's digest does not match"));

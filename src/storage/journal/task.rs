@@ -125,7 +125,7 @@ pub(super) fn spawn_with(
     tokio::spawn(async move {
         let reports = writer.reports.clone();
         if let Err(failure) = writer.run().await {
-            debug!(log, "the journal has stopped"; "error" => %failure);
+            debug!(log, "the WAL has stopped"; "error" => %failure);
             reports.to_all(&JournalReport::Failed(Arc::new(failure)));
         }
     });

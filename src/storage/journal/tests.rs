@@ -560,7 +560,7 @@ async fn a_journal_that_is_closed_has_all_of_it_on_record_as_synced_and_writes_n
     assert_eq!(
         found.marked.map(|marked| (marked.epoch, marked.position)),
         last_group_commit,
-        "the mark stands behind the last group commit"
+        "the mark stands behind the last WAL batch"
     );
     disk.remove_dir_all(&dir).await.expect("removed");
 }

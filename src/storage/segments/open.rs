@@ -49,7 +49,7 @@ impl fmt::Display for OpenReport {
         let mut told = Vec::new();
         if let Some((file, position)) = &self.cut {
             told.push(format!(
-                "{} was truncated at position {position}; the journal has the later entries",
+                "{} was truncated at position {position}; the WAL has the later entries",
                 file.display()
             ));
         }

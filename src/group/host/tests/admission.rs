@@ -47,7 +47,7 @@ fn appends_wait_for_an_election_timeout_behind_the_cap_and_are_refused_then() {
             cluster.ticks(1);
             waits
         });
-        assert_eq!(waited.count(), 10, "however often the journal says it");
+        assert_eq!(waited.count(), 10, "however often the WAL says it");
         report_cap(&mut cluster[1], false);
         assert!(!cluster[1].host.appends_wait());
         cluster.ticks(3);

@@ -199,7 +199,7 @@ fn a_large_state_is_written_aside_while_appends_go_on() {
     cluster[1].run_jobs();
     let written = cluster[1].files("state-");
     cluster.release(1);
-    assert_eq!((cluster[1].base(), cluster[1].files("state-")), (captured, written), "the journal takes that file");
+    assert_eq!((cluster[1].base(), cluster[1].files("state-")), (captured, written), "the WAL takes that file");
     assert_eq!(cluster[1].files(".seg").len(), 1, "no segment was full");
     cluster.move_bases();
     assert_base_is_last(&mut cluster);
@@ -286,7 +286,7 @@ fn a_large_state_whose_base_is_at_the_end_is_captured_again_to_seal_its_segment(
     assert!(!host.set_aside(GROUP, (futures::channel::oneshot::channel().0, false), wanted));
     cluster.settle();
     assert_eq!((cluster[1].hosted().segments.active_base(), cluster[1].files(".seg").len()), (last, 2));
-    assert_eq!((cluster[1].observed("base"), cluster[1].files("state-").len()), (moved, 1), "the journal has it");
+    assert_eq!((cluster[1].observed("base"), cluster[1].files("state-").len()), (moved, 1), "the WAL has it");
 }
 
 #[test]

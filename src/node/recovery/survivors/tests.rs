@@ -246,8 +246,8 @@ async fn directories_are_refused_that_are_not_of_different_nodes_of_one_cluster_
         (&["/1", "/1"][..], "refused: /1 is in use, or was specified twice; stop its node first"),
         (&["/1", "/copy/data"], "refused: /1 and /copy/data both belong to node 1; specify only the newer one"),
         (&["/1", "/stranger"], "refused: /1 and /stranger belong to different clusters"),
-        (&["/1", "/copy"], "not found: /copy contains no node journal; specify /copy/data"),
-        (&["/1", "/nothing"], "not found: /nothing contains no node journal"),
+        (&["/1", "/copy"], "not found: /copy contains no node WAL; specify /copy/data"),
+        (&["/1", "/nothing"], "not found: /nothing contains no node WAL"),
         (&["/stranger"], "not found: none of these directories contains the cluster metadata"),
     ] {
         assert_eq!(refusal(&disk, dirs).await, expected);

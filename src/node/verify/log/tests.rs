@@ -50,7 +50,7 @@ fn each_hole_below_the_base_is_told_once_with_the_records_that_are_not_trimmed()
         let expected = [format!("a at 100: rot ({first})"), "a at 400: rot (40..50)".to_owned()];
         assert_eq!(found(voter(Some(&base(5)), start), [rotten.clone()]), expected);
     }
-    assert_eq!(found(voter(None, 0), [rotten]).len(), 3, "without a journal all of it counts");
+    assert_eq!(found(voter(None, 0), [rotten]).len(), 3, "without a WAL all of it counts");
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn a_damaged_header_concerns_no_records_of_the_segment_before() {
 fn entries_that_are_gone_from_the_end_of_a_segment_are_told_where_its_last_frame_ends() {
     let cut = "no frame starts here, and the next segment continues after later entries";
     let gap = "it starts after entry 5; the previous segment ends with entry 3";
-    let short = "the journal records entries through 8 as synced, but the last one here is 7";
+    let short = "the WAL records entries through 8 as synced, but the last one here is 7";
     for (ending, between, position) in [
         (Ending::Exact, format!("b at 0: {gap}"), 900),
         (Ending::Zeros { position: 600 }, format!("a at 600: {cut}"), 600),
@@ -89,7 +89,7 @@ fn entries_that_are_gone_from_the_end_of_a_segment_are_told_where_its_last_frame
 fn a_header_at_the_journals_base_must_have_its_chain() {
     let other = Base { chain: Digest([99; 32]), ..base(5) };
     assert_eq!(found(voter(Some(&base(5)), 50), [whole(5, 5)]), [""; 0]);
-    let expected = "a at 0: the hash chain at entry 5 does not match the journal (0..0)";
+    let expected = "a at 0: the hash chain at entry 5 does not match the WAL (0..0)";
     assert_eq!(found(voter(Some(&other), 50), [whole(5, 5)]), [expected]);
 }
 

@@ -58,29 +58,23 @@ fn a_scan_ends_at_a_group_commit_that_is_not_the_next_one_or_not_what_its_header
     let spliced = |header: Vec<u8>, body: Vec<u8>| [&header[..64], &body[64..]].concat();
     let ninth = forged(3, B, (9, 3, C), &[0]);
     let cases = [
-        (forged(4, B, (9, 3, B), &[]), 0, "the group commit is left over from another use of the file", None),
-        (ninth.clone(), 0, "the group commit is out of sequence", Some(9)),
-        (
-            forged(3, B, (8, 3, A), &[]),
-            0,
-            "the group commit's synced position is not the end of its predecessor",
-            Some(8),
-        ),
-        (next(&[393])[..1_023].to_vec(), 0, "the group commit is longer than the file", Some(8)),
-        (spliced(next(&[0]), ninth), 64, "the frame is part of another group commit", Some(8)),
-        (spliced(next(&[0, 0]), next(&[56])), 64, "the group commit's frame count does not match its header", Some(8)),
-        ([&next(&[0])[..511], &[1]].concat(), 120, "the group commit is not padded with zeros", Some(8)),
-        (spliced(vec![0; 64], next(&[0])), 0, "there is no valid group commit header", Some(8)),
-        ([&[0; 200][..], &[8], &[0; 200]].concat(), 0, "there is no valid group commit header", None),
-        (vec![0; 64], 0, "there is no valid group commit header", None),
+        (forged(4, B, (9, 3, B), &[]), 0, "the WAL batch is left over from another use of the file", None),
+        (ninth.clone(), 0, "the WAL batch is out of sequence", Some(9)),
+        (forged(3, B, (8, 3, A), &[]), 0, "the WAL batch's synced position is not the end of its predecessor", Some(8)),
+        (next(&[393])[..1_023].to_vec(), 0, "the WAL batch is longer than the file", Some(8)),
+        (spliced(next(&[0]), ninth), 64, "the frame is part of another WAL batch", Some(8)),
+        (spliced(next(&[0, 0]), next(&[56])), 64, "the WAL batch's frame count does not match its header", Some(8)),
+        ([&next(&[0])[..511], &[1]].concat(), 120, "the WAL batch is not padded with zeros", Some(8)),
+        (spliced(vec![0; 64], next(&[0])), 0, "there is no valid WAL batch header", Some(8)),
+        ([&[0; 200][..], &[8], &[0; 200]].concat(), 0, "there is no valid WAL batch header", None),
+        (vec![0; 64], 0, "there is no valid WAL batch header", None),
     ];
     for (bytes, at, reason, torn) in cases {
         let scan = scanned(&bytes);
         let defect = Some(Defect { position: B + at, reason, group: None });
         assert_eq!((scan.end, scan.defect, scan.torn, scan.proof), (B, defect, torn, None));
     }
-    let longer =
-        Defect { position: B + 64, reason: "the frame is longer than its group commit", group: Some(GroupId(6)) };
+    let longer = Defect { position: B + 64, reason: "the frame is longer than its WAL batch", group: Some(GroupId(6)) };
     assert_eq!(scanned(&spliced(next(&[9]), next(&[10]))).defect, Some(longer));
     let full = scanned(&[next(&[392]), vec![0; 63]].concat());
     assert_eq!((full.group_commits.len(), full.end, full.defect), (2, C, None));
@@ -156,37 +150,32 @@ fn what_lies_behind_the_place_that_the_next_file_continues_is_void_and_so_is_a_f
 #[test]
 fn files_that_do_not_continue_one_another_are_damage() {
     let cases: [(&[&[Says]], u64, u64, &str); 8] = [
-        (&[&[FIRST, SECOND], &[(4, 1, C)]], 1, C, "group commit 4 of a later file does not follow at position 5120"),
-        (
-            &[&[FIRST, SECOND], &[(3, 1, 5_000)]],
-            1,
-            C,
-            "group commit 3 of a later file does not follow at position 5000",
-        ),
+        (&[&[FIRST, SECOND], &[(4, 1, C)]], 1, C, "WAL batch 4 of a later file does not follow at position 5120"),
+        (&[&[FIRST, SECOND], &[(3, 1, 5_000)]], 1, C, "WAL batch 3 of a later file does not follow at position 5000"),
         (&[&[FIRST], &[(3, 1, C)]], 1, B, "a later file records it as synced through position 5120"),
         (&[&[FIRST], &[], &[(3, 2, B)]], 2, A, "a later file records it as synced through position 4608"),
         (
             &[&[FIRST, HOLE, (3, 1, C)], &[(4, 1, D)]],
             1,
             B,
-            "a later group commit records it as synced through position 5120",
+            "a later WAL batch records it as synced through position 5120",
         ),
         (
             &[&[FIRST], &[SECOND], &[SECOND]],
             2,
             B,
-            "it contains group commits, but a later file continues epoch 1 instead",
+            "it contains WAL batches, but a later file continues epoch 1 instead",
         ),
         (&[&[], &[FIRST]], 1, A, "its checkpoint is missing"),
         (&[&[]], 1, A, "its checkpoint is missing"),
     ];
     for (files, slot, position, reason) in cases {
         let damage = damage_in(&journal_of(files, |_| vec![complete()]));
-        let reason = format!("there is no valid group commit header; {reason}");
+        let reason = format!("there is no valid WAL batch header; {reason}");
         assert_eq!((damage.file, damage.position, damage.reason), (file(slot), position, reason));
     }
     let empty = damage_in(&journal_of(&[], |_| Vec::new()));
-    assert_eq!(empty.to_string(), "/j is damaged at position 0: the journal's identity lists no file");
+    assert_eq!(empty.to_string(), "/j is damaged at position 0: the WAL's identity lists no file");
 }
 
 #[test]
@@ -241,17 +230,17 @@ fn a_file_whose_header_is_not_the_one_that_the_identity_names_is_damage() {
         (block(FileHeader { incarnation: other, ..header(1) }), &*foreign),
         (
             block(FileHeader { epoch: 5, ..header(1) }),
-            "the file is stale: its epoch is 5; the journal's identity file expects 1",
+            "the file is stale: its epoch is 5; the WAL's identity file expects 1",
         ),
         (
             block(FileHeader { slot: 5, ..header(1) }),
-            "the file is stale: its epoch is 1; the journal's identity file expects 1",
+            "the file is stale: its epoch is 1; the WAL's identity file expects 1",
         ),
         (
             block(FileHeader { bytes: 4_096, ..header(1) }),
-            "the file is stale: its epoch is 1; the journal's identity file expects 1",
+            "the file is stale: its epoch is 1; the WAL's identity file expects 1",
         ),
-        (changed(7), "the file does not start with a journal header"),
+        (changed(7), "the file does not start with a WAL header"),
         (changed(63), "the file header fails its checksum"),
         (resealed(changed(8), 64), "the file header has an unsupported version"),
         (changed(4_095), "the block after the file header is not empty"),
@@ -310,7 +299,7 @@ fn files_are_inspected_in_the_order_of_their_epochs_and_against_the_highest_proo
 
     let synced = Boundary { epoch: 1, position: D };
     found.marked = Some(synced);
-    let reason = "there is no valid group commit header at position 4608".into();
+    let reason = "there is no valid WAL batch header at position 4608".into();
     assert_eq!(now(found.read_file(&disk, &file(1))).expect("read").status, FileStatus::Damaged { reason, synced });
 }
 

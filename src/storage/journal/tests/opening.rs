@@ -46,7 +46,7 @@ fn a_torn_end_is_cut_and_named_by_its_header_or_by_a_frame() {
     for (flipped, reason) in [
         (FOURTH + PAYLOAD, "the frame's payload fails its checksum at position 5696"),
         (FOURTH + FRAME + 20, "there is no valid frame header at position 5696"),
-        (FOURTH + 20, "there is no valid group commit header at position 5632"),
+        (FOURTH + 20, "there is no valid WAL batch header at position 5632"),
     ] {
         let disk = written().0.restart();
         assert!(disk.flip(&first_file(), flipped, 1));
@@ -64,7 +64,7 @@ fn a_torn_end_is_cut_and_named_by_its_header_or_by_a_frame() {
 #[test]
 fn a_group_commit_is_rotten_and_not_torn_once_the_next_one_or_a_mark_says_that_it_was_synced() {
     for (rotten, is_marked, synced, proof) in [
-        (THIRD, false, FOURTH, "a later group commit records it as synced through position 5632"),
+        (THIRD, false, FOURTH, "a later WAL batch records it as synced through position 5632"),
         (FOURTH, true, END, "it was recorded as synced through position 6144"),
     ] {
         let (disk, mut journal) = written();
@@ -86,7 +86,7 @@ fn the_identity_proves_what_was_synced_when_it_was_written() {
     let (disk, _) = with_groups(1);
     assert!(disk.zero_block(&first_file(), THIRD - 512, 512));
     let damage = damage_in(&disk);
-    let what = "there is no valid group commit header; it was recorded as synced through position 5120";
+    let what = "there is no valid WAL batch header; it was recorded as synced through position 5120";
     assert_eq!(damage.to_string(), format!("/j/journal-000001 is damaged at position 4608: {what}"));
     assert!(matches!(status(&disk), FileStatus::Damaged { synced: Boundary { epoch: 1, position: THIRD }, .. }));
 }
@@ -140,7 +140,7 @@ fn an_identity_that_is_older_than_the_marks_is_damage() {
     rest(&mut journal);
     assert!(old.restore_file_from(&later, &path("marks")));
     let damage = damage_in(&old);
-    let reason = "the journal's identity, generation 2, does not list epoch 3, which was used";
+    let reason = "the WAL's identity, generation 2, does not list epoch 3, which was used";
     assert_eq!((damage.file, &*damage.reason), (path("identity-1"), reason));
 }
 
@@ -149,7 +149,7 @@ fn a_file_that_was_cut_short_is_damage_though_its_group_commits_are_whole() {
     let (disk, _) = written();
     let file = now(disk.open(&first_file(), OpenMode::Existing, Lane::Bulk)).expect("it is there");
     now(file.set_len(32_767)).expect("cut");
-    assert_eq!(damage_in(&disk).reason, "the file is 32767 bytes; the journal's identity file expects 32768");
+    assert_eq!(damage_in(&disk).reason, "the file is 32767 bytes; the WAL's identity file expects 32768");
 }
 
 #[test]

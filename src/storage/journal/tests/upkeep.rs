@@ -219,7 +219,7 @@ fn a_founding_that_ended_at_any_point_is_done_again() {
 #[test]
 fn a_state_of_another_length_is_damage_that_says_what_is_wrong() {
     for (len, reason) in [
-        (63, "the snapshot's header does not match the journal"),
+        (63, "the snapshot's header does not match the WAL"),
         (64, "the snapshot's digest does not match"),
         (3_065, "the snapshot's digest does not match"),
         (39 << 20, "the snapshot is too long"),

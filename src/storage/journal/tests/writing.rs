@@ -31,7 +31,7 @@ fn a_write_that_does_not_continue_its_group_is_refused_and_stops_the_journal() {
         let refused = now(journal.write_group_commit(vec![write])).expect_err(expected);
         assert_eq!(refused.to_string(), format!("group {group}: {expected}"));
         let after = now(journal.write_group_commit(vec![append(1, 5, "x")])).expect_err("it has stopped");
-        assert_eq!(after.to_string(), format!("the journal has stopped: {refused}"));
+        assert_eq!(after.to_string(), format!("the WAL has stopped: {refused}"));
         assert_eq!(open(&disk.restart()).1.groups[&GroupId(1)].entries, entries);
     }
 }

@@ -71,7 +71,7 @@ fn a_report_names_all_that_was_done() {
         (vec!["a".into()], vec!["b".into()], vec!["c is missing".into(), "d, too".into()]);
     let report = OpenReport { removed, cut: Some(("e".into(), 7)), rebuilt, damaged };
     let expected =
-        "e was truncated at position 7; the journal has the later entries; removed files left over from a crash or a \
+        "e was truncated at position 7; the WAL has the later entries; removed files left over from a crash or a \
      snapshot: a; rebuilt missing or damaged files: b; to be fetched from other nodes: c is missing, d, too";
     assert_eq!(report.to_string(), expected);
 }

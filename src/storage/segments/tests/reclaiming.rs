@@ -55,7 +55,7 @@ fn a_segment_is_shortened_once_the_journal_is_past_it_the_start_is_agreed_and_th
     assert_eq!(step(&mut segments, u64::MAX), "sync", "the start is not agreed");
     let (_disk, mut segments) = sealed();
     assert!(segments.drop_before(Offset(6)).is_none());
-    assert_eq!(step(&mut segments, u64::MAX), "sync", "the journal's base lies in it");
+    assert_eq!(step(&mut segments, u64::MAX), "sync", "the WAL's base lies in it");
 
     let (_disk, mut segments) = trimmed();
     segments.append(one_record(22, 20));

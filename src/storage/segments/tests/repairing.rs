@@ -116,7 +116,7 @@ fn only_the_oldest_segment_begins_later_and_only_within_itself() {
         assert_eq!(survey.lost_base().is_none(), may);
         may
     };
-    assert!(!may(&segments, 2, 5), "the journal's base needs all of it");
+    assert!(!may(&segments, 2, 5), "the WAL's base needs all of it");
     segments.base_moved(LogIndex(21));
     assert_eq!([1, 2, 10, 11].map(|index| may(&segments, 2, index)), [false, true, true, false]);
     segments.append(one_record(22, 20));
