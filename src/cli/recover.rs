@@ -57,8 +57,8 @@ enum Verb {
     },
     /// Create a new cluster from the best replica of each partition
     #[command(after_help = "\
-Give a new node the addresses of an old one, so that retired nodes shut down
-when they connect to it.
+Give a new node the addresses of an old one: a lost node that comes back then
+learns from it that its cluster was replaced, and shuts down.
 
 Example:
   balsa recover apply node1/data --dir new --config node1.toml node2.toml node3.toml")]

@@ -372,7 +372,7 @@ impl DataDir {
     /// # Errors
     /// Those of the disk.
     pub async fn record_journal_created(&mut self) -> Result<(), IdentityError> {
-        assert!(self.identity.genesis.is_some(), "the genesis is synced before the journal is created");
+        assert!(self.identity.genesis.is_some(), "the initial members are saved before the WAL exists");
         self.update(NodeIdentity { journal_created: true, ..self.identity.clone() }).await
     }
 
