@@ -4,11 +4,11 @@
 use super::disk::Gate;
 use super::shared::{Event, Reply, Shared};
 use crate::simulation::faults::Trigger;
+use balsa::group::commit_notices::COMMIT_NOTICE_DELAY;
 use balsa::group::effects::{Answer, Effects, Fetch, Token};
 use balsa::group::host::{Hosted, Shell};
 use balsa::group::jobs::{Job, JobDone};
 use balsa::group::observe::Observed;
-use balsa::group::untold::COMMIT_NOTICE_DELAY;
 use balsa::ids::{GroupId, Term};
 use balsa::state::Machine;
 use balsa::storage::segments::{ReadBatch, SegmentsError};
