@@ -1,7 +1,7 @@
 //! Verifies the hash chains of all backups in a directory, without a cluster. Each file is read once, even if several
 //! manifests list it.
 
-use super::list::{backups_in, Backup, List, ListedLog, ReplacementWatch};
+use super::list::{backups_in, Backup, List, ListedLog, LogPosition};
 use super::restore::catalog_of;
 use crate::common::ids::{GroupId, LogIndex};
 use crate::common::telemetry::chain;
@@ -18,7 +18,7 @@ pub struct Checked {
 }
 
 /// Where files begin and end, or what is wrong with them.
-type Known = BTreeMap<PathBuf, Result<(ReplacementWatch, ReplacementWatch), String>>;
+type Known = BTreeMap<PathBuf, Result<(LogPosition, LogPosition), String>>;
 
 /// Checks every backup in a folder, oldest first.
 ///
@@ -80,10 +80,10 @@ async fn follow(
     group: GroupId,
     path: &Path,
     through: LogIndex,
-) -> Result<(ReplacementWatch, ReplacementWatch), RecoveryError> {
+) -> Result<(LogPosition, LogPosition), RecoveryError> {
     let source = SegmentSource::open(&*copier.disk, path, group).await?;
-    let begins = ReplacementWatch::of(&source.base);
+    let begins = LogPosition::of(&source.base);
     let mut read = copier.begin((group, Layout::Backup, Vec::new()), &source.base.clone(), path).await?;
     read.add_file(source, through, None).await?;
-    Ok((begins, ReplacementWatch::of(read.at())))
+    Ok((begins, LogPosition::of(read.at())))
 }

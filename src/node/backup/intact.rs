@@ -1,6 +1,6 @@
 //! Reads the files of a log in a backup, and finds how far they are intact.
 
-use super::list::ReplacementWatch;
+use super::list::LogPosition;
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::node::recovery::copy::{Layout, LogCopy};
 use crate::node::recovery::{Copier, RecoveryError};
@@ -15,7 +15,7 @@ pub(super) struct Intact {
     /// The last one may be cut short.
     pub files: Files,
     /// `None` if not even the first file's header can be read.
-    pub end: Option<ReplacementWatch>,
+    pub end: Option<LogPosition>,
     /// The first offset that is not trimmed at `end`.
     pub start: u64,
     /// Whether the log passes through the place that was asked for.
@@ -31,7 +31,7 @@ pub(super) struct Reading<'a> {
     pub group: GroupId,
     /// Later entries don't matter.
     pub until: Option<TimestampMs>,
-    pub through: Option<&'a ReplacementWatch>,
+    pub through: Option<&'a LogPosition>,
 }
 
 impl Reading<'_> {
@@ -80,7 +80,7 @@ impl Reading<'_> {
     }
 
     fn note(self, log: &LogCopy, found: &mut Intact) {
-        let end = ReplacementWatch::of(log.at());
+        let end = LogPosition::of(log.at());
         found.passes |= self.through == Some(&end);
         found.files.last_mut().into_iter().for_each(|(_, last)| *last = log.at().index);
         (found.end, found.start) = (Some(end), log.start().0);

@@ -38,8 +38,8 @@ pub struct ListedLog {
     /// The log's time at its oldest record; `None` if it has none.
     pub since_ms: Option<u64>,
     /// Before its first entry, and behind its last.
-    pub begins: ReplacementWatch,
-    pub ends: ReplacementWatch,
+    pub begins: LogPosition,
+    pub ends: LogPosition,
     /// The first and the last entry of each file.
     pub files: Vec<(u64, u64)>,
     pub bytes: u64,
@@ -47,7 +47,7 @@ pub struct ListedLog {
 
 /// A place between two entries of a log.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct ReplacementWatch {
+pub struct LogPosition {
     pub index: u64,
     pub term: u64,
     pub offset: u64,
@@ -71,16 +71,10 @@ pub struct Thinned {
     pub files: usize,
 }
 
-impl ReplacementWatch {
-    pub(super) fn of(base: &Base) -> ReplacementWatch {
+impl LogPosition {
+    pub(super) fn of(base: &Base) -> LogPosition {
         let Base { index, term, tail, timestamp, chain, .. } = base;
-        ReplacementWatch {
-            index: index.0,
-            term: term.0,
-            offset: tail.0,
-            time_ms: timestamp.0,
-            chain: chain.to_string(),
-        }
+        LogPosition { index: index.0, term: term.0, offset: tail.0, time_ms: timestamp.0, chain: chain.to_string() }
     }
 
     /// Zeros if it is no digest, which no log ends with.
@@ -284,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_list_has_its_golden_bytes_and_no_changed_byte_passes() {
-        let place = ReplacementWatch::of(&Base { index: LogIndex(7), chain: Digest([0xab; 32]), ..Base::default() });
+        let place = LogPosition::of(&Base { index: LogIndex(7), chain: Digest([0xab; 32]), ..Base::default() });
         assert_eq!(place.link(), Digest([0xab; 32]));
         let (name, files) = ("orders/3".to_owned(), vec![(2, 7)]);
         let log =

@@ -27,7 +27,7 @@ mod take;
 mod window;
 
 pub use check::{check, Checked};
-pub use list::{backups_in, holds_none, thin_out, Backup, List, ListedLog, ReplacementWatch, Thinned};
+pub use list::{backups_in, holds_none, thin_out, Backup, List, ListedLog, LogPosition, Thinned};
 pub use restore::{remnant_of, Choice};
 pub use take::take;
 pub use window::window_start;

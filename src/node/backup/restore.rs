@@ -5,7 +5,7 @@
 //! are intact and continue the same log.
 
 use super::intact::{Intact, Reading};
-use super::list::{backups_in, holds_none, Backup, List, ListedLog, ReplacementWatch};
+use super::list::{backups_in, holds_none, Backup, List, ListedLog, LogPosition};
 use crate::common::clock::utc_text;
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::common::telemetry::{chain, listed, listed_up_to};
@@ -297,7 +297,7 @@ fn log_of<'a>(backup: &Backup, list: &'a List, group: GroupId) -> Result<&'a Lis
 async fn state_of(disk: &dyn Disk, backup: &Backup, log: &ListedLog) -> Result<Base, RecoveryError> {
     let (path, _) = log.paths(backup.cluster_dir()).swap_remove(0);
     let base = SegmentSource::open(disk, &path, GroupId(log.group)).await?.base;
-    match ReplacementWatch::of(&base) == log.ends {
+    match LogPosition::of(&base) == log.ends {
         true => Ok(base),
         false => Err(RecoveryError::damaged(
             &path,

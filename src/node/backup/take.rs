@@ -9,7 +9,7 @@
 //! directories. So each log must end with the index, term and hash that the cluster has just reported.
 
 use super::intact::Reading;
-use super::list::{self, backups_in, group_dir, Backup, List, ListedLog, ReplacementWatch};
+use super::list::{self, backups_in, group_dir, Backup, List, ListedLog, LogPosition};
 use crate::client::{Client, ClientError, LogPiece, NodeState};
 use crate::common::clock::Clock;
 use crate::common::ids::{GroupId, LogIndex, NodeId, TimestampMs};
@@ -200,7 +200,7 @@ impl Taking<'_> {
             }
         }
         let is_listed = |log: &&ListedLog| log.files.iter().copied().eq(files.iter().map(|(a, b)| (a.0, b.0)));
-        if let Some(same) = before.filter(is_listed).filter(|log| log.ends == ReplacementWatch::of(&end)) {
+        if let Some(same) = before.filter(is_listed).filter(|log| log.ends == LogPosition::of(&end)) {
             return Ok(same.clone());
         }
         let mut copy = match files.pop() {
@@ -328,16 +328,15 @@ impl Taking<'_> {
         let (dir, mut begins, mut since, mut bytes) = (group_dir(&self.dir, group), None, None, 0);
         for file in &files {
             let source = SegmentSource::open(&*self.copier.disk, &backup_file(&dir, *file), group).await?;
-            begins.get_or_insert(ReplacementWatch::of(&source.base));
+            begins.get_or_insert(LogPosition::of(&source.base));
             bytes += source.file_bytes;
             since = match since {
                 None => source.first_record(file.1).await?,
                 known => known,
             };
         }
-        let (ends, files) =
-            (ReplacementWatch::of(end), files.into_iter().map(|(first, last)| (first.0, last.0)).collect());
-        let (begins, since_ms) = (begins.unwrap_or_else(|| ReplacementWatch::of(end)), since.map(|since| since.0));
+        let (ends, files) = (LogPosition::of(end), files.into_iter().map(|(first, last)| (first.0, last.0)).collect());
+        let (begins, since_ms) = (begins.unwrap_or_else(|| LogPosition::of(end)), since.map(|since| since.0));
         Ok(ListedLog { group: group.0, name, start, since_ms, begins, ends, files, bytes })
     }
 

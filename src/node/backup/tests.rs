@@ -49,7 +49,7 @@ impl Story {
             let files = log.write(&self.disk, (Layout::Backup, group_dir(&dir, log.group)), (after, through)).await;
             let files = files.into_iter().map(|(first, last)| (first.0, last.0)).collect();
             let (group, name, [begins, ends]) =
-                (log.group.0, name.into(), [after, through].map(|at| ReplacementWatch::of(log.base(at))));
+                (log.group.0, name.into(), [after, through].map(|at| LogPosition::of(log.base(at))));
             list.logs.push(ListedLog { group, name, start: 0, since_ms: None, begins, ends, files, bytes: 0 });
         }
         list.write(&self.disk, &dir).await.unwrap();
