@@ -27,7 +27,7 @@ async fn the_first_loop_tells_once_that_a_sync_of_another_is_slow_and_that_it_ha
     loops.of(1, GROUP).finish_turn().await;
     let tick = |loops: &mut Loops| {
         loops.tick();
-        ([EVEN, GROUP].map(|group| loops.of(1, group).status().retired), node.lines.with("journal").len())
+        ([EVEN, GROUP].map(|group| loops.of(1, group).status().retired), node.lines.with("WAL").len())
     };
     let (none, one, both) = ([false; 2], [false, true], [true; 2]);
     assert_eq!([(); 5].map(|()| tick(&mut loops)), [(none, 0), (none, 0), (one, 0), (both, 1), (both, 1)]);
@@ -37,7 +37,7 @@ async fn the_first_loop_tells_once_that_a_sync_of_another_is_slow_and_that_it_ha
         "WARN a WAL sync is taking too long; this node steps down as leader of all its partitions",
         "INFO WAL syncs have resumed; this node can be a leader again",
     ];
-    assert_eq!(node.lines.with("journal"), expected);
+    assert_eq!(node.lines.with("WAL"), expected);
 }
 
 #[tokio::test]
