@@ -257,20 +257,37 @@ impl Driver {
             SessionChoice::Named(name) => name.clone(),
             SessionChoice::Anonymous | SessionChoice::Off => String::new(),
         };
+        let retry_at = lane.retry_at.take();
         tokio::spawn(async move {
+            if let Some(at) = retry_at {
+                tokio::time::sleep_until(at).await;
+            }
             let result = client.open_session(&topic, partition, &name).await;
             let _ = events.send(Event::SessionOpened { partition, result }).await;
         });
         false
     }
 
+    /// Whether records that wait for a session have time left. A single call gives up early during an outage, but a
+    /// running producer must outlast it. One that has never had a session reports the outage at once.
+    fn may_wait_for_session(&self, partition: u32) -> bool {
+        self.shared.waiting_since(partition).is_some_and(|since| since.elapsed() < self.shared.options.timeout)
+            && self.lanes.iter().any(|lane| lane.used_at.is_some())
+    }
+
     fn on_session(&mut self, partition: u32, result: Result<Session, ClientError>) {
+        let retries = result.as_ref().is_err_and(ClientError::is_passing) && self.may_wait_for_session(partition);
         let lane = &mut self.lanes[partition as usize];
         match result {
             Ok(session) => {
                 lane.next_sequence = u64::from(session.next_sequence);
                 lane.used_at = Some(Instant::now());
                 lane.session = SessionState::Open(session);
+                lane.backoff.reset();
+            }
+            Err(_) if retries => {
+                lane.session = SessionState::Closed;
+                lane.retry_at = Some(Instant::now() + lane.backoff.next(self.client.shared.jitter.next()));
             }
             Err(error) => {
                 lane.session = SessionState::Closed;

@@ -554,3 +554,19 @@ async fn records_without_a_key_stay_with_their_partition_until_its_batch_is_take
         assert_eq!((shared.take(0, ripe).is_some(), shared.partition_for(None)), expected);
     }
 }
+
+#[tokio::test]
+async fn records_wait_out_an_outage_for_their_session_until_their_timeout() {
+    let outage = || ClientError::Unreachable { tried: vec![("a:1".into(), "connection refused".into())] };
+    for (timeout, error, fails) in
+        [(HOUR, outage(), false), (Duration::ZERO, outage(), true), (HOUR, ClientError::Closed, true)]
+    {
+        let mut bench = Bench::with(ProducerOptions { timeout, batch_records: 1, ..ProducerOptions::default() });
+        bench.give(0, 1);
+        bench.driver.on_session(0, Err(error));
+        let before = tasks();
+        bench.driver.pump(0);
+        assert_eq!(bench.delivered.try_recv().is_ok(), fails);
+        assert_eq!(tasks() > before, !fails, "it asks for the session again");
+    }
+}
