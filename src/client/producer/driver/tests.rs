@@ -404,7 +404,8 @@ async fn a_session_is_opened_once_when_it_is_wanted_and_a_stale_one_stays_while_
     bench.answer(0, 0, receipt(0, 1, ""));
     assert_eq!([is_open(&mut bench), is_open(&mut bench)], [(false, 1), (false, 0)]);
 
-    bench.driver.on_session(0, Err(ClientError::broken("a:1", "reset", MayHaveHappened)));
+    let invalid = ClientError::BadAnswer { address: "a:1".into(), what: "no epoch".into(), outcome: MayHaveHappened };
+    bench.driver.on_session(0, Err(invalid));
     assert_eq!(bench.driver.shared.failed.get().map(ClientError::outcome), Some(DidNotHappen), "no record was sent");
 }
 
