@@ -9,6 +9,7 @@ use crate::client::{Partition, Topic};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::NodeId;
 use crate::server::service::{Cause, ServiceError};
+use std::collections::BTreeSet;
 
 /// Kind of a key for which a coordinator is looked for: a group of consumers.
 const KEY_IS_GROUP: i8 = 0;
@@ -69,9 +70,20 @@ impl Handlers {
                 (request.include_topic_authorized_operations, topic.name.as_deref().unwrap_or_default());
             topic.topic_authorized_operations = self.authorized_operations(is_asked, Kind::Topic, name);
         }
-        let (cluster, brokers) = self.brokers();
+        let (cluster, mut brokers) = self.brokers();
+        self.omit_unreachable(&mut brokers, &topics);
         let controller_id = number(self.service.node());
         MetadataResponse { brokers, cluster_id: Some(cluster), controller_id, topics, ..MetadataResponse::default() }
+    }
+
+    /// Kafka lists only live brokers, and Java's admin client keeps calling a former leader while it is listed. A node that
+    /// reaches no majority may itself be cut off, so it lists all others.
+    fn omit_unreachable(&self, brokers: &mut Vec<Broker>, topics: &[MetadataTopic]) {
+        let mut listed: BTreeSet<i32> = self.service.up().into_iter().map(number).collect();
+        if listed.len() > brokers.len() / 2 {
+            listed.extend(topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.leader_id));
+            brokers.retain(|broker| listed.contains(&broker.node_id));
+        }
     }
 
     async fn metadata_of(&self, header: &Header, asked: MetadataRequestTopic, may_create: bool) -> MetadataTopic {

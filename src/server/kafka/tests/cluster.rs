@@ -67,7 +67,7 @@ async fn metadata_names_all_nodes_and_each_partitions_leader_and_replicas() {
     let partitions =
         vec![partition(0, NONE, 1, 1), partition(1, NONE, 3, 7), partition(2, LEADER_NOT_AVAILABLE, -1, -1)];
     let expected = MetadataResponse {
-        brokers: vec![broker(1), broker(2), broker(3)],
+        brokers: vec![broker(1), broker(3)],
         cluster_id: Some(node.catalog().cluster().unwrap().id.to_string()),
         controller_id: 1,
         topics: vec![MetadataTopic { name: Some("t".into()), topic_id: [b't'; 16], partitions, ..Default::default() }],
@@ -206,4 +206,16 @@ async fn the_coordinator_is_named_for_each_group_that_the_user_may_describe() {
     let found = ann.ask_in(4, find(0)).await.coordinators;
     let found: Vec<_> = found.iter().map(|it| (&*it.key, it.error_code, it.node_id, &*it.host, it.port)).collect();
     assert_eq!(found, [("h", GROUP_AUTHORIZATION_FAILED, -1, "", -1), ("g", NONE, 2, "127.0.0.2", 1)]);
+}
+
+#[tokio::test]
+async fn an_unreachable_node_is_listed_only_as_a_leader_or_by_a_node_without_a_majority() {
+    let node = ServingNode::among(3).await;
+    let (group, mut client) = (node.topic("t", 1, 3)[0], Client::of(&node));
+    let mut listed = async || Vec::from_iter(client.ask(metadata(&["t"])).await.brokers.iter().map(|it| it.node_id));
+    assert_eq!(listed().await, [1, 2, 3]);
+    node.reach(&[3]);
+    assert_eq!(listed().await, [1, 3]);
+    node.give_away(group, 2);
+    assert_eq!(listed().await, [1, 2, 3]);
 }
