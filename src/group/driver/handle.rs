@@ -159,6 +159,8 @@ pub struct TailPoint {
     pub tail: Offset,
     /// The chain as of the tail.
     pub chain: Digest,
+    /// The applied index. Wait for a view to reach this: in a log without readers, the tail does not follow each entry.
+    pub applied: LogIndex,
 }
 
 /// What is appended together, on its way to the driver.

@@ -215,19 +215,11 @@ impl<S: StateMachine> Shell for LoopShell<S> {
                         start: hosted.start(),
                         tail: hosted.segments.tail(),
                         chain: hosted.replica.chain(),
+                        applied: hosted.replica.applied_index(),
                     }),
                     (Answer::Failed(error), _) => Err(error.into()),
                     (_, _) => Err(CommandError::NotHosted(group)),
                 };
-                // In a log without readers, the tail moves when a segment is sealed, which publishes no view. A caller
-                // that waits for the view to reach this point would wait until the next entry, perhaps for ever.
-                let has_readers = hosted.is_some_and(|hosted| hosted.replica.machine().has_readers());
-                if let (Ok(point), Some(published), false) = (&point, self.published.get(&group), has_readers) {
-                    published.view.send_if_modified(|view| {
-                        view.tail = point.tail;
-                        false // the state is the same, so nobody is woken
-                    });
-                }
                 let _ = reply.send(point);
             }
         }

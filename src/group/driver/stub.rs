@@ -46,6 +46,8 @@ pub struct StubGroup<S: StateMachine> {
     pub has_majority: bool,
     /// Neither a command nor a read makes this node apply what was agreed on.
     pub lags: bool,
+    /// The index of the last linearizable read.
+    confirmed: LogIndex,
     /// The commands that reached it through a handle.
     pub proposed: Vec<Bytes>,
     /// Its members, one for each question. The last one stays.
@@ -91,7 +93,7 @@ impl<S: StateMachine> StubDriver<S> {
             machine: machine.view(),
             is_fenced: false,
         });
-        let (lags, proposed, memberships, stored_bytes, records) = Default::default();
+        let (lags, confirmed, proposed, memberships, stored_bytes, records) = Default::default();
         let hosted =
             StubGroup { machine, view, has_majority: true, lags, proposed, memberships, stored_bytes, records };
         self.groups.insert(group, hosted);
@@ -181,7 +183,10 @@ impl<S: StateMachine> StubGroup<S> {
     pub fn catch_up(&mut self) {
         let (start, tail) = (self.start(), self.machine.tail());
         if self.view.borrow().tail != tail || self.view.borrow().start != start {
-            self.view.send_modify(|view| (view.start, view.tail, view.machine) = (start, tail, self.machine.view()));
+            self.view.send_modify(|view| {
+                (view.start, view.tail, view.machine) = (start, tail, self.machine.view());
+                view.applied = view.applied.max(self.confirmed);
+            });
         }
     }
 
@@ -190,7 +195,9 @@ impl<S: StateMachine> StubGroup<S> {
         if !self.lags {
             self.catch_up();
         }
-        TailPoint { start: self.start(), tail: self.machine.tail(), chain: Digest::default() }
+        let (tail, view) = (self.machine.tail(), self.view.borrow());
+        self.confirmed = LogIndex(view.applied.0 + u64::from(view.tail != tail));
+        TailPoint { start: self.start(), tail, chain: Digest::default(), applied: self.confirmed }
     }
 
     /// The state with all that was agreed on.

@@ -119,7 +119,8 @@ impl<S: Shard> Coordinator<S> {
     pub async fn newest(&self, Leadership { group, .. }: Leadership) -> Result<Option<Arc<S::State>>, CommandError> {
         let point = self.router.driver().tail(group).await?;
         let Some(mut view) = self.router.driver().view(group) else { return Ok(None) };
-        let caught_up = tokio::time::timeout(CATCH_UP_TIMEOUT, view.wait_for(|view| view.tail >= point.tail)).await;
+        let caught_up =
+            tokio::time::timeout(CATCH_UP_TIMEOUT, view.wait_for(|view| view.applied >= point.applied)).await;
         Ok(caught_up.ok().and_then(Result::ok).and_then(|view| S::state_in(&view.machine).cloned()))
     }
 

@@ -209,7 +209,7 @@ impl Service {
         let not_hosted = || Cause::Command { what: target.to_string(), source: CommandError::NotHosted(group) };
         let view = self.router.driver().view(group).ok_or_else(not_hosted)?;
         let view = view.borrow();
-        Ok(TailPoint { start: view.start, tail: view.tail, chain: view.chain })
+        Ok(TailPoint { start: view.start, tail: view.tail, chain: view.chain, applied: view.applied })
     }
 
     /// The first offset whose log time is at or after `time`; the tail if nothing is that young.

@@ -24,7 +24,7 @@ async fn answer_view_tail_and_figures_tell_of_the_same_log() {
     let last = node.fill(5).await;
     assert_eq!(last.result, CommandResult::Appended { offset: Offset(4), count: 1 });
     let (start, tail, chain, me) = (Offset(2), Offset(5), last.chain, ReplicaId::founding(node.id));
-    assert_eq!(node.driver.tail(GROUP).await, Ok(TailPoint { start, tail, chain }));
+    assert_eq!(node.driver.tail(GROUP).await, Ok(TailPoint { start, tail, chain, applied: last.index }));
 
     let view = node.view(GROUP);
     assert_eq!((view.id, view.leader, view.term, view.applied), (me, Some(me), last.term, last.index));
@@ -100,8 +100,9 @@ async fn a_leadership_is_told_once_and_by_the_leader_alone() {
 async fn a_followers_tail_has_all_that_was_acknowledged() {
     let [leader, follower, _third] = three(Level::FIRST).await;
     for count in 1..=5 {
-        let chain = leader.fill(count).await.chain;
-        assert_eq!(follower.driver.tail(GROUP).await, Ok(TailPoint { start: Offset(0), tail: Offset(count), chain }));
+        let last = leader.fill(count).await;
+        let point = TailPoint { start: Offset(0), tail: Offset(count), chain: last.chain, applied: last.index };
+        assert_eq!(follower.driver.tail(GROUP).await, Ok(point));
     }
 }
 
