@@ -58,7 +58,7 @@ enum Run {
     Mutants,
 }
 
-const PARTS: [Part; 12] = [
+const PARTS: [Part; 13] = [
     Part { name: "seeds", what: "simulated clusters under every fault", share: 8, run: Run::Simulator(&[]) },
     Part { name: "planted", what: "is every planted bug found?", share: 0, run: Run::Simulator(&["planted"]) },
     Part {
@@ -114,6 +114,12 @@ const PARTS: [Part; 12] = [
         what: "the page in Chromium, under load",
         share: 0,
         run: Run::Test("outside", "page::heavy::"),
+    },
+    Part {
+        name: "tables",
+        what: "Quix and Faust with state, while nodes are killed",
+        share: 0,
+        run: Run::Test("outside", "scenarios::soak::"),
     },
     Part { name: "mutants", what: "code mutations that no test detects", share: 0, run: Run::Mutants },
 ];

@@ -209,6 +209,16 @@ groups:
             Slow links delay appends and can cause elections. Check the network, and the CPU load of both nodes. See
             docs/troubleshooting.md#a-lost-node
 
+      - alert: BalsaCompactionStuck
+        expr: sum by (job) (balsa_compaction_stuck_partitions) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Compaction is stuck in {{ $value }} partitions"
+          description: >-
+            They grow, and replaced values stay on disk. Run balsa status to find the cause. See
+            docs/troubleshooting.md#compaction-is-stuck
+
       # For daily backups. It also fires if there has never been one; remove it if you do not use balsa backup.
       - alert: BalsaBackupTooOld
         expr: min by (job) (balsa_last_backup_age_seconds) > 25 * 3600

@@ -1,5 +1,7 @@
 //! Keeps a SQLite table of the newest value of each key. The place in the log is written in the same transaction as the
 //! rows, so each record counts once, whatever ends the program.
+//!
+//! On a compacted topic, run it more often than the tombstone retention, or it may miss deletions.
 
 use balsa::client::{Client, ClientOptions, ReadFrom, Subscription, SubscriptionOptions};
 use balsa::ids::Offset;

@@ -1,5 +1,5 @@
 //! Unique names through a log alone: whoever claims a name first has it, and everybody who reads the log agrees on who
-//! that is.
+//! that is. The topic must not be compacted, because compaction keeps the last claim instead of the first.
 
 use balsa::batch::{Record, RecordRef};
 use balsa::client::views::{Fold, View, ViewOptions};

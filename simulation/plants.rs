@@ -1104,6 +1104,91 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::OLDER_DIRECTORY_NOTICED,
     },
+    // Compaction
+    Plant {
+        name: "backup-keeps-half-a-table",
+        what: "a backup that a compaction pass has overtaken keeps its old end",
+        incident: "a hazard in the design of compaction: the survivors are stored after that end",
+        worlds: WHOLE,
+        found_by: rule::BACKUP_HOLDS,
+    },
+    Plant {
+        name: "marks-cleared-with-the-key-map",
+        what: "a pass whose key map is full forgets which records are superseded",
+        incident: "a hazard in the design of compaction: a value that stays would outlive its tombstone",
+        worlds: WHOLE,
+        found_by: rule::PASS_COMPLETE,
+    },
+    Plant {
+        name: "keyless-records-compacted",
+        what: "a pass removes records without a key",
+        incident: "a hazard in the design of compaction: a topic may have them before it becomes compacted",
+        worlds: WHOLE,
+        found_by: rule::TABLE_KEPT,
+    },
+    Plant {
+        name: "compaction-lag-ignored",
+        what: "a pass runs through the tail despite `min.compaction.lag.ms`",
+        incident: "a hazard in the design of compaction: a timely consumer must see every update",
+        worlds: WHOLE,
+        found_by: rule::COMPACTED_EARLY,
+    },
+    Plant {
+        name: "missing-piece-read-as-gap",
+        what: "a replica skips a piece that is not in its log",
+        incident: "a hazard in the design of compaction: after a snapshot, the state names such pieces",
+        worlds: WHOLE,
+        found_by: rule::TABLE_KEPT,
+    },
+    Plant {
+        name: "compacted-epoch-ends-at-the-start",
+        what: "an epoch whose entries were compacted is said to end at the log's start",
+        incident: "a hazard in the design of compaction: Java's consumer would rewind to offset 0",
+        worlds: WHOLE,
+        found_by: rule::READER_GOES_ON,
+    },
+    Plant {
+        name: "tombstones-expire-at-the-next-pass",
+        what: "the second pass removes a tombstone, however soon it follows the first",
+        incident: "a hazard in the design of compaction: a reader would keep a deleted value for ever",
+        worlds: WHOLE,
+        found_by: rule::COMPACTED_EARLY,
+    },
+    Plant {
+        name: "old-reader-led-over-gaps",
+        what: "a reader that accepts no gaps gets records after one",
+        incident: "a hazard in the design of compaction: released clients assume dense offsets",
+        worlds: WHOLE,
+        found_by: rule::TABLE_KEPT,
+    },
+    Plant {
+        name: "segments-dropped-with-their-pieces",
+        what: "segments are dropped by offset alone, although they contain pieces",
+        incident: "a hazard in the design of compaction: an idle partition would lose its table",
+        worlds: WHOLE,
+        found_by: rule::PASS_COMPLETE,
+    },
+    Plant {
+        name: "pass-outlives-its-settings",
+        what: "an open pass continues after its topic's settings have changed",
+        incident: "a hazard in the design of compaction: records would go under the policy `delete`",
+        worlds: WHOLE,
+        found_by: rule::COMPACTED_EARLY,
+    },
+    Plant {
+        name: "replaced-values-left-in-segments",
+        what: "after a requested pass, a segment is shortened only if that frees much space",
+        incident: "a hazard in the design of compaction: people use tombstones to erase personal data",
+        worlds: WHOLE,
+        found_by: rule::VALUES_ERASED,
+    },
+    Plant {
+        name: "retention-trims-a-table",
+        what: "retention applies to a topic whose policy is `compact` alone",
+        incident: "a hazard in the design of compaction: Quix sets `retention.ms` on its changelog topics",
+        worlds: WHOLE,
+        found_by: rule::RETENTION,
+    },
 ];
 
 /// Those that are hunted in short runs, each of which ends with a disaster.
@@ -1120,6 +1205,7 @@ pub const FOUND_IN_DISASTERS: &[&str] = &[
     "replaced-node-continues",
     "reader-continues-in-another-history",
     "older-directory-accepted",
+    "backup-keeps-half-a-table",
 ];
 
 /// Those that are hunted where operators never rest, and the faults that strike meanwhile: elsewhere what these bugs take

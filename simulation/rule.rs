@@ -235,6 +235,18 @@ rules! {
         ONE_DIVISION = "one-division" =>
             "the members of a generation use one strategy that all support, and get their partitions from one \
              assignment; a replaced static member is rejected; whole world only",
+        TABLE_KEPT = "table-kept" =>
+            "a reader from the start of a compacted topic sees appended records in ascending order, and ends with the \
+             table of the raw history, on every replica and after every restore; whole world only",
+        COMPACTED_EARLY = "compacted-early" =>
+            "a pass removes records only under the policy `compact` and after the minimum lag; a tombstone outlasts \
+             its key's older records by `delete.retention.ms`; whole world only",
+        PASS_COMPLETE = "pass-complete" =>
+            "a finished pass leaves at most one record per key, and a requested pass finishes once all faults are \
+             healed; whole world only",
+        VALUES_ERASED = "values-erased" =>
+            "after a requested pass, replaced values leave the segments of every replica in bounded time; whole world \
+             only",
         BACKUP_HOLDS = "backup-holds" =>
             "a listed backup is complete; once restored, it has everything committed before it began, nothing \
              outside the old history, and no committed offset beyond its records; a corrupt file is reported by \

@@ -102,7 +102,7 @@ async fn give_up_what_clients_made(shared: &Shared, client: &Client, damaged: &B
         let Err(refused) = client.mark_node(node.id, NodeMark::Lost, true, false).await else { continue };
         let refused = refused.to_string();
         let names_others = refused.contains("the cluster metadata")
-            || shared.logs.iter().any(|log| refused.contains(&format!("{}/", log.topic)));
+            || shared.all_logs().any(|log| refused.contains(&format!("{}/", log.topic)));
         if refused.contains("would have no majority without") && !names_others {
             shared.stage.hit("given-up.own-topics");
             let _ = client.mark_node(node.id, NodeMark::Lost, false, true).await;
@@ -121,7 +121,7 @@ async fn unsettled(shared: &Shared, client: &Client, layout: &Layout, leaves: Op
             }
         }
     }
-    for log in &shared.logs {
+    for log in shared.all_logs() {
         let wanted = client.describe_topic(&log.topic).await.map(|topic| topic.replication);
         if wanted.as_ref().ok() != Some(&shared.options.nodes) {
             let _ = client.set_replication(&log.topic, shared.options.nodes, false).await;
@@ -138,13 +138,13 @@ async fn unsettled(shared: &Shared, client: &Client, layout: &Layout, leaves: Op
         }
     }
     // Topics that clients made for themselves may have lain on a lost node alone.
-    if let Some(moving) = layout.moves.iter().find(|moving| shared.logs.iter().any(|log| log.topic == moving.topic)) {
+    if let Some(moving) = layout.moves.iter().find(|moving| shared.all_logs().any(|log| log.topic == moving.topic)) {
         return Some(format!("{moving:?}"));
     }
     let stay = layout.nodes.iter().filter(|node| node.mark != NodeMark::Leaving);
     let known: BTreeSet<u32> = stay.map(|node| node.id.0).collect();
     let kept = shared.stage.lock();
-    shared.logs.iter().find_map(|log| {
+    shared.all_logs().find_map(|log| {
         let conf = kept.rules.agreed(GroupId(log.group))?.configuration();
         let nodes: BTreeSet<u32> = conf.voters.iter().map(|voter| ReplicaId(*voter).node().0).collect();
         let is_whole =

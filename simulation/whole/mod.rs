@@ -13,6 +13,7 @@
 
 mod aims;
 mod clients;
+mod compacted;
 mod ending;
 mod forgery;
 mod idle;

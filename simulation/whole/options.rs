@@ -25,6 +25,7 @@ const RIGHTS_SALT: u64 = 0x41_6475;
 const DISASTER_SALT: u64 = 0xd1_5a57;
 const PROTOCOLS_SALT: u64 = 0x9a0_7c01;
 const STATUS_SALT: u64 = 0x57a7_05;
+const COMPACTED_SALT: u64 = 0xc0_3ac7;
 
 /// Simulated time in which faults strike; and the same where the disaster at the end is what the run is for.
 const RUN_US: u64 = 60_000_000;
@@ -69,6 +70,10 @@ pub struct Options {
     pub rights: bool,
     /// How long topics keep their records, if not for ever.
     pub retention_ms: Option<u64>,
+    /// Whether there is a compacted topic.
+    pub compacted: bool,
+    /// Its retention, which applies only while its policy has `delete`.
+    pub compacted_retention_ms: Option<u64>,
     /// Whether the status is held against what is wrong once all is healed.
     pub asks_status: bool,
     /// Simulated time in which faults strike.
@@ -119,6 +124,7 @@ impl Options {
         let backups = request.disasters || disaster == Some(Disaster::Everything) || of_disaster.gen_bool(0.2);
         let mut of_retention = StdRng::seed_from_u64(request.seed ^ RETENTION_SALT);
         let mut of_protocols = StdRng::seed_from_u64(request.seed ^ PROTOCOLS_SALT);
+        let mut of_compacted = StdRng::seed_from_u64(request.seed ^ COMPACTED_SALT);
         let latency = pick(&mut rng, &[(1_000, 2_000), (1_000, 5_000), (1_000, 10_000), (5_000, 15_000)]);
         let sync = pick(&mut rng, &[(1_000, 1_500), (1_000, 4_000), (2_000, 12_000)]);
         let write = pick(&mut rng, &[(0, 0), (0, 0), (0, 2_000)]);
@@ -150,6 +156,8 @@ impl Options {
             retention_ms: of_retention
                 .gen_bool(if restless { 0.6 } else { 0.3 })
                 .then(|| of_retention.gen_range(5_000..=25_000)),
+            compacted: of_compacted.gen_bool(0.5),
+            compacted_retention_ms: of_compacted.gen_bool(0.4).then(|| of_compacted.gen_range(8_000..=25_000)),
             asks_status: StdRng::seed_from_u64(request.seed ^ STATUS_SALT).gen_bool(0.25),
             run_us: if request.disasters { SHORT_RUN_US } else { RUN_US },
             backups: backups && !request.over_budget,
@@ -248,7 +256,7 @@ impl fmt::Display for Options {
             "nodes={nodes} topics={topics:?} tick_ms={tick_ms} election_ticks={election_ticks} latency={latency:?} \
              write={write_delay:?} sync={sync_delay:?} segment={} journal={}/{} base_move={} inline={} cache={} \
              record={} gap_ms={} think_ms={} loops={} keys={} members={} kafka={} one_address={:?} rights={} \
-             retention_ms={:?} restless={} backups={} disaster={:?} faults={}",
+             retention_ms={:?} compacted={} restless={} backups={} disaster={:?} faults={}",
             self.segment_bytes,
             journal.first_file_bytes,
             journal.file_bytes,
@@ -265,6 +273,7 @@ impl fmt::Display for Options {
             self.one_address,
             self.rights,
             self.retention_ms,
+            self.compacted,
             self.restless,
             self.backups,
             self.disaster,

@@ -3,6 +3,8 @@
 //! One lock protects it, and is held briefly and never across an await. Code that holds the lock must not call anything
 //! that could acquire it again.
 
+use super::clients::Log;
+use super::compacted::model::Model;
 use super::options::Options;
 use super::recovery::Ledger;
 use super::rights::Rights;
@@ -42,6 +44,7 @@ pub struct Kept {
     pub rules: Rules,
     pub rights: Rights,
     pub ledger: Ledger,
+    pub compacted: Option<(Log, Model)>,
     /// A disaster has struck: history may shrink, which the rules of each step do not allow for.
     rules_ended: bool,
     /// The replica whose state was forged, and whether it was condemned.
@@ -75,6 +78,7 @@ impl Stage {
             rules: Rules::new(group_commit_bytes_max).with_catalog(),
             rights: Rights::default(),
             ledger: Ledger::default(),
+            compacted: None,
             rules_ended: false,
             forged: None,
             set_aside: SetAside::new(options),
@@ -148,6 +152,9 @@ impl Stage {
             }
             if let Err((rule, what)) = kept.observe_retention(now_us, group, observed) {
                 broken.get_or_insert((rule, what, vec![node]));
+            }
+            if let Some((rule, what)) = broken.is_none().then(|| kept.observe_compaction(group, observed)).flatten() {
+                broken = Some((rule, what, vec![node]));
             }
             let Kept { standing, rules, .. } = &mut *kept;
             if let Some(what) = standing.look(now_us, rules) {
@@ -310,6 +317,22 @@ impl Kept {
         let trimmed = self.retentions.observe(true_ms, group, observed, asked)?;
         self.history.trims.extend(trimmed.into_iter().map(|offset| Trim { partition, invoked_us: now_us, offset }));
         Ok(())
+    }
+
+    /// Returns the rule that the compacted partition breaks in this step.
+    fn observe_compaction(&mut self, group: GroupId, observed: &Observed<'_>) -> Option<(Rule, String)> {
+        let Observed::Taken { effects, .. } = observed else { return None };
+        let (log, model) = self.compacted.as_mut().filter(|_| !effects.frames.is_empty())?;
+        let own = GroupId(log.group);
+        if group != own && group != GroupId::CATALOG {
+            return None;
+        }
+        let catalog = self.rules.catalog()?;
+        model.permitted.widen(catalog.cleanup(catalog.partition(own)?.topic).into());
+        let view = self.rules.agreed(group)?.view()?.partition()?;
+        let trims = self.history.trims.iter().filter(|trim| trim.partition == log.key);
+        let trimmed = trims.map(|trim| trim.offset).max().unwrap_or_default();
+        model.observe(&effects.frames, &view, self.ledger.of(own), trimmed).err()
     }
 
     fn trace_step(&mut self, now_us: u64, node: u32, group: GroupId, observed: &Observed<'_>) {

@@ -59,7 +59,7 @@ pub async fn settles(shared: Arc<Shared>, client: Client, roles: Roles) -> Resul
 
 /// Each voter on the node comes to have what was committed a moment before.
 async fn catches_up(shared: &Shared, node: u32) -> Result<(), String> {
-    let mut due: BTreeMap<GroupId, u64> = shared.logs.iter().map(|log| (GroupId(log.group), u64::MAX)).collect();
+    let mut due: BTreeMap<GroupId, u64> = shared.all_logs().map(|log| (GroupId(log.group), u64::MAX)).collect();
     let until_us = now_us() + CAUGHT_UP_BOUND.as_micros() as u64;
     while !due.is_empty() {
         let standing: Vec<_> = shared.stage.lock().rules.standing().collect();
@@ -108,7 +108,7 @@ fn held_by(shared: &Shared, node: NodeId) -> Option<GroupId> {
         let conf = kept.rules.agreed(*group).map(|agreed| agreed.configuration());
         conf.is_some_and(|conf| conf.voters.iter().chain(&conf.voters_outgoing).any(|id| ReplicaId(*id).node() == node))
     };
-    shared.logs.iter().map(|log| GroupId(log.group)).find(votes)
+    shared.all_logs().map(|log| GroupId(log.group)).find(votes)
 }
 
 async fn group_settles(shared: &Arc<Shared>, seed: u64) -> Result<(), String> {

@@ -6,6 +6,7 @@
 
 use super::aims::Aims;
 use super::clients::{self, administrator, Clients, Log, Shared};
+use super::compacted;
 use super::ending::{self, LIVENESS_BOUND};
 use super::forgery;
 use super::idle;
@@ -67,12 +68,12 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     if options.keys && seed % 3 == 0 {
         let _ = desk.spawn(new_keys::ask_at_once(stage.clone(), options.nodes)).await;
     }
-    let making = make_topics(options.clone(), stage.clone(), desk_client.clone());
+    let making = make_topics(options.clone(), stage.clone(), desk_client.clone(), seed);
     let Ok(Some(logs)) = desk.spawn(making).await else {
         stage.broke(rule::LIVENESS, "no topic could be made, though nothing was wrong".to_owned(), &[]);
         return now_us() / 1_000;
     };
-    let shared = Arc::new(Shared::new(options.clone(), stage.clone(), logs.clone(), tell.clone()));
+    let shared = Arc::new(Shared::new(options.clone(), stage.clone(), logs, tell.clone()));
     if options.rights && !switch_rights_on(&shared, &desk).await {
         stage.broke(rule::LIVENESS, "rights could not be switched on, though nothing was wrong".to_owned(), &[]);
         return now_us() / 1_000;
@@ -86,7 +87,7 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         clients: clients.machines.iter().map(|machine| machine.id()).collect(),
         desk: desk.clone(),
         desk_client: desk_client.clone(),
-        logs,
+        logs: shared.all_logs().cloned().collect(),
         aims,
         rng: StdRng::seed_from_u64(rng.gen()),
         tell,
@@ -154,6 +155,13 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
     let converged = wait(&mut strikes, &mut told, converging).await;
     if within_budget {
         judge(&stage, "after all was healed", converged);
+        if let Some(log) = shared.compacted.clone() {
+            let client = clients::Client::new(ending::DESK, seed, &shared);
+            let checking = desk.spawn(compacted::ending::check(client, log, machines.clone()));
+            if let Some(Err((rule, what))) = wait(&mut strikes, &mut told, checking).await {
+                stage.broke(rule, what, &[]);
+            }
+        }
         // The keys have three replicas: on more nodes than that a minority of them may have held two.
         if options.keys && options.nodes == 3 {
             let ending = desk.spawn(clients::locks::ends(options.machines(), LIVENESS_BOUND));
@@ -374,7 +382,7 @@ fn end_clients(clients: &Clients, desk: &NodeHandle) {
     }
 }
 
-async fn make_topics(options: Arc<Options>, stage: Stage, client: Client) -> Option<Vec<Log>> {
+async fn make_topics(options: Arc<Options>, stage: Stage, client: Client, seed: u64) -> Option<Vec<Log>> {
     let mut logs = Vec::new();
     for (number, partitions) in options.topics.iter().enumerate() {
         let name = format!("events{number}");
@@ -404,6 +412,9 @@ async fn make_topics(options: Arc<Options>, stage: Stage, client: Client) -> Opt
     }
     if let Some(retention_ms) = options.retention_ms {
         logs.iter().for_each(|log| stage.keeps(GroupId(log.group), log.key, retention_ms));
+    }
+    if options.compacted {
+        compacted::operator::create(&options, &stage, &client, seed).await?;
     }
     Some(logs)
 }

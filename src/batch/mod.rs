@@ -19,6 +19,7 @@ mod chain;
 mod header;
 mod packed;
 mod records;
+mod sparse;
 #[cfg(test)]
 mod tests;
 mod validate;
@@ -31,4 +32,5 @@ pub use header::{peek, put_unstamped, split, stamp, unstamp, BatchHeader, BatchP
 pub(crate) use packed::admit_packed;
 pub use packed::{is_packed, log_timed, unpack, validate_packed, PackedError};
 pub use records::{records, Headers, Record, RecordHeader, Records};
+pub(crate) use sparse::{empty_batch, has_gaps, offsets_of, OpenBatch, StoredRecord};
 pub use validate::{validate, validate_stamped, BatchError};

@@ -7,6 +7,7 @@
 use super::builder::{BatchBuilder, RecordRef};
 use super::header::{stamp, BatchHeader, BatchSummary, CRC_AT, CRC_COUNTS_FROM, HEADER_LEN};
 use super::records::{read_record, records};
+use super::sparse::{has_gaps, OpenBatch};
 use super::validate::{check_header, check_records, BatchError};
 use crate::common::ids::{Offset, Term, TimestampMs};
 use crate::common::limits::{BATCH_BYTES_MAX, UNPACKED_BYTES_MAX};
@@ -14,7 +15,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, Read};
 
 /// Attributes that name the codec.
-const CODECS: i16 = 0x07;
+pub(super) const CODECS: i16 = 0x07;
 /// The attribute that says: the times are the log's.
 const HAS_LOG_TIME: i16 = 0x08;
 const ATTRIBUTES_AT: usize = 21;
@@ -85,12 +86,16 @@ fn check_packed(batch: &Bytes, bytes_max: usize) -> Result<(BatchHeader, i64), P
     Ok((header, newest))
 }
 
-/// The records of a batch in plain ones of at most `BATCH_BYTES_MAX`, stamped like it. A plain one stays as it is.
+/// The records of a batch in plain ones of at most `BATCH_BYTES_MAX`, stamped like it. A plain one stays as it is,
+/// unless compaction has left gaps in it: it is split at those.
 ///
 /// # Errors
 /// If it can't be unpacked. It could when it was stored.
 pub fn unpack(batch: &Bytes) -> Result<Vec<Bytes>, PackedError> {
     let header = BatchHeader::decode(batch).ok_or(BatchError::TooShort { len: batch.len(), min: HEADER_LEN })?;
+    if has_gaps(batch) {
+        return OpenBatch::of(batch)?.dense_runs();
+    }
     if header.attributes & CODECS == 0 {
         return Ok(vec![batch.clone()]);
     }
@@ -141,7 +146,7 @@ fn retimed(batch: &Bytes, more_attributes: i16, max_timestamp: i64) -> Bytes {
 }
 
 /// The batch's fixed part, and behind it the records as they were before they were compressed.
-fn unpacked(header: &BatchHeader, batch: &[u8]) -> Result<Vec<u8>, PackedError> {
+pub(super) fn unpacked(header: &BatchHeader, batch: &[u8]) -> Result<Vec<u8>, PackedError> {
     let (mut out, packed) = (batch[..HEADER_LEN].to_vec(), &batch[HEADER_LEN..]);
     let broken = |error: &dyn std::fmt::Display| PackedError::Broken(error.to_string());
     match header.attributes & CODECS {

@@ -15,6 +15,8 @@ use std::ops::Range;
 pub(super) struct RecordSpan {
     pub timestamp_delta: i64,
     pub offset_delta: i32,
+    /// The position of the key's length.
+    pub body_at: usize,
     pub key: Option<Range<usize>>,
     pub value: Option<Range<usize>>,
     pub headers_count: u32,
@@ -38,6 +40,7 @@ pub(super) fn read_record(batch: &[u8], at: &mut usize, number: u32) -> Result<R
     *at += 1;
     let timestamp_delta = varint::read_i64(record, at).ok_or(broken("timestamp delta"))?;
     let offset_delta = varint::read_i32(record, at).ok_or(broken("offset delta"))?;
+    let body_at = *at;
     let key = read_sized(record, at).ok_or(broken("key"))?;
     let key_len = key.as_ref().map_or(0, Range::len);
     if key_len > RECORD_KEY_BYTES_MAX {
@@ -51,7 +54,7 @@ pub(super) fn read_record(batch: &[u8], at: &mut usize, number: u32) -> Result<R
     }
     let headers = *at..end;
     *at = end;
-    Ok(RecordSpan { timestamp_delta, offset_delta, key, value, headers_count, headers })
+    Ok(RecordSpan { timestamp_delta, offset_delta, body_at, key, value, headers_count, headers })
 }
 
 /// Walks a record's headers; they must fill what is left of the record exactly. Their names are text, unless `any_names`

@@ -264,7 +264,7 @@ fn partitions(list: &List) -> impl Iterator<Item = &backup::ListedLog> {
 }
 
 fn records(list: &List) -> u64 {
-    partitions(list).map(|log| log.ends.offset - log.start.max(log.begins.offset).min(log.ends.offset)).sum()
+    partitions(list).map(backup::ListedLog::records).sum()
 }
 
 /// The log's time at the oldest record.

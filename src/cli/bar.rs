@@ -1,6 +1,6 @@
 //! A progress bar with total, rate and time left. It is drawn on standard error, and only if that is a terminal.
 
-use super::output::{bytes_text, clear, show};
+use super::output::{bytes_text, clear, grouped, show};
 use std::time::{Duration, Instant};
 
 /// Commands that finish sooner show no bar.
@@ -13,20 +13,26 @@ const NUMBERS_COLUMNS: usize = 62;
 /// Erases itself when dropped.
 pub(super) struct Bar {
     verb: &'static str,
+    amount: fn(u64) -> String,
     started: Instant,
     shown: Option<Instant>,
 }
 
 impl Bar {
     pub(super) fn new(verb: &'static str) -> Bar {
-        Bar { verb, started: Instant::now(), shown: None }
+        Bar { verb, amount: bytes_text, started: Instant::now(), shown: None }
     }
 
-    /// Redraws the bar, at most twice a second. Without a total it shows only the bytes that are done.
-    pub(super) fn update(&mut self, done_bytes: u64, total_bytes: Option<u64>) {
+    /// A bar that counts something other than bytes.
+    pub(super) fn counting(things: &'static str) -> Bar {
+        Bar { verb: things, amount: grouped, started: Instant::now(), shown: None }
+    }
+
+    /// Redraws the bar, at most twice a second. Without a total it shows only the amount that is done.
+    pub(super) fn update(&mut self, done: u64, total: Option<u64>) {
         let elapsed = self.started.elapsed();
         if elapsed >= DELAY {
-            show(&mut self.shown, || line(self.verb, done_bytes, total_bytes, elapsed, columns()));
+            show(&mut self.shown, || line(self.verb, self.amount, done, total, elapsed, columns()));
         }
     }
 }
@@ -42,9 +48,16 @@ fn columns() -> usize {
     size.map(|size| usize::from(size.ws_col)).filter(|columns| *columns > 0).unwrap_or(80)
 }
 
-fn line(verb: &str, done: u64, total: Option<u64>, elapsed: Duration, columns: usize) -> String {
+fn line(
+    verb: &str,
+    amount: fn(u64) -> String,
+    done: u64,
+    total: Option<u64>,
+    elapsed: Duration,
+    columns: usize,
+) -> String {
     let mut line = match total.filter(|total| *total > 0) {
-        None => format!("{} {verb}", bytes_text(done)),
+        None => format!("{} {verb}", amount(done)),
         Some(total) => {
             let total = total.max(done); // an estimate may be too low, and a file may grow
             let (share, rate) = (done as f64 / total as f64, done as f64 / elapsed.as_secs_f64());
@@ -53,9 +66,9 @@ fn line(verb: &str, done: u64, total: Option<u64>, elapsed: Duration, columns: u
             let outlook = match total - done {
                 0 => ", finishing".to_owned(),
                 _ if done == 0 => String::new(),
-                left => format!(", {} left, {}/s", time_text(left as f64 / rate), bytes_text(rate as u64)),
+                left => format!(", {} left, {}/s", time_text(left as f64 / rate), amount(rate as u64)),
             };
-            format!("[{filled:-<cells$}] {percent:2}% {} of {} {verb}{outlook}", bytes_text(done), bytes_text(total))
+            format!("[{filled:-<cells$}] {percent:2}% {} of {} {verb}{outlook}", amount(done), amount(total))
         }
     };
     // A line that wraps cannot be erased.
@@ -77,7 +90,7 @@ mod tests {
 
     #[test]
     fn the_time_left_follows_from_the_rate_and_is_omitted_when_unknown() {
-        let at = |done, total| line("copied", done, total, Duration::from_secs(25), 70);
+        let at = |done, total| line("copied", bytes_text, done, total, Duration::from_secs(25), 70);
         assert_eq!(at(250, Some(1_000)), "[##------] 25% 250 B of 1.0 kB copied, 1m15s left, 10 B/s");
         assert_eq!(at(0, Some(1_000)), "[--------]  0% 0 B of 1.0 kB copied");
         assert_eq!(at(2_000, Some(1_000)), "[########] 100% 2.0 kB of 2.0 kB copied, finishing");
@@ -88,7 +101,7 @@ mod tests {
     #[test]
     fn the_line_never_wraps() {
         for columns in 1..200 {
-            assert!(line("appended", 1, Some(u64::MAX), DELAY, columns).len() < columns);
+            assert!(line("appended", bytes_text, 1, Some(u64::MAX), DELAY, columns).len() < columns);
         }
     }
 }

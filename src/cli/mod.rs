@@ -10,6 +10,7 @@ mod bar;
 mod bench;
 mod certificate;
 mod child;
+mod compaction;
 mod completions;
 mod consumers;
 mod copying;

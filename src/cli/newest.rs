@@ -1,26 +1,76 @@
 //! Finds the last N records of a topic across all partitions, for `balsa read --last`.
 //!
 //! It reads at most N records from the end of each partition and keeps the newest by log time. Memory use is bounded by
-//! N records plus one batch.
+//! N records plus one batch. Where a partition is compacted, it first has to count records to find the Nth from the end.
 
 use super::exit::Failure;
 use crate::client::{Chunk, Client, ClientError, ReadFrom, Subscription, SubscriptionOptions};
 use crate::common::ids::{Offset, TimestampMs};
 use futures::future::try_join_all;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 
 /// Where a partition ended when the last records were asked for.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct End {
     pub(super) partition: u32,
     start: Offset,
+    /// From here to the tail, each offset has a record.
+    dense_from: Offset,
     pub(super) tail: Offset,
 }
 
 impl End {
-    /// So many records before it, or where the partition starts.
-    pub(super) fn back(&self, records: u64) -> Offset {
-        Offset(self.tail.0.saturating_sub(records)).max(self.start)
+    /// So many records before it, or where the partition starts. Compacted offsets are searched backwards, in windows
+    /// that double in size.
+    pub(super) async fn back(
+        &self,
+        client: &Client,
+        topic: &str,
+        records: u64,
+        stale: bool,
+    ) -> Result<Offset, ClientError> {
+        let mut from = Offset(self.tail.0.saturating_sub(records)).max(self.dense_from);
+        let (mut missing, mut width) = (records - (self.tail.0 - from.0), records);
+        while missing > 0 && from > self.start {
+            let window = Offset(from.0.saturating_sub(width)).max(self.start)..from;
+            (from, width) = (window.start, width.saturating_mul(2));
+            let mut runs = VecDeque::new();
+            let note = |chunk: Chunk| {
+                runs.push_front((chunk.first, chunk.count));
+                runs.truncate(missing as usize);
+            };
+            self.read(client, topic, window, stale, note).await?;
+            for (first, count) in runs {
+                if count >= missing {
+                    return Ok(first.plus(count - missing));
+                }
+                missing -= count;
+            }
+        }
+        Ok(from)
+    }
+
+    async fn read(
+        &self,
+        client: &Client,
+        topic: &str,
+        offsets: Range<Offset>,
+        stale: bool,
+        mut each: impl FnMut(Chunk),
+    ) -> Result<(), ClientError> {
+        let options = SubscriptionOptions {
+            partitions: Some(vec![self.partition]),
+            from: ReadFrom::Offset(offsets.start),
+            count_max: Some(offsets.end.0 - offsets.start.0),
+            stale,
+            ..SubscriptionOptions::default()
+        };
+        let mut records = Subscription::open(client, topic, options).await?;
+        while let Some(chunk) = records.next().await.transpose()?.filter(|chunk| chunk.first < offsets.end) {
+            each(Chunk { count: chunk.count.min(offsets.end.0 - chunk.first.0), ..chunk });
+        }
+        Ok(())
     }
 }
 
@@ -32,8 +82,9 @@ pub(super) async fn ends(
     stale: bool,
 ) -> Result<Vec<End>, ClientError> {
     let ends = partitions.iter().map(|partition| async move {
-        let point = client.tail(topic, *partition, stale).await?;
-        Ok(End { partition: *partition, start: point.start, tail: point.tail })
+        let point = client.ask_tail((topic, *partition), stale, None).await?;
+        let (start, tail) = (Offset(point.start), Offset(point.tail));
+        Ok(End { partition: *partition, start, dense_from: Offset(point.dense_from).max(start).min(tail), tail })
     });
     try_join_all(ends).await
 }
@@ -48,18 +99,8 @@ pub(super) async fn newest(
 ) -> Result<Vec<Chunk>, Failure> {
     let mut kept = Kept::of(wanted);
     for end in ends {
-        let from = end.back(wanted);
-        let options = SubscriptionOptions {
-            partitions: Some(vec![end.partition]),
-            from: ReadFrom::Offset(from),
-            count_max: Some(end.tail.0 - from.0),
-            stale,
-            ..SubscriptionOptions::default()
-        };
-        let mut records = Subscription::open(client, topic, options).await?;
-        while let Some(chunk) = records.next().await {
-            kept.add(chunk?);
-        }
+        let from = end.back(client, topic, wanted, stale).await?;
+        end.read(client, topic, from..end.tail, stale, |chunk| kept.add(chunk)).await?;
     }
     Ok(kept.chunks())
 }

@@ -184,8 +184,8 @@ async fn open_last(client: &Client, args: &ReadArgs, partitions: &[u32], last: u
     let ends = ends(client, &args.topic, partitions, args.stale).await?;
     if let [end] = ends[..] {
         // With one partition nothing has to be put in order: records are printed as they are read.
-        let from = end.back(last);
-        let count = if args.follow { args.count } else { Some(end.tail.0 - from.0) };
+        let from = end.back(client, &args.topic, last, args.stale).await?;
+        let count = if args.follow { args.count } else { Some(last.min(end.tail.0 - from.0)) };
         return Ok(open(client, args, vec![end.partition], ReadFrom::Offset(from), count).await?);
     }
     let newest = newest(client, &args.topic, &ends, last, args.stale).await?;

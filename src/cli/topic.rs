@@ -1,16 +1,17 @@
-//! `balsa topic`: create, list, describe, alter, delete; trimming and defaults have files of their own.
+//! `balsa topic`: create, list, describe, alter, delete; compaction, trimming and defaults have files of their own.
 
+use super::compaction::{self, CompactionArgs, Description};
 use super::exit::Failure;
 use super::moment::duration_text;
 use super::moves::Standing;
 use super::output::{bytes_text, cell, counted, Format, Out, Table};
 use super::{defaults, fence, moves, trim, values, Common};
-use crate::client::{Client, ClientError, NewTopic, Partition, Reason, Retention, Topic};
+use crate::client::{Client, ClientError, CompactionSettings, NewTopic, Partition, Reason, Retention, Topic};
 use crate::common::wire::TopicSize;
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 
-/// Create, list, describe, alter, trim, fence and delete topics
+/// Create, list, describe, alter, compact, trim and delete topics
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "Examples:\n  balsa topic create access --partitions 4\n  balsa topic list")]
@@ -22,7 +23,9 @@ pub(super) struct TopicArgs {
 #[derive(Debug, Subcommand)]
 enum Verb {
     /// Create a topic
-    #[command(after_help = "Example:\n  balsa topic create access --partitions 4")]
+    #[command(
+        after_help = "Examples:\n  balsa topic create access --partitions 4\n  balsa topic create users --compact"
+    )]
     Create {
         /// Its name: letters, digits, `.`, `_` and `-`
         topic: String,
@@ -39,6 +42,8 @@ enum Verb {
         batch_bytes_max: Option<u32>,
         #[command(flatten)]
         kept: Kept,
+        #[command(flatten)]
+        compaction: CompactionArgs,
     },
     /// List topics with their sizes and retention
     #[command(after_help = "\
@@ -49,13 +54,13 @@ Examples:
   balsa topic list
   balsa topic list -o json")]
     List,
-    /// Show each partition's leader, replicas, and start and end offsets
+    /// Show each partition's leader, replicas, offsets and compaction
     #[command(after_help = "Example:\n  balsa topic describe access")]
     Describe {
         /// The topic
         topic: String,
     },
-    /// Add partitions, or change replication, retention or limits
+    /// Add partitions, or change replication, retention or compaction
     #[command(
         after_help = "Examples:\n  balsa topic alter access --partitions 8\n  balsa topic alter access --replication 3"
     )]
@@ -73,9 +78,25 @@ Examples:
         replication: Option<u32>,
         #[command(flatten)]
         kept: Kept,
+        #[command(flatten)]
+        compaction: CompactionArgs,
+        /// Stop compacting; removed records do not come back
+        #[arg(long, conflicts_with = "compact")]
+        no_compact: bool,
         /// Only show the moves that --replication would cause
         #[arg(long, requires = "replication")]
         dry_run: bool,
+    },
+    /// Compact a topic now, and wait until that has finished
+    #[command(after_help = "\
+The topic must have been created or altered with --compact. After Ctrl-C,
+compaction continues in the background.
+
+Example:
+  balsa topic compact users")]
+    Compact {
+        /// The topic
+        topic: String,
     },
     Defaults(defaults::DefaultsArgs),
     Trim(trim::TrimArgs),
@@ -160,26 +181,32 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
     let client = common.client()?;
     let mut out = common.out();
     match args.verb {
-        Verb::Create { topic, partitions, replication, batch_bytes_max, kept } => {
+        Verb::Create { topic, partitions, replication, batch_bytes_max, kept, compaction } => {
             let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
             let retention = kept.with(Retention::default()).unwrap_or_default();
-            let topic = client.create_topic_kept(&topic, &new, retention).await?;
+            let topic = match compaction.change(false) {
+                None => client.create_topic_kept(&topic, &new, retention).await?,
+                Some(settings) if settings.enabled.is_none() => {
+                    return Err(Failure::usage("the compaction options have no effect without --compact"));
+                }
+                Some(settings) => client.create_topic_with_compaction(&topic, &new, settings, retention).await?,
+            };
             done(&mut out, "created", &topic)?;
         }
         Verb::List => list(common, &client).await?,
         Verb::Describe { topic } => describe(common, &client, &topic).await?,
-        Verb::Alter { topic, partitions, batch_bytes_max, replication, kept, dry_run } => {
+        Verb::Alter { topic, partitions, batch_bytes_max, replication, kept, compaction, no_compact, dry_run } => {
+            let compaction = compaction.change(no_compact);
             let limits = partitions.is_some() || batch_bytes_max.is_some();
-            let keeps = kept.retention.or(kept.retention_bytes).is_some();
+            let keeps = kept.retention.or(kept.retention_bytes).is_some() || compaction.is_some();
             if !limits && !keeps && replication.is_none() {
                 return Err(Failure::usage(
-                    "nothing to alter: give --partitions, --replication, --retention, --retention-bytes or --batch-bytes-max",
+                    "nothing to alter: give --partitions, --replication, --retention, --retention-bytes, --compact, \
+                     --no-compact or --batch-bytes-max",
                 ));
             }
             if keeps && !dry_run {
-                if let Some(retention) = kept.with(client.retention(&topic).await?) {
-                    client.set_retention(&topic, retention).await?;
-                }
+                alter_cleanup(&client, &topic, kept, compaction).await?;
             }
             if let Some(replication) = replication {
                 let planned = client.set_replication(&topic, replication, dry_run).await?;
@@ -191,7 +218,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             }
             // Before the wait, which Ctrl-C may end.
             let altered = match limits {
-                true => Some(client.alter_topic(&topic, partitions, batch_bytes_max).await?),
+                true => Some(alter_limits(&client, &topic, partitions, batch_bytes_max).await?),
                 false => None,
             };
             if let Some(replication) = replication {
@@ -206,6 +233,7 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
             };
             done(&mut out, "altered", &topic)?;
         }
+        Verb::Compact { topic } => compaction::compact(&mut out, &client, &topic).await?,
         Verb::Defaults(args) => defaults::run(common, &client, args).await?,
         Verb::Trim(args) => trim::run(&mut out, &client, &args).await?,
         Verb::Fence(args) => fence::raise(&client, &args).await?,
@@ -224,6 +252,43 @@ pub(super) async fn run(common: &Common, args: TopicArgs) -> Result<(), Failure>
         }
     }
     Ok(out.flush()?)
+}
+
+async fn alter_limits(
+    client: &Client,
+    topic: &str,
+    partitions: Option<u32>,
+    batch_bytes_max: Option<u32>,
+) -> Result<Topic, ClientError> {
+    let (altered, is_compacted) = client.alter_limits(topic, partitions, batch_bytes_max).await?;
+    if is_compacted && partitions.is_some() {
+        eprintln!(
+            "warning: a key that now maps to another partition leaves its old value behind; to delete that, append a \
+             tombstone with --partition"
+        );
+    }
+    Ok(altered)
+}
+
+/// Changes retention and compaction in one request.
+async fn alter_cleanup(
+    client: &Client,
+    topic: &str,
+    kept: Kept,
+    compaction: Option<CompactionSettings>,
+) -> Result<(), ClientError> {
+    let before = client.retention(topic).await?;
+    let retention = kept.with(before);
+    let Some(change) = compaction else { return client.set_retention(topic, retention.unwrap_or(before)).await };
+    client.set_compaction(topic, change, retention).await?;
+    if change.enabled == Some(true) && retention.is_none() && before != Retention::default() {
+        eprintln!(
+            "the retention ({}) still applies, also to the newest record of a key; to remove it, use --retention \
+             none --retention-bytes none",
+            retention_cell(before, false)
+        );
+    }
+    Ok(())
 }
 
 /// How far a topic's partitions are from having so many replicas.
@@ -253,18 +318,24 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
     }
     let heads = ["TOPIC", "PARTITIONS", "REPLICAS", "SIZE", "ON-DISK", "RETENTION", "BATCH-BYTES-MAX", "ID"];
     let (mut table, mut lines) = (Table::new(&heads), Vec::new());
-    for (topic @ Topic { name, id, partitions, batch_bytes_max, replication, .. }, retention) in &topics {
-        let (size, kept) = (sizes.get(name), retention_cell(*retention));
-        lines.push(listed_json(topic, *retention, size));
+    for (topic @ Topic { name, id, partitions, batch_bytes_max, replication, .. }, retention, settings) in &topics {
+        let compacts = settings.enabled == Some(true);
+        let (size, kept) = (sizes.get(name), retention_cell(*retention, compacts));
+        let mut line = listed_json(topic, *retention, size);
+        if compacts {
+            line["compaction"] = compaction::settings_json(*settings);
+        }
+        lines.push(line);
         let [size, on_disk] = size.map_or(["?", "?"].map(String::from), |it| [it.bytes, it.disk_bytes].map(bytes_text));
         table.row(&[name, &partitions.len(), replication, &size, &on_disk, &kept, batch_bytes_max, id]);
     }
     common.print_list(lines, &table)
 }
 
-fn retention_cell(retention: Retention) -> String {
+fn retention_cell(retention: Retention, compacts: bool) -> String {
+    let compacted = compacts.then(|| "compacted".to_owned());
     let bytes = retention.bytes.map(|bytes| format!("{} a partition", bytes_text(bytes)));
-    let limits: Vec<String> = [retention.age_ms.map(duration_text), bytes].into_iter().flatten().collect();
+    let limits: Vec<String> = [compacted, retention.age_ms.map(duration_text), bytes].into_iter().flatten().collect();
     if limits.is_empty() {
         return "for ever".to_owned();
     }
@@ -285,13 +356,18 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
     let topic = client.describe_topic(name).await?;
     let mut out = common.out();
     if out.is_json() {
-        out.json(&topic_json(&topic))?;
+        let mut line = topic_json(&topic);
+        if let Some(compaction) = Description::of(client, &topic).await? {
+            compaction.add_to(&mut line);
+        }
+        out.json(&line)?;
         return Ok(out.flush()?);
     }
     let mut table = Table::new(&["PARTITION", "LEADER", "TERM", "REPLICAS", "START", "TAIL"]);
     let tails = topic.partitions.iter().map(|partition| client.tail(name, partition.partition, false));
+    let (tails, compaction) = futures::join!(futures::future::join_all(tails), Description::of(client, &topic));
     let mut failure = None;
-    for (partition, tail) in topic.partitions.iter().zip(futures::future::join_all(tails).await) {
+    for (partition, tail) in topic.partitions.iter().zip(tails) {
         let (start, tail) = match tail {
             Ok(tail) => (tail.start.to_string(), tail.tail.to_string()),
             Err(error) => {
@@ -306,6 +382,10 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
     let kept = retention_text(client.retention(name).await?);
     out.line(&format!("topic {}, id {}, batches up to {} bytes{kept}", topic.name, topic.id, topic.batch_bytes_max))?;
     out.line(&table.text())?;
+    if let Some(compaction) = compaction? {
+        out.line(&format!("\n{}", compaction.text()))?;
+        failure = failure.or(compaction.into_error());
+    }
     out.flush()?;
     failure.map_or(Ok(()), |error| Err(error.into()))
 }

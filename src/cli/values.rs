@@ -25,7 +25,7 @@ pub(super) fn linger_ms(ms_max: u64) -> impl TypedValueParser<Value = u64> {
 }
 
 /// Uses the same grammar as relative times such as `--from 1h30m`.
-fn parse_ms(text: &str) -> Result<u64, String> {
+pub(super) fn parse_ms(text: &str) -> Result<u64, String> {
     // 1:30:00 looks like a time of day.
     let span = text.parse::<Span>().ok().filter(|span| !text.contains(':') && !span.is_negative());
     let span = span.ok_or("expected a number and a unit, as in 500ms, 30s, 2m, 1h30m or 7d")?;

@@ -137,7 +137,7 @@ async fn reach_end(view: &View) -> Result<(), Failure> {
             }
             Err(_) if stderr_is_terminal() => {
                 let seen = view.standing().partitions.iter().map(|(_, span)| span.next.0 - span.from.0).sum();
-                eprint!("\r{} seen", counted(seen, "record"));
+                eprint!("\r{} seen", counted(seen, "offset"));
                 let _ = io::stderr().flush();
                 shown = true;
             }
@@ -177,6 +177,9 @@ impl From<&ViewError> for Failure {
             ViewError::Stopped(error) => Failure::from(&**error),
             ViewError::InUse(_) => {
                 Failure::precondition(error.to_string()).advised("choose another directory with --dir")
+            }
+            ViewError::MissedDeletions { .. } => {
+                Failure::failed(error.to_string()).advised("run the command again to rebuild the view")
             }
             error => Failure::failed(crate::common::telemetry::chain(error)),
         }

@@ -85,14 +85,25 @@ impl Client {
         stale: bool,
         bookmark: Option<Bookmark>,
     ) -> Result<(Tail, Option<Bookmark>), ClientError> {
+        let answer = self.ask_tail((topic, partition), stale, bookmark).await?;
+        let hash = Digest::from_slice(&answer.hash).unwrap_or_default();
+        let tail = Tail { start: Offset(answer.start), tail: Offset(answer.tail), hash };
+        Ok((tail, answer.bookmark.map(Bookmark::from).or(bookmark)))
+    }
+
+    /// The full response, which also says how far the partition is compacted.
+    pub(crate) async fn ask_tail(
+        &self,
+        (topic, partition): (&str, u32),
+        stale: bool,
+        bookmark: Option<Bookmark>,
+    ) -> Result<wire::TailResponse, ClientError> {
         let request =
             wire::TailRequest { topic: topic.to_string(), partition, stale, bookmark: bookmark.map(Bookmark::to_wire) };
         let call = |channel, request| async move { log_client(channel).tail(request).await };
         let answer = self.ask(Some((topic, partition)), request, call).await?;
         self.learn(topic, partition, answer.leader.as_ref());
-        let hash = Digest::from_slice(&answer.hash).unwrap_or_default();
-        let tail = Tail { start: Offset(answer.start), tail: Offset(answer.tail), hash };
-        Ok((tail, answer.bookmark.map(Bookmark::from).or(bookmark)))
+        Ok(answer)
     }
 }
 

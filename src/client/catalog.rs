@@ -2,7 +2,7 @@
 
 use super::channel::Channel;
 use super::types::{Leader, NewTopic, Topic};
-use super::{Client, ClientError, Outcome, Reason, Repeat, STATUS_BYTES_MAX};
+use super::{Client, ClientError, CompactionSettings, Outcome, Reason, Repeat, STATUS_BYTES_MAX};
 use crate::common::backoff::Backoff;
 use crate::common::ids::{GroupId, NodeId, Revision};
 use crate::common::wire::{self, cluster_client::ClusterClient, topics_client::TopicsClient};
@@ -12,6 +12,17 @@ use tonic::Streaming;
 
 pub(super) fn topics(channel: Channel) -> TopicsClient<Channel> {
     TopicsClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX)
+}
+
+pub(super) fn creation(name: &str, new: &NewTopic, retention: Retention) -> wire::CreateTopicRequest {
+    wire::CreateTopicRequest {
+        retention: Some(retention.into()).filter(|_| retention != Retention::default()),
+        name: name.to_string(),
+        partitions: new.partitions.unwrap_or(0),
+        replication: new.replication.unwrap_or(0),
+        batch_bytes_max: new.batch_bytes_max.unwrap_or(0),
+        compaction: None,
+    }
 }
 
 /// How long the records of a topic are kept; without limits for ever.
@@ -80,13 +91,7 @@ impl Client {
         new: &NewTopic,
         retention: Retention,
     ) -> Result<Topic, ClientError> {
-        let request = wire::CreateTopicRequest {
-            retention: Some(retention.into()).filter(|_| retention != Retention::default()),
-            name: name.to_string(),
-            partitions: new.partitions.unwrap_or(0),
-            replication: new.replication.unwrap_or(0),
-            batch_bytes_max: new.batch_bytes_max.unwrap_or(0),
-        };
+        let request = creation(name, new, retention);
         let call = |channel, request| async move { topics(channel).create_topic(request).await };
         self.remembered(self.call(None, Repeat::Harmful, request, call).await?)
     }
@@ -96,7 +101,7 @@ impl Client {
     /// # Errors
     /// If no server answers.
     pub async fn list_topics(&self) -> Result<Vec<Topic>, ClientError> {
-        Ok(self.list_topics_kept().await?.into_iter().map(|(topic, _)| topic).collect())
+        Ok(self.list_topics_kept().await?.into_iter().map(|(topic, ..)| topic).collect())
     }
 
     /// Fails unless the topic of this name is still the one with this id.
@@ -108,13 +113,14 @@ impl Client {
         Err(ClientError::refusal(Reason::UnknownTopic, message, 0, 0))
     }
 
-    /// The same, each with its retention.
-    pub(crate) async fn list_topics_kept(&self) -> Result<Vec<(Topic, Retention)>, ClientError> {
+    /// The same, each with its retention and compaction settings.
+    pub(crate) async fn list_topics_kept(&self) -> Result<Vec<(Topic, Retention, CompactionSettings)>, ClientError> {
         let call = |channel, request| async move { topics(channel).list_topics(request).await };
         let answer = self.ask(None, wire::ListTopicsRequest {}, call).await?;
         let kept = |topic: wire::Topic| {
             let retention = topic.retention.unwrap_or_default().into();
-            Ok((self.remembered(topic)?, retention))
+            let compaction = topic.compaction.unwrap_or_default().into();
+            Ok((self.remembered(topic)?, retention, compaction))
         };
         answer.topics.into_iter().map(kept).collect()
     }
@@ -159,10 +165,22 @@ impl Client {
         partitions: Option<u32>,
         batch_bytes_max: Option<u32>,
     ) -> Result<Topic, ClientError> {
+        Ok(self.alter_limits(name, partitions, batch_bytes_max).await?.0)
+    }
+
+    /// [`Client::alter_topic`], which also returns whether the topic is compacted.
+    pub(crate) async fn alter_limits(
+        &self,
+        name: &str,
+        partitions: Option<u32>,
+        batch_bytes_max: Option<u32>,
+    ) -> Result<(Topic, bool), ClientError> {
         let name = name.to_string();
-        let request = wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention: None };
+        let request = wire::AlterTopicRequest { name, partitions, batch_bytes_max, ..Default::default() };
         let call = |channel, request| async move { topics(channel).alter_topic(request).await };
-        self.remembered(self.call(None, Repeat::Harmless, request, call).await?)
+        let topic = self.call(None, Repeat::Harmless, request, call).await?;
+        let is_compacted = topic.compaction.is_some_and(|settings| settings.enabled == Some(true));
+        Ok((self.remembered(topic)?, is_compacted))
     }
 
     /// How long the records of a topic are kept.
@@ -182,7 +200,7 @@ impl Client {
     /// If there is no such topic, or the outcome is unknown.
     pub async fn set_retention(&self, name: &str, retention: Retention) -> Result<(), ClientError> {
         let (name, retention) = (name.to_string(), Some(retention.into()));
-        let request = wire::AlterTopicRequest { name, partitions: None, batch_bytes_max: None, retention };
+        let request = wire::AlterTopicRequest { name, retention, ..Default::default() };
         let call = |channel, request| async move { topics(channel).alter_topic(request).await };
         self.call(None, Repeat::Harmless, request, call).await.map(drop)
     }

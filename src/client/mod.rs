@@ -5,7 +5,7 @@
 //! routes from each response, and falls back to the other servers. Every operation has a deadline. An operation that
 //! *did not happen* is retried until then. One that *may have happened* is retried only if that is harmless: a read, or
 //! an append in a producer session, which the log deduplicates. A [`Producer`] appends many records through pipelined
-//! streams. A [`Subscription`] reads and follows a topic across reconnects, without gaps or duplicates.
+//! streams. A [`Subscription`] reads and follows a topic across reconnects, and returns each record once.
 //!
 //! The client decodes as little as possible: readers get batches as slices of the network buffer.
 
@@ -14,6 +14,7 @@ mod access;
 mod bookmark;
 mod catalog;
 mod channel;
+mod compaction;
 pub(crate) mod connections;
 mod consumers;
 mod error;
@@ -43,6 +44,7 @@ pub mod wire;
 
 pub use bookmark::{Bookmark, BookmarkError};
 pub use catalog::{CatalogChange, CatalogWatch, Retention, TopicDefaults};
+pub use compaction::{CompactionPass, CompactionSettings, CompactionStatus};
 pub use consumers::{ConsumerGroup, GroupMember, GroupPosition};
 pub(crate) use error::check_partition;
 pub use error::{ClientError, Outcome, Reason};

@@ -1,9 +1,9 @@
-//! Reads a topic from any position, to its end or indefinitely, across reconnects and without gaps or duplicates.
+//! Reads a topic from any position, to its end or indefinitely, across reconnects and without losing or repeating a record.
 //!
 //! Each partition has one reader. It resolves the start position to an offset once, and after any failure resumes at
-//! the next offset. Offsets are dense, so a gap in a response is a server bug and is reported as an error. A reader
-//! resumes with a [`Bookmark`], so it fails instead of continuing in a different log history. Read-ahead is limited to
-//! [`ANSWERS_AHEAD`] responses.
+//! the next offset. A compacted topic has gaps, which the server declares through a response's `next_offset`. Any other
+//! gap is a server bug and is reported as an error. A reader resumes with a [`Bookmark`], so it fails instead of
+//! continuing in a different log history. Read-ahead is limited to [`ANSWERS_AHEAD`] responses.
 
 use super::retry::Deadline;
 use super::{check_partition, log_client, Bookmark, Client, ClientError, Outcome, Reason};
@@ -68,7 +68,7 @@ impl Default for SubscriptionOptions {
     }
 }
 
-/// A batch, or what was asked for of it.
+/// A batch, or what was asked for of it. Its offsets are consecutive; a compacted topic has gaps between chunks.
 #[derive(Clone, Debug)]
 pub struct Chunk {
     /// The partition it comes from.
@@ -91,11 +91,32 @@ impl Chunk {
     }
 }
 
+/// A chunk, with what the server said about its place in the log.
+#[derive(Debug)]
+#[cfg_attr(any(madsim, not(feature = "views")), allow(dead_code))]
+pub(super) struct Received {
+    pub chunk: Chunk,
+    /// After the chunk.
+    pub bookmark: Bookmark,
+    /// Where the last compaction pass ended that had finished before the chunk was read.
+    pub compacted_through: Offset,
+    /// Tombstones below it may have been gone when the chunk was read.
+    pub tombstone_horizon: Offset,
+}
+
+/// The options that only views and state machines set.
+#[derive(Clone, Copy)]
+pub(super) struct Mode {
+    pub answers_ahead: usize,
+    /// Return a gap that no record follows yet as a chunk of zero records, at the gap's end.
+    pub reports_gaps: bool,
+}
+
 /// Committed records of a topic, partition by partition in order, partitions merged as they come.
 #[derive(Debug)]
 pub struct Subscription {
-    answers: mpsc::Receiver<Result<Vec<(Chunk, Bookmark)>, ClientError>>,
-    ready: VecDeque<(Chunk, Bookmark)>,
+    answers: mpsc::Receiver<Result<Vec<Received>, ClientError>>,
+    ready: VecDeque<Received>,
     left: Option<u64>,
     /// After the last chunk of each partition that was returned.
     bookmarks: BTreeMap<u32, Bookmark>,
@@ -123,7 +144,8 @@ impl Subscription {
         options: SubscriptionOptions,
         bookmarks: BTreeMap<u32, Bookmark>,
     ) -> Result<Subscription, ClientError> {
-        Subscription::start(client, (topic, None), (options, bookmarks), ANSWERS_AHEAD).await
+        let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: false };
+        Subscription::start(client, (topic, None), (options, bookmarks), mode).await
     }
 
     /// Where to [resume](Subscription::resume) a partition: after the last of its records that [`Subscription::next`] has
@@ -134,7 +156,7 @@ impl Subscription {
     }
 
     /// Reads the topic with this id alone. If it is deleted and another one gets its name while no stream is open, the
-    /// subscription fails instead of going on in that one.
+    /// subscription fails instead of going on in that one. A gap at the end of the log arrives as an empty chunk.
     #[cfg(not(madsim))]
     pub(crate) async fn open_pinned(
         client: &Client,
@@ -143,15 +165,15 @@ impl Subscription {
         options: SubscriptionOptions,
         bookmarks: BTreeMap<u32, Bookmark>,
     ) -> Result<Subscription, ClientError> {
-        Subscription::start(client, (topic, Some(id)), (options, bookmarks), ANSWERS_AHEAD).await
+        let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: true };
+        Subscription::start(client, (topic, Some(id)), (options, bookmarks), mode).await
     }
 
-    /// Reads so many answers ahead.
     pub(super) async fn start(
         client: &Client,
         (topic, id): (&str, Option<&str>),
         (options, bookmarks): (SubscriptionOptions, BTreeMap<u32, Bookmark>),
-        answers_ahead: usize,
+        Mode { answers_ahead, reports_gaps }: Mode,
     ) -> Result<Subscription, ClientError> {
         let count = client.describe_topic(topic).await?.partitions.len() as u32;
         let partitions = options.partitions.clone().unwrap_or_else(|| (0..count).collect());
@@ -171,6 +193,7 @@ impl Subscription {
                 last_epoch: None,
                 may_start_later: matches!(from, ReadFrom::Earliest | ReadFrom::Time(_)),
                 left: options.count_max,
+                reports_gaps,
                 out: out.clone(),
             };
             tokio::spawn(reader.run());
@@ -184,6 +207,10 @@ impl Subscription {
     /// # Errors
     /// If one partition's reader fails permanently. The other readers continue.
     pub async fn next(&mut self) -> Option<Result<Chunk, ClientError>> {
+        Some(self.receive().await?.map(|received| received.chunk))
+    }
+
+    pub(super) async fn receive(&mut self) -> Option<Result<Received, ClientError>> {
         if self.left == Some(0) {
             return None;
         }
@@ -193,13 +220,15 @@ impl Subscription {
                 Err(error) => return Some(Err(error)),
             }
         }
-        let (mut chunk, bookmark) = self.ready.pop_front()?;
+        let mut received = self.ready.pop_front()?;
+        let Received { chunk, bookmark, .. } = &mut received;
         if let Some(left) = &mut self.left {
             chunk.count = chunk.count.min(*left);
             *left -= chunk.count;
         }
-        self.bookmarks.insert(chunk.partition, bookmark.moved(chunk.first.plus(chunk.count), bookmark.hash));
-        Some(Ok(chunk))
+        bookmark.offset = chunk.first.plus(chunk.count);
+        self.bookmarks.insert(chunk.partition, *bookmark);
+        Some(Ok(received))
     }
 
     /// Whether more is at hand without waiting for the network. Says when output is worth flushing.
@@ -228,7 +257,8 @@ struct Reader {
     may_start_later: bool,
     /// How many more records of this partition can be wanted at all.
     left: Option<u64>,
-    out: mpsc::Sender<Result<Vec<(Chunk, Bookmark)>, ClientError>>,
+    reports_gaps: bool,
+    out: mpsc::Sender<Result<Vec<Received>, ClientError>>,
 }
 
 impl Reader {
@@ -305,16 +335,13 @@ impl Reader {
             };
             self.may_start_later = false;
             self.client.learn(&self.topic, self.partition, answer.leader.as_ref());
-            let mut chunks = Vec::with_capacity(answer.batches.len());
             if let Some(checked) = answer.bookmark {
                 (self.bookmark, is_checked) = (Bookmark::from(checked).moved(self.next, checked.hash), true);
             }
             if let (Some(first), false) = (answer.batches.first(), is_checked) {
                 self.check_goes_on(address, &first.batch).await?;
             }
-            for batch in answer.batches {
-                chunks.extend(self.take(address, batch)?.map(|chunk| (chunk, self.bookmark)));
-            }
+            let chunks = self.take_all(address, answer)?;
             if !chunks.is_empty() && self.out.send(Ok(chunks)).await.is_err() {
                 return Ok(());
             }
@@ -374,13 +401,35 @@ impl Reader {
             count_max,
             stale: self.options.stale,
             bytes_max: 0,
+            accepts_gaps: true,
         };
         let call = |channel| async move { log_client(channel).read(request).await };
         unless_silent(address, timeout, self.client.shared.connections.call(address, call)).await?
     }
 
-    /// What is wanted of a batch; checks that it continues what came before.
-    fn take(&mut self, address: &str, batch: wire::ReadBatch) -> Result<Option<Chunk>, ClientError> {
+    /// What is wanted of a response. Moves past its batches, and past a gap after them.
+    fn take_all(&mut self, address: &str, answer: wire::ReadResponse) -> Result<Vec<Received>, ClientError> {
+        let compacted_through = Offset(answer.compacted_through);
+        let tombstone_horizon = Offset(answer.tombstone_horizon);
+        let received = |chunk, bookmark| Received { chunk, bookmark, compacted_through, tombstone_horizon };
+        let covered = Offset(answer.next_offset);
+        let mut chunks = Vec::with_capacity(answer.batches.len());
+        for batch in answer.batches {
+            chunks.extend(self.take(address, batch, covered)?.map(|chunk| received(chunk, self.bookmark)));
+        }
+        if covered > self.next && self.left != Some(0) {
+            (self.next, self.bookmark, self.last_epoch) = (covered, self.bookmark.moved(covered, 0), None);
+            if self.reports_gaps {
+                let (partition, timestamp) = (self.partition, TimestampMs::ZERO);
+                let empty = Chunk { partition, first: covered, count: 0, timestamp, batch: Bytes::new() };
+                chunks.push(received(empty, self.bookmark));
+            }
+        }
+        Ok(chunks)
+    }
+
+    /// What is wanted of a batch. It may follow a gap only if the server says that it has sent all records below `covered`.
+    fn take(&mut self, address: &str, batch: wire::ReadBatch, covered: Offset) -> Result<Option<Chunk>, ClientError> {
         let bad = |what: String| ClientError::BadAnswer {
             address: address.to_string(),
             what,
@@ -390,14 +439,14 @@ impl Reader {
             return Err(bad(format!("{} bytes that are not a valid batch", batch.batch.len())));
         };
         let end = summary.base_offset.plus(u64::from(summary.count));
-        if summary.base_offset > self.next {
+        if summary.base_offset > self.next && end > covered {
             let place = format!("{}/{}", self.topic, self.partition);
             return Err(bad(format!("{place} continues at offset {}; expected {}", summary.base_offset, self.next)));
         }
         if end <= self.next || self.left == Some(0) {
             return Ok(None);
         }
-        let first = self.next;
+        let first = self.next.max(summary.base_offset);
         let count = (end.0 - first.0).min(self.left.unwrap_or(u64::MAX));
         self.next = first.plus(count);
         self.bookmark = self.bookmark.moved(self.next, batch.hash);

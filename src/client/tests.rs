@@ -185,6 +185,15 @@ impl Topics for Fake {
     async fn delete_topic(&self, _: Request<wire::DeleteTopicRequest>) -> Reply<wire::DeleteTopicResponse> {
         Err(Status::unimplemented("not here"))
     }
+    async fn compact_partition(
+        &self,
+        _: Request<wire::CompactPartitionRequest>,
+    ) -> Reply<wire::CompactPartitionResponse> {
+        Err(Status::unimplemented("not here"))
+    }
+    async fn describe_compaction(&self, _: Request<wire::DescribeCompactionRequest>) -> Reply<wire::CompactionStatus> {
+        Err(Status::unimplemented("not here"))
+    }
     async fn defaults(&self, _: Request<wire::TopicDefaults>) -> Reply<wire::TopicDefaults> {
         Err(Status::unimplemented("not here"))
     }

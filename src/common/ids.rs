@@ -57,7 +57,7 @@ position! {
     Term, "t"
 }
 position! {
-    /// A record's position in a partition: dense, from zero, assigned by the state machine alone.
+    /// A record's position in a partition: ascending from zero, assigned by the state machine alone.
     Offset, "o"
 }
 position! {

@@ -142,7 +142,7 @@ pub const CATALOG_EVENTS_MAX: usize = bound(16_384, 24);
 /// Topics that a node's metrics name, and pairs of a consumer group and a topic. The others are summed.
 pub const METRICS_NAMED_MAX: usize = 200;
 
-/// Bytes of all settings of topics together that are kept and change nothing.
+/// The size of all topics' settings that are stored under Kafka's names.
 pub const KEPT_SETTINGS_BYTES_MAX: usize = 512 << 10;
 
 /// The account of one restore or recovery, in bytes.
@@ -194,6 +194,15 @@ pub const PRODUCER_KEPT_MS: u64 = SESSION_EXPIRY_MS;
 pub const FENCES_MAX: usize = bound(1_024, 4);
 /// Longest name of a fence or of a producer's session, in bytes.
 pub const NAME_BYTES_MAX: usize = 128;
+
+/// Entries that hold the compacted records of one partition.
+pub const COMPACTED_PIECES_MAX: usize = 32_768;
+/// The size of such an entry. In a large partition it grows to `BATCH_BYTES_MAX`.
+pub const COMPACTED_PIECE_BYTES_MIN: usize = bound(128 << 10, 256);
+/// Keys that a compaction pass indexes at a time, at about 50 bytes each.
+pub const COMPACTION_KEYS_MAX: usize = bound(1_300_000, 8);
+/// Bytes that compaction writes in a second on one node while clients append, in addition to twice what they append.
+pub const COMPACTION_SECOND_BYTES: u64 = 16 << 20;
 
 /// The size of all keys, their retained history and leases in a snapshot.
 pub const KEYS_BYTES_MAX: usize = bound((16 << 20) - (64 << 10), 24 << 10);

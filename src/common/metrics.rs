@@ -8,6 +8,15 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+/// The compaction of the partitions that a node leads.
+#[derive(Debug, Default)]
+pub struct CompactionCounts {
+    /// Finished passes.
+    pub passes: Counter,
+    pub read_bytes: Counter,
+    pub written_bytes: Counter,
+}
+
 /// All that a node counts.
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -20,6 +29,7 @@ pub struct Metrics {
     /// Bytes and records are those that went to readers.
     pub reads: Requests,
     pub keys: KeyRequests,
+    pub compaction: CompactionCounts,
     /// Changes of leader that this node has observed, in all Raft groups of the cluster.
     pub leader_changes: Counter,
     /// Each write to the journal, with its sync.

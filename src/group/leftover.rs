@@ -34,8 +34,6 @@ pub struct LeftoverLog {
     pub ends: Base,
     /// The tail after the entries that are known to be committed.
     pub agreed: Offset,
-    /// The first offset that is not trimmed.
-    pub start: Offset,
     has_readers: bool,
 }
 
@@ -110,9 +108,9 @@ impl LeftoverLog {
     }
 
     fn between<S: StateMachine>(begins: Base, log: &Rebuilding<S>) -> LeftoverLog {
-        let (ends, start, has_readers) = (log.base(), log.machine().log_start(), log.machine().has_readers());
+        let (ends, has_readers) = (log.base(), log.machine().has_readers());
         let (chain, agreed) = (ends.chain, ends.tail);
-        LeftoverLog { files: Vec::new(), chain, rest: Vec::new(), begins, ends, agreed, start, has_readers }
+        LeftoverLog { files: Vec::new(), chain, rest: Vec::new(), begins, ends, agreed, has_readers }
     }
 
     /// The log of a replica that had written no segments.
@@ -137,16 +135,19 @@ impl LeftoverLog {
                 agreed = log.at().tail;
             }
         }
-        (self.rest, self.ends, self.agreed, self.start) =
-            (rest.to_vec(), log.base(), agreed, log.machine().log_start());
+        (self.rest, self.ends, self.agreed) = (rest.to_vec(), log.base(), agreed);
         Some(())
     }
 
     /// As `node` reports it to a recovery.
-    fn into_end(self, node: NodeId) -> LogEnd {
-        let state = if self.has_readers { Default::default() } else { self.ends.state.clone() };
-        let base = Base { state, conf_state: Default::default(), ..self.ends };
-        LogEnd { replica: ReplicaId::new(node, 0), agreed: self.agreed, base }
+    fn into_end<S: StateMachine>(self, node: NodeId) -> LogEnd {
+        let base = Base { conf_state: Default::default(), ..self.ends };
+        let end = LogEnd { replica: ReplicaId::new(node, 0), agreed: self.agreed, base };
+        if !self.has_readers {
+            return end;
+        }
+        let lacking = S::restore(&end.base.state).map(|machine| machine.lacking(self.begins.index, self.begins.tail));
+        end.with_lacking(lacking.unwrap_or_default())
     }
 }
 
@@ -187,7 +188,7 @@ impl Ends {
         self.former = former.downgrade();
         async move {
             let found = LeftoverLog::find::<S>(&*disk, &groups_dir, &*former.clone().await, group).await?;
-            Ok(found.map(|log| log.into_end(node)))
+            Ok(found.map(|log| log.into_end::<S>(node)))
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
 use crate::common::level::Level;
 use crate::common::limits::COMMAND_BYTES_MAX;
 use crate::common::results::CommandResult;
+use crate::storage::segments::Needed;
 use bytes::Bytes;
 
 /// A command's place in the log.
@@ -78,8 +79,23 @@ pub trait StateMachine: Clone + Sized + Send + 'static {
     /// The first absent offset (a partition), or the revision (the catalog).
     fn tail(&self) -> Offset;
 
-    /// The first offset that must be kept, as agreed through the log. Never goes back.
+    /// The first offset whose original entry must be kept, as agreed through the log. Never goes back.
     fn log_start(&self) -> Offset;
+
+    /// The span of the offsets that a log with this state lacks if its files begin after this entry and tail.
+    fn lacking(&self, _index: LogIndex, tail: Offset) -> std::ops::Range<Offset> {
+        self.log_start().min(tail)..tail
+    }
+
+    /// All entries that must be kept, including those with compacted records.
+    fn needed(&self) -> Needed {
+        self.log_start().into()
+    }
+
+    /// The start offset that readers see on a replica whose original entries begin at `stored`.
+    fn readable_from(&self, stored: Offset) -> Offset {
+        stored
+    }
 
     /// The whole state in bytes; equal states give equal bytes. At most `SNAPSHOT_BYTES_MAX`.
     fn snapshot(&self) -> Bytes;

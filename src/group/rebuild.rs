@@ -17,6 +17,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use prost::Message;
 use raft::eraftpb::{ConfChangeV2, ConfState, Entry, EntryType};
 use raft::GetEntriesContext;
+use std::ops::Range;
 
 pub struct Rebuilding<S> {
     replay: Replay<S>,
@@ -172,7 +173,8 @@ pub struct LogEnd {
     pub replica: ReplicaId,
     /// The tail behind the entries that it knows to be committed.
     pub agreed: Offset,
-    /// With the members that the replica goes by, and with the state if nobody reads the log.
+    /// With the members that the replica goes by, and with the state if nobody reads the log. Otherwise
+    /// [`LogEnd::lacking`] takes the place of the state, where nodes before 0.4.0 ignore it.
     pub base: Base,
 }
 
@@ -206,20 +208,39 @@ impl<S: StateMachine> Remains<S> {
         }
     }
 
-    /// What all entries amount to.
+    /// What all entries amount to. The replica's files begin after `index` and `tail`.
     ///
     /// # Errors
     /// As [`Rebuilding::commit`].
-    pub fn end(mut self) -> Result<LogEnd, String> {
+    pub fn end(mut self, (index, tail): (LogIndex, Offset)) -> Result<LogEnd, String> {
         let (conf_state, agreed) = (self.applied.replay.conf_state.clone(), self.applied.at.tail);
         for entry in &self.rest {
             self.applied.commit(entry)?;
         }
-        Ok(LogEnd { replica: self.replica, agreed, base: Base { conf_state, ..self.agreed() } })
+        let end = LogEnd { replica: self.replica, agreed, base: Base { conf_state, ..self.agreed() } };
+        let machine = self.applied.machine();
+        Ok(if machine.has_readers() { end.with_lacking(machine.lacking(index, tail)) } else { end })
     }
 }
 
 impl LogEnd {
+    /// For a log with readers: replaces the state with the offsets that the files lack.
+    #[must_use]
+    pub fn with_lacking(mut self, offsets: Range<Offset>) -> LogEnd {
+        self.base.state = match offsets.is_empty() {
+            true => Bytes::new(),
+            false => [offsets.start.0.to_le_bytes(), offsets.end.0.to_le_bytes()].concat().into(),
+        };
+        self
+    }
+
+    /// For a log with readers: the span of the offsets that its files lack, if any.
+    #[must_use]
+    pub fn lacking(&self) -> Option<Range<Offset>> {
+        let mut bytes = &self.base.state[..];
+        Some(Offset(bytes.try_get_u64_le().ok()?)..Offset(bytes.try_get_u64_le().ok()?))
+    }
+
     /// The replica's id, the agreed tail and the base; of a node that has no replica, zero alone.
     #[must_use]
     pub fn encode(end: Option<&LogEnd>) -> Bytes {

@@ -83,10 +83,14 @@ pub(super) fn answer_base<S: StateMachine>(asked: Asked, history: HistoryTo) -> 
 }
 
 /// Answers a node that looks for the best replica of a lost group.
-pub(super) fn answer_end<S: StateMachine>(asked: Asked, remains: Remains<S>) -> Job {
+pub(super) fn answer_end<S: StateMachine>(
+    asked: Asked,
+    remains: Remains<S>,
+    begins: (LogIndex, crate::common::ids::Offset),
+) -> Job {
     Box::pin(async move {
         let group = asked.group;
-        if let Ok(end) = remains.end() {
+        if let Ok(end) = remains.end(begins) {
             asked.answer(LogEnd::encode(Some(&end)));
         }
         JobDone::Answered { group, unreadable: None }

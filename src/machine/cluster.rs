@@ -31,8 +31,8 @@ impl<M: StateMachine> Machine<M> {
     /// `topic.snapshots` are created if they are missing. The copy runs until its last handle is dropped.
     ///
     /// # Errors
-    /// If the cluster refuses or can't be reached, a topic has a retention or several partitions, another copy has the
-    /// folder, or the copy stops on its way: see [`Machine::stopped`].
+    /// If the cluster refuses or can't be reached, a topic has a retention, compaction or several partitions, another
+    /// copy has the folder, or the copy stops on its way: see [`Machine::stopped`].
     pub async fn open(client: &Client, topic: &str, options: MachineOptions) -> Result<Machine<M>, MachineError> {
         let log = fitting(client, topic).await?;
         let snapshots = fitting(client, &snapshots_of(topic)).await?;
@@ -100,6 +100,11 @@ async fn fitting(client: &Client, name: &str) -> Result<client::Topic, MachineEr
              limit"
         ));
     }
+    if client.compaction_settings(name).await?.is_some_and(|settings| settings.enabled == Some(true)) {
+        return unfit(format!(
+            "topic {name} is compacted, but a state machine needs every record; turn compaction off"
+        ));
+    }
     Ok(topic)
 }
 
@@ -116,6 +121,7 @@ pub(crate) struct Cluster {
     began: Instant,
     /// The first offset of the chunk that was last read from the log, and the bookmark after it.
     last_read: Mutex<Option<(Offset, Bookmark)>>,
+    gap: Mutex<Option<Range<Offset>>>,
 }
 
 impl Cluster {
@@ -136,11 +142,24 @@ impl Cluster {
             folder: None,
             began: Instant::now(),
             last_read: Mutex::default(),
+            gap: Mutex::default(),
         }
     }
 
     fn name(&self, topic: Topic) -> &str {
         &self.names[topic as usize]
+    }
+
+    /// Refuses a chunk of the log that follows a gap: copies that applied the missing commands have another state.
+    fn check_continues(&self, expected: Offset, chunk: &Chunk) -> Result<(), ClientError> {
+        if chunk.first == expected {
+            return Ok(());
+        }
+        *lock(&self.gap) = Some(expected..chunk.first);
+        let (name, wanted, limit) = (self.name(Topic::Log), expected.0, chunk.first.0);
+        let message = format!("compaction removed offset {wanted} of {name}; a state machine needs every command");
+        let (reason, outcome) = (Reason::OffsetTrimmed, Outcome::DidNotHappen);
+        Err(ClientError::Refused { reason, outcome, message, leader: None, wanted, limit })
     }
 
     /// `None` without a folder.
@@ -168,21 +187,29 @@ impl Surroundings for Cluster {
     fn span(&self, topic: Topic) -> BoxFuture<'_, Result<Range<Offset>, ClientError>> {
         // A query must not be answered from a state that the log no longer leads to.
         let bookmark = lock(&self.last_read).filter(|_| topic == Topic::Log).map(|(_, bookmark)| bookmark);
-        self.client.tail_from((self.name(topic), 0), false, bookmark).map_ok(|(span, _)| span.start..span.tail).boxed()
+        let dense_from = self.gap().filter(|_| topic == Topic::Log).map_or(Offset::ZERO, |gap| gap.end);
+        let tail = self.client.tail_from((self.name(topic), 0), false, bookmark);
+        tail.map_ok(move |(span, _)| span.start.max(dense_from)..span.tail).boxed()
+    }
+
+    fn gap(&self) -> Option<Range<Offset>> {
+        lock(&self.gap).clone()
     }
 
     fn follow(&self, topic: Topic, from: Offset) -> BoxStream<'_, Result<Chunk, ClientError>> {
         let known = lock(&self.last_read).filter(|(first, after)| *first < from && from <= after.offset);
         let bookmarks = known.map(|(_, after)| (0, after.moved(from, after.hash))).into_iter().collect();
-        let (partitions, from) = (Some(vec![0]), ReadFrom::Offset(from));
+        let (partitions, first, from) = (Some(vec![0]), from, ReadFrom::Offset(from));
         let options =
             SubscriptionOptions { partitions, from, follow: true, silence: SILENCE, ..SubscriptionOptions::default() };
-        let next = move |mut records: Subscription| async move {
-            let next = records.next().await?;
-            if let (Ok(chunk), Topic::Log) = (&next, topic) {
+        let next = move |(mut records, expected): (Subscription, Offset)| async move {
+            let Some(chunk) = records.next().await.transpose()? else { return Ok(None) };
+            if topic == Topic::Log {
+                self.check_continues(expected, &chunk)?;
                 *lock(&self.last_read) = records.bookmark(0).map(|after| (chunk.first, after));
             }
-            Some((next, records))
+            let end = chunk.first.plus(chunk.count);
+            Ok::<_, ClientError>(Some((chunk, (records, end))))
         };
         // A snapshot names its log by itself.
         let opened = match topic {
@@ -192,7 +219,7 @@ impl Surroundings for Cluster {
             }
             Topic::Snapshots => Subscription::open(&self.client, self.name(topic), options).boxed(),
         };
-        opened.map_ok(move |records| stream::unfold(records, next)).try_flatten_stream().boxed()
+        opened.map_ok(move |records| stream::try_unfold((records, first), next)).try_flatten_stream().boxed()
     }
 
     fn trim(&self, topic: Topic, offset: Offset) -> BoxFuture<'_, Result<(), ClientError>> {

@@ -77,7 +77,7 @@ impl<M: StateMachine> Shared<M> {
             let Err(broken) = self.read(&mut needs_beginning).await;
             match broken {
                 Broken::ForGood(error) => return error,
-                // The copy was slow, and others have trimmed what it was about to read.
+                // The copy was slow, and what it was about to read has been trimmed or compacted.
                 Broken::Cluster(error) if error.reason() == Some(Reason::OffsetTrimmed) => needs_beginning = true,
                 Broken::Cluster(error) if error.is_passing() => {}
                 Broken::Cluster(error) => return error.into(),
@@ -112,7 +112,7 @@ impl<M: StateMachine> Shared<M> {
         let applier = match found.clone() {
             Some(snapshot) => self.aside(move || Applier::restore(&snapshot)).await?,
             None if span.start == Offset::ZERO => Applier::default(),
-            None => return Err(no_beginning(span.start).into()),
+            None => return Err(world.gap().map_or_else(|| no_beginning(span.start), compacted).into()),
         };
         let mut held = self.applier.lock().await;
         *held = applier;
@@ -213,6 +213,15 @@ pub(crate) async fn first_fitting(
         }
     }
     Ok(None)
+}
+
+fn compacted(gap: Range<Offset>) -> MachineError {
+    let message = format!(
+        "compaction removed the command at offset {} from the log, and no snapshot reaches offset {}; copy a newer \
+         file `snapshot` from another copy's directory into this one's",
+        gap.start, gap.end
+    );
+    MachineError::new(ErrorKind::Snapshot, message)
 }
 
 pub(crate) fn no_beginning(start: Offset) -> MachineError {

@@ -40,6 +40,10 @@ pub(crate) trait Surroundings: Send + Sync + 'static {
     fn span(&self, topic: Topic) -> BoxFuture<'_, Result<Range<Offset>, ClientError>>;
     /// Records from an offset on, without end. Nothing follows an error.
     fn follow(&self, topic: Topic, from: Offset) -> BoxStream<'_, Result<Chunk, ClientError>>;
+    /// The last gap that `follow` has found in the log. All offsets below its end count as trimmed from then on.
+    fn gap(&self) -> Option<Range<Offset>> {
+        None
+    }
     fn trim(&self, topic: Topic, offset: Offset) -> BoxFuture<'_, Result<(), ClientError>>;
 
     /// What the copy's file holds, if it has one.

@@ -8,6 +8,7 @@ mod hop;
 pub mod http;
 pub mod kafka;
 pub mod listener;
+mod log_reader;
 mod once_a_minute;
 pub mod router;
 mod rpc;

@@ -130,6 +130,12 @@ impl<'a> Reader<'a> {
         self.take(field, len).map(Bytes::copy_from_slice)
     }
 
+    /// The same as a slice, which shares the memory.
+    pub(crate) fn slice(&mut self, field: &'static str) -> Result<Bytes, DecodeError> {
+        let len = self.u32(field)? as usize;
+        Ok(self.bytes.slice_ref(self.take(field, len)?))
+    }
+
     /// A text of at most `limit` bytes after its length as a `u16`.
     pub(crate) fn text(&mut self, field: &'static str, limit: usize) -> Result<Arc<str>, DecodeError> {
         let len = self.u16(field)? as usize;
@@ -155,6 +161,10 @@ impl<'a> Reader<'a> {
             left => Err(DecodeError::Trailing { position: self.position, left }),
         }
     }
+}
+
+pub(crate) fn put_numbers<const N: usize>(into: &mut impl BufMut, numbers: [u64; N]) {
+    numbers.into_iter().for_each(|number| into.put_u64_le(number));
 }
 
 /// Appends bytes after their length as a `u32`.

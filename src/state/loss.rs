@@ -24,7 +24,8 @@ pub struct Ending {
     pub agreed: Offset,
     /// The log's time at its last entry; `None` if nothing is left of the log.
     pub time: Option<TimestampMs>,
-    /// Records at the beginning that were not trimmed, and are not there.
+    /// Records that were not trimmed, and are not there. They are the oldest ones, unless the log is compacted: then
+    /// this range spans all missing records, and others may remain before it and within it.
     pub lacking: Range<Offset>,
     /// The consumer groups that had read further.
     pub set_back: Vec<SetBack>,

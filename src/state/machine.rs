@@ -11,6 +11,7 @@ use super::stepped::SteppedSnapshot;
 use crate::common::ids::{GroupId, Offset, TimestampMs};
 use crate::common::level::Level;
 use crate::group::machine::{Applied, Command, EntryStamp, StateMachine};
+use crate::storage::segments::Needed;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
 
@@ -141,12 +142,33 @@ impl StateMachine for Machine {
         }
     }
 
+    fn lacking(&self, index: crate::common::ids::LogIndex, tail: Offset) -> std::ops::Range<Offset> {
+        match self.view().partition().filter(|partition| partition.compaction.is_some()) {
+            Some(partition) => partition.lacking(index, tail),
+            None => self.log_start().min(tail)..tail,
+        }
+    }
+
     fn log_start(&self) -> Offset {
         match self {
             Machine::Partition(partition) => partition.log_start(),
             Machine::Catalog(catalog) => catalog.log_start(),
             Machine::Keys(keys) => keys.log_start(),
             Machine::Consumers(consumers) => consumers.log_start(),
+        }
+    }
+
+    fn needed(&self) -> Needed {
+        match self {
+            Machine::Partition(partition) => partition.needed(),
+            _ => self.log_start().into(),
+        }
+    }
+
+    fn readable_from(&self, stored: Offset) -> Offset {
+        match self {
+            Machine::Partition(partition) => partition.readable_from(stored),
+            _ => stored,
         }
     }
 

@@ -56,8 +56,8 @@ fn all_of<const N: usize>(ranges: [RangeInclusive<u8>; N]) -> Vec<u8> {
 
 #[test]
 fn a_full_disk_knows_every_kind_of_command() {
-    // Appends of each protocol and sessions; new topics and partitions; puts and leases.
-    let adding = [1, 2, 7, 10, 67, 68, 77, 78, 86, 129, 132, 137];
+    // Appends of each protocol and sessions; compacted records; new topics and partitions; puts and leases.
+    let adding = [1, 2, 7, 10, 16, 67, 68, 77, 78, 86, 109, 129, 132, 137];
     assert_eq!(kinds(Machine::adds_data), adding);
     // Trims and what retention needs; nodes, plans and reports; deletions of keys and the rest of leases.
     let vital = [6..=6, 8..=9, 65..=66, 69..=76, 79..=85, 92..=92, 130..=131, 133..=136];
@@ -263,7 +263,7 @@ fn a_reply_takes_each_number_of_a_result_for_what_it_is() {
 fn each_bound_is_known_by_its_own_number() {
     let of_partition = (0..99).filter_map(|code| Some((code, partition::Bound::from_code(code)? as u64)));
     let of_catalog = (0..99).filter_map(|code| Some((code, catalog::Bound::from_code(code)? as u64)));
-    assert!(of_partition.chain(of_catalog).eq((1..=6).chain(33..=39).map(|code| (code, code))));
+    assert!(of_partition.chain(of_catalog).eq((1..=7).chain(33..=39).map(|code| (code, code))));
 }
 
 #[test]

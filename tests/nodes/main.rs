@@ -8,6 +8,7 @@ mod bad_input;
 mod bench;
 mod chaos;
 mod cli;
+mod compaction;
 mod consumers;
 mod coordination;
 mod documents;

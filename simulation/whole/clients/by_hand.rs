@@ -79,6 +79,7 @@ async fn create(client: &mut Client, name: String) -> Option<Own> {
         replication,
         batch_bytes_max,
         retention: Some(long()),
+        ..Default::default()
     });
     client.began("operation.create-topic", &[]);
     let topic = match ask(client, stubs::topics(node).create_topic(create)).await {
@@ -130,7 +131,13 @@ async fn alter(client: &mut Client, own: &mut Own) {
     let more = u32::from(own.shape.partitions < 4 && client.rng.gen_bool(0.5));
     let (node, shape) = (client.node(), draw(client, own.shape.partitions + more));
     let (name, partitions, batch_bytes_max) = (own.name.clone(), Some(shape.partitions), Some(shape.batch_bytes_max));
-    let alter = sent(wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention: Some(long()) });
+    let alter = sent(wire::AlterTopicRequest {
+        name,
+        partitions,
+        batch_bytes_max,
+        retention: Some(long()),
+        ..Default::default()
+    });
     client.began("operation.alter-topic", &[]);
     match ask(client, stubs::topics(node).alter_topic(alter)).await {
         Ok(topic) => {
@@ -154,7 +161,8 @@ async fn look(client: &mut Client, own: &Own) {
 
 /// Two nodes verify the same stretch of a log: it must amount to the same.
 async fn compare(client: &mut Client) {
-    let (log, one, other) = (client.log(), client.node(), client.node());
+    let compacted = client.shared.compacted.clone().filter(|_| client.rng.gen());
+    let (log, one, other) = (compacted.unwrap_or_else(|| client.log()), client.node(), client.node());
     client.began("operation.verify", &[]);
     let none = wire::VerifyRequest { topic: log.topic.clone(), partition: log.partition, ..Default::default() };
     let Ok(kept) = ask(client, stubs::cluster(one).verify(none.clone())).await else { return };

@@ -6,7 +6,7 @@
 
 pub mod administrator;
 mod appends;
-mod by_hand;
+pub mod by_hand;
 mod catalog;
 mod etcd;
 pub mod fields;
@@ -19,6 +19,7 @@ mod producing;
 mod reads;
 pub mod stubs;
 
+use super::compacted;
 use super::machine::{client_address, Happened};
 use super::options::Options;
 use super::stage::{now_us, Stage};
@@ -65,7 +66,9 @@ pub struct Given {
 pub struct Shared {
     pub options: Arc<Options>,
     pub stage: Stage,
+    /// The partitions whose offsets are dense.
     pub logs: Vec<Log>,
+    pub compacted: Option<Log>,
     pub tell: mpsc::UnboundedSender<Happened>,
     given: Mutex<Given>,
     next_payload: AtomicU64,
@@ -75,7 +78,13 @@ pub struct Shared {
 impl Shared {
     pub fn new(options: Arc<Options>, stage: Stage, logs: Vec<Log>, tell: mpsc::UnboundedSender<Happened>) -> Shared {
         let (next_payload, stopped) = (AtomicU64::new(1), AtomicBool::new(false));
-        Shared { options, stage, logs, tell, given: Mutex::default(), next_payload, stopped }
+        let compacted = stage.lock().compacted.as_ref().map(|(log, _)| log.clone());
+        Shared { options, stage, logs, compacted, tell, given: Mutex::default(), next_payload, stopped }
+    }
+
+    /// All partitions that live as long as the run.
+    pub fn all_logs(&self) -> impl Iterator<Item = &Log> {
+        self.logs.iter().chain(&self.compacted)
     }
 
     pub fn given(&self) -> MutexGuard<'_, Given> {
@@ -243,6 +252,9 @@ enum Kind {
     GuestAsks,
     GuestFollows,
     GuestWatches,
+    TableWriter,
+    TableReader,
+    TableOperator,
 }
 
 impl Kind {
@@ -293,6 +305,8 @@ const KINDS_OF_KAFKA: &[Kind] =
 const KINDS_OF_RIGHTS: &[Kind] =
     &[Kind::Administrator, Kind::Users, Kind::GuestAsks, Kind::GuestFollows, Kind::GuestWatches];
 
+const KINDS_OF_COMPACTED: &[Kind] = &[Kind::TableWriter, Kind::TableReader, Kind::TableReader, Kind::TableOperator];
+
 impl Clients {
     pub fn start(shared: &Arc<Shared>, seed: u64) -> Clients {
         let mut clients = Clients { machines: Vec::new(), tasks: Vec::new() };
@@ -306,7 +320,10 @@ impl Clients {
         let Options { rights, keys, .. } = *shared.options;
         let of_rights = KINDS_OF_RIGHTS.iter().copied().filter(|kind| rights && (keys || *kind != Kind::GuestWatches));
         let of_kafka = KINDS_OF_KAFKA.iter().copied().filter(|_| shared.options.kafka);
-        for (id, kind) in (1..).zip(usual.chain(of_keys).chain(members).chain(of_rights).chain(of_kafka).chain(fleet)) {
+        let of_compacted = KINDS_OF_COMPACTED.iter().copied().filter(|_| shared.compacted.is_some());
+        let table = || shared.compacted.clone().expect("the run has the topic");
+        let kinds = usual.chain(of_keys).chain(members).chain(of_rights).chain(of_kafka).chain(fleet);
+        for (id, kind) in (1..).zip(kinds.chain(of_compacted)) {
             let address = [10, 0, 1, id as u8].into();
             let machine = Handle::current().create_node().name(format!("c{id}")).ip(address).build();
             if let Some(name) = kind.certified_as().filter(|_| rights) {
@@ -342,6 +359,9 @@ impl Clients {
                 Kind::GuestAsks => machine.spawn(guests::asks(client)),
                 Kind::GuestFollows => machine.spawn(guests::follows(client)),
                 Kind::GuestWatches => machine.spawn(guests::watches(client)),
+                Kind::TableWriter => machine.spawn(compacted::writers::run(client, table())),
+                Kind::TableReader => machine.spawn(compacted::readers::run(client, table())),
+                Kind::TableOperator => machine.spawn(compacted::operator::run(client, table())),
             });
             clients.machines.push(machine);
         }

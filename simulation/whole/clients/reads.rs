@@ -81,7 +81,7 @@ async fn plain(client: &mut Client, log: &Log, node: u32, tail: Option<u64>, wai
         bytes_max,
         wait_ms,
         stale,
-        bookmark: None,
+        ..Default::default()
     };
     let invoked_us = client.began("operation.read-records", &[log.group, u64::from(node)]);
     let Ok(Ok(answer)) = timeout(wait_max, stubs::records(node).read_records(sent(request))).await else { return };

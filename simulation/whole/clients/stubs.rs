@@ -100,7 +100,7 @@ pub async fn read(log: &Log, node: u32, wanted: Wanted, wait_max: Duration) -> G
     };
     let (topic, partition, from) = (log.topic.clone(), log.partition, Some(from));
     let request =
-        sent(wire::ReadRequest { topic, partition, from, stale, follow, count_max, bytes_max, bookmark: None });
+        sent(wire::ReadRequest { topic, partition, from, stale, follow, count_max, bytes_max, ..Default::default() });
     let mut got =
         Got { records: Vec::new(), in_last_batch: 0, stamps: Vec::new(), tail: None, largest: None, ended: Ok(()) };
     let reading = async {

@@ -175,6 +175,7 @@ impl Archive {
         let owed = self.owed(at).expect("there is a backup");
         let endings = match restored::write(&self.shared, &copier, at, seed).await {
             Ok(endings) => endings,
+            Err(error) if owed.excuses(&error) => return Ok(Ok(())),
             Err(error) => return Ok(Err(error)),
         };
         self.shared.stage.hit(if at.is_some() { "backup.restored-to-a-time" } else { "backup.restored" });

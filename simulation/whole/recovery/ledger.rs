@@ -1,10 +1,11 @@
 //! Every record that a replica was observed to apply, which includes all acknowledged records.
 
 use super::super::clients::stubs;
+use super::super::compacted::batches::{self, Content};
 use balsa::batch;
 use balsa::common::results::CommandResult;
 use balsa::group::observe::Observed;
-use balsa::ids::GroupId;
+use balsa::ids::{GroupId, TimestampMs};
 use balsa::storage::segments::Frame;
 use std::collections::BTreeMap;
 
@@ -13,6 +14,7 @@ use std::collections::BTreeMap;
 pub struct Record {
     pub offset: u64,
     pub payload: u64,
+    pub content: Content,
     pub index: u64,
     pub term: u64,
     pub time_ms: u64,
@@ -20,13 +22,19 @@ pub struct Record {
 
 /// Invariant: a record's offset is its place in its group's list.
 #[derive(Clone, Default)]
-pub struct Ledger(BTreeMap<GroupId, Vec<Record>>);
+pub struct Ledger {
+    records: BTreeMap<GroupId, Vec<Record>>,
+    times: BTreeMap<GroupId, TimestampMs>,
+}
 
 impl Ledger {
     pub fn observe(&mut self, group: GroupId, observed: &Observed<'_>) {
         let Observed::Taken { effects, .. } = observed else { return };
+        if let Some(last) = effects.frames.last() {
+            self.times.insert(group, self.time_of(group).max(last.timestamp));
+        }
         for frame in effects.frames.iter().filter(|frame| frame.items.iter().any(|item| item.batch_at.is_some())) {
-            let known = self.0.entry(group).or_default();
+            let known = self.records.entry(group).or_default();
             if known.last().is_some_and(|last| last.index >= frame.index.0) {
                 continue;
             }
@@ -39,11 +47,16 @@ impl Ledger {
     }
 
     pub fn of(&self, group: GroupId) -> &[Record] {
-        self.0.get(&group).map_or(&[], Vec::as_slice)
+        self.records.get(&group).map_or(&[], Vec::as_slice)
+    }
+
+    /// The log time of the newest applied entry.
+    pub fn time_of(&self, group: GroupId) -> TimestampMs {
+        self.times.get(&group).copied().unwrap_or(TimestampMs::ZERO)
     }
 
     pub fn tails(&self) -> BTreeMap<GroupId, u64> {
-        self.0.iter().map(|(group, records)| (*group, records.len() as u64)).collect()
+        self.records.iter().map(|(group, records)| (*group, records.len() as u64)).collect()
     }
 }
 
@@ -53,8 +66,10 @@ pub fn records_of(frame: &Frame) -> Vec<Record> {
     for item in &frame.items {
         let (CommandResult::Appended { offset, .. }, Some(at)) = (item.result, item.batch_at) else { continue };
         let batch = batch::split(&frame.data.slice(at as usize..)).next().unwrap_or_default();
-        let payloads = (offset.0..).zip(stubs::payloads(&batch));
-        records.extend(payloads.map(|(offset, (_, payload))| Record { offset, payload, index, term, time_ms }));
+        for (offset, record) in (offset.0..).zip(batches::records(&batch)) {
+            let payload = stubs::number_of(record.value.as_deref());
+            records.push(Record { offset, payload, content: record.into(), index, term, time_ms });
+        }
     }
     records
 }

@@ -14,8 +14,10 @@
 //! | `histories` | clients keep running across several restores |
 //! | `older_directory` | a node restarts from a snapshot of its disk |
 //! | `outcome` | checks what the cluster serves afterwards against the old history |
+//! | `compacted` | does the same for the compacted topic |
 
 mod archive;
+mod compacted;
 mod histories;
 mod ledger;
 mod older_directory;
@@ -26,7 +28,7 @@ mod scene;
 mod successor;
 
 pub use archive::Archive;
-pub use ledger::Ledger;
+pub use ledger::{Ledger, Record};
 pub use scene::Cast;
 
 use super::clients::{administrator, Shared};
@@ -89,6 +91,7 @@ async fn play(disaster: Disaster, scene: &mut Scene, archive: Option<Archive>) -
         scene.shared.stage.hit("disaster.none-while-nodes-leave");
         return Ok(());
     }
+    compacted::prepare(scene).await?;
     match (disaster, archive) {
         (Disaster::Partitions, _) => partitions::lose(scene).await,
         (Disaster::Histories, _) => histories::outlive(scene).await,

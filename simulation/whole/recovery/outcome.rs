@@ -6,6 +6,7 @@ use super::super::clients::Log;
 use super::super::machine::{client_address, DATA_DIR};
 use super::super::stage::now_us;
 use super::archive::Archive;
+use super::compacted::{self, Reported};
 use super::ledger::{Ledger, Record};
 use super::restored::{trimmed, FAR_ABOVE};
 use super::scene::{ask, said, Scene, Sent};
@@ -53,6 +54,8 @@ pub struct Promise {
     pub left: Vec<u64>,
     /// For each log: what the plan said. `None` if the log kept its majority.
     pub named: Vec<Option<Named>>,
+    /// The same for the compacted topic.
+    pub compacted: Option<Reported>,
     pub are_keys_recovered: bool,
     /// Records go by their age, and the ledger does not hear of it.
     pub expires: bool,
@@ -147,6 +150,7 @@ pub async fn judge(scene: &mut Scene, given: &Given, promise: &Promise) -> Judge
             judge_epoch(scene, at, replicas[0].start..named.agreed.max(promise.left[at]), promise).await?;
         }
     }
+    compacted::judge(scene, promise).await?;
     if let Some(before) = given.revision {
         let after = scene.until("a key is put", async || put(scene).await).await?;
         if after <= before + if promise.are_keys_recovered { FAR_ABOVE as i64 } else { 0 } {
@@ -273,7 +277,7 @@ impl Promise {
         let ledger = scene.shared.stage.lock().ledger.clone();
         let left = held_by(scene, survivors, &ledger).await;
         let named = vec![None; left.len()];
-        Promise { ledger, struck_us, left, named, are_keys_recovered: false, expires: false }
+        Promise { ledger, struck_us, left, named, compacted: None, are_keys_recovered: false, expires: false }
     }
 
     /// Where no node is left.

@@ -3,8 +3,10 @@
 
 use super::super::clients::fields::sent;
 use super::super::clients::stubs;
+use super::super::compacted::TOPIC;
 use super::super::machine::client_address;
 use super::super::stage::now_us;
+use super::compacted::Reported;
 use super::outcome::{self, Named, Promise};
 use super::scene::{ask, said, Scene};
 use super::Judged;
@@ -51,7 +53,11 @@ pub async fn lose(scene: &mut Scene) -> Judged {
         let planned = recover(scene, &log.topic, log.partition).await?;
         promise.named[at] = planned.and_then(|plan| end_in(&plan, &log.topic, log.partition));
     }
+    if scene.shared.compacted.is_some() {
+        recover(scene, TOPIC, 0).await?;
+    }
     let accounts = ask_accounts(scene).await?;
+    promise.compacted = accounts.iter().find_map(|account| compacted_in(&account.text));
     for (log, named) in scene.shared.logs.iter().zip(&mut promise.named) {
         let kept = accounts.iter().find_map(|account| end_in(&account.text, &log.topic, log.partition));
         if kept.is_some() != named.is_some() {
@@ -93,7 +99,7 @@ async fn replace(scene: &mut Scene, dead: &[u32]) -> Judged {
 /// Topics get so few replicas that a minority of the nodes can hold half of them.
 async fn thin(scene: &Scene) -> Judged {
     let choice: &[u32] = if scene.voters.len() < 5 { &[1, 2, 2, 2, 2] } else { &[2, 3, 3, 4, 4] };
-    let topics: BTreeSet<&str> = scene.shared.logs.iter().map(|log| log.topic.as_str()).collect();
+    let topics: BTreeSet<&str> = scene.shared.all_logs().map(|log| log.topic.as_str()).collect();
     for topic in &topics {
         let replicas = choice[scene.draw(0..choice.len() as u64) as usize];
         let set = async || said(scene.client.set_replication(topic, replicas, false).await);
@@ -150,6 +156,12 @@ fn end_in(account: &str, topic: &str, partition: u32) -> Option<Named> {
     let is_empty = account.contains(&format!("{topic}/{partition} has nothing left"));
     let tail = number_behind(account, &format!("{topic}/{partition} ends at offset ")).or(is_empty.then_some(0))?;
     Some(Named { agreed: number_behind(account, "from offset ").unwrap_or(tail), tail })
+}
+
+fn compacted_in(account: &str) -> Option<Reported> {
+    let first = number_behind(account, "it lacks offsets ");
+    let lacking = first.and_then(|first| Some(first..number_behind(account, &format!("offsets {first} to "))? + 1));
+    Some(Reported { tail: end_in(account, TOPIC, 0)?.tail, lacking: lacking.unwrap_or_default() })
 }
 
 fn given_up_in(account: &str) -> Vec<u32> {

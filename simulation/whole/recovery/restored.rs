@@ -1,6 +1,7 @@
 //! Restores a backup as a single-node cluster, and checks its directory against the old history.
 
 use super::super::clients::Shared;
+use super::super::compacted::table::{Reading, Seen};
 use super::super::stage::Stage;
 use super::archive::{Taken, FOLDER};
 use super::ledger::{records_of, Record};
@@ -21,7 +22,8 @@ use balsa::storage::disk::sim::SimDisk;
 use balsa::storage::journal::base::Base;
 use balsa::storage::journal::{self, Journal};
 use balsa::storage::segments::inspect::segments_in;
-use balsa::storage::segments::{SegmentSource, SegmentsError};
+use balsa::storage::segments::{Frame, SegmentSource, SegmentsError};
+use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -36,6 +38,8 @@ pub struct Truth {
     catalog: Arc<Catalog>,
     keys: Option<Arc<Keys>>,
     consumers: Option<Arc<Consumers>>,
+    /// The log time of the compacted partition.
+    compacted_at: TimestampMs,
 }
 
 /// The backups around the time that a restore goes back to.
@@ -52,11 +56,24 @@ impl Truth {
         let view = |kind| kept.rules.agreed(catalog.internal_group(kind)?)?.view();
         let keys = view(TopicKind::Keys).and_then(|view| view.keys().cloned());
         let consumers = view(TopicKind::Consumers).and_then(|view| view.consumers().cloned());
-        Truth { tails: kept.ledger.tails(), catalog, keys, consumers }
+        let compacted = kept.compacted.as_ref().map(|(log, _)| kept.ledger.time_of(GroupId(log.group)));
+        Truth {
+            tails: kept.ledger.tails(),
+            catalog,
+            keys,
+            consumers,
+            compacted_at: compacted.unwrap_or(TimestampMs::ZERO),
+        }
     }
 }
 
 impl Owed<'_> {
+    /// Whether a restore may refuse like this: the last backup was running at that time, and a pass overtook it.
+    pub fn excuses(&self, error: &RecoveryError) -> bool {
+        self.at.is_some_and(|at| at < self.last.after.compacted_at)
+            && chain(error).contains("compacted while the backup ran")
+    }
+
     /// The tail that a log must reach. The next backup need not have what was trimmed before it, and then does not
     /// join the last one.
     pub fn tail(&self, group: GroupId, old: &[Record], trimmed: u64) -> u64 {
@@ -69,10 +86,11 @@ impl Owed<'_> {
 
 /// Below this offset a log may be trimmed. It is known of the logs that live as long as the run.
 pub fn trimmed(shared: &Shared, group: GroupId) -> u64 {
-    let Some(log) = shared.logs.iter().find(|log| log.group == group.0) else { return u64::MAX };
+    let Some(log) = shared.all_logs().find(|log| log.group == group.0) else { return u64::MAX };
     let kept = shared.stage.lock();
     let trims = kept.history.trims.iter().filter(|trim| trim.partition == log.key);
-    trims.map(|trim| trim.offset).max().unwrap_or_default()
+    let expired = kept.compacted.iter().filter(|(log, _)| log.group == group.0).map(|(_, model)| model.start);
+    trims.map(|trim| trim.offset).chain(expired).max().unwrap_or_default()
 }
 
 pub async fn write(
@@ -127,23 +145,22 @@ async fn judge_directory(shared: &Shared, disk: &SimDisk, endings: &[Ending], ow
             }
             MachineView::Partition(_) | MachineView::Catalog(_) => {
                 let (name, base) = (format!("{}/{}", partition.topic_name, partition.number), base(partition.group)?);
-                let records = records_in(disk, partition.group, base).await.map_err(|error| chain(&error))?;
+                let frames = frames_in(disk, partition.group, base).await.map_err(|error| chain(&error))?;
                 let is_it = |it: &&Ending| (&it.topic, it.partition) == (&partition.topic_name, partition.number);
                 if endings.iter().find(is_it).map(|ending| ending.tail) != Some(base.tail) {
                     return Err(format!("{name} ends at {}; the account says otherwise: {endings:?}", base.tail));
                 }
-                judge_records(shared, partition.group, &records, base, owed)
-                    .map_err(|what| format!("{name} {what}"))?;
+                judge_records(shared, partition.group, &frames, base, owed).map_err(|what| format!("{name} {what}"))?;
             }
         }
     }
     Ok(())
 }
 
-async fn records_in(disk: &SimDisk, group: GroupId, end: &Base) -> Result<Vec<Record>, SegmentsError> {
+async fn frames_in(disk: &SimDisk, group: GroupId, end: &Base) -> Result<Vec<Frame>, SegmentsError> {
     let mut files = segments_in(disk, &Path::new(DIR).join("groups").join(dir_name(group, 1))).await?;
     files.sort();
-    let mut records = Vec::new();
+    let mut all = Vec::new();
     for (at, (_, path)) in files.iter().enumerate() {
         let through = files.get(at + 1).map_or(end.index, |(first, _)| LogIndex(first.0 - 1));
         let mut source = SegmentSource::open(disk, path, group).await?;
@@ -152,15 +169,19 @@ async fn records_in(disk: &SimDisk, group: GroupId, end: &Base) -> Result<Vec<Re
             if frames.is_empty() {
                 break;
             }
-            records.extend(frames.iter().flat_map(|stored| records_of(&stored.frame())));
+            all.extend(frames.iter().map(|stored| stored.frame()));
         }
     }
-    Ok(records)
+    Ok(all)
 }
 
-fn judge_records(shared: &Shared, group: GroupId, found: &[Record], end: &Base, owed: &Owed<'_>) -> Result<(), String> {
+fn judge_records(shared: &Shared, group: GroupId, frames: &[Frame], end: &Base, owed: &Owed<'_>) -> Result<(), String> {
     let (trimmed, tail) = (trimmed(shared, group), end.tail.0);
-    let start = Machine::restore(&end.state)?.log_start().0;
+    let machine = Machine::restore(&end.state)?;
+    let found = &frames.iter().flat_map(records_of).collect::<Vec<_>>()[..];
+    let is_compacted = shared.compacted.as_ref().is_some_and(|log| log.group == group.0);
+    let (raw_start, compacted) = (machine.log_start().0, machine.view().partition().filter(|_| is_compacted));
+    let start = compacted.as_ref().map_or(raw_start, |view| view.start.0);
     let kept = shared.stage.lock();
     let (old, first) = (kept.ledger.of(group), found.first().map_or(tail, |record| record.offset));
     if old.get(first as usize..tail as usize) != Some(found) {
@@ -170,10 +191,22 @@ fn judge_records(shared: &Shared, group: GroupId, found: &[Record], end: &Base, 
     if let Some(late) = found.iter().find(|record| owed.at.is_some_and(|at| record.time_ms > at.0)) {
         return Err(format!("has a later record: {late:?}"));
     }
-    if first > start || start > trimmed {
+    if first > raw_start || start > trimmed {
         return Err(format!("has records from {first} on and starts at {start}; it was trimmed to {trimmed}"));
     }
-    match owed.tail(group, old, trimmed) {
+    if let Some(compaction) = compacted.and_then(|view| view.compaction) {
+        let entries: BTreeMap<u64, Bytes> = frames.iter().map(|frame| (frame.index.0, frame.data.clone())).collect();
+        let mut reading = Reading::of_pieces(compaction.pieces(), &entries)?;
+        reading.records.extend(found.iter().filter(|record| record.offset >= raw_start).map(Seen::from));
+        reading.next = tail;
+        reading.check(&old[..tail as usize], start)?;
+    }
+    // If a pass overtook the backup that was running at that time, the one before it is restored.
+    if is_compacted && owed.at.is_some_and(|at| at < owed.last.after.compacted_at) {
+        return Ok(());
+    }
+    // Like a trim, a pass can keep the next backup from joining the last one.
+    match owed.tail(group, old, if is_compacted { u64::MAX } else { trimmed }) {
         owed if tail < owed => Err(format!("ends at {tail}; it reached {owed} before the backup began")),
         _ => Ok(()),
     }

@@ -1,6 +1,7 @@
 //! The machines of a disaster, its operator and its load. Whenever the operator waits, an append is sent.
 
 use super::super::clients::{patient, stubs, Shared};
+use super::super::compacted::operator::request_pass;
 use super::super::machine::{client_address, End, Happened, Machine, Watch};
 use super::super::network::{between, Network};
 use super::super::stage::{now_us, Stage};
@@ -237,8 +238,11 @@ impl Scene {
         Ok(())
     }
 
-    /// Keeps several appends under way for a while.
+    /// Keeps several appends under way for a while, and often a compaction pass.
     pub async fn busy(&self) -> Judged {
+        if self.shared.compacted.is_some() && self.chance(0.7) {
+            let _ = request_pass(self.any()).await;
+        }
         for _ in 0..self.draw(5..40) {
             self.pause(self.draw(1..12)).await?;
         }

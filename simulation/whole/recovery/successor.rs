@@ -1,9 +1,11 @@
 //! Bootstraps a new cluster from surviving data or a backup. Its nodes start on surviving and new machines, crash, and
 //! admit a new node.
 
+use super::super::compacted::TOPIC;
 use super::super::machine::{client_address, peer_address, DATA_DIR};
 use super::super::stage::now_us;
 use super::archive::{draw_sizes, Archive, FOLDER};
+use super::compacted::Reported;
 use super::outcome::{self, Named, Promise};
 use super::restored::trimmed;
 use super::scene::{said, Scene};
@@ -50,6 +52,7 @@ pub async fn recover(scene: &mut Scene) -> Judged {
     let plan = Survivors::read(&disk, &dirs).await.map_err(refused)?;
     scene.shared.stage.event(0, "plan", &[], || format!("{} {:?}", plan.surviving_data.head, plan.endings));
     promise.named = named(scene, &plan.endings);
+    promise.compacted = Some(reported(&plan.endings));
     promise.are_keys_recovered = true;
     start(scene, &disk, &plan.surviving_data, survivors).await?;
     scene.shared.stage.hit("disaster.cluster-recovered");
@@ -74,10 +77,15 @@ pub async fn restore(scene: &mut Scene, mut archive: Archive) -> Judged {
         *left = owed.tail(group, promise.ledger.of(group), trimmed(&scene.shared, group));
     }
     let (copier, choice) = (archive.copier(&archive.disk), Choice { at, ..Choice::default() });
-    let surviving_data = remnant_of(&copier, Path::new(FOLDER), &choice).await.map_err(refused)?;
+    let surviving_data = match remnant_of(&copier, Path::new(FOLDER), &choice).await {
+        Err(error) if owed.excuses(&error) => return Ok(()),
+        found => found.map_err(refused)?,
+    };
     let endings = start(scene, &archive.disk, &surviving_data, machines[..1].to_vec()).await?;
     scene.shared.stage.hit("disaster.cluster-restored");
     promise.named = named(scene, &endings);
+    // A backup is complete, whatever the report says.
+    promise.compacted = Some(Reported { lacking: 0..0, ..reported(&endings) });
     promise.are_keys_recovered = true;
     promise.expires = scene.shared.options.retention_ms.is_some();
     take_newcomer(scene).await?;
@@ -92,6 +100,11 @@ fn named(scene: &Scene, endings: &[Ending]) -> Vec<Option<Named>> {
     let named = |ending: &Ending| Named { agreed: ending.agreed.0, tail: ending.tail.0 };
     let of = |topic: &str, number| endings.iter().find(|it| &*it.topic == topic && it.partition == number);
     scene.shared.logs.iter().map(|log| Some(of(&log.topic, log.partition).map(named).unwrap_or_default())).collect()
+}
+
+fn reported(endings: &[Ending]) -> Reported {
+    let ending = endings.iter().find(|it| &*it.topic == TOPIC);
+    ending.map(|it| Reported { tail: it.tail.0, lacking: it.lacking.start.0..it.lacking.end.0 }).unwrap_or_default()
 }
 
 /// Founds the cluster on these machines and some new ones, and waits until it serves. The power fails right behind the
@@ -153,6 +166,10 @@ async fn take_newcomer(scene: &mut Scene) -> Judged {
     let log = &scene.shared.logs[at];
     let spread = async || said(scene.client.set_replication(&log.topic, scene.nodes.len() as u32, false).await);
     scene.until("a topic is to lie on all nodes", spread).await?;
+    if scene.shared.compacted.is_some() {
+        let spread = async || said(scene.client.set_replication(TOPIC, scene.nodes.len() as u32, false).await);
+        scene.until("the compacted topic is to lie on all nodes", spread).await?;
+    }
     let arrived = async || {
         let (replicas, moves) = (scene.describe(at).await?.replicas, said(scene.client.layout().await)?.moves);
         match replicas.contains(&newcomer) && moves.is_empty() {

@@ -4,6 +4,7 @@
 //! Spare machines join one at a time with the next node ids, so the cluster never has fewer nodes than its topics have
 //! replicas.
 
+use super::super::compacted;
 use super::restless::{self, Restless};
 use super::{now_us, Action, End, FaultClass, Happened, Log, Machine, Process, Stage, Strikes, Struck};
 use balsa::client::{Client, NewTopic, NodeMark, NodeState};
@@ -224,7 +225,7 @@ impl Strikes {
         }
         let mut topics: Vec<String> = self.logs.iter().map(|log| log.topic.clone()).collect();
         topics.dedup();
-        topics.retain(|_| self.options.retention_ms.is_some());
+        topics.retain(|topic| self.options.retention_ms.is_some() && topic != compacted::TOPIC);
         for topic in topics {
             let operator = self.restless();
             self.desk.spawn(operator.keeps(topic));

@@ -230,7 +230,7 @@ impl Restless {
         self.stage.may_keep(&groups, age_ms);
         let retention = Some(wire::Retention { age_ms: Some(age_ms), bytes: None });
         let name = topic.to_owned();
-        let request = wire::AlterTopicRequest { name, partitions: None, batch_bytes_max: None, retention };
+        let request = wire::AlterTopicRequest { name, retention, ..Default::default() };
         let is_known = matches!(timeout(PATIENCE, stubs::topics(node.0).alter_topic(request)).await, Ok(Ok(_)));
         if is_known {
             self.stage.hit("operator.keeps");

@@ -130,7 +130,11 @@ fn lines(partition: &VerifiedPartition) -> Vec<String> {
         ([], _) | (_, None) => None,
         (nodes, Some(Range { start, end })) => {
             let verb = if nodes.len() == 1 { "intact" } else { "equal" };
-            let what = if start == end { "no records".to_owned() } else { format!("offsets {start} to {}", end.0 - 1) };
+            let what = match partition.replicas.iter().any(|replica| replica.is_compacted) {
+                true if end.0 > 0 => format!("compacted, through offset {}", end.0 - 1),
+                _ if start == end => "no records".to_owned(),
+                _ => format!("offsets {start} to {}", end.0 - 1),
+            };
             Some(format!("{}: {verb} on {}, {what}", name(&partition.topic, partition.partition), nodes_text(nodes)))
         }
     };
@@ -147,6 +151,9 @@ fn findings(partition: &VerifiedPartition) -> impl Iterator<Item = String> + '_ 
             format!("{name}: node {node} differs from {} from offset {offset} on", nodes_text(others))
         }
         Finding::Missing { end } => format!("{name}: node {node} lacks offsets {offset} to {}", end.0 - 1),
+        Finding::MissingCompacted { end } => {
+            format!("{name}: node {node} lacks the compacted records in entries {index} to {}", end.0 - 1)
+        }
         Finding::StateDiffers => format!(
             "{name}: the state of node {node} diverged from the other replicas at entry {index}; see `balsa \
              status`"
@@ -180,6 +187,7 @@ fn finding_json(VerifyFinding { offset: Offset(offset), what, .. }: &VerifyFindi
         Finding::Damaged { reason } => json!({"what": "damage", "offset": offset, "reason": reason}),
         Finding::Differs { others } => json!({"what": "difference", "offset": offset, "others": numbers(others)}),
         Finding::Missing { end } => json!({"what": "missing", "offset": offset, "end": end.0}),
+        Finding::MissingCompacted { end } => json!({"what": "missing_compacted", "offset": offset, "end_index": end.0}),
         Finding::StateDiffers => json!({"what": "state", "offset": offset}),
     }
 }
@@ -198,6 +206,7 @@ mod tests {
                 .map(|what| VerifyFinding { offset: Offset(6), index: LogIndex(1), what })
                 .collect(),
             skipped: None,
+            is_compacted: false,
         };
         VerifiedPartition { topic: "t".into(), partition: 2, replicas: (1..).zip(replicas).map(replica).collect() }
     }

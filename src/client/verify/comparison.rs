@@ -6,7 +6,7 @@
 //! that matched it. Each difference is thus reported once, and later damage is still found.
 //!
 //! A replica may lack only trimmed entries. One that is catching up may not know the latest trim, so the highest start
-//! offset of all replicas applies.
+//! offset of all replicas applies. The same holds for the oldest entry that contains compacted records.
 
 use super::{Finding, VerifiedReplica, VerifyFinding};
 use crate::common::ids::{Digest, LogIndex, NodeId, Offset};
@@ -49,6 +49,8 @@ pub(super) struct Answer {
     /// The tail before them, and where the log starts, as far as the replica has heard. Older programs don't say it.
     pub first: Option<Offset>,
     pub start: Option<Offset>,
+    /// No earlier entry holds compacted records that are still needed.
+    pub needed_index: Option<LogIndex>,
     pub sum: Sum,
     pub bytes: u64,
     /// The damage after the last entry, and the entry after which verification can resume.
@@ -126,7 +128,9 @@ impl Comparison {
         let (mut sides, mut end) = (Vec::new(), LogIndex::ZERO);
         let starts: Vec<Offset> = answers.iter().flatten().filter_map(|answer| answer.start).collect();
         let start = starts.iter().max().copied().filter(|_| starts.len() > nodes.len() / 2);
+        let needed_index = start.and(answers.iter().flatten().filter_map(|answer| answer.needed_index).max());
         for (node, answer) in nodes.iter().zip(answers) {
+            let is_compacted = answer.as_ref().is_ok_and(|answer| answer.needed_index.is_some());
             let (kept, first, skipped) = match answer {
                 Ok(answer) => (answer.kept, answer.first, None),
                 Err(reason) => (LogIndex::ZERO..LogIndex::ZERO, None, Some(reason)),
@@ -138,8 +142,13 @@ impl Comparison {
                 index: before(kept.start),
                 what: Finding::Missing { end },
             });
-            let findings = missing.into_iter().collect();
-            let told = VerifiedReplica { node: *node, offsets: None, findings, skipped };
+            let compacted = needed_index.filter(|needed| *needed < kept.start).map(|index| VerifyFinding {
+                offset: Offset::ZERO,
+                index,
+                what: Finding::MissingCompacted { end: kept.start },
+            });
+            let findings = compacted.into_iter().chain(missing).collect();
+            let told = VerifiedReplica { node: *node, offsets: None, is_compacted, findings, skipped };
             sides.push(Side { told, begins: before(kept.start), place: None, class: 0 });
         }
         let begins = sides.iter().filter(|side| !side.is_out()).map(|side| side.begins);

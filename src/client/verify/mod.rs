@@ -65,6 +65,8 @@ pub struct VerifiedReplica {
     pub node: NodeId,
     /// The offsets that were read and compared, between findings; `None` if none were.
     pub offsets: Option<Range<Offset>>,
+    /// Whether the log is compacted. The surviving records below `offsets` were then compared too.
+    pub is_compacted: bool,
     /// What is wrong with it, in the log's order.
     pub findings: Vec<VerifyFinding>,
     /// Why it was not, or not wholly, compared.
@@ -104,6 +106,11 @@ pub enum Finding {
     },
     /// It has made another state of the log than other replicas, and serves nobody.
     StateDiffers,
+    /// Its log begins after entries that hold compacted records. These may have any offset.
+    MissingCompacted {
+        /// The first entry that it has.
+        end: LogIndex,
+    },
 }
 
 /// A partition that is to be verified.
@@ -182,7 +189,10 @@ impl Verification {
             let VerifyStep::Partition(verified) = self.next().await? else { continue };
             return verified.replicas.into_iter().flat_map(|it| it.findings).find_map(|finding| match finding.what {
                 Finding::Damaged { reason } => Some(reason),
-                Finding::Differs { .. } | Finding::Missing { .. } | Finding::StateDiffers => None,
+                Finding::Differs { .. }
+                | Finding::Missing { .. }
+                | Finding::MissingCompacted { .. }
+                | Finding::StateDiffers => None,
             });
         }
     }
@@ -282,6 +292,7 @@ fn answer_of(answer: wire::VerifyResponse) -> Option<Answer> {
         kept: LogIndex(answer.first_index)..LogIndex(answer.end_index),
         first: answer.first_offset.map(Offset),
         start: answer.agreed_start.map(Offset),
+        needed_index: answer.needed_index.map(LogIndex),
         sum: Sum {
             through: LogIndex(answer.through_index),
             from: Offset(answer.from_offset),
@@ -314,9 +325,12 @@ mod tests {
             first_offset: Some(12),
             agreed_start: Some(13),
             state_differs_at: 0,
+            needed_index: Some(15),
         };
         for (next_after_index, next) in [(0, None), (1, Some(LogIndex(1))), (14, Some(LogIndex(14)))] {
-            let Answer { kept, first, start, sum, bytes, damage } = answer_of(sent(next_after_index)).unwrap();
+            let Answer { kept, first, start, needed_index, sum, bytes, damage } =
+                answer_of(sent(next_after_index)).unwrap();
+            assert_eq!(needed_index, Some(LogIndex(15)));
             assert_eq!((kept, first, start, bytes), (LogIndex(2)..LogIndex(3), Some(Offset(12)), Some(Offset(13)), 9));
             let (end, results) = (ChainPoint { tail: Offset(6), chain: Digest([7; 32]) }, Digest([8; 32]));
             assert_eq!(sum, Sum { through: LogIndex(4), from: Offset(5), end, results, records: vec![10, 11] });

@@ -4,7 +4,8 @@ use super::folders::Folders;
 use super::store::{State, Store};
 use super::table::Table;
 use super::{newest, tails, Change, Fold, View, ViewError};
-use crate::client::{Bookmark, Chunk, Client, ClientError, Reason, Subscription, SubscriptionOptions, Topic};
+use crate::client::subscription::{Mode, Received};
+use crate::client::{Bookmark, Client, ClientError, Reason, Subscription, SubscriptionOptions, Topic};
 use crate::common::ids::Offset;
 use crate::common::watch;
 use std::collections::BTreeMap;
@@ -25,12 +26,14 @@ const CHUNKS_AHEAD: usize = 4;
 const WRITES_BEHIND_MAX: usize = 256;
 
 /// Records with the bookmark after them, or why a partition is read no further.
-type Read = Result<(Chunk, Bookmark), ViewError>;
+type Read = Result<Received, ViewError>;
 
 /// Where a view stands, as its thread tells.
 #[derive(Clone, Default)]
 pub(super) struct Progress {
     pub state: State,
+    /// How many gaps it has passed since it was opened.
+    pub gaps: u64,
     /// The reason why it stopped.
     pub failure: Option<Arc<ViewError>>,
 }
@@ -111,7 +114,7 @@ impl View {
         let take = move || Folders::take(&options.dir, &described.name, &described.id, &name, &definition);
         let folders = Arc::new(blocking(take).await?);
         let (store, built_anew) = match open_store(client, &topic, &folders, options.anew).await {
-            Err(error @ ViewError::OtherHistory { .. }) => {
+            Err(error @ (ViewError::OtherHistory { .. } | ViewError::MissedDeletions { .. })) => {
                 (open_store(client, &topic, &folders, true).await?.0, Some(error.to_string()))
             }
             opened => opened?,
@@ -123,11 +126,12 @@ impl View {
         let readers = Mutex::default();
         let follower = Follower { client: client.clone(), topic: topic.name.clone(), readers, chunks, ended };
         follower.start(&state);
-        let (told, progress) = watch::channel(Progress { state, failure: None });
+        let (told, progress) = watch::channel(Progress { state, gaps: 0, failure: None });
         let (to_readers, _) = broadcast::channel(WRITES_BEHIND_MAX);
         let changes = to_readers.downgrade();
         let moment = Arc::<RwLock<()>>::default();
-        let writer = Writer { table: Table::new(store, fold), told, changes: to_readers, moment: moment.clone() };
+        let table = Table::new(store, fold);
+        let writer = Writer { topic: topic.name.clone(), table, told, changes: to_readers, moment: moment.clone() };
         let held = folders.clone(); // as long as anything is written there
         std::thread::Builder::new()
             .name("view".into())
@@ -149,12 +153,13 @@ async fn open_store(
     rebuild: bool,
 ) -> Result<(Store, Option<String>), ViewError> {
     let ends = tails(client, topic, &State::default()).await?;
-    let starts: BTreeMap<u32, Offset> = (0..).zip(ends.iter().map(|(tail, _)| tail.start)).collect();
+    let starts: BTreeMap<u32, Offset> = (0..).zip(ends.iter().map(|end| end.start)).collect();
     let folders = folders.clone();
     let (mut store, reason) = blocking(move || folders.open(&starts, rebuild)).await?;
     let mut state = store.state.clone();
-    for (partition, (_, bookmark)) in (0..).zip(tails(client, topic, &store.state).await?) {
-        state.advance(partition, bookmark.offset, bookmark);
+    for (partition, end) in (0..).zip(tails(client, topic, &store.state).await?) {
+        state.check_deletions(&topic.name, partition, end.tombstone_horizon)?;
+        state.advance(partition, end.bookmark.offset, end.bookmark);
     }
     if state == store.state {
         return Ok((store, reason));
@@ -199,11 +204,11 @@ async fn read_on(
 ) -> Result<(), ClientError> {
     let options =
         SubscriptionOptions { partitions: Some(vec![partition]), follow: true, ..SubscriptionOptions::default() };
-    let mut records =
-        Subscription::start(client, (topic, None), (options, [(partition, *next)].into()), ANSWERS_AHEAD).await?;
-    while let Some(chunk) = records.next().await.transpose()? {
-        *next = records.bookmark(partition).expect("it was resumed");
-        if to.send(Ok((chunk, *next))).await.is_err() {
+    let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: true };
+    let mut records = Subscription::start(client, (topic, None), (options, [(partition, *next)].into()), mode).await?;
+    while let Some(received) = records.receive().await.transpose()? {
+        *next = received.bookmark;
+        if to.send(Ok(received)).await.is_err() {
             break;
         }
     }
@@ -212,6 +217,7 @@ async fn read_on(
 
 /// The thread that alone writes a view.
 struct Writer<F> {
+    topic: String,
     table: Table<F>,
     told: watch::Sender<Progress>,
     changes: broadcast::Sender<Arc<Vec<Change>>>,
@@ -233,8 +239,8 @@ impl<F: Fold> Writer<F> {
         let mut next = Some(first);
         let mut failure = None;
         while let Some(chunk) = next {
-            match chunk {
-                Ok((chunk, bookmark)) => self.table.apply(&chunk, bookmark)?,
+            match chunk.and_then(|received| self.table.skip_gap(&self.topic, &received).map(|()| received)) {
+                Ok(Received { chunk, bookmark, .. }) => self.table.apply(&chunk, bookmark)?,
                 Err(error) => {
                     failure = Some(error);
                     break;
@@ -247,7 +253,7 @@ impl<F: Fold> Writer<F> {
         if !changes.is_empty() {
             let _ = self.changes.send(Arc::new(changes)); // a reader that just went is fine
         }
-        self.told.send_replace(Progress { state, failure: None });
+        self.told.send_replace(Progress { state, gaps: self.table.gaps, failure: None });
         failure.map_or(Ok(()), Err)
     }
 }

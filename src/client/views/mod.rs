@@ -3,6 +3,9 @@
 //! A view is derived from the log, so it is rebuilt if it is damaged or its definition changes. A record's effect and
 //! its offset are written atomically, so each record is applied exactly once, even across crashes.
 //!
+//! In a compacted topic, a fold sees only the records that remain when the view reads them. A view that may have missed a
+//! tombstone stops, and is rebuilt when it is opened again.
+//!
 //! | file | what it does |
 //! |---|---|
 //! | `store` | the database: checksummed entries, and a digest over all of them |
@@ -18,7 +21,7 @@ mod table;
 pub use follow::ViewOptions;
 pub use store::{Entry, Span};
 
-use super::{Bookmark, Client, ClientError, Reason, Tail, Topic};
+use super::{Bookmark, Client, ClientError, Reason, Topic};
 use crate::batch::Record;
 use crate::common::ids::Offset;
 use crate::common::watch;
@@ -120,6 +123,16 @@ pub enum ViewError {
         /// The partition.
         partition: u32,
     },
+    /// Compaction may have removed tombstones that the view has not seen. The view is rebuilt when it is opened again.
+    #[error("{topic}/{partition} was compacted past the view's offset {next}, so the view may have missed deletions")]
+    MissedDeletions {
+        /// The topic.
+        topic: String,
+        /// The partition.
+        partition: u32,
+        /// The first offset that the view has not seen.
+        next: Offset,
+    },
 }
 
 /// One change of an entry; `None` if it was deleted.
@@ -161,18 +174,26 @@ impl View {
             return Err(ViewError::Replaced(topic.name));
         }
         self.follower.follow(topic.partitions.len() as u32);
-        let state = self.progress.borrow().state.clone();
-        let tails = tails(&self.client, &topic, &state).await?;
-        let wanted: Vec<(u32, Offset)> = (0..).zip(tails.iter().map(|(tail, _)| tail.tail)).collect();
-        let mut progress = self.progress.clone();
-        let failure = match progress.wait_for(|now| now.failure.is_some() || now.has_reached(&wanted)).await {
-            Ok(now) => now.failure.clone(),
-            Err(_) => Some(Arc::new(ViewError::Database("the view's writer exited unexpectedly".into()))),
-        };
-        if let Some(failure) = failure {
-            return Err(ViewError::Stopped(failure));
+        // The record that replaced a compacted one may be newer than the end that was asked for. Until the view has
+        // reached that record, the key would look deleted.
+        loop {
+            let Progress { state, gaps, .. } = self.progress.borrow().clone();
+            if self.reach(&tails(&self.client, &topic, &state).await?).await? == gaps {
+                break;
+            }
         }
         self.folders.settle(self.standing().partitions.iter().any(|(_, span)| span.from > Offset::ZERO))
+    }
+
+    /// Waits until the view has reached these ends. Returns how many gaps it has passed by then.
+    async fn reach(&self, ends: &[Extent]) -> Result<u64, ViewError> {
+        let wanted: Vec<(u32, Offset)> = (0..).zip(ends.iter().map(|end| end.tail)).collect();
+        let mut progress = self.progress.clone();
+        let reached = match progress.wait_for(|now| now.failure.is_some() || now.has_reached(&wanted)).await {
+            Ok(now) => now.failure.clone().map_or(Ok(now.gaps), Err),
+            Err(_) => Err(Arc::new(ViewError::Database("the view's writer exited unexpectedly".into()))),
+        };
+        reached.map_err(ViewError::Stopped)
     }
 
     /// Writes what it has seen, and lets go of the view's files.
@@ -229,14 +250,27 @@ async fn newest(client: &Client, name: &str) -> Result<Topic, ClientError> {
     }
 }
 
-/// Where each partition ends, and the view's bookmark in it as the server has checked it.
-async fn tails(client: &Client, topic: &Topic, state: &State) -> Result<Vec<(Tail, Bookmark)>, ViewError> {
+/// A partition as the server has it.
+struct Extent {
+    start: Offset,
+    tail: Offset,
+    tombstone_horizon: Offset,
+    /// The view's bookmark, as the server has checked it.
+    bookmark: Bookmark,
+}
+
+async fn tails(client: &Client, topic: &Topic, state: &State) -> Result<Vec<Extent>, ViewError> {
     let checked = |partition: u32| async move {
         let given = state.bookmark(partition);
         let other_history = || ViewError::OtherHistory { topic: topic.name.clone(), partition };
-        match client.tail_from((&topic.name, partition), false, Some(given)).await {
-            Ok((tail, _)) if tail.tail < given.offset => Err(other_history()), // a node before 0.4.0 checks nothing
-            Ok((tail, checked)) => Ok((tail, checked.unwrap_or(given))),
+        match client.ask_tail((&topic.name, partition), false, Some(given)).await {
+            Ok(answer) if answer.tail < given.offset.0 => Err(other_history()), // a node before 0.4.0 checks nothing
+            Ok(answer) => Ok(Extent {
+                start: Offset(answer.start),
+                tail: Offset(answer.tail),
+                tombstone_horizon: Offset(answer.tombstone_horizon),
+                bookmark: answer.bookmark.map_or(given, Bookmark::from),
+            }),
             Err(error) if error.reason() == Some(Reason::OffsetPastTail) => Err(other_history()),
             Err(error) => Err(error.into()),
         }

@@ -5,12 +5,14 @@
 //! the digest.
 //!
 //! ```text
-//! 0          version u8 = 2 | entries u64 | digest u128
-//!            | partitions: u32 x (partition u32 | from u64 | next u64 | history u64 | hash u64) | crc u32
+//! 0          version u8 = 3 | entries u64 | digest u128
+//!            | partitions: u32 x (partition u32 | from u64 | next u64 | history u64 | hash u64
+//!            | compacted before u64) | crc u32
 //! 1 <key>    flags u8 (1 = deleted) | partition u32 | offset u64 | log time u64 | value | crc u32, of key and all before
 //! ```
 //!
-//! Version 1 has no history and no hash. Numbers are little-endian, and checksums are CRC-32C. A deleted entry leaves a
+//! Version 2 has no *compacted before*, and is written if that is zero in all partitions. Version 1 also has no history
+//! and no hash. Numbers are little-endian, and checksums are CRC-32C. A deleted entry leaves a
 //! tombstone, because an older record from another partition may arrive later.
 
 use super::ViewError;
@@ -22,7 +24,7 @@ use std::panic::{catch_unwind, AssertUnwindSafe};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const VERSION: u8 = 2;
+const VERSION: u8 = 3;
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const STATE_KEY: [u8; 1] = [0];
 const ENTRY_PREFIX: u8 = 1;
@@ -67,6 +69,9 @@ pub(super) struct State {
     pub partitions: BTreeMap<u32, Span>,
     /// Invariant: each is at `next` of its partition's span. A partition has none if its history is unknown.
     pub bookmarks: BTreeMap<u32, Bookmark>,
+    /// How far each partition was compacted before the view read any of it; absent if not at all. The view has none of
+    /// the values that tombstones below that offset delete.
+    pub compacted_before: BTreeMap<u32, Offset>,
     /// Entries that are not deleted.
     pub entries: u64,
     /// The sum of all stored entries' hashes: it does not depend on their order.
@@ -234,8 +239,20 @@ impl State {
         };
     }
 
+    /// Fails if the view may need a tombstone that it has not seen, given that those below `horizon` are gone.
+    pub fn check_deletions(&self, topic: &str, partition: u32, horizon: Offset) -> Result<(), ViewError> {
+        let compacted = self.compacted_before.get(&partition).copied().unwrap_or_default();
+        match self.partitions.get(&partition) {
+            Some(&Span { from, next }) if from < next && horizon > next.max(compacted) => {
+                Err(ViewError::MissedDeletions { topic: topic.to_owned(), partition, next })
+            }
+            _ => Ok(()),
+        }
+    }
+
     fn encode(&self) -> Vec<u8> {
-        let mut into = vec![VERSION];
+        let version = if self.compacted_before.is_empty() { 2 } else { VERSION };
+        let mut into = vec![version];
         into.put_u64_le(self.entries);
         into.put_u128_le(self.digest);
         into.put_u32_le(self.partitions.len() as u32);
@@ -245,6 +262,9 @@ impl State {
             into.put_u64_le(span.next.0);
             into.put_u64_le(self.bookmark(*partition).history);
             into.put_u64_le(self.bookmark(*partition).hash);
+            if version > 2 {
+                into.put_u64_le(self.compacted_before.get(partition).map_or(0, |offset| offset.0));
+            }
         }
         into.put_u32_le(crc32c::crc32c(&into));
         into
@@ -265,6 +285,10 @@ impl State {
             let mut bookmark = Bookmark::at(Offset(rest.try_get_u64_le().ok()?));
             if version > 1 {
                 (bookmark.history, bookmark.hash) = (rest.try_get_u64_le().ok()?, rest.try_get_u64_le().ok()?);
+            }
+            let compacted = if version > 2 { rest.try_get_u64_le().ok()? } else { 0 };
+            if compacted > 0 {
+                state.compacted_before.insert(partition, Offset(compacted));
             }
             state.advance(partition, from, bookmark);
         }
@@ -336,8 +360,11 @@ mod tests {
         assert_eq!(State::decode(&sealed(b"", &bytes)).as_ref(), Some(&state), "as 0.3.0 wrote it");
         let state = State { bookmarks: [(6, Bookmark { offset: Offset(3), history: 7, hash: 8 })].into(), ..state };
         let bytes = [&[2][..], &bytes[1..], &7_u64.to_le_bytes(), &8_u64.to_le_bytes()].concat();
+        assert_eq!((state.encode(), State::decode(&sealed(b"", &bytes))), (sealed(b"", &bytes), Some(state.clone())));
+        let state = State { compacted_before: [(6, Offset(9))].into(), ..state };
+        let bytes = [&[3][..], &bytes[1..], &9_u64.to_le_bytes()].concat();
         assert_eq!((state.encode(), State::decode(&sealed(b"", &bytes))), (sealed(b"", &bytes), Some(state)));
-        for other in [[&[3][..], &bytes[1..]].concat(), [&bytes[..], &[0]].concat(), bytes[..bytes.len() - 1].to_vec()]
+        for other in [[&[4][..], &bytes[1..]].concat(), [&bytes[..], &[0]].concat(), bytes[..bytes.len() - 1].to_vec()]
         {
             assert_eq!(State::decode(&sealed(b"", &other)), None);
         }

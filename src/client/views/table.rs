@@ -1,10 +1,11 @@
 //! Applies records to a view's entries, and buffers the changes until they are written.
 
-use super::store::{hash, Entry, State, Store, Stored};
+use super::store::{hash, Entry, Span, State, Store, Stored};
 use super::{Change, Fold, ViewError};
 use crate::batch::Record;
+use crate::client::subscription::Received;
 use crate::client::{Bookmark, Chunk};
-use crate::common::ids::TimestampMs;
+use crate::common::ids::{Offset, TimestampMs};
 use bytes::Bytes;
 use std::collections::HashMap;
 
@@ -29,11 +30,13 @@ pub(super) struct Table<F> {
     /// Applied and not written, with the bytes of their batches, which stay in memory as long.
     records: usize,
     bytes: usize,
+    /// How many gaps it has passed.
+    pub gaps: u64,
 }
 
 impl<F: Fold> Table<F> {
     pub fn new(store: Store, fold: F) -> Table<F> {
-        Table { state: store.state.clone(), store, fold, touched: HashMap::new(), records: 0, bytes: 0 }
+        Table { state: store.state.clone(), store, fold, touched: HashMap::new(), records: 0, bytes: 0, gaps: 0 }
     }
 
     /// Whether so much is applied that it should be written. Where somebody hears of changes, many writes may wait for
@@ -41,6 +44,21 @@ impl<F: Fold> Table<F> {
     pub fn is_full(&self, heard: bool) -> bool {
         let bytes_max = if heard { BYTES_PER_WRITE / 16 } else { BYTES_PER_WRITE };
         self.records >= RECORDS_PER_WRITE || self.bytes >= bytes_max
+    }
+
+    /// Prepares for a chunk that may follow a gap.
+    ///
+    /// # Errors
+    /// If the gap may have contained the tombstone of one of the view's entries.
+    pub fn skip_gap(&mut self, topic: &str, received: &Received) -> Result<(), ViewError> {
+        let Chunk { partition, first, .. } = received.chunk;
+        // A partition that was added later is read from offset 0, even if its first records are gone.
+        let span = self.state.partitions.entry(partition).or_insert(Span { from: Offset::ZERO, next: Offset::ZERO });
+        self.gaps += u64::from(first > span.next);
+        if span.from == span.next && received.compacted_through > Offset::ZERO {
+            self.state.compacted_before.insert(partition, received.compacted_through);
+        }
+        self.state.check_deletions(topic, partition, first.min(received.tombstone_horizon))
     }
 
     /// Applies records, after which the reader stands at `bookmark`.

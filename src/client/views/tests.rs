@@ -146,7 +146,8 @@ fn another_definition_or_topic_has_another_database_which_takes_the_place_of_the
 #[test]
 fn a_view_has_reached_the_end_once_each_partition_has() {
     let span = Span { from: Offset(0), next: Offset(5) };
-    let progress = Progress { state: State { partitions: [(0, span)].into(), ..State::default() }, failure: None };
+    let progress =
+        Progress { state: State { partitions: [(0, span)].into(), ..State::default() }, ..Progress::default() };
     let reached =
         [(5, 0), (6, 0), (5, 1)].map(|(first, new)| progress.has_reached(&[(0, Offset(first)), (1, Offset(new))]));
     assert_eq!(reached, [true, false, false]);

@@ -52,7 +52,8 @@ pub(super) fn answer<S: StateMachine>(hosted: &Hosted<S>, request: CopyRequest) 
         }
         CopyRequest::End(reply) => {
             let remains = hosted.replica.remains();
-            background::spawn(async move { drop(reply.send(remains.end())) });
+            let begins = hosted.segments.begins_after();
+            background::spawn(async move { drop(reply.send(remains.end(begins))) });
         }
         CopyRequest::Rest(reply) => {
             let remains = hosted.replica.remains();

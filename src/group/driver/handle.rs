@@ -22,6 +22,7 @@ use crate::storage::journal::base::Base;
 use crate::storage::segments::{ReadBatch, Segments, SegmentsError, ToVerify, WalkAt};
 use bytes::Bytes;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot, OwnedSemaphorePermit};
@@ -139,6 +140,8 @@ pub enum ReadOutcome {
     Batches(Vec<ReadBatch>),
     /// Nothing is committed there yet.
     NotYet,
+    /// No record follows, though the log continues to `end`: a recovery has lost its last compacted records.
+    Gap { end: Offset },
     /// It was trimmed.
     Trimmed {
         /// The first offset that can be read.
@@ -197,6 +200,15 @@ pub enum DriverRequest {
         /// Who waits.
         reply: oneshot::Sender<Result<ReadOutcome, CommandError>>,
     },
+    /// See [`DriverHandle::entry`].
+    Entries {
+        group: GroupId,
+        indexes: Range<LogIndex>,
+        bytes: u64,
+        reply: oneshot::Sender<Result<Result<Vec<Bytes>, ReadOutcome>, CommandError>>,
+    },
+    /// See [`DriverHandle::hold_files`].
+    HoldFiles { group: GroupId },
     /// The place in a log that corresponds to a timestamp.
     OffsetForTime {
         /// The group.
@@ -439,12 +451,31 @@ impl<S: StateMachine> DriverHandle<S> {
         self.of(group).ask(|reply| DriverRequest::Tail { group, reply }).await?
     }
 
-    /// Batches from `from` on, about `bytes_max` of them, at least one if there is one.
+    /// Batches from `from` on, about `bytes_max` of them, at least one if there is one. Compacted records count as
+    /// trimmed: `Router::read` finds those.
     ///
     /// # Errors
     /// If the group isn't hosted here.
     pub async fn read(&self, group: GroupId, from: Offset, bytes_max: usize) -> Result<ReadOutcome, CommandError> {
         self.of(group).ask(|reply| DriverRequest::Read { group, from, bytes_max, reply }).await?
+    }
+
+    /// The data of the first of these entries and of those that follow within `bytes`, or why it cannot be read.
+    ///
+    /// # Errors
+    /// If the group isn't hosted here.
+    pub async fn entries(
+        &self,
+        group: GroupId,
+        indexes: Range<LogIndex>,
+        bytes: u64,
+    ) -> Result<Result<Vec<Bytes>, ReadOutcome>, CommandError> {
+        self.of(group).ask(|reply| DriverRequest::Entries { group, indexes, bytes, reply }).await?
+    }
+
+    /// Keeps the local replica from dropping or shortening segments for about 30 s, unless the disk is low.
+    pub async fn hold_files(&self, group: GroupId) {
+        let _ = self.request(group, DriverRequest::HoldFiles { group }).await;
     }
 
     /// The first offset whose log time is at or after `time`; the tail if nothing is that young.

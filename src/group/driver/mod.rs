@@ -512,6 +512,11 @@ impl<S: StateMachine> Driver<S> {
                 Some(hosted) => reads::read(hosted, from, bytes_max, self.shell.damage_reports(), reply),
                 None => drop(reply.send(Err(CommandError::NotHosted(group)))),
             },
+            DriverRequest::Entries { group, indexes, bytes, reply } => match self.host.serving(group) {
+                Some(hosted) => reads::entries(hosted, indexes, bytes, self.shell.damage_reports(), reply),
+                None => drop(reply.send(Err(CommandError::NotHosted(group)))),
+            },
+            DriverRequest::HoldFiles { group } => self.host.hold_files(group),
             DriverRequest::OffsetForTime { group, time, made_from, reply } => match self.host.serving(group) {
                 Some(hosted) => reads::offset_for_time(hosted, time, made_from, self.shell.damage_reports(), reply),
                 None => drop(reply.send(Err(CommandError::NotHosted(group)))),

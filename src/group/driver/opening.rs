@@ -107,7 +107,16 @@ pub fn lacking<S: StateMachine>(segments: &Segments, base: &Base) -> Option<Stri
     if segments.starts_log() {
         return None;
     }
-    let (start, agreed) = (segments.start_offset(), S::restore(&base.state).ok()?.log_start());
+    let needed = S::restore(&base.state).ok()?.needed();
+    if needed.index < segments.first_index() {
+        return Some(format!(
+            "its segments start at entry {}, but entry {} has compacted records: older segment files are missing; \
+             restore them",
+            segments.first_index(),
+            needed.index
+        ));
+    }
+    let (start, agreed) = (segments.start_offset(), needed.offset);
     (start > agreed).then(|| {
         format!(
             "its segments start at offset {start}, but the log starts at {agreed} as of index {}: older segment \

@@ -3,11 +3,14 @@
 use super::handle::ReadOutcome;
 use super::shell::DamageReports;
 use super::CommandError;
-use crate::common::ids::{Offset, TimestampMs};
+use crate::common::ids::{GroupId, LogIndex, Offset, TimestampMs};
 use crate::group::host::Hosted;
 use crate::group::machine::StateMachine;
-use crate::storage::segments::{Located, MadeLocated, SegmentsError, TimeLocated};
+use crate::storage::segments::{Located, LocatedEntries, MadeLocated, SegmentsError, TimeLocated};
+use bytes::Bytes;
+use raft::eraftpb::Entry;
 use std::future::Future;
+use std::ops::Range;
 use tokio::sync::oneshot;
 
 /// Answers with batches from an offset on.
@@ -18,7 +21,7 @@ pub(super) fn read<S: StateMachine>(
     damage: DamageReports,
     reply: oneshot::Sender<Result<ReadOutcome, CommandError>>,
 ) {
-    let start = hosted.start();
+    let start = hosted.uncompacted_start();
     if from < start {
         let _ = reply.send(Ok(ReadOutcome::Trimmed { start }));
         return;
@@ -32,11 +35,7 @@ pub(super) fn read<S: StateMachine>(
             tokio::spawn(async move {
                 let outcome = match read.run().await {
                     Ok(batches) => ReadOutcome::Batches(batches),
-                    Err(error) if error.is_unreadable() && damage.is_mended(group, error.file()).await => {
-                        ReadOutcome::Moved(error)
-                    }
-                    Err(error @ SegmentsError::Removed { .. }) => ReadOutcome::Moved(error),
-                    Err(error) => ReadOutcome::Failed(error),
+                    Err(error) => failure(group, error, damage).await,
                 };
                 let _ = reply.send(Ok(outcome));
             });
@@ -44,6 +43,45 @@ pub(super) fn read<S: StateMachine>(
         }
     };
     let _ = reply.send(Ok(outcome));
+}
+
+/// Answers with the data of at least one entry, and of more within `bytes`.
+pub(super) fn entries<S: StateMachine>(
+    hosted: &Hosted<S>,
+    indexes: Range<LogIndex>,
+    bytes: u64,
+    damage: DamageReports,
+    reply: oneshot::Sender<Result<Result<Vec<Bytes>, ReadOutcome>, CommandError>>,
+) {
+    let (group, absent) = (hosted.group, ReadOutcome::Trimmed { start: hosted.uncompacted_start() });
+    let data = |entries: Vec<Entry>| match entries.is_empty() {
+        true => Err(absent),
+        false => Ok(Vec::from_iter(entries.into_iter().map(|entry| entry.data))),
+    };
+    let found = match hosted.segments.entries(indexes.start, indexes.end, bytes) {
+        LocatedEntries::Cached(entries) => data(entries),
+        LocatedEntries::Compacted { .. } => data(Vec::new()),
+        LocatedEntries::Cold(read) => {
+            tokio::spawn(async move {
+                let found = match read.run().await {
+                    Ok(entries) => data(entries),
+                    Err(error) => Err(failure(group, error, damage).await),
+                };
+                let _ = reply.send(Ok(found));
+            });
+            return;
+        }
+    };
+    let _ = reply.send(Ok(found));
+}
+
+/// Waits for the repair of a damaged file.
+async fn failure(group: GroupId, error: SegmentsError, damage: DamageReports) -> ReadOutcome {
+    match error {
+        error if error.is_unreadable() && damage.is_mended(group, error.file()).await => ReadOutcome::Moved(error),
+        SegmentsError::Removed { .. } => ReadOutcome::Moved(error),
+        error => ReadOutcome::Failed(error),
+    }
 }
 
 /// Answers a question for an offset by time. What was agreed to go is gone, even while its file is still there: it is
@@ -65,7 +103,7 @@ pub(super) fn offset_for_time<S: StateMachine>(
             MadeLocated::Cold(read) => return answer_later(hosted, read.run(), damage, reply),
         },
     };
-    let _ = reply.send(Ok(Ok(known.max(hosted.start()))));
+    let _ = reply.send(Ok(Ok(known.max(hosted.uncompacted_start()))));
 }
 
 fn answer_later<S: StateMachine>(
@@ -74,7 +112,7 @@ fn answer_later<S: StateMachine>(
     damage: DamageReports,
     reply: oneshot::Sender<Result<Result<Offset, SegmentsError>, CommandError>>,
 ) {
-    let (group, start) = (hosted.group, hosted.start());
+    let (group, start) = (hosted.group, hosted.uncompacted_start());
     tokio::spawn(async move {
         let mut found = read.await;
         if let Err(error) = &found {

@@ -94,8 +94,17 @@ impl<S: StateMachine> StubDriver<S> {
             is_fenced: false,
         });
         let (lags, confirmed, proposed, memberships, stored_bytes, records) = Default::default();
-        let hosted =
-            StubGroup { machine, view, has_majority: true, lags, proposed, memberships, stored_bytes, records };
+        let hosted = StubGroup {
+            machine,
+            view,
+            has_majority: true,
+            lags,
+            confirmed,
+            proposed,
+            memberships,
+            stored_bytes,
+            records,
+        };
         self.groups.insert(group, hosted);
         self.directory.send_modify(|directory| drop(directory.insert(group, seen)));
     }

@@ -6,6 +6,7 @@
 //! deleted.
 
 use super::{Common, HostError, Hosted, Shell};
+use crate::common::ids::LogIndex;
 use crate::common::limits::LARGE_SNAPSHOT_BYTES;
 use crate::common::telemetry;
 use crate::group::jobs;
@@ -13,7 +14,7 @@ use crate::group::machine::StateMachine;
 use crate::group::observe::Observed;
 use crate::storage::journal::base::Base;
 use crate::storage::journal::{GroupWrite, JournalError, StateFile};
-use crate::storage::segments::{DropJob, FlushDone, ResetDone, SegmentsError, Shortened};
+use crate::storage::segments::{DropJob, FlushDone, Needed, ResetDone, SegmentsError, Shortened};
 use bytes::Bytes;
 use slog::warn;
 
@@ -52,7 +53,7 @@ impl<S: StateMachine> Hosted<S> {
             return;
         }
         self.base_wanted = false;
-        self.moving_start = self.replica.machine().log_start();
+        self.moving_start = self.replica.machine().needed();
         let (machine, base) = (self.replica.machine(), self.replica.base_but_state());
         self.capturing = Some(base.index);
         if machine.snapshot_bytes() < LARGE_SNAPSHOT_BYTES {
@@ -169,7 +170,7 @@ impl<S: StateMachine> Hosted<S> {
 
     /// Drops whole segments below the agreed start of the log.
     pub(super) fn trim(&mut self, shell: &mut impl Shell<Machine = S>) {
-        let dropped = self.segments.drop_before(self.durable_start);
+        let dropped = self.segments.drop_before(self.unless_held(self.durable_start));
         self.trimmed(dropped, shell);
     }
 
@@ -188,7 +189,12 @@ impl<S: StateMachine> Hosted<S> {
 
     /// Bytes of files that would go if the newest state were the durable base.
     fn trimmed_bytes(&self) -> u64 {
-        self.segments.could_drop_before(self.replica.machine().log_start())
+        self.segments.could_drop_before(self.unless_held(self.replica.machine().needed()))
+    }
+
+    /// A backup needs all entries while it runs.
+    fn unless_held(&self, start: Needed) -> Needed {
+        self.files_held_until.map_or(start, |_| Needed { index: LogIndex::ZERO, ..start })
     }
 
     /// Whether a trim makes more room than the flush before it takes.
@@ -221,7 +227,7 @@ impl<S: StateMachine> Hosted<S> {
                 let Some(effects) = self.held.take() else { return };
                 self.resetting = Some((node.commits.next(), done));
                 self.recorded_base = self.replica.applied_index();
-                self.durable_start = self.segments.start_offset();
+                self.durable_start = Needed { offset: self.segments.start_offset(), ..self.replica.machine().needed() };
                 self.execute(*effects, node, shell);
                 shell.changed(self);
             }

@@ -198,7 +198,8 @@ impl<S: StateMachine> Hosted<S> {
                     "advice" => "bring back a node that has a replica of the partition; see docs/troubleshooting.md#damage");
                 node.healing.failed(place, node.tick, Some(self.lost(first, reason)));
                 let is_oldest = first == self.segments.first_index();
-                if is_oldest && self.replica.machine().log_start() > self.durable_start && !self.is_moving() {
+                let (now, durable) = (self.replica.machine().needed(), self.durable_start);
+                if is_oldest && (now.offset > durable.offset || now.index > durable.index) && !self.is_moving() {
                     self.sync_segments(node, shell); // what is trimmed need not be had again, once that is durable
                 }
             }
@@ -291,7 +292,9 @@ impl<S: StateMachine> Host<S> {
             Piece::Frames { .. } | Piece::Base { .. } if hosted.is_fenced() => {}
             Piece::Base { .. } if hosted.withholds_state(&self.node) => {}
             Piece::End if hosted.is_diverged() => {}
-            Piece::End => shell.run_aside(repair::answer_end(asked, hosted.replica.remains())),
+            Piece::End => {
+                shell.run_aside(repair::answer_end(asked, hosted.replica.remains(), hosted.segments.begins_after()))
+            }
             Piece::Frames { from, end } => match hosted.segments.frames(from..end, PIECE_BYTES) {
                 LocatedFrames::Cached(frames) => asked.answer(frames),
                 LocatedFrames::Cold(read) => shell.run(repair::answer_frames(asked, read)),

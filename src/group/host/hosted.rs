@@ -13,7 +13,7 @@ use crate::group::order::{EffectOrder, EffectSink};
 use crate::group::replica::Replica;
 use crate::storage::journal::base::Base;
 use crate::storage::journal::{GroupWrite, StateFile};
-use crate::storage::segments::{Frame, ResetDone, Segments};
+use crate::storage::segments::{Frame, Needed, ResetDone, Segments};
 use raft::eraftpb::{Message, MessageType};
 use slog::{info, warn};
 use std::collections::{BTreeSet, VecDeque};
@@ -45,17 +45,19 @@ pub struct Hosted<S: StateMachine> {
     /// The file that has its state, if that is large.
     pub(super) moving_state: Option<StateFile>,
     /// The log's agreed start as of it.
-    pub(super) moving_start: Offset,
+    pub(super) moving_start: Needed,
     pub(super) flushing: bool,
     /// A base move was asked for while it could not be.
     pub(super) base_wanted: bool,
     /// Index of the last base handed to the journal.
     pub(super) recorded_base: LogIndex,
     /// Bases handed to the journal: group commit, index, and the log's agreed start as of it.
-    pub(super) unsynced_bases: VecDeque<(u64, LogIndex, Offset)>,
+    pub(super) unsynced_bases: VecDeque<(u64, LogIndex, Needed)>,
     /// The log's agreed start as of the last durable base. Files are dropped by this one: after a crash the log starts
     /// there.
-    pub(super) durable_start: Offset,
+    pub(super) durable_start: Needed,
+    /// A backup is copying the log: no file is dropped before this tick, unless the disk is low.
+    pub(super) files_held_until: Option<u64>,
     /// The job that resets the segments is running.
     pub(super) reset_running: bool,
     /// The segments are reset; the older ones are deleted once this group commit is durable.
@@ -68,7 +70,7 @@ pub struct Hosted<S: StateMachine> {
     led: Option<Term>,
     led_tally: Tally,
     /// The log's start, as last looked at for trims.
-    start_seen: Offset,
+    start_seen: Needed,
     /// The tick since which a trim left room to give back.
     pub(super) reclaim_since: Option<u64>,
     pub(super) compared: Compared,
@@ -89,19 +91,20 @@ impl<S: StateMachine> Hosted<S> {
             roll_wanted: false,
             moving_base: None,
             moving_state: None,
-            moving_start: Offset::ZERO,
+            moving_start: Offset::ZERO.into(),
             flushing: false,
             base_wanted: false,
             recorded_base: replica.applied_index(),
             unsynced_bases: VecDeque::new(),
-            durable_start: replica.machine().log_start(),
+            durable_start: replica.machine().needed(),
+            files_held_until: None,
             reset_running: false,
             resetting: None,
             no_space: false,
             quiescent_since: Some(tick),
             led: None,
             led_tally: Tally::default(),
-            start_seen: Offset::ZERO,
+            start_seen: Offset::ZERO.into(),
             reclaim_since: None,
             compared: Compared::default(),
             replica,
@@ -117,6 +120,12 @@ impl<S: StateMachine> Hosted<S> {
     /// The first offset that can be read: what was agreed to go is gone, even while its file is still there.
     #[must_use]
     pub fn start(&self) -> Offset {
+        self.replica.machine().readable_from(self.uncompacted_start())
+    }
+
+    /// The first offset that can be read from its original entry.
+    #[must_use]
+    pub fn uncompacted_start(&self) -> Offset {
         self.segments.start_offset().max(self.replica.machine().log_start())
     }
 
@@ -223,9 +232,10 @@ impl<S: StateMachine> Hosted<S> {
             if self.led != self.replica.led {
                 node.roles.changed(self.group, std::mem::replace(&mut self.led, self.replica.led), self.replica.led);
             }
-            let start = self.replica.machine().log_start();
+            let start = self.replica.machine().needed();
             if std::mem::replace(&mut self.start_seen, start) != start {
                 node.trimmed.insert(self.group);
+                node.is_erasing |= self.segments.must_erase(start);
             }
         }
         self.note_applied(node, shell);

@@ -206,6 +206,8 @@ struct Common {
     full: Vec<NodeId>,
     /// Groups whose start moved, and may have left much below it.
     trimmed: BTreeSet<GroupId>,
+    /// One of them has records to erase, so they are examined in every tick.
+    is_erasing: bool,
     healing: Healing,
     scrub: Scrub,
     throttle: CatchUpThrottle,
@@ -274,6 +276,7 @@ impl<S: StateMachine> Host<S> {
             refused_room: BTreeSet::new(),
             full: Vec::new(),
             trimmed: BTreeSet::new(),
+            is_erasing: false,
             healing: Healing::default(),
             scrub: Scrub::default(),
             throttle: CatchUpThrottle::default(),

@@ -7,11 +7,23 @@ use crate::group::machine::StateMachine;
 use crate::storage::segments::Reclaim;
 use slog::o;
 
+/// How long [`Host::hold_files`] lasts, in units of `reclaim_ticks`.
+const HOLD_ROUNDS: u64 = if cfg!(madsim) { 1 } else { 3 };
+
 impl<S: StateMachine> Host<S> {
+    /// Keeps a group's files for a while, so that compaction does not overtake a backup.
+    pub fn hold_files(&mut self, group: GroupId) {
+        let node = &mut self.node;
+        if let Some(hosted) = self.groups.get_mut(&group).filter(|_| !node.reserve_reached && !node.lacks_space) {
+            hosted.files_held_until = Some(node.tick + HOLD_ROUNDS * node.options.reclaim_ticks);
+            node.trimmed.insert(group);
+        }
+    }
+
     /// Whether [`Host::reclaim_trimmed`] is to be called in this tick.
     #[must_use]
     pub fn wants_reclaim(&self) -> bool {
-        self.node.tick.is_multiple_of(self.node.options.reclaim_ticks)
+        self.node.is_erasing || self.node.tick.is_multiple_of(self.node.options.reclaim_ticks)
     }
 
     /// Periodically reclaims the space of trimmed records in a segment that also has live ones. `segments::shorten`
@@ -19,9 +31,10 @@ impl<S: StateMachine> Host<S> {
     /// The catalog is skipped: its log is small and truncates itself.
     ///
     /// The rest of a segment is briefly stored twice, so only one is copied at a time. Returns whether a copy starts.
-    /// The replicas of a group take turns, because copying slows down its clients.
+    /// The replicas of a group take turns, because copying slows down its clients, unless records must be erased.
     pub fn reclaim_trimmed(&mut self, may_copy: bool, shell: &mut impl Shell<Machine = S>) -> bool {
         let mut copies = false;
+        self.node.is_erasing = false;
         for group in std::mem::take(&mut self.node.trimmed) {
             if group != GroupId::CATALOG && self.reclaim(group, may_copy, &mut copies, shell) {
                 self.node.trimmed.insert(group);
@@ -39,7 +52,17 @@ impl<S: StateMachine> Host<S> {
         shell: &mut impl Shell<Machine = S>,
     ) -> bool {
         let (Some(hosted), node) = (self.groups.get_mut(&group), &mut self.node) else { return false };
-        let start = hosted.replica.machine().log_start();
+        let has_space = !node.reserve_reached && !node.lacks_space;
+        if hosted.files_held_until.is_some_and(|until| node.tick < until && has_space) {
+            return true;
+        }
+        if hosted.files_held_until.take().is_some() {
+            hosted.trim(shell);
+            hosted.move_base_if_worth_it(node, shell);
+        }
+        let start = hosted.replica.machine().needed();
+        let erases = hosted.segments.must_erase(start);
+        node.is_erasing |= erases && has_space;
         if !hosted.segments.holds_much_below(start) {
             hosted.reclaim_since = None;
             return false;
@@ -50,14 +73,14 @@ impl<S: StateMachine> Host<S> {
         }
         let copies_log = hosted.replica.machine().has_readers();
         let waits = node.tick < since + wait_ticks(hosted.id, &hosted.replica.voters(), node.options.reclaim_ticks);
-        if copies_log && waits && !node.reserve_reached && !node.lacks_space {
+        if copies_log && waits && has_space && !erases {
             return true;
         }
         // The copy must not use up the reserve; on a full disk a little has to do.
         let room = node.free_bytes.saturating_sub(node.options.reserve_bytes / 2).max(node.free_bytes / 8);
         let reclaim = match copies_log {
             true => hosted.segments.reclaim(start, room),
-            false => hosted.segments.is_worth_sealing(start).then_some(Reclaim::Seal),
+            false => hosted.segments.is_worth_sealing(start.offset).then_some(Reclaim::Seal),
         };
         match reclaim {
             None => {}

@@ -87,6 +87,6 @@ fn a_log_is_handed_over_only_in_a_later_term_and_to_strangers() {
 fn what_remains_of_a_replica_includes_entries_that_it_never_heard_to_be_committed() {
     let mut lone = Lone::follower();
     lone.step(append(vec![command(6, "append x"), command(7, "append y")], 6));
-    let end = lone.replica.remains().end().unwrap();
+    let end = lone.replica.remains().end((LogIndex(6), Offset(1))).unwrap();
     assert_eq!((end.agreed, end.base.tail, end.base.index), (Offset(1), Offset(2), LogIndex(7)));
 }

@@ -66,8 +66,9 @@ async fn a_creation_that_stays_in_doubt_ends_with_the_timeout() {
 }
 
 #[tokio::test]
-async fn a_topic_with_several_partitions_or_a_retention_is_unfit() {
+async fn a_topic_with_several_partitions_a_retention_or_compaction_is_unfit() {
     let several = "topic m has 2 partitions; a state machine needs exactly one";
+    let compacted = "topic m is compacted, but a state machine needs every record; turn compaction off";
     let kept = |name| {
         format!(
             "topic {name} has a retention limit, which could delete commands that are in no snapshot yet; \
@@ -79,6 +80,7 @@ async fn a_topic_with_several_partitions_or_a_retention_is_unfit() {
         ("ListTopics: -\nCreateTopic: refuse TOPIC_EXISTS\nDescribeTopic: partitions=[{} {}]", several.into()),
         ("DescribeTopic name=m: retention={age_ms=5}", kept("m")),
         ("DescribeTopic name=m.snapshots: retention={bytes=5}", kept("m.snapshots")),
+        ("DescribeTopic name=m: compaction={enabled=true}", compacted.into()),
     ] {
         let (_, client) = scripted(rules, PATIENCE).await;
         assert_eq!(open(&client, MachineOptions::default()).await.err(), Some((ErrorKind::Unfit, why)));
@@ -121,8 +123,12 @@ async fn each_topic_is_asked_by_its_name_and_its_end_of_a_majority() {
         assert_eq!(cluster.span(topic).await.unwrap(), Offset(3)..Offset(9));
         cluster.trim(topic, Offset(4)).await.unwrap();
         assert_eq!(cluster.follow(topic, Offset(1)).try_next().await.unwrap().unwrap().first, Offset(1));
-        let expected =
-            ["Append # batch=\"5\"", "Tail #", "Trim # offset=4", "Read # offset=1 follow=true bookmark={offset=1}"];
+        let expected = [
+            "Append # batch=\"5\"",
+            "Tail #",
+            "Trim # offset=4",
+            "Read # offset=1 follow=true bookmark={offset=1} accepts_gaps=true",
+        ];
         let of_topic = format!("topic={name}");
         assert_eq!(server.asked(&of_topic)[..4], expected.map(|request| request.replace('#', &of_topic)));
     }
@@ -164,4 +170,28 @@ async fn a_copy_whose_task_is_dropped_has_stopped() {
     drop(life);
     let cause = futures::FutureExt::now_or_never(copy.stopped()).expect("it is known at once");
     assert_eq!((cause.kind(), &*cause.to_string()), (ErrorKind::Closed, "this copy of the state machine has stopped"));
+}
+
+#[tokio::test]
+async fn a_copy_without_a_later_snapshot_stops_at_a_gap_wherever_it_is() {
+    for (batches, removed) in
+        [(r#"{batch="1@1: 6 7"}"#, 0), (r#"{batch="0@1: 5"} {batch="2@1: 7"}"#, 1), (r#"{batch="0@1: 5 6"}"#, 2)]
+    {
+        let rules = format!("Tail topic=m: tail=3\nRead topic=m: batches=[{batches}] next_offset=3 ; hang");
+        let (_, client) = scripted(&rules, PATIENCE).await;
+        let (kind, message) = open(&client, MachineOptions::default()).await.err().unwrap();
+        assert_eq!(kind, ErrorKind::Snapshot);
+        assert!(message.starts_with(&format!("compaction removed the command at offset {removed} ")), "{message}");
+    }
+}
+
+#[tokio::test]
+async fn the_log_counts_as_trimmed_to_the_end_of_a_gap() {
+    let (_, client) = scripted("Tail: tail=9\nRead: batches=[{batch=\"4@1: 5\"}] next_offset=5 ; hang", PATIENCE).await;
+    let cluster = Cluster::new(&client, &client.describe_topic("m").await.unwrap());
+    let refused = cluster.follow(Topic::Log, Offset(1)).try_next().await.unwrap_err();
+    assert_eq!(refused.reason(), Some(Reason::OffsetTrimmed));
+    assert_eq!(cluster.span(Topic::Log).await.unwrap(), Offset(4)..Offset(9));
+    assert_eq!(cluster.span(Topic::Snapshots).await.unwrap(), Offset(0)..Offset(9));
+    assert_eq!(cluster.follow(Topic::Log, Offset(4)).try_next().await.unwrap().unwrap().first, Offset(4));
 }

@@ -2,6 +2,7 @@
 
 use super::list::LogPosition;
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
+use crate::group::machine::StateMachine;
 use crate::node::recovery::copy::{Layout, LogCopy};
 use crate::node::recovery::{Copier, RecoveryError};
 use crate::storage::segments::SegmentSource;
@@ -16,8 +17,10 @@ pub(super) struct Intact {
     pub files: Files,
     /// `None` if not even the first file's header can be read.
     pub end: Option<LogPosition>,
-    /// The first offset that is not trimmed at `end`.
+    /// The first offset whose original entry is needed at `end`.
     pub start: u64,
+    /// Whether the files have every entry that the state at `end` needs.
+    pub is_complete: bool,
     /// Whether the log passes through the place that was asked for.
     pub passes: bool,
     /// Why it ends early. The path is that of the damaged file.
@@ -37,7 +40,8 @@ pub(super) struct Reading<'a> {
 impl Reading<'_> {
     /// Damage is no error, nor is a file that the disk can't read.
     pub async fn intact(self, files: &[(PathBuf, LogIndex)]) -> Intact {
-        let mut found = Intact { files: Vec::new(), end: None, start: 0, passes: false, damage: None };
+        let mut found =
+            Intact { files: Vec::new(), end: None, start: 0, is_complete: false, passes: false, damage: None };
         let mut log = None;
         for (path, last) in files {
             let followed = self.follow((path, *last), &mut log, &mut found).await;
@@ -83,6 +87,7 @@ impl Reading<'_> {
         let end = LogPosition::of(log.at());
         found.passes |= self.through == Some(&end);
         found.files.last_mut().into_iter().for_each(|(_, last)| *last = log.at().index);
-        (found.end, found.start) = (Some(end), log.start().0);
+        (found.end, found.start) = (Some(end), log.machine().log_start().0);
+        found.is_complete = found.is_complete || log.is_complete();
     }
 }

@@ -43,6 +43,20 @@ pub struct ListedLog {
     /// The first and the last entry of each file.
     pub files: Vec<(u64, u64)>,
     pub bytes: u64,
+    /// `None` if the log has never been compacted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub compaction: Option<ListedCompaction>,
+}
+
+/// How far a log is compacted at its end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ListedCompaction {
+    /// Lower offsets are stored in pieces.
+    pub clean: u64,
+    /// The entry of the oldest piece, if there is one.
+    pub needed_index: Option<u64>,
+    /// The number of records in the pieces.
+    pub records: u64,
 }
 
 /// A place between two entries of a log.
@@ -84,6 +98,24 @@ impl LogPosition {
 }
 
 impl ListedLog {
+    /// The number of records that a restore yields. It may include trimmed ones of the first piece.
+    #[must_use]
+    pub fn records(&self) -> u64 {
+        let uncompacted = self.ends.offset.saturating_sub(self.log_start().max(self.begins.offset));
+        uncompacted + self.compaction.map_or(0, |compaction| compaction.records)
+    }
+
+    /// The first offset whose original entry is needed.
+    pub(super) fn log_start(&self) -> u64 {
+        self.start.max(self.compaction.map_or(0, |compaction| compaction.clean))
+    }
+
+    /// Whether the log's last state needs an entry that precedes a file with this base.
+    pub(super) fn needs_entries_through(&self, base: &Base) -> bool {
+        let oldest_piece = self.compaction.and_then(|compaction| compaction.needed_index);
+        base.tail.0 > self.log_start() || oldest_piece.is_some_and(|index| index <= base.index.0)
+    }
+
     /// Its files below the cluster's folder, each with its last entry.
     pub(super) fn paths(&self, cluster_dir: &Path) -> Vec<(PathBuf, LogIndex)> {
         let dir = group_dir(cluster_dir, GroupId(self.group));
@@ -244,7 +276,11 @@ pub async fn thin_out(
         return Ok(Thinned::default());
     }
     // A restore needs the last backup before its time.
-    let (old, kept) = backups.split_at(backups.partition_point(|backup| backup.time <= from).saturating_sub(1));
+    let floor = backups.partition_point(|backup| backup.time <= from).saturating_sub(1);
+    // If that one was still copying a compacted log then, the restore may need its predecessor too.
+    let ends_later = |log: &ListedLog| log.compaction.is_some() && log.ends.time_ms > from.0;
+    let needs_earlier = backups[floor].list(disk).await?.logs.iter().any(ends_later);
+    let (old, kept) = backups.split_at(floor.saturating_sub(usize::from(needs_earlier)));
     let (dir, mut needed) = (folder.join(cluster), BTreeSet::new());
     for backup in kept {
         needed.extend(backup.list(disk).await?.logs.iter().flat_map(|log| log.paths(&dir)).map(|(path, _)| path));
@@ -281,8 +317,17 @@ mod tests {
         let place = LogPosition::of(&Base { index: LogIndex(7), chain: Digest([0xab; 32]), ..Base::default() });
         assert_eq!(place.link(), Digest([0xab; 32]));
         let (name, files) = ("orders/3".to_owned(), vec![(2, 7)]);
-        let log =
-            ListedLog { group: 4, name, start: 1, since_ms: None, begins: place.clone(), ends: place, files, bytes: 9 };
+        let log = ListedLog {
+            group: 4,
+            name,
+            start: 1,
+            since_ms: None,
+            begins: place.clone(),
+            ends: place,
+            files,
+            bytes: 9,
+            compaction: None,
+        };
         let list = List { logs: vec![log], ..List::new("c".into(), TimestampMs(5)) };
         let encoded = list.encode();
         let place = format!(r#"{{"index":7,"term":0,"offset":0,"time_ms":0,"chain":"{}"}}"#, "ab".repeat(32));

@@ -18,6 +18,7 @@
 //! | `restore` | chooses what a new cluster is created from |
 //!
 //! Invariant: a manifest is written after all its files are durable, and removed before any of them is.
+//! Invariant: the copy of a compacted log is complete at its end. At earlier entries it may lack pieces.
 
 mod check;
 mod intact;
@@ -27,7 +28,7 @@ mod take;
 mod window;
 
 pub use check::{check, Checked};
-pub use list::{backups_in, holds_none, thin_out, Backup, List, ListedLog, LogPosition, Thinned};
+pub use list::{backups_in, holds_none, thin_out, Backup, List, ListedCompaction, ListedLog, LogPosition, Thinned};
 pub use restore::{remnant_of, Choice};
 pub use take::take;
 pub use window::window_start;

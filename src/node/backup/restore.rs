@@ -3,6 +3,8 @@
 //! One backup is the *floor*: the one that the operator names, or the last one before the time. Topics, keys, committed
 //! offsets and users come from it, and at least its records. Later backups only add records up to the time, as far as they
 //! are intact and continue the same log.
+//!
+//! A copy of a compacted log counts only where it is complete: an older table is better than part of a newer one.
 
 use super::intact::{Intact, Reading};
 use super::list::{backups_in, holds_none, Backup, List, ListedLog, LogPosition};
@@ -49,7 +51,8 @@ struct Lists<'a>(Vec<(&'a Backup, Option<Option<List>>)>);
 ///
 /// # Errors
 /// If there is no such backup, or its list or its catalog is damaged. Without `force` also if another of its states is; its
-/// records are then verified when they are copied.
+/// records are then verified when they are copied. Without `force` also if no backup has a complete copy of a compacted
+/// partition by that time.
 pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Result<SurvivingData, RecoveryError> {
     let (disk, at) = (&*copier.disk, choice.at);
     let backups = of_one_cluster(backups_in(disk, folder).await?, folder, choice)?;
@@ -68,11 +71,13 @@ pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Resu
         let log = log_of(floor, &list, partition.group)?;
         if partition.kind() != TopicKind::Records {
             restoring.take_state(log, &mut surviving_data).await?;
-        } else if !restoring.take_records(log, &mut surviving_data).await {
-            short.push(&log.name);
+        } else if !restoring.take_records(log, &mut surviving_data).await? {
+            // Without a later backup all partitions end early. Only those that end before the floor stand out.
+            let is_before_floor = at.is_some_and(|at| log.ends.time_ms > at.0);
+            short.extend((is_before_floor || !later.is_empty()).then_some(&log.name));
         }
     }
-    surviving_data.head = head_of(floor, &list, at, (!later.is_empty()).then_some(&short));
+    surviving_data.head = head_of(floor, &list, at, !later.is_empty(), &short);
     Ok(surviving_data)
 }
 
@@ -98,18 +103,54 @@ impl Restoring<'_> {
     }
 
     /// Takes a partition's records. Returns false if they end before the time, for lack of a later backup that has more.
-    async fn take_records(&mut self, log: &ListedLog, surviving_data: &mut SurvivingData) -> bool {
+    async fn take_records(
+        &mut self,
+        log: &ListedLog,
+        surviving_data: &mut SurvivingData,
+    ) -> Result<bool, RecoveryError> {
         let (group, until) = (GroupId(log.group), self.choice.at);
         let (files, chain, term) = (log.paths(self.floor.cluster_dir()), log.ends.link(), log.ends.term.into());
         let mut stored = StoredLog { group, files, chain, until, term, ..StoredLog::default() };
-        let reaches_time = until.is_none_or(|until| log.ends.time_ms > until.0) || self.extend(log, &mut stored).await;
+        let reaches_time = match until {
+            Some(until) if log.ends.time_ms <= until.0 => self.extend(log, &mut stored).await,
+            Some(_) if log.compaction.is_some() => self.keep_if_complete(log, &mut stored).await?,
+            _ => true,
+        };
         if self.choice.force {
-            surviving_data.damage.extend(self.end_at_damage(&mut stored).await.map(|damage| (group, damage)));
+            let damage = self.end_at_damage(&mut stored, log.compaction.is_some()).await;
+            surviving_data.damage.extend(damage.map(|damage| (group, damage)));
         }
         if !stored.files.is_empty() {
             surviving_data.logs.insert(group, stored);
         }
-        reaches_time
+        Ok(reaches_time)
+    }
+
+    /// Returns whether the floor's copy of a compacted log is kept. If it is incomplete at the time, that of an earlier
+    /// backup takes its place.
+    async fn keep_if_complete(&mut self, floor: &ListedLog, stored: &mut StoredLog) -> Result<bool, RecoveryError> {
+        let (copier, group) = (self.copier, stored.group);
+        let found = Reading { copier, group, until: stored.until, through: None }.intact(&stored.files).await;
+        // Damage is handled as in any other log.
+        if found.is_complete || found.damage.is_some() {
+            return Ok(true);
+        }
+        for at in 0..self.earlier.0.len() {
+            let Some((backup, log)) = self.earlier.log(&*copier.disk, at, group).await else { continue };
+            if Some(TimestampMs(log.ends.time_ms)) <= stored.until {
+                (stored.files, stored.chain) = (log.paths(backup.cluster_dir()), log.ends.link());
+                return Ok(false);
+            }
+        }
+        match self.choice.force {
+            true => Ok(true),
+            false => Err(RecoveryError::NotFound(format!(
+                "no backup covers that time for {}, which was compacted while the backup ran; specify {} or later, \
+                 or use --force to restore it with records missing",
+                floor.name,
+                utc_text(TimestampMs(floor.ends.time_ms).plus(999))
+            ))),
+        }
     }
 
     /// Adds what later backups have of a log. Returns whether one of them had all of it up to the time.
@@ -129,12 +170,14 @@ impl Restoring<'_> {
             if files.iter().any(|(path, _)| useless.contains(path)) {
                 continue;
             }
-            let Intact { files: added, end, start, passes, damage } = reading.intact(files).await;
+            let Intact { files: added, end, start, is_complete, passes, damage } = reading.intact(files).await;
             useless.extend(damage.as_ref().map(|(path, _)| path.clone()));
             let Some(end) = end else { continue };
-            // A log that begins after the floor's end may stand in for it if all of the floor was trimmed by that time.
+            // A log that begins after the floor's end may stand in for it if all of the floor was trimmed or
+            // compacted by that time.
             let replaces = later.begins.index > floor.ends.index
                 && start >= floor.ends.offset
+                && (is_complete || later.compaction.is_none())
                 && until.is_some_and(|until| later.begins.time_ms <= until.0);
             if !passes && !replaces {
                 useless.extend(files.first().map(|(path, _)| path.clone()));
@@ -155,20 +198,35 @@ impl Restoring<'_> {
     }
 
     /// Cuts a log at its first damage, unless an earlier backup has more of it. Returns that damage.
-    async fn end_at_damage(&mut self, stored: &mut StoredLog) -> Option<String> {
+    async fn end_at_damage(&mut self, stored: &mut StoredLog, is_compacted: bool) -> Option<String> {
         let (copier, group) = (self.copier, stored.group);
         let reading = Reading { copier, group, until: stored.until, through: None };
         let mut best = reading.intact(&stored.files).await;
         let (path, error) = best.damage.take()?;
+        let counts = |found: &Intact| found.is_complete || !is_compacted;
+        let rank = |found: &Intact| (counts(found), found.end.as_ref().map_or(0, |end| end.index));
+        if is_compacted {
+            // A later pass may have replaced everything in the damaged file.
+            let after = stored.files.iter().position(|(file, _)| *file == path).map_or(0, |at| at + 1);
+            let rest = reading.intact(&stored.files[after..]).await;
+            let is_in_time = |end: &LogPosition| reading.until.is_none_or(|until| end.time_ms <= until.0);
+            if rest.is_complete && rest.end.as_ref().is_some_and(is_in_time) {
+                (stored.files, stored.chain) = (rest.files, rest.end.map(|end| end.link()).unwrap_or_default());
+                return rest.damage.map(|(_, error)| chain(&error));
+            }
+        }
+        let mut tried = stored.files.first().cloned();
         for at in 0..self.earlier.0.len() {
             let Some((backup, log)) = self.earlier.log(&*copier.disk, at, group).await else { continue };
-            let (files, reached) = (log.paths(backup.cluster_dir()), best.end.as_ref().map_or(0, |end| end.index));
-            if log.ends.index <= reached {
+            if (true, log.ends.index) <= rank(&best) {
                 break;
             }
-            if files.iter().all(|(file, _)| *file != path) {
+            // With older files before it, the same damage may leave a complete log.
+            let files = log.paths(backup.cluster_dir());
+            if files.iter().all(|(file, _)| *file != path) || (!counts(&best) && files.first() != tried.as_ref()) {
+                tried = files.first().cloned();
                 let other = reading.intact(&files).await;
-                if other.end.as_ref().is_some_and(|end| end.index > reached) {
+                if rank(&other) > rank(&best) {
                     best = other;
                 }
             }
@@ -199,14 +257,17 @@ impl<'a> Lists<'a> {
     }
 }
 
-/// The first line of the data-loss report. `short` are the partitions that end early; `None` if there is no later backup.
-fn head_of(floor: &Backup, list: &List, at: Option<TimestampMs>, short: Option<&Vec<&String>>) -> String {
+/// The first line of the data-loss report. `short` are the partitions that end early.
+fn head_of(floor: &Backup, list: &List, at: Option<TimestampMs>, has_later: bool, short: &[&String]) -> String {
     let (cluster, mut taken) = (&floor.cluster, floor.taken());
     if !list.deleted.is_empty() {
         taken += &format!(" (without the topics that were deleted while it was taken: {})", named(&list.deleted));
     }
-    match (at.map(utc_text), short) {
-        (Some(at), Some(short)) => {
+    if !has_later && !short.is_empty() {
+        taken += &format!(" (but {} from an earlier backup, because of compaction)", named(short));
+    }
+    match (at.map(utc_text), has_later) {
+        (Some(at), true) => {
             let but = match short.is_empty() {
                 true => String::new(),
                 false => format!(", but {} only as far as intact backups have them", named(short)),
@@ -216,7 +277,7 @@ fn head_of(floor: &Backup, list: &List, at: Option<TimestampMs>, short: Option<&
                  the backup of {taken}:"
             )
         }
-        (Some(at), None) => format!(
+        (Some(at), false) => format!(
             "restored from the backup of cluster {cluster} of {taken}, which is the last one before {at}; later \
              writes are lost:"
         ),

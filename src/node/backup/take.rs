@@ -7,9 +7,12 @@
 //! Existing files in the directory are reused, whether a manifest lists them or an interrupted backup left them. They
 //! may belong to another history of the same cluster, if all nodes were rolled back to older copies of their
 //! directories. So each log must end with the index, term and hash that the cluster has just reported.
+//!
+//! Compaction moves records to later entries and drops the earlier ones. If it overtakes a backup, the surviving
+//! records are stored after the end that the backup chose, so the backup takes a new end.
 
 use super::intact::Reading;
-use super::list::{self, backups_in, group_dir, Backup, List, ListedLog, LogPosition};
+use super::list::{self, backups_in, group_dir, Backup, List, ListedCompaction, ListedLog, LogPosition};
 use crate::client::{Client, ClientError, LogPiece, NodeState};
 use crate::common::clock::Clock;
 use crate::common::ids::{GroupId, LogIndex, NodeId, TimestampMs};
@@ -29,7 +32,7 @@ use std::sync::Arc;
 
 /// Partitions that are copied side by side.
 const COPIED_AT_ONCE: usize = 4;
-/// How many times a copy restarts because retention has overtaken it, or the internal topics changed.
+/// How many times a copy restarts because retention or compaction has overtaken it, or the internal topics changed.
 const TRIES: usize = 8;
 
 /// The first and the last entry of each file.
@@ -84,7 +87,9 @@ pub async fn take(
         list.logs.push(taking.state(group, name, &base).await?);
     }
     let records = catalog.partitions().filter(|partition| partition.kind() == TopicKind::Records);
-    let copies: Vec<_> = records.map(|it| taking.partition(it).map(move |copied| (it, copied)).boxed()).collect();
+    let copies: Vec<_> = records
+        .map(|it| taking.partition(it, catalog.cleanup(it.topic).compacts).map(move |copied| (it, copied)).boxed())
+        .collect();
     let (mut copies, mut deleted) = (futures::stream::iter(copies).buffer_unordered(COPIED_AT_ONCE), BTreeSet::new());
     while let Some((partition, copied)) = copies.next().await {
         match copied {
@@ -133,6 +138,16 @@ async fn is_deleted(client: &Client, partition: &CatalogPartition) -> bool {
     catalog(client).await.is_ok_and(|(now, _)| now.topic_by_id(partition.topic).is_none())
 }
 
+/// The readers' start and the state of compaction at the end of a copy.
+pub(super) fn contents_of(copy: &LogCopy) -> (u64, Option<ListedCompaction>) {
+    let compaction = copy.compaction().map(|compaction| ListedCompaction {
+        clean: compaction.clean.0,
+        needed_index: compaction.pieces().iter().map(|piece| piece.index.0).min(),
+        records: compaction.records(),
+    });
+    (copy.machine().view().partition().map_or(0, |partition| partition.start.0), compaction)
+}
+
 fn failed(what: &str, source: ClientError) -> RecoveryError {
     RecoveryError::Cluster { what: format!("{what} cannot be copied"), source }
 }
@@ -179,14 +194,14 @@ impl Taking<'_> {
         if !self.files_in(&dir).await.contains(&file) {
             self.begin(group, base, Path::new(&name)).await?.finish().await?;
         }
-        let listed = self.listed((group, name), vec![file], base, 0).await?;
+        let listed = self.listed((group, name), vec![file], base, (0, None)).await?;
         match listed.begins == listed.ends {
             true => Ok(listed),
             false => Err(self.other_history(&listed.name)),
         }
     }
 
-    async fn partition(&self, partition: &CatalogPartition) -> Result<ListedLog, RecoveryError> {
+    async fn partition(&self, partition: &CatalogPartition, compacts: bool) -> Result<ListedLog, RecoveryError> {
         let (group, name) = (partition.group, format!("{}/{}", partition.topic_name, partition.number));
         let mut source = Source { client: self.client, group, name: name.clone(), at: self.follower_of(partition) };
         let mut end = source.base(LogPiece::Newest).await?;
@@ -207,17 +222,22 @@ impl Taking<'_> {
             Some(last) => self.go_on(group, last, &mut files).await?,
             None => self.begin(group, &source.oldest(&mut end).await?, &source.origin()).await?,
         };
+        let voters = partition.members.voters.iter().filter_map(|voter| self.up.get(&voter.node()).cloned());
+        let mut others = Vec::from_iter(voters).into_iter();
         for _ in 0..TRIES {
-            if self.fetch(&mut source, &mut copy, &end).await? {
-                let (start, kept) = (copy.start().0, files.len());
-                files.extend(copy.finish().await?);
-                // A file that was in the folder under the same name was not replaced.
-                let reused = files[kept..].iter().position(|file| present.contains(file));
-                let listed = self.listed((group, name), files, &end, start).await?;
-                if let Some(first) = reused {
-                    self.check_ends(&listed, kept + first).await?;
+            let mut reaches_end = self.fetch(&mut source, &mut copy, &end).await?;
+            if reaches_end && self.lacks_part_of_table((partition, compacts), &files, &copy).await? {
+                end = source.base(LogPiece::Newest).await?;
+                reaches_end = self.fetch(&mut source, &mut copy, &end).await?;
+                if reaches_end && self.lacks_part_of_table((partition, true), &files, &copy).await? {
+                    // No pass explains the missing entries. Another replica may have them.
+                    (source.at, files) = (others.next(), Files::new());
+                    copy = self.begin(group, &source.oldest(&mut end).await?, &source.origin()).await?;
+                    continue;
                 }
-                return Ok(listed);
+            }
+            if reaches_end {
+                return self.finish((group, name), files, copy, &present).await;
             }
             // What follows is trimmed, and so is all that was copied. Another replica may still have it.
             let oldest = source.oldest(&mut end).await?;
@@ -226,7 +246,55 @@ impl Taking<'_> {
                 copy = self.begin(group, &oldest, &source.origin()).await?;
             }
         }
-        Err(RecoveryError::Refused(format!("{name} is trimmed faster than it can be copied; increase its retention")))
+        Err(RecoveryError::Refused(match compacts || copy.compaction().is_some() {
+            true => format!(
+                "no replica supplied a complete copy of the compacted partition {name}; check the nodes' disk space, \
+                 and run `balsa verify`"
+            ),
+            false => format!("{name} is trimmed faster than it can be copied; increase its retention"),
+        }))
+    }
+
+    /// Whether `files` and the copy that continues them are an incomplete log of a compacted topic. Other logs lack
+    /// only records that were trimmed meanwhile.
+    async fn lacks_part_of_table(
+        &self,
+        (partition, compacts): (&CatalogPartition, bool),
+        files: &Files,
+        copy: &LogCopy,
+    ) -> Result<bool, RecoveryError> {
+        let is_complete = match files.first() {
+            Some(first) => {
+                let path = backup_file(&group_dir(&self.dir, partition.group), *first);
+                let begins = SegmentSource::open(&*self.copier.disk, &path, partition.group).await?.base;
+                copy.machine().needed().is_after(begins.index, begins.tail)
+            }
+            None => copy.is_complete(),
+        };
+        if is_complete {
+            return Ok(false);
+        }
+        // The topic may have become compacted since the backup began.
+        Ok(compacts || copy.compaction().is_some() || catalog(self.client).await?.0.cleanup(partition.topic).compacts)
+    }
+
+    /// Finishes a copy that continues `files`. `present` are the files that the folder had before.
+    async fn finish(
+        &self,
+        log: (GroupId, String),
+        mut files: Files,
+        copy: LogCopy,
+        present: &BTreeSet<(LogIndex, LogIndex)>,
+    ) -> Result<ListedLog, RecoveryError> {
+        let (end, contents, kept) = (copy.at().clone(), contents_of(&copy), files.len());
+        files.extend(copy.finish().await?);
+        // A file that was in the folder under the same name was not replaced.
+        let reused = files[kept..].iter().position(|file| present.contains(file));
+        let listed = self.listed(log, files, &end, contents).await?;
+        if let Some(first) = reused {
+            self.check_ends(&listed, kept + first).await?;
+        }
+        Ok(listed)
     }
 
     /// Copies the log through `end`. Returns false where it is trimmed before that.
@@ -286,7 +354,7 @@ impl Taking<'_> {
     }
 
     /// The files in the folder that a log's next backup begins with: those that follow each other, without the ones that
-    /// were trimmed at the time of the backup before. Later trims don't count yet: a restore may go back behind them.
+    /// the previous backup no longer needed. Later trims and passes don't count yet: a restore may go back before them.
     async fn kept_files(&self, group: GroupId, before: Option<&ListedLog>) -> Result<Files, RecoveryError> {
         let dir = group_dir(&self.dir, group);
         let longest: BTreeMap<LogIndex, LogIndex> = self.files_in(&dir).await.into_iter().collect();
@@ -297,11 +365,13 @@ impl Taking<'_> {
             files.push((first, last));
             next = (last >= first).then(|| last.next());
         }
-        let start = before.filter(|log| log.start > log.begins.offset).map(|log| log.start);
+        let Some(before) = before.filter(|log| log.start > log.begins.offset || log.compaction.is_some()) else {
+            return Ok(files);
+        };
         let mut trimmed = 0;
-        for file in files.iter().skip(1).filter(|_| start.is_some()) {
+        for file in files.iter().skip(1) {
             let source = SegmentSource::open(&*self.copier.disk, &backup_file(&dir, *file), group).await?;
-            if Some(source.base.tail.0) > start {
+            if before.needs_entries_through(&source.base) {
                 break;
             }
             trimmed += 1;
@@ -323,7 +393,7 @@ impl Taking<'_> {
         (group, name): (GroupId, String),
         files: Files,
         end: &Base,
-        start: u64,
+        (start, compaction): (u64, Option<ListedCompaction>),
     ) -> Result<ListedLog, RecoveryError> {
         let (dir, mut begins, mut since, mut bytes) = (group_dir(&self.dir, group), None, None, 0);
         for file in &files {
@@ -337,7 +407,7 @@ impl Taking<'_> {
         }
         let (ends, files) = (LogPosition::of(end), files.into_iter().map(|(first, last)| (first.0, last.0)).collect());
         let (begins, since_ms) = (begins.unwrap_or_else(|| LogPosition::of(end)), since.map(|since| since.0));
-        Ok(ListedLog { group: group.0, name, start, since_ms, begins, ends, files, bytes })
+        Ok(ListedLog { group: group.0, name, start, since_ms, begins, ends, files, bytes, compaction })
     }
 
     /// A voter that answers; the leader only if there is no other, since appends wait for it.

@@ -1,6 +1,8 @@
 //! Which backups a restore takes for a time, which ones are thinned out, and what a check calls damaged.
 //! `tests/in_process` takes backups of a node.
 
+mod compacted;
+
 use super::list::{group_dir, lock};
 use super::*;
 use crate::common::ids::{GroupId, TimestampMs};
@@ -50,7 +52,10 @@ impl Story {
             let files = files.into_iter().map(|(first, last)| (first.0, last.0)).collect();
             let (group, name, [begins, ends]) =
                 (log.group.0, name.into(), [after, through].map(|at| LogPosition::of(log.base(at))));
-            list.logs.push(ListedLog { group, name, start: 0, since_ms: None, begins, ends, files, bytes: 0 });
+            let to = (log.group, Layout::Backup, Vec::new());
+            let end = copier(&self.disk).begin(to, log.base(through), folder()).await.unwrap();
+            let (start, compaction) = super::take::contents_of(&end);
+            list.logs.push(ListedLog { group, name, start, since_ms: None, begins, ends, files, bytes: 0, compaction });
         }
         list.write(&self.disk, &dir).await.unwrap();
     }

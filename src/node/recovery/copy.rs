@@ -9,7 +9,7 @@ use crate::common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES};
 use crate::group::leftover::LeftoverLog;
 use crate::group::machine::StateMachine;
 use crate::group::rebuild::Rebuilding;
-use crate::state::partition::PartitionCommand;
+use crate::state::partition::{Compaction, CompactionCommand, PartitionCommand};
 use crate::state::Machine;
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
@@ -112,7 +112,8 @@ pub(in crate::node) struct LogCopy {
     dirs: Vec<PathBuf>,
     layout: Layout,
     log: Rebuilding<Machine>,
-    first_tail: Offset,
+    /// The last entry and the tail before the copy.
+    begins: (LogIndex, Offset),
     /// One for each directory, or none.
     open: Vec<SegmentCopy>,
     /// The first and the last entry of each file that is finished.
@@ -156,7 +157,7 @@ impl Copier {
             }
         }
         let (copier, open, files) = (self.clone(), Vec::new(), Vec::new());
-        Ok(LogCopy { copier, group, dirs, layout, log, first_tail: base.tail, open, files })
+        Ok(LogCopy { copier, group, dirs, layout, log, begins: (base.index, base.tail), open, files })
     }
 
     /// Copies a stored log for the replicas of `group`.
@@ -217,9 +218,19 @@ impl LogCopy {
         self.log.base()
     }
 
-    /// The first offset that is not trimmed.
-    pub fn start(&self) -> Offset {
-        self.log.machine().log_start()
+    /// The state after the last entry.
+    pub fn machine(&self) -> &Machine {
+        self.log.machine()
+    }
+
+    /// `None` if the log has never been compacted.
+    pub fn compaction(&self) -> Option<Arc<Compaction>> {
+        self.machine().view().partition()?.compaction.clone()
+    }
+
+    /// Whether the copy has every entry that its state needs. Once it does, later entries do not change that.
+    pub fn is_complete(&self) -> bool {
+        self.machine().needed().is_after(self.begins.0, self.begins.1)
     }
 
     /// Whether the hash chain leads from the last entry to this one.
@@ -300,9 +311,14 @@ impl LogCopy {
             let first = Entry { index: index.next().0, term: term.0, ..Entry::default() };
             self.log.commit(&first).map_err(RecoveryError::Refused)?;
         }
-        let lacking = self.start().min(self.first_tail)..self.first_tail;
-        let trim = (!lacking.is_empty()).then_some(PartitionCommand::TrimTo { offset: lacking.end });
-        let commands = trim.into_iter().chain([PartitionCommand::TakenOver { leap: handover.leap }]);
+        let (index, offset) = self.begins;
+        let lacking = self.machine().lacking(index, offset);
+        let forget = (!self.is_complete()).then(|| match self.compaction() {
+            // A trim would also drop the pieces that the copy has.
+            Some(_) => PartitionCommand::Compaction(CompactionCommand::Forget { index, offset }),
+            None => PartitionCommand::TrimTo { offset },
+        });
+        let commands = forget.into_iter().chain([PartitionCommand::TakenOver { leap: handover.leap }]);
         let commands = commands.map(|command| command.encode()).collect();
         self.make_ready(false).await?;
         let frames = self.log.hand_over((handover.term, time), commands, &handover.voters);

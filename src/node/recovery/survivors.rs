@@ -276,7 +276,7 @@ impl SurvivingData {
             let leftover = best_leftover(disk, [Some(partition.group), source], unused).await?;
             let leftover = leftover.filter(|(_, log)| Some((log.ends.term.0, log.ends.index.0)) > reached);
             let ending = match (leftover, left) {
-                (Some(leftover), _) => self.take_leftover(partition, leftover),
+                (Some(leftover), _) => self.take_leftover(partition, leftover)?,
                 (None, Some((group, best))) => self.take_replica(disk, partition, (group, best), dirs).await?,
                 (None, None) => Ending::of_nothing(partition),
             };
@@ -290,15 +290,21 @@ impl SurvivingData {
         Ok(in_order(endings))
     }
 
-    fn take_leftover(&mut self, partition: &CatalogPartition, (group, log): (GroupId, LeftoverLog)) -> Ending {
+    fn take_leftover(
+        &mut self,
+        partition: &CatalogPartition,
+        (group, log): (GroupId, LeftoverLog),
+    ) -> Result<Ending, RecoveryError> {
         let ending = Ending { time: Some(log.ends.timestamp), ..Ending::of_nothing(partition) };
         if partition.kind() != TopicKind::Records {
             self.states.insert(partition.group, log.ends);
-            return ending;
+            return Ok(ending);
         }
-        let (tail, agreed, lacking) = (log.ends.tail, log.agreed, log.start.min(log.begins.tail)..log.begins.tail);
+        let damaged = |what| RecoveryError::damaged(Path::new(&*partition.topic_name), what);
+        let machine = Machine::restore(&log.ends.state).map_err(damaged)?;
+        let (tail, agreed, lacking) = (log.ends.tail, log.agreed, machine.lacking(log.begins.index, log.begins.tail));
         self.logs.insert(partition.group, StoredLog::of_leftover(group, log));
-        Ending { tail, agreed, lacking, ..ending }
+        Ok(Ending { tail, agreed, lacking, ..ending })
     }
 
     async fn take_replica(
@@ -316,8 +322,8 @@ impl SurvivingData {
         }
         let RecoveredGroup { generation, base, entries: rest, .. } = best.stored;
         let dir = dirs[&best.node].join("groups").join(dir_name(group, generation));
-        let (files, first_tail) = files_through(disk, &dir, group, &base).await?;
-        let lacking = end.machine().log_start().min(first_tail)..first_tail;
+        let (files, (index, tail)) = files_through(disk, &dir, group, &base).await?;
+        let lacking = end.machine().lacking(index, tail);
         let (chain, base) = (base.chain, files.is_empty().then_some(base));
         let stored = StoredLog { group, files, base, chain, until: None, rest, agreed: Some(agreed), term: best.term };
         self.logs.insert(partition.group, stored);
@@ -341,13 +347,14 @@ async fn best_leftover(
     Ok(found.into_iter().max_by_key(|(_, log)| (log.ends.term, log.ends.index)))
 }
 
-/// The segments that hold a replica's log through the journal's base, each with its last entry, and the tail before them.
+/// The segments that hold a replica's log through the journal's base, each with its last entry, and the index and
+/// the tail before them.
 async fn files_through(
     disk: &dyn Disk,
     dir: &Path,
     group: GroupId,
     base: &Base,
-) -> Result<(Vec<(PathBuf, LogIndex)>, Offset), RecoveryError> {
+) -> Result<(Vec<(PathBuf, LogIndex)>, (LogIndex, Offset)), RecoveryError> {
     let (mut files, mut through, mut first_tail) = (Vec::new(), base.index, base.tail);
     let names = if Segments::has_files(base) { segments_in(disk, dir).await? } else { Vec::new() };
     for (first, path) in names.into_iter().rev().filter(|(first, _)| *first <= base.index.next()) {
@@ -365,7 +372,7 @@ async fn files_through(
         }
     }
     files.reverse();
-    Ok((files, first_tail))
+    Ok((files, (through, first_tail)))
 }
 
 #[cfg(test)]

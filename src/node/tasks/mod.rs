@@ -1,5 +1,6 @@
 //! A node's background tasks, which start together and stop together.
 
+mod compaction;
 mod leaders;
 mod leftovers;
 mod moves;
@@ -19,6 +20,7 @@ use crate::group::driver::Leadership;
 use crate::server::coordinator::{leader_task, leases};
 use crate::server::service::Service;
 use crate::storage::disk::Disk;
+use compaction::Cleaner;
 use leaders::Leaders;
 use moves::Moves;
 use nodes_tls::NodesTls;
@@ -43,12 +45,14 @@ impl BackgroundTasks {
     ) -> BackgroundTasks {
         let (router, log) = (reconciler.router.clone(), reconciler.log.clone());
         let (dir, incarnation) = (reconciler.dir.clone(), reconciler.me.incarnation);
+        let cleaner = Cleaner::new(router.clone(), service.clone(), clock.clone(), log.clone());
         BackgroundTasks(vec![
             tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
             tokio::spawn(reconciler.run(elected)),
             tokio::spawn(service.clone().follow_access()),
             tokio::spawn(leader_task::run(router.clone(), Moves::new(router.clone(), log.clone()))),
             tokio::spawn(leader_task::run(router.clone(), Leaders::new(router.clone(), log.clone()))),
+            tokio::spawn(leader_task::run(router.clone(), cleaner)),
             tokio::spawn(leases::run(router.clone(), log.clone())),
             tokio::spawn(leader_task::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
             tokio::spawn(leader_task::run(router.clone(), Retention { router, clock, log: log.clone() })),

@@ -129,7 +129,7 @@ impl PartitionRecoverer {
                     let HandedOver { base, lacking } =
                         self.copy(partition, succession, &dir).await?.hand_over(&handover).await?;
                     if !lacking.is_empty() {
-                        warn!(self.log, "a recovered partition lacks its oldest records"; "group" => %group,
+                        warn!(self.log, "a recovered partition lacks some of its older records"; "group" => %group,
                             "from" => %lacking.start, "below" => %lacking.end, "advice" => "a backup may have them");
                     }
                     base

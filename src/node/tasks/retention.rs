@@ -15,7 +15,7 @@
 //! entries.
 
 use crate::common::clock::Clock;
-use crate::common::ids::{Offset, ProducerId};
+use crate::common::ids::{GroupId, Offset, ProducerId};
 use crate::common::results::CommandResult;
 use crate::group::driver::{Committed, Leadership};
 use crate::server::coordinator::leader_task::{LeaderTask, Next, Tick};
@@ -61,7 +61,7 @@ impl Retention {
         let (driver, group) = (self.router.driver(), leader.group);
         let start = driver.look(group, |view| view.start)?;
         let by_size = match settings.retention_bytes {
-            Some(bytes) => driver.offset_leaving(group, bytes).await.ok()?,
+            Some(bytes) => self.offset_leaving(group, bytes).await?,
             None => start,
         };
         let by_age = match settings.retention_ms {
@@ -71,12 +71,31 @@ impl Retention {
         Some(by_size.max(by_age)).filter(|offset| *offset > start)
     }
 
+    /// The highest start offset that leaves this many bytes.
+    async fn offset_leaving(&self, group: GroupId, bytes: u64) -> Option<Offset> {
+        let by_segments = self.router.driver().offset_leaving(group, bytes).await.ok()?;
+        // Segments that contain pieces say nothing about the size of a range of offsets.
+        let partition = self.router.partition(group)?;
+        let Some(compaction) = partition.compaction.as_ref().filter(|it| partition.start < it.written_at) else {
+            return Some(by_segments);
+        };
+        let mut left = compaction.appended_bytes;
+        if left >= bytes {
+            return Some(compaction.written_at);
+        }
+        let oldest_needed = compaction.pieces().iter().rev().find(|piece| {
+            left += u64::from(piece.bytes);
+            left >= bytes
+        });
+        Some(oldest_needed.map_or(partition.start, |piece| partition.gap_before(piece.first)))
+    }
+
     async fn older_than(&self, leader: Leadership, age: u64, start: Offset) -> Option<Offset> {
         let (driver, group) = (self.router.driver(), leader.group);
         let (now, mut view) = (self.clock.now(), driver.view(group)?);
         let known = view.borrow().machine.partition()?;
         let is_silent = known.tail > start && now.0.saturating_sub(known.timestamp.0) > age / ENTRIES_IN_RETENTION;
-        let guess = driver.offset_for_time(group, known.jumps.ago(now, age)).await.ok()?.ok()?;
+        let guess = self.router.offset_for_time(group, known.jumps.ago(now, age)).await.ok()?.ok()?;
         if guess <= start && !is_silent {
             return None;
         }
@@ -85,7 +104,7 @@ impl Retention {
         let answer = self.router.propose_as(leader, question.encode()).await.ok()?;
         // With the jump that this very entry may have brought.
         let known = view.wait_for(|view| view.applied >= answer.index).await.ok()?.machine.partition()?;
-        driver.offset_for_time(group, known.jumps.ago(answer.timestamp, age)).await.ok()?.ok()
+        self.router.offset_for_time(group, known.jumps.ago(answer.timestamp, age)).await.ok()?.ok()
     }
 
     async fn trim(&self, leader: Leadership, topic: &Topic, offset: Offset) {

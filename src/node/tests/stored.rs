@@ -1,7 +1,9 @@
 //! Logs and whole directories of stopped nodes on a simulated disk, made without running any.
 
-use crate::batch::{BatchBuilder, RecordRef};
-use crate::common::ids::{GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, TimestampMs, TopicId};
+use crate::batch::{self, BatchBuilder, RecordRef};
+use crate::common::ids::{
+    GroupId, Incarnation, LogIndex, NodeId, Offset, ReplicaId, Revision, Term, TimestampMs, TopicId,
+};
 use crate::common::level::Level;
 use crate::common::results::CommandResult;
 use crate::group::entry;
@@ -14,11 +16,12 @@ use crate::server::stub;
 use crate::state::catalog::{CatalogCommand, TopicKind, TopicSettings};
 use crate::state::consumers::{ConsumersCommand, Generation, OffsetCommit};
 use crate::state::keys::command::KeysCommand;
-use crate::state::partition::{AppendCommand, PartitionCommand};
+use crate::state::partition::{AppendCommand, Begin, CompactionCommand, Keep, PartitionCommand};
 use crate::state::Machine;
 use crate::storage::disk::sim::SimDisk;
 use crate::storage::journal::base::Base;
 use crate::storage::journal::{GroupWrite, IdleProgress, Journal, JournalIdentity, JournalOptions};
+use crate::storage::segments::{Erasure, ReadBatch};
 use bytes::Bytes;
 use futures::FutureExt;
 use raft::eraftpb::{Entry, HardState};
@@ -77,10 +80,29 @@ pub fn copier(disk: &SimDisk) -> Copier {
     Copier::new(Arc::new(disk.clone()), CopySizes { segment_bytes: 15_000, journal, ..CopySizes::default() })
 }
 
-pub fn one_record() -> Bytes {
+fn one_batch() -> Bytes {
     let mut batch = BatchBuilder::new();
     batch.push(RecordRef { value: Some(&[7; 10_000]), ..RecordRef::default() }).unwrap();
-    PartitionCommand::Append(AppendCommand { expected_offset: None, fence: None, batch: batch.build() }).encode()
+    batch.build()
+}
+
+pub fn one_record() -> Bytes {
+    PartitionCommand::Append(AppendCommand { expected_offset: None, fence: None, batch: one_batch() }).encode()
+}
+
+fn begin_pass(through: u64) -> Bytes {
+    let (as_of, planned_at, erasure) = (Revision::ZERO, LogIndex::ZERO, Erasure::default());
+    let begin = Begin { as_of, planned_at, through: Offset(through), delete_retention_ms: 0, erasure };
+    PartitionCommand::Compaction(CompactionCommand::Begin(begin)).encode()
+}
+
+/// Keeps only the last record of `from..to`.
+fn keep_last(pass: u64, from: u64, to: u64) -> Bytes {
+    let mut kept = one_batch().to_vec();
+    batch::stamp(&mut kept, Offset(to - 1), Term(2));
+    let batches = vec![ReadBatch::of(kept.into(), TimestampMs(to * 10_000), 0).unwrap()];
+    let keep = Keep { pass, from: Offset(from), to: Offset(to), batches, ..Keep::default() };
+    PartitionCommand::Compaction(CompactionCommand::Keep(keep)).encode()
 }
 
 /// The segment in a directory that begins with this entry.
@@ -107,6 +129,20 @@ impl Log {
     pub fn of_records(group: GroupId, count: u64) -> Log {
         let mut log = Log::of_partition(group, TopicKind::Records);
         (1..=count).for_each(|number| log.add(10 * number, one_record()));
+        log
+    }
+
+    /// `orders/0` through entry `last`. Entry N is of second 10 (N - 2).
+    ///
+    /// ```text
+    /// entry    3 to 6         7      8       9       10        11     12      13
+    /// command  append 0 to 3  begin  keep 1  keep 3  append 4  begin  keep 1  keep 4
+    /// ```
+    pub fn compacted(last: u64) -> Log {
+        let mut log = Log::of_records(GroupId(1), 4);
+        let first = [begin_pass(4), keep_last(1, 0, 2), keep_last(1, 2, 4), one_record()];
+        let second = [begin_pass(5), keep_last(2, 0, 2), keep_last(2, 2, 5)];
+        (7..=last).zip(first.into_iter().chain(second)).for_each(|(index, command)| log.add(10 * (index - 2), command));
         log
     }
 

@@ -12,7 +12,7 @@ pub(super) struct LogCheck<'a> {
     pub group: GroupId,
     /// The journal's; `None` if it can't be read.
     pub base: Option<&'a Base>,
-    /// The log start offset. Data missing below it is not a loss.
+    /// Lower offsets are trimmed or compacted, so their original entries may be missing.
     pub start: Offset,
     /// Whether this replica has all that there is behind that: it votes, and its log has readers.
     pub is_whole: bool,

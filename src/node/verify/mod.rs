@@ -5,6 +5,7 @@
 //! entry. Later data does not matter here: the next start truncates it and appends it again.
 
 mod log;
+mod pieces;
 
 use super::identity::{self, IdentityError, LOCK};
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
@@ -21,6 +22,7 @@ use crate::storage::journal::{newest_dir, Journal, JournalError, Recovered, Reco
 use crate::storage::segments::inspect::{inspect, segments_in};
 use crate::storage::segments::Segments;
 use log::LogCheck;
+use pieces::PieceCheck;
 use raft::eraftpb::EntryType;
 use std::collections::BTreeSet;
 use std::io;
@@ -227,21 +229,26 @@ impl VerifiedDir {
         let id = self.node.zip(stored).map(|(node, stored)| ReplicaId::new(node, stored.generation));
         let votes = id.zip(base).is_some_and(|(id, base)| base.conf_state.voters.contains(&id.0));
         let is_whole = votes && state.as_ref().is_some_and(Machine::has_readers);
+        let mut pieces = PieceCheck::new(state.as_ref(), through);
         let start = state.map(|machine| machine.log_start()).unwrap_or_default();
         let mut log = LogCheck { group, base, start, is_whole, before: None, damage: Vec::new() };
         for (_, file) in files {
             let mut base_chain = None;
             let found = inspect(disk, &file, |frame| {
+                pieces.saw(frame.index);
                 if frame.index == through {
                     base_chain = Some((frame.position, frame.chain));
                 }
             });
             let found = found.await.map_err(failed)?;
             (self.segments, self.bytes) = (self.segments + 1, self.bytes + found.file_bytes);
+            if let Some(header) = found.header.as_ref().ok().filter(|header| header.starts_log) {
+                pieces.log_starts_after(header.base.index, is_whole);
+            }
             log.next(file, found, base_chain);
         }
         log.end(dir);
-        log.damage.into_iter().for_each(|(at, offsets)| self.found_in(group, at, offsets));
+        log.damage.into_iter().chain(pieces.missing(dir)).for_each(|(at, offsets)| self.found_in(group, at, offsets));
         Ok(())
     }
 }

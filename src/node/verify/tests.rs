@@ -279,3 +279,23 @@ fn the_newest_state_has_the_commands_that_are_committed_and_its_time_does_not_go
     let partition = newest_state(&group).unwrap().view().partition().unwrap();
     assert_eq!((partition.tail.0, partition.timestamp.0), (3, 60_000));
 }
+
+#[tokio::test]
+async fn compacted_records_are_no_loss_but_a_missing_piece_is() {
+    let disk = node_with(Log::compacted(10).in_segments()).await;
+    lose(&disk, &[3, 5]);
+    assert_eq!(damage(&disk, "/1").await, [""; 0]);
+    lose(&disk, &[7]);
+    assert_eq!(
+        damage(&disk, "/1").await,
+        ["1: compacted records are missing or unreadable, starting with entry 8 (1..4)"]
+    );
+}
+
+#[tokio::test]
+async fn a_piece_may_be_in_the_journal_but_not_before_the_start_of_a_voters_log() {
+    let log = Log::compacted(10);
+    assert_eq!(damage(&node_with(Held { based: 8, ..log.in_segments() }).await, "/1").await, [""; 0]);
+    let found = damage(&node_with(Held { from: 8, ..log.in_segments() }).await, "/1").await;
+    assert_eq!(found, ["1: compacted records are missing or unreadable, starting with entry 8 (1..2)"]);
+}

@@ -142,7 +142,7 @@ fn partition_status(partition: PartitionStatus) -> wire::PartitionStatus {
 }
 
 fn verified(answer: VerifyAnswer) -> wire::VerifyResponse {
-    let VerifyAnswer { kept, first, start, sum, bytes, damage } = answer;
+    let VerifyAnswer { kept, first, start, needed_index, sum, bytes, damage } = answer;
     let damage = damage.map(|damage| wire::VerifyDamage {
         reason: chain(&damage.error),
         next_after_index: damage.next_start.unwrap_or_default().0,
@@ -161,6 +161,7 @@ fn verified(answer: VerifyAnswer) -> wire::VerifyResponse {
         first_offset: Some(first.0),
         agreed_start: start.map(|start| start.0),
         state_differs_at: 0,
+        needed_index: needed_index.map(|index| index.0),
     }
 }
 

@@ -41,6 +41,7 @@ pub(super) fn topic(topic: Topic) -> wire::Topic {
         created_ms: topic.created.0,
         replication: topic.replication,
         retention: None,
+        compaction: None,
     }
 }
 

@@ -76,9 +76,9 @@ impl wire::log_server::Log for GrpcService {
                 return Err(self.service.error_at(&target, Cause::Invalid(what.into())).into());
             }
         };
-        let wire::ReadRequest { follow, count_max, stale, bytes_max, .. } = *asked;
-        let asked =
-            ReadRequest { from, follow, count_max, stale, bytes_max, bookmark: asked.bookmark.map(Bookmark::from) };
+        let wire::ReadRequest { follow, count_max, stale, bytes_max, accepts_gaps, .. } = *asked;
+        let bookmark = asked.bookmark.map(Bookmark::from);
+        let asked = ReadRequest { from, follow, count_max, stale, bytes_max, bookmark, accepts_gaps };
         let answers = self.service.read(target, asked).await?;
         Ok(Response::new(ReceiverStream::new(answers).map(read_response).boxed()))
     }
@@ -95,12 +95,16 @@ impl wire::log_server::Log for GrpcService {
             Some(given) => Some(self.service.check_bookmark(&target, given.into(), point).await?.to_wire()),
             None => None,
         };
+        let compaction = self.service.compaction_marks(&target);
         Ok(Response::new(wire::TailResponse {
             bookmark,
             start: point.start.0,
             tail: point.tail.0,
             hash: encode::digest(point.chain),
             leader: self.service.leader(&target).map(encode::leader),
+            compacted_through: compaction.through.0,
+            tombstone_horizon: compaction.horizon.0,
+            dense_from: self.service.compaction_of(&target).map_or(0, |compaction| compaction.clean.0),
         }))
     }
 
@@ -184,9 +188,17 @@ fn stream_response(answer: NumberedOutcome) -> Result<wire::AppendStreamResponse
 
 /// One answer; its room in the node's memory is given back, since the transport takes it now.
 fn read_response(answer: Result<ReadAnswer, ServiceError>) -> Result<wire::ReadResponse, Status> {
-    let ReadAnswer { batches, tail, leader, bookmark, .. } = answer?;
+    let ReadAnswer { batches, tail, leader, bookmark, next, compaction, .. } = answer?;
     let batch =
         |read: ReadBatch| wire::ReadBatch { batch: read.batch, timestamp_ms: read.timestamp.0, hash: read.hash };
     let (batches, leader) = (batches.into_iter().map(batch).collect(), leader.map(encode::leader));
-    Ok(wire::ReadResponse { batches, tail: tail.0, leader, bookmark: bookmark.map(Bookmark::to_wire) })
+    Ok(wire::ReadResponse {
+        batches,
+        tail: tail.0,
+        leader,
+        bookmark: bookmark.map(Bookmark::to_wire),
+        next_offset: next.0,
+        compacted_through: compaction.through.0,
+        tombstone_horizon: compaction.horizon.0,
+    })
 }

@@ -51,7 +51,10 @@ impl wire::records_server::Records for GrpcService {
             Some(PlainFrom::Latest(_)) => ReadFrom::Latest,
         };
         let (wait, bytes_max) = (Duration::from_millis(asked.wait_ms.into()), asked.bytes_max);
-        let found = self.service.fetch(target, (from, bookmark), asked.stale, bytes_max, wait).await?;
+        let found = match asked.accepts_gaps {
+            true => self.service.fetch_over_gaps(target, (from, bookmark), asked.stale, bytes_max, wait).await?,
+            false => self.service.fetch(target, (from, bookmark), asked.stale, bytes_max, wait).await?,
+        };
         Ok(Response::new(taken_apart(found, asked.count_max, bytes_max)))
     }
 }
@@ -89,9 +92,13 @@ fn taken_apart(found: ReadAnswer, count_max: u32, bytes_max: u32) -> wire::ReadR
         bytes_left = bytes_left.saturating_sub(bytes);
         records.push(record);
     }
-    let next_offset = records.last().map_or(found.from.0, |last| last.offset + 1);
+    // An answer without records may still have passed a gap.
+    let next_offset = records.last().map_or(found.next.0, |last| last.offset + 1);
     let last_batch = found.batches.iter().rfind(|read| read.base_offset.0 < next_offset);
-    let after = |first: Bookmark| first.moved(Offset(next_offset), last_batch.map_or(first.hash, |read| read.hash));
+    let after = |first: Bookmark| match first.offset.0 == next_offset {
+        true => first,
+        false => first.moved(Offset(next_offset), last_batch.map_or(0, |read| read.hash)),
+    };
     let bookmark = found.bookmark.map(after).map(Bookmark::to_wire);
     let (tail, leader) = (found.tail.0.max(next_offset), found.leader.map(encode::leader));
     wire::ReadRecordsResponse { records, next_offset, tail, leader, bookmark }

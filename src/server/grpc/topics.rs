@@ -3,9 +3,13 @@
 use super::{encode, GrpcService};
 use crate::client::{NewTopic, Topic};
 use crate::common::access::Operation;
-use crate::common::wire;
+use crate::common::ids::GroupId;
+use crate::common::wire::compaction_status::{FinishedPass, Pass};
+use crate::common::wire::{self, topics_client::TopicsClient};
+use crate::server::hop::is_passed_on;
 use crate::server::rpc::Reply;
-use crate::state::catalog::{SettingsChange, TopicDefaults, TopicSettings};
+use crate::server::service::{CleanupChange, CompactionReport};
+use crate::state::catalog::TopicDefaults;
 use tonic::{Request, Response};
 
 /// Zero leaves the choice to the cluster.
@@ -13,20 +17,39 @@ fn chosen(number: u32) -> Option<u32> {
     (number > 0).then_some(number)
 }
 
-fn to_settings_change(retention: Option<wire::Retention>) -> SettingsChange {
-    match retention {
-        None => SettingsChange::default(),
-        Some(wire::Retention { age_ms, bytes }) => {
-            SettingsChange { retention_ms: Some(age_ms), retention_bytes: Some(bytes), has_log_time: None }
-        }
+fn cleanup_change(retention: Option<wire::Retention>, compaction: Option<wire::CompactionSettings>) -> CleanupChange {
+    CleanupChange { retention: retention.map(Into::into), compaction: compaction.unwrap_or_default().into() }
+}
+
+fn compaction_status(raft_group: GroupId, report: CompactionReport) -> wire::CompactionStatus {
+    let status = wire::CompactionStatus {
+        enabled: report.is_enabled,
+        group: raft_group.0,
+        start: report.start.0,
+        tail: report.tail.0,
+        stuck: report.stuck.unwrap_or_default(),
+        ..Default::default()
+    };
+    let Some(state) = report.state else { return status };
+    wire::CompactionStatus {
+        cleaned_up_to: state.clean.0,
+        pass: state.pass.as_ref().map(|pass| Pass { cursor: pass.cursor.0, through: pass.through.0 }),
+        last_pass: state.last.as_ref().map(|pass| FinishedPass {
+            through: pass.through.0,
+            time_ms: pass.time.0,
+            took_ms: pass.took_ms,
+        }),
+        saved_bytes: state.saved_bytes,
+        requested: state.requested.0,
+        served: state.served.0,
+        ..status
     }
 }
 
 impl GrpcService {
     fn to_wire(&self, topic: Topic) -> wire::Topic {
-        let settings = self.service.settings_of(&topic.name).unwrap_or_default();
-        let retention = wire::Retention { age_ms: settings.retention_ms, bytes: settings.retention_bytes };
-        wire::Topic { retention: Some(retention), ..encode::topic(topic) }
+        let (retention, compaction) = self.service.cleanup_settings(&topic.name).unwrap_or_default();
+        wire::Topic { retention: Some(retention.into()), compaction: Some(compaction.into()), ..encode::topic(topic) }
     }
 }
 
@@ -39,8 +62,8 @@ impl wire::topics_server::Topics for GrpcService {
             replication: chosen(asked.replication),
             batch_bytes_max: chosen(asked.batch_bytes_max),
         };
-        let settings = TopicSettings::default().with(to_settings_change(asked.retention));
-        let created = self.service.create_topic(&asked.name, &new, settings).await?;
+        let cleanup = cleanup_change(asked.retention, asked.compaction);
+        let created = self.service.create_with_cleanup(&asked.name, &new, cleanup).await?;
         Ok(Response::new(self.to_wire(created)))
     }
 
@@ -66,13 +89,11 @@ impl wire::topics_server::Topics for GrpcService {
     }
 
     async fn alter_topic(&self, request: Request<wire::AlterTopicRequest>) -> Reply<wire::Topic> {
-        let wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention } = request.into_inner();
-        let altered = match retention {
-            None => self.service.alter_topic(&name, partitions, batch_bytes_max).await?,
-            Some(_) => {
-                let change = to_settings_change(retention);
-                self.service.alter_and_set_topic(&name, partitions, batch_bytes_max, change).await?
-            }
+        let wire::AlterTopicRequest { name, partitions, batch_bytes_max, retention, compaction } = request.into_inner();
+        let cleanup = cleanup_change(retention, compaction);
+        let altered = match cleanup == CleanupChange::default() {
+            true => self.service.alter_topic(&name, partitions, batch_bytes_max).await?,
+            false => self.service.alter_with_cleanup(&name, partitions, batch_bytes_max, cleanup).await?,
         };
         Ok(Response::new(self.to_wire(altered)))
     }
@@ -81,6 +102,29 @@ impl wire::topics_server::Topics for GrpcService {
         let wire::DeleteTopicRequest { name, force } = request.into_inner();
         self.service.delete_topic(&name, force).await?;
         Ok(Response::new(wire::DeleteTopicResponse {}))
+    }
+
+    async fn compact_partition(
+        &self,
+        request: Request<wire::CompactPartitionRequest>,
+    ) -> Reply<wire::CompactPartitionResponse> {
+        let asked = request.into_inner();
+        let target = self.service.target_for(Operation::Delete, &asked.topic, asked.partition).await?;
+        let index = self.service.request_compaction(&target).await?;
+        Ok(Response::new(wire::CompactPartitionResponse { request: index.0 }))
+    }
+
+    async fn describe_compaction(
+        &self,
+        request: Request<wire::DescribeCompactionRequest>,
+    ) -> Reply<wire::CompactionStatus> {
+        let (is_forwarded, asked) = (is_passed_on(&request), request.into_inner());
+        let target = self.service.target_for(Operation::Describe, &asked.topic, asked.partition).await?;
+        if let Some(leader) = self.service.leads_elsewhere(&asked.topic, asked.partition).filter(|_| !is_forwarded) {
+            let call = |channel, asked| async move { TopicsClient::new(channel).describe_compaction(asked).await };
+            return self.service.hop(leader).for_read().call(asked, call).await?;
+        }
+        Ok(Response::new(compaction_status(target.group(), self.service.compaction_report(&target).await?)))
     }
 
     async fn defaults(&self, request: Request<wire::TopicDefaults>) -> Reply<wire::TopicDefaults> {

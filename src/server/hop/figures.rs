@@ -17,6 +17,8 @@ const HOLDINGS_BYTES_MAX: usize = 32 << 20;
 #[derive(Default)]
 pub struct Holdings {
     pub replicas: Vec<ReplicaMetrics>,
+    /// How many offsets of each replica have no record because of compaction.
+    pub gaps: BTreeMap<(GroupId, ReplicaId), u64>,
     /// Empty unless they were asked for, and the node has a replica of their log.
     pub consumers: Vec<GroupOffsets>,
 }
@@ -63,6 +65,7 @@ impl From<Holdings> for MeasureReplicasResponse {
             bytes: replica.bytes,
             led_records: replica.led.records,
             led_bytes: replica.led.bytes,
+            gaps: holdings.gaps.get(&(replica.group, replica.id)).copied().unwrap_or_default(),
         });
         let consumers = holdings.consumers.into_iter().map(|group| Consumers {
             name: group.name.to_string(),
@@ -79,6 +82,8 @@ impl From<Holdings> for MeasureReplicasResponse {
 
 impl From<MeasureReplicasResponse> for Holdings {
     fn from(answer: MeasureReplicasResponse) -> Holdings {
+        let compacted = answer.replicas.iter().filter(|replica| replica.gaps > 0);
+        let gaps = compacted.map(|replica| ((GroupId(replica.group), ReplicaId(replica.id)), replica.gaps)).collect();
         let replicas = answer.replicas.into_iter().map(|replica| ReplicaMetrics {
             group: GroupId(replica.group),
             id: ReplicaId(replica.id),
@@ -92,6 +97,6 @@ impl From<MeasureReplicasResponse> for Holdings {
             members: group.members,
             offsets: group.offsets.into_iter().map(|one| (GroupId(one.group), Offset(one.offset))).collect(),
         });
-        Holdings { replicas: replicas.collect(), consumers: consumers.collect() }
+        Holdings { replicas: replicas.collect(), gaps, consumers: consumers.collect() }
     }
 }

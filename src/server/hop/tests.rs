@@ -57,7 +57,8 @@ async fn an_error_of_the_other_node_is_handed_on_and_a_broken_connection_is_in_d
 fn holdings_reach_another_node_whole() {
     use crate::common::wire::measure_replicas_response::{Consumers, Position, Replica};
     use crate::common::wire::MeasureReplicasResponse;
-    let replicas = vec![Replica { group: 1, id: 2, start: 3, tail: 4, bytes: 5, led_records: 6, led_bytes: 7 }];
+    let replicas =
+        vec![Replica { group: 1, id: 2, start: 3, tail: 4, bytes: 5, led_records: 6, led_bytes: 7, gaps: 11 }];
     let consumers = vec![Consumers { name: "g".into(), members: 8, offsets: vec![Position { group: 9, offset: 10 }] }];
     let sent = MeasureReplicasResponse { replicas, consumers };
     assert_eq!(MeasureReplicasResponse::from(Holdings::from(sent.clone())), sent);

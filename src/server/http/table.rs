@@ -76,10 +76,13 @@ pub(super) fn text(
     let help = "Time to write and sync a group commit to the journal (write-ahead log)";
     table.durations("balsa_journal_sync_duration_seconds", help, &metrics.journal_syncs);
     table.standstills(metrics);
+    table.compaction(metrics);
     table.process(started);
     if let Some(figures) = figures {
         table.node(figures);
         table.partitions(&figures.partitions);
+        let help = "Partitions led by this node whose compaction pass cannot continue";
+        table.gauge("balsa_compaction_stuck_partitions", help, figures.partitions.compaction_stuck);
         table.peers(figures);
         table.timings(&figures.timings);
         table.topics(&figures.named);
@@ -148,6 +151,14 @@ impl Table {
         }
         let help = "Time that the node spent in stalls of 100 ms or longer";
         self.0.register("balsa_standstill_seconds", help, family);
+    }
+
+    fn compaction(&mut self, metrics: &Metrics) {
+        let work = &metrics.compaction;
+        self.counter("balsa_compaction_passes", "Compaction passes that this node finished", work.passes.get());
+        self.counter("balsa_compaction_read_bytes", "Bytes that compaction passes read", work.read_bytes.get());
+        let help = "Bytes that compaction passes appended again, before replication";
+        self.counter("balsa_compaction_written_bytes", help, work.written_bytes.get());
     }
 
     fn durations(&mut self, name: &str, help: &str, durations: &Durations) {

@@ -188,6 +188,7 @@ fn figures() -> Figures {
         level: Level(2),
         catalog_led: true,
         partitions: PartitionFigures {
+            compaction_stuck: 77,
             all: 21,
             without_leader: 22,
             without_majority: 23,
@@ -227,6 +228,9 @@ fn each_number_stands_under_its_own_name() {
     (2..).zip(counters).for_each(|(amount, counter)| counter.add(amount));
     metrics.connections.set(8);
     metrics.leader_changes.add(65);
+    metrics.compaction.passes.add(74);
+    metrics.compaction.read_bytes.add(75);
+    metrics.compaction.written_bytes.add(76);
     metrics.keys.requests[KeyOperation::Write as usize].add(66);
     metrics.keys.failures[Failure::NoQuorum as usize].add(67);
     metrics.keys.durations.add(Duration::ZERO, 68);
@@ -254,7 +258,8 @@ fn each_number_stands_under_its_own_name() {
         follower_lag_entries{peer="2"} 53, keys_bytes 60, keys_live_bytes 61, keys_limit_bytes 16711680,
         last_backup_age_seconds 62.5, peer_round_trip_seconds{peer="2"} 0.063, peer_clock_skew_seconds{peer="2"} -0.064,
         leader_changes_total 65, key_requests_total{operation="write"} 66, key_failures_total{reason="no_quorum"} 67,
-        key_duration_seconds_count 68"#;
+        key_duration_seconds_count 68, compaction_passes_total 74, compaction_read_bytes_total 75,
+        compaction_written_bytes_total 76, compaction_stuck_partitions 77"#;
     for series in expected.replace('\n', " ").split(", ") {
         assert!(text.contains(&format!("\nbalsa_{}\n", series.trim())), "{series} is not in {text}");
     }

@@ -11,7 +11,7 @@ use super::Handlers;
 use crate::common::access::Operation;
 use crate::common::limits::BATCH_BYTES_MAX;
 use crate::server::service::ServiceError;
-use crate::state::catalog::{ConfigureTopic, SettingsChange, TopicSettings};
+use crate::state::catalog::{list_items, ConfigureTopic, KeptSettings, SettingsChange, TopicSettings};
 
 const OF_TOPIC: i8 = 2;
 const OF_BROKER: i8 = 4;
@@ -31,11 +31,13 @@ const LIST: i8 = 7;
 /// What can be done to a setting.
 const OP_SET: i8 = 0;
 const OP_DELETE: i8 = 1;
+const OP_APPEND: i8 = 2;
+const OP_SUBTRACT: i8 = 3;
 
 /// The largest batch as Kafka has it by default: it adds what once stood before a message.
 const KAFKAS_BATCH_BYTES: i64 = BATCH_BYTES_MAX as i64 + 12;
 
-/// What is kept, with Kafka's default. Only an empty `cleanup.policy` changes anything.
+/// What is kept, with Kafka's default. Only the settings of `Cleanup` have an effect.
 const KEPT: [(&str, &str, i8); 33] = [
     ("compression.gzip.level", "-1", INT),
     ("compression.lz4.level", "9", INT),
@@ -133,6 +135,23 @@ pub fn change_of(name: &str, value: Option<&str>, configure: &mut ConfigureTopic
     Ok(())
 }
 
+/// The value of a list after items are appended or subtracted.
+fn edited_list(present: &KeptSettings, name: &str, operation: i8, items: &str) -> Result<String, Refusal> {
+    let (Some((_, default, LIST)), OP_APPEND | OP_SUBTRACT) = (KEPT.iter().find(|known| known.0 == name), operation)
+    else {
+        return Err((errors::INVALID_CONFIG, format!("cannot append to or subtract from {name}: it is not a list")));
+    };
+    let mut list = Vec::from_iter(list_items(present.get(name).map_or(default, |value| value)));
+    for item in list_items(items) {
+        match operation {
+            OP_SUBTRACT => list.retain(|listed| *listed != item),
+            _ if list.contains(&item) => {}
+            _ => list.push(item),
+        }
+    }
+    Ok(list.join(","))
+}
+
 /// Refuses what is no value of its kind, and what would promise something that Balsa does not do.
 fn check_kept(name: &str, value: &str, kind: i8) -> Result<(), String> {
     let is_of_kind = match kind {
@@ -152,8 +171,7 @@ fn check_kept(name: &str, value: &str, kind: i8) -> Result<(), String> {
         ("max.decompressed.message.bytes", _) => Err(format!(
             "{name} cannot be below {BATCH_BYTES_MAX}: that is Balsa's limit for the records of all topics"
         )),
-        ("cleanup.policy", "delete" | "") | ("remote.storage.enable", "false") => Ok(()),
-        ("cleanup.policy", _) => Err(format!("cleanup.policy cannot be {value:?}: Balsa does not compact topics")),
+        ("remote.storage.enable", "false") => Ok(()),
         ("remote.storage.enable", _) => Err("Balsa does not support remote storage".into()),
         ("min.insync.replicas", "1" | "2") => Ok(()),
         ("min.insync.replicas", _) => Err("Balsa waits for a majority: min.insync.replicas can be 1 or 2".into()),
@@ -238,14 +256,14 @@ impl Handlers {
     ) -> AlterConfigsResponse {
         let mut responses = Vec::new();
         for IncrementalResource { resource_type, resource_name, configs } in request.resources {
-            let mut change = ConfigureTopic::default();
+            let (mut change, present) = (ConfigureTopic::default(), self.service.kept_settings(&resource_name));
             let read = configs.iter().try_for_each(|one| match one.config_operation {
                 OP_SET => change_of(&one.name, one.value.as_deref(), &mut change),
                 OP_DELETE => change_of(&one.name, None, &mut change),
-                _ => Err((
-                    errors::INVALID_CONFIG,
-                    format!("cannot append to or subtract from {}: it is not a list", one.name),
-                )),
+                operation => {
+                    let items = one.value.as_deref().unwrap_or_default();
+                    change_of(&one.name, Some(&edited_list(&present, &one.name, operation, items)?), &mut change)
+                }
             });
             let altered = self.alter((resource_type, &resource_name), read.map(|()| change), request.validate_only);
             responses.push(to_response(altered.await, resource_type, resource_name));
@@ -253,14 +271,8 @@ impl Handlers {
         AlterConfigsResponse { responses, throttle_time_ms: 0 }
     }
 
-    /// A leader of 0.3.0 would apply the topic's retention despite an empty policy.
-    pub(super) fn check_policy(&self, configure: &ConfigureTopic) -> Result<(), Refusal> {
-        match configure.kept.get("cleanup.policy") {
-            Some(Some(policy)) if policy.is_empty() && !self.service.is_at_level_4() => {
-                Err((errors::INVALID_CONFIG, "cleanup.policy can be empty once all nodes run 0.4.0 or later".into()))
-            }
-            _ => Ok(()),
-        }
+    pub(super) async fn check_cleanup(&self, present: &KeptSettings, change: &ConfigureTopic) -> Result<(), Refusal> {
+        self.service.check_cleanup(present, change).await.map_err(|error| (errors::INVALID_CONFIG, error.to_string()))
     }
 
     async fn alter(
@@ -277,8 +289,8 @@ impl Handlers {
             return Err((errors::INVALID_REQUEST, text));
         }
         let configure = ConfigureTopic { name: name.into(), ..change? };
-        self.check_policy(&configure)?;
         self.service.topic_for(Operation::AlterConfigs, name).await.map_err(to_refusal)?;
+        self.check_cleanup(&self.service.kept_settings(name), &configure).await?;
         if validate_only {
             return Ok(());
         }

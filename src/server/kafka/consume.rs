@@ -187,14 +187,21 @@ impl Handlers {
         let partition_index = asked.partition_index;
         let trimmed = async {
             let target = self.target(Operation::Delete, &topic, partition_index).await?;
+            let cleanup = self.service.cleanup_of(&topic);
+            if cleanup.compacts && !cleanup.deletes {
+                return Ok(None);
+            }
             let below = match asked.offset {
                 -1 => self.service.agreed_tail(&target).await?.tail,
                 number => offset(number),
             };
-            self.service.trim(&target, below).await
+            self.service.trim(&target, below).await.map(Some)
         };
         match trimmed.await {
-            Ok(start) => DeletedRecords { partition_index, low_watermark: start.0 as i64, error_code: NONE },
+            Ok(None) => {
+                DeletedRecords { partition_index, error_code: errors::POLICY_VIOLATION, ..DeletedRecords::default() }
+            }
+            Ok(Some(start)) => DeletedRecords { partition_index, low_watermark: start.0 as i64, error_code: NONE },
             Err(error) => {
                 let error_code = match &error.cause {
                     Cause::Rejected { .. } => errors::OFFSET_OUT_OF_RANGE,

@@ -46,6 +46,7 @@ pub const INVALID_REPLICATION_FACTOR: i16 = 38;
 pub const INVALID_REPLICA_ASSIGNMENT: i16 = 39;
 pub const INVALID_CONFIG: i16 = 40;
 pub const INVALID_REQUEST: i16 = 42;
+pub const POLICY_VIOLATION: i16 = 44;
 pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 pub const INVALID_PRODUCER_EPOCH: i16 = 47;
@@ -109,6 +110,7 @@ pub fn code_of(error: &ServiceError) -> i16 {
         Cause::Denied { .. } | Cause::Unauthenticated(_) => CLUSTER_AUTHORIZATION_FAILED,
         Cause::TooLarge { .. } => MESSAGE_TOO_LARGE,
         Cause::Batch(error) => code_of_batch(&PackedError::Batch(error.clone())),
+        Cause::KeyMissing { .. } => INVALID_RECORD,
         Cause::Packed(error) => code_of_batch(error),
         Cause::UnknownTopic(_) | Cause::UnknownPartition { .. } => UNKNOWN_TOPIC_OR_PARTITION,
         Cause::TopicExists(_) => TOPIC_ALREADY_EXISTS,

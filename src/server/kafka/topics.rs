@@ -81,7 +81,7 @@ impl Handlers {
         for ConfigValue { name, value } in configs {
             change_of(&name, value.as_deref(), &mut configure)?;
         }
-        self.check_policy(&configure)?;
+        self.check_cleanup(&Default::default(), &configure).await?;
         let ConfigureTopic { change, batch_bytes_max, kept, .. } = configure;
         let new = NewTopic { partitions: Some(partitions), replication, batch_bytes_max };
         if validate_only {
@@ -92,11 +92,7 @@ impl Handlers {
             };
         }
         let settings = TopicSettings::default().with(change);
-        let topic = self.service.create_topic(&name, &new, settings).await.map_err(to_refusal)?;
-        if !kept.is_empty() {
-            let configure = ConfigureTopic { name: name.as_str().into(), kept, ..ConfigureTopic::default() };
-            self.service.configure_new_topic(configure).await.map_err(to_refusal)?;
-        }
+        let topic = self.service.create_configured_topic(&name, &new, settings, kept).await.map_err(to_refusal)?;
         let Topic { id, partitions, replication, .. } = topic;
         Ok(CreatedTopic {
             name,

@@ -131,7 +131,7 @@ fn to_wire(error: &ServiceError) -> (Code, wire::ErrorDetail) {
         Cause::Batch(error) | Cause::Packed(PackedError::Batch(error)) => {
             (Code::InvalidArgument, batch_reason(error), 0, 0)
         }
-        Cause::Packed(_) => (Code::InvalidArgument, Reason::InvalidArgument, 0, 0),
+        Cause::Packed(_) | Cause::KeyMissing { .. } => (Code::InvalidArgument, Reason::InvalidArgument, 0, 0),
         Cause::Unauthenticated(_) => (Code::Unauthenticated, Reason::Unauthenticated, 0, 0),
         Cause::Denied { .. } => (Code::PermissionDenied, Reason::PermissionDenied, 0, 0),
         Cause::Access { fault: AccessFault::Full, .. } => (Code::ResourceExhausted, Reason::LimitReached, 0, 0),

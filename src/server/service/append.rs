@@ -51,6 +51,7 @@ pub(super) fn check_name(what: &'static str, name: &str) -> Result<(), Cause> {
 /// Checks an append against its topic and turns it into a command. The only full check a batch gets on the server.
 fn command(target: &Target, batch: Bytes, conditions: AppendConditions) -> Result<Bytes, Cause> {
     batch::validate(&batch, target.topic.batch_bytes_max as usize)?;
+    target.check_keys(&batch)?;
     let AppendConditions { expected_offset, fence: fenced } = conditions;
     let command = AppendCommand { expected_offset, fence: fenced.map(fence).transpose()?, batch };
     Ok(PartitionCommand::Append(command).encode())
@@ -75,6 +76,7 @@ pub(super) fn commands(
     builder.reserve(count, count * command.batch_at() + batches.len());
     let checked = batch::split(&batches).try_for_each(|batch| {
         batch::validate(&batch, target.topic.batch_bytes_max as usize)?;
+        target.check_keys(&batch)?;
         if !builder.has_room(command.batch_at() + batch.len()) {
             entries.extend(builder.take());
         }

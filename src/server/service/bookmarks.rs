@@ -65,16 +65,21 @@ impl Service {
         Digest(id.into()).short().max(1)
     }
 
-    /// The hash at the record before an offset; `None` if that is trimmed or damaged.
+    /// The hash at the record before an offset; `None` if that is trimmed, compacted away or damaged.
     async fn hash_before(&self, target: &Target, offset: Offset) -> Result<Option<u64>, Cause> {
         let Some(last) = offset.0.checked_sub(1).map(Offset) else { return Ok(None) };
         let _room = self.read_room.take(BATCH_BYTES_MAX).await?;
         for _ in 0..=MOVES_MAX {
-            let outcome = self.router.driver().read(target.group(), last, 1).await;
+            let outcome = self.router.read(target.group(), last, 1).await;
             match outcome.map_err(|source| Cause::Command { what: target.to_string(), source })? {
-                ReadOutcome::Batches(batches) => return Ok(batches.first().map(|batch| batch.hash)),
+                ReadOutcome::Batches(batches) => {
+                    return Ok(batches.first().filter(|batch| batch.base_offset <= last).map(|batch| batch.hash))
+                }
                 ReadOutcome::Moved(_) => {}
-                ReadOutcome::NotYet | ReadOutcome::Trimmed { .. } | ReadOutcome::Failed(_) => break,
+                ReadOutcome::NotYet
+                | ReadOutcome::Gap { .. }
+                | ReadOutcome::Trimmed { .. }
+                | ReadOutcome::Failed(_) => break,
             }
         }
         Ok(None)

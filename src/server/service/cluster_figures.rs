@@ -70,24 +70,32 @@ impl TopicFigures {
 
 /// The replicas of each partition that answered.
 #[derive(Default)]
-struct Replicas(BTreeMap<GroupId, Vec<ReplicaMetrics>>);
+struct Replicas {
+    metrics: BTreeMap<GroupId, Vec<ReplicaMetrics>>,
+    gaps: BTreeMap<(GroupId, ReplicaId), u64>,
+}
 
 impl Replicas {
     fn add(&mut self, replicas: Vec<ReplicaMetrics>) {
-        replicas.into_iter().for_each(|replica| self.0.entry(replica.group).or_default().push(replica));
+        replicas.into_iter().for_each(|replica| self.metrics.entry(replica.group).or_default().push(replica));
     }
 
     /// The one that has come furthest.
     fn newest(&self, group: GroupId) -> Option<&ReplicaMetrics> {
-        self.0.get(&group)?.iter().max_by_key(|replica| (replica.tail, replica.start))
+        self.metrics.get(&group)?.iter().max_by_key(|replica| (replica.tail, replica.start))
+    }
+
+    fn records_of(&self, replica: &ReplicaMetrics) -> u64 {
+        let gaps = self.gaps.get(&(replica.group, replica.id)).copied().unwrap_or_default();
+        replica.tail.0.saturating_sub(replica.start.0).saturating_sub(gaps)
     }
 
     fn of_topic(&self, topic: &Topic) -> TopicFigures {
         let newest = || topic.groups.iter().filter_map(|group| self.newest(*group));
-        let all = || topic.groups.iter().filter_map(|group| self.0.get(group)).flatten();
+        let all = || topic.groups.iter().filter_map(|group| self.metrics.get(group)).flatten();
         TopicFigures {
             name: topic.name.clone(),
-            records: newest().map(|replica| replica.tail.0.saturating_sub(replica.start.0)).sum(),
+            records: newest().map(|replica| self.records_of(replica)).sum(),
             bytes: newest().map(|replica| replica.bytes).sum(),
             disk_bytes: all().map(|replica| replica.bytes).sum(),
             silent_partitions: (topic.groups.len() - newest().count()) as u32,
@@ -133,7 +141,8 @@ impl Service {
         // Read before the tails, a position is never ahead of the replica that it was read from.
         let consumers = if with_consumers { self.group_offsets().await } else { Vec::new() };
         let replicas = self.router.driver().figures().await.ok_or(Cause::ShuttingDown)?;
-        Ok(Holdings { replicas, consumers })
+        let gaps = replicas.iter().filter_map(|it| Some(((it.group, it.id), self.gaps_in(it.group)?))).collect();
+        Ok(Holdings { replicas, gaps, consumers })
     }
 
     async fn gather(&self, with_consumers: bool) -> ClusterFigures {
@@ -143,6 +152,7 @@ impl Service {
         let (mut replicas, mut consumers) = (Replicas::default(), Vec::new());
         for holdings in join_all(asked).await.into_iter().flatten() {
             replicas.add(holdings.replicas);
+            replicas.gaps.extend(holdings.gaps);
             consumers.extend(holdings.consumers);
             tokio::task::yield_now().await;
         }

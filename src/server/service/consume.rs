@@ -8,7 +8,7 @@ use super::target::hold_within;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::common::access::Operation;
-use crate::common::ids::{Offset, Term};
+use crate::common::ids::{Offset, Term, TimestampMs};
 use crate::common::limits::{BATCH_BYTES_MAX, READ_RESPONSE_BYTES_MAX};
 use crate::group::driver::{ReadOutcome, TailPoint};
 use crate::group::replica::Role;
@@ -116,7 +116,7 @@ impl Service {
         }
         let bytes_max = position.bytes_max.clamp(1, left);
         let mut room = self.read_room.take(bytes_max + BATCH_BYTES_MAX).await?;
-        let outcome = driver.read(group, position.offset, bytes_max).await;
+        let outcome = self.router.read(group, position.offset, bytes_max).await;
         match outcome.map_err(|source| Cause::Command { what: what(), source })? {
             ReadOutcome::Batches(batches) => {
                 room.shrink_to(batches.iter().map(|batch| batch.batch.len()).sum());
@@ -130,6 +130,10 @@ impl Service {
                 };
                 let batches = batches.into_iter().map(timed).collect();
                 Ok(Found { batches, room: Some(room), ..nothing })
+            }
+            ReadOutcome::Gap { end } => {
+                let empty = ReadBatch::of(batch::empty_batch(position.offset..end), TimestampMs::ZERO, 0);
+                Ok(Found { batches: Vec::from_iter(empty), ..nothing })
             }
             ReadOutcome::Trimmed { start } => Err(Cause::Trimmed { what: what(), wanted: position.offset, start }),
             ReadOutcome::Failed(source) => Err(Cause::Storage { what: what(), source }),
@@ -175,7 +179,7 @@ impl Service {
 impl Found {
     /// There is more than the reader takes of this partition at a time.
     fn leaves_some(&self) -> bool {
-        self.batches.last().is_some_and(|last| last.base_offset.plus(u64::from(last.count)) < self.tail)
+        self.batches.last().is_some_and(|last| last.end() < self.tail)
     }
 
     fn bytes(&self) -> usize {
@@ -188,11 +192,7 @@ fn log_timed(read: ReadBatch) -> ReadBatch {
 }
 
 /// The same records in batches that anybody can read.
-pub(super) fn unpacked(read: &ReadBatch) -> impl Iterator<Item = ReadBatch> {
+pub(super) fn unpacked(read: &ReadBatch) -> impl Iterator<Item = ReadBatch> + '_ {
     let plain = batch::unpack(&read.batch).expect("it was unpacked before it was stored");
-    let (timestamp, hash) = (read.timestamp, read.hash);
-    plain.into_iter().map(move |batch| {
-        let summary = batch::peek(&batch).expect("it was just made");
-        ReadBatch { batch, base_offset: summary.base_offset, count: summary.count, timestamp, hash }
-    })
+    plain.into_iter().map(|batch| read.with_batch(batch))
 }

@@ -1,6 +1,8 @@
 //! Serves a log in chunks, for backups.
 //!
 //! Appends have priority: while this node's journal is busy, chunks are small and have pauses between them.
+//!
+//! A compacted replica keeps its files while a backup copies them. Otherwise each pass would restart the copy.
 
 use super::{Cause, Service, ServiceError};
 use crate::client::LogPiece;
@@ -10,7 +12,7 @@ use crate::group::driver::{CommandError, Frames};
 use crate::group::quarantine::DivergenceKind;
 use crate::state::catalog::GroupStanding;
 use crate::storage::journal::base::Base;
-use crate::storage::segments::SegmentsError;
+use crate::storage::segments::{SegmentsError, StoredFrame};
 use bytes::{Bytes, BytesMut};
 use std::time::Duration;
 use tokio::sync::Mutex;
@@ -59,6 +61,7 @@ impl Service {
         }
         let failed = |source| Cause::Command { what: what.clone(), source };
         let driver = self.router.driver();
+        let compacts = catalog.partition(group).is_some_and(|partition| catalog.cleanup(partition.topic).compacts);
         match piece {
             LogPiece::Newest => {
                 let newest = async {
@@ -71,11 +74,20 @@ impl Service {
                 }
             }
             LogPiece::Oldest => {
+                if compacts {
+                    driver.hold_files(group).await;
+                }
                 let oldest = driver.oldest_base(group).await.map_err(failed)?;
                 Ok(encoded(&oldest.map_err(|error| self.unreadable(&what, &error))?))
             }
             LogPiece::Frames { from, end } => match self.paced_frames(group, (from, end)).await.map_err(failed)? {
-                Ok(Frames::Stored(frames)) => Ok(frames),
+                Ok(Frames::Stored(frames)) => {
+                    // The last chunk needs no hold, and frequent small backups would renew it for ever.
+                    if compacts && !reaches(&frames, end) {
+                        driver.hold_files(group).await;
+                    }
+                    Ok(frames)
+                }
                 Ok(Frames::Trimmed) => Ok(Bytes::new()),
                 Ok(Frames::NotYet) => {
                     Err(Cause::Overloaded(format!("node {} lacks entry {from} of {what}", self.node())).into())
@@ -121,6 +133,11 @@ impl Service {
     fn unreadable(&self, what: &str, error: &SegmentsError) -> Cause {
         Cause::Overloaded(format!("node {} cannot read {what}: {error}", self.node()))
     }
+}
+
+/// Whether these frames include the last entry before `end`.
+fn reaches(frames: &Bytes, end: LogIndex) -> bool {
+    StoredFrame::all_in(frames.clone()).is_ok_and(|all| all.last().is_some_and(|last| last.index().next() >= end))
 }
 
 fn encoded(base: &Base) -> Bytes {

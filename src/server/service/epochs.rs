@@ -18,7 +18,9 @@ impl Service {
             return Ok((term, point.tail));
         };
         let Some((_, found)) = later.checked_sub(1).map(|before| runs[before]) else {
-            return Ok((term, point.start)); // it ended in what is trimmed
+            // It ended before the oldest entry.
+            let compacted = self.compaction_of(target).map(|compaction| compaction.end_of_old_term(term));
+            return Ok((term, compacted.unwrap_or_default().max(point.start)));
         };
         let mut walk = Walk::new(group, LogIndex(first.0 - 1), *first, u64::MAX, None);
         match self.walked(group, &mut walk).await? {

@@ -69,6 +69,7 @@ impl ServiceError {
             | Cause::TooLarge { .. }
             | Cause::Batch(_)
             | Cause::Packed(_)
+            | Cause::KeyMissing { .. }
             | Cause::UnknownTopic(_)
             | Cause::UnknownPartition { .. }
             | Cause::TopicExists(_)
@@ -130,6 +131,8 @@ pub enum Cause {
     /// The record batch is refused, which may be compressed.
     #[error("the record batch is refused: {0}")]
     Packed(#[from] PackedError),
+    #[error("topic {topic:?} is compacted, so every record needs a key")]
+    KeyMissing { topic: String },
     /// There is no such topic.
     #[error("there is no topic {0:?}; create it with: balsa topic create {0}")]
     UnknownTopic(String),
@@ -217,6 +220,7 @@ fn bound_text(which: u64) -> &'static str {
             partition::Bound::Offsets | partition::Bound::Producers => "appends to a partition",
             partition::Bound::NumberedProducers => "producers of a partition within an hour",
             partition::Bound::TimestampTypes => "changes of a partition's timestamp type",
+            partition::Bound::Pieces => "entries with compacted records in a partition",
         };
     }
     match catalog::Bound::from_code(which) {
@@ -227,7 +231,7 @@ fn bound_text(which: u64) -> &'static str {
         Some(catalog::Bound::Nodes) => "nodes",
         Some(catalog::Bound::BatchBytes) => "bytes in a batch",
         Some(catalog::Bound::Producers) => "producer ids at once",
-        None if which == catalog::BOUND_OF_KEPT => "bytes of Kafka settings that are stored but ignored",
+        None if which == catalog::BOUND_OF_KEPT => "bytes of Kafka topic settings",
         None if which == crate::state::consumers::machine::BOUND_OF_BYTES => "bytes of consumer group state",
         None => "of its kind",
     }
@@ -290,7 +294,7 @@ mod tests {
             (catalog::Bound::Partitions as u64, "partitions in the cluster"),
             (catalog::Bound::TopicPartitions as u64, "partitions in a topic"),
             (catalog::Bound::Nodes as u64, "nodes"),
-            (catalog::BOUND_OF_KEPT, "bytes of Kafka settings that are stored but ignored"),
+            (catalog::BOUND_OF_KEPT, "bytes of Kafka topic settings"),
             (consumers::machine::BOUND_OF_BYTES, "bytes of consumer group state"),
         ] {
             assert_eq!(

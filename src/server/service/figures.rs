@@ -67,6 +67,8 @@ pub struct PartitionFigures {
     pub led: u64,
     /// Producer sessions in those that are led here.
     pub sessions: u64,
+    /// Led here, with a compaction pass that cannot continue.
+    pub compaction_stuck: u64,
 }
 
 /// Partitions of a topic that have a replica on this node, with their bytes on its disk.
@@ -148,7 +150,11 @@ impl Service {
         reachable: &BTreeSet<NodeId>,
         with_room: &BTreeSet<NodeId>,
     ) -> PartitionFigures {
-        let mut figures = PartitionFigures { moving: catalog.moving().count() as u64, ..PartitionFigures::default() };
+        let mut figures = PartitionFigures {
+            moving: catalog.moving().count() as u64,
+            compaction_stuck: self.stuck_compactions().len() as u64,
+            ..PartitionFigures::default()
+        };
         for partition in catalog.partitions() {
             figures.count(partition, reachable);
             let is_led = self.is_led(partition.group, reachable);

@@ -17,7 +17,9 @@ mod access;
 mod agreement;
 mod append;
 mod bookmarks;
+mod cleanup;
 mod cluster_figures;
+mod compaction;
 mod consume;
 pub mod consumers;
 mod copy;
@@ -55,7 +57,9 @@ mod watch;
 
 pub use access::{table, AccessChanged, Scram, Unproven};
 pub use append::{Acknowledgement, AppendRequest};
+pub use cleanup::{CleanupChange, CleanupPolicy, CompactionReport};
 pub use cluster_figures::{ClusterFigures, ConsumerLag, TopicFigures};
+pub use compaction::CompactionMarks;
 pub use consume::{Found, Position};
 pub use defaults::{command_for, defaults_text};
 pub use error::{Cause, ServiceError};
@@ -78,6 +82,7 @@ pub use target::Target;
 pub use verify::{VerifyAnswer, VerifyDamage, VerifyRequest};
 
 use crate::common::clock::Clock;
+use crate::common::ids::GroupId;
 use crate::common::limits::{APPENDS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX};
 use crate::common::metrics::Metrics;
 use crate::common::watch as value;
@@ -94,6 +99,7 @@ use produce::{InFlight, ProducerIds};
 use rand::rngs::StdRng;
 use rand::{RngCore, SeedableRng};
 use slog::{warn, Logger};
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::time::Instant;
 use verify::VerifyPace;
@@ -136,6 +142,7 @@ pub struct Shared {
     ledger: tokio::sync::Mutex<Ledger>,
     recent_events: Mutex<recent_events::RecentEvents>,
     last_backup: last_backup::LastBackup,
+    stuck_compactions: Mutex<BTreeMap<GroupId, String>>,
     started: Instant,
     /// True once the node is about to stop: long streams end.
     stopping: value::Receiver<bool>,
@@ -171,6 +178,7 @@ impl Service {
             ledger: Default::default(),
             recent_events: Default::default(),
             last_backup: Default::default(),
+            stuck_compactions: Default::default(),
             started: Instant::now(),
             stopping,
         };

@@ -1,7 +1,7 @@
 //! Replica placement from the local catalog, filtered by the caller's permissions. Nothing here waits or contacts
 //! another node.
 
-use super::Service;
+use super::{CleanupPolicy, Service};
 use crate::common::access::{Kind, Names, Operation};
 use crate::common::ids::{NodeId, Revision};
 use crate::common::metrics::Metrics;
@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 pub struct TopicPlacement {
     pub topic: Arc<Topic>,
+    pub policy: CleanupPolicy,
     /// By number.
     pub partitions: Vec<PartitionPlacement>,
 }
@@ -38,7 +39,8 @@ impl Service {
                 replicas: partition.members.nodes(),
                 moves_to: partition.plan.wanted.is_some().then(|| partition.nodes()),
             });
-            TopicPlacement { topic: topic.clone(), partitions: partitions.collect() }
+            let policy = CleanupPolicy::of(&catalog, topic);
+            TopicPlacement { topic: topic.clone(), policy, partitions: partitions.collect() }
         };
         topics.chain(own.filter(|_| sees_all)).map(placement).collect()
     }

@@ -84,6 +84,7 @@ impl Service {
         batch: Bytes,
     ) -> Result<oneshot::Receiver<crate::group::driver::CommitResult>, Cause> {
         let batch = batch::admit_packed(batch, target.topic.batch_bytes_max as usize)?;
+        target.check_keys(&batch)?;
         if !self.router.leader(target.group()).is_here() {
             return Err(self.no_leader(target.to_string(), target.group()));
         }

@@ -6,7 +6,7 @@
 use super::consume::unpacked;
 use super::memory::Reservation;
 use super::target::hold_within;
-use super::{Cause, Service, ServiceError, Target};
+use super::{Cause, CompactionMarks, Service, ServiceError, Target};
 use crate::batch;
 use crate::client::{Bookmark, Leader, ReadFrom};
 use crate::common::access::Operation;
@@ -45,6 +45,8 @@ pub struct ReadRequest {
     pub bytes_max: u32,
     /// Where the reader has stopped. It is checked, and the first answer has one.
     pub bookmark: Option<Bookmark>,
+    /// The reader expects the gaps of a compacted topic. Otherwise it gets an error at the first one.
+    pub accepts_gaps: bool,
 }
 
 /// What a read finds at a time. It takes room of the node's memory until it is dropped.
@@ -59,6 +61,9 @@ pub struct ReadAnswer {
     pub leader: Option<Leader>,
     /// At `from`, in the first answer, if the request had one.
     pub bookmark: Option<Bookmark>,
+    /// Where to continue after all batches.
+    pub next: Offset,
+    pub compaction: CompactionMarks,
     _room: Option<Reservation>,
 }
 
@@ -78,6 +83,9 @@ struct Cursor {
     asked: Option<Instant>,
     /// Where the read started, until the first answer is sent.
     bookmark: Option<Bookmark>,
+    accepts_gaps: bool,
+    /// `through` as it was before the last read, and `horizon` as it was after it.
+    compaction: CompactionMarks,
 }
 
 /// One stream of answers under way on this node.
@@ -100,14 +108,15 @@ impl Service {
         target: Target,
         request: ReadRequest,
     ) -> Result<mpsc::Receiver<Result<ReadAnswer, ServiceError>>, ServiceError> {
-        let ReadRequest { from, follow, count_max, stale, bytes_max, bookmark } = request;
+        let ReadRequest { from, follow, count_max, stale, bytes_max, bookmark, accepts_gaps } = request;
         let cursor = self
             .cursor(target, (from, bookmark), stale, bytes_max)
             .await
             .inspect_err(|error| self.count_failure(error))?;
         let (answers, answers_end) = mpsc::channel(ANSWERS_QUEUED_MAX);
         let end = (!follow).then_some(cursor.tail);
-        let reader = Reader { cursor, answers, end, records_left: count_max, first: true };
+        let reader =
+            Reader { cursor: Cursor { accepts_gaps, ..cursor }, answers, end, records_left: count_max, first: true };
         tokio::spawn(reader.run());
         Ok(answers_end)
     }
@@ -125,9 +134,32 @@ impl Service {
         bytes_max: u32,
         wait: Duration,
     ) -> Result<ReadAnswer, ServiceError> {
+        self.fetch_with(self.cursor(target, (from, bookmark), stale, bytes_max), wait).await
+    }
+
+    /// The same for a reader that expects the gaps of a compacted topic.
+    ///
+    /// # Errors
+    /// As for [`Service::fetch`].
+    pub async fn fetch_over_gaps(
+        &self,
+        target: Target,
+        from: (ReadFrom, Option<Bookmark>),
+        stale: bool,
+        bytes_max: u32,
+        wait: Duration,
+    ) -> Result<ReadAnswer, ServiceError> {
+        let cursor = async { Ok(Cursor { accepts_gaps: true, ..self.cursor(target, from, stale, bytes_max).await? }) };
+        self.fetch_with(cursor, wait).await
+    }
+
+    async fn fetch_with(
+        &self,
+        cursor: impl Future<Output = Result<Cursor, ServiceError>>,
+        wait: Duration,
+    ) -> Result<ReadAnswer, ServiceError> {
         let until = Instant::now() + wait.min(FETCH_WAIT_MAX);
-        let answer =
-            async { self.cursor(target, (from, bookmark), stale, bytes_max).await?.answer_by(until).await }.await;
+        let answer = async { cursor.await?.answer_by(until).await }.await;
         answer.inspect(|answer| self.count_answer(&answer.batches)).inspect_err(|error| self.count_failure(error))
     }
 
@@ -168,13 +200,27 @@ impl Service {
             0 => READ_RESPONSE_BYTES_MAX,
             wanted => wanted.min(READ_RESPONSE_BYTES_MAX),
         };
-        let (service, tail) = (self.clone(), point.tail);
-        Ok(Cursor { service, target, next, tail, may_start_later, bytes_max, asked, bookmark })
+        let (service, tail, compaction) = (self.clone(), point.tail, self.compaction_marks(&target));
+        Ok(Cursor {
+            service,
+            target,
+            next,
+            tail,
+            may_start_later,
+            bytes_max,
+            asked,
+            bookmark,
+            accepts_gaps: false,
+            compaction,
+        })
     }
 
     /// Counts what goes to a reader.
     pub(super) fn count_answer(&self, batches: &[ReadBatch]) {
-        self.metrics.reads.records.add(batches.iter().map(|batch| u64::from(batch.count)).sum());
+        self.metrics
+            .reads
+            .records
+            .add(batches.iter().filter_map(|read| batch::peek(&read.batch)).map(|it| u64::from(it.count)).sum());
         self.metrics.reads.bytes.add(batches.iter().map(|batch| batch.batch.len() as u64).sum());
     }
 
@@ -202,7 +248,7 @@ impl Service {
 
     pub(super) async fn tail_of(&self, target: &Target, stale: bool) -> Result<TailPoint, Cause> {
         let group = target.group();
-        if !stale {
+        if !stale || self.router.lacks_start(group) {
             let failed = |error| self.route_failed(target.to_string(), group, RouteError::Here(error));
             return self.router.driver().tail(group).await.map_err(failed);
         }
@@ -226,12 +272,12 @@ impl Service {
     }
 
     pub(super) async fn located(&self, target: &Target, time: TimestampMs) -> Result<Offset, Cause> {
-        self.located_by(target, || self.router.driver().offset_for_time(target.group(), time)).await
+        self.located_by(target, || self.router.offset_for_time(target.group(), time)).await
     }
 
     /// Where to look, from `from` on, for the first record whose producer gave it this time or a later one.
     pub(super) async fn made_at(&self, target: &Target, time: TimestampMs, from: Offset) -> Result<Offset, Cause> {
-        self.located_by(target, || self.router.driver().offset_for_made(target.group(), time, from)).await
+        self.located_by(target, || self.router.offset_for_made(target.group(), time, from)).await
     }
 
     async fn located_by<F>(&self, target: &Target, locate: impl Fn() -> F) -> Result<Offset, Cause>
@@ -267,7 +313,17 @@ impl Cursor {
             }
         };
         let (from, leader) = (self.next, service.leader(&self.target));
-        Ok(ReadAnswer { from, batches, tail: self.tail, leader, bookmark: self.first_bookmark(from), _room: room })
+        let (next, compaction) = (batches.last().map_or(from, ReadBatch::end), self.compaction);
+        Ok(ReadAnswer {
+            from,
+            batches,
+            tail: self.tail,
+            leader,
+            bookmark: self.first_bookmark(from),
+            next,
+            compaction,
+            _room: room,
+        })
     }
 
     /// The bookmark for the first answer. A trim may have moved its start since the read began.
@@ -278,7 +334,9 @@ impl Cursor {
     /// The batches from `next` on, which the caller and room for them; `None` at the tail.
     async fn batches(&mut self) -> Result<Option<(Vec<ReadBatch>, Reservation)>, ServiceError> {
         let asked = self.asked.take().unwrap_or_else(Instant::now);
+        self.compaction = self.service.compaction_marks(&self.target);
         let found = self.found().await;
+        self.compaction.horizon = self.compaction.horizon.max(self.service.compaction_marks(&self.target).horizon);
         self.service.permit_at(Operation::Read, &self.target)?;
         if let Ok(Some(_)) = found {
             self.service.metrics.reads.durations.add(asked.elapsed(), 1);
@@ -292,9 +350,14 @@ impl Cursor {
         loop {
             // A batch is returned whole even where it exceeds what was asked for.
             let room = self.service.read_room.take(self.bytes_max + BATCH_BYTES_MAX).await?;
-            let outcome = self.service.router.driver().read(self.target.group(), self.next, self.bytes_max).await;
+            let outcome = self.service.router.read(self.target.group(), self.next, self.bytes_max).await;
             match outcome.map_err(|source| Cause::Command { what: what(), source })? {
-                ReadOutcome::Batches(batches) => return Ok(Some((self.plain(batches), room))),
+                ReadOutcome::Batches(batches) => return Ok(Some((self.before_gap(self.plain(batches))?, room))),
+                ReadOutcome::Gap { .. } if !self.accepts_gaps => return Err(self.gap_refused()),
+                ReadOutcome::Gap { end } => {
+                    self.next = end;
+                    return Ok(Some((Vec::new(), room)));
+                }
                 ReadOutcome::NotYet => return Ok(None),
                 ReadOutcome::Moved(_) if tries.next().is_some() => {} // the file went meanwhile: locate the batch again
                 ReadOutcome::Trimmed { start } if self.may_start_later => self.next = start,
@@ -308,15 +371,34 @@ impl Cursor {
         }
     }
 
-    /// The batches as everybody knows them: compressed ones are unpacked, about as many bytes as were asked for. What is
+    /// Ends the batches at the first gap, unless the reader accepts gaps.
+    fn before_gap(&self, mut batches: Vec<ReadBatch>) -> Result<Vec<ReadBatch>, Cause> {
+        let mut next = self.next;
+        match batches.iter().position(|read| read.base_offset > std::mem::replace(&mut next, read.end())) {
+            Some(0) if !self.accepts_gaps => return Err(self.gap_refused()),
+            Some(gap) if !self.accepts_gaps => batches.truncate(gap),
+            _ => {}
+        }
+        Ok(batches)
+    }
+
+    fn gap_refused(&self) -> Cause {
+        Cause::Invalid(format!(
+            "{} is compacted and has a gap at offset {}, which this client cannot read past; use Balsa 0.4.0 or later, \
+             or set accepts_gaps in the request",
+            self.target, self.next
+        ))
+    }
+
+    /// Decompresses the batches and splits them at gaps, about as many bytes as were asked for. What is
     /// left of a batch is unpacked again for the next answer.
     fn plain(&self, batches: Vec<ReadBatch>) -> Vec<ReadBatch> {
-        if !batches.iter().any(|read| batch::is_packed(&read.batch)) {
+        if !batches.iter().any(|read| batch::is_packed(&read.batch) || batch::has_gaps(&read.batch)) {
             return batches;
         }
         let (mut plain, mut bytes) = (Vec::new(), 0);
         for read in batches.iter().flat_map(unpacked) {
-            if read.base_offset.plus(u64::from(read.count)) <= self.next {
+            if read.end() <= self.next {
                 continue;
             }
             bytes += read.batch.len();
@@ -396,6 +478,10 @@ impl Reader {
             };
         };
         let from = self.cursor.next;
+        // A pass that overtakes the read removes values in favor of later records. Without those, keys would be missing.
+        if let Some(compaction) = self.cursor.service.compaction_of(&self.cursor.target).filter(|it| from < it.clean) {
+            self.end = self.end.map(|end| end.max(compaction.written_at));
+        }
         let wanted = batches.iter().take_while(|batch| self.takes(batch)).count();
         batches.truncate(wanted);
         self.cursor.tail = self.cursor.tail.max(self.cursor.next);
@@ -405,10 +491,14 @@ impl Reader {
 
     /// Moves on behind a batch, unless the read ends before it.
     fn takes(&mut self, batch: &ReadBatch) -> bool {
-        if self.records_left == Some(0) || self.end.is_some_and(|end| batch.base_offset >= end) {
+        if self.records_left == Some(0) {
             return false;
         }
-        let after = batch.base_offset.plus(u64::from(batch.count));
+        if let Some(end) = self.end.filter(|end| batch.base_offset >= *end) {
+            self.cursor.next = self.cursor.next.max(end); // the end may be in a gap
+            return false;
+        }
+        let after = batch.end();
         if let Some(left) = &mut self.records_left {
             let wanted = self.cursor.next.max(batch.base_offset);
             *left = left.saturating_sub(after.0 - wanted.0);
@@ -423,7 +513,8 @@ impl Reader {
         self.cursor.may_start_later = false;
         self.cursor.service.count_answer(&batches);
         let bookmark = self.cursor.first_bookmark(from);
-        let answer = ReadAnswer { from, batches, tail: self.cursor.tail, leader, bookmark, _room: room };
+        let Cursor { tail, next, compaction, .. } = self.cursor;
+        let answer = ReadAnswer { from, batches, tail, leader, bookmark, next, compaction, _room: room };
         self.answers.send(Ok(answer)).await.is_ok()
     }
 }

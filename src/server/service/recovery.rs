@@ -64,9 +64,10 @@ impl Service {
         let lost = self.lost_nodes(&catalog, &partition, &name)?;
         let best = self.best_survivor(&catalog, &partition, &name).await?;
         let ending = match &best {
-            Some(Survivor { end: LogEnd { base, agreed, .. }, .. }) => Ending {
+            Some(Survivor { end: end @ LogEnd { base, agreed, .. }, .. }) => Ending {
                 tail: base.tail,
                 agreed: *agreed,
+                lacking: end.lacking().filter(|_| partition.kind() == TopicKind::Records).unwrap_or_default(),
                 time: Some(base.timestamp),
                 ..Ending::of_nothing(&partition)
             },
@@ -156,8 +157,10 @@ impl Service {
             let end = answer.ok_or(Cause::Overloaded(silent))?;
             survivors.extend(end.map(|end| Survivor { group, end }));
         }
-        let reach =
-            |survivor: &Survivor| (survivor.end.base.term, survivor.end.base.index, !survivor.end.is_leftover());
+        let is_complete = |end: &LogEnd| partition.kind() != TopicKind::Records || end.lacking().is_none();
+        let reach = |survivor: &Survivor| {
+            (survivor.end.base.term, survivor.end.base.index, is_complete(&survivor.end), !survivor.end.is_leftover())
+        };
         survivors.sort_by_key(reach);
         let mut replicas = survivors.iter().filter(|it| !it.end.is_leftover());
         let there: Vec<u64> =

@@ -12,6 +12,7 @@ use std::sync::Arc;
 pub struct Target {
     pub(super) topic: Arc<Topic>,
     pub(super) partition: Arc<CatalogPartition>,
+    pub(super) is_compacted: bool,
 }
 
 impl Target {
@@ -98,6 +99,6 @@ impl Service {
             || Cause::UnknownPartition { topic: topic.to_owned(), partition, partitions: found.groups.len() as u32 };
         let group = found.groups.get(partition as usize).ok_or_else(unknown)?;
         let entry = catalog.partition(*group).ok_or_else(unknown)?;
-        Ok(Target { topic: found.clone(), partition: entry.clone() })
+        Ok(Target { topic: found.clone(), partition: entry.clone(), is_compacted: catalog.cleanup(found.id).compacts })
     }
 }

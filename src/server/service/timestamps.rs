@@ -49,9 +49,12 @@ impl Service {
         Ok(best)
     }
 
-    /// When the log took a record. `None` if it is trimmed, or can't be read now.
+    /// When the log took a record, or the next one that compaction has left. `None` if it is trimmed, or can't be read now.
     pub async fn log_time_of(&self, target: &Target, offset: Offset) -> Option<TimestampMs> {
-        Some(self.first_in_run(target, TimestampMs(0), offset..offset.next(), true).await.ok()??.1)
+        let compacted =
+            self.router.partition(target.group()).filter(|it| (it.start..it.needed().offset).contains(&offset));
+        let end = compacted.map_or(offset.next(), |partition| partition.tail);
+        Some(self.first_in_run(target, TimestampMs(0), offset..end, true).await.ok()??.1)
     }
 
     async fn first_within(
@@ -89,9 +92,12 @@ impl Service {
             let position = Position { target: target.clone(), offset: run.start, bytes_max, is_known };
             let found = self.found_at(&position, bytes_max).await?;
             is_known = Some(found.term);
-            for read in found.batches.iter().take_while(|read| read.base_offset < run.end) {
+            for read in &found.batches {
+                if read.base_offset >= run.end || batch::peek(&read.batch).is_some_and(|summary| summary.count == 0) {
+                    return Ok(None);
+                }
                 if has_log_time {
-                    return Ok(Some((run.start, read.timestamp)));
+                    return Ok(Some((run.start.max(read.base_offset), read.timestamp)));
                 }
                 if batch::peek(&read.batch).is_some_and(|summary| summary.max_timestamp >= time) {
                     let mut records = unpacked(read).flat_map(|plain| batch::records(&plain.batch));
@@ -99,7 +105,7 @@ impl Service {
                         return Ok(Some((first.offset, first.timestamp)));
                     }
                 }
-                run.start = read.base_offset.plus(u64::from(read.count));
+                run.start = read.end();
             }
         }
     }

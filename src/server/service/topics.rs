@@ -17,6 +17,7 @@ use crate::state::catalog::{
 use crate::state::partition::{PartitionCommand, LEVEL_OF_TIMESTAMP_TYPES};
 use crate::state::proposal::Proposal;
 use futures::future::join_all;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -24,6 +25,8 @@ use std::time::Duration;
 const LEADERS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Partitions that are told of new settings at a time.
 const TOLD_AT_ONCE: usize = 64;
+/// Kafka settings that can protect records from a trim or a compaction pass that is already under way.
+const PROTECTING: [&str; 3] = ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"];
 
 impl Service {
     /// Creates a topic. Answers once its partitions have leaders, or a moment later.
@@ -35,6 +38,20 @@ impl Service {
         name: &str,
         new: &NewTopic,
         settings: TopicSettings,
+    ) -> Result<Topic, ServiceError> {
+        self.create_configured_topic(name, new, settings, BTreeMap::new()).await
+    }
+
+    /// The same with settings under Kafka's names, such as `cleanup.policy`.
+    ///
+    /// # Errors
+    /// As for [`Service::create_topic`] and [`Service::check_cleanup`].
+    pub async fn create_configured_topic(
+        &self,
+        name: &str,
+        new: &NewTopic,
+        settings: TopicSettings,
+        kept: BTreeMap<Arc<str>, Option<Arc<str>>>,
     ) -> Result<Topic, ServiceError> {
         self.permit_creation(name)?;
         let [partitions, replication, batch_bytes_max] =
@@ -52,12 +69,22 @@ impl Service {
             batch_bytes_max,
             settings,
         };
-        self.change_topic(format!("create topic {name}"), name, command.change()).await.map_err(
-            |cause| match conflict(&cause) {
+        let configure = ConfigureTopic { name: name.into(), kept, ..ConfigureTopic::default() };
+        self.check_cleanup(&KeptSettings::new(), &configure).await?;
+        let (creation, afterwards) = match configure.kept.is_empty() {
+            true => (command.change(), None),
+            false if self.is_at_level_4() => (configure.with_creation(&command), None),
+            false => (command.change(), Some(configure)),
+        };
+        self.change_topic(format!("create topic {name}"), name, creation).await.map_err(|cause| {
+            match conflict(&cause) {
                 Some((wanted, nodes)) => Cause::TooFewNodes { topic: name.to_owned(), wanted, nodes },
                 None => cause,
-            },
-        )?;
+            }
+        })?;
+        if let Some(configure) = afterwards {
+            self.configure_new_topic(configure).await?;
+        }
         self.wait_for_leaders(name).await;
         Ok(self.known_topic(name)?)
     }
@@ -141,7 +168,13 @@ impl Service {
     pub async fn set_topic(&self, name: &str, change: SettingsChange) -> Result<(), ServiceError> {
         self.permit(Operation::AlterConfigs, Kind::Topic, name)?;
         check_length(name)?;
-        self.change_settings(name, change, CatalogCommand::SetTopic { name: name.into(), change }.change()).await
+        self.change_settings(
+            name,
+            change,
+            &BTreeMap::new(),
+            CatalogCommand::SetTopic { name: name.into(), change }.change(),
+        )
+        .await
     }
 
     /// [`Service::alter_topic`], if it has something to do, and then [`Service::set_topic`]. The first can be refused for its
@@ -177,6 +210,7 @@ impl Service {
         &self,
         name: &str,
         change: SettingsChange,
+        kept: &BTreeMap<Arc<str>, Option<Arc<str>>>,
         proposal: Proposal<Revision>,
     ) -> Result<(), ServiceError> {
         let settings = |catalog: &Catalog| catalog.topic(name).map(|topic| topic.settings);
@@ -185,6 +219,10 @@ impl Service {
         let text = |bound: Option<u64>| bound.map_or("none".into(), |bound| bound.to_string());
         let values =
             [("retention_ms", change.retention_ms.map(text)), ("retention_bytes", change.retention_bytes.map(text))];
+        let values = values
+            .into_iter()
+            .chain(PROTECTING.map(|name| (name, kept.get(name).cloned().flatten().map(|value| value.to_string()))));
+        let action = alteration(name, values);
         // The partitions learn the old type first, so that no reader applies the new one to stored records.
         let was_log_time = before.is_some_and(|before| before.has_log_time);
         let switches = change.has_log_time == Some(!was_log_time) && newest.level() >= LEVEL_OF_TIMESTAMP_TYPES;
@@ -196,11 +234,13 @@ impl Service {
                 return Err(self.no_leader(format!("{name}/{}", first.number), first.group).into());
             }
         }
-        self.change_topic(alteration(name, values), name, proposal).await?;
+        self.change_topic(action, name, proposal).await?;
         let catalog = self.router.catalog();
         let has_retention = change.retention_ms.is_some() || change.retention_bytes.is_some();
         let keeps_less = before.zip(settings(&catalog)).is_some_and(|(before, now)| now.keeps_less_than(&before));
-        if (has_retention && !keeps_less) || (catalog.keeps_all_by_policy(name) && !newest.keeps_all_by_policy(name)) {
+        // Also if the value is unchanged: the caller may be repeating a change that some partitions missed.
+        let protects = PROTECTING.iter().any(|setting| kept.contains_key(*setting)) && self.is_at_level_4();
+        if (has_retention && !keeps_less) || protects {
             self.hold_settings(&catalog, name).await?;
         }
         if let Some(now) = settings(&catalog).filter(|_| switches) {
@@ -269,8 +309,9 @@ impl Service {
         let name = configure.name.clone();
         check_length(&name)?;
         at_most("the maximum batch size in bytes", configure.batch_bytes_max.unwrap_or(0) as usize, BATCH_BYTES_MAX)?;
+        self.check_cleanup(&self.kept_settings(&name), &configure).await?;
         if self.router.catalog().level() >= LEVEL_OF_KEPT {
-            return self.change_settings(&name, configure.change, configure.change()).await;
+            return self.change_settings(&name, configure.change, &configure.kept, configure.change()).await;
         }
         if configure.change != SettingsChange::default() {
             self.set_topic(&name, configure.change).await?;
@@ -281,7 +322,7 @@ impl Service {
         }
     }
 
-    /// Keeps the settings without effect that came with a topic which the caller has just created.
+    /// Stores the Kafka settings of a topic that the caller has just created. Below feature level 4 that is a second step.
     ///
     /// # Errors
     /// `Unknown` if they can't be stored, never *did not happen*: the topic exists.
@@ -297,7 +338,7 @@ impl Service {
         })
     }
 
-    /// What was set of a topic and changes nothing, as this node knows it.
+    /// A topic's settings under Kafka's names, as this node knows them.
     #[must_use]
     pub fn kept_settings(&self, name: &str) -> Arc<KeptSettings> {
         let catalog = self.router.catalog();
@@ -432,7 +473,7 @@ fn conflict(cause: &Cause) -> Option<(u64, u64)> {
 }
 
 /// A change of a topic, for the audit.
-fn alteration(name: &str, values: [(&str, Option<String>); 2]) -> String {
+fn alteration(name: &str, values: impl IntoIterator<Item = (&'static str, Option<String>)>) -> String {
     let values = values.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}", value?)));
     listed([format!("alter topic {name}")].into_iter().chain(values))
 }

@@ -39,10 +39,12 @@ pub struct VerifyRequest {
 pub struct VerifyAnswer {
     /// The entries that it keeps.
     pub kept: Range<LogIndex>,
-    /// The end offset before these entries, and the log start offset as this replica knows it. Only records below the
-    /// start may be missing.
+    /// The end offset before these entries, and the first offset that is neither trimmed nor compacted, as far as this
+    /// replica knows. Only the original entries of lower offsets may be missing.
     pub first: Offset,
     pub start: Option<Offset>,
+    /// In a compacted log, no piece is stored in an earlier entry than this. It never decreases.
+    pub needed_index: Option<LogIndex>,
     /// What the verified ones amount to. There are none where it keeps none, or has none yet.
     pub sum: WalkSum,
     /// Bytes that they take.
@@ -73,13 +75,18 @@ impl Service {
         let mut walk = Walk::new(group, request.after, request.through, STRETCH_BYTES_MAX, request.known);
         let ToVerify { mut kept, first, .. } = self.to_verify(group, &walk).await?;
         // Behind the other: what was trimmed meanwhile is no loss.
-        let start = self.router.driver().look(group, |view| view.machine.partition().map(|partition| partition.start));
-        let start = start.flatten();
+        let needed = self.router.driver().look(group, |view| {
+            view.machine.partition().map(|partition| (partition.needed(), partition.compaction.is_some()))
+        });
+        let (start, needed_index) = match needed.flatten() {
+            Some((needed, is_compacted)) => (Some(needed.offset), is_compacted.then_some(needed.index.min(kept.end))),
+            None => (None, None),
+        };
         if request.after.next() == kept.end && !walk.is_done() {
             kept = self.once_longer(group, &walk, kept).await?;
         }
         if !(kept.start..kept.end).contains(&request.after.next()) || walk.is_done() {
-            return Ok(VerifyAnswer { kept, first, start, sum: walk.sum(), bytes: 0, damage: None });
+            return Ok(VerifyAnswer { kept, first, start, needed_index, sum: walk.sum(), bytes: 0, damage: None });
         }
         let mut next_turn = self.verify_pace.lock().await;
         if let Some(at) = *next_turn {
@@ -89,7 +96,7 @@ impl Service {
         let pause = Duration::from_micros(walk.bytes() * 1_000_000 / BYTES_PER_SECOND);
         *next_turn = Some(Instant::now() + pause);
         let (kept, damage) = walked?;
-        Ok(VerifyAnswer { kept, first, start, sum: walk.sum(), bytes: walk.bytes(), damage })
+        Ok(VerifyAnswer { kept, first, start, needed_index, sum: walk.sum(), bytes: walk.bytes(), damage })
     }
 
     /// Why this node's replica of a group is fenced, if its state differs from that of others.

@@ -257,6 +257,7 @@ impl Command for CatalogCommand {
             #[cfg(planted)]
             &super::rehearsal::KIND => Some(super::rehearsal::LEVEL),
             &super::kept::KIND => Some(super::kept::LEVEL_OF_KEPT),
+            &super::kept::KIND_CREATE => Some(Level(4)),
             &access::KIND => Some(access::LEVEL_OF_ACCESS),
             &(super::recovery::KIND | super::recovery::KIND_READ) => Some(super::recovery::LEVEL_OF_RECOVERY),
             &super::recovery::KIND_EMPTY_LOST => Some(super::LEVEL_OF_SECTIONS),
@@ -271,7 +272,7 @@ impl Command for CatalogCommand {
     fn adds_data(command: &Bytes) -> bool {
         let adding =
             [KIND_CREATE_TOPIC, KIND_ALTER_TOPIC, KIND_INTERNAL_TOPIC, KIND_SET_UP_TOPIC, KIND_INTERNAL_COUNTED];
-        command.first().is_some_and(|kind| adding.contains(kind))
+        command.first().is_some_and(|kind| adding.contains(kind) || *kind == super::kept::KIND_CREATE)
     }
 
     /// What frees room, or reports to the catalog what is so.

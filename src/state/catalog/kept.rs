@@ -1,15 +1,18 @@
-//! Kafka topic settings that Balsa stores but ignores. Kafka tools expect to read back the values that they set.
+//! Topic settings that are stored under Kafka's names. `cleanup` interprets some. The others have no effect, but Kafka
+//! tools expect to read back the values that they set.
 //!
-//! They share one command with the effective settings, so that a change is atomic.
+//! They share one command with the other settings, so that a change or a creation is atomic.
 //!
 //! ```text
 //! configure topic 96 | name | changed u8 | settings | batch bytes max u32 (the highest: stays)         from level 3 on
 //!                    | kept u32 x { name | u8 = 1 | value } or { name | u8 = 0 }, which forgets one
+//! create with them 109 | length u32 | create topic | configure topic                                   from level 4 on
 //! ```
 //!
 //! If there are any, the snapshot has the prefix `96 | topics u32 x { topic id [16] | kept u32 x { name | value } }`,
 //! with both lists ascending.
 
+use super::command::CatalogCommand;
 use super::settings::SettingsChange;
 use super::state::batch_bytes;
 use super::view::{Catalog, Topic};
@@ -17,7 +20,7 @@ use crate::common::ids::TopicId;
 use crate::common::level::Level;
 use crate::common::limits::{KEPT_SETTINGS_BYTES_MAX, TOPICS_MAX, TOPIC_NAME_BYTES_MAX};
 use crate::common::results::Rejection;
-use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use crate::state::codec::{ensure, put_bytes, put_text, text_len, DecodeError, Reader};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,6 +29,7 @@ use std::sync::Arc;
 pub const LEVEL_OF_KEPT: Level = Level(3);
 /// The command's kind, and the first byte of a snapshot that has some.
 pub(super) const KIND: u8 = 96;
+pub(super) const KIND_CREATE: u8 = 109;
 /// The largest batch stays.
 const STAYS: u32 = u32::MAX;
 
@@ -61,6 +65,20 @@ impl ConfigureTopic {
         into.freeze()
     }
 
+    /// Encodes a command that creates the topic and configures it.
+    pub(super) fn encode_with(&self, create: &CatalogCommand) -> Bytes {
+        let mut into = BytesMut::from(&[KIND_CREATE][..]);
+        put_bytes(&mut into, &create.encode());
+        into.put_slice(&self.encode());
+        into.freeze()
+    }
+
+    fn decode_with_creation(command: &Bytes) -> Result<(CatalogCommand, ConfigureTopic), DecodeError> {
+        let mut reader = Reader::new(command);
+        reader.u8("kind")?;
+        Ok((CatalogCommand::decode(&reader.slice("creation")?)?, ConfigureTopic::decode(&reader.rest())?))
+    }
+
     fn decode(command: &Bytes) -> Result<ConfigureTopic, DecodeError> {
         let mut reader = Reader::new(command);
         reader.u8("kind")?;
@@ -85,7 +103,7 @@ fn bytes_of(kept: &KeptSettings) -> usize {
 }
 
 impl Catalog {
-    /// What was set of a topic and changes nothing.
+    /// The settings of a topic that are stored under Kafka's names.
     #[must_use]
     pub fn kept_settings(&self, topic: TopicId) -> Option<&Arc<KeptSettings>> {
         self.kept.get(&topic)
@@ -93,10 +111,30 @@ impl Catalog {
 
     /// Applies the command, if it is that.
     pub(super) fn configure(&mut self, command: &Bytes) -> Option<Result<u64, Rejection>> {
+        if command.first() == Some(&KIND_CREATE) {
+            return Some(self.create_configured(command));
+        }
         (command.first() == Some(&KIND)).then(|| {
             let configure = ConfigureTopic::decode(command).map_err(|_| Rejection::Malformed)?;
             self.configure_topic(configure).map(|()| 0)
         })
+    }
+
+    /// A topic that was meant to be compacted must never exist without that policy: retention would delete its records.
+    fn create_configured(&mut self, command: &Bytes) -> Result<u64, Rejection> {
+        let Ok((create @ CatalogCommand::CreateTopic { .. }, configure)) =
+            ConfigureTopic::decode_with_creation(command)
+        else {
+            return Err(Rejection::Malformed);
+        };
+        let mut next = self.clone();
+        let created = next.decide(create)?;
+        // A late duplicate must not undo changes that were made since.
+        if self.topic(&configure.name).is_none() {
+            next.configure_topic(configure)?;
+        }
+        *self = next;
+        Ok(created)
     }
 
     fn configure_topic(&mut self, configure: ConfigureTopic) -> Result<(), Rejection> {
@@ -180,15 +218,6 @@ impl Catalog {
 /// The one bound, as `Rejection::LimitReached` numbers it: the bytes of all that is kept.
 pub const BOUND_OF_KEPT: u64 = 48;
 
-impl super::Catalog {
-    /// Whether a topic has an empty `cleanup.policy`, which suspends its retention, as in Kafka.
-    #[must_use]
-    pub fn keeps_all_by_policy(&self, topic: &str) -> bool {
-        let kept = self.topic(topic).and_then(|topic| self.kept_settings(topic.id));
-        kept.and_then(|kept| kept.get("cleanup.policy")).is_some_and(|policy| policy.is_empty())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::tests::Story;
@@ -196,7 +225,7 @@ mod tests {
     use super::*;
     use crate::common::ids::{LogIndex, Term, TimestampMs};
     use crate::common::results::CommandResult;
-    use crate::group::machine::{EntryStamp, StateMachine};
+    use crate::group::machine::{Command, EntryStamp, StateMachine};
 
     fn configure(name: &str, kept: &[(&str, Option<&str>)]) -> ConfigureTopic {
         let change = SettingsChange { retention_ms: Some(Some(7)), ..SettingsChange::default() };
@@ -207,6 +236,35 @@ mod tests {
     fn run(machine: &mut CatalogMachine, command: &Bytes) -> CommandResult {
         let place = EntryStamp { index: LogIndex(9), term: Term(1), timestamp: TimestampMs(1) };
         machine.apply(place, command).result
+    }
+
+    #[test]
+    fn a_topic_is_created_with_its_policy_or_not_at_all() {
+        let (mut machine, topic, settings) = (Story::of(1).machine, TopicId([3; 16]), TopicSettings::default());
+        let create = CatalogCommand::CreateTopic {
+            topic,
+            name: "t".into(),
+            partitions: 1,
+            replication: 1,
+            batch_bytes_max: 0,
+            settings,
+        };
+        let policy = |policy| configure("t", &[("cleanup.policy", Some(policy))]);
+        let refused = ConfigureTopic { batch_bytes_max: Some(u32::MAX - 1), ..policy("compact") };
+        assert!(matches!(run(&mut machine, &refused.encode_with(&create)), CommandResult::Rejected(_)));
+        assert_eq!(machine.view().topic("t"), None);
+
+        let command = policy("compact").with_creation(&create).command;
+        assert_eq!(CatalogCommand::level_of(&command), Some(Level(4)));
+        assert!(CatalogCommand::adds_data(&command));
+        run(&mut machine, &command);
+        assert_eq!(Vec::from_iter(machine.view().compacted_topics().map(|(id, _)| id)), [topic]);
+        assert!(machine.view().keeps_all_by_policy("t"));
+
+        run(&mut machine, &policy("delete").encode());
+        assert!(matches!(run(&mut machine, &command), CommandResult::Done { .. }));
+        assert_eq!(machine.view().compacted_topics().count(), 0, "a duplicate changes nothing");
+        assert!(!machine.view().keeps_all_by_policy("t"));
     }
 
     #[test]

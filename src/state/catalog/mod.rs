@@ -29,6 +29,7 @@
 
 mod access;
 pub mod balance;
+mod cleanup;
 pub mod command;
 mod counters;
 mod defaults;
@@ -58,6 +59,7 @@ mod histories;
 #[cfg(test)]
 mod tests;
 
+pub use cleanup::{list_items, Cleanup};
 pub use command::{Bootstrap, CatalogCommand, NodeRegistration};
 pub use counters::{Restart, LEAP, SMALL_LEAP};
 pub use defaults::{TopicDefaults, LEVEL_OF_DEFAULTS};

@@ -27,6 +27,12 @@ impl CatalogCommand {
 }
 
 impl ConfigureTopic {
+    /// Creates the topic with these settings, or not at all.
+    #[must_use]
+    pub fn with_creation(&self, create: &CatalogCommand) -> Proposal<Revision> {
+        Proposal { command: self.encode_with(create), ..self.change() }
+    }
+
     /// See [`CatalogCommand::change`].
     #[must_use]
     pub fn change(&self) -> Proposal<Revision> {

@@ -195,7 +195,7 @@ impl StateMachine for CatalogMachine {
 
 /// Each command returns the result's `extra`.
 impl Catalog {
-    fn decide(&mut self, command: CatalogCommand) -> Result<u64, Rejection> {
+    pub(super) fn decide(&mut self, command: CatalogCommand) -> Result<u64, Rejection> {
         if let CatalogCommand::Bootstrap(genesis) = command {
             return self.bootstrap(&genesis);
         }

@@ -14,6 +14,7 @@
 //! jump          11 | log time u64
 //! taken over    12 | leap u64
 //! timestamp type 13 | revision u64 | type before u8 | type u8                                   from level 4 on
+//! compaction    14 to 17, see `compaction`
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -22,6 +23,7 @@
 //! Decoding rejects unknown codes and flags, empty or overlong names, and trailing bytes. The service has already
 //! validated the batch.
 
+use super::compaction::{self, CompactionCommand, LEVEL_OF_COMPACTION};
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
 use crate::batch;
 use crate::common::ids::{Offset, ProducerId, Revision, TimestampMs};
@@ -96,7 +98,9 @@ pub enum PartitionCommand {
     /// Asks where a session stands. The question goes through the log, so the answer is linearizable, wherever the
     /// leader is. `Done { value: tail after its last append, 0 if there was none, extra: records appended in its whole
     /// life }`.
-    QuerySession { producer: ProducerId },
+    QuerySession {
+        producer: ProducerId,
+    },
     /// Raises a fence, so that later appends with lower tokens are refused. `Done { value: token, extra: tail }`: all
     /// records appended with lower tokens are below that end offset.
     RaiseFence(Fence),
@@ -138,7 +142,9 @@ pub enum PartitionCommand {
     },
     /// Marks an unsafe recovery, which may have lost the end of the log. Producer ids skip ahead by `leap`, and named
     /// sessions get new ids, so that a lost epoch is not assigned twice. `Done { value: tail, extra: 0 }`.
-    TakenOver { leap: u64 },
+    TakenOver {
+        leap: u64,
+    },
     /// Sets the [timestamp type](super::TimestampTypes) of later records. `Done { value: tail, extra: 0 }`.
     SetTimestampType {
         /// A catalog that has the setting. The type changes only if this is the latest that the partition has seen.
@@ -147,6 +153,7 @@ pub enum PartitionCommand {
         was_log_time: bool,
         has_log_time: bool,
     },
+    Compaction(CompactionCommand),
 }
 
 /// Where in an encoded [`PartitionCommand::Produce`] or [`PartitionCommand::ProduceOn`] the batch starts.
@@ -166,12 +173,13 @@ impl Command for PartitionCommand {
             Some(KIND_HOLD_SETTINGS..=KIND_PRODUCE_ON | &KIND_TAKEN_OVER) => Some(LEVEL_OF_PRODUCE_ON),
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
-            _ => None,
+            Some(kind) => compaction::KINDS.contains(kind).then_some(LEVEL_OF_COMPACTION),
         }
     }
 
     fn adds_data(command: &Bytes) -> bool {
         matches!(command.first(), Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON)))
+            || command.first().copied().is_some_and(CompactionCommand::adds_data)
     }
 
     fn is_vital(command: &Bytes) -> bool {
@@ -189,6 +197,7 @@ impl PartitionCommand {
         let mut into = BytesMut::new();
         match self {
             PartitionCommand::Append(append) => append.encode(&mut into),
+            PartitionCommand::Compaction(command) => command.encode(&mut into),
             PartitionCommand::OpenSession { name } => {
                 into.put_u8(KIND_OPEN_SESSION);
                 into.put_u8(if name.is_some() { FLAG_NAME } else { 0 });
@@ -278,6 +287,9 @@ impl PartitionCommand {
                 has_log_time: decode_type(&mut reader)?,
             },
             KIND_JUMP => PartitionCommand::Jump { from: TimestampMs(reader.u64("log time")?) },
+            kind if compaction::KINDS.contains(&kind) => {
+                PartitionCommand::Compaction(CompactionCommand::decode(kind, &mut reader)?)
+            }
             kind => return Err(DecodeError::Forbidden { field: "kind of a partition's command", value: kind.into() }),
         };
         reader.finish()?;

@@ -81,7 +81,11 @@ impl History for PartitionHistory {
         Story::new().partition
     }
 
-    fn command(&mut self, rng: &mut StdRng, _: &PartitionMachine) -> Bytes {
+    fn command(&mut self, rng: &mut StdRng, partition: &PartitionMachine) -> Bytes {
+        // The first one comes late, so that the earlier snapshot versions are tested too.
+        if rng.gen_bool(if partition.compaction.is_some() { 0.2 } else { 0.005 }) {
+            return super::compaction::tests::random_command(rng, partition).encode();
+        }
         any_command(rng, &self.0)
     }
 

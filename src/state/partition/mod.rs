@@ -9,11 +9,13 @@
 //! - [`session`]: deduplicates retries.
 //! - `producers`: the same for Kafka's idempotent producers, which open no session.
 //! - [`state`]: applies commands.
+//! - `compaction`: which entries hold the compacted records.
 //! - `jumps`: clock jumps, which retention ignores.
 //! - `timestamp_types`: which records have `LogAppendTime`.
 //! - [`snapshot`]: the snapshot format.
 
 pub mod command;
+mod compaction;
 mod jumps;
 mod producers;
 mod proposals;
@@ -28,6 +30,7 @@ mod histories;
 mod tests;
 
 pub use command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON};
+pub use compaction::{Begin, Compaction, CompactionCommand, FinishedPass, Keep, Pass, Piece, LEVEL_OF_COMPACTION};
 pub use jumps::Jumps;
 pub use session::SEQUENCE_MODULUS;
 pub use state::{Bound, PartitionMachine, PartitionSettings, PartitionView};

@@ -27,9 +27,12 @@
 //! Version 4 (level 4) is version 3 followed by the timestamp types: `revision u64 | type of the oldest record u8 | changes u32 x
 //! { offset u64 }`, ascending.
 //!
+//! Version 5 (level 4) is version 3 followed by `has timestamp types u8 | [timestamp types]` and the state of `compaction`.
+//!
 //! Numbers are little-endian, and a name is a `u16` length followed by UTF-8. Decoding checks every limit and
 //! invariant, and reports the violation: a replica must not continue from an unreachable state.
 
+use super::compaction::{self, Compaction};
 use super::jumps::{Jump, JUMPS_MAX};
 use super::producers::{Producer, Recent, RECENT_MAX};
 use super::session::{Remembered, Session, EPOCH_MAX, SEQUENCE_MODULUS};
@@ -52,6 +55,7 @@ pub(super) const VERSION_WITH_PRODUCERS: u8 = 2;
 pub(super) const VERSION_OF_LEVEL_3: u8 = 3;
 /// What programs of level 3 can't read.
 pub(super) const VERSION_OF_LEVEL_4: u8 = 4;
+pub(super) const VERSION_WITH_COMPACTION: u8 = 5;
 
 const EPOCH_IS_OVER: u8 = 1;
 const IS_REMEMBERED: u8 = 2;
@@ -66,6 +70,7 @@ const PRODUCER_LEN_MIN: usize = 8 + 2 + 8 + 8 + 1;
 const RECENT_LEN: usize = 4 + 8;
 const JUMP_LEN: usize = 3 * 8;
 const LEN_MAX: usize = HEADER_LEN
+    + (1 + compaction::LEN_MAX)
     + timestamp_types::LEN_MAX
     + (1 + JUMPS_MAX * JUMP_LEN)
     + (1 + 4 + PRODUCERS_MAX * (PRODUCER_LEN_MIN + 8) + PRODUCERS_REMEMBERED_MAX * (1 + RECENT_MAX * RECENT_LEN))
@@ -77,6 +82,7 @@ const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 impl PartitionMachine {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         let version = match self.is_of_level_3() {
+            _ if self.compaction.is_some() => VERSION_WITH_COMPACTION,
             _ if self.timestamp_types.is_some() => VERSION_OF_LEVEL_4,
             true => VERSION_OF_LEVEL_3,
             false if self.producers.len() > 0 => VERSION_WITH_PRODUCERS,
@@ -113,7 +119,11 @@ impl PartitionMachine {
                 [at.0, *by, below.0].into_iter().for_each(|number| into.put_u64_le(number));
             }
         }
+        if version == VERSION_WITH_COMPACTION {
+            into.put_u8(self.timestamp_types.is_some().into());
+        }
         self.timestamp_types.iter().for_each(|types| types.encode(into));
+        self.compaction.iter().for_each(|compaction| compaction.encode(into));
     }
 
     /// Whether there is anything that programs of level 2 don't know.
@@ -213,8 +223,8 @@ impl PartitionMachine {
     pub(crate) fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let version = reader.u8("version")?;
-        ensure((VERSION..=VERSION_OF_LEVEL_4).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_OF_LEVEL_4}")
+        ensure((VERSION..=VERSION_WITH_COMPACTION).contains(&version), || {
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_COMPACTION}")
         })?;
         let mut partition = PartitionMachine::new(PartitionSettings {
             group: GroupId(reader.u64("group")?),
@@ -241,11 +251,14 @@ impl PartitionMachine {
             partition.settings_as_of = Revision(reader.u64("revision of the settings")?);
             partition.decode_jumps(&mut reader)?;
         }
-        if version == VERSION_OF_LEVEL_4 {
+        if version == VERSION_OF_LEVEL_4 || (version == VERSION_WITH_COMPACTION && reader.flag("timestamp types")?) {
             let types = TimestampTypes::decode(&mut reader, partition.start..partition.tail)?;
             partition.timestamp_types = Some(Arc::new(types));
         } else if version == VERSION_OF_LEVEL_3 {
             ensure(partition.is_of_level_3(), || "it should have been encoded as an earlier version".into())?;
+        }
+        if version == VERSION_WITH_COMPACTION {
+            partition.compaction = Some(Arc::new(Compaction::decode(&mut reader, partition.start..partition.tail)?));
         }
         reader.finish()?;
         Ok(partition)

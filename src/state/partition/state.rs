@@ -10,6 +10,7 @@
 //! memory is freed when the next session is opened.
 
 use super::command::{AppendCommand, Fence, PartitionCommand, LEVEL_OF_PRODUCE_ON, PRODUCED_AT};
+use super::compaction::{Compaction, LEVEL_OF_COMPACTION};
 use super::jumps::{Jump, Jumps};
 use super::producers::{Producer, Producers};
 use super::session::{SequenceCheck, Session, EPOCH_MAX};
@@ -20,6 +21,7 @@ use crate::common::level::Level;
 use crate::common::limits::{BATCH_RECORDS_MAX, FENCES_MAX, NAMED_SESSION_EXPIRY_MS, SESSIONS_MAX, SESSION_EXPIRY_MS};
 use crate::common::results::{CommandResult, Rejection};
 use crate::group::machine::{Applied, EntryStamp, StateMachine};
+use crate::storage::segments::Needed;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -64,6 +66,8 @@ pub enum Bound {
     NumberedProducers = 5,
     /// Changes of the timestamp type with records between them.
     TimestampTypes = 6,
+    /// Entries with compacted records.
+    Pieces = 7,
 }
 
 impl Bound {
@@ -77,6 +81,7 @@ impl Bound {
             4 => Some(Bound::Producers),
             5 => Some(Bound::NumberedProducers),
             6 => Some(Bound::TimestampTypes),
+            7 => Some(Bound::Pieces),
             _ => None,
         }
     }
@@ -89,6 +94,7 @@ impl Bound {
 /// The part of a partition's state that is published to the rest of the node.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct PartitionView {
+    /// The group that created this state. After a recovery, the partition lives in another group.
     pub group: GroupId,
     /// The end offset: the offset of the next record.
     pub tail: Offset,
@@ -102,6 +108,8 @@ pub struct PartitionView {
     pub jumps: Jumps,
     /// `None`: the topic's setting applies to all records.
     pub timestamp_types: Option<Arc<TimestampTypes>>,
+    /// `None` before the first compaction pass or request for one.
+    pub compaction: Option<Arc<Compaction>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -123,6 +131,7 @@ pub struct PartitionMachine {
     pub(crate) settings_as_of: Revision,
     pub(super) jumps: Jumps,
     pub(super) timestamp_types: Option<Arc<TimestampTypes>>,
+    pub(super) compaction: Option<Arc<Compaction>>,
 }
 
 /// The approximate sizes of a producer and of a session in a snapshot.
@@ -157,6 +166,7 @@ impl PartitionMachine {
             settings_as_of: Revision::ZERO,
             jumps: Jumps::default(),
             timestamp_types: None,
+            compaction: None,
         }
     }
 
@@ -376,6 +386,9 @@ impl PartitionMachine {
 
     fn hold_settings(&mut self, as_of: Revision) -> CommandResult {
         self.settings_as_of = self.settings_as_of.max(as_of);
+        if let Some(compaction) = &mut self.compaction {
+            Arc::make_mut(compaction).hold_settings(as_of);
+        }
         CommandResult::Done { value: self.settings_as_of.0, extra: 0 }
     }
 
@@ -407,7 +420,11 @@ impl PartitionMachine {
         CommandResult::Done { value: by, extra: 0 }
     }
 
-    fn taken_over(&mut self, index: LogIndex, leap: u64) -> Result<CommandResult, Rejection> {
+    fn taken_over(
+        &mut self,
+        EntryStamp { index, term, .. }: EntryStamp,
+        leap: u64,
+    ) -> Result<CommandResult, Rejection> {
         let leapt = self.last_producer.0.max(index.0.saturating_mul(1 << PRODUCER_BITS)).saturating_add(leap);
         if leapt > i64::MAX as u64 - SESSIONS_MAX as u64 {
             return Err(Bound::Producers.reached(i64::MAX as u64 >> PRODUCER_BITS));
@@ -417,6 +434,9 @@ impl PartitionMachine {
             let session = self.remove(producer).expect("names lead to sessions");
             self.last_producer = self.last_producer.next();
             self.insert(self.last_producer, Session { epoch: 0, window: Default::default(), ..session });
+        }
+        if let Some(compaction) = &mut self.compaction {
+            Arc::make_mut(compaction).restored(term, self.tail);
         }
         Ok(CommandResult::Done { value: self.tail.0, extra: 0 })
     }
@@ -429,6 +449,9 @@ impl PartitionMachine {
         self.jumps.trimmed(self.start);
         if let Some(types) = &mut self.timestamp_types {
             Arc::make_mut(types).trimmed(self.start);
+        }
+        if let Some(compaction) = &mut self.compaction {
+            Arc::make_mut(compaction).trimmed(self.start, self.timestamp);
         }
         Ok(CommandResult::Done { value: self.start.0, extra: 0 })
     }
@@ -471,7 +494,8 @@ impl StateMachine for PartitionMachine {
             Ok(PartitionCommand::TrimTo { offset }) => self.trim_to(offset),
             Ok(PartitionCommand::HoldSettings { as_of }) => Ok(self.hold_settings(as_of)),
             Ok(PartitionCommand::LetGo { as_of, offset }) => self.trim_for_retention(as_of, offset),
-            Ok(PartitionCommand::TakenOver { leap }) => self.taken_over(place.index, leap),
+            Ok(PartitionCommand::TakenOver { leap }) => self.taken_over(place, leap),
+            Ok(PartitionCommand::Compaction(decoded)) => self.compact(place.index, decoded, command),
             Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),
             Ok(PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time }) => {
                 let types = self.timestamp_types.get_or_insert_with(|| Arc::new(TimestampTypes::all(was_log_time)));
@@ -487,6 +511,12 @@ impl StateMachine for PartitionMachine {
                 self.produce(&batch, true)
             }
         };
+        if let (Some(compaction), Some(at), Ok(CommandResult::Appended { .. })) =
+            (&mut self.compaction, batch_at, &decided)
+        {
+            let appended = &mut Arc::make_mut(compaction).appended_bytes;
+            *appended = appended.saturating_add(command.len() as u64 - u64::from(at));
+        }
         Applied { batch_at, ..decided.unwrap_or_else(CommandResult::Rejected).into() }
     }
 
@@ -495,12 +525,21 @@ impl StateMachine for PartitionMachine {
             Some(&super::snapshot::VERSION_WITH_PRODUCERS) => Level(2),
             Some(&super::snapshot::VERSION_OF_LEVEL_3) => LEVEL_OF_PRODUCE_ON,
             Some(&super::snapshot::VERSION_OF_LEVEL_4) => LEVEL_OF_TIMESTAMP_TYPES,
+            Some(&super::snapshot::VERSION_WITH_COMPACTION) => LEVEL_OF_COMPACTION,
             _ => Level::FIRST,
         }
     }
 
     fn log_start(&self) -> Offset {
-        self.start
+        self.needed().offset
+    }
+
+    fn needed(&self) -> Needed {
+        self.compaction.as_ref().map_or(self.start.into(), |compaction| compaction.needed())
+    }
+
+    fn readable_from(&self, stored: Offset) -> Offset {
+        self.compaction.as_ref().map_or(stored, |_| self.start)
     }
 
     fn tail(&self) -> Offset {
@@ -514,7 +553,8 @@ impl StateMachine for PartitionMachine {
     }
 
     fn snapshot_bytes(&self) -> usize {
-        self.producers.len() * PRODUCER_BYTES + self.sessions.len() * SESSION_BYTES
+        let pieces = self.compaction.as_ref().map_or(0, |compaction| compaction.snapshot_bytes());
+        self.producers.len() * PRODUCER_BYTES + self.sessions.len() * SESSION_BYTES + pieces
     }
 
     fn has_readers(&self) -> bool {
@@ -539,6 +579,7 @@ impl StateMachine for PartitionMachine {
             fences: self.fences.len() as u32,
             jumps: self.jumps,
             timestamp_types: self.timestamp_types.clone(),
+            compaction: self.compaction.clone(),
         }
     }
 }

@@ -30,6 +30,7 @@ mod history;
 mod index;
 pub mod inspect;
 mod link;
+mod needed;
 mod open;
 mod read;
 mod repair;
@@ -47,6 +48,7 @@ pub use error::SegmentsError;
 pub use exchange::{ExchangeJob, Exchanged};
 pub use flush::{FlushDone, FlushJob};
 pub use history::{History, HistoryTo};
+pub use needed::{Erasure, Needed};
 pub use open::OpenReport;
 pub use read::{
     BaseLocated, ColdBase, ColdEntries, ColdFrames, ColdMade, ColdRead, ColdTime, Located, LocatedEntries,
@@ -119,12 +121,33 @@ pub struct ReadBatch {
     pub batch: Bytes,
     /// Of its first record.
     pub base_offset: Offset,
-    /// Of records.
+    /// Of offsets. A compacted batch may have fewer records.
     pub count: u32,
     /// The log's time at its entry.
     pub timestamp: TimestampMs,
     /// The [short form](Digest::short) of the chain after its entry.
     pub hash: u64,
+}
+
+impl ReadBatch {
+    /// `None` unless the bytes are a stamped batch.
+    #[must_use]
+    pub fn of(batch: Bytes, timestamp: TimestampMs, hash: u64) -> Option<ReadBatch> {
+        let offsets = crate::batch::offsets_of(&batch)?;
+        let count = (offsets.end.0 - offsets.start.0) as u32;
+        Some(ReadBatch { batch, base_offset: offsets.start, count, timestamp, hash })
+    }
+
+    /// A batch that was built from this one's records.
+    pub(crate) fn with_batch(&self, batch: Bytes) -> ReadBatch {
+        ReadBatch::of(batch, self.timestamp, self.hash).expect("it was just built")
+    }
+
+    /// The offset after its last record.
+    #[must_use]
+    pub fn end(&self) -> Offset {
+        self.base_offset.plus(self.count.into())
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -189,7 +212,9 @@ pub struct Segments {
     cache: TailCache,
     shelf: Arc<IndexShelf>,
     /// The log start that was agreed upon; the oldest segment may still hold older offsets.
-    agreed_start: Offset,
+    agreed_start: Needed,
+    /// The erasure that the last shortening was started for.
+    tried_erasure: Erasure,
     /// Handed to the disk through here.
     written_through: LogIndex,
     /// Durable through here.
@@ -324,6 +349,12 @@ impl Segments {
         self.oldest().summary.first_index()
     }
 
+    /// The last entry and the tail before the oldest segment.
+    #[must_use]
+    pub fn begins_after(&self) -> (LogIndex, Offset) {
+        (self.oldest().summary.base_index, self.oldest().summary.base_tail)
+    }
+
     /// The index of the newest entry, or of the base if none is kept.
     #[must_use]
     pub fn last_index(&self) -> LogIndex {
@@ -339,7 +370,7 @@ impl Segments {
     /// The first offset that can be read: the later of the agreed start and the oldest segment's base.
     #[must_use]
     pub fn start_offset(&self) -> Offset {
-        self.agreed_start.max(self.oldest().summary.base_tail)
+        self.agreed_start.offset.max(self.oldest().summary.base_tail)
     }
 
     /// Whether the oldest kept segment is where this replica's log began: created with the group, or with a snapshot.

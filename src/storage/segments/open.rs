@@ -146,7 +146,7 @@ impl Segments {
         segments: VecDeque<Segment>,
         report: OpenReport,
     ) -> Segments {
-        let agreed_start = segments[0].summary.base_tail;
+        let agreed_start = segments[0].summary.base_tail.into();
         Segments {
             disk,
             dir: Arc::new(dir),
@@ -155,6 +155,7 @@ impl Segments {
             cache: TailCache::default(),
             shelf: Arc::new(IndexShelf::default()),
             agreed_start,
+            tried_erasure: Default::default(),
             written_through: base.index,
             synced_through: base.index,
             recorded_base: base.index,

@@ -216,7 +216,7 @@ impl Segments {
     }
 
     /// Looks into a segment's index, if that is in memory.
-    fn with_index<T>(&self, segment: &Segment, look: impl FnOnce(&SparseIndex) -> T) -> Option<T> {
+    pub(super) fn with_index<T>(&self, segment: &Segment, look: impl FnOnce(&SparseIndex) -> T) -> Option<T> {
         match &segment.index {
             Some(index) => Some(look(index)),
             None => self.shelf.get(segment.summary.first_index()).map(|index| look(&index)),

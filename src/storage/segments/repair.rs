@@ -42,7 +42,7 @@ pub struct RepairJob {
     next: (Arc<Path>, u64),
     stride: u64,
     /// The log's start, if the segment may begin anywhere before it.
-    trimmed_to: Option<Offset>,
+    trimmed_to: Option<super::Needed>,
 }
 
 /// What a damaged segment has, and lacks.
@@ -304,7 +304,7 @@ impl Survey {
     /// Has the segment begin later than it did, with this. Whether it may: all that goes is trimmed.
     pub fn begin_later(&mut self, base: Base) -> bool {
         let Summary { base_index, last_index, .. } = self.job.summary;
-        let is_trimmed = self.job.trimmed_to.is_some_and(|start| base.tail <= start);
+        let is_trimmed = self.job.trimmed_to.is_some_and(|start| start.is_after(base.index, base.tail));
         let may = is_trimmed && base_index < base.index && base.index < last_index;
         if may {
             self.base = Some(base);

@@ -61,7 +61,7 @@ impl Segments {
         self.segments.push_back(Segment::written(path.clone(), summary, index));
         self.cache.clear();
         self.shelf.clear();
-        self.agreed_start = base.tail;
+        self.agreed_start = base.tail.into();
         self.written_through = base.index;
         self.synced_through = base.index;
         self.synced_bytes = self.appended_bytes;

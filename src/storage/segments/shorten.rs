@@ -19,11 +19,11 @@
 
 use super::header::{segment_path, SegmentHeader};
 use super::history::History;
-use super::index::{self, SparseIndex, Summary};
+use super::index::{self, SparseIndex, Summary, Wanted};
 use super::scan::{write_index, FrameReader, SCAN_CHUNK_BYTES};
 use super::trim::{remove, DropJob};
 use super::writer::SegmentWriter;
-use super::{Frame, Segment, Segments, SegmentsError};
+use super::{Frame, Needed, Segment, Segments, SegmentsError};
 use crate::common::ids::{GroupId, Offset};
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
@@ -51,7 +51,7 @@ pub struct ShortenJob {
     path: Arc<Path>,
     group: GroupId,
     summary: Summary,
-    start: Offset,
+    start: Needed,
     stride: u64,
 }
 
@@ -73,7 +73,7 @@ impl Segments {
     /// worth it, something is under way, or what is left takes more than `room` bytes.
     ///
     /// `start` lets no file be dropped; only [`Segments::drop_before`] does.
-    pub fn reclaim(&mut self, start: Offset, room: u64) -> Option<Reclaim> {
+    pub fn reclaim(&mut self, start: impl Into<Needed>, room: u64) -> Option<Reclaim> {
         let is_busy = self.failed || self.flushing || self.exchanging || self.resetting.is_some();
         if is_busy || !self.holds_much_below(start) {
             return None;
@@ -85,7 +85,7 @@ impl Segments {
         if self.is_needed(oldest, &self.segments[1]) || !self.holds_much_below(self.agreed_start) {
             return Some(Reclaim::Sync);
         }
-        if oldest.summary.end - oldest.bytes_below(self.agreed_start) > room {
+        if oldest.summary.end - self.unneeded_bytes(self.agreed_start) > room {
             return None;
         }
         let job = ShortenJob {
@@ -98,20 +98,47 @@ impl Segments {
             stride: self.options.index_stride_bytes,
         };
         self.exchanging = true;
+        self.tried_erasure = self.agreed_start.erasure;
         Some(Reclaim::Shorten(job))
     }
 
     /// Whether the oldest segment is on disk and enough of it is below `start`: half of its size, and a small fraction
-    /// of a full segment.
+    /// of a full segment. Any amount is enough if it must be erased.
     #[must_use]
-    pub fn holds_much_below(&self, start: Offset) -> bool {
-        let oldest = self.oldest();
-        let (below, all) = (oldest.bytes_below(start), oldest.summary.end - oldest.summary.frames_at);
+    pub fn holds_much_below(&self, start: impl Into<Needed>) -> bool {
+        let (oldest, start) = (self.oldest(), start.into());
+        if self.must_erase(start) {
+            return true;
+        }
+        let (below, all) = (self.unneeded_bytes(start), oldest.summary.end - oldest.summary.frames_at);
         let worth_it = below >= self.options.segment_bytes / WORTH_PART && 2 * below >= all;
         worth_it && oldest.header.is_none() && !oldest.stays_whole
     }
 
-    /// The same for a log that nobody reads: its whole segments go soon enough, once a new one has begun. So this is worth
+    /// Whether the oldest segment has entries that must leave the disk, and no attempt at that has failed.
+    #[must_use]
+    pub fn must_erase(&self, Needed { erasure, .. }: Needed) -> bool {
+        let Segment { summary, stays_whole, .. } = self.oldest();
+        let has_failed = *stays_whole && self.tried_erasure == erasure;
+        (summary.base_tail < erasure.below || summary.base_index < erasure.through) && !has_failed
+    }
+
+    /// Estimates the bytes of the oldest segment that are below `start`.
+    fn unneeded_bytes(&self, start: Needed) -> u64 {
+        let (oldest, summary) = (self.oldest(), &self.oldest().summary);
+        let by_offset = oldest.bytes_below(start.offset);
+        if start.index > summary.last_index {
+            return by_offset;
+        }
+        let entries = start.index.0.saturating_sub(summary.first_index().0);
+        let by_index = match self.with_index(oldest, |index| index.seek(Wanted::Index(start.index))) {
+            Some(found) => found.map_or(0, |found| found.position - summary.frames_at),
+            None => (summary.end - summary.frames_at) / (summary.last_index.0 - summary.base_index.0).max(1) * entries,
+        };
+        by_offset.min(by_index)
+    }
+
+    /// [`Segments::holds_much_below`] for a log that nobody reads: its whole segments go soon enough, once a new one has begun. So this is worth
     /// it if its one segment has more below `start` than the state takes with which the next one begins.
     #[must_use]
     pub fn is_worth_sealing(&self, start: Offset) -> bool {
@@ -189,7 +216,7 @@ impl Shortening {
     /// Those of reading.
     pub async fn next(&mut self) -> Result<Vec<Frame>, SegmentsError> {
         let start = self.job.start;
-        self.history.next(|_, tail| tail <= start).await
+        self.history.next(|frame, tail| start.is_after(frame.index, tail)).await
     }
 
     /// Moves what is left to a file that begins with `base`. `None` if nothing goes, or nothing is left.

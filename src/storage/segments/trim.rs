@@ -7,7 +7,7 @@
 
 use super::dir::LogDir;
 use super::exchange::DAMAGED;
-use super::{Segment, Segments, SegmentsError};
+use super::{Needed, Segment, Segments, SegmentsError};
 use crate::common::ids::{LogIndex, Offset};
 use crate::storage::disk::Disk;
 use std::collections::VecDeque;
@@ -51,13 +51,16 @@ pub struct DropJob {
 }
 
 impl Segments {
-    /// Raises the log start to `offset`, and releases the segments entirely below it. The active segment stays, and so
+    /// Raises the log start to `start`, and releases the segments entirely below it. The active segment stays, and so
     /// do those that are still needed. `None` if no file can be deleted, or one is being shortened.
-    pub fn drop_before(&mut self, offset: Offset) -> Option<DropJob> {
-        self.agreed_start = self.agreed_start.max(offset);
+    pub fn drop_before(&mut self, start: impl Into<Needed>) -> Option<DropJob> {
+        let start = start.into();
+        self.agreed_start = Needed { offset: self.agreed_start.offset.max(start.offset), ..start };
         let mut dropped = Vec::new();
         while let (Some(first), Some(second), false) = (self.segments.front(), self.segments.get(1), self.exchanging) {
-            if second.summary.base_tail > self.agreed_start || self.is_needed(first, second) {
+            if !self.agreed_start.is_after(second.summary.base_index, second.summary.base_tail)
+                || self.is_needed(first, second)
+            {
                 break;
             }
             dropped.extend(self.segments.pop_front().map(|segment| segment.path));
@@ -79,15 +82,16 @@ impl Segments {
         self.segments.get(1).map(|second| (second.summary.base_index, second.summary.base_tail))
     }
 
-    /// The size of the segments entirely below `offset` that could be deleted if the journal's base were at the newest
+    /// The size of the segments entirely below `start` that could be deleted if the journal's base were at the newest
     /// entry.
     #[must_use]
-    pub fn could_drop_before(&self, offset: Offset) -> u64 {
+    pub fn could_drop_before(&self, start: impl Into<Needed>) -> u64 {
+        let start = start.into();
         if self.exchanging {
             return 0;
         }
         let neighbours = self.segments.iter().zip(self.segments.iter().skip(1));
-        let below = neighbours.take_while(|(_, next)| next.summary.base_tail <= offset);
+        let below = neighbours.take_while(|(_, next)| start.is_after(next.summary.base_index, next.summary.base_tail));
         below.map(|(segment, _)| segment.summary.end).sum()
     }
 

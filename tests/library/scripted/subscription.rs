@@ -41,7 +41,7 @@ async fn a_follower_goes_on_behind_its_last_record_whether_a_stream_ends_breaks_
     assert_eq!(read(&client, options).await, ["a", "b", "c"]);
     assert_eq!(
         server.asked("Read").pop().unwrap(),
-        "Read topic=t offset=4 follow=true count_max=1 bookmark={offset=4}"
+        "Read topic=t offset=4 follow=true count_max=1 bookmark={offset=4} accepts_gaps=true"
     );
 }
 
@@ -138,7 +138,10 @@ async fn a_subscription_reads_the_partitions_that_it_names_and_says_whether_more
     assert_eq!((chunk.partition, chunk.timestamp, subscription.has_ready()), (1, TimestampMs(70), true));
     subscription.next().await;
     assert!(!subscription.has_ready());
-    assert!(server.asked("Read").iter().all(|it| it == "Read topic=t partition=1 offset=0 bookmark={}"));
+    assert!(server
+        .asked("Read")
+        .iter()
+        .all(|it| it == "Read topic=t partition=1 offset=0 bookmark={} accepts_gaps=true"));
 }
 
 #[tokio::test]
@@ -149,7 +152,7 @@ async fn a_stale_subscription_asks_no_majority_for_its_start_nor_for_its_records
             assert!(read(&client, SubscriptionOptions { from, stale, ..Default::default() }).await.is_empty());
             let expected = [
                 format!("Tail topic=t{flag}"),
-                format!("Read topic=t offset={offset}{flag} bookmark={{offset={offset}}}"),
+                format!("Read topic=t offset={offset}{flag} bookmark={{offset={offset}}} accepts_gaps=true"),
             ];
             assert_eq!(server.asked("topic=t"), expected);
         }
@@ -211,8 +214,8 @@ async fn the_last_record_is_looked_at_again_alone_and_a_reader_ends_at_its_count
     assert_eq!(
         server.asked("Read"),
         [
-            "Read topic=t offset=0 follow=true count_max=3 bookmark={}",
-            "Read topic=t offset=1 count_max=1 bookmark={offset=1}"
+            "Read topic=t offset=0 follow=true count_max=3 bookmark={} accepts_gaps=true",
+            "Read topic=t offset=1 count_max=1 bookmark={offset=1} accepts_gaps=true"
         ]
     );
 }
@@ -270,4 +273,28 @@ async fn only_a_trim_has_the_start_looked_up_again() {
     let (server, client) = scripted(&format!("{TOPIC}\nRead: refuse NO_LEADER | refuse CORRUPTION")).await;
     assert_eq!(read(&client, following(1)).await, ["Corruption"]);
     assert_eq!(["Tail", "Read"].map(|call| server.asked(call).len()), [1, 2]);
+}
+
+#[tokio::test]
+async fn a_reader_passes_the_gaps_that_the_server_declares_and_counts_only_records() {
+    let (_, client) = scripted(&format!(
+        r#"{TOPIC}
+        Read offset=0 count_max=4: batches=[{{batch="2@1: a"}} {{batch="5@1: b c"}}] next_offset=7 ; next_offset=20 ; break
+        Read offset=20 count_max=1: batches=[{{batch="30@1: d x"}}] next_offset=40 ; hang"#
+    ))
+    .await;
+    let (mut subscription, mut seen) = (Subscription::open(&client, "t", following(4)).await.unwrap(), Vec::new());
+    while let Some(chunk) = in_time(subscription.next()).await.transpose().unwrap() {
+        seen.push(chunk.first.0..chunk.first.0 + chunk.count);
+    }
+    assert_eq!(seen, [2..3, 5..7, 30..31]);
+    assert_eq!(subscription.bookmark(0).unwrap().offset(), Offset(31));
+}
+
+#[tokio::test]
+async fn a_gap_that_the_server_does_not_declare_is_a_failure() {
+    for (next_offset, expected) in [(0, "failure"), (2, "failure"), (3, "a")] {
+        let rules = format!("{TOPIC}\nRead: batches=[{{batch=\"2@1: a\"}}] next_offset={next_offset}");
+        assert_eq!(read(&scripted(&rules).await.1, SubscriptionOptions::default()).await, [expected]);
+    }
 }

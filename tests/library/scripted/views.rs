@@ -1,10 +1,11 @@
 //! A view while its topic grows, is trimmed and is replaced.
 
 use super::{in_time, scripted};
-use crate::support::Scratch;
+use crate::support::{wait_until, Scratch};
 use balsa::batch::Record;
 use balsa::client::views::{Fold, Newest, View, ViewError, ViewOptions};
 use bytes::Bytes;
+use std::future::ready;
 
 const TOPIC: &str = r#"ListTopics: topics=[{name=t id=first partitions=[{}]}]
     DescribeTopic: name=t partitions=[{} {partition=1}]
@@ -182,5 +183,64 @@ async fn a_view_asks_once_a_second_for_a_partition_that_its_server_does_not_know
     let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
     in_time(view.reach_end()).await.unwrap();
     assert!(began.elapsed().as_millis() >= 1_000);
-    assert_eq!(server.asked("Read")[0], "Read topic=t offset=0 follow=true bookmark={}");
+    assert_eq!(server.asked("Read")[0], "Read topic=t offset=0 follow=true bookmark={} accepts_gaps=true");
+}
+
+#[tokio::test]
+async fn a_view_stops_only_at_a_gap_that_may_hide_the_tombstone_of_one_of_its_entries() {
+    for (compacted_before, then, stops) in [
+        (0, r#"batches=[{batch="4@1: b=1"}] tombstone_horizon=2"#, false),
+        (0, r#"batches=[{batch="4@1: b=1"}] tombstone_horizon=3"#, true),
+        (3, r#"batches=[{batch="4@1: b=1"}] tombstone_horizon=3"#, false),
+        (3, r#"batches=[{batch="4@1: b=1"}] tombstone_horizon=5"#, true),
+        (0, r#"batches=[{batch="2@1: b=1 c=1 d=1"}] tombstone_horizon=5"#, false),
+        (0, "tombstone_horizon=0", false),
+        (0, "tombstone_horizon=5", true),
+    ] {
+        let (dir, (server, client)) = (Scratch::new("view-gaps"), scripted(TOPIC).await);
+        let first = format!(r#"batches=[{{batch="1@1: a=1"}}] next_offset=2 compacted_through={compacted_before}"#);
+        server.on(&format!("Tail: tail=5\nRead offset=0: {first} ; {then} next_offset=5 compacted_through=5 ; hang"));
+        let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
+        let failure = in_time(view.reach_end()).await.err().map(|error| error.to_string());
+        let missed = "t/0 was compacted past the view's offset 2, so the view may have missed deletions";
+        assert_eq!(failure.as_deref(), stops.then_some(missed), "{compacted_before} {then}");
+        view.close().await;
+    }
+}
+
+#[tokio::test]
+async fn a_view_is_rebuilt_if_tombstones_are_gone_above_both_its_offset_and_the_pass_before_its_start() {
+    for (compacted_before, horizon, is_rebuilt) in [(0, 4, false), (0, 5, true), (7, 7, false), (7, 8, true)] {
+        let (dir, (server, client)) = (Scratch::new("view-horizon"), scripted(TOPIC).await);
+        server.on(&format!(
+            r#"Read offset=0: batches=[{{batch="3@1: a=1"}}] next_offset=4 compacted_through={compacted_before} ; hang"#
+        ));
+        let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
+        in_time(view.reach_end()).await.unwrap();
+        view.close().await;
+        server.on(&format!("Tail: tail=9 compacted_through=9 tombstone_horizon={horizon}"));
+        let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
+        assert_eq!(view.built_anew().is_some(), is_rebuilt, "{compacted_before} {horizon}");
+        view.close().await;
+    }
+}
+
+#[tokio::test]
+async fn a_view_that_passes_a_gap_on_its_way_to_the_end_also_waits_for_the_records_that_caused_it() {
+    let (dir, (server, client)) = (Scratch::new("view-overtaken"), scripted(TOPIC).await);
+    server.on("Read: refuse NO_LEADER");
+    let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
+    server.forget_requests();
+    server.on("Tail: tail=2 | tail=3");
+    let serve = async {
+        for (tails, rule) in [
+            (1, r#"Read offset=0: batches=[{batch="1@1: b=1"}] next_offset=2 ; break"#),
+            (2, r#"Read offset=2: batches=[{batch="2@1: a=2"}] next_offset=3 ; hang"#),
+        ] {
+            wait_until("a request for the end", || ready((server.asked("Tail").len() >= tails).then_some(()))).await;
+            server.on(rule);
+        }
+    };
+    tokio::join!(in_time(view.reach_end()), serve).0.unwrap();
+    assert_eq!(entries(&view), ["a=2", "b=1"]);
 }

@@ -262,7 +262,7 @@ async fn a_topic_takes_every_setting_of_kafkas_or_none() {
         told.topics[0].error_code
     };
     assert_eq!(create("changelog", vec![value("segment.bytes", "52428800"), value("min.insync.replicas", "1")]), 0);
-    assert_eq!(create("table", vec![value("cleanup.policy", "compact")]), errors::INVALID_CONFIG);
+    assert_eq!(create("table", vec![value("cleanup.policy", "shred")]), errors::INVALID_CONFIG);
 
     let mut alter = |changes: &[(&str, i8, Option<&str>)]| {
         let change = |(name, config_operation, value): &(&str, i8, Option<&str>)| ConfigOperation {

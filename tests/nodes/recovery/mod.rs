@@ -11,19 +11,19 @@ use std::path::{Path, PathBuf};
 use std::process::Output;
 
 /// Runs the command line against a cluster. Blanks part the words of `line`.
-fn run(cluster: &Cluster, line: &str) -> Output {
+pub fn run(cluster: &Cluster, line: &str) -> Output {
     cluster.balsa(&line.split(' ').collect::<Vec<_>>())
 }
 
 /// The same for a command that must succeed. Returns what it printed.
-fn done(cluster: &Cluster, line: &str) -> String {
+pub fn done(cluster: &Cluster, line: &str) -> String {
     let output = run(cluster, line);
     expect(&output, 0, &[]);
     printed(&output)
 }
 
 /// The same without a cluster.
-fn alone(line: &str) -> Output {
+pub fn alone(line: &str) -> Output {
     balsa_with("", &line.split(' ').collect::<Vec<_>>(), b"")
 }
 
@@ -53,7 +53,7 @@ fn found(line: &str, new: &mut Cluster) -> Output {
 }
 
 /// The same for what must succeed, and starts them. Returns what it said of partitions.
-async fn found_and_start(line: &str, new: &mut Cluster) -> Vec<serde_json::Value> {
+pub async fn found_and_start(line: &str, new: &mut Cluster) -> Vec<serde_json::Value> {
     let output = found(line, new);
     expect(&output, 0, &["was created"]);
     for node in &mut new.nodes {
@@ -65,7 +65,7 @@ async fn found_and_start(line: &str, new: &mut Cluster) -> Vec<serde_json::Value
 }
 
 /// Waits until each partition of a topic has so many replicas, and compares them all.
-fn replicas_agree(cluster: &Cluster, topic: &str, replicas: usize) {
+pub fn replicas_agree(cluster: &Cluster, topic: &str, replicas: usize) {
     let is_whole = || {
         let described = json_lines(&run(cluster, &format!("topic describe {topic} -o json"))).pop()?;
         let has_all = |partition: &serde_json::Value| partition["replicas"].as_array().map(Vec::len) == Some(replicas);
@@ -77,7 +77,7 @@ fn replicas_agree(cluster: &Cluster, topic: &str, replicas: usize) {
     done(cluster, &format!("verify {topic}"));
 }
 
-fn files_below(dir: &Path) -> Vec<PathBuf> {
+pub fn files_below(dir: &Path) -> Vec<PathBuf> {
     let entries = std::fs::read_dir(dir).expect("a folder").map(|entry| entry.expect("an entry").path());
     let mut files: Vec<PathBuf> =
         entries.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect();

@@ -1,5 +1,6 @@
 //! Clusters of released programs are upgraded node by node while they serve, and taken back.
 
+mod compaction;
 mod older_releases;
 mod problems;
 

@@ -30,6 +30,7 @@ fn value_text(field: &FieldDescriptor, value: &Value) -> String {
         (Value::U32(number), _) => number.to_string(),
         (Value::U64(number), _) => number.to_string(),
         (Value::I64(number), _) => number.to_string(),
+        (Value::F64(number), _) => number.to_string(),
         other => panic!("no request has {other:?}"),
     }
 }
@@ -90,6 +91,7 @@ fn read_value(field: &FieldDescriptor, text: &mut &str) -> Value {
         Kind::Bool => Value::Bool(word == "true"),
         Kind::Uint32 => Value::U32(number() as u32),
         Kind::Int64 => Value::I64(number() as i64),
+        Kind::Double => Value::F64(word.parse().expect("a number")),
         _ => Value::U64(number()),
     }
 }

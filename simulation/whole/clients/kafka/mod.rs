@@ -19,14 +19,14 @@ use connection::Connection;
 use rand::Rng;
 
 /// Connects to any node.
-async fn to_any(client: &mut Client) -> Option<Connection> {
+pub async fn to_any(client: &mut Client) -> Option<Connection> {
     let address = client_address(client.node());
     Connection::of(client, address).await
 }
 
 /// Connects to the node that some node names as the leader. Now and then it stays where it asked, as a client does whose
 /// metadata is old.
-async fn to_leader(client: &mut Client, topic: &str, partition: u32) -> Option<Connection> {
+pub async fn to_leader(client: &mut Client, topic: &str, partition: u32) -> Option<Connection> {
     let mut any = to_any(client).await?;
     if client.rng.gen_bool(0.1) {
         return Some(any);
@@ -62,7 +62,7 @@ fn address(host: &str, port: i32) -> std::net::SocketAddr {
 }
 
 /// `None` if the code is an error.
-fn done(error_code: i16) -> Option<()> {
+pub fn done(error_code: i16) -> Option<()> {
     (error_code == errors::NONE).then_some(())
 }
 

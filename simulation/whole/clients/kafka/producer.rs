@@ -148,7 +148,7 @@ async fn send(client: &mut Client, queues: &mut Vec<Queue>, acks: i16) -> Option
     goes_on.then_some(())
 }
 
-pub(super) fn part(topic: &str, partition: u32, batch: &Bytes) -> ProduceTopic {
+pub fn part(topic: &str, partition: u32, batch: &Bytes) -> ProduceTopic {
     let partitions = vec![ProducePartition { index: partition as i32, records: Some(batch.clone()) }];
     ProduceTopic { name: topic.into(), partitions }
 }

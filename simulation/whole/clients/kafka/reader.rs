@@ -16,7 +16,7 @@ use bytes::{Buf, Bytes};
 use rand::Rng;
 use std::collections::BTreeMap;
 
-pub(super) const EARLIEST: i64 = -2;
+pub const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 /// What tools call themselves that read like a consumer.
 const DEBUGGING: i32 = -2;
@@ -137,7 +137,7 @@ fn fetched(client: &Client, log: &Log, at: &mut Position, answer: &FetchedPartit
     history.read(Read { client, partition, invoked_us, returned_us: now_us(), from, records, through_node: 0 });
 }
 
-pub(super) async fn offset_at(connection: &mut Connection, (topic, partition): (&str, u32), time: i64) -> Option<i64> {
+pub async fn offset_at(connection: &mut Connection, (topic, partition): (&str, u32), time: i64) -> Option<i64> {
     let partition =
         ListOffsetsPartition { partition_index: partition as i32, current_leader_epoch: 1, timestamp: time };
     let topics = vec![ListOffsetsTopic { name: topic.into(), partitions: vec![partition] }];

@@ -37,7 +37,7 @@ impl Fake {
         let (after, last) = (stretch.after.0, self.last());
         let kept = LogIndex(self.begins + 1)..LogIndex(last + 1);
         let (first, start) = (Some(Offset(self.begins - 1)), Some(Offset(self.start)));
-        let mut answer = Answer { kept, first, start, sum: Sum::default(), bytes: 1, damage: None };
+        let mut answer = Answer { kept, first, start, needed_index: None, sum: Sum::default(), bytes: 1, damage: None };
         answer.sum.through = stretch.after;
         if after < self.begins || after >= last {
             return answer;
@@ -275,4 +275,14 @@ fn without_a_majority_each_replica_is_told_the_first_record_in_which_it_differs_
     for (replica, others) in comparison(3, answer).into_replicas().iter().zip([[1, 2], [0, 2], [0, 1]]) {
         assert_eq!(found(replica), [(6, &Finding::Differs { others: others.map(NodeId).to_vec() })]);
     }
+}
+
+#[test]
+fn a_compacted_log_must_have_the_oldest_piece_of_the_most_advanced_replica() {
+    let fakes = [10, 59, 60].map(|begins| Fake { begins, start: 80, ..Fake::of(100) });
+    let needed = [None, Some(LogIndex(20)), Some(LogIndex(60))];
+    let answer = |at: usize, stretch, _| Ok(Answer { needed_index: needed[at], ..fakes[at].answer(stretch) });
+    let replicas = comparison(3, answer).into_replicas();
+    assert!(replicas[..2].iter().all(|replica| replica.findings.is_empty()), "{replicas:?}");
+    assert_eq!(found(&replicas[2]), [(0, &Finding::MissingCompacted { end: LogIndex(61) })]);
 }

@@ -100,7 +100,7 @@ impl<S: StateMachine> StubGroup<S> {
 
     pub(super) fn start(&self) -> Offset {
         match self.machine.has_readers() {
-            true => self.machine.log_start(),
+            true => self.machine.readable_from(self.machine.log_start()),
             false => Offset::ZERO,
         }
     }

@@ -26,6 +26,8 @@ struct Offered {
     is_elsewhere: bool,
     /// The catalog ends there for the next question.
     catalog_end: Option<u64>,
+    /// `orders/0` ends there until it is asked where it begins.
+    orders_end: Option<u64>,
     /// The groups whose ends were asked for.
     asked: Vec<GroupId>,
     /// It does not say where it ends.
@@ -47,9 +49,11 @@ impl Offered {
             CopyRequest::Agreed(reply) => {
                 self.asked.push(group);
                 let end = self.catalog_end.take_if(|_| group == GroupId::CATALOG).unwrap_or(log.last());
+                let end = self.orders_end.filter(|_| group == ORDERS).unwrap_or(end);
                 drop(reply.send(log.base(end).clone()));
             }
             CopyRequest::Oldest(reply) => {
+                self.orders_end.take_if(|_| group == ORDERS);
                 self.trimmed.1 = if self.is_elsewhere && group == ORDERS { oldest } else { self.trimmed.1 };
                 drop(reply.send(Ok(log.base(oldest).clone())));
             }
@@ -73,6 +77,7 @@ impl Story {
             trimmed: (1, 1),
             is_elsewhere: false,
             catalog_end: None,
+            orders_end: None,
             asked: Vec::new(),
             silent: None,
         }));
@@ -304,4 +309,34 @@ async fn no_backup_is_taken_into_a_folder_that_another_one_writes_to() {
     let _writing = list::lock(&story.disk, Path::new(FOLDER)).await.unwrap();
     let refused = story.take().await.unwrap_err();
     assert!(matches!(&refused, RecoveryError::Refused(text) if text == "another backup is writing to /backups"));
+}
+
+#[tokio::test]
+async fn a_backup_that_compaction_overtakes_takes_a_new_end() {
+    let story = Story::new(0).await;
+    story.offered().logs.insert(ORDERS, Log::compacted(13));
+    story.offered().orders_end = Some(10);
+    story.offered().trimmed = (9, 9);
+    let log = story.take_orders().await;
+    assert_eq!((log.begins.index, log.ends.index, log.start, log.records()), (9, 13, 0, 2));
+}
+
+#[tokio::test]
+async fn there_is_no_backup_of_a_compacted_log_that_lacks_a_piece() {
+    let story = Story::new(0).await;
+    story.offered().logs.insert(ORDERS, Log::compacted(10));
+    story.offered().trimmed = (8, 8);
+    let refused = story.take().await.unwrap_err().to_string();
+    assert!(refused.contains("complete copy of the compacted partition orders/0"), "{refused}");
+}
+
+#[tokio::test]
+async fn a_file_stays_in_later_backups_exactly_as_long_as_it_holds_a_live_piece_or_an_uncompacted_record() {
+    let (story, mut first) = (Story::new(0).await, (2, 4));
+    for (last, needed) in [(8, (5, 6)), (10, (7, 9)), (12, (7, 9)), (13, (10, 12))] {
+        story.offered().logs.insert(ORDERS, Log::compacted(last));
+        assert_eq!(story.take_orders().await.files[0], first, "a restore may go back before entry {last}");
+        first = story.take_orders().await.files[0];
+        assert_eq!(first, needed, "after entry {last}");
+    }
 }

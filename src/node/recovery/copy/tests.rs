@@ -144,3 +144,22 @@ async fn a_copy_outlasts_a_loss_of_power_in_a_folder_that_an_earlier_attempt_did
     Log::of_records(GROUP, 1).write(&disk, (Layout::Backup, "/cluster/1".into()), (1, 3)).await;
     assert_eq!(disk.crash_with(&mut |_| Survival::Lost).list(Path::new("/")).await.unwrap(), [Path::new("/cluster")]);
 }
+
+#[tokio::test]
+async fn a_handover_forgets_only_the_pieces_that_the_copy_lacks() {
+    let log = Log::compacted(13);
+    for (after, through, missing, kept) in
+        [(7, 10, 0..0, &[8, 9][..]), (8, 10, 1..2, &[9]), (9, 12, 3..4, &[12]), (6, 8, 2..4, &[8])]
+    {
+        let (to, begins) = ((GROUP, Layout::Replicas, Vec::new()), log.base(after));
+        let mut copy = copier(&SimDisk::new()).begin(to, begins, Path::new("")).await.unwrap();
+        copy.commit(log.entries(after, through)).await.unwrap();
+        let handed = copy.hand_over(&Handover { voters: vec![replica(1, 2)], ..handover() }).await.unwrap();
+        assert_eq!(Vec::from_iter(handed.lacking.start.0..handed.lacking.end.0), Vec::from_iter(missing));
+
+        let machine = Machine::restore(&handed.base.state).unwrap();
+        assert!(machine.needed().is_after(begins.index, begins.tail), "the log after entry {after} is complete");
+        let compaction = machine.view().partition().unwrap().compaction.clone().unwrap();
+        assert_eq!(Vec::from_iter(compaction.pieces().iter().map(|piece| piece.index.0)), kept);
+    }
+}

@@ -330,3 +330,15 @@ async fn a_state_that_the_newest_journal_has_lost_stops_the_recovery() {
     assert!(disk.lose_file(&state));
     assert!(matches!(plan(&disk, &["/1"]).await, Err(RecoveryError::Journal(error)) if error.is_corruption()));
 }
+
+#[tokio::test]
+async fn the_plan_names_the_offsets_of_missing_pieces_and_no_compacted_ones() {
+    let log = Log::compacted(12);
+    for (from, missing) in [(8, None), (9, Some(Offset(3)..Offset(4)))] {
+        let disk = SimDisk::new();
+        let dir = Logs::default().write_node(&disk, 1, &[Held { from, ..log.in_segments() }]).await;
+        let endings = Survivors::read(&disk, &[dir]).await.unwrap().endings;
+        let ending = endings.into_iter().find(|ending| &*ending.topic == "orders").unwrap();
+        assert_eq!(Some(ending.lacking).filter(|offsets| !offsets.is_empty()), missing);
+    }
+}

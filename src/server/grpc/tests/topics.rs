@@ -15,11 +15,12 @@ fn new(name: &str, partitions: u32, replication: u32, batch_bytes_max: u32) -> R
         replication,
         batch_bytes_max,
         retention: None,
+        compaction: None,
     })
 }
 
 fn alter(partitions: Option<u32>, batch_bytes_max: Option<u32>) -> wire::AlterTopicRequest {
-    wire::AlterTopicRequest { name: "t".into(), partitions, batch_bytes_max, retention: None }
+    wire::AlterTopicRequest { name: "t".into(), partitions, batch_bytes_max, ..Default::default() }
 }
 
 fn retain(age_ms: Option<u64>, bytes: Option<u64>) -> wire::AlterTopicRequest {
@@ -49,6 +50,13 @@ async fn a_creation_waits_for_all_leaders_and_everybody_is_told_the_same_topic()
         created_ms: 1,
         replication: 2,
         retention: Some(wire::Retention { age_ms: Some(5), bytes: Some(6) }),
+        compaction: Some(wire::CompactionSettings {
+            enabled: Some(false),
+            tombstone_retention_ms: Some(86_400_000),
+            lag_ms_min: Some(0),
+            lag_ms_max: Some(i64::MAX as u64),
+            dirty_ratio_min: Some(0.5),
+        }),
     };
     assert_eq!(created, expected);
     assert_eq!(

@@ -57,7 +57,7 @@ impl Look {
             look.group = described.ok().and_then(Result::ok).flatten();
         }
         // The status has what all nodes know of leaders, and its problems count by that.
-        for TopicPlacement { topic, partitions } in &mut look.placement {
+        for TopicPlacement { topic, partitions, .. } in &mut look.placement {
             for (placement, status) in partitions.iter_mut().zip(partitions_of(&look.survey, &topic.name)) {
                 placement.leader = status.leader.as_ref().map(|leader| leader.node);
             }
@@ -135,7 +135,7 @@ impl Look {
     }
 
     /// Of each partition only its leader, where 0 is nobody; there may be 20,000.
-    fn topic(&self, TopicPlacement { topic, partitions }: &TopicPlacement, earlier: Earlier<'_>) -> Value {
+    fn topic(&self, TopicPlacement { topic, policy, partitions }: &TopicPlacement, earlier: Earlier<'_>) -> Value {
         // Figures that leave partitions out would look like a loss.
         let figures = figures_of(&self.figures.topics, &topic.name).filter(|it| it.silent_partitions == 0);
         let rates = figures.zip(earlier).and_then(|(figures, (since, earlier))| {
@@ -148,8 +148,8 @@ impl Look {
             Some(json!({"partition": number, "to": numbers(partition.moves_to.as_ref()?)}))
         });
         json!({
-            "name": *topic.name, "replication": topic.replication,
-            "retention_ms": topic.settings.retention_ms, "retention_bytes": topic.settings.retention_bytes,
+            "name": *topic.name, "replication": topic.replication, "compacted": policy.compacts,
+            "retention_ms": policy.retention.age_ms, "retention_bytes": policy.retention.bytes,
             "records": figures.map(|it| it.records), "bytes": figures.map(|it| it.bytes),
             "disk_bytes": figures.map(|it| it.disk_bytes),
             "records_second": rates.map(|rates| rates[0]), "bytes_second": rates.map(|rates| rates[1]),

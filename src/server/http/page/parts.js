@@ -67,8 +67,8 @@ function spark(figure) {
   return [chart, h("div.axis", { title: "UTC" }, [span, span / 2, 0].map((ago) => h("time", clock(points.at(-1).time - ago))))];
 }
 
-export function retention({ retention_ms: ms, retention_bytes: bytes }) {
-  return [ms != null && duration(ms), bytes != null && size(bytes)].filter(Boolean).join(", ") || "unlimited";
+export function retention({ compacted, retention_ms: ms, retention_bytes: bytes }) {
+  return [compacted && "compacted", ms != null && duration(ms), bytes != null && size(bytes)].filter(Boolean).join(", ") || "unlimited";
 }
 
 function trend({ records, growth, members, silent_partitions: silent }) {

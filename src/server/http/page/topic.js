@@ -18,6 +18,7 @@ export function topicView(name, parameters) {
     const lags = look.lags.filter((lag) => lag.topic === name);
     patch(figures, topic ? tiles(topic) : []);
     patch(below, lags.length > 0 && card("Consumer groups", null, lagsTable(lags)), topic && partitionsCard(topic, look));
+    records.setCompacted(topic?.compacted);
     records.hear();
   }
 
@@ -68,6 +69,9 @@ function recordsCard(name, parameters) {
   const query = queryOf(name, parameters);
   const [list, state, foot] = [h("div.entries"), h("span.dim"), h("div")];
   let read, timer;
+  /** A search knows its progress in offsets, and a compacted topic has fewer records than those. */
+  let unit = "record";
+  const setCompacted = (isCompacted) => (unit = isCompacted ? "offset" : "record");
   const begin = (known) => (read = { records: [], found: 0, skipped: 0, ...known });
   begin();
 
@@ -109,7 +113,7 @@ function recordsCard(name, parameters) {
     const offsets = (id) => sum(id.split("~")[0].split(",").map(Number));
     const passed = offsets(read.id) - offsets(read.start);
     const found = `${number(read.found)} found${read.found > RECORDS_MAX ? `, showing the newest ${RECORDS_MAX}` : ""}`;
-    if (query.key || query.contains) return `Searched ${number(passed)} of ${counted(Math.max(passed, read.total), "record")}: ${found}.`;
+    if (query.key || query.contains) return `Searched ${number(passed)} of ${counted(Math.max(passed, read.total), unit)}: ${found}.`;
     const { as, partition } = parameters;
     const turn = (text, place) => h("a", { href: href("topics", name, { as, partition, paused: "1", ...place }) }, text);
     if (!read.hasEnded) return read.records.length || read.total ? null : "No records yet.";
@@ -118,7 +122,7 @@ function recordsCard(name, parameters) {
 
   const fields = [["From", "from", "10m, date, offset"], ["Key", "key", "any"], ["Value contains", "contains", "text"], ["Partition", "partition", "all"]];
   const columns = h("div.columns", ["Time, UTC", "Partition/offset", "Key", "Value"].map((title) => h("span", title)));
-  return { element: card("Records", state, controls("topics", name, parameters, fields), columns, list, foot), query, hear };
+  return { element: card("Records", state, controls("topics", name, parameters, fields), columns, list, foot), query, hear, setCompacted };
 }
 
 function line(record, as) {

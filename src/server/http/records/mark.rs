@@ -25,7 +25,7 @@ impl Hashes {
         hashes.flatten().fold(Hashes { count: 0, sum: 0 }, add)
     }
 
-    /// Whether they prove different records. Once one of the records is trimmed, the sums prove nothing.
+    /// Whether they prove different records. Once one of the records is trimmed or compacted, the sums prove nothing.
     pub fn contradicts(self, other: Hashes) -> bool {
         self.count == other.count && self.sum != other.sum
     }

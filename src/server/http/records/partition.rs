@@ -34,6 +34,8 @@ pub(super) struct Partitions {
 pub(super) struct Found {
     /// Whole batches: the first may begin before the offset that was wanted.
     pub batches: Vec<ReadBatch>,
+    /// Where to continue. An offset below it that is in no batch was removed by compaction.
+    pub next: Offset,
     pub tail: Offset,
 }
 
@@ -61,7 +63,7 @@ impl Partitions {
         let Some(last) = offset.0.checked_sub(1) else { return Ok(None) };
         match self.fetch(partition, Offset(last)).await {
             Err(status) if matches!(status.code(), Code::OutOfRange | Code::DataLoss) => Ok(None),
-            found => Ok(found?.batches.first().map(|batch| batch.hash)),
+            found => Ok(found?.batches.first().filter(|batch| batch.base_offset < offset).map(|batch| batch.hash)),
         }
     }
 
@@ -122,9 +124,9 @@ impl Partitions {
     pub async fn fetch(&self, partition: u32, from: Offset) -> Result<Found, Status> {
         let (target, hop) = self.find(partition).await?;
         let Some(hop) = hop else {
-            let found =
-                self.service.fetch(target, (ReadFrom::Offset(from), None), true, FETCH_BYTES, Duration::ZERO).await?;
-            return Ok(Found { batches: found.batches, tail: found.tail });
+            let from = (ReadFrom::Offset(from), None);
+            let found = self.service.fetch_over_gaps(target, from, true, FETCH_BYTES, Duration::ZERO).await?;
+            return Ok(Found { batches: found.batches, next: found.next, tail: found.tail });
         };
         let request = wire::ReadRequest {
             topic: self.topic.to_string(),
@@ -135,6 +137,7 @@ impl Partitions {
             stale: true,
             bytes_max: FETCH_BYTES,
             bookmark: None,
+            accepts_gaps: true,
         };
         let first = hop.call(request, |channel, asked| async move {
             let mut log = LogClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
@@ -149,7 +152,10 @@ impl Partitions {
             let (base_offset, count) = (summary.base_offset, summary.count);
             Ok(ReadBatch { batch, base_offset, count, timestamp: TimestampMs(timestamp_ms), hash })
         });
-        Ok(Found { batches: batches.collect::<Result<_, Status>>()?, tail: Offset(answer.tail) })
+        let batches: Vec<ReadBatch> = batches.collect::<Result<_, Status>>()?;
+        // A node before 0.4.0 sends no next offset.
+        let after = batches.last().map_or(from, |last| last.base_offset.plus(last.count.into()));
+        Ok(Found { batches, next: after.max(Offset(answer.next_offset)), tail: Offset(answer.tail) })
     }
 
     pub async fn is_here(&self, partition: u32) -> bool {
@@ -172,6 +178,7 @@ impl Partitions {
             wait_ms: wait.as_millis() as u32,
             stale: true,
             bookmark: None,
+            accepts_gaps: true,
         };
         let waited = hop.call(request, |channel, asked| async move {
             RecordsClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX).read_records(asked).await

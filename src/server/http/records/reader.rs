@@ -8,7 +8,7 @@
 use super::mark::{Hashes, Mark};
 use super::partition::{Found, Partitions};
 use super::spans::{self, Span};
-use super::wanted::Wanted;
+use super::wanted::{Pick, Wanted};
 use crate::batch;
 use crate::client::json_record::JsonRecord;
 use crate::common::ids::Offset;
@@ -68,7 +68,9 @@ impl Reader {
     }
 
     pub async fn run(mut self, sink: &Sink) -> Result<(), Status> {
-        let records: u64 = self.spans.iter().map(|span| span.end.0 - span.next.0).sum();
+        // In a compacted topic this is an upper bound: an exact count would read everything twice.
+        let offsets: u64 = self.spans.iter().map(|span| span.end.0 - span.next.0).sum();
+        let records = offsets.min(self.wanted.pick.map_or(u64::MAX, Pick::count));
         self.tell("start", json!({"records": records}));
         self.flush(sink).await;
         let ended = self.read_all(sink).await;
@@ -206,7 +208,7 @@ impl Reader {
                 }
                 // Otherwise the replica has yet to come as far as the one that was read before.
                 self.skip_to(place, kept.start);
-                Ok(Found { batches: Vec::new(), tail: kept.end })
+                Ok(Found { batches: Vec::new(), next, tail: kept.end })
             }
             found => found,
         }
@@ -239,6 +241,11 @@ impl Reader {
                     self.flush(sink).await;
                 }
             }
+        }
+        let (span, covered) = (&mut self.spans[place], found.next.min(end));
+        if covered > span.next {
+            // The rest is a gap, and the stream's end may be inside it.
+            (span.next, span.hash, self.has_moved) = (covered, None, true);
         }
         found.tail
     }

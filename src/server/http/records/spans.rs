@@ -171,37 +171,22 @@ pub(super) fn trimmed(partitions: &Partitions, partition: u32, wanted: Offset, s
 /// One record of each partition says how old or young it gets. They are read in that order, until the next one has nothing
 /// that beats what is picked.
 async fn narrow(partitions: &Partitions, spans: &mut [Span], pick: Pick) -> Result<(), Status> {
-    let (Pick::First(count) | Pick::Last(count)) = pick;
-    let is_last = matches!(pick, Pick::Last(_));
-    let edge = |offsets: Range<Offset>, count: u64| match is_last {
-        true => Offset(offsets.end.0.saturating_sub(count)).max(offsets.start)..offsets.end,
-        false => offsets.start..offsets.end.min(offsets.start.plus(count)),
-    };
-    let rank = |run: &Run| {
-        let sign = if is_last { -1 } else { 1 };
-        [run.time.0, run.span as u64, run.offsets.start.0].map(|number| sign * i128::from(number))
-    };
-    let edges: Vec<_> = spans.iter().map(|span| (span.partition, edge(span.next..span.end, count.min(1)))).collect();
-    let edges = stream::iter(edges).enumerate().map(|(place, (partition, of))| runs(partitions, place, partition, of));
+    let one = pick.with_count(pick.count().min(1));
+    let edges: Vec<_> = spans.iter().map(|span| (span.partition, span.next..span.end)).collect();
+    let edges = stream::iter(edges).enumerate().map(|(place, of)| runs(partitions, place, of, one));
     let (mut edges, mut picked) = (edges.buffered(READ_MAX).try_concat().await?, Vec::<Run>::new());
-    edges.sort_by_key(rank);
-    let mut left = count;
+    edges.sort_by_key(|run| pick.rank(run));
+    let mut left = pick.count();
     for best in edges {
-        if left == 0 && picked.last().is_some_and(|worst| rank(worst) < rank(&best)) {
+        if left == 0 && picked.last().is_some_and(|worst| pick.rank(worst) < pick.rank(&best)) {
             break;
         }
         let span = &spans[best.span];
-        picked.extend(runs(partitions, best.span, span.partition, edge(span.next..span.end, count)).await?);
-        picked.sort_by_key(rank);
-        left = count;
-        picked.retain_mut(|run| {
-            run.offsets = edge(run.offsets.clone(), left);
-            left -= run.offsets.end.0 - run.offsets.start.0;
-            !run.offsets.is_empty()
-        });
+        picked.extend(runs(partitions, best.span, (span.partition, span.next..span.end), pick).await?);
+        left = pick.keep(&mut picked);
     }
     for span in spans.iter_mut() {
-        Range { start: span.next, end: span.end } = edge(span.next..span.end, 0);
+        Range { start: span.next, end: span.end } = pick.edge(span.next..span.end, 0);
     }
     for Run { span, offsets, .. } in picked {
         let span = &mut spans[span];
@@ -210,26 +195,74 @@ async fn narrow(partitions: &Partitions, spans: &mut [Span], pick: Pick) -> Resu
     Ok(())
 }
 
+/// The first or last records within some offsets of a partition. Compaction leaves fewer records than offsets, so the
+/// last ones are searched backwards, in windows that double in size.
 async fn runs(
     partitions: &Partitions,
     place: usize,
-    partition: u32,
-    mut of: Range<Offset>,
+    (partition, mut unread): (u32, Range<Offset>),
+    pick: Pick,
 ) -> Result<Vec<Run>, Status> {
-    let mut runs = Vec::new();
-    while !of.is_empty() {
-        let moved =
-            || Status::unavailable(format!("{}/{partition} changed during the request; try again", partitions.topic));
-        let batches = match partitions.fetch(partition, of.start).await {
-            Err(status) if status.code() == tonic::Code::OutOfRange => return Err(moved()),
-            Ok(found) if found.batches.is_empty() => return Err(moved()),
-            found => found?.batches,
-        };
-        for batch in batches.iter().take_while(|batch| batch.base_offset < of.end) {
-            let end = batch.base_offset.plus(batch.count.into()).min(of.end);
-            runs.push(Run { time: batch.timestamp, span: place, offsets: of.start..end });
-            of.start = end;
+    let moved =
+        || Status::unavailable(format!("{}/{partition} changed during the request; try again", partitions.topic));
+    let is_last = matches!(pick, Pick::Last(_));
+    let (mut runs, mut left, mut width) = (Vec::new(), pick.count(), pick.count());
+    while left > 0 && !unread.is_empty() {
+        let mut window = if is_last { pick.edge(unread.clone(), width) } else { unread.clone() };
+        (unread.end, width) = (window.start, width.saturating_mul(2));
+        while !window.is_empty() && (is_last || left > 0) {
+            let found = match partitions.fetch(partition, window.start).await {
+                Err(status) if status.code() == tonic::Code::OutOfRange => return Err(moved()),
+                Ok(found) if found.next <= window.start => return Err(moved()),
+                found => found?,
+            };
+            for batch in found.batches.iter().take_while(|batch| batch.base_offset < window.end) {
+                let end = batch.base_offset.plus(batch.count.into()).min(window.end);
+                let offsets = batch.base_offset.max(window.start).min(end)..end;
+                runs.push(Run { time: batch.timestamp, span: place, offsets });
+            }
+            (window.start, left) = (found.next, pick.keep(&mut runs));
         }
     }
     Ok(runs)
+}
+
+impl Pick {
+    pub(super) fn count(self) -> u64 {
+        let (Pick::First(count) | Pick::Last(count)) = self;
+        count
+    }
+
+    fn with_count(self, count: u64) -> Pick {
+        match self {
+            Pick::First(_) => Pick::First(count),
+            Pick::Last(_) => Pick::Last(count),
+        }
+    }
+
+    /// The first or last `count` of these offsets.
+    fn edge(self, offsets: Range<Offset>, count: u64) -> Range<Offset> {
+        match self {
+            Pick::First(_) => offsets.start..offsets.end.min(offsets.start.plus(count)),
+            Pick::Last(_) => Offset(offsets.end.0.saturating_sub(count)).max(offsets.start)..offsets.end,
+        }
+    }
+
+    /// Lower for a run that is picked sooner.
+    fn rank(self, run: &Run) -> [i128; 3] {
+        let sign = if matches!(self, Pick::Last(_)) { -1 } else { 1 };
+        [run.time.0, run.span as u64, run.offsets.start.0].map(|number| sign * i128::from(number))
+    }
+
+    /// Keeps only the picked records, sorted by rank. Returns how many are missing.
+    fn keep(self, runs: &mut Vec<Run>) -> u64 {
+        runs.sort_by_key(|run| self.rank(run));
+        let mut left = self.count();
+        runs.retain_mut(|run| {
+            run.offsets = self.edge(run.offsets.clone(), left);
+            left -= run.offsets.end.0 - run.offsets.start.0;
+            !run.offsets.is_empty()
+        });
+        left
+    }
 }

@@ -62,7 +62,7 @@ async fn a_dry_run_says_what_a_creation_does_and_creates_nothing() {
         (new("x", 1, 0), refused(INVALID_REPLICATION_FACTOR)),
         (new("x", 1, 5), refused(INVALID_REPLICATION_FACTOR)),
         (CreatableTopic { assignments, ..new("x", -1, -1) }, refused(INVALID_REPLICA_ASSIGNMENT)),
-        (with(&[("retention.ms", "1"), ("cleanup.policy", "compact")], new("x", 1, 1)), refused(INVALID_CONFIG)),
+        (with(&[("retention.ms", "1"), ("cleanup.policy", "shred")], new("x", 1, 1)), refused(INVALID_CONFIG)),
         (new("b", 2, 4), (NONE, 2, 4)),
         (new("c", 1, 1), (NONE, 1, 1)),
     ]
@@ -239,7 +239,7 @@ async fn partitions_beyond_what_a_cluster_can_have_are_invalid() {
 
 #[tokio::test]
 async fn a_topic_that_is_created_without_its_last_settings_is_not_reported_as_refused() {
-    let node = ServingNode::among(1).await;
+    let node = ServingNode::at(1, crate::common::level::Level(3)).await;
     node.lead_new_partitions();
     node.driver().group(CATALOG).lags = true;
     let mut client = Client::of(&node);

@@ -75,6 +75,7 @@ pub const TABLE: &[Row] = &[
         "describe topic",
         &[
             "/balsa.v1.Topics/DescribeTopic",
+            "/balsa.v1.Topics/DescribeCompaction",
             "/balsa.v1.Log/Tail",
             "/balsa.v1.Log/OffsetForTime",
             "Metadata",
@@ -98,10 +99,10 @@ pub const TABLE: &[Row] = &[
     ),
     row(REST, "write some topic, or idempotent-write cluster", &["InitProducerId"]),
     row(REST, "create topic, or create cluster", &["/balsa.v1.Topics/CreateTopic", "CreateTopics"]),
-    row(REST, "delete topic", &["/balsa.v1.Topics/DeleteTopic", "/balsa.v1.Log/Trim", "DeleteTopics", "DeleteRecords"]),
+    row(REST, "delete topic", &["/balsa.v1.Topics/DeleteTopic", "/balsa.v1.Topics/CompactPartition", "/balsa.v1.Log/Trim", "DeleteTopics", "DeleteRecords"]),
     row(
         REST,
-        "alter topic for partitions, alter-configs topic for settings; to set a retention by AlterTopic, describe topic too",
+        "alter topic for partitions, alter-configs topic for settings; to set retention or compaction by AlterTopic, describe topic too",
         &["/balsa.v1.Topics/AlterTopic", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"],
     ),
     row(REST, "describe-configs topic, or of the cluster for a node", &["DescribeConfigs"]),

@@ -186,6 +186,10 @@ kinds! {
         text: "consumer group storage is nearly full, and new groups will be rejected; free space with `balsa \
                consumers delete`",
     }
+    CompactionStuck = "compaction_stuck", WARNING.local() => {
+        text: "compaction of {log} is stuck on node {node}: {detail}",
+        advice: "The partition grows until the pass continues. See docs/troubleshooting.md#compaction-is-stuck.",
+    }
     // A kind that only a newer node knows.
     Other = "other", WARNING.local() => {
         text: "{detail}",

@@ -85,6 +85,9 @@ impl Service {
         for (group, leader) in driver.forks.iter().take(NAMED_MAX) {
             problems.push(Problem { peer: Some(*leader), ..of(Kind::LogForked, *group) });
         }
+        for (group, detail) in self.stuck_compactions().into_iter().take(NAMED_MAX) {
+            problems.push(Problem { detail, ..of(Kind::CompactionStuck, group) });
+        }
         for (group, other) in &driver.doubts {
             // Both nodes report the same fields, so a merged status has the problem once.
             let (node, peer) = (Some(here.min(*other)), Some(here.max(*other)));

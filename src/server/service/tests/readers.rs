@@ -47,6 +47,7 @@ async fn a_follower_is_never_told_a_tail_before_the_end_of_its_batches() {
         stale: false,
         bytes_max: 0,
         bookmark: None,
+        accepts_gaps: false,
     };
     let mut answers = stub.service.read(target, request).await.unwrap();
     stub.append(group, small(3));

@@ -143,7 +143,7 @@ fn a_segment_is_worth_sealing_only_once_half_of_it_goes_and_all_goes_of_one_with
 #[test]
 fn a_segment_of_which_all_goes_is_left_to_be_dropped_and_a_shortened_one_is_read_by_its_new_index() {
     let (_disk, mut segments) = trimmed();
-    segments.agreed_start = Offset(10);
+    segments.agreed_start = Offset(10).into();
     assert!(now(shorten(job(&mut segments))).expect("nothing failed").is_none());
 
     let (disk, mut segments) = trimmed();
@@ -162,4 +162,23 @@ fn a_shortening_that_failed_is_not_held_against_the_snapshot_that_overtook_it() 
     assert!(segments.finish_shorten(now(shorten(job))).is_err());
     segments.append(one_record(31, 0));
     assert!(segments.holds_much_below(Offset(1)));
+}
+
+#[test]
+fn an_entry_with_compacted_records_keeps_its_segment() {
+    let (_disk, mut segments) = trimmed();
+    let piece_at = |index| Needed { index: LogIndex(index), ..Offset(10).into() };
+    assert!(!segments.holds_much_below(piece_at(3)) && segments.could_drop_before(piece_at(11)) == 0);
+    assert!(segments.drop_before(piece_at(11)).is_none());
+    assert!(segments.drop_before(piece_at(12)).is_some());
+}
+
+#[test]
+fn one_entry_is_worth_erasing_even_before_it_is_written() {
+    let (_disk, segments) = unflushed();
+    let erases = |(below, through)| {
+        let erasure = Erasure { below: Offset(below), through: LogIndex(through) };
+        segments.holds_much_below(Needed { erasure, ..Offset(1).into() })
+    };
+    assert_eq!([(0, 1), (1, 1), (0, 2)].map(erases), [false, true, true]);
 }

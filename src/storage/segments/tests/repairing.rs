@@ -109,7 +109,7 @@ fn a_segment_that_does_not_lead_to_the_next_one_is_lost_as_a_whole() {
 fn only_the_oldest_segment_begins_later_and_only_within_itself() {
     let (disk, mut segments) = sealed();
     assert!(disk.lose_file(&segment(2)) && disk.lose_file(&segment(12)));
-    segments.agreed_start = Offset(20);
+    segments.agreed_start = Offset(20).into();
     let may = |segments: &Segments, first, index| {
         let mut survey = survey(segments, first).expect("it is lost");
         let may = survey.begin_later(Base { index: LogIndex(index), ..founding() });

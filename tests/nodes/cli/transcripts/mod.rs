@@ -34,7 +34,8 @@ const TRANSCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nodes/cli/
 /// The calls that change nothing, or only what ends by itself.
 const READS: &str =
     "DescribeTopic ListTopics MeasureTopics Tail OffsetForTime Read Status WatchCatalog Verify ListNodes \
-    ListGroups DescribeGroup DescribeAccess ListRefusals Range Watch OpenSession CloseSession LeaseKeepAlive";
+    ListGroups DescribeGroup DescribeAccess ListRefusals Range Watch OpenSession CloseSession LeaseKeepAlive \
+    DescribeCompaction";
 
 macro_rules! transcripts {
     ($($name:ident),*) => {$(
@@ -50,6 +51,7 @@ transcripts!(
     append,
     backups,
     bench,
+    compaction,
     consumers,
     credentials,
     failures,

@@ -42,6 +42,12 @@ fn topics() -> Vec<Case> {
         alter(json!({"name": TOPIC, "partitions": 1})).needs(&["alter topic orders"]),
         alter(json!({"name": TOPIC, "batch_bytes_max": 100_000})).needs(&["alter-configs topic orders"]),
         alter(json!({"name": TOPIC, "retention": {}})).needs(&["alter-configs topic orders", "describe topic orders"]),
+        alter(json!({"name": TOPIC, "compaction": {"enabled": false}}))
+            .needs(&["alter-configs topic orders", "describe topic orders"]),
+        grpc("/balsa.v1.Topics/CompactPartition", json!({"topic": TOPIC}))
+            .needs(&["delete topic orders"])
+            .or_fails("compact"),
+        grpc("/balsa.v1.Topics/DescribeCompaction", json!({"topic": TOPIC})).needs(DESCRIBE).shows("tail"),
         grpc("/balsa.v1.Topics/Defaults", json!({})).needs(&[]),
         grpc("/balsa.v1.Topics/Defaults", json!({"topic_partitions": 1})).needs(&["alter-configs cluster"]),
     ]

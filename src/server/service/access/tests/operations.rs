@@ -49,13 +49,23 @@ async fn records_are_written_read_and_trimmed_each_by_its_own_right() {
     needs(write, ann.close_session(&target, ProducerId(1), 0));
     needs("idempotent-write cluster", ann.new_producer());
     needs("delete topic 't'", ann.trim(&target, Offset(0)));
+    needs("delete topic 't'", ann.request_compaction(&target));
+    needs("describe topic 't'", ann.compaction_report(&target));
 
     let from = ReadFrom::Earliest;
     needs(
         read,
         ann.read(
             target.clone(),
-            ReadRequest { from, follow: false, count_max: None, stale: true, bytes_max: 0, bookmark: None },
+            ReadRequest {
+                from,
+                follow: false,
+                count_max: None,
+                stale: true,
+                bytes_max: 0,
+                bookmark: None,
+                accepts_gaps: false,
+            },
         ),
     );
     needs(read, ann.fetch(target.clone(), (from, None), true, 0, Duration::ZERO));

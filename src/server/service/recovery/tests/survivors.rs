@@ -244,3 +244,20 @@ async fn a_survivor_whose_own_log_names_too_many_other_voters_is_recovered_whate
     keep(&stub, vec![(group, log_of(1, (2, 9), &[1, 2, 3], &[]))]);
     assert_eq!(recover(&stub, ("t", 0), group).await.survivor, Some(NodeId(1)));
 }
+
+#[tokio::test]
+async fn the_report_names_the_offsets_that_the_survivor_lacks_and_of_equal_logs_the_complete_one_is_kept() {
+    let all = [1, 2, 3, 4, 5];
+    for (index, survivor) in [(4, 2), (5, 1)] {
+        let stub = ServingNode::among(5).await;
+        let group = stub.create_topic("t", 5);
+        [3, 4, 5].into_iter().for_each(|node| give_up(&stub, node));
+        keep(&stub, vec![(group, log_of(1, (3, index), &all, &[]))]);
+        let incomplete = log_of(2, (3, 5), &all, &[]).with_lacking(Offset(7)..Offset(20));
+        let _second = stub.answer_as(2, move |_, _| LogEnd::encode(Some(&incomplete))).await;
+
+        let plan = recover(&stub, ("t", 0), group).await;
+        assert_eq!(plan.survivor, Some(NodeId(survivor)));
+        assert_eq!(plan.account.contains("it lacks offsets 7 to 19"), survivor == 2, "{}", plan.account);
+    }
+}

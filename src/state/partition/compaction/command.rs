@@ -1,0 +1,139 @@
+//! The commands of compaction and their encoding. All have feature level 4.
+//!
+//! ```text
+//! request  14
+//! begin    15 | revision u64 | planned at u64 | through u64 | delete retention u64 | erase below u64 | erase through u64
+//! keep     16 | pass u64 | from u64 | to u64 | saved bytes u64 | has tombstones u8
+//!             | to the end: { log time u64 | hash u64 | length u32 | stamped record batch }
+//! forget   17 | index u64 | offset u64
+//! ```
+
+use crate::batch;
+use crate::common::ids::{LogIndex, Offset, Revision, TimestampMs};
+use crate::state::codec::{ensure, put_bytes, put_numbers, DecodeError, Reader};
+use crate::storage::segments::{Erasure, ReadBatch};
+use bytes::{BufMut, BytesMut};
+use std::ops::RangeInclusive;
+
+const KIND_REQUEST: u8 = 14;
+const KIND_BEGIN: u8 = 15;
+const KIND_KEEP: u8 = 16;
+const KIND_FORGET: u8 = 17;
+pub const KINDS: RangeInclusive<u8> = KIND_REQUEST..=KIND_FORGET;
+
+/// Each results in `Done`, with the value that is named here.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum CompactionCommand {
+    /// Asks the leader for a pass. Returns the index of its entry.
+    Request,
+    /// Starts a pass, in place of an unfinished one. Returns its number.
+    Begin(Begin),
+    /// Replaces the next offsets of a pass. Returns the new cursor.
+    Keep(Keep),
+    /// An unsafe recovery has lost the log through this entry and end offset. Returns the new `clean`.
+    Forget { index: LogIndex, offset: Offset },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Begin {
+    /// The catalog whose settings the pass follows.
+    pub as_of: Revision,
+    /// The last entry that the leader had applied when it chose `through`. The pass serves the requests up to there.
+    pub planned_at: LogIndex,
+    pub through: Offset,
+    pub delete_retention_ms: u64,
+    /// Takes effect when the pass ends. Offsets beyond `through` wait for a later pass.
+    pub erasure: Erasure,
+}
+
+/// The offsets `from..to` now consist of these batches.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Keep {
+    pub pass: u64,
+    pub from: Offset,
+    pub to: Offset,
+    pub saved_bytes: u64,
+    /// Whether a later pass could remove a tombstone here, even without new records.
+    pub has_tombstones: bool,
+    pub batches: Vec<ReadBatch>,
+}
+
+impl CompactionCommand {
+    pub(in crate::state::partition) fn adds_data(kind: u8) -> bool {
+        kind == KIND_KEEP
+    }
+
+    pub(in crate::state::partition) fn encode(&self, into: &mut BytesMut) {
+        match self {
+            CompactionCommand::Request => into.put_u8(KIND_REQUEST),
+            CompactionCommand::Begin(Begin { as_of, planned_at, through, delete_retention_ms, erasure }) => {
+                into.put_u8(KIND_BEGIN);
+                put_numbers(into, [as_of.0, planned_at.0, through.0, *delete_retention_ms]);
+                put_numbers(into, [erasure.below.0, erasure.through.0]);
+            }
+            CompactionCommand::Keep(keep) => keep.encode(into),
+            CompactionCommand::Forget { index, offset } => {
+                into.put_u8(KIND_FORGET);
+                put_numbers(into, [index.0, offset.0]);
+            }
+        }
+    }
+
+    pub(in crate::state::partition) fn decode(kind: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        Ok(match kind {
+            KIND_REQUEST => CompactionCommand::Request,
+            KIND_BEGIN => CompactionCommand::Begin(Begin {
+                as_of: Revision(reader.u64("revision")?),
+                planned_at: LogIndex(reader.u64("index")?),
+                through: Offset(reader.u64("end of a pass")?),
+                delete_retention_ms: reader.u64("tombstone retention")?,
+                erasure: decode_erasure(reader)?,
+            }),
+            KIND_KEEP => CompactionCommand::Keep(Keep::decode(reader)?),
+            _ => CompactionCommand::Forget {
+                index: LogIndex(reader.u64("index")?),
+                offset: Offset(reader.u64("offset")?),
+            },
+        })
+    }
+}
+
+pub(super) fn decode_erasure(reader: &mut Reader<'_>) -> Result<Erasure, DecodeError> {
+    Ok(Erasure { below: Offset(reader.u64("erased offsets")?), through: LogIndex(reader.u64("erased entries")?) })
+}
+
+impl Keep {
+    /// The bytes that a batch takes in the command.
+    #[must_use]
+    pub fn len_of(kept: &ReadBatch) -> usize {
+        8 + 8 + 4 + kept.batch.len()
+    }
+
+    fn encode(&self, into: &mut BytesMut) {
+        into.put_u8(KIND_KEEP);
+        put_numbers(into, [self.pass, self.from.0, self.to.0, self.saved_bytes]);
+        into.put_u8(self.has_tombstones.into());
+        into.reserve(self.batches.iter().map(Keep::len_of).sum());
+        for kept in &self.batches {
+            put_numbers(into, [kept.timestamp.0, kept.hash]);
+            put_bytes(into, &kept.batch);
+        }
+    }
+
+    fn decode(reader: &mut Reader<'_>) -> Result<Keep, DecodeError> {
+        let (pass, from, to) = (reader.u64("pass")?, Offset(reader.u64("offset")?), Offset(reader.u64("offset")?));
+        let (saved_bytes, has_tombstones) = (reader.u64("saved bytes")?, reader.flag("tombstone flag")?);
+        let (mut batches, mut next) = (Vec::new(), from);
+        while reader.peek().is_some() {
+            let (timestamp, hash) = (TimestampMs(reader.u64("log time")?), reader.u64("hash")?);
+            let has_records = |it: &ReadBatch| batch::peek(&it.batch).is_some_and(|summary| summary.count > 0);
+            let kept = ReadBatch::of(reader.slice("record batch")?, timestamp, hash).filter(has_records);
+            let invalid = || DecodeError::Contradiction(format!("the batch after offset {next} is invalid"));
+            let kept = kept.filter(|kept| kept.base_offset >= next).ok_or_else(invalid)?;
+            next = kept.end();
+            batches.push(kept);
+        }
+        ensure(next <= to, || format!("the batches end at offset {next}, after {to}"))?;
+        Ok(Keep { pass, from, to, saved_bytes, has_tombstones, batches })
+    }
+}
