@@ -5,7 +5,7 @@
 CLIENTS=(java python-confluent go-franz)
 TIMED_RECORDS=5000000
 python=$installed/python-confluent/venv/bin/python
-declare -A consumers
+declare -A consumers restarted
 
 shop() {
     "$python" -u "$here/shop.py" "$@"
@@ -21,7 +21,8 @@ start_kafka() {
         "$root/tests/kafka/clients/$name/run" "$balsa" "$installed/$name" produce nothing none 0
     done
     provide kafka-topics.sh "${original[@]}" topics
-    provide connect-standalone.sh "$here/mirror-maker/run" "$installed/mirror-maker" connect
+    provide kafka-configs.sh "${original[@]}" configs
+    provide connect-mirror-maker.sh "$here/mirror-maker/run" "$installed/mirror-maker" mirror
     # For `carry`. A copy that never finishes fails the run.
     provide python3 timeout --foreground 600 "$python"
     "${original[@]}" serve "$PWD/kafka" "${kafka#*:}" $((${kafka#*:} + 1)) 2> kafka.log &
@@ -84,8 +85,24 @@ finish_move() {
     diff unread.from unread.to
 }
 
+crash_leader() {
+    local leader
+    leader=$(balsa --servers "$to" topic describe "$1" -o json | jq '.partitions[0].leader')
+    kill -9 "${restarted[$leader]:-$(jq ".nodes[] | select(.id == $leader).pid" balsa.json)}"
+    await_orders 1-kafka
+    balsa start --config "balsa-data/node$leader/node.toml" 2>> balsa.log &
+    restarted[$leader]=$!
+    wait_for "Balsa to be whole" balsa --servers "$to" status --check
+}
+
+has_gaps() {
+    balsa --servers "$balsa" read "$1" -o json | jq -se 'group_by(.partition) | any(last.offset >= length)' > /dev/null
+}
+
 move_to_balsa() {
     follow "1. Choose the topics"
+    # Frequent commits leave old offsets to compact.
+    echo 'new.offset.flush.interval.ms = 1000' >> mirror.properties
     # Balsa refuses the max.message.bytes of this one.
     balsa --servers "$to" topic create payments.large --partitions 2
     start_programs "$kafka" 1-kafka 0 --transactions
@@ -93,15 +110,16 @@ move_to_balsa() {
     wait_for "the copy to begin" has_begun
 
     step "the leader of a copy is killed"
-    local leader
-    leader=$(balsa --servers "$to" topic describe orders -o json | jq '.partitions[0].leader')
-    kill -9 "$(jq ".nodes[] | select(.id == $leader).pid" balsa.json)"
-    await_orders 1-kafka
-    balsa start --config "balsa-data/node$leader/node.toml" 2>> balsa.log &
-    wait_for "Balsa to be whole" balsa --servers "$to" status --check
+    crash_leader orders
 
-    step "the mirror is stopped and started again, and old payments expire"
+    step "the mirror is stopped, its state is compacted, it is started again, and old payments expire"
     stop "$mirror"
+    local state
+    for state in configs offsets status; do
+        balsa --servers "$to" topic compact "mm2-$state.old.internal"
+    done
+    has_gaps mm2-offsets.old.internal || fail "MirrorMaker's offsets were not compacted"
+    crash_leader mm2-configs.old.internal
     await_orders 1-kafka
     ends_with 3 "are not copied yet" carry compare
     ends_with 1 "has members" carry positions
@@ -113,6 +131,11 @@ move_to_balsa() {
     finish_move
     ends_with 0 "older ones" carry compare
     [ "$(shop retention "$to" orders)" = 864000000 ] || fail "a topic's own retention did not come along"
+    balsa --servers "$to" topic compact customers
+    ! has_gaps customers || fail "compaction was not paused in the copy"
+    balsa --servers "$to" topic alter customers --compaction-lag-min 0s
+    balsa --servers "$to" topic compact customers
+    has_gaps customers || fail "compaction did not resume in the copy"
 }
 
 move_back() {

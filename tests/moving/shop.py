@@ -72,12 +72,16 @@ def found(servers):
     create(
         servers,
         NewTopic("orders", 3, config={"retention.ms": "864000000", "segment.bytes": "10000000"}),
+        NewTopic("customers", 1, config={"cleanup.policy": "compact"}),
         NewTopic("payments", 2),
         NewTopic("payments.large", 2, config=large),
     )
     plain = open_producer(servers)
     send(plain, "payments.large", [{"value": os.urandom(900_000)} for _ in range(3)])
     send(plain, "orders", [{"value": "trimmed", "partition": number % 3} for number in range(3000)])
+    updates = [{"key": str(number * number % 101), "value": str(number) if number % 7 else None} for number in range(300)]
+    send(plain, "customers", updates)
+    commit(servers, "mailing", TopicPartition("customers", 0, 100))
     producer = open_producer(servers, "past")
     for turn in range(30):
         records = ODD_RECORDS + [{"value": f"{turn}-{number}"} for number in range(5)]
@@ -148,7 +152,7 @@ def write(servers, topic, letters, group, leave_open):
 
 def fill(servers, count):
     """Makes `orders` with so many records of 100 random bytes, and a group that has 100,000 of them left to read."""
-    create(servers, NewTopic("orders", 4))
+    create(servers, NewTopic("orders", 4), NewTopic("customers", 1, config={"cleanup.policy": "compact"}))
     producer = open_producer(servers)
     for _ in range(int(count) // 50_000):
         send(producer, "orders", ({"value": os.urandom(100), "partition": number % 4} for number in range(50_000)))

@@ -1,11 +1,13 @@
 """SERVERS produce TOPIC CODECS COUNT: numbers, each printed once it is acknowledged; SERVERS consume TOPIC GROUP."""
 
+import contextlib
 import os
 import signal
 import sys
 import time
 
 from kafka import KafkaConsumer, KafkaProducer
+from kafka.errors import KafkaConnectionError
 
 LOGIN = {}
 if "CA" in os.environ:
@@ -39,7 +41,11 @@ def consume(servers, topic, group):
     consumer = KafkaConsumer(topic, **settings, **LOGIN)
     # If the metadata arrives after the first join, kafka-python 3.0.13 joins again. It never completes that join if a poll
     # times out meanwhile, and sends no more heartbeats.
-    consumer.partitions_for_topic(topic)
+    while running:
+        # This call does not retry if it picks a node that has just died.
+        with contextlib.suppress(KafkaConnectionError):
+            consumer.partitions_for_topic(topic)
+            break
     while running:
         for records in consumer.poll(1000).values():
             for record in records:

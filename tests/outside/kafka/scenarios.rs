@@ -1,0 +1,80 @@
+//! Programs that keep their state in compacted topics, and clients that read over the gaps in them.
+//!
+//! Each scenario is a script below `tests/kafka`, built on `scenario.py`. This file gives it three nodes, and kills and
+//! starts them on its request.
+
+use super::clients::{work_of, TURNS};
+use crate::support::{free_ports, in_repository, Cluster, BALSA};
+use std::fs::{read_to_string, File};
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Command, Stdio};
+
+async fn play(name: &str) {
+    let _turn = TURNS.acquire().await.expect("it stays open");
+    let mut cluster = Cluster::start_with(&format!("kafka-{name}"), 3, "create_topics = true").await;
+    let log = cluster.scratch.0.join("scenario.log");
+    let mut script = Command::new(in_repository(&format!("tests/kafka/{name}/run")))
+        .arg(cluster.servers().join(","))
+        .arg(std::path::absolute(work_of(name)).expect("a path"))
+        .current_dir(&cluster.scratch.0)
+        .env("BALSA", BALSA)
+        .env("PORTS", free_ports(10).to_string())
+        .env("PYTHONPATH", in_repository("tests/kafka"))
+        .env("PYTHONDONTWRITEBYTECODE", "1")
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .stderr(File::create(&log).expect("a file"))
+        .spawn()
+        .expect("it starts");
+    let mut answers = script.stdin.take().expect("its input");
+    for request in BufReader::new(script.stdout.take().expect("its output")).lines() {
+        let request = request.expect("text");
+        let (action, id) = request.split_once(' ').expect("an action and a node");
+        let node = &mut cluster.nodes[id.parse::<usize>().expect("a node's id") - 1];
+        match action {
+            "kill" => node.kill(),
+            "start" => node.start(),
+            _ => panic!("unknown request: {request}"),
+        }
+        writeln!(answers, "done").expect("the script waits");
+    }
+    let status = script.wait().expect("it exits");
+    println!("{}", read_to_string(&log).expect("its log"));
+    cluster.nobody_panicked();
+    assert!(status.success(), "{name}: {status}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kcat, Maven and Python; run: cargo test --test outside -- --ignored"]
+async fn kafka_streams_rebuilds_its_counts_and_join_windows_after_compaction() {
+    play("streams").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kcat, Go, Maven, Node and Python; run: cargo test --test outside -- --ignored"]
+async fn all_eight_clients_read_over_gaps_with_each_codec() {
+    play("gaps").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kcat, Maven, PostgreSQL and Python; run: cargo test --test outside -- --ignored"]
+async fn distributed_connect_misses_no_row_though_workers_and_nodes_are_killed() {
+    play("connect").await;
+}
+
+/// Only `.ci/run all` runs these.
+mod soak {
+    use super::play;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs kcat and Python; run: cargo test --test outside -- --ignored"]
+    async fn quix_streams_rebuilds_its_state_after_compaction() {
+        play("quix").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs kcat and Python; run: cargo test --test outside -- --ignored"]
+    async fn faust_rebuilds_its_table_after_compaction() {
+        play("faust").await;
+    }
+}
