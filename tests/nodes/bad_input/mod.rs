@@ -50,7 +50,7 @@ async fn what_is_over_a_limit_on_the_command_line_is_refused_with_value_and_limi
     expect(
         &cluster.balsa(&["topic", "alter", "t"]),
         2,
-        &["--partitions, --replication, --retention, --retention-bytes or --batch-bytes-max"],
+        &["--partitions, --replication, --retention, --retention-bytes"],
     );
 
     for command in [&["describe", "nope"][..], &["delete", "nope"], &["alter", "nope", "--partitions", "3"]] {

@@ -115,7 +115,7 @@ impl Schedule {
             Err(Stop::Interrupted) => 1,
             Err(Stop::Stuck(reason)) => {
                 warn!(log, "compaction is stuck"; "group" => %group, "reason" => &reason,
-                    "advice" => "the node retries every minute; see docs/compaction.md");
+                    "advice" => "the node retries every minute; see docs/troubleshooting.md#compaction-is-stuck");
                 self.stuck = Some(reason);
                 DELAY_ROUNDS
             }
