@@ -147,7 +147,8 @@ async fn goes_through_all(name: &str, codecs: &str) {
     let servers: Vec<SocketAddr> = client.cluster.nodes.iter().map(|node| node.client).collect();
     let coordinator = coordinator(&servers);
     client.crash(coordinator, &producer);
-    send_signal(consumers[1].child.id(), Signal::Terminate);
+    // kcat discards a record that arrives after SIGTERM, but commits its offset.
+    send_signal(consumers[1].child.id(), if name == "kcat" { Signal::Kill } else { Signal::Terminate });
 
     let ended = wait_for("all numbers to be acknowledged", || producer.child.try_wait().expect("its state"));
     let acknowledged = producer.numbers();
