@@ -104,7 +104,7 @@ impl Model {
         for offset in kept.gaps(self.start) {
             if !self.removed_ms.contains_key(&offset) {
                 let record = &raw[offset as usize];
-                self.check_removal(record, now_ms)?;
+                self.check_removal(record, compaction.horizon.0, now_ms)?;
                 if record.content.key.is_some_and(|key| newest[&key] == offset) {
                     self.check_tombstone(record, raw, compaction.horizon.0, now_ms)?;
                 }
@@ -115,9 +115,11 @@ impl Model {
         kept.check_compacted(&raw[..through], self.start).map_err(|what| (rule::PASS_COMPLETE, what))
     }
 
-    fn check_removal(&self, record: &Record, now_ms: u64) -> Result<(), (Rule, String)> {
+    fn check_removal(&self, record: &Record, horizon: u64, now_ms: u64) -> Result<(), (Rule, String)> {
         let (permitted, age_ms) = (self.permitted, now_ms.saturating_sub(record.time_ms));
-        if !permitted.compacts || age_ms < permitted.lag_ms_min {
+        // A lag that is raised after a tombstone's first pass does not postpone its expiry.
+        let has_expired = record.content.value.is_none() && record.offset < horizon;
+        if !permitted.compacts || (age_ms < permitted.lag_ms_min && !has_expired) {
             let what = format!("removes offset {} after {age_ms} ms, under {permitted:?}", record.offset);
             return Err((rule::COMPACTED_EARLY, what));
         }
