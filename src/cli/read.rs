@@ -174,7 +174,7 @@ async fn open(
         stale: args.stale,
         ..SubscriptionOptions::default()
     };
-    let records = Subscription::open(client, &args.topic, options).await?;
+    let records = Subscription::open_sparse(client, &args.topic, options).await?;
     let next = |mut records: Subscription| async move { records.next().await.map(|next| (next, records)) };
     Ok(stream::unfold(records, next).boxed())
 }

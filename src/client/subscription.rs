@@ -69,6 +69,7 @@ impl Default for SubscriptionOptions {
 }
 
 /// A batch, or what was asked for of it. Its offsets are consecutive; a compacted topic has gaps between chunks.
+/// Only [`Subscription::open_sparse`] returns chunks with gaps inside.
 #[derive(Clone, Debug)]
 pub struct Chunk {
     /// The partition it comes from.
@@ -104,12 +105,14 @@ pub(super) struct Received {
     pub tombstone_horizon: Offset,
 }
 
-/// The options that only views and state machines set.
+/// The options that [`SubscriptionOptions`] does not have.
 #[derive(Clone, Copy)]
 pub(super) struct Mode {
     pub answers_ahead: usize,
     /// Return a gap that no record follows yet as a chunk of zero records, at the gap's end.
     pub reports_gaps: bool,
+    /// See [`Subscription::open_sparse`].
+    pub is_sparse: bool,
 }
 
 /// Committed records of a topic, partition by partition in order, partitions merged as they come.
@@ -131,6 +134,20 @@ impl Subscription {
         Subscription::resume(client, topic, options, BTreeMap::new()).await
     }
 
+    /// Like [`Subscription::open`], but faster on a compacted topic, because chunks are not split at gaps. [`Chunk::count`] is
+    /// then the number of offsets that a chunk spans, and it may have fewer records.
+    ///
+    /// # Errors
+    /// As [`Subscription::open`].
+    pub async fn open_sparse(
+        client: &Client,
+        topic: &str,
+        options: SubscriptionOptions,
+    ) -> Result<Subscription, ClientError> {
+        let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: false, is_sparse: options.count_max.is_none() };
+        Subscription::start(client, (topic, None), (options, BTreeMap::new()), mode).await
+    }
+
     /// Continues where an earlier subscription stopped. A partition without a bookmark starts at `options.from`.
     ///
     /// If a partition no longer has the records that were read before its bookmark, [`Subscription::next`] fails with
@@ -144,7 +161,7 @@ impl Subscription {
         options: SubscriptionOptions,
         bookmarks: BTreeMap<u32, Bookmark>,
     ) -> Result<Subscription, ClientError> {
-        let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: false };
+        let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: false, is_sparse: false };
         Subscription::start(client, (topic, None), (options, bookmarks), mode).await
     }
 
@@ -165,7 +182,7 @@ impl Subscription {
         options: SubscriptionOptions,
         bookmarks: BTreeMap<u32, Bookmark>,
     ) -> Result<Subscription, ClientError> {
-        let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: true };
+        let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: true, is_sparse: false };
         Subscription::start(client, (topic, Some(id)), (options, bookmarks), mode).await
     }
 
@@ -173,7 +190,7 @@ impl Subscription {
         client: &Client,
         (topic, id): (&str, Option<&str>),
         (options, bookmarks): (SubscriptionOptions, BTreeMap<u32, Bookmark>),
-        Mode { answers_ahead, reports_gaps }: Mode,
+        Mode { answers_ahead, reports_gaps, is_sparse }: Mode,
     ) -> Result<Subscription, ClientError> {
         let count = client.describe_topic(topic).await?.partitions.len() as u32;
         let partitions = options.partitions.clone().unwrap_or_else(|| (0..count).collect());
@@ -194,6 +211,7 @@ impl Subscription {
                 may_start_later: matches!(from, ReadFrom::Earliest | ReadFrom::Time(_)),
                 left: options.count_max,
                 reports_gaps,
+                is_sparse,
                 out: out.clone(),
             };
             tokio::spawn(reader.run());
@@ -258,6 +276,7 @@ struct Reader {
     /// How many more records of this partition can be wanted at all.
     left: Option<u64>,
     reports_gaps: bool,
+    is_sparse: bool,
     out: mpsc::Sender<Result<Vec<Received>, ClientError>>,
 }
 
@@ -402,6 +421,7 @@ impl Reader {
             stale: self.options.stale,
             bytes_max: 0,
             accepts_gaps: true,
+            accepts_sparse_batches: self.is_sparse,
         };
         let call = |channel| async move { log_client(channel).read(request).await };
         unless_silent(address, timeout, self.client.shared.connections.call(address, call)).await?
@@ -438,7 +458,7 @@ impl Reader {
         let Some(summary) = batch::peek(&batch.batch) else {
             return Err(bad(format!("{} bytes that are not a valid batch", batch.batch.len())));
         };
-        let end = summary.base_offset.plus(u64::from(summary.count));
+        let end = batch::offsets_of(&batch.batch).map_or(summary.base_offset, |offsets| offsets.end);
         if summary.base_offset > self.next && end > covered {
             let place = format!("{}/{}", self.topic, self.partition);
             return Err(bad(format!("{place} continues at offset {}; expected {}", summary.base_offset, self.next)));

@@ -95,6 +95,7 @@ const MAY_ALL_THE_SAME: &[(&str, &[&str], &str)] = &[
     ),
     ("src/common/watch.rs", &["sync::watch"], "takes its place in the simulation: it wakes by a random number"),
     ("src/client/mod.rs", &["rand::random"], "the default of an option that the simulator sets"),
+    ("src/storage/disk/deletion.rs", &["std::thread"], "it paces the real disk"),
     ("simulation/sweep.rs", &["std::time::Instant", "std::thread"], "runs are begun, bounded and counted by real time"),
     ("simulation/campaign.rs", &["std::time::Instant", "std::thread"], "a bug is hunted for so many real minutes"),
     ("simulation/checker.rs", &["std::thread"], "a run has a thread of its own"),

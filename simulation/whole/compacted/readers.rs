@@ -91,7 +91,8 @@ async fn read(client: &mut Client, log: &Log, reading: &mut Reading) -> Option<(
     let bytes_max = client.rng.gen_range(0..4_000);
     client.began("operation.read-compacted", &[node.into(), stale.into(), accepts_gaps.into()]);
     let tail = stage.lock().ledger.of(GroupId(log.group)).len() as u64;
-    let request = wire::ReadRequest { stale, follow, accepts_gaps, bytes_max, ..from_start() };
+    let accepts_sparse_batches = bytes_max % 2 == 0;
+    let request = wire::ReadRequest { stale, follow, accepts_gaps, accepts_sparse_batches, bytes_max, ..from_start() };
     let ended = stream(node, request, client.wait_max(), reading).await;
     let (start, next) = (start(&stage), reading.next);
     let gap = reading.gaps(start).next().filter(|_| !accepts_gaps);

@@ -48,7 +48,7 @@ pub(super) async fn run(common: &Common, load: ReadLoad) -> Result<(), Failure> 
 
 /// Records and bytes that one client read. Each record is looked at, as a consumer would.
 async fn read_all(client: Client, load: ReadLoad, began: Instant) -> Result<(u64, u64), ClientError> {
-    let mut subscription = Subscription::open(&client, &load.topic, SubscriptionOptions::default()).await?;
+    let mut subscription = Subscription::open_sparse(&client, &load.topic, SubscriptionOptions::default()).await?;
     let (mut records, mut bytes) = (0, 0);
     while let Some(chunk) = subscription.next().await {
         for record in chunk?.records() {

@@ -204,7 +204,7 @@ async fn read_on(
 ) -> Result<(), ClientError> {
     let options =
         SubscriptionOptions { partitions: Some(vec![partition]), follow: true, ..SubscriptionOptions::default() };
-    let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: true };
+    let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: true, is_sparse: false };
     let mut records = Subscription::start(client, (topic, None), (options, [(partition, *next)].into()), mode).await?;
     while let Some(received) = records.receive().await.transpose()? {
         *next = received.bookmark;

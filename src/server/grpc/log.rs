@@ -76,9 +76,11 @@ impl wire::log_server::Log for GrpcService {
                 return Err(self.service.error_at(&target, Cause::Invalid(what.into())).into());
             }
         };
-        let wire::ReadRequest { follow, count_max, stale, bytes_max, accepts_gaps, .. } = *asked;
+        let wire::ReadRequest { follow, count_max, stale, bytes_max, accepts_gaps, accepts_sparse_batches, .. } =
+            *asked;
         let bookmark = asked.bookmark.map(Bookmark::from);
-        let asked = ReadRequest { from, follow, count_max, stale, bytes_max, bookmark, accepts_gaps };
+        let asked =
+            ReadRequest { from, follow, count_max, stale, bytes_max, bookmark, accepts_gaps, accepts_sparse_batches };
         let answers = self.service.read(target, asked).await?;
         Ok(Response::new(ReceiverStream::new(answers).map(read_response).boxed()))
     }

@@ -47,6 +47,8 @@ pub struct ReadRequest {
     pub bookmark: Option<Bookmark>,
     /// The reader expects the gaps of a compacted topic. Otherwise it gets an error at the first one.
     pub accepts_gaps: bool,
+    /// It also expects gaps inside a batch. Ignored with `count_max`.
+    pub accepts_sparse_batches: bool,
 }
 
 /// What a read finds at a time. It takes room of the node's memory until it is dropped.
@@ -84,6 +86,7 @@ struct Cursor {
     /// Where the read started, until the first answer is sent.
     bookmark: Option<Bookmark>,
     accepts_gaps: bool,
+    splits_at_gaps: bool,
     /// `through` as it was before the last read, and `horizon` as it was after it.
     compaction: CompactionMarks,
 }
@@ -108,15 +111,21 @@ impl Service {
         target: Target,
         request: ReadRequest,
     ) -> Result<mpsc::Receiver<Result<ReadAnswer, ServiceError>>, ServiceError> {
-        let ReadRequest { from, follow, count_max, stale, bytes_max, bookmark, accepts_gaps } = request;
+        let ReadRequest { from, follow, count_max, stale, bytes_max, bookmark, accepts_gaps, .. } = request;
+        let splits_at_gaps = !(accepts_gaps && request.accepts_sparse_batches && count_max.is_none());
         let cursor = self
             .cursor(target, (from, bookmark), stale, bytes_max)
             .await
             .inspect_err(|error| self.count_failure(error))?;
         let (answers, answers_end) = mpsc::channel(ANSWERS_QUEUED_MAX);
         let end = (!follow).then_some(cursor.tail);
-        let reader =
-            Reader { cursor: Cursor { accepts_gaps, ..cursor }, answers, end, records_left: count_max, first: true };
+        let reader = Reader {
+            cursor: Cursor { accepts_gaps, splits_at_gaps, ..cursor },
+            answers,
+            end,
+            records_left: count_max,
+            first: true,
+        };
         tokio::spawn(reader.run());
         Ok(answers_end)
     }
@@ -211,6 +220,7 @@ impl Service {
             asked,
             bookmark,
             accepts_gaps: false,
+            splits_at_gaps: true,
             compaction,
         })
     }
@@ -393,7 +403,10 @@ impl Cursor {
     /// Decompresses the batches and splits them at gaps, about as many bytes as were asked for. What is
     /// left of a batch is unpacked again for the next answer.
     fn plain(&self, batches: Vec<ReadBatch>) -> Vec<ReadBatch> {
-        if !batches.iter().any(|read| batch::is_packed(&read.batch) || batch::has_gaps(&read.batch)) {
+        if !batches
+            .iter()
+            .any(|read| batch::is_packed(&read.batch) || (self.splits_at_gaps && batch::has_gaps(&read.batch)))
+        {
             return batches;
         }
         let (mut plain, mut bytes) = (Vec::new(), 0);

@@ -15,6 +15,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 #[cfg(not(madsim))]
+mod deletion;
+#[cfg(not(madsim))]
 pub mod file_system;
 #[cfg(not(madsim))]
 mod memory;

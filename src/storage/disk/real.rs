@@ -10,6 +10,7 @@
 //! transfers only whole blocks of aligned memory, so the bytes are copied once into an aligned buffer. Partial blocks
 //! at either end go through the page cache, which the kernel keeps coherent. In both cases only synced data is durable.
 
+use super::deletion::{self, Deletions};
 use super::threads::{LastWrite, Pace, Queue, Threads, PIECE_BYTES_MAX};
 use super::{memory, BoxFuture, Disk, DiskFile, Lane, LockGuard, OpenMode};
 use crate::common::directories;
@@ -36,6 +37,7 @@ pub struct RealDisk {
     fill: Arc<Threads>,
     bulk: Arc<Threads>,
     dir_syncs: Arc<DirSyncs>,
+    deletions: Arc<Deletions>,
 }
 
 impl RealDisk {
@@ -48,7 +50,7 @@ impl RealDisk {
         let journal = Arc::new(Threads::start("disk-journal", JOURNAL_THREADS)?);
         let fill = Arc::new(Threads::start("disk-fill", FILL_THREADS)?);
         let bulk = Arc::new(Threads::start("disk-bulk", BULK_THREADS)?);
-        Ok(RealDisk { journal, fill, bulk, dir_syncs: Arc::default() })
+        Ok(RealDisk { journal, fill, bulk, dir_syncs: Arc::default(), deletions: Arc::new(Deletions::start()?) })
     }
 
     fn lane(&self, lane: Lane) -> &Arc<Threads> {
@@ -75,6 +77,7 @@ impl Disk for RealDisk {
                 Lane::Bulk => Blocks::BULK,
             };
             let file = options.open(&path)?;
+            deletion::protect(&file, &path)?;
             let direct = match mode {
                 OpenMode::ReadOnly => OnceLock::from(None),
                 OpenMode::Existing | OpenMode::CreateNew => OnceLock::new(),
@@ -123,8 +126,8 @@ impl Disk for RealDisk {
     }
 
     fn remove(&self, path: &Path) -> BoxFuture<io::Result<()>> {
-        let path = path.to_owned();
-        self.bulk.run(move || fs::remove_file(path))
+        let (deletions, path) = (self.deletions.clone(), path.to_owned());
+        self.bulk.run(move || deletions.remove(&path))
     }
 
     fn remove_dir_all(&self, path: &Path) -> BoxFuture<io::Result<()>> {

@@ -2,8 +2,9 @@
 
 use crate::support::stream::{Stream, EVENTS};
 use crate::support::{expect, json_lines, printed, run, said, wait_for, Cluster};
-use balsa::client::{Subscription, SubscriptionOptions};
+use balsa::client::{ReadFrom, Subscription, SubscriptionOptions};
 use balsa::common::wire::{self, read_records_request::From, records_client::RecordsClient};
+use balsa::ids::Offset;
 use serde_json::Value;
 use tonic::Code;
 
@@ -76,6 +77,17 @@ async fn bookmarks_outlive_their_records_and_only_readers_that_accept_gaps_pass_
             read.extend(chunk.records().map(|record| record.offset.0));
         }
         assert_eq!(read, Vec::from_iter(KEPT.into_iter().filter(|offset| *offset >= bookmark.offset().0)));
+    }
+    for from in [0, 4, 10] {
+        let options = SubscriptionOptions { from: ReadFrom::Offset(Offset(from)), ..SubscriptionOptions::default() };
+        let (mut records, mut read, mut spanned) =
+            (Subscription::open_sparse(&client, "t", options).await.unwrap(), Vec::new(), 0);
+        while let Some(chunk) = records.next().await.transpose().unwrap() {
+            read.extend(chunk.records().map(|record| record.offset.0));
+            spanned += chunk.count;
+        }
+        assert_eq!(read, Vec::from_iter(KEPT.into_iter().filter(|offset| *offset >= from)));
+        assert!(spanned > read.len() as u64, "no chunk has a gap inside");
     }
 
     let mut plain = RecordsClient::connect(format!("http://{}", cluster.nodes[0].client)).await.unwrap();

@@ -138,6 +138,7 @@ impl Partitions {
             bytes_max: FETCH_BYTES,
             bookmark: None,
             accepts_gaps: true,
+            accepts_sparse_batches: false,
         };
         let first = hop.call(request, |channel, asked| async move {
             let mut log = LogClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);

@@ -65,6 +65,7 @@ async fn records_are_written_read_and_trimmed_each_by_its_own_right() {
                 bytes_max: 0,
                 bookmark: None,
                 accepts_gaps: false,
+                accepts_sparse_batches: false,
             },
         ),
     );
