@@ -9,7 +9,7 @@
 //! [`validate`] is the only full check, and runs on arrival. Later code trusts a validated batch: [`peek`] and
 //! [`records`] do not check it again, but they never panic on any input.
 //!
-//! Transactional batches and control batches are rejected, each with its own error, and so is a batch with inconsistent
+//! A control batch is rejected, as is a transactional batch outside a transaction, and a batch with inconsistent
 //! counts, lengths or deltas. No memory is allocated based on an untrusted count. Compressed batches arrive only
 //! through Kafka's protocol: [`validate_packed`] checks their contents, and [`unpack`] decompresses them for readers
 //! that do not support compression.
@@ -22,6 +22,7 @@ mod records;
 mod sparse;
 #[cfg(test)]
 mod tests;
+mod transactional;
 mod validate;
 mod varint;
 
@@ -33,4 +34,5 @@ pub(crate) use packed::admit_packed;
 pub use packed::{is_packed, log_timed, unpack, validate_packed, PackedError};
 pub use records::{records, Headers, Record, RecordHeader, Records};
 pub(crate) use sparse::{empty_batch, has_gaps, offsets_of, OpenBatch, StoredRecord};
+pub(crate) use transactional::{in_transaction, is_marker, is_transactional, marker};
 pub use validate::{validate, validate_stamped, BatchError};

@@ -8,6 +8,7 @@ use super::builder::{BatchBuilder, RecordRef};
 use super::header::{stamp, BatchHeader, BatchSummary, CRC_AT, CRC_COUNTS_FROM, HEADER_LEN};
 use super::records::{read_record, records};
 use super::sparse::{has_gaps, OpenBatch};
+use super::transactional::TRANSACTIONAL;
 use super::validate::{check_header, check_records, BatchError};
 use crate::common::ids::{Offset, Term, TimestampMs};
 use crate::common::limits::{BATCH_BYTES_MAX, UNPACKED_BYTES_MAX};
@@ -54,21 +55,21 @@ pub fn is_packed(batch: &[u8]) -> bool {
 /// # Errors
 /// Whatever is wrong with it first. Nothing happened.
 pub fn validate_packed(batch: &Bytes, bytes_max: usize) -> Result<BatchSummary, PackedError> {
-    let (header, _) = check_packed(batch, bytes_max)?;
+    let (header, _) = check_packed(batch, bytes_max, CODECS)?;
     Ok(BatchSummary { base_offset: Offset::ZERO, ..header.summary() })
 }
 
 /// Checks a batch as [`validate_packed`] does, and returns it as it is to be stored: with the highest timestamp of its
-/// records in the header, which a search by time goes by. Some producers leave that to the server.
+/// records in the header, which a search by time goes by. Some producers leave that to the server. It may be transactional.
 pub(crate) fn admit_packed(batch: Bytes, bytes_max: usize) -> Result<Bytes, PackedError> {
-    let (header, newest) = check_packed(&batch, bytes_max)?;
+    let (header, newest) = check_packed(&batch, bytes_max, CODECS | TRANSACTIONAL)?;
     Ok(if header.max_timestamp == newest { batch } else { retimed(&batch, 0, newest) })
 }
 
 /// Returns the header, and the highest timestamp of a record.
-fn check_packed(batch: &Bytes, bytes_max: usize) -> Result<(BatchHeader, i64), PackedError> {
+fn check_packed(batch: &Bytes, bytes_max: usize, taken: i16) -> Result<(BatchHeader, i64), PackedError> {
     let header = BatchHeader::decode(batch).ok_or(BatchError::TooShort { len: batch.len(), min: HEADER_LEN })?;
-    check_header(&header, batch, bytes_max, CODECS)?;
+    check_header(&header, batch, bytes_max, taken)?;
     if header.attributes & CODECS == 0 {
         let newest = check_records(&header, batch, true)?;
         return Ok((header, newest));

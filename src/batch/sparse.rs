@@ -156,7 +156,7 @@ fn header_of(offsets: Range<Offset>) -> BatchHeader {
 }
 
 /// Completes a batch with its length and checksum.
-fn sealed(header: BatchHeader, body: &[u8]) -> Bytes {
+pub(super) fn sealed(header: BatchHeader, body: &[u8]) -> Bytes {
     let mut batch = BytesMut::with_capacity(HEADER_LEN + body.len());
     BatchHeader { batch_length: (HEADER_LEN - LENGTH_COUNTS_FROM + body.len()) as i32, ..header }.encode(&mut batch);
     batch.put_slice(body);

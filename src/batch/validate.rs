@@ -5,6 +5,7 @@
 
 use super::header::{BatchHeader, BatchSummary, CRC_COUNTS_FROM, HEADER_LEN, LENGTH_COUNTS_FROM, MAGIC};
 use super::records::{read_record, walk_headers};
+use super::transactional::TRANSACTIONAL;
 use crate::common::ids::Offset;
 use crate::common::limits::BATCH_RECORDS_MAX;
 use bytes::Bytes;
@@ -34,7 +35,7 @@ pub enum BatchError {
     EpochNotZero { epoch: i32 },
     #[error("batch is compressed (codec {codec}); only uncompressed batches (codec 0) are accepted")]
     Compressed { codec: u8 },
-    #[error("batch is transactional; transactions are not supported")]
+    #[error("batch is transactional, but was sent outside a transaction")]
     Transactional,
     #[error("batch is a control batch; only a server may write one")]
     Control,
@@ -87,7 +88,7 @@ impl BatchError {
 /// # Errors
 /// Whatever is wrong with it first. Nothing happened.
 pub fn validate(batch: &Bytes, bytes_max: usize) -> Result<BatchSummary, BatchError> {
-    let header = check(batch, bytes_max)?;
+    let header = check(batch, bytes_max, 0)?;
     Ok(BatchSummary { base_offset: Offset::ZERO, ..header.summary() })
 }
 
@@ -97,7 +98,7 @@ pub fn validate(batch: &Bytes, bytes_max: usize) -> Result<BatchSummary, BatchEr
 /// # Errors
 /// Whatever is wrong with it first.
 pub fn validate_stamped(batch: &Bytes, bytes_max: usize) -> Result<BatchSummary, BatchError> {
-    let header = check(batch, bytes_max)?;
+    let header = check(batch, bytes_max, TRANSACTIONAL)?;
     if header.base_offset < 0 {
         return Err(BatchError::OffsetNotZero { offset: header.base_offset });
     }
@@ -105,9 +106,9 @@ pub fn validate_stamped(batch: &Bytes, bytes_max: usize) -> Result<BatchSummary,
 }
 
 /// Everything but the two fields that a server stamps.
-fn check(batch: &Bytes, bytes_max: usize) -> Result<BatchHeader, BatchError> {
+fn check(batch: &Bytes, bytes_max: usize, taken: i16) -> Result<BatchHeader, BatchError> {
     let header = BatchHeader::decode(batch).ok_or(BatchError::TooShort { len: batch.len(), min: HEADER_LEN })?;
-    check_header(&header, batch, bytes_max, 0)?;
+    check_header(&header, batch, bytes_max, taken)?;
     check_records(&header, batch, false)?;
     Ok(header)
 }

@@ -204,6 +204,20 @@ pub const COMPACTION_KEYS_MAX: usize = bound(1_300_000, 8);
 /// Bytes that compaction writes in a second on one node while clients append, in addition to twice what they append.
 pub const COMPACTION_SECOND_BYTES: u64 = 16 << 20;
 
+/// The longest timeout of a transaction. It is Flink's default.
+pub const TRANSACTION_TIMEOUT_MS_MAX: u32 = 60 * 60 * 1_000;
+/// New transactional ids evict idle ones beyond this size, which is part of `CONSUMERS_BYTES_MAX`.
+pub const TRANSACTIONAL_IDS_BYTES_MAX: usize = bound(8 << 20, 4 << 10);
+/// An idle transactional id is kept at least this long, in log time.
+pub const TRANSACTIONAL_ID_KEPT_MS: u64 = 60 * 60 * 1_000;
+/// Transactions that are open in one partition at a time.
+pub const OPEN_TRANSACTIONS_MAX: usize = 8_192;
+/// Aborted transactions in a partition's state. The leader moves older ones into pages.
+pub const ABORTS_MAX: usize = bound(32_768, 32);
+/// Aborts in one page, and the pages of one partition.
+pub const ABORT_PAGE_LEN: usize = bound(1_024, 2);
+pub const ABORT_PAGES_MAX: usize = 32_768;
+
 /// The size of all keys, their retained history and leases in a snapshot.
 pub const KEYS_BYTES_MAX: usize = bound((16 << 20) - (64 << 10), 24 << 10);
 /// The size of all consumer groups and their committed offsets in a snapshot.

@@ -17,6 +17,15 @@ pub struct CompactionCounts {
     pub written_bytes: Counter,
 }
 
+/// The transactions that a node has coordinated.
+#[derive(Debug, Default)]
+pub struct TransactionCounts {
+    pub committed: Counter,
+    pub aborted: Counter,
+    /// These also count as aborted.
+    pub timed_out: Counter,
+}
+
 /// All that a node counts.
 #[derive(Debug, Default)]
 pub struct Metrics {
@@ -30,6 +39,7 @@ pub struct Metrics {
     pub reads: Requests,
     pub keys: KeyRequests,
     pub compaction: CompactionCounts,
+    pub transactions: TransactionCounts,
     /// Changes of leader that this node has observed, in all Raft groups of the cluster.
     pub leader_changes: Counter,
     /// Each write to the journal, with its sync.

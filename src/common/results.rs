@@ -42,12 +42,20 @@ pub enum Rejection {
         tail: Offset,
     },
     /// A higher token of that fence was seen.
-    Fenced { token: u64, highest: u64 },
+    Fenced {
+        token: u64,
+        highest: u64,
+    },
     /// The session is not open here: never opened, or expired. A batch of it *may have been* appended before it
     /// expired.
-    SessionUnknown { producer: u64 },
+    SessionUnknown {
+        producer: u64,
+    },
     /// The session was opened again since, under a higher epoch.
-    SessionEpochOld { epoch: u64, current: u64 },
+    SessionEpochOld {
+        epoch: u64,
+        current: u64,
+    },
     /// A batch before this one is missing.
     SequenceGap {
         sequence: u64,
@@ -61,7 +69,9 @@ pub enum Rejection {
         oldest: u64,
     },
     /// A retry whose batch boundaries differ from the first attempt's.
-    RetryDiffers { sequence: u64 },
+    RetryDiffers {
+        sequence: u64,
+    },
     /// A bound of the state machine is reached.
     LimitReached {
         /// Which one, by the state machine's own numbering.
@@ -82,6 +92,34 @@ pub enum Rejection {
     },
     /// The rules of keys and leases forbid it.
     Keys(KeysRejection),
+    Transaction(TransactionRejection),
+}
+
+/// Why a command of a transaction is refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
+#[allow(missing_docs)] // the texts say it all
+#[repr(u8)]
+pub enum TransactionRejection {
+    #[error("the producer is fenced: its transaction timed out or was aborted, another producer took its id, or the cluster was restored")]
+    Fenced = 1,
+    #[error("the transactional id is unknown, or belongs to another producer")]
+    UnknownProducer = 2,
+    #[error("the transaction is not open, or does not include this partition or consumer group")]
+    InvalidState = 3,
+    #[error("the previous transaction is still ending, or a partition has no leader")]
+    Concurrent = 4,
+    #[error("the request may be a delayed one: another connection has used the transactional id since")]
+    Stale = 5,
+}
+
+impl TransactionRejection {
+    const ALL: [Self; 5] = [Self::Fenced, Self::UnknownProducer, Self::InvalidState, Self::Concurrent, Self::Stale];
+}
+
+impl From<TransactionRejection> for Rejection {
+    fn from(rejection: TransactionRejection) -> Rejection {
+        Rejection::Transaction(rejection)
+    }
 }
 
 /// Why keys refuse a command.
@@ -169,6 +207,7 @@ impl fmt::Display for Rejection {
             Rejection::NotFound => write!(f, "it does not exist"),
             Rejection::Conflict { wanted, actual } => write!(f, "{wanted} conflicts with the current value {actual}"),
             Rejection::Keys(rejection) => rejection.fmt(f),
+Rejection::Transaction(rejection) => rejection.fmt(f),
         }
     }
 }
@@ -199,6 +238,7 @@ impl CommandResult {
                 R::NotFound => (26, 0, 0, 0),
                 R::Conflict { wanted, actual } => (27, 0, wanted, actual),
                 R::Keys(rejection) => (28, 0, rejection as u64, 0),
+                R::Transaction(rejection) => (29, 0, rejection as u64, 0),
             },
         };
         into.put_u8(code);
@@ -235,6 +275,7 @@ impl CommandResult {
             26 => R::NotFound,
             27 => R::Conflict { wanted: a, actual: b },
             28 => R::Keys(KeysRejection::ALL.into_iter().find(|rejection| *rejection as u64 == a)?),
+            29 => R::Transaction(TransactionRejection::ALL.into_iter().find(|rejection| *rejection as u64 == a)?),
             _ => return None,
         };
         Some(CommandResult::Rejected(rejection))

@@ -13,6 +13,7 @@ mod once_a_minute;
 pub mod router;
 mod rpc;
 pub mod service;
+pub mod stable_reader;
 #[cfg(test)]
 pub(crate) mod stub;
 mod survey;

@@ -3,6 +3,7 @@
 //! Each field is checked against the remaining bytes before it is read, and each string against its limit before it is
 //! copied. An error names the field, its position and the limit.
 
+use crate::common::shared_map::SharedMap;
 use bytes::{BufMut, Bytes};
 use std::sync::Arc;
 
@@ -43,6 +44,17 @@ pub enum DecodeError {
 /// Refuses fields that contradict each other.
 pub(crate) fn ensure(holds: bool, or: impl FnOnce() -> String) -> Result<(), DecodeError> {
     holds.then_some(()).ok_or_else(|| DecodeError::Contradiction(or()))
+}
+
+/// Adds a decoded entry to a map whose keys are stored in ascending order.
+pub(crate) fn push_ascending<K: Ord + Clone + std::fmt::Debug, V: Clone>(
+    map: &mut SharedMap<K, V>,
+    key: K,
+    value: V,
+) -> Result<(), DecodeError> {
+    ensure(map.last().is_none_or(|(last, _)| *last < key), || format!("{key:?} is out of order"))?;
+    map.insert(key, value);
+    Ok(())
 }
 
 /// Reads fields one after another.
@@ -106,6 +118,14 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// A flag, followed by a value if it is set.
+    pub(crate) fn option<T>(
+        &mut self,
+        read: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Option<T>, DecodeError> {
+        self.flag("flag of an optional field")?.then(|| read(self)).transpose()
+    }
+
     /// A `u32` that says how many elements follow, each of at least `bytes_each` bytes. It is held against `limit` and
     /// against the bytes that are left, so that a false count takes no memory.
     pub(crate) fn count(&mut self, field: &'static str, limit: usize, bytes_each: usize) -> Result<usize, DecodeError> {
@@ -165,6 +185,13 @@ impl<'a> Reader<'a> {
 
 pub(crate) fn put_numbers<const N: usize>(into: &mut impl BufMut, numbers: [u64; N]) {
     numbers.into_iter().for_each(|number| into.put_u64_le(number));
+}
+
+pub(crate) fn put_option<B: BufMut, T>(into: &mut B, value: Option<T>, put: impl FnOnce(&mut B, T)) {
+    into.put_u8(value.is_some().into());
+    if let Some(value) = value {
+        put(into, value);
+    }
 }
 
 /// Appends bytes after their length as a `u32`.

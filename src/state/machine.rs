@@ -115,7 +115,10 @@ impl Command for Machine {
     }
 
     fn is_vital(command: &Bytes) -> bool {
-        PartitionCommand::is_vital(command) || CatalogCommand::is_vital(command) || KeysCommand::is_vital(command)
+        PartitionCommand::is_vital(command)
+            || CatalogCommand::is_vital(command)
+            || KeysCommand::is_vital(command)
+            || ConsumersCommand::is_vital(command)
     }
 }
 

@@ -9,6 +9,7 @@ mod partition_recovery;
 mod reconciler;
 mod retention;
 mod timestamp_types;
+mod transactions;
 
 pub(super) use leftovers::Leftovers;
 pub(super) use nodes_tls::enforce_from_start;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 use timestamp_types::MissedTimestampTypes;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
+use transactions::Sweep;
 
 pub(super) struct BackgroundTasks(Vec<JoinHandle<()>>);
 
@@ -46,6 +48,7 @@ impl BackgroundTasks {
         let (router, log) = (reconciler.router.clone(), reconciler.log.clone());
         let (dir, incarnation) = (reconciler.dir.clone(), reconciler.me.incarnation);
         let cleaner = Cleaner::new(router.clone(), service.clone(), clock.clone(), log.clone());
+        let sweep = Sweep { router: router.clone(), log: log.clone(), seen: Default::default() };
         BackgroundTasks(vec![
             tokio::spawn(NodesTls { router: router.clone(), dir, incarnation, log: log.clone() }.run()),
             tokio::spawn(reconciler.run(elected)),
@@ -53,6 +56,7 @@ impl BackgroundTasks {
             tokio::spawn(leader_task::run(router.clone(), Moves::new(router.clone(), log.clone()))),
             tokio::spawn(leader_task::run(router.clone(), Leaders::new(router.clone(), log.clone()))),
             tokio::spawn(leader_task::run(router.clone(), cleaner)),
+            tokio::spawn(leader_task::run(router.clone(), sweep)),
             tokio::spawn(leases::run(router.clone(), log.clone())),
             tokio::spawn(leader_task::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
             tokio::spawn(leader_task::run(router.clone(), Retention { router, clock, log: log.clone() })),

@@ -41,6 +41,7 @@ impl Handlers {
                     positions.push(Position {
                         target,
                         is_known,
+                        reads_committed: request.isolation_level == 1,
                         offset: offset(partition.fetch_offset),
                         bytes_max: partition.partition_max_bytes.max(0) as usize,
                     });

@@ -12,6 +12,8 @@ use crate::common::ids::{Offset, Term, TimestampMs};
 use crate::common::limits::{BATCH_BYTES_MAX, READ_RESPONSE_BYTES_MAX};
 use crate::group::driver::{ReadOutcome, TailPoint};
 use crate::group::replica::Role;
+use crate::server::stable_reader::stable_of;
+use crate::state::partition::Abort;
 use crate::storage::segments::ReadBatch;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::time::Duration;
@@ -29,6 +31,8 @@ pub struct Position {
     pub bytes_max: usize,
     /// The reader was told before, in this term, where the log ends.
     pub is_known: Option<Term>,
+    /// It stops at the last stable offset, and gets the aborts.
+    pub reads_committed: bool,
 }
 
 /// What there is at a position.
@@ -37,6 +41,10 @@ pub struct Found {
     /// Where the log starts and ends.
     pub start: Offset,
     pub tail: Offset,
+    /// The last stable offset.
+    pub stable: Offset,
+    /// The aborted transactions among the batches, for a reader of committed records.
+    pub aborts: Vec<Abort>,
     /// The leader's, for the next time.
     pub term: Term,
     /// Of the node's memory, for as long as the batches are held.
@@ -71,9 +79,10 @@ impl Service {
                     // Only the first batch of an answer may be larger than it should be.
                     if left < most && found.bytes() > left {
                         (found.batches, found.room, is_full) = (Vec::new(), None, true);
+                        found.aborts.clear();
                     }
                     left = left.saturating_sub(found.bytes());
-                    is_full |= found.leaves_some();
+                    is_full |= found.batches.last().is_some_and(|last| last.end() < found.end_for(position));
                 }
                 outcomes.push(found.map_err(|cause| self.error_at(&position.target, cause)));
             }
@@ -100,25 +109,33 @@ impl Service {
     pub(super) async fn found_at(&self, position: &Position, left: usize) -> Result<Found, Cause> {
         let (target, group) = (&position.target, position.target.group());
         let driver = self.router.driver();
-        let here = driver.look(group, |view| (view.role == Role::Leader).then_some((view.start, view.tail, view.term)));
-        let Some((mut start, mut tail, term)) = here.flatten() else {
+        let here = driver.look(group, |view| {
+            (view.role == Role::Leader).then_some((view.start, stable_of(view), view.tail, view.term))
+        });
+        let Some((mut start, mut stable, mut tail, term)) = here.flatten() else {
             return Err(self.no_leader(target.to_string(), group));
         };
         if position.is_known != Some(term) || position.offset > tail {
             let agreed = self.tail_of(target, false).await?;
-            (start, tail) = (agreed.start, agreed.tail);
+            (start, stable, tail) = (agreed.start, self.stable_at(target, agreed).await?, agreed.tail);
         }
         let what = || target.to_string();
         hold_within(target, position.offset, start, tail)?;
-        let nothing = Found { batches: Vec::new(), start, tail, term, room: None };
-        if position.offset == tail || left == 0 {
+        let nothing = Found { batches: Vec::new(), aborts: Vec::new(), start, stable, tail, term, room: None };
+        if position.offset >= nothing.end_for(position) || left == 0 {
             return Ok(nothing);
         }
         let bytes_max = position.bytes_max.clamp(1, left);
         let mut room = self.read_room.take(bytes_max + BATCH_BYTES_MAX).await?;
-        let outcome = self.router.read(group, position.offset, bytes_max).await;
-        match outcome.map_err(|source| Cause::Command { what: what(), source })? {
-            ReadOutcome::Batches(batches) => {
+        let outcome = match position.reads_committed {
+            true => self.router.read_stable(group, position.offset, bytes_max).await,
+            false => self.router.read(group, position.offset, bytes_max).await.map(|outcome| (outcome, Vec::new())),
+        };
+        let (outcome, aborts) = outcome.map_err(|source| Cause::Command { what: what(), source })?;
+        match outcome {
+            ReadOutcome::Batches(mut batches) => {
+                // Later batches are stable too, but would contradict the offsets in the response.
+                batches.retain(|read| !position.reads_committed || read.base_offset < stable);
                 room.shrink_to(batches.iter().map(|batch| batch.batch.len()).sum());
                 let types = self.timestamp_types(target);
                 let timed = |read: ReadBatch| {
@@ -129,7 +146,7 @@ impl Service {
                     }
                 };
                 let batches = batches.into_iter().map(timed).collect();
-                Ok(Found { batches, room: Some(room), ..nothing })
+                Ok(Found { batches, aborts, room: Some(room), ..nothing })
             }
             ReadOutcome::Gap { end } => {
                 let empty = ReadBatch::of(batch::empty_batch(position.offset..end), TimestampMs::ZERO, 0);
@@ -147,14 +164,20 @@ impl Service {
     async fn more_at(&self, positions: &[Position], outcomes: &[FetchResult], until: Instant) -> bool {
         let driver = self.router.driver();
         let seen = positions.iter().zip(outcomes).map(|(position, outcome)| match outcome {
-            Ok(found) if !found.batches.is_empty() => (position, found.tail),
+            Ok(found) if !found.batches.is_empty() => (position, found.end_for(position)),
             _ => (position, position.offset),
         });
-        let views = seen.filter_map(|(position, seen)| Some((driver.view(position.target.group())?, seen)));
+        let views = seen.filter_map(|(position, seen)| {
+            Some((driver.view(position.target.group())?, seen, position.reads_committed))
+        });
         let mut grown: FuturesUnordered<_> = views
-            .map(|(mut view, seen)| async move {
+            .map(|(mut view, seen, reads_committed)| async move {
                 // The last view of a driver that has ended stays as it is: waiting for it again would never yield.
-                view.wait_for(|view| view.tail > seen || view.role != Role::Leader).await.is_ok()
+                view.wait_for(|view| {
+                    (if reads_committed { stable_of(view) } else { view.tail }) > seen || view.role != Role::Leader
+                })
+                .await
+                .is_ok()
             })
             .collect();
         tokio::select! {
@@ -177,9 +200,13 @@ impl Service {
 }
 
 impl Found {
-    /// There is more than the reader takes of this partition at a time.
-    fn leaves_some(&self) -> bool {
-        self.batches.last().is_some_and(|last| last.end() < self.tail)
+    /// Where the log ends for this reader.
+    fn end_for(&self, position: &Position) -> Offset {
+        if position.reads_committed {
+            self.stable
+        } else {
+            self.tail
+        }
     }
 
     fn bytes(&self) -> usize {

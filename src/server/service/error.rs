@@ -47,7 +47,8 @@ impl ServiceError {
                 | Rejection::Exists
                 | Rejection::NotFound
                 | Rejection::Conflict { .. }
-                | Rejection::Keys(_) => false,
+                | Rejection::Keys(_)
+                | Rejection::Transaction(_) => false,
             },
             _ => self.failure() == Failure::TimedOut,
         }
@@ -221,6 +222,8 @@ fn bound_text(which: u64) -> &'static str {
             partition::Bound::NumberedProducers => "producers of a partition within an hour",
             partition::Bound::TimestampTypes => "changes of a partition's timestamp type",
             partition::Bound::Pieces => "entries with compacted records in a partition",
+            partition::Bound::OpenTransactions => "open transactions in a partition",
+            partition::Bound::Aborts => "recently aborted transactions in a partition",
         };
     }
     match catalog::Bound::from_code(which) {
@@ -233,6 +236,9 @@ fn bound_text(which: u64) -> &'static str {
         Some(catalog::Bound::Producers) => "producer ids at once",
         None if which == catalog::BOUND_OF_KEPT => "bytes of Kafka topic settings",
         None if which == crate::state::consumers::machine::BOUND_OF_BYTES => "bytes of consumer group state",
+        None if which == crate::state::consumers::machine::BOUND_OF_TRANSACTIONAL_IDS => {
+            "bytes of transactional ids used within an hour"
+        }
         None => "of its kind",
     }
 }

@@ -52,6 +52,7 @@ mod target;
 mod tests;
 mod timestamps;
 mod topics;
+pub mod transactions;
 mod verify;
 mod watch;
 
@@ -137,6 +138,7 @@ pub struct Shared {
     producer_ids: ProducerIds,
     produced: InFlight,
     consumer_groups: Coordinator<ConsumerGroups>,
+    unfinished_transactions: Coordinator<transactions::Unfinished>,
     keys_caught_up: CaughtUp,
     /// Scrapes take turns: older numbers behind newer ones would look like a restart.
     ledger: tokio::sync::Mutex<Ledger>,
@@ -164,6 +166,7 @@ impl Service {
             log,
             refused_clients: OnceAMinute::default(),
             consumer_groups: Coordinator::new(router.clone()),
+            unfinished_transactions: Coordinator::new(router.clone()),
             router,
             request_room: MemoryBudget::new(APPENDS_HELD_BYTES_MAX, "pending requests"),
             read_room: MemoryBudget::new(READS_HELD_BYTES_MAX, "responses that clients have not read"),

@@ -8,14 +8,14 @@
 use super::memory::{MemoryBudget, Reservation};
 use super::{Acknowledgement, Cause, Service, ServiceError, Target};
 use crate::batch;
-use crate::common::access::Operation;
+use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, Offset, ProducerId};
 use crate::common::limits::RAFT_UNCOMMITTED_BYTES_MAX;
 use crate::group::driver::{Append, CommandError, Waiter};
 use crate::server::router::RouteError;
 use crate::state::catalog::command::PRODUCERS_GIVEN_MAX;
 use crate::state::catalog::CatalogCommand;
-use crate::state::partition::{PartitionCommand, LEVEL_OF_PRODUCE_ON};
+use crate::state::partition::{PartitionCommand, TransactionCommand, LEVEL_OF_PRODUCE_ON};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -62,6 +62,23 @@ impl Service {
         target: &Target,
         batch: Bytes,
     ) -> Result<impl Future<Output = Result<Acknowledgement, ServiceError>> + Send + 'static, ServiceError> {
+        self.produce_as(None, target, batch).await
+    }
+
+    /// The same for a request that may name a transactional id, as a transactional batch requires.
+    ///
+    /// # Errors
+    /// As [`Service::produce`].
+    pub async fn produce_as(
+        &self,
+        transactional_id: Option<&str>,
+        target: &Target,
+        batch: Bytes,
+    ) -> Result<impl Future<Output = Result<Acknowledgement, ServiceError>> + Send + 'static, ServiceError> {
+        if batch::is_transactional(&batch) {
+            let id = transactional_id.ok_or(Cause::Batch(batch::BatchError::Transactional))?;
+            self.permit(Operation::Write, Kind::TransactionalId, id)?;
+        }
         self.permit_at(Operation::Write, target)?;
         let began = Instant::now();
         self.count_append(&batch);
@@ -89,6 +106,9 @@ impl Service {
             return Err(self.no_leader(target.to_string(), target.group()));
         }
         let command = match self.router.catalog().level() >= LEVEL_OF_PRODUCE_ON {
+            _ if batch::is_transactional(&batch) => {
+                PartitionCommand::Transaction(TransactionCommand::Produce { batch })
+            }
             true => PartitionCommand::ProduceOn { batch },
             false => PartitionCommand::Produce { batch },
         };
@@ -110,6 +130,10 @@ impl Service {
     /// If this node cannot reserve more ids in the catalog.
     pub async fn new_producer(&self) -> Result<ProducerId, ServiceError> {
         self.permit_producer()?;
+        self.unused_producer().await
+    }
+
+    pub(super) async fn unused_producer(&self) -> Result<ProducerId, ServiceError> {
         let next = || self.producer_ids.0.lock().unwrap_or_else(PoisonError::into_inner).next();
         if let Some(id) = next() {
             return Ok(ProducerId(id));

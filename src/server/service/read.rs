@@ -1,6 +1,6 @@
 //! Reads from the local replica: batches from an offset, end offsets, and offsets by time.
 //!
-//! Only committed batches are visible. A linearizable end offset determines where a read stops and whether an offset is
+//! Only committed batches below the last stable offset are visible. A linearizable end offset determines where a read stops and whether an offset is
 //! out of range, unless the caller explicitly asks for a stale read. `memory` limits the memory that responses use.
 
 use super::consume::unpacked;
@@ -14,6 +14,7 @@ use crate::common::ids::{Offset, TimestampMs};
 use crate::common::limits::{BATCH_BYTES_MAX, PLAIN_READ_WAIT_MS_MAX, READ_RESPONSE_BYTES_MAX};
 use crate::group::driver::{CommandError, ReadOutcome, TailPoint};
 use crate::server::router::RouteError;
+use crate::server::stable_reader::stable_of;
 use crate::storage::segments::{ReadBatch, SegmentsError};
 use std::future::Future;
 use std::time::Duration;
@@ -57,7 +58,7 @@ pub struct ReadAnswer {
     pub from: Offset,
     /// Whole batches: the first may begin before that offset.
     pub batches: Vec<ReadBatch>,
-    /// The first absent offset, as known when the answer was made.
+    /// Where readers must stop: the last stable offset, as known when the answer was made.
     pub tail: Offset,
     /// Who leads, in the first answer.
     pub leader: Option<Leader>,
@@ -176,7 +177,7 @@ impl Service {
     /// waits so, and fetches from one at a time.
     pub async fn await_record(&self, target: &Target, offset: Offset) {
         if let Some(mut view) = self.router.driver().view(target.group()) {
-            let _ = view.wait_for(|view| view.tail > offset).await.is_ok();
+            let _ = view.wait_for(|view| stable_of(view) > offset).await.is_ok();
         }
     }
 
@@ -198,18 +199,19 @@ impl Service {
             if let Some(given) = given {
                 bookmark = Some(self.checked_bookmark(&target, given, point).await?);
             }
-            let next = self.first_offset(&target, from, point).await?;
+            let stable = self.stable_at(&target, point).await?;
+            let next = self.first_offset(&target, from, point, stable).await?;
             if bookmark.is_some_and(|checked| checked.offset != next) {
                 bookmark = Some(self.checked_bookmark(&target, Bookmark::at(next), point).await?);
             }
-            Ok((point, next, bookmark))
+            Ok((stable, next, bookmark))
         };
-        let (point, next, bookmark) = started.await.map_err(|cause| self.error_at(&target, cause))?;
+        let (stable, next, bookmark) = started.await.map_err(|cause| self.error_at(&target, cause))?;
         let bytes_max = match bytes_max as usize {
             0 => READ_RESPONSE_BYTES_MAX,
             wanted => wanted.min(READ_RESPONSE_BYTES_MAX),
         };
-        let (service, tail, compaction) = (self.clone(), point.tail, self.compaction_marks(&target));
+        let (service, tail, compaction) = (self.clone(), stable, self.compaction_marks(&target));
         Ok(Cursor {
             service,
             target,
@@ -238,10 +240,16 @@ impl Service {
         self.metrics.reads.failed(error.failure(), 1);
     }
 
-    async fn first_offset(&self, target: &Target, from: ReadFrom, point: TailPoint) -> Result<Offset, Cause> {
+    async fn first_offset(
+        &self,
+        target: &Target,
+        from: ReadFrom,
+        point: TailPoint,
+        stable: Offset,
+    ) -> Result<Offset, Cause> {
         match from {
             ReadFrom::Earliest => Ok(point.start),
-            ReadFrom::Latest => Ok(point.tail),
+            ReadFrom::Latest => Ok(stable),
             ReadFrom::Time(time) => self.located(target, time).await,
             ReadFrom::Offset(wanted) => hold_within(target, wanted, point.start, point.tail).map(|()| wanted),
         }
@@ -254,6 +262,21 @@ impl Service {
     /// If no majority answers.
     pub async fn tail(&self, target: &Target, stale: bool) -> Result<TailPoint, ServiceError> {
         self.tail_of(target, stale).await.map_err(|cause| self.error_at(target, cause))
+    }
+
+    /// The last stable offset of a log that has reached `point`. Readers of committed records end there.
+    ///
+    /// # Errors
+    /// If the local replica is gone.
+    pub async fn stable_offset(&self, target: &Target, point: TailPoint) -> Result<Offset, ServiceError> {
+        self.stable_at(target, point).await.map_err(|cause| self.error_at(target, cause))
+    }
+
+    pub(super) async fn stable_at(&self, target: &Target, point: TailPoint) -> Result<Offset, Cause> {
+        let gone = || Cause::Command { what: target.to_string(), source: CommandError::NotHosted(target.group()) };
+        let mut view = self.router.driver().view(target.group()).ok_or_else(gone)?;
+        let view = view.wait_for(|view| view.tail >= point.tail).await.map_err(|_| gone())?;
+        Ok(stable_of(&view).max(point.start).min(point.tail))
     }
 
     pub(super) async fn tail_of(&self, target: &Target, stale: bool) -> Result<TailPoint, Cause> {
@@ -360,7 +383,7 @@ impl Cursor {
         loop {
             // A batch is returned whole even where it exceeds what was asked for.
             let room = self.service.read_room.take(self.bytes_max + BATCH_BYTES_MAX).await?;
-            let outcome = self.service.router.read(self.target.group(), self.next, self.bytes_max).await;
+            let outcome = self.service.router.read_committed(self.target.group(), self.next, self.bytes_max).await;
             match outcome.map_err(|source| Cause::Command { what: what(), source })? {
                 ReadOutcome::Batches(batches) => return Ok(Some((self.before_gap(self.plain(batches))?, room))),
                 ReadOutcome::Gap { .. } if !self.accepts_gaps => return Err(self.gap_refused()),
@@ -394,8 +417,8 @@ impl Cursor {
 
     fn gap_refused(&self) -> Cause {
         Cause::Invalid(format!(
-            "{} is compacted and has a gap at offset {}, which this client cannot read past; use Balsa 0.4.0 or later, \
-             or set accepts_gaps in the request",
+            "{} is compacted or has transactions, so it has a gap at offset {}, which this client cannot read past; \
+             use Balsa 0.4.0 or later, or set accepts_gaps in the request",
             self.target, self.next
         ))
     }
@@ -441,7 +464,7 @@ impl Cursor {
         let next = self.next;
         self.tail = tokio::select! {
             biased;
-            grown = view.wait_for(|view| view.tail > next) => grown.map_err(|_| gone())?.tail,
+            grown = view.wait_for(|view| stable_of(view) > next) => stable_of(&*grown.map_err(|_| gone())?),
             refused = self.service.refused(|| self.service.permit_at(Operation::Read, &self.target)) => return Err(refused),
         };
         Ok(())
@@ -493,7 +516,14 @@ impl Reader {
         let from = self.cursor.next;
         // A pass that overtakes the read removes values in favor of later records. Without those, keys would be missing.
         if let Some(compaction) = self.cursor.service.compaction_of(&self.cursor.target).filter(|it| from < it.clean) {
-            self.end = self.end.map(|end| end.max(compaction.written_at));
+            let stable = self
+                .cursor
+                .service
+                .router
+                .driver()
+                .look(self.cursor.target.group(), stable_of)
+                .unwrap_or(compaction.written_at);
+            self.end = self.end.map(|end| end.max(compaction.written_at.min(stable)));
         }
         let wanted = batches.iter().take_while(|batch| self.takes(batch)).count();
         batches.truncate(wanted);

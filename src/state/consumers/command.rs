@@ -10,17 +10,20 @@
 //! begin generation  197 | as 193, and after each member its metadata                            from level 3 on
 //! delete unused     198 | group                                                                 from level 3 on
 //! cut offsets       199 | empty text | topic id [16] | partition u32 | end u64                  from level 3 on
+//! transactions      200 to 207, see `transactions`                                             from level 4 on
 //! ```
 //!
 //! Numbers are little-endian, and a string is a `u16` length followed by UTF-8. An assignment and a member's metadata
 //! are a `u32` length followed by bytes. Unmarked commands need feature level 2. A generation without member metadata
 //! uses the older form.
 
+use super::transactions::{self, CoordinatorCommand};
 use crate::common::ids::{GroupId, Offset, TopicId};
 use crate::common::level::Level;
 use crate::common::limits::{COMMAND_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use crate::group::machine::Command;
 use crate::state::codec::{put_bytes, put_text, text_len, DecodeError, Reader};
+use crate::state::partition::LEVEL_OF_TRANSACTIONS;
 use crate::state::proposal::Proposal;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
@@ -111,6 +114,8 @@ pub enum ConsumersCommand {
     },
     /// A partition has lost its end: offsets beyond the new one are set to it, in all groups.
     CutOffsets { topic: TopicId, partition: u32, end: Offset },
+    /// A command to the transaction coordinator.
+    Transaction(CoordinatorCommand),
 }
 
 impl Member {
@@ -213,6 +218,7 @@ impl ConsumersCommand {
     pub fn encode(&self) -> Bytes {
         let mut into = BytesMut::new();
         match self {
+            ConsumersCommand::Transaction(command) => return command.encode(),
             ConsumersCommand::SetGeneration { group, generation } => {
                 let has_brought = generation.has_brought();
                 into.put_u8(if has_brought { KIND_BEGIN_GENERATION } else { KIND_SET_GENERATION });
@@ -262,6 +268,10 @@ impl ConsumersCommand {
     pub fn decode(command: &Bytes) -> Result<ConsumersCommand, DecodeError> {
         let mut reader = Reader::new(command);
         let kind = reader.u8("kind")?;
+        if transactions::KINDS.contains(&kind) {
+            let decoded = CoordinatorCommand::decode(kind, &mut reader)?;
+            return reader.finish().map(|()| ConsumersCommand::Transaction(decoded));
+        }
         let group = reader.text("group", CONSUMER_NAME_BYTES_MAX)?;
         if group.is_empty() && ![KIND_DELETE_OFFSETS, KIND_CUT_OFFSETS].contains(&kind) {
             return Err(DecodeError::Forbidden { field: "length of a name", value: 0 });
@@ -308,6 +318,7 @@ impl Command for ConsumersCommand {
         match command.first() {
             Some(KIND_SET_GENERATION..=KIND_DELETE_OFFSETS) => Some(Level(2)),
             Some(KIND_BEGIN_GENERATION..=KIND_CUT_OFFSETS) => Some(LEVEL_OF_BROUGHT),
+            Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
             _ => None,
         }
     }
@@ -317,8 +328,8 @@ impl Command for ConsumersCommand {
         false
     }
 
-    /// None makes room. Commits, of which there is no end, would take what is left for trims.
-    fn is_vital(_: &Bytes) -> bool {
-        false
+    /// Offset commits are not: they would use up the space that is left for trims.
+    fn is_vital(command: &Bytes) -> bool {
+        command.first().copied().is_some_and(CoordinatorCommand::is_vital)
     }
 }

@@ -3,6 +3,7 @@
 //! A [`Consumers`] is an immutable snapshot; clones share all unchanged parts.
 
 use super::command::{ConsumersCommand, Generation, Member, OffsetCommit};
+use super::TransactionalIds;
 use crate::common::ids::{Offset, TimestampMs, TopicId};
 use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMERS_KEPT_MS, CONSUMERS_UNUSED_MS};
 use crate::common::results::Rejection;
@@ -39,7 +40,8 @@ pub struct Consumers {
     pub(super) steps: u64,
     pub(super) timestamp: TimestampMs,
     pub(super) groups: SharedMap<Arc<str>, Arc<ConsumerGroup>>,
-    /// What all groups take in a snapshot.
+    pub transactions: TransactionalIds,
+    /// What all groups and transactional ids take in a snapshot.
     pub(super) bytes: usize,
 }
 
@@ -97,9 +99,13 @@ impl SteppedState for Consumers {
         self.timestamp = self.timestamp.max(place.timestamp);
     }
 
-    /// Everything that can refuse is asked before anything changes.
-    fn decide(&mut self, _: EntryStamp, command: ConsumersCommand) -> Decided {
+    fn may_end_half_way(&self, command: &ConsumersCommand, _: usize) -> bool {
+        matches!(command, ConsumersCommand::Transaction(_))
+    }
+
+    fn decide(&mut self, place: EntryStamp, command: ConsumersCommand) -> Decided {
         match command {
+            ConsumersCommand::Transaction(command) => return self.coordinate(place, command),
             ConsumersCommand::SetGeneration { group, generation } => {
                 let mut changed = self.groups.get(&group).map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
                 let present = changed.generation.number;
@@ -125,12 +131,7 @@ impl SteppedState for Consumers {
                     }
                     Some(_) => {}
                 }
-                let mut changed = known.map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
-                for OffsetCommit { topic, partition, offset, epoch, text } in offsets {
-                    let entry = CommittedOffset { offset, epoch, text, committed: self.timestamp };
-                    changed.offsets.insert((topic, partition), Arc::new(entry));
-                }
-                self.put(group, changed)?;
+                self.commit(group, offsets)?;
             }
             ConsumersCommand::DeleteGroup { group } => {
                 let known = self.groups.get(&group).ok_or(Rejection::NotFound)?;
@@ -198,6 +199,19 @@ impl Consumers {
         self.groups.iter().filter(|(_, group)| is_unused(group)).map(|(name, _)| name.clone()).collect()
     }
 
+    pub(super) fn commit(
+        &mut self,
+        group: Arc<str>,
+        offsets: impl IntoIterator<Item = OffsetCommit>,
+    ) -> Result<(), Rejection> {
+        let mut changed = self.groups.get(&group).map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
+        for OffsetCommit { topic, partition, offset, epoch, text } in offsets {
+            let entry = CommittedOffset { offset, epoch, text, committed: self.timestamp };
+            changed.offsets.insert((topic, partition), Arc::new(entry));
+        }
+        self.put(group, changed)
+    }
+
     fn forget_offsets(&mut self, name: Arc<str>, offsets: &[(TopicId, Option<u32>)]) {
         let Some(group) = self.groups.get(&name) else { return };
         let goes = |(topic, partition): &(TopicId, u32)| {
@@ -234,7 +248,7 @@ impl Consumers {
         self.groups.iter().filter(move |(_, group)| group.is_empty() && is_old(group))
     }
 
-    fn make_room(&mut self, wanted: usize, but: &str) -> Result<(), Rejection> {
+    pub(super) fn make_room(&mut self, wanted: usize, but: &str) -> Result<(), Rejection> {
         let unused = self.can_go().filter(|(name, _)| &***name != but);
         let mut unused: Vec<_> = unused.map(|(name, group)| (group.used, name.clone(), group.bytes(name))).collect();
         unused.sort_unstable();
@@ -257,5 +271,7 @@ impl Consumers {
     }
 }
 
-/// The one bound, as `Rejection::LimitReached` numbers it: the bytes of all groups.
+/// A bound, as `Rejection::LimitReached` numbers it: the bytes of all groups.
 pub const BOUND_OF_BYTES: u64 = 65;
+/// The bytes of all transactional ids.
+pub const BOUND_OF_TRANSACTIONAL_IDS: u64 = 66;

@@ -9,12 +9,14 @@
 //!
 //! - [`command`]: its commands.
 //! - [`machine`]: applies commands.
+//! - `transactions`: the transaction coordinator.
 //! - `snapshot`: the snapshot format.
 
 pub mod command;
 pub mod machine;
 mod recovery;
 mod snapshot;
+mod transactions;
 
 #[cfg(test)]
 mod tests;
@@ -22,3 +24,4 @@ mod tests;
 pub use command::{ConsumersCommand, Generation, Member, OffsetCommit, LEVEL_OF_BROUGHT, NO_OFFSET};
 pub use machine::{CommittedOffset, ConsumerGroup, Consumers, ConsumersMachine};
 pub use recovery::SetBack;
+pub use transactions::{CoordinatorCommand, Holder, Phase, TopicPartition, Transactional, TransactionalIds};

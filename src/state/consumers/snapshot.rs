@@ -6,6 +6,8 @@
 //!                offsets u32 x { offset, as in the commands | committed u64 } }               ascending
 //! ```
 //!
+//! Version 3 (level 4) is version 2 followed by the ids of `transactions`. It is used if there are any.
+//!
 //! Decoding checks order and limits, and reports the violation.
 
 use super::command::{Generation, OffsetCommit, LEVEL_OF_BROUGHT};
@@ -14,12 +16,14 @@ use crate::common::ids::TimestampMs;
 use crate::common::level::Level;
 use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, SNAPSHOT_BYTES_MAX};
 use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use crate::state::partition::LEVEL_OF_TRANSACTIONS;
 use crate::state::stepped::SteppedSnapshot;
 use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
 
 const VERSION: u8 = 1;
 const VERSION_WITH_BROUGHT: u8 = 2;
+const VERSION_WITH_TRANSACTIONS: u8 = 3;
 const HEADER_LEN: usize = 1 + 8 + 8 + 4;
 const GROUP_LEN_MIN: usize = text_len(1) + 8 + 4 + 3 * text_len(0) + 8 + 4 + 4;
 // One byte stays for the tag that tells whose snapshot it is, and an eighth for the lengths of what members did not bring,
@@ -30,8 +34,13 @@ impl SteppedSnapshot for Consumers {
     const NAME: &'static str = "consumers";
 
     fn encode(&self, into: &mut BytesMut) {
-        let has_brought = self.groups.values().any(|group| group.generation.has_brought());
-        into.put_u8(if has_brought { VERSION_WITH_BROUGHT } else { VERSION });
+        let version = match self.groups.values().any(|group| group.generation.has_brought()) {
+            _ if !self.transactions.is_empty() => VERSION_WITH_TRANSACTIONS,
+            true => VERSION_WITH_BROUGHT,
+            false => VERSION,
+        };
+        let has_brought = version >= VERSION_WITH_BROUGHT;
+        into.put_u8(version);
         into.put_u64_le(self.steps);
         into.put_u64_le(self.timestamp.0);
         into.put_u32_le(self.groups.len() as u32);
@@ -47,6 +56,9 @@ impl SteppedSnapshot for Consumers {
                 into.put_u64_le(committed.0);
             }
         }
+        if version == VERSION_WITH_TRANSACTIONS {
+            self.transactions.encode(into);
+        }
     }
 
     fn bytes(&self) -> usize {
@@ -56,11 +68,11 @@ impl SteppedSnapshot for Consumers {
     fn decode(snapshot: &Bytes) -> Result<Consumers, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let version = reader.u8("version")?;
-        let newest = VERSION_WITH_BROUGHT;
+        let newest = VERSION_WITH_TRANSACTIONS;
         ensure((VERSION..=newest).contains(&version), || {
             format!("version {version} is not supported; the newest supported version is {newest}")
         })?;
-        let (has_brought, mut brought) = (version == VERSION_WITH_BROUGHT, false);
+        let (has_brought, mut brought) = (version >= VERSION_WITH_BROUGHT, false);
         let (steps, timestamp) = (reader.u64("steps")?, TimestampMs(reader.u64("log time")?));
         let mut consumers = Consumers { steps, timestamp, ..Consumers::default() };
         for _ in 0..reader.count("groups", CONSUMERS_BYTES_MAX, GROUP_LEN_MIN)? {
@@ -74,8 +86,13 @@ impl SteppedSnapshot for Consumers {
             consumers.bytes += group.bytes(&name);
             consumers.groups.insert(name, Arc::new(group));
         }
+        if version == VERSION_WITH_TRANSACTIONS {
+            consumers.decode_transactions(&mut reader)?;
+        }
         reader.finish()?;
-        ensure(brought == has_brought, || format!("no member has metadata, but the version is {version}"))?;
+        ensure(brought || version != VERSION_WITH_BROUGHT, || {
+            format!("no member has metadata, but the version is {version}")
+        })?;
         let bytes = consumers.bytes;
         ensure(bytes <= CONSUMERS_BYTES_MAX, || format!("{bytes} bytes; at most {CONSUMERS_BYTES_MAX}"))?;
         Ok(consumers)
@@ -84,6 +101,7 @@ impl SteppedSnapshot for Consumers {
     fn level_of(snapshot: &Bytes) -> Level {
         match snapshot.first() {
             Some(&VERSION_WITH_BROUGHT) => LEVEL_OF_BROUGHT,
+            Some(&VERSION_WITH_TRANSACTIONS) => LEVEL_OF_TRANSACTIONS,
             _ => Level(2),
         }
     }

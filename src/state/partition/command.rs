@@ -15,6 +15,7 @@
 //! taken over    12 | leap u64
 //! timestamp type 13 | revision u64 | type before u8 | type u8                                   from level 4 on
 //! compaction    14 to 17, see `compaction`
+//! transactions  18 to 21, see `transactions`
 //! ```
 //!
 //! Numbers are little-endian, a name is a `u16` length and UTF-8. Flags: 1 = expected offset follows (append) or a name
@@ -25,6 +26,7 @@
 
 use super::compaction::{self, CompactionCommand, LEVEL_OF_COMPACTION};
 use super::timestamp_types::{decode_type, LEVEL_OF_TIMESTAMP_TYPES};
+use super::transactions::{self, TransactionCommand, LEVEL_OF_TRANSACTIONS};
 use crate::batch;
 use crate::common::ids::{Offset, ProducerId, Revision, TimestampMs};
 use crate::common::level::Level;
@@ -154,6 +156,7 @@ pub enum PartitionCommand {
         has_log_time: bool,
     },
     Compaction(CompactionCommand),
+    Transaction(TransactionCommand),
 }
 
 /// Where in an encoded [`PartitionCommand::Produce`] or [`PartitionCommand::ProduceOn`] the batch starts.
@@ -173,6 +176,7 @@ impl Command for PartitionCommand {
             Some(KIND_HOLD_SETTINGS..=KIND_PRODUCE_ON | &KIND_TAKEN_OVER) => Some(LEVEL_OF_PRODUCE_ON),
             Some(&KIND_JUMP) => Some(LEVEL_OF_JUMPS),
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
+            Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
             Some(kind) => compaction::KINDS.contains(kind).then_some(LEVEL_OF_COMPACTION),
         }
     }
@@ -180,10 +184,12 @@ impl Command for PartitionCommand {
     fn adds_data(command: &Bytes) -> bool {
         matches!(command.first(), Some(&(KIND_APPEND | KIND_OPEN_SESSION | KIND_PRODUCE | KIND_PRODUCE_ON)))
             || command.first().copied().is_some_and(CompactionCommand::adds_data)
+            || command.first().copied().is_some_and(TransactionCommand::adds_data)
     }
 
     fn is_vital(command: &Bytes) -> bool {
         matches!(command.first(), Some(&(KIND_TRIM_TO | KIND_HOLD_SETTINGS | KIND_LET_GO)))
+            || command.first().copied().is_some_and(TransactionCommand::is_vital)
     }
 }
 
@@ -197,6 +203,7 @@ impl PartitionCommand {
         let mut into = BytesMut::new();
         match self {
             PartitionCommand::Append(append) => append.encode(&mut into),
+            PartitionCommand::Transaction(command) => command.encode(&mut into),
             PartitionCommand::Compaction(command) => command.encode(&mut into),
             PartitionCommand::OpenSession { name } => {
                 into.put_u8(KIND_OPEN_SESSION);
@@ -287,6 +294,9 @@ impl PartitionCommand {
                 has_log_time: decode_type(&mut reader)?,
             },
             KIND_JUMP => PartitionCommand::Jump { from: TimestampMs(reader.u64("log time")?) },
+            kind if transactions::KINDS.contains(&kind) => {
+                PartitionCommand::Transaction(TransactionCommand::decode(kind, &mut reader)?)
+            }
             kind if compaction::KINDS.contains(&kind) => {
                 PartitionCommand::Compaction(CompactionCommand::decode(kind, &mut reader)?)
             }

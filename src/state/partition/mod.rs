@@ -10,6 +10,7 @@
 //! - `producers`: the same for Kafka's idempotent producers, which open no session.
 //! - [`state`]: applies commands.
 //! - `compaction`: which entries hold the compacted records.
+//! - `transactions`: which are open, and which were aborted.
 //! - `jumps`: clock jumps, which retention ignores.
 //! - `timestamp_types`: which records have `LogAppendTime`.
 //! - [`snapshot`]: the snapshot format.
@@ -23,6 +24,7 @@ pub mod session;
 pub mod snapshot;
 pub mod state;
 mod timestamp_types;
+mod transactions;
 
 #[cfg(test)]
 mod histories;
@@ -35,3 +37,6 @@ pub use jumps::Jumps;
 pub use session::SEQUENCE_MODULUS;
 pub use state::{Bound, PartitionMachine, PartitionSettings, PartitionView};
 pub use timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};
+pub use transactions::{
+    Abort, AbortPage, Decision, Marker, OpenTransaction, TransactionCommand, Transactions, LEVEL_OF_TRANSACTIONS,
+};

@@ -28,6 +28,7 @@
 //! { offset u64 }`, ascending.
 //!
 //! Version 5 (level 4) is version 3 followed by `has timestamp types u8 | [timestamp types]` and the state of `compaction`.
+//! In version 6 (level 4), `has compaction u8` precedes that state, and the state of `transactions` follows.
 //!
 //! Numbers are little-endian, and a name is a `u16` length followed by UTF-8. Decoding checks every limit and
 //! invariant, and reports the violation: a replica must not continue from an unreachable state.
@@ -38,6 +39,7 @@ use super::producers::{Producer, Recent, RECENT_MAX};
 use super::session::{Remembered, Session, EPOCH_MAX, SEQUENCE_MODULUS};
 use super::state::{PartitionMachine, PartitionSettings};
 use super::timestamp_types::{self, TimestampTypes};
+use super::transactions::{self, Transactions};
 use crate::common::ids::{GroupId, Offset, ProducerId, Revision, TimestampMs};
 use crate::common::limits::{
     FENCES_MAX, NAME_BYTES_MAX, PRODUCERS_MAX, PRODUCERS_REMEMBERED_MAX, SESSIONS_MAX, SESSION_WINDOW_BATCHES,
@@ -56,6 +58,7 @@ pub(super) const VERSION_OF_LEVEL_3: u8 = 3;
 /// What programs of level 3 can't read.
 pub(super) const VERSION_OF_LEVEL_4: u8 = 4;
 pub(super) const VERSION_WITH_COMPACTION: u8 = 5;
+pub(super) const VERSION_WITH_TRANSACTIONS: u8 = 6;
 
 const EPOCH_IS_OVER: u8 = 1;
 const IS_REMEMBERED: u8 = 2;
@@ -71,6 +74,7 @@ const RECENT_LEN: usize = 4 + 8;
 const JUMP_LEN: usize = 3 * 8;
 const LEN_MAX: usize = HEADER_LEN
     + (1 + compaction::LEN_MAX)
+    + (1 + transactions::LEN_MAX)
     + timestamp_types::LEN_MAX
     + (1 + JUMPS_MAX * JUMP_LEN)
     + (1 + 4 + PRODUCERS_MAX * (PRODUCER_LEN_MIN + 8) + PRODUCERS_REMEMBERED_MAX * (1 + RECENT_MAX * RECENT_LEN))
@@ -82,6 +86,7 @@ const _: () = assert!(LEN_MAX < SNAPSHOT_BYTES_MAX);
 impl PartitionMachine {
     pub(crate) fn encode(&self, into: &mut BytesMut) {
         let version = match self.is_of_level_3() {
+            _ if self.transactions.is_some() => VERSION_WITH_TRANSACTIONS,
             _ if self.compaction.is_some() => VERSION_WITH_COMPACTION,
             _ if self.timestamp_types.is_some() => VERSION_OF_LEVEL_4,
             true => VERSION_OF_LEVEL_3,
@@ -119,11 +124,15 @@ impl PartitionMachine {
                 [at.0, *by, below.0].into_iter().for_each(|number| into.put_u64_le(number));
             }
         }
-        if version == VERSION_WITH_COMPACTION {
+        if version >= VERSION_WITH_COMPACTION {
             into.put_u8(self.timestamp_types.is_some().into());
         }
         self.timestamp_types.iter().for_each(|types| types.encode(into));
+        if version == VERSION_WITH_TRANSACTIONS {
+            into.put_u8(self.compaction.is_some().into());
+        }
         self.compaction.iter().for_each(|compaction| compaction.encode(into));
+        self.transactions.iter().for_each(|transactions| transactions.encode(into));
     }
 
     /// Whether there is anything that programs of level 2 don't know.
@@ -223,8 +232,8 @@ impl PartitionMachine {
     pub(crate) fn decode(snapshot: &Bytes) -> Result<PartitionMachine, DecodeError> {
         let mut reader = Reader::new(snapshot);
         let version = reader.u8("version")?;
-        ensure((VERSION..=VERSION_WITH_COMPACTION).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_COMPACTION}")
+        ensure((VERSION..=VERSION_WITH_TRANSACTIONS).contains(&version), || {
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_TRANSACTIONS}")
         })?;
         let mut partition = PartitionMachine::new(PartitionSettings {
             group: GroupId(reader.u64("group")?),
@@ -251,14 +260,17 @@ impl PartitionMachine {
             partition.settings_as_of = Revision(reader.u64("revision of the settings")?);
             partition.decode_jumps(&mut reader)?;
         }
-        if version == VERSION_OF_LEVEL_4 || (version == VERSION_WITH_COMPACTION && reader.flag("timestamp types")?) {
+        if version == VERSION_OF_LEVEL_4 || (version >= VERSION_WITH_COMPACTION && reader.flag("timestamp types")?) {
             let types = TimestampTypes::decode(&mut reader, partition.start..partition.tail)?;
             partition.timestamp_types = Some(Arc::new(types));
         } else if version == VERSION_OF_LEVEL_3 {
             ensure(partition.is_of_level_3(), || "it should have been encoded as an earlier version".into())?;
         }
-        if version == VERSION_WITH_COMPACTION {
+        if version == VERSION_WITH_COMPACTION || (version == VERSION_WITH_TRANSACTIONS && reader.flag("compaction")?) {
             partition.compaction = Some(Arc::new(Compaction::decode(&mut reader, partition.start..partition.tail)?));
+        }
+        if version == VERSION_WITH_TRANSACTIONS {
+            partition.transactions = Some(Arc::new(Transactions::decode(&mut reader, partition.tail)?));
         }
         reader.finish()?;
         Ok(partition)

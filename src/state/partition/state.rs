@@ -15,6 +15,7 @@ use super::jumps::{Jump, Jumps};
 use super::producers::{Producer, Producers};
 use super::session::{SequenceCheck, Session, EPOCH_MAX};
 use super::timestamp_types::{TimestampTypes, LEVEL_OF_TIMESTAMP_TYPES};
+use super::transactions::{Transactions, LEVEL_OF_TRANSACTIONS};
 use crate::batch::{self, BatchProducer};
 use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, Revision, TimestampMs};
 use crate::common::level::Level;
@@ -68,6 +69,9 @@ pub enum Bound {
     TimestampTypes = 6,
     /// Entries with compacted records.
     Pieces = 7,
+    OpenTransactions = 8,
+    /// Aborted transactions that are not in a page.
+    Aborts = 9,
 }
 
 impl Bound {
@@ -82,6 +86,8 @@ impl Bound {
             5 => Some(Bound::NumberedProducers),
             6 => Some(Bound::TimestampTypes),
             7 => Some(Bound::Pieces),
+            8 => Some(Bound::OpenTransactions),
+            9 => Some(Bound::Aborts),
             _ => None,
         }
     }
@@ -110,6 +116,8 @@ pub struct PartitionView {
     pub timestamp_types: Option<Arc<TimestampTypes>>,
     /// `None` before the first compaction pass or request for one.
     pub compaction: Option<Arc<Compaction>>,
+    /// `None` before the first transaction.
+    pub transactions: Option<Arc<Transactions>>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -132,6 +140,7 @@ pub struct PartitionMachine {
     pub(super) jumps: Jumps,
     pub(super) timestamp_types: Option<Arc<TimestampTypes>>,
     pub(super) compaction: Option<Arc<Compaction>>,
+    pub(super) transactions: Option<Arc<Transactions>>,
 }
 
 /// The approximate sizes of a producer and of a session in a snapshot.
@@ -167,6 +176,7 @@ impl PartitionMachine {
             jumps: Jumps::default(),
             timestamp_types: None,
             compaction: None,
+            transactions: None,
         }
     }
 
@@ -211,7 +221,7 @@ impl PartitionMachine {
     }
 
     /// Advances the end offset by `count` records, and returns its previous value.
-    fn extend(&mut self, count: u32) -> Result<Offset, Rejection> {
+    pub(super) fn extend(&mut self, count: u32) -> Result<Offset, Rejection> {
         let offset = self.tail;
         let tail = offset.0.checked_add(count.into()).filter(|tail| *tail <= i64::MAX as u64);
         self.tail = Offset(tail.ok_or(Bound::Offsets.reached(i64::MAX as u64))?);
@@ -220,7 +230,7 @@ impl PartitionMachine {
 
     /// Appends a Kafka producer's batch. Only the rejection of an unknown producer changes the state: it closes the
     /// producer's epoch, or records that a resend is expected.
-    fn produce(&mut self, batch: &[u8], may_continue: bool) -> Result<CommandResult, Rejection> {
+    pub(super) fn produce(&mut self, batch: &[u8], may_continue: bool) -> Result<CommandResult, Rejection> {
         let (count, producer) = peek(batch).ok_or(Rejection::Malformed)?;
         let Some(producer) = producer else {
             let offset = self.extend(count)?;
@@ -453,6 +463,7 @@ impl PartitionMachine {
         if let Some(compaction) = &mut self.compaction {
             Arc::make_mut(compaction).trimmed(self.start, self.timestamp);
         }
+        self.forget_aborts();
         Ok(CommandResult::Done { value: self.start.0, extra: 0 })
     }
 }
@@ -496,6 +507,10 @@ impl StateMachine for PartitionMachine {
             Ok(PartitionCommand::LetGo { as_of, offset }) => self.trim_for_retention(as_of, offset),
             Ok(PartitionCommand::TakenOver { leap }) => self.taken_over(place, leap),
             Ok(PartitionCommand::Compaction(decoded)) => self.compact(place.index, decoded, command),
+            Ok(PartitionCommand::Transaction(decoded)) => {
+                batch_at = decoded.batch_at();
+                self.transact(place.index, decoded)
+            }
             Ok(PartitionCommand::Jump { from }) => Ok(self.jump(before, from)),
             Ok(PartitionCommand::SetTimestampType { as_of, was_log_time, has_log_time }) => {
                 let types = self.timestamp_types.get_or_insert_with(|| Arc::new(TimestampTypes::all(was_log_time)));
@@ -508,7 +523,7 @@ impl StateMachine for PartitionMachine {
             }
             Ok(PartitionCommand::ProduceOn { batch }) => {
                 batch_at = Some(PRODUCED_AT as u32);
-                self.produce(&batch, true)
+                self.check_outside_transaction(&batch).and_then(|()| self.produce(&batch, true))
             }
         };
         if let (Some(compaction), Some(at), Ok(CommandResult::Appended { .. })) =
@@ -526,6 +541,7 @@ impl StateMachine for PartitionMachine {
             Some(&super::snapshot::VERSION_OF_LEVEL_3) => LEVEL_OF_PRODUCE_ON,
             Some(&super::snapshot::VERSION_OF_LEVEL_4) => LEVEL_OF_TIMESTAMP_TYPES,
             Some(&super::snapshot::VERSION_WITH_COMPACTION) => LEVEL_OF_COMPACTION,
+            Some(&super::snapshot::VERSION_WITH_TRANSACTIONS) => LEVEL_OF_TRANSACTIONS,
             _ => Level::FIRST,
         }
     }
@@ -554,7 +570,8 @@ impl StateMachine for PartitionMachine {
 
     fn snapshot_bytes(&self) -> usize {
         let pieces = self.compaction.as_ref().map_or(0, |compaction| compaction.snapshot_bytes());
-        self.producers.len() * PRODUCER_BYTES + self.sessions.len() * SESSION_BYTES + pieces
+        let transactions = self.transactions.as_ref().map_or(0, |transactions| transactions.snapshot_bytes());
+        transactions + self.producers.len() * PRODUCER_BYTES + self.sessions.len() * SESSION_BYTES + pieces
     }
 
     fn has_readers(&self) -> bool {
@@ -580,6 +597,7 @@ impl StateMachine for PartitionMachine {
             jumps: self.jumps,
             timestamp_types: self.timestamp_types.clone(),
             compaction: self.compaction.clone(),
+            transactions: self.transactions.clone(),
         }
     }
 }

@@ -2,16 +2,19 @@
 //!
 //! The last record of a pass always survives, even an expired tombstone. Consumers that read up to the end offset, such as
 //! Kafka Connect, would otherwise wait for ever.
+//!
+//! A pass stays below the last stable offset. It ignores aborted batches and markers, and makes the survivors plain.
 
 use super::keys::KeyIndex;
 use super::plan::{plan, Plan};
 use super::{Shared, Stop};
-use crate::batch::{OpenBatch, PackedError, StoredRecord};
+use crate::batch::{self, OpenBatch, PackedError, StoredRecord};
 use crate::common::ids::{Offset, ProducerId, TopicId};
 use crate::common::limits::{BATCH_BYTES_MAX, COMPACTED_PIECES_MAX, COMPACTED_PIECE_BYTES_MIN};
 use crate::common::results::{CommandResult, Rejection};
 use crate::group::driver::{CommandError, Committed, Leadership, ReadOutcome};
 use crate::server::router::RouteError;
+use crate::server::stable_reader::is_committed;
 use crate::state::partition::{CompactionCommand, Keep, PartitionCommand, Pass};
 use crate::storage::segments::{ReadBatch, SegmentsError};
 use slog::info;
@@ -110,7 +113,7 @@ impl Run {
         mut visit: impl FnMut(&StoredRecord<'_>, u32),
     ) -> Result<(), Stop> {
         let (wanted, batches) = self.read_next(unread).await?;
-        for read in batches {
+        for read in batches.into_iter().filter(|read| !batch::is_marker(&read.batch)) {
             let open = OpenBatch::of(&read.batch)?;
             let records = open.records()?;
             let bytes = Keep::len_of(&read).div_ceil(records.len().max(1)) as u32;
@@ -123,9 +126,10 @@ impl Run {
     async fn read_next(&self, unread: &mut Range<Offset>) -> Result<(Range<Offset>, Vec<ReadBatch>), Stop> {
         let (Shared { router, metrics, pace, .. }, from) = (&*self.shared, unread.start);
         let mut tries = 1..READ_TRIES;
-        let mut batches = loop {
-            match router.read(self.leader.group, from, 4 * COMPACTED_PIECE_BYTES_MIN).await? {
-                ReadOutcome::Batches(batches) => break batches,
+        let (mut batches, aborts) = loop {
+            let (outcome, aborts) = router.read_stable(self.leader.group, from, 4 * COMPACTED_PIECE_BYTES_MIN).await?;
+            match outcome {
+                ReadOutcome::Batches(batches) => break (batches, aborts),
                 ReadOutcome::Trimmed { start: next } | ReadOutcome::Gap { end: next } => {
                     unread.start = next;
                     return Ok((next..next, Vec::new()));
@@ -146,6 +150,8 @@ impl Run {
         let bytes: usize = batches.iter().map(|read| read.batch.len()).sum();
         metrics.compaction.read_bytes.add(bytes as u64);
         pace.wait(metrics, bytes / READS_PER_WRITE).await;
+        let is_last_marker = |read: &ReadBatch| read.end() == self.pass.through && batch::is_marker(&read.batch);
+        batches.retain(|read| is_committed(read, &aborts) || is_last_marker(read));
         Ok((from..unread.start.min(unread.end), batches))
     }
 
@@ -196,13 +202,16 @@ impl Run {
         read: &ReadBatch,
         wanted: &Range<Offset>,
     ) -> Result<(Vec<ReadBatch>, bool), Stop> {
+        if batch::is_marker(&read.batch) {
+            return Ok((vec![read.clone()], false));
+        }
         let open = OpenBatch::of(&read.batch)?;
         let mut records = open.records()?;
         let count = records.len();
         let can_expire = |record: &StoredRecord<'_>| record.is_tombstone && record.offset.next() < self.pass.through;
         let has_expired = |record: &StoredRecord<'_>| can_expire(record) && record.offset < self.pass.horizon;
         records.retain(|record| wanted.contains(&record.offset) && !has_expired(record) && !keys.is_superseded(record));
-        let batches = match records.len() == count {
+        let batches = match records.len() == count && !batch::is_transactional(&read.batch) {
             // A slice would keep the whole chunk that was read in memory, for each of a piece's batches.
             true => vec![read.batch.to_vec().into()],
             false => open.with_only(&records),

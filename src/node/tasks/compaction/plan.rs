@@ -70,13 +70,13 @@ pub(super) async fn plan(
 }
 
 impl Planner<'_> {
-    /// The end of the uncompacted records that have at least this age.
+    /// The end of the uncompacted records that are stable, and have at least this age.
     async fn older_than(&self, age_ms: u64) -> Result<Offset, Stop> {
         if age_ms == 0 || self.clean == self.view.tail {
-            return Ok(self.view.tail);
+            return Ok(self.view.stable());
         }
         let found = self.router.driver().offset_for_time(self.group, self.view.jumps.ago(self.now, age_ms));
-        Ok(found.await??.clamp(self.clean, self.view.tail))
+        Ok(found.await??.clamp(self.clean, self.view.stable()))
     }
 
     fn has_rested(&self, ms: u64) -> bool {

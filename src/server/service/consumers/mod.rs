@@ -208,6 +208,40 @@ impl Service {
         if let Some(claim) = claim {
             self.in_group(&here, name, |group, now| group.commits(now, claim))??;
         }
+        let (committed, new) = self.resolve_offsets(&here, name, claim, offsets).await?;
+        if !new.is_empty() {
+            let (generation, member) = (claim.map(|claim| claim.generation), claim.map_or("", |claim| claim.member));
+            let (group, member) = (name.into(), member.into());
+            self.agree_on(here.leadership, ConsumersCommand::Commit { group, generation, member, offsets: new })
+                .await?;
+        }
+        Ok(committed)
+    }
+
+    /// Checks the offsets of a transaction. As in Kafka, a producer need not name a member, and a rebalance does not stop it.
+    pub(super) async fn check_pending_offsets(
+        &self,
+        name: &str,
+        claim: Option<Claim<'_>>,
+        offsets: Vec<PartitionOffset>,
+    ) -> Result<(Vec<Committed>, Vec<OffsetCommit>), GroupError> {
+        self.permit(Operation::Read, Kind::Group, name)?;
+        check_name(name)?;
+        let here = self.load_consumer_groups().await?;
+        if let Some(claim) = claim {
+            self.in_group(&here, name, |group, now| group.check(now, claim))??;
+        }
+        self.resolve_offsets(&here, name, claim, offsets).await
+    }
+
+    /// The outcome for each offset, and the valid ones by topic id.
+    async fn resolve_offsets(
+        &self,
+        here: &shard::Here,
+        name: &str,
+        claim: Option<Claim<'_>>,
+        offsets: Vec<PartitionOffset>,
+    ) -> Result<(Vec<Committed>, Vec<OffsetCommit>), GroupError> {
         let known = here.state.group(name).filter(|_| claim.is_some());
         let below = known.map_or(GroupId(u64::MAX), |group| group.generation.topics_below);
         if known.is_some() && self.router.catalog().next_group() < below {
@@ -229,15 +263,9 @@ impl Service {
             });
         }
         if committed.contains(&Committed::MadeAgain) {
-            self.in_group(&here, name, |group, now| group.end_generation(now))?;
+            self.in_group(here, name, |group, now| group.end_generation(now))?;
         }
-        if !new.is_empty() {
-            let (generation, member) = (claim.map(|claim| claim.generation), claim.map_or("", |claim| claim.member));
-            let (group, member) = (name.into(), member.into());
-            self.agree_on(here.leadership, ConsumersCommand::Commit { group, generation, member, offsets: new })
-                .await?;
-        }
-        Ok(committed)
+        Ok((committed, new))
     }
 
     /// Sets offsets of a group that nobody is in, in partitions that are there.
@@ -256,14 +284,37 @@ impl Service {
     /// # Errors
     /// If this node does not coordinate consumers, or no majority answers.
     pub async fn committed_offsets(&self, name: &str) -> Result<Vec<PartitionOffset>, GroupError> {
+        Ok(self.committed_and_unstable_offsets(name).await?.0)
+    }
+
+    /// The same, and the partitions whose offsets an incomplete transaction includes. A new owner of such a partition must
+    /// wait, or it would process records twice.
+    ///
+    /// # Errors
+    /// As [`Service::committed_offsets`].
+    pub async fn committed_and_unstable_offsets(
+        &self,
+        name: &str,
+    ) -> Result<(Vec<PartitionOffset>, BTreeSet<(String, u32)>), GroupError> {
         self.permit(Operation::Describe, Kind::Group, name)?;
         let here = self.load_consumer_groups().await?;
         let consumers = self.newest_consumers(&here).await?;
-        let Some(group) = consumers.group(name) else { return Ok(Vec::new()) };
+        let mut unstable = BTreeSet::new();
+        let pending = consumers.transactions.unstable_offsets(name);
+        if !pending.is_empty() {
+            let catalog = self.newest_catalog().await.map_err(ServiceError::from)?;
+            unstable.extend(
+                pending
+                    .into_iter()
+                    .filter_map(|(topic, number)| Some((catalog.topic_by_id(topic)?.name.to_string(), number))),
+            );
+            unstable.retain(|(topic, _)| self.may(Operation::Describe, Kind::Topic, topic));
+        }
+        let Some(group) = consumers.group(name) else { return Ok((Vec::new(), unstable)) };
         let newest = async { self.newest_catalog().await.map_err(|cause| ServiceError::from(cause).into()) };
         let mut offsets = offsets::named(group, self.router.catalog(), newest).await?;
         offsets.retain(|offset| self.may(Operation::Describe, Kind::Topic, &offset.topic));
-        Ok(offsets)
+        Ok((offsets, unstable))
     }
 
     /// All groups. Empty if another node coordinates them.

@@ -523,7 +523,7 @@ impl Rebalance {
     }
 
     /// Whether a member belongs to the generation. It is heard.
-    fn check(&mut self, now: u64, claim: Claim<'_>) -> Result<(), GroupError> {
+    pub(super) fn check(&mut self, now: u64, claim: Claim<'_>) -> Result<(), GroupError> {
         if !claim.instance.is_empty() {
             let known = self.instance(claim.instance).ok_or(GroupError::UnknownMember)?;
             if *known != *claim.member {

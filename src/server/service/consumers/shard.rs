@@ -31,7 +31,7 @@ const LOOK_TICKS: u64 = 10;
 /// Events that wait for the next tick to be logged. More are dropped: clients decide how many there are.
 const EVENTS_MAX: usize = 1_024;
 
-type Here = Loaded<ConsumerGroups>;
+pub(super) type Here = Loaded<ConsumerGroups>;
 
 /// The groups that have members, or differ from what is agreed on.
 pub(in crate::server::service) struct ConsumerGroups {
@@ -172,6 +172,9 @@ impl Service {
         let ticked = self.in_shard(&here, |shard, consumers| (shard.tick(consumers, &catalog, log), shard.ticks));
         let Ok((to_store, ticks)) = ticked else { return };
         to_store.into_iter().for_each(|(name, generation)| self.store(here.leadership, name, generation));
+        if here.state.transactions.active().next().is_some() {
+            self.transactions().tick().await;
+        }
         if ticks.is_multiple_of(CLEAR_TICKS) {
             // What fails is tried again a minute later.
             self.forget_deleted_topics(&here).await;
@@ -214,7 +217,7 @@ impl Service {
         newest.map_err(|error| self.unconfirmed(error))?.ok_or(GroupError::NotHere)
     }
 
-    fn unconfirmed(&self, error: CommandError) -> GroupError {
+    pub(in crate::server::service) fn unconfirmed(&self, error: CommandError) -> GroupError {
         let Some(group) = self.router.catalog().internal_group(TopicKind::Consumers) else {
             return GroupError::NotHere;
         };

@@ -142,7 +142,7 @@ impl Compaction {
         if as_of < partition.settings_as_of {
             return Err(Rejection::Conflict { wanted: as_of.0, actual: partition.settings_as_of.0 });
         }
-        if through < self.clean || through > partition.tail {
+        if through < self.clean || through > partition.stable() {
             return Err(Rejection::Conflict { wanted: through.0, actual: self.clean.0 });
         }
         // A tombstone ages from the pass that removed its key's values: a reader may have taken one just before.
@@ -224,6 +224,7 @@ impl PartitionMachine {
             CompactionCommand::Forget { index, offset } => next.forget(index, offset.min(self.tail)),
         };
         self.compaction = Some(Arc::new(next));
+        self.forget_aborts();
         Ok(CommandResult::Done { value, extra: 0 })
     }
 }

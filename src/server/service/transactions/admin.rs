@@ -1,0 +1,76 @@
+//! Lists, describes and aborts transactions for operators.
+
+use super::{TransactionError, Transactions, MARKERS_WAIT};
+use crate::common::access::{Kind, Operation};
+use crate::group::driver::Leadership;
+use crate::server::service::consumers::GroupError;
+use crate::server::service::ServiceError;
+use crate::state::consumers::{Consumers, CoordinatorCommand, Transactional};
+use std::sync::Arc;
+
+pub struct TransactionDescription {
+    pub id: Arc<str>,
+    pub state: Arc<Transactional>,
+    /// By topic name, as far as the caller may describe them.
+    pub partitions: Vec<(String, u32)>,
+    /// How long it has been open or ending, by this node's clock.
+    pub age_ms: Option<u64>,
+}
+
+impl Transactions {
+    /// All ids that the caller may describe.
+    ///
+    /// # Errors
+    /// If this node is not the coordinator.
+    pub async fn list(&self) -> Result<Vec<TransactionDescription>, TransactionError> {
+        let state = self.newest(self.leadership().await?).await?;
+        let visible = state
+            .transactions
+            .iter()
+            .filter(|(id, _)| self.service.may(Operation::Describe, Kind::TransactionalId, id));
+        Ok(visible.map(|(id, state)| self.description(id.clone(), state)).collect())
+    }
+
+    /// `None` if there is no such id.
+    ///
+    /// # Errors
+    /// If this node is not the coordinator.
+    pub async fn describe(&self, id: &str) -> Result<Option<TransactionDescription>, TransactionError> {
+        let state = self.newest(self.enter(Operation::Describe, id).await?).await?;
+        Ok(state.transactions.get(id).map(|state| self.description(id.into(), state)))
+    }
+
+    /// Aborts a transaction that was described, and fences its producer. False if it is not open.
+    ///
+    /// # Errors
+    /// If this node is not the coordinator.
+    pub async fn abort(
+        &self,
+        TransactionDescription { id, state, .. }: &TransactionDescription,
+    ) -> Result<bool, TransactionError> {
+        let leader = self.enter(Operation::Write, id).await?;
+        let abort = CoordinatorCommand::Abort { producer: state.producer, number: state.number };
+        let aborting = async { self.propose(leader, &abort).await.map_err(ServiceError::from) };
+        let aborted = self.service.audited(format!("abort the transaction of {id:?}"), aborting).await?;
+        let _ = tokio::time::timeout(MARKERS_WAIT, self.markers_written(leader, id)).await;
+        Ok(aborted.value > 0)
+    }
+
+    async fn newest(&self, leader: Leadership) -> Result<Arc<Consumers>, GroupError> {
+        let newest = self.service.unfinished_transactions.newest(leader).await;
+        newest.map_err(|error| self.service.unconfirmed(error))?.ok_or(GroupError::NotHere)
+    }
+
+    fn description(&self, id: Arc<str>, state: &Arc<Transactional>) -> TransactionDescription {
+        let catalog = self.service.router.catalog();
+        let named = state
+            .partitions
+            .iter()
+            .filter_map(|(topic, number)| Some((catalog.topic_by_id(*topic)?.name.to_string(), *number)));
+        let mut partitions: Vec<_> =
+            named.filter(|(topic, _)| self.service.may(Operation::Describe, Kind::Topic, topic)).collect();
+        partitions.sort_unstable();
+        let age_ms = state.is_active().then(|| self.service.clock.now().0.saturating_sub(state.began.0));
+        TransactionDescription { id, state: state.clone(), partitions, age_ms }
+    }
+}

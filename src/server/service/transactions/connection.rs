@@ -1,0 +1,53 @@
+//! Tracks how recent the requests of a Kafka connection can be, in steps of the coordinator's log.
+//!
+//! A client sends a request after it has received the connection's first response. If another connection has used the
+//! transactional id since then, and since this one last did, the request may be a delayed one that the client has abandoned.
+
+use crate::common::ids::GroupId;
+use crate::server::service::Service;
+use crate::state::catalog::TopicKind;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, OnceLock, PoisonError};
+
+/// Ids that a connection remembers. A forgotten one costs its client a reconnect.
+const IDS_MAX: usize = 256;
+
+/// A recovery of `:consumers` counts steps again, in another Raft group.
+type Step = (GroupId, u64);
+
+#[derive(Default)]
+pub struct ConnectionOrder {
+    first_response: OnceLock<Option<Step>>,
+    accepted: Mutex<BTreeMap<String, Step>>,
+}
+
+impl ConnectionOrder {
+    /// Must be called before a response is sent to the client.
+    pub fn responding(&self, service: &Service) {
+        self.first_response.get_or_init(|| {
+            let group = service.router.catalog().internal_group(TopicKind::Consumers)?;
+            service.router.driver().look(group, |view| (group, view.tail.0))
+        });
+    }
+
+    /// Whether the connection has had a response. Until then, nothing shows that its client is still there.
+    #[must_use]
+    pub fn has_responded(&self) -> bool {
+        self.first_response.get().is_some()
+    }
+
+    pub(super) fn seen(&self, group: GroupId, id: &str) -> u64 {
+        let own = self.accepted.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied();
+        let seen = own.or(self.first_response.get().copied().flatten());
+        seen.filter(|(of, _)| *of == group).map_or(0, |(_, step)| step)
+    }
+
+    pub(super) fn accepted(&self, group: GroupId, id: &str, step: u64) {
+        let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+        accepted.insert(id.to_owned(), (group, step));
+        if accepted.len() > IDS_MAX {
+            let oldest = accepted.values().min().copied();
+            accepted.retain(|_, step| Some(*step) > oldest);
+        }
+    }
+}

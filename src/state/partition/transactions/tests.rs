@@ -1,0 +1,1 @@
+//! Rules of transactions in a partition.
