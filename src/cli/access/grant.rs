@@ -24,7 +24,7 @@ pub struct GrantArgs {
     who: Subject,
     /// Comma-separated: read, write, create, delete, alter, describe, describe-configs, alter-configs, all
     operations: String,
-    /// One or more of: topic NAME, group NAME, keys NAME, cluster
+    /// One or more of: topic NAME, group NAME, transactional-id NAME, keys NAME, cluster
     #[arg(required = true)]
     things: Vec<String>,
     /// Deny the operations instead of allowing them
@@ -40,10 +40,10 @@ pub(in crate::cli) async fn grant(common: &Common, args: GrantArgs) -> Result<()
     for Permission { kind, names, .. } in rights.iter().map(|right| &right.permission) {
         if *kind == Kind::Topic {
             check_topics(names).map_err(Failure::usage)?;
-        } else if *kind == Kind::Group && *names == Names::one("*") {
-            return Err(Failure::usage(
-                "Kafka's tools would show a permission on the group named * as applying to all groups",
-            ));
+        } else if matches!(kind, Kind::Group | Kind::TransactionalId) && *names == Names::one("*") {
+            return Err(Failure::usage(format!(
+                "Kafka's tools would show a permission on the {kind} named * as applying to all {kind}s"
+            )));
         } else if !args.literal && names.start().contains(&b'*') {
             eprintln!("balsa: a * is a wildcard only at the end of a name; elsewhere in '{names}' it is an ordinary character");
         }
@@ -117,10 +117,11 @@ fn kind(word: &str) -> Result<Kind, String> {
     match word.to_lowercase().trim_end_matches('s') {
         "topic" => Ok(Kind::Topic),
         "group" => Ok(Kind::Group),
+        "transactional-id" => Ok(Kind::TransactionalId),
         "key" => Ok(Kind::Keys),
         "cluster" => Ok(Kind::Cluster),
         _ => Err(format!(
-            "expected topic, group, keys or cluster, found {word:?}; a name with * needs quotes in a shell"
+            "expected topic, group, transactional-id, keys or cluster, found {word:?}; a name with * needs quotes in a shell"
         )),
     }
 }
@@ -153,6 +154,7 @@ mod tests {
         );
         assert_eq!(read("role:r all key [a,b)").unwrap(), ["Role:r may read keys 'a*'", "Role:r may write keys 'a*'"]);
         assert_eq!(read("* alter-configs cluster").unwrap(), ["User:* may alter-configs cluster"]);
+        assert_eq!(read("a write transactional-id t-*").unwrap(), ["User:a may write transactional-id 't-*'"]);
         for (line, why) in [
             ("a read topic", "a name must follow"),
             ("a read topic Cargo.lock Cargo.toml", "needs quotes"),

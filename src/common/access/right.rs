@@ -128,7 +128,7 @@ impl Permission {
             (Kind::Keys, _, Operation::Read | Operation::Write) => return Ok(()),
             (Kind::Keys, ..) => "keys support only the operations read and write",
             (_, Names::Range(..), _) => "only permissions on keys can have a range",
-            _ if std::str::from_utf8(&start).is_err() => "the topic or group name is not valid UTF-8",
+            _ if std::str::from_utf8(&start).is_err() => "the resource name is not valid UTF-8",
             _ => return Ok(()),
         };
         Err(fault.into())
@@ -167,7 +167,7 @@ impl fmt::Display for Operation {
 
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.as_str_name().to_lowercase())
+        f.write_str(&self.as_str_name().to_lowercase().replace('_', "-"))
     }
 }
 

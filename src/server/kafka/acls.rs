@@ -1,4 +1,5 @@
-//! Kafka ACLs, mapped to the permissions on topics, groups and the cluster. A role is the principal `Role:NAME`.
+//! Kafka ACLs, mapped to the permissions on topics, groups, transactional ids and the cluster.
+//! A role is the principal `Role:NAME`.
 
 use super::connection::Header;
 use super::errors::{to_fields, to_refusal, Refusal, INVALID_REQUEST};
@@ -122,8 +123,10 @@ fn to_acl(Right { subject, permission, denies }: &Right) -> MatchingAcl {
 }
 
 fn to_right(acl: AclCreation) -> Result<Right, String> {
-    let kind = [Kind::Topic, Kind::Group, Kind::Cluster].into_iter().find(|kind| *kind as i8 == acl.resource_type);
-    let kind = kind.ok_or("Balsa supports ACLs only for topics, groups and the cluster")?;
+    let kind = [Kind::Topic, Kind::Group, Kind::Cluster, Kind::TransactionalId]
+        .into_iter()
+        .find(|kind| *kind as i8 == acl.resource_type);
+    let kind = kind.ok_or("Balsa supports ACLs only for topics, groups, transactional ids and the cluster")?;
     let names = match (acl.resource_pattern_type, acl.resource_name.as_str()) {
         _ if acl.host != WILDCARD => return Err("Balsa does not support host-based ACLs: use * as the host".into()),
         _ if ![ALLOW, DENY].contains(&acl.permission_type) => {

@@ -1,9 +1,9 @@
 //! The supported Kafka requests and their versions.
 //!
-//! Requests missing from the table, notably transactions, are not advertised. Each request is supported up to its
-//! newest version in Kafka 4.4, except InitProducerId, whose later versions only transactions need. Produce versions
-//! before 3 are advertised but refused: otherwise librdkafka assumes that the broker lacks compression, and sends
-//! uncompressed batches.
+//! Requests missing from the table are not advertised. Each request is supported up to its newest version in Kafka 4.4,
+//! except those of transactions: their later versions are for brokers, for `transaction.version` 2, or take a regular
+//! expression. Produce versions before 3 are advertised but refused: otherwise librdkafka assumes that the broker lacks
+//! compression, and sends uncompressed batches.
 
 use super::messages::ApiVersion;
 use super::topic_ref::{OFFSETS_BY_ID, RECORDS_BY_ID};
@@ -15,15 +15,15 @@ pub struct Api {
     pub versions: std::ops::RangeInclusive<i16>,
     /// The first version with varying lengths and tagged fields.
     pub flexible_from: i16,
-    /// The newest version that 0.3.0 serves.
-    newest_at_level_3: i16,
+    /// The newest version that 0.3.0 serves, if it has the request.
+    newest_at_level_3: Option<i16>,
 }
 
 const NEVER: i16 = i16::MAX;
 
 const fn api(key: i16, from: i16, to: i16, flexible_from: i16) -> Api {
     assert!(table::row_of(NAMES[key as usize]).is_some(), "a request has no row in the permission table");
-    Api { key, versions: from..=to, flexible_from, newest_at_level_3: to }
+    Api { key, versions: from..=to, flexible_from, newest_at_level_3: Some(to) }
 }
 
 pub const PRODUCE: i16 = 0;
@@ -46,6 +46,11 @@ pub const DELETE_TOPICS: i16 = 20;
 pub const DELETE_RECORDS: i16 = 21;
 pub const INIT_PRODUCER_ID: i16 = 22;
 pub const OFFSET_FOR_LEADER_EPOCH: i16 = 23;
+pub const ADD_PARTITIONS_TO_TXN: i16 = 24;
+pub const ADD_OFFSETS_TO_TXN: i16 = 25;
+pub const END_TXN: i16 = 26;
+pub const WRITE_TXN_MARKERS: i16 = 27;
+pub const TXN_OFFSET_COMMIT: i16 = 28;
 pub const DESCRIBE_ACLS: i16 = 29;
 pub const CREATE_ACLS: i16 = 30;
 pub const DELETE_ACLS: i16 = 31;
@@ -61,6 +66,9 @@ pub const DESCRIBE_CLIENT_QUOTAS: i16 = 48;
 pub const DESCRIBE_USER_SCRAM_CREDENTIALS: i16 = 50;
 pub const ALTER_USER_SCRAM_CREDENTIALS: i16 = 51;
 pub const DESCRIBE_CLUSTER: i16 = 60;
+pub const DESCRIBE_PRODUCERS: i16 = 61;
+pub const DESCRIBE_TRANSACTIONS: i16 = 65;
+pub const LIST_TRANSACTIONS: i16 = 66;
 
 /// What the node does that coordinates consumers.
 pub const OF_CONSUMERS: [i16; 10] = [
@@ -76,8 +84,12 @@ pub const OF_CONSUMERS: [i16; 10] = [
     OFFSET_DELETE,
 ];
 
+/// What a transactional producer sends to the same node, one request at a time.
+pub const OF_TRANSACTIONS: [i16; 5] =
+    [INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, ADD_OFFSETS_TO_TXN, END_TXN, TXN_OFFSET_COMMIT];
+
 /// All that is served, by key.
-pub const SERVED: [Api; 35] = [
+pub const SERVED: [Api; 43] = [
     api(PRODUCE, 0, 9, 9).at_level_4(13),
     api(FETCH, 4, 12, 12).at_level_4(18),
     api(LIST_OFFSETS, 1, 6, 6).at_level_4(11),
@@ -98,6 +110,11 @@ pub const SERVED: [Api; 35] = [
     api(DELETE_RECORDS, 0, 2, 2),
     api(INIT_PRODUCER_ID, 0, 4, 2),
     api(OFFSET_FOR_LEADER_EPOCH, 2, 4, 4),
+    api(ADD_PARTITIONS_TO_TXN, 0, 3, 3).only_at_level_4(),
+    api(ADD_OFFSETS_TO_TXN, 0, 4, 3).only_at_level_4(),
+    api(END_TXN, 0, 4, 3).only_at_level_4(),
+    api(WRITE_TXN_MARKERS, 0, 2, 1).only_at_level_4(),
+    api(TXN_OFFSET_COMMIT, 0, 4, 3).only_at_level_4(),
     api(DESCRIBE_ACLS, 0, 3, 2),
     api(CREATE_ACLS, 0, 3, 2),
     api(DELETE_ACLS, 0, 3, 2),
@@ -113,6 +130,9 @@ pub const SERVED: [Api; 35] = [
     api(DESCRIBE_USER_SCRAM_CREDENTIALS, 0, 0, 0),
     api(ALTER_USER_SCRAM_CREDENTIALS, 0, 0, 0),
     api(DESCRIBE_CLUSTER, 0, 1, 0).at_level_4(2),
+    api(DESCRIBE_PRODUCERS, 0, 0, 0).only_at_level_4(),
+    api(DESCRIBE_TRANSACTIONS, 0, 0, 0).only_at_level_4(),
+    api(LIST_TRANSACTIONS, 0, 1, 0).only_at_level_4(),
 ];
 
 /// Kafka's request names by API key. Errors about unsupported requests use them, so that users can search for the name.
@@ -154,6 +174,11 @@ impl Api {
         Api { versions: *self.versions.start()..=to, ..self }
     }
 
+    /// A request that 0.4.0 has added.
+    const fn only_at_level_4(self) -> Api {
+        Api { newest_at_level_3: None, ..self }
+    }
+
     /// The newest version in which topics have names, and not ids.
     pub fn newest_by_name(&self) -> i16 {
         match self.key {
@@ -164,8 +189,8 @@ impl Api {
     }
 
     /// The versions that can be forwarded to a node of 0.3.0.
-    pub fn to_wire_at_level_3(&self) -> ApiVersion {
-        ApiVersion { max_version: self.newest_at_level_3, ..self.to_wire() }
+    pub fn to_wire_at_level_3(&self) -> Option<ApiVersion> {
+        Some(ApiVersion { max_version: self.newest_at_level_3?, ..self.to_wire() })
     }
 
     pub fn to_wire(&self) -> ApiVersion {

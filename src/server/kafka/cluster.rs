@@ -1,11 +1,13 @@
-//! Discovery requests: API versions, brokers, topics, leaders and the group coordinator.
+//! Discovery requests: API versions, brokers, topics, leaders and the coordinator.
 
 use super::apis::SERVED;
 use super::connection::Header;
-use super::errors::{self, code_of, COORDINATOR_NOT_AVAILABLE, LEADER_NOT_AVAILABLE, NONE, UNSUPPORTED_VERSION};
+use super::errors::{
+    self, code_of, Refusal, COORDINATOR_NOT_AVAILABLE, LEADER_NOT_AVAILABLE, NONE, UNSUPPORTED_VERSION,
+};
 use super::messages::*;
 use super::{dialled, number, Handlers};
-use crate::client::{Partition, Topic};
+use crate::client::{Leader, Partition, Topic};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::NodeId;
 use crate::server::service::{Cause, ServiceError};
@@ -13,7 +15,7 @@ use std::collections::BTreeSet;
 
 /// Kind of a key for which a coordinator is looked for: a group of consumers.
 const KEY_IS_GROUP: i8 = 0;
-const KEY_IS_SHARE: i8 = 2;
+const KEY_IS_TRANSACTIONAL_ID: i8 = 1;
 
 impl Handlers {
     pub(super) async fn api_versions(&self, _: &Header, request: ApiVersionsRequest) -> ApiVersionsResponse {
@@ -28,7 +30,10 @@ impl Handlers {
             _ => NONE,
         };
         let forwards_to_older = self.options.one_address && !self.service.is_at_level_4();
-        let offered = SERVED.iter().map(|api| if forwards_to_older { api.to_wire_at_level_3() } else { api.to_wire() });
+        let offered =
+            SERVED
+                .iter()
+                .filter_map(|api| if forwards_to_older { api.to_wire_at_level_3() } else { Some(api.to_wire()) });
         ApiVersionsResponse {
             error_code,
             api_keys: offered.filter(|_| error_code == NONE).collect(),
@@ -178,34 +183,45 @@ impl Handlers {
         header: &Header,
         request: FindCoordinatorRequest,
     ) -> FindCoordinatorResponse {
-        let found = match request.key_type {
-            KEY_IS_GROUP => match self.service.coordinator().await {
-                Ok(_) if self.options.one_address => {
-                    let Some(here) = self.brokers().1.pop() else { return FindCoordinatorResponse::default() };
-                    Ok((here.node_id, (here.host, here.port)))
-                }
-                Ok(leader) => Ok((number(leader.node), dialled(&leader.address))),
-                Err(error) => Err((COORDINATOR_NOT_AVAILABLE, error.to_string())),
-            },
-            other => {
-                let reason =
-                    format!("Balsa has no {} yet", if other == KEY_IS_SHARE { "share groups" } else { "transactions" });
-                Err((self.refuse(header, UNSUPPORTED_VERSION, &reason), reason))
+        let keys = if header.version >= 4 { request.coordinator_keys } else { vec![request.key] };
+        let kind = if request.key_type == KEY_IS_GROUP { Kind::Group } else { Kind::TransactionalId };
+        // One node coordinates all keys.
+        let any = keys.iter().find(|key| self.service.may(Operation::Describe, kind, key));
+        let found = match self.coordinator_for(header, request.key_type, any.map(String::as_str)).await {
+            Ok(_) if self.options.one_address => {
+                let Some(here) = self.brokers().1.pop() else { return FindCoordinatorResponse::default() };
+                Ok((here.node_id, (here.host, here.port)))
             }
+            found => found.map(|leader| (number(leader.node), dialled(&leader.address))),
         };
-        let permit =
-            |group: &str| self.service.permit(Operation::Describe, Kind::Group, group).map_err(errors::to_refusal);
+        let permit = |key: &str| self.service.permit(Operation::Describe, kind, key).map_err(errors::to_refusal);
         let of = |key: String| {
             let found = found.clone().and_then(|found| permit(&key).map(|()| found));
             let (node_id, (host, port)) = found.clone().unwrap_or((-1, (String::new(), -1)));
             let (error_code, error_message) = errors::to_fields(found.map(drop));
             CoordinatorOf { key, node_id, host, port, error_code, error_message }
         };
+        let mut coordinators: Vec<CoordinatorOf> = keys.into_iter().map(of).collect();
         if header.version >= 4 {
-            let coordinators = request.coordinator_keys.into_iter().map(of).collect();
             return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
         }
-        let CoordinatorOf { node_id, host, port, error_code, error_message, .. } = of(request.key);
+        let CoordinatorOf { node_id, host, port, error_code, error_message, .. } = coordinators.remove(0);
         FindCoordinatorResponse { node_id, host, port, error_code, error_message, ..FindCoordinatorResponse::default() }
+    }
+
+    /// `key` is one that the caller may describe.
+    async fn coordinator_for(&self, header: &Header, key_type: i8, key: Option<&str>) -> Result<Leader, Refusal> {
+        let unsupported = |reason: String| (self.refuse(header, UNSUPPORTED_VERSION, &reason), reason);
+        let found = match (key_type, key) {
+            (KEY_IS_TRANSACTIONAL_ID, Some(id)) => match self.service.transactions().coordinator(id).await {
+                Err(ServiceError { cause: Cause::Invalid(reason), .. }) => {
+                    return Err(unsupported(format!("transactions are not available: {reason}")))
+                }
+                found => found,
+            },
+            (KEY_IS_GROUP | KEY_IS_TRANSACTIONAL_ID, _) => self.service.coordinator().await,
+            _ => return Err(unsupported("Balsa has no share groups yet".into())),
+        };
+        found.map_err(|error| (COORDINATOR_NOT_AVAILABLE, error.to_string()))
     }
 }

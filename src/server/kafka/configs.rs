@@ -9,7 +9,7 @@ use super::errors::{self, to_fields, to_refusal, Refusal};
 use super::messages::*;
 use super::Handlers;
 use crate::common::access::Operation;
-use crate::common::limits::BATCH_BYTES_MAX;
+use crate::common::limits::{BATCH_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
 use crate::server::service::ServiceError;
 use crate::state::catalog::{list_items, ConfigureTopic, KeptSettings, SettingsChange, TopicSettings};
 
@@ -234,6 +234,7 @@ impl Handlers {
             fixed("num.partitions", &defaults.partitions().to_string(), INT),
             fixed("message.max.bytes", &BATCH_BYTES_MAX.to_string(), INT),
             fixed("log.retention.ms", "-1", LONG),
+            fixed("transaction.max.timeout.ms", &TRANSACTION_TIMEOUT_MS_MAX.to_string(), INT),
         ])
     }
 

@@ -9,6 +9,7 @@
 use super::apis::{self, Api};
 use super::client_side::Asked;
 use super::codec::{Field, Malformed, Reader, Writer};
+use super::delayed::{Age, DelayGuard};
 use super::errors::{is_clients_fault, UNSUPPORTED_VERSION};
 use super::messages::{read, ApiVersionsResponse, ProduceRequest, ProduceResponse};
 use super::one_address::{self, Others};
@@ -19,7 +20,7 @@ use crate::common::access::Kind;
 use crate::common::ids::{GroupId, Term};
 use crate::common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use crate::server::arrival::Arrival;
-use crate::server::service::{Reservation, ServiceError};
+use crate::server::service::{Reservation, Service, ServiceError};
 use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
@@ -48,6 +49,7 @@ pub struct Header {
     pub client: String,
     correlation: i32,
     pub(super) caller: Arc<Caller>,
+    pub(super) age: Age,
 }
 
 /// The client of a connection, and what it was told.
@@ -59,6 +61,17 @@ pub(super) struct Caller {
     /// The partitions in which it knows where the log ends, and who led them then.
     leader_terms: Mutex<BTreeMap<GroupId, Term>>,
     retries: Mutex<Retries>,
+    pub delays: DelayGuard,
+}
+
+impl Caller {
+    /// Must precede every response. On a forwarded connection, only responses to `apis::OF_TRANSACTIONS` count: the client may
+    /// never get the others, or may have sent its next request long before.
+    pub fn responding(&self, service: &Service) {
+        if !self.others.is_forwarded() {
+            self.delays.order.responding(service);
+        }
+    }
 }
 
 /// An answer in pieces, and the room that it takes until they are written; `None` if the client wants none.
@@ -83,6 +96,9 @@ pub(super) enum End {
     NoMechanism,
     #[error("the client sent another request during SASL authentication")]
     LoginBrokenOff,
+    /// This is routine, and is not logged.
+    #[error("another connection has used the transactional id since this one did")]
+    Overtaken,
 }
 
 /// A request of a kind or in a version that is not offered.
@@ -118,7 +134,8 @@ impl Kafka {
         let on_behalf_of = if arrival.is_from_node() { one_address::read_caller(&mut stream).await? } else { None };
         let service = service.enter(&arrival, on_behalf_of.as_deref(), None).await.map_err(to_io)?;
         let options = KafkaOptions { one_address: self.options.one_address && !arrival.is_from_node(), ..self.options };
-        let caller = &Arc::new(Caller { host: arrival.host().to_string(), ..Caller::default() });
+        let (others, delays) = (Others::new(arrival.is_from_node()), DelayGuard::new(arrival.is_from_node()));
+        let caller = &Arc::new(Caller { host: arrival.host().to_string(), others, delays, ..Caller::default() });
         let mut handlers = Handlers { service, options };
         let Some(begun) = handlers.log_in(&mut stream, caller).await? else { return Ok(()) };
         if handlers.service.user().is_some() {
@@ -145,7 +162,12 @@ impl Kafka {
         };
         let writing = async {
             while let Some(answer) = answers_end.recv().await {
-                if let Some((parts, rooms)) = answer.await.map_err(to_io)? {
+                let answer = match answer.await {
+                    Err(End::Overtaken) => break,
+                    answer => answer.map_err(to_io)?,
+                };
+                if let Some((parts, rooms)) = answer {
+                    caller.responding(&handlers.service);
                     write_parts(&mut outgoing, parts).await?;
                     drop(rooms);
                 }
@@ -232,7 +254,14 @@ impl Header {
         let mut tagged = Reader::new(fields.rest(), version, api.is_flexible(version));
         tagged.skip_tagged()?;
         *request = tagged.rest();
-        Ok(Ok(Header { api, version, client, correlation, caller: caller.clone() }))
+        Ok(Ok(Header {
+            api,
+            version,
+            client,
+            correlation,
+            caller: caller.clone(),
+            age: caller.delays.arrived(key, version),
+        }))
     }
 
     pub(super) fn body<T: Field>(&self, body: Bytes) -> Result<T, End> {
@@ -284,11 +313,15 @@ impl Handlers {
     /// Returns `code`, and logs `reason` if the client has to change: most answers have no room for it, and few clients show it.
     pub(super) fn refuse(&self, header: &Header, code: i16, reason: &dyn fmt::Display) -> i16 {
         if is_clients_fault(code) {
-            let client: String = header.client.chars().take(CLIENT_TOLD_CHARS).collect();
-            let request = format!("{} version {}", apis::name(header.api.key), header.version);
-            self.service.log_refusal((&header.caller.host, &client), &request, reason);
+            self.log_refusal(header, reason);
         }
         code
+    }
+
+    pub(super) fn log_refusal(&self, header: &Header, reason: &dyn fmt::Display) {
+        let client: String = header.client.chars().take(CLIENT_TOLD_CHARS).collect();
+        let request = format!("{} version {}", apis::name(header.api.key), header.version);
+        self.service.log_refusal((&header.caller.host, &client), &request, reason);
     }
 
     /// Takes a request. What is to be in order with the next one is done now, the rest by the returned future.
@@ -305,7 +338,14 @@ impl Handlers {
                 let api = Api::of(apis::API_VERSIONS).expect("it is served");
                 let api_keys = vec![api.to_wire()];
                 let refused = ApiVersionsResponse { error_code: UNSUPPORTED_VERSION, api_keys, throttle_time_ms: 0 };
-                let header = Header { api, version: 0, client: String::new(), correlation, caller: client.clone() };
+                let header = Header {
+                    api,
+                    version: 0,
+                    client: String::new(),
+                    correlation,
+                    caller: client.clone(),
+                    age: Age::Unknown,
+                };
                 return Ok(Box::pin(std::future::ready(header.answer(&refused, Vec::new()))));
             }
             Err(not_served) => return Err(End::NotServed(not_served)),
@@ -321,10 +361,13 @@ impl Handlers {
             }));
         }
         Ok(Box::pin(async move {
-            let answer = match self.coordinators_answer(&header, whole).await {
+            let answer = match self.coordinators_answer(&header, whole, &request).await {
                 Some(answer) => Ok(Some((vec![answer], Vec::new()))),
                 None => self.answer(&header, request).await,
             };
+            if apis::OF_TRANSACTIONS.contains(&header.api.key) {
+                header.caller.delays.order.responding(&self.service);
+            }
             drop(room);
             answer
         }))
@@ -335,6 +378,10 @@ impl Handlers {
             ($handler:ident) => {
                 header.answer(&self.$handler(header, header.body(body)?).await, Vec::new())
             };
+            ($handler:ident?) => {{
+                let response = self.$handler(header, header.body(body)?).await?;
+                header.answer(&response, Vec::new())
+            }};
         }
         match header.api.key {
             apis::FETCH => {
@@ -358,6 +405,14 @@ impl Handlers {
             apis::DELETE_RECORDS => answer!(delete_records),
             apis::INIT_PRODUCER_ID => answer!(init_producer_id),
             apis::OFFSET_FOR_LEADER_EPOCH => answer!(epoch_ends),
+            apis::ADD_PARTITIONS_TO_TXN => answer!(add_partitions_to_txn?),
+            apis::ADD_OFFSETS_TO_TXN => answer!(add_offsets_to_txn?),
+            apis::END_TXN => answer!(end_txn?),
+            apis::TXN_OFFSET_COMMIT => answer!(txn_offset_commit?),
+            apis::WRITE_TXN_MARKERS => answer!(write_txn_markers),
+            apis::DESCRIBE_PRODUCERS => answer!(describe_producers),
+            apis::DESCRIBE_TRANSACTIONS => answer!(describe_transactions),
+            apis::LIST_TRANSACTIONS => answer!(list_transactions),
             apis::DESCRIBE_CONFIGS => answer!(describe_configs),
             apis::ALTER_CONFIGS => answer!(alter_configs),
             apis::DESCRIBE_LOG_DIRS => answer!(describe_log_dirs),

@@ -1,4 +1,4 @@
-//! Fetches and offset lookups. Batches are returned as stored.
+//! Fetches and offset lookups. Batches are returned as stored: a `read_committed` consumer drops aborted ones itself.
 
 use super::codec::Batches;
 use super::connection::Header;
@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// Longest that a fetch waits for records.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The isolation level that stops at the last stable offset.
+const READ_COMMITTED: i8 = 1;
 /// Stand for a time in a request for offsets.
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -30,7 +32,7 @@ impl Handlers {
     }
 
     pub(super) async fn fetch_here(&self, header: &Header, request: FetchRequest) -> (FetchResponse, Vec<Reservation>) {
-        let mut positions = Vec::new();
+        let (mut positions, reads_committed) = (Vec::new(), request.isolation_level == READ_COMMITTED);
         // For each partition that was asked for: its place in `positions`, or why it has none.
         let mut asked = Vec::new();
         for FetchTopic { topic, partitions } in request.topics {
@@ -41,7 +43,7 @@ impl Handlers {
                     positions.push(Position {
                         target,
                         is_known,
-                        reads_committed: request.isolation_level == 1,
+                        reads_committed,
                         offset: offset(partition.fetch_offset),
                         bytes_max: partition.partition_max_bytes.max(0) as usize,
                     });
@@ -65,7 +67,7 @@ impl Handlers {
         let mut told = |topic: &RecordsTopic, (partition_index, place): (i32, Result<usize, ServiceError>)| {
             let outcome = place.and_then(|place| found[place].take().expect("each place is named once"));
             match outcome {
-                Ok(found) => fetched(partition_index, found),
+                Ok(found) => fetched(partition_index, found, reads_committed),
                 Err(error) => {
                     let error_code = topic.code_of(&error, code_of_read(&error));
                     FetchedPartition { partition_index, error_code, ..FetchedPartition::default() }
@@ -105,22 +107,30 @@ impl Handlers {
 
     pub(super) async fn list_offsets(&self, header: &Header, request: ListOffsetsRequest) -> ListOffsetsResponse {
         let whole = |topics| ListOffsetsRequest { topics, ..request };
-        let here = |topic, asked| self.list_offset(header, topic, asked);
+        let reads_committed = request.isolation_level == READ_COMMITTED;
+        let here = |topic, asked| self.list_offset(header, topic, asked, reads_committed);
         let topics =
             self.answer_anywhere(header, request.topics, whole, |it: ListOffsetsResponse| it.topics, here).await;
         ListOffsetsResponse { topics, throttle_time_ms: 0 }
     }
 
-    async fn list_offset(&self, header: &Header, topic: String, asked: ListOffsetsPartition) -> ListedOffset {
+    async fn list_offset(
+        &self,
+        header: &Header,
+        topic: String,
+        asked: ListOffsetsPartition,
+        reads_committed: bool,
+    ) -> ListedOffset {
         let ListOffsetsPartition { partition_index, timestamp, .. } = asked;
         let found = match (timestamp, header.version) {
             (EARLIEST.., _)
             | (HIGHEST_TIME, 7..)
             | (EARLIEST_LOCAL, 8..)
             | (LATEST_TIERED, 9..)
-            | (EARLIEST_PENDING_UPLOAD, 11..) => {
-                self.offset_at(&topic, partition_index, timestamp).await.map_err(|error| code_of_read(&error))
-            }
+            | (EARLIEST_PENDING_UPLOAD, 11..) => self
+                .offset_at(&topic, partition_index, timestamp, reads_committed)
+                .await
+                .map_err(|error| code_of_read(&error)),
             _ => Err(self.refuse(
                 header,
                 errors::UNSUPPORTED_VERSION,
@@ -158,11 +168,23 @@ impl Handlers {
         }
     }
 
-    async fn offset_at(&self, topic: &str, partition: i32, time: i64) -> Result<ListedOffset, ServiceError> {
+    async fn last_stable_offset(&self, target: &Target) -> Result<Offset, ServiceError> {
+        let point = self.service.agreed_tail(target).await?;
+        self.service.stable_offset(target, point).await
+    }
+
+    async fn offset_at(
+        &self,
+        topic: &str,
+        partition: i32,
+        time: i64,
+        reads_committed: bool,
+    ) -> Result<ListedOffset, ServiceError> {
         let target = self.target(Operation::Describe, topic, partition).await?;
         let leader_epoch = self.service.leader(&target).map_or(-1, |leader| leader.term.0.min(i32::MAX as u64) as i32);
         let known = |offset: Offset| ListedOffset { offset: offset.0 as i64, leader_epoch, ..ListedOffset::default() };
-        let found = match time {
+        let mut found = match time {
+            LATEST if reads_committed => return Ok(known(self.last_stable_offset(&target).await?)),
             LATEST => return Ok(known(self.service.agreed_tail(&target).await?.tail)),
             EARLIEST | EARLIEST_LOCAL => return Ok(known(self.service.agreed_tail(&target).await?.start)),
             // No record is in a remote storage, or on its way there.
@@ -170,6 +192,10 @@ impl Handlers {
             HIGHEST_TIME => self.service.first_of_highest_time(&target).await?,
             time => self.service.first_of_time(&target, TimestampMs(time.max(0) as u64)).await?,
         };
+        if reads_committed && found.is_some() {
+            let stable = self.last_stable_offset(&target).await?;
+            found = found.filter(|(offset, _)| *offset < stable);
+        }
         Ok(found.map_or_else(ListedOffset::default, |(offset, time)| ListedOffset {
             timestamp: time.0 as i64,
             ..known(offset)
@@ -215,13 +241,17 @@ impl Handlers {
     }
 }
 
-fn fetched(partition_index: i32, found: Found) -> FetchedPartition {
-    let Found { batches, start, tail, .. } = found;
+fn fetched(partition_index: i32, found: Found, reads_committed: bool) -> FetchedPartition {
+    let Found { batches, start, tail, stable, aborts, .. } = found;
+    let aborted = aborts
+        .iter()
+        .map(|abort| AbortedTransaction { producer_id: abort.producer.0 as i64, first_offset: abort.first.0 as i64 });
     FetchedPartition {
         partition_index,
         error_code: NONE,
         high_watermark: tail.0 as i64,
-        last_stable_offset: tail.0 as i64,
+        last_stable_offset: stable.0 as i64,
+        aborted_transactions: reads_committed.then(|| aborted.collect()),
         log_start_offset: start.0 as i64,
         records: Batches(batches.into_iter().map(|batch| batch.batch).collect()),
         ..FetchedPartition::default()

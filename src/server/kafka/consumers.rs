@@ -21,8 +21,15 @@ fn claim<'a>(member: &'a str, instance: &'a Option<String>, generation: i32) -> 
     Claim { member, instance: instance.as_deref().unwrap_or_default(), generation }
 }
 
+/// The member that commits offsets; `None` if the request names none.
+pub(super) fn member_of<'a>(member: &'a str, instance: &'a Option<String>, generation: i32) -> Option<Claim<'a>> {
+    let claim = claim(member, instance, generation);
+    let is_nobody = claim.generation == Claim::NO_GENERATION && claim.member.is_empty() && claim.instance.is_empty();
+    (!is_nobody).then_some(claim)
+}
+
 /// Converts a client's partition index. A negative index maps to a number that no topic has.
-fn partition(index: i32) -> u32 {
+pub(super) fn partition(index: i32) -> u32 {
     u32::try_from(index).unwrap_or(i32::MAX as u32)
 }
 
@@ -113,22 +120,11 @@ impl Handlers {
                 text: partition.committed_metadata.as_deref().unwrap_or_default().into(),
             }));
         }
-        let claim = claim(&request.member_id, &request.group_instance_id, request.generation_id);
-        let is_nobody =
-            claim.generation == Claim::NO_GENERATION && claim.member.is_empty() && claim.instance.is_empty();
-        let claim = Some(claim).filter(|_| !is_nobody);
+        let claim = member_of(&request.member_id, &request.group_instance_id, request.generation_id);
         let committed = self.service.commit_offsets(&request.group_id, claim, offsets).await;
         let refuse = |error| self.refuse(header, code_of_commit(error), error);
         let failure = committed.as_ref().map_or_else(refuse, |_| errors::UNKNOWN_SERVER_ERROR);
-        let mut codes = committed.unwrap_or_default().into_iter().map(|one| match one {
-            Committed::Yes => NONE,
-            Committed::Denied => errors::TOPIC_AUTHORIZATION_FAILED,
-            Committed::TextTooLong => {
-                self.refuse(header, errors::OFFSET_METADATA_TOO_LARGE, &"the metadata of an offset is too long")
-            }
-            Committed::Unknown => errors::UNKNOWN_TOPIC_OR_PARTITION,
-            Committed::MadeAgain => errors::REBALANCE_IN_PROGRESS,
-        });
+        let mut codes = committed.unwrap_or_default().into_iter().map(|one| self.code_of_offset(header, one));
         let topics = request.topics.into_iter().zip(unresolved).map(|(topic, unresolved)| {
             let partition = |partition: OffsetCommitPartition| PartitionError {
                 partition_index: partition.partition_index,
@@ -139,14 +135,27 @@ impl Handlers {
         OffsetCommitResponse { topics: topics.collect(), throttle_time_ms: 0 }
     }
 
+    pub(super) fn code_of_offset(&self, header: &Header, outcome: Committed) -> i16 {
+        match outcome {
+            Committed::Yes => NONE,
+            Committed::Denied => errors::TOPIC_AUTHORIZATION_FAILED,
+            Committed::TextTooLong => {
+                self.refuse(header, errors::OFFSET_METADATA_TOO_LARGE, &"the metadata of an offset is too long")
+            }
+            Committed::Unknown => errors::UNKNOWN_TOPIC_OR_PARTITION,
+            Committed::MadeAgain => errors::REBALANCE_IN_PROGRESS,
+        }
+    }
+
     pub(super) async fn offset_fetch(&self, header: &Header, request: OffsetFetchRequest) -> OffsetFetchResponse {
         if header.version < 8 {
-            let (topics, error_code) = self.offsets_of(header, &request.group_id, request.topics).await;
+            let (topics, error_code) =
+                self.offsets_of(header, &request.group_id, request.topics, request.require_stable).await;
             return OffsetFetchResponse { topics, error_code, ..OffsetFetchResponse::default() };
         }
         let mut groups = Vec::new();
         for OffsetFetchGroup { group_id, topics, .. } in request.groups {
-            let (topics, error_code) = self.offsets_of(header, &group_id, topics).await;
+            let (topics, error_code) = self.offsets_of(header, &group_id, topics, request.require_stable).await;
             groups.push(OffsetFetchedGroup { group_id, topics, error_code });
         }
         OffsetFetchResponse { groups, ..OffsetFetchResponse::default() }
@@ -158,10 +167,11 @@ impl Handlers {
         header: &Header,
         group: &str,
         topics: Option<Vec<OffsetFetchTopic>>,
+        require_stable: bool,
     ) -> (Vec<OffsetFetchedTopic>, i16) {
-        let (offsets, error_code) = match self.service.committed_offsets(group).await {
+        let ((offsets, unstable), error_code) = match self.service.committed_and_unstable_offsets(group).await {
             Ok(offsets) => (offsets, NONE),
-            Err(error) => (Vec::new(), code_of_offset_fetch(&error)),
+            Err(error) => (Default::default(), code_of_offset_fetch(&error)),
         };
         let mut by_topic: BTreeMap<String, BTreeMap<i32, OffsetFetchedPartition>> = BTreeMap::new();
         for PartitionOffset { topic, partition, offset, epoch, text } in offsets {
@@ -174,6 +184,11 @@ impl Handlers {
                 error_code: NONE,
             };
             by_topic.entry(topic).or_default().insert(partition_index, told);
+        }
+        for (topic, partition) in unstable.into_iter().filter(|_| require_stable) {
+            let (partition_index, error_code) = (partition as i32, errors::UNSTABLE_OFFSET_COMMIT);
+            let pending = OffsetFetchedPartition { partition_index, error_code, ..Default::default() };
+            by_topic.entry(topic).or_default().insert(partition_index, pending);
         }
         let Some(topics) = topics else {
             let all = by_topic.into_iter().filter_map(|(name, known)| {

@@ -5,9 +5,10 @@
 
 use crate::batch::{BatchError, PackedError};
 use crate::common::access::Kind;
-use crate::common::results::Rejection;
+use crate::common::results::{Rejection, TransactionRejection};
 use crate::group::driver::CommandError;
 use crate::server::service::consumers::GroupError;
+use crate::server::service::transactions::TransactionError;
 use crate::server::service::{Cause, ServiceError};
 use crate::state::access::AccessFault;
 
@@ -50,6 +51,12 @@ pub const POLICY_VIOLATION: i16 = 44;
 pub const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
 pub const INVALID_PRODUCER_EPOCH: i16 = 47;
+pub const INVALID_TXN_STATE: i16 = 48;
+pub const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
+pub const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
+pub const CONCURRENT_TRANSACTIONS: i16 = 51;
+pub const TRANSACTIONAL_ID_AUTHORIZATION_FAILED: i16 = 53;
+pub const OPERATION_NOT_ATTEMPTED: i16 = 55;
 pub const KAFKA_STORAGE_ERROR: i16 = 56;
 pub const SASL_AUTHENTICATION_FAILED: i16 = 58;
 pub const UNKNOWN_PRODUCER_ID: i16 = 59;
@@ -61,9 +68,13 @@ pub const GROUP_MAX_SIZE_REACHED: i16 = 81;
 pub const FENCED_INSTANCE_ID: i16 = 82;
 pub const GROUP_SUBSCRIBED_TO_TOPIC: i16 = 86;
 pub const INVALID_RECORD: i16 = 87;
+pub const UNSTABLE_OFFSET_COMMIT: i16 = 88;
+pub const PRODUCER_FENCED: i16 = 90;
 pub const RESOURCE_NOT_FOUND: i16 = 91;
 pub const UNACCEPTABLE_CREDENTIAL: i16 = 93;
 pub const UNKNOWN_TOPIC_ID: i16 = 100;
+pub const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
+pub const TRANSACTION_ABORTABLE: i16 = 120;
 pub const REBOOTSTRAP_REQUIRED: i16 = 129;
 
 /// Whether a client's program or settings must change before the request can succeed. Missing permissions are audited instead.
@@ -82,6 +93,7 @@ pub(super) fn is_clients_fault(code: i16) -> bool {
             | UNSUPPORTED_VERSION
             | INVALID_REPLICATION_FACTOR
             | INVALID_REQUEST
+            | INVALID_TRANSACTION_TIMEOUT
             | UNSUPPORTED_COMPRESSION_TYPE
             | GROUP_MAX_SIZE_REACHED
             | INVALID_RECORD
@@ -107,6 +119,7 @@ pub fn code_of(error: &ServiceError) -> i16 {
         Cause::Invalid(_) | Cause::Access { .. } => INVALID_REQUEST,
         Cause::Denied { wanted, .. } if wanted.kind == Kind::Topic => TOPIC_AUTHORIZATION_FAILED,
         Cause::Denied { wanted, .. } if wanted.kind == Kind::Group => GROUP_AUTHORIZATION_FAILED,
+        Cause::Denied { wanted, .. } if wanted.kind == Kind::TransactionalId => TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
         Cause::Denied { .. } | Cause::Unauthenticated(_) => CLUSTER_AUTHORIZATION_FAILED,
         Cause::TooLarge { .. } => MESSAGE_TOO_LARGE,
         Cause::Batch(error) => code_of_batch(&PackedError::Batch(error.clone())),
@@ -176,6 +189,13 @@ fn code_of_rejection(rejection: &Rejection) -> i16 {
         Rejection::SequenceOld { .. } => DUPLICATE_SEQUENCE_NUMBER,
         Rejection::LimitReached { .. } => NOT_ENOUGH_REPLICAS,
         Rejection::Conflict { .. } => INVALID_REQUEST,
+        Rejection::Transaction(rejection) => match rejection {
+            TransactionRejection::Fenced => PRODUCER_FENCED,
+            TransactionRejection::UnknownProducer => INVALID_PRODUCER_ID_MAPPING,
+            TransactionRejection::InvalidState => INVALID_TXN_STATE,
+            TransactionRejection::Concurrent => CONCURRENT_TRANSACTIONS,
+            TransactionRejection::Stale => NOT_COORDINATOR,
+        },
         _ => UNKNOWN_SERVER_ERROR,
     }
 }
@@ -205,6 +225,19 @@ pub fn code_of_commit(error: &GroupError) -> i16 {
     match error {
         GroupError::TooLarge | GroupError::Full => INVALID_COMMIT_OFFSET_SIZE,
         error => code_of_group(error),
+    }
+}
+
+/// The error code of the transaction coordinator. Older versions of some requests use others.
+pub fn code_of_transaction(error: &TransactionError) -> i16 {
+    match error {
+        TransactionError::Rejected(rejection) => code_of_rejection(&Rejection::Transaction(*rejection)),
+        TransactionError::BadId
+        | TransactionError::Other(GroupError::Service(ServiceError { cause: Cause::Invalid(_), .. })) => {
+            INVALID_REQUEST
+        }
+        TransactionError::BadTimeout => INVALID_TRANSACTION_TIMEOUT,
+        TransactionError::Other(error) => code_of_commit(error),
     }
 }
 

@@ -41,13 +41,16 @@ impl Handlers {
             let mut request = timeout(BODY_TIMEOUT, read_whole(stream, wanted)).await??;
             match request.first_chunk().copied().map(i16::from_be_bytes) {
                 Some(API_VERSIONS) => {
-                    send(stream, self.begin(request, caller, None).await.map_err(to_io)?.await).await?
+                    let answer = self.begin(request, caller, None).await.map_err(to_io)?.await;
+                    caller.responding(&self.service);
+                    send(stream, answer).await?;
                 }
                 Some(SASL_HANDSHAKE) => {
                     let header = read_header(&mut request, caller)?;
                     let SaslHandshakeRequest { mechanism } = header.body(request).map_err(to_io)?;
                     let mechanisms = self.mechanisms();
                     let error_code = if mechanisms.contains(&mechanism) { NONE } else { UNSUPPORTED_SASL_MECHANISM };
+                    caller.responding(&self.service);
                     send(stream, header.answer(&SaslHandshakeResponse { error_code, mechanisms }, Vec::new())).await?;
                     if error_code != NONE {
                         return Err(to_io(End::NoMechanism));

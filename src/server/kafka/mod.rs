@@ -1,5 +1,5 @@
-//! The Kafka protocol, served on the same port as gRPC. Kafka clients can produce, consume, join consumer groups and
-//! administer topics. `docs/kafka.md` lists what works and what differs.
+//! The Kafka protocol, served on the same port as gRPC. Kafka clients can produce, consume, join consumer groups, use
+//! transactions and administer topics. `docs/kafka.md` lists what works and what differs.
 //!
 //! This module only translates; the [`Service`] executes requests. `connection` reads requests and responds in order,
 //! and the other files have one handler per request type. The simulation also runs Kafka clients.
@@ -13,6 +13,7 @@ mod configs;
 mod connection;
 mod consume;
 mod consumers;
+mod delayed;
 pub mod errors;
 mod login;
 pub mod messages;
@@ -22,6 +23,8 @@ mod produce;
 mod retries;
 mod topic_ref;
 mod topics;
+mod transaction_admin;
+mod transactions;
 mod users;
 
 #[cfg(test)]

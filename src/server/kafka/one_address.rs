@@ -8,6 +8,7 @@ use super::apis::{self, Api};
 use super::client_side::{exchange, Asked};
 use super::codec::Field;
 use super::connection::{read_whole, write_parts, Header};
+use super::delayed::{exemption, Age};
 use super::errors::{NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT};
 use super::messages::*;
 use super::Handlers;
@@ -42,6 +43,15 @@ pub struct Others {
 }
 
 impl Others {
+    pub fn new(is_a_node: bool) -> Others {
+        Others { is_a_node: is_a_node.into(), ..Others::default() }
+    }
+
+    /// Whether another node forwards a client's requests on this connection.
+    pub fn is_forwarded(&self) -> bool {
+        self.is_a_node.load(Ordering::Relaxed)
+    }
+
     /// Takes note of what a client calls itself.
     pub fn heard(&self, client: &str) {
         if client == A_NODE {
@@ -111,7 +121,7 @@ pub(super) trait TopicAnswer: Sized {
 }
 
 macro_rules! topics {
-    ($($asked:ident { $name:ident: $named:ty } of $part:ident { $number:ident } => $answer:ident of $outcome:ident { $place:ident }
+    ($($asked:ident { $name:ident: $named:ty } of $part:ident $({ $number:ident })? => $answer:ident of $outcome:ident { $place:ident }
         or $missing:ident;)*) => { $(
         impl Topic for $asked {
             type Name = $named;
@@ -120,7 +130,7 @@ macro_rules! topics {
             type Answer = $answer;
 
             fn parts(self) -> ($named, Vec<(i32, $part)>) {
-                (self.$name, self.partitions.into_iter().map(|part| (part.$number, part)).collect())
+                (self.$name, self.partitions.into_iter().map(|part| (part$(.$number)?, part)).collect())
             }
 
             fn of(name: &$named, partitions: Vec<$part>) -> $asked {
@@ -160,6 +170,8 @@ topics! {
         or NOT_LEADER_OR_FOLLOWER;
     DeleteRecordsTopic { name: String } of DeleteRecordsPartition { partition_index }
         => DeletedRecordsTopic of DeletedRecords { partition_index } or REQUEST_TIMED_OUT;
+    TxnTopic { name: String } of i32 => TopicProducers of PartitionProducers { partition_index }
+        or NOT_LEADER_OR_FOLLOWER;
 }
 
 /// Adds a topic to those of an answer; some clients take each for the whole of its topic.
@@ -171,15 +183,32 @@ pub(super) fn add<T: TopicAnswer>(topics: &mut Vec<T>, topic: T) {
 impl Handlers {
     /// Whether this node forwards the client's requests to other leaders.
     pub(super) fn forwards_requests(&self, header: &Header) -> bool {
-        self.options.one_address && !header.caller.others.is_a_node.load(Ordering::Relaxed)
+        self.options.one_address && !header.caller.others.is_forwarded()
     }
 
-    /// The answer of the node that coordinates consumers, if that is another.
-    pub(super) async fn coordinators_answer(&self, header: &Header, request: Bytes) -> Option<Bytes> {
-        if !self.forwards_requests(header) || !apis::OF_CONSUMERS.contains(&header.api.key) {
+    fn forwards_to_coordinator(&self, header: &Header, body: &Bytes) -> bool {
+        match header.api.key {
+            key if apis::OF_CONSUMERS.contains(&key) => self.forwards_requests(header),
+            // Clients send it to a partition's leader, so every node forwards it.
+            apis::WRITE_TXN_MARKERS => !header.caller.others.is_forwarded(),
+            _ if !self.forwards_requests(header) => false,
+            apis::INIT_PRODUCER_ID => {
+                header.body::<InitProducerIdRequest>(body.clone()).is_ok_and(|it| it.transactional_id.is_some())
+            }
+            apis::DESCRIBE_TRANSACTIONS | apis::LIST_TRANSACTIONS => true,
+            key => apis::OF_TRANSACTIONS.contains(&key),
+        }
+    }
+
+    /// The answer of the node that coordinates consumers and transactions, if that is another.
+    pub(super) async fn coordinators_answer(&self, header: &Header, request: Bytes, body: &Bytes) -> Option<Bytes> {
+        if !self.forwards_to_coordinator(header, body) {
             return None;
         }
         let hop = self.service.coordinator_elsewhere().await.ok()??;
+        if header.age == Age::Exempt {
+            hop.while_reached(header.caller.others.ask(&hop, exemption())).await.ok()?.ok()?;
+        }
         hop.while_reached(header.caller.others.ask(&hop, vec![request])).await.ok()?.ok()
     }
 

@@ -14,6 +14,7 @@ mod one_address;
 mod produce;
 mod resends;
 mod topics;
+mod transactions;
 mod versions;
 
 use super::apis::{self, SERVED};

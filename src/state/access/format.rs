@@ -9,14 +9,16 @@
 //! ```
 //!
 //! A snapshot contains the changes that rebuild the state from scratch. The rest of the catalog's snapshot follows it.
+//! A permission on transactional ids needs level 4, in a command and in a snapshot, which then begins with 108.
 
 use super::Access;
-use crate::common::access::AccessChange;
+use crate::common::access::{AccessChange, Kind, Right};
 use crate::common::ids::Revision;
 use crate::common::level::Level;
 use crate::common::limits::ACCESS_BYTES_MAX;
 use crate::common::wire;
 use crate::state::codec::{put_bytes, DecodeError, Reader};
+use crate::state::partition::LEVEL_OF_TRANSACTIONS;
 use crate::state::proposal::Proposal;
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -27,7 +29,8 @@ pub const LEVEL_OF_ACCESS: Level = Level(3);
 pub const KIND: u8 = 100;
 /// Since when the catalog knows which of a user's verifiers is newer.
 pub const LEVEL_OF_ORDER: Level = Level(4);
-/// The first byte of a snapshot in which some user's SHA-512 verifier is newer than the other.
+/// The first byte of a snapshot in which some user's SHA-512 verifier is newer than the other, or which has a permission on
+/// transactional ids.
 pub const KIND_WITH_ORDER: u8 = 108;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -37,7 +40,24 @@ pub struct AccessCommand {
     pub changes: Vec<AccessChange>,
 }
 
+fn is_on_transactional_ids(right: &Right) -> bool {
+    right.permission.kind == Kind::TransactionalId
+}
+
 impl AccessCommand {
+    /// The feature level that a command of this kind needs. An older node would reject it while the others apply it.
+    #[must_use]
+    pub fn level(command: &Bytes) -> Level {
+        let is_new = |change: &AccessChange| match change {
+            AccessChange::Grant(right) | AccessChange::Revoke(right) => is_on_transactional_ids(right),
+            _ => false,
+        };
+        match AccessCommand::decode(command) {
+            Ok(command) if command.changes.iter().any(is_new) => LEVEL_OF_TRANSACTIONS,
+            _ => LEVEL_OF_ACCESS,
+        }
+    }
+
     /// The reply is the revision of a catalog that has the changes.
     #[must_use]
     pub fn change(&self) -> Proposal<Revision> {
@@ -103,7 +123,7 @@ impl Access {
     }
 
     fn kind(&self) -> u8 {
-        match self.users.values().any(|user| user.is_sha512_newer) {
+        match self.users.values().any(|user| user.is_sha512_newer) || self.rights().any(is_on_transactional_ids) {
             true => KIND_WITH_ORDER,
             false => KIND,
         }

@@ -318,3 +318,18 @@ fn rights_that_fill_their_room_to_the_last_byte_come_back_with_the_longest_names
     assert_eq!([add(&last(1)), add(&last(0))], [Err((AccessFault::Full, 1)), Ok(0)]);
     assert!(Access::decode(&mut Reader::new(&snapshot(&access))) == Ok(access));
 }
+
+#[test]
+fn a_permission_on_transactional_ids_needs_level_4_in_commands_and_snapshots() {
+    for (kind, level, first_byte) in [(Kind::Group, 3, KIND), (Kind::TransactionalId, 4, KIND_WITH_ORDER)] {
+        let granted = right("User:ann", Permission { kind, ..topic(Operation::Write, "a") }, false);
+        for one in [Grant(granted.clone()), Revoke(granted.clone())] {
+            let command = AccessCommand { secret: [0; 32], changes: vec![AddUser("ann".into()), one] };
+            assert_eq!(AccessCommand::level(&command.change().command), Level(level));
+        }
+        let mut access = Access::default();
+        change(&mut access, &[AddUser("ann".into()), Grant(granted)]).unwrap();
+        assert_eq!(snapshot(&access)[0], first_byte);
+        assert_eq!(Access::decode(&mut Reader::new(&snapshot(&access))).as_ref(), Ok(&access));
+    }
+}

@@ -67,6 +67,14 @@ const MESSAGES: [(i16, Check, Check); SERVED.len()] = messages! {
     DESCRIBE_USER_SCRAM_CREDENTIALS DescribeCredentialsRequest DescribeCredentialsResponse,
     ALTER_USER_SCRAM_CREDENTIALS AlterCredentialsRequest AlterCredentialsResponse,
     DESCRIBE_CLUSTER DescribeClusterRequest DescribeClusterResponse,
+    ADD_PARTITIONS_TO_TXN AddPartitionsToTxnRequest AddPartitionsToTxnResponse,
+    ADD_OFFSETS_TO_TXN AddOffsetsToTxnRequest AddOffsetsToTxnResponse,
+    END_TXN EndTxnRequest EndTxnResponse,
+    WRITE_TXN_MARKERS WriteTxnMarkersRequest WriteTxnMarkersResponse,
+    TXN_OFFSET_COMMIT TxnOffsetCommitRequest TxnOffsetCommitResponse,
+    DESCRIBE_PRODUCERS DescribeProducersRequest DescribeProducersResponse,
+    DESCRIBE_TRANSACTIONS DescribeTransactionsRequest DescribeTransactionsResponse,
+    LIST_TRANSACTIONS ListTransactionsRequest ListTransactionsResponse,
 };
 
 /// Whether a range such as `1+`, `0-3`, `4` or `none` has a version.
@@ -85,7 +93,8 @@ fn has(range: &Value, version: i16) -> bool {
 fn name_of(field: &Value) -> String {
     // Members of the newer kind of groups, which is not offered, have an epoch there.
     let name = field["name"].as_str().expect("a name").trim_end_matches("OrMemberEpoch");
-    let name = match name {
+    let name = match name.trim_start_matches("V3AndBelow") {
+        "PartitionErrorCode" => "ErrorCode",
         "Match" => "Name",
         "BatchIndexErrorMessage" => "Message",
         same => same,
@@ -259,7 +268,9 @@ fn every_message_lies_as_kafka_defines_it_in_every_version() {
     assert!(Command::new(program).arg(&work).arg("definitions").status().expect("it runs").success());
     let of = |version: &str| definitions(&work.join(format!("kafka-clients-{version}.jar")), &work.join(version));
     let newest = of("4.4.0");
-    for api in SERVED.iter().filter(|api| api.key != apis::INIT_PRODUCER_ID) {
+    // Their later versions are for brokers, for `transaction.version` 2, or take a regular expression.
+    let stops_early = |key: i16| apis::OF_TRANSACTIONS.contains(&key) || key == apis::LIST_TRANSACTIONS;
+    for api in SERVED.iter().filter(|api| !stops_early(api.key)) {
         let versions = &newest[&(api.key.into(), true)]["validVersions"];
         assert!(!has(versions, api.versions.end() + 1), "Kafka has {versions} of {}", apis::name(api.key));
     }

@@ -19,7 +19,7 @@ pub fn user(name: &str) -> Vec<AccessChange> {
 pub fn right(user: &str, words: &str, denies: bool) -> Right {
     let words: Vec<&str> = words.split(' ').collect();
     let operation = Operation::from_str_name(&words[0].to_uppercase().replace('-', "_")).expect("an operation");
-    let kind = Kind::from_str_name(&words[1].to_uppercase()).expect("a kind");
+    let kind = Kind::from_str_name(&words[1].to_uppercase().replace('-', "_")).expect("a kind");
     let names = words.get(2).map_or(Names::ALL, |name| match name.strip_suffix('*') {
         Some(prefix) => Names::Prefix(prefix.to_owned().into()),
         None => Names::one(name),

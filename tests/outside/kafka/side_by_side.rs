@@ -20,7 +20,11 @@ impl Original {
 
     /// The outcome of each request.
     fn ask(&self, server: &str) -> Vec<String> {
-        let asked = self.command(&["ask", server]).output().expect("it runs");
+        ["Requests", "Transactions"].into_iter().flat_map(|program| self.run(program, server)).collect()
+    }
+
+    fn run(&self, program: &str, server: &str) -> Vec<String> {
+        let asked = self.command(&["ask", server, program]).output().expect("it runs");
         assert!(asked.status.success(), "{asked:?}");
         String::from_utf8(asked.stdout).expect("text").lines().map(str::to_owned).collect()
     }
@@ -49,7 +53,8 @@ async fn requests_have_the_outcome_that_they_have_with_kafka() {
     let (address, controller) = (free_address(), free_address().port().to_string());
     let dir = scratch.0.join("kafka");
     let dir = dir.to_str().expect("text");
-    let serving = original.command(&["serve", dir, &address.port().to_string(), &controller]).spawn();
+    let serving =
+        original.command(&["serve", dir, &address.port().to_string(), &controller, "transaction.version=1"]).spawn();
     let _serving = Running(serving.expect("it starts"));
     let cluster = Cluster::start("kafka-beside", 1).await;
     wait_for("Kafka to listen", || TcpStream::connect(address).ok());
@@ -58,6 +63,7 @@ async fn requests_have_the_outcome_that_they_have_with_kafka() {
     let ours = original.ask(&cluster.servers()[0]);
     assert!(theirs.len() > 70, "{theirs:?}");
     assert!(theirs.iter().any(|line| line.starts_with("all settings: [cleanup.policy, ")), "{theirs:?}");
+    assert!(theirs.iter().any(|line| line == "commit: NONE"), "{theirs:?}");
     for (theirs, ours) in theirs.iter().zip(&ours) {
         assert_eq!(theirs, ours);
     }

@@ -8,6 +8,7 @@ mod admin;
 mod cluster;
 mod consumers;
 mod records;
+mod transactions;
 
 pub use super::topic_ref::{OffsetsTopic, RecordsTopic, TopicRef};
 pub use access::*;
@@ -15,6 +16,7 @@ pub use admin::*;
 pub use cluster::*;
 pub use consumers::*;
 pub use records::*;
+pub use transactions::*;
 
 use super::codec::{Field, Malformed, Reader};
 

@@ -97,7 +97,7 @@ async fn acls_become_rights_and_one_that_makes_no_sense_is_refused_alone() {
     let new = (GROUP, "kafka-cluster", LITERAL, "User:bob", READ, ALLOW);
     let senseless = [
         AclCreation { host: "10.0.0.1".into(), ..creation(ACLS[2]) },
-        creation((5, "x", LITERAL, "User:bob", READ, ALLOW)),
+        creation((6, "x", LITERAL, "User:bob", READ, ALLOW)),
         creation((TOPIC, "x", MATCH, "User:bob", READ, ALLOW)),
         creation((TOPIC, "", PREFIXED, "User:bob", READ, ALLOW)),
         creation((TOPIC, "", LITERAL, "User:bob", READ, ALLOW)),

@@ -77,6 +77,14 @@ requests! {
     DESCRIBE_USER_SCRAM_CREDENTIALS DescribeCredentialsRequest DescribeCredentialsResponse,
     ALTER_USER_SCRAM_CREDENTIALS AlterCredentialsRequest AlterCredentialsResponse,
     DESCRIBE_CLUSTER DescribeClusterRequest DescribeClusterResponse,
+    ADD_PARTITIONS_TO_TXN AddPartitionsToTxnRequest AddPartitionsToTxnResponse,
+    ADD_OFFSETS_TO_TXN AddOffsetsToTxnRequest AddOffsetsToTxnResponse,
+    END_TXN EndTxnRequest EndTxnResponse,
+    WRITE_TXN_MARKERS WriteTxnMarkersRequest WriteTxnMarkersResponse,
+    TXN_OFFSET_COMMIT TxnOffsetCommitRequest TxnOffsetCommitResponse,
+    DESCRIBE_PRODUCERS DescribeProducersRequest DescribeProducersResponse,
+    DESCRIBE_TRANSACTIONS DescribeTransactionsRequest DescribeTransactionsResponse,
+    LIST_TRANSACTIONS ListTransactionsRequest ListTransactionsResponse,
 }
 
 /// It calls itself `tester`, and comes from 127.0.0.9.

@@ -197,7 +197,8 @@ async fn the_coordinator_is_named_for_each_group_that_the_user_may_describe() {
     let find = |key_type| FindCoordinatorRequest { key: "g".into(), key_type, coordinator_keys: texts(&["h", "g"]) };
     let old = |it: FindCoordinatorResponse| (it.error_code, it.node_id, it.host, it.port);
     assert_eq!(old(ann.ask_in(0, find(0)).await), (NONE, 1, "127.0.0.1".into(), 1));
-    assert_eq!(old(ann.ask_in(3, find(1)).await), (UNSUPPORTED_VERSION, -1, String::new(), -1), "of transactions");
+    assert_eq!(old(ann.ask_in(3, find(1)).await), (TRANSACTIONAL_ID_AUTHORIZATION_FAILED, -1, String::new(), -1));
+    assert_eq!(old(ann.ask_in(3, find(2)).await), (UNSUPPORTED_VERSION, -1, String::new(), -1), "of share groups");
 
     node.driver().group(offsets).step_down(None);
     assert_eq!(old(ann.ask_in(3, find(0)).await), (COORDINATOR_NOT_AVAILABLE, -1, String::new(), -1));

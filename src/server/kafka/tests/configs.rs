@@ -227,6 +227,7 @@ async fn a_node_shows_what_holds_for_new_topics_to_those_who_may_see_it() {
             &partitions,
             "message.max.bytes=1048576",
             "log.retention.ms=-1",
+            "transaction.max.timeout.ms=3600000",
         ])
     };
     let shown = describe(&mut client, BROKER, "1", None).await.configs;

@@ -56,11 +56,12 @@ async fn a_very_long_request_has_the_outcomes_of_a_short_one_in_both_styles() {
 
 #[tokio::test]
 async fn a_very_long_request_keeps_its_transaction_and_its_acks() {
-    let node = ServingNode::among(1).await;
+    let (node, mut client, producer) = super::transactions::in_transaction().await;
+    let mut request = producer.produce();
+    // The topics of these batches do not exist yet.
+    request.topics.extend(very_long().topics);
+    assert_eq!(produced(&client.ask(request).await)[0], ("t", 0, NONE, 0));
     let group = node.topic("a", 2, 1)[0];
-    let mut client = Client::of(&node);
-    let refused = client.ask(ProduceRequest { transactional_id: Some("tx".into()), ..very_long() }).await;
-    assert_eq!((produced(&refused)[0].2, node.offsets(group)), (INVALID_REQUEST, (0, 0)));
     client.send(ProduceRequest { acks: 0, ..very_long() }).await;
     assert!(client.end().await.starts_with("a batch sent with acks=0 was refused: batch is 1048577 bytes"));
     assert_eq!(node.offsets(group), (0, 17));
@@ -93,7 +94,7 @@ async fn what_is_not_served_or_cannot_be_read_ends_the_connection_with_its_name(
             "Fetch version 3 is not supported (supported: 4 to 18); client id \"app\"",
         ),
         (b"\0\x01\0\x13\0\0\0\0\xff\xff", "Fetch version 19 is not supported (supported: 4 to 18)"),
-        (b"\0\x1a\0\0\0\0\0\0\xff\xff", "EndTxn version 0 is not supported"),
+        (b"\0\x2b\0\0\0\0\0\0\xff\xff", "ElectLeaders version 0 is not supported"),
         (b"\0\x63\0\0\0\0\0\0", "request 99 version 0 is not supported"),
         (b"\0\x01\0\x04\0\0\0", "it is too short"),
         (b"\0\x01\0\x04\0\0\0\0\xff\xff\0", "cannot parse Fetch version 4"),
@@ -269,8 +270,11 @@ async fn a_client_that_asks_for_versions_in_a_newer_one_is_told_in_the_first_whi
 async fn a_hundred_characters_of_a_clients_name_are_told() {
     let node = ServingNode::among(1).await;
     let mut client = Client::of(&node);
-    client.send_bytes([&b"\0\x1a\0\x01\0\0\0\0\0\xca"[..], "é".repeat(101).as_bytes()].concat()).await;
-    assert_eq!(client.end().await, format!("EndTxn version 1 is not supported; client id \"{}\"", "é".repeat(100)));
+    client.send_bytes([&b"\0\x2b\0\x01\0\0\0\0\0\xca"[..], "é".repeat(101).as_bytes()].concat()).await;
+    assert_eq!(
+        client.end().await,
+        format!("ElectLeaders version 1 is not supported; client id \"{}\"", "é".repeat(100))
+    );
 }
 
 #[tokio::test]

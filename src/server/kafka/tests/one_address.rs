@@ -1,6 +1,7 @@
 //! A node that is the only one that its clients know of.
 
 use super::client::*;
+use super::transactions::Producer;
 use crate::common::access::{AccessChange, Kind, Operation};
 use crate::common::ids::{GroupId, NodeId};
 use crate::common::level::Level;
@@ -292,4 +293,23 @@ async fn a_node_without_the_setting_sends_consumers_to_the_leader() {
     let story = Story::new().await;
     story.other.append(story.groups[1], small(1));
     assert_eq!(fetched(Client::of(&story.node).ask(fetch(&[("t", 1, 0)])).await), [Err(NOT_LEADER_OR_FOLLOWER)]);
+}
+
+#[tokio::test]
+async fn a_forwarded_end_counts_only_after_the_coordinator_has_answered_its_producer() {
+    let story = Story::new().await;
+    let producer = Producer::start(&mut story.client()).await;
+    let mut client = story.client();
+    assert_eq!(client.ask(ListTransactionsRequest::default()).await.transaction_states.len(), 1);
+    assert_eq!(client.ask(producer.end(true)).await.error_code, COORDINATOR_LOAD_IN_PROGRESS);
+    assert_eq!(client.ask(producer.end(true)).await.error_code, NONE);
+    assert_eq!(story.client().ask_in(1, producer.end(true)).await.error_code, NONE, "kafkajs stays exempt");
+}
+
+#[tokio::test]
+async fn every_node_forwards_an_operators_abort_to_the_coordinator() {
+    let story = Story::new().await;
+    let producer = Producer::start(&mut Client::of(&story.other)).await;
+    let written = Client::of(&story.node).ask(producer.marker(false)).await;
+    assert_eq!(codes(&written.markers[0].topics), [("t", 0, NONE)]);
 }

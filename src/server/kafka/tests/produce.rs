@@ -68,17 +68,12 @@ async fn the_logs_time_is_told_only_where_the_topic_goes_by_it() {
 }
 
 #[tokio::test]
-async fn transactions_and_unknown_acks_store_nothing() {
+async fn unknown_acks_store_nothing() {
     let node = ServingNode::among(1).await;
     let group = node.topic("t", 1, 1)[0];
     let (mut client, plain) = (Client::of(&node), produce([("t", 0, small(1))]));
-    for (acks, transactional_id, code, offset) in [
-        (2, None, INVALID_REQUIRED_ACKS, -1),
-        (-2, None, INVALID_REQUIRED_ACKS, -1),
-        (-1, Some("tx".into()), INVALID_REQUEST, -1),
-        (1, None, NONE, 0),
-    ] {
-        let response = client.ask(ProduceRequest { acks, transactional_id, ..plain.clone() }).await;
+    for (acks, code, offset) in [(2, INVALID_REQUIRED_ACKS, -1), (-2, INVALID_REQUIRED_ACKS, -1), (1, NONE, 0)] {
+        let response = client.ask(ProduceRequest { acks, ..plain.clone() }).await;
         assert_eq!(produced(&response), [("t", 0, code, offset)]);
     }
     client.send(ProduceRequest { acks: 0, ..plain }).await;
@@ -160,7 +155,7 @@ async fn a_producer_without_an_id_is_told_whether_to_ask_again() {
     let node = ServingNode::among(1).await;
     let refused =
         |error_code| InitProducerIdResponse { error_code, producer_id: -1, producer_epoch: -1, throttle_time_ms: 0 };
-    let transactional = InitProducerIdRequest { transactional_id: Some("tx".into()), ..Default::default() };
+    let transactional = InitProducerIdRequest { transactional_id: Some(String::new()), ..Default::default() };
     let mut client = Client::of(&node);
     assert_eq!(client.ask(transactional).await, refused(INVALID_REQUEST));
     node.set_majority(CATALOG, false);
@@ -197,8 +192,7 @@ async fn a_refusal_has_its_reason_and_one_that_came_to_the_log_also_where_that_s
         (produce([("t", 0, numbered(5, 0, 2))]), 1, "epoch"),
         (produce([("x", 0, small(1))]), -1, "there is no topic"),
         (produce([("t", -2, small(1))]), -1, "there is no partition -2"),
-        (ProduceRequest { acks: 2, ..plain.clone() }, -1, "acks must be 0, 1 or all"),
-        (ProduceRequest { transactional_id: Some("tx".into()), ..plain }, -1, "no transactions"),
+        (ProduceRequest { acks: 2, ..plain }, -1, "acks must be 0, 1 or all"),
     ] {
         let refused = client.ask(request).await.responses.remove(0).partitions.remove(0);
         assert_eq!(refused.log_start_offset, start, "{refused:?}");

@@ -83,7 +83,7 @@ pub const TABLE: &[Row] = &[
             "OffsetForLeaderEpoch",
         ],
     ),
-    row(REST, "read topic", &["/balsa.v1.Log/Read", "/balsa.v1.Records/ReadRecords", "Fetch", "/topics/{topic}/records"]),
+    row(REST, "read topic", &["/balsa.v1.Log/Read", "/balsa.v1.Records/ReadRecords", "Fetch", "DescribeProducers", "/topics/{topic}/records"]),
     row(
         REST,
         "write topic",
@@ -97,7 +97,13 @@ pub const TABLE: &[Row] = &[
             "Produce",
         ],
     ),
-    row(REST, "write some topic, or idempotent-write cluster", &["InitProducerId"]),
+    row(REST, "write some topic, or idempotent-write cluster; with a transactional id, write transactional-id instead", &["InitProducerId"]),
+    row(REST, "write transactional-id, and write each topic; a transactional Produce needs the same", &["AddPartitionsToTxn", "/balsa.v1.Transactions/AddPartitions", "/balsa.v1.Transactions/AddBatch"]),
+    row(REST, "write transactional-id, read group, and read each topic that is named", &["AddOffsetsToTxn", "TxnOffsetCommit", "/balsa.v1.Transactions/AddOffsets"]),
+    row(REST, "write transactional-id", &["EndTxn", "/balsa.v1.Transactions/BeginTransaction", "/balsa.v1.Transactions/EndTransaction", "/balsa.v1.Transactions/AbortTransaction"]),
+    row(REST, "describe transactional-id, as does FindCoordinator for one", &["DescribeTransactions", "/balsa.v1.Transactions/DescribeTransaction"]),
+    row(REST, "a user; it sees each transactional-id that it may describe", &["ListTransactions", "/balsa.v1.Transactions/ListTransactions"]),
+    row(REST, "alter cluster; for the transaction, write transactional-id and describe topic", &["WriteTxnMarkers"]),
     row(REST, "create topic, or create cluster", &["/balsa.v1.Topics/CreateTopic", "CreateTopics"]),
     row(REST, "delete topic", &["/balsa.v1.Topics/DeleteTopic", "/balsa.v1.Topics/CompactPartition", "/balsa.v1.Log/Trim", "DeleteTopics", "DeleteRecords"]),
     row(

@@ -2,10 +2,13 @@
 
 use super::{TransactionError, Transactions, MARKERS_WAIT};
 use crate::common::access::{Kind, Operation};
+use crate::common::ids::ProducerId;
+use crate::common::results::TransactionRejection;
 use crate::group::driver::Leadership;
 use crate::server::service::consumers::GroupError;
-use crate::server::service::ServiceError;
+use crate::server::service::{ServiceError, Target};
 use crate::state::consumers::{Consumers, CoordinatorCommand, Transactional};
+use crate::state::partition::OpenTransaction;
 use std::sync::Arc;
 
 pub struct TransactionDescription {
@@ -54,6 +57,30 @@ impl Transactions {
         let aborted = self.service.audited(format!("abort the transaction of {id:?}"), aborting).await?;
         let _ = tokio::time::timeout(MARKERS_WAIT, self.markers_written(leader, id)).await;
         Ok(aborted.value > 0)
+    }
+
+    /// The transactions that are open in a partition.
+    ///
+    /// # Errors
+    /// If this node does not lead the partition.
+    pub async fn open_in_partition(&self, target: &Target) -> Result<Vec<(ProducerId, OpenTransaction)>, ServiceError> {
+        let point = self.service.agreed_tail(target).await?;
+        // This waits until the local view has reached that point.
+        self.service.stable_offset(target, point).await?;
+        let transactions = self.service.router.partition(target.group()).and_then(|view| view.transactions);
+        let open = transactions.iter().flat_map(|it| it.open.iter());
+        Ok(open.map(|(producer, open)| (*producer, *open)).collect())
+    }
+
+    /// Why a producer does not hold an id, if the local replica of the coordinator's log shows it. That replica may lag or be
+    /// missing, so this can explain a refusal, but never decide one.
+    #[must_use]
+    pub fn why_not_holder(&self, id: &str, producer: ProducerId, epoch: u16) -> Option<TransactionRejection> {
+        let state = self.service.unfinished_transactions.applied()?;
+        match state.transactions.get(id).filter(|known| known.producer == producer) {
+            Some(known) => (known.epoch != epoch).then_some(TransactionRejection::Fenced),
+            None => Some(TransactionRejection::UnknownProducer),
+        }
     }
 
     async fn newest(&self, leader: Leadership) -> Result<Arc<Consumers>, GroupError> {

@@ -56,7 +56,7 @@ pub fn commit(group: &str, topics: &[&str], offset: i64) -> OffsetCommitRequest 
     of!(OffsetCommitRequest { group_id: group.into(), topics: topics.collect() })
 }
 
-/// Codes 29 to 31 say that a right on a topic, a group or the cluster is missing.
+/// Codes 29 to 31 and 53 say that a right on a topic, a group, the cluster or a transactional id is missing.
 fn outcome_of(answer: Option<impl Debug>) -> (Outcome, String) {
     let Some(text) = answer.map(|answer| format!("{answer:?}")) else {
         return (Outcome::Unauthenticated, String::new());
@@ -65,7 +65,7 @@ fn outcome_of(answer: Option<impl Debug>) -> (Outcome, String) {
     let codes: Vec<i16> = codes.filter(|code| *code != 0).collect();
     let outcome = match &codes[..] {
         [] => Outcome::Served,
-        codes if codes.iter().all(|code| (29..=31).contains(code)) => Outcome::Denied,
+        codes if codes.iter().all(|code| matches!(code, 29..=31 | 53)) => Outcome::Denied,
         _ => Outcome::Failed,
     };
     (outcome, text)
@@ -76,12 +76,19 @@ fn ask<A: Field + Debug>(name: &'static str, request: impl Field + Clone + Send 
     let key = SERVED.iter().map(|api| api.key).find(|key| apis::name(*key) == name).expect("it is served");
     Request::new(name, String::new(), move |caller| {
         let request = request.clone();
-        async move { outcome_of(caller.kafka().await.ask::<A>(key, &request).await) }
+        async move {
+            let mut connection = caller.kafka().await;
+            // The coordinator has a producer repeat the first request that it gets on a connection.
+            if apis::OF_TRANSACTIONS.contains(&key) {
+                connection.ask::<A>(key, &request).await;
+            }
+            outcome_of(connection.ask::<A>(key, &request).await)
+        }
     })
 }
 
 pub fn cases() -> Vec<Case> {
-    [beginning(), records(), topics(), groups()].concat()
+    [beginning(), records(), topics(), groups(), transactions()].concat()
 }
 
 fn beginning() -> Vec<Case> {
@@ -200,6 +207,57 @@ fn groups() -> Vec<Case> {
         ask::<DeleteGroupsResponse>("DeleteGroups", DeleteGroupsRequest { groups_names: vec![group()] })
             .needs(&["delete group billing"])
             .after(&set_position()),
+    ]
+}
+
+/// They name a producer id that does not exist, so no transaction opens.
+fn transactions() -> Vec<Case> {
+    const WRITE_ID: &str = "write transactional-id till";
+    const DESCRIBE_ID: &[&str] = &["describe transactional-id till"];
+    const UNKNOWN_PRODUCER: &str = "error_code: 49";
+    let (id, topics) = (|| "till".to_owned(), || vec![TxnTopic { name: TOPIC.into(), partitions: vec![0] }]);
+    let init = of!(InitProducerIdRequest { transactional_id: Some(id()), transaction_timeout_ms: 60_000 });
+    let init = ask::<InitProducerIdResponse>("InitProducerId", init);
+    let add = of!(AddPartitionsToTxnRequest { transactional_id: id(), producer_id: -1, topics: topics() });
+    let add_group = of!(AddOffsetsToTxnRequest { transactional_id: id(), producer_id: -1, group_id: GROUP.into() });
+    let offsets = vec![TxnOffsetCommitTopic { name: TOPIC.into(), partitions: vec![Default::default()] }];
+    let commit = of!(TxnOffsetCommitRequest {
+        transactional_id: id(),
+        producer_id: -1,
+        group_id: GROUP.into(),
+        topics: offsets
+    });
+    let markers = vec![of!(TxnMarker { producer_id: -1, topics: topics() })];
+    vec![
+        init.clone().needs(&[WRITE_ID]),
+        ask::<AddPartitionsToTxnResponse>("AddPartitionsToTxn", add)
+            .needs(&[WRITE_ID, "write topic orders"])
+            .or_fails(UNKNOWN_PRODUCER),
+        ask::<AddOffsetsToTxnResponse>("AddOffsetsToTxn", add_group)
+            .needs(&[WRITE_ID, "read group billing"])
+            .or_fails(UNKNOWN_PRODUCER),
+        ask::<TxnOffsetCommitResponse>("TxnOffsetCommit", commit)
+            .needs(&[WRITE_ID, "read group billing", "read topic orders"])
+            .or_fails(UNKNOWN_PRODUCER),
+        ask::<EndTxnResponse>("EndTxn", of!(EndTxnRequest { transactional_id: id(), producer_id: -1 }))
+            .needs(&[WRITE_ID])
+            .or_fails(UNKNOWN_PRODUCER),
+        ask::<WriteTxnMarkersResponse>("WriteTxnMarkers", WriteTxnMarkersRequest { markers })
+            .needs(ALTER_CLUSTER)
+            .or_fails("error_code: 48"),
+        ask::<DescribeProducersResponse>("DescribeProducers", DescribeProducersRequest { topics: topics() })
+            .needs(&["read topic orders"]),
+        ask::<DescribeTransactionsResponse>(
+            "DescribeTransactions",
+            DescribeTransactionsRequest { transactional_ids: vec![id()] },
+        )
+        .needs(DESCRIBE_ID)
+        .shows("Empty")
+        .before(&init),
+        ask::<ListTransactionsResponse>("ListTransactions", ListTransactionsRequest::default())
+            .needs(DESCRIBE_ID)
+            .lists("till")
+            .before(&init),
     ]
 }
 

@@ -1,0 +1,144 @@
+//! Transactions, in the versions that clients of the classic protocol use.
+
+use super::{messages, OffsetCommittedTopic};
+
+messages! {
+    AddPartitionsToTxnRequest {
+        transactional_id: String [..],
+        producer_id: i64 [..],
+        producer_epoch: i16 [..],
+        topics: Vec<TxnTopic> [..],
+    }
+    TxnTopic {
+        name: String [..],
+        partitions: Vec<i32> [..],
+    }
+    AddPartitionsToTxnResponse {
+        throttle_time_ms: i32 [..],
+        topics: Vec<OffsetCommittedTopic> [..],
+    }
+    AddOffsetsToTxnRequest {
+        transactional_id: String [..],
+        producer_id: i64 [..],
+        producer_epoch: i16 [..],
+        group_id: String [..],
+    }
+    AddOffsetsToTxnResponse {
+        throttle_time_ms: i32 [..],
+        error_code: i16 [..],
+    }
+    EndTxnRequest {
+        transactional_id: String [..],
+        producer_id: i64 [..],
+        producer_epoch: i16 [..],
+        committed: bool [..],
+    }
+    EndTxnResponse {
+        throttle_time_ms: i32 [..],
+        error_code: i16 [..],
+    }
+    TxnOffsetCommitRequest {
+        transactional_id: String [..],
+        group_id: String [..],
+        producer_id: i64 [..],
+        producer_epoch: i16 [..],
+        generation_id: i32 [3..] = -1,
+        member_id: String [3..],
+        group_instance_id: Option<String> [3..],
+        topics: Vec<TxnOffsetCommitTopic> [..],
+    }
+    TxnOffsetCommitTopic {
+        name: String [..],
+        partitions: Vec<TxnOffsetCommitPartition> [..],
+    }
+    TxnOffsetCommitPartition {
+        partition_index: i32 [..],
+        committed_offset: i64 [..],
+        committed_leader_epoch: i32 [2..] = -1,
+        committed_metadata: Option<String> [..],
+    }
+    TxnOffsetCommitResponse {
+        throttle_time_ms: i32 [..],
+        topics: Vec<OffsetCommittedTopic> [..],
+    }
+    WriteTxnMarkersRequest {
+        markers: Vec<TxnMarker> [..],
+    }
+    TxnMarker {
+        producer_id: i64 [..],
+        producer_epoch: i16 [..],
+        transaction_result: bool [..],
+        topics: Vec<TxnTopic> [..],
+        coordinator_epoch: i32 [..],
+        transaction_version: i8 [2..],
+    }
+    WriteTxnMarkersResponse {
+        markers: Vec<WrittenTxnMarker> [..],
+    }
+    WrittenTxnMarker {
+        producer_id: i64 [..],
+        topics: Vec<OffsetCommittedTopic> [..],
+    }
+    DescribeProducersRequest {
+        topics: Vec<TxnTopic> [..],
+    }
+    DescribeProducersResponse {
+        throttle_time_ms: i32 [..],
+        topics: Vec<TopicProducers> [..],
+    }
+    TopicProducers {
+        name: String [..],
+        partitions: Vec<PartitionProducers> [..],
+    }
+    PartitionProducers {
+        partition_index: i32 [..],
+        error_code: i16 [..],
+        error_message: Option<String> [..],
+        active_producers: Vec<ActiveProducer> [..],
+    }
+    ActiveProducer {
+        producer_id: i64 [..],
+        producer_epoch: i32 [..],
+        last_sequence: i32 [..] = -1,
+        last_timestamp: i64 [..] = -1,
+        coordinator_epoch: i32 [..],
+        current_txn_start_offset: i64 [..] = -1,
+    }
+    DescribeTransactionsRequest {
+        transactional_ids: Vec<String> [..],
+    }
+    DescribeTransactionsResponse {
+        throttle_time_ms: i32 [..],
+        transaction_states: Vec<DescribedTransaction> [..],
+    }
+    DescribedTransaction {
+        error_code: i16 [..],
+        transactional_id: String [..],
+        transaction_state: String [..],
+        transaction_timeout_ms: i32 [..],
+        transaction_start_time_ms: i64 [..],
+        producer_id: i64 [..],
+        producer_epoch: i16 [..],
+        topics: Vec<DescribedTxnTopic> [..],
+    }
+    DescribedTxnTopic {
+        topic: String [..],
+        partitions: Vec<i32> [..],
+    }
+    ListTransactionsRequest {
+        state_filters: Vec<String> [..],
+        producer_id_filters: Vec<i64> [..],
+        duration_filter: i64 [1..] = -1,
+    }
+    ListTransactionsResponse {
+        throttle_time_ms: i32 [..],
+        error_code: i16 [..],
+        unknown_state_filters: Vec<String> [..],
+        transaction_states: Vec<ListedTransaction> [..],
+    }
+    ListedTransaction {
+        transactional_id: String [..],
+        producer_id: i64 [..],
+        transaction_state: String [..],
+    }
+}
