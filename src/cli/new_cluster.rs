@@ -186,14 +186,21 @@ pub(super) fn tell_endings(out: &mut Out, head: &str, endings: &[Ending]) -> Res
 }
 
 fn ending_json(ending: &Ending) -> Value {
-    let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage } = ending;
+    let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage, stable, is_cut } = ending;
     let set_back: Vec<Value> = set_back.iter().map(|one| json!({"group": &*one.group, "was": one.was.0})).collect();
-    json!({
+    let mut json = json!({
         "what": "partition", "topic": &**topic, "partition": partition, "tail": tail.0, "agreed": agreed.0,
         "time_ms": time.map(|time| time.0),
         "lacking": (!lacking.is_empty()).then_some([lacking.start.0, lacking.end.0]), "set_back": set_back,
         "damage": damage,
-    })
+    });
+    if let Some(stable) = stable {
+        json["stable"] = stable.0.into();
+    }
+    if *is_cut {
+        json["is_cut"] = true.into();
+    }
+    json
 }
 
 fn is_tls_only(config: &NodeConfig) -> bool {
@@ -264,11 +271,22 @@ mod tests {
         let (tail, agreed, time, lacking) = (Offset(9), Offset(7), Some(TimestampMs(70)), Offset(2)..Offset(4));
         let expected = json!({
             "what": "partition", "topic": "t", "partition": 1, "tail": 9, "agreed": 7, "time_ms": 70, "lacking": [2, 4],
-            "set_back": [{"group": "g", "was": 12}], "damage": "rot",
+            "set_back": [{"group": "g", "was": 12}], "damage": "rot", "stable": 5, "is_cut": true,
         });
-        let damage = Some("rot".into());
+        let (damage, stable, is_cut) = (Some("rot".into()), Some(Offset(5)), true);
         assert_eq!(
-            ending_json(&Ending { topic: "t".into(), partition: 1, tail, agreed, time, lacking, set_back, damage }),
+            ending_json(&Ending {
+                topic: "t".into(),
+                partition: 1,
+                tail,
+                agreed,
+                time,
+                lacking,
+                set_back,
+                damage,
+                stable,
+                is_cut
+            }),
             expected
         );
     }

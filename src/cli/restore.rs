@@ -15,7 +15,8 @@ use std::path::PathBuf;
 #[command(after_help = "\
 Works offline, leaves the backups unchanged, and reports where each partition
 ends. With --at, records are restored up to exactly that time. Topics, keys,
-committed offsets and users come from the last backup before it.
+committed offsets and users come from the last backup before it. So do
+transactions: a partition ends before its first commit after that backup.
 
 Examples:
   balsa restore /mnt/backups --dir new && balsa up --dir new
@@ -35,6 +36,12 @@ pub(super) struct RestoreArgs {
     /// Truncate damaged partitions instead of failing
     #[arg(long)]
     force: bool,
+    /// Keep later commits, even if only in part
+    ///
+    /// Partitions end at the time of --at, or where their copies end. A transaction may then be restored in some
+    /// partitions only, or without its committed offsets.
+    #[arg(long)]
+    tear_transactions: bool,
     /// Cluster id or prefix, if several share the directory
     #[arg(long, value_name = "ID")]
     cluster: Option<String>,
@@ -47,7 +54,13 @@ pub(super) async fn run(common: &Common, args: RestoreArgs) -> Result<(), Failur
     let at = at.map_err(|reason| Failure::usage(format!("--at: {reason}")))?;
     args.new.check_dir()?;
     let copier = copier()?;
-    let choice = Choice { cluster: args.cluster.unwrap_or_default(), backup: args.backup, at, force: args.force };
+    let choice = Choice {
+        cluster: args.cluster.unwrap_or_default(),
+        backup: args.backup,
+        at,
+        force: args.force,
+        tears_transactions: args.tear_transactions,
+    };
     let advised = |failure: Failure| {
         failure.advised_if_corruption(match choice.force {
             true => {

@@ -146,8 +146,10 @@ impl LeftoverLog {
         if !self.has_readers {
             return end;
         }
-        let lacking = S::restore(&end.base.state).map(|machine| machine.lacking(self.begins.index, self.begins.tail));
-        end.with_lacking(lacking.unwrap_or_default())
+        match S::restore(&end.base.state) {
+            Ok(machine) => end.with_losses(&machine, self.begins.index, self.begins.tail),
+            Err(_) => end.with_lacking(Default::default()),
+        }
     }
 }
 

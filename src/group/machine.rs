@@ -87,6 +87,11 @@ pub trait StateMachine: Clone + Sized + Send + 'static {
         self.log_start().min(tail)..tail
     }
 
+    /// The first offset of a transaction that is still open, if there is one.
+    fn unstable_from(&self) -> Option<Offset> {
+        None
+    }
+
     /// All entries that must be kept, including those with compacted records.
     fn needed(&self) -> Needed {
         self.log_start().into()

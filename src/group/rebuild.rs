@@ -174,7 +174,7 @@ pub struct LogEnd {
     /// The tail behind the entries that it knows to be committed.
     pub agreed: Offset,
     /// With the members that the replica goes by, and with the state if nobody reads the log. Otherwise
-    /// [`LogEnd::lacking`] takes the place of the state, where nodes before 0.4.0 ignore it.
+    /// [`LogEnd::lacking`] and [`LogEnd::stable`] take the place of the state, where nodes before 0.4.0 ignore them.
     pub base: Base,
 }
 
@@ -219,11 +219,26 @@ impl<S: StateMachine> Remains<S> {
         }
         let end = LogEnd { replica: self.replica, agreed, base: Base { conf_state, ..self.agreed() } };
         let machine = self.applied.machine();
-        Ok(if machine.has_readers() { end.with_lacking(machine.lacking(index, tail)) } else { end })
+        Ok(if machine.has_readers() { end.with_losses(machine, index, tail) } else { end })
     }
 }
 
 impl LogEnd {
+    /// For a log with readers, whose files begin after `index` and `tail`: replaces the state with what a recovery reports.
+    #[must_use]
+    pub fn with_losses(mut self, machine: &impl StateMachine, index: LogIndex, tail: Offset) -> LogEnd {
+        let lacking = machine.lacking(index, tail);
+        let Some(stable) = machine.unstable_from() else { return self.with_lacking(lacking) };
+        self.base.state = [lacking.start, lacking.end, stable].map(|offset| offset.0.to_le_bytes()).concat().into();
+        self
+    }
+
+    /// For a log with readers: the last stable offset, if an open transaction holds it back.
+    #[must_use]
+    pub fn stable(&self) -> Option<Offset> {
+        self.base.state.get(2 * size_of::<u64>()..)?.try_get_u64_le().ok().map(Offset)
+    }
+
     /// For a log with readers: replaces the state with the offsets that the files lack.
     #[must_use]
     pub fn with_lacking(mut self, offsets: Range<Offset>) -> LogEnd {
@@ -238,7 +253,7 @@ impl LogEnd {
     #[must_use]
     pub fn lacking(&self) -> Option<Range<Offset>> {
         let mut bytes = &self.base.state[..];
-        Some(Offset(bytes.try_get_u64_le().ok()?)..Offset(bytes.try_get_u64_le().ok()?))
+        Some(Offset(bytes.try_get_u64_le().ok()?)..Offset(bytes.try_get_u64_le().ok()?)).filter(|it| !it.is_empty())
     }
 
     /// The replica's id, the agreed tail and the base; of a node that has no replica, zero alone.

@@ -31,6 +31,10 @@ pub struct Ending {
     pub set_back: Vec<SetBack>,
     /// The damage in a backup because of which the log ends here.
     pub damage: Option<String>,
+    /// The last stable offset, if transactions are open at the end, and may be aborted although they had committed.
+    pub stable: Option<Offset>,
+    /// The backup had more, but the log ends before a commit that followed the restored committed offsets.
+    pub is_cut: bool,
 }
 
 impl Ending {
@@ -39,19 +43,34 @@ impl Ending {
     pub fn of_nothing(partition: &CatalogPartition) -> Ending {
         let (topic, lacking) = (partition.topic_name.clone(), Offset::ZERO..Offset::ZERO);
         let (partition, tail, agreed) = (partition.number, Offset::ZERO, Offset::ZERO);
-        Ending { topic, partition, tail, agreed, time: None, lacking, set_back: Vec::new(), damage: None }
+        Ending {
+            topic,
+            partition,
+            tail,
+            agreed,
+            time: None,
+            lacking,
+            set_back: Vec::new(),
+            damage: None,
+            stable: None,
+            is_cut: false,
+        }
     }
 
     /// Whether something is lost for certain.
     #[must_use]
     pub fn is_loss(&self) -> bool {
-        self.time.is_none() || !self.lacking.is_empty() || !self.set_back.is_empty() || self.damage.is_some()
+        self.time.is_none()
+            || !self.lacking.is_empty()
+            || !self.set_back.is_empty()
+            || self.damage.is_some()
+            || self.is_cut
     }
 }
 
 impl fmt::Display for Ending {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage } = self;
+        let Ending { topic, partition, tail, agreed, time, lacking, set_back, damage, stable, is_cut } = self;
         let when = |time: TimestampMs| match time {
             TimestampMs::ZERO => String::new(),
             time => format!(", written {}", utc_text(time)),
@@ -73,6 +92,12 @@ impl fmt::Display for Ending {
         if agreed < tail && TopicKind::of(topic) == TopicKind::Records {
             write!(f, "; from offset {agreed} on, different records may have been acknowledged")?;
         }
+        if let Some(stable) = stable {
+            write!(f, "; from offset {stable} on, records of committed transactions may be lost")?;
+        }
+        if *is_cut {
+            write!(f, "; later records are omitted to keep transactions whole")?;
+        }
         if !lacking.is_empty() {
             write!(f, "; it lacks offsets {} to {}", lacking.start, lacking.end.0 - 1)?;
         }
@@ -87,6 +112,15 @@ impl fmt::Display for Ending {
             more => write!(f, "; so are {more} more"),
         }
     }
+}
+
+/// The first line of a report, with a warning before its final colon.
+#[must_use]
+pub fn with_torn_transactions(head: &str) -> String {
+    format!(
+        "{}. Transactions may be torn, so that only some of their records and committed offsets remain:",
+        head.trim_end_matches(':')
+    )
 }
 
 /// The account that the catalog keeps: `head`, then a line for each ending. Certain losses come first, since the last

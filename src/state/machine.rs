@@ -152,6 +152,10 @@ impl StateMachine for Machine {
         }
     }
 
+    fn unstable_from(&self) -> Option<Offset> {
+        self.view().partition()?.barrier()
+    }
+
     fn log_start(&self) -> Offset {
         match self {
             Machine::Partition(partition) => partition.log_start(),

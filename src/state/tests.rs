@@ -57,10 +57,10 @@ fn all_of<const N: usize>(ranges: [RangeInclusive<u8>; N]) -> Vec<u8> {
 #[test]
 fn a_full_disk_knows_every_kind_of_command() {
     // Appends of each protocol and sessions; compacted records; new topics and partitions; puts and leases.
-    let adding = [1, 2, 7, 10, 16, 67, 68, 77, 78, 86, 109, 129, 132, 137];
+    let adding = [1, 2, 7, 10, 16, 19, 67, 68, 77, 78, 86, 109, 129, 132, 137];
     assert_eq!(kinds(Machine::adds_data), adding);
-    // Trims and what retention needs; nodes, plans and reports; deletions of keys and the rest of leases.
-    let vital = [6..=6, 8..=9, 65..=66, 69..=76, 79..=85, 92..=92, 130..=131, 133..=136];
+    // Trims and what retention needs; nodes, plans and reports; deletions of keys and the rest of leases; ends of transactions.
+    let vital = [6..=6, 8..=9, 20..=20, 65..=66, 69..=76, 79..=85, 92..=92, 130..=131, 133..=136, 203..=205, 207..=207];
     assert_eq!(kinds(Machine::is_vital), all_of(vital));
 
     let success = vec![RequestOp { request: Some(TxnOperation::RequestPut(PutRequest::default())) }];
@@ -75,6 +75,7 @@ fn each_kind_of_command_needs_the_level_that_brought_it() {
     assert_eq!(of(1), all_of([1..=6, 65..=71]));
     assert_eq!(of(2), all_of([7..=7, 72..=80, 129..=136, 193..=196]));
     assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
+    assert!(all_of([18..=21, 200..=207]).iter().all(|kind| of(4).contains(kind)));
 }
 
 #[test]
@@ -90,6 +91,8 @@ fn each_version_of_a_snapshot_needs_the_level_that_brought_it() {
         (keys, &[1], 2),
         (consumers, &[1], 2),
         (consumers, &[2], 3),
+        (partition, &[4, 5, 6], 4),
+        (consumers, &[3], 4),
     ] {
         for version in versions {
             assert_eq!(
@@ -137,7 +140,18 @@ fn a_count_is_held_against_its_limit_and_the_bytes_that_are_left() {
 
 fn whole(topic: &str, partition: u32) -> Ending {
     let (tail, time, lacking) = (Offset(9), Some(TimestampMs::ZERO), Offset(0)..Offset(0));
-    Ending { topic: topic.into(), partition, tail, agreed: tail, time, lacking, set_back: Vec::new(), damage: None }
+    Ending {
+        topic: topic.into(),
+        partition,
+        tail,
+        agreed: tail,
+        time,
+        lacking,
+        set_back: Vec::new(),
+        damage: None,
+        stable: None,
+        is_cut: false,
+    }
 }
 
 #[test]
@@ -263,7 +277,7 @@ fn a_reply_takes_each_number_of_a_result_for_what_it_is() {
 fn each_bound_is_known_by_its_own_number() {
     let of_partition = (0..99).filter_map(|code| Some((code, partition::Bound::from_code(code)? as u64)));
     let of_catalog = (0..99).filter_map(|code| Some((code, catalog::Bound::from_code(code)? as u64)));
-    assert!(of_partition.chain(of_catalog).eq((1..=7).chain(33..=39).map(|code| (code, code))));
+    assert!(of_partition.chain(of_catalog).eq((1..=9).chain(33..=39).map(|code| (code, code))));
 }
 
 #[test]

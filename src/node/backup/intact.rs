@@ -37,6 +37,27 @@ pub(super) struct Reading<'a> {
     pub through: Option<&'a LogPosition>,
 }
 
+/// Whether the files have every entry that the state after `entry` needs. Only the file with that entry is replayed.
+pub(super) async fn is_complete_at(
+    copier: &Copier,
+    group: GroupId,
+    files: &[(PathBuf, LogIndex)],
+    entry: LogIndex,
+) -> Result<bool, RecoveryError> {
+    let Some((path, _)) = files.iter().find(|(_, last)| *last >= entry) else { return Ok(false) };
+    let begins = SegmentSource::open(&*copier.disk, &files[0].0, group).await?.base;
+    if begins.index > entry {
+        return Ok(false);
+    }
+    let source = SegmentSource::open(&*copier.disk, path, group).await?;
+    let mut log = copier.begin((group, Layout::Backup, Vec::new()), &source.base, path).await?;
+    let is_complete = |log: &LogCopy| log.machine().needed().is_after(begins.index, begins.tail);
+    if !is_complete(&log) {
+        log.add_file(source, entry, None).await?;
+    }
+    Ok(is_complete(&log))
+}
+
 impl Reading<'_> {
     /// Damage is no error, nor is a file that the disk can't read.
     pub async fn intact(self, files: &[(PathBuf, LogIndex)]) -> Intact {

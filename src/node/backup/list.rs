@@ -46,6 +46,19 @@ pub struct ListedLog {
     /// `None` if the log has never been compacted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub compaction: Option<ListedCompaction>,
+    #[serde(default, skip_serializing_if = "ListedTransactions::is_empty")]
+    pub transactions: ListedTransactions,
+}
+
+/// What a restore needs to keep transactions whole. It is empty in a cluster without transactions.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ListedTransactions {
+    /// The partition's last entry before `:consumers` was copied.
+    pub settled: Option<u64>,
+    /// Whether a transaction has ever included the partition.
+    pub is_written: bool,
+    /// Whether a consumer group has a committed offset in it.
+    pub is_consumed: bool,
 }
 
 /// How far a log is compacted at its end.
@@ -97,6 +110,21 @@ impl LogPosition {
     }
 }
 
+impl ListedTransactions {
+    pub(super) fn of(is_written: bool) -> ListedTransactions {
+        ListedTransactions { is_written, ..ListedTransactions::default() }
+    }
+
+    /// Whether a restore may omit or change the entries after `settled`.
+    pub(super) fn is_involved(&self) -> bool {
+        self.is_written || self.is_consumed
+    }
+
+    fn is_empty(&self) -> bool {
+        *self == ListedTransactions::default()
+    }
+}
+
 impl ListedLog {
     /// The number of records that a restore yields. It may include trimmed ones of the first piece.
     #[must_use]
@@ -135,6 +163,10 @@ impl List {
 
     pub(super) fn log(&self, group: GroupId) -> Option<&ListedLog> {
         self.logs.binary_search_by_key(&group.0, |log| log.group).ok().map(|at| &self.logs[at])
+    }
+
+    pub(super) fn has_transactions(&self) -> bool {
+        self.logs.iter().any(|log| log.transactions.is_written)
     }
 
     /// Of all its files.
@@ -327,6 +359,7 @@ mod tests {
             files,
             bytes: 9,
             compaction: None,
+            transactions: ListedTransactions::default(),
         };
         let list = List { logs: vec![log], ..List::new("c".into(), TimestampMs(5)) };
         let encoded = list.encode();

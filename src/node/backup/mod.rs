@@ -19,6 +19,7 @@
 //!
 //! Invariant: a manifest is written after all its files are durable, and removed before any of them is.
 //! Invariant: the copy of a compacted log is complete at its end. At earlier entries it may lack pieces.
+//! Invariant: the copy of a log that transactions may write or consume is complete from its settled entry on.
 
 mod check;
 mod intact;
@@ -28,7 +29,10 @@ mod take;
 mod window;
 
 pub use check::{check, Checked};
-pub use list::{backups_in, holds_none, thin_out, Backup, List, ListedCompaction, ListedLog, LogPosition, Thinned};
+pub use list::{
+    backups_in, holds_none, thin_out, Backup, List, ListedCompaction, ListedLog, ListedTransactions, LogPosition,
+    Thinned,
+};
 pub use restore::{remnant_of, Choice};
 pub use take::take;
 pub use window::window_start;

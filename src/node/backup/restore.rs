@@ -5,15 +5,19 @@
 //! are intact and continue the same log.
 //!
 //! A copy of a compacted log counts only where it is complete: an older table is better than part of a newer one.
+//!
+//! Transactions are restored as the floor's `:consumers` has decided them. Each log gets a [`Boundary`] for that.
 
-use super::intact::{Intact, Reading};
+use super::intact::{is_complete_at, Intact, Reading};
 use super::list::{backups_in, holds_none, Backup, List, ListedLog, LogPosition};
 use crate::common::clock::utc_text;
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::common::telemetry::{chain, listed, listed_up_to};
 use crate::group::machine::StateMachine;
-use crate::node::recovery::{Copier, RecoveryError, StoredLog, SurvivingData};
+use crate::node::recovery::{Boundary, Copier, RecoveryError, StoredLog, SurvivingData};
 use crate::state::catalog::{Catalog, TopicKind};
+use crate::state::loss::with_torn_transactions;
+use crate::state::partition::Decision;
 use crate::state::Machine;
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
@@ -32,12 +36,18 @@ pub struct Choice {
     pub at: Option<TimestampMs>,
     /// Damage ends only the partition that it is in.
     pub force: bool,
+    /// Partitions keep the commits and trims that followed the floor's committed offsets.
+    pub tears_transactions: bool,
 }
 
 struct Restoring<'a> {
     copier: &'a Copier,
     choice: &'a Choice,
     floor: &'a Backup,
+    /// The floor's `:consumers`, if that existed.
+    coordinator: Option<&'a ListedLog>,
+    /// Whether a log that is used has any.
+    has_transactions: bool,
     /// Newest first.
     earlier: Lists<'a>,
     /// Those after the time, which have all records up to it; then those before it, newest first.
@@ -65,7 +75,9 @@ pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Resu
     let mut surviving_data = SurvivingData { catalog, states, logs, damage, head, time: floor.time, gives_up: false };
     let (before, after) = later.split_at(later.partition_point(|backup| Some(backup.time) <= at));
     let (earlier, extending) = (Lists::of(earlier.iter().rev()), Lists::of(after.iter().chain(before.iter().rev())));
-    let mut restoring = Restoring { copier, choice, floor, earlier, later: extending };
+    let coordinator = surviving_data.catalog.internal_group(TopicKind::Consumers).and_then(|group| list.log(group));
+    let has_transactions = list.has_transactions();
+    let mut restoring = Restoring { copier, choice, floor, coordinator, has_transactions, earlier, later: extending };
     let mut short = Vec::new();
     for partition in surviving_data.catalog.clone().partitions() {
         let log = log_of(floor, &list, partition.group)?;
@@ -78,6 +90,9 @@ pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Resu
         }
     }
     surviving_data.head = head_of(floor, &list, at, !later.is_empty(), &short);
+    if restoring.has_transactions && (choice.tears_transactions || !surviving_data.damage.is_empty()) {
+        surviving_data.head = with_torn_transactions(&surviving_data.head);
+    }
     Ok(surviving_data)
 }
 
@@ -108,22 +123,40 @@ impl Restoring<'_> {
         log: &ListedLog,
         surviving_data: &mut SurvivingData,
     ) -> Result<bool, RecoveryError> {
-        let (group, until) = (GroupId(log.group), self.choice.at);
+        let (group, boundary) = (GroupId(log.group), self.boundary_of(log));
+        // If a leader's clock was ahead, part of a committed transaction may be stamped later than the backup.
+        let may_tear = |at: &TimestampMs| boundary.is_some() && log.transactions.is_written && at.0 < log.ends.time_ms;
+        let until = self.choice.at.filter(|at| !may_tear(at));
         let (files, chain, term) = (log.paths(self.floor.cluster_dir()), log.ends.link(), log.ends.term.into());
-        let mut stored = StoredLog { group, files, chain, until, term, ..StoredLog::default() };
+        let mut stored = StoredLog { group, files, chain, until, boundary, term, ..StoredLog::default() };
         let reaches_time = match until {
             Some(until) if log.ends.time_ms <= until.0 => self.extend(log, &mut stored).await,
             Some(_) if log.compaction.is_some() => self.keep_if_complete(log, &mut stored).await?,
             _ => true,
         };
         if self.choice.force {
-            let damage = self.end_at_damage(&mut stored, log.compaction.is_some()).await;
+            let damage = self.end_at_damage(log, &mut stored).await;
             surviving_data.damage.extend(damage.map(|damage| (group, damage)));
         }
         if !stored.files.is_empty() {
             surviving_data.logs.insert(group, stored);
         }
         Ok(reaches_time)
+    }
+
+    fn boundary_of(&self, log: &ListedLog) -> Option<Boundary> {
+        let decided = self.coordinator.map(|it| Decision { term: it.ends.term.into(), index: LogIndex(it.ends.index) });
+        (!self.choice.tears_transactions).then_some(Boundary {
+            decided: decided.unwrap_or_default(),
+            settled: LogIndex(log.transactions.settled.unwrap_or(log.ends.index)),
+            undoes_trims: log.transactions.is_consumed,
+        })
+    }
+
+    /// Whether a later backup has another `:consumers` than the floor, whose decisions may not be comparable.
+    async fn has_other_coordinator(&mut self, at: usize) -> bool {
+        let Some(coordinator) = self.coordinator else { return false };
+        self.later.log(&*self.copier.disk, at, GroupId(coordinator.group)).await.is_none()
     }
 
     /// Returns whether the floor's copy of a compacted log is kept. If it is incomplete at the time, that of an earlier
@@ -164,6 +197,10 @@ impl Restoring<'_> {
             if later.ends == floor.ends {
                 return is_after_time;
             }
+            let is_bounded = stored.boundary.is_some() && later.transactions.is_involved();
+            if is_bounded && later.transactions.is_written && self.has_other_coordinator(at).await {
+                continue;
+            }
             // Only the files that add something are read here. The floor's own are verified when they are copied.
             let beyond = later.files.partition_point(|(_, last)| *last <= floor.ends.index);
             let files = &later.paths(backup.cluster_dir())[beyond..];
@@ -174,8 +211,9 @@ impl Restoring<'_> {
             useless.extend(damage.as_ref().map(|(path, _)| path.clone()));
             let Some(end) = end else { continue };
             // A log that begins after the floor's end may stand in for it if all of the floor was trimmed or
-            // compacted by that time.
+            // compacted by that time, and the boundary cannot be in the gap.
             let replaces = later.begins.index > floor.ends.index
+                && !is_bounded
                 && start >= floor.ends.offset
                 && (is_complete || later.compaction.is_none())
                 && until.is_some_and(|until| later.begins.time_ms <= until.0);
@@ -189,6 +227,8 @@ impl Restoring<'_> {
                 let before = own[..kept].iter().map(|(path, last)| (path.clone(), LogIndex(last.0.min(first - 1))));
                 stored.files = before.chain(added).collect();
                 (stored.chain, stored.term, reached) = (end.link(), later.ends.term.into(), end.index);
+                stored.boundary.iter_mut().for_each(|it| it.undoes_trims |= later.transactions.is_consumed);
+                self.has_transactions |= later.transactions.is_written;
             }
             if damage.is_none() {
                 return is_after_time;
@@ -198,8 +238,8 @@ impl Restoring<'_> {
     }
 
     /// Cuts a log at its first damage, unless an earlier backup has more of it. Returns that damage.
-    async fn end_at_damage(&mut self, stored: &mut StoredLog, is_compacted: bool) -> Option<String> {
-        let (copier, group) = (self.copier, stored.group);
+    async fn end_at_damage(&mut self, floor: &ListedLog, stored: &mut StoredLog) -> Option<String> {
+        let (copier, group, is_compacted) = (self.copier, stored.group, floor.compaction.is_some());
         let reading = Reading { copier, group, until: stored.until, through: None };
         let mut best = reading.intact(&stored.files).await;
         let (path, error) = best.damage.take()?;
@@ -210,7 +250,11 @@ impl Restoring<'_> {
             let after = stored.files.iter().position(|(file, _)| *file == path).map_or(0, |at| at + 1);
             let rest = reading.intact(&stored.files[after..]).await;
             let is_in_time = |end: &LogPosition| reading.until.is_none_or(|until| end.time_ms <= until.0);
-            if rest.is_complete && rest.end.as_ref().is_some_and(is_in_time) {
+            let is_complete = match stored.boundary.filter(|_| self.has_transactions) {
+                Some(boundary) => is_complete_at(copier, group, &rest.files, boundary.settled).await.unwrap_or(false),
+                None => rest.is_complete,
+            };
+            if is_complete && rest.end.as_ref().is_some_and(is_in_time) {
                 (stored.files, stored.chain) = (rest.files, rest.end.map(|end| end.link()).unwrap_or_default());
                 return rest.damage.map(|(_, error)| chain(&error));
             }

@@ -10,9 +10,15 @@
 //!
 //! Compaction moves records to later entries and drops the earlier ones. If it overtakes a backup, the surviving
 //! records are stored after the end that the backup chose, so the backup takes a new end.
+//!
+//! In a cluster with transactions, `rounds` may repeat all of this.
+
+mod rounds;
 
 use super::intact::Reading;
-use super::list::{self, backups_in, group_dir, Backup, List, ListedCompaction, ListedLog, LogPosition};
+use super::list::{
+    self, backups_in, group_dir, Backup, List, ListedCompaction, ListedLog, ListedTransactions, LogPosition,
+};
 use crate::client::{Client, ClientError, LogPiece, NodeState};
 use crate::common::clock::Clock;
 use crate::common::ids::{GroupId, LogIndex, NodeId, TimestampMs};
@@ -37,6 +43,10 @@ const TRIES: usize = 8;
 
 /// The first and the last entry of each file.
 type Files = Vec<(LogIndex, LogIndex)>;
+/// The states of the logs that nobody reads, each with its name.
+type States = BTreeMap<GroupId, (String, Base)>;
+/// The start offset, the state of compaction and the use of transactions at the end of a copy.
+type Contents = (u64, Option<ListedCompaction>, ListedTransactions);
 
 struct Taking<'a> {
     client: &'a Client,
@@ -45,6 +55,8 @@ struct Taking<'a> {
     /// The addresses of the nodes that answer.
     up: BTreeMap<NodeId, String>,
     previous: Option<List>,
+    /// The partitions because of which a round was repeated.
+    overtaken: BTreeSet<GroupId>,
 }
 
 /// Asks one replica for the pieces of a log, and any other once that fails.
@@ -69,46 +81,26 @@ pub async fn take(
     let disk = &*copier.disk;
     let _lock = list::lock(disk, folder).await?;
     let (catalog, states) = states(client).await?;
-    let now = client.time_served().await.map_err(|source| failed("the cluster", source))?.map(|served| served.end);
     let cluster = catalog.cluster().map(|cluster| cluster.id.to_string());
     let cluster = cluster.ok_or_else(|| RecoveryError::Refused("the cluster is not bootstrapped yet".to_owned()))?;
     let last = backups_in(disk, folder).await?.into_iter().rfind(|backup| backup.cluster == cluster);
     // A clock that went back must not put it among the older ones.
-    let time = now.unwrap_or_else(|| clock.now()).max(last.as_ref().map_or(TimestampMs::ZERO, |last| last.time.next()));
+    let earliest = last.as_ref().map_or(TimestampMs::ZERO, |last| last.time.next());
     let previous = match last {
         Some(last) => last.list(disk).await.ok(), // without it, the files tell
         None => None,
     };
     let up = nodes.into_iter().filter(|node| node.state == NodeState::Up).map(|node| (node.id, node.address));
-    let taking = Taking { client, copier, dir: folder.join(&cluster), up: up.collect(), previous };
-
-    let mut list = List::new(cluster, time);
-    for (group, (name, base)) in states {
-        list.logs.push(taking.state(group, name, &base).await?);
-    }
-    let records = catalog.partitions().filter(|partition| partition.kind() == TopicKind::Records);
-    let copies: Vec<_> = records
-        .map(|it| taking.partition(it, catalog.cleanup(it.topic).compacts).map(move |copied| (it, copied)).boxed())
-        .collect();
-    let (mut copies, mut deleted) = (futures::stream::iter(copies).buffer_unordered(COPIED_AT_ONCE), BTreeSet::new());
-    while let Some((partition, copied)) = copies.next().await {
-        match copied {
-            Ok(log) => list.logs.push(log),
-            Err(RecoveryError::Cluster { .. }) if is_deleted(client, partition).await => {
-                deleted.insert(partition.topic_name.to_string());
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    list.logs.sort_by_key(|log| log.group);
-    list.deleted = deleted.into_iter().collect();
+    let (dir, overtaken) = (folder.join(&cluster), BTreeSet::new());
+    let mut taking = Taking { client, copier, dir, up: up.collect(), previous, overtaken };
+    let list = taking.all(List::new(cluster, earliest), (catalog, states), clock).await?;
     let backup = list.write(disk, &taking.dir).await?;
-    client.report_backup(&Vec::from_iter(taking.up.values().cloned()), time).await;
+    client.report_backup(&Vec::from_iter(taking.up.values().cloned()), backup.time).await;
     Ok((backup, list))
 }
 
 /// The catalog, and the states of all logs that nobody reads, each with its name.
-async fn states(client: &Client) -> Result<(Arc<Catalog>, BTreeMap<GroupId, (String, Base)>), RecoveryError> {
+async fn states(client: &Client) -> Result<(Arc<Catalog>, States), RecoveryError> {
     const KINDS: [TopicKind; 2] = [TopicKind::Consumers, TopicKind::Keys];
     let mut before = catalog(client).await?.0;
     for _ in 0..TRIES {
@@ -138,14 +130,15 @@ async fn is_deleted(client: &Client, partition: &CatalogPartition) -> bool {
     catalog(client).await.is_ok_and(|(now, _)| now.topic_by_id(partition.topic).is_none())
 }
 
-/// The readers' start and the state of compaction at the end of a copy.
-pub(super) fn contents_of(copy: &LogCopy) -> (u64, Option<ListedCompaction>) {
+pub(super) fn contents_of(copy: &LogCopy) -> Contents {
     let compaction = copy.compaction().map(|compaction| ListedCompaction {
         clean: compaction.clean.0,
         needed_index: compaction.pieces().iter().map(|piece| piece.index.0).min(),
         records: compaction.records(),
     });
-    (copy.machine().view().partition().map_or(0, |partition| partition.start.0), compaction)
+    let partition = copy.machine().view().partition();
+    let is_written = partition.as_ref().is_some_and(|partition| partition.transactions.is_some());
+    (partition.map_or(0, |partition| partition.start.0), compaction, ListedTransactions::of(is_written))
 }
 
 fn failed(what: &str, source: ClientError) -> RecoveryError {
@@ -189,12 +182,80 @@ impl Source<'_> {
 }
 
 impl Taking<'_> {
+    /// Copies everything, in as many rounds as it takes. `empty` has the earliest time that the backup may get.
+    async fn all(
+        &mut self,
+        empty: List,
+        (mut catalog, mut copied): (Arc<Catalog>, States),
+        clock: &Clock,
+    ) -> Result<List, RecoveryError> {
+        let (mut has_transactions, mut name) = (rounds::has_transactional_ids(&catalog, &copied), String::new());
+        for _ in 0..TRIES {
+            let mut settled = None;
+            if has_transactions {
+                settled = Some(self.settle().await?);
+                (catalog, copied) = states(self.client).await?;
+            }
+            let served = self.client.time_served().await.map_err(|source| failed("the cluster", source))?;
+            let now = served.map_or_else(|| clock.now(), |served| served.end);
+            let mut list = List { time_ms: now.0.max(empty.time_ms), ..empty.clone() };
+            self.round((&catalog, &copied), &mut list).await?;
+            match settled {
+                Some(settled) => {
+                    let overtaken = self.align((&catalog, &copied), &settled, &mut list).await?;
+                    let Some(first) = overtaken.first().and_then(|group| list.log(*group)) else { return Ok(list) };
+                    name.clone_from(&first.name);
+                    self.overtaken.extend(overtaken);
+                }
+                // The cluster's first transaction may have begun during this round.
+                None if list.has_transactions() => has_transactions = true,
+                None => return Ok(list),
+            }
+            self.build_on(list);
+        }
+        Err(RecoveryError::Refused(format!(
+            "{name} is trimmed or compacted faster than it can be copied, so a restore could not keep transactions \
+             whole; check the nodes' disk space, and try again"
+        )))
+    }
+
+    async fn round(&self, (catalog, states): (&Catalog, &States), list: &mut List) -> Result<(), RecoveryError> {
+        for (group, (name, base)) in states {
+            list.logs.push(self.state(*group, name.clone(), base).await?);
+        }
+        let mut records = Vec::from_iter(catalog.partitions().filter(|it| it.kind() == TopicKind::Records));
+        records.sort_by_key(|partition| !self.overtaken.contains(&partition.group));
+        let copies: Vec<_> = records
+            .into_iter()
+            .map(|it| self.partition(it, catalog.cleanup(it.topic).compacts).map(move |copied| (it, copied)).boxed())
+            .collect();
+        let (mut copies, mut deleted) =
+            (futures::stream::iter(copies).buffer_unordered(COPIED_AT_ONCE), BTreeSet::new());
+        while let Some((partition, copied)) = copies.next().await {
+            match copied {
+                Ok(log) => list.logs.push(log),
+                Err(RecoveryError::Cluster { .. }) if is_deleted(self.client, partition).await => {
+                    deleted.insert(partition.topic_name.to_string());
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        list.logs.sort_by_key(|log| log.group);
+        list.deleted = deleted.into_iter().collect();
+        Ok(())
+    }
+
+    fn source_of(&self, partition: &CatalogPartition) -> Source<'_> {
+        let name = format!("{}/{}", partition.topic_name, partition.number);
+        Source { client: self.client, group: partition.group, name, at: self.follower_of(partition) }
+    }
+
     async fn state(&self, group: GroupId, name: String, base: &Base) -> Result<ListedLog, RecoveryError> {
         let (dir, file) = (group_dir(&self.dir, group), (base.index.next(), base.index));
         if !self.files_in(&dir).await.contains(&file) {
             self.begin(group, base, Path::new(&name)).await?.finish().await?;
         }
-        let listed = self.listed((group, name), vec![file], base, (0, None)).await?;
+        let listed = self.listed((group, name), vec![file], base, Contents::default()).await?;
         match listed.begins == listed.ends {
             true => Ok(listed),
             false => Err(self.other_history(&listed.name)),
@@ -202,8 +263,8 @@ impl Taking<'_> {
     }
 
     async fn partition(&self, partition: &CatalogPartition, compacts: bool) -> Result<ListedLog, RecoveryError> {
-        let (group, name) = (partition.group, format!("{}/{}", partition.topic_name, partition.number));
-        let mut source = Source { client: self.client, group, name: name.clone(), at: self.follower_of(partition) };
+        let mut source = self.source_of(partition);
+        let (group, name) = (partition.group, source.name.clone());
         let mut end = source.base(LogPiece::Newest).await?;
         let before = self.previous.as_ref().and_then(|previous| previous.log(group));
         let present = self.files_in(&group_dir(&self.dir, group)).await;
@@ -216,7 +277,10 @@ impl Taking<'_> {
         }
         let is_listed = |log: &&ListedLog| log.files.iter().copied().eq(files.iter().map(|(a, b)| (a.0, b.0)));
         if let Some(same) = before.filter(is_listed).filter(|log| log.ends == LogPosition::of(&end)) {
-            return Ok(same.clone());
+            return Ok(ListedLog {
+                transactions: ListedTransactions::of(same.transactions.is_written),
+                ..same.clone()
+            });
         }
         let mut copy = match files.pop() {
             Some(last) => self.go_on(group, last, &mut files).await?,
@@ -393,7 +457,7 @@ impl Taking<'_> {
         (group, name): (GroupId, String),
         files: Files,
         end: &Base,
-        (start, compaction): (u64, Option<ListedCompaction>),
+        (start, compaction, transactions): Contents,
     ) -> Result<ListedLog, RecoveryError> {
         let (dir, mut begins, mut since, mut bytes) = (group_dir(&self.dir, group), None, None, 0);
         for file in &files {
@@ -407,7 +471,7 @@ impl Taking<'_> {
         }
         let (ends, files) = (LogPosition::of(end), files.into_iter().map(|(first, last)| (first.0, last.0)).collect());
         let (begins, since_ms) = (begins.unwrap_or_else(|| LogPosition::of(end)), since.map(|since| since.0));
-        Ok(ListedLog { group: group.0, name, start, since_ms, begins, ends, files, bytes, compaction })
+        Ok(ListedLog { group: group.0, name, start, since_ms, begins, ends, files, bytes, compaction, transactions })
     }
 
     /// A voter that answers; the leader only if there is no other, since appends wait for it.

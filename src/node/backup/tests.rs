@@ -2,6 +2,7 @@
 //! `tests/in_process` takes backups of a node.
 
 mod compacted;
+mod transactions;
 
 use super::list::{group_dir, lock};
 use super::*;
@@ -54,8 +55,19 @@ impl Story {
                 (log.group.0, name.into(), [after, through].map(|at| LogPosition::of(log.base(at))));
             let to = (log.group, Layout::Backup, Vec::new());
             let end = copier(&self.disk).begin(to, log.base(through), folder()).await.unwrap();
-            let (start, compaction) = super::take::contents_of(&end);
-            list.logs.push(ListedLog { group, name, start, since_ms: None, begins, ends, files, bytes: 0, compaction });
+            let (start, compaction, transactions) = super::take::contents_of(&end);
+            list.logs.push(ListedLog {
+                group,
+                name,
+                start,
+                since_ms: None,
+                begins,
+                ends,
+                files,
+                bytes: 0,
+                compaction,
+                transactions,
+            });
         }
         list.write(&self.disk, &dir).await.unwrap();
     }

@@ -3,7 +3,7 @@
 //! Each entry is applied as it is copied. This verifies it against the hash chain and its recorded results, and yields
 //! the state with which each new file starts. Only one chunk of the log is in memory at a time.
 
-use super::RecoveryError;
+use super::{Boundary, RecoveryError};
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset, ReplicaId, Term, TimestampMs};
 use crate::common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES};
 use crate::group::leftover::LeftoverLog;
@@ -16,7 +16,7 @@ use crate::storage::journal::base::Base;
 use crate::storage::journal::JournalOptions;
 use crate::storage::segments::{EntryKind, Frame, SegmentCopy, SegmentSource, Segments, StoredFrame};
 use futures::future::{try_join, try_join_all};
-use raft::eraftpb::{ConfState, Entry};
+use raft::eraftpb::{ConfState, Entry, EntryType};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -64,6 +64,8 @@ pub struct StoredLog {
     pub chain: Digest,
     /// Later entries are left out.
     pub until: Option<TimestampMs>,
+    /// `None` if transactions may be torn.
+    pub boundary: Option<Boundary>,
     pub rest: Vec<Entry>,
     /// See [`Ending::agreed`](crate::state::loss::Ending::agreed); `None` if all of it is.
     pub agreed: Option<Offset>,
@@ -76,7 +78,17 @@ impl StoredLog {
     pub(in crate::node) fn of_leftover(group: GroupId, left: LeftoverLog) -> StoredLog {
         let LeftoverLog { files, chain, rest, begins, ends, agreed, .. } = left;
         let base = files.is_empty().then_some(begins);
-        StoredLog { group, files, base, chain, until: None, rest, agreed: Some(agreed), term: ends.term }
+        StoredLog {
+            group,
+            files,
+            base,
+            chain,
+            until: None,
+            boundary: None,
+            rest,
+            agreed: Some(agreed),
+            term: ends.term,
+        }
     }
 }
 
@@ -112,6 +124,11 @@ pub(in crate::node) struct LogCopy {
     dirs: Vec<PathBuf>,
     layout: Layout,
     log: Rebuilding<Machine>,
+    boundary: Option<Boundary>,
+    /// Whether the boundary has ended the copy.
+    is_cut: bool,
+    /// The source log, once the copy differs from it by an undone trim. The source's frames are verified against it.
+    original: Option<Box<Rebuilding<Machine>>>,
     /// The last entry and the tail before the copy.
     begins: (LogIndex, Offset),
     /// One for each directory, or none.
@@ -157,7 +174,8 @@ impl Copier {
             }
         }
         let (copier, open, files) = (self.clone(), Vec::new(), Vec::new());
-        Ok(LogCopy { copier, group, dirs, layout, log, begins: (base.index, base.tail), open, files })
+        let (boundary, original, begins) = (None, None, (base.index, base.tail));
+        Ok(LogCopy { copier, group, dirs, layout, log, boundary, is_cut: false, original, begins, open, files })
     }
 
     /// Copies a stored log for the replicas of `group`.
@@ -171,13 +189,14 @@ impl Copier {
             None => (stored.base.clone().unwrap_or_default(), Path::new("the WAL")),
         };
         let mut copy = self.begin((group, Layout::Replicas, dirs), &base, origin).await?;
+        copy.boundary = stored.boundary;
         for (path, through) in &stored.files {
             let source = SegmentSource::open(&*self.disk, path, stored.group).await?;
             if !copy.add_file(source, *through, stored.until).await? {
                 return Ok(copy);
             }
         }
-        if let Some((last, _)) = stored.files.last().filter(|_| copy.at().chain != stored.chain) {
+        if let Some((last, _)) = stored.files.last().filter(|_| copy.source_at().chain != stored.chain) {
             return Err(RecoveryError::damaged(last, "its hash chain does not end with the expected hash"));
         }
         copy.commit(&stored.rest).await?;
@@ -218,6 +237,15 @@ impl LogCopy {
         self.log.base()
     }
 
+    fn source_at(&self) -> &Base {
+        self.original.as_deref().unwrap_or(&self.log).at()
+    }
+
+    /// Whether the copy ends early, to keep transactions whole.
+    pub fn is_cut(&self) -> bool {
+        self.is_cut
+    }
+
     /// The state after the last entry.
     pub fn machine(&self) -> &Machine {
         self.log.machine()
@@ -240,7 +268,7 @@ impl LogCopy {
 
     /// Fails unless a file begins where this log ends.
     pub fn check_continues(&self, source: &SegmentSource) -> Result<(), RecoveryError> {
-        if is_same_place(&source.base, self.at()) {
+        if is_same_place(&source.base, self.source_at()) {
             return Ok(());
         }
         let what = format!(
@@ -272,7 +300,7 @@ impl LogCopy {
         Ok(true)
     }
 
-    /// Adds the next frames, which came from `origin`. Returns false if it stopped at one that is later than `until`.
+    /// Adds the next frames, which came from `origin`. Returns false if it stopped at `until` or at the boundary.
     pub async fn add(
         &mut self,
         frames: Vec<StoredFrame>,
@@ -282,16 +310,45 @@ impl LogCopy {
         let (mut taken, mut goes_on) = (Vec::with_capacity(frames.len()), true);
         for stored in frames {
             let frame = stored.frame();
-            goes_on = until.is_none_or(|until| frame.timestamp <= until);
+            let is_in_time = until.is_none_or(|until| frame.timestamp <= until);
+            self.is_cut = is_in_time && self.boundary.is_some_and(|boundary| boundary.excludes(&frame));
+            goes_on = is_in_time && !self.is_cut;
             if !goes_on {
                 break;
             }
             let is_kept = self.make_ready(frame.kind == EntryKind::Empty).await?;
-            self.log.follow(&frame).map_err(|what| RecoveryError::damaged(origin, what))?;
-            taken.extend(is_kept.then_some(stored));
+            let changed = self.follow(&frame, origin)?;
+            taken.extend(is_kept.then_some(changed.unwrap_or(stored)));
         }
         self.write(&taken).await?;
         Ok(goes_on)
+    }
+
+    /// Applies a frame of the source. Returns the frame that takes its place, if a trim has been undone in it or before it.
+    fn follow(&mut self, frame: &Frame, origin: &Path) -> Result<Option<StoredFrame>, RecoveryError> {
+        let damaged = |what: String| RecoveryError::damaged(origin, what);
+        let undone = self.boundary.and_then(|boundary| boundary.without_trims(frame));
+        if undone.is_some() && self.original.is_none() {
+            self.original = Some(Box::new(Rebuilding::begin(&self.base()).map_err(damaged)?));
+        }
+        let Some(original) = &mut self.original else { return self.log.follow(frame).map(|()| None).map_err(damaged) };
+        original.follow(frame).map_err(damaged)?;
+        let kind = match frame.kind {
+            EntryKind::ConfChange => EntryType::EntryConfChangeV2,
+            EntryKind::Empty | EntryKind::Commands => EntryType::EntryNormal,
+        };
+        let (index, term, data) = (frame.index.0, frame.term.0, undone.unwrap_or_else(|| frame.data.clone()));
+        let entry = Entry { entry_type: kind.into(), index, term, data, ..Entry::default() };
+        let changed = self.log.commit(&entry).map_err(RecoveryError::Refused)?;
+        // A trim also frees space in the state, without which a later command may be rejected.
+        if self.log.at().tail != original.at().tail {
+            return Err(RecoveryError::Refused(format!(
+                "{}: entry {index} depends on a trim that the restore must undo; choose an earlier time or another \
+                 backup, or use --tear-transactions",
+                origin.display()
+            )));
+        }
+        Ok(Some(StoredFrame::of(&changed)))
     }
 
     /// Adds entries of which nobody knows any more whether they were committed.

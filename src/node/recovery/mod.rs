@@ -6,6 +6,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `copy` | rewrites a log, verifies each entry, and assigns the log to new replicas |
+//! | `boundary` | says where a restored log must end, so that transactions stay whole |
 //! | `new_cluster` | writes the directories of a new cluster from a [`SurvivingData`] |
 //! | `survivors` | reads the surviving data from the directories of stopped nodes |
 //! | `forks` | notices replicas that have committed different entries |
@@ -14,12 +15,14 @@
 //! [`backup`](super::backup) reads the surviving data from a backup; `tasks::succession` recovers one partition in a
 //! running cluster.
 
+mod boundary;
 pub(super) mod copy;
 mod forks;
 mod new_cluster;
 pub(super) mod retired;
 mod survivors;
 
+pub use boundary::Boundary;
 pub use copy::{Copier, CopySizes, StoredLog};
 pub use new_cluster::{found, CreatedCluster, NewNode, SurvivingData};
 pub use survivors::Survivors;

@@ -114,6 +114,7 @@ pub async fn found(
                 let mut cut = Consumers::clone(&consumers.view());
                 set_back(&mut cut, &mut endings);
                 cut.end_generations();
+                cut.retire_producers();
                 *consumers = cut.into();
             }
             Machine::Partition(_) | Machine::Catalog(_) => {}
@@ -220,10 +221,16 @@ impl ClusterWriter<'_> {
         let copy = self.copier.of_stored((group, self.dirs(group, voters)), stored.unwrap_or(&nothing)).await?;
         let tail: Offset = copy.at().tail;
         let term = copy.at().term.max(stored.map(|stored| stored.term).unwrap_or_default());
+        let is_whole = stored.is_some_and(|it| it.boundary.is_some()) && self.surviving_data.damage.is_empty();
+        let (is_cut, stable) = (copy.is_cut(), copy.machine().unstable_from().filter(|_| !is_whole));
         let handed = copy.hand_over(&self.handover(group, term, voters)).await?;
         let (time, lacking) = (stored.map(|_| handed.base.timestamp), handed.lacking);
         let agreed = stored.and_then(|stored| stored.agreed).unwrap_or(tail);
-        Ok((partition, handed.base, Ending { tail, agreed, time, lacking, ..self.surviving_data.ending_of(partition) }))
+        Ok((
+            partition,
+            handed.base,
+            Ending { tail, agreed, time, lacking, stable, is_cut, ..self.surviving_data.ending_of(partition) },
+        ))
     }
 
     async fn state(

@@ -20,7 +20,7 @@ use crate::node::identity::{self, LOCK};
 use crate::node::rollback;
 use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
 use crate::state::consumers::Consumers;
-use crate::state::loss::Ending;
+use crate::state::loss::{with_torn_transactions, Ending};
 use crate::state::Machine;
 use crate::storage::disk::{Disk, LockGuard};
 use crate::storage::journal::base::Base;
@@ -267,7 +267,7 @@ impl SurvivingData {
         (mut best, unused): (BTreeMap<GroupId, Best>, &[Unused]),
         dirs: &BTreeMap<NodeId, PathBuf>,
     ) -> Result<Vec<Ending>, RecoveryError> {
-        let mut endings = Endings::new();
+        let (mut endings, mut has_transactions) = (Endings::new(), false);
         for partition in self.catalog.clone().partitions() {
             let source = self.catalog.succession(partition.group).and_then(|succession| succession.source);
             let left =
@@ -275,60 +275,82 @@ impl SurvivingData {
             let reached = left.as_ref().map(|(_, best)| last_of(&best.stored));
             let leftover = best_leftover(disk, [Some(partition.group), source], unused).await?;
             let leftover = leftover.filter(|(_, log)| Some((log.ends.term.0, log.ends.index.0)) > reached);
-            let ending = match (leftover, left) {
+            let (ending, is_transactional) = match (leftover, left) {
                 (Some(leftover), _) => self.take_leftover(partition, leftover)?,
                 (None, Some((group, best))) => self.take_replica(disk, partition, (group, best), dirs).await?,
-                (None, None) => Ending::of_nothing(partition),
+                (None, None) => (Ending::of_nothing(partition), false),
             };
+            has_transactions |= is_transactional;
             endings.insert((partition.topic, partition.number), ending);
         }
         let consumers =
             self.catalog.internal_group(TopicKind::Consumers).and_then(|group| self.catalog.partition(group));
         if let Some(Machine::Consumers(consumers)) = consumers.map(|partition| self.state_of(partition)).transpose()? {
             set_back(&mut Consumers::clone(&consumers.view()), &mut endings);
+            has_transactions |= !consumers.view().transactions.is_empty();
+        }
+        if has_transactions {
+            self.head = with_torn_transactions(&self.head);
         }
         Ok(in_order(endings))
     }
 
+    /// Returns where the log ends, and whether transactions have written to it.
     fn take_leftover(
         &mut self,
         partition: &CatalogPartition,
         (group, log): (GroupId, LeftoverLog),
-    ) -> Result<Ending, RecoveryError> {
+    ) -> Result<(Ending, bool), RecoveryError> {
         let ending = Ending { time: Some(log.ends.timestamp), ..Ending::of_nothing(partition) };
         if partition.kind() != TopicKind::Records {
             self.states.insert(partition.group, log.ends);
-            return Ok(ending);
+            return Ok((ending, false));
         }
         let damaged = |what| RecoveryError::damaged(Path::new(&*partition.topic_name), what);
         let machine = Machine::restore(&log.ends.state).map_err(damaged)?;
         let (tail, agreed, lacking) = (log.ends.tail, log.agreed, machine.lacking(log.begins.index, log.begins.tail));
         self.logs.insert(partition.group, StoredLog::of_leftover(group, log));
-        Ok(Ending { tail, agreed, lacking, ..ending })
+        Ok((Ending { tail, agreed, lacking, stable: machine.unstable_from(), ..ending }, is_transactional(&machine)))
     }
 
+    /// The same for a replica.
     async fn take_replica(
         &mut self,
         disk: &dyn Disk,
         partition: &CatalogPartition,
         (group, best): (GroupId, Best),
         dirs: &BTreeMap<NodeId, PathBuf>,
-    ) -> Result<Ending, RecoveryError> {
+    ) -> Result<(Ending, bool), RecoveryError> {
         let (end, agreed) = end_of(&best, dirs)?;
         let ending = Ending { time: Some(end.at().timestamp), ..Ending::of_nothing(partition) };
         if partition.kind() != TopicKind::Records {
             self.states.insert(partition.group, Base { term: best.term, ..end.base() });
-            return Ok(ending);
+            return Ok((ending, false));
         }
         let RecoveredGroup { generation, base, entries: rest, .. } = best.stored;
         let dir = dirs[&best.node].join("groups").join(dir_name(group, generation));
         let (files, (index, tail)) = files_through(disk, &dir, group, &base).await?;
         let lacking = end.machine().lacking(index, tail);
         let (chain, base) = (base.chain, files.is_empty().then_some(base));
-        let stored = StoredLog { group, files, base, chain, until: None, rest, agreed: Some(agreed), term: best.term };
+        let stored = StoredLog {
+            group,
+            files,
+            base,
+            chain,
+            until: None,
+            boundary: None,
+            rest,
+            agreed: Some(agreed),
+            term: best.term,
+        };
         self.logs.insert(partition.group, stored);
-        Ok(Ending { tail: end.at().tail, agreed, lacking, ..ending })
+        let (tail, stable) = (end.at().tail, end.machine().unstable_from());
+        Ok((Ending { tail, agreed, lacking, stable, ..ending }, is_transactional(end.machine())))
     }
+}
+
+fn is_transactional(machine: &Machine) -> bool {
+    machine.view().partition().is_some_and(|partition| partition.transactions.is_some())
 }
 
 /// The longest log of one of these groups in directories that no replica uses.

@@ -2,7 +2,8 @@
 //! their initial member.
 //!
 //! The node copies the log of its old replica, or the leftover files of one. It makes itself the new member of that
-//! log, rewinds committed offsets that point beyond its end, and hosts it. After a crash the whole procedure restarts:
+//! log, aborts its open transactions, rewinds committed offsets that point beyond its end, and hosts it.
+//! After a crash the whole procedure restarts:
 //! the old replica is kept until the new group's leader has reported. The other replicas are added later, as for any
 //! under-replicated partition.
 
@@ -19,8 +20,9 @@ use crate::node::recovery::copy::{HandedOver, Handover, Layout, LogCopy};
 use crate::node::recovery::{Copier, StoredLog};
 use crate::server::router::Router;
 use crate::state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP};
-use crate::state::consumers::{Consumers, ConsumersCommand};
+use crate::state::consumers::{Consumers, ConsumersCommand, CoordinatorCommand};
 use crate::state::keys::Keys;
+use crate::state::partition::LEVEL_OF_TRANSACTIONS;
 use crate::state::Machine;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::{SegmentsOptions, StoredFrame};
@@ -209,6 +211,7 @@ impl PartitionRecoverer {
             Machine::Consumers(consumers) => {
                 let mut ended = Consumers::clone(&consumers.view());
                 ended.end_generations();
+                ended.retire_producers();
                 *consumers = ended.into();
             }
             Machine::Partition(_) | Machine::Catalog(_) => {}
@@ -225,12 +228,21 @@ impl PartitionRecoverer {
     }
 
     /// Sets back the committed offsets beyond the log's end, before anything is appended there. Whether that is done.
+    ///
+    /// Open transactions are aborted first. Otherwise one could commit without its lost records, or commit such an offset.
     async fn set_back(&self, partition: &CatalogPartition, base: &Base) -> bool {
         let Ok(catalog) = self.router.fresh_catalog().await else { return false };
         let Some(consumers) = catalog.internal_group(TopicKind::Consumers) else { return true };
         let cut = ConsumersCommand::CutOffsets { topic: partition.topic, partition: partition.number, end: base.tail };
-        let committed = self.router.propose(consumers, cut.encode()).await;
-        committed.is_ok_and(|committed| !matches!(committed.result, CommandResult::Rejected(_)))
+        let abort = CoordinatorCommand::AbortAt { partition: (partition.topic, partition.number) };
+        let abort = (catalog.level() >= LEVEL_OF_TRANSACTIONS).then(|| abort.encode());
+        for command in abort.into_iter().chain([cut.encode()]) {
+            let committed = self.router.propose(consumers, command).await;
+            if matches!(committed.map(|committed| committed.result), Err(_) | Ok(CommandResult::Rejected(_))) {
+                return false;
+            }
+        }
+        true
     }
 }
 

@@ -80,7 +80,7 @@ pub fn copier(disk: &SimDisk) -> Copier {
     Copier::new(Arc::new(disk.clone()), CopySizes { segment_bytes: 15_000, journal, ..CopySizes::default() })
 }
 
-fn one_batch() -> Bytes {
+pub fn one_batch() -> Bytes {
     let mut batch = BatchBuilder::new();
     batch.push(RecordRef { value: Some(&[7; 10_000]), ..RecordRef::default() }).unwrap();
     batch.build()
@@ -147,7 +147,13 @@ impl Log {
     }
 
     pub fn add(&mut self, second: u64, command: Bytes) {
-        self.push(entry::encode(TimestampMs(second * 1_000), &[command.into()]));
+        self.add_all(second, &[command]);
+    }
+
+    /// Adds one entry with several commands.
+    pub fn add_all(&mut self, second: u64, commands: &[Bytes]) {
+        let commands = Vec::from_iter(commands.iter().cloned().map(entry::Commands::from));
+        self.push(entry::encode(TimestampMs(second * 1_000), &commands));
     }
 
     fn push(&mut self, data: Bytes) {

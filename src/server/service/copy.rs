@@ -2,7 +2,8 @@
 //!
 //! Appends have priority: while this node's journal is busy, chunks are small and have pauses between them.
 //!
-//! A compacted replica keeps its files while a backup copies them. Otherwise each pass would restart the copy.
+//! A compacted replica keeps its files while a backup copies them. Otherwise each pass would restart the copy. So does
+//! a replica with transactions, which a restore takes back to before later trims.
 
 use super::{Cause, Service, ServiceError};
 use crate::client::LogPiece;
@@ -62,6 +63,7 @@ impl Service {
         let failed = |source| Cause::Command { what: what.clone(), source };
         let driver = self.router.driver();
         let compacts = catalog.partition(group).is_some_and(|partition| catalog.cleanup(partition.topic).compacts);
+        let holds_files = compacts || self.router.partition(group).is_some_and(|view| view.transactions.is_some());
         match piece {
             LogPiece::Newest => {
                 let newest = async {
@@ -74,7 +76,7 @@ impl Service {
                 }
             }
             LogPiece::Oldest => {
-                if compacts {
+                if holds_files {
                     driver.hold_files(group).await;
                 }
                 let oldest = driver.oldest_base(group).await.map_err(failed)?;
@@ -83,7 +85,7 @@ impl Service {
             LogPiece::Frames { from, end } => match self.paced_frames(group, (from, end)).await.map_err(failed)? {
                 Ok(Frames::Stored(frames)) => {
                     // The last chunk needs no hold, and frequent small backups would renew it for ever.
-                    if compacts && !reaches(&frames, end) {
+                    if holds_files && !reaches(&frames, end) {
                         driver.hold_files(group).await;
                     }
                     Ok(frames)

@@ -14,8 +14,8 @@ use crate::group::rebuild::LogEnd;
 use crate::peers::Piece;
 use crate::state::catalog::balance::open_nodes;
 use crate::state::catalog::{Account, Catalog, CatalogPartition, RecoveryCommand, TopicKind};
-use crate::state::consumers::{Consumers, SetBack};
-use crate::state::loss::{account, Ending};
+use crate::state::consumers::Consumers;
+use crate::state::loss::{account, with_torn_transactions, Ending};
 use crate::state::Machine;
 use crate::storage::segments::Segments;
 use futures::future::join_all;
@@ -68,18 +68,26 @@ impl Service {
                 tail: base.tail,
                 agreed: *agreed,
                 lacking: end.lacking().filter(|_| partition.kind() == TopicKind::Records).unwrap_or_default(),
+                stable: end.stable().filter(|_| partition.kind() == TopicKind::Records),
                 time: Some(base.timestamp),
                 ..Ending::of_nothing(&partition)
             },
             None => Ending::of_nothing(&partition),
         };
-        let set_back = self.set_back(&catalog, &partition, &ending).await;
+        let consumers = self.affected_consumers(&catalog, &partition, best.as_ref()).await;
+        let is_it = |topic, number| (topic, number) == (partition.topic, partition.number);
+        let end_of = |topic, number| is_it(topic, number).then_some(ending.tail);
+        let set_back = consumers.as_deref().map(|consumers| consumers.clone().cut(end_of));
+        let may_tear = ending.stable.is_some()
+            || consumers.is_some_and(|consumers| !consumers.transactions.is_empty())
+            || (partition.kind() != TopicKind::Keys && self.hosts_transactions(&catalog));
         let survivor = best.as_ref().map(|best| best.end.replica.node());
         let node =
             survivor.or_else(|| open_nodes(&catalog).find(|node| self.up().contains(node))).unwrap_or(self.node());
         let given_up =
             if lost.is_empty() { String::new() } else { format!("; permanently retired: node {}", listed(&lost)) };
         let head = format!("{name} resumes on node {node}{given_up}. Any writes after this point are lost:");
+        let head = if may_tear { with_torn_transactions(&head) } else { head };
         let account = account(&head, &[Ending { set_back: set_back.clone().unwrap_or_default(), ..ending }]);
         if confirmed.is_some() {
             // Their last leader may have survived: it tells the offsets, and can't change them without a majority.
@@ -194,14 +202,26 @@ impl Service {
         }
     }
 
-    /// The consumer groups that have read beyond an ending; `None` if their log has no leader that answers.
-    async fn set_back(&self, catalog: &Catalog, partition: &CatalogPartition, ending: &Ending) -> Option<Vec<SetBack>> {
-        let group = catalog.internal_group(TopicKind::Consumers).filter(|_| partition.kind() == TopicKind::Records);
-        let Some(group) = group else { return Some(Vec::new()) };
-        let end = self.log_end(self.router.leader_node(group)?, group).await??;
-        let consumers: Arc<Consumers> = Machine::restore(&end.base.state).ok()?.view().consumers()?.clone();
-        let is_it = |topic, number| (topic, number) == (partition.topic, partition.number);
-        Some(Consumers::clone(&consumers).cut(|topic, number| is_it(topic, number).then_some(ending.tail)))
+    /// The consumer groups and transactions that a recovery affects; `None` if their log has no leader that answers.
+    async fn affected_consumers(
+        &self,
+        catalog: &Catalog,
+        partition: &CatalogPartition,
+        best: Option<&Survivor>,
+    ) -> Option<Arc<Consumers>> {
+        let state_at = |end: &LogEnd| Machine::restore(&end.base.state).ok()?.view().consumers().cloned();
+        match (partition.kind(), catalog.internal_group(TopicKind::Consumers)) {
+            (TopicKind::Records, Some(group)) => {
+                state_at(&self.log_end(self.router.leader_node(group)?, group).await??)
+            }
+            (TopicKind::Consumers, _) => Some(best.and_then(|best| state_at(&best.end)).unwrap_or_default()),
+            _ => Some(Arc::default()),
+        }
+    }
+
+    /// Whether transactions have written to a replica on this node. The coordinator's state may be lost.
+    fn hosts_transactions(&self, catalog: &Catalog) -> bool {
+        catalog.partitions().filter_map(|it| self.router.partition(it.group)).any(|view| view.transactions.is_some())
     }
 
     /// The accounts of all restores and recoveries. Those up to `read_through` count as read from now on.

@@ -1,13 +1,14 @@
 //! What a backup asks a cluster for, and what it makes of logs that are trimmed, change or are other ones.
 
 use super::*;
-use crate::common::ids::{Offset, Term};
+use crate::common::ids::{Offset, ProducerId, Term};
 use crate::group::driver::stub::CopyRequest;
 use crate::group::driver::{DriverRequest, Frames};
 use crate::node::backup::check;
 use crate::node::tests::served::{until, Served};
 use crate::node::tests::stored::{copier, one_record, Log, Logs, CONSUMERS, KEYS};
 use crate::state::catalog::{CatalogCommand, Leader};
+use crate::state::consumers::CoordinatorCommand;
 use crate::state::partition::PartitionCommand;
 use crate::storage::disk::sim::SimDisk;
 use crate::storage::disk::Disk;
@@ -225,7 +226,14 @@ async fn copies_are_spread_over_the_followers_that_are_up_and_come_from_the_lead
     assert_eq!(Vec::from_iter(orders.members.voters.iter().map(|voter| voter.node().0)), [1, 2, 3]);
     let sources = |up: &[u32]| {
         let up = up.iter().map(|node| (NodeId(*node), node.to_string())).collect();
-        let taking = Taking { client: &client, copier: &copier, dir: PathBuf::new(), up, previous: None };
+        let taking = Taking {
+            client: &client,
+            copier: &copier,
+            dir: PathBuf::new(),
+            up,
+            previous: None,
+            overtaken: BTreeSet::new(),
+        };
         let leader = Some(Leader { node: NodeId(2), term: Term(1) });
         let of = |group| taking.follower_of(&CatalogPartition { group, leader, ..CatalogPartition::clone(orders) });
         Vec::from_iter([GroupId(2), GroupId(3)].into_iter().filter_map(of))
@@ -338,5 +346,21 @@ async fn a_file_stays_in_later_backups_exactly_as_long_as_it_holds_a_live_piece_
         assert_eq!(story.take_orders().await.files[0], first, "a restore may go back before entry {last}");
         first = story.take_orders().await.files[0];
         assert_eq!(first, needed, "after entry {last}");
+    }
+}
+
+#[tokio::test]
+async fn with_transactions_a_backup_starts_again_if_a_trim_has_deleted_what_its_offsets_may_need() {
+    for (end_at_first, oldest, settled) in [(5, 6, 9), (8, 6, 9), (8, 1, 8)] {
+        let story = Story::new(6).await;
+        {
+            let mut offered = story.offered();
+            let init = CoordinatorCommand::Init { id: "a".into(), timeout_ms: 1, current: None, unused: ProducerId(1) };
+            offered.logs.get_mut(&CONSUMERS).unwrap().add(4, init.encode());
+            offered.logs.get_mut(&ORDERS).unwrap().add(70, PartitionCommand::TrimTo { offset: Offset(4) }.encode());
+            (offered.orders_end, offered.trimmed) = (Some(end_at_first), (oldest, oldest));
+        }
+        let expected = ListedTransactions { settled: Some(settled), is_written: false, is_consumed: true };
+        assert_eq!(story.take_orders().await.transactions, expected, "{end_at_first} {oldest}");
     }
 }

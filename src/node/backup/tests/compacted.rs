@@ -81,3 +81,14 @@ async fn pruning_keeps_the_earlier_backup_while_a_restore_may_need_it() {
     assert_eq!(story.thin_out(109_999).await.unwrap(), (0, 0));
     assert_eq!(story.thin_out(110_000).await.unwrap(), (1, 2));
 }
+
+#[tokio::test]
+async fn a_copy_that_begins_within_a_pass_is_complete_only_after_the_next() {
+    let story = story_of(&[(120, (9, 13))]).await;
+    let backup = story.backups().await.remove(0);
+    let files = backup.list(&story.disk).await.unwrap().logs[1].paths(backup.cluster_dir());
+    for entry in 8..=13_u64 {
+        let found = intact::is_complete_at(&copier(&story.disk), GroupId(1), &files, entry.into()).await;
+        assert_eq!(found.unwrap(), entry == 13, "entry {entry}");
+    }
+}

@@ -1,7 +1,7 @@
 //! What the group begins with that takes the place of a lost one, and what has to be done before it serves.
 
 use super::*;
-use crate::common::ids::{Incarnation, LogIndex, Offset, Term, TopicId};
+use crate::common::ids::{Incarnation, LogIndex, Offset, ProducerId, Term, TopicId};
 use crate::common::level::Level;
 use crate::group::driver::stub::CopyRequest;
 use crate::group::driver::DriverRequest;
@@ -10,6 +10,7 @@ use crate::node::tests::served::until;
 use crate::node::tests::stored::{copier, Log, Logs, CONSUMERS, KEYS, ORDERS};
 use crate::server::stub::{registration, replica, StubNode, ME};
 use crate::state::catalog::{CatalogCommand, NodeRegistration, RecoveryCommand};
+use crate::state::consumers::{Holder, Phase};
 use crate::state::MachineView;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 
@@ -201,4 +202,17 @@ async fn offsets_that_were_not_set_back_are_asked_for_again_each_second_and_warn
     crate::server::stub::settle().await;
     assert!(began.elapsed().as_secs() >= 1);
     assert_eq!(story.node.logged("is waiting until committed offsets can be rewound").len(), 1);
+}
+
+#[tokio::test]
+async fn a_recovered_coordinator_aborts_its_open_transactions() {
+    let (mut logs, producer) = (Logs::default(), ProducerId(1));
+    let init = CoordinatorCommand::Init { id: "shop".into(), timeout_ms: 1, current: None, unused: producer };
+    let holder = Holder { id: "shop".into(), producer, epoch: 0, seen: None };
+    let add = CoordinatorCommand::Add { holder, partitions: vec![(ORDERS, 0)], group: None };
+    logs.consumers.add_all(4, &[init.encode(), add.encode()]);
+    let story = Story::new(&logs).await;
+    story.lose(CONSUMERS, Some(&logs.consumers));
+    let shop = story.found().await.consumers().unwrap().transactions.get("shop").unwrap().clone();
+    assert_eq!((shop.phase, shop.epoch), (Phase::Ending { commit: None }, i16::MAX as u16));
 }

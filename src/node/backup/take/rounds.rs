@@ -1,0 +1,120 @@
+//! Makes a backup of a cluster with transactions restorable to the moment at which `:consumers` was copied.
+//!
+//! A *round* notes where each partition ends, then copies `:consumers`, and then the partitions. A restore may go back as far
+//! as those *settled* ends (`recovery::boundary`), so each copy must be complete there. If a trim or a compaction pass has
+//! deleted files too early, another round follows. It starts with those partitions, and copies only what is new.
+
+use super::{is_deleted, Source, States, Taking};
+use crate::client::LogPiece;
+use crate::common::ids::{GroupId, LogIndex};
+use crate::group::machine::StateMachine;
+use crate::node::backup::intact::is_complete_at;
+use crate::node::backup::{List, ListedLog};
+use crate::node::recovery::RecoveryError;
+use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
+use crate::state::consumers::{Consumers, TopicPartition};
+use crate::state::Machine;
+use crate::storage::journal::base::Base;
+use futures::{FutureExt, StreamExt};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Partitions whose ends are requested side by side.
+const ASKED_AT_ONCE: usize = 32;
+
+/// The last entry of each partition before `:consumers` was copied.
+pub(super) type Settled = BTreeMap<GroupId, LogIndex>;
+
+pub(super) fn has_transactional_ids(catalog: &Catalog, states: &States) -> bool {
+    let state = catalog.internal_group(TopicKind::Consumers).and_then(|group| states.get(&group));
+    state.and_then(|(_, base)| consumers_in(base)).is_some_and(|consumers| !consumers.transactions.is_empty())
+}
+
+fn consumers_in(base: &Base) -> Option<Arc<Consumers>> {
+    Machine::restore(&base.state).ok()?.view().consumers().cloned()
+}
+
+impl Taking<'_> {
+    pub(super) async fn settle(&self) -> Result<Settled, RecoveryError> {
+        let catalog = super::catalog(self.client).await?.0;
+        let records = catalog.partitions().filter(|partition| partition.kind() == TopicKind::Records);
+        let ends: Vec<_> = records.map(|partition| self.end_of(partition).boxed()).collect();
+        let (mut ends, mut settled) = (futures::stream::iter(ends).buffer_unordered(ASKED_AT_ONCE), Settled::new());
+        while let Some(end) = ends.next().await {
+            settled.extend(end?);
+        }
+        Ok(settled)
+    }
+
+    /// `None` if the topic has been deleted.
+    async fn end_of(&self, partition: &CatalogPartition) -> Result<Option<(GroupId, LogIndex)>, RecoveryError> {
+        let mut source = self.source_of(partition);
+        if self.overtaken.contains(&partition.group) {
+            // This request makes the node keep its files. The next one reports any failure.
+            let _ = source.base(LogPiece::Oldest).await;
+        }
+        match source.base(LogPiece::Newest).await {
+            Ok(end) => Ok(Some((partition.group, end.index))),
+            Err(RecoveryError::Cluster { .. }) if is_deleted(self.client, partition).await => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Adds what a restore needs to the manifest. Returns the partitions that are incomplete at their settled end.
+    pub(super) async fn align(
+        &self,
+        (catalog, states): (&Catalog, &States),
+        settled: &Settled,
+        list: &mut List,
+    ) -> Result<Vec<GroupId>, RecoveryError> {
+        let (consumed, mut overtaken) = (self.consumed(catalog, states).await?, Vec::new());
+        for log in &mut list.logs {
+            let group = GroupId(log.group);
+            let Some(partition) = catalog.partition(group).filter(|it| it.kind() == TopicKind::Records) else {
+                continue;
+            };
+            log.transactions.settled = settled.get(&group).map(|end| end.0);
+            log.transactions.is_consumed = consumed.contains(&(partition.topic, partition.number));
+            if log.transactions.is_involved() && !self.is_complete_when_settled(log).await? {
+                overtaken.push(group);
+            }
+        }
+        Ok(overtaken)
+    }
+
+    async fn is_complete_when_settled(&self, log: &ListedLog) -> Result<bool, RecoveryError> {
+        match log.transactions.settled {
+            // The partition was created or recovered a moment later.
+            None => Ok(false),
+            Some(_) if log.begins.offset == 0 => Ok(true),
+            // A copy has all pieces that its end needs.
+            Some(end) if end == log.ends.index => Ok(log.begins.offset <= log.log_start()),
+            Some(end) => is_complete_at(self.copier, GroupId(log.group), &log.paths(&self.dir), LogIndex(end)).await,
+        }
+    }
+
+    /// The partitions with committed offsets, in the backup or now: a consumer's first commit may have followed the copy.
+    async fn consumed(&self, catalog: &Catalog, states: &States) -> Result<BTreeSet<TopicPartition>, RecoveryError> {
+        let mut consumed = BTreeSet::new();
+        let Some(group) = catalog.internal_group(TopicKind::Consumers) else { return Ok(consumed) };
+        let (name, copied) = &states[&group];
+        let mut source = Source { client: self.client, group, name: name.clone(), at: None };
+        let newest = source.base(LogPiece::Newest).await?;
+        for consumers in [copied, &newest].into_iter().filter_map(consumers_in) {
+            consumed.extend(consumers.groups().flat_map(|(_, it)| it.offsets()).map(|(partition, _)| *partition));
+        }
+        Ok(consumed)
+    }
+
+    /// Makes the next round continue this one's files. Where those continue the previous backup, it stays the reference, so
+    /// that a restore to a time in between finds an unbroken log.
+    pub(super) fn build_on(&mut self, mut round: List) {
+        for log in &mut round.logs {
+            let before = self.previous.as_ref().and_then(|previous| previous.log(GroupId(log.group)));
+            if let Some(before) = before.filter(|before| log.begins.index <= before.ends.index) {
+                *log = before.clone();
+            }
+        }
+        self.previous = Some(round);
+    }
+}

@@ -1,0 +1,102 @@
+//! A restore aligns `orders/0` with the backup's `:consumers`, which ends with entry 4 of term 2.
+
+use super::*;
+use crate::batch;
+use crate::common::ids::{LogIndex, Offset, ProducerId, Term};
+use crate::group::machine::StateMachine;
+use crate::node::recovery::copy::LogCopy;
+use crate::node::tests::stored::{one_batch, one_record};
+use crate::state::partition::{Decision, Marker, PartitionCommand, TransactionCommand};
+use bytes::Bytes;
+
+const TORN: &str = "Transactions may be torn";
+
+fn write(producer: u64) -> Vec<Bytes> {
+    let producer = ProducerId(producer);
+    let batch = batch::in_transaction(&one_batch(), (producer, 0), 0);
+    let begin = TransactionCommand::Begin { producer, epoch: 0, number: 1 };
+    vec![begin.encoded(), TransactionCommand::Produce { batch }.encoded()]
+}
+
+fn commit(producer: u64, decided: u64) -> Bytes {
+    let (producer, commit) = (ProducerId(producer), Some(Decision { term: Term(2), index: LogIndex(decided) }));
+    TransactionCommand::Marker(Marker { producer, epoch: 0, number: 1, commit, time: TimestampMs(1) }).encoded()
+}
+
+/// The entries are numbered from 3, and entry N is of second 10 N.
+async fn story_of(entries: &[Vec<Bytes>]) -> Story {
+    let mut story = Story::of(&[]).await;
+    story.logs.orders[0] = Log::of_records(GroupId(1), 0);
+    (3..).zip(entries).for_each(|(index, commands)| story.logs.orders[0].add_all(10 * index, commands));
+    story
+}
+
+/// Entry 4 commits with the last decision that the backup has, and entry 6 with the next.
+async fn two_transactions() -> Story {
+    story_of(&[write(1), vec![commit(1, 4)], write(2), vec![one_record(), commit(2, 5)], vec![one_record()]]).await
+}
+
+async fn restored(story: &Story, choice: Choice) -> (LogCopy, String) {
+    let SurvivingData { logs, head, .. } = story.choose(choice).await.unwrap();
+    (copier(&story.disk).of_stored((GroupId(1), Vec::new()), &logs[&GroupId(1)]).await.unwrap(), head)
+}
+
+fn at(second: u64) -> Choice {
+    Choice { at: Some(TimestampMs(second * 1_000)), ..Choice::default() }
+}
+
+#[tokio::test]
+async fn a_log_ends_before_the_entry_with_a_later_commit_even_if_its_clock_was_ahead() {
+    let story = two_transactions().await;
+    story.back_up(CLUSTER, 25, (1, 7)).await;
+    story.alter_list(|list| list.logs[1].transactions.settled = Some(2)).await;
+    for choice in [Choice::default(), at(25), at(99)] {
+        let (copy, head) = restored(&story, choice).await;
+        assert_eq!((copy.at().index.0, copy.is_cut(), head.contains(TORN)), (5, true, false));
+    }
+    let (copy, head) = restored(&story, Choice { tears_transactions: true, ..at(65) }).await;
+    assert_eq!((copy.at().index.0, copy.is_cut(), head.contains(TORN)), (6, false, true));
+}
+
+#[tokio::test]
+async fn a_backup_from_before_the_coordinator_existed_is_continued_up_to_the_first_commit() {
+    let mut story = two_transactions().await;
+    story.logs.catalog.bases.pop();
+    story.back_up(CLUSTER, 25, (1, 2)).await;
+    story.back_up(CLUSTER, 99, (1, 7)).await;
+    assert_eq!(restored(&story, at(90)).await.0.at().index.0, 3);
+}
+
+#[tokio::test]
+async fn a_later_backup_that_begins_after_the_cut_is_not_used() {
+    let mut story = two_transactions().await;
+    story.logs.orders[0].add(80, PartitionCommand::TrimTo { offset: Offset(5) }.encode());
+    story.back_up(CLUSTER, 45, (1, 4)).await;
+    story.back_up(CLUSTER, 99, (6, 8)).await;
+    for (tears_transactions, last) in [(false, 4), (true, 8)] {
+        assert_eq!(restored(&story, Choice { tears_transactions, ..at(90) }).await.0.at().index.0, last);
+    }
+}
+
+#[tokio::test]
+async fn later_trims_of_a_consumed_partition_are_undone_and_no_record_is_lost_for_it() {
+    let trim = |offset| vec![one_record(), PartitionCommand::TrimTo { offset: Offset(offset) }.encode()];
+    let story = story_of(&[trim(1), trim(2), vec![one_record()], trim(4), vec![one_record()]]).await;
+    story.back_up(CLUSTER, 35, (1, 7)).await;
+    for (is_consumed, start) in [(true, 1), (false, 4)] {
+        let listed = ListedTransactions { settled: Some(3), is_written: false, is_consumed };
+        story.alter_list(|list| list.logs[1].transactions = listed).await;
+        let (copy, _) = restored(&story, Choice::default()).await;
+        assert_eq!((copy.machine().log_start().0, copy.at().tail.0), (start, 5));
+    }
+}
+
+#[tokio::test]
+async fn a_forced_restore_warns_of_torn_transactions_only_if_a_file_is_damaged() {
+    let story = two_transactions().await;
+    story.back_up(CLUSTER, 75, (1, 7)).await;
+    let forced = || Choice { force: true, ..Choice::default() };
+    assert!(!restored(&story, forced()).await.1.contains(TORN));
+    assert!(story.disk.lose_file(&file(6, 7)));
+    assert!(restored(&story, forced()).await.1.contains(TORN));
+}
