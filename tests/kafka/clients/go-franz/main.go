@@ -2,6 +2,7 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -67,7 +68,11 @@ func produce(servers []string, topic string, names []string, count int) {
 func consume(servers []string, topic, group string) {
 	running, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	client, err := connect(servers, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic),
+	isolation := kgo.ReadUncommitted()
+	if os.Getenv("ISOLATION") == "read_committed" {
+		isolation = kgo.ReadCommitted()
+	}
+	client, err := connect(servers, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(isolation),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.SessionTimeout(6*time.Second),
 		kgo.HeartbeatInterval(500*time.Millisecond), kgo.MetadataMaxAge(time.Second),
 		kgo.MetadataMinAge(100*time.Millisecond))
@@ -79,13 +84,46 @@ func consume(servers []string, topic, group string) {
 	client.Close()
 }
 
+// `transactions/run` describes the commands. This client commits only offsets that it has consumed as a member.
+func transact(servers []string, name string) {
+	session, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(servers...), kgo.TransactionalID(name),
+		kgo.ConsumerGroup(name), kgo.ConsumeTopics("input"), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.MetadataMinAge(100*time.Millisecond))
+	check(err)
+	defer session.Close()
+	always := context.Background()
+	for commands := bufio.NewScanner(os.Stdin); commands.Scan(); fmt.Println(commands.Text()) {
+		command := commands.Text()
+		if command == "commit" || command == "abort" {
+			committed, err := session.End(always, command == "commit")
+			check(err)
+			if command == "commit" && !committed {
+				check(fmt.Errorf("the session aborted instead"))
+			}
+			continue
+		}
+		check(session.Begin())
+		for next := ""; next != command; {
+			session.PollRecords(always, 1).EachRecord(func(record *kgo.Record) { next = fmt.Sprint(record.Offset + 1) })
+		}
+		for partition := range int32(3) {
+			check(session.ProduceSync(always, &kgo.Record{Topic: name, Partition: partition, Value: []byte(command)}).FirstErr())
+		}
+	}
+}
+
 func main() {
 	servers, arguments := strings.Split(os.Args[1], ","), os.Args[3:]
-	if os.Args[2] == "produce" {
+	switch os.Args[2] {
+	case "produce":
 		count, err := strconv.Atoi(arguments[2])
 		check(err)
 		produce(servers, arguments[0], strings.Split(arguments[1], ","), count)
-	} else {
+	case "transact":
+		transact(servers, arguments[0])
+	case "bench":
+		bench(servers, arguments)
+	default:
 		consume(servers, arguments[0], arguments[1])
 	}
 }

@@ -2,6 +2,7 @@
 package main
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -122,6 +123,9 @@ func consume(servers []string, topic, name string) {
 	config.Consumer.Offsets.Initial = sarama.OffsetOldest
 	config.Consumer.Group.Session.Timeout = 6 * time.Second
 	config.Consumer.Group.Heartbeat.Interval = 500 * time.Millisecond
+	if os.Getenv("ISOLATION") == "read_committed" {
+		config.Consumer.IsolationLevel = sarama.ReadCommitted
+	}
 	group, err := sarama.NewConsumerGroup(servers, name, config)
 	check(err)
 	for running.Err() == nil {
@@ -133,13 +137,50 @@ func consume(servers []string, topic, name string) {
 	check(group.Close())
 }
 
+// `transactions/run` describes the commands.
+func transact(servers []string, name string) {
+	config := settings()
+	config.Producer.Transaction.ID = name
+	config.Producer.Idempotent = true
+	config.Producer.RequiredAcks = sarama.WaitForAll
+	config.Producer.Retry.Max = 200
+	config.Producer.Return.Successes = true
+	config.Producer.Partitioner = sarama.NewManualPartitioner
+	config.Net.MaxOpenRequests = 1
+	producer, err := sarama.NewSyncProducer(servers, config)
+	check(err)
+	for commands := bufio.NewScanner(os.Stdin); commands.Scan(); fmt.Println(commands.Text()) {
+		switch command := commands.Text(); command {
+		case "commit":
+			check(producer.CommitTxn())
+		case "abort":
+			check(producer.AbortTxn())
+		default:
+			check(producer.BeginTxn())
+			for partition := range int32(3) {
+				message := &sarama.ProducerMessage{Topic: name, Partition: partition, Value: sarama.StringEncoder(command)}
+				_, _, err := producer.SendMessage(message)
+				check(err)
+			}
+			offset, err := strconv.ParseInt(command, 10, 64)
+			check(err)
+			offsets := map[string][]*sarama.PartitionOffsetMetadata{"input": {{Offset: offset, LeaderEpoch: -1}}}
+			check(producer.AddOffsetsToTxn(offsets, name))
+		}
+	}
+	check(producer.Close())
+}
+
 func main() {
 	servers, arguments := strings.Split(os.Args[1], ","), os.Args[3:]
-	if os.Args[2] == "produce" {
+	switch os.Args[2] {
+	case "produce":
 		count, err := strconv.Atoi(arguments[2])
 		check(err)
 		produce(servers, arguments[0], strings.Split(arguments[1], ","), count)
-	} else {
+	case "transact":
+		transact(servers, arguments[0])
+	default:
 		consume(servers, arguments[0], arguments[1])
 	}
 }

@@ -43,7 +43,26 @@ async function consume(groupId) {
   await consumer.run({ eachMessage: async ({ message }) => console.log(message.value.toString()) })
 }
 
-(what === 'produce' ? produce(...rest) : consume(...rest)).catch((error) => {
+// `transactions/run` describes the commands.
+async function transact() {
+  const producer = kafka.producer({ transactionalId: topic, idempotent: true })
+  await producer.connect()
+  let transaction
+  for await (const command of require('readline').createInterface({ input: process.stdin })) {
+    if (command === 'commit' || command === 'abort') {
+      await transaction[command]()
+    } else {
+      transaction = await producer.transaction()
+      await transaction.send({ topic, messages: [0, 1, 2].map((partition) => ({ partition, value: command })) })
+      const topics = [{ topic: 'input', partitions: [{ partition: 0, offset: command }] }]
+      await transaction.sendOffsets({ consumerGroupId: topic, topics })
+    }
+    console.log(command)
+  }
+  await producer.disconnect()
+}
+
+({ produce, consume, transact })[what](...rest).catch((error) => {
   console.error(error)
   process.exit(1)
 })

@@ -6,7 +6,7 @@ import signal
 import ssl
 import sys
 
-from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
+from aiokafka import AIOKafkaConsumer, AIOKafkaProducer, TopicPartition
 
 LOGIN = {}
 if "CA" in os.environ:
@@ -38,6 +38,7 @@ async def consume(servers, topic, group):
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopped.set)
     settings = {"bootstrap_servers": servers, "group_id": group, "auto_offset_reset": "earliest"}
     settings |= {"session_timeout_ms": 6000, "heartbeat_interval_ms": 500, "metadata_max_age_ms": 1000}
+    settings["isolation_level"] = os.environ.get("ISOLATION", "read_uncommitted")
     consumer = AIOKafkaConsumer(topic, **settings, **LOGIN)
     await consumer.start()
     while not stopped.is_set():
@@ -47,4 +48,20 @@ async def consume(servers, topic, group):
     await consumer.stop()
 
 
-asyncio.run({"produce": produce, "consume": consume}[sys.argv[2]](sys.argv[1], *sys.argv[3:]))
+async def transact(servers, name):
+    """`transactions/run` describes the commands."""
+    async with AIOKafkaProducer(bootstrap_servers=servers, transactional_id=name, **LOGIN) as producer:
+        while command := (await asyncio.to_thread(sys.stdin.readline)).strip():
+            if command == "commit":
+                await producer.commit_transaction()
+            elif command == "abort":
+                await producer.abort_transaction()
+            else:
+                await producer.begin_transaction()
+                for partition in range(3):
+                    await producer.send_and_wait(name, command.encode(), partition=partition)
+                await producer.send_offsets_to_transaction({TopicPartition("input", 0): int(command)}, name)
+            print(command)
+
+
+asyncio.run({"produce": produce, "consume": consume, "transact": transact}[sys.argv[2]](sys.argv[1], *sys.argv[3:]))

@@ -5,7 +5,7 @@ import signal
 import sys
 import time
 
-from confluent_kafka import Consumer, Producer
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 LOGIN = {}
 if "CA" in os.environ:
@@ -46,4 +46,23 @@ def consume(servers, topic, group):
     consumer.close()
 
 
-{"produce": produce, "consume": consume}[sys.argv[2]](sys.argv[1], *sys.argv[3:])
+def transact(servers, name):
+    """`transactions/run` describes the commands."""
+    consumer = Consumer({"bootstrap.servers": servers, "group.id": name} | LOGIN)
+    producer = Producer({"bootstrap.servers": servers, "transactional.id": name} | LOGIN)
+    producer.init_transactions()
+    for command in map(str.strip, sys.stdin):
+        if command == "commit":
+            producer.commit_transaction()
+        elif command == "abort":
+            producer.abort_transaction()
+        else:
+            producer.begin_transaction()
+            for partition in range(3):
+                producer.produce(name, command, partition=partition)
+            producer.flush()
+            producer.send_offsets_to_transaction([TopicPartition("input", 0, int(command))], consumer.consumer_group_metadata())
+        print(command)
+
+
+{"produce": produce, "consume": consume, "transact": transact}[sys.argv[2]](sys.argv[1], *sys.argv[3:])

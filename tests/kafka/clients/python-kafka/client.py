@@ -6,7 +6,7 @@ import signal
 import sys
 import time
 
-from kafka import KafkaConsumer, KafkaProducer
+from kafka import KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.errors import KafkaConnectionError
 
 LOGIN = {}
@@ -38,6 +38,7 @@ def consume(servers, topic, group):
     signal.signal(signal.SIGTERM, lambda *_: running.clear())
     settings = {"bootstrap_servers": servers, "group_id": group, "auto_offset_reset": "earliest"}
     settings |= {"session_timeout_ms": 6000, "heartbeat_interval_ms": 500, "metadata_max_age_ms": 1000}
+    settings["isolation_level"] = os.environ.get("ISOLATION", "read_uncommitted")
     consumer = KafkaConsumer(topic, **settings, **LOGIN)
     # If the metadata arrives after the first join, kafka-python 3.0.13 joins again. It never completes that join if a poll
     # times out meanwhile, and sends no more heartbeats.
@@ -53,4 +54,22 @@ def consume(servers, topic, group):
     consumer.close()
 
 
-{"produce": produce, "consume": consume}[sys.argv[2]](sys.argv[1], *sys.argv[3:])
+def transact(servers, name):
+    """`transactions/run` describes the commands."""
+    producer = KafkaProducer(bootstrap_servers=servers, transactional_id=name, **LOGIN)
+    producer.init_transactions()
+    for command in map(str.strip, sys.stdin):
+        if command == "commit":
+            producer.commit_transaction()
+        elif command == "abort":
+            producer.abort_transaction()
+        else:
+            producer.begin_transaction()
+            for outcome in [producer.send(name, command.encode(), partition=partition) for partition in range(3)]:
+                outcome.get(60)
+            producer.send_offsets_to_transaction({TopicPartition("input", 0): OffsetAndMetadata(int(command))}, name)
+        print(command)
+    producer.close()
+
+
+{"produce": produce, "consume": consume, "transact": transact}[sys.argv[2]](sys.argv[1], *sys.argv[3:])

@@ -1,10 +1,14 @@
 import java.time.Duration;
 import java.util.List;
+import java.util.Map;
 import java.util.Properties;
+import java.util.Scanner;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
+import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.WakeupException;
 import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
@@ -24,6 +28,8 @@ public class Client {
         }
         if (arguments[1].equals("produce")) {
             produce(settings, arguments[2], arguments[3].split(","), Integer.parseInt(arguments[4]));
+        } else if (arguments[1].equals("transact")) {
+            transact(settings, arguments[2]);
         } else {
             consume(settings, arguments[2], arguments[3]);
         }
@@ -52,9 +58,37 @@ public class Client {
         }
     }
 
+    /** `transactions/run` describes the commands. */
+    static void transact(Properties settings, String name) throws Exception {
+        settings.put("transactional.id", name);
+        settings.put("group.id", name);
+        try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
+                var producer = new KafkaProducer<>(settings, new StringSerializer(), new StringSerializer())) {
+            producer.initTransactions();
+            for (var commands = new Scanner(System.in); commands.hasNextLine();) {
+                String command = commands.nextLine();
+                switch (command) {
+                    case "commit" -> producer.commitTransaction();
+                    case "abort" -> producer.abortTransaction();
+                    default -> {
+                        producer.beginTransaction();
+                        for (int partition = 0; partition < 3; partition++) {
+                            producer.send(new ProducerRecord<>(name, partition, null, command)).get();
+                        }
+                        var offsets = Map.of(new TopicPartition("input", 0), new OffsetAndMetadata(Long.parseLong(command)));
+                        producer.sendOffsetsToTransaction(offsets, consumer.groupMetadata());
+                    }
+                }
+                System.out.println(command);
+                System.out.flush();
+            }
+        }
+    }
+
     static void consume(Properties settings, String topic, String group) {
         settings.put("group.id", group);
         settings.put("auto.offset.reset", "earliest");
+        settings.put("isolation.level", System.getenv().getOrDefault("ISOLATION", "read_uncommitted"));
         settings.put("session.timeout.ms", "6000");
         settings.put("heartbeat.interval.ms", "500");
         settings.put("metadata.max.age.ms", "1000");
