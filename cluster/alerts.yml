@@ -54,6 +54,7 @@ groups:
             start the missing nodes or free disk space. See docs/troubleshooting.md#reading-balsa-status
 
       # Adjust the threshold to your topics. The max keeps the alert stable when the group coordinator moves.
+      # Transaction markers count as lag, so keep the threshold at or above a topic's number of partitions.
       - alert: BalsaConsumersBehind
         expr: max by (job, group, topic) (balsa_consumer_lag_records) > 10000
         for: 10m
@@ -218,6 +219,17 @@ groups:
           description: >-
             They grow, and replaced values stay on disk. Run balsa status to find the cause. See
             docs/troubleshooting.md#compaction-is-stuck
+
+      # Flink keeps a transaction open between checkpoints. Lower the threshold if all your transactions are short.
+      - alert: BalsaTransactionStuck
+        expr: max by (job) (balsa_oldest_transaction_age_seconds) > 15 * 60
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A transaction that holds back readers has been open for {{ $value | humanizeDuration }}"
+          description: >-
+            Run balsa status to find it, then restart its producer. See
+            docs/troubleshooting.md#a-transaction-holds-back-readers
 
       # For daily backups. It also fires if there has never been one; remove it if you do not use balsa backup.
       - alert: BalsaBackupTooOld

@@ -300,6 +300,7 @@ fn problem_json(problem: &wire::Problem) -> Value {
         ("start_offset", json!(problem.start_offset)),
         ("end_offset", json!(problem.end_offset)),
         ("index", json!(problem.index)),
+        ("age_ms", json!(problem.age_ms)),
         ("detail", json!(problem.detail)),
     ];
     let unset = [Value::Null, json!(""), json!([]), json!(false)];

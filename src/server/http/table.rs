@@ -77,6 +77,7 @@ pub(super) fn text(
     table.durations("balsa_journal_sync_duration_seconds", help, &metrics.journal_syncs);
     table.standstills(metrics);
     table.compaction(metrics);
+    table.transactions(metrics);
     table.process(started);
     if let Some(figures) = figures {
         table.node(figures);
@@ -159,6 +160,15 @@ impl Table {
         self.counter("balsa_compaction_read_bytes", "Bytes that compaction passes read", work.read_bytes.get());
         let help = "Bytes that compaction passes appended again, before replication";
         self.counter("balsa_compaction_written_bytes", help, work.written_bytes.get());
+    }
+
+    fn transactions(&mut self, metrics: &Metrics) {
+        let counts = &metrics.transactions;
+        let help = "Transactions that this node committed as the coordinator";
+        self.counter("balsa_transactions_committed", help, counts.committed.get());
+        let help = "Transactions that this node aborted as the coordinator, including those that timed out";
+        self.counter("balsa_transactions_aborted", help, counts.aborted.get());
+        self.counter("balsa_transactions_timed_out", "Transactions that this node timed out", counts.timed_out.get());
     }
 
     fn durations(&mut self, name: &str, help: &str, durations: &Durations) {
@@ -261,6 +271,9 @@ impl Table {
         self.gauge("balsa_partitions_led", "Partitions that this node leads", figures.led);
         let help = "Producer sessions in the partitions that this node leads";
         self.gauge("balsa_producer_sessions", help, figures.sessions);
+        let help = "Age of the oldest transaction that holds back readers of a partition that this node leads";
+        let age = ConstGauge::new(figures.oldest_transaction_ms as f64 / 1e3);
+        self.0.register("balsa_oldest_transaction_age_seconds", help, age);
     }
 
     fn topics(&mut self, figures: &NamedFigures) {

@@ -189,6 +189,7 @@ fn figures() -> Figures {
         catalog_led: true,
         partitions: PartitionFigures {
             compaction_stuck: 77,
+            oldest_transaction_ms: 78_500,
             all: 21,
             without_leader: 22,
             without_majority: 23,
@@ -231,6 +232,9 @@ fn each_number_stands_under_its_own_name() {
     metrics.compaction.passes.add(74);
     metrics.compaction.read_bytes.add(75);
     metrics.compaction.written_bytes.add(76);
+    metrics.transactions.committed.add(79);
+    metrics.transactions.aborted.add(80);
+    metrics.transactions.timed_out.add(81);
     metrics.keys.requests[KeyOperation::Write as usize].add(66);
     metrics.keys.failures[Failure::NoQuorum as usize].add(67);
     metrics.keys.durations.add(Duration::ZERO, 68);
@@ -259,7 +263,8 @@ fn each_number_stands_under_its_own_name() {
         last_backup_age_seconds 62.5, peer_round_trip_seconds{peer="2"} 0.063, peer_clock_skew_seconds{peer="2"} -0.064,
         leader_changes_total 65, key_requests_total{operation="write"} 66, key_failures_total{reason="no_quorum"} 67,
         key_duration_seconds_count 68, compaction_passes_total 74, compaction_read_bytes_total 75,
-        compaction_written_bytes_total 76, compaction_stuck_partitions 77"#;
+        compaction_written_bytes_total 76, compaction_stuck_partitions 77, oldest_transaction_age_seconds 78.5,
+        transactions_committed_total 79, transactions_aborted_total 80, transactions_timed_out_total 81"#;
     for series in expected.replace('\n', " ").split(", ") {
         assert!(text.contains(&format!("\nbalsa_{}\n", series.trim())), "{series} is not in {text}");
     }

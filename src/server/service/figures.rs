@@ -69,6 +69,8 @@ pub struct PartitionFigures {
     pub sessions: u64,
     /// Led here, with a compaction pass that cannot continue.
     pub compaction_stuck: u64,
+    /// The age of the oldest transaction that holds back readers of one that is led here.
+    pub oldest_transaction_ms: u64,
 }
 
 /// Partitions of a topic that have a replica on this node, with their bytes on its disk.
@@ -165,6 +167,8 @@ impl Service {
                 if let (Role::Leader, MachineView::Partition(partition)) = (view.role, &view.machine) {
                     figures.led += 1;
                     figures.sessions += u64::from(partition.sessions);
+                    let age_ms = self.oldest_blocker(partition).map_or(0, |blocker| blocker.age_ms);
+                    figures.oldest_transaction_ms = figures.oldest_transaction_ms.max(age_ms);
                 }
             });
             if figures.all.is_multiple_of(PARTITIONS_PER_TURN as u64) {

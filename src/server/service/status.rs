@@ -1,6 +1,7 @@
 //! The cluster as one node sees it: nodes, partitions, leaders, tails, and what is wrong.
 
 mod problems;
+mod transactions;
 
 use super::{Problem, Service};
 use crate::client::{ClusterStatus, Leader, NodeState, NodeStatus, PartitionStatus};

@@ -34,6 +34,7 @@ impl From<Problem> for wire::Problem {
             start_offset: problem.start.map(|offset| offset.0),
             end_offset: problem.end.map(|offset| offset.0),
             index: problem.index.map(|index| index.0),
+            age_ms: problem.age_ms,
             detail: problem.detail,
         }
     }
@@ -67,6 +68,7 @@ fn from_wire(problem: wire::Problem) -> Option<Problem> {
         start: problem.start_offset.map(Offset),
         end: problem.end_offset.map(Offset),
         index: problem.index.map(LogIndex),
+        age_ms: problem.age_ms,
         detail: problem.detail,
     })
 }

@@ -71,6 +71,11 @@ const STORIES: &[Story] = &[
     ("BalsaClockSkew", &[("balsa_peer_clock_skew_seconds{peer='2'}", "0+0x9 -2+0x19 0+0x9")], [12, 16, 31]),
     ("BalsaPeerSlow", &[("balsa_peer_round_trip_seconds{peer='2'}", "0+0x9 0.5+0x19 0+0x9")], [15, 21, 31]),
     ("BalsaCompactionStuck", &[("balsa_compaction_stuck_partitions", UP_AND_DOWN)], [20, 26, 31]),
+    (
+        "BalsaTransactionStuck",
+        &[("balsa_oldest_transaction_age_seconds", "0+60x11 0+60x11 0+60x19 0+0x9")],
+        [23, 41, 45],
+    ),
     ("BalsaBackupTooOld", &[("balsa_last_backup_age_seconds", "89400+60x79 0+60x9")], [65, 75, 81]),
 ];
 

@@ -190,6 +190,14 @@ kinds! {
         text: "compaction of {log} is stuck on node {node}: {detail}",
         advice: "The partition grows until the pass continues. See docs/troubleshooting.md#compaction-is-stuck.",
     }
+    TransactionOpen = "transaction_open", NOTE.local() => {
+        text: "a transaction of {detail}, open for {age}, holds back readers of {log} at offset {start}; see `balsa \
+               transaction list`",
+    }
+    TransactionStuck = "transaction_stuck", WARNING.local() => {
+        text: "a transaction of {detail}, open for {age}, holds back readers of {log} at offset {start}; restart its \
+               producer, or discard its records with `balsa transaction abort`",
+    }
     // A kind that only a newer node knows.
     Other = "other", WARNING.local() => {
         text: "{detail}",

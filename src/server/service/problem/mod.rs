@@ -30,7 +30,8 @@ pub struct Problem {
     pub start: Option<Offset>,
     pub end: Option<Offset>,
     pub index: Option<LogIndex>,
-    /// The underlying error, as prose.
+    pub age_ms: Option<u64>,
+    /// The underlying error or the owner of a transaction, as prose.
     pub detail: String,
 }
 
@@ -71,6 +72,7 @@ impl Problem {
             start: None,
             end: None,
             index: None,
+            age_ms: None,
             detail: String::new(),
         }
     }
@@ -114,6 +116,10 @@ impl Problem {
             ("start", _) => self.start?.to_string(),
             ("end", _) => self.end?.to_string(),
             ("index", _) => self.index?.to_string(),
+            ("age", _) => match self.age_ms? / 1_000 {
+                seconds @ 0..=119 => format!("{seconds} s"),
+                seconds => format!("{} min", seconds / 60),
+            },
             ("detail", _) => self.detail.clone(),
             _ => return None,
         })

@@ -20,6 +20,7 @@ impl Problem {
             start: Some(Offset(0)),
             end: Some(Offset(9)),
             index: Some(LogIndex(10)),
+            age_ms: Some(11),
             detail: "secret {node}".into(),
         }
     }
