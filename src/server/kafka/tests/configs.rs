@@ -270,7 +270,7 @@ async fn the_settings_of_a_node_have_their_types_and_are_defaults() {
     let (_node, mut client) = with_topics().await;
     let shown = describe(&mut client, BROKER, "1", None).await.configs;
     let kinds: Vec<_> = shown.iter().map(|config| (config.config_type, config.config_source)).collect();
-    assert_eq!(kinds, [1, 2, 3, 3, 5].map(|kind| (kind, 5)));
+    assert_eq!(kinds, [1, 2, 3, 3, 5, 3].map(|kind| (kind, 5)));
 }
 
 #[tokio::test]
