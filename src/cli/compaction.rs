@@ -147,7 +147,10 @@ pub(super) async fn compact(out: &mut Out, client: &Client, topic: &str) -> Resu
     eprintln!("compacted topic {topic}: {}, {} saved", counted(passes.len() as u64, "partition"), bytes_text(saved));
     let skipped: u64 = passes.iter().map(WatchedPass::skipped).sum();
     if skipped > 0 {
-        eprintln!("skipped {} younger than the topic's --compaction-lag-min", counted(skipped, "record"));
+        eprintln!(
+            "skipped {} younger than the topic's --compaction-lag-min or than an open transaction",
+            counted(skipped, "record")
+        );
     }
     Ok(())
 }

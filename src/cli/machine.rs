@@ -182,6 +182,8 @@ impl Recording {
         while parting.is_none() && next < self.span.end {
             let Some(chunk) = chunks.try_next().await? else { break };
             let end = chunk.first.plus(chunk.count).min(self.span.end);
+            let after_gap = next.max(chunk.first).min(end);
+            (compared, next) = (if compared == next { after_gap } else { compared }, after_gap);
             while parting.is_none() && next < end {
                 let count = if next < closely { end.min(closely).0 - next.0 } else { 1 };
                 let part = Chunk { first: next, count, ..chunk.clone() };
@@ -193,6 +195,10 @@ impl Recording {
                 }
             }
             output::show(&mut shown, || format!("offset {} of {}", grouped(next.0), grouped(self.span.end.0)));
+        }
+        if parting.is_none() && compared < next {
+            parting = parts(&mut programs, compared..next, None, &mut commands)?;
+            // the log ends with a gap
         }
         output::clear(&mut shown);
         Ok((commands, parting))

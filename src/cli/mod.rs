@@ -46,6 +46,7 @@ mod start;
 mod status;
 mod tls;
 mod topic;
+mod transaction;
 mod trim;
 mod up;
 mod values;
@@ -115,6 +116,7 @@ enum CliCommand {
     Read(read::ReadArgs),
     #[command(visible_alias = "group")]
     Consumers(consumers::ConsumersArgs),
+    Transaction(transaction::TransactionArgs),
     View(view::ViewArgs),
     Machine(machine::MachineArgs),
     Kv(kv::KvArgs),
@@ -278,6 +280,7 @@ async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure
         CliCommand::Append(args) => append::run(common, args).await,
         CliCommand::Read(args) => read::run(common, args).await,
         CliCommand::Consumers(args) => consumers::run(common, args).await,
+        CliCommand::Transaction(args) => transaction::run(common, args).await,
         CliCommand::View(args) => view::run(common, args).await,
         CliCommand::Machine(args) => machine::run(common, args).await,
         CliCommand::Kv(args) => kv::run(common, args).await,

@@ -1,7 +1,7 @@
 //! Finds the last N records of a topic across all partitions, for `balsa read --last`.
 //!
 //! It reads at most N records from the end of each partition and keeps the newest by log time. Memory use is bounded by
-//! N records plus one batch. Where a partition is compacted, it first has to count records to find the Nth from the end.
+//! N records plus one batch. Where a partition has gaps, it first has to count records to find the Nth from the end.
 
 use super::exit::Failure;
 use crate::client::{Chunk, Client, ClientError, ReadFrom, Subscription, SubscriptionOptions};
@@ -15,13 +15,13 @@ use std::ops::Range;
 pub(super) struct End {
     pub(super) partition: u32,
     start: Offset,
-    /// From here to the tail, each offset has a record.
+    /// From here on, each offset has a record.
     dense_from: Offset,
-    pub(super) tail: Offset,
+    pub(super) stable: Offset,
 }
 
 impl End {
-    /// So many records before it, or where the partition starts. Compacted offsets are searched backwards, in windows
+    /// So many records before it, or where the partition starts. Offsets with gaps are searched backwards, in windows
     /// that double in size.
     pub(super) async fn back(
         &self,
@@ -30,8 +30,8 @@ impl End {
         records: u64,
         stale: bool,
     ) -> Result<Offset, ClientError> {
-        let mut from = Offset(self.tail.0.saturating_sub(records)).max(self.dense_from);
-        let (mut missing, mut width) = (records - (self.tail.0 - from.0), records);
+        let mut from = Offset(self.stable.0.saturating_sub(records)).max(self.dense_from);
+        let (mut missing, mut width) = (records - (self.stable.0 - from.0), records);
         while missing > 0 && from > self.start {
             let window = Offset(from.0.saturating_sub(width)).max(self.start)..from;
             (from, width) = (window.start, width.saturating_mul(2));
@@ -83,8 +83,8 @@ pub(super) async fn ends(
 ) -> Result<Vec<End>, ClientError> {
     let ends = partitions.iter().map(|partition| async move {
         let point = client.ask_tail((topic, *partition), stale, None).await?;
-        let (start, tail) = (Offset(point.start), Offset(point.tail));
-        Ok(End { partition: *partition, start, dense_from: Offset(point.dense_from).max(start).min(tail), tail })
+        let (start, stable) = (Offset(point.start), point.stable_offset());
+        Ok(End { partition: *partition, start, dense_from: Offset(point.dense_from).max(start).min(stable), stable })
     });
     try_join_all(ends).await
 }
@@ -100,7 +100,7 @@ pub(super) async fn newest(
     let mut kept = Kept::of(wanted);
     for end in ends {
         let from = end.back(client, topic, wanted, stale).await?;
-        end.read(client, topic, from..end.tail, stale, |chunk| kept.add(chunk)).await?;
+        end.read(client, topic, from..end.stable, stale, |chunk| kept.add(chunk)).await?;
     }
     Ok(kept.chunks())
 }

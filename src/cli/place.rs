@@ -76,14 +76,14 @@ pub(super) async fn find(
     partition: u32,
     at: ReadFrom,
 ) -> Result<(Offset, Tail), Failure> {
-    let ends = client.tail(topic, partition, false).await?;
+    let ends = client.ask_tail((topic, partition), false, None).await?;
     let offset = match at {
-        ReadFrom::Earliest => ends.start,
-        ReadFrom::Latest => ends.tail,
+        ReadFrom::Earliest => Offset(ends.start),
+        ReadFrom::Latest => ends.stable_offset(),
         ReadFrom::Offset(offset) => offset,
         ReadFrom::Time(time) => client.offset_for_time(topic, partition, time).await?,
     };
-    Ok((offset, ends))
+    Ok((offset, ends.to_tail()))
 }
 
 /// The time from 2001 to 2099 that a number would be, and its unit.

@@ -174,7 +174,7 @@ async fn open(
         stale: args.stale,
         ..SubscriptionOptions::default()
     };
-    let records = Subscription::open_sparse(client, &args.topic, options).await?;
+    let records = Subscription::open_reporting_gaps(client, &args.topic, options).await?;
     let next = |mut records: Subscription| async move { records.next().await.map(|next| (next, records)) };
     Ok(stream::unfold(records, next).boxed())
 }
@@ -185,13 +185,13 @@ async fn open_last(client: &Client, args: &ReadArgs, partitions: &[u32], last: u
     if let [end] = ends[..] {
         // With one partition nothing has to be put in order: records are printed as they are read.
         let from = end.back(client, &args.topic, last, args.stale).await?;
-        let count = if args.follow { args.count } else { Some(last.min(end.tail.0 - from.0)) };
+        let count = if args.follow { args.count } else { Some(last.min(end.stable.0 - from.0)) };
         return Ok(open(client, args, vec![end.partition], ReadFrom::Offset(from), count).await?);
     }
     let newest = newest(client, &args.topic, &ends, last, args.stale).await?;
     let mut behind = Vec::new();
     for end in ends.iter().filter(|_| args.follow) {
-        behind.push(open(client, args, vec![end.partition], ReadFrom::Offset(end.tail), args.count).await?);
+        behind.push(open(client, args, vec![end.partition], ReadFrom::Offset(end.stable), args.count).await?);
     }
     Ok(stream::iter(newest.into_iter().map(Ok)).chain(stream::select_all(behind)).boxed())
 }

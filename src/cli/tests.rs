@@ -76,7 +76,7 @@ fn options_have_the_defaults_that_scripts_rely_on() {
         ("", "output=table timeout=30s"),
         ("up", "dir=./balsa-data fault-every=5s fault-for=2s"),
         ("start", "dir=./balsa-data"),
-        ("append", "linger=2ms batch-bytes=262144"),
+        ("append", "transaction-timeout=1m linger=2ms batch-bytes=262144"),
         ("read", "from=earliest"),
         ("bench append", &format!("clients=1 in-flight=64 {load}")),
         ("bench latency", load),

@@ -24,6 +24,8 @@ pub(super) struct TrimArgs {
     /// The topic
     topic: String,
     /// The first records to keep: an offset, a time (7d is seven days ago), or latest to keep none
+    ///
+    /// latest stops before an open transaction.
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     before: String,
     /// Only this partition

@@ -77,21 +77,20 @@ impl Bookmark {
     }
 }
 
-impl Client {
-    /// Where a partition starts and ends. If there is a bookmark, the server checks it, and returns it with what it can add.
-    pub(crate) async fn tail_from(
-        &self,
-        (topic, partition): (&str, u32),
-        stale: bool,
-        bookmark: Option<Bookmark>,
-    ) -> Result<(Tail, Option<Bookmark>), ClientError> {
-        let answer = self.ask_tail((topic, partition), stale, bookmark).await?;
-        let hash = Digest::from_slice(&answer.hash).unwrap_or_default();
-        let tail = Tail { start: Offset(answer.start), tail: Offset(answer.tail), hash };
-        Ok((tail, answer.bookmark.map(Bookmark::from).or(bookmark)))
+impl wire::TailResponse {
+    pub(crate) fn to_tail(&self) -> Tail {
+        let hash = Digest::from_slice(&self.hash).unwrap_or_default();
+        Tail { start: Offset(self.start), tail: Offset(self.tail), hash }
     }
 
-    /// The full response, which also says how far the partition is compacted.
+    /// A node before 0.4.0 sends none, and has no transactions.
+    pub(crate) fn stable_offset(&self) -> Offset {
+        Offset(self.stable.unwrap_or(self.tail))
+    }
+}
+
+impl Client {
+    /// Where a partition starts and ends. If there is a bookmark, the server checks it, and returns it with what it can add.
     pub(crate) async fn ask_tail(
         &self,
         (topic, partition): (&str, u32),

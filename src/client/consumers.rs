@@ -44,6 +44,12 @@ pub struct GroupPosition {
     pub offset: Offset,
 }
 
+impl GroupPosition {
+    pub(super) fn to_wire(&self) -> wire::GroupPosition {
+        wire::GroupPosition { topic: self.topic.clone(), partition: self.partition, offset: self.offset.0 }
+    }
+}
+
 fn consumers(channel: Channel) -> ConsumersClient<Channel> {
     ConsumersClient::new(channel).max_decoding_message_size(super::STATUS_BYTES_MAX)
 }
@@ -75,12 +81,7 @@ impl Client {
     /// # Errors
     /// If somebody is in it, or a topic is not there.
     pub async fn set_positions(&self, name: &str, positions: &[GroupPosition]) -> Result<(), ClientError> {
-        let position = |position: &GroupPosition| wire::GroupPosition {
-            topic: position.topic.clone(),
-            partition: position.partition,
-            offset: position.offset.0,
-        };
-        let positions = positions.iter().map(position).collect();
+        let positions = positions.iter().map(GroupPosition::to_wire).collect();
         let request = wire::SetPositionsRequest { name: name.to_string(), positions };
         let call = |channel, request| async move { consumers(channel).set_positions(request).await };
         self.call(None, Repeat::Harmless, request, call).await.map(drop)

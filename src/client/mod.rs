@@ -6,6 +6,7 @@
 //! *did not happen* is retried until then. One that *may have happened* is retried only if that is harmless: a read, or
 //! an append in a producer session, which the log deduplicates. A [`Producer`] appends many records through pipelined
 //! streams. A [`Subscription`] reads and follows a topic across reconnects, and returns each record once.
+//! A [`LogTransaction`] appends to several partitions, all or nothing.
 //!
 //! The client decodes as little as possible: readers get batches as slices of the network buffer.
 
@@ -34,6 +35,7 @@ mod subscription;
 mod tests;
 #[cfg(not(madsim))]
 mod tls;
+mod transaction;
 mod types;
 mod verify;
 #[cfg(all(feature = "views", not(madsim)))]
@@ -60,6 +62,7 @@ pub(crate) use recovery::LogPiece;
 pub use subscription::{Chunk, ReadFrom, Subscription, SubscriptionOptions};
 #[cfg(not(madsim))]
 pub use tls::{Tls, TlsError};
+pub use transaction::{LogTransaction, TransactionStatus, TransactionalProducer};
 pub use types::{
     AppendConditions, ClusterStatus, Leader, NewTopic, NodeState, NodeStatus, Partition, PartitionStatus, Receipt,
     Session, Tail, Topic,
@@ -129,6 +132,7 @@ struct Shared {
     connections: Connections,
     options: ClientOptions,
     jitter: Jitter,
+    idle_ids: transaction::IdleIds,
 }
 
 /// Whether repeating a request that may have been done is harmless.
@@ -136,6 +140,8 @@ struct Shared {
 enum Repeat {
     /// It changes nothing, or doing it twice is doing it once.
     Harmless,
+    /// Harmless, and giving up would lose earlier work. It is retried through any node until the deadline, even in an outage.
+    Persistent,
     /// It would be done twice.
     Harmful,
 }
@@ -173,7 +179,7 @@ impl Client {
 
     fn over(connections: Connections, options: ClientOptions) -> Client {
         let jitter = Jitter::new(options.seed);
-        Client { shared: Arc::new(Shared { connections, options, jitter }) }
+        Client { shared: Arc::new(Shared { connections, options, jitter, idle_ids: Default::default() }) }
     }
 
     /// What this client was told to do.
@@ -216,7 +222,15 @@ impl Client {
     /// # Errors
     /// Whatever the server refuses; never *may have happened*.
     pub async fn tail(&self, topic: &str, partition: u32, stale: bool) -> Result<Tail, ClientError> {
-        Ok(self.tail_from((topic, partition), stale, None).await?.0)
+        Ok(self.ask_tail((topic, partition), stale, None).await?.to_tail())
+    }
+
+    /// The last stable offset, where readers end: the first offset of the oldest open transaction, or else the tail.
+    ///
+    /// # Errors
+    /// As [`Client::tail`].
+    pub async fn stable_offset(&self, topic: &str, partition: u32, stale: bool) -> Result<Offset, ClientError> {
+        Ok(self.ask_tail((topic, partition), stale, None).await?.stable_offset())
     }
 
     /// The first offset whose log timestamp is at or after `time`; the tail if nothing is that young.
@@ -379,14 +393,15 @@ impl Client {
         F: Fn(Channel, Q) -> Fut,
         Fut: Future<Output = Result<Response<T>, Status>>,
     {
-        let Shared { connections, options, jitter } = &*self.shared;
+        let Shared { connections, options, jitter, .. } = &*self.shared;
         let deadline = Deadline::after(options.timeout);
         let mut tries = Tries::default();
         loop {
             let leader = route.and_then(|(topic, partition)| connections.leader_of(topic, partition));
+            let leader = leader.filter(|_| repeat != Repeat::Persistent || tries.count == 0);
             let address = leader.clone().unwrap_or_else(|| connections.any_server(None));
             let timeout = match repeat {
-                Repeat::Harmless => {
+                Repeat::Harmless | Repeat::Persistent => {
                     (options.attempt_timeout * 3_u32.pow(tries.silences.min(5))).min(deadline.remaining())
                 }
                 Repeat::Harmful => deadline.remaining(),
@@ -417,7 +432,8 @@ impl Client {
             connections.next_turn(&address);
             tries.note(&address, error);
             let unreachable = tries.none_reached() && !connections.are_under_way();
-            let hopeless = unreachable || tries.without_quorum(connections.servers().len());
+            let hopeless =
+                repeat != Repeat::Persistent && (unreachable || tries.without_quorum(connections.servers().len()));
             if deadline.passed() || (hopeless && deadline.elapsed() >= options.unreachable_timeout) {
                 return Err(tries.give_up(deadline.elapsed()));
             }

@@ -1,7 +1,7 @@
 //! Reads a topic from any position, to its end or indefinitely, across reconnects and without losing or repeating a record.
 //!
 //! Each partition has one reader. It resolves the start position to an offset once, and after any failure resumes at
-//! the next offset. A compacted topic has gaps, which the server declares through a response's `next_offset`. Any other
+//! the next offset. Compaction and transactions leave gaps, which the server declares through a response's `next_offset`. Any other
 //! gap is a server bug and is reported as an error. A reader resumes with a [`Bookmark`], so it fails instead of
 //! continuing in a different log history. Read-ahead is limited to [`ANSWERS_AHEAD`] responses.
 
@@ -30,7 +30,7 @@ const TERM_STEP_OF_A_RECOVERY: i32 = 500;
 pub enum ReadFrom {
     /// The first record there is.
     Earliest,
-    /// The first record appended from now on.
+    /// The first record that becomes visible from now on: the last stable offset.
     Latest,
     /// This offset.
     Offset(Offset),
@@ -68,7 +68,7 @@ impl Default for SubscriptionOptions {
     }
 }
 
-/// A batch, or what was asked for of it. Its offsets are consecutive; a compacted topic has gaps between chunks.
+/// A batch, or what was asked for of it. Its offsets are consecutive; compaction and transactions leave gaps between chunks.
 /// Only [`Subscription::open_sparse`] returns chunks with gaps inside.
 #[derive(Clone, Debug)]
 pub struct Chunk {
@@ -95,7 +95,7 @@ impl Chunk {
 /// A chunk, with what the server said about its place in the log.
 #[derive(Debug)]
 #[cfg_attr(any(madsim, not(feature = "views")), allow(dead_code))]
-pub(super) struct Received {
+pub(crate) struct Received {
     pub chunk: Chunk,
     /// After the chunk.
     pub bookmark: Bookmark,
@@ -103,6 +103,8 @@ pub(super) struct Received {
     pub compacted_through: Offset,
     /// Tombstones below it may have been gone when the chunk was read.
     pub tombstone_horizon: Offset,
+    /// A gap from here on contains only markers and aborted records, so every reader finds the same one.
+    pub cleaned_up_to: Offset,
 }
 
 /// The options that [`SubscriptionOptions`] does not have.
@@ -145,6 +147,17 @@ impl Subscription {
         options: SubscriptionOptions,
     ) -> Result<Subscription, ClientError> {
         let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: false, is_sparse: options.count_max.is_none() };
+        Subscription::start(client, (topic, None), (options, BTreeMap::new()), mode).await
+    }
+
+    /// Like [`Subscription::open_sparse`]. A gap at the end of the log, such as a transaction's marker, arrives as an empty chunk.
+    #[cfg(not(madsim))]
+    pub(crate) async fn open_reporting_gaps(
+        client: &Client,
+        topic: &str,
+        options: SubscriptionOptions,
+    ) -> Result<Subscription, ClientError> {
+        let mode = Mode { answers_ahead: ANSWERS_AHEAD, reports_gaps: true, is_sparse: options.count_max.is_none() };
         Subscription::start(client, (topic, None), (options, BTreeMap::new()), mode).await
     }
 
@@ -228,7 +241,7 @@ impl Subscription {
         Some(self.receive().await?.map(|received| received.chunk))
     }
 
-    pub(super) async fn receive(&mut self) -> Option<Result<Received, ClientError>> {
+    pub(crate) async fn receive(&mut self) -> Option<Result<Received, ClientError>> {
         if self.left == Some(0) {
             return None;
         }
@@ -328,7 +341,7 @@ impl Reader {
         self.next = match self.options.from {
             ReadFrom::Offset(offset) => offset,
             ReadFrom::Earliest => self.client.tail(topic, partition, self.options.stale).await?.start,
-            ReadFrom::Latest => self.client.tail(topic, partition, self.options.stale).await?.tail,
+            ReadFrom::Latest => self.client.stable_offset(topic, partition, self.options.stale).await?,
             ReadFrom::Time(time) => self.client.offset_for_time(topic, partition, time).await?,
         };
         if self.bookmark.offset != self.next {
@@ -431,7 +444,9 @@ impl Reader {
     fn take_all(&mut self, address: &str, answer: wire::ReadResponse) -> Result<Vec<Received>, ClientError> {
         let compacted_through = Offset(answer.compacted_through);
         let tombstone_horizon = Offset(answer.tombstone_horizon);
-        let received = |chunk, bookmark| Received { chunk, bookmark, compacted_through, tombstone_horizon };
+        let cleaned_up_to = Offset(answer.cleaned_up_to);
+        let received =
+            |chunk, bookmark| Received { chunk, bookmark, compacted_through, tombstone_horizon, cleaned_up_to };
         let covered = Offset(answer.next_offset);
         let mut chunks = Vec::with_capacity(answer.batches.len());
         for batch in answer.batches {

@@ -150,9 +150,9 @@ impl Cluster {
         &self.names[topic as usize]
     }
 
-    /// Refuses a chunk of the log that follows a gap: copies that applied the missing commands have another state.
-    fn check_continues(&self, expected: Offset, chunk: &Chunk) -> Result<(), ClientError> {
-        if chunk.first == expected {
+    /// Refuses a chunk of the log that follows a gap of compaction: copies that applied the missing commands have another state.
+    fn check_continues(&self, expected: Offset, chunk: &Chunk, cleaned_up_to: Offset) -> Result<(), ClientError> {
+        if chunk.first == expected || expected >= cleaned_up_to {
             return Ok(());
         }
         *lock(&self.gap) = Some(expected..chunk.first);
@@ -188,8 +188,8 @@ impl Surroundings for Cluster {
         // A query must not be answered from a state that the log no longer leads to.
         let bookmark = lock(&self.last_read).filter(|_| topic == Topic::Log).map(|(_, bookmark)| bookmark);
         let dense_from = self.gap().filter(|_| topic == Topic::Log).map_or(Offset::ZERO, |gap| gap.end);
-        let tail = self.client.tail_from((self.name(topic), 0), false, bookmark);
-        tail.map_ok(move |(span, _)| span.start.max(dense_from)..span.tail).boxed()
+        let tail = self.client.ask_tail((self.name(topic), 0), false, bookmark);
+        tail.map_ok(move |ends| Offset(ends.start).max(dense_from)..ends.stable_offset()).boxed()
     }
 
     fn gap(&self) -> Option<Range<Offset>> {
@@ -197,15 +197,17 @@ impl Surroundings for Cluster {
     }
 
     fn follow(&self, topic: Topic, from: Offset) -> BoxStream<'_, Result<Chunk, ClientError>> {
-        let known = lock(&self.last_read).filter(|(first, after)| *first < from && from <= after.offset);
+        let known = lock(&self.last_read)
+            .filter(|(first, after)| from == after.offset || (*first < from && from < after.offset));
         let bookmarks = known.map(|(_, after)| (0, after.moved(from, after.hash))).into_iter().collect();
         let (partitions, first, from) = (Some(vec![0]), from, ReadFrom::Offset(from));
         let options =
             SubscriptionOptions { partitions, from, follow: true, silence: SILENCE, ..SubscriptionOptions::default() };
         let next = move |(mut records, expected): (Subscription, Offset)| async move {
-            let Some(chunk) = records.next().await.transpose()? else { return Ok(None) };
+            let Some(received) = records.receive().await.transpose()? else { return Ok(None) };
+            let chunk = received.chunk;
             if topic == Topic::Log {
-                self.check_continues(expected, &chunk)?;
+                self.check_continues(expected, &chunk, received.cleaned_up_to)?;
                 *lock(&self.last_read) = records.bookmark(0).map(|after| (chunk.first, after));
             }
             let end = chunk.first.plus(chunk.count);
@@ -217,7 +219,7 @@ impl Surroundings for Cluster {
                 Subscription::open_pinned(&self.client, self.name(topic), &self.setting.topic_id, options, bookmarks)
                     .boxed()
             }
-            Topic::Snapshots => Subscription::open(&self.client, self.name(topic), options).boxed(),
+            Topic::Snapshots => Subscription::open_reporting_gaps(&self.client, self.name(topic), options).boxed(),
         };
         opened.map_ok(move |records| stream::try_unfold((records, first), next)).try_flatten_stream().boxed()
     }

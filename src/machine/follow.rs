@@ -137,6 +137,7 @@ impl<M: StateMachine> Shared<M> {
                 Step::Answered(None, _) | Step::Nothing => {}
             }
         }
+        applier.next = applier.next.max(chunk.first); // an empty chunk passes a transaction's marker
         self.tell(&applier);
         Ok(())
     }
@@ -207,7 +208,7 @@ pub(crate) async fn first_fitting(
             continue;
         }
         let chunk = world.follow(Topic::Log, offset).try_next().await?.ok_or(ClientError::Closed)?;
-        let entry = chunk.records().next().map(|record| Entry::from(&record));
+        let entry = chunk.records().next().filter(|record| record.offset == offset).map(|record| Entry::from(&record));
         if matches!(entry, Some(Entry::Note(Note::Checkpoint { .. }))) && chunk.timestamp.0 == snapshot.head.time {
             return Ok(Some(snapshot));
         }

@@ -36,11 +36,11 @@ pub(crate) trait Surroundings: Send + Sync + 'static {
 
     /// Appends a batch and tells its offset. It tries again only what did not happen.
     fn append(&self, topic: Topic, batch: Bytes) -> BoxFuture<'_, Result<Offset, ClientError>>;
-    /// Start and tail, linearizable.
+    /// The start and the last stable offset, linearizable.
     fn span(&self, topic: Topic) -> BoxFuture<'_, Result<Range<Offset>, ClientError>>;
     /// Records from an offset on, without end. Nothing follows an error.
     fn follow(&self, topic: Topic, from: Offset) -> BoxStream<'_, Result<Chunk, ClientError>>;
-    /// The last gap that `follow` has found in the log. All offsets below its end count as trimmed from then on.
+    /// The last gap of compaction that `follow` has found in the log. All offsets below its end count as trimmed from then on.
     fn gap(&self) -> Option<Range<Offset>> {
         None
     }

@@ -498,6 +498,7 @@ async fn reflection_lists_what_is_served_and_nothing_else_in_both_its_versions()
         "balsa.v1.Producers",
         "balsa.v1.Records",
         "balsa.v1.Topics",
+        "balsa.v1.Transactions",
         "grpc.health.v1.Health",
         "grpc.reflection.v1.ServerReflection",
         "grpc.reflection.v1alpha.ServerReflection",

@@ -134,6 +134,11 @@ impl<'a> Feed<'a> {
         RecordRef { key: item.key.or(self.key), value: item.value, headers, timestamp }
     }
 
+    /// The partition that `--partition` or the item itself names.
+    pub(super) fn named_partition(&self, item: &Item<'_>) -> Option<u32> {
+        self.partition.or(item.extra.and_then(|extra| extra.partition_kept))
+    }
+
     pub(super) fn count_sent(&mut self, item: &Item<'_>) {
         self.sent += 1;
         self.bytes += item.len() as u64;
@@ -142,8 +147,7 @@ impl<'a> Feed<'a> {
     pub(super) async fn send(&mut self, producer: &Producer, item: &Item<'_>) -> Result<(), End> {
         let headers = item.headers();
         let record = self.record(item, &headers);
-        let kept = item.extra.and_then(|extra| extra.partition_kept);
-        let partition = self.partition.or(kept).or_else(|| match record.key {
+        let partition = self.named_partition(item).or_else(|| match record.key {
             Some(key) => Some(partition_of_key(key, self.partitions)),
             None if self.in_turn => Some(((self.records - 1) % u64::from(self.partitions.max(1))) as u32),
             None => None,
@@ -155,7 +159,13 @@ impl<'a> Feed<'a> {
                 return Ok(());
             }
         }
-        match producer.send(Outgoing { partition, record }).await {
+        let result = producer.send(Outgoing { partition, record }).await;
+        self.count_result(item, result)
+    }
+
+    /// Counts an item that the client has accepted. Otherwise the input ends.
+    pub(super) fn count_result(&mut self, item: &Item<'_>, result: Result<(), ClientError>) -> Result<(), End> {
+        match result {
             Ok(()) => {
                 self.count_sent(item);
                 Ok(())

@@ -6,6 +6,7 @@
 //! With `--session NAME`, records that an earlier run appended are skipped. Partitioning depends only on the input, so
 //! the n-th record routed to a partition is the n-th record of that partition's session.
 
+mod atomic;
 mod expecting;
 mod feed;
 mod file_progress;
@@ -36,6 +37,8 @@ use tokio::sync::Notify;
 const GRACE: Duration = Duration::from_secs(2);
 /// How long the end waits for its session to be closed.
 const CLOSE: Duration = Duration::from_millis(500);
+/// The arguments that do not apply to a transaction.
+const NOT_ATOMIC: [&str; 6] = ["record", "expected_offset", "fence", "session", "linger", "batch_bytes"];
 
 /// Append records to a topic
 #[derive(Debug, Args)]
@@ -53,6 +56,8 @@ Examples:
                        splits each line into key and value at the first =
   balsa append access --session import-7 < access.log
                        may be run again: nothing is appended twice
+  balsa append orders --atomic < batch.jsonl
+                       all lines or none, over all partitions
   balsa read users -o json | balsa append copy --json --keep-partitions
                        copies a topic: keys, headers, nulls and all bytes
   balsa append users --json '{\"key\":\"anna\",\"value\":null}'
@@ -106,6 +111,23 @@ pub(super) struct AppendArgs {
     /// A second run with the same name and input skips the records that are already appended.
     #[arg(long, value_name = "NAME", conflicts_with = "record")]
     session: Option<String>,
+    /// Append all lines or none, in one transaction
+    ///
+    /// It commits at the end of the input, even if the program that wrote the input has failed. A bad line or Ctrl-C
+    /// aborts it. Readers of its partitions wait until it ends.
+    #[arg(long, conflicts_with_all = NOT_ATOMIC)]
+    atomic: bool,
+    /// With --atomic, abort after this time; at most 1h
+    ///
+    /// It counts from when the first records are sent. If the command is killed, readers wait this long.
+    #[arg(long, requires = "atomic", conflicts_with_all = NOT_ATOMIC, hide_short_help = true)]
+    #[arg(value_name = "TIME", default_value = "1m", value_parser = values::duration)]
+    transaction_timeout: Duration,
+    /// With --atomic, use this transactional id [default: a new one, balsa-...]
+    ///
+    /// An unfinished run with the same id is aborted.
+    #[arg(long, requires = "atomic", conflicts_with_all = NOT_ATOMIC, hide_short_help = true, value_name = "ID")]
+    transactional_id: Option<String>,
     /// Wait this long to fill a batch
     ///
     /// A number without a unit means milliseconds.
@@ -124,11 +146,18 @@ pub(super) async fn run(common: &Common, args: AppendArgs) -> Result<(), Failure
     match (&args.record, args.expected_offset) {
         (Some(record), _) => append_one(common, &args, &client, record).await,
         (None, Some(expected)) => append_expecting(common, &args, &client, Offset(expected)).await,
+        (None, None) if args.atomic => atomic::append_atomically(common, &args, &client).await,
         (None, None) => append_input(common, &args, &client).await,
     }
 }
 
 impl AppendArgs {
+    fn prompt(&self) {
+        if std::io::stdin().is_terminal() {
+            eprintln!("type records{}; press Ctrl-D to finish", if self.json { " as JSON" } else { ", one per line" });
+        }
+    }
+
     fn json_rules(&self, partitions: u32) -> JsonRules {
         JsonRules { partitions_kept: self.keep_partitions.then_some(partitions), repeatable: self.session.is_some() }
     }
@@ -167,9 +196,7 @@ impl AppendArgs {
 }
 
 async fn append_input(common: &Common, args: &AppendArgs, client: &Client) -> Result<(), Failure> {
-    if std::io::stdin().is_terminal() {
-        eprintln!("type records{}; press Ctrl-D to finish", if args.json { " as JSON" } else { ", one per line" });
-    }
+    args.prompt();
     let options = ProducerOptions {
         linger: Duration::from_millis(args.linger),
         batch_bytes: args.batch_bytes as usize,

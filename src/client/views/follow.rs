@@ -32,7 +32,7 @@ type Read = Result<Received, ViewError>;
 #[derive(Clone, Default)]
 pub(super) struct Progress {
     pub state: State,
-    /// How many gaps it has passed since it was opened.
+    /// How many gaps of compaction it has passed since it was opened.
     pub gaps: u64,
     /// The reason why it stopped.
     pub failure: Option<Arc<ViewError>>,

@@ -187,7 +187,7 @@ impl View {
 
     /// Waits until the view has reached these ends. Returns how many gaps it has passed by then.
     async fn reach(&self, ends: &[Extent]) -> Result<u64, ViewError> {
-        let wanted: Vec<(u32, Offset)> = (0..).zip(ends.iter().map(|end| end.tail)).collect();
+        let wanted: Vec<(u32, Offset)> = (0..).zip(ends.iter().map(|end| end.stable)).collect();
         let mut progress = self.progress.clone();
         let reached = match progress.wait_for(|now| now.failure.is_some() || now.has_reached(&wanted)).await {
             Ok(now) => now.failure.clone().map_or(Ok(now.gaps), Err),
@@ -253,7 +253,7 @@ async fn newest(client: &Client, name: &str) -> Result<Topic, ClientError> {
 /// A partition as the server has it.
 struct Extent {
     start: Offset,
-    tail: Offset,
+    stable: Offset,
     tombstone_horizon: Offset,
     /// The view's bookmark, as the server has checked it.
     bookmark: Bookmark,
@@ -267,7 +267,7 @@ async fn tails(client: &Client, topic: &Topic, state: &State) -> Result<Vec<Exte
             Ok(answer) if answer.tail < given.offset.0 => Err(other_history()), // a node before 0.4.0 checks nothing
             Ok(answer) => Ok(Extent {
                 start: Offset(answer.start),
-                tail: Offset(answer.tail),
+                stable: answer.stable_offset(),
                 tombstone_horizon: Offset(answer.tombstone_horizon),
                 bookmark: answer.bookmark.map_or(given, Bookmark::from),
             }),

@@ -54,7 +54,8 @@ impl<F: Fold> Table<F> {
         let Chunk { partition, first, .. } = received.chunk;
         // A partition that was added later is read from offset 0, even if its first records are gone.
         let span = self.state.partitions.entry(partition).or_insert(Span { from: Offset::ZERO, next: Offset::ZERO });
-        self.gaps += u64::from(first > span.next);
+        // Counting markers too would keep `reach_end` from returning while transactions continue.
+        self.gaps += u64::from(first.min(received.cleaned_up_to) > span.next);
         if span.from == span.next && received.compacted_through > Offset::ZERO {
             self.state.compacted_before.insert(partition, received.compacted_through);
         }

@@ -130,7 +130,8 @@ async fn each_topic_is_asked_by_its_name_and_its_end_of_a_majority() {
             "Read # offset=1 follow=true bookmark={offset=1} accepts_gaps=true",
         ];
         let of_topic = format!("topic={name}");
-        assert_eq!(server.asked(&of_topic)[..4], expected.map(|request| request.replace('#', &of_topic)));
+        let asked = server.asked(&of_topic).into_iter().map(|it| it.replace(" accepts_sparse_batches=true", ""));
+        assert_eq!(Vec::from_iter(asked.take(4)), expected.map(|request| request.replace('#', &of_topic)));
     }
 }
 
@@ -177,7 +178,8 @@ async fn a_copy_without_a_later_snapshot_stops_at_a_gap_wherever_it_is() {
     for (batches, removed) in
         [(r#"{batch="1@1: 6 7"}"#, 0), (r#"{batch="0@1: 5"} {batch="2@1: 7"}"#, 1), (r#"{batch="0@1: 5 6"}"#, 2)]
     {
-        let rules = format!("Tail topic=m: tail=3\nRead topic=m: batches=[{batches}] next_offset=3 ; hang");
+        let rules =
+            format!("Tail topic=m: tail=3\nRead topic=m: batches=[{batches}] next_offset=3 cleaned_up_to=3 ; hang");
         let (_, client) = scripted(&rules, PATIENCE).await;
         let (kind, message) = open(&client, MachineOptions::default()).await.err().unwrap();
         assert_eq!(kind, ErrorKind::Snapshot);
@@ -187,7 +189,9 @@ async fn a_copy_without_a_later_snapshot_stops_at_a_gap_wherever_it_is() {
 
 #[tokio::test]
 async fn the_log_counts_as_trimmed_to_the_end_of_a_gap() {
-    let (_, client) = scripted("Tail: tail=9\nRead: batches=[{batch=\"4@1: 5\"}] next_offset=5 ; hang", PATIENCE).await;
+    let (_, client) =
+        scripted("Tail: tail=9\nRead: batches=[{batch=\"4@1: 5\"}] next_offset=5 cleaned_up_to=5 ; hang", PATIENCE)
+            .await;
     let cluster = Cluster::new(&client, &client.describe_topic("m").await.unwrap());
     let refused = cluster.follow(Topic::Log, Offset(1)).try_next().await.unwrap_err();
     assert_eq!(refused.reason(), Some(Reason::OffsetTrimmed));

@@ -14,7 +14,7 @@ use tonic::{Request, Response};
 impl GrpcService {
     /// The route to the group coordinator; `None` if this node is the coordinator, or the request was already
     /// forwarded.
-    async fn coordinator<T>(&self, request: &Request<T>) -> Result<Option<Hop>, ServiceError> {
+    pub(super) async fn coordinator<T>(&self, request: &Request<T>) -> Result<Option<Hop>, ServiceError> {
         match is_passed_on(request) {
             true => Ok(None),
             false => self.service.coordinator_elsewhere().await,

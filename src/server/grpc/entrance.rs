@@ -5,7 +5,7 @@ use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::{
     access_server::AccessServer, cluster_server::ClusterServer, consumers_server::ConsumersServer,
     log_server::LogServer, nodes_server::NodesServer, producers_server::ProducersServer, records_server::RecordsServer,
-    topics_server::TopicsServer,
+    topics_server::TopicsServer, transactions_server::TransactionsServer,
 };
 use crate::server::arrival::Port;
 use crate::server::rpc::deadline::Expiry;
@@ -20,7 +20,7 @@ use tonic::Status;
 
 /// The services that [`routes`] adds.
 #[cfg(not(madsim))]
-pub const SERVICES: [&str; 8] = [
+pub const SERVICES: [&str; 9] = [
     <AccessServer<GrpcService> as NamedService>::NAME,
     <TopicsServer<GrpcService> as NamedService>::NAME,
     <LogServer<GrpcService> as NamedService>::NAME,
@@ -29,6 +29,7 @@ pub const SERVICES: [&str; 8] = [
     <ClusterServer<GrpcService> as NamedService>::NAME,
     <NodesServer<GrpcService> as NamedService>::NAME,
     <ConsumersServer<GrpcService> as NamedService>::NAME,
+    <TransactionsServer<GrpcService> as NamedService>::NAME,
 ];
 
 /// Adds all services to what else is at a port.
@@ -47,6 +48,7 @@ pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
         .add_service(guarded!(ClusterServer))
         .add_service(guarded!(NodesServer))
         .add_service(guarded!(ConsumersServer))
+        .add_service(guarded!(TransactionsServer))
         .add_service(guarded!(AccessServer))
 }
 

@@ -97,6 +97,7 @@ impl wire::log_server::Log for GrpcService {
             Some(given) => Some(self.service.check_bookmark(&target, given.into(), point).await?.to_wire()),
             None => None,
         };
+        let stable = self.service.stable_offset(&target, point).await?;
         let compaction = self.service.compaction_marks(&target);
         Ok(Response::new(wire::TailResponse {
             bookmark,
@@ -106,7 +107,8 @@ impl wire::log_server::Log for GrpcService {
             leader: self.service.leader(&target).map(encode::leader),
             compacted_through: compaction.through.0,
             tombstone_horizon: compaction.horizon.0,
-            dense_from: self.service.compaction_of(&target).map_or(0, |compaction| compaction.clean.0),
+            dense_from: if self.service.has_had_transactions(&target) { point.tail.0 } else { compaction.clean.0 },
+            stable: Some(stable.0),
         }))
     }
 
@@ -200,6 +202,7 @@ fn read_response(answer: Result<ReadAnswer, ServiceError>) -> Result<wire::ReadR
         leader,
         bookmark: bookmark.map(Bookmark::to_wire),
         next_offset: next.0,
+        cleaned_up_to: compaction.clean.0,
         compacted_through: compaction.through.0,
         tombstone_horizon: compaction.horizon.0,
     })

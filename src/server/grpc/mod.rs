@@ -14,6 +14,7 @@ mod nodes;
 mod producers;
 mod records;
 mod topics;
+mod transactions;
 
 pub use entrance::routes;
 #[cfg(not(madsim))]

@@ -7,7 +7,7 @@ use crate::batch::{BatchError, PackedError};
 use crate::client::Leader;
 use crate::common::limits::ERROR_TEXT_BYTES_MAX;
 use crate::common::metrics::Failure;
-use crate::common::results::{KeysRejection, Rejection};
+use crate::common::results::{KeysRejection, Rejection, TransactionRejection};
 use crate::common::wire;
 use crate::server::hop::Lost;
 use crate::server::service::{Cause, ServiceError};
@@ -220,6 +220,13 @@ fn of_rejection(rejection: &Rejection) -> Row {
         Rejection::NotFound => (Code::NotFound, Reason::UnknownTopic, 0, 0),
         Rejection::Conflict { wanted, actual } => (Code::FailedPrecondition, Reason::InvalidArgument, wanted, actual),
         Rejection::Keys(rejection) => (Code::FailedPrecondition, of_keys(rejection), 0, 0),
+        Rejection::Transaction(rejection) => match rejection {
+            TransactionRejection::Fenced | TransactionRejection::UnknownProducer => {
+                (Code::FailedPrecondition, Reason::Fenced, 0, 0)
+            }
+            TransactionRejection::InvalidState => (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0),
+            TransactionRejection::Concurrent | TransactionRejection::Stale => of_failure(Failure::Overloaded),
+        },
     }
 }
 

@@ -226,6 +226,21 @@ async fn a_view_is_rebuilt_if_tombstones_are_gone_above_both_its_offset_and_the_
 }
 
 #[tokio::test]
+async fn a_view_that_passes_the_marker_of_a_transaction_waits_for_nothing_later() {
+    let (dir, (server, client)) = (Scratch::new("view-marker"), scripted(TOPIC).await);
+    server.on("Read: refuse NO_LEADER");
+    let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
+    server.forget_requests();
+    server.on("Tail: tail=9 stable=2 | tail=9");
+    let serve = async {
+        wait_until("a request for the end", || ready(server.asked("Tail").pop())).await;
+        server.on(r#"Read offset=0: batches=[{batch="0@1: a=1"}] next_offset=2 ; hang"#);
+    };
+    tokio::join!(in_time(view.reach_end()), serve).0.unwrap();
+    assert_eq!(entries(&view), ["a=1"]);
+}
+
+#[tokio::test]
 async fn a_view_that_passes_a_gap_on_its_way_to_the_end_also_waits_for_the_records_that_caused_it() {
     let (dir, (server, client)) = (Scratch::new("view-overtaken"), scripted(TOPIC).await);
     server.on("Read: refuse NO_LEADER");
@@ -234,7 +249,7 @@ async fn a_view_that_passes_a_gap_on_its_way_to_the_end_also_waits_for_the_recor
     server.on("Tail: tail=2 | tail=3");
     let serve = async {
         for (tails, rule) in [
-            (1, r#"Read offset=0: batches=[{batch="1@1: b=1"}] next_offset=2 ; break"#),
+            (1, r#"Read offset=0: batches=[{batch="1@1: b=1"}] next_offset=2 cleaned_up_to=2 ; break"#),
             (2, r#"Read offset=2: batches=[{batch="2@1: a=2"}] next_offset=3 ; hang"#),
         ] {
             wait_until("a request for the end", || ready((server.asked("Tail").len() >= tails).then_some(()))).await;

@@ -11,7 +11,6 @@ use crate::common::wire::{self, log_client::LogClient, records_client::RecordsCl
 use crate::server::hop::Hop;
 use crate::server::service::{Service, Target};
 use crate::storage::segments::ReadBatch;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
@@ -34,8 +33,16 @@ pub(super) struct Partitions {
 pub(super) struct Found {
     /// Whole batches: the first may begin before the offset that was wanted.
     pub batches: Vec<ReadBatch>,
-    /// Where to continue. An offset below it that is in no batch was removed by compaction.
+    /// Where to continue. An offset below it that is in no batch is a gap.
     pub next: Offset,
+    /// The last stable offset.
+    pub tail: Offset,
+}
+
+pub(super) struct Bounds {
+    pub start: Offset,
+    /// Where readers end.
+    pub stable: Offset,
     pub tail: Offset,
 }
 
@@ -99,17 +106,17 @@ impl Partitions {
         Ok((target, hop))
     }
 
-    /// From its start to its tail.
-    pub async fn offsets(&self, partition: u32, stale: bool) -> Result<Range<Offset>, Status> {
+    pub async fn offsets(&self, partition: u32, stale: bool) -> Result<Bounds, Status> {
         let (target, hop) = self.find(partition).await?;
         let Some(hop) = hop else {
             let point = self.service.tail(&target, stale).await?;
-            return Ok(point.start..point.tail);
+            let stable = self.service.stable_offset(&target, point).await?;
+            return Ok(Bounds { start: point.start, stable, tail: point.tail });
         };
         let request = wire::TailRequest { topic: self.topic.to_string(), partition, stale, bookmark: None };
         let point = hop.call(request, |channel, asked| async move { LogClient::new(channel).tail(asked).await });
         let point = point.await??.into_inner();
-        Ok(Offset(point.start)..Offset(point.tail))
+        Ok(Bounds { start: Offset(point.start), stable: point.stable_offset(), tail: Offset(point.tail) })
     }
 
     pub async fn offset_for_time(&self, partition: u32, time: TimestampMs) -> Result<Offset, Status> {

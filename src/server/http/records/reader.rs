@@ -68,7 +68,7 @@ impl Reader {
     }
 
     pub async fn run(mut self, sink: &Sink) -> Result<(), Status> {
-        // In a compacted topic this is an upper bound: an exact count would read everything twice.
+        // In a topic with gaps this is an upper bound: an exact count would read everything twice.
         let offsets: u64 = self.spans.iter().map(|span| span.end.0 - span.next.0).sum();
         let records = offsets.min(self.wanted.pick.map_or(u64::MAX, Pick::count));
         self.tell("start", json!({"records": records}));
@@ -196,8 +196,8 @@ impl Reader {
         let Span { partition, next, end, may_start_later, .. } = self.spans[place];
         // What was there at the start was asked for.
         if self.wanted.skips && next >= end {
-            let tail = self.partitions.offsets(partition, true).await?.end;
-            self.skip_to(place, Offset(tail.0.saturating_sub(newest)));
+            let stable = self.partitions.offsets(partition, true).await?.stable;
+            self.skip_to(place, Offset(stable.0.saturating_sub(newest)));
         }
         let next = self.spans[place].next;
         match self.partitions.fetch(partition, next).await {
@@ -208,7 +208,7 @@ impl Reader {
                 }
                 // Otherwise the replica has yet to come as far as the one that was read before.
                 self.skip_to(place, kept.start);
-                Ok(Found { batches: Vec::new(), next, tail: kept.end })
+                Ok(Found { batches: Vec::new(), next, tail: kept.stable })
             }
             found => found,
         }

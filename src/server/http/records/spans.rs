@@ -22,7 +22,7 @@ pub(super) struct Span {
     /// The Raft group whose offsets these are.
     pub group: GroupId,
     pub next: Offset,
-    /// Of a stream that follows: the tail when it began.
+    /// Of a stream that follows: the last stable offset when it began.
     pub end: Offset,
     /// Nobody asked for `next` by number, and nothing was read yet: a trim may move it.
     pub may_start_later: bool,
@@ -137,29 +137,32 @@ async fn span_of(
     let needs_tail = wanted.until.is_some() || wanted.pick.is_some() || from == ReadFrom::Latest;
     let mut kept = partitions.offsets(partition, wanted.stale || !needs_tail).await?;
     if let ReadFrom::Offset(offset) = from {
-        if offset > kept.end {
+        if offset > kept.tail {
             kept = partitions.offsets(partition, false).await?;
         }
-        if offset > kept.end {
-            let why =
-                format!("{}/{partition} ends at offset {}; offset {offset} does not exist", partitions.topic, kept.end);
+        if offset > kept.tail {
+            let why = format!(
+                "{}/{partition} ends at offset {}; offset {offset} does not exist",
+                partitions.topic, kept.tail
+            );
             return Err(Status::out_of_range(why));
         }
         if offset < kept.start && !wanted.skips {
             return Err(trimmed(partitions, partition, offset, kept.start));
         }
     }
-    let mut offsets = [kept.start, kept.end];
+    let mut offsets = [kept.start, kept.stable];
     for (offset, place) in offsets.iter_mut().zip([from, until]) {
         *offset = match place {
             ReadFrom::Earliest => kept.start,
-            ReadFrom::Latest => kept.end,
-            ReadFrom::Offset(offset) => offset.min(kept.end).max(kept.start),
+            ReadFrom::Latest => kept.stable,
+            ReadFrom::Offset(offset) => offset.min(kept.tail).max(kept.start),
             ReadFrom::Time(time) => partitions.offset_for_time(partition, time).await?,
         };
     }
     let ([next, end], may_start_later) = (offsets, matches!(from, ReadFrom::Earliest | ReadFrom::Time(_)));
-    Ok(Span { partition, group, next, end: end.max(next), may_start_later, hash: None })
+    // A later end would wait for an open transaction.
+    Ok(Span { partition, group, next, end: end.min(kept.stable).max(next), may_start_later, hash: None })
 }
 
 pub(super) fn trimmed(partitions: &Partitions, partition: u32, wanted: Offset, start: Offset) -> Status {
@@ -195,7 +198,7 @@ async fn narrow(partitions: &Partitions, spans: &mut [Span], pick: Pick) -> Resu
     Ok(())
 }
 
-/// The first or last records within some offsets of a partition. Compaction leaves fewer records than offsets, so the
+/// The first or last records within some offsets of a partition. Gaps leave fewer records than offsets, so the
 /// last ones are searched backwards, in windows that double in size.
 async fn runs(
     partitions: &Partitions,

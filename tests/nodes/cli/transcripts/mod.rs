@@ -35,7 +35,7 @@ const TRANSCRIPTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/nodes/cli/
 const READS: &str =
     "DescribeTopic ListTopics MeasureTopics Tail OffsetForTime Read Status WatchCatalog Verify ListNodes \
     ListGroups DescribeGroup DescribeAccess ListRefusals Range Watch OpenSession CloseSession LeaseKeepAlive \
-    DescribeCompaction";
+    DescribeCompaction ListTransactions DescribeTransaction";
 
 macro_rules! transcripts {
     ($($name:ident),*) => {$(
@@ -67,6 +67,7 @@ transcripts!(
     status,
     terminal,
     topics,
+    transactions,
     view
 );
 
