@@ -112,13 +112,16 @@ public class Transactions {
     String member = joined.memberId();
     int generation = joined.generationId();
     Supplier<TxnOffsetCommitRequestData> valid = () -> it.offset(TOPIC, 9, "").setMemberId(member).setGenerationIdOrMemberEpoch(generation);
-    say("a member during a rebalance", commit(4, valid.get()));
     ask(3, new SyncGroupRequestData().setGroupId(GROUP).setMemberId(member).setGenerationId(generation));
     say("a member", commit(4, valid.get()));
     say("no member", commit(4, it.offset(TOPIC, 9, "")));
     say("an unknown member", commit(4, valid.get().setMemberId("gone")));
     say("a replaced member", commit(4, valid.get().setMemberId("gone").setGroupInstanceId("one")));
     for (int other : new int[] {-1, 0, 99}) say("generation " + other, commit(4, valid.get().setGenerationIdOrMemberEpoch(other)));
+    join.protocols().add(new JoinGroupRequestData.JoinGroupRequestProtocol().setName("another"));
+    JoinGroupResponseData again = ask(5, join.setMemberId(member));
+    say("between join and sync of generation " + again.generationId(), commit(4, valid.get()) + ", "
+        + commit(4, valid.get().setGenerationIdOrMemberEpoch(again.generationId())));
   }
 
   static void strangers() {
