@@ -247,6 +247,14 @@ rules! {
         VALUES_ERASED = "values-erased" =>
             "after a requested pass, replaced values leave the segments of every replica in bounded time; whole world \
              only",
+        TRANSFER_WHOLE = "transfer-whole" =>
+            "a transaction's records and offsets are all committed once, or none is; an acknowledged commit stays, \
+             and nothing commits unasked, also after a restore; whole world only",
+        READ_COMMITTED = "read-committed" =>
+            "a reader of committed records gets all of them, gets no aborted one, and stops at the first open \
+             transaction; whole world only",
+        TRANSACTIONS_END = "transactions-end" =>
+            "the last stable offset reaches the tail once all faults are healed, and after a disaster; whole world only",
         BACKUP_HOLDS = "backup-holds" =>
             "a listed backup is complete; once restored, it has everything committed before it began, nothing \
              outside the old history, and no committed offset beyond its records; a corrupt file is reported by \

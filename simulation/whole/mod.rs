@@ -12,6 +12,7 @@
 //! rules.
 
 mod aims;
+mod bank;
 mod clients;
 mod compacted;
 mod ending;

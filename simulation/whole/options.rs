@@ -74,6 +74,8 @@ pub struct Options {
     pub compacted: bool,
     /// Its retention, which applies only while its policy has `delete`.
     pub compacted_retention_ms: Option<u64>,
+    /// Whether there is a bank, whose clients use transactions.
+    pub bank: bool,
     /// Whether the status is held against what is wrong once all is healed.
     pub asks_status: bool,
     /// Simulated time in which faults strike.
@@ -158,6 +160,7 @@ impl Options {
                 .then(|| of_retention.gen_range(5_000..=25_000)),
             compacted: of_compacted.gen_bool(0.5),
             compacted_retention_ms: of_compacted.gen_bool(0.4).then(|| of_compacted.gen_range(8_000..=25_000)),
+            bank: request.seed % 5 < 2,
             asks_status: StdRng::seed_from_u64(request.seed ^ STATUS_SALT).gen_bool(0.25),
             run_us: if request.disasters { SHORT_RUN_US } else { RUN_US },
             backups: backups && !request.over_budget,
@@ -256,7 +259,7 @@ impl fmt::Display for Options {
             "nodes={nodes} topics={topics:?} tick_ms={tick_ms} election_ticks={election_ticks} latency={latency:?} \
              write={write_delay:?} sync={sync_delay:?} segment={} journal={}/{} base_move={} inline={} cache={} \
              record={} gap_ms={} think_ms={} loops={} keys={} members={} kafka={} one_address={:?} rights={} \
-             retention_ms={:?} compacted={} restless={} backups={} disaster={:?} faults={}",
+             retention_ms={:?} compacted={} bank={} restless={} backups={} disaster={:?} faults={}",
             self.segment_bytes,
             journal.first_file_bytes,
             journal.file_bytes,
@@ -274,6 +277,7 @@ impl fmt::Display for Options {
             self.rights,
             self.retention_ms,
             self.compacted,
+            self.bank,
             self.restless,
             self.backups,
             self.disaster,

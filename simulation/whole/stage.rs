@@ -3,6 +3,7 @@
 //! One lock protects it, and is held briefly and never across an await. Code that holds the lock must not call anything
 //! that could acquire it again.
 
+use super::bank::book::Book;
 use super::clients::Log;
 use super::compacted::model::Model;
 use super::options::Options;
@@ -45,6 +46,7 @@ pub struct Kept {
     pub rights: Rights,
     pub ledger: Ledger,
     pub compacted: Option<(Log, Model)>,
+    pub bank: Book,
     /// A disaster has struck: history may shrink, which the rules of each step do not allow for.
     rules_ended: bool,
     /// The replica whose state was forged, and whether it was condemned.
@@ -79,6 +81,7 @@ impl Stage {
             rights: Rights::default(),
             ledger: Ledger::default(),
             compacted: None,
+            bank: Book::default(),
             rules_ended: false,
             forged: None,
             set_aside: SetAside::new(options),

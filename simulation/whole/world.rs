@@ -5,6 +5,7 @@
 //! its followers, and the other nodes must still make progress.
 
 use super::aims::Aims;
+use super::bank;
 use super::clients::{self, administrator, Clients, Log, Shared};
 use super::compacted;
 use super::ending::{self, LIVENESS_BOUND};
@@ -158,6 +159,12 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
         if let Some(log) = shared.compacted.clone() {
             let client = clients::Client::new(ending::DESK, seed, &shared);
             let checking = desk.spawn(compacted::ending::check(client, log, machines.clone()));
+            if let Some(Err((rule, what))) = wait(&mut strikes, &mut told, checking).await {
+                stage.broke(rule, what, &[]);
+            }
+        }
+        if options.bank {
+            let checking = desk.spawn(bank::ending::check(shared.clone(), desk_client.clone()));
             if let Some(Err((rule, what))) = wait(&mut strikes, &mut told, checking).await {
                 stage.broke(rule, what, &[]);
             }
@@ -415,6 +422,9 @@ async fn make_topics(options: Arc<Options>, stage: Stage, client: Client, seed: 
     }
     if options.compacted {
         compacted::operator::create(&options, &stage, &client, seed).await?;
+    }
+    if options.bank {
+        bank::operator::create(&options, &stage, &client).await?;
     }
     Some(logs)
 }

@@ -48,7 +48,8 @@ pub fn name_of(guest: u64) -> Arc<str> {
 
 /// Switches all rights on, and waits until that holds on every node. False if it never does.
 pub async fn switch_on(shared: Arc<Shared>) -> bool {
-    let everything = [Kind::Topic, Kind::Group, Kind::Cluster].map(|kind| (kind, Operation::All));
+    let everything =
+        [Kind::Topic, Kind::Group, Kind::Cluster, Kind::TransactionalId].map(|kind| (kind, Operation::All));
     let everything = everything.into_iter().chain([(Kind::Keys, Operation::Read), (Kind::Keys, Operation::Write)]);
     let permissions = everything.map(|(kind, operation)| Permission { kind, names: Names::ALL, operation });
     let user = Arc::<str>::from(ADMINISTRATOR);

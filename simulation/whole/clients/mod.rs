@@ -19,6 +19,7 @@ mod producing;
 mod reads;
 pub mod stubs;
 
+use super::bank::{self, kafka::KafkaProducer, native::NativeProducer};
 use super::compacted;
 use super::machine::{client_address, Happened};
 use super::options::Options;
@@ -69,6 +70,7 @@ pub struct Shared {
     /// The partitions whose offsets are dense.
     pub logs: Vec<Log>,
     pub compacted: Option<Log>,
+    pub bank: Vec<Log>,
     pub tell: mpsc::UnboundedSender<Happened>,
     given: Mutex<Given>,
     next_payload: AtomicU64,
@@ -79,12 +81,13 @@ impl Shared {
     pub fn new(options: Arc<Options>, stage: Stage, logs: Vec<Log>, tell: mpsc::UnboundedSender<Happened>) -> Shared {
         let (next_payload, stopped) = (AtomicU64::new(1), AtomicBool::new(false));
         let compacted = stage.lock().compacted.as_ref().map(|(log, _)| log.clone());
-        Shared { options, stage, logs, compacted, tell, given: Mutex::default(), next_payload, stopped }
+        let bank = stage.lock().bank.logs.clone();
+        Shared { options, stage, logs, compacted, bank, tell, given: Mutex::default(), next_payload, stopped }
     }
 
     /// All partitions that live as long as the run.
     pub fn all_logs(&self) -> impl Iterator<Item = &Log> {
-        self.logs.iter().chain(&self.compacted)
+        self.logs.iter().chain(&self.compacted).chain(&self.bank)
     }
 
     pub fn given(&self) -> MutexGuard<'_, Given> {
@@ -255,6 +258,11 @@ enum Kind {
     TableWriter,
     TableReader,
     TableOperator,
+    TableFollower,
+    KafkaTeller,
+    NativeTeller,
+    BankReader,
+    BankOperator,
 }
 
 impl Kind {
@@ -305,7 +313,11 @@ const KINDS_OF_KAFKA: &[Kind] =
 const KINDS_OF_RIGHTS: &[Kind] =
     &[Kind::Administrator, Kind::Users, Kind::GuestAsks, Kind::GuestFollows, Kind::GuestWatches];
 
-const KINDS_OF_COMPACTED: &[Kind] = &[Kind::TableWriter, Kind::TableReader, Kind::TableReader, Kind::TableOperator];
+const KINDS_OF_COMPACTED: &[Kind] =
+    &[Kind::TableWriter, Kind::TableReader, Kind::TableReader, Kind::TableOperator, Kind::TableFollower];
+
+const KINDS_OF_BANK: &[Kind] =
+    &[Kind::KafkaTeller, Kind::KafkaTeller, Kind::NativeTeller, Kind::BankReader, Kind::BankOperator];
 
 impl Clients {
     pub fn start(shared: &Arc<Shared>, seed: u64) -> Clients {
@@ -321,9 +333,11 @@ impl Clients {
         let of_rights = KINDS_OF_RIGHTS.iter().copied().filter(|kind| rights && (keys || *kind != Kind::GuestWatches));
         let of_kafka = KINDS_OF_KAFKA.iter().copied().filter(|_| shared.options.kafka);
         let of_compacted = KINDS_OF_COMPACTED.iter().copied().filter(|_| shared.compacted.is_some());
+        let of_bank = KINDS_OF_BANK.iter().copied().filter(|_| shared.options.bank);
+        let native = || NativeProducer::new((1..=shared.options.nodes).collect(), bank::tellers::TIMEOUT_MS);
         let table = || shared.compacted.clone().expect("the run has the topic");
         let kinds = usual.chain(of_keys).chain(members).chain(of_rights).chain(of_kafka).chain(fleet);
-        for (id, kind) in (1..).zip(kinds.chain(of_compacted)) {
+        for (id, kind) in (1..).zip(kinds.chain(of_compacted).chain(of_bank)) {
             let address = [10, 0, 1, id as u8].into();
             let machine = Handle::current().create_node().name(format!("c{id}")).ip(address).build();
             if let Some(name) = kind.certified_as().filter(|_| rights) {
@@ -362,6 +376,11 @@ impl Clients {
                 Kind::TableWriter => machine.spawn(compacted::writers::run(client, table())),
                 Kind::TableReader => machine.spawn(compacted::readers::run(client, table())),
                 Kind::TableOperator => machine.spawn(compacted::operator::run(client, table())),
+                Kind::TableFollower => machine.spawn(compacted::readers::follow(client, table())),
+                Kind::KafkaTeller => machine.spawn(bank::tellers::run(client, KafkaProducer::default())),
+                Kind::NativeTeller => machine.spawn(bank::tellers::run(client, native())),
+                Kind::BankReader => machine.spawn(bank::readers::run(client)),
+                Kind::BankOperator => machine.spawn(bank::operator::run(client)),
             });
             clients.machines.push(machine);
         }

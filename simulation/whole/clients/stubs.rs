@@ -24,6 +24,7 @@ use wire::producers_client::ProducersClient;
 use wire::read_request::From;
 use wire::records_client::RecordsClient;
 use wire::topics_client::TopicsClient;
+use wire::transactions_client::TransactionsClient;
 
 pub fn channel(node: u32) -> Channel {
     let endpoint = Endpoint::from_shared(format!("http://{}", client_address(node)));
@@ -52,6 +53,10 @@ pub fn nodes(node: u32) -> NodesClient<Channel> {
 
 pub fn consumers(node: u32) -> ConsumersClient<Channel> {
     ConsumersClient::new(channel(node))
+}
+
+pub fn transactions(node: u32) -> TransactionsClient<Channel> {
+    TransactionsClient::new(channel(node))
 }
 
 pub fn cluster(node: u32) -> ClusterClient<Channel> {

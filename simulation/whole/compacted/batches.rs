@@ -81,12 +81,17 @@ pub fn values_in(file: &[u8]) -> impl Iterator<Item = u64> + '_ {
 
 pub fn compress(plain: &Bytes, codec: i16) -> Bytes {
     let records = encode(&plain[HEADER_LEN..], codec).expect("a vector takes everything");
+    with_attributes(plain, codec, &records)
+}
+
+/// A batch with more attributes, and these encoded records.
+pub fn with_attributes(plain: &Bytes, attributes: i16, records: &[u8]) -> Bytes {
     let mut header = BatchHeader::decode(plain).expect("it is a batch");
-    header.attributes |= codec;
+    header.attributes |= attributes;
     header.batch_length = (HEADER_LEN - LENGTH_COUNTS_FROM + records.len()) as i32;
     let mut batch = BytesMut::new();
     header.encode(&mut batch);
-    batch.extend_from_slice(&records);
+    batch.extend_from_slice(records);
     let crc = crc32c::crc32c(&batch[CRC.end..]);
     batch[CRC].copy_from_slice(&crc.to_be_bytes());
     batch.freeze()

@@ -100,21 +100,34 @@ pub async fn create(options: &Options, stage: &Stage, client: &balsa::client::Cl
     let replication = options.nodes;
     let request =
         wire::CreateTopicRequest { name, partitions: 1, replication, retention, compaction, batch_bytes_max: 0 };
+    let log = create_topic(stage, client, request).await?.pop()?;
+    stage.lock().compacted = Some((log, Model::new(settings.permitted, settings.retention_ms)));
+    Some(())
+}
+
+/// Retries until the topic exists, and returns its partitions.
+pub async fn create_topic(
+    stage: &Stage,
+    client: &balsa::client::Client,
+    request: wire::CreateTopicRequest,
+) -> Option<Vec<Log>> {
+    let name = &request.name;
     let topic = loop {
         if let Err(status) = stubs::topics(1).create_topic(sent(request.clone())).await {
-            stage.event(0, "topic", &[], || format!("{TOPIC}: {}", status.message()));
+            stage.event(0, "topic", &[], || format!("{name}: {}", status.message()));
         }
-        if let Ok(topic) = client.describe_topic(TOPIC).await {
+        if let Ok(topic) = client.describe_topic(name).await {
             break topic;
         }
         (now_us() < 2 * LIVENESS_BOUND.as_micros() as u64).then_some(())?;
         sleep(Duration::from_millis(100)).await;
     };
-    let key =
-        PartitionKey { topic: Uuid::parse_str(&topic.id).expect("a topic's id is a UUID").as_u128(), partition: 0 };
-    let log = Log { topic: TOPIC.into(), partition: 0, group: topic.partitions[0].group.0, key };
-    stage.lock().compacted = Some((log, Model::new(settings.permitted, settings.retention_ms)));
-    Some(())
+    let id = Uuid::parse_str(&topic.id).expect("a topic's id is a UUID").as_u128();
+    let logs = topic.partitions.iter().map(|it| {
+        let key = PartitionKey { topic: id, partition: it.partition.into() };
+        Log { topic: name.clone(), partition: it.partition, group: it.group.0, key }
+    });
+    Some(logs.collect())
 }
 
 pub async fn run(mut client: Client, log: Log) {
@@ -184,11 +197,16 @@ async fn describe(client: &mut Client) -> Option<()> {
     Some(())
 }
 
-async fn trim(client: &mut Client, log: &Log) -> Option<()> {
+pub async fn trim(client: &mut Client, log: &Log) -> Option<()> {
     let tail = client.shared.stage.lock().ledger.of(GroupId(log.group)).len() as u64;
-    let (node, offset) = (client.node(), client.rng.gen_range(0..=tail));
-    client.began("operation.trim-compacted", &[offset]);
+    let offset = client.rng.gen_range(0..=tail);
+    trim_to(client, log, offset).await
+}
+
+pub async fn trim_to(client: &mut Client, log: &Log, offset: u64) -> Option<()> {
+    let node = client.node();
+    client.began("operation.trim-sparse", &[offset]);
     client.shared.stage.trims(log.key, offset);
-    let request = wire::TrimRequest { topic: TOPIC.into(), partition: 0, offset };
+    let request = wire::TrimRequest { topic: log.topic.clone(), partition: log.partition, offset };
     ask(client, stubs::log(node).trim(request)).await.ok().map(drop)
 }

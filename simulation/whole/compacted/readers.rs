@@ -15,13 +15,16 @@ use balsa::ids::GroupId;
 use balsa::server::kafka::errors;
 use balsa::server::kafka::messages::*;
 use bytes::Bytes;
-use madsim::time::timeout;
+use madsim::time::{sleep, timeout};
 use rand::Rng;
 use std::time::Duration;
 use tonic::{Code, Status};
 
 /// A reader sends at most so many requests before it starts again.
 const REQUESTS_MAX: usize = 25;
+/// A follower's stream outlasts most faults.
+const FOLLOWED_FOR: Duration = Duration::from_secs(20);
+const RECONNECT: Duration = Duration::from_millis(500);
 
 pub async fn run(mut client: Client, log: Log) {
     while !client.stopped() {
@@ -42,6 +45,26 @@ pub async fn run(mut client: Client, log: Log) {
             stage.hit(&format!("compacted.gaps-passed.{how}"));
         }
     }
+}
+
+/// Follows the topic on every replica. A new read waits while a replica catches up after a snapshot, so only one that is
+/// already open meets a state whose pieces are missing.
+pub async fn follow(client: Client, log: Log) {
+    let (client, log, stage) = (&client, &log, &client.shared.stage);
+    let on = |node| async move {
+        while !client.stopped() {
+            let (mut reading, request) = (Reading::default(), wire::ReadRequest { follow: true, ..from_start() });
+            tokio::select! {
+                biased;
+                _ = stream(node, request, FOLLOWED_FOR, &mut reading) => sleep(RECONNECT).await,
+                () = async { while !client.stopped() { sleep(RECONNECT).await } } => {}
+            }
+            if let Err(what) = check(stage, log, &reading) {
+                stage.broke(rule::TABLE_KEPT, format!("a follower of {TOPIC} on node {node} {what}"), &[node]);
+            }
+        }
+    };
+    futures::future::join_all((1..=client.shared.options.nodes).map(on)).await;
 }
 
 /// The committed start, which no replica's exceeds.

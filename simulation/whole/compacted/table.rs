@@ -98,7 +98,7 @@ impl Reading {
         Ok(())
     }
 
-    fn check_records(&self, raw: &[Record]) -> Result<(), String> {
+    pub fn check_records(&self, raw: &[Record]) -> Result<(), String> {
         if let Some(header) = self.malformed {
             return Err(format!("has a batch that does not match its header: {header:?}"));
         }

@@ -1,6 +1,7 @@
 //! The compacted topic in a disaster. Passes run while it strikes, but nobody appends, so the raw history afterwards is
 //! a prefix of the old one.
 
+use super::super::bank::raw::Part;
 use super::super::clients::stubs;
 use super::super::compacted::operator::{self, Settings};
 use super::super::compacted::table::Reading;
@@ -71,7 +72,15 @@ pub async fn judge(scene: &Scene, promise: &Promise) -> Judged {
     read_everywhere(scene, &raw, start..tail, &reported, false).await?;
 
     for (offset, record) in (tail..).zip(batches::records(&append(scene).await?)) {
-        raw.push(Record { offset, payload: 0, content: record.into(), index: 0, term: 0, time_ms: 0 });
+        raw.push(Record {
+            offset,
+            payload: 0,
+            content: record.into(),
+            part: Part::Plain,
+            index: 0,
+            term: 0,
+            time_ms: 0,
+        });
     }
     scene.until("a pass is requested", async || operator::request_pass(scene.any()).await).await?;
     read_everywhere(scene, &raw, start..tail, &reported, true).await?;

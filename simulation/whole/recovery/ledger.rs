@@ -1,5 +1,6 @@
 //! Every record that a replica was observed to apply, which includes all acknowledged records.
 
+use super::super::bank::raw::Part;
 use super::super::clients::stubs;
 use super::super::compacted::batches::{self, Content};
 use balsa::batch;
@@ -15,6 +16,7 @@ pub struct Record {
     pub offset: u64,
     pub payload: u64,
     pub content: Content,
+    pub part: Part,
     pub index: u64,
     pub term: u64,
     pub time_ms: u64,
@@ -66,9 +68,10 @@ pub fn records_of(frame: &Frame) -> Vec<Record> {
     for item in &frame.items {
         let (CommandResult::Appended { offset, .. }, Some(at)) = (item.result, item.batch_at) else { continue };
         let batch = batch::split(&frame.data.slice(at as usize..)).next().unwrap_or_default();
+        let part = Part::of(&batch);
         for (offset, record) in (offset.0..).zip(batches::records(&batch)) {
             let payload = stubs::number_of(record.value.as_deref());
-            records.push(Record { offset, payload, content: record.into(), index, term, time_ms });
+            records.push(Record { offset, payload, content: record.into(), part, index, term, time_ms });
         }
     }
     records

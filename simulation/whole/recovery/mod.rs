@@ -15,8 +15,10 @@
 //! | `older_directory` | a node restarts from a snapshot of its disk |
 //! | `outcome` | checks what the cluster serves afterwards against the old history |
 //! | `compacted` | does the same for the compacted topic |
+//! | `bank` | does the same for the bank |
 
 mod archive;
+mod bank;
 mod compacted;
 mod histories;
 mod ledger;
@@ -29,6 +31,7 @@ mod successor;
 
 pub use archive::Archive;
 pub use ledger::{Ledger, Record};
+pub use restored::trimmed;
 pub use scene::Cast;
 
 use super::clients::{administrator, Shared};

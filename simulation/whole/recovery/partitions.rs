@@ -1,11 +1,13 @@
 //! A minority of the nodes is lost, which costs some partitions their majority. The operator declares those nodes lost,
 //! and recovers the partitions while the rest of the cluster keeps running.
 
+use super::super::bank::POSTINGS;
 use super::super::clients::fields::sent;
 use super::super::clients::stubs;
 use super::super::compacted::TOPIC;
 use super::super::machine::client_address;
 use super::super::stage::now_us;
+use super::bank::{self, Survivor};
 use super::compacted::Reported;
 use super::outcome::{self, Named, Promise};
 use super::scene::{ask, said, Scene};
@@ -25,6 +27,7 @@ pub async fn lose(scene: &mut Scene) -> Judged {
     let leader = partition.leader.map(|leader| leader.node.0).filter(|_| dead.len() > 2 && scene.chance(0.4));
     dead.retain(|node| Some(*node) != leader);
     dead.truncate((scene.voters.len() - 1) / 2);
+    let teller = Survivor::ready(scene).await;
     scene.busy().await?;
     if let Some(leader) = leader {
         scene.depose(log, leader).await?;
@@ -56,6 +59,9 @@ pub async fn lose(scene: &mut Scene) -> Judged {
     if scene.shared.compacted.is_some() {
         recover(scene, TOPIC, 0).await?;
     }
+    for log in &scene.shared.bank {
+        recover(scene, &log.topic, log.partition).await?;
+    }
     let accounts = ask_accounts(scene).await?;
     promise.compacted = accounts.iter().find_map(|account| compacted_in(&account.text));
     for (log, named) in scene.shared.logs.iter().zip(&mut promise.named) {
@@ -72,6 +78,7 @@ pub async fn lose(scene: &mut Scene) -> Judged {
     };
     scene.raise(&Vec::from_iter(given_up)).await?;
     scene.busy().await?;
+    bank::judge(scene, teller, None).await?;
     // Appends that were under way may have been agreed on since.
     promise.ledger = scene.shared.stage.lock().ledger.clone();
     outcome::judge(scene, &given, &promise).await
@@ -102,6 +109,8 @@ async fn thin(scene: &Scene) -> Judged {
     let topics: BTreeSet<&str> = scene.shared.all_logs().map(|log| log.topic.as_str()).collect();
     for topic in &topics {
         let replicas = choice[scene.draw(0..choice.len() as u64) as usize];
+        // An open transfer is sure to lose records only if no replica survives.
+        let replicas = if *topic == POSTINGS && scene.chance(0.5) { 1 } else { replicas };
         let set = async || said(scene.client.set_replication(topic, replicas, false).await);
         scene.until("a topic has fewer replicas", set).await?;
     }

@@ -1,11 +1,12 @@
 //! Restores a backup as a single-node cluster, and checks its directory against the old history.
 
+use super::super::bank::raw::{self, Part};
 use super::super::clients::Shared;
 use super::super::compacted::table::{Reading, Seen};
-use super::super::stage::Stage;
+use super::super::stage::{now_us, Stage};
 use super::archive::{Taken, FOLDER};
 use super::ledger::{records_of, Record};
-use super::Judged;
+use super::{bank, Judged};
 use crate::rule;
 use balsa::common::telemetry::chain;
 use balsa::group::host::dir_name;
@@ -34,6 +35,7 @@ pub const FAR_ABOVE: u64 = 1 << 43;
 
 /// What the cluster has agreed on at one moment.
 pub struct Truth {
+    pub at_us: u64,
     tails: BTreeMap<GroupId, u64>,
     catalog: Arc<Catalog>,
     keys: Option<Arc<Keys>>,
@@ -58,6 +60,7 @@ impl Truth {
         let consumers = view(TopicKind::Consumers).and_then(|view| view.consumers().cloned());
         let compacted = kept.compacted.as_ref().map(|(log, _)| kept.ledger.time_of(GroupId(log.group)));
         Truth {
+            at_us: now_us(),
             tails: kept.ledger.tails(),
             catalog,
             keys,
@@ -154,7 +157,9 @@ async fn judge_directory(shared: &Shared, disk: &SimDisk, endings: &[Ending], ow
             }
         }
     }
-    Ok(())
+    let views: Vec<_> = shared.bank.iter().filter_map(|log| view(GroupId(log.group)).ok()?.partition()).collect();
+    let consumers = catalog.internal_group(TopicKind::Consumers).and_then(|it| view(it).ok()?.consumers().cloned());
+    bank::judge_restored(shared, &views, consumers.as_deref(), before.at_us)
 }
 
 async fn frames_in(disk: &SimDisk, group: GroupId, end: &Base) -> Result<Vec<Frame>, SegmentsError> {
@@ -180,7 +185,9 @@ fn judge_records(shared: &Shared, group: GroupId, frames: &[Frame], end: &Base, 
     let machine = Machine::restore(&end.state)?;
     let found = &frames.iter().flat_map(records_of).collect::<Vec<_>>()[..];
     let is_compacted = shared.compacted.as_ref().is_some_and(|log| log.group == group.0);
-    let (raw_start, compacted) = (machine.log_start().0, machine.view().partition().filter(|_| is_compacted));
+    let is_bank = shared.bank.iter().any(|log| log.group == group.0);
+    let (raw_start, compacted) =
+        (machine.log_start().0, machine.view().partition().filter(|_| is_compacted || is_bank));
     let start = compacted.as_ref().map_or(raw_start, |view| view.start.0);
     let kept = shared.stage.lock();
     let (old, first) = (kept.ledger.of(group), found.first().map_or(tail, |record| record.offset));
@@ -188,7 +195,8 @@ fn judge_records(shared: &Shared, group: GroupId, frames: &[Frame], end: &Base, 
         let stranger = found.iter().find(|record| old.get(record.offset as usize) != Some(record));
         return Err(format!("has other records from {first} to {tail} than the old history: {stranger:?}"));
     }
-    if let Some(late) = found.iter().find(|record| owed.at.is_some_and(|at| record.time_ms > at.0)) {
+    // A committed transaction stays whole even if a leader whose clock was ahead stamped part of it later.
+    if let Some(late) = found.iter().find(|record| !is_bank && owed.at.is_some_and(|at| record.time_ms > at.0)) {
         return Err(format!("has a later record: {late:?}"));
     }
     if first > raw_start || start > trimmed {
@@ -197,16 +205,23 @@ fn judge_records(shared: &Shared, group: GroupId, frames: &[Frame], end: &Base, 
     if let Some(compaction) = compacted.and_then(|view| view.compaction) {
         let entries: BTreeMap<u64, Bytes> = frames.iter().map(|frame| (frame.index.0, frame.data.clone())).collect();
         let mut reading = Reading::of_pieces(compaction.pieces(), &entries)?;
-        reading.records.extend(found.iter().filter(|record| record.offset >= raw_start).map(Seen::from));
-        reading.next = tail;
-        reading.check(&old[..tail as usize], start)?;
+        if is_bank {
+            let is_marker = |seen: &Seen| matches!(old[seen.offset as usize].part, Part::Marker { .. });
+            reading.records.retain(|seen| !is_marker(seen));
+            reading.next = compaction.clean.0;
+            raw::check(&reading, &old[..tail as usize], start, true)?;
+        } else {
+            reading.records.extend(found.iter().filter(|record| record.offset >= raw_start).map(Seen::from));
+            reading.next = tail;
+            reading.check(&old[..tail as usize], start)?;
+        }
     }
     // If a pass overtook the backup that was running at that time, the one before it is restored.
     if is_compacted && owed.at.is_some_and(|at| at < owed.last.after.compacted_at) {
         return Ok(());
     }
-    // Like a trim, a pass can keep the next backup from joining the last one.
-    match owed.tail(group, old, if is_compacted { u64::MAX } else { trimmed }) {
+    // Like a trim, a pass or a later commit can keep the next backup from joining the last one.
+    match owed.tail(group, old, if is_compacted || is_bank { u64::MAX } else { trimmed }) {
         owed if tail < owed => Err(format!("ends at {tail}; it reached {owed} before the backup began")),
         _ => Ok(()),
     }

@@ -5,6 +5,7 @@ use super::super::compacted::TOPIC;
 use super::super::machine::{client_address, peer_address, DATA_DIR};
 use super::super::stage::now_us;
 use super::archive::{draw_sizes, Archive, FOLDER};
+use super::bank::{self, Survivor};
 use super::compacted::Reported;
 use super::outcome::{self, Named, Promise};
 use super::restored::trimmed;
@@ -34,6 +35,7 @@ pub async fn recover(scene: &mut Scene) -> Judged {
     let mut survivors = scene.shuffled(scene.nodes.keys().copied());
     survivors.sort_by_key(|node| Some(*node) != leader);
     let dead = survivors.split_off(((scene.voters.len() - 1) / 2).max(1));
+    let teller = Survivor::ready(scene).await;
     scene.busy().await?;
     if let Some(leader) = leader.filter(|_| survivors.len() > 1) {
         scene.depose(log, leader).await?;
@@ -58,14 +60,19 @@ pub async fn recover(scene: &mut Scene) -> Judged {
     scene.shared.stage.hit("disaster.cluster-recovered");
     scene.raise(&dead).await?;
     take_newcomer(scene).await?;
+    bank::judge(scene, teller, None).await?;
     outcome::judge(scene, &given, &promise).await
 }
 
 /// All nodes are lost. The cluster is founded anew from the backups, the last of which was taken under load.
 pub async fn restore(scene: &mut Scene, mut archive: Archive) -> Judged {
     let given = outcome::give_out(scene).await?;
-    let (taken, busy) = futures::join!(archive.take(scene.servers(), false), scene.busy());
+    let mut teller = Survivor::open(scene).await;
+    let (taken, busy) = futures::join!(bank::during(scene, archive.take(scene.servers(), false)), scene.busy());
     taken.and(busy)?;
+    if let Some(teller) = &mut teller {
+        teller.advance().await;
+    }
     scene.busy().await?;
     let machines = scene.shuffled(scene.loaded.iter().copied());
     scene.end();
@@ -89,6 +96,7 @@ pub async fn restore(scene: &mut Scene, mut archive: Archive) -> Judged {
     promise.are_keys_recovered = true;
     promise.expires = scene.shared.options.retention_ms.is_some();
     take_newcomer(scene).await?;
+    bank::judge(scene, teller, Some(owed.last.before.at_us)).await?;
     outcome::judge(scene, &given, &promise).await
 }
 

@@ -99,6 +99,9 @@ mod consumers;
 #[allow(unused_imports)]
 #[path = "../../../../src/server/kafka/messages/records.rs"]
 mod records;
+#[allow(unused_imports)]
+#[path = "../../../../src/server/kafka/messages/transactions.rs"]
+mod transactions;
 
 macro_rules! requests {
     ($($key:ident: $request:ident => $response:ident,)*) => {
@@ -149,6 +152,14 @@ requests! {
     DESCRIBE_USER_SCRAM_CREDENTIALS: DescribeCredentialsRequest => DescribeCredentialsResponse,
     ALTER_USER_SCRAM_CREDENTIALS: AlterCredentialsRequest => AlterCredentialsResponse,
     DESCRIBE_CLUSTER: DescribeClusterRequest => DescribeClusterResponse,
+    ADD_PARTITIONS_TO_TXN: AddPartitionsToTxnRequest => AddPartitionsToTxnResponse,
+    ADD_OFFSETS_TO_TXN: AddOffsetsToTxnRequest => AddOffsetsToTxnResponse,
+    END_TXN: EndTxnRequest => EndTxnResponse,
+    WRITE_TXN_MARKERS: WriteTxnMarkersRequest => WriteTxnMarkersResponse,
+    TXN_OFFSET_COMMIT: TxnOffsetCommitRequest => TxnOffsetCommitResponse,
+    DESCRIBE_PRODUCERS: DescribeProducersRequest => DescribeProducersResponse,
+    DESCRIBE_TRANSACTIONS: DescribeTransactionsRequest => DescribeTransactionsResponse,
+    LIST_TRANSACTIONS: ListTransactionsRequest => ListTransactionsResponse,
 }
 
 /// The counter of each request that the server offers, by key.

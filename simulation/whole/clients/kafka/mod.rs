@@ -39,8 +39,16 @@ pub async fn to_leader(client: &mut Client, topic: &str, partition: u32) -> Opti
 
 /// Connects to the node that some node names as the coordinator.
 pub async fn to_coordinator(client: &mut Client, group: &str) -> Option<Connection> {
+    to_coordinator_of(client, group, 0).await
+}
+
+pub async fn to_transaction_coordinator(client: &mut Client, id: &str) -> Option<Connection> {
+    to_coordinator_of(client, id, 1).await
+}
+
+async fn to_coordinator_of(client: &mut Client, key: &str, key_type: i8) -> Option<Connection> {
     client.began("operation.find-coordinator", &[]);
-    let wanted = FindCoordinatorRequest { key: group.into(), coordinator_keys: vec![group.into()], key_type: 0 };
+    let wanted = FindCoordinatorRequest { key: key.into(), coordinator_keys: vec![key.into()], key_type };
     let found = to_any(client).await?.ask(&wanted).await?;
     let (error_code, host, port) = match found.coordinators.first() {
         Some(one) => (one.error_code, &one.host, one.port),

@@ -38,7 +38,6 @@ pub async fn run(mut client: Client) {
         client.think().await;
         match client.rng.gen_range(0..10) {
             0..2 => drop(without_id(&mut client).await),
-            2 => drop(in_transaction(&mut client).await),
             _ => {
                 let Some(id) = new_id(&mut client).await else { continue };
                 for epoch in 0..client.rng.gen_range(1..=2) {
@@ -182,17 +181,4 @@ async fn without_id(client: &mut Client) -> Option<()> {
     let mut queues = vec![Queue { log: client.log(), batches: vec![new_batch(client, None)] }];
     let acks = client.rng.gen_range(-1..=1);
     send(client, &mut queues, acks).await
-}
-
-/// There are no transactions: nothing of one may be stored. The history knows no such batch.
-async fn in_transaction(client: &mut Client) -> Option<()> {
-    let (log, batch, name) = (client.log(), new_batch(client, None), Some("transfer".to_owned()));
-    let mut connection = to_leader(client, &log.topic, log.partition).await?;
-    client.began("operation.kafka-transaction", &[]);
-    let find = FindCoordinatorRequest { key: "transfer".into(), key_type: 1, ..FindCoordinatorRequest::default() };
-    connection.ask_from(1, &find).await?;
-    let begun = connection.ask(&InitProducerIdRequest { transactional_id: name.clone(), ..Default::default() }).await?;
-    client.expect(rule::AS_MODELLED, begun.error_code != errors::NONE, || "began a transaction".into());
-    let topics = vec![part(&log.topic, log.partition, &batch.bytes)];
-    connection.ask(&ProduceRequest { transactional_id: name, acks: -1, timeout_ms: 3_000, topics }).await.map(drop)
 }
