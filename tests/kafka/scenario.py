@@ -1,4 +1,4 @@
-"""What the scenarios share. `tests/outside/kafka/scenarios.rs` starts each in a scratch folder, as `run SERVERS WORK`.
+"""What the scenarios share. `tests/outside/kafka/scenarios.rs` starts each in a scratch folder, as `run SERVERS WORK [VARIANT]`.
 
 WORK is the folder to install programs in. BALSA names the command line, and PORTS the first of ten free ports. A scenario
 prints `kill NODE` or `start NODE`, and gets a line back once that is done. All other output goes to standard error.
@@ -6,6 +6,7 @@ prints `kill NODE` or `start NODE`, and gets a line back once that is done. All 
 
 import contextlib
 import ctypes
+import fcntl
 import json
 import os
 import signal
@@ -15,10 +16,12 @@ import time
 from pathlib import Path
 
 SERVERS, WORK = sys.argv[1], Path(sys.argv[2])
+VARIANT = sys.argv[3] if len(sys.argv) > 3 else None
 HERE = Path(sys.argv[0]).resolve().parent
 BALSA = [os.environ["BALSA"], "--servers", SERVERS]
 QUICK_START = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
 JAVA = ["java", *QUICK_START, "-Xmx256m", "-cp", f"{WORK}/target/classes:{WORK}/target/dependency/*"]
+COORDINATOR = ":consumers"  # Its leader coordinates all groups and transactions.
 TIMEOUT_S = 120
 POLL_S = 0.25
 BEGAN = time.monotonic()
@@ -73,11 +76,17 @@ class Program:
 
 
 def install(sources, *commands):
+    WORK.mkdir(parents=True, exist_ok=True)
+    with (WORK / "install.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # A scenario's variants share the folder.
+        install_if_outdated(sources, commands)
+
+
+def install_if_outdated(sources, commands):
     marker = WORK / "installed"
     if marker.exists() and all(source.stat().st_mtime <= marker.stat().st_mtime for source in sources):
         return
     step("installing")
-    WORK.mkdir(parents=True, exist_ok=True)
     environment = {"MAVEN_OPTS": " ".join(QUICK_START)} | dict(os.environ)
     for command in commands:
         subprocess.run(command, cwd=HERE, env=environment, check=True, stdin=subprocess.DEVNULL, stdout=sys.stderr)
@@ -111,6 +120,13 @@ def read(topic):
     return balsa("read", topic, check=False, stderr=subprocess.DEVNULL)
 
 
+def consume(topic, isolation="read_committed"):
+    """The records that a Kafka consumer gets. Unlike Balsa's client, it filters aborted records itself."""
+    settings = ["-X", f"isolation.level={isolation}", "-X", "fetch.wait.max.ms=10", "-X", "log_level=2"]
+    lines = output_of(["kcat", "-b", SERVERS, "-C", "-t", topic, "-e", "-E", "-q", "-J", *settings]).splitlines()
+    return [record | {"value": record["payload"]} for record in map(json.loads, lines)]
+
+
 def append(topic, pairs):
     balsa("append", topic, "--json", lines=(json.dumps({"key": key, "value": value}) for key, value in pairs))
 
@@ -136,8 +152,11 @@ def compact(*topics):
 
 
 @contextlib.contextmanager
-def leader_killed(topic):
-    """Kills the leader of the topic's first partition, and starts it again after the block."""
+def leader_killed(topic, after=lambda: None):
+    """Kills the leader of the topic's first partition, and starts it again after the block.
+
+    `after` is called just before the kill, to start work that the kill interrupts.
+    """
 
     def request(action):
         step(f"{action} node {node}, which led {topic}")
@@ -146,6 +165,7 @@ def leader_killed(topic):
 
     wait_for("a healthy cluster", lambda: subprocess.run([*BALSA, "status", "--check"], capture_output=True).returncode == 0)
     node = partitions(topic)[0]["leader"]
+    after()
     request("kill")
     yield
     request("start")

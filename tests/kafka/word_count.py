@@ -1,8 +1,9 @@
-"""The scenario for stream processors. An application counts the words of `lines`, and writes each new count to `counts`."""
+"""Scenarios for stream processors. An application counts the words of `lines`, and writes each new count to `counts`."""
 
 from collections import Counter
+from pathlib import Path
 
-from scenario import append, balsa, compact, leader_killed, partitions, read, wait_for
+from scenario import COORDINATOR, append, balsa, compact, consume, leader_killed, partitions, read, wait_for
 
 
 def write_lines(words):
@@ -46,3 +47,44 @@ def count_and_rebuild(start, group, inputs, changelogs):
         expected = before + write_lines(60)
         wait_for("the counts to continue from the changelog", lambda: counts() >= expected)
         assert counts() == expected, f"counted too often: {counts() - expected}"
+
+
+def exact_counts(records):
+    """Each word's counts must be 1, 2, 3 and so on."""
+    seen = Counter()
+    for record in records:
+        seen[record["key"]] += 1
+        assert int(record["value"]) == seen[record["key"]], f"expected the count {seen[record['key']]}: {record}"
+    return seen
+
+
+def kill_in_transaction(application):
+    """While the file `hang` exists, the application hangs after it has sent the count of that word."""
+    Path("hang").touch()
+    append("lines", [("last", "hang")])
+    wait_for("an uncommitted count", lambda: any(one["key"] == "hang" for one in consume("counts", "read_uncommitted")))
+    application.kill()
+    Path("hang").unlink()
+
+
+def count_exactly_once(start, group, inputs, changelogs):
+    """As `count_and_rebuild`, with transactions. `inputs` omits the topics that the application writes itself."""
+    for topic in ("lines", "counts"):
+        balsa("topic", "create", topic, "--partitions", 2)
+    application = start("first")
+    written = write_lines(60)
+    wait_for("the first counts", lambda: exact_counts(read("counts")) >= written)
+    with leader_killed(COORDINATOR, after=lambda: written.update(write_lines(50))):
+        written += write_lines(40)
+        wait_for("the counts without that node", lambda: exact_counts(read("counts")) >= written)
+        wait_for("all input to be committed", lambda: has_committed_all(group, inputs))
+        kill_in_transaction(application)
+        compact(*changelogs)
+        assert len(balsa("read", changelogs[0])) == len(written), "compaction must leave one committed count for each word"
+
+    with leader_killed(changelogs[0]):
+        start("second")
+        written += Counter(["hang"]) + write_lines(60)
+        wait_for("the counts to continue from the changelog", lambda: exact_counts(read("counts")) >= written)
+        counted = exact_counts(consume("counts"))
+        assert counted == written, f"counted too often: {counted - written}; too rarely: {written - counted}"

@@ -1,6 +1,7 @@
 """SERVERS STATE: counts the words of `lines` into `counts`."""
 
 import os
+import signal
 import sys
 
 from quixstreams import Application
@@ -13,18 +14,27 @@ def count(_word, state):
     return total
 
 
+def hang(_count, word, _timestamp, _headers):
+    """Holds a transaction open until the scenario kills this process."""
+    while word == "hang" and os.path.exists("hang"):
+        signal.pause()
+
+
 app = Application(
     broker_address=sys.argv[1],
     state_dir=sys.argv[2],
     consumer_group="counter",
     auto_offset_reset="earliest",
+    processing_guarantee="exactly-once",
     commit_interval=0.2,
+    # Each process has a new transactional id, so only the timeout aborts a killed one's transaction.
+    producer_extra_config={"transaction.timeout.ms": 20000},
     consumer_extra_config={"session.timeout.ms": 10000, "heartbeat.interval.ms": 500},
 )
 lines = app.dataframe(app.topic("lines", value_deserializer="str"))
 words = lines.apply(str.split, expand=True)
 words = words.group_by(lambda word: word, name="word", key_serializer="str", key_deserializer="str")
-words.apply(count, stateful=True).to_topic(app.topic("counts", key_serializer="str"))
+words.apply(count, stateful=True).to_topic(app.topic("counts", key_serializer="str")).update(hang, metadata=True)
 try:
     app.run()
 except PartitionAssignmentError as error:

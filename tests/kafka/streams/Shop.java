@@ -1,6 +1,8 @@
+import java.io.File;
 import java.time.Duration;
 import java.util.List;
 import java.util.Properties;
+import java.util.concurrent.locks.LockSupport;
 import org.apache.kafka.common.serialization.Serdes;
 import org.apache.kafka.streams.KafkaStreams;
 import org.apache.kafka.streams.KeyValue;
@@ -14,13 +16,19 @@ import org.apache.kafka.streams.kstream.TimeWindows;
 public class Shop {
     public static void main(String[] arguments) {
         StreamsBuilder builder = new StreamsBuilder();
-        builder.<String, String>stream("lines")
+        KStream<String, String> counts = builder.<String, String>stream("lines")
                 .flatMapValues(line -> List.of(line.split(" ")))
                 .groupBy((key, word) -> word)
                 .count(Materialized.as("words"))
                 .toStream()
-                .mapValues(count -> count.toString())
-                .to("counts");
+                .mapValues(count -> count.toString());
+        counts.to("counts");
+        // Holds a transaction open until the scenario kills this process.
+        counts.foreach((word, count) -> {
+            while (word.equals("hang") && new File("hang").exists()) {
+                LockSupport.park();
+            }
+        });
 
         Duration hour = Duration.ofHours(1);
         KStream<String, String> paid = builder.<String, String>stream("orders").join(
@@ -41,6 +49,7 @@ public class Shop {
         settings.put("state.dir", arguments[1]);
         settings.put("default.key.serde", Serdes.StringSerde.class);
         settings.put("default.value.serde", Serdes.StringSerde.class);
+        settings.put("processing.guarantee", "exactly_once_v2");
         settings.put("commit.interval.ms", "200");
         // Each update reaches the changelog, so that there is much to compact.
         settings.put("statestore.cache.max.bytes", "0");

@@ -1,4 +1,4 @@
-//! Programs that keep their state in compacted topics, and clients that read over the gaps in them.
+//! Programs that use transactions or keep their state in compacted topics, and clients that read over gaps.
 //!
 //! Each scenario is a script below `tests/kafka`, built on `scenario.py`. This file gives it three nodes, and kills and
 //! starts them on its request.
@@ -10,12 +10,17 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
 
 async fn play(name: &str) {
+    play_variant(name, None).await;
+}
+
+async fn play_variant(name: &str, variant: Option<&str>) {
     let _turn = TURNS.acquire().await.expect("it stays open");
     let mut cluster = Cluster::start_with(&format!("kafka-{name}"), 3, "create_topics = true").await;
     let log = cluster.scratch.0.join("scenario.log");
     let mut script = Command::new(in_repository(&format!("tests/kafka/{name}/run")))
         .arg(cluster.servers().join(","))
         .arg(std::path::absolute(work_of(name)).expect("a path"))
+        .args(variant)
         .current_dir(&cluster.scratch.0)
         .env("BALSA", BALSA)
         .env("PORTS", free_ports(10).to_string())
@@ -46,7 +51,7 @@ async fn play(name: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs kcat, Maven and Python; run: cargo test --test outside -- --ignored"]
-async fn kafka_streams_rebuilds_its_counts_and_join_windows_after_compaction() {
+async fn kafka_streams_counts_and_joins_exactly_once_through_kills_and_compaction() {
     play("streams").await;
 }
 
@@ -62,13 +67,49 @@ async fn distributed_connect_misses_no_row_though_workers_and_nodes_are_killed()
     play("connect").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs kcat, Go, Maven, Node and Python; run: cargo test --test outside -- --ignored"]
+async fn all_eight_clients_transact_and_no_delayed_end_decides_the_next_transaction() {
+    play("transactions").await;
+}
+
 /// Only `.ci/run all` runs these.
 mod soak {
-    use super::play;
+    use super::{play, play_variant};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs kcat and Python; run: cargo test --test outside -- --ignored"]
-    async fn quix_streams_rebuilds_its_state_after_compaction() {
+    async fn a_banks_transfers_stay_whole_through_faults_and_a_restore() {
+        play("bank").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs Go and Python; run: cargo test --test outside -- --ignored"]
+    async fn franz_go_passes_its_own_transaction_test() {
+        play("franz-go").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs kcat, Maven and Python; run: cargo test --test outside -- --ignored"]
+    async fn flink_writes_exactly_once_when_it_recovers_by_probing() {
+        play_variant("flink", Some("probing")).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs kcat, Maven and Python; run: cargo test --test outside -- --ignored"]
+    async fn flink_writes_exactly_once_when_it_recovers_by_listing() {
+        play_variant("flink", Some("listing")).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs kcat, Maven, PostgreSQL and Python; run: cargo test --test outside -- --ignored"]
+    async fn connect_copies_each_row_exactly_once_through_kills() {
+        play_variant("connect", Some("exactly-once")).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs kcat and Python; run: cargo test --test outside -- --ignored"]
+    async fn quix_streams_counts_exactly_once_through_kills_and_compaction() {
         play("quix").await;
     }
 
