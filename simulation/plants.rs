@@ -1364,4 +1364,12 @@ pub const FOUND_UNDER_FEW_FAULTS: &[(&str, &[FaultClass])] = &[
     ("unknown-groups-remembered", &[FaultClass::Pause]),
     ("idle-leases-gone-through", &[FaultClass::Pause]),
     ("lease-expired-though-renewed", &[FaultClass::DiskSlow]),
+    ("missing-piece-read-as-gap", &[FaultClass::SplitBrain]),
+    ("retention-trims-a-table", &[FaultClass::Transfer]),
+    ("completed-after-one-marker", &[FaultClass::Pause]),
+    ("late-request-accepted", &[FaultClass::Delay]),
+    ("sweep-asks-the-local-replica", &[FaultClass::Delay]),
+    ("abort-forgotten-with-its-first-record", &[FaultClass::Delay]),
+    ("aborts-read-after-the-batches", &[FaultClass::Delay]),
+    ("marker-ends-any-transaction", &[FaultClass::Delay]),
 ];
