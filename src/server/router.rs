@@ -306,7 +306,7 @@ impl Router {
     }
 
     /// Waits until a leader may have become known: the group's own view or the catalog changed, or a moment passed.
-    async fn wait_for_leader_change(&self, group: GroupId) {
+    pub(super) async fn wait_for_leader_change(&self, group: GroupId) {
         const MOMENT: Duration = Duration::from_millis(50);
         let mut catalog_view = self.catalog_view.clone();
         catalog_view.mark_unchanged();

@@ -12,13 +12,24 @@ use crate::common::access::{Kind, Operation};
 use crate::common::ids::NodeId;
 use crate::server::service::{Cause, ServiceError};
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 /// Kind of a key for which a coordinator is looked for: a group of consumers.
 const KEY_IS_GROUP: i8 = 0;
 const KEY_IS_TRANSACTIONAL_ID: i8 = 1;
+/// How long FindCoordinator waits for an election. franz-go fails its transaction if it finds no coordinator.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Wrappers replace the library's name with their own.
+fn is_librdkafka(request: &ApiVersionsRequest) -> bool {
+    let (name, version) = (&request.client_software_name, &request.client_software_version);
+    name.contains("rdkafka") || version.contains("rdkafka") || name.starts_with("confluent-kafka")
+}
 
 impl Handlers {
-    pub(super) async fn api_versions(&self, _: &Header, request: ApiVersionsRequest) -> ApiVersionsResponse {
+    pub(super) async fn api_versions(&self, header: &Header, request: ApiVersionsRequest) -> ApiVersionsResponse {
+        header.caller.is_librdkafka.store(is_librdkafka(&request), Relaxed);
         // A client says whom it expects at this address (KIP-1242). Nodes that forward everything can stand in for each other.
         let error_code = match (request.cluster_id, request.node_id) {
             (None, -1) => NONE,
@@ -76,7 +87,11 @@ impl Handlers {
             topic.topic_authorized_operations = self.authorized_operations(is_asked, Kind::Topic, name);
         }
         let (cluster, mut brokers) = self.brokers();
-        self.omit_unreachable(&mut brokers, &topics);
+        // librdkafka's producer hangs in `send_offsets_to_transaction` if its cached coordinator leaves the list (its issue
+        // 5511). Its admin client calls every listed node to list groups, but asks for no topics first.
+        if topics.is_empty() || !header.caller.is_librdkafka.load(Relaxed) {
+            self.omit_unreachable(&mut brokers, &topics);
+        }
         let controller_id = number(self.service.node());
         MetadataResponse { brokers, cluster_id: Some(cluster), controller_id, topics, ..MetadataResponse::default() }
     }
@@ -212,6 +227,9 @@ impl Handlers {
     /// `key` is one that the caller may describe.
     async fn coordinator_for(&self, header: &Header, key_type: i8, key: Option<&str>) -> Result<Leader, Refusal> {
         let unsupported = |reason: String| (self.refuse(header, UNSUPPORTED_VERSION, &reason), reason);
+        if key_type == KEY_IS_TRANSACTIONAL_ID {
+            self.service.wait_for_coordinator(ELECTION_TIMEOUT).await;
+        }
         let found = match (key_type, key) {
             (KEY_IS_TRANSACTIONAL_ID, Some(id)) => match self.service.transactions().coordinator(id).await {
                 Err(ServiceError { cause: Cause::Invalid(reason), .. }) => {

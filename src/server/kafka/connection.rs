@@ -26,6 +26,7 @@ use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{self, IoSlice};
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -62,6 +63,7 @@ pub(super) struct Caller {
     leader_terms: Mutex<BTreeMap<GroupId, Term>>,
     retries: Mutex<Retries>,
     pub delays: DelayGuard,
+    pub is_librdkafka: AtomicBool,
 }
 
 impl Caller {

@@ -8,8 +8,9 @@ use crate::group::driver::{forwarded, CommandError};
 use crate::group::effects::ProposeError;
 use crate::server::hop::Hop;
 use crate::server::router::{self, RouteError};
-use crate::state::catalog::{CatalogCommand, LEVEL_OF_PLANS};
+use crate::state::catalog::{CatalogCommand, TopicKind, LEVEL_OF_PLANS};
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 impl Service {
     /// This node.
@@ -50,6 +51,17 @@ impl Service {
     pub fn leads_elsewhere(&self, topic: &str, partition: u32) -> Option<NodeId> {
         let group = *self.router.catalog().topic(topic)?.groups.get(partition as usize)?;
         self.router.leader_node(group).filter(|node| *node != self.node())
+    }
+
+    /// Waits while the coordinator is being elected, for at most `patience`.
+    pub async fn wait_for_coordinator(&self, patience: Duration) {
+        let Some(group) = self.router.catalog().internal_group(TopicKind::Consumers) else { return };
+        let elected = async {
+            while self.leader_of(group).is_none() {
+                self.router.wait_for_leader_change(group).await;
+            }
+        };
+        let _ = tokio::time::timeout(patience, elected).await;
     }
 
     /// The way to the node that coordinates consumers; `None` if this one does.
