@@ -453,7 +453,8 @@ impl Reader {
             chunks.extend(self.take(address, batch, covered)?.map(|chunk| received(chunk, self.bookmark)));
         }
         if covered > self.next && self.left != Some(0) {
-            (self.next, self.bookmark, self.last_epoch) = (covered, self.bookmark.moved(covered, 0), None);
+            (self.next, self.bookmark, self.last_epoch) =
+                (covered, self.bookmark.moved(covered, answer.gap_hash), None);
             if self.reports_gaps {
                 let (partition, timestamp) = (self.partition, TimestampMs::ZERO);
                 let empty = Chunk { partition, first: covered, count: 0, timestamp, batch: Bytes::new() };

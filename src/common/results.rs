@@ -303,7 +303,10 @@ mod tests {
             R::NotFound,
             R::Conflict { wanted: 1, actual: 2 },
         ];
-        let rejections = rejections.into_iter().chain(KeysRejection::ALL.map(R::Keys));
+        let rejections = rejections
+            .into_iter()
+            .chain(KeysRejection::ALL.map(R::Keys))
+            .chain(TransactionRejection::ALL.map(R::Transaction));
         let accepted = [
             CommandResult::Appended { offset: Offset(u64::MAX), count: u32::MAX },
             CommandResult::Repeated { offset: Offset(1), count: 2 },

@@ -31,23 +31,6 @@ pub fn is_committed(read: &ReadBatch, aborts: &[Abort]) -> bool {
 }
 
 impl Router {
-    /// Like [`Router::read`], but returns only committed records. Markers and aborted batches are gaps.
-    ///
-    /// # Errors
-    /// As [`Router::read`].
-    pub async fn read_committed(
-        &self,
-        group: GroupId,
-        from: Offset,
-        bytes_max: usize,
-    ) -> Result<ReadOutcome, CommandError> {
-        let (outcome, aborts) = self.read_stable(group, from, bytes_max).await?;
-        let ReadOutcome::Batches(mut batches) = outcome else { return Ok(outcome) };
-        let end = batches.last().map_or(from, ReadBatch::end);
-        batches.retain(|read| is_committed(read, &aborts));
-        Ok(if batches.is_empty() { ReadOutcome::Gap { end } } else { ReadOutcome::Batches(batches) })
-    }
-
     /// Like [`Router::read`], but ends at the last stable offset. The aborts are ordered by their first offset.
     ///
     /// # Errors

@@ -286,8 +286,8 @@ fn a_snapshot_of_a_later_version_is_refused_by_that_name() {
         (TopicKind::Keys, 2, "snapshot of keys: version 2 is not supported; the supported version is 1"),
         (
             TopicKind::Consumers,
-            3,
-            "snapshot of consumers: version 3 is not supported; the newest supported version is 2",
+            4,
+            "snapshot of consumers: version 4 is not supported; the newest supported version is 3",
         ),
     ] {
         let mut snapshot = Machine::initial_partition(GroupId(1), kind, 0).to_vec();

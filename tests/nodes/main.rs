@@ -31,5 +31,6 @@ mod stand_in;
 #[path = "../support/mod.rs"]
 mod support;
 mod tls;
+mod transactions;
 mod verify;
 mod views;

@@ -221,8 +221,7 @@ impl ClusterWriter<'_> {
         let copy = self.copier.of_stored((group, self.dirs(group, voters)), stored.unwrap_or(&nothing)).await?;
         let tail: Offset = copy.at().tail;
         let term = copy.at().term.max(stored.map(|stored| stored.term).unwrap_or_default());
-        let is_whole = stored.is_some_and(|it| it.boundary.is_some()) && self.surviving_data.damage.is_empty();
-        let (is_cut, stable) = (copy.is_cut(), copy.machine().unstable_from().filter(|_| !is_whole));
+        let (is_cut, stable) = (copy.is_cut(), copy.machine().unstable_from());
         let handed = copy.hand_over(&self.handover(group, term, voters)).await?;
         let (time, lacking) = (stored.map(|_| handed.base.timestamp), handed.lacking);
         let agreed = stored.and_then(|stored| stored.agreed).unwrap_or(tail);

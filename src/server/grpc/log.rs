@@ -192,7 +192,7 @@ fn stream_response(answer: NumberedOutcome) -> Result<wire::AppendStreamResponse
 
 /// One answer; its room in the node's memory is given back, since the transport takes it now.
 fn read_response(answer: Result<ReadAnswer, ServiceError>) -> Result<wire::ReadResponse, Status> {
-    let ReadAnswer { batches, tail, leader, bookmark, next, compaction, .. } = answer?;
+    let ReadAnswer { batches, tail, leader, bookmark, next, gap_hash, compaction, .. } = answer?;
     let batch =
         |read: ReadBatch| wire::ReadBatch { batch: read.batch, timestamp_ms: read.timestamp.0, hash: read.hash };
     let (batches, leader) = (batches.into_iter().map(batch).collect(), leader.map(encode::leader));
@@ -202,6 +202,7 @@ fn read_response(answer: Result<ReadAnswer, ServiceError>) -> Result<wire::ReadR
         leader,
         bookmark: bookmark.map(Bookmark::to_wire),
         next_offset: next.0,
+        gap_hash,
         cleaned_up_to: compaction.clean.0,
         compacted_through: compaction.through.0,
         tombstone_horizon: compaction.horizon.0,

@@ -40,7 +40,8 @@ impl wire::transactions_server::Transactions for GrpcService {
         let previous = asked.previous.as_ref().map(|previous| sender(Some(previous))).transpose()?;
         let current = previous.map(|previous| (previous.producer, previous.epoch));
         asked.id = match (previous, asked.id.as_str()) {
-            (Some(previous), _) => previous.id.to_owned(),
+            (Some(previous), id) if id.is_empty() || id == previous.id => previous.id.to_owned(),
+            (Some(_), _) => return Err(invalid("the id differs from that of the previous transaction").into()),
             (None, "") => self.service.transactions().anonymous_id(),
             (None, id) => id.to_owned(),
         };
@@ -55,13 +56,13 @@ impl wire::transactions_server::Transactions for GrpcService {
 
     async fn add_partitions(&self, request: Request<wire::AddPartitionsRequest>) -> Reply<wire::AddPartitionsResponse> {
         let sender = sender(request.get_ref().transaction.as_ref())?;
-        if let Some(hop) = self.coordinator_of(Operation::Write, sender.id, &request).await? {
-            let call = |channel, asked| async move { there(channel).add_partitions(asked).await };
-            return hop.call(request.into_inner(), call).await?;
-        }
         let mut targets = Vec::new();
         for wire::TopicPartition { topic, partition } in &request.get_ref().partitions {
             targets.push(self.service.target_for(Operation::Write, topic, *partition).await?);
+        }
+        if let Some(hop) = self.coordinator_of(Operation::Write, sender.id, &request).await? {
+            let call = |channel, asked| async move { there(channel).add_partitions(asked).await };
+            return hop.call(request.into_inner(), call).await?;
         }
         targets.sort_by_key(|target| target.group());
         targets.dedup_by_key(|target| target.group());
@@ -80,10 +81,7 @@ impl wire::transactions_server::Transactions for GrpcService {
     async fn add_offsets(&self, request: Request<wire::AddOffsetsRequest>) -> Reply<wire::AddOffsetsResponse> {
         let wire::AddOffsetsRequest { transaction, consumer_group, offsets } = request.get_ref();
         let sender = sender(transaction.as_ref())?;
-        if let Some(hop) = self.coordinator_of(Operation::Write, sender.id, &request).await? {
-            let call = |channel, asked| async move { there(channel).add_offsets(asked).await };
-            return hop.call(request.into_inner(), call).await?;
-        }
+        check_name(consumer_group).map_err(ServiceError::from)?;
         let mut pending = Vec::new();
         for wire::GroupPosition { topic, partition, offset } in offsets.clone() {
             self.service.target_for(Operation::Read, &topic, partition).await?;
@@ -94,6 +92,10 @@ impl wire::transactions_server::Transactions for GrpcService {
                 epoch: -1,
                 text: "".into(),
             });
+        }
+        if let Some(hop) = self.coordinator_of(Operation::Write, sender.id, &request).await? {
+            let call = |channel, asked| async move { there(channel).add_offsets(asked).await };
+            return hop.call(request.into_inner(), call).await?;
         }
         let transactions = self.service.transactions();
         transactions.add(sender, &[], Some(consumer_group.as_str())).await?;
@@ -213,6 +215,7 @@ fn sender(handle: Option<&wire::TransactionHandle>) -> Result<Sender<'_>, Servic
     let valid = handle.filter(|it| i64::try_from(it.producer_id).is_ok() && i16::try_from(it.epoch).is_ok());
     let handle =
         valid.ok_or_else(|| invalid("the transaction is missing or invalid; pass what BeginTransaction returned"))?;
+    check_name(&handle.id).map_err(|_| TransactionError::BadId)?;
     Ok(Sender {
         id: &handle.id,
         producer: ProducerId(handle.producer_id),

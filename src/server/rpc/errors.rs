@@ -221,10 +221,9 @@ fn of_rejection(rejection: &Rejection) -> Row {
         Rejection::Conflict { wanted, actual } => (Code::FailedPrecondition, Reason::InvalidArgument, wanted, actual),
         Rejection::Keys(rejection) => (Code::FailedPrecondition, of_keys(rejection), 0, 0),
         Rejection::Transaction(rejection) => match rejection {
-            TransactionRejection::Fenced | TransactionRejection::UnknownProducer => {
-                (Code::FailedPrecondition, Reason::Fenced, 0, 0)
-            }
-            TransactionRejection::InvalidState => (Code::FailedPrecondition, Reason::InvalidArgument, 0, 0),
+            TransactionRejection::Fenced
+            | TransactionRejection::UnknownProducer
+            | TransactionRejection::InvalidState => (Code::FailedPrecondition, Reason::Fenced, 0, 0),
             TransactionRejection::Concurrent | TransactionRejection::Stale => of_failure(Failure::Overloaded),
         },
     }

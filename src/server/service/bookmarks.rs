@@ -40,7 +40,9 @@ impl Service {
             _ if offset == tail && given.hash == point.chain.short() => Some(given.hash),
             _ => self.hash_before(target, offset).await?,
         };
+        let transactions = self.router.partition(target.group()).and_then(|view| view.transactions);
         let continues = match hash {
+            _ if is_other && transactions.is_some_and(|it| it.was_interrupted_before(offset)) => false,
             Some(hash) if given.hash != 0 => hash == given.hash,
             _ => !is_other,
         };

@@ -15,6 +15,8 @@ use std::sync::{Arc, PoisonError};
 /// Tells a reader that keeps a table whether it may have missed a tombstone. Both are zero without compaction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct CompactionMarks {
+    /// Compaction has left no gaps from here on.
+    pub clean: Offset,
     /// The end of the last finished pass. A tombstone below it has no older value.
     pub through: Offset,
     /// Tombstones below it may be gone.
@@ -88,6 +90,7 @@ impl Service {
     pub fn compaction_marks(&self, target: &Target) -> CompactionMarks {
         let Some(compaction) = self.compaction_of(target) else { return CompactionMarks::default() };
         CompactionMarks {
+            clean: compaction.clean,
             through: compaction.last.map_or(Offset::ZERO, |last| last.through),
             horizon: compaction.horizon,
         }

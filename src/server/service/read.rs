@@ -14,7 +14,7 @@ use crate::common::ids::{Offset, TimestampMs};
 use crate::common::limits::{BATCH_BYTES_MAX, PLAIN_READ_WAIT_MS_MAX, READ_RESPONSE_BYTES_MAX};
 use crate::group::driver::{CommandError, ReadOutcome, TailPoint};
 use crate::server::router::RouteError;
-use crate::server::stable_reader::stable_of;
+use crate::server::stable_reader::{is_committed, stable_of};
 use crate::storage::segments::{ReadBatch, SegmentsError};
 use std::future::Future;
 use std::time::Duration;
@@ -66,6 +66,8 @@ pub struct ReadAnswer {
     pub bookmark: Option<Bookmark>,
     /// Where to continue after all batches.
     pub next: Offset,
+    /// The hash for a bookmark at `next`, if that follows a marker or an aborted batch. Otherwise zero.
+    pub gap_hash: u64,
     pub compaction: CompactionMarks,
     _room: Option<Reservation>,
 }
@@ -88,7 +90,9 @@ struct Cursor {
     bookmark: Option<Bookmark>,
     accepts_gaps: bool,
     splits_at_gaps: bool,
-    /// `through` as it was before the last read, and `horizon` as it was after it.
+    /// The end and the hash of the last batch that was skipped.
+    skipped: Option<(Offset, u64)>,
+    /// `through` as it was before the last read, and the others as they were after it.
     compaction: CompactionMarks,
 }
 
@@ -223,6 +227,7 @@ impl Service {
             bookmark,
             accepts_gaps: false,
             splits_at_gaps: true,
+            skipped: None,
             compaction,
         })
     }
@@ -352,6 +357,7 @@ impl Cursor {
             batches,
             tail: self.tail,
             leader,
+            gap_hash: self.gap_hash(next),
             bookmark: self.first_bookmark(from),
             next,
             compaction,
@@ -359,9 +365,15 @@ impl Cursor {
         })
     }
 
+    fn gap_hash(&self, offset: Offset) -> u64 {
+        self.skipped.filter(|(end, _)| *end == offset).map_or(0, |(_, hash)| hash)
+    }
+
     /// The bookmark for the first answer. A trim may have moved its start since the read began.
     fn first_bookmark(&mut self, from: Offset) -> Option<Bookmark> {
-        self.bookmark.take().map(|began| if began.offset == from { began } else { began.moved(from, 0) })
+        self.bookmark
+            .take()
+            .map(|began| if began.offset == from { began } else { began.moved(from, self.gap_hash(from)) })
     }
 
     /// The batches from `next` on, which the caller and room for them; `None` at the tail.
@@ -369,7 +381,9 @@ impl Cursor {
         let asked = self.asked.take().unwrap_or_else(Instant::now);
         self.compaction = self.service.compaction_marks(&self.target);
         let found = self.found().await;
-        self.compaction.horizon = self.compaction.horizon.max(self.service.compaction_marks(&self.target).horizon);
+        let after = self.service.compaction_marks(&self.target);
+        self.compaction.horizon = self.compaction.horizon.max(after.horizon);
+        self.compaction.clean = self.compaction.clean.max(after.clean);
         self.service.permit_at(Operation::Read, &self.target)?;
         if let Ok(Some(_)) = found {
             self.service.metrics.reads.durations.add(asked.elapsed(), 1);
@@ -383,8 +397,16 @@ impl Cursor {
         loop {
             // A batch is returned whole even where it exceeds what was asked for.
             let room = self.service.read_room.take(self.bytes_max + BATCH_BYTES_MAX).await?;
-            let outcome = self.service.router.read_committed(self.target.group(), self.next, self.bytes_max).await;
-            match outcome.map_err(|source| Cause::Command { what: what(), source })? {
+            let outcome = self.service.router.read_stable(self.target.group(), self.next, self.bytes_max).await;
+            let (mut outcome, aborts) = outcome.map_err(|source| Cause::Command { what: what(), source })?;
+            if let ReadOutcome::Batches(batches) = &mut outcome {
+                let last = batches.last().map(|last| (last.end(), last.hash));
+                batches.retain(|read| is_committed(read, &aborts));
+                if let Some((end, _)) = last.filter(|_| batches.is_empty()) {
+                    (outcome, self.skipped) = (ReadOutcome::Gap { end }, last);
+                }
+            }
+            match outcome {
                 ReadOutcome::Batches(batches) => return Ok(Some((self.before_gap(self.plain(batches))?, room))),
                 ReadOutcome::Gap { .. } if !self.accepts_gaps => return Err(self.gap_refused()),
                 ReadOutcome::Gap { end } => {
@@ -426,10 +448,10 @@ impl Cursor {
     /// Decompresses the batches and splits them at gaps, about as many bytes as were asked for. What is
     /// left of a batch is unpacked again for the next answer.
     fn plain(&self, batches: Vec<ReadBatch>) -> Vec<ReadBatch> {
-        if !batches
-            .iter()
-            .any(|read| batch::is_packed(&read.batch) || (self.splits_at_gaps && batch::has_gaps(&read.batch)))
-        {
+        // An earlier answer may have ended inside a sparse batch.
+        let must_split =
+            |read: &ReadBatch| (self.splits_at_gaps || read.base_offset < self.next) && batch::has_gaps(&read.batch);
+        if !batches.iter().any(|read| batch::is_packed(&read.batch) || must_split(read)) {
             return batches;
         }
         let (mut plain, mut bytes) = (Vec::new(), 0);
@@ -557,7 +579,17 @@ impl Reader {
         self.cursor.service.count_answer(&batches);
         let bookmark = self.cursor.first_bookmark(from);
         let Cursor { tail, next, compaction, .. } = self.cursor;
-        let answer = ReadAnswer { from, batches, tail, leader, bookmark, next, compaction, _room: room };
+        let answer = ReadAnswer {
+            from,
+            batches,
+            tail,
+            leader,
+            bookmark,
+            next,
+            gap_hash: self.cursor.gap_hash(next),
+            compaction,
+            _room: room,
+        };
         self.answers.send(Ok(answer)).await.is_ok()
     }
 }

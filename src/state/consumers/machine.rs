@@ -173,6 +173,11 @@ impl SteppedState for Consumers {
 }
 
 impl Consumers {
+    #[must_use]
+    pub fn log_time(&self) -> TimestampMs {
+        self.timestamp
+    }
+
     /// All groups, by name.
     pub fn groups(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ConsumerGroup>)> + Clone {
         self.groups.iter()

@@ -86,6 +86,9 @@ impl History for PartitionHistory {
         if rng.gen_bool(if partition.compaction.is_some() { 0.2 } else { 0.005 }) {
             return super::compaction::tests::random_command(rng, partition).encode();
         }
+        if rng.gen_bool(if partition.transactions.is_some() { 0.4 } else { 0.005 }) {
+            return super::transactions::tests::random_command(rng, partition);
+        }
         any_command(rng, &self.0)
     }
 

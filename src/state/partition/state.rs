@@ -448,6 +448,7 @@ impl PartitionMachine {
         if let Some(compaction) = &mut self.compaction {
             Arc::make_mut(compaction).restored(term, self.tail);
         }
+        self.interrupt_transactions();
         Ok(CommandResult::Done { value: self.tail.0, extra: 0 })
     }
 

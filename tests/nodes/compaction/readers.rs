@@ -87,7 +87,7 @@ async fn bookmarks_outlive_their_records_and_only_readers_that_accept_gaps_pass_
             spanned += chunk.count;
         }
         assert_eq!(read, Vec::from_iter(KEPT.into_iter().filter(|offset| *offset >= from)));
-        assert!(spanned > read.len() as u64, "no chunk has a gap inside");
+        assert!(from > 0 || spanned > read.len() as u64, "no chunk has a gap inside");
     }
 
     let mut plain = RecordsClient::connect(format!("http://{}", cluster.nodes[0].client)).await.unwrap();

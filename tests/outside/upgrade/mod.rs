@@ -3,6 +3,7 @@
 mod compaction;
 mod older_releases;
 mod problems;
+mod transactions;
 
 use crate::support::numbers::Numbers;
 use crate::support::{expect, json_lines, printed, run, tools, wait_for, Cluster, BALSA};

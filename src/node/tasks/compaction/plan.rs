@@ -57,6 +57,10 @@ pub(super) async fn plan(
     {
         let newest_piece = state.pieces().iter().map(|piece| piece.index).max().unwrap_or_default();
         match frees_pieces {
+            // Another pass follows once the open transaction has ended.
+            _ if view.barrier() == Some(through) && state.requested > state.served => {
+                Erasure { below: view.tail, through: if frees_pieces { newest_piece } else { LogIndex::ZERO } }
+            }
             true => Erasure { below: through, through: if through == view.tail { planned_at } else { newest_piece } },
             false => Erasure { below: state.written_at, through: LogIndex::ZERO },
         }

@@ -13,7 +13,17 @@ async fn reader_at(offset: u64) -> (ServingNode, GroupId, [Position; 1]) {
     let stub = ServingNode::among(1).await;
     let (group, target) = (stub.topic("t", 1, 1)[0], target_of(&stub).await);
     stub.append(group, small(2));
-    (stub, group, [Position { target, offset: Offset(offset), bytes_max: 1 << 20, is_known: Some(Term(1)) }])
+    (
+        stub,
+        group,
+        [Position {
+            target,
+            offset: Offset(offset),
+            bytes_max: 1 << 20,
+            is_known: Some(Term(1)),
+            reads_committed: false,
+        }],
+    )
 }
 
 #[tokio::test]

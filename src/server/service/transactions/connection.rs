@@ -7,7 +7,8 @@ use crate::common::ids::GroupId;
 use crate::server::service::Service;
 use crate::state::catalog::TopicKind;
 use std::collections::BTreeMap;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// Ids that a connection remembers. A forgotten one costs its client a reconnect.
 const IDS_MAX: usize = 256;
@@ -15,10 +16,14 @@ const IDS_MAX: usize = 256;
 /// A recovery of `:consumers` counts steps again, in another Raft group.
 type Step = (GroupId, u64);
 
+/// A transactional id, and whether the requests are offset commits, which the coordinator orders separately.
+pub(super) type Channel = (Arc<str>, bool);
+
 #[derive(Default)]
 pub struct ConnectionOrder {
+    is_exempt: AtomicBool,
     first_response: OnceLock<Option<Step>>,
-    accepted: Mutex<BTreeMap<String, Step>>,
+    accepted: Mutex<BTreeMap<Channel, Step>>,
 }
 
 impl ConnectionOrder {
@@ -26,7 +31,7 @@ impl ConnectionOrder {
     pub fn responding(&self, service: &Service) {
         self.first_response.get_or_init(|| {
             let group = service.router.catalog().internal_group(TopicKind::Consumers)?;
-            service.router.driver().look(group, |view| (group, view.tail.0))
+            service.router.driver().look(group, |view| (group, super::steps_of(&view.machine)))
         });
     }
 
@@ -36,15 +41,23 @@ impl ConnectionOrder {
         self.first_response.get().is_some()
     }
 
-    pub(super) fn seen(&self, group: GroupId, id: &str) -> u64 {
-        let own = self.accepted.lock().unwrap_or_else(PoisonError::into_inner).get(id).copied();
+    /// From now on, no request of this connection counts as delayed.
+    pub fn exempt(&self) {
+        self.is_exempt.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn seen(&self, group: GroupId, channel: &Channel) -> u64 {
+        if self.is_exempt.load(Ordering::Relaxed) {
+            return u64::MAX;
+        }
+        let own = self.accepted.lock().unwrap_or_else(PoisonError::into_inner).get(channel).copied();
         let seen = own.or(self.first_response.get().copied().flatten());
         seen.filter(|(of, _)| *of == group).map_or(0, |(_, step)| step)
     }
 
-    pub(super) fn accepted(&self, group: GroupId, id: &str, step: u64) {
+    pub(super) fn accepted(&self, group: GroupId, channel: Channel, step: u64) {
         let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
-        accepted.insert(id.to_owned(), (group, step));
+        accepted.insert(channel, (group, step));
         if accepted.len() > IDS_MAX {
             let oldest = accepted.values().min().copied();
             accepted.retain(|_, step| Some(*step) > oldest);

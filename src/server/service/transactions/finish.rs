@@ -1,6 +1,7 @@
 //! Brings every transaction to its end: aborts one that times out, and writes the markers of one that is decided.
 //!
-//! A new coordinator writes the markers of all ending transactions again, and gives each open one its full timeout.
+//! A new coordinator writes the markers of all ending transactions again, and gives each open one its full timeout. Frequent
+//! elections must not keep one open for ever, so it grants no more than twice the timeout in all, by the log's time.
 
 use super::Transactions;
 use crate::common::ids::ProducerId;
@@ -19,6 +20,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// After an election, a producer always has this long to find the coordinator, unless its timeout is shorter.
+const GRANTED_MIN: Duration = Duration::from_secs(10);
 /// The pause before a failed abort is tried again.
 const ABORT_RETRY: Duration = Duration::from_secs(1);
 
@@ -52,7 +55,9 @@ impl Unfinished {
         let (before, mut expired) = (std::mem::take(&mut self.time_left), Vec::new());
         for (id, open) in state.transactions.active().filter(|(_, it)| it.phase == Phase::Open) {
             let (key, full) = ((open.producer, open.number), Duration::from_millis(open.timeout_ms.into()));
-            let mut left = before.get(&key).map_or(full, |left| left.saturating_sub(TICK));
+            let age = Duration::from_millis(state.log_time().0.saturating_sub(open.began.0));
+            let granted = (2 * full).saturating_sub(age).max(GRANTED_MIN).min(full);
+            let mut left = before.get(&key).map_or(granted, |left| left.saturating_sub(TICK));
             if left.is_zero() {
                 expired.push((id.clone(), open.clone()));
                 left = ABORT_RETRY;

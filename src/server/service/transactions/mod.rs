@@ -26,6 +26,8 @@ use crate::group::driver::Leadership;
 use crate::state::consumers::{CoordinatorCommand, Holder};
 use crate::state::partition::TransactionCommand;
 use crate::state::proposal::Proposal;
+use crate::state::stepped::SteppedState;
+use crate::state::MachineView;
 use bytes::Bytes;
 use futures::future::try_join_all;
 use std::sync::Arc;
@@ -102,14 +104,31 @@ struct Accepted {
     answer: Bytes,
 }
 
+/// The steps that the coordinator has applied. A view's `tail` counts only records.
+fn steps_of(machine: &MachineView) -> u64 {
+    machine.consumers().map_or(0, |consumers| consumers.steps())
+}
+
 impl Service {
     #[must_use]
     pub fn transactions(&self) -> Transactions {
         Transactions { service: self.clone() }
     }
+
+    /// Whether the local replica may contain markers or aborted records.
+    #[must_use]
+    pub fn has_had_transactions(&self, target: &Target) -> bool {
+        self.router.partition(target.group()).is_none_or(|view| view.transactions.is_some())
+    }
 }
 
 impl Transactions {
+    /// A new id for a client that names none. Clients cannot choose one, because they may share a random seed.
+    #[must_use]
+    pub fn anonymous_id(&self) -> String {
+        format!("balsa-{}", uuid::Uuid::from_bytes(self.service.new_uuid()))
+    }
+
     /// The node that coordinates an id.
     ///
     /// # Errors
@@ -168,7 +187,7 @@ impl Transactions {
         }
         let partitions = targets.iter().map(|target| (target.topic.id, target.partition.number)).collect();
         let add = |holder| CoordinatorCommand::Add { holder, partitions, group: group.map(Arc::from) };
-        let number = self.propose_for(leader, sender, add).await?;
+        let number = self.propose_for(leader, sender, false, add).await?;
         let begin = &TransactionCommand::Begin { producer: sender.producer, epoch: sender.epoch, number }.encoded();
         try_join_all(targets.iter().map(|target| self.begin_in(target, begin.clone()))).await.map(drop)
     }
@@ -233,7 +252,7 @@ impl Transactions {
         }
         let member = claim.map(|claim| (claim.generation, claim.member.into()));
         let command = |holder| CoordinatorCommand::Offsets { holder, group: group.into(), member, offsets };
-        self.propose_for(leader, sender, command).await.map(|_| outcomes)
+        self.propose_for(leader, sender, true, command).await.map(|_| outcomes)
     }
 
     /// Commits or aborts. The outcome is final on return. Readers see it too, unless a partition took over a second.
@@ -242,7 +261,7 @@ impl Transactions {
     /// If the sender does not hold the id. `InvalidState` if nothing is open, and the last outcome was a different one.
     pub async fn end(&self, sender: Sender<'_>, commits: bool) -> Result<(), TransactionError> {
         let leader = self.enter(Operation::Write, sender.id).await?;
-        self.propose_for(leader, sender, |holder| CoordinatorCommand::End { holder, commits }).await?;
+        self.propose_for(leader, sender, false, |holder| CoordinatorCommand::End { holder, commits }).await?;
         let _ = timeout(MARKERS_WAIT, self.markers_written(leader, sender.id)).await;
         Ok(())
     }
@@ -263,12 +282,15 @@ impl Transactions {
         &self,
         leader: Leadership,
         sender: Sender<'_>,
+        is_offsets: bool,
         command: impl FnOnce(Holder) -> CoordinatorCommand,
     ) -> Result<u64, TransactionError> {
         let Sender { id, producer, epoch, connection } = sender;
-        let holder = Holder { id: id.into(), producer, epoch, seen: connection.map(|it| it.seen(leader.group, id)) };
+        let channel = (Arc::from(id), is_offsets);
+        let holder =
+            Holder { id: id.into(), producer, epoch, seen: connection.map(|it| it.seen(leader.group, &channel)) };
         let accepted = self.propose_when_idle(leader, id, &command(holder)).await?;
-        connection.inspect(|it| it.accepted(leader.group, id, accepted.step));
+        connection.inspect(|it| it.accepted(leader.group, channel, accepted.step));
         Ok(accepted.value)
     }
 
@@ -301,7 +323,7 @@ impl Transactions {
             cause => TransactionError::from(cause),
         })?;
         if let Some(mut view) = self.service.router.driver().view(leader.group) {
-            let _ = view.wait_for(|view| view.tail.0 >= accepted.step).await.is_ok();
+            let _ = view.wait_for(|view| steps_of(&view.machine) >= accepted.step).await.is_ok();
         }
         Ok(accepted)
     }

@@ -110,9 +110,9 @@ impl Holder {
 }
 
 impl CoordinatorCommand {
-    /// Whether it helps to end a transaction. A full disk must not hold readers back.
+    /// Whether it ends a transaction. A full disk must not hold readers back.
     pub(crate) fn is_vital(kind: u8) -> bool {
-        (KIND_END..=KIND_ABORT_AT).contains(&kind)
+        matches!(kind, KIND_END | KIND_COMPLETE | KIND_ABORT | KIND_ABORT_AT)
     }
 
     /// Encodes the command for a log entry.

@@ -14,7 +14,7 @@ mod apply;
 mod command;
 mod snapshot;
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;
 
 pub(super) use command::KINDS;
 pub use command::{CoordinatorCommand, Holder};

@@ -31,13 +31,13 @@ use std::sync::Arc;
 pub const LEVEL_OF_TRANSACTIONS: Level = Level(4);
 /// Producers whose last marker is remembered. For others, the leader's sweep ends what a late `Begin` opens.
 const ENDED_MAX: usize = if cfg!(madsim) { 2 } else { 1_024 };
+/// Older interruptions are merged into one.
+const INTERRUPTED_MAX: usize = 16;
 const DONE: CommandResult = CommandResult::Done { value: 0, extra: 0 };
 
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Transactions {
     pub open: SharedMap<ProducerId, OpenTransaction>,
-    /// The latest decision among the commit markers. A restore must not keep a marker that its coordinator has not decided.
-    pub newest_commit: Decision,
     /// Invariant: the lowest `first` in `open`.
     first_unstable: Option<Offset>,
     ended: SharedMap<ProducerId, Ended>,
@@ -45,6 +45,8 @@ pub struct Transactions {
     aborts: SharedMap<Offset, Abort>,
     /// Older aborts, by the offset of the last marker.
     pages: SharedMap<Offset, AbortPage>,
+    /// The stable offset and the tail at each restore or recovery that interrupted a transaction, oldest first.
+    interrupted: Vec<(Offset, Offset)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,6 +68,13 @@ struct Ended {
 }
 
 impl Transactions {
+    /// Whether a reader at this offset may have seen a commit that a restore or recovery has undone. The hash chain cannot
+    /// show that, because the lost marker came after the reader's offset.
+    #[must_use]
+    pub fn was_interrupted_before(&self, offset: Offset) -> bool {
+        self.interrupted.iter().any(|(stable, tail)| *stable < offset && offset <= *tail)
+    }
+
     fn begin(&mut self, producer: ProducerId, new: OpenTransaction) -> Result<CommandResult, Rejection> {
         if self.ended.get(&producer).is_some_and(|ended| ended.number >= new.number) {
             return Err(TransactionRejection::Concurrent.into());
@@ -102,9 +111,8 @@ impl Transactions {
 
     fn close(&mut self, marker: &Marker, at: Offset) {
         let Some(first) = self.open.remove(&marker.producer).and_then(|open| open.first) else { return };
-        match marker.commit {
-            Some(decision) => self.newest_commit = self.newest_commit.max(decision),
-            None => _ = self.aborts.insert(at, Abort { producer: marker.producer, first, marker: at }),
+        if marker.commit.is_none() {
+            self.aborts.insert(at, Abort { producer: marker.producer, first, marker: at });
         }
         self.find_first_unstable();
     }
@@ -185,6 +193,19 @@ impl PartitionMachine {
     pub(super) fn check_outside_transaction(&self, batch: &[u8]) -> Result<(), Rejection> {
         let first = self.transactions.as_ref().and_then(|it| it.open.get(&batch::peek(batch)?.producer()?.id)?.first);
         first.map_or(Ok(()), |_| Err(TransactionRejection::InvalidState.into()))
+    }
+
+    /// Records a restore or recovery.
+    pub(super) fn interrupt_transactions(&mut self) {
+        let Some(Transactions { first_unstable: Some(first), interrupted, .. }) =
+            self.transactions.as_mut().map(Arc::make_mut)
+        else {
+            return;
+        };
+        if interrupted.len() == INTERRUPTED_MAX {
+            interrupted[0].1 = interrupted.remove(1).1;
+        }
+        interrupted.push((*first, self.tail));
     }
 
     /// Forgets the aborts whose markers are trimmed or compacted.

@@ -1,15 +1,15 @@
 //! The transactions in a partition's snapshot. Each list is ascending.
 //!
 //! ```text
-//! newest commit: term u64 | index u64
 //! open u32 x   { producer u64 | number u64 | epoch u16 | began u64 | first offset + 1 u64, or 0 }
 //! ended u32 x  { producer u64 | number u64 | epoch u16 | time u64 }
 //! pages u32 x  { index u64 | first offset u64 | last marker's offset u64 }
 //! aborts u32 x { producer u64 | first offset u64 | marker's offset u64 }
+//! interruptions u32 x { stable offset u64 | tail u64 }
 //! ```
 
 use super::command::{put_aborts, put_name, read_aborts, read_name, ABORT_LEN};
-use super::{AbortPage, Decision, Ended, OpenTransaction, Transactions, ENDED_MAX};
+use super::{AbortPage, Ended, OpenTransaction, Transactions, ENDED_MAX, INTERRUPTED_MAX};
 use crate::common::ids::{LogIndex, Offset, TimestampMs};
 use crate::common::limits::{ABORTS_MAX, ABORT_PAGES_MAX, OPEN_TRANSACTIONS_MAX};
 use crate::state::codec::{ensure, push_ascending, put_numbers, DecodeError, Reader};
@@ -17,20 +17,22 @@ use bytes::{BufMut, BytesMut};
 
 const ENDED_LEN: usize = 8 + 8 + 2 + 8;
 const OPEN_LEN: usize = ENDED_LEN + 8;
+const INTERRUPTED_LEN: usize = 2 * 8;
 const PAGE_LEN: usize = 3 * 8;
-pub const LEN_MAX: usize = len(OPEN_TRANSACTIONS_MAX, ENDED_MAX, ABORT_PAGES_MAX, ABORTS_MAX);
+pub const LEN_MAX: usize =
+    len(OPEN_TRANSACTIONS_MAX, ENDED_MAX, ABORT_PAGES_MAX, ABORTS_MAX) + INTERRUPTED_MAX * INTERRUPTED_LEN;
 
 const fn len(open: usize, ended: usize, pages: usize, aborts: usize) -> usize {
-    2 * 8 + 4 * 4 + open * OPEN_LEN + ended * ENDED_LEN + pages * PAGE_LEN + aborts * ABORT_LEN
+    5 * 4 + open * OPEN_LEN + ended * ENDED_LEN + pages * PAGE_LEN + aborts * ABORT_LEN
 }
 
 impl Transactions {
     pub(crate) fn snapshot_bytes(&self) -> usize {
         len(self.open.len(), self.ended.len(), self.pages.len(), self.aborts.len())
+            + self.interrupted.len() * INTERRUPTED_LEN
     }
 
     pub(crate) fn encode(&self, into: &mut BytesMut) {
-        self.newest_commit.encode(into);
         into.put_u32_le(self.open.len() as u32);
         for (producer, open) in self.open.iter() {
             put_name(into, *producer, open.number, open.epoch);
@@ -44,10 +46,12 @@ impl Transactions {
         into.put_u32_le(self.pages.len() as u32);
         self.pages.values().for_each(|page| put_numbers(into, [page.index.0, page.first.0, page.last_marker.0]));
         put_aborts(into, self.aborts.len(), self.aborts.values());
+        into.put_u32_le(self.interrupted.len() as u32);
+        self.interrupted.iter().for_each(|(stable, tail)| put_numbers(into, [stable.0, tail.0]));
     }
 
     pub(crate) fn decode(reader: &mut Reader<'_>, tail: Offset) -> Result<Transactions, DecodeError> {
-        let mut state = Transactions { newest_commit: Decision::decode(reader)?, ..Transactions::default() };
+        let mut state = Transactions::default();
         let in_log = |first: Offset, last: Offset| {
             ensure(first <= last && last < tail, || {
                 format!("a transaction spans offsets {first} to {last}; the log ends at {tail}")
@@ -72,6 +76,9 @@ impl Transactions {
         for abort in read_aborts(reader)? {
             in_log(abort.first, abort.marker)?;
             push_ascending(&mut state.aborts, abort.marker, abort)?;
+        }
+        for _ in 0..reader.count("interruptions", INTERRUPTED_MAX, INTERRUPTED_LEN)? {
+            state.interrupted.push((Offset(reader.u64("stable offset")?), Offset(reader.u64("tail")?)));
         }
         state.find_first_unstable();
         Ok(state)

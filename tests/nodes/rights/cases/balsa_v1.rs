@@ -27,7 +27,7 @@ pub fn change_access(changes: Value) -> Request {
 }
 
 pub fn cases() -> Vec<Case> {
-    [topics(), records(), consumers(), cluster(), access()].concat()
+    [topics(), records(), consumers(), transactions(), cluster(), access()].concat()
 }
 
 fn topics() -> Vec<Case> {
@@ -80,6 +80,35 @@ fn consumers() -> Vec<Case> {
         grpc("/balsa.v1.Consumers/DeleteGroup", json!({"name": GROUP}))
             .needs(&["delete group billing"])
             .after(&set_position()),
+    ]
+}
+
+/// They name a producer id that does not exist, so no transaction opens.
+fn transactions() -> Vec<Case> {
+    const WRITE_ID: &str = "write transactional-id till";
+    const DESCRIBE_ID: &[&str] = &["describe transactional-id till"];
+    const UNKNOWN_PRODUCER: &str = "another producer";
+    let (id, partitions) = (json!({"id": "till"}), json!([{"topic": TOPIC}]));
+    let begin = grpc("/balsa.v1.Transactions/BeginTransaction", json!({"id": "till", "timeout_ms": 60_000}));
+    let batch = json!({"transaction": id, "topic": TOPIC, "batch": base64(kafka::batch("more"))});
+    let offsets = json!({"transaction": id, "consumer_group": GROUP, "offsets": partitions});
+    vec![
+        begin.needs(&[WRITE_ID]),
+        grpc("/balsa.v1.Transactions/BeginTransaction", json!({"timeout_ms": 1}))
+            .needs(&["write transactional-id balsa-*"]),
+        grpc("/balsa.v1.Transactions/AddPartitions", json!({"transaction": id, "partitions": partitions}))
+            .needs(&[WRITE_ID, "write topic orders"])
+            .or_fails(UNKNOWN_PRODUCER),
+        grpc("/balsa.v1.Transactions/AddBatch", batch).needs(&[WRITE_ID, "write topic orders"]).or_fails("not open"),
+        grpc("/balsa.v1.Transactions/AddOffsets", offsets)
+            .needs(&[WRITE_ID, "read group billing", "read topic orders"])
+            .or_fails(UNKNOWN_PRODUCER),
+        grpc("/balsa.v1.Transactions/EndTransaction", json!({"transaction": id}))
+            .needs(&[WRITE_ID])
+            .or_fails(UNKNOWN_PRODUCER),
+        grpc("/balsa.v1.Transactions/ListTransactions", json!({"include_idle": true})).needs(DESCRIBE_ID).lists("till"),
+        grpc("/balsa.v1.Transactions/DescribeTransaction", id.clone()).needs(DESCRIBE_ID).shows("state"),
+        grpc("/balsa.v1.Transactions/AbortTransaction", id).needs(&[WRITE_ID]),
     ]
 }
 
