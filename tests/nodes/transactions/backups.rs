@@ -151,7 +151,6 @@ async fn a_producer_that_outlives_a_restore_cannot_commit_the_half_that_the_back
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "not yet seen to pass; run: cargo test --test nodes -- --ignored transactions::backups"]
 async fn both_recoveries_abort_open_transactions_and_report_the_stable_offset() {
     let mut old = Cluster::start("transactions-recovery", 3).await;
     done(&old, "topic create orders --replication 2");

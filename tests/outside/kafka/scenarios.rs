@@ -72,6 +72,18 @@ mod soak {
     use super::{play, play_variant};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs kcat, Go, Maven, Node and Python; run: cargo test --test outside -- --ignored"]
+    async fn all_eight_clients_transact_and_no_delayed_end_decides_the_next_transaction() {
+        play("transactions").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs kcat and Python; run: cargo test --test outside -- --ignored"]
+    async fn a_banks_transfers_stay_whole_through_faults_and_a_restore() {
+        play("bank").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs Go and Python; run: cargo test --test outside -- --ignored"]
     async fn franz_go_passes_its_own_transaction_test() {
         play("franz-go").await;
