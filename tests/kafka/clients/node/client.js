@@ -34,10 +34,18 @@ async function consume(groupId) {
     groupId,
     sessionTimeout: 6000,
     heartbeatInterval: 500,
+    maxWaitTimeInMs: 500,
     metadataMaxAge: 1000,
     retry: { retries: 30, maxRetryTime: 1000, restartOnFailure: async () => true },
   })
-  process.on('SIGTERM', () => consumer.disconnect().then(() => process.exit(0)))
+  // kafkajs 2.2 replaces its fetchers when the list of brokers changes. If it is disconnected meanwhile, it still starts the new
+  // ones, which spin for ever. No replacement is under way just after a fetch has started.
+  const nextFetch = () => new Promise((resolve) => consumer.on(consumer.events.FETCH_START, resolve))
+  process.on('SIGTERM', async () => {
+    await nextFetch()
+    await consumer.disconnect()
+    process.exit(0)
+  })
   await consumer.connect()
   await consumer.subscribe({ topics: [topic], fromBeginning: true })
   await consumer.run({ eachMessage: async ({ message }) => console.log(message.value.toString()) })
