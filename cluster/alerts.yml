@@ -162,13 +162,13 @@ groups:
 
       # History is compacted automatically when space runs out, so only live data counts.
       - alert: BalsaKeysNearLimit
-        expr: max by (job) (balsa_keys_live_bytes / balsa_keys_limit_bytes) > 0.8
+        expr: max by (job) (balsa_keys_live_bytes / (balsa_keys_limit_bytes > 0)) > 0.8
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "Keys use {{ $value | humanizePercentage }} of their size limit"
+          summary: "Keys use {{ $value | humanizePercentage }} of their quota"
           description: >-
-            At the limit, puts fail with NOSPACE. Delete keys that you no longer need. See docs/limits.md#keys
+            At the quota, puts fail with NOSPACE. Delete keys, or raise it with `balsa kv quota`. See docs/keys.md#quota
 
       - alert: BalsaKeyRequestsFail
         expr: sum by (job, reason) (rate(balsa_key_failures_total{reason!="refused"}[5m])) > 0

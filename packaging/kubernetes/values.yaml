@@ -30,6 +30,7 @@ storage:
   class: ""
   size: 20Gi
 
+# The etcd keys get a quarter of the memory limit as their first quota, up to 2 GiB. Later, use `balsa kv quota`.
 resources:
   requests: {cpu: 500m, memory: 1Gi}
   limits: {memory: 2Gi}

@@ -3,7 +3,7 @@
 use super::exit::Failure;
 use super::moves::{nodes_text, numbers};
 use super::output::{cell, counted, stdout_is_terminal, Out, Table};
-use super::{signals, Common};
+use super::{kv, signals, Common};
 use crate::client::{Client, ClientError, ClusterStatus, NodeState, NodeStatus, PartitionStatus};
 use crate::common::level::{Level, Program};
 use crate::common::wire;
@@ -88,11 +88,13 @@ struct Report {
     status: ClusterStatus,
     notes: Vec<String>,
     details: Vec<wire::Problem>,
+    keys: Option<wire::KeysUsage>,
 }
 
 async fn fetch(client: &Client, local_only: bool) -> Result<Report, ClientError> {
     let response = client.ask_status(wire::StatusRequest { local_only, ..Default::default() }).await?;
-    Ok(Report { notes: response.notes.clone(), details: response.problem_details.clone(), status: response.into() })
+    let (notes, details) = (response.notes.clone(), response.problem_details.clone());
+    Ok(Report { notes, details, keys: response.keys, status: response.into() })
 }
 
 fn print(out: &mut Out, report: &Report, rows: usize) -> Result<(), Failure> {
@@ -102,7 +104,7 @@ fn print(out: &mut Out, report: &Report, rows: usize) -> Result<(), Failure> {
     Ok(draw(report, rows).iter().try_for_each(|line| out.line(line))?)
 }
 
-fn draw(Report { status, notes, .. }: &Report, rows: usize) -> Vec<String> {
+fn draw(Report { status, notes, keys, .. }: &Report, rows: usize) -> Vec<String> {
     let up = status.nodes.iter().filter(|node| node.state == NodeState::Up).count();
     let mut lines = vec![format!(
         "cluster {}: {} of {} up, {}, level {}; as node {} sees it",
@@ -119,6 +121,7 @@ fn draw(Report { status, notes, .. }: &Report, rows: usize) -> Vec<String> {
     }
     lines.extend(problems.iter().map(|problem| format!("! {problem}")));
     lines.extend(notes.iter().map(|note| format!("note: {note}")));
+    lines.extend(keys.map(kv::usage_text));
     lines.push(String::new());
     lines.extend(nodes_table(status).lines());
     lines.push(String::new());
@@ -207,6 +210,8 @@ struct StatusJson<'a> {
     problems: Vec<String>,
     problem_details: Vec<Value>,
     notes: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keys: Option<Value>,
     cluster_id: &'a str,
     level: u32,
     answered_by: u32,
@@ -242,7 +247,7 @@ struct LagJson {
     entries: u64,
 }
 
-fn status_json(Report { status, notes, details }: &Report) -> StatusJson<'_> {
+fn status_json(Report { status, notes, details, keys }: &Report) -> StatusJson<'_> {
     let nodes = status.nodes.iter().map(|node| NodeJson {
         id: node.id.0,
         address: &node.address,
@@ -275,6 +280,7 @@ fn status_json(Report { status, notes, details }: &Report) -> StatusJson<'_> {
             false => details.iter().map(problem_json).collect(),
         },
         notes,
+        keys: keys.map(kv::usage_json),
         cluster_id: &status.cluster_id,
         level: level(status).0,
         answered_by: status.answered_by.0,
@@ -313,7 +319,7 @@ mod tests {
     use crate::common::ids::{NodeId, Revision};
 
     fn report(status: &ClusterStatus) -> Report {
-        Report { status: status.clone(), notes: Vec::new(), details: Vec::new() }
+        Report { status: status.clone(), notes: Vec::new(), details: Vec::new(), keys: None }
     }
 
     #[test]

@@ -27,13 +27,33 @@ pub fn spawn(work: impl Future<Output = ()> + Send + 'static) {
     });
 }
 
+/// Runs `work` aside and waits for it. It does not start if the caller has stopped waiting. `None` if it was aborted.
+pub async fn result_of<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Option<T> {
+    let (done, result) = tokio::sync::oneshot::channel();
+    spawn(async move {
+        if !done.is_closed() {
+            let _ = done.send(work.await);
+        }
+    });
+    result.await.ok()
+}
+
+/// Drops a large value on another thread, without waiting behind computations. A simulation drops it here.
+pub fn free<T: Send + 'static>(value: T) {
+    #[cfg(not(madsim))]
+    if let Some(runtime) = runtime() {
+        return drop(runtime.spawn_blocking(move || drop(value)));
+    }
+    drop(value);
+}
+
 /// One for the whole process; `None` if the system gives it no threads.
 #[cfg(not(madsim))]
 fn runtime() -> Option<&'static tokio::runtime::Runtime> {
     static RUNTIME: std::sync::OnceLock<Option<tokio::runtime::Runtime>> = std::sync::OnceLock::new();
     let built = RUNTIME.get_or_init(|| {
         let mut builder = tokio::runtime::Builder::new_multi_thread();
-        builder.worker_threads(THREADS).thread_name("balsa-aside").enable_all();
+        builder.worker_threads(THREADS).max_blocking_threads(THREADS).thread_name("balsa-aside").enable_all();
         #[cfg(target_os = "linux")] // elsewhere it would be the whole process
         builder.on_thread_start(|| _ = rustix::process::nice(NICENESS));
         builder.build().ok()

@@ -12,6 +12,7 @@ pub mod ids;
 pub mod kept_bytes;
 pub mod level;
 pub mod limits;
+pub mod memory_limit;
 pub mod metrics;
 #[cfg(not(madsim))]
 pub mod moment;

@@ -4,7 +4,7 @@ mod problems;
 
 use super::hop::{Hop, LISTING_BYTES_MAX};
 use super::service::consumers::{assigned, check_name, GroupDescription, GroupError, PartitionOffset};
-use super::service::{Problem, Scope, Service, ServiceError, Severity, StatusReport};
+use super::service::{KeysSize, Problem, Scope, Service, ServiceError, Severity, StatusReport};
 use super::tls;
 use crate::client::ClusterStatus;
 use crate::common::access::Operation;
@@ -21,6 +21,21 @@ pub struct Survey {
     /// By node.
     pub tls: Vec<wire::NodeTls>,
     pub work: Vec<wire::NodeWork>,
+    pub keys: Option<wire::KeysUsage>,
+}
+
+/// What the nodes add to their statuses.
+#[derive(Default)]
+struct Reports {
+    tls: Vec<wire::NodeTls>,
+    work: Vec<wire::NodeWork>,
+    keys: Option<wire::KeysUsage>,
+}
+
+impl From<KeysSize> for wire::KeysUsage {
+    fn from(size: KeysSize) -> wire::KeysUsage {
+        wire::KeysUsage { quota_bytes: size.limit_bytes, used_bytes: size.bytes, live_bytes: size.live_bytes }
+    }
 }
 
 /// How the cluster stands. Unless it `waits` for the newest catalog, the answer comes at once also during an election.
@@ -34,7 +49,8 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
     }
     let tls = Vec::from_iter((!nodes_only).then(|| service.tls().report(service.node())));
     let work = if with_work && !nodes_only { vec![work_here(service).await] } else { Vec::new() };
-    let reports = Mutex::new((tls, work));
+    let keys = service.keys_size().filter(|_| !nodes_only).map(Into::into);
+    let reports = Mutex::new(Reports { tls, work, keys });
     let scope = match (local_only, waits) {
         (true, _) => Scope::Here,
         (false, true) => Scope::Newest,
@@ -42,21 +58,17 @@ pub async fn survey(service: &Service, asked: wire::StatusRequest, waits: bool) 
     };
     let StatusReport { status, mut problems } =
         service.status(scope, nodes_only, |hop| status_there(hop, asked, &reports)).await;
-    let (mut tls, work) = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let Reports { mut tls, work, keys } = reports.into_inner().unwrap_or_else(PoisonError::into_inner);
     tls.sort_by_key(|report| report.node);
     problems.extend(tls::problems(&tls));
     // A peer collects notes along with the problems, so they are separated only in a merged status.
     let is_note = |problem: &mut Problem| !local_only && problem.kind.definition().severity == Severity::Note;
     let gathered = problems.extract_if(.., is_note).map(|note| note.to_string()).collect();
-    Ok(Survey { status, problems, notes: [service.notes(), gathered, tls::notes(&tls)].concat(), tls, work })
+    Ok(Survey { status, problems, notes: [service.notes(), gathered, tls::notes(&tls)].concat(), tls, work, keys })
 }
 
 /// What another node sees; `None` if it does not answer. What it says of its TLS and its work is added to `reports`.
-async fn status_there(
-    hop: Hop,
-    asked: wire::StatusRequest,
-    reports: &Mutex<(Vec<wire::NodeTls>, Vec<wire::NodeWork>)>,
-) -> Option<StatusReport> {
+async fn status_there(hop: Hop, asked: wire::StatusRequest, reports: &Mutex<Reports>) -> Option<StatusReport> {
     let status = hop
         .call(wire::StatusRequest { local_only: true, ..asked }, |channel, asked| async move {
             ClusterClient::new(channel).max_decoding_message_size(LISTING_BYTES_MAX).status(asked).await
@@ -66,8 +78,9 @@ async fn status_there(
     // An older program says nothing of TLS, and has none.
     let without = wire::NodeTls { node: status.answered_by, ..wire::NodeTls::default() };
     let mut reports = reports.lock().unwrap_or_else(PoisonError::into_inner);
-    reports.0.extend((!asked.nodes_only).then(|| status.tls.pop().unwrap_or(without)));
-    reports.1.append(&mut status.work);
+    reports.tls.extend((!asked.nodes_only).then(|| status.tls.pop().unwrap_or(without)));
+    reports.keys = reports.keys.or(status.keys);
+    reports.work.append(&mut status.work);
     Some(StatusReport { problems: problems::of_peer(&status), status: status.into() })
 }
 

@@ -64,14 +64,16 @@ part_etcd() {
     counter=$!
 
     follow "1. Raise Balsa's revisions"
-    follow "2. Copy the keys"
     local began=$SECONDS
-    wait_for "the last key to be copied" holds "$to" /nightly/left-behind held
+    follow "2. Copy the keys"
     echo "$KEYS keys were copied in $((SECONDS - began)) s"
     at "$etcd" del /many/0 --prefix
     touch stop
     wait $counter
-    follow "3. Stop the programs, and compare both sides"
+    follow "3. Stop the programs, and copy the last changes"
+    diff <(all_about_keys "$etcd" | jq -c '.[] | [.key, .value, .lease]') <(all_about_keys "$to" | jq -c '.[] | [.key, .value, .lease]')
+    # The lock that was left behind goes with its lease, which has kept its id.
+    at "$to" lease revoke "$(at "$etcd" lease list | tail -n 1)"
     stop "$server"
     holds "$to" /counter "$(cat counted)" || fail "Balsa lacks the last change"
     [ "$(all_about_keys "$to" | jq length)" = $((KEYS - 1000 + 3)) ] || fail "Balsa has other keys than etcd had"

@@ -1,12 +1,17 @@
 //! `balsa kv`: coordination data, one key or several at a time.
 
+mod import;
+mod quota;
 mod script;
+mod source;
+
+pub(super) use quota::{usage_json, usage_text};
 
 use super::exit::Failure;
 use super::json_record::texts;
 use super::output::Out;
 use super::{signals, values, Common};
-use crate::client::{KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
+use crate::client::{ClientOptions, KeyEntry, KeyEvent, KeyOutcome, KeyRange, Keys};
 use clap::{Args, Subcommand};
 use serde_json::{json, Value};
 use std::io::{self, Read};
@@ -15,8 +20,7 @@ use std::io::{self, Read};
 #[derive(Debug, Args)]
 #[command(arg_required_else_help = true)]
 #[command(after_help = "\
-Keys are meant for configuration and coordination; their total size is limited
-to 16 MiB. etcdctl and etcd clients see the same keys at the same address.
+etcdctl and etcd clients see the same keys at the same address.
 
 Examples:
   balsa kv put /app/leader node-7
@@ -53,7 +57,11 @@ enum Verb {
         value: Option<String>,
     },
     /// Delete a key, or all keys with a prefix
-    #[command(after_help = "Example:\n  balsa kv delete /app/ --prefix")]
+    #[command(after_help = "\
+More than 420,000 keys are deleted in parts, which is not atomic.
+
+Example:
+  balsa kv delete /app/ --prefix")]
     Delete {
         /// The key, or the prefix with --prefix
         key: String,
@@ -93,18 +101,28 @@ Example:
         #[arg(long, value_name = "N", value_parser = values::between::<i64>(1, i64::MAX))]
         revision: Option<i64>,
     },
+    Quota(quota::QuotaArgs),
+    Import(import::ImportArgs),
 }
 
 pub(super) async fn run(common: &Common, args: KvArgs) -> Result<(), Failure> {
-    let keys = common.client()?.keys();
+    // An import keeps the cluster busy, and early retries would only add to its work.
+    let mut options = ClientOptions { timeout: common.timeout, ..ClientOptions::default() };
+    if matches!(args.verb, Verb::Import(_)) {
+        options.attempt_timeout *= 10;
+    }
+    let keys = common.client_with(options)?.keys();
     let mut out = common.out();
     match args.verb {
-        Verb::Get { key, prefix, revision, limit } => {
-            let read = keys.read(&range(&key, prefix)?, revision, limit).await?;
-            if read.keys.is_empty() && !prefix {
-                return Err(Failure::not_found(format!("there is no key {key:?}")));
+        Verb::Get { key, prefix: true, revision, limit } => {
+            let mut pages = keys.pages(range(&key, true)?, revision, limit);
+            while let Some(page) = pages.next().await? {
+                page.iter().try_for_each(|entry| print(&mut out, entry, true))?;
             }
-            read.keys.iter().try_for_each(|entry| print(&mut out, entry, prefix))?;
+        }
+        Verb::Get { key, revision, .. } => {
+            let entry = keys.read(&range(&key, false)?, revision, None).await?.keys.pop();
+            print(&mut out, &entry.ok_or_else(|| Failure::not_found(format!("there is no key {key:?}")))?, false)?;
         }
         Verb::Put { key, value } => {
             let value = match value {
@@ -115,12 +133,14 @@ pub(super) async fn run(common: &Common, args: KvArgs) -> Result<(), Failure> {
             keys.put(key.into_bytes(), value, 0).await?;
         }
         Verb::Delete { key, prefix } => {
-            let deleted = keys.delete(&range(&key, prefix)?).await?;
+            let deleted = keys.delete_in_parts(&range(&key, prefix)?).await?;
             match out.is_json() {
                 true => out.json(&json!({ "deleted": deleted }))?,
                 false => eprintln!("deleted {}", super::output::counted(deleted, "key")),
             }
         }
+        Verb::Quota(args) => quota::run(common, &keys, args).await?,
+        Verb::Import(args) => import::run(common, &keys, args).await?,
         Verb::Txn => transact(&keys, &mut out).await?,
         Verb::Watch { key, prefix, revision } => {
             let range = range(&key, prefix)?;

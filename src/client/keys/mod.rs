@@ -3,11 +3,15 @@
 //! etcd clients use the same keys. A write with an unknown outcome is not retried, because another client may have
 //! changed the key since.
 
+mod bulk;
+#[cfg(all(feature = "server", not(madsim)))]
+mod import;
 mod lease;
 mod lock;
 mod transaction;
 mod watch;
 
+pub use bulk::{KeyPages, KeysQuota};
 pub use lease::Lease;
 pub use lock::{Campaign, Lock, LockOptions};
 pub use transaction::{Condition, Is, Operation, Outcome, Transacted, Transaction};
@@ -16,13 +20,13 @@ pub use watch::{KeyEvent, KeyWatch};
 use super::channel::Channel;
 use super::{Client, ClientError, Repeat};
 use crate::common::access::behind;
-use crate::common::limits::REQUEST_BYTES_MAX;
+use crate::common::limits::KEYS_READ_BYTES_MAX;
 use crate::common::wire::etcd::etcdserverpb::{kv_client::KvClient, DeleteRangeRequest, RangeRequest};
 use crate::common::wire::etcd::mvccpb;
 use bytes::Bytes;
 
-/// Largest answer, in bytes: all keys may be asked for at once, with what they were before.
-const ANSWER_BYTES_MAX: usize = 16 * REQUEST_BYTES_MAX;
+/// Largest answer, in bytes: more than a server sends.
+const ANSWER_BYTES_MAX: usize = 2 * KEYS_READ_BYTES_MAX;
 
 /// The keys of a cluster. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -113,7 +117,7 @@ impl Keys {
         Ok(self.read(&KeyRange::one(key), None, None).await?.keys.pop())
     }
 
-    /// Keys as they are now, or were at a revision; at most `limit` of them.
+    /// Keys as they are now, or were at a revision; at most `limit` of them. [`Keys::pages`] reads large ranges.
     ///
     /// # Errors
     /// Whatever the server refuses; never *may have happened*.

@@ -61,6 +61,7 @@ impl BackgroundTasks {
             tokio::spawn(leader_task::run(router.clone(), MissedTimestampTypes { router: router.clone() })),
             tokio::spawn(leader_task::run(router.clone(), Retention { router, clock, log: log.clone() })),
             tokio::spawn(service.clone().coordinate(log)),
+            tokio::spawn(service.clone().set_default_keys_quota()),
             tokio::spawn(service.clone().record_events()),
             tokio::spawn(service.clone().persist_last_backup(disk, journal_dir)),
         ])

@@ -6,9 +6,10 @@
 //! page 3...   buckets, each a tree of pages     branch        distance of its key u32 | its length u32 | page u64
 //! ```
 //!
-//! A bucket is a sorted tree. The root bucket maps each bucket's name to its root page.
+//! A bucket is a sorted tree. The root bucket maps each bucket's name to its root page. Pages are written as they fill,
+//! children before their parents, so the writer keeps only one page for each level.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 
 const PAGE: usize = 4_096;
 const PAGE_HEADER: usize = 16;
@@ -24,27 +25,12 @@ const VERSION: u32 = 2;
 /// The value points to a nested bucket.
 const FLAG_BUCKET: u32 = 1;
 
-type Entry = (Vec<u8>, Vec<u8>);
+/// A leaf has so many entries even if they exceed a page. Otherwise values of about a page would double the file.
+const LEAF_ENTRIES_MIN: usize = 4;
+/// So many of etcd's keys, which have at most 18 bytes, fit into a branch page with space to spare.
+const BRANCH_ENTRIES: usize = 100;
 
-/// The database that holds these buckets, by name; their entries are sorted.
-pub(super) fn database(buckets: Vec<(&str, Vec<Entry>)>) -> BytesMut {
-    let mut writer = Writer { pages: BytesMut::new() };
-    let mut roots: Vec<Entry> = Vec::new();
-    for (name, entries) in buckets {
-        let root = writer.tree(&entries, 0);
-        roots.push((name.into(), [root.to_le_bytes(), [0; 8]].concat()));
-    }
-    roots.sort();
-    let root = writer.tree(&roots, FLAG_BUCKET);
-    let mut file = BytesMut::with_capacity(FIRST_PAGE as usize * PAGE + writer.pages.len());
-    for transaction in 0..2 {
-        put_meta(&mut file, transaction, root, writer.next());
-    }
-    put_header(&mut file, FREE_PAGE, KIND_FREE, 0, 0);
-    file.resize(FIRST_PAGE as usize * PAGE, 0);
-    file.unsplit(writer.pages);
-    file
-}
+type Entry = (Vec<u8>, Vec<u8>);
 
 fn put_header(into: &mut BytesMut, page: u64, kind: u16, entries: usize, further_pages: usize) {
     into.put_u64_le(page);
@@ -71,30 +57,83 @@ fn put_meta(file: &mut BytesMut, transaction: u64, root: u64, pages: u64) {
     file.resize((page + 1) * PAGE, 0);
 }
 
-struct Writer {
-    /// From `FIRST_PAGE` on.
-    pages: BytesMut,
+/// Writes the pages from `FIRST_PAGE` on.
+#[derive(Default)]
+pub(super) struct Writer {
+    /// Written, and not yet taken.
+    pub pages: BytesMut,
+    written_pages: u64,
+    /// The entries of the next leaf, and their size in it.
+    entries: Vec<Entry>,
+    entries_bytes: usize,
+    /// For each level of the open bucket, from the leaves up: the pages without a parent, with their first keys.
+    levels: Vec<Vec<(Vec<u8>, u64)>>,
+    buckets: Vec<Entry>,
 }
 
 impl Writer {
-    fn next(&self) -> u64 {
-        FIRST_PAGE + (self.pages.len() / PAGE) as u64
+    /// Adds an entry to the open bucket. Keys must ascend.
+    pub fn push(&mut self, key: Vec<u8>, value: Vec<u8>) {
+        let bytes = ELEMENT + key.len() + value.len();
+        if self.entries.len() >= LEAF_ENTRIES_MIN && PAGE_HEADER + self.entries_bytes + bytes > PAGE {
+            self.close_leaf();
+        }
+        self.entries_bytes += bytes;
+        self.entries.push((key, value));
     }
 
-    /// Writes a tree from its leaves up; returns its root.
-    fn tree(&mut self, entries: &[Entry], flags: u32) -> u64 {
-        let size = |(key, value): &Entry| ELEMENT + key.len() + value.len();
-        let mut level: Vec<(Vec<u8>, u64)> = Vec::new();
-        for part in parts(entries, size) {
-            let first = part.first().map(|(key, _)| key.clone()).unwrap_or_default();
-            level.push((first, self.leaf(part, flags)));
+    /// Names the open bucket, and opens the next.
+    pub fn close_bucket(&mut self, name: &str) {
+        self.close_leaf();
+        let mut level = 0;
+        while self.levels[level].len() > 1 {
+            self.close_branch(level, self.levels[level].len());
+            level += 1;
         }
-        while level.len() > 1 {
-            let size = |(key, _): &(Vec<u8>, u64)| ELEMENT + key.len();
-            let branches: Vec<_> = parts(&level, size).map(<[_]>::to_vec).collect();
-            level = branches.iter().map(|part| (part[0].0.clone(), self.branch(part))).collect();
+        let (_, root) = self.levels[level][0];
+        self.levels.clear();
+        self.buckets.push((name.into(), [root.to_le_bytes(), [0; 8]].concat()));
+    }
+
+    /// Writes the last page. Returns the pages before `FIRST_PAGE`, and the size of the whole file.
+    pub fn finish(&mut self) -> (Bytes, u64) {
+        let mut buckets = std::mem::take(&mut self.buckets);
+        buckets.sort();
+        let (root, mut head) = (self.leaf(&buckets, FLAG_BUCKET), BytesMut::new());
+        for transaction in 0..2 {
+            put_meta(&mut head, transaction, root, self.next());
         }
-        level[0].1
+        put_header(&mut head, FREE_PAGE, KIND_FREE, 0, 0);
+        head.resize(FIRST_PAGE as usize * PAGE, 0);
+        (head.freeze(), self.next() * PAGE as u64)
+    }
+
+    fn next(&self) -> u64 {
+        FIRST_PAGE + self.written_pages
+    }
+
+    fn close_leaf(&mut self) {
+        let entries = std::mem::take(&mut self.entries);
+        self.entries_bytes = 0;
+        let page = self.leaf(&entries, 0);
+        self.add_child(0, entries.into_iter().next().unwrap_or_default().0, page);
+    }
+
+    fn close_branch(&mut self, level: usize, children: usize) {
+        let mut children: Vec<_> = self.levels[level].drain(..children).collect();
+        let page = self.branch(&children);
+        self.add_child(level + 1, children.swap_remove(0).0, page);
+    }
+
+    fn add_child(&mut self, level: usize, first_key: Vec<u8>, page: u64) {
+        if level == self.levels.len() {
+            self.levels.push(Vec::new());
+        }
+        self.levels[level].push((first_key, page));
+        // Two stay for the last branch: bbolt expects every child to have a sibling.
+        if self.levels[level].len() == BRANCH_ENTRIES + 2 {
+            self.close_branch(level, BRANCH_ENTRIES);
+        }
     }
 
     fn leaf(&mut self, entries: &[Entry], flags: u32) -> u64 {
@@ -136,23 +175,7 @@ impl Writer {
         self.pages.put_slice(heads);
         bodies.for_each(|body| self.pages.put_slice(body));
         self.pages.resize(start + pages * PAGE, 0);
+        self.written_pages += pages as u64;
         page
     }
-}
-
-/// Cuts a list into parts that fit into a page, but for single ones that are larger. An empty list is one part.
-fn parts<T>(list: &[T], size: impl Fn(&T) -> usize) -> impl Iterator<Item = &[T]> {
-    let mut rest = Some(list);
-    std::iter::from_fn(move || {
-        let list = rest.take()?;
-        let mut bytes = PAGE_HEADER;
-        let fits = |entry: &&T| {
-            bytes += size(entry);
-            bytes <= PAGE
-        };
-        let count = list.iter().take_while(fits).count().max(1).min(list.len());
-        let (part, others) = list.split_at(count);
-        rest = (!others.is_empty()).then_some(others);
-        Some(part)
-    })
 }

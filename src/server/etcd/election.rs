@@ -127,8 +127,8 @@ impl Observing {
             self.look_at(&keys, keys.compacted());
             self.seen = keys.compacted();
         }
-        let changes = keys.changes_from(self.seen + 1).filter(|change| self.queue.has(&change.key));
-        let mut revisions: Vec<i64> = changes.map(|change| change.mod_revision).collect();
+        let changes = keys.changes_from(self.seen + 1).filter(|change| self.queue.has(change.key()));
+        let mut revisions: Vec<i64> = changes.map(|change| change.mod_revision()).collect();
         revisions.dedup();
         revisions.into_iter().for_each(|revision| self.look_at(&keys, revision));
         self.seen = self.seen.max(keys.revision());

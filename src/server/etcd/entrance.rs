@@ -79,7 +79,10 @@ impl Protocol for Etcd {
             std::ops::ControlFlow::Continue(request) => request,
             std::ops::ControlFlow::Break(answer) => return Ok(answer),
         };
-        transport::call(handler(EtcdService { service, feed: self.0.feed.clone() }), request).await
+        let answer = transport::call(handler(EtcdService { service, feed: self.0.feed.clone() }), request).await?;
+        #[cfg(not(madsim))]
+        let answer = super::large::encode(answer).await;
+        Ok(answer)
     }
 
     #[cfg(not(madsim))]

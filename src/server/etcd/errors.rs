@@ -33,6 +33,7 @@ pub(super) const NO_LEADER: EtcdError = EtcdError(Code::Unavailable, "no leader"
 pub(super) const NOT_LEADER: EtcdError = EtcdError(Code::FailedPrecondition, "not leader");
 pub(super) const BAD_TRANSFEREE: EtcdError = EtcdError(Code::FailedPrecondition, "bad leader transferee");
 pub(super) const STOPPED: EtcdError = EtcdError(Code::Unavailable, "server stopped");
+pub(super) const STALLED: EtcdError = EtcdError(Code::Unavailable, "the client stopped reading this stream");
 const TIMED_OUT: EtcdError = EtcdError(Code::Unavailable, "request timed out");
 const TOO_MANY_REQUESTS: EtcdError = EtcdError(Code::ResourceExhausted, "too many requests");
 const CORRUPT: EtcdError = EtcdError(Code::DataLoss, "corrupt cluster");

@@ -112,7 +112,7 @@ impl Watched {
     fn tell<'a>(&mut self, told: i64, changes: impl Iterator<Item = &'a Change>) {
         let mut news: BTreeMap<u64, BTreeMap<i64, Vec<Change>>> = BTreeMap::new();
         for change in changes {
-            let key = &change.key;
+            let key = &change.shared_key();
             let on_it = (key.clone(), (0, i64::MIN))..=(key.clone(), (u64::MAX, i64::MAX));
             let singles = self.singles.range(on_it).map(|(_, watch)| watch);
             let ranges = self.ranges.iter().filter(|(_, range)| range.contains(key)).map(|(watch, _)| watch);
@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(passed, KEYS + 2, "each change once, for a thousand watches");
         for stream in &mut streams {
             let news = stream.news.try_recv().expect("something concerns it");
-            let told = |id| news.changes[&id].iter().map(|change| change.key.clone()).collect::<Vec<Bytes>>();
+            let told = |id| news.changes[&id].iter().map(|change| change.shared_key()).collect::<Vec<Bytes>>();
             (0..KEYS).for_each(|id| assert_eq!(told(id), [key(id)]));
             assert_eq!(told(KEYS), (0..=KEYS).map(key).collect::<Vec<String>>());
             assert!(stream.news.try_recv().is_err());
@@ -260,13 +260,13 @@ mod tests {
         (0..puts).for_each(|_| feed.watched().advance_to(&put(&mut machine, "a")));
         let mut told = Vec::new();
         while let Ok(news) = slow.news.try_recv() {
-            told.extend(news.changes[&1].iter().map(|change| change.mod_revision));
+            told.extend(news.changes[&1].iter().map(|change| change.mod_revision()));
         }
         let (through, keys) = slow.come_back().expect("the keys are there");
         assert_eq!((told.len(), told.last()), (NEWS_QUEUED_MAX, Some(&through)));
-        told.extend(keys.changes_from(through + 1).map(|change| change.mod_revision));
+        told.extend(keys.changes_from(through + 1).map(|change| change.mod_revision()));
         feed.watched().advance_to(&put(&mut machine, "a"));
-        told.extend(slow.news.try_recv().expect("it is back").changes[&1].iter().map(|change| change.mod_revision));
+        told.extend(slow.news.try_recv().expect("it is back").changes[&1].iter().map(|change| change.mod_revision()));
         assert_eq!(told, (first..=first + puts).collect::<Vec<i64>>());
     }
 

@@ -3,6 +3,7 @@
 //! Each path maps to a call. The gateway converts the JSON request to protobuf, calls the normal service, and converts
 //! the response back. Streaming calls return one object per line.
 
+use crate::common::background;
 use crate::common::limits::REQUEST_BYTES_MAX;
 use crate::common::wire::etcd::DESCRIPTORS;
 use crate::server::arrival::Arrival;
@@ -209,9 +210,17 @@ async fn call(mut services: Routes, method: &MethodDescriptor, request: Request)
     if let Some(status) = failure(answer.headers()) {
         return Err(status);
     }
+    let large = answer.extensions().get::<super::large::Large>().cloned();
     let mut answers = Answers { body: answer.into_body(), received: BytesMut::new(), kind: method.output() };
     if !method.is_server_streaming() {
-        let object = answers.next().await?.ok_or_else(|| Status::internal("the call returned no response"))?;
+        let object = match large {
+            None => answers.next().await?.map(Bytes::from),
+            Some(large) => {
+                let object = background::result_of(async move { answers.next().await }).await;
+                object.transpose()?.flatten().map(|object| large.hold(object.into()))
+            }
+        };
+        let object = object.ok_or_else(|| Status::internal("the call returned no response"))?;
         return Ok(([(CONTENT_TYPE, "application/json")], object).into_response());
     }
     let lines = stream::unfold(Some(answers), |answers| async move {

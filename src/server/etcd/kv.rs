@@ -1,7 +1,7 @@
 //! etcd's KV service: range, put, delete and transactions.
 
 use super::errors::to_status;
-use super::{checks, header, EtcdService};
+use super::{checks, header, range_stream, respond, EtcdService};
 use crate::common::limits::READ_RESPONSE_BYTES_MAX;
 use crate::common::wire::etcd::etcdserverpb::{
     kv_server::Kv,
@@ -12,7 +12,7 @@ use crate::common::wire::etcd::etcdserverpb::{
     RangeRequest, RangeResponse, RangeStreamResponse, RequestOp, TxnRequest, TxnResponse,
 };
 use crate::server::rpc::Reply;
-use crate::server::service::LocalKeys;
+use crate::server::service::{LocalKeys, Reserved};
 use futures::stream::{self, BoxStream, StreamExt};
 use tonic::{Request, Response, Status};
 
@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 impl Kv for EtcdService {
     async fn range(&self, request: Request<RangeRequest>) -> Reply<RangeResponse> {
         checks::range(request.get_ref())?;
-        Ok(Response::new(self.read(request.get_ref()).await?))
+        Ok(respond(self.read(request.get_ref()).await?))
     }
 
     type RangeStreamStream = BoxStream<'static, Result<RangeStreamResponse, Status>>;
@@ -37,7 +37,17 @@ impl Kv for EtcdService {
         if [min_mod_revision, max_mod_revision, min_create_revision, max_create_revision] != [0; 4] {
             return Err(Status::unimplemented("RangeStream does not support revision filters"));
         }
-        Ok(Response::new(stream::iter(in_parts(self.read(&request).await?)).map(Ok).boxed()))
+        // A sort target without an order sorts all the same, which needs the whole range.
+        if request.sort_target != SortTarget::Key as i32 {
+            let Reserved { response, memory } = self.read(&request).await?;
+            let parts = stream::iter(in_parts(response)).map(move |part| {
+                let _until_the_last_part = &memory;
+                Ok(part)
+            });
+            return Ok(Response::new(parts.boxed()));
+        }
+        let keys = self.keys().await?;
+        Ok(Response::new(range_stream::stream(&keys, request).await?))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Reply<PutResponse> {
@@ -68,22 +78,28 @@ impl Kv for EtcdService {
         let request = request.into_inner();
         checks::transaction(&request)?;
         let keys = self.keys().await?;
-        let answer = keys.transact(request).await.map_err(to_status)?;
-        Ok(Response::new(TxnResponse { header: header(&keys, answer.header, 0), ..answer }))
+        let mut answer = keys.transact_reserved(request).await.map_err(to_status)?;
+        answer.response.header = header(&keys, answer.response.header, 0);
+        Ok(respond(answer))
     }
 
     async fn compact(&self, request: Request<CompactionRequest>) -> Reply<CompactionResponse> {
         let keys = self.keys().await?;
-        let revision = keys.compact(request.into_inner().revision).await.map_err(to_status)?;
+        let request = request.into_inner();
+        let revision = keys.compact(request.revision).await.map_err(to_status)?;
+        if request.physical {
+            keys.sweep().await.map_err(to_status)?;
+        }
         Ok(Response::new(CompactionResponse { header: header(&keys, None, revision) }))
     }
 }
 
 impl EtcdService {
-    async fn read(&self, request: &RangeRequest) -> Result<RangeResponse, Status> {
+    async fn read(&self, request: &RangeRequest) -> Result<Reserved<RangeResponse>, Status> {
         let keys = self.keys().await?;
-        let answer = keys.range(request).await.map_err(to_status)?;
-        Ok(RangeResponse { header: header(&keys, answer.header, 0), ..answer })
+        let mut answer = keys.range(request).await.map_err(to_status)?;
+        answer.response.header = header(&keys, answer.response.header, 0);
+        Ok(answer)
     }
 
     /// A transaction of one operation.

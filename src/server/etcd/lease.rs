@@ -1,14 +1,16 @@
 //! etcd's Lease service.
 
 use super::errors::{is_lease_not_found, to_status, LEASE_TOO_LONG, STOPPED};
-use super::{header, EtcdService};
+use super::{header, respond, EtcdService};
 use crate::common::access::Operation;
+use crate::common::limits::KEYS_INLINE_VISITS_MAX;
 use crate::common::wire::etcd::etcdserverpb::{
     lease_server::Lease, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse,
     LeaseLeasesRequest, LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus,
     LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
 };
 use crate::server::rpc::Reply;
+use crate::server::service::ServiceError;
 use crate::state::keys::Lease as Held;
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use tonic::{Request, Response, Status, Streaming};
@@ -82,7 +84,7 @@ impl Lease for EtcdService {
         if with_keys {
             self.service.permit_lease(Operation::Read, &known, id).map_err(to_status)?;
         }
-        let leased = if with_keys { known.keys_of(id).cloned().collect() } else { Vec::new() };
+        let leased = if with_keys { known.keys_of(id).collect() } else { Vec::new() };
         Ok(Response::new(LeaseTimeToLiveResponse {
             header: header(&keys, None, known.revision()),
             id,
@@ -96,14 +98,16 @@ impl Lease for EtcdService {
     async fn lease_leases(&self, _: Request<LeaseLeasesRequest>) -> Reply<LeaseLeasesResponse> {
         let keys = self.keys().await?;
         let known = keys.newest().await.map_err(to_status)?;
-        let mut leases: Vec<(i64, &Held)> = known.leases().collect();
-        leases
-            .iter()
-            .try_for_each(|(id, _)| self.service.permit_lease(Operation::Read, &known, *id))
-            .map_err(to_status)?;
-        leases.sort_by_key(|(_, lease)| (lease.renewed.0 + lease.seconds as u64 * 1_000, lease.renewal));
-        let leases = leases.into_iter().map(|(id, _)| LeaseStatus { id }).collect();
-        Ok(Response::new(LeaseLeasesResponse { header: header(&keys, None, known.revision()), leases }))
+        let (service, header) = (self.service.clone(), header(&keys, None, known.revision()));
+        let visits = known.leases().take(KEYS_INLINE_VISITS_MAX + 1).count();
+        let list = move || {
+            let mut leases: Vec<(i64, &Held)> = known.leases().collect();
+            leases.iter().try_for_each(|(id, _)| service.permit_lease(Operation::Read, &known, *id))?;
+            leases.sort_by_key(|(_, lease)| (lease.renewed.0 + lease.seconds as u64 * 1_000, lease.renewal));
+            let leases = leases.into_iter().map(|(id, _)| LeaseStatus { id }).collect();
+            Ok::<_, ServiceError>(LeaseLeasesResponse { header, leases })
+        };
+        Ok(respond(keys.scan(visits, list).await.map_err(to_status)?))
     }
 }
 

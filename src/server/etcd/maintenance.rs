@@ -4,7 +4,6 @@ use super::errors::{to_status, BAD_TRANSFEREE, NOT_LEADER, NO_LEADER};
 use super::{header, header_of, EtcdService, VERSION};
 use crate::common::access::Operation;
 use crate::common::ids::NodeId;
-use crate::common::limits::KEYS_BYTES_MAX;
 use crate::common::wire::etcd::etcdserverpb::{
     maintenance_client::MaintenanceClient, maintenance_server::Maintenance, AlarmMember, AlarmRequest, AlarmResponse,
     AlarmType, DefragmentRequest, DefragmentResponse, DowngradeInfo, DowngradeRequest, DowngradeResponse,
@@ -15,12 +14,14 @@ use crate::server::hop::{is_passed_on, Hop};
 use crate::server::rpc::Reply;
 use crate::server::service::{KeysAt, LocalKeys};
 use crate::state::keys::Keys;
-use crate::state::stepped::SteppedSnapshot;
 use futures::stream::BoxStream;
+use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
 /// There is no room for the smallest key when so few bytes are left.
-const FULL_BYTES_LEFT: usize = 1 << 10;
+const FULL_BYTES_LEFT: u64 = 1 << 10;
+/// Hashing so many bytes takes about as long as visiting a key.
+const HASHED_BYTES_PER_VISIT: u64 = 256;
 /// The size that is told where there are no keys: `etcdctl` divides by it.
 const EMPTY_BYTES: i64 = 1;
 
@@ -54,7 +55,7 @@ impl Maintenance for EtcdService {
         self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
-        let hash = newest.checksum(0).unwrap_or_default();
+        let hash = checksum(&keys, newest.clone(), 0).await?;
         Ok(Response::new(HashResponse { header: header(&keys, None, newest.revision()), hash }))
     }
 
@@ -63,7 +64,7 @@ impl Maintenance for EtcdService {
         let revision = request.into_inner().revision;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
-        let hash = newest.checksum(revision).map_err(|rejection| to_status(rejection.into()))?;
+        let hash = checksum(&keys, newest.clone(), revision).await?;
         Ok(Response::new(HashKvResponse {
             header: header(&keys, None, newest.revision()),
             hash,
@@ -78,7 +79,7 @@ impl Maintenance for EtcdService {
         self.service.permit_all_keys(Operation::Read).map_err(to_status)?;
         let keys = self.keys().await?;
         let newest = keys.newest().await.map_err(to_status)?;
-        Ok(Response::new(super::backup::stream(&keys, &newest)))
+        Ok(Response::new(super::backup::stream(&keys, newest).await?))
     }
 
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> Reply<MoveLeaderResponse> {
@@ -115,6 +116,11 @@ impl EtcdService {
     }
 }
 
+async fn checksum(keys: &LocalKeys, known: Arc<Keys>, revision: i64) -> Result<u32, Status> {
+    let visits = (known.used_bytes() / HASHED_BYTES_PER_VISIT) as usize;
+    Ok(keys.scan(visits, move || known.checksum(revision)).await.map_err(to_status)?.response)
+}
+
 async fn status_of(keys: &LocalKeys) -> StatusResponse {
     // A member of etcd serves only once it has caught up, so its clients never see the revision fall after a restart.
     keys.recent_or_stored().await;
@@ -124,7 +130,7 @@ async fn status_of(keys: &LocalKeys) -> StatusResponse {
     errors.extend((!has_leader).then(|| Status::from(NO_LEADER).message().to_owned()));
     let told = |alarm: &AlarmMember| format!("memberID:{} alarm:NOSPACE ", alarm.member_id);
     errors.extend(alarms(keys, &known).iter().map(told));
-    let bytes = (known.bytes() as i64).max(EMPTY_BYTES);
+    let bytes = (known.used_bytes() as i64).max(EMPTY_BYTES);
     StatusResponse {
         header: header(keys, None, known.revision()),
         version: VERSION.to_owned(),
@@ -137,13 +143,13 @@ async fn status_of(keys: &LocalKeys) -> StatusResponse {
         db_size_in_use: bytes,
         is_learner: false,
         storage_version: VERSION.to_owned(),
-        db_size_quota: KEYS_BYTES_MAX as i64,
+        db_size_quota: known.limit_bytes() as i64,
         downgrade_info: Some(DowngradeInfo::default()),
     }
 }
 
 fn alarms(keys: &LocalKeys, known: &Keys) -> Vec<AlarmMember> {
-    let is_full = known.bytes() + FULL_BYTES_LEFT > KEYS_BYTES_MAX && known.compacted() == known.revision();
+    let is_full = known.live_bytes() + FULL_BYTES_LEFT > known.limit_bytes();
     let member_id = keys.service().node().0.into();
     is_full.then_some(AlarmMember { member_id, alarm: AlarmType::Nospace as i32 }).into_iter().collect()
 }

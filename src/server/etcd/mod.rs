@@ -16,10 +16,14 @@ mod feed;
 #[cfg(not(madsim))]
 mod gateway;
 mod kv;
+#[cfg(not(madsim))]
+mod large;
 mod lease;
 mod lock;
 mod maintenance;
+mod outlet;
 mod queue;
+mod range_stream;
 #[cfg(all(test, not(madsim)))]
 mod tests;
 mod watch;
@@ -29,11 +33,11 @@ pub(super) use entrance::Etcd;
 pub(super) use gateway::Gateway;
 
 use crate::common::wire::etcd::etcdserverpb::ResponseHeader;
-use crate::server::service::{KeysAt, LocalKeys, Service};
+use crate::server::service::{KeysAt, LocalKeys, Reserved, Service};
 use errors::{to_status, NO_LEADER};
 use feed::Feed;
 use std::sync::{Arc, Mutex, Weak};
-use tonic::Status;
+use tonic::{Response, Status};
 
 /// The release of etcd whose features are here.
 pub(super) const VERSION: &str = "3.7.0";
@@ -54,6 +58,17 @@ impl EtcdService {
             KeysAt::There(..) => Err(NO_LEADER.into()),
         }
     }
+}
+
+/// Simulated messages are not encoded, and need no memory for that.
+#[cfg_attr(madsim, allow(unused_mut))]
+fn respond<T>(reserved: Reserved<T>) -> Response<T> {
+    let mut response = Response::new(reserved.response);
+    #[cfg(not(madsim))]
+    if let Some(memory) = reserved.memory {
+        response.extensions_mut().insert(large::Large(Arc::new(memory)));
+    }
+    response
 }
 
 /// A header, with the revision that the state machine put into it, or this one.

@@ -3,21 +3,22 @@
 //!
 //! One task serves a stream, and tracks each watch's first undelivered revision. New changes come from the
 //! [`feed`](super::feed); the stream reads older ones itself. A client that stops reading blocks only its own stream,
-//! which resumes later. The client is notified if the missed revisions were compacted.
+//! which resumes later. The client is notified if the missed revisions were compacted. A blocked stream keeps old
+//! versions in memory, so it is closed after a minute if the keys are large.
 
-use super::errors::{to_status, COMPACTED, NO_LEADER, STOPPED};
+use super::errors::{to_status, COMPACTED, NO_LEADER, STALLED, STOPPED};
 use super::feed::{Feed, News, Subscription};
+use super::outlet::STALL_MAX;
 use super::{header, EtcdService};
 use crate::common::access::Operation;
-use crate::common::limits::REQUEST_BYTES_MAX;
+use crate::common::limits::{KEYS_BYTES_MAX, KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX, REQUEST_BYTES_MAX};
 use crate::common::wire::etcd::etcdserverpb::{
     watch_create_request::FilterType, watch_request::RequestUnion, watch_server::Watch, ResponseHeader,
     WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
-use crate::common::wire::etcd::mvccpb::{event::EventType, Event, KeyValue};
+use crate::common::wire::etcd::mvccpb::{event::EventType, Event};
 use crate::server::rpc::Reply;
 use crate::server::service::{Cause, LocalKeys, ServiceError};
-use crate::state::keys::store::is_deletion;
 use crate::state::keys::{Change, KeyRange, Keys};
 use bytes::Bytes;
 use futures::stream::{BoxStream, StreamExt};
@@ -70,8 +71,8 @@ struct Watching {
     requires_leader: bool,
 }
 
-/// The client is gone, or the stream has to end.
-struct Ended;
+/// The client is gone, or the stream has to end with this error.
+struct Ended(Option<Status>);
 
 #[tonic::async_trait]
 impl Watch for EtcdService {
@@ -94,7 +95,14 @@ impl Watch for EtcdService {
 }
 
 impl Watching {
-    async fn run(mut self, mut requests: Streaming<WatchRequest>) {
+    async fn run(self, requests: Streaming<WatchRequest>) {
+        let answers = self.answers.clone();
+        // The error may wait for the client, so all clones of the keys are dropped first.
+        let Ended(Some(status)) = self.serve(requests).await else { return };
+        let _ = answers.send(Err(status)).await;
+    }
+
+    async fn serve(mut self, mut requests: Streaming<WatchRequest>) -> Ended {
         let (mut view, mut rights) = (self.keys.follow(), self.keys.service().access_changes());
         let mut progress = Instant::now() + PROGRESS_EVERY;
         let mut leaderless_since: Option<Instant> = None;
@@ -111,10 +119,10 @@ impl Watching {
                         asks = false;
                         Ok(())
                     }
-                    Err(_) => Err(Ended),
+                    Err(_) => Err(Ended(None)),
                 },
-                () = self.answers.closed() => Err(Ended),
-                () = self.keys.service().stopped() => self.end(STOPPED.into()).await,
+                () = self.answers.closed() => Err(Ended(None)),
+                () = self.keys.service().stopped() => Err(Ended(Some(STOPPED.into()))),
                 _ = rights.changed() => self.judge_all().await,
                 news = self.feed.news.recv() => match news {
                     Some(news) => self.tell(&news).await,
@@ -122,7 +130,7 @@ impl Watching {
                 },
                 changed = view.changed(), if self.requires_leader => match changed {
                     Ok(()) => Ok(()),
-                    Err(_) => self.end(STOPPED.into()).await,
+                    Err(_) => Err(Ended(Some(STOPPED.into()))),
                 },
                 () = tokio::time::sleep_until(wakes) => Ok(()),
             };
@@ -130,7 +138,7 @@ impl Watching {
             leaderless_since = if self.keys.leader().is_some() { None } else { leaderless_since.or(Some(now)) };
             let step = match step {
                 Ok(()) if leaderless.is_some_and(|at| now >= at) && leaderless_since.is_some() => {
-                    self.end(NO_LEADER.into()).await
+                    Err(Ended(Some(NO_LEADER.into())))
                 }
                 Ok(()) if now >= progress => {
                     progress = now + PROGRESS_EVERY;
@@ -138,19 +146,20 @@ impl Watching {
                 }
                 step => step,
             };
-            if step.is_err() {
-                return;
+            if let Err(ended) = step {
+                return ended;
             }
         }
     }
 
-    async fn end<T>(&self, status: Status) -> Result<T, Ended> {
-        let _ = self.answers.send(Err(status)).await;
-        Err(Ended)
-    }
-
     async fn send(&self, answer: WatchResponse) -> Result<(), Ended> {
-        self.answers.send(Ok(answer)).await.map_err(|_| Ended)
+        let sent = self.answers.send(Ok(answer));
+        let may_stall = self.answers.capacity() == 0 && self.keys.local().used_bytes() > KEYS_BYTES_MAX as u64;
+        let sent = match may_stall {
+            true => tokio::time::timeout(STALL_MAX, sent).await.map_err(|_| Ended(Some(STALLED.into())))?,
+            false => sent.await,
+        };
+        sent.map_err(|_| Ended(None))
     }
 
     /// An answer without events about a watch.
@@ -199,7 +208,7 @@ impl Watching {
             }
             _ => match self.keys.service().permit_keys(Operation::Read, &first, &request.range_end) {
                 Ok(()) => None,
-                Err(refused) => Some(self.cancel_reason(refused).await?),
+                Err(refused) => Some(Watching::cancel_reason(refused)?),
             },
         };
         if let Some(cancel_reason) = refused {
@@ -240,7 +249,7 @@ impl Watching {
         let permitted = self.keys.service().permit_keys(Operation::Read, &watcher.range.start, &watcher.range_end);
         let Err(refused) = permitted else { return Ok(true) };
         self.forget(id);
-        let (cancel_reason, about) = (self.cancel_reason(refused).await?, self.about(id, &self.keys.local()));
+        let (cancel_reason, about) = (Watching::cancel_reason(refused)?, self.about(id, &self.keys.local()));
         self.send(WatchResponse { canceled: true, cancel_reason, ..about }).await.map(|()| false)
     }
 
@@ -252,10 +261,10 @@ impl Watching {
     }
 
     /// A refusal as etcd words it. A stream without a user ends instead: its client opens another with a new token.
-    async fn cancel_reason(&self, refused: ServiceError) -> Result<String, Ended> {
+    fn cancel_reason(refused: ServiceError) -> Result<String, Ended> {
         let (has_user, status) = (matches!(refused.cause, Cause::Denied { .. }), to_status(refused));
         if !has_user {
-            return self.end(Status::unavailable(status.message())).await;
+            return Err(Ended(Some(Status::unavailable(status.message()))));
         }
         Ok(format!("rpc error: code = PermissionDenied desc = {}", status.message()))
     }
@@ -270,7 +279,7 @@ impl Watching {
     /// Reads what the feed did not tell, since the client was too slow, and has it tell the rest. Returns the keys of which
     /// all is told.
     async fn read_missed(&mut self) -> Result<Arc<Keys>, Ended> {
-        let Some((told, keys)) = self.feed.come_back() else { return self.end(STOPPED.into()).await };
+        let Some((told, keys)) = self.feed.come_back() else { return Err(Ended(Some(STOPPED.into()))) };
         self.watchers.values_mut().for_each(|watcher| watcher.next = watcher.next.max(told + 1));
         let ids: Vec<i64> = self.watchers.keys().copied().collect();
         for id in ids {
@@ -306,6 +315,12 @@ impl Watching {
     /// Tells a watch of changes that came as news, or of all that it has not been told.
     async fn notify_watch(&mut self, id: i64, keys: &Keys, news: Option<&[Change]>) -> Result<(), Ended> {
         while let Some(answer) = self.next_answer(id, keys, news) {
+            if news.is_none() && answer.header.is_some_and(|header| header.revision < keys.revision()) {
+                tokio::task::yield_now().await;
+            }
+            if answer.events.is_empty() && !answer.canceled {
+                continue;
+            }
             if !self.judge(id).await? {
                 break;
             }
@@ -317,13 +332,13 @@ impl Watching {
         Ok(())
     }
 
-    /// The next answer to a watch, if there is anything to tell.
+    /// The next answer to a watch, unless it is up to date. It has no events if none of the next changes match.
     fn next_answer(&mut self, id: i64, keys: &Keys, news: Option<&[Change]>) -> Option<WatchResponse> {
-        let about = self.about(id, keys);
-        let watcher = self.watchers.get_mut(&id)?;
-        if watcher.next > keys.revision() {
+        if self.watchers.get(&id)?.next > keys.revision() {
             return None;
         }
+        let about = self.about(id, keys);
+        let watcher = self.watchers.get_mut(&id)?;
         if news.is_none() && watcher.next < keys.compacted() {
             self.forget(id);
             return Some(WatchResponse { canceled: true, compact_revision: keys.compacted(), ..about });
@@ -331,11 +346,12 @@ impl Watching {
         let (mut events, mut bytes) = (Vec::new(), 0);
         let mut through = keys.revision();
         let (first, read) = (watcher.next, news.is_none().then(|| keys.changes_from(watcher.next)));
-        let news = news.into_iter().flatten().filter(|change| change.mod_revision >= first);
-        for change in read.into_iter().flatten().chain(news) {
-            let is_next_revision = events.last().is_some_and(|event: &Event| revision_of(event) < change.mod_revision);
-            if is_next_revision && bytes >= ANSWER_BYTES {
-                through = change.mod_revision - 1;
+        let news = news.into_iter().flatten().filter(|change| change.mod_revision() >= first);
+        let (visits_max, mut revision) = (if read.is_some() { KEYS_INLINE_VISITS_MAX } else { usize::MAX }, first);
+        for (visits, change) in read.into_iter().flatten().chain(news).enumerate() {
+            let is_next_revision = std::mem::replace(&mut revision, change.mod_revision()) < change.mod_revision();
+            if is_next_revision && (bytes >= ANSWER_BYTES || visits >= visits_max) {
+                through = change.mod_revision() - 1;
                 break;
             }
             if let Some(event) = watcher.event(change, keys) {
@@ -343,10 +359,15 @@ impl Watching {
                 events.push(event);
             }
         }
+        // A deletion with its previous values can be as large as all keys. The client lists them again instead.
+        if bytes > KEYS_HELD_BYTES_MAX && !watcher.in_fragments {
+            self.forget(id);
+            return Some(WatchResponse { canceled: true, compact_revision: through + 1, ..about });
+        }
         watcher.next = through + 1;
         watcher.is_told |= !events.is_empty();
         let header = about.header.map(|header| ResponseHeader { revision: through, ..header });
-        (!events.is_empty()).then_some(WatchResponse { header, events, ..about })
+        Some(WatchResponse { header, events, ..about })
     }
 
     /// Tells watches that asked for it, and were told nothing lately, how far they are.
@@ -365,19 +386,15 @@ impl Watching {
 impl Watcher {
     /// A change as this watch is told of it, if it is.
     fn event(&self, change: &Change, keys: &Keys) -> Option<Event> {
-        let deleted = is_deletion(change);
+        let deleted = change.is_deletion();
         let is_filtered = if deleted { self.without_deletions } else { self.without_puts };
-        if is_filtered || !self.range.contains(&change.key) {
+        if is_filtered || !self.range.contains(change.key()) {
             return None;
         }
         let kind = if deleted { EventType::Delete } else { EventType::Put };
-        let prev_kv = keys.before(change).filter(|_| self.with_previous).map(|before| KeyValue::clone(&before));
-        Some(Event { r#type: kind as i32, kv: Some(KeyValue::clone(change)), prev_kv })
+        let prev_kv = if self.with_previous { keys.before(change) } else { None };
+        Some(Event { r#type: kind as i32, kv: Some(change.to_wire()), prev_kv })
     }
-}
-
-fn revision_of(event: &Event) -> i64 {
-    event.kv.as_ref().map_or(0, |key| key.mod_revision)
 }
 
 /// A large answer in parts, if its client can put them together.

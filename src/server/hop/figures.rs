@@ -36,6 +36,7 @@ pub struct Pong {
     pub clock: TimestampMs,
     /// Zero if the node knows of no backup.
     pub last_backup: TimestampMs,
+    pub memory_bytes: Option<u64>,
 }
 
 impl Hop {
@@ -43,7 +44,8 @@ impl Hop {
     pub async fn ping(&self) -> Option<Pong> {
         let call = |channel, request| async move { ClusterClient::new(channel).ping(request).await };
         let response = self.call(PingRequest {}, call).await.ok()?.ok()?.into_inner();
-        Some(Pong { clock: TimestampMs(response.clock_ms), last_backup: TimestampMs(response.last_backup_ms) })
+        let (clock, last_backup) = (TimestampMs(response.clock_ms), TimestampMs(response.last_backup_ms));
+        Some(Pong { clock, last_backup, memory_bytes: response.memory_bytes })
     }
 
     /// What the other node holds; `None` if it does not answer, or its program is older than this question.

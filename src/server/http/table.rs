@@ -5,7 +5,6 @@
 
 use crate::common::clock::Clock;
 use crate::common::ids::{NodeId, TimestampMs};
-use crate::common::limits::KEYS_BYTES_MAX;
 use crate::common::metrics::{self, Cause, Durations, Failure, KeyOperation, KeyRequests, Metrics, Requests};
 use crate::common::usage::Usage;
 use crate::group::driver::DriverStatus;
@@ -231,7 +230,7 @@ impl Table {
             figures.keys.bytes,
         );
         self.gauge("balsa_keys_live_bytes", "Size of keys and leases without history", figures.keys.live_bytes);
-        self.gauge("balsa_keys_limit_bytes", "Size of keys and leases at which puts fail", KEYS_BYTES_MAX as u64);
+        self.gauge("balsa_keys_limit_bytes", "Quota of the keys; 0 without a local replica", figures.keys.limit_bytes);
         if let Some(age) = figures.backup_age {
             let help = "Time since the last completed backup started; infinite if there has been none";
             self.0.register("balsa_last_backup_age_seconds", help, ConstGauge::new(age));

@@ -206,7 +206,7 @@ fn figures() -> Figures {
             other_lags: Some(47),
         },
         consumers_bytes: 30,
-        keys: KeysSize { bytes: 60, live_bytes: 61 },
+        keys: KeysSize { bytes: 60, live_bytes: 61, limit_bytes: 99 },
         backup_age: Some(62.5),
         timings: vec![PeerTiming { node: NodeId(2), round_trip: Duration::from_millis(63), skew_ms: Some(-64) }],
         peers: vec![PeerStatus {
@@ -259,7 +259,7 @@ fn each_number_stands_under_its_own_name() {
         topic_appended_bytes_total{topic="t"} 42, topic_disk_bytes{topic="(others)"} 43,
         consumer_lag_records{group="g",topic="t"} 46, consumer_lag_records{group="(others)",topic="(others)"} 47,
         peer_connected{peer="2"} 1, peer_queued_bytes{peer="2"} 50, peer_dropped_messages_total{peer="2"} 51,
-        follower_lag_entries{peer="2"} 53, keys_bytes 60, keys_live_bytes 61, keys_limit_bytes 16711680,
+        follower_lag_entries{peer="2"} 53, keys_bytes 60, keys_live_bytes 61, keys_limit_bytes 99,
         last_backup_age_seconds 62.5, peer_round_trip_seconds{peer="2"} 0.063, peer_clock_skew_seconds{peer="2"} -0.064,
         leader_changes_total 65, key_requests_total{operation="write"} 66, key_failures_total{reason="no_quorum"} 67,
         key_duration_seconds_count 68, compaction_passes_total 74, compaction_read_bytes_total 75,

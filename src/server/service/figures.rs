@@ -119,7 +119,7 @@ impl Service {
             partitions: self.partition_figures(&catalog, &reachable, &with_room).await,
             named,
             timings,
-            keys: self.keys_size().await,
+            keys: self.keys_size().unwrap_or_default(),
             backup_age: self.backup_age(),
             consumers_bytes: self.consumer_groups.applied().map_or(0, |consumers| consumers.bytes() as u64),
             peers,

@@ -3,34 +3,36 @@
 use super::{Service, ServiceError};
 use crate::common::metrics::KeyOperation;
 use crate::state::catalog::TopicKind;
-use crate::state::keys::{Keys, RangeRequest};
-use crate::state::stepped::SteppedSnapshot;
-use bytes::Bytes;
+use crate::state::keys::Keys;
 use std::future::Future;
+use std::sync::Arc;
 use tokio::time::Instant;
 
-/// The store's overhead for each key and each lease. A test compares the result with the store's own count.
-const KEY_BYTES: usize = 40;
-const LEASE_BYTES: usize = 32;
-/// How many keys are measured before other tasks get a turn.
-const KEYS_PER_TURN: i64 = 1_024;
-
-/// Both are zero if this node has no replica of the keys.
 #[derive(Default)]
 pub struct KeysSize {
     /// Including history. A busy store stays near its limit, because it compacts only as much as it must.
     pub bytes: u64,
     /// Current keys and leases, which compaction cannot free.
     pub live_bytes: u64,
+    pub limit_bytes: u64,
+}
+
+impl KeysSize {
+    pub(super) fn of(keys: &Keys) -> KeysSize {
+        KeysSize { bytes: keys.used_bytes(), live_bytes: keys.live_bytes(), limit_bytes: keys.limit_bytes() }
+    }
 }
 
 impl Service {
-    pub(super) async fn keys_size(&self) -> KeysSize {
-        let group = self.router.catalog().internal_group(TopicKind::Keys);
-        match group.and_then(|group| self.router.driver().look(group, |view| view.machine.keys().cloned())?) {
-            Some(keys) => KeysSize { bytes: keys.bytes() as u64, live_bytes: live_bytes(&keys).await as u64 },
-            None => KeysSize::default(),
-        }
+    /// `None` if this node has no replica of the keys.
+    #[must_use]
+    pub fn keys_size(&self) -> Option<KeysSize> {
+        self.applied_keys().as_deref().map(KeysSize::of)
+    }
+
+    pub(super) fn applied_keys(&self) -> Option<Arc<Keys>> {
+        let group = self.router.catalog().internal_group(TopicKind::Keys)?;
+        self.router.driver().look(group, |view| view.machine.keys().cloned())?
     }
 
     /// Runs a key request, and counts it with its duration or its failure.
@@ -50,26 +52,13 @@ impl Service {
     }
 }
 
-async fn live_bytes(keys: &Keys) -> usize {
-    let (all, mut bytes) = (Bytes::from_static(&[0]), keys.leases().count() * LEASE_BYTES);
-    let mut request =
-        RangeRequest { key: all.clone(), range_end: all, limit: KEYS_PER_TURN, ..RangeRequest::default() };
-    loop {
-        let Ok(page) = keys.range(&request) else { return keys.bytes() };
-        bytes += page.kvs.iter().map(|it| KEY_BYTES + it.key.len() + it.value.len()).sum::<usize>();
-        let Some(last) = page.kvs.last().filter(|_| page.more) else { return bytes };
-        request.key = [&last.key[..], &[0]].concat().into();
-        tokio::task::yield_now().await;
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::common::metrics::{Counter, Failure};
     use crate::server::service::KeysAt;
     use crate::server::stub::serving::ServingNode;
-    use crate::state::keys::{TxnOperation, TxnRequest};
+    use crate::state::keys::{RangeRequest, TxnOperation, TxnRequest};
 
     fn put(key: i64) -> TxnRequest {
         let mut operation = TxnOperation::RequestPut(Default::default());
@@ -88,12 +77,12 @@ mod tests {
         stub.host(stub.catalog().internal_group(TopicKind::Keys).unwrap(), TopicKind::Keys);
         let Ok(KeysAt::Here(keys)) = stub.service.keys(false).await else { panic!("they are here") };
         keys.grant(1, 60).await.unwrap();
-        for key in 0..=KEYS_PER_TURN {
+        for key in 0..3 {
             keys.transact(put(key)).await.unwrap();
         }
-        let without_history = keys.local().bytes() as u64;
+        let without_history = keys.local().used_bytes();
         keys.transact(put(0)).await.unwrap();
-        let size = stub.service.keys_size().await;
+        let size = stub.service.keys_size().unwrap();
         assert_eq!((size.live_bytes, size.bytes), (without_history, without_history + 46));
 
         keys.range(&RangeRequest::default()).await.unwrap();
@@ -101,8 +90,8 @@ mod tests {
         keys.renew(1).await.unwrap();
         keys.revoke(2).await.unwrap_err();
         let metrics = &stub.metrics.keys;
-        assert_eq!(metrics.requests.each_ref().map(Counter::get), [2, 1_026, 3]);
+        assert_eq!(metrics.requests.each_ref().map(Counter::get), [2, 4, 3]);
         assert_eq!(metrics.failures[Failure::Refused as usize].get(), 1);
-        assert_eq!(metrics.durations.get().1.iter().sum::<u64>(), 1_030);
+        assert_eq!(metrics.durations.get().1.iter().sum::<u64>(), 8);
     }
 }

@@ -4,6 +4,12 @@
 //! has applied it too, so a client reads its own writes here. The local replica serves reads and watches; a node
 //! without one forwards them.
 
+mod quota;
+mod scans;
+
+pub(super) use quota::EarlyWrites;
+pub use scans::Reserved;
+
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
@@ -12,6 +18,7 @@ use crate::common::metrics::KeyOperation;
 use crate::common::results::{KeysRejection, Rejection};
 use crate::common::watch;
 use crate::group::driver::GroupView;
+use crate::group::machine::Command;
 use crate::server::hop::Hop;
 use crate::server::router::{RouteError, View};
 use crate::state::catalog::{Node, TopicKind};
@@ -202,13 +209,25 @@ impl LocalKeys {
     ///
     /// # Errors
     /// If its revision can't be read, or no majority answers.
-    pub async fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ServiceError> {
+    pub async fn range(&self, request: &RangeRequest) -> Result<Reserved<RangeResponse>, ServiceError> {
         let work = async {
-            self.service.permit_keys(Operation::Read, &request.key, &request.range_end)?;
-            let keys = if request.serializable { self.recent().await } else { self.newest().await? };
-            keys.range(request).map_err(ServiceError::from)
+            let (keys, request) = (self.for_range(request).await?, request.clone());
+            self.scan(keys.read_cost(&request), move || keys.range(&request)).await
         };
         self.service.count_key_request(KeyOperation::Read, work).await
+    }
+
+    /// The keys from which the caller streams a range.
+    ///
+    /// # Errors
+    /// If the caller may not read it, or no majority answers.
+    pub async fn for_stream(&self, request: &RangeRequest) -> Result<Arc<Keys>, ServiceError> {
+        self.service.count_key_request(KeyOperation::Read, self.for_range(request)).await
+    }
+
+    async fn for_range(&self, request: &RangeRequest) -> Result<Arc<Keys>, ServiceError> {
+        self.service.permit_keys(Operation::Read, &request.key, &request.range_end)?;
+        Ok(if request.serializable { self.recent().await } else { self.newest().await? })
     }
 
     /// Carries out a transaction. One that changes nothing does not go through the log.
@@ -216,6 +235,14 @@ impl LocalKeys {
     /// # Errors
     /// If it is refused; `Unknown` if it may have happened.
     pub async fn transact(&self, request: TxnRequest) -> Result<TxnResponse, ServiceError> {
+        Ok(self.transact_reserved(request).await?.response)
+    }
+
+    /// The same for a transaction whose response may be large.
+    ///
+    /// # Errors
+    /// As [`LocalKeys::transact`].
+    pub async fn transact_reserved(&self, request: TxnRequest) -> Result<Reserved<TxnResponse>, ServiceError> {
         let needs = Needs::of(&request);
         let operation = if matches!(needs, Needs::Log) { KeyOperation::Write } else { KeyOperation::Read };
         let work = async {
@@ -226,9 +253,10 @@ impl LocalKeys {
                 Needs::Log => None,
             };
             if let Some(keys) = keys {
-                return keys.look(&request).map_err(ServiceError::from);
+                let visits = scans::visits_of_transaction(&keys, &request);
+                return Box::pin(self.scan(visits, move || keys.look(&request))).await;
             }
-            self.change(KeysCommand::transact(request)).await
+            Ok(Reserved { response: self.change(KeysCommand::transact(request)).await?, memory: None })
         };
         self.service.count_key_request(operation, work).await
     }
@@ -243,6 +271,17 @@ impl LocalKeys {
             self.change(KeysCommand::Compact { revision }.change()).await
         };
         self.service.count_key_request(KeyOperation::Write, work).await
+    }
+
+    /// Frees the compacted history of this replica now, without waiting for the leader's sweeps.
+    ///
+    /// # Errors
+    /// As for a transaction.
+    pub async fn sweep(&self) -> Result<(), ServiceError> {
+        while self.local().quota().is_some() && self.local().needs_sweep() {
+            self.change(KeysCommand::Sweep.change()).await?;
+        }
+        Ok(())
     }
 
     /// Grants a lease.
@@ -310,6 +349,9 @@ impl LocalKeys {
         let _held = self.service.request_room.take_now(proposal.command.len())?;
         if actual > limit && self.service.router.require_level(&proposal.command).await.is_err() {
             return Err(Cause::TooLarge { what: "the transaction size in bytes", actual, limit }.into());
+        }
+        if KeysCommand::adds_data(&proposal.command) {
+            self.await_quota_for(actual).await;
         }
         Ok(self.service.replicate(KEYS, self.group, proposal).await?)
     }

@@ -8,6 +8,7 @@ use super::{Service, ServiceError};
 use crate::common::access::Operation;
 use crate::common::ids::NodeId;
 use crate::common::level::Level;
+use crate::common::memory_limit;
 use crate::server::hop::Pong;
 use futures::future::join_all;
 use std::time::Duration;
@@ -33,7 +34,8 @@ impl Service {
     /// If the caller may not describe the cluster.
     pub fn pong(&self) -> Result<Pong, ServiceError> {
         self.permit_cluster(Operation::Describe)?;
-        Ok(Pong { clock: self.clock.now(), last_backup: self.last_backup().unwrap_or_default() })
+        let memory_bytes = memory_limit::of_this_process();
+        Ok(Pong { clock: self.clock.now(), last_backup: self.last_backup().unwrap_or_default(), memory_bytes })
     }
 
     pub(super) async fn ping_peers(&self) -> Vec<PeerTiming> {
@@ -51,7 +53,7 @@ impl Service {
         let pings = async {
             for _ in 0..PINGS {
                 let (sent, own_clock) = (Instant::now(), self.clock.now());
-                let Some(Pong { clock, last_backup }) = hop.ping().await else { return };
+                let Some(Pong { clock, last_backup, .. }) = hop.ping().await else { return };
                 let round_trip = sent.elapsed();
                 if round_trip < best.round_trip {
                     let halfway = own_clock.0 + round_trip.as_millis() as u64 / 2;

@@ -12,7 +12,7 @@ type Entries = Vec<(Vec<u8>, Vec<u8>)>;
 /// The file of a snapshot, without the checksum behind it.
 async fn save(stub: &ServingNode) -> Vec<u8> {
     let keys = stub.keys().await;
-    let answers = crate::server::etcd::backup::stream(&keys, &keys.local()).map(Result::unwrap);
+    let answers = crate::server::etcd::backup::stream(&keys, keys.local()).await.unwrap().map(Result::unwrap);
     let mut answers: Vec<_> = answers.collect().await;
     let (checksum, mut file) = (answers.pop().unwrap().blob, Vec::new());
     let size = answers[0].blob.len() + answers[0].remaining_bytes as usize;
@@ -47,7 +47,8 @@ fn entries(file: &[u8], number: u64, flags: u32) -> Entries {
     let (own_number, kind, count, further) =
         (head.get_u64_le(), head.get_u16_le(), head.get_u16_le(), head.get_u32_le());
     assert_eq!(own_number, number);
-    assert!(further == 0 || count == 1, "only one large entry goes beyond its page");
+    assert!(further == 0 || count <= 4, "only a few large entries exceed their page");
+    assert!(kind == 2 || count > 1, "a branch has several children");
     let (body, mut all) = (&head[..(1 + further as usize) * PAGE - 16], Entries::new());
     for element in (0..count as usize).map(|place| &body[place * 16..]) {
         let mut fields = element;
@@ -107,7 +108,7 @@ async fn a_snapshot_has_all_kept_versions_deletions_leases_and_the_compacted_rev
 #[tokio::test]
 async fn a_large_snapshot_has_branches_above_branches_and_values_beyond_a_page() {
     let (stub, etcd) = start().await;
-    let sizes: Vec<usize> = (0..250).map(|number| [2_500, 10, 3_000, 9_000][number % 4]).collect();
+    let sizes: Vec<usize> = (0..410).map(|number| [2_500, 10, 3_000, 9_000][number % 4]).collect();
     for (number, size) in sizes.iter().enumerate() {
         etcd.put(&number.to_string(), &"x".repeat(*size)).await;
     }

@@ -71,8 +71,10 @@ async fn a_status_names_the_leader_or_says_that_there_is_none() {
 
 #[tokio::test]
 async fn an_alarm_stands_while_the_keys_alone_fill_all_room() {
-    let (stub, etcd) = start().await;
-    let keys = stub.keys().await;
+    let stub = ServingNode::at(1, crate::common::level::Level(3)).await;
+    stub.create_keys(1);
+    stub.host(KEYS, crate::state::catalog::TopicKind::Keys);
+    let (etcd, keys) = (Client::of(&stub), stub.keys().await);
     let alarms = async || {
         let (alarm, status) = (etcd.must("Alarm", json!({})).await, etcd.must("Status", json!({})).await);
         json!([alarm["alarms"], status["errors"]])
@@ -84,8 +86,6 @@ async fn an_alarm_stands_while_the_keys_alone_fill_all_room() {
         let put = Request::RequestPut(PutRequest { key, value, ..PutRequest::default() });
         keys.transact(only_if(Vec::new(), put)).await.unwrap();
     }
-    assert_eq!(alarms().await, json!([null, null]), "history may still make room");
-    etcd.must("Compact", json!({"revision": keys.local().revision()})).await;
     assert_eq!(alarms().await, json!([[{"memberID": 1, "alarm": "NOSPACE"}], ["memberID:1 alarm:NOSPACE "]]));
     etcd.must("DeleteRange", json!({"key": KEYS_BYTES_MAX.to_string()})).await;
     assert_eq!(alarms().await, json!([null, null]));

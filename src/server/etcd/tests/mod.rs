@@ -9,6 +9,7 @@ mod elections;
 mod entrance;
 mod gateway;
 mod kv;
+mod large;
 mod leases;
 mod locks;
 mod maintenance;

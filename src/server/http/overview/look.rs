@@ -98,6 +98,7 @@ impl Look {
             "topics": list(self.placement.iter().map(|placement| self.topic(placement, earlier))),
             "lags": list(lags),
             "keys": {"exist": service.has_keys(), "prefixes": service.readable_prefixes()},
+            "keys_size": self.survey.keys.map(|it| json!({"live_bytes": it.live_bytes, "quota_bytes": it.quota_bytes})),
             "partitions": list(partitions.map(partition)),
             "group": self.group.as_ref().map(|group| self.group(service, group)),
         })

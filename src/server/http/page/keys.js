@@ -1,20 +1,22 @@
 // The key view. It reads through etcd's JSON API, and reloads only when the revision changes.
 
 import { ask } from "./connection.js";
-import { card, counted, h, href, number, patch, remark, sentence } from "./dom.js";
+import { card, counted, h, href, number, patch, remark, sentence, size } from "./dom.js";
 import { arrange, brief, choice, controls, copyValueButton, entry, fromBase64, fromText, isHeld, toBase64, whole } from "./entries.js";
 
 const KEYS_MAX = 200;
+// The node sorts the whole range for each reload in the order of changes.
+const SORTED_LIVE_MAX = 100_000;
 
 export function keysView(_, parameters) {
-  const [list, state, foot] = [h("div.entries"), h("span.dim"), h("div")];
+  const [list, state, foot, quota] = [h("div.entries"), h("span.dim"), h("div"), h("div")];
   const prefix = fromText(parameters.prefix ?? "");
   // UTF-8 has no byte 255, so the last one can rise. One zero byte stands for the first key, and for no end.
   const [key, end] = prefix.length ? [prefix, prefix.with(-1, prefix.at(-1) + 1)] : [[0], [0]];
   const range = { key: toBase64(key), range_end: toBase64(end), serializable: true, revision: parameters.revision };
   const order = parameters.order === "newest" && { sort_order: "DESCEND", sort_target: "MOD" };
   const read = async (more) => (await ask("v3/kv/range", { method: "POST", body: JSON.stringify({ ...range, ...more }) })).json();
-  const isLive = !parameters.paused && !parameters.revision;
+  let isLive = !parameters.paused && !parameters.revision;
   let revision, isAsking, lines = new Map();
 
   async function refresh() {
@@ -23,11 +25,13 @@ export function keysView(_, parameters) {
     const lineOf = (kv, id) => [id, lines.get(id) ?? line(kv, parameters.as, !!revision)];
     lines = new Map(kvs.map((kv) => lineOf(kv, `${kv.key} ${kv.mod_revision}`)));
     revision = header.revision;
+    if (order && count > SORTED_LIVE_MAX) isLive = false;
     arrange(list, [...lines.values()]);
     patch(foot, remark(count > KEYS_MAX ? `${KEYS_MAX} of ${counted(+count, "key")}. Enter a longer prefix to see the others.` : `${counted(+count, "key")}.`));
   }
 
-  async function show({ keys }) {
+  async function show({ keys, keys_size: use }) {
+    patch(quota, use && remark(`All keys use ${size(use.live_bytes)} of their quota of ${size(use.quota_bytes)}.`));
     // The first key request creates the internal topic, and this page must not change anything.
     if (!keys.exist) return patch(foot, remark(sentence("There are no keys yet. Create one with `balsa kv put KEY VALUE`.")));
     if (isAsking || (revision && !isLive)) return;
@@ -48,7 +52,7 @@ export function keysView(_, parameters) {
   const fields = [["Prefix", "prefix", "all keys"], ["At revision", "revision", "now"]];
   const form = controls("keys", null, parameters, fields, choice("Order", "order", parameters, [["", "by key"], ["newest", "last changed"]]));
   const columns = h("div.columns", ["Key", "Revision", "Version", "Value"].map((title) => h("span", title)));
-  return { title: "Keys", elements: [h("div.keys", card("Keys", state, form, columns, list, foot))], show };
+  return { title: "Keys", elements: [h("div.keys", card("Keys", state, form, columns, list, foot, quota))], show };
 }
 
 function line(kv, as, isFresh) {

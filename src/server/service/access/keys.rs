@@ -32,7 +32,10 @@ impl Service {
     /// As [`Service::permit`]. It names a key that the caller may not know: the protocol keeps that to itself.
     pub fn permit_lease(&self, operation: Operation, keys: &Keys, lease: i64) -> Result<(), ServiceError> {
         self.admit(Kind::Keys)?;
-        keys.keys_of(lease).try_for_each(|key| self.permit_keys(operation, key, &[]))
+        if !self.access().is_in_use() || self.has(&Permission::keys(operation, Names::ALL)) {
+            return Ok(());
+        }
+        keys.keys_of(lease).try_for_each(|key| self.permit_keys(operation, &key, &[]))
     }
 
     /// Judges the keys of a transaction, and collects the leases that it attaches keys to.

@@ -112,7 +112,7 @@ pub const TABLE: &[Row] = &[
         &["/balsa.v1.Topics/AlterTopic", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"],
     ),
     row(REST, "describe-configs topic, or of the cluster for a node", &["DescribeConfigs"]),
-    row(REST, "a user; to change them, alter-configs cluster", &["/balsa.v1.Topics/Defaults"]),
+    row(REST, "a user; to change them, alter-configs cluster", &["/balsa.v1.Topics/Defaults", "/balsa.v1.Cluster/KeysQuota"]),
     row(
         REST,
         "describe group; it sees offsets in the topics that it may describe",

@@ -86,7 +86,7 @@ async fn a_change_is_answered_once_this_node_has_applied_it() {
 async fn a_linearizable_read_waits_for_all_that_was_agreed_on() {
     let story = Story::lagging().await;
     story.put_elsewhere("1");
-    assert_eq!(story.once_applied(story.keys.range(&get(false))).await.kvs[0].value, "1");
+    assert_eq!(story.once_applied(story.keys.range(&get(false))).await.response.kvs[0].value, "1");
     story.put_elsewhere("2");
     let answer = story.once_applied(story.keys.transact(only(TxnOperation::RequestRange(get(false))))).await;
     assert_eq!(answer.header.unwrap().revision, 3);
@@ -96,9 +96,9 @@ async fn a_linearizable_read_waits_for_all_that_was_agreed_on() {
 async fn a_serializable_read_waits_only_until_the_replica_has_caught_up_once() {
     let story = Story::lagging().await;
     story.put_elsewhere("1");
-    assert_eq!(story.once_applied(story.keys.range(&get(true))).await.kvs[0].value, "1");
+    assert_eq!(story.once_applied(story.keys.range(&get(true))).await.response.kvs[0].value, "1");
     story.put_elsewhere("2");
-    assert_eq!(at_once(story.keys.range(&get(true))).await.unwrap().kvs[0].value, "1");
+    assert_eq!(at_once(story.keys.range(&get(true))).await.unwrap().response.kvs[0].value, "1");
 }
 
 #[tokio::test]
@@ -109,7 +109,7 @@ async fn a_new_replica_has_to_catch_up_once_too() {
     story.node.driver().group(GROUP).lags = true;
     story.put_elsewhere("1");
     let Ok(KeysAt::Here(keys)) = at_once(story.keys.service().keys(false)).await else { panic!("they are here") };
-    assert_eq!(story.once_applied(keys.range(&get(true))).await.count, 1);
+    assert_eq!(story.once_applied(keys.range(&get(true))).await.response.count, 1);
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn a_replica_that_came_up_without_a_majority_waits_for_one_before_a_serial
     }
     story.node.set_majority(GROUP, true);
     story.node.driver().group(GROUP).lags = false;
-    assert_eq!(read.await.unwrap().count, 1);
+    assert_eq!(read.await.unwrap().response.count, 1);
 }
 
 #[tokio::test]

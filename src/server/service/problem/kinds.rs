@@ -186,6 +186,10 @@ kinds! {
         text: "consumer group storage is nearly full, and new groups will be rejected; free space with `balsa \
                consumers delete`",
     }
+    KeysNearlyFull = "keys_nearly_full", WARNING.local() => {
+        text: "the keys use over 90% of their quota, at which puts fail; delete keys, or raise it with `balsa kv \
+               quota`",
+    }
     CompactionStuck = "compaction_stuck", WARNING.local() => {
         text: "compaction of {log} is stuck on node {node}: {detail}",
         advice: "The partition grows until the pass continues. See docs/troubleshooting.md#compaction-is-stuck.",

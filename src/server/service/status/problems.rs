@@ -56,6 +56,9 @@ impl Service {
         if self.consumer_groups.applied().is_some_and(|consumers| consumers.is_nearly_full()) {
             problems.push(Problem::new(Kind::ConsumerGroupsNearlyFull));
         }
+        if self.applied_keys().is_some_and(|keys| keys.quota().is_some_and(|it| keys.live_bytes() > it / 10 * 9)) {
+            problems.push(Problem::new(Kind::KeysNearlyFull));
+        }
         problems
     }
 

@@ -124,6 +124,8 @@ fn cluster() -> Vec<Case> {
         grpc("/balsa.v1.Cluster/Verify", json!({"topic": TOPIC})).needs(DESCRIBE_CLUSTER).or_fails("replica"),
         grpc("/balsa.v1.Cluster/MeasureReplicas", json!({})).needs(DESCRIBE_CLUSTER).shows("replicas"),
         grpc("/balsa.v1.Cluster/Ping", json!({})).needs(DESCRIBE_CLUSTER).shows("clock"),
+        grpc("/balsa.v1.Cluster/KeysQuota", json!({})).needs(&[]),
+        grpc("/balsa.v1.Cluster/KeysQuota", json!({"bytes": 1 << 30, "force": true})).needs(&["alter-configs cluster"]),
         grpc("/balsa.v1.Cluster/CopyLog", json!({})).needs(ALTER_CLUSTER).shows("piece"),
         grpc("/balsa.v1.Cluster/ListAccounts", json!({})).needs(DESCRIBE_CLUSTER),
         grpc("/balsa.v1.Nodes/RecoverPartition", json!({"topic": TOPIC}))

@@ -1,0 +1,195 @@
+//! The quota of the keys: its default, and an operator's changes.
+//!
+//! The leader proposes the default once the cluster supports quotas. A node that is asked to write much before then
+//! proposes it too. That is safe, because a default never replaces a quota.
+
+use super::{LocalKeys, ELECTION_TIMEOUT, KEYS};
+use crate::common::access::Operation;
+use crate::common::ids::{GroupId, NodeId};
+use crate::common::limits::{KEYS_BYTES_MAX, KEYS_QUOTA_BYTES_DEFAULT, KEYS_QUOTA_BYTES_MAX, KEYS_QUOTA_BYTES_MIN};
+use crate::common::memory_limit;
+use crate::server::coordinator::leader_task::{self, LeaderTask, Next, Tick};
+use crate::server::coordinator::TICK;
+use crate::server::service::cluster_figures::NODE_TIMEOUT;
+use crate::server::service::{Cause, KeysSize, Service, ServiceError};
+use crate::state::catalog::TopicKind;
+use crate::state::keys::KeysCommand;
+use futures::future::join_all;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// What a node writes before it waits for the quota. All replicas together stay below the limit without a quota.
+const EARLY_BYTES_MAX: u64 = KEYS_BYTES_MAX as u64 / 8;
+
+/// This node's writes to keys that have no quota yet.
+#[derive(Default)]
+pub(in crate::server::service) struct EarlyWrites {
+    bytes: AtomicU64,
+    /// One writer proposes the default, and the others wait for it.
+    proposing: tokio::sync::Mutex<()>,
+}
+
+struct DefaultQuota(Service);
+
+impl LeaderTask for DefaultQuota {
+    const FIRST: Next = Next::After(TICK);
+
+    async fn tick(&mut self, tick: &Tick) -> Next {
+        let led = tick.catalog.internal_group(TopicKind::Keys).and_then(|group| tick.leadership(group));
+        if let Some(leadership) = led.filter(|_| self.0.lacks_keys_quota()) {
+            let _ = self.0.propose_default_quota(leadership.group).await; // the next tick retries
+        }
+        Next::OnChange { earliest: TICK, latest: Duration::from_secs(1) }
+    }
+}
+
+impl Service {
+    /// Gives keys that this node leads their default quota. Runs until the node stops.
+    pub async fn set_default_keys_quota(self) {
+        leader_task::run(self.router.clone(), DefaultQuota(self)).await;
+    }
+
+    fn lacks_keys_quota(&self) -> bool {
+        self.is_at_level_4() && self.applied_keys().is_some_and(|keys| keys.quota().is_none())
+    }
+
+    /// Returns the step from which the keys have a quota.
+    async fn propose_default_quota(&self, group: GroupId) -> Result<u64, Cause> {
+        let bytes = default_for(self.smallest_memory().await.map(|(bytes, _)| bytes));
+        let (_, tail) = self.replicate(KEYS, group, KeysCommand::SetQuota { bytes, is_default: true }.change()).await?;
+        Ok(tail.0)
+    }
+
+    /// Among the nodes that respond. All of them count, because replicas move.
+    async fn smallest_memory(&self) -> Option<(u64, NodeId)> {
+        let asked = self.up().into_iter().map(|node| self.memory_of(node));
+        join_all(asked).await.into_iter().flatten().min()
+    }
+
+    async fn memory_of(&self, node: NodeId) -> Option<(u64, NodeId)> {
+        if node == self.node() {
+            return Some((memory_limit::of_this_process()?, node));
+        }
+        let hop = self.of_node().hop(node);
+        let pong = timeout(NODE_TIMEOUT, hop.ping()).await.ok()??;
+        Some((pong.memory_bytes?, node))
+    }
+}
+
+impl LocalKeys {
+    /// The quota and its use, including all acknowledged changes.
+    ///
+    /// # Errors
+    /// If no majority responds.
+    pub async fn size(&self) -> Result<KeysSize, ServiceError> {
+        if self.newest().await?.quota().is_none() {
+            self.ensure_quota().await?;
+        }
+        Ok(KeysSize::of(&self.local()))
+    }
+
+    /// Sets the quota. It must hold the current keys and, unless it `is_forced`, fit the memory of the nodes.
+    ///
+    /// # Errors
+    /// If the caller may not, the quota is refused, or some nodes don't support quotas; `Unknown` if it may have happened.
+    pub async fn set_quota(&self, bytes: u64, is_forced: bool) -> Result<KeysSize, ServiceError> {
+        self.service.permit_administration(Operation::AlterConfigs)?;
+        let size = KeysSize::of(&*self.newest().await?);
+        check(bytes, is_forced, &size, self.service.smallest_memory().await).map_err(Cause::Invalid)?;
+        let change = self.change(KeysCommand::SetQuota { bytes, is_default: false }.change());
+        self.service.audited(format!("set the quota of the keys to {bytes} bytes"), change).await?;
+        Ok(KeysSize::of(&self.local()))
+    }
+
+    /// Delays a write that could otherwise meet the limit of keys without a quota.
+    pub(super) async fn await_quota_for(&self, bytes: u64) {
+        let Some(used) = Some(self.local()).filter(|keys| keys.quota().is_none()).map(|keys| keys.used_bytes()) else {
+            return;
+        };
+        let sent = self.service.early_key_writes.bytes.fetch_add(bytes, Ordering::Relaxed);
+        if used.max(sent) + bytes > EARLY_BYTES_MAX {
+            // If this fails, the write reports why.
+            let _ = timeout(ELECTION_TIMEOUT, Box::pin(self.ensure_quota())).await;
+        }
+    }
+
+    async fn ensure_quota(&self) -> Result<(), ServiceError> {
+        let _turn = self.service.early_key_writes.proposing.lock().await;
+        if self.service.lacks_keys_quota() {
+            let step = self.service.propose_default_quota(self.group).await?;
+            self.at_step(step).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The state machine raises a default that could not hold the keys of earlier versions.
+fn default_for(memory_bytes: Option<u64>) -> u64 {
+    let quarter = memory_bytes.map_or(u64::MAX, |bytes| (bytes / 4) >> 20 << 20);
+    quarter.clamp(KEYS_QUOTA_BYTES_MIN, KEYS_QUOTA_BYTES_DEFAULT)
+}
+
+fn check(bytes: u64, is_forced: bool, size: &KeysSize, memory: Option<(u64, NodeId)>) -> Result<(), String> {
+    let mib = |bytes: u64| format!("{}MiB", bytes.div_ceil(1 << 20));
+    if !(KEYS_QUOTA_BYTES_MIN..=KEYS_QUOTA_BYTES_MAX).contains(&bytes) {
+        let (least, most) = (mib(KEYS_QUOTA_BYTES_MIN), mib(KEYS_QUOTA_BYTES_MAX));
+        return Err(format!("the quota cannot be {bytes} bytes; {least} to {most} are allowed"));
+    }
+    match memory {
+        _ if bytes < size.live_bytes => Err(format!(
+            "the keys use {}, which exceeds a quota of {}; delete keys first",
+            mib(size.live_bytes),
+            mib(bytes)
+        )),
+        Some((memory, node)) if !is_forced && bytes > size.limit_bytes.max(memory / 2) => Err(format!(
+            "a quota of {} needs {} of memory on each node, but node {node} has {}; give it more, or add --force",
+            mib(bytes),
+            mib(2 * bytes),
+            mib(memory)
+        )),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::common::level::Level;
+    use crate::server::stub::callers::KEYS as GROUP;
+    use crate::server::stub::serving::ServingNode;
+
+    const GIB: u64 = 1 << 30;
+
+    #[test]
+    fn the_default_is_a_quarter_of_the_memory_within_bounds() {
+        let defaults = [None, Some(64 * GIB), Some(2 * GIB + 4_096), Some(1)].map(default_for);
+        assert_eq!(defaults, [2 * GIB, 2 * GIB, GIB / 2, KEYS_QUOTA_BYTES_MIN]);
+    }
+
+    #[test]
+    fn a_quota_must_hold_the_keys_and_unless_it_is_forced_fit_the_smallest_node() {
+        let size = KeysSize { bytes: 2 * GIB, live_bytes: GIB, limit_bytes: 3 * GIB };
+        let set = |bytes, is_forced, memory| check(bytes, is_forced, &size, Some((memory, NodeId(3))));
+        assert!(set(GIB - 1, true, 8 * GIB).unwrap_err().contains("the keys use 1024MiB"));
+        assert!(set(4 * GIB + 1, false, 8 * GIB).unwrap_err().contains("node 3 has 8192MiB"));
+        assert!(set(8 * GIB + 1, true, 64 * GIB).is_err() && set(0, true, GIB).is_err());
+        for (bytes, is_forced, memory) in [(4 * GIB, false, 8 * GIB), (GIB, false, GIB), (8 * GIB, true, GIB)] {
+            assert_eq!(set(bytes, is_forced, memory), Ok(()));
+        }
+    }
+
+    #[tokio::test]
+    async fn the_leader_proposes_the_default_once_from_level_4_on_though_nodes_are_down() {
+        for (level, proposals) in [(Level(3), 0), (Level(4), 1)] {
+            let stub = ServingNode::at(3, level).await;
+            stub.create_keys(3);
+            stub.host(GROUP, TopicKind::Keys);
+            for _ in 0..2 {
+                DefaultQuota(stub.service.clone()).tick(&Tick::now(&stub.router)).await;
+            }
+            assert_eq!(stub.proposed(GROUP).len(), proposals);
+            assert_eq!(stub.keys().await.local().quota().is_some(), proposals == 1);
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Runs reads that visit many keys on background threads, and limits the memory of these reads and their responses.
+//!
+//! A response shares its keys and values with the state until it is encoded, so its size is known before it is copied.
+
+use super::LocalKeys;
+use crate::common::background;
+use crate::common::limits::{KEYS_HELD_BYTES_MAX, KEYS_INLINE_VISITS_MAX, READ_RESPONSE_BYTES_MAX};
+use crate::server::service::{Cause, Reservation, ServiceError};
+use crate::state::keys::{Keys, RangeRequest, TxnOperation, TxnRequest};
+
+/// What a response takes for each key before it is encoded.
+const VISIT_BYTES: usize = 160;
+/// Smaller responses are encoded on the network threads, and reserve no memory.
+const LARGE_RESPONSE_BYTES: usize = 4 * READ_RESPONSE_BYTES_MAX;
+
+/// A response, and the memory for encoding it if it is large.
+#[derive(Debug)]
+pub struct Reserved<T> {
+    pub response: T,
+    pub memory: Option<Reservation>,
+}
+
+impl LocalKeys {
+    /// Reserves working memory for a long read. A read counts as at most a quarter, so that others can run beside it.
+    ///
+    /// # Errors
+    /// `Overloaded` if other reads keep the memory for too long.
+    pub async fn reserve_scan(&self, bytes: usize) -> Result<Reservation, ServiceError> {
+        Ok(self.service.key_scan_room.take(bytes.min(KEYS_HELD_BYTES_MAX / 4)).await?)
+    }
+
+    /// Runs a read that visits about so many keys.
+    ///
+    /// # Errors
+    /// Those of the read; `Overloaded` if other reads keep the memory for too long.
+    pub async fn scan<T: prost::Message + 'static, E: Into<ServiceError> + 'static>(
+        &self,
+        visits: usize,
+        read: impl FnOnce() -> Result<T, E> + Send + 'static,
+    ) -> Result<Reserved<T>, ServiceError> {
+        let read = move || -> Result<T, ServiceError> { read().map_err(Into::into) };
+        let (response, bytes, _working) = if visits <= KEYS_INLINE_VISITS_MAX {
+            let response = read()?;
+            let bytes = response.encoded_len();
+            (response, bytes, None)
+        } else {
+            let working = self.reserve_scan(visits.saturating_mul(VISIT_BYTES)).await?;
+            let measured = async move { (read().map(|response| (response.encoded_len(), response)), working) };
+            let (read, working) = background::result_of(measured).await.ok_or(Cause::ShuttingDown)?;
+            let (bytes, response) = read?;
+            (response, bytes, Some(working))
+        };
+        let memory = match bytes > LARGE_RESPONSE_BYTES {
+            true => Some(self.service.key_response_room.take(bytes.min(KEYS_HELD_BYTES_MAX)).await?),
+            false => None,
+        };
+        Ok(Reserved { response, memory })
+    }
+}
+
+/// About how many keys a transaction visits that only compares and reads.
+pub(super) fn visits_of_transaction(keys: &Keys, request: &TxnRequest) -> usize {
+    let compared = request.compare.iter().map(|it| {
+        keys.read_cost(&RangeRequest { key: it.key.clone(), range_end: it.range_end.clone(), ..Default::default() })
+    });
+    let read = request.success.iter().chain(&request.failure).map(|operation| match &operation.request {
+        Some(TxnOperation::RequestRange(range)) => keys.read_cost(range),
+        _ => 0,
+    });
+    compared.chain(read).sum()
+}
