@@ -6,6 +6,7 @@
 pub mod archive;
 pub mod bench;
 pub mod http;
+pub mod large_keys;
 pub mod metrics;
 pub mod numbers;
 pub mod ports;

@@ -1,6 +1,7 @@
 //! Groups of consumers by hand: members that come back, positions that mean nothing, topics that are made again.
 
 use super::connections::{ask, connect};
+use crate::support::large_keys::wait_for_snapshots;
 use crate::support::{expect, json_lines, printed, wait_for, Cluster, Signal};
 use balsa::client::NewTopic;
 use balsa::server::kafka::apis;
@@ -280,4 +281,52 @@ async fn a_deletion_that_is_refused_leaves_the_position() {
     let joined = join_for(&mut connection, &joined.member_id, None, LONG_MS);
     assert_eq!(sync(&mut connection, &joined, all_of("other")).error_code, errors::NONE);
     assert_eq!((delete_position(&mut connection, GROUP), position(&mut connection)), (errors::NONE, -1));
+}
+
+#[tokio::test]
+async fn twenty_mebibytes_of_committed_offsets_survive_a_kill() {
+    const GROUPS: i64 = 160;
+    const PARTITIONS: i32 = 32;
+    let metadata = |group: i64, partition: i32| Some(format!("{group:04}{partition:04}").repeat(512));
+    let (mut cluster, mut connection) = with_topic("kafka-large-offsets").await;
+    expect(&cluster.balsa(&["topic", "create", "wide", "--partitions", &PARTITIONS.to_string()]), 0, &[]);
+    for group in 0..GROUPS {
+        let partitions = (0..PARTITIONS).map(|partition_index| OffsetCommitPartition {
+            partition_index,
+            committed_offset: group,
+            committed_metadata: metadata(group, partition_index),
+            ..OffsetCommitPartition::default()
+        });
+        let topics = vec![OffsetCommitTopic { name: "wide".into(), partitions: partitions.collect() }];
+        let request = OffsetCommitRequest {
+            group_id: group.to_string(),
+            generation_id: NO_GENERATION,
+            topics,
+            ..Default::default()
+        };
+        wait_for(&format!("the commit of group {group}"), || {
+            let response: OffsetCommitResponse = ask(&mut connection, apis::OFFSET_COMMIT, &request);
+            response.topics[0].partitions.iter().all(|partition| partition.error_code == errors::NONE).then_some(())
+        });
+    }
+    wait_for_snapshots(&cluster.nodes[0]);
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start();
+    cluster.wait_until_serving().await;
+
+    let mut connection = connect(cluster.nodes[0].client);
+    for group in 0..GROUPS {
+        let groups = vec![OffsetFetchGroup { group_id: group.to_string(), topics: None, ..Default::default() }];
+        let request = OffsetFetchRequest { groups, ..OffsetFetchRequest::default() };
+        let fetched = wait_for("the coordinator", || {
+            let mut response: OffsetFetchResponse = ask(&mut connection, apis::OFFSET_FETCH, &request);
+            response.groups.pop().filter(|fetched| fetched.error_code == errors::NONE)
+        });
+        assert_eq!(fetched.topics[0].partitions.len(), PARTITIONS as usize);
+        for partition in &fetched.topics[0].partitions {
+            assert_eq!(partition.committed_offset, group);
+            assert_eq!(partition.metadata, metadata(group, partition.partition_index));
+        }
+    }
+    cluster.nobody_panicked();
 }

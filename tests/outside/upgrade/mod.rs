@@ -1,6 +1,7 @@
 //! Clusters of released programs are upgraded node by node while they serve, and taken back.
 
 mod compaction;
+mod full_keys;
 mod older_releases;
 mod problems;
 mod transactions;
