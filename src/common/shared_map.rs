@@ -6,12 +6,19 @@
 //! and later changes copy only nodes that are still shared. Inner nodes store their subtree's size, so counting needs
 //! no traversal.
 
+mod builder;
+
+pub use builder::MapBuilder;
+
+use super::background;
 use std::borrow::Borrow;
 use std::sync::Arc;
 
 /// Most entries of a leaf, and most children of an inner node. Copying a node touches the count of each key and value
 /// in it, so larger ones make changes slower; smaller ones make the tree higher.
 const NODE_MAX: usize = 24;
+/// Dropping a map frees this many nodes. A background thread frees the rest, which can take seconds.
+const FREED_NODES_MAX: usize = 1_024;
 
 /// An ordered map with cheap clones. Keys and values should be cheap to clone themselves: numbers and `Arc`s.
 #[derive(Clone, Debug)]
@@ -19,6 +26,8 @@ pub struct SharedMap<K, V> {
     /// Invariant: no node is empty, and the root has several children if it is an inner one.
     root: Option<Arc<Node<K, V>>>,
     len: usize,
+    /// Set when the map grows. `Drop` cannot require `Send` unless every type that contains a map does.
+    free_aside: fn(Vec<Node<K, V>>),
 }
 
 #[derive(Clone, Debug)]
@@ -30,7 +39,7 @@ enum Node<K, V> {
 
 #[derive(Clone, Debug)]
 struct Child<K, V> {
-    /// No key below this child is lower, and all keys of the child before it are. The first child's is not looked at.
+    /// Invariant: a clone of the lowest key below. A key that was replaced or removed would keep its memory.
     from: K,
     len: usize,
     node: Arc<Node<K, V>>,
@@ -38,7 +47,30 @@ struct Child<K, V> {
 
 impl<K, V> Default for SharedMap<K, V> {
     fn default() -> Self {
-        SharedMap { root: None, len: 0 }
+        SharedMap { root: None, len: 0, free_aside: drop }
+    }
+}
+
+impl<K, V> Drop for SharedMap<K, V> {
+    fn drop(&mut self) {
+        let Some(root) = self.root.take().filter(|_| self.len > FREED_NODES_MAX) else { return };
+        let mut unshared = Vec::from_iter(Arc::into_inner(root));
+        for _ in 0..FREED_NODES_MAX {
+            match unshared.pop() {
+                Some(Node::Inner(children)) => {
+                    unshared.extend(children.into_iter().filter_map(|child| Arc::into_inner(child.node)));
+                }
+                Some(Node::Leaf(_)) => {}
+                None => return,
+            }
+        }
+        (self.free_aside)(unshared);
+    }
+}
+
+impl<K: Clone, V> Child<K, V> {
+    fn new(node: Node<K, V>) -> Child<K, V> {
+        Child { from: first_key(&node).clone(), len: len(&node), node: Arc::new(node) }
     }
 }
 
@@ -71,11 +103,48 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
     where
         K: Borrow<Q>,
     {
+        self.get_key_value(key).map(|(_, value)| value)
+    }
+
+    /// The stored key that equals `key`, and its value.
+    pub fn get_key_value<Q: Ord + ?Sized>(&self, key: &Q) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        self.find(key, |_| {})
+    }
+
+    /// Looks up an entry that is about to change, and loads the reference counts along its path into the processor's cache.
+    /// `count_of` reads that of a key.
+    ///
+    /// Copying the path increments them all. The cache misses of atomic increments add up, while those of reads overlap.
+    pub fn get_for_change<Q: Ord + ?Sized>(&self, key: &Q, count_of: impl Fn(&K) -> usize) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
+        self.find(key, |node| {
+            std::hint::black_box::<usize>(match node {
+                Node::Inner(children) => {
+                    children.iter().map(|it| count_of(&it.from) + Arc::strong_count(&it.node)).sum()
+                }
+                Node::Leaf(entries) => entries.iter().map(|(key, _)| count_of(key)).sum(),
+            });
+        })
+    }
+
+    fn find<Q: Ord + ?Sized>(&self, key: &Q, visit: impl Fn(&Node<K, V>)) -> Option<(&K, &V)>
+    where
+        K: Borrow<Q>,
+    {
         let mut node = self.root.as_deref()?;
         loop {
+            visit(node);
             match node {
                 Node::Inner(children) => node = &children[child_of(children, key)].node,
-                Node::Leaf(entries) => return Some(&entries[place_in(entries, key).ok()?].1),
+                Node::Leaf(entries) => {
+                    let (key, value) = &entries[place_in(entries, key).ok()?];
+                    return Some((key, value));
+                }
             }
         }
     }
@@ -101,8 +170,12 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         }
     }
 
-    /// Puts a value under a key and returns the one that was there.
-    pub fn insert(&mut self, key: K, value: V) -> Option<V> {
+    /// Puts a value under a key and returns the one that was there. An equal key is replaced too.
+    pub fn insert(&mut self, key: K, value: V) -> Option<V>
+    where
+        K: Send + Sync + 'static,
+        V: Send + Sync + 'static,
+    {
         let Some(root) = &mut self.root else {
             self.root = Some(Arc::new(Node::Leaf(vec![(key, value)])));
             self.len = 1;
@@ -111,8 +184,9 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         let (replaced, upper) = insert(root, key, value, true);
         self.len += usize::from(replaced.is_none());
         if let Some(upper) = upper {
-            let lower = Child { from: upper.from.clone(), len: self.len - upper.len, node: root.clone() };
+            let lower = Child { from: first_key(root).clone(), len: self.len - upper.len, node: root.clone() };
             self.root = Some(Arc::new(Node::Inner(vec![lower, upper])));
+            self.free_aside = background::free;
         }
         replaced
     }
@@ -206,6 +280,8 @@ impl<K: Ord + Clone, V: Clone> SharedMap<K, V> {
         K: Borrow<Q>,
     {
         let goes = self.count_before(key);
+        // The removed entries are then freed with this clone, in the background.
+        let _removed = (goes > FREED_NODES_MAX).then(|| self.clone());
         if goes == self.len {
             *self = SharedMap::default();
         } else if let Some(root) = self.root.as_mut().filter(|_| goes > 0) {
@@ -236,6 +312,13 @@ fn place_in<K: Borrow<Q>, V, Q: Ord + ?Sized>(entries: &[(K, V)], key: &Q) -> Re
     entries.binary_search_by(|(k, _)| k.borrow().cmp(key))
 }
 
+fn first_key<K, V>(node: &Node<K, V>) -> &K {
+    match node {
+        Node::Inner(children) => &children[0].from,
+        Node::Leaf(entries) => &entries[0].0,
+    }
+}
+
 fn last<K, V>(mut node: &Node<K, V>) -> Option<(&K, &V)> {
     loop {
         match node {
@@ -264,21 +347,25 @@ fn insert<K: Ord + Clone, V: Clone>(node: &mut Arc<Node<K, V>>, key: K, value: V
     match Arc::make_mut(node) {
         Node::Leaf(entries) => {
             let at = match place_in(entries, &key) {
-                Ok(at) => return (Some(std::mem::replace(&mut entries[at].1, value)), None),
+                Ok(at) => return (Some(std::mem::replace(&mut entries[at], (key, value)).1), None),
                 Err(at) => at,
             };
             if entries.len() < NODE_MAX {
+                if entries.len() == entries.capacity() {
+                    entries.reserve_exact(entries.len().min(NODE_MAX - entries.len()));
+                }
                 entries.insert(at, (key, value));
                 return (None, None);
             }
-            let upper = divide(entries, at, (key, value), is_last);
-            let (from, len) = (upper[0].0.clone(), upper.len());
-            (None, Some(Child { from, len, node: Arc::new(Node::Leaf(upper)) }))
+            (None, Some(Child::new(Node::Leaf(divide(entries, at, (key, value), is_last)))))
         }
         Node::Inner(children) => {
             let at = child_of(children, &key);
             let is_last = is_last && at + 1 == children.len();
             let child = &mut children[at];
+            if key <= child.from {
+                child.from = key.clone();
+            }
             let (replaced, upper) = insert(&mut child.node, key, value, is_last);
             child.len += usize::from(replaced.is_none());
             let Some(upper) = upper else { return (replaced, None) };
@@ -287,9 +374,7 @@ fn insert<K: Ord + Clone, V: Clone>(node: &mut Arc<Node<K, V>>, key: K, value: V
                 children.insert(at + 1, upper);
                 return (replaced, None);
             }
-            let upper = divide(children, at + 1, upper, is_last);
-            let (from, len) = (upper[0].from.clone(), upper.iter().map(|child| child.len).sum());
-            (replaced, Some(Child { from, len, node: Arc::new(Node::Inner(upper)) }))
+            (replaced, Some(Child::new(Node::Inner(divide(children, at + 1, upper, is_last)))))
         }
     }
 }
@@ -304,7 +389,12 @@ fn remove<K: Ord + Clone + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(node: &mut Arc<
             children[at].len -= usize::from(removed.is_some());
             if children[at].len == 0 {
                 children.remove(at);
-            } else if children.get(at + 1).is_some_and(|next| fit_together(&children[at].node, &next.node)) {
+                return removed;
+            }
+            if children[at].from.borrow() == key {
+                children[at].from = first_key(&children[at].node).clone();
+            }
+            if children.get(at + 1).is_some_and(|next| fit_together(&children[at].node, &next.node)) {
                 let next = children.remove(at + 1);
                 children[at].len += next.len;
                 join(&mut children[at].node, next);
@@ -325,11 +415,7 @@ fn fit_together<K, V>(node: &Node<K, V>, next: &Node<K, V>) -> bool {
 fn join<K: Clone, V: Clone>(node: &mut Arc<Node<K, V>>, next: Child<K, V>) {
     match (Arc::make_mut(node), &*next.node) {
         (Node::Leaf(entries), Node::Leaf(more)) => entries.extend_from_slice(more),
-        (Node::Inner(children), Node::Inner(more)) => {
-            let first = children.len();
-            children.extend_from_slice(more);
-            children[first].from = next.from; // its own was not looked at
-        }
+        (Node::Inner(children), Node::Inner(more)) => children.extend_from_slice(more),
         _ => unreachable!("all leaves are at the same depth"),
     }
 }
@@ -346,7 +432,7 @@ fn remove_before<K: Ord + Clone + Borrow<Q>, V: Clone, Q: Ord + ?Sized>(node: &m
                 return;
             }
             remove_before(&mut first.node, key);
-            first.len = len(&first.node);
+            (first.from, first.len) = (first_key(&first.node).clone(), len(&first.node));
         }
     }
 }
@@ -407,7 +493,9 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
 
 impl<K, V> ExactSizeIterator for Iter<'_, K, V> {}
 
-impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for SharedMap<K, V> {
+impl<K: Ord + Clone + Send + Sync + 'static, V: Clone + Send + Sync + 'static> FromIterator<(K, V)>
+    for SharedMap<K, V>
+{
     fn from_iter<I: IntoIterator<Item = (K, V)>>(entries: I) -> Self {
         let mut map = SharedMap::default();
         entries.into_iter().for_each(|(key, value)| drop(map.insert(key, value)));
@@ -416,168 +504,4 @@ impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for SharedMap<K, V> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use rand::{rngs::StdRng, Rng, SeedableRng};
-    use std::collections::BTreeMap;
-
-    /// Checks a node, and returns how high it is.
-    fn check_node(node: &Node<u32, u32>, from: Option<u32>) -> usize {
-        match node {
-            Node::Leaf(entries) => {
-                assert!(!entries.is_empty() && entries.len() <= NODE_MAX);
-                assert!(from.is_none_or(|from| from <= entries[0].0));
-                1
-            }
-            Node::Inner(children) => {
-                assert!(!children.is_empty() && children.len() <= NODE_MAX);
-                let heights: Vec<usize> = children
-                    .iter()
-                    .enumerate()
-                    .map(|(at, child)| {
-                        assert_eq!(child.len, len(&child.node));
-                        check_node(&child.node, if at == 0 { from } else { Some(child.from) })
-                    })
-                    .collect();
-                assert!(heights.iter().all(|height| *height == heights[0]), "all leaves are at the same depth");
-                heights[0] + 1
-            }
-        }
-    }
-
-    fn check(map: &SharedMap<u32, u32>, model: &BTreeMap<u32, u32>) {
-        assert_eq!(map.len(), model.len());
-        assert!(map.iter().eq(model.iter()));
-        assert_eq!(map.iter().len(), model.len());
-        assert_eq!(map.first(), model.first_key_value());
-        assert_eq!(map.last(), model.last_key_value());
-        assert_eq!(map.root.is_none(), model.is_empty());
-        let height = map.root.as_ref().map_or(0, |root| check_node(root, None));
-        assert!(height <= 5, "{height} levels for {} entries", map.len());
-    }
-
-    #[test]
-    fn it_holds_what_an_ordered_map_holds() {
-        for seed in 0..60 {
-            let mut rng = StdRng::seed_from_u64(seed);
-            let (mut map, mut model) = (SharedMap::default(), BTreeMap::new());
-            let range = [60, 900, 9_000][seed as usize % 3];
-            for step in 0..6_000u32 {
-                let key = rng.gen_range(0..range);
-                if rng.gen_bool(if step < 3_000 { 0.8 } else { 0.2 }) {
-                    assert_eq!(map.insert(key, step), model.insert(key, step));
-                } else {
-                    assert_eq!(map.remove(&key), model.remove(&key));
-                }
-                assert_eq!(map.get(&key), model.get(&key));
-                if step % 97 == 0 {
-                    check(&map, &model);
-                    assert!(map.after(&key).eq(model.range(key + 1..)), "after {key}");
-                    assert!(map.from(&key).eq(model.range(key..)), "from {key}");
-                    assert_eq!(map.from(&key).len(), model.range(key..).count());
-                    assert_eq!(map.count_before(&key), model.range(..key).count());
-                    assert_eq!(map.get_mut(&key).copied(), model.get_mut(&key).copied());
-                }
-                if step % 1_500 == 1_499 {
-                    map.remove_before(&key);
-                    model = model.split_off(&key);
-                    check(&map, &model);
-                }
-            }
-            check(&map, &model);
-        }
-    }
-
-    #[test]
-    fn a_clone_never_changes() {
-        let mut map: SharedMap<u32, u32> = (0..1_000).map(|key| (key, key)).collect();
-        let clone = map.clone();
-        for key in 0..1_000 {
-            match key % 3 {
-                0 => drop(map.remove(&key)),
-                1 => drop(map.insert(key, 7)),
-                _ => *map.get_mut(&key).expect("it is there") = 8,
-            }
-        }
-        assert!(clone.iter().map(|(key, value)| (*key, *value)).eq((0..1_000).map(|key| (key, key))));
-    }
-
-    fn leaves(node: &Arc<Node<u32, u32>>) -> Vec<*const Node<u32, u32>> {
-        match &**node {
-            Node::Leaf(_) => vec![Arc::as_ptr(node)],
-            Node::Inner(children) => children.iter().flat_map(|child| leaves(&child.node)).collect(),
-        }
-    }
-
-    #[test]
-    fn ascending_keys_fill_their_nodes_and_a_change_copies_one_leaf() {
-        let mut map: SharedMap<u32, u32> = (0..100 * NODE_MAX as u32).map(|key| (key, key)).collect();
-        let before = leaves(map.root.as_ref().unwrap());
-        assert_eq!(before.len(), 100);
-        let clone = map.clone();
-        map.insert(500, 0);
-        let after = leaves(map.root.as_ref().unwrap());
-        assert_eq!(before.iter().zip(&after).filter(|(a, b)| a != b).count(), 1);
-        assert_eq!(clone.get(&500), Some(&500));
-    }
-
-    #[test]
-    fn maps_are_equal_if_all_keys_and_values_are_however_they_were_built() {
-        let of = |keys: &mut dyn Iterator<Item = u32>| keys.map(|key| (key, 7)).collect::<SharedMap<u32, u32>>();
-        let (map, mut changed) = (of(&mut (0..100)), of(&mut (0..100).rev()));
-        assert!(map == changed && map != of(&mut (1..101)) && map != of(&mut (0..99)));
-        changed.insert(99, 8);
-        assert!(map != changed && changed.values().last() == Some(&8));
-    }
-
-    /// Three levels, with full nodes and, where the keys descend, half-full ones.
-    fn large(descends: bool) -> (SharedMap<u32, u32>, BTreeMap<u32, u32>) {
-        let entries = (0..1_300).map(|key| (if descends { 1_299 - key } else { key }, 7));
-        (entries.clone().collect(), entries.collect())
-    }
-
-    #[test]
-    fn a_map_that_thins_out_finds_all_keys_until_it_is_empty() {
-        for descends in [false, true] {
-            let (mut map, mut model) = large(descends);
-            for kept in [2, 4, 16, 64, 256] {
-                for key in Vec::from_iter(model.keys().rev().copied().filter(|key| key % kept != 0)) {
-                    assert_eq!(map.remove(&key), model.remove(&key));
-                }
-                check(&map, &model);
-                assert!(model.keys().all(|key| map.get(key).is_some()));
-            }
-            model.keys().for_each(|key| _ = map.remove(key));
-            check(&map, &BTreeMap::new());
-        }
-    }
-
-    #[test]
-    fn what_lies_before_any_key_can_be_taken_out() {
-        let (mut map, mut model) = large(false);
-        for key in [0, 47, 575] {
-            assert_eq!(map.remove(&key), model.remove(&key));
-        }
-        for key in [0, 23, 24, 47, 574, 575, 576, 1_152, 1_296, 1_299, 1_300] {
-            let (mut map, model) = (map.clone(), model.clone().split_off(&key));
-            map.remove_before(&key);
-            check(&map, &model);
-            assert_eq!(matches!(map.root.as_deref(), Some(Node::Inner(_))), key < 1_296);
-            let mut rest = map.iter();
-            rest.next();
-            assert_eq!(rest.len(), model.len().saturating_sub(1));
-        }
-    }
-
-    #[test]
-    fn an_inner_node_that_lost_its_first_child_takes_lower_keys_and_finds_them_once_it_is_joined() {
-        let (mut map, mut model) = large(false);
-        (576..600).for_each(|key| assert_eq!(map.remove(&key), model.remove(&key)));
-        assert_eq!(map.insert(580, 7), model.insert(580, 7));
-        for key in (700..1_152).chain(0..500) {
-            assert_eq!(map.remove(&key), model.remove(&key));
-        }
-        check(&map, &model);
-        assert_eq!(map.get(&580), Some(&7));
-    }
-}
+mod tests;

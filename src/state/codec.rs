@@ -4,7 +4,8 @@
 //! copied. An error names the field, its position and the limit.
 
 use crate::common::shared_map::SharedMap;
-use bytes::{BufMut, Bytes};
+use crate::group::machine::Chunks;
+use bytes::{BufMut, Bytes, BytesMut};
 use std::sync::Arc;
 
 /// Why bytes can't be decoded. Nothing was done with them.
@@ -47,7 +48,10 @@ pub(crate) fn ensure(holds: bool, or: impl FnOnce() -> String) -> Result<(), Dec
 }
 
 /// Adds a decoded entry to a map whose keys are stored in ascending order.
-pub(crate) fn push_ascending<K: Ord + Clone + std::fmt::Debug, V: Clone>(
+pub(crate) fn push_ascending<
+    K: Ord + Clone + std::fmt::Debug + Send + Sync + 'static,
+    V: Clone + Send + Sync + 'static,
+>(
     map: &mut SharedMap<K, V>,
     key: K,
     value: V,
@@ -55,6 +59,25 @@ pub(crate) fn push_ascending<K: Ord + Clone + std::fmt::Debug, V: Clone>(
     ensure(map.last().is_none_or(|(last, _)| *last < key), || format!("{key:?} is out of order"))?;
     map.insert(key, value);
     Ok(())
+}
+
+/// Encodes items into chunks. Each chunk ends with the item that reaches `chunk_bytes`.
+pub(crate) fn chunks_of<'a, T>(
+    items: impl Iterator<Item = T> + Send + 'a,
+    chunk_bytes: usize,
+    put: impl Fn(&mut BytesMut, T) + Send + 'a,
+) -> Chunks<'a> {
+    let mut items = items.fuse();
+    Box::new(std::iter::from_fn(move || {
+        let first = items.next()?;
+        let mut chunk = BytesMut::with_capacity(chunk_bytes + chunk_bytes / 8);
+        put(&mut chunk, first);
+        while chunk.len() < chunk_bytes {
+            let Some(item) = items.next() else { break };
+            put(&mut chunk, item);
+        }
+        Some(chunk.freeze())
+    }))
 }
 
 /// Reads fields one after another.
@@ -73,7 +96,7 @@ impl<'a> Reader<'a> {
         self.bytes.get(self.position).copied()
     }
 
-    fn take(&mut self, field: &'static str, wanted: usize) -> Result<&'a [u8], DecodeError> {
+    pub(crate) fn take(&mut self, field: &'static str, wanted: usize) -> Result<&'a [u8], DecodeError> {
         let left = self.bytes.len() - self.position;
         if wanted > left {
             return Err(DecodeError::Short { field, position: self.position, wanted, left });

@@ -6,8 +6,10 @@ use crate::common::ids::{LogIndex, Term, TimestampMs};
 use crate::common::limits::SNAPSHOT_BYTES_MAX;
 use crate::common::results::CommandResult;
 use crate::group::machine::{Applied, EntryStamp, StateMachine};
+use crate::state::stepped::SteppedSnapshot;
 use bytes::Bytes;
 use rand::{rngs::StdRng, Rng, SeedableRng};
+use std::sync::Arc;
 
 const SEEDS: u64 = 60;
 const COMMANDS: u64 = 200;
@@ -123,4 +125,24 @@ pub(super) fn damaged_snapshots_are_refused<H: History>() {
             }
         }
     }
+}
+
+/// Loads a state from chunks of one item each. They must add up to its snapshot, and all be needed.
+pub(super) fn loaded_from_chunks<S: SteppedSnapshot>(state: &S, older: Option<Arc<S>>) -> S {
+    let encoded = |state: &S| {
+        let mut into = bytes::BytesMut::new();
+        state.encode(&mut into);
+        into
+    };
+    let load = |chunks: &[Bytes]| {
+        let mut loader = S::loader(older.clone());
+        chunks.iter().try_for_each(|chunk| loader.feed(chunk))?;
+        loader.finish()
+    };
+    let chunks = Vec::from_iter(state.chunks(1));
+    assert_eq!(encoded(state), chunks.concat());
+    assert!(load(&chunks[..chunks.len() - 1]).is_err(), "a chunk is missing");
+    let loaded = load(&chunks).expect("it loads");
+    assert_eq!(encoded(&loaded), chunks.concat());
+    loaded
 }

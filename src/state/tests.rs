@@ -60,7 +60,20 @@ fn a_full_disk_knows_every_kind_of_command() {
     let adding = [1, 2, 7, 10, 16, 19, 67, 68, 77, 78, 86, 109, 129, 132, 137];
     assert_eq!(kinds(Machine::adds_data), adding);
     // Trims and what retention needs; nodes, plans and reports; deletions of keys and the rest of leases; ends of transactions.
-    let vital = [6..=6, 8..=9, 20..=20, 65..=66, 69..=76, 79..=85, 92..=92, 130..=131, 133..=136, 203..=205, 207..=207];
+    let vital = [
+        6..=6,
+        8..=9,
+        20..=20,
+        65..=66,
+        69..=76,
+        79..=85,
+        92..=92,
+        130..=131,
+        133..=136,
+        138..=139,
+        203..=205,
+        207..=207,
+    ];
     assert_eq!(kinds(Machine::is_vital), all_of(vital));
 
     let success = vec![RequestOp { request: Some(TxnOperation::RequestPut(PutRequest::default())) }];
@@ -75,7 +88,7 @@ fn each_kind_of_command_needs_the_level_that_brought_it() {
     assert_eq!(of(1), all_of([1..=6, 65..=71]));
     assert_eq!(of(2), all_of([7..=7, 72..=80, 129..=136, 193..=196]));
     assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
-    assert!(all_of([18..=21, 200..=207]).iter().all(|kind| of(4).contains(kind)));
+    assert!(all_of([18..=21, 138..=139, 200..=208]).iter().all(|kind| of(4).contains(kind)));
 }
 
 #[test]
@@ -92,7 +105,8 @@ fn each_version_of_a_snapshot_needs_the_level_that_brought_it() {
         (consumers, &[1], 2),
         (consumers, &[2], 3),
         (partition, &[4, 5, 6], 4),
-        (consumers, &[3], 4),
+        (keys, &[2], 4),
+        (consumers, &[3, 4], 4),
     ] {
         for version in versions {
             assert_eq!(

@@ -21,6 +21,8 @@ const NOTE_TICKS: u64 = 600;
 const NOTES_MAX: usize = 60;
 /// Leases that are gone and still counted, beside as many as there are.
 const GONE_MAX: usize = 1_024;
+/// The most sweeps per tick. Each waits for the previous one, so clients' commands run in between.
+const SWEEPS_MAX: usize = 10;
 
 /// What is counted in one leadership. A tick costs what has changed and what ends, however many leases there are.
 struct Leases {
@@ -42,9 +44,16 @@ pub async fn run(router: Router, log: Logger) {
     let coordinator = Coordinator::<Leases>::new(router.clone());
     let (coordinator, router, log) = (&coordinator, &router, &log);
     let tick = |Loaded::<Leases> { leadership, state }| async move {
-        for command in coordinator.with(leadership, |leases| leases.due(&state)).unwrap_or_default() {
+        // The closure drops the state, which would otherwise keep replaced versions in memory while proposals wait.
+        for command in coordinator.with(leadership, move |leases| leases.due(&state)).unwrap_or_default() {
             if let Err(error) = router.propose_as(leadership, command.encode()).await {
                 debug!(log, "cannot expire leases at the moment"; "reason" => %error);
+            }
+        }
+        for _ in 0..SWEEPS_MAX {
+            let is_due = coordinator.applied().is_some_and(|keys| keys.quota().is_some() && keys.needs_sweep());
+            if !is_due || router.propose_as(leadership, KeysCommand::Sweep.encode()).await.is_err() {
+                break;
             }
         }
     };
@@ -91,25 +100,18 @@ impl Leases {
             parts.resize(parts.len().max(1), Vec::new());
             commands.extend(parts.into_iter().map(|leases| KeysCommand::ExpireLeases { term: self.term, leases }));
         }
-        commands.extend(self.forget(keys));
+        commands.extend(self.forget(keys).or_else(|| free_space(keys)));
         commands
     }
 
     /// Counts the full time of whatever was granted or renewed since the last look.
     fn note_renewals(&mut self, keys: &Keys) {
-        if self.seen == keys.steps() {
-            return;
-        }
-        let mut there = 0;
-        for (id, lease) in keys.leases() {
-            there += 1;
-            if lease.renewal > self.seen {
-                let ticks = (lease.seconds.max(0) as u64).saturating_mul(1_000) / TICK.as_millis() as u64;
-                self.ends_at(id, lease.renewal, self.tick + 1 + ticks);
-            }
+        for (id, lease) in keys.renewed_after(self.seen) {
+            let ticks = (lease.seconds.max(0) as u64).saturating_mul(1_000) / TICK.as_millis() as u64;
+            self.ends_at(id, lease.renewal, self.tick + 1 + ticks);
         }
         self.seen = keys.steps();
-        if self.renewals.len() > 2 * there + GONE_MAX {
+        if self.renewals.len() > 2 * keys.leases().len() + GONE_MAX {
             self.renewals.retain(|id, _| keys.lease(*id).is_some());
             self.ends.retain(|(_, id)| self.renewals.contains_key(id));
         }
@@ -129,9 +131,17 @@ impl Leases {
         }
         self.notes.push_back(keys.revision());
         let oldest = (self.notes.len() > NOTES_MAX).then(|| self.notes.pop_front()).flatten()?;
-        let is_old = |change: &Change| change.mod_revision < oldest && oldest > keys.compacted();
+        let is_old = |change: &Change| change.mod_revision() < oldest && oldest > keys.compacted();
         keys.changes_from(i64::MIN).next().is_some_and(is_old).then_some(KeysCommand::Compact { revision: oldest })
     }
+}
+
+/// Above nine tenths of the quota, compacts the oldest eighth of the revisions. History keeps a twentieth of the quota if
+/// that fits, because watches and paged lists fail without any.
+fn free_space(keys: &Keys) -> Option<KeysCommand> {
+    let (quota, revisions) = (keys.quota()?, keys.revision() - keys.compacted());
+    let is_due = keys.used_bytes() > (quota / 10 * 9).max(keys.live_bytes() + quota / 20) && revisions > 0;
+    is_due.then(|| KeysCommand::Compact { revision: keys.compacted() + (revisions / 8).max(1) })
 }
 
 #[cfg(test)]
@@ -188,6 +198,22 @@ mod tests {
             machine.apply(STAMP, &KeysCommand::RevokeLease { id }.encode());
         }
         assert!(leases.renewals.len() <= GONE_MAX + 2 && leases.ends.len() == leases.renewals.len());
+    }
+
+    #[test]
+    fn the_oldest_history_is_compacted_above_nine_tenths_of_the_quota() {
+        const QUOTA: u64 = 2_000_000;
+        let put = PutRequest { key: "a".into(), value: vec![0; 20_000].into(), ..PutRequest::default() };
+        let success = vec![RequestOp { request: Some(Request::RequestPut(put)) }];
+        let put = KeysCommand::Transact(TxnRequest { success, ..TxnRequest::default() }).encode();
+        let (mut machine, mut leases) = (KeysMachine::default(), Leases::new(Term(1)));
+        machine.apply(STAMP, &KeysCommand::SetQuota { bytes: QUOTA, is_default: false }.encode());
+        for puts in 0..200 {
+            machine.apply(STAMP, &put);
+            leases.due(&machine.view()).iter().for_each(|command| drop(machine.apply(STAMP, &command.encode())));
+            let percent = machine.view().used_bytes() * 100 / QUOTA;
+            assert!((puts.min(75)..90).contains(&percent), "{percent} % after {puts} puts");
+        }
     }
 
     fn names_lease(command: &KeysCommand) -> bool {

@@ -213,7 +213,7 @@ pub fn code_of_group(error: &GroupError) -> i16 {
         GroupError::NotEmpty => NON_EMPTY_GROUP,
         GroupError::NotFound => GROUP_ID_NOT_FOUND,
         GroupError::BadName => INVALID_GROUP_ID,
-        GroupError::TooLarge | GroupError::Full => GROUP_MAX_SIZE_REACHED,
+        GroupError::TooLarge | GroupError::Full(_) => GROUP_MAX_SIZE_REACHED,
         GroupError::Service(error @ ServiceError { cause: Cause::Denied { .. }, .. }) => code_of(error),
         // Whatever it is, another node may coordinate by now.
         GroupError::Service(_) => COORDINATOR_NOT_AVAILABLE,
@@ -223,7 +223,7 @@ pub fn code_of_group(error: &GroupError) -> i16 {
 /// The error code for an offset commit.
 pub fn code_of_commit(error: &GroupError) -> i16 {
     match error {
-        GroupError::TooLarge | GroupError::Full => INVALID_COMMIT_OFFSET_SIZE,
+        GroupError::TooLarge | GroupError::Full(_) => INVALID_COMMIT_OFFSET_SIZE,
         error => code_of_group(error),
     }
 }

@@ -11,6 +11,7 @@
 //! delete unused     198 | group                                                                 from level 3 on
 //! cut offsets       199 | empty text | topic id [16] | partition u32 | end u64                  from level 3 on
 //! transactions      200 to 207, see `transactions`                                             from level 4 on
+//! raise limit       208                                                                         from level 4 on
 //! ```
 //!
 //! Numbers are little-endian, and a string is a `u16` length followed by UTF-8. An assignment and a member's metadata
@@ -35,9 +36,12 @@ const KIND_DELETE_OFFSETS: u8 = 196;
 const KIND_BEGIN_GENERATION: u8 = 197;
 const KIND_DELETE_UNUSED: u8 = 198;
 const KIND_CUT_OFFSETS: u8 = 199;
+const KIND_RAISE_LIMIT: u8 = 208;
 
 /// Since when it is agreed on what members brought, and groups that hold nothing can be deleted.
 pub const LEVEL_OF_BROUGHT: Level = Level(3);
+/// The feature level that introduced the higher limit.
+pub const LEVEL_OF_RAISED_LIMIT: Level = Level(4);
 
 /// The offset of a consumer that has read nothing yet, and says so.
 pub const NO_OFFSET: Offset = Offset(u64::MAX);
@@ -116,6 +120,8 @@ pub enum ConsumersCommand {
     CutOffsets { topic: TopicId, partition: u32, end: Offset },
     /// A command to the transaction coordinator.
     Transaction(CoordinatorCommand),
+    /// Raises the limit to `CONSUMERS_LARGE_BYTES_MAX`, and moves the state to snapshot files.
+    RaiseLimit,
 }
 
 impl Member {
@@ -219,6 +225,7 @@ impl ConsumersCommand {
         let mut into = BytesMut::new();
         match self {
             ConsumersCommand::Transaction(command) => return command.encode(),
+            ConsumersCommand::RaiseLimit => into.put_u8(KIND_RAISE_LIMIT),
             ConsumersCommand::SetGeneration { group, generation } => {
                 let has_brought = generation.has_brought();
                 into.put_u8(if has_brought { KIND_BEGIN_GENERATION } else { KIND_SET_GENERATION });
@@ -268,6 +275,9 @@ impl ConsumersCommand {
     pub fn decode(command: &Bytes) -> Result<ConsumersCommand, DecodeError> {
         let mut reader = Reader::new(command);
         let kind = reader.u8("kind")?;
+        if kind == KIND_RAISE_LIMIT {
+            return reader.finish().map(|()| ConsumersCommand::RaiseLimit);
+        }
         if transactions::KINDS.contains(&kind) {
             let decoded = CoordinatorCommand::decode(kind, &mut reader)?;
             return reader.finish().map(|()| ConsumersCommand::Transaction(decoded));
@@ -318,6 +328,7 @@ impl Command for ConsumersCommand {
         match command.first() {
             Some(KIND_SET_GENERATION..=KIND_DELETE_OFFSETS) => Some(Level(2)),
             Some(KIND_BEGIN_GENERATION..=KIND_CUT_OFFSETS) => Some(LEVEL_OF_BROUGHT),
+            Some(&KIND_RAISE_LIMIT) => Some(LEVEL_OF_RAISED_LIMIT),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
             _ => None,
         }

@@ -4,14 +4,18 @@
 
 use super::command::{ConsumersCommand, Generation, Member, OffsetCommit};
 use super::TransactionalIds;
+use crate::common::background;
 use crate::common::ids::{Offset, TimestampMs, TopicId};
-use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMERS_KEPT_MS, CONSUMERS_UNUSED_MS};
+use crate::common::limits::{
+    CONSUMERS_BYTES_MAX, CONSUMERS_KEPT_MS, CONSUMERS_LARGE_BYTES_MAX, CONSUMERS_UNUSED_MS, SNAPSHOT_FILE_BYTES_MIN,
+};
 use crate::common::results::Rejection;
 use crate::common::shared_map::SharedMap;
 use crate::group::machine::EntryStamp;
 use crate::state::codec::{text_len, DecodeError};
 use crate::state::stepped::{Decided, SteppedMachine, SteppedState};
 use bytes::Bytes;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// How far a group has come in a partition.
@@ -30,6 +34,8 @@ pub struct CommittedOffset {
 pub struct ConsumerGroup {
     pub generation: Arc<Generation>,
     pub(super) offsets: SharedMap<(TopicId, u32), Arc<CommittedOffset>>,
+    /// What the offsets take in a snapshot.
+    pub(super) offsets_bytes: usize,
     /// When it last began a generation or committed, by the log's time.
     pub used: TimestampMs,
 }
@@ -40,12 +46,32 @@ pub struct Consumers {
     pub(super) steps: u64,
     pub(super) timestamp: TimestampMs,
     pub(super) groups: SharedMap<Arc<str>, Arc<ConsumerGroup>>,
+    /// The groups without members, in the order of eviction.
+    idle: SharedMap<(TimestampMs, Arc<str>), ()>,
     pub transactions: TransactionalIds,
     /// What all groups and transactional ids take in a snapshot.
     pub(super) bytes: usize,
+    /// The limit was raised.
+    pub(super) is_large: bool,
 }
 
 pub type ConsumersMachine = SteppedMachine<Consumers>;
+
+/// A map frees many entries in the background by itself, but not a few groups with many offsets each.
+impl Drop for Consumers {
+    fn drop(&mut self) {
+        if self.bytes > CONSUMERS_BYTES_MAX && !self.groups.is_empty() {
+            background::free(std::mem::take(&mut self.groups));
+        }
+    }
+}
+
+impl CommittedOffset {
+    /// What it takes in a snapshot.
+    fn bytes(&self) -> usize {
+        OffsetCommit::LEN_MIN + 8 + self.text.len()
+    }
+}
 
 impl ConsumerGroup {
     /// The offsets, by topic and partition.
@@ -75,8 +101,20 @@ impl ConsumerGroup {
         let Generation { kind, protocol, leader, members, .. } = &*self.generation;
         let fixed = text_len(name.len()) + 8 + 4 + 3 * text_len(0) + 8 + 4 + 4;
         let texts = kind.len() + protocol.len() + leader.len();
-        let offsets = self.offsets.values().map(|entry| OffsetCommit::LEN_MIN + 8 + entry.text.len());
-        fixed + texts + members.iter().map(member).sum::<usize>() + offsets.sum::<usize>()
+        fixed + texts + members.iter().map(member).sum::<usize>() + self.offsets_bytes
+    }
+
+    pub(super) fn set_offset(&mut self, commit: OffsetCommit, committed: TimestampMs) {
+        let OffsetCommit { topic, partition, offset, epoch, text } = commit;
+        let entry = CommittedOffset { offset, epoch, text, committed };
+        self.offsets_bytes += entry.bytes();
+        self.offsets_bytes -= self.offsets.insert((topic, partition), Arc::new(entry)).map_or(0, |old| old.bytes());
+    }
+
+    /// The topics in which it has offsets.
+    pub fn topics(&self) -> impl Iterator<Item = TopicId> + '_ {
+        let first = self.offsets.first().map(|(at, _)| at.0);
+        std::iter::successors(first, |topic| self.offsets.after(&(*topic, u32::MAX)).next().map(|(at, _)| at.0))
     }
 
     fn is_empty(&self) -> bool {
@@ -84,7 +122,7 @@ impl ConsumerGroup {
     }
 
     fn holds_nothing(&self) -> bool {
-        self.is_empty() && self.offsets().next().is_none()
+        self.is_empty() && self.offsets.is_empty()
     }
 }
 
@@ -106,6 +144,7 @@ impl SteppedState for Consumers {
     fn decide(&mut self, place: EntryStamp, command: ConsumersCommand) -> Decided {
         match command {
             ConsumersCommand::Transaction(command) => return self.coordinate(place, command),
+            ConsumersCommand::RaiseLimit => self.is_large = true,
             ConsumersCommand::SetGeneration { group, generation } => {
                 let mut changed = self.groups.get(&group).map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
                 let present = changed.generation.number;
@@ -157,6 +196,7 @@ impl SteppedState for Consumers {
                     Some(group) => vec![self.groups.get(&group).map(|_| group).ok_or(Rejection::NotFound)?],
                     None => self.groups.iter().map(|(name, _)| name.clone()).collect(),
                 };
+                let offsets = BTreeSet::from_iter(offsets);
                 names.into_iter().for_each(|name| self.forget_offsets(name, &offsets));
             }
         }
@@ -188,10 +228,25 @@ impl Consumers {
         self.groups.get(name)
     }
 
+    /// The most that groups and transactional ids may take in a snapshot.
+    #[must_use]
+    pub fn limit_bytes(&self) -> usize {
+        match self.is_large {
+            true => CONSUMERS_LARGE_BYTES_MAX,
+            false => CONSUMERS_BYTES_MAX,
+        }
+    }
+
+    /// Whether the leader should propose [`ConsumersCommand::RaiseLimit`].
+    #[must_use]
+    pub fn needs_higher_limit(&self) -> bool {
+        !self.is_large && self.bytes > SNAPSHOT_FILE_BYTES_MIN
+    }
+
     /// Whether groups in use take nearly all the room, so that new ones will find none.
     #[must_use]
     pub fn is_nearly_full(&self) -> bool {
-        let most = CONSUMERS_BYTES_MAX / 10 * 9;
+        let most = self.limit_bytes() / 10 * 9;
         let can_go = || self.can_go().map(|(name, group)| group.bytes(name)).sum::<usize>();
         self.bytes > most && self.bytes - can_go() > most
     }
@@ -210,27 +265,23 @@ impl Consumers {
         offsets: impl IntoIterator<Item = OffsetCommit>,
     ) -> Result<(), Rejection> {
         let mut changed = self.groups.get(&group).map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
-        for OffsetCommit { topic, partition, offset, epoch, text } in offsets {
-            let entry = CommittedOffset { offset, epoch, text, committed: self.timestamp };
-            changed.offsets.insert((topic, partition), Arc::new(entry));
-        }
+        offsets.into_iter().for_each(|offset| changed.set_offset(offset, self.timestamp));
         self.put(group, changed)
     }
 
-    fn forget_offsets(&mut self, name: Arc<str>, offsets: &[(TopicId, Option<u32>)]) {
+    fn forget_offsets(&mut self, name: Arc<str>, offsets: &BTreeSet<(TopicId, Option<u32>)>) {
         let Some(group) = self.groups.get(&name) else { return };
-        let goes = |(topic, partition): &(TopicId, u32)| {
-            offsets.iter().any(|(its, one)| its == topic && one.is_none_or(|one| one == *partition))
+        let named = |&(topic, one): &(TopicId, Option<u32>)| {
+            let from = group.offsets.from(&(topic, one.unwrap_or(0))).map(|(at, _)| *at);
+            from.take_while(move |at| *at <= (topic, one.unwrap_or(u32::MAX)))
         };
-        let gone: Vec<(TopicId, u32)> = group.offsets.iter().map(|(at, _)| *at).filter(goes).collect();
+        let gone: BTreeSet<(TopicId, u32)> = offsets.iter().flat_map(named).collect();
         if gone.is_empty() {
             return;
         }
         let mut changed = ConsumerGroup::clone(group);
-        gone.iter().for_each(|at| drop(changed.offsets.remove(at)));
-        self.bytes -= group.bytes(&name);
-        self.bytes += changed.bytes(&name);
-        self.groups.insert(name, Arc::new(changed));
+        gone.iter().for_each(|at| changed.offsets_bytes -= changed.offsets.remove(at).map_or(0, |old| old.bytes()));
+        self.set_group(name, changed);
     }
 
     /// Puts a group that was used now. If there is no room, the ones without members go that were unused longest, though
@@ -239,39 +290,49 @@ impl Consumers {
         let group = ConsumerGroup { used: self.timestamp, ..group };
         let before = self.groups.get(&name).map_or(0, |group| group.bytes(&name));
         let wanted = self.bytes - before + group.bytes(&name);
-        if wanted > CONSUMERS_BYTES_MAX {
-            self.make_room(wanted - CONSUMERS_BYTES_MAX, &name)?;
+        if wanted > self.limit_bytes() {
+            self.make_room(wanted - self.limit_bytes(), &name)?;
         }
-        self.bytes = self.bytes - before + group.bytes(&name);
-        self.groups.insert(name, Arc::new(group));
+        self.set_group(name, group);
         Ok(())
     }
 
-    /// The groups that go if there is no room for others.
+    /// The groups that may be evicted, longest idle first.
     fn can_go(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ConsumerGroup>)> {
-        let is_old = |group: &ConsumerGroup| self.timestamp.0.saturating_sub(group.used.0) >= CONSUMERS_KEPT_MS;
-        self.groups.iter().filter(move |(_, group)| group.is_empty() && is_old(group))
+        let old =
+            self.idle.iter().take_while(|((used, _), ())| self.timestamp.0.saturating_sub(used.0) >= CONSUMERS_KEPT_MS);
+        old.filter_map(|((_, name), ())| self.groups.get_key_value(name))
     }
 
     pub(super) fn make_room(&mut self, wanted: usize, but: &str) -> Result<(), Rejection> {
-        let unused = self.can_go().filter(|(name, _)| &***name != but);
-        let mut unused: Vec<_> = unused.map(|(name, group)| (group.used, name.clone(), group.bytes(name))).collect();
-        unused.sort_unstable();
-        let mut freed = 0;
-        let enough = unused.iter().position(|(.., bytes)| {
-            freed += bytes;
-            freed >= wanted
-        });
-        let Some(last) = enough else {
-            return Err(Rejection::LimitReached { which: BOUND_OF_BYTES, limit: CONSUMERS_BYTES_MAX as u64 });
-        };
-        unused.iter().take(last + 1).for_each(|(_, name, _)| self.remove(name));
+        let (mut evicted, mut freed) = (Vec::new(), 0);
+        for (name, group) in self.can_go().filter(|(name, _)| &***name != but) {
+            evicted.push(name.clone());
+            freed += group.bytes(name);
+            if freed >= wanted {
+                break;
+            }
+        }
+        if freed < wanted {
+            return Err(Rejection::LimitReached { which: BOUND_OF_BYTES, limit: self.limit_bytes() as u64 });
+        }
+        evicted.iter().for_each(|name| self.remove(name));
         Ok(())
+    }
+
+    pub(super) fn set_group(&mut self, name: Arc<str>, group: ConsumerGroup) {
+        self.remove(&name);
+        self.bytes += group.bytes(&name);
+        if group.is_empty() {
+            self.idle.insert((group.used, name.clone()), ());
+        }
+        self.groups.insert(name, Arc::new(group));
     }
 
     fn remove(&mut self, name: &Arc<str>) {
         if let Some(group) = self.groups.remove(name) {
             self.bytes -= group.bytes(name);
+            self.idle.remove(&(group.used, name.clone()));
         }
     }
 }
@@ -280,3 +341,5 @@ impl Consumers {
 pub const BOUND_OF_BYTES: u64 = 65;
 /// The bytes of all transactional ids.
 pub const BOUND_OF_TRANSACTIONAL_IDS: u64 = 66;
+/// The bytes of one transaction.
+pub const BOUND_OF_ONE_TRANSACTION: u64 = 67;

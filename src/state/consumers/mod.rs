@@ -4,7 +4,7 @@
 //! here, so that the next leader can continue with it. Committed offsets are also replicated. They are stored by topic
 //! id, so a topic recreated under the same name is read from its beginning.
 //!
-//! The state is in memory, and limited to `CONSUMERS_BYTES_MAX`. Offsets are kept until that limit is reached. The
+//! The state is in memory, and its size is limited. Offsets are kept until that limit is reached. The
 //! least recently used group is then evicted, if it has been idle for at least a week.
 //!
 //! - [`command`]: its commands.
@@ -21,7 +21,9 @@ mod transactions;
 #[cfg(test)]
 mod tests;
 
-pub use command::{ConsumersCommand, Generation, Member, OffsetCommit, LEVEL_OF_BROUGHT, NO_OFFSET};
+pub use command::{
+    ConsumersCommand, Generation, Member, OffsetCommit, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT, NO_OFFSET,
+};
 pub use machine::{CommittedOffset, ConsumerGroup, Consumers, ConsumersMachine};
 pub use recovery::SetBack;
 pub use transactions::{CoordinatorCommand, Holder, Phase, TopicPartition, Transactional, TransactionalIds};

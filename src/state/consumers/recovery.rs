@@ -29,7 +29,7 @@ impl Consumers {
                 set_back.push(SetBack { group: name.clone(), topic, partition, was: committed.offset });
             }
             if set_back.len() > before {
-                self.groups.insert(name.clone(), Arc::new(changed));
+                self.set_group(name.clone(), changed);
             }
         }
         set_back
@@ -41,8 +41,7 @@ impl Consumers {
             let number = group.generation.number.saturating_add(SMALL_LEAP as u32);
             let generation = Generation { number, kind: group.generation.kind.clone(), ..Generation::default() };
             let changed = ConsumerGroup { generation: Arc::new(generation), ..ConsumerGroup::clone(group) };
-            self.bytes = self.bytes - group.bytes(name) + changed.bytes(name);
-            self.groups.insert(name.clone(), Arc::new(changed));
+            self.set_group(name.clone(), changed);
         }
     }
 }

@@ -7,58 +7,49 @@
 //! ```
 //!
 //! Version 3 (level 4) is version 2 followed by the ids of `transactions`. It is used if there are any.
+//! Version 4 (level 4) marks the raised limit. It has the layout of version 3, possibly without ids.
 //!
 //! Decoding checks order and limits, and reports the violation.
 
-use super::command::{Generation, OffsetCommit, LEVEL_OF_BROUGHT};
+use super::command::{Generation, OffsetCommit, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT};
 use super::machine::{CommittedOffset, ConsumerGroup, Consumers};
+use super::{TopicPartition, Transactional};
 use crate::common::ids::TimestampMs;
 use crate::common::level::Level;
 use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, SNAPSHOT_BYTES_MAX};
-use crate::state::codec::{ensure, put_text, text_len, DecodeError, Reader};
+use crate::group::machine::{Chunks, Loader};
+use crate::state::codec::{chunks_of, ensure, put_text, DecodeError, Reader};
 use crate::state::partition::LEVEL_OF_TRANSACTIONS;
 use crate::state::stepped::SteppedSnapshot;
 use bytes::{BufMut, Bytes, BytesMut};
+use std::iter::once;
 use std::sync::Arc;
 
 const VERSION: u8 = 1;
 const VERSION_WITH_BROUGHT: u8 = 2;
 const VERSION_WITH_TRANSACTIONS: u8 = 3;
+const VERSION_LARGE: u8 = 4;
 const HEADER_LEN: usize = 1 + 8 + 8 + 4;
-const GROUP_LEN_MIN: usize = text_len(1) + 8 + 4 + 3 * text_len(0) + 8 + 4 + 4;
 // One byte stays for the tag that tells whose snapshot it is, and an eighth for the lengths of what members did not bring,
 // which are not counted: a member takes ten times as much.
 const _: () = assert!(HEADER_LEN + CONSUMERS_BYTES_MAX / 8 * 9 < SNAPSHOT_BYTES_MAX);
+
+/// A part of a snapshot. Chunks end between items.
+enum Item<'a> {
+    Header,
+    /// Up to the number of its offsets.
+    Group(&'a str, &'a ConsumerGroup),
+    Offset(TopicPartition, &'a CommittedOffset),
+    IdCount,
+    Id(&'a str, &'a Transactional),
+}
 
 impl SteppedSnapshot for Consumers {
     const NAME: &'static str = "consumers";
 
     fn encode(&self, into: &mut BytesMut) {
-        let version = match self.groups.values().any(|group| group.generation.has_brought()) {
-            _ if !self.transactions.is_empty() => VERSION_WITH_TRANSACTIONS,
-            true => VERSION_WITH_BROUGHT,
-            false => VERSION,
-        };
-        let has_brought = version >= VERSION_WITH_BROUGHT;
-        into.put_u8(version);
-        into.put_u64_le(self.steps);
-        into.put_u64_le(self.timestamp.0);
-        into.put_u32_le(self.groups.len() as u32);
-        for (name, group) in self.groups.iter() {
-            put_text(into, name);
-            into.put_u64_le(group.used.0);
-            group.generation.encode(has_brought, into);
-            into.put_u32_le(group.offsets.len() as u32);
-            for ((topic, partition), entry) in group.offsets.iter() {
-                let CommittedOffset { offset, epoch, text, committed } = &**entry;
-                let (topic, partition, offset) = (*topic, *partition, *offset);
-                OffsetCommit { topic, partition, offset, epoch: *epoch, text: text.clone() }.encode(into);
-                into.put_u64_le(committed.0);
-            }
-        }
-        if version == VERSION_WITH_TRANSACTIONS {
-            self.transactions.encode(into);
-        }
+        let version = self.version();
+        self.items(version).for_each(|item| self.put_item(into, version, item));
     }
 
     fn bytes(&self) -> usize {
@@ -66,63 +57,184 @@ impl SteppedSnapshot for Consumers {
     }
 
     fn decode(snapshot: &Bytes) -> Result<Consumers, DecodeError> {
-        let mut reader = Reader::new(snapshot);
-        let version = reader.u8("version")?;
-        let newest = VERSION_WITH_TRANSACTIONS;
-        ensure((VERSION..=newest).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {newest}")
-        })?;
-        let (has_brought, mut brought) = (version >= VERSION_WITH_BROUGHT, false);
-        let (steps, timestamp) = (reader.u64("steps")?, TimestampMs(reader.u64("log time")?));
-        let mut consumers = Consumers { steps, timestamp, ..Consumers::default() };
-        for _ in 0..reader.count("groups", CONSUMERS_BYTES_MAX, GROUP_LEN_MIN)? {
-            let name = reader.text("group", CONSUMER_NAME_BYTES_MAX)?;
-            let last = consumers.groups.last().map(|(last, _)| last);
-            ensure(!name.is_empty() && last.is_none_or(|last| *last < name), || {
-                format!("group {name:?} is out of order")
-            })?;
-            let group = decode_group(timestamp, has_brought, &mut reader)?;
-            brought |= group.generation.has_brought();
-            consumers.bytes += group.bytes(&name);
-            consumers.groups.insert(name, Arc::new(group));
-        }
-        if version == VERSION_WITH_TRANSACTIONS {
-            consumers.decode_transactions(&mut reader)?;
-        }
-        reader.finish()?;
-        ensure(brought || version != VERSION_WITH_BROUGHT, || {
-            format!("no member has metadata, but the version is {version}")
-        })?;
-        let bytes = consumers.bytes;
-        ensure(bytes <= CONSUMERS_BYTES_MAX, || format!("{bytes} bytes; at most {CONSUMERS_BYTES_MAX}"))?;
-        Ok(consumers)
+        let mut loader = ConsumersLoader::default();
+        loader.read(snapshot)?;
+        loader.into_consumers()
+    }
+
+    fn is_large(&self) -> bool {
+        self.is_large
+    }
+
+    fn chunks(&self, chunk_bytes: usize) -> Chunks<'_> {
+        let version = self.version();
+        chunks_of(self.items(version), chunk_bytes, move |into, item| self.put_item(into, version, item))
+    }
+
+    fn loader(older: Option<Arc<Consumers>>) -> Box<dyn Loader<Consumers>> {
+        Box::new(ConsumersLoader { older, ..ConsumersLoader::default() })
     }
 
     fn level_of(snapshot: &Bytes) -> Level {
         match snapshot.first() {
             Some(&VERSION_WITH_BROUGHT) => LEVEL_OF_BROUGHT,
             Some(&VERSION_WITH_TRANSACTIONS) => LEVEL_OF_TRANSACTIONS,
+            Some(&VERSION_LARGE) => LEVEL_OF_RAISED_LIMIT,
             _ => Level(2),
         }
     }
 }
 
-fn decode_group(now: TimestampMs, has_brought: bool, reader: &mut Reader<'_>) -> Result<ConsumerGroup, DecodeError> {
-    let used = TimestampMs(reader.u64("last use")?);
-    ensure(used <= now, || "a group was used after the log's time".into())?;
-    let mut group = ConsumerGroup {
-        used,
-        generation: Arc::new(Generation::decode(has_brought, reader)?),
-        ..ConsumerGroup::default()
-    };
-    for _ in 0..reader.count("positions", CONSUMERS_BYTES_MAX, OffsetCommit::LEN_MIN + 8)? {
-        let OffsetCommit { topic, partition, offset, epoch, text } = OffsetCommit::decode(reader)?;
-        let committed = TimestampMs(reader.u64("time of a committed offset")?);
-        let last = group.offsets.last().map(|(last, _)| *last);
-        ensure(last < Some((topic, partition)), || {
-            format!("the committed offset of {topic}/{partition} is out of order")
-        })?;
-        group.offsets.insert((topic, partition), Arc::new(CommittedOffset { offset, epoch, text, committed }));
+impl Consumers {
+    fn version(&self) -> u8 {
+        if self.is_large {
+            VERSION_LARGE
+        } else if !self.transactions.is_empty() {
+            VERSION_WITH_TRANSACTIONS
+        } else if self.groups.values().any(|group| group.generation.has_brought()) {
+            VERSION_WITH_BROUGHT
+        } else {
+            VERSION
+        }
     }
-    Ok(group)
+
+    fn items(&self, version: u8) -> impl Iterator<Item = Item<'_>> + Send {
+        let groups = self.groups.iter().flat_map(|(name, group)| {
+            once(Item::Group(name, group)).chain(group.offsets.iter().map(|(at, entry)| Item::Offset(*at, entry)))
+        });
+        let count = (version >= VERSION_WITH_TRANSACTIONS).then_some(Item::IdCount);
+        once(Item::Header)
+            .chain(groups)
+            .chain(count)
+            .chain(self.transactions.iter().map(|(id, state)| Item::Id(id, state)))
+    }
+
+    fn put_item(&self, into: &mut BytesMut, version: u8, item: Item<'_>) {
+        match item {
+            Item::Header => {
+                into.put_u8(version);
+                into.put_u64_le(self.steps);
+                into.put_u64_le(self.timestamp.0);
+                into.put_u32_le(self.groups.len() as u32);
+            }
+            Item::Group(name, group) => {
+                put_text(into, name);
+                into.put_u64_le(group.used.0);
+                group.generation.encode(version >= VERSION_WITH_BROUGHT, into);
+                into.put_u32_le(group.offsets.len() as u32);
+            }
+            Item::Offset((topic, partition), CommittedOffset { offset, epoch, text, committed }) => {
+                OffsetCommit { topic, partition, offset: *offset, epoch: *epoch, text: text.clone() }.encode(into);
+                into.put_u64_le(committed.0);
+            }
+            Item::IdCount => into.put_u32_le(self.transactions.iter().len() as u32),
+            Item::Id(id, state) => {
+                put_text(into, id);
+                state.encode(into);
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+struct ConsumersLoader {
+    /// The state that this one replaces.
+    older: Option<Arc<Consumers>>,
+    consumers: Consumers,
+    /// Zero before the header.
+    version: u8,
+    groups_left: u32,
+    /// The group whose offsets are being read.
+    group: Option<(Arc<str>, ConsumerGroup)>,
+    offsets_left: u32,
+    /// `None` while their count is still to come.
+    ids_left: Option<u32>,
+}
+
+impl Loader<Consumers> for ConsumersLoader {
+    fn feed(&mut self, chunk: &Bytes) -> Result<(), String> {
+        self.read(chunk).map_err(|error| format!("snapshot of consumers: {error}"))
+    }
+
+    fn finish(self: Box<Self>) -> Result<Consumers, String> {
+        self.into_consumers().map_err(|error| format!("snapshot of consumers: {error}"))
+    }
+}
+
+impl ConsumersLoader {
+    fn read(&mut self, chunk: &Bytes) -> Result<(), DecodeError> {
+        let mut reader = Reader::new(chunk);
+        if self.version == 0 {
+            self.read_header(&mut reader)?;
+        }
+        while !self.is_complete() && reader.peek().is_some() {
+            if let Some((_, group)) = &mut self.group {
+                read_offset(group, &mut reader)?;
+                self.offsets_left -= 1;
+            } else if self.groups_left > 0 {
+                self.read_group(&mut reader)?;
+            } else if let Some(left) = &mut self.ids_left {
+                self.consumers.decode_transactional(&mut reader)?;
+                *left -= 1;
+            } else {
+                self.ids_left = Some(reader.u32("transactional ids")?);
+            }
+            if let Some((name, group)) = self.group.take_if(|_| self.offsets_left == 0) {
+                let older = self.older.as_ref().and_then(|older| older.group(&name)).map(|older| &**older);
+                let shared = older.filter(|older| **older == group).cloned();
+                self.consumers.set_group(name, shared.unwrap_or(group));
+            }
+        }
+        reader.finish()
+    }
+
+    fn read_header(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let version = reader.u8("version")?;
+        ensure((VERSION..=VERSION_LARGE).contains(&version), || {
+            format!("version {version} is not supported; the newest supported version is {VERSION_LARGE}")
+        })?;
+        (self.version, self.consumers.is_large) = (version, version == VERSION_LARGE);
+        self.consumers.steps = reader.u64("steps")?;
+        self.consumers.timestamp = TimestampMs(reader.u64("log time")?);
+        self.groups_left = reader.u32("groups")?;
+        self.ids_left = (version < VERSION_WITH_TRANSACTIONS).then_some(0);
+        Ok(())
+    }
+
+    fn read_group(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let name = reader.text("group", CONSUMER_NAME_BYTES_MAX)?;
+        let follows = self.consumers.groups.last().is_none_or(|(last, _)| *last < name);
+        ensure(!name.is_empty() && follows, || format!("group {name:?} is out of order"))?;
+        let used = TimestampMs(reader.u64("last use")?);
+        ensure(used <= self.consumers.timestamp, || "a group was used after the log's time".into())?;
+        let generation = Arc::new(Generation::decode(self.version >= VERSION_WITH_BROUGHT, reader)?);
+        self.group = Some((name, ConsumerGroup { used, generation, ..ConsumerGroup::default() }));
+        self.offsets_left = reader.u32("positions")?;
+        self.groups_left -= 1;
+        Ok(())
+    }
+
+    fn is_complete(&self) -> bool {
+        self.groups_left == 0 && self.group.is_none() && self.ids_left == Some(0)
+    }
+
+    fn into_consumers(self) -> Result<Consumers, DecodeError> {
+        ensure(self.is_complete(), || "groups, offsets or transactional ids are missing".into())?;
+        ensure(self.version == self.consumers.version(), || {
+            "it should have been encoded as an earlier version".into()
+        })?;
+        let (bytes, limit) = (self.consumers.bytes, self.consumers.limit_bytes());
+        ensure(bytes <= limit, || format!("{bytes} bytes; at most {limit}"))?;
+        Ok(self.consumers)
+    }
+}
+
+fn read_offset(group: &mut ConsumerGroup, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+    let commit = OffsetCommit::decode(reader)?;
+    let (topic, partition) = (commit.topic, commit.partition);
+    ensure(group.offsets.last().is_none_or(|(last, _)| *last < (topic, partition)), || {
+        format!("the committed offset of {topic}/{partition} is out of order")
+    })?;
+    group.set_offset(commit, TimestampMs(reader.u64("time of a committed offset")?));
+    Ok(())
 }

@@ -208,6 +208,7 @@ fn any_command(rng: &mut StdRng) -> Bytes {
             let generation = rng.gen_bool(0.8).then(|| rng.gen_range(0..20));
             ConsumersCommand::Commit { group, generation, member: member(rng), offsets }
         }
+        9 if rng.gen_bool(0.05) => ConsumersCommand::RaiseLimit,
         9 if rng.gen_bool(0.5) => ConsumersCommand::DeleteUnused { group },
         9 => ConsumersCommand::DeleteGroup { group },
         10 if rng.gen_bool(0.5) => ConsumersCommand::CutOffsets {
@@ -249,9 +250,12 @@ impl History for ConsumersHistory {
     fn check(&mut self, step: &Step<'_, ConsumersMachine>) {
         let (consumers, snapshot) = (step.after.view(), step.after.snapshot());
         let members = consumers.groups().flat_map(|(_, group)| &group.generation.members);
-        let uncounted = members.filter(|member| snapshot[0] == 2 && member.brought.is_empty()).count() * 4;
-        let whole = 1 + 8 + 8 + 4 + consumers.bytes + uncounted;
+        let uncounted = members.filter(|member| snapshot[0] >= 2 && member.brought.is_empty()).count() * 4;
+        let whole = 1 + 8 + 8 + 4 + consumers.bytes + uncounted + 4 * usize::from(consumers.is_large);
         assert_eq!(snapshot.len(), whole, "{}: what is counted is what is written", step.at);
+        if consumers.steps.is_multiple_of(8) {
+            histories::loaded_from_chunks(&*consumers, Some(step.before.view()));
+        }
         assert_eq!(ConsumersMachine::restore(&snapshot).map(|it| it.view()), Ok(consumers), "{}", step.at);
     }
 }

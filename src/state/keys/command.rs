@@ -9,6 +9,8 @@
 //! look at lease  135 | id i64
 //! expire leases  136 | term u64 | leases u32 x { id i64 | renewal u64 }
 //! transact       137 | the same as 129, where it is larger than other commands may be; since level 3
+//! set quota      138 | bytes u64 | is default u8; since level 4
+//! sweep          139; since level 4
 //! ```
 //!
 //! Numbers are little-endian. Command codes start above the catalog's. A single put or delete is a transaction with one
@@ -32,9 +34,13 @@ const KIND_RENEW_LEASE: u8 = 134;
 const KIND_LOOK_AT_LEASE: u8 = 135;
 const KIND_EXPIRE_LEASES: u8 = 136;
 const KIND_TRANSACT_LARGE: u8 = 137;
+const KIND_SET_QUOTA: u8 = 138;
+const KIND_SWEEP: u8 = 139;
 
 /// Since when a transaction may be larger than other commands.
 const LEVEL_OF_LARGE: Level = Level(3);
+/// The feature level that introduced the quota.
+pub const LEVEL_OF_QUOTA: Level = Level(4);
 
 /// Leases that one command may end.
 pub const LEASES_EXPIRED_MAX: usize = 256;
@@ -67,6 +73,11 @@ pub enum KeysCommand {
         /// Each with its last renewal, see [`super::Lease::renewal`].
         leases: Vec<(i64, u64)>,
     },
+    /// Sets the quota to the nearest allowed size. `NoSpace` if the current keys would not fit. A default does not replace
+    /// an existing quota, and is raised so that it holds whatever fits without one.
+    SetQuota { bytes: u64, is_default: bool },
+    /// Frees the memory of some compacted versions. It has no visible effect.
+    Sweep,
 }
 
 /// What a transaction needs to be answered.
@@ -118,6 +129,12 @@ impl KeysCommand {
             KeysCommand::RevokeLease { id } => put(&mut into, KIND_REVOKE_LEASE, &[*id]),
             KeysCommand::RenewLease { id } => put(&mut into, KIND_RENEW_LEASE, &[*id]),
             KeysCommand::LookAtLease { id } => put(&mut into, KIND_LOOK_AT_LEASE, &[*id]),
+            KeysCommand::SetQuota { bytes, is_default } => {
+                into.put_u8(KIND_SET_QUOTA);
+                into.put_u64_le(*bytes);
+                into.put_u8((*is_default).into());
+            }
+            KeysCommand::Sweep => into.put_u8(KIND_SWEEP),
             KeysCommand::ExpireLeases { term, leases } => {
                 into.put_u8(KIND_EXPIRE_LEASES);
                 into.put_u64_le(term.0);
@@ -147,6 +164,10 @@ impl KeysCommand {
             KIND_REVOKE_LEASE => KeysCommand::RevokeLease { id: reader.i64("lease")? },
             KIND_RENEW_LEASE => KeysCommand::RenewLease { id: reader.i64("lease")? },
             KIND_LOOK_AT_LEASE => KeysCommand::LookAtLease { id: reader.i64("lease")? },
+            KIND_SET_QUOTA => {
+                KeysCommand::SetQuota { bytes: reader.u64("quota")?, is_default: reader.flag("default")? }
+            }
+            KIND_SWEEP => KeysCommand::Sweep,
             KIND_EXPIRE_LEASES => {
                 let term = Term(reader.u64("term")?);
                 let count = reader.count("leases", LEASES_EXPIRED_MAX, 16)?;
@@ -166,6 +187,7 @@ impl Command for KeysCommand {
         match *command.first()? {
             KIND_TRANSACT..=KIND_EXPIRE_LEASES => Some(Level(2)),
             KIND_TRANSACT_LARGE => Some(LEVEL_OF_LARGE),
+            KIND_SET_QUOTA | KIND_SWEEP => Some(LEVEL_OF_QUOTA),
             _ => None,
         }
     }

@@ -1,8 +1,8 @@
 //! Random histories of keys: replicas agree, nothing panics, and the past is read as it was.
 
-use super::store::{bytes_of, is_deletion, LEASE_BYTES};
+use super::store::{LEASE_BYTES, VERSION_BYTES};
 use super::tests::{all, delete, get, put, Story};
-use super::{KeyRange, KeysCommand, KeysMachine};
+use super::{KeysCommand, KeysMachine};
 use crate::common::ids::Term;
 use crate::common::results::CommandResult;
 use crate::common::wire::etcd::etcdserverpb::{request_op::Request, TxnRequest};
@@ -36,6 +36,7 @@ fn any_command(rng: &mut StdRng, revision: i64) -> KeysCommand {
             KeysCommand::Transact(TxnRequest { success: all(operations), ..TxnRequest::default() })
         }
         12 => KeysCommand::Compact { revision: revision - rng.gen_range(-1..9) },
+        13 if rng.gen_bool(0.2) => KeysCommand::SetQuota { bytes: 0, is_default: rng.gen() },
         13..=14 => KeysCommand::GrantLease { id, seconds: rng.gen_range(1..60) },
         15 => KeysCommand::RevokeLease { id },
         16 => KeysCommand::RenewLease { id },
@@ -72,10 +73,11 @@ impl History for KeysHistory {
         }
         if keys.revision() % 8 == 0 {
             super::tests::snapshots::assert_restored(step.after);
+            histories::loaded_from_chunks(&*keys, Some(step.before.view()));
         }
         let all_now = keys.range(&get("\0", "\0", 0)).expect("the newest can always be read").kvs;
         for lease in 1..5 {
-            let leased = all_now.iter().filter(|key| key.lease == lease).map(|key| &key.key);
+            let leased = all_now.iter().filter(|key| key.lease == lease).map(|key| key.key.clone());
             assert!(keys.keys_of(lease).eq(leased), "{at}: lease {lease}");
         }
         past.insert(keys.revision(), all_now);
@@ -101,13 +103,14 @@ fn damaged_snapshots_are_refused() {
 /// What is to be kept of all changes that ever were, in order: what lies below the compacted revision, the changes since,
 /// and the bytes of both.
 fn kept(all: &[KeyValue], compacted: i64) -> (Vec<KeyValue>, Vec<KeyValue>, usize) {
+    let bytes_of = |version: &KeyValue| VERSION_BYTES + version.key.len() + version.value.len();
     let bytes = |versions: &[KeyValue]| versions.iter().map(bytes_of).sum::<usize>();
     let (before, since): (Vec<KeyValue>, Vec<KeyValue>) =
         all.iter().cloned().partition(|change| change.mod_revision < compacted);
     let mut older: BTreeMap<Bytes, KeyValue> = before.into_iter().map(|change| (change.key.clone(), change)).collect();
     older.retain(|key, version| {
         let changed = since.iter().any(|change| change.key == *key && change.mod_revision == compacted);
-        !is_deletion(version) && !changed
+        version.version != 0 && !changed
     });
     let older: Vec<KeyValue> = older.into_values().collect();
     let all_bytes = bytes(&older) + bytes(&since);
@@ -123,18 +126,16 @@ fn what_is_kept_and_its_size_follow_from_all_changes_and_the_compacted_revision(
             let before = story.machine.view().revision();
             story.apply(&any_command(&mut rng, before));
             let keys = story.machine.view();
-            all.extend(keys.changes_from(before + 1).map(|change| KeyValue::clone(change)));
+            all.extend(keys.changes_from(before + 1).map(|change| change.to_wire()));
             let (older, since, bytes) = kept(&all, keys.compacted());
             let at = format!("seed {seed} step {step}");
-            assert!(keys.unchanged().into_iter().map(|version| &**version).eq(&older), "{at}");
-            assert!(keys.changes_from(i64::MIN).map(|change| &**change).eq(&since), "{at}");
+            assert!(keys.unchanged().into_iter().map(|version| version.to_wire()).eq(older.clone()), "{at}");
+            assert!(keys.changes_from(i64::MIN).map(|change| change.to_wire()).eq(since.clone()), "{at}");
             assert_eq!(keys.bytes(), bytes + LEASE_BYTES * keys.leases().count(), "{at}");
-            let everything = KeyRange::new(&Bytes::new(), &Bytes::from_static(&[0]));
             let mut versions: Vec<(&Bytes, i64)> =
                 older.iter().chain(&since).map(|version| (&version.key, version.mod_revision)).collect();
             versions.sort();
             versions.dedup();
-            assert_eq!(keys.kept_in(&everything), versions.len(), "{at}");
             assert_eq!(keys.all_versions().count(), versions.len(), "{at}");
         }
     }

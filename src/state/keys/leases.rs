@@ -5,10 +5,15 @@
 //! lease its full TTL again. No lease therefore expires early, regardless of clocks. Log time is used only to estimate
 //! the remaining TTL.
 
-use super::store::{Keys, LEASE_BYTES};
+use super::store::Keys;
+use super::version::Version;
 use crate::common::ids::{Term, TimestampMs};
+use crate::common::limits::KEYS_DELETED_MAX;
 use crate::common::results::KeysRejection;
 use bytes::Bytes;
+
+/// Under a quota, a command expires no further lease once it has deleted this many keys. The leader proposes the rest again.
+const EXPIRED_KEYS_MAX: usize = if cfg!(madsim) { 4 } else { 5_000 };
 
 /// One that was granted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -30,7 +35,7 @@ pub struct LeaseStanding {
 
 impl Keys {
     /// All leases, by id.
-    pub fn leases(&self) -> impl Iterator<Item = (i64, &Lease)> {
+    pub fn leases(&self) -> impl ExactSizeIterator<Item = (i64, &Lease)> {
         self.leases.iter().map(|(id, lease)| (*id, lease))
     }
 
@@ -39,10 +44,26 @@ impl Keys {
         self.leases.get(&id)
     }
 
+    /// The leases that were granted or renewed after a step.
+    pub fn renewed_after(&self, step: u64) -> impl Iterator<Item = (i64, &Lease)> {
+        self.renewals.from(&(step + 1, i64::MIN)).filter_map(|((_, id), ())| Some((*id, self.leases.get(id)?)))
+    }
+
     /// The keys that end with a lease, in order.
-    pub fn keys_of(&self, id: i64) -> impl Iterator<Item = &Bytes> {
-        let from = self.leased.from(&(id, Bytes::new()));
-        from.take_while(move |((lease, _), ())| *lease == id).map(|((_, key), ())| key)
+    pub fn keys_of(&self, id: i64) -> impl Iterator<Item = Bytes> + '_ {
+        self.attached_to(id).map(Version::shared_key)
+    }
+
+    fn attached_to(&self, id: i64) -> impl ExactSizeIterator<Item = &Version> {
+        let from = |id: i64| self.leased.from(&(id, Version::lowest()));
+        let (attached, later) = (from(id), id.checked_add(1).map_or(0, |next| from(next).len()));
+        let len = attached.len() - later;
+        attached.take(len).map(|((_, version), ())| version)
+    }
+
+    /// Whether a lease takes no more keys. Its expiry cannot be refused, and deletes them all in one command.
+    pub(super) fn is_lease_full(&self, id: i64) -> bool {
+        id != 0 && self.leased.len() >= KEYS_DELETED_MAX && self.attached_to(id).len() >= KEYS_DELETED_MAX
     }
 
     /// What a lease has left at a moment of the log's time, about: the leader counts by itself.
@@ -60,24 +81,32 @@ impl Keys {
         if self.leases.get(&id).is_some() {
             return Err(KeysRejection::LeaseExists);
         }
-        self.bytes += LEASE_BYTES;
-        self.leases.insert(id, Lease { seconds, renewal: self.steps, renewed: now });
+        self.set_lease(id, Lease { seconds, renewal: self.steps, renewed: now });
         Ok(())
     }
 
     /// Returns its full time, in seconds.
     pub(super) fn renew(&mut self, id: i64, now: TimestampMs) -> Result<i64, KeysRejection> {
         let lease = *self.leases.get(&id).ok_or(KeysRejection::LeaseNotFound)?;
-        self.leases.insert(id, Lease { renewal: self.steps, renewed: now, ..lease });
+        self.set_lease(id, Lease { renewal: self.steps, renewed: now, ..lease });
         Ok(lease.seconds)
+    }
+
+    pub(super) fn set_lease(&mut self, id: i64, lease: Lease) {
+        if let Some(before) = self.leases.insert(id, lease) {
+            self.renewals.remove(&(before.renewal, id));
+        }
+        self.renewals.insert((lease.renewal, id), ());
     }
 
     /// Ends a lease, and deletes its keys at one revision.
     pub(super) fn revoke(&mut self, id: i64) -> Result<(), KeysRejection> {
-        self.leases.remove(&id).ok_or(KeysRejection::LeaseNotFound)?;
-        self.bytes -= LEASE_BYTES;
-        let keys: Vec<Bytes> = self.keys_of(id).cloned().collect();
-        keys.iter().for_each(|key| self.delete(key));
+        let lease = self.leases.remove(&id).ok_or(KeysRejection::LeaseNotFound)?;
+        self.renewals.remove(&(lease.renewal, id));
+        for key in Vec::from_iter(self.attached_to(id).cloned()) {
+            let Some(live) = self.newest(key.key()).filter(|newest| !newest.is_deletion()).cloned() else { continue };
+            self.delete(live);
+        }
         Ok(())
     }
 
@@ -86,7 +115,11 @@ impl Keys {
         if at != term {
             return;
         }
+        let keys_before = self.len();
         for (id, renewal) in leases {
+            if self.quota.is_some() && keys_before - self.len() >= EXPIRED_KEYS_MAX {
+                break;
+            }
             let is_same = self.leases.get(id).is_some_and(|lease| lease.renewal == *renewal);
             if !is_same {
                 continue;

@@ -1,13 +1,14 @@
 //! Applies commands to the keys. A command that could fail halfway runs on a copy-on-write clone.
 
 use super::command::KeysCommand;
-use super::store::{Keys, VERSION_BYTES};
-use crate::common::limits::{KEYS_ANSWER_BYTES_MAX, KEYS_BYTES_MAX};
+use super::compaction::SWEPT_MAX;
+use super::store::Keys;
+use crate::common::limits::{KEYS_ANSWER_BYTES_MAX, SNAPSHOT_FILE_BYTES_MIN};
 use crate::common::results::{KeysRejection, Rejection};
 use crate::common::wire::etcd::etcdserverpb::request_op::Request;
 use crate::group::machine::EntryStamp;
 use crate::state::codec::DecodeError;
-use crate::state::stepped::{Decided, SteppedMachine, SteppedState};
+use crate::state::stepped::{Decided, SteppedMachine, SteppedSnapshot, SteppedState};
 use bytes::Bytes;
 use prost::Message;
 
@@ -37,19 +38,24 @@ impl SteppedState for Keys {
             Some(Request::RequestDeleteRange(delete)) => delete.range_end.is_empty() && !delete.prev_kv,
             _ => false,
         };
-        self.bytes + bytes + operations().count() * VERSION_BYTES > KEYS_BYTES_MAX || !operations().all(is_small)
+        let added = bytes + operations().count() * self.overhead_bytes();
+        self.used_bytes() + added as u64 > self.limit_bytes() || !operations().all(is_small)
     }
 
     fn decide(&mut self, place: EntryStamp, command: KeysCommand) -> Decided {
+        let is_cleanup = matches!(command, KeysCommand::Compact { .. } | KeysCommand::Sweep);
         let decided = self.apply(place, command).and_then(|decided| self.make_room().map(|()| decided));
         let (value, answer) = decided.map_err(Rejection::Keys)?;
+        // Writers sweep more than they add, so memory stays bounded even if the leader proposes no sweeps.
+        let added = 2 * self.made as usize;
+        self.sweep(if is_cleanup { SWEPT_MAX } else { added });
+        self.is_large |= self.quota.is_some() && (SNAPSHOT_FILE_BYTES_MIN..).contains(&self.bytes());
         Ok((value.unwrap_or(self.revision() as u64), answer))
     }
 
-    /// What is full stays full until keys are deleted, and the next command need not go through all history to find that
-    /// out.
+    /// Without a quota, a refusal compacts all history, as it does on replicas that run an older release.
     fn refused(&mut self, rejection: Rejection) {
-        if rejection == Rejection::Keys(KeysRejection::NoSpace) {
+        if self.quota.is_none() && rejection == Rejection::Keys(KeysRejection::NoSpace) {
             let _ = self.compact(self.revision()); // refused if there is none
         }
     }
@@ -102,6 +108,8 @@ impl Keys {
                 told = Some(self.standing(id, place.timestamp).ok_or(KeysRejection::LeaseNotFound)?.left_ms);
             }
             KeysCommand::ExpireLeases { term, leases } => self.expire(place.term, term, &leases),
+            KeysCommand::SetQuota { bytes, is_default } => self.set_quota(bytes, is_default),
+            KeysCommand::Sweep => {}
         }
         Ok((told, Bytes::new()))
     }

@@ -2,26 +2,34 @@
 //!
 //! It implements etcd's semantics, and its commands and responses *are* etcd's messages. Every change has one revision.
 //! A key can be read at any retained revision, and watchers get each change in order. The state is in memory, and
-//! limited to `KEYS_BYTES_MAX`: at the limit, history is compacted first, and then new keys are refused.
+//! limited by a quota: at the limit, history is compacted first, and then new keys are refused.
 //!
 //! - [`command`]: its commands.
 //! - `proposals`: typed results of commands.
 //! - [`store`]: keys and versions, as an immutable snapshot for readers and watchers.
+//! - `version`: one version of a key.
+//! - `quota`: the size and its limit.
+//! - `compaction`: discards history.
 //! - `range`: selects and sorts the keys of a request.
 //! - `transaction`: compares, reads and writes at one revision.
 //! - [`leases`]: grants, renews and expires leases.
 //! - [`machine`]: applies commands.
-//! - `snapshot`: the snapshot format.
+//! - `snapshot`: the snapshot formats.
+//! - `loader`: builds the keys from a snapshot, chunk by chunk.
 
 mod budget;
 pub mod command;
+mod compaction;
 pub mod leases;
+mod loader;
 pub mod machine;
 mod proposals;
+mod quota;
 mod range;
 mod snapshot;
 pub mod store;
 mod transaction;
+mod version;
 
 #[cfg(test)]
 mod histories;
@@ -36,3 +44,4 @@ pub use leases::{Lease, LeaseStanding};
 pub use machine::KeysMachine;
 pub use range::KeyRange;
 pub use store::{Change, Keys};
+pub use version::{ChangeId, Version};

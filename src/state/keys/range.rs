@@ -2,14 +2,15 @@
 
 use super::budget::Budget;
 use super::store::Keys;
+use super::version::Version;
 use crate::common::results::KeysRejection;
+use crate::common::shared_map::SharedMap;
 use crate::common::wire::etcd::etcdserverpb::{
     range_request::{SortOrder, SortTarget},
     RangeRequest, RangeResponse, ResponseHeader,
 };
 use crate::common::wire::etcd::mvccpb::KeyValue;
 use bytes::Bytes;
-use std::sync::Arc;
 
 /// Keys from one on.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,6 +41,10 @@ impl KeyRange {
         KeyRange { start: start.clone(), end }
     }
 
+    pub(super) fn all() -> KeyRange {
+        KeyRange { start: Bytes::new(), end: End::Open }
+    }
+
     /// Whether the range can contain no key.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -58,7 +63,7 @@ impl KeyRange {
     }
 
     /// Whether a key at or above the start is past the end of the range.
-    pub(super) fn is_behind(&self, key: &[u8]) -> bool {
+    fn is_behind(&self, key: &[u8]) -> bool {
         match &self.end {
             End::Only => key != &self.start[..],
             End::Before(end) => key >= &end[..],
@@ -66,13 +71,18 @@ impl KeyRange {
         }
     }
 
-    /// The first key behind all of it; `None` if there is none.
-    pub(super) fn end(&self) -> Option<Bytes> {
-        match &self.end {
-            End::Only => Some([&self.start[..], &[0]].concat().into()),
-            End::Before(end) => Some(end.clone().max(self.start.clone())),
-            End::Open => None,
-        }
+    /// The versions of a map that are in this range. Their number is known without a scan.
+    pub(super) fn select<'a>(
+        &self,
+        map: &'a SharedMap<Version, ()>,
+    ) -> impl ExactSizeIterator<Item = &'a Version> + use<'a> {
+        let from_start = map.from(&self.start[..]);
+        let len = match &self.end {
+            End::Only => usize::from(map.get(&self.start[..]).is_some()),
+            End::Before(end) => from_start.len().saturating_sub(map.from(&end[..]).len()),
+            End::Open => from_start.len(),
+        };
+        from_start.take(len).map(|(version, ())| version)
     }
 }
 
@@ -83,7 +93,20 @@ impl Keys {
     /// # Errors
     /// `Compacted` or `FutureRevision` if it is asked for at a revision that can't be read.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, KeysRejection> {
-        self.range_within(request, &mut Budget::of_read())
+        self.range_within(request, &mut Budget::of_read(self))
+    }
+
+    /// About how many versions [`Keys::range`] visits at most.
+    #[must_use]
+    pub fn read_cost(&self, request: &RangeRequest) -> usize {
+        let Ok(at) = self.readable(request.revision) else { return 0 };
+        let range = KeyRange::new(&request.key, &request.range_end);
+        let history = at.map_or(0, |at| self.changes_from(at + 1).len() + range.select(&self.deleted).len());
+        match range.single() {
+            _ if request.count_only => history,
+            Some(_) => history + 1,
+            None => history + self.count(&range, None).min(scanned_max(request)),
+        }
     }
 
     pub(super) fn range_within(
@@ -94,27 +117,26 @@ impl Keys {
         let at = self.readable(request.revision)?;
         let range = KeyRange::new(&request.key, &request.range_end);
         let header = Some(ResponseHeader { revision: self.revision(), ..ResponseHeader::default() });
-        if at.is_some() {
-            budget.visit(self.kept_in(&range))?;
+        if let Some(revision) = at {
+            budget.visit_history(self, &range, revision)?;
         }
         let count = self.count(&range, at) as i64;
         if request.count_only {
             return Ok(RangeResponse { header, count, ..RangeResponse::default() });
         }
-        let limit = usize::try_from(request.limit).ok().filter(|limit| *limit > 0);
-        let target = SortTarget::try_from(request.sort_target).unwrap_or(SortTarget::Key);
-        let order = SortOrder::try_from(request.sort_order).unwrap_or(SortOrder::None);
-        // Without an order, as many keys as are wanted are taken first, and sorted then: as in etcd.
-        let needs_all = order == SortOrder::Descend
-            || order == SortOrder::Ascend && target != SortTarget::Key
-            || has_filters(request);
-        let most = limit.filter(|_| !needs_all).map_or(usize::MAX, |limit| limit.saturating_add(1));
+        let (limit, most) = (limit_of(request), scanned_max(request));
+        let (target, order) = (request.sort_target(), request.sort_order());
         budget.visit(most.min(count as usize))?;
-        let mut found: Vec<Arc<KeyValue>> = self.at(&range, at).take(most).collect();
-        found.retain(|key| passes(request, key));
-        if order == SortOrder::Descend || target != SortTarget::Key {
-            sort(&mut found, target, order);
+        let mut found = Vec::new();
+        for version in self.at(&range, at).take(most).filter(|version| passes(request, version)) {
+            found.push(version);
+            // This keeps the memory proportional to the limit.
+            if let Some(limit) = limit.filter(|limit| found.len() / 4 > *limit) {
+                sort(&mut found, target, order);
+                found.truncate(limit + 1);
+            }
         }
+        sort(&mut found, target, order);
         let more = limit.is_some_and(|limit| found.len() > limit);
         found.truncate(limit.unwrap_or(usize::MAX));
         let mut kvs = Vec::with_capacity(found.len());
@@ -127,7 +149,10 @@ impl Keys {
     }
 
     /// The revision at which is read: `None` stands for the newest.
-    pub(super) fn readable(&self, revision: i64) -> Result<Option<i64>, KeysRejection> {
+    ///
+    /// # Errors
+    /// `Compacted` or `FutureRevision`.
+    pub fn readable(&self, revision: i64) -> Result<Option<i64>, KeysRejection> {
         match revision {
             ..=0 => Ok(None),
             revision if revision > self.revision() => Err(KeysRejection::FutureRevision),
@@ -137,26 +162,41 @@ impl Keys {
     }
 }
 
+fn limit_of(request: &RangeRequest) -> Option<usize> {
+    usize::try_from(request.limit).ok().filter(|limit| *limit > 0)
+}
+
+/// Without an order, as many keys as are wanted are taken first, and sorted then: as in etcd.
+fn scanned_max(request: &RangeRequest) -> usize {
+    let needs_all = request.sort_order() == SortOrder::Descend
+        || request.sort_order() == SortOrder::Ascend && request.sort_target() != SortTarget::Key
+        || has_filters(request);
+    limit_of(request).filter(|_| !needs_all).map_or(usize::MAX, |limit| limit.saturating_add(1))
+}
+
 fn has_filters(request: &RangeRequest) -> bool {
     let RangeRequest { min_mod_revision, max_mod_revision, min_create_revision, max_create_revision, .. } = request;
     [min_mod_revision, max_mod_revision, min_create_revision, max_create_revision].iter().any(|bound| **bound != 0)
 }
 
-fn passes(request: &RangeRequest, key: &KeyValue) -> bool {
+fn passes(request: &RangeRequest, key: &Version) -> bool {
     let within = |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
-    within(key.mod_revision, request.min_mod_revision, request.max_mod_revision)
-        && within(key.create_revision, request.min_create_revision, request.max_create_revision)
+    within(key.mod_revision(), request.min_mod_revision, request.max_mod_revision)
+        && within(key.create_revision(), request.min_create_revision, request.max_create_revision)
 }
 
 /// Equal ones stay in the order of their keys.
-fn sort(found: &mut [Arc<KeyValue>], target: SortTarget, order: SortOrder) {
+fn sort(found: &mut [&Version], target: SortTarget, order: SortOrder) {
+    if order != SortOrder::Descend && target == SortTarget::Key {
+        return;
+    }
     found.sort_by(|a, b| {
         let ascending = match target {
-            SortTarget::Key => a.key.cmp(&b.key),
-            SortTarget::Version => a.version.cmp(&b.version),
-            SortTarget::Create => a.create_revision.cmp(&b.create_revision),
-            SortTarget::Mod => a.mod_revision.cmp(&b.mod_revision),
-            SortTarget::Value => a.value.cmp(&b.value),
+            SortTarget::Key => a.key().cmp(b.key()),
+            SortTarget::Version => a.number().cmp(&b.number()),
+            SortTarget::Create => a.create_revision().cmp(&b.create_revision()),
+            SortTarget::Mod => a.mod_revision().cmp(&b.mod_revision()),
+            SortTarget::Value => a.value().cmp(b.value()),
         };
         if order == SortOrder::Descend {
             ascending.reverse()
@@ -167,8 +207,8 @@ fn sort(found: &mut [Arc<KeyValue>], target: SortTarget, order: SortOrder) {
 }
 
 /// A key as returned to the client. As in etcd, a keys-only request omits the lease too, unless values had to be read.
-fn to_answer(key: &KeyValue, key_only: bool, target: SortTarget) -> KeyValue {
-    let mut answered = key.clone();
+fn to_answer(key: &Version, key_only: bool, target: SortTarget) -> KeyValue {
+    let mut answered = key.to_wire();
     if key_only {
         answered.value = Bytes::new();
         if target != SortTarget::Value {

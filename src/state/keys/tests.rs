@@ -1,6 +1,7 @@
 //! What the keys do, told as stories. That they do what etcd does is held by `tests/outside/etcd`, beside a real one.
 
 mod model;
+mod quota;
 mod requests;
 pub(super) mod snapshots;
 
@@ -105,7 +106,7 @@ fn a_key_is_read_as_it_was_until_that_is_compacted() {
     assert!(story.machine.view().bytes() < before);
     assert_eq!(story.refused(&KeysCommand::Compact { revision: 4 }), KeysRejection::Compacted);
     assert_eq!(story.refused(&KeysCommand::Compact { revision: 6 }), KeysRejection::FutureRevision);
-    let told: Vec<i64> = story.machine.view().changes_from(4).map(|change| change.mod_revision).collect();
+    let told: Vec<i64> = story.machine.view().changes_from(4).map(|change| change.mod_revision()).collect();
     assert_eq!(told, [4, 5], "whoever watches from there is told of the deletion");
 }
 

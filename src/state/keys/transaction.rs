@@ -4,6 +4,7 @@
 use super::budget::Budget;
 use super::range::KeyRange;
 use super::store::Keys;
+use super::version::Version;
 use crate::common::results::KeysRejection;
 use crate::common::wire::etcd::etcdserverpb::{
     compare::{CompareResult, CompareTarget, TargetUnion},
@@ -12,8 +13,6 @@ use crate::common::wire::etcd::etcdserverpb::{
     Compare, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RequestOp, ResponseHeader,
     ResponseOp, TxnRequest, TxnResponse,
 };
-use crate::common::wire::etcd::mvccpb::KeyValue;
-use bytes::Bytes;
 use std::cmp::Ordering;
 
 /// What a transaction comes to, as of the state before it.
@@ -50,7 +49,7 @@ impl Keys {
     /// # Errors
     /// If one of its ranges can't be read.
     pub fn look(&self, request: &TxnRequest) -> Result<TxnResponse, KeysRejection> {
-        self.clone().transact_within(request, &mut Budget::of_read())
+        self.clone().transact_within(request, &mut Budget::of_read(self))
     }
 
     fn header(&self) -> Option<ResponseHeader> {
@@ -83,9 +82,9 @@ impl Keys {
         let range = KeyRange::new(&compare.key, &compare.range_end);
         let mut keys = self.at(&range, None).peekable();
         if keys.peek().is_none() {
-            return compare.target != CompareTarget::Value as i32 && compares(compare, &KeyValue::default());
+            return compare.target != CompareTarget::Value as i32 && compares(compare, &Version::lowest());
         }
-        keys.all(|key| compares(compare, &key))
+        keys.all(|key| compares(compare, key))
     }
 
     /// Asks all that can refuse, of the state before.
@@ -100,6 +99,9 @@ impl Keys {
                 Step::Put(put) => {
                     if put.lease != 0 && self.lease(put.lease).is_none() {
                         return Err(KeysRejection::LeaseNotFound);
+                    }
+                    if self.is_lease_full(put.lease) && self.get(&put.key).is_none_or(|key| key.lease != put.lease) {
+                        return Err(KeysRejection::AnswerTooLarge);
                     }
                     if (put.ignore_value || put.ignore_lease) && self.get(&put.key).is_none() {
                         return Err(KeysRejection::KeyNotFound);
@@ -117,8 +119,8 @@ impl Keys {
         for step in &chosen.steps {
             let response = match step {
                 Step::Range(range) => Some(Response::ResponseRange(self.range_within(range, budget)?)),
-                Step::Put(put) => Some(Response::ResponsePut(self.carry_out_put(put))),
-                Step::Delete(delete) => Some(Response::ResponseDeleteRange(self.carry_out_delete(delete))),
+                Step::Put(put) => Some(Response::ResponsePut(self.carry_out_put(put, budget))),
+                Step::Delete(delete) => Some(Response::ResponseDeleteRange(self.carry_out_delete(delete, budget)?)),
                 Step::Nested(nested) => Some(Response::ResponseTxn(self.carry_out(nested, budget)?)),
                 Step::Nothing => None,
             };
@@ -127,31 +129,32 @@ impl Keys {
         Ok(TxnResponse { header: Some(ResponseHeader::default()), succeeded: chosen.succeeded, responses })
     }
 
-    fn carry_out_put(&mut self, request: &PutRequest) -> PutResponse {
-        let before = self.get(&request.key).cloned();
-        let (value, lease) = match &before {
-            Some(before) => (
-                if request.ignore_value { &before.value } else { &request.value },
-                if request.ignore_lease { before.lease } else { request.lease },
-            ),
-            None => (&request.value, request.lease),
-        };
-        self.put(&request.key, value, lease);
-        let prev_kv = before.filter(|_| request.prev_kv).map(|before| KeyValue::clone(&before));
-        PutResponse { header: self.header(), prev_kv }
+    fn carry_out_put(&mut self, request: &PutRequest, budget: &mut Budget) -> PutResponse {
+        budget.put();
+        let newest = self.newest(&request.key).cloned();
+        let before = newest.as_ref().filter(|newest| !newest.is_deletion());
+        let value = before.filter(|_| request.ignore_value).map_or(&request.value[..], Version::value);
+        let lease = before.filter(|_| request.ignore_lease).map_or(request.lease, Version::lease);
+        self.put(&request.key, value, lease, newest.clone());
+        PutResponse { header: self.header(), prev_kv: before.filter(|_| request.prev_kv).map(Version::to_wire) }
     }
 
-    fn carry_out_delete(&mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
-        let range = KeyRange::new(&request.key, &request.range_end);
-        let found: Vec<_> = self.at(&range, None).collect();
-        found.iter().for_each(|key| self.delete(&key.key));
-        let told = found.iter().filter(|_| request.prev_kv);
-        let prev_kvs = told.map(|key| KeyValue::clone(key)).collect();
-        DeleteRangeResponse { header: self.header(), deleted: found.len() as i64, prev_kvs }
+    fn carry_out_delete(
+        &mut self,
+        request: &DeleteRangeRequest,
+        budget: &mut Budget,
+    ) -> Result<DeleteRangeResponse, KeysRejection> {
+        let found = KeyRange::new(&request.key, &request.range_end).select(&self.live);
+        let deleted = found.len();
+        budget.delete(deleted)?;
+        let found: Vec<Version> = found.cloned().collect();
+        let prev_kvs = found.iter().filter(|_| request.prev_kv).map(Version::to_wire).collect();
+        found.into_iter().for_each(|live| self.delete(live));
+        Ok(DeleteRangeResponse { header: self.header(), deleted: deleted as i64, prev_kvs })
     }
 }
 
-fn compares(compare: &Compare, key: &KeyValue) -> bool {
+fn compares(compare: &Compare, key: &Version) -> bool {
     // What is not given is zero, and so is what is given for another target.
     let given = |target: CompareTarget| match (target, &compare.target_union) {
         (CompareTarget::Version, Some(TargetUnion::Version(number)))
@@ -161,13 +164,13 @@ fn compares(compare: &Compare, key: &KeyValue) -> bool {
         _ => 0,
     };
     let ordering = match CompareTarget::try_from(compare.target) {
-        Ok(target @ CompareTarget::Version) => key.version.cmp(&given(target)),
-        Ok(target @ CompareTarget::Create) => key.create_revision.cmp(&given(target)),
-        Ok(target @ CompareTarget::Mod) => key.mod_revision.cmp(&given(target)),
-        Ok(target @ CompareTarget::Lease) => key.lease.cmp(&given(target)),
+        Ok(target @ CompareTarget::Version) => key.number().cmp(&given(target)),
+        Ok(target @ CompareTarget::Create) => key.create_revision().cmp(&given(target)),
+        Ok(target @ CompareTarget::Mod) => key.mod_revision().cmp(&given(target)),
+        Ok(target @ CompareTarget::Lease) => key.lease().cmp(&given(target)),
         Ok(CompareTarget::Value) => match &compare.target_union {
-            Some(TargetUnion::Value(value)) => key.value.cmp(value),
-            _ => key.value.cmp(&Bytes::new()),
+            Some(TargetUnion::Value(value)) => key.value().cmp(&value[..]),
+            _ => key.value().len().cmp(&0),
         },
         Err(_) => Ordering::Equal,
     };

@@ -109,7 +109,7 @@ fn a_consumer_is_told_the_same_in_a_commit_and_a_fetch_of_offsets_with_two_excep
         (service(denied(Kind::Group)), [30; 3]),
         (service(denied(Kind::Topic)), [29; 3]),
         (GroupError::TooLarge, [81, 28, 81]),
-        (GroupError::Full, [81, 28, 81]),
+        (GroupError::Full(1), [81, 28, 81]),
         (service(Cause::Overloaded(String::new())), [15, 15, 16]),
     ] {
         assert_eq!(

@@ -22,7 +22,7 @@ use super::{Cause, Service, ServiceError};
 use crate::client::Leader;
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, Offset};
-use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use crate::common::limits::{CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
 use crate::common::results::Rejection;
 use crate::state::catalog::{Topic, TopicKind};
 use crate::state::consumers::machine::BOUND_OF_BYTES;
@@ -63,10 +63,10 @@ pub enum GroupError {
     #[error("the group's metadata is too large")]
     TooLarge,
     #[error(
-        "consumer groups and their committed offsets have reached the limit of {CONSUMERS_BYTES_MAX} bytes; delete \
+        "consumer groups and their committed offsets have reached the limit of {0} bytes; delete \
          unused groups with `balsa consumers delete`"
     )]
-    Full,
+    Full(u64),
     #[error(transparent)]
     Service(#[from] ServiceError),
 }
@@ -75,8 +75,8 @@ impl From<GroupError> for ServiceError {
     fn from(error: GroupError) -> ServiceError {
         match error {
             GroupError::Service(error) => error,
-            GroupError::Full => {
-                let rejection = Rejection::LimitReached { which: BOUND_OF_BYTES, limit: CONSUMERS_BYTES_MAX as u64 };
+            GroupError::Full(limit) => {
+                let rejection = Rejection::LimitReached { which: BOUND_OF_BYTES, limit };
                 Cause::Rejected { what: CONSUMERS.into(), rejection }.into()
             }
             GroupError::NotHere => Cause::NoLeader { what: CONSUMERS.into(), missing: Vec::new() }.into(),
@@ -326,11 +326,22 @@ impl Service {
             Err(GroupError::NotHere) => return Ok(Vec::new()),
             here => here?,
         };
-        let mut groups = self.in_shard(&here, |shard, consumers| {
-            let names: BTreeSet<&Arc<str>> = consumers.groups().map(|(name, _)| name).chain(shard.names()).collect();
-            names.into_iter().filter_map(|name| shard.describe(consumers, name)).collect::<Vec<_>>()
-        })?;
-        groups.retain(|group| self.may(Operation::Describe, Kind::Group, &group.name));
+        let mut names: BTreeSet<Arc<str>> = self.in_shard(&here, |shard, _| shard.names().cloned().collect())?;
+        let names = shard::walk(here.state.clone(), move |consumers| {
+            names.extend(consumers.groups().map(|(name, _)| name.clone()));
+            Vec::from_iter(names)
+        });
+        let (names, mut groups) = (names.await, Vec::new());
+        for (turn, names) in names.chunks(shard::GROUPS_PER_TURN).enumerate() {
+            if turn > 0 {
+                tokio::task::yield_now().await;
+            }
+            let visible: Vec<_> =
+                names.iter().filter(|name| self.may(Operation::Describe, Kind::Group, name)).collect();
+            self.in_shard(&here, |shard, consumers| {
+                groups.extend(visible.into_iter().filter_map(|name| shard.describe(consumers, name)));
+            })?;
+        }
         Ok(groups)
     }
 

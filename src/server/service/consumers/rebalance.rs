@@ -492,12 +492,13 @@ impl Rebalance {
         match outcome {
             Ok(topics_below) => self.topics_below = topics_below,
             Err(error) => {
-                let why: fn() -> GroupError = match error {
+                let phase = self.phase;
+                let why = || match error {
                     // It would be the same with the next one.
-                    GroupError::Full => || GroupError::Full,
-                    GroupError::TooLarge => || GroupError::TooLarge,
-                    _ if self.phase == Phase::Storing => || GroupError::Rebalancing,
-                    _ => || GroupError::NotHere,
+                    GroupError::Full(limit) => GroupError::Full(limit),
+                    GroupError::TooLarge => GroupError::TooLarge,
+                    _ if phase == Phase::Storing => GroupError::Rebalancing,
+                    _ => GroupError::NotHere,
                 };
                 ids.iter().for_each(|id| self.member(id).refuse(why));
                 if self.phase == Phase::Storing {
@@ -653,7 +654,7 @@ impl Member {
         its.map(|(_, metadata)| metadata.clone()).unwrap_or_default()
     }
 
-    fn refuse(&mut self, why: fn() -> GroupError) {
+    fn refuse(&mut self, why: impl Fn() -> GroupError) {
         if let Some(joining) = self.joining.take() {
             let _ = joining.send(Err(why()));
         }

@@ -6,6 +6,7 @@
 use super::events::Event;
 use super::rebalance::{Phase, Rebalance, Reply};
 use super::{assigned, is_since, GroupDescription, GroupError, CONSUMERS};
+use crate::common::background;
 use crate::common::ids::{GroupId, TopicId};
 use crate::common::limits::COMMAND_BYTES_MAX;
 use crate::common::results::Rejection;
@@ -13,7 +14,8 @@ use crate::group::driver::{CommandError, Leadership};
 use crate::server::coordinator::{Loaded, Shard};
 use crate::server::service::{Cause, Service, ServiceError};
 use crate::state::catalog::{Catalog, TopicKind};
-use crate::state::consumers::{Consumers, ConsumersCommand, Generation, LEVEL_OF_BROUGHT};
+use crate::state::consumers::{Consumers, ConsumersCommand, Generation, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT};
+use crate::state::stepped::SteppedSnapshot;
 use crate::state::MachineView;
 use slog::{warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +32,11 @@ const LOOK_TICKS: u64 = 10;
 
 /// Events that wait for the next tick to be logged. More are dropped: clients decide how many there are.
 const EVENTS_MAX: usize = 1_024;
+
+/// A walk over a larger state runs on a background thread.
+const INLINE_WALK_BYTES_MAX: usize = 1 << 20;
+/// How many groups are listed before other tasks get a turn.
+pub(super) const GROUPS_PER_TURN: usize = 1_024;
 
 pub(super) type Here = Loaded<ConsumerGroups>;
 
@@ -122,7 +129,7 @@ impl ConsumerGroups {
     fn tick(&mut self, consumers: &Consumers, catalog: &Catalog, log: &Logger) -> Vec<(Arc<str>, Generation)> {
         self.ticks += 1;
         if self.ticks > self.quiet_until && std::mem::take(&mut self.is_full) {
-            warn!(log, "refusing consumer group requests"; "reason" => %GroupError::Full,
+            warn!(log, "refusing consumer group requests"; "reason" => %GroupError::Full(consumers.limit_bytes() as u64),
                 "advice" => "`balsa consumers list` shows the groups; see docs/limits.md#groups-of-consumers");
             self.quiet_until = self.ticks + WARN_TICKS;
         }
@@ -161,6 +168,17 @@ impl ConsumerGroups {
     }
 }
 
+/// Runs a function that visits all consumer groups.
+pub(super) async fn walk<T: Default + Send + 'static>(
+    consumers: Arc<Consumers>,
+    visit: impl FnOnce(&Consumers) -> T + Send + 'static,
+) -> T {
+    if consumers.bytes() <= INLINE_WALK_BYTES_MAX {
+        return visit(&consumers);
+    }
+    background::result_of(async move { visit(&consumers) }).await.unwrap_or_default()
+}
+
 impl Service {
     /// Lets time pass for the groups that this node coordinates. Runs until the node stops.
     pub async fn coordinate(self, log: Logger) {
@@ -175,6 +193,10 @@ impl Service {
         if here.state.transactions.active().next().is_some() {
             self.transactions().tick().await;
         }
+        if here.state.needs_higher_limit() && catalog.level() >= LEVEL_OF_RAISED_LIMIT {
+            // The next tick retries.
+            let _ = self.agree_on(here.leadership, ConsumersCommand::RaiseLimit).await;
+        }
         if ticks.is_multiple_of(CLEAR_TICKS) {
             // What fails is tried again a minute later.
             self.forget_deleted_topics(&here).await;
@@ -187,14 +209,19 @@ impl Service {
         if self.router.catalog().level() < LEVEL_OF_BROUGHT {
             return;
         }
-        for group in here.state.unused(self.clock.now()) {
+        let now = self.clock.now();
+        for group in walk(here.state.clone(), move |consumers| consumers.unused(now)).await {
             let _ = self.agree_on(here.leadership, ConsumersCommand::DeleteUnused { group }).await;
         }
     }
 
     async fn forget_deleted_topics(&self, here: &Here) {
-        let used: BTreeSet<TopicId> =
-            here.state.groups().flat_map(|(_, group)| group.offsets().map(|((topic, _), _)| *topic)).collect();
+        let used = walk(here.state.clone(), |consumers| {
+            let mut used = BTreeSet::new();
+            used.extend(consumers.groups().flat_map(|(_, group)| group.offsets().map(|((topic, _), _)| *topic)));
+            used
+        });
+        let used: BTreeSet<TopicId> = used.await;
         let catalog = self.router.catalog();
         let mut gone: Vec<TopicId> = used.into_iter().filter(|topic| catalog.topic_by_id(*topic).is_none()).collect();
         if gone.is_empty() {
@@ -314,9 +341,9 @@ impl Service {
         self.replicate_as(CONSUMERS, leadership, proposal).await.map_err(|cause| match cause {
             Cause::Rejected { rejection: Rejection::Conflict { .. }, .. } => GroupError::OtherGeneration,
             Cause::Rejected { rejection: Rejection::NotFound, .. } => GroupError::UnknownMember,
-            Cause::Rejected { rejection: Rejection::LimitReached { .. }, .. } => {
+            Cause::Rejected { rejection: Rejection::LimitReached { limit, .. }, .. } => {
                 self.consumer_groups.with(leadership, |shard| shard.is_full = true);
-                GroupError::Full
+                GroupError::Full(limit)
             }
             cause => ServiceError::from(cause).into(),
         })

@@ -382,7 +382,10 @@ async fn all_that_a_member_says_of_itself_is_agreed_on_and_described() {
 #[test]
 fn an_operator_is_told_whether_to_make_room_to_ask_again_or_to_ask_otherwise() {
     for (error, text) in [
-        (GroupError::Full, "the consumer offsets log: the limit of 16711680 bytes of consumer group state is reached"),
+        (
+            GroupError::Full(16_711_680),
+            "the consumer offsets log: the limit of 16711680 bytes of consumer group state is reached",
+        ),
         (
             GroupError::NotHere,
             "the consumer offsets log has no leader; an election may be under way; try again shortly",

@@ -12,7 +12,9 @@ const ROOM_BYTES: usize = 400;
 const DAY_MS: u64 = CONSUMERS_KEPT_MS / 7;
 
 fn with_room(bytes: usize) -> Story {
-    Story { machine: Consumers { bytes: CONSUMERS_BYTES_MAX - bytes, ..Consumers::default() }.into(), now: 1 }
+    let mut consumers = Consumers::default();
+    consumers.bytes = CONSUMERS_BYTES_MAX - bytes;
+    Story { machine: consumers.into(), now: 1 }
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Debug)]
@@ -122,6 +124,12 @@ fn groups_that_fill_the_room_to_the_last_byte_are_restored() {
     }
     let restored = ConsumersMachine::restore(&story.machine.snapshot());
     assert_eq!(restored.map(|machine| machine.snapshot_bytes()), Ok(CONSUMERS_BYTES_MAX));
+
+    assert!(story.commit(None, "", 5).is_err() && story.machine.view().needs_higher_limit());
+    assert_eq!(story.run(&ConsumersCommand::RaiseLimit), Ok(()));
+    assert_eq!(story.commit(None, "", 5), Ok(()));
+    let loaded = histories::loaded_from_chunks(&*story.machine.view(), None);
+    assert!(loaded.is_large && !loaded.needs_higher_limit());
 }
 
 #[test]

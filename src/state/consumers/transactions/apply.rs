@@ -2,11 +2,11 @@
 
 use super::{CoordinatorCommand, Holder, Phase, TopicPartition, Transactional, LAST_EPOCH};
 use crate::common::ids::ProducerId;
-use crate::common::limits::{CONSUMERS_BYTES_MAX, TRANSACTIONAL_IDS_BYTES_MAX, TRANSACTIONAL_ID_KEPT_MS};
+use crate::common::limits::{TRANSACTIONAL_IDS_BYTES_MAX, TRANSACTIONAL_ID_KEPT_MS, TRANSACTION_STATE_BYTES_MAX};
 use crate::common::results::Rejection;
 use crate::common::results::TransactionRejection::{Concurrent, Fenced, InvalidState, Stale, UnknownProducer};
 use crate::group::machine::EntryStamp;
-use crate::state::consumers::machine::BOUND_OF_TRANSACTIONAL_IDS;
+use crate::state::consumers::machine::{BOUND_OF_ONE_TRANSACTION, BOUND_OF_TRANSACTIONAL_IDS};
 use crate::state::consumers::{Consumers, OffsetCommit};
 use crate::state::partition::Decision;
 use crate::state::stepped::Decided;
@@ -14,6 +14,9 @@ use bytes::Bytes;
 use std::sync::Arc;
 
 type Identity = (ProducerId, u16);
+
+/// The most ids that one command evicts.
+const EVICTED_MAX: usize = 5_000;
 
 impl Consumers {
     pub(in crate::state::consumers) fn coordinate(
@@ -182,38 +185,36 @@ impl Consumers {
 
     /// Returns the transaction's number. It can fail only if the state grows.
     fn store(&mut self, id: &Arc<str>, state: Transactional) -> Result<u64, Rejection> {
+        if state.bytes(id) > TRANSACTION_STATE_BYTES_MAX {
+            let limit = TRANSACTION_STATE_BYTES_MAX as u64;
+            return Err(Rejection::LimitReached { which: BOUND_OF_ONE_TRANSACTION, limit });
+        }
         let number = state.number;
         self.set_transactional(id, Transactional { used: self.timestamp, ..state });
-        if self.bytes > CONSUMERS_BYTES_MAX {
-            self.make_room(self.bytes - CONSUMERS_BYTES_MAX, "")?;
+        if self.bytes > self.limit_bytes() {
+            self.make_room(self.bytes - self.limit_bytes(), "")?;
         }
         Ok(number)
     }
 
-    /// Makes space for a new id by evicting the longest idle ones. It frees an eighth, so that few commands pay for the search.
+    /// Makes space for a new id by evicting the longest idle ones. It frees up to an eighth, for transactions to grow into.
     fn evict_ids(&mut self, wanted: usize) -> Result<(), Rejection> {
-        let limit = TRANSACTIONAL_IDS_BYTES_MAX.min(CONSUMERS_BYTES_MAX - (self.bytes - self.transactions.bytes));
+        let limit = TRANSACTIONAL_IDS_BYTES_MAX.min(self.limit_bytes() - (self.bytes - self.transactions.bytes));
         if self.transactions.bytes + wanted <= limit {
             return Ok(());
         }
-        let is_idle = |it: &Transactional| {
-            !it.is_active() && self.timestamp.0.saturating_sub(it.used.0) >= TRANSACTIONAL_ID_KEPT_MS
-        };
-        let mut idle: Vec<_> =
-            self.transactions.iter().filter(|(_, it)| is_idle(it)).map(|(id, it)| (it.used, id.clone())).collect();
-        idle.sort_unstable();
-        for (_, id) in idle {
-            if self.transactions.bytes + wanted <= limit / 8 * 7 {
+        for _ in 0..EVICTED_MAX {
+            let Some((used, id)) = self.transactions.idle.first().map(|(oldest, ())| oldest.clone()) else { break };
+            let is_recent = self.timestamp.0.saturating_sub(used.0) < TRANSACTIONAL_ID_KEPT_MS;
+            if is_recent || self.transactions.bytes + wanted <= limit / 8 * 7 {
                 break;
             }
             self.remove_transactional(&id);
         }
-        match self.transactions.bytes + wanted <= TRANSACTIONAL_IDS_BYTES_MAX {
+        let most = if self.is_large { self.limit_bytes() / 2 } else { TRANSACTIONAL_IDS_BYTES_MAX };
+        match self.transactions.bytes + wanted <= most {
             true => Ok(()),
-            false => Err(Rejection::LimitReached {
-                which: BOUND_OF_TRANSACTIONAL_IDS,
-                limit: TRANSACTIONAL_IDS_BYTES_MAX as u64,
-            }),
+            false => Err(Rejection::LimitReached { which: BOUND_OF_TRANSACTIONAL_IDS, limit: most as u64 }),
         }
     }
 }

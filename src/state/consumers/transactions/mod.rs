@@ -76,6 +76,8 @@ pub struct TransactionalIds {
     all: SharedMap<Arc<str>, Arc<Transactional>>,
     /// Invariant: indexes exactly those that are open or ending.
     active: SharedMap<ProducerId, Arc<str>>,
+    /// The others, in the order of eviction.
+    idle: SharedMap<(TimestampMs, Arc<str>), ()>,
     /// Their share of `Consumers::bytes`.
     bytes: usize,
 }
@@ -112,7 +114,7 @@ impl TransactionalIds {
         self.all.is_empty()
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<Transactional>)> {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Arc<Transactional>)> {
         self.all.iter()
     }
 
@@ -151,15 +153,18 @@ impl Consumers {
         self.transactions.bytes += bytes;
         if state.is_active() {
             self.transactions.active.insert(state.producer, id.clone());
+        } else {
+            self.transactions.idle.insert((state.used, id.clone()), ());
         }
         self.transactions.all.insert(id.clone(), Arc::new(state));
     }
 
-    fn remove_transactional(&mut self, id: &str) {
+    fn remove_transactional(&mut self, id: &Arc<str>) {
         let Some(old) = self.transactions.all.remove(id) else { return };
         let bytes = old.bytes(id);
         self.bytes -= bytes;
         self.transactions.bytes -= bytes;
         self.transactions.active.remove(&old.producer);
+        self.transactions.idle.remove(&(old.used, id.clone()));
     }
 }

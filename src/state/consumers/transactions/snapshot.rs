@@ -10,7 +10,7 @@
 //! Phases: 0 empty, 1 open, 2 aborting, 3 committing, 4 aborted, 5 committed.
 
 use super::command::*;
-use super::{Phase, Transactional, TransactionalIds, LAST_EPOCH};
+use super::{Phase, Transactional, LAST_EPOCH};
 use crate::common::ids::TimestampMs;
 use crate::common::limits::CONSUMERS_BYTES_MAX;
 use crate::state::codec::{ensure, put_numbers, put_option, put_text, text_len, DecodeError, Reader};
@@ -31,7 +31,7 @@ impl Transactional {
         text_len(id.len()) + ID_LEN + self.partitions.len() * PARTITION_LEN + pending + reserved
     }
 
-    fn encode(&self, into: &mut BytesMut) {
+    pub(crate) fn encode(&self, into: &mut BytesMut) {
         put_identity(into, (self.producer, self.epoch));
         into.put_u32_le(self.timeout_ms);
         put_numbers(into, [self.number, self.began.0, self.used.0, self.last_step, self.last_offsets_step]);
@@ -105,24 +105,12 @@ impl Phase {
     }
 }
 
-impl TransactionalIds {
-    pub(crate) fn encode(&self, into: &mut BytesMut) {
-        into.put_u32_le(self.all.len() as u32);
-        for (id, state) in self.iter() {
-            put_text(into, id);
-            state.encode(into);
-        }
-    }
-}
-
 impl Consumers {
-    pub(crate) fn decode_transactions(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-        for _ in 0..reader.count("transactional ids", CONSUMERS_BYTES_MAX, 1)? {
-            let id = read_name(reader)?;
-            let follows = self.transactions.all.last().is_none_or(|(last, _)| *last < id);
-            ensure(follows, || format!("transactional id {id:?} is out of order"))?;
-            self.set_transactional(&id, Transactional::decode(reader)?);
-        }
-        ensure(!self.transactions.is_empty(), || "it should have been encoded as an earlier version".into())
+    pub(crate) fn decode_transactional(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
+        let id = read_name(reader)?;
+        let follows = self.transactions.all.last().is_none_or(|(last, _)| *last < id);
+        ensure(follows, || format!("transactional id {id:?} is out of order"))?;
+        self.set_transactional(&id, Transactional::decode(reader)?);
+        Ok(())
     }
 }

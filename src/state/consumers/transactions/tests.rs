@@ -229,6 +229,8 @@ fn new_ids_evict_those_that_have_been_idle_longest_and_at_least_an_hour() {
     let ((mut story, _), name) = (Story::open(), |number: usize| format!("{number:0500}"));
     let count = (0..20_000).take_while(|number| story.init(&name(*number), None).is_ok()).count();
     assert!((TRANSACTIONAL_IDS_BYTES_MAX - 600..=TRANSACTIONAL_IDS_BYTES_MAX).contains(&story.machine.snapshot_bytes()));
+    story.edit(|it| it.is_large = true);
+    story.init(&name(count + 1), None).expect("the raised limit has space for more recent ids");
     story.now += TRANSACTIONAL_ID_KEPT_MS;
     story.init(&name(count), None).unwrap();
     let ids = &story.machine.view().transactions;

@@ -1,6 +1,7 @@
 //! Keys with little room, against a plain map: history may go for want of room, a key or a lease never.
 
 use super::*;
+use crate::state::keys::quota::Size;
 use crate::state::keys::store::{LEASE_BYTES, VERSION_BYTES};
 use crate::state::keys::Keys;
 use rand::{rngs::StdRng, Rng, SeedableRng};
@@ -10,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 const ROOM_BYTES: usize = 400;
 
 fn with_little_room() -> Story {
-    Story { machine: Keys { bytes: KEYS_BYTES_MAX - ROOM_BYTES, ..Keys::default() }.into(), ..Story::new() }
+    let live_size = Size { versions: 0, bytes: (KEYS_BYTES_MAX - ROOM_BYTES) as u64 };
+    Story { machine: Keys { live_size, ..Keys::default() }.into(), ..Story::new() }
 }
 
 #[derive(Clone, Default, PartialEq, Debug)]

@@ -58,6 +58,14 @@ fn a_range_is_sorted_before_it_is_cut_if_an_order_is_named() {
 }
 
 #[test]
+fn a_sorted_page_of_a_long_range_has_its_first_keys() {
+    let mut story = Story::new();
+    story.transact(('a'..='z').map(|key| put(&key.to_string(), if "cpz".contains(key) { "0" } else { "1" }, 0)));
+    let (sort_order, sort_target) = (SortOrder::Ascend as i32, SortTarget::Value as i32);
+    assert_eq!(listed(&story, RangeRequest { sort_order, sort_target, limit: 4, ..everything() }), "cpza+");
+}
+
+#[test]
 fn bounds_of_revisions_include_their_ends_and_come_before_the_limit() {
     let story = three_keys();
     assert_eq!(listed(&story, RangeRequest { min_mod_revision: 4, ..everything() }), "bc");
@@ -188,7 +196,7 @@ fn a_lease_is_granted_once_and_leases_end_at_revisions_of_their_own() {
     assert_eq!([7, 8].map(|id| story.done(&KeysCommand::LookAtLease { id }).0), [2_000, 10_000]);
     let leases = story.machine.view().leases().map(|(id, lease)| (id, lease.renewal)).collect();
     story.done(&KeysCommand::ExpireLeases { term: Term(1), leases });
-    let ended: Vec<i64> = story.machine.view().changes_from(7).map(|change| change.mod_revision).collect();
+    let ended: Vec<i64> = story.machine.view().changes_from(7).map(|change| change.mod_revision()).collect();
     assert_eq!(ended, [7, 8, 8]);
     assert_eq!(story.refused(&KeysCommand::RevokeLease { id: 7 }), KeysRejection::LeaseNotFound);
 }
@@ -304,7 +312,7 @@ fn a_range_whose_old_values_are_too_large_for_an_answer_is_not_deleted() {
 fn a_change_tells_what_was_there_only_if_it_is_asked_to() {
     for prev_kv in [false, true] {
         let mut story = three_keys();
-        let before = [b"a", b"b", b"c"].map(|key| story.machine.view().get(key).map(|it| (**it).clone()));
+        let before = [b"a", b"b", b"c"].map(|key| story.machine.view().get(key));
         let [a, b, c] = before.map(|key| key.filter(|_| prev_kv));
         let putting = Request::RequestPut(PutRequest { key: "a".into(), prev_kv, ..PutRequest::default() });
         let range = DeleteRangeRequest { key: "b".into(), range_end: "d".into(), prev_kv };

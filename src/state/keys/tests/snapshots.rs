@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::common::limits::KEYS_REQUEST_BYTES_MAX;
-use crate::common::wire::etcd::mvccpb::KeyValue;
 use crate::state::keys::command::LEASES_EXPIRED_MAX;
 use crate::state::keys::store::{LEASE_BYTES, VERSION_BYTES};
 use crate::state::keys::Keys;
@@ -11,10 +10,18 @@ use crate::state::keys::Keys;
 #[track_caller]
 pub(in crate::state::keys) fn assert_restored(machine: &KeysMachine) {
     let seen = |keys: &Keys| {
-        let numbers = (keys.revision, keys.compacted, keys.steps, keys.term, keys.bytes);
-        let live = Vec::from_iter(keys.live.values().map(|newest| newest.version.clone()));
-        let changes = Vec::from_iter(keys.changes_from(0).map(|change| (KeyValue::clone(change), keys.before(change))));
-        (numbers, live, changes, Vec::from_iter(keys.all_versions()), keys.leases.clone(), keys.leased.clone())
+        let numbers = (keys.revision, keys.compacted, keys.steps, keys.term, keys.used_bytes(), keys.live_bytes());
+        let live = Vec::from_iter(keys.live.iter().map(|(newest, ())| newest.to_wire()));
+        let changes = Vec::from_iter(keys.changes_from(0).map(|change| (change.to_wire(), keys.before(change))));
+        (
+            numbers,
+            live,
+            changes,
+            Vec::from_iter(keys.all_versions()),
+            keys.leases.clone(),
+            keys.renewals.clone(),
+            keys.leased.clone(),
+        )
     };
     let restored = KeysMachine::restore(&machine.snapshot()).expect("it is read");
     assert!(seen(&restored.view()) == seen(&machine.view()), "the keys are others behind their snapshot");

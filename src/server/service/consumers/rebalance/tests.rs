@@ -211,8 +211,8 @@ fn where_there_is_no_room_members_are_told_so() {
     let first = answered(story.join("")).unwrap();
     let place = story.sync(&first, &[("m1", "a")]);
     let stored = story.group.take_to_store().unwrap();
-    story.group.stored(1, stored.number, Err(GroupError::Full));
-    assert!(matches!(answered(place), Err(GroupError::Full)));
+    story.group.stored(1, stored.number, Err(GroupError::Full(1)));
+    assert!(matches!(answered(place), Err(GroupError::Full(_))));
 }
 
 #[test]

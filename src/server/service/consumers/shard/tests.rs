@@ -232,7 +232,7 @@ async fn the_log_says_once_a_minute_that_consumers_find_no_room() {
         story.node.driver().group(OFFSETS).agree(&commit(&format!("large-{number}"), topic, 200, &text));
     }
     let joined = story.join(request()).await.unwrap();
-    assert!(matches!(story.sync(&joined, vec![1; 1 << 20].into()).await, Err(GroupError::Full)));
+    assert!(matches!(story.sync(&joined, vec![1; 1 << 20].into()).await, Err(GroupError::Full(_))));
 
     let (log, catalog) = (&story.node.log, story.node.catalog());
     let warnings = |shard: &mut ConsumerGroups, ticks: u64| {
