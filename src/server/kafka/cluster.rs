@@ -18,7 +18,8 @@ use std::time::Duration;
 /// Kind of a key for which a coordinator is looked for: a group of consumers.
 const KEY_IS_GROUP: i8 = 0;
 const KEY_IS_TRANSACTIONAL_ID: i8 = 1;
-/// How long FindCoordinator waits for an election. franz-go fails its transaction if it finds no coordinator.
+/// How long FindCoordinator waits for an election. If franz-go finds no coordinator, a producer fails its transaction,
+/// and a consumer that is fetching its offsets loses its partitions.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Wrappers replace the library's name with their own.
@@ -227,7 +228,7 @@ impl Handlers {
     /// `key` is one that the caller may describe.
     async fn coordinator_for(&self, header: &Header, key_type: i8, key: Option<&str>) -> Result<Leader, Refusal> {
         let unsupported = |reason: String| (self.refuse(header, UNSUPPORTED_VERSION, &reason), reason);
-        if key_type == KEY_IS_TRANSACTIONAL_ID {
+        if matches!(key_type, KEY_IS_GROUP | KEY_IS_TRANSACTIONAL_ID) {
             self.service.wait_for_coordinator(ELECTION_TIMEOUT).await;
         }
         let found = match (key_type, key) {

@@ -20,6 +20,7 @@ use crate::server::hop::{Hop, A_NODE};
 use crate::server::service::Reservation;
 use bytes::Bytes;
 use futures::future::join_all;
+use futures::FutureExt;
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::io;
@@ -62,6 +63,7 @@ impl Others {
     async fn ask(&self, hop: &Hop, request: Vec<Bytes>) -> io::Result<Bytes> {
         let open = || self.open.lock().unwrap_or_else(PoisonError::into_inner);
         let kept = open().remove(&hop.node());
+        let kept = kept.and_then(|(mut connection, caller)| is_open(&mut connection).then_some((connection, caller)));
         let mut connection = match kept {
             Some((connection, caller)) if caller.as_deref() == hop.caller() => connection,
             _ => introduced(hop).await?,
@@ -70,6 +72,12 @@ impl Others {
         open().insert(hop.node(), (connection, hop.caller().map(str::to_owned)));
         Ok(answer)
     }
+}
+
+/// Whether an idle connection is still usable. After a restart of the other node it would fail the next request, and clients do
+/// not repeat every request.
+fn is_open(connection: &mut Stream) -> bool {
+    connection.read_u8().now_or_never().is_none()
 }
 
 async fn introduced(hop: &Hop) -> io::Result<Stream> {

@@ -6,6 +6,7 @@ use crate::common::ids::NodeId;
 use crate::server::arrival::Proof;
 use crate::server::kafka::{dialled, KafkaOptions};
 use crate::state::catalog::{CatalogCommand, TopicDefaults};
+use std::time::Duration;
 
 fn broker(node_id: i32) -> Broker {
     Broker { node_id, host: format!("127.0.0.{node_id}"), port: 1, rack: None }
@@ -207,6 +208,21 @@ async fn the_coordinator_is_named_for_each_group_that_the_user_may_describe() {
     let found = ann.ask_in(4, find(0)).await.coordinators;
     let found: Vec<_> = found.iter().map(|it| (&*it.key, it.error_code, it.node_id, &*it.host, it.port)).collect();
     assert_eq!(found, [("h", GROUP_AUTHORIZATION_FAILED, -1, "", -1), ("g", NONE, 2, "127.0.0.2", 1)]);
+}
+
+#[tokio::test]
+async fn a_search_for_the_coordinator_waits_for_its_election() {
+    for key_type in [0, 1] {
+        let node = ServingNode::among(2).await;
+        let (offsets, mut client) = (node.coordinate(), Client::of(&node));
+        node.driver().group(offsets).step_down(None);
+        client.send(FindCoordinatorRequest { key_type, coordinator_keys: texts(&["g"]), ..Default::default() }).await;
+        let early = tokio::time::timeout(Duration::from_millis(100), client.receive_bytes()).await;
+        assert!(early.is_err(), "key type {key_type} is answered before the election");
+        node.give_away(offsets, 2);
+        let found = client.receive::<FindCoordinatorRequest>().await.coordinators.remove(0);
+        assert_eq!((found.error_code, found.node_id), (NONE, 2), "key type {key_type}");
+    }
 }
 
 #[tokio::test]

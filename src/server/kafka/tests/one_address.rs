@@ -255,6 +255,29 @@ async fn an_older_node_is_asked_at_its_clients_port_and_told_to_pass_nothing_on(
     assert_eq!(produced(&response), [("t", 0, NOT_ENOUGH_REPLICAS, -1), ("t", 1, NONE, 0)], "it reaches nobody");
 }
 
+#[tokio::test]
+async fn no_request_is_lost_on_a_connection_that_the_other_node_has_closed() {
+    let story = Story::new().await;
+    // An older node is called at its client address, where this test relays each connection for one request.
+    let relay = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let client_address = relay.local_addr().unwrap().to_string().into();
+    let registered = NodeRegistration { client_address, ..registration(2, Level::NEWEST) };
+    story.node.change(CatalogCommand::RegisterNode(registered));
+    let mut client = story.client();
+    for connection in ["first", "second"] {
+        story.node.router.peers().set_level_of(NodeId(2), Level(2));
+        let relayed = async {
+            let (mut accepted, mut other) = (relay.accept().await.unwrap().0, Client::of(&story.other));
+            tokio::io::copy_bidirectional(&mut accepted, &mut other.stream).await
+        };
+        tokio::select! {
+            produced = client.produce("t", 1, small(1)) => assert_eq!(produced.error_code, NONE, "{connection}"),
+            ended = relayed => panic!("the {connection} connection ended early: {ended:?}"),
+        }
+        settle().await;
+    }
+}
+
 /// The other node has a majority confirm only the first fetch of a connection.
 #[tokio::test]
 async fn a_client_keeps_its_connection_to_the_other_node() {
