@@ -117,7 +117,7 @@ const PARTS: [Part; 13] = [
     },
     Part {
         name: "tables",
-        what: "Quix and Faust with state, while nodes are killed",
+        what: "Kafka programs with state or transactions, while nodes are killed",
         share: 0,
         run: Run::Test("outside", "scenarios::soak::"),
     },

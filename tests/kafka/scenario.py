@@ -31,7 +31,7 @@ def step(what):
     print(f"{time.monotonic() - BEGAN:5.1f} s: {what}", file=sys.stderr)
 
 
-def wait_for(what, condition):
+def wait_for(what, condition, poll_s=POLL_S):
     """Returns the first true result of the condition. Fails at once if a program exits by itself."""
     step(f"waiting for {what}")
     deadline = time.monotonic() + TIMEOUT_S
@@ -41,7 +41,7 @@ def wait_for(what, condition):
             for program in exited or Program.running:
                 print(f"--- {program.log}\n{program.log.read_text(errors='replace')[-4000:]}", file=sys.stderr)
             raise AssertionError(f"{'a program exited' if exited else 'timed out'} while waiting for {what}")
-        time.sleep(POLL_S)
+        time.sleep(poll_s)
     return result
 
 
@@ -151,21 +151,33 @@ def compact(*topics):
         assert len(balsa("read", topic)) < appended, f"{topic} still has all its {appended} records"
 
 
+def wait_until_healthy():
+    wait_for("a healthy cluster", lambda: subprocess.run([*BALSA, "status", "--check"], capture_output=True).returncode == 0)
+
+
+@contextlib.contextmanager
+def node_killed(node):
+    """Kills the node, and starts it again after the block."""
+
+    def request(action):
+        step(f"{action} node {node}")
+        print(action, node, flush=True)
+        assert sys.stdin.readline(), "the test is gone"
+
+    request("kill")
+    yield
+    request("start")
+
+
 @contextlib.contextmanager
 def leader_killed(topic, after=lambda: None):
     """Kills the leader of the topic's first partition, and starts it again after the block.
 
     `after` is called just before the kill, to start work that the kill interrupts.
     """
-
-    def request(action):
-        step(f"{action} node {node}, which led {topic}")
-        print(action, node, flush=True)
-        assert sys.stdin.readline(), "the test is gone"
-
-    wait_for("a healthy cluster", lambda: subprocess.run([*BALSA, "status", "--check"], capture_output=True).returncode == 0)
+    wait_until_healthy()
     node = partitions(topic)[0]["leader"]
+    step(f"node {node} leads {topic}")
     after()
-    request("kill")
-    yield
-    request("start")
+    with node_killed(node):
+        yield

@@ -14,8 +14,13 @@ async fn play(name: &str) {
 }
 
 async fn play_variant(name: &str, variant: Option<&str>) {
+    play_with(name, variant, "").await;
+}
+
+async fn play_with(name: &str, variant: Option<&str>, settings: &str) {
+    let settings = format!("create_topics = true\n{settings}");
     let _turn = TURNS.acquire().await.expect("it stays open");
-    let mut cluster = Cluster::start_with(&format!("kafka-{name}"), 3, "create_topics = true").await;
+    let mut cluster = Cluster::start_with(&format!("kafka-{name}"), 3, &settings).await;
     let log = cluster.scratch.0.join("scenario.log");
     let mut script = Command::new(in_repository(&format!("tests/kafka/{name}/run")))
         .arg(cluster.servers().join(","))
@@ -67,9 +72,9 @@ async fn distributed_connect_misses_no_row_though_workers_and_nodes_are_killed()
     play("connect").await;
 }
 
-/// Only `.ci/run all` runs these.
+/// Only `cargo campaign --only tables` runs these.
 mod soak {
-    use super::{play, play_variant};
+    use super::{play, play_variant, play_with};
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs kcat, Go, Maven, Node and Python; run: cargo test --test outside -- --ignored"]
@@ -85,8 +90,15 @@ mod soak {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs Go and Python; run: cargo test --test outside -- --ignored"]
-    async fn franz_go_passes_its_own_transaction_test() {
-        play("franz-go").await;
+    async fn franz_go_passes_its_own_transaction_test_through_kills() {
+        play_with("franz-go", None, "one_address = true").await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "needs C++, Maven, Python and RapidJSON; run: cargo test --test outside -- --ignored"]
+    async fn librdkafka_passes_its_own_transaction_tests_through_kills() {
+        play_with("librdkafka-kills", None, "topic_partitions = 4").await;
+        play_with("librdkafka-kills", Some("one-address"), "topic_partitions = 4\none_address = true").await;
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
