@@ -297,11 +297,11 @@ fn each_bound_is_known_by_its_own_number() {
 #[test]
 fn a_snapshot_of_a_later_version_is_refused_by_that_name() {
     for (kind, version, refusal) in [
-        (TopicKind::Keys, 2, "snapshot of keys: version 2 is not supported; the supported version is 1"),
+        (TopicKind::Keys, 3, "snapshot of keys: version 3 is not supported; the newest supported version is 2"),
         (
             TopicKind::Consumers,
-            4,
-            "snapshot of consumers: version 4 is not supported; the newest supported version is 3",
+            5,
+            "snapshot of consumers: version 5 is not supported; the newest supported version is 4",
         ),
     ] {
         let mut snapshot = Machine::initial_partition(GroupId(1), kind, 0).to_vec();
