@@ -51,8 +51,8 @@ pub use consumers::{ConsumerGroup, GroupMember, GroupPosition};
 pub(crate) use error::check_partition;
 pub use error::{ClientError, Outcome, Reason};
 pub use keys::{
-    Campaign, Condition, Is, KeyEntry, KeyEvent, KeyRange, KeyWatch, Keys, KeysRead, Lease, Lock, LockOptions,
-    Operation, Outcome as KeyOutcome, Transacted, Transaction,
+    Campaign, Condition, Is, KeyEntry, KeyEvent, KeyPages, KeyRange, KeyWatch, Keys, KeysQuota, KeysRead, Lease, Lock,
+    LockOptions, Operation, Outcome as KeyOutcome, Transacted, Transaction,
 };
 pub(crate) use nodes::{JoinAnswer, JoinRequest};
 pub use nodes::{Layout, NodeEntry, NodeMark, PlannedMove, PlannedMoves};
@@ -74,7 +74,7 @@ pub use verify::{
 use crate::batch;
 use crate::common::backoff::Backoff;
 use crate::common::ids::{Digest, Offset, Term, TimestampMs};
-use crate::common::limits::REQUEST_BYTES_MAX;
+use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use crate::common::tls::Connector;
 use crate::common::wire::{cluster_client::ClusterClient, log_client::LogClient, producers_client::ProducersClient};
 use crate::common::wire::{
@@ -578,5 +578,7 @@ impl Receipt {
 
 /// The client of the service that holds records, with room for its batches.
 fn log_client(channel: Channel) -> LogClient<Channel> {
-    LogClient::new(channel).max_decoding_message_size(REQUEST_BYTES_MAX).max_encoding_message_size(REQUEST_BYTES_MAX)
+    LogClient::new(channel)
+        .max_decoding_message_size(RECORDS_MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(RECORDS_MESSAGE_BYTES_MAX)
 }

@@ -33,7 +33,7 @@ pub(super) use entrance::Etcd;
 pub(super) use gateway::Gateway;
 
 use crate::common::wire::etcd::etcdserverpb::ResponseHeader;
-use crate::server::service::{KeysAt, LocalKeys, Reserved, Service};
+use crate::server::service::{KeysAt, LocalKeys, Reserved, ResponseSize, Service};
 use errors::{to_status, NO_LEADER};
 use feed::Feed;
 use std::sync::{Arc, Mutex, Weak};
@@ -57,6 +57,12 @@ impl EtcdService {
             KeysAt::Here(keys) => Ok(keys),
             KeysAt::There(..) => Err(NO_LEADER.into()),
         }
+    }
+}
+
+impl<M: prost::Message> ResponseSize for M {
+    fn encoded_bytes(&self) -> usize {
+        self.encoded_len()
     }
 }
 

@@ -5,9 +5,10 @@ use crate::client::{CatalogChange, NodeStatus, PartitionStatus};
 use crate::common::access::Operation;
 use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, Revision, TimestampMs};
 use crate::common::telemetry::chain;
-use crate::common::wire;
+use crate::common::wire::{self, cluster_client::ClusterClient};
+use crate::server::hop::is_passed_on;
 use crate::server::rpc::Reply;
-use crate::server::service::{Problem, VerifyAnswer, VerifyRequest};
+use crate::server::service::{KeysAt, Problem, VerifyAnswer, VerifyRequest};
 use crate::server::survey::{survey, Survey};
 use futures::stream::BoxStream;
 use futures::StreamExt;
@@ -52,23 +53,47 @@ impl wire::cluster_server::Cluster for GrpcService {
 
     async fn ping(&self, _: Request<wire::PingRequest>) -> Reply<wire::PingResponse> {
         let pong = self.service.pong()?;
-        Ok(Response::new(wire::PingResponse { clock_ms: pong.clock.0, last_backup_ms: pong.last_backup.0 }))
+        let (clock_ms, last_backup_ms) = (pong.clock.0, pong.last_backup.0);
+        Ok(Response::new(wire::PingResponse { clock_ms, last_backup_ms, memory_bytes: pong.memory_bytes }))
+    }
+
+    async fn keys_quota(&self, request: Request<wire::KeysQuotaRequest>) -> Reply<wire::KeysUsage> {
+        let (is_forwarded, request) = (is_passed_on(&request), request.into_inner());
+        let keys = match self.service.keys(is_forwarded).await? {
+            KeysAt::Here(keys) => keys,
+            KeysAt::There(hop) => {
+                let call = |channel, request| async move { ClusterClient::new(channel).keys_quota(request).await };
+                return hop.call(request, call).await?;
+            }
+        };
+        let size = match request.bytes {
+            Some(bytes) => keys.set_quota(bytes, request.force).await?,
+            None => keys.size().await?,
+        };
+        Ok(Response::new(size.into()))
     }
 
     async fn verify(&self, request: Request<wire::VerifyRequest>) -> Reply<wire::VerifyResponse> {
         let request = request.into_inner();
         let wire::VerifyRequest { topic, partition, after_index, through_index, .. } = request;
-        let group = match topic.is_empty() {
-            true => GroupId::CATALOG,
-            false => self.service.target_in_cluster(Operation::Describe, &topic, partition).await?.group(),
-        };
+        let group = self.service.group_to_verify(&topic, partition).await?;
+        if let Some(wire::SnapshotPosition { index, position }) = request.snapshot {
+            let range = self.service.verify_snapshot(group, (LogIndex(index), position)).await?;
+            return Ok(Response::new(wire::VerifyResponse {
+                bytes: range.bytes,
+                damage: range.damage.map(|reason| wire::VerifyDamage { reason, next_after_index: 0 }),
+                snapshot: range.next.map(|(index, position)| wire::SnapshotPosition { index: index.0, position }),
+                ..Default::default()
+            }));
+        }
         let known = Digest::from_slice(&request.after_hash).map(|chain| (Offset(request.after_tail), chain));
         // No log is that long; the entry behind it must have an index.
         let after = LogIndex(after_index.min(u64::MAX - 1));
         let wanted = VerifyRequest { after, through: LogIndex(through_index), known };
         let answer = verified(self.service.verify(group, wanted).await?);
         let state_differs_at = self.service.verdict_on(group).await.map_or(0, |verdict| verdict.index.0.max(1));
-        Ok(Response::new(wire::VerifyResponse { state_differs_at, ..answer }))
+        let large_states = if topic.is_empty() { self.service.large_states() } else { Vec::new() };
+        Ok(Response::new(wire::VerifyResponse { state_differs_at, large_states, ..answer }))
     }
 
     async fn copy_log(&self, request: Request<wire::CopyLogRequest>) -> Reply<wire::CopyLogResponse> {
@@ -94,7 +119,7 @@ impl wire::cluster_server::Cluster for GrpcService {
     }
 }
 
-fn status(Survey { status, problems, notes, tls, work }: Survey, local_only: bool) -> wire::StatusResponse {
+fn status(Survey { status, problems, notes, tls, work, keys }: Survey, local_only: bool) -> wire::StatusResponse {
     // Peers ask with `local_only`, and those of 0.3.0 recognize only their own sentences.
     let text = if local_only { Problem::to_legacy } else { Problem::to_string };
     wire::StatusResponse {
@@ -108,6 +133,7 @@ fn status(Survey { status, problems, notes, tls, work }: Survey, local_only: boo
         notes,
         tls,
         work,
+        keys,
     }
 }
 
@@ -160,8 +186,8 @@ fn verified(answer: VerifyAnswer) -> wire::VerifyResponse {
         records: sum.records,
         first_offset: Some(first.0),
         agreed_start: start.map(|start| start.0),
-        state_differs_at: 0,
         needed_index: needed_index.map(|index| index.0),
+        ..Default::default()
     }
 }
 

@@ -8,7 +8,7 @@ mod quota;
 mod scans;
 
 pub(super) use quota::EarlyWrites;
-pub use scans::Reserved;
+pub use scans::{Reserved, ResponseSize};
 
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;

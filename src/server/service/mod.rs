@@ -22,6 +22,7 @@ mod cluster_figures;
 mod compaction;
 mod consume;
 pub mod consumers;
+mod consumers_summary;
 mod copy;
 mod defaults;
 mod epochs;
@@ -30,6 +31,7 @@ mod figures;
 mod internal;
 mod key_figures;
 mod keys;
+mod large;
 mod last_backup;
 mod leaders;
 mod memory;
@@ -53,6 +55,7 @@ mod tests;
 mod timestamps;
 mod topics;
 pub mod transactions;
+mod unpacking;
 mod verify;
 mod watch;
 
@@ -66,7 +69,7 @@ pub use defaults::{command_for, defaults_text};
 pub use error::{Cause, ServiceError};
 pub use figures::{Figures, PartitionFigures, StoredTopic};
 pub use key_figures::KeysSize;
-pub use keys::{KeysAt, LocalKeys};
+pub use keys::{KeysAt, LocalKeys, Reserved, ResponseSize};
 pub use memory::Reservation;
 pub use named_figures::{NamedFigures, TopicHere};
 pub use peer_figures::PeerTiming;
@@ -84,7 +87,7 @@ pub use verify::{VerifyAnswer, VerifyDamage, VerifyRequest};
 
 use crate::common::clock::Clock;
 use crate::common::ids::GroupId;
-use crate::common::limits::{APPENDS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX};
+use crate::common::limits::{APPENDS_HELD_BYTES_MAX, KEYS_HELD_BYTES_MAX, READS_HELD_BYTES_MAX};
 use crate::common::metrics::Metrics;
 use crate::common::watch as value;
 use crate::server::coordinator::Coordinator;
@@ -93,7 +96,7 @@ use crate::server::router::Router;
 use access::{Caller, Guard};
 use consumers::ConsumerGroups;
 use copy::CopyPace;
-use keys::CaughtUp;
+use keys::{CaughtUp, EarlyWrites};
 use memory::MemoryBudget;
 use named_figures::Ledger;
 use produce::{InFlight, ProducerIds};
@@ -128,6 +131,7 @@ pub struct Shared {
     router: Router,
     request_room: MemoryBudget,
     read_room: MemoryBudget,
+    large: large::LargeBudgets,
     verify_pace: VerifyPace,
     copy_pace: CopyPace,
     /// Draws secrets, topics' ids, and partitions for records without a key.
@@ -140,6 +144,9 @@ pub struct Shared {
     consumer_groups: Coordinator<ConsumerGroups>,
     unfinished_transactions: Coordinator<transactions::Unfinished>,
     keys_caught_up: CaughtUp,
+    early_key_writes: EarlyWrites,
+    key_scan_room: MemoryBudget,
+    key_response_room: MemoryBudget,
     /// Scrapes take turns: older numbers behind newer ones would look like a restart.
     ledger: tokio::sync::Mutex<Ledger>,
     recent_events: Mutex<recent_events::RecentEvents>,
@@ -169,6 +176,7 @@ impl Service {
             unfinished_transactions: Coordinator::new(router.clone()),
             router,
             request_room: MemoryBudget::new(APPENDS_HELD_BYTES_MAX, "pending requests"),
+            large: large::LargeBudgets::default(),
             read_room: MemoryBudget::new(READS_HELD_BYTES_MAX, "responses that clients have not read"),
             verify_pace: VerifyPace::default(),
             copy_pace: CopyPace::default(),
@@ -178,6 +186,9 @@ impl Service {
             producer_ids: ProducerIds::default(),
             produced: InFlight::default(),
             keys_caught_up: CaughtUp::default(),
+            early_key_writes: EarlyWrites::default(),
+            key_scan_room: MemoryBudget::new(KEYS_HELD_BYTES_MAX, "long reads of keys"),
+            key_response_room: MemoryBudget::new(KEYS_HELD_BYTES_MAX, "keys that clients have not read"),
             ledger: Default::default(),
             recent_events: Default::default(),
             last_backup: Default::default(),

@@ -13,6 +13,11 @@ const VISIT_BYTES: usize = 160;
 /// Smaller responses are encoded on the network threads, and reserve no memory.
 const LARGE_RESPONSE_BYTES: usize = 4 * READ_RESPONSE_BYTES_MAX;
 
+/// Implemented by the protocol, which knows the encoding.
+pub trait ResponseSize {
+    fn encoded_bytes(&self) -> usize;
+}
+
 /// A response, and the memory for encoding it if it is large.
 #[derive(Debug)]
 pub struct Reserved<T> {
@@ -33,7 +38,7 @@ impl LocalKeys {
     ///
     /// # Errors
     /// Those of the read; `Overloaded` if other reads keep the memory for too long.
-    pub async fn scan<T: prost::Message + 'static, E: Into<ServiceError> + 'static>(
+    pub async fn scan<T: ResponseSize + Send + 'static, E: Into<ServiceError> + 'static>(
         &self,
         visits: usize,
         read: impl FnOnce() -> Result<T, E> + Send + 'static,
@@ -41,11 +46,11 @@ impl LocalKeys {
         let read = move || -> Result<T, ServiceError> { read().map_err(Into::into) };
         let (response, bytes, _working) = if visits <= KEYS_INLINE_VISITS_MAX {
             let response = read()?;
-            let bytes = response.encoded_len();
+            let bytes = response.encoded_bytes();
             (response, bytes, None)
         } else {
             let working = self.reserve_scan(visits.saturating_mul(VISIT_BYTES)).await?;
-            let measured = async move { (read().map(|response| (response.encoded_len(), response)), working) };
+            let measured = async move { (read().map(|response| (response.encoded_bytes(), response)), working) };
             let (read, working) = background::result_of(measured).await.ok_or(Cause::ShuttingDown)?;
             let (bytes, response) = read?;
             (response, bytes, Some(working))
