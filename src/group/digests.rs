@@ -21,6 +21,8 @@ pub const LEVEL_OF_DIGESTS: Level = Level(3);
 const MILESTONE_ENTRIES: u64 = if cfg!(madsim) { 64 } else { 1 << 18 };
 /// So is the first entry in each such stretch of the log's time.
 const MILESTONE_LOG_MS: u64 = if cfg!(madsim) { 1_000 } else { 10_000 };
+/// Above this size, a state is hashed half as often with each doubling.
+const HASHED_OFTEN_BYTES_MAX: usize = if cfg!(madsim) { 16 << 10 } else { 64 << 20 };
 /// Milestones that a replica remembers, for those that lag.
 const ROUNDS_KEPT: usize = 4;
 
@@ -41,6 +43,23 @@ pub(super) struct Milestone<S> {
 }
 
 impl<S: StateMachine> Replica<S> {
+    /// The factor by which the intervals between hashes grow. It depends only on the state, so that all replicas choose the
+    /// same milestones.
+    pub(super) fn hash_spacing(&self) -> u64 {
+        match self.machine.is_large() {
+            true => self.machine.snapshot_bytes().div_ceil(HASHED_OFTEN_BYTES_MAX).next_power_of_two() as u64,
+            false => 1,
+        }
+    }
+
+    /// Whether the applied entry is a milestone. `before` is the log's time at the previous one.
+    pub(super) fn is_at_milestone(&self, before: TimestampMs) -> bool {
+        let (shift, index) = (self.hash_spacing().trailing_zeros(), self.applied.index.0);
+        let slowed = |time: TimestampMs| TimestampMs(time.0 >> shift);
+        let index = LogIndex(if index.trailing_zeros() >= shift { index >> shift } else { 1 });
+        is_milestone(self.options.group, index, slowed(before), slowed(self.applied.timestamp))
+    }
+
     /// The applied state. `None` if there is no replica to compare it with, or if it is the initial state: a replica
     /// added to a group that took over a log starts with a state that the group never had.
     pub(super) fn milestone_now(&self) -> Option<Milestone<S>> {

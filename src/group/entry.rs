@@ -8,7 +8,9 @@
 //! ```
 
 use crate::common::ids::TimestampMs;
-use crate::common::limits::{ENTRY_BYTES_MAX, ENTRY_COALESCED_BYTES_MAX, ENTRY_COMMANDS_MAX, KEYS_COMMAND_BYTES_MAX};
+use crate::common::limits::{
+    ENTRY_BYTES_MAX, ENTRY_COALESCED_BYTES_MAX, ENTRY_COMMANDS_MAX, PARTITION_COMMAND_BYTES_MAX,
+};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 const VERSION: u8 = 1;
@@ -18,7 +20,7 @@ pub const HEADER_LEN: usize = 1 + 3 + 8 + 4;
 /// Bytes before each command.
 pub const COMMAND_HEADER_LEN: usize = 4;
 
-const _: () = assert!(HEADER_LEN + COMMAND_HEADER_LEN + KEYS_COMMAND_BYTES_MAX <= ENTRY_BYTES_MAX);
+const _: () = assert!(HEADER_LEN + COMMAND_HEADER_LEN + PARTITION_COMMAND_BYTES_MAX <= ENTRY_BYTES_MAX);
 
 /// A decoded payload.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -217,7 +219,7 @@ mod tests {
     #[test]
     fn what_is_put_together_fits_an_entry() {
         let mut builder = CommandsBuilder::default();
-        assert!(builder.has_room(KEYS_COMMAND_BYTES_MAX), "one alone may be larger than others together");
+        assert!(builder.has_room(PARTITION_COMMAND_BYTES_MAX), "one alone may be larger than others together");
         while builder.has_room(0) {
             builder.push(|_| ());
         }

@@ -40,6 +40,10 @@ pub enum JobDone {
     Captured { owner: Owner, base: Box<Base>, state: Result<StateFile, JournalError> },
     /// A snapshot that a peer sent was read.
     Restored { owner: Owner, restored: Box<Restored> },
+    /// The snapshot file for this base index is durable.
+    SnapshotWritten { owner: Owner, index: LogIndex, done: Result<(), SegmentsError> },
+    /// The transfer of a snapshot file has ended; the box contains a `Transferred`.
+    Transferred { owner: Owner, transferred: Box<dyn std::any::Any + Send> },
     /// Frames were written and synced.
     Flushed { owner: Owner, done: FlushDone },
     /// The segments were reset after an installed snapshot.
@@ -79,6 +83,8 @@ impl JobDone {
         match self {
             JobDone::Captured { owner, .. }
             | JobDone::Restored { owner, .. }
+            | JobDone::SnapshotWritten { owner, .. }
+            | JobDone::Transferred { owner, .. }
             | JobDone::Flushed { owner, .. }
             | JobDone::Reset { owner, .. }
             | JobDone::Shortened { owner, .. }
@@ -99,8 +105,9 @@ impl JobDone {
 
     /// Whether the job may have created files, possibly in a directory that was removed meanwhile.
     pub(super) fn may_make_files(&self) -> bool {
-        use JobDone::{Exchanged, Flushed, Repaired, Reset, Shortened};
+        use JobDone::{Exchanged, Flushed, Repaired, Reset, Shortened, SnapshotWritten, Transferred};
         matches!(self, Flushed { .. } | Reset { .. } | Shortened { .. } | Repaired { .. } | Exchanged { .. })
+            || matches!(self, SnapshotWritten { .. } | Transferred { .. })
     }
 }
 
@@ -132,6 +139,10 @@ pub(super) fn reset(owner: Owner, job: ResetJob) -> Job {
 
 pub(super) fn drop_files(owner: Owner, job: DropJob) -> Job {
     Box::pin(async move { JobDone::Dropped { owner, done: job.run().await } })
+}
+
+pub(super) fn drop_snapshots(owner: Owner, job: BoxFuture<'static, Result<(), SegmentsError>>) -> Job {
+    Box::pin(async move { JobDone::Dropped { owner, done: job.await } })
 }
 
 pub(super) fn remove_dir(disk: &dyn Disk, dir: &Path) -> Job {

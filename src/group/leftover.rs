@@ -2,35 +2,42 @@
 //!
 //! Segments hold only committed entries. So a recovery can continue with them if no replica has more. The entries after them
 //! are in the journal that the node had before it was rebuilt, if that is intact: an older copy of a directory has such a one.
+//!
+//! A large state is not loaded here, because a peer is waiting for the answer.
 
+use super::entry;
 use super::host::{dir_name, replica_of_dir};
 use super::jobs::JobDone;
 use super::machine::StateMachine;
 use super::quarantine::verdicts_beside;
 use super::rebuild::{LogEnd, Rebuilding};
-use crate::common::ids::{Digest, GroupId, LogIndex, NodeId, Offset, ReplicaId};
+use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::peers::Asked;
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use crate::storage::journal::{former_dir, Journal, Recovered, RecoveredGroup};
-use crate::storage::segments::inspect::segments_in;
-use crate::storage::segments::{SegmentSource, Segments, SegmentsError};
+use crate::storage::segments::inspect::{inspect_snapshot, segments_in};
+use crate::storage::segments::{snapshot_path, SegmentSource, Segments, SegmentsError};
 use futures::future::{BoxFuture, FutureExt, Shared, WeakShared};
-use raft::eraftpb::Entry;
+use raft::eraftpb::{Entry, EntryType};
 use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// So much of a snapshot file is verified before its log is offered to a recovery.
+const SNAPSHOT_CHECKED_BYTES: u64 = 256 << 20;
 
 /// The log in such segments. Only the newest file was read to its end.
 pub struct LeftoverLog {
     /// Oldest first, each with its last entry.
     pub files: Vec<(PathBuf, LogIndex)>,
-    /// The hash chain after the last file.
-    pub chain: Digest,
+    /// The base after the last file.
+    pub after_files: Base,
     /// The entries after the files, from the former journal.
     pub rest: Vec<Entry>,
     /// What the log amounts to before the first file, and after the last entry.
     pub begins: Base,
+    /// For a large state, its tail and chain may be those of `after_files`.
     pub ends: Base,
     /// The tail after the entries that are known to be committed.
     pub agreed: Offset,
@@ -74,6 +81,7 @@ impl LeftoverLog {
         let mut names = segments_in(disk, dir).await?;
         names.sort();
         let mut found: Option<LeftoverLog> = None;
+        let mut has_snapshot = false;
         for (_, path) in names.into_iter().rev() {
             let Some(source) = unless_damaged(SegmentSource::open(disk, &path, group).await)? else {
                 match found {
@@ -87,13 +95,42 @@ impl LeftoverLog {
                     log.files.insert(0, (path, log.begins.index));
                     log.begins = source.base;
                 }
-                None => found = LeftoverLog::of_newest::<S>(source).await?,
+                None if source.base.has_state() => found = LeftoverLog::of_newest::<S>(source).await?,
+                None => found = LeftoverLog::of_newest_large(source, group).await?,
+            }
+            if let Some(log) = found.as_ref().filter(|_| !has_snapshot) {
+                has_snapshot = log.begins_with_snapshot(disk).await?;
             }
             if starts_log {
                 break;
             }
         }
-        Ok(found.filter(|log| Segments::has_files(&log.ends)))
+        Ok(found.filter(|log| has_snapshot && Segments::has_files(&log.ends)))
+    }
+
+    async fn begins_with_snapshot(&self, disk: &dyn Disk) -> Result<bool, SegmentsError> {
+        let Some((first, _)) = self.files.first().filter(|_| !self.begins.has_state()) else { return Ok(true) };
+        let found = inspect_snapshot(disk, &snapshot_path(first), &self.begins, SNAPSHOT_CHECKED_BYTES).await?;
+        Ok(found.is_some_and(|found| found.damage.is_none()))
+    }
+
+    async fn of_newest_large(mut source: SegmentSource, group: GroupId) -> Result<Option<LeftoverLog>, SegmentsError> {
+        let mut ends = source.base.clone();
+        while let Some(frames) = unless_damaged(source.next(LogIndex(u64::MAX)).await)? {
+            if frames.iter().any(|stored| stored.advance(group, &mut ends).is_err()) {
+                return Ok(None);
+            }
+        }
+        let (files, after_files, agreed) = (vec![(source.path, ends.index)], ends.clone(), ends.tail);
+        Ok(Some(LeftoverLog {
+            files,
+            after_files,
+            rest: Vec::new(),
+            begins: source.base,
+            ends,
+            agreed,
+            has_readers: false,
+        }))
     }
 
     async fn of_newest<S: StateMachine>(mut source: SegmentSource) -> Result<Option<LeftoverLog>, SegmentsError> {
@@ -109,8 +146,8 @@ impl LeftoverLog {
 
     fn between<S: StateMachine>(begins: Base, log: &Rebuilding<S>) -> LeftoverLog {
         let (ends, has_readers) = (log.base(), log.machine().has_readers());
-        let (chain, agreed) = (ends.chain, ends.tail);
-        LeftoverLog { files: Vec::new(), chain, rest: Vec::new(), begins, ends, agreed, has_readers }
+        let (after_files, agreed) = (ends.clone(), ends.tail);
+        LeftoverLog { files: Vec::new(), after_files, rest: Vec::new(), begins, ends, agreed, has_readers }
     }
 
     /// The log of a replica that had written no segments.
@@ -122,8 +159,11 @@ impl LeftoverLog {
 
     /// Adds the journal's later entries, if its log passes through the end of this one. Any of them may have been acknowledged.
     fn extend<S: StateMachine>(&mut self, stored: &RecoveredGroup) -> Option<()> {
-        let mut log = Rebuilding::<S>::begin(&stored.base).ok()?;
         let (known, rest) = stored.entries.split_at(stored.entries.partition_point(|it| it.index <= self.ends.index.0));
+        if !stored.base.has_state() {
+            return self.extend_large(&stored.base, known, rest);
+        }
+        let mut log = Rebuilding::<S>::begin(&stored.base).ok()?;
         known.iter().try_for_each(|entry| log.commit(entry).map(drop)).ok()?;
         if (log.at().index, log.at().chain) != (self.ends.index, self.ends.chain) {
             return None;
@@ -136,6 +176,19 @@ impl LeftoverLog {
             }
         }
         (self.rest, self.ends, self.agreed) = (rest.to_vec(), log.base(), agreed);
+        Some(())
+    }
+
+    /// The same without a state. Journal and segments belong to one replica, so index and term identify an entry.
+    fn extend_large(&mut self, base: &Base, known: &[Entry], rest: &[Entry]) -> Option<()> {
+        let place = |it: &Entry| (LogIndex(it.index), Term(it.term));
+        if known.last().map_or((base.index, base.term), place) != (self.ends.index, self.ends.term) {
+            return None;
+        }
+        (self.ends.index, self.ends.term) = place(rest.last()?);
+        let commands = rest.iter().filter(|it| it.entry_type() == EntryType::EntryNormal);
+        let times = commands.filter_map(|it| Some(entry::decode(&it.data)?.timestamp));
+        (self.ends.timestamp, self.rest) = (times.fold(self.ends.timestamp, Ord::max), rest.to_vec());
         Some(())
     }
 

@@ -217,6 +217,11 @@ impl LogView {
         self.oldest = Some(Box::new(Snapshot { data: data.freeze(), metadata: Some(Box::new(metadata)) }));
     }
 
+    /// Raft asks for a base again when it next needs one.
+    pub(super) fn forget_base(&mut self) {
+        self.oldest = None;
+    }
+
     /// No base can be had now.
     pub(super) fn base_unavailable(&mut self) {
         self.wanted.get_mut().base_open = false;

@@ -7,6 +7,7 @@ use crate::common::ids::{Digest, LogIndex, Offset, Term, TimestampMs};
 use crate::common::level::Level;
 use crate::common::limits::COMMAND_BYTES_MAX;
 use crate::common::results::CommandResult;
+use crate::storage::journal::base::WITHOUT_STATE;
 use crate::storage::segments::Needed;
 use bytes::Bytes;
 
@@ -59,10 +60,26 @@ pub trait Command {
     fn is_vital(command: &Bytes) -> bool;
 }
 
+/// The parts of a snapshot, in order.
+pub type Chunks<'a> = Box<dyn Iterator<Item = Bytes> + Send + 'a>;
+
+/// Builds a state from the chunks of its snapshot. It keeps no reference to a chunk.
+pub trait Loader<S>: Send {
+    /// Takes the next chunk.
+    ///
+    /// # Errors
+    /// What is wrong with it.
+    fn feed(&mut self, chunk: &Bytes) -> Result<(), String>;
+
+    /// # Errors
+    /// If chunks are missing, or the state is inconsistent.
+    fn finish(self: Box<Self>) -> Result<S, String>;
+}
+
 /// A deterministic state machine, replicated by a group.
 ///
 /// Clones are cheap where the state can be large: its snapshot is made from one, aside.
-pub trait StateMachine: Clone + Sized + Send + 'static {
+pub trait StateMachine: Clone + Sized + Send + Sync + 'static {
     /// What others on this node may see of the state; published after each turn in which something was applied. Cheap
     /// to clone.
     type View: Clone + Send + Sync + 'static;
@@ -102,8 +119,31 @@ pub trait StateMachine: Clone + Sized + Send + 'static {
         stored
     }
 
-    /// The whole state in bytes; equal states give equal bytes. At most `SNAPSHOT_BYTES_MAX`.
+    /// The whole state in bytes; equal states give equal bytes. At most `SNAPSHOT_BYTES_MAX` unless it is large.
     fn snapshot(&self) -> Bytes;
+
+    /// Whether the state is stored in [snapshot files](super::snapshot_file) instead of bases. Never reverts.
+    fn is_large(&self) -> bool {
+        false
+    }
+
+    /// What a base contains of the state.
+    fn base_state(&self) -> Bytes {
+        match self.is_large() {
+            true => Bytes::from_static(WITHOUT_STATE),
+            false => self.snapshot(),
+        }
+    }
+
+    /// The bytes of [`StateMachine::snapshot`], produced one chunk at a time.
+    fn chunks(&self) -> Chunks<'_> {
+        Box::new(std::iter::once(self.snapshot()))
+    }
+
+    /// Reads the chunks of a large state, which may share memory with an `older` one. `None` if there are no large states.
+    fn loader(_older: Option<&Self>) -> Option<Box<dyn Loader<Self>>> {
+        None
+    }
 
     /// How many bytes that will be, about.
     fn snapshot_bytes(&self) -> usize;
@@ -131,7 +171,9 @@ pub trait StateMachine: Clone + Sized + Send + 'static {
 
     /// A digest of the state; equal on all replicas at equal index, whichever version of the program they run.
     fn digest(&self) -> Digest {
-        Digest(*blake3::hash(&self.snapshot()).as_bytes())
+        let mut hasher = blake3::Hasher::new();
+        self.chunks().for_each(|chunk| _ = hasher.update(&chunk));
+        Digest(*hasher.finalize().as_bytes())
     }
 
     /// What others may see now.

@@ -22,6 +22,7 @@
 //! | [`entry`] | the bytes of an entry |
 //! | [`replay`] | recomputes an earlier state |
 //! | [`rebuild`] | applies and extends a log without a replica |
+//! | [`snapshot_file`], `transfer` | write, load and fetch large states |
 //! | [`repair`] | repairs a damaged segment |
 //! | [`digests`], [`evidence`] | diverged replicas are detected and quarantined |
 //! | [`machine`] | what a state machine owes the group |
@@ -58,8 +59,10 @@ pub mod rebuild;
 pub mod repair;
 pub mod replay;
 pub mod replica;
+pub mod snapshot_file;
 pub mod status;
 pub mod terms;
+mod transfer;
 mod turn;
 
 #[cfg(test)]

@@ -32,6 +32,12 @@ impl<S: StateMachine> Rebuilding<S> {
         Ok(Rebuilding::with(Replay::begin(base)?, base))
     }
 
+    /// Begins at `base`, whose state is `machine`.
+    #[must_use]
+    pub fn of(machine: S, base: &Base) -> Rebuilding<S> {
+        Rebuilding::with(Replay { machine, conf_state: base.conf_state.clone() }, base)
+    }
+
     fn with(replay: Replay<S>, base: &Base) -> Rebuilding<S> {
         Rebuilding { replay, at: Base { state: Bytes::new(), conf_state: ConfState::default(), ..base.clone() } }
     }
@@ -50,7 +56,7 @@ impl<S: StateMachine> Rebuilding<S> {
     /// All that the log amounts to.
     #[must_use]
     pub fn base(&self) -> Base {
-        Base { state: self.machine().snapshot(), conf_state: self.replay.conf_state.clone(), ..self.at.clone() }
+        Base { state: self.machine().base_state(), conf_state: self.replay.conf_state.clone(), ..self.at.clone() }
     }
 
     /// Whether the hash chain leads from the last entry to this frame.
@@ -206,6 +212,17 @@ impl<S: StateMachine> Remains<S> {
             true => Base { conf_state: self.applied.replay.conf_state.clone(), ..self.applied.at.clone() },
             false => self.applied.base(),
         }
+    }
+
+    /// The base and the state after all entries.
+    ///
+    /// # Errors
+    /// As [`Rebuilding::commit`].
+    pub fn final_state(mut self) -> Result<(Base, S), String> {
+        for entry in &self.rest {
+            self.applied.commit(entry)?;
+        }
+        Ok((self.applied.base(), self.applied.replay.machine))
     }
 
     /// What all entries amount to. The replica's files begin after `index` and `tail`.

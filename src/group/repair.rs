@@ -3,13 +3,14 @@
 
 use super::jobs::{Job, JobDone, Owner};
 use super::machine::StateMachine;
+use super::membership;
 use super::rebuild::{LogEnd, Remains};
 use super::replay::Replay;
 use crate::common::ids::{GroupId, LogIndex, NodeId};
 use crate::peers::{Asked, Piece};
 use crate::storage::journal::base::Base;
 use crate::storage::segments::{
-    ColdFrames, ExchangeJob, HistoryTo, RepairError, RepairJob, Repaired, Scrubbing, SegmentsError, Survey,
+    EntryKind, ExchangeJob, History, HistoryTo, RepairError, RepairJob, Repaired, Scrubbing, SegmentsError, Survey,
 };
 use bytes::{Bytes, BytesMut};
 use futures::future::BoxFuture;
@@ -56,10 +57,10 @@ pub(super) fn scrub(group: GroupId, first: LogIndex, piece: Scrubbing, bytes: us
     Box::pin(async move { JobDone::Scrubbed { group, first, done: piece.run(bytes).await } })
 }
 
-/// Answers a node that has lost these frames.
-pub(super) fn answer_frames(asked: Asked, read: ColdFrames) -> Job {
+/// Answers a node that lacks these frames, or this range of a snapshot file.
+pub(super) fn answer_read(asked: Asked, read: BoxFuture<'static, Result<Bytes, SegmentsError>>) -> Job {
     Box::pin(async move {
-        let (group, found) = (asked.group, read.run().await);
+        let (group, found) = (asked.group, read.await);
         let unreadable = found.as_ref().err().map(|error| error.file().to_path_buf());
         if let Ok(frames) = found {
             asked.answer(frames);
@@ -100,6 +101,9 @@ pub(super) fn answer_end<S: StateMachine>(
 /// Recomputes a state from an earlier one. `None` if that is impossible.
 async fn state_at<S: StateMachine>(to: &HistoryTo) -> Result<Option<Base>, SegmentsError> {
     let mut history = to.begin().await?;
+    if !history.base().has_state() {
+        return base_without_state(to, history).await.map(Some);
+    }
     let Ok(mut replay) = Replay::<S>::begin(history.base()) else { return Ok(None) };
     loop {
         let frames = to.next(&mut history).await?;
@@ -108,6 +112,20 @@ async fn state_at<S: StateMachine>(to: &HistoryTo) -> Result<Option<Base>, Segme
         }
         if frames.iter().any(|frame| replay.apply(frame).is_err()) {
             return Ok(None);
+        }
+    }
+}
+
+/// A large state stays large, so a later base needs only the configuration.
+async fn base_without_state(to: &HistoryTo, mut history: History) -> Result<Base, SegmentsError> {
+    let mut conf_state = history.base().conf_state.clone();
+    loop {
+        let frames = to.next(&mut history).await?;
+        if frames.is_empty() {
+            return Ok(Base { conf_state, ..history.base().clone() });
+        }
+        for change in frames.iter().filter(|frame| frame.kind == EntryKind::ConfChange) {
+            conf_state = membership::behind_change(&conf_state, &change.data);
         }
     }
 }

@@ -51,6 +51,6 @@ impl<S: StateMachine> Replay<S> {
     /// What the log amounts to now. `at` has the numbers of the last entry that was applied.
     pub fn end(self, at: &Base) -> Base {
         let Replay { machine, conf_state } = self;
-        Base { state: machine.snapshot(), tail: machine.tail(), conf_state, ..at.clone() }
+        Base { state: machine.base_state(), tail: machine.tail(), conf_state, ..at.clone() }
     }
 }

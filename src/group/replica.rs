@@ -120,9 +120,21 @@ impl<S: StateMachine> Replica<S> {
         kept_terms: Vec<(LogIndex, Term)>,
         log: Logger,
     ) -> Result<Replica<S>, ReplicaError> {
+        Replica::with_machine(options, recovered, None, kept_terms, log)
+    }
+
+    /// The same with the `loaded` state of the base, if the base does not contain it.
+    pub(super) fn with_machine(
+        options: ReplicaOptions,
+        recovered: RecoveredGroup,
+        loaded: Option<S>,
+        kept_terms: Vec<(LogIndex, Term)>,
+        log: Logger,
+    ) -> Result<Replica<S>, ReplicaError> {
         let RecoveredGroup { base, mut hard_state, entries, .. } = recovered;
         check_level::<S>(&base.state, options.level)?;
-        let machine = S::restore(&base.state).map_err(|reason| ReplicaError::State { index: base.index, reason })?;
+        let machine = loaded.map_or_else(|| S::restore(&base.state), Ok);
+        let machine = machine.map_err(|reason| ReplicaError::State { index: base.index, reason })?;
         let terms =
             TermRuns::from_runs(&kept_terms, base.index).ok_or(ReplicaError::Unusable("terms of kept entries"))?;
         if terms.term_of(base.index) != Some(base.term) || base.index == LogIndex::ZERO {
@@ -361,6 +373,19 @@ impl<S: StateMachine> Replica<S> {
         self.raw_node.mut_store().base_unavailable();
     }
 
+    /// A newer snapshot file replaces the one that followers were offered.
+    pub(super) fn forget_snapshot(&mut self) {
+        self.raw_node.mut_store().forget_base();
+    }
+
+    /// The base that a snapshot message offers, unless Raft would reject or ignore it.
+    pub(super) fn offered_base(&self, message: &Message) -> Option<Base> {
+        let raft = &self.raw_node.raft;
+        inbound::check(raft, message).ok()?;
+        let base = decode_snapshot(message.get_snapshot(), self.options.id).ok()?;
+        (message.term >= raft.term && base.index.0 > raft.raft_log.committed).then_some(base)
+    }
+
     /// Messages to replica `to` could not be sent.
     pub fn report_unreachable(&mut self, to: ReplicaId) {
         self.raw_node.report_unreachable(to.0);
@@ -382,7 +407,7 @@ impl<S: StateMachine> Replica<S> {
     /// What the log through the applied index amounts to, captured now.
     #[must_use]
     pub fn base(&self) -> Base {
-        Base { state: self.machine.snapshot(), ..self.base_but_state() }
+        Base { state: self.machine.base_state(), ..self.base_but_state() }
     }
 
     /// The same, whose state is still to be written down: that of [`Replica::machine`] as it is now.

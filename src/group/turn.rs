@@ -5,7 +5,6 @@
 //! for applying only when they are committed *and* locally durable, so a base never covers entries that are not on this
 //! disk.
 
-use super::digests::is_milestone;
 use super::effects::{Answer, Effects, ProposeError, Token, UnknownCommand};
 use super::entry;
 use super::machine::{Command, EntryStamp, StateMachine};
@@ -14,6 +13,7 @@ use super::proposals::{AppliedEntry, Batch, TokenWaiter};
 use super::replica::{Incoming, Replica};
 use crate::batch;
 use crate::common::ids::{LogIndex, ReplicaId, Term, TimestampMs};
+use crate::common::limits::SMALL_BYTES_MAX;
 use crate::common::results::{CommandResult, Rejection};
 use crate::storage::journal::GroupWrite;
 use crate::storage::segments::{EntryKind, Frame, Item};
@@ -23,8 +23,10 @@ use raft::eraftpb::{ConfChangeV2, Entry, EntryType, Message, MessageType};
 use raft::{ProgressState, Ready, StateRole, Storage};
 use slog::{info, warn};
 
-/// Appends that may be in flight to a follower, however large they are.
+/// Appends that may always be in flight to a follower.
 const INFLIGHT_MESSAGES_MIN: usize = 4;
+/// The same for large ones, of which four would overflow the peer's send queue.
+const INFLIGHT_LARGE_MESSAGES_MIN: usize = 2;
 /// Ticks after which an unanswered ReadIndex request is retried.
 const READ_RETRY_TICKS: u64 = 4;
 
@@ -313,7 +315,9 @@ impl<S: StateMachine> Replica<S> {
         contact.told = self.ticks;
         contact.append_bytes = (contact.append_bytes - contact.append_bytes / 8).max(bytes);
         let messages = (self.options.inflight_bytes / contact.append_bytes.max(1)) as usize;
-        let messages = messages.clamp(INFLIGHT_MESSAGES_MIN, self.options.inflight_messages_max);
+        let is_large = contact.append_bytes > SMALL_BYTES_MAX as u64;
+        let least = if is_large { INFLIGHT_LARGE_MESSAGES_MIN } else { INFLIGHT_MESSAGES_MIN };
+        let messages = messages.clamp(least, self.options.inflight_messages_max);
         if std::mem::replace(&mut contact.inflight_messages, messages) != messages {
             self.raw_node.raft.adjust_max_inflight_msgs(message.to, messages);
         }
@@ -367,7 +371,7 @@ impl<S: StateMachine> Replica<S> {
         self.applied.chain =
             batch::chain_next(self.applied.chain, index, term, first_offset, batch::digest(&entry.data));
         let (timestamp, chain) = (self.applied.timestamp, self.applied.chain);
-        if self.milestone.is_none() && is_milestone(self.options.group, index, time_before, timestamp) {
+        if self.milestone.is_none() && self.is_at_milestone(time_before) {
             self.milestone = self.milestone_now().map(Box::new);
         }
         let applied = AppliedEntry { index, term, timestamp, chain, results: &results, answers: &answers };

@@ -27,6 +27,8 @@ pub enum Piece {
     Frames { from: LogIndex, end: LogIndex },
     /// What the log amounts to behind an index.
     Base { index: LogIndex },
+    /// A range of the snapshot file for a base index. The other node decides how long it is.
+    Snapshot { index: LogIndex, position: u64 },
     /// How many bytes the log takes there, as eight bytes, the lowest first.
     Size,
     /// What all entries amount to there, committed or not: a `LogEnd`.
@@ -90,12 +92,14 @@ async fn ask(shared: &Shared, node: NodeId, group: GroupId, piece: Piece) -> Res
     let mut client = connect(&address, shared.tls.as_ref(), GREETING_TIMEOUT).await.map_err(|error| chain(&error))?;
     let (from, end) = match piece {
         Piece::Frames { from, end } => (from, end),
-        Piece::Base { index } => (index.next(), index.next()),
+        Piece::Base { index } | Piece::Snapshot { index, .. } => (index.next(), index.next()),
         Piece::Size => (PAST_ALL, PAST_ALL),
         Piece::End => (PAST_ALL_BUT_ONE, PAST_ALL_BUT_ONE),
     };
+    let snapshot_position = if let Piece::Snapshot { position, .. } = piece { Some(position) } else { None };
     let hello = Some(shared.hello(node));
-    let answer = client.fetch(wire::FetchRequest { hello, group: group.0, from: from.0, end: end.0 }).await;
+    let answer =
+        client.fetch(wire::FetchRequest { hello, group: group.0, from: from.0, end: end.0, snapshot_position }).await;
     let answer = answer.map_err(|status| status.message().to_owned())?.into_inner();
     let as_of = shared.directory.revision();
     check_answerer(&shared.me, answer.hello, node, incarnation, as_of).map_err(|error| error.to_string())?;
@@ -110,10 +114,11 @@ pub(super) async fn answer(
 ) -> Result<wire::FetchReply, Status> {
     let hello = shared.hello(caller(&shared, request.hello)?.0.node);
     let (from, end) = (LogIndex(request.from), LogIndex(request.end));
+    let index = LogIndex(from.0.saturating_sub(1));
     let piece = match from == end {
         true if end == PAST_ALL => Piece::Size,
         true if end == PAST_ALL_BUT_ONE => Piece::End,
-        true => Piece::Base { index: LogIndex(from.0.saturating_sub(1)) },
+        true => request.snapshot_position.map_or(Piece::Base { index }, |position| Piece::Snapshot { index, position }),
         false => Piece::Frames { from, end },
     };
     let (asked, answered) = Asked::new(GroupId(request.group), piece, turn);

@@ -141,7 +141,11 @@ async fn a_question_for_a_piece_keeps_its_meaning_and_reaches_the_driver_only_fr
     let (peers, mut events) = node().await;
     let ask = |node, (from, end)| {
         let turn = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
-        fetch::answer(peers.shared.clone(), turn, wire::FetchRequest { hello: Some(hello(node)), group: 5, from, end })
+        fetch::answer(
+            peers.shared.clone(),
+            turn,
+            wire::FetchRequest { hello: Some(hello(node)), group: 5, from, end, snapshot_position: None },
+        )
     };
     for (range, piece) in [
         ((7, 9), Piece::Frames { from: LogIndex(7), end: LogIndex(9) }),

@@ -10,15 +10,18 @@ use super::partition::{PartitionCommand, PartitionMachine, PartitionSettings, Pa
 use super::stepped::SteppedSnapshot;
 use crate::common::ids::{GroupId, Offset, TimestampMs};
 use crate::common::level::Level;
-use crate::group::machine::{Applied, Command, EntryStamp, StateMachine};
+use crate::group::machine::{Applied, Chunks, Command, EntryStamp, Loader, StateMachine};
+use crate::storage::journal::base::WITHOUT_STATE;
 use crate::storage::segments::Needed;
 use bytes::{BufMut, Bytes, BytesMut};
+use std::iter::once;
 use std::sync::Arc;
 
 const TAG_PARTITION: u8 = 1;
 const TAG_CATALOG: u8 = 2;
 const TAG_KEYS: u8 = 3;
 const TAG_CONSUMERS: u8 = 4;
+const LEVEL_OF_LARGE_STATES: Level = Level(4);
 
 /// The state machine of any group.
 #[derive(Clone, Debug)]
@@ -107,7 +110,7 @@ impl Command for Machine {
     }
 
     fn bytes_max(command: &Bytes) -> usize {
-        KeysCommand::bytes_max(command)
+        KeysCommand::bytes_max(command).max(PartitionCommand::bytes_max(command))
     }
 
     fn adds_data(command: &Bytes) -> bool {
@@ -141,6 +144,7 @@ impl StateMachine for Machine {
             Some(&TAG_CATALOG) => CatalogMachine::level_of_snapshot(&snapshot.slice(1..)),
             Some(&TAG_KEYS) => KeysMachine::level_of_snapshot(&snapshot.slice(1..)),
             Some(&TAG_CONSUMERS) => ConsumersMachine::level_of_snapshot(&snapshot.slice(1..)),
+            _ if snapshot == WITHOUT_STATE => LEVEL_OF_LARGE_STATES,
             _ => Level::FIRST,
         }
     }
@@ -211,6 +215,27 @@ impl StateMachine for Machine {
         into.freeze()
     }
 
+    fn is_large(&self) -> bool {
+        match self {
+            Machine::Partition(_) | Machine::Catalog(_) => false,
+            Machine::Keys(keys) => keys.is_large(),
+            Machine::Consumers(consumers) => consumers.is_large(),
+        }
+    }
+
+    fn chunks(&self) -> Chunks<'_> {
+        match self {
+            Machine::Partition(_) | Machine::Catalog(_) => Box::new(once(self.snapshot())),
+            Machine::Keys(keys) => Box::new(once(Bytes::from_static(&[TAG_KEYS])).chain(keys.chunks())),
+            Machine::Consumers(it) => Box::new(once(Bytes::from_static(&[TAG_CONSUMERS])).chain(it.chunks())),
+        }
+    }
+
+    fn loader(older: Option<&Machine>) -> Option<Box<dyn Loader<Machine>>> {
+        let older = older.map(Machine::view);
+        Some(Box::new(MachineLoader::BeforeTag(Box::new(older))))
+    }
+
     fn snapshot_bytes(&self) -> usize {
         match self {
             Machine::Partition(partition) => partition.snapshot_bytes(),
@@ -247,6 +272,7 @@ impl StateMachine for Machine {
             Some(&TAG_CATALOG) => CatalogMachine::restore(&snapshot.slice(1..)).map(Machine::Catalog),
             Some(&TAG_KEYS) => KeysMachine::restore(&snapshot.slice(1..)).map(Machine::Keys),
             Some(&TAG_CONSUMERS) => ConsumersMachine::restore(&snapshot.slice(1..)).map(Machine::Consumers),
+            _ if snapshot == WITHOUT_STATE => Err("the state is stored in a snapshot file".into()),
             Some(tag) => {
                 Err(format!("snapshot starts with tag {tag}; those from {TAG_PARTITION} to {TAG_CONSUMERS} are known"))
             }
@@ -260,6 +286,39 @@ impl StateMachine for Machine {
             Machine::Catalog(catalog) => MachineView::Catalog(catalog.view()),
             Machine::Keys(keys) => MachineView::Keys(keys.view()),
             Machine::Consumers(consumers) => MachineView::Consumers(consumers.view()),
+        }
+    }
+}
+
+/// The first chunk is the tag, which selects the loader of the others.
+enum MachineLoader {
+    BeforeTag(Box<Option<MachineView>>),
+    Keys(Box<dyn Loader<Keys>>),
+    Consumers(Box<dyn Loader<Consumers>>),
+}
+
+impl Loader<Machine> for MachineLoader {
+    fn feed(&mut self, chunk: &Bytes) -> Result<(), String> {
+        let older = match self {
+            MachineLoader::Keys(keys) => return keys.feed(chunk),
+            MachineLoader::Consumers(consumers) => return consumers.feed(chunk),
+            MachineLoader::BeforeTag(older) => older.take(),
+        };
+        *self = match chunk[..] {
+            [TAG_KEYS] => MachineLoader::Keys(Keys::loader(older.and_then(|it| it.keys().cloned()))),
+            [TAG_CONSUMERS] => {
+                MachineLoader::Consumers(Consumers::loader(older.and_then(|it| it.consumers().cloned())))
+            }
+            _ => return Err("the snapshot contains neither keys nor consumer groups".into()),
+        };
+        Ok(())
+    }
+
+    fn finish(self: Box<Self>) -> Result<Machine, String> {
+        match *self {
+            MachineLoader::BeforeTag(_) => Err("snapshot is empty".into()),
+            MachineLoader::Keys(keys) => Ok(Machine::Keys(keys.finish()?.into())),
+            MachineLoader::Consumers(consumers) => Ok(Machine::Consumers(consumers.finish()?.into())),
         }
     }
 }

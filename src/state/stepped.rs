@@ -9,13 +9,14 @@
 use super::codec::DecodeError;
 use crate::common::ids::Offset;
 use crate::common::level::Level;
+use crate::common::limits::SNAPSHOT_CHUNK_BYTES;
 use crate::common::results::{CommandResult, Rejection};
-use crate::group::machine::{Applied, Command, EntryStamp, StateMachine};
+use crate::group::machine::{Applied, Chunks, Command, EntryStamp, Loader, StateMachine};
 use bytes::{Bytes, BytesMut};
 use std::sync::Arc;
 
 /// Steps behind the newest one that the log keeps, some 10 MiB. Replicas that lag more are sent a snapshot.
-const STEPS_KEPT: u64 = 10_000;
+const STEPS_KEPT: u64 = if cfg!(madsim) { 50 } else { 10_000 };
 /// So much of a command takes another step.
 const STEP_BYTES: usize = 1 << 10;
 
@@ -38,6 +39,15 @@ pub trait SteppedSnapshot: Sized {
     /// # Errors
     /// If the bytes are none: see [`DecodeError`].
     fn decode(snapshot: &Bytes) -> Result<Self, DecodeError>;
+
+    /// See [`StateMachine::is_large`].
+    fn is_large(&self) -> bool;
+
+    /// The bytes that `encode` appends, in chunks that end with the first item that reaches `chunk_bytes`.
+    fn chunks(&self, chunk_bytes: usize) -> Chunks<'_>;
+
+    /// Reads those chunks. The new state may share equal parts with an `older` one.
+    fn loader(older: Option<Arc<Self>>) -> Box<dyn Loader<Self>>;
 
     /// Since which level there is such a form of snapshot.
     fn level_of(snapshot: &Bytes) -> Level;
@@ -128,6 +138,14 @@ impl<S: SteppedState> StateMachine for SteppedMachine<S> {
 
     fn snapshot_bytes(&self) -> usize {
         self.0.bytes()
+    }
+
+    fn is_large(&self) -> bool {
+        self.0.is_large()
+    }
+
+    fn chunks(&self) -> Chunks<'_> {
+        self.0.chunks(SNAPSHOT_CHUNK_BYTES)
     }
 
     fn has_readers(&self) -> bool {

@@ -1,15 +1,17 @@
 //! Serves ranges of a group's log to a backup, or to a group that replaces a lost one.
 
+use super::shell::DamageReports;
 use super::{CommandError, DriverHandle, DriverRequest};
 use crate::common::background;
 use crate::common::ids::{GroupId, LogIndex, Term};
 use crate::group::host::Hosted;
 use crate::group::machine::StateMachine;
-use crate::group::rebuild::LogEnd;
+use crate::group::rebuild::{LogEnd, Remains};
 use crate::storage::journal::base::Base;
 use crate::storage::segments::{BaseLocated, LocatedFrames, SegmentsError};
 use bytes::Bytes;
 use raft::eraftpb::Entry;
+use std::any::Any;
 use tokio::sync::oneshot;
 
 type Reply<T> = oneshot::Sender<T>;
@@ -18,9 +20,21 @@ type Reply<T> = oneshot::Sender<T>;
 pub enum CopyRequest {
     Oldest(Reply<Result<Base, SegmentsError>>),
     Agreed(Reply<Base>),
-    Frames { from: LogIndex, end: LogIndex, bytes_max: usize, reply: Reply<Result<Frames, SegmentsError>> },
+    Frames {
+        from: LogIndex,
+        end: LogIndex,
+        bytes_max: usize,
+        reply: Reply<Result<Frames, SegmentsError>>,
+    },
+    Snapshot {
+        index: LogIndex,
+        position: u64,
+        reply: Reply<Result<Option<Bytes>, SegmentsError>>,
+    },
     Rest(Reply<(LogIndex, Vec<Entry>)>),
     End(Reply<Result<LogEnd, String>>),
+    /// The reply is the replica's [`Remains`].
+    Remains(Reply<Box<dyn Any + Send>>),
     Terms(Reply<Vec<(LogIndex, Term)>>),
 }
 
@@ -32,7 +46,7 @@ pub enum Frames {
     NotYet,
 }
 
-pub(super) fn answer<S: StateMachine>(hosted: &Hosted<S>, request: CopyRequest) {
+pub(super) fn answer<S: StateMachine>(hosted: &Hosted<S>, request: CopyRequest, damage: DamageReports) {
     match request {
         CopyRequest::Oldest(reply) => match hosted.segments.oldest_base() {
             BaseLocated::Known(base) => drop(reply.send(Ok(*base))),
@@ -46,6 +60,17 @@ pub(super) fn answer<S: StateMachine>(hosted: &Hosted<S>, request: CopyRequest) 
             LocatedFrames::Absent if from < hosted.segments.first_index() => drop(reply.send(Ok(Frames::Trimmed))),
             LocatedFrames::Absent => drop(reply.send(Ok(Frames::NotYet))),
         },
+        CopyRequest::Snapshot { index, position, reply } => {
+            let Some(read) = hosted.segments.snapshot_range(index, position) else { return drop(reply.send(Ok(None))) };
+            let group = hosted.group;
+            tokio::spawn(async move {
+                let range = read.await;
+                if let Err(error) = &range {
+                    damage.is_mended(group, error.file()).await; // the replica writes a new file
+                }
+                drop(reply.send(range.map(Some)));
+            });
+        }
         CopyRequest::Agreed(reply) => {
             let remains = hosted.replica.remains();
             background::spawn(async move { drop(reply.send(remains.agreed())) });
@@ -59,6 +84,7 @@ pub(super) fn answer<S: StateMachine>(hosted: &Hosted<S>, request: CopyRequest) 
             let remains = hosted.replica.remains();
             let _ = reply.send((remains.applied(), remains.rest));
         }
+        CopyRequest::Remains(reply) => drop(reply.send(Box::new(hosted.replica.remains()))),
         CopyRequest::Terms(reply) => drop(reply.send(hosted.segments.term_runs())),
     }
 }
@@ -66,7 +92,7 @@ pub(super) fn answer<S: StateMachine>(hosted: &Hosted<S>, request: CopyRequest) 
 /// Each of these fails if the group is not hosted here.
 #[allow(clippy::missing_errors_doc)]
 impl<S: StateMachine> DriverHandle<S> {
-    /// What the oldest kept segment begins with.
+    /// What the oldest kept segment begins with; for a large state, the snapshot segment.
     pub async fn oldest_base(&self, group: GroupId) -> Result<Result<Base, SegmentsError>, CommandError> {
         self.copy(group, CopyRequest::Oldest).await
     }
@@ -86,6 +112,16 @@ impl<S: StateMachine> DriverHandle<S> {
         self.copy(group, |reply| CopyRequest::Frames { from, end, bytes_max, reply }).await
     }
 
+    /// A range of the snapshot file for a base index; `None` if there is no such file. Keeps the group's files for a while.
+    pub async fn snapshot_range(
+        &self,
+        group: GroupId,
+        index: LogIndex,
+        position: u64,
+    ) -> Result<Result<Option<Bytes>, SegmentsError>, CommandError> {
+        self.copy(group, |reply| CopyRequest::Snapshot { index, position, reply }).await
+    }
+
     /// The last applied entry, and the entries behind it.
     pub async fn rest(&self, group: GroupId) -> Result<(LogIndex, Vec<Entry>), CommandError> {
         self.copy(group, CopyRequest::Rest).await
@@ -101,6 +137,12 @@ impl<S: StateMachine> DriverHandle<S> {
         let (reply, answer) = oneshot::channel();
         self.request(group, DriverRequest::Leftover { group, reply }).await?;
         answer.await.map_err(|_| CommandError::ShuttingDown { handed_over: false })
+    }
+
+    /// The replica's state and its unapplied entries. The state shares its memory with the replica's.
+    pub async fn remains(&self, group: GroupId) -> Result<Remains<S>, CommandError> {
+        let remains = self.copy(group, CopyRequest::Remains).await?.downcast::<Remains<S>>();
+        remains.map(|remains| *remains).map_err(|_| CommandError::NotHosted(group))
     }
 
     /// The first index and the term of each run of kept entries; the first run begins right before them.

@@ -18,6 +18,7 @@ use crate::group::membership::MemberChange;
 use crate::group::moving::Membership;
 use crate::group::rebuild::LogEnd;
 use crate::group::replica::Role;
+use crate::group::snapshot_file::OpenedLog;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::{ReadBatch, Segments, SegmentsError, ToVerify, WalkAt};
 use bytes::Bytes;
@@ -233,7 +234,7 @@ pub enum DriverRequest {
         /// Where it starts.
         base: Base,
         /// Its log up to there, if that is on the disk already.
-        segments: Option<Box<Segments>>,
+        segments: Option<Box<OpenedLog>>,
     },
     /// Stop hosting a group for good, by the catalog's word.
     Remove {
@@ -549,7 +550,7 @@ impl<S: StateMachine> DriverHandle<S> {
         group: GroupId,
         id: ReplicaId,
         base: Base,
-        segments: Option<Segments>,
+        segments: Option<OpenedLog>,
     ) -> Result<(), CommandError> {
         let segments = segments.map(Box::new);
         self.of(group).command(DriverRequest::Host { group, id, base, segments }).await

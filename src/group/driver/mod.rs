@@ -523,8 +523,13 @@ impl<S: StateMachine> Driver<S> {
             },
             DriverRequest::Segments { group, look } => look(self.host.get(group).map(|hosted| &hosted.segments)),
             DriverRequest::Copy { group, wanted } => {
+                match wanted {
+                    copies::CopyRequest::Oldest(_) => self.host.hold_snapshot(group, None),
+                    copies::CopyRequest::Snapshot { index, .. } => self.host.hold_snapshot(group, Some(index)),
+                    _ => {}
+                }
                 if let Some(hosted) = self.host.get(group).filter(|hosted| !hosted.is_diverged()) {
-                    copies::answer(hosted, wanted);
+                    copies::answer(hosted, wanted, self.shell.damage_reports());
                 }
             }
             DriverRequest::Host { group, id, base, segments } => {

@@ -6,6 +6,7 @@ use crate::common::telemetry;
 use crate::group::host::{dir_name, HostError, HostOptions};
 use crate::group::machine::StateMachine;
 use crate::group::quarantine::{DivergenceKind, Quarantine};
+use crate::group::snapshot_file::OpenedLog;
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use crate::storage::journal::Recovered;
@@ -22,7 +23,7 @@ const OPENED_AT_ONCE: usize = 16;
 /// The segments of all groups that a journal recovered.
 #[derive(Default)]
 pub struct Opened {
-    pub intact: BTreeMap<GroupId, Segments>,
+    pub intact: BTreeMap<GroupId, OpenedLog>,
     /// The replicas that can't continue with what is there, each with the reason.
     pub damaged: BTreeMap<GroupId, String>,
 }
@@ -47,6 +48,9 @@ pub async fn open<S: StateMachine>(
     }
     let opening = recovered.groups.iter().map(|(group, state)| {
         let dir = options.groups_dir.join(dir_name(*group, state.generation));
+        if !state.base.has_state() {
+            info!(log, "loading a snapshot file"; "group" => %group);
+        }
         let options = SegmentsOptions { group: *group, ..options.segments };
         async move { (*group, open_segments::<S>(disk.clone(), dir, options, &state.base).await) }
     });
@@ -55,7 +59,7 @@ pub async fn open<S: StateMachine>(
     while let Some((group, segments)) = opening.next().await {
         match segments {
             Ok(segments) => {
-                log_report(group, &segments, log);
+                log_report(group, &segments.segments, log);
                 opened.intact.insert(group, segments);
             }
             Err(error) if replaces_alone && error.is_corruption() && group != GroupId::CATALOG => {
@@ -91,13 +95,16 @@ pub async fn open_segments<S: StateMachine>(
     dir: PathBuf,
     options: SegmentsOptions,
     base: &Base,
-) -> Result<Segments, HostError> {
+) -> Result<OpenedLog, HostError> {
     let group = options.group;
-    let opened = Segments::open(disk, dir, options, base).await;
+    let opened = Segments::open(disk.clone(), dir.clone(), options, base).await;
     let segments = opened.map_err(|source| HostError::Segments { group, source })?;
     match lacking::<S>(&segments, base) {
         Some(reason) => Err(HostError::Recovery { group, reason }),
-        None => Ok(segments),
+        None => {
+            let loaded = OpenedLog::load::<S>(&*disk, &dir, group, base, segments).await;
+            loaded.map_err(|source| HostError::Segments { group, source })
+        }
     }
 }
 

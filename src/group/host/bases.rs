@@ -32,8 +32,14 @@ impl<S: StateMachine> Hosted<S> {
         }
     }
 
+    /// The size of the state in a base.
     fn snapshot_bytes(&self) -> u64 {
-        self.replica.machine().snapshot_bytes() as u64
+        let machine = self.replica.machine();
+        if machine.is_large() {
+            0
+        } else {
+            machine.snapshot_bytes() as u64
+        }
     }
 
     /// Captures the group's state as of now; once the segments are synced through it, it becomes the group's base.
@@ -56,8 +62,8 @@ impl<S: StateMachine> Hosted<S> {
         self.moving_start = self.replica.machine().needed();
         let (machine, base) = (self.replica.machine(), self.replica.base_but_state());
         self.capturing = Some(base.index);
-        if machine.snapshot_bytes() < LARGE_SNAPSHOT_BYTES {
-            let state = machine.snapshot();
+        if self.snapshot_bytes() < LARGE_SNAPSHOT_BYTES as u64 {
+            let state = machine.base_state();
             self.captured(Box::new(Base { state, ..base }), node, shell);
         } else {
             shell.run_aside(jobs::capture(self.owner(), machine.clone(), base, node.options.states.clone()));
@@ -105,7 +111,7 @@ impl<S: StateMachine> Hosted<S> {
     /// Seals the active segment: where the log ends now or, if the state is large, where it will have ended when that
     /// is written down.
     pub(super) fn roll(&mut self, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
-        if self.replica.machine().snapshot_bytes() < LARGE_SNAPSHOT_BYTES && self.capturing.is_none() {
+        if self.snapshot_bytes() < LARGE_SNAPSHOT_BYTES as u64 && self.capturing.is_none() {
             self.segments.roll(self.replica.base());
         } else if !std::mem::replace(&mut self.roll_wanted, true) {
             self.move_base(node, shell);
@@ -172,6 +178,12 @@ impl<S: StateMachine> Hosted<S> {
     pub(super) fn trim(&mut self, shell: &mut impl Shell<Machine = S>) {
         let dropped = self.segments.drop_before(self.unless_held(self.durable_start));
         self.trimmed(dropped, shell);
+        if self.files_held_until.is_none() {
+            self.snapshots.sent.clear();
+        }
+        if let Some(job) = self.segments.drop_old_snapshots(&self.snapshots.sent) {
+            shell.run(jobs::drop_snapshots(self.owner(), job));
+        }
     }
 
     fn trimmed(&mut self, dropped: Option<DropJob>, shell: &mut impl Shell<Machine = S>) {
@@ -263,7 +275,7 @@ impl<S: StateMachine> Hosted<S> {
     /// Seals the active segment, so that a later replica can reuse all local data. Returns whether that is done and no
     /// write is in progress.
     pub(super) fn comes_to_rest(&mut self, node: &mut Common, shell: &mut impl Shell<Machine = S>) -> bool {
-        if !self.segments.rest() || self.is_moving() || self.reset_running {
+        if !self.segments.rest() || self.is_moving() || self.reset_running || self.snapshots.is_busy() {
             return false;
         }
         if self.segments.last_index() > self.segments.active_base() {

@@ -147,8 +147,9 @@ impl<S: StateMachine> Hosted<S> {
         self.compared.is_due = false;
         self.record_verdict(node, shell);
         let (applied, since) = self.compared.applied;
-        if node.tick < since + REST_TICKS || self.compared.is_hashing {
-            return self.look_at((since + REST_TICKS).max(node.tick + 1), node);
+        let rests_at = since + REST_TICKS * self.replica.hash_spacing();
+        if node.tick < rests_at || self.compared.is_hashing {
+            return self.look_at(rests_at.max(node.tick + 1), node);
         }
         match self.compared.rounds.newest().filter(|round| round.index == applied) {
             Some(round) => {

@@ -115,7 +115,12 @@ impl Healing {
 impl<S: StateMachine> Hosted<S> {
     /// A file of this group can't be read. One that is no part of its log any more is nobody's loss. Whether it is one.
     pub(super) fn suspect(&mut self, file: &Path, waiting: Option<oneshot::Sender<()>>, node: &mut Common) -> bool {
-        let Some(first) = self.segments.suspect(file) else { return false };
+        let is_needed = self.segments.restarts_from(file);
+        if is_needed {
+            self.snapshots.is_damaged = true;
+            node.dirty.push(self.group);
+        }
+        let Some(first) = self.segments.suspect(file) else { return is_needed };
         let damaged = node.healing.note(self.group, first);
         damaged.waiting.retain(|reader| !reader.is_canceled());
         // What can't be had now is refused at once.
@@ -280,7 +285,7 @@ impl<S: StateMachine> Host<S> {
 
     /// Another node has lost a piece of a group's log: it gets what is here of it.
     pub fn help(&mut self, asked: Asked, shell: &mut impl Shell<Machine = S>) {
-        let Some(hosted) = self.groups.get(&asked.group) else {
+        let Some(hosted) = self.groups.get_mut(&asked.group) else {
             if asked.piece == Piece::End {
                 let end = self.leftover_end(asked.group);
                 shell.run_aside(Box::pin(leftover::answer(asked, end)));
@@ -290,16 +295,22 @@ impl<S: StateMachine> Host<S> {
         match asked.piece {
             // The chain proves neither states nor results. An operator may still have a disputed log taken over.
             Piece::Frames { .. } | Piece::Base { .. } if hosted.is_fenced() => {}
-            Piece::Base { .. } if hosted.withholds_state(&self.node) => {}
+            Piece::Base { .. } | Piece::Snapshot { .. } if hosted.withholds_state(&self.node) => {}
             Piece::End if hosted.is_diverged() => {}
             Piece::End => {
                 shell.run_aside(repair::answer_end(asked, hosted.replica.remains(), hosted.segments.begins_after()))
             }
             Piece::Frames { from, end } => match hosted.segments.frames(from..end, PIECE_BYTES) {
                 LocatedFrames::Cached(frames) => asked.answer(frames),
-                LocatedFrames::Cold(read) => shell.run(repair::answer_frames(asked, read)),
+                LocatedFrames::Cold(read) => shell.run(repair::answer_read(asked, Box::pin(read.run()))),
                 LocatedFrames::Absent => {}
             },
+            Piece::Snapshot { index, position } => {
+                if let Some(read) = hosted.segments.snapshot_range(index, position) {
+                    self.hold_snapshot(asked.group, Some(index));
+                    shell.run(repair::answer_read(asked, read));
+                }
+            }
             Piece::Size => asked.answer(hosted.segments.bytes().to_le_bytes().to_vec().into()),
             Piece::Base { index } => {
                 // A node that lacks data which is trimmed here may start where this log starts.

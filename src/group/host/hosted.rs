@@ -2,6 +2,7 @@
 
 use super::comparing::Compared;
 use super::figures::Tally;
+use super::snapshots::Snapshots;
 use super::{Common, HostError, ReplicaMetrics, Shell, Volume};
 use crate::common::ids::{GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::group::effects::{Answer, Effects, Fetch, Token};
@@ -56,7 +57,7 @@ pub struct Hosted<S: StateMachine> {
     /// The log's agreed start as of the last durable base. Files are dropped by this one: after a crash the log starts
     /// there.
     pub(super) durable_start: Needed,
-    /// A backup is copying the log: no file is dropped before this tick, unless the disk is low.
+    /// A backup or a follower is copying the log: no file is dropped before this tick, unless the disk is low.
     pub(super) files_held_until: Option<u64>,
     /// The job that resets the segments is running.
     pub(super) reset_running: bool,
@@ -74,6 +75,7 @@ pub struct Hosted<S: StateMachine> {
     /// The tick since which a trim left room to give back.
     pub(super) reclaim_since: Option<u64>,
     pub(super) compared: Compared,
+    pub(super) snapshots: Snapshots<S>,
     /// The leader whose log lacks an entry that is committed here.
     pub(super) forked_from: Option<NodeId>,
 }
@@ -107,6 +109,7 @@ impl<S: StateMachine> Hosted<S> {
             start_seen: Offset::ZERO.into(),
             reclaim_since: None,
             compared: Compared::default(),
+            snapshots: Snapshots::new(),
             replica,
             segments,
         }
@@ -239,6 +242,7 @@ impl<S: StateMachine> Hosted<S> {
             }
         }
         self.note_applied(node, shell);
+        self.advance_snapshot(node, shell);
         self.move_base_if_worth_it(node, shell);
     }
 
@@ -323,6 +327,7 @@ impl<S: StateMachine> Hosted<S> {
     pub(super) fn job_done(&mut self, done: JobDone, node: &mut Common, shell: &mut impl Shell<Machine = S>) {
         match done {
             JobDone::Captured { base, state, .. } => self.captured_aside(base, state, node, shell),
+            JobDone::SnapshotWritten { index, done, .. } => self.snapshot_written(index, done, node, shell),
             JobDone::Flushed { done, .. } => self.flushed(done, node, shell),
             JobDone::Reset { done, .. } => self.reset_done(done, node, shell),
             JobDone::Shortened { done, .. } => self.shortened(done, node, shell),
@@ -332,7 +337,17 @@ impl<S: StateMachine> Hosted<S> {
                 }
             }
             JobDone::FetchedEntries { fetch, entries, .. } => match entries {
-                Ok(entries) => self.replica.entries_fetched(fetch, entries),
+                Ok(entries) => {
+                    // A follower that makes progress must not be overtaken by the next snapshot.
+                    let is_behind = |index: LogIndex| entries.first().is_some_and(|entry| entry.index <= index.0);
+                    if self.segments.snapshot_index().is_some_and(is_behind) {
+                        self.hold_files(node);
+                    }
+                    if let Some(first) = entries.first().filter(|_| self.has_learners()) {
+                        node.note_caught_up(first.data.len());
+                    }
+                    self.replica.entries_fetched(fetch, entries);
+                }
                 Err(error) => {
                     warn!(node.log, "cannot read entries for a follower"; "group" => %self.group, "reason" => %error,
                         "advice" => "damaged data is repaired from other nodes automatically; see \
@@ -342,6 +357,8 @@ impl<S: StateMachine> Hosted<S> {
                 }
             },
             JobDone::FetchedBase { base, .. } => match base {
+                // Its snapshot file was replaced during the read.
+                Ok(base) if Some(base.index) < self.segments.snapshot_index() => self.replica.base_unavailable(),
                 Ok(base) => self.replica.base_fetched(base),
                 Err(error) => {
                     warn!(node.log, "snapshot unavailable"; "group" => %self.group, "reason" => %error,
@@ -356,6 +373,7 @@ impl<S: StateMachine> Hosted<S> {
             JobDone::Hashed { round, .. } => return self.hashed(*round, node, shell),
             JobDone::VerdictRecorded { done, .. } => return self.verdict_recorded(done, node, shell),
             JobDone::Restored { .. }
+            | JobDone::Transferred { .. }
             | JobDone::VerdictsListed { .. }
             | JobDone::Scrubbed { .. }
             | JobDone::Unreadable { .. }

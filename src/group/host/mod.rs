@@ -11,6 +11,7 @@
 //! | `bases` | when a group's base moves, what is trimmed, how an installed snapshot replaces the segments |
 //! | `fitness` | who leads when nodes come and go, disks are slow or full, or the node stops |
 //! | `restoring` | where large snapshots are read |
+//! | `snapshots` | when snapshot files are written and fetched |
 //! | `roles` | how leader changes are logged |
 //! | `commits` | who waits for which group commit |
 //! | `throttle` | how fast new replicas catch up |
@@ -26,6 +27,7 @@ mod bases;
 mod commits;
 mod comparing;
 mod damaged;
+mod dir_names;
 mod error;
 mod figures;
 mod fitness;
@@ -35,11 +37,13 @@ mod reclaim;
 mod restoring;
 mod roles;
 mod scrubbing;
+mod snapshots;
 mod throttle;
 
 pub use commits::SyncState;
 pub use comparing::Differing;
 pub use damaged::DamagedReplica;
+pub use dir_names::{dir_name, replica_of_dir};
 pub use error::{CommandError, HostError};
 pub use figures::{ReplicaMetrics, Volume};
 pub use healing::{HealingCounts, LostRange};
@@ -59,6 +63,7 @@ use super::observe::Observed;
 use super::quiescence;
 use super::repair::Ask;
 use super::replica::{Replica, ReplicaError, ReplicaOptions};
+use super::snapshot_file::OpenedLog;
 use crate::common::ids::{GroupId, NodeId, ReplicaId, TimestampMs};
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
@@ -224,24 +229,6 @@ impl Common {
     }
 }
 
-/// What the directory of a replica's segments is called: a later one never finds the files of an earlier one.
-#[must_use]
-pub fn dir_name(group: GroupId, generation: u32) -> String {
-    if generation > 1 {
-        format!("{group}.{generation}")
-    } else {
-        group.to_string()
-    }
-}
-
-/// Which replica a directory's name stands for.
-#[must_use]
-pub fn replica_of_dir(name: &str) -> Option<(GroupId, u32)> {
-    let (group, generation) = name.split_once('.').unwrap_or((name, "1"));
-    let replica = (GroupId(group.parse().ok()?), generation.parse().ok()?);
-    Some(replica).filter(|(group, generation)| dir_name(*group, *generation) == name)
-}
-
 impl<S: StateMachine> Host<S> {
     /// A host without groups. `tombstones` has the last generation of each group's replicas that was removed from this
     /// node.
@@ -328,10 +315,10 @@ impl<S: StateMachine> Host<S> {
         group: GroupId,
         id: ReplicaId,
         state: RecoveredGroup,
-        segments: Segments,
+        segments: impl Into<OpenedLog>,
         shell: &mut impl Shell<Machine = S>,
     ) -> Result<(), HostError> {
-        self.bring_up(group, id, state, segments, false, shell)
+        self.bring_up(group, id, state, segments.into(), false, shell)
     }
 
     fn bring_up(
@@ -339,7 +326,7 @@ impl<S: StateMachine> Host<S> {
         group: GroupId,
         id: ReplicaId,
         state: RecoveredGroup,
-        segments: Segments,
+        OpenedLog { segments, machine }: OpenedLog,
         created: bool,
         shell: &mut impl Shell<Machine = S>,
     ) -> Result<(), HostError> {
@@ -349,7 +336,9 @@ impl<S: StateMachine> Host<S> {
         let damaged = segments.damaged().next().is_some();
         shell.observe(group, Observed::Opened { replica: id, recovered: &state, created, damaged });
         let log = self.node.log.new(o!("group" => group.0));
-        let replica = Replica::<S>::new(options, state, segments.term_runs(), log).map_err(|error| match error {
+        let machine = machine.and_then(|machine| machine.downcast::<S>().ok()).map(|machine| *machine);
+        let replica = Replica::with_machine(options, state, machine, segments.term_runs(), log);
+        let replica = replica.map_err(|error| match error {
             source @ ReplicaError::Newer { .. } => HostError::NewerState { group, source },
             error => HostError::Recovery { group, reason: error.to_string() },
         })?;
@@ -377,7 +366,7 @@ impl<S: StateMachine> Host<S> {
         group: GroupId,
         id: ReplicaId,
         base: Base,
-        segments: Option<Segments>,
+        segments: Option<OpenedLog>,
         shell: &mut impl Shell<Machine = S>,
     ) {
         let generation = id.generation();
@@ -386,7 +375,7 @@ impl<S: StateMachine> Host<S> {
             return;
         }
         let (dir, options) = (self.group_dir(group, generation), self.segments_options(group));
-        let created = || Segments::create(self.node.disk.clone(), dir, options, &base);
+        let created = || Segments::create(self.node.disk.clone(), dir, options, &base).into();
         let segments = segments.unwrap_or_else(created);
         let hard_state = HardState { term: base.term.0, vote: 0, commit: base.index.0 };
         // In one write: a group whose hard state is lost at creation could vote twice in a term.
@@ -560,7 +549,7 @@ impl<S: StateMachine> Host<S> {
         if quiescence::asks_to_quiesce(&message) && !node.connected.contains(&from) {
             quiescence::take_quiesce(&mut message); // nobody would wake this replica if that node were gone
         }
-        let Some(message) = hosted.restores_first(from, message, shell) else { return };
+        let Some(message) = hosted.restores_first(from, message, node, shell) else { return };
         shell.observe(group, Observed::Received { from, message: &message });
         hosted.step(from, message, node);
         if hosted.has_work() {
@@ -683,7 +672,10 @@ impl<S: StateMachine> Host<S> {
         let (Some(owner), node) = (done.owner(), &mut self.node) else { return };
         let generation = owner.replica.generation();
         if let Some(hosted) = self.groups.get_mut(&owner.group).filter(|hosted| hosted.id == owner.replica) {
-            hosted.job_done(done, node, shell);
+            match done {
+                JobDone::Transferred { transferred, .. } => self.transferred(owner, transferred, shell),
+                done => hosted.job_done(done, node, shell),
+            }
         } else if done.may_make_files() && !node.commits.is_removing(owner.group, generation) {
             // The group was removed before its job finished, and the job may have recreated the directory. The files
             // stay until the tombstone is durable, because the group would need them after a crash.

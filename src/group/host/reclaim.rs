@@ -1,6 +1,6 @@
 //! Reclaims the disk space of trimmed records that share a segment with newer ones.
 
-use super::{Host, Shell};
+use super::{Common, Host, Hosted, Shell};
 use crate::common::ids::{GroupId, ReplicaId};
 use crate::group::jobs;
 use crate::group::machine::StateMachine;
@@ -10,13 +10,20 @@ use slog::o;
 /// How long [`Host::hold_files`] lasts, in units of `reclaim_ticks`.
 const HOLD_ROUNDS: u64 = if cfg!(madsim) { 1 } else { 3 };
 
+impl<S: StateMachine> Hosted<S> {
+    pub(super) fn hold_files(&mut self, node: &mut Common) {
+        if !node.reserve_reached && !node.lacks_space {
+            self.files_held_until = Some(node.tick + HOLD_ROUNDS * node.options.reclaim_ticks);
+            node.trimmed.insert(self.group);
+        }
+    }
+}
+
 impl<S: StateMachine> Host<S> {
     /// Keeps a group's files for a while, so that compaction does not overtake a backup.
     pub fn hold_files(&mut self, group: GroupId) {
-        let node = &mut self.node;
-        if let Some(hosted) = self.groups.get_mut(&group).filter(|_| !node.reserve_reached && !node.lacks_space) {
-            hosted.files_held_until = Some(node.tick + HOLD_ROUNDS * node.options.reclaim_ticks);
-            node.trimmed.insert(group);
+        if let Some(hosted) = self.groups.get_mut(&group) {
+            hosted.hold_files(&mut self.node);
         }
     }
 
@@ -52,6 +59,7 @@ impl<S: StateMachine> Host<S> {
         shell: &mut impl Shell<Machine = S>,
     ) -> bool {
         let (Some(hosted), node) = (self.groups.get_mut(&group), &mut self.node) else { return false };
+        hosted.advance_snapshot(node, shell);
         let has_space = !node.reserve_reached && !node.lacks_space;
         if hosted.files_held_until.is_some_and(|until| node.tick < until && has_space) {
             return true;
@@ -59,6 +67,9 @@ impl<S: StateMachine> Host<S> {
         if hosted.files_held_until.take().is_some() {
             hosted.trim(shell);
             hosted.move_base_if_worth_it(node, shell);
+        }
+        if hosted.replica.machine().is_large() {
+            return false; // its next snapshot frees the space
         }
         let start = hosted.replica.machine().needed();
         let erases = hosted.segments.must_erase(start);

@@ -1,7 +1,7 @@
 //! Decodes a large snapshot in the background before the replica installs it, so that other groups are not delayed.
 
-use super::{Host, Hosted, Shell};
-use crate::common::ids::NodeId;
+use super::{Common, Host, Hosted, Shell};
+use crate::common::ids::{GroupId, NodeId};
 use crate::common::limits::LARGE_SNAPSHOT_BYTES;
 use crate::group::jobs::{Job, JobDone, Owner};
 use crate::group::machine::StateMachine;
@@ -31,10 +31,17 @@ impl<S: StateMachine> Hosted<S> {
         &mut self,
         from: NodeId,
         message: Message,
+        node: &Common,
         shell: &mut impl Shell<Machine = S>,
     ) -> Option<Message> {
-        let is_large = message.get_snapshot().data.len() >= LARGE_SNAPSHOT_BYTES;
-        if message.msg_type() != MessageType::MsgSnapshot || !is_large || self.replica.has_restored(&message) {
+        if message.msg_type() != MessageType::MsgSnapshot || self.replica.has_restored(&message) {
+            return Some(message);
+        }
+        if let Some(base) = self.replica.offered_base(&message).filter(|base| !base.has_state()) {
+            self.fetch_snapshot((from, message, base), node, shell);
+            return None;
+        }
+        if message.get_snapshot().data.len() < LARGE_SNAPSHOT_BYTES {
             return Some(message);
         }
         // Another one that comes meanwhile is sent again, if it is still wanted then.
@@ -53,7 +60,19 @@ impl<S: StateMachine> Host<S> {
         let Some(hosted) = self.groups.get_mut(&group).filter(|hosted| hosted.id == owner.replica) else { return };
         hosted.restoring = false;
         let machine = machine.and_then(|machine| machine.downcast::<S>().ok());
-        hosted.replica.hold_restored(Some((&message, machine.map(|machine| *machine))));
+        self.step_restored(from, group, message, machine.map(|machine| *machine), shell);
+    }
+
+    /// Delivers a snapshot message whose state is `machine`.
+    pub(super) fn step_restored(
+        &mut self,
+        from: NodeId,
+        group: GroupId,
+        message: Message,
+        machine: Option<S>,
+        shell: &mut impl Shell<Machine = S>,
+    ) {
+        self.act(group, |hosted| hosted.replica.hold_restored(Some((&message, machine))));
         self.step(from, group, message, shell);
         self.act(group, |hosted| hosted.replica.hold_restored(None));
     }

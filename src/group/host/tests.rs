@@ -12,5 +12,6 @@ mod node;
 mod reclaim;
 mod repairing;
 mod scrubbing;
+mod snapshot_files;
 mod snapshots;
 mod throttle;

@@ -6,6 +6,7 @@
 
 use super::{Common, Host, Hosted, Shell};
 use crate::common::ids::GroupId;
+use crate::common::limits::SMALL_BYTES_MAX;
 use crate::group::effects::Fetch;
 use crate::group::jobs::{self, Owner};
 use crate::group::machine::StateMachine;
@@ -24,6 +25,8 @@ pub(super) struct CatchUpThrottle {
     appended: u64,
     /// Bytes that may still be read in this tick.
     left: u64,
+    /// Bytes of large entries that were read, and that later ticks pay for.
+    owed: u64,
     waiting: VecDeque<(Owner, Fetch)>,
 }
 
@@ -32,6 +35,13 @@ impl Common {
     pub(super) fn note_appended(&mut self, bytes: u64) {
         self.throttle.busy_at = Some(self.tick);
         self.throttle.appended += bytes;
+    }
+
+    /// An entry was read for a group with a learner. A large one is far more than the piece that was allowed.
+    pub(super) fn note_caught_up(&mut self, entry_bytes: usize) {
+        if entry_bytes > SMALL_BYTES_MAX && self.is_busy() {
+            self.throttle.owed += (entry_bytes as u64).saturating_sub(std::mem::take(&mut self.throttle.left));
+        }
     }
 
     /// What is to be read now for a replica that comes; `None` if it has to wait.
@@ -78,6 +88,8 @@ impl<S: StateMachine> Host<S> {
         let is_busy = self.node.is_busy();
         let throttle = &mut self.node.throttle;
         throttle.left = self.node.options.catch_up_tick_bytes + 2 * std::mem::take(&mut throttle.appended);
+        let paid = throttle.owed.min(throttle.left);
+        (throttle.left, throttle.owed) = (throttle.left - paid, throttle.owed - paid);
         while !is_busy || throttle.left > 0 {
             let Some((owner, fetch)) = throttle.waiting.pop_front() else { break };
             let fetch = if is_busy { throttle.piece(fetch) } else { fetch };

@@ -3,7 +3,7 @@
 use crate::common::ids::{Offset, TimestampMs};
 use crate::common::level::Level;
 use crate::common::results::CommandResult;
-use crate::group::machine::{Applied, Command, EntryStamp, StateMachine};
+use crate::group::machine::{Applied, Chunks, Command, EntryStamp, Loader, StateMachine};
 use bytes::Bytes;
 
 #[derive(Clone, Default, PartialEq, Debug)]
@@ -14,7 +14,7 @@ pub struct Notes {
     pub sum: u64,
     /// How many bytes its snapshot has at least.
     pub weight: u64,
-    /// Not zero if nobody reads its log.
+    /// Not zero if nobody reads its log; 2 if it is also stored in snapshot files.
     pub unread: u64,
     /// How often it was told that the log's time jumps.
     pub jumps: u64,
@@ -90,6 +90,18 @@ impl StateMachine for Notes {
         FIELDS_BYTES.max(self.weight as usize)
     }
 
+    fn is_large(&self) -> bool {
+        self.unread == 2
+    }
+
+    fn chunks(&self) -> Chunks<'_> {
+        Box::new(Vec::from_iter(self.snapshot().chunks(1 << 20).map(Bytes::copy_from_slice)).into_iter())
+    }
+
+    fn loader(_: Option<&Notes>) -> Option<Box<dyn Loader<Notes>>> {
+        Some(Box::new(Vec::<u8>::new()))
+    }
+
     fn has_readers(&self) -> bool {
         self.unread == 0
     }
@@ -110,6 +122,17 @@ impl StateMachine for Notes {
     }
 
     fn view(&self) {}
+}
+
+impl Loader<Notes> for Vec<u8> {
+    fn feed(&mut self, chunk: &Bytes) -> Result<(), String> {
+        self.extend_from_slice(chunk);
+        Ok(())
+    }
+
+    fn finish(self: Box<Self>) -> Result<Notes, String> {
+        Notes::restore(&Bytes::from(*self))
+    }
 }
 
 const FIELDS_BYTES: usize = 8 * 8;

@@ -9,12 +9,16 @@ use crate::common::telemetry::chain;
 use crate::storage::disk::Disk;
 use crate::storage::journal::format::FrameKind;
 use crate::storage::journal::{self, newest_dir};
-use crate::storage::segments::inspect::{inspect, Ending, FrameReport, IndexStatus, SegmentHeader, SegmentReport};
-use crate::storage::segments::EntryKind;
+use crate::storage::segments::inspect::{
+    inspect, inspect_snapshot, Ending, FrameReport, IndexStatus, SegmentHeader, SegmentReport,
+};
+use crate::storage::segments::{backup_snapshot, snapshot_path, EntryKind};
 use serde_json::{json, Value};
 use std::path::{Path, PathBuf};
 
 pub(super) async fn report(disk: &dyn Disk, path: &Path, report: &mut Report<'_>) -> Result<(), String> {
+    let segment = segment_of(path);
+    let path = segment.as_deref().unwrap_or(path);
     let files = files_of(disk, path).await?;
     let mut before: Option<SegmentReport> = None;
     for (at, file) in files.iter().enumerate() {
@@ -28,6 +32,9 @@ pub(super) async fn report(disk: &dyn Disk, path: &Path, report: &mut Report<'_>
             report.damage(file, 0, &what);
         }
         summary_lines(file, &found, report);
+        if let Some(header) = header.filter(|header| !header.base.has_state()) {
+            snapshot_lines(disk, file, header, report).await?;
+        }
         if at + 1 < files.len() {
             if let Ending::Torn { position } | Ending::Zeros { position } = found.ending {
                 report.damage(file, position, "a sealed segment has data after its last frame");
@@ -41,13 +48,40 @@ pub(super) async fn report(disk: &dyn Disk, path: &Path, report: &mut Report<'_>
     Ok(())
 }
 
+/// The segment to which a snapshot file belongs; `None` for other files.
+fn segment_of(path: &Path) -> Option<PathBuf> {
+    let stem = path.file_name()?.to_str()?.trim_end_matches(".seg").strip_suffix(".snap")?;
+    Some(path.with_file_name(format!("{stem}.seg")))
+}
+
+async fn snapshot_lines(
+    disk: &dyn Disk,
+    segment: &Path,
+    header: &SegmentHeader,
+    report: &mut Report<'_>,
+) -> Result<(), String> {
+    for file in [snapshot_path(segment), backup_snapshot(segment)] {
+        let found = inspect_snapshot(disk, &file, &header.base, u64::MAX).await.map_err(|error| chain(&error))?;
+        let Some(found) = found else { continue };
+        let (name, index, bytes) = (file.display().to_string(), header.base.index, found.bytes);
+        match found.damage {
+            Some(what) => report.damage(&file, bytes, what),
+            None => report.line(
+                format!("{name}: the state after index {index}; {bytes} bytes, intact"),
+                json!({"what": "snapshot", "file": name, "index": index.0, "bytes": bytes}),
+            ),
+        }
+    }
+    Ok(())
+}
+
 async fn files_of(disk: &dyn Disk, path: &Path) -> Result<Vec<PathBuf>, String> {
     let is_segment = |file: &PathBuf| file.extension().is_some_and(|extension| extension == "seg");
     if !path.is_dir() {
         return Ok(vec![path.to_owned()]);
     }
     let names = disk.list(path).await.map_err(|error| format!("cannot list {}: {error}", path.display()))?;
-    let files: Vec<PathBuf> = names.into_iter().filter(is_segment).collect();
+    let files: Vec<PathBuf> = names.into_iter().filter(|file| is_segment(file) && segment_of(file).is_none()).collect();
     if files.is_empty() {
         return Err(format!(
             "{} contains no segments; specify a directory under `groups` in a node's data directory, or a .seg \

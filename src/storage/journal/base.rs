@@ -21,13 +21,22 @@ pub struct Base {
     pub chain: Digest,
     /// The configuration as of `index`.
     pub conf_state: ConfState,
-    /// The state machine's snapshot as of `index`.
+    /// The state machine's snapshot as of `index`, or [`WITHOUT_STATE`].
     pub state: Bytes,
 }
+
+/// Takes the place of a large state, which is rebuilt from a snapshot file and the log. No snapshot has this tag.
+pub const WITHOUT_STATE: &[u8] = &[0xff];
 
 const FIXED_LEN: usize = 8 + 8 + 8 + 8 + 32 + 4 + 4;
 
 impl Base {
+    /// False if the state is too large to be stored in a base.
+    #[must_use]
+    pub fn has_state(&self) -> bool {
+        self.state != WITHOUT_STATE
+    }
+
     /// Bytes of the encoded form.
     #[must_use]
     pub fn encoded_len(&self) -> usize {

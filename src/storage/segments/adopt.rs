@@ -54,7 +54,8 @@ impl Segments {
             let names = disk.list(from).await.map_err(|error| SegmentsError::read(from, error))?;
             // Include the index files; rebuilding them would read every segment.
             let is_log = |path: &PathBuf| first_index_of(&path.with_extension("seg")).is_some();
-            let is_wanted = |path: &PathBuf| path.extension().is_some_and(|kind| kind == "seg" || kind == "idx");
+            let is_wanted =
+                |path: &PathBuf| path.extension().is_some_and(|kind| kind == "seg" || kind == "idx" || kind == "snap");
             let found = names.into_iter().filter(|path| is_wanted(path) && is_log(path));
             files.extend(found.filter_map(|path| Some((path.file_name()?.to_owned(), path))));
         }

@@ -12,10 +12,16 @@ use super::{index, Frame, SegmentsError};
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::common::kept_bytes::Room;
 use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
-use crate::storage::journal::base::Base;
+use crate::storage::journal::base::{Base, WITHOUT_STATE};
 use bytes::Bytes;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The snapshot file of a segment in a backup. It ends in `.seg`, since operators' scripts copy backups by that pattern.
+#[must_use]
+pub fn backup_snapshot(segment: &Path) -> PathBuf {
+    segment.with_extension("snap.seg")
+}
 
 /// A frame as it is stored in a file.
 #[derive(Clone, Debug)]
@@ -55,6 +61,20 @@ impl StoredFrame {
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.0.len() as u64
+    }
+
+    /// Moves `at` past this frame of `group` by its recorded results, without a state machine.
+    ///
+    /// # Errors
+    /// If the hash chain does not lead from `at` to this frame.
+    pub fn advance(&self, group: GroupId, at: &mut Base) -> Result<(), String> {
+        let view = &self.0;
+        if view.index != at.index.next() || !view.is_linked(at.tail, at.chain) {
+            return Err(format!("entry {} does not continue the hash chain after entry {}", view.index, at.index));
+        }
+        (at.index, at.term, at.timestamp, at.chain) = (view.index, view.term, view.timestamp, view.chain());
+        (at.tail, at.state) = (view.stated_tail(group).unwrap_or(at.tail), Bytes::from_static(WITHOUT_STATE));
+        Ok(())
     }
 
     /// As it was appended.

@@ -5,38 +5,39 @@
 
 use super::SegmentsError;
 use crate::storage::disk::Disk;
+use futures::lock::Mutex;
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
 
 pub(super) struct LogDir {
     path: PathBuf,
     /// Whether it holds files of this log. Until then it is not there, or is what a crash left of an attempt.
-    is_made: AtomicBool,
+    /// Locked while it is made, because a flush and a snapshot transfer may both be the first.
+    is_made: Mutex<bool>,
 }
 
 impl LogDir {
     /// The directory of a new log, which has no file yet.
     pub fn unmade(path: PathBuf) -> LogDir {
-        LogDir { path, is_made: AtomicBool::new(false) }
+        LogDir { path, is_made: Mutex::new(false) }
     }
 
     /// A directory that holds the log's files.
     pub fn made(path: PathBuf) -> LogDir {
-        LogDir { path, is_made: AtomicBool::new(true) }
+        LogDir { path, is_made: Mutex::new(true) }
     }
 
-    /// Makes the directory, unless that was done. To be called before a file is created; of a log's jobs that do so
-    /// only one runs at a time.
+    /// Makes the directory, unless that was done. To be called before a file is created.
     ///
     /// What a crash left there goes first.
     pub async fn make(&self, disk: &dyn Disk) -> Result<(), SegmentsError> {
-        if self.is_made.load(Ordering::Acquire) {
+        let mut is_made = self.is_made.lock().await;
+        if *is_made {
             return Ok(());
         }
         disk.remove_dir_all(&self.path).await.map_err(|error| SegmentsError::write(&self.path, error))?;
         disk.create_dir_all(&self.path).await.map_err(|error| SegmentsError::write(&self.path, error))?;
-        self.is_made.store(true, Ordering::Release);
+        *is_made = true;
         Ok(())
     }
 }

@@ -27,6 +27,9 @@ pub enum SegmentsError {
     /// Bytes that were synced are not what was written. Nothing of them was served or dropped.
     #[error("{} is damaged at position {position}: {what}", file.display())]
     Corrupt { file: PathBuf, position: u64, what: &'static str },
+    /// The checksums match, but no state can be rebuilt from the file or directory.
+    #[error("cannot rebuild the state from {}: {reason}", file.display())]
+    InvalidState { file: PathBuf, reason: String },
     /// Files that must exist are gone, or end too early between two frames, which looks the same.
     #[error("{} lacks the log from index {from} on; it was synced there through {base}", dir.display())]
     Missing {
@@ -51,7 +54,8 @@ impl SegmentsError {
     /// Whether stored data is damaged or gone.
     #[must_use]
     pub fn is_corruption(&self) -> bool {
-        matches!(self, SegmentsError::Corrupt { .. } | SegmentsError::Missing { .. } | SegmentsError::OtherGroup { .. })
+        use SegmentsError::{Corrupt, InvalidState, Missing, OtherGroup};
+        matches!(self, Corrupt { .. } | InvalidState { .. } | Missing { .. } | OtherGroup { .. })
     }
 
     /// Whether a file does not hold, or does not give, what was written to it.
@@ -70,6 +74,7 @@ impl SegmentsError {
             | SegmentsError::ReadFailed { file, .. }
             | SegmentsError::Removed { file }
             | SegmentsError::Corrupt { file, .. }
+            | SegmentsError::InvalidState { file, .. }
             | SegmentsError::OtherGroup { file, .. } => file,
             SegmentsError::Missing { dir, .. } => dir,
         }

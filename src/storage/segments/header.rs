@@ -114,7 +114,7 @@ pub(super) async fn read(file: &dyn DiskFile, path: &Path, position: u64, len: u
 }
 
 /// The segment whose first frame has this index.
-pub(super) fn segment_path(dir: &Path, first_index: LogIndex) -> PathBuf {
+pub(crate) fn segment_path(dir: &Path, first_index: LogIndex) -> PathBuf {
     dir.join(format!("{:020}.seg", first_index.0))
 }
 

@@ -9,7 +9,7 @@ pub use super::header::SegmentHeader;
 use super::header::{first_index_of, read, read_header};
 use super::index::Summary;
 use super::scan::{add_frame, read_summary, FrameReader, SCAN_CHUNK_BYTES};
-use super::{frame, EntryKind, Item, SegmentsError, SparseIndex};
+use super::{frame, EntryKind, Item, SegmentsError, SnapshotReader, SparseIndex};
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
 use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
 use crate::storage::journal::base::Base;
@@ -175,6 +175,38 @@ pub async fn inspect(
     let last_index = (frames > 0).then_some(summary.last_index);
     let chain = chain.filter(|_| frames > 0 || header.is_ok());
     Ok(SegmentReport { file_bytes, header, frames, last_index, tail: summary.tail, chain, damage, ending, index })
+}
+
+/// A snapshot file, as far as it was read.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SnapshotReport {
+    /// The intact bytes at its start.
+    pub bytes: u64,
+    /// What is wrong after them.
+    pub damage: Option<&'static str>,
+}
+
+/// Verifies about the first `bytes_max` of the snapshot file of `base`, without loading it. `None` if there is no such file.
+///
+/// # Errors
+/// Only those of the disk.
+pub async fn inspect_snapshot(
+    disk: &dyn Disk,
+    path: &Path,
+    base: &Base,
+    bytes_max: u64,
+) -> Result<Option<SnapshotReport>, SegmentsError> {
+    let mut reader = SnapshotReader::new(disk, path, base);
+    loop {
+        let (bytes, damage) = match reader.next().await {
+            Ok(Some(_)) if reader.position() < bytes_max => continue,
+            Ok(_) => (reader.position(), None),
+            Err(SegmentsError::Corrupt { position, what, .. }) => (position, Some(what)),
+            Err(SegmentsError::Removed { .. }) => return Ok(None),
+            Err(error) => return Err(error),
+        };
+        return Ok(Some(SnapshotReport { bytes, damage }));
+    }
 }
 
 /// What was found in a segment so far.

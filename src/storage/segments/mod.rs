@@ -38,15 +38,18 @@ mod reset;
 mod scan;
 mod scrub;
 mod shorten;
+mod snapshot;
+mod snapshot_segment;
 mod trim;
 mod verify;
 mod writer;
 
-pub use copy::{SegmentCopy, SegmentSource, StoredFrame};
+pub use copy::{backup_snapshot, SegmentCopy, SegmentSource, StoredFrame};
 pub use dir::make_groups_dir;
 pub use error::SegmentsError;
 pub use exchange::{ExchangeJob, Exchanged};
 pub use flush::{FlushDone, FlushJob};
+pub(crate) use header::segment_path;
 pub use history::{History, HistoryTo};
 pub use needed::{Erasure, Needed};
 pub use open::OpenReport;
@@ -58,6 +61,8 @@ pub use repair::{RepairError, RepairJob, Repaired, Rewriting, Survey};
 pub use reset::{ResetDone, ResetJob};
 pub use scrub::Scrubbing;
 pub use shorten::{Reclaim, ShortenJob, Shortened, Shortening};
+pub use snapshot::{snapshot_path, SnapshotCheck, SnapshotReader, SnapshotWriter};
+pub use snapshot_segment::NewSnapshot;
 pub use trim::DropJob;
 pub use verify::{ToVerify, VerifyPart, Walk, WalkAt, WalkSum};
 
@@ -70,7 +75,7 @@ use bytes::Bytes;
 use cache::{CachedFrame, TailCache};
 use index::{SparseIndex, Summary};
 use read::IndexShelf;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -213,6 +218,10 @@ pub struct Segments {
     shelf: Arc<IndexShelf>,
     /// The log start that was agreed upon; the oldest segment may still hold older offsets.
     agreed_start: Needed,
+    /// See [`Segments::snapshot_index`].
+    snapshot_index: Option<LogIndex>,
+    /// The base indexes that have a snapshot file.
+    snapshot_files: BTreeSet<LogIndex>,
     /// The erasure that the last shortening was started for.
     tried_erasure: Erasure,
     /// Handed to the disk through here.
@@ -293,6 +302,9 @@ impl Segments {
     /// If `base` is none of an appended entry, entries behind it were written, or the segment would be empty.
     pub fn roll(&mut self, base: Base) {
         assert!(self.written_through <= base.index, "what is written stays in its segment");
+        if !base.has_state() && self.snapshot_index.is_none() {
+            self.snapshot_index = Some(self.active_base()); // the last header with a state
+        }
         let active = self.segments.back_mut().expect("there is an active segment");
         active.forget_behind(&base, self.cache.after(base.index).map(|frame| frame.view.len() as u64).sum());
         let last = &active.summary;

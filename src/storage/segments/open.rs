@@ -16,6 +16,7 @@ use super::index::{self, SparseIndex, Summary, TermRun};
 use super::inspect::next_frame;
 use super::read::IndexShelf;
 use super::scan::{FrameReader, SCAN_CHUNK_BYTES};
+use super::snapshot::index_of_snapshot;
 use super::trim::remove;
 use super::{exchange, scan, Segment, Segments, SegmentsError, SegmentsOptions};
 use crate::common::ids::{GroupId, LogIndex};
@@ -108,9 +109,13 @@ impl Segments {
             return Err(SegmentsError::Missing { dir, from: FOUNDING_INDEX_MAX.next(), base: base.index });
         }
         let segments = opening.keep().await?;
+        // A snapshot file outlives the loss of its segment, because it may be the only copy of the state.
+        let snapshot_index = |path: &PathBuf| index_of_snapshot(path).filter(|index| *index <= base.index);
+        let snapshot_files = names.iter().filter_map(snapshot_index).collect();
+        let names = Vec::from_iter(names.into_iter().filter(|path| snapshot_index(path).is_none()));
         opening.remove_others(&names, &segments).await?;
         let report = opening.report;
-        Ok(Segments::assemble(disk, LogDir::made(dir), options, base, segments, report))
+        Ok(Segments { snapshot_files, ..Segments::assemble(disk, LogDir::made(dir), options, base, segments, report) })
     }
 
     /// Whether any file in a group's directory belongs to the log, given the journal's base.
@@ -155,6 +160,8 @@ impl Segments {
             cache: TailCache::default(),
             shelf: Arc::new(IndexShelf::default()),
             agreed_start,
+            snapshot_index: None,
+            snapshot_files: Default::default(),
             tried_erasure: Default::default(),
             written_through: base.index,
             synced_through: base.index,

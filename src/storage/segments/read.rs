@@ -207,7 +207,8 @@ impl Segments {
     /// Finds the base that the oldest kept segment starts with: the snapshot for a replica that must start there.
     #[must_use]
     pub fn oldest_base(&self) -> BaseLocated {
-        let oldest = self.oldest();
+        // Headers before the snapshot segment may have no state.
+        let oldest = self.replayed().next().unwrap_or(self.oldest());
         let pending = oldest.header.as_ref().or(self.resetting.as_ref().map(|reset| &reset.header));
         match pending.and_then(SegmentHeader::decode) {
             Some(header) => BaseLocated::Known(Box::new(header.base)),

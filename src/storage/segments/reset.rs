@@ -65,6 +65,7 @@ impl Segments {
         self.written_through = base.index;
         self.synced_through = base.index;
         self.synced_bytes = self.appended_bytes;
+        self.snapshot_index = (!base.has_state()).then_some(base.index);
         self.life += 1;
         self.resetting = Some(Resetting { path, header, old });
     }

@@ -1,8 +1,10 @@
-//! Scrubs a sealed segment: reads it one chunk at a time, and verifies its checksums and hash chain.
+//! Scrubs a sealed segment: reads it one chunk at a time, and verifies its checksums and hash chain. A snapshot
+//! file is scrubbed before its segment.
 
 use super::header::open_segment;
 use super::link::Link;
 use super::scan::FrameReader;
+use super::snapshot::{read_range, snapshot_path};
 use super::{Segments, SegmentsError};
 use crate::common::ids::{GroupId, LogIndex};
 use crate::storage::disk::{Disk, DiskFile};
@@ -15,7 +17,10 @@ pub struct Scrubbing {
     disk: Arc<dyn Disk>,
     path: Arc<Path>,
     group: GroupId,
+    /// Zero if only the snapshot file is read.
     end: u64,
+    /// The next position in the segment's snapshot file, until that is read.
+    in_snapshot: Option<u64>,
     /// The file, the end of the last frame that was read, and what follows there. `None` before the first piece.
     reached: Option<(Arc<dyn DiskFile>, u64, Link)>,
 }
@@ -24,12 +29,17 @@ impl Segments {
     /// The first sealed segment that begins at or behind `from`, and the job that reads it. Those that are known to be
     /// damaged are passed over.
     pub fn scrub(&self, from: LogIndex) -> Option<(LogIndex, Scrubbing)> {
+        let has_snapshot = |segment: &super::Segment| self.snapshot_files.contains(&segment.summary.base_index);
         let wanted = |segment: &&super::Segment| {
-            segment.summary.first_index() >= from && segment.seal_written && !segment.is_damaged
+            segment.summary.first_index() >= from
+                && (segment.seal_written || has_snapshot(segment))
+                && !segment.is_damaged
         };
         let segment = self.segments.iter().find(wanted)?;
         let (disk, path, group) = (self.disk.clone(), segment.path.clone(), self.options.group);
-        let scrubbing = Scrubbing { disk, path, group, end: segment.summary.end, reached: None };
+        let end = if segment.seal_written { segment.summary.end } else { 0 };
+        let scrubbing =
+            Scrubbing { disk, path, group, end, in_snapshot: has_snapshot(segment).then_some(0), reached: None };
         Some((segment.summary.first_index(), scrubbing))
     }
 }
@@ -40,6 +50,11 @@ impl Scrubbing {
     /// # Errors
     /// `Corrupt` where the segment is damaged; those of reading.
     pub async fn run(mut self, bytes: usize) -> Result<Option<Scrubbing>, SegmentsError> {
+        if let Some(position) = self.in_snapshot {
+            let (range, is_last) = read_range(&*self.disk, &snapshot_path(&self.path), position, bytes).await?;
+            self.in_snapshot = (!is_last).then_some(position + range.len() as u64);
+            return Ok((!is_last || self.end > 0).then_some(self));
+        }
         let (file, position, mut link) = match self.reached.take() {
             Some(reached) => reached,
             None => {

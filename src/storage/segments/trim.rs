@@ -68,10 +68,13 @@ impl Segments {
         (!dropped.is_empty()).then(|| self.drop_files(dropped))
     }
 
-    /// Whether a flush or the journal's base (see [`Segments::base_moved`]) still needs the oldest segment. A base at
+    /// Whether a restart, a flush or the journal's base (see [`Segments::base_moved`]) still needs the oldest segment. A base at
     /// its very end needs it until the next segment is durable with its name: after a crash one of the two must be
     /// there for the log to end in.
     pub(super) fn is_needed(&self, oldest: &Segment, next: &Segment) -> bool {
+        if self.is_replayed(oldest) {
+            return true;
+        }
         let (end, base) = (oldest.summary.last_index, self.recorded_base);
         !oldest.seal_written || end > base || (end == base && next.summary.first_index() > self.named_through)
     }
@@ -92,7 +95,7 @@ impl Segments {
         }
         let neighbours = self.segments.iter().zip(self.segments.iter().skip(1));
         let below = neighbours.take_while(|(_, next)| start.is_after(next.summary.base_index, next.summary.base_tail));
-        below.map(|(segment, _)| segment.summary.end).sum()
+        below.filter(|(segment, _)| !self.is_replayed(segment)).map(|(segment, _)| segment.summary.end).sum()
     }
 
     /// A job that removes these segments' files, after those that wait already.

@@ -249,7 +249,7 @@ async fn a_group_goes_on_with_the_segments_that_it_is_given() {
     let (mut loops, [node]) = Loops::empty(|_| ()).await;
     let (base, options) = (founding_base(&[node.id]), loops.of(1, GROUP).host.segments_options(GROUP));
     let segments = Segments::create(Arc::new(node.disk.clone()), "/data/groups/given".into(), options, &base);
-    node.driver.host(GROUP, ReplicaId::founding(node.id), base, Some(segments)).await.unwrap();
+    node.driver.host(GROUP, ReplicaId::founding(node.id), base, Some(segments.into())).await.unwrap();
     loops.settle().await;
     loops.tick();
     loops.until(async |_| node.view(GROUP).applied.0 == 2).await;

@@ -135,3 +135,17 @@ fn a_read_that_waited_is_of_128_kib_beside_appends_of_all_that_was_asked_without
         assert_eq!(read, expected, "{replica} after {ticks} ticks");
     }
 }
+
+#[test]
+fn a_large_entry_uses_up_the_allowance_of_later_ticks_while_clients_append() {
+    let mut cluster = with_cold_log(true);
+    small_append(&mut cluster);
+    cluster[1].host.node.note_caught_up(10_000_000);
+    cluster.link(2);
+    for _ in 0..10 {
+        small_append(&mut cluster);
+        cluster.ticks(1);
+    }
+    assert_eq!(cluster[2].notes().tail, 0);
+    assert_eq!(ticks_of_feeding(&mut cluster, |_| ()), 1);
+}
