@@ -14,6 +14,7 @@
 //! through Kafka's protocol: [`validate_packed`] checks their contents, and [`unpack`] decompresses them for readers
 //! that do not support compression.
 
+mod bounds;
 mod builder;
 mod chain;
 mod header;
@@ -26,11 +27,12 @@ mod transactional;
 mod validate;
 mod varint;
 
+pub(crate) use bounds::{check_narrow, ContentLimits};
 pub use builder::{BatchBuilder, RecordRef};
 pub use chain::{chain_next, digest};
 pub(crate) use header::epoch_of;
 pub use header::{peek, put_unstamped, split, stamp, unstamp, BatchHeader, BatchProducer, BatchSummary, HEADER_LEN};
-pub(crate) use packed::admit_packed;
+pub(crate) use packed::{admit_packed, unpack_within};
 pub use packed::{is_packed, log_timed, unpack, validate_packed, PackedError};
 pub use records::{records, Headers, Record, RecordHeader, Records};
 pub(crate) use sparse::{empty_batch, has_gaps, offsets_of, OpenBatch, StoredRecord};

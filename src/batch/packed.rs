@@ -4,6 +4,7 @@
 //! a size limit, and every record is validated as in an uncompressed batch. Each record must fit into an uncompressed
 //! batch, because readers without codec support receive the records in that form.
 
+use super::bounds::{check_narrow, ContentLimits};
 use super::builder::{BatchBuilder, RecordRef};
 use super::header::{stamp, BatchHeader, BatchSummary, CRC_AT, CRC_COUNTS_FROM, HEADER_LEN};
 use super::records::{read_record, records};
@@ -11,7 +12,7 @@ use super::sparse::{has_gaps, OpenBatch};
 use super::transactional::TRANSACTIONAL;
 use super::validate::{check_header, check_records, BatchError};
 use crate::common::ids::{Offset, Term, TimestampMs};
-use crate::common::limits::{BATCH_BYTES_MAX, UNPACKED_BYTES_MAX};
+use crate::common::limits::{BATCH_BYTES_DEFAULT, UNPACKED_BYTES_MAX};
 use bytes::{Buf, Bytes, BytesMut};
 use std::io::{self, Read};
 
@@ -21,8 +22,8 @@ pub(super) const CODECS: i16 = 0x07;
 const HAS_LOG_TIME: i16 = 0x08;
 const ATTRIBUTES_AT: usize = 21;
 const MAX_TIMESTAMP_AT: usize = 35;
-/// More than a record's own fields take beside its bytes, and a batch's.
-const OVERHEAD_MAX: usize = 256;
+/// Encoders may declare such a window however little they compress (RFC 8878, 3.1.1.1.2).
+const ZSTD_USUAL_WINDOW_BYTES: usize = 8 << 20;
 /// What snappy's blocks are framed with by Java's library: a mark and two versions.
 const SNAPPY_FRAMED: &[u8] = b"\x82SNAPPY\0";
 const SNAPPY_FRAMES_AT: usize = 16;
@@ -55,28 +56,36 @@ pub fn is_packed(batch: &[u8]) -> bool {
 /// # Errors
 /// Whatever is wrong with it first. Nothing happened.
 pub fn validate_packed(batch: &Bytes, bytes_max: usize) -> Result<BatchSummary, PackedError> {
-    let (header, _) = check_packed(batch, bytes_max, CODECS)?;
+    let (header, _) = check_packed(batch, bytes_max, CODECS, ContentLimits::NEWEST)?;
     Ok(BatchSummary { base_offset: Offset::ZERO, ..header.summary() })
 }
 
 /// Checks a batch as [`validate_packed`] does, and returns it as it is to be stored: with the highest timestamp of its
 /// records in the header, which a search by time goes by. Some producers leave that to the server. It may be transactional.
-pub(crate) fn admit_packed(batch: Bytes, bytes_max: usize) -> Result<Bytes, PackedError> {
-    let (header, newest) = check_packed(&batch, bytes_max, CODECS | TRANSACTIONAL)?;
+pub(crate) fn admit_packed(batch: Bytes, bytes_max: usize, limits: ContentLimits) -> Result<Bytes, PackedError> {
+    let (header, newest) = check_packed(&batch, bytes_max, CODECS | TRANSACTIONAL, limits)?;
     Ok(if header.max_timestamp == newest { batch } else { retimed(&batch, 0, newest) })
 }
 
 /// Returns the header, and the highest timestamp of a record.
-fn check_packed(batch: &Bytes, bytes_max: usize, taken: i16) -> Result<(BatchHeader, i64), PackedError> {
+fn check_packed(
+    batch: &Bytes,
+    bytes_max: usize,
+    taken: i16,
+    limits: ContentLimits,
+) -> Result<(BatchHeader, i64), PackedError> {
     let header = BatchHeader::decode(batch).ok_or(BatchError::TooShort { len: batch.len(), min: HEADER_LEN })?;
     check_header(&header, batch, bytes_max, taken)?;
-    if header.attributes & CODECS == 0 {
-        let newest = check_records(&header, batch, true)?;
+    let unpacked: Bytes =
+        if is_packed(batch) { unpacked(&header, batch, limits.unpacked_bytes)?.into() } else { batch.clone() };
+    let newest = check_records(&header, &unpacked, true)?;
+    if limits.is_narrow {
+        check_narrow(&unpacked)?;
+    }
+    let (mut at, max) = (HEADER_LEN, limits.record_bytes);
+    if !is_packed(batch) || unpacked.len() <= max {
         return Ok((header, newest));
     }
-    let unpacked = unpacked(&header, batch)?;
-    let newest = check_records(&header, &unpacked, true)?;
-    let (mut at, max) = (HEADER_LEN, BATCH_BYTES_MAX - OVERHEAD_MAX);
     for number in 0..header.records_count as u32 {
         let before = at;
         read_record(&unpacked, &mut at, number)?;
@@ -87,12 +96,17 @@ fn check_packed(batch: &Bytes, bytes_max: usize, taken: i16) -> Result<(BatchHea
     Ok((header, newest))
 }
 
-/// The records of a batch in plain ones of at most `BATCH_BYTES_MAX`, stamped like it. A plain one stays as it is,
+/// The records of a batch in plain ones of at most 1 MiB or one record, stamped like it. A plain one stays as it is,
 /// unless compaction has left gaps in it: it is split at those.
 ///
 /// # Errors
 /// If it can't be unpacked. It could when it was stored.
 pub fn unpack(batch: &Bytes) -> Result<Vec<Bytes>, PackedError> {
+    unpack_within(batch, UNPACKED_BYTES_MAX)
+}
+
+/// The same, but fails as soon as it has decompressed more than `bytes_max`. Batches with gaps are always small.
+pub(crate) fn unpack_within(batch: &Bytes, bytes_max: usize) -> Result<Vec<Bytes>, PackedError> {
     let header = BatchHeader::decode(batch).ok_or(BatchError::TooShort { len: batch.len(), min: HEADER_LEN })?;
     if has_gaps(batch) {
         return OpenBatch::of(batch)?.dense_runs();
@@ -100,7 +114,7 @@ pub fn unpack(batch: &Bytes) -> Result<Vec<Bytes>, PackedError> {
     if header.attributes & CODECS == 0 {
         return Ok(vec![batch.clone()]);
     }
-    let unpacked: Bytes = unpacked(&header, batch)?.into();
+    let unpacked: Bytes = unpacked(&header, batch, bytes_max)?.into();
     let term = Term(header.leader_epoch.max(0) as u64);
     let (mut out, mut builder, mut first) = (Vec::new(), BatchBuilder::new(), Offset(header.base_offset.max(0) as u64));
     let mut finish = |builder: BatchBuilder, first: Offset| {
@@ -114,7 +128,7 @@ pub fn unpack(batch: &Bytes) -> Result<Vec<Bytes>, PackedError> {
             headers.iter().map(|header| (&header.key[..], header.value.as_deref())).collect();
         let (key, value) = (record.key.as_deref(), record.value.as_deref());
         let plain = RecordRef { key, value, headers: &headers, timestamp: record.timestamp };
-        if !builder.is_empty() && builder.bytes_with_any(&plain) > BATCH_BYTES_MAX {
+        if !builder.is_empty() && builder.bytes_with_any(&plain) > BATCH_BYTES_DEFAULT {
             finish(std::mem::take(&mut builder), first);
         }
         if builder.is_empty() {
@@ -147,44 +161,44 @@ fn retimed(batch: &Bytes, more_attributes: i16, max_timestamp: i64) -> Bytes {
 }
 
 /// The batch's fixed part, and behind it the records as they were before they were compressed.
-pub(super) fn unpacked(header: &BatchHeader, batch: &[u8]) -> Result<Vec<u8>, PackedError> {
+pub(super) fn unpacked(header: &BatchHeader, batch: &[u8], max: usize) -> Result<Vec<u8>, PackedError> {
     let (mut out, packed) = (batch[..HEADER_LEN].to_vec(), &batch[HEADER_LEN..]);
     let broken = |error: &dyn std::fmt::Display| PackedError::Broken(error.to_string());
     match header.attributes & CODECS {
-        1 => read_all(flate2::read::GzDecoder::new(packed), &mut out)?,
-        2 => unpack_snappy(packed, &mut out)?,
-        3 => read_all(lz4_flex::frame::FrameDecoder::new(packed), &mut out)?,
+        1 => read_all(flate2::read::GzDecoder::new(packed), &mut out, max)?,
+        2 => unpack_snappy(packed, &mut out, max)?,
+        3 => read_all(lz4_flex::frame::FrameDecoder::new(packed), &mut out, max)?,
         4 => {
-            if zstd_window(packed).is_none_or(|window| window > UNPACKED_BYTES_MAX as u64) {
-                return Err(PackedError::UnpackedTooLong { max: UNPACKED_BYTES_MAX });
+            if zstd_window(packed).is_none_or(|window| window > max.max(ZSTD_USUAL_WINDOW_BYTES) as u64) {
+                return Err(PackedError::UnpackedTooLong { max });
             }
             let decoder = ruzstd::decoding::StreamingDecoder::new(packed);
-            read_all(decoder.map_err(|error| broken(&error))?, &mut out)?;
+            read_all(decoder.map_err(|error| broken(&error))?, &mut out, max)?;
         }
         codec => return Err(PackedError::CodecUnknown(codec)),
     }
     Ok(out)
 }
 
-fn read_all(decoder: impl Read, out: &mut Vec<u8>) -> Result<(), PackedError> {
-    let unpacked = decoder.take(UNPACKED_BYTES_MAX as u64 + 1).read_to_end(out);
+fn read_all(decoder: impl Read, out: &mut Vec<u8>, max: usize) -> Result<(), PackedError> {
+    let unpacked = decoder.take(max as u64 + 1).read_to_end(out);
     let unpacked = unpacked.map_err(|error: io::Error| PackedError::Broken(error.to_string()))?;
-    hold(unpacked)
+    hold(unpacked, max)
 }
 
-fn hold(unpacked: usize) -> Result<(), PackedError> {
-    match unpacked > UNPACKED_BYTES_MAX {
-        true => Err(PackedError::UnpackedTooLong { max: UNPACKED_BYTES_MAX }),
+fn hold(unpacked: usize, max: usize) -> Result<(), PackedError> {
+    match unpacked > max {
+        true => Err(PackedError::UnpackedTooLong { max }),
         false => Ok(()),
     }
 }
 
 /// One block, or many with their lengths before them.
-fn unpack_snappy(packed: &[u8], out: &mut Vec<u8>) -> Result<(), PackedError> {
+fn unpack_snappy(packed: &[u8], out: &mut Vec<u8>, max: usize) -> Result<(), PackedError> {
     let block = |packed: &[u8], out: &mut Vec<u8>| {
         let broken = |error: snap::Error| PackedError::Broken(error.to_string());
         let (before, len) = (out.len(), snap::raw::decompress_len(packed).map_err(broken)?);
-        hold(before.saturating_add(len).saturating_sub(HEADER_LEN))?;
+        hold(before.saturating_add(len).saturating_sub(HEADER_LEN), max)?;
         out.resize(before + len, 0);
         snap::raw::Decoder::new().decompress(packed, &mut out[before..]).map(drop).map_err(broken)
     };
@@ -268,9 +282,17 @@ mod tests {
     fn a_header_gets_the_highest_timestamp_of_its_records_and_keeps_all_else() {
         let plain = plain(3, 10);
         for right in all_codecs(&plain).into_iter().chain([plain]) {
-            assert_eq!(admit_packed(right.clone(), 999).unwrap().as_ptr(), right.as_ptr(), "it is not copied");
+            assert_eq!(
+                admit_packed(right.clone(), 999, ContentLimits::NEWEST).unwrap().as_ptr(),
+                right.as_ptr(),
+                "it is not copied"
+            );
             for said in [-1, 1, 3] {
-                assert_eq!(admit_packed(retimed(&right, 0, said), 999).unwrap(), right, "{said}");
+                assert_eq!(
+                    admit_packed(retimed(&right, 0, said), 999, ContentLimits::NEWEST).unwrap(),
+                    right,
+                    "{said}"
+                );
             }
         }
     }
@@ -278,18 +300,18 @@ mod tests {
     #[test]
     fn every_codec_is_checked_and_unpacked_into_plain_batches_with_the_same_records() {
         let plain = plain(3_000, 1_000);
-        assert!(plain.len() > 2 * BATCH_BYTES_MAX);
+        assert!(plain.len() > 2 * BATCH_BYTES_DEFAULT);
         for packed in all_codecs(&plain) {
             let codec = packed[ATTRIBUTES_AT + 1];
-            assert_eq!(validate_packed(&packed, BATCH_BYTES_MAX).unwrap().count, 3_000, "codec {codec}");
-            assert!(matches!(validate(&packed, BATCH_BYTES_MAX), Err(BatchError::Compressed { .. })));
+            assert_eq!(validate_packed(&packed, BATCH_BYTES_DEFAULT).unwrap().count, 3_000, "codec {codec}");
+            assert!(matches!(validate(&packed, BATCH_BYTES_DEFAULT), Err(BatchError::Compressed { .. })));
             let mut stamped = packed.to_vec();
             stamp(&mut stamped, Offset(70), Term(5));
             let (mut next, mut expected) = (70, records(&plain));
             let batches = unpack(&stamped.into()).unwrap();
             assert!(batches.len() > 2);
             for batch in batches {
-                assert_eq!(validate_stamped(&batch, BATCH_BYTES_MAX).unwrap().base_offset, Offset(next));
+                assert_eq!(validate_stamped(&batch, BATCH_BYTES_DEFAULT).unwrap().base_offset, Offset(next));
                 for record in records(&batch) {
                     let expected = expected.next().expect("no more than there were");
                     assert_eq!((record.offset, record.timestamp), (Offset(next), expected.timestamp));
@@ -309,9 +331,9 @@ mod tests {
         let record = RecordRef { key: None, value: None, headers: &headers, timestamp: TimestampMs(1) };
         builder.push_any(record).unwrap();
         let plain = builder.build();
-        assert!(matches!(validate(&plain, BATCH_BYTES_MAX), Err(BatchError::RecordBroken { .. })));
+        assert!(matches!(validate(&plain, BATCH_BYTES_DEFAULT), Err(BatchError::RecordBroken { .. })));
         for batch in all_codecs(&plain).into_iter().chain([plain]) {
-            validate_packed(&batch, BATCH_BYTES_MAX).unwrap();
+            validate_packed(&batch, BATCH_BYTES_DEFAULT).unwrap();
             let unpacked = unpack(&batch).unwrap();
             let header = records(&unpacked[0]).next().unwrap().headers.next().unwrap();
             assert_eq!((&header.key[..], &*header.key_escaped()), (&b"a\xffb"[..], "a\\xffb"));
@@ -320,7 +342,8 @@ mod tests {
 
     #[test]
     fn what_unpacks_to_too_much_is_refused() {
-        let zeros = vec![0; UNPACKED_BYTES_MAX + 1];
+        let limits = ContentLimits::NEWEST.quick();
+        let zeros = vec![0; limits.unpacked_bytes + 1];
         let like_it = plain(1, 10);
         let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
         gzip.write_all(&zeros).unwrap();
@@ -331,12 +354,13 @@ mod tests {
         let packs = [(1, gzip.finish().unwrap()), (2, snappy), (3, lz4.finish().unwrap()), (4, zstd)];
         for (codec, records) in packs {
             let bomb = packed(&like_it, codec, records);
-            let refused = validate_packed(&bomb, BATCH_BYTES_MAX).unwrap_err();
-            assert_eq!(refused, PackedError::UnpackedTooLong { max: UNPACKED_BYTES_MAX }, "codec {codec}");
+            let refused = admit_packed(bomb, BATCH_BYTES_DEFAULT, limits).unwrap_err();
+            assert_eq!(refused, PackedError::UnpackedTooLong { max: limits.unpacked_bytes }, "codec {codec}");
         }
-        let large = plain(1, BATCH_BYTES_MAX);
+        let large = plain(1, BATCH_BYTES_DEFAULT);
         for packed in all_codecs(&large) {
-            let refused = validate_packed(&packed, BATCH_BYTES_MAX).unwrap_err();
+            validate_packed(&packed, BATCH_BYTES_DEFAULT).expect("the limit applies to the compressed batch");
+            let refused = admit_packed(packed, BATCH_BYTES_DEFAULT, ContentLimits::BELOW_LEVEL_4).unwrap_err();
             assert!(matches!(refused, PackedError::RecordTooLong { number: 0, .. }), "{refused}");
         }
         assert_eq!(validate_packed(&packed(&like_it, 6, vec![1]), 99), Err(PackedError::CodecUnknown(6)));
@@ -359,7 +383,7 @@ mod tests {
                 let crc = crc32c::crc32c(&damaged[CRC_COUNTS_FROM..]);
                 damaged[CRC_AT..CRC_COUNTS_FROM].copy_from_slice(&crc.to_be_bytes());
                 let damaged = Bytes::from(damaged);
-                if validate_packed(&damaged, BATCH_BYTES_MAX).is_ok() {
+                if validate_packed(&damaged, BATCH_BYTES_DEFAULT).is_ok() {
                     assert_eq!(unpack(&damaged).unwrap().iter().map(|batch| records(batch).count()).sum::<usize>(), 50);
                 }
             }
@@ -371,7 +395,7 @@ mod tests {
         let timed = log_timed(&plain(3, 10), TimestampMs(77));
         let header = BatchHeader::decode(&timed).unwrap();
         assert_eq!((header.attributes, header.max_timestamp), (HAS_LOG_TIME, 77));
-        check_header(&header, &timed, BATCH_BYTES_MAX, HAS_LOG_TIME).unwrap();
+        check_header(&header, &timed, BATCH_BYTES_DEFAULT, HAS_LOG_TIME).unwrap();
         assert_eq!(peek(&timed).unwrap().count, 3);
     }
 
@@ -428,11 +452,16 @@ mod tests {
         snap::raw::Encoder::new().compress_vec(records).unwrap()
     }
 
-    /// A batch under snappy whose records take so many bytes each, their own 11 included.
+    /// A batch under snappy whose records take so many bytes each, their own fields included.
     fn with_records_of(lens: &[usize]) -> Bytes {
         let mut builder = BatchBuilder::new();
         for len in lens {
-            builder.push(RecordRef { value: Some(&vec![0; len - 11]), ..RecordRef::default() }).unwrap();
+            builder
+                .push(RecordRef {
+                    value: Some(&vec![0; len - if *len > 2 << 20 { 13 } else { 11 }]),
+                    ..RecordRef::default()
+                })
+                .unwrap();
         }
         let plain = builder.build();
         assert_eq!(plain.len(), HEADER_LEN + lens.iter().sum::<usize>());
@@ -441,19 +470,19 @@ mod tests {
 
     #[test]
     fn every_record_must_fit_a_plain_batch_and_these_are_filled_to_the_byte() {
-        let max = (1 << 20) - 256;
-        assert!(validate_packed(&with_records_of(&[9_000, max]), BATCH_BYTES_MAX).is_ok());
-        let refused = validate_packed(&with_records_of(&[9_000, max + 1]), BATCH_BYTES_MAX);
+        let max = (16 << 20) - 256;
+        assert!(validate_packed(&with_records_of(&[9_000, max]), BATCH_BYTES_DEFAULT).is_ok());
+        let refused = validate_packed(&with_records_of(&[9_000, max + 1]), BATCH_BYTES_DEFAULT);
         assert_eq!(refused, Err(PackedError::RecordTooLong { number: 1, len: max + 1, max }));
 
-        let rest = BATCH_BYTES_MAX - HEADER_LEN - 9_000;
+        let rest = BATCH_BYTES_DEFAULT - HEADER_LEN - 9_000;
         let lens = |rest| Vec::from_iter(unpack(&with_records_of(&[9_000, rest])).unwrap().iter().map(Bytes::len));
-        assert_eq!([lens(rest), lens(rest + 1)], [vec![BATCH_BYTES_MAX], vec![9_061, rest + 62]]);
+        assert_eq!([lens(rest), lens(rest + 1)], [vec![BATCH_BYTES_DEFAULT], vec![9_061, rest + 62]]);
     }
 
     #[test]
     fn each_plain_batch_begins_at_its_first_record_and_none_is_empty() {
-        let mut stamped = with_records_of(&[BATCH_BYTES_MAX, 9_000]).to_vec();
+        let mut stamped = with_records_of(&[BATCH_BYTES_DEFAULT, 9_000]).to_vec();
         stamp(&mut stamped, Offset(70), Term(5));
         let firsts = unpack(&stamped.into()).unwrap().into_iter().map(|batch| peek(&batch).unwrap().base_offset);
         assert_eq!(Vec::from_iter(firsts), [Offset(70), Offset(71)]);
@@ -462,7 +491,7 @@ mod tests {
 
     #[test]
     fn a_stream_is_read_to_the_bound_and_refused_one_byte_beyond() {
-        let read = |len: u64| read_all(io::repeat(0).take(len), &mut Vec::new());
+        let read = |len: u64| read_all(io::repeat(0).take(len), &mut Vec::new(), 16 << 20);
         assert_eq!([16 << 20, u64::MAX].map(read), [Ok(()), Err(PackedError::UnpackedTooLong { max: 16 << 20 })]);
     }
 
@@ -471,7 +500,7 @@ mod tests {
         let too_long = Err(PackedError::UnpackedTooLong { max: 16 << 20 });
         let len = |codec, records| {
             let batch = packed(&plain(1, 1), codec, records);
-            unpacked(&BatchHeader::decode(&batch).unwrap(), &batch).map(|out| out.len() - HEADER_LEN)
+            unpacked(&BatchHeader::decode(&batch).unwrap(), &batch, 16 << 20).map(|out| out.len() - HEADER_LEN)
         };
         let framed = |block: Vec<u8>| [&(block.len() as u32).to_be_bytes()[..], &block].concat();
         let full = [SNAPPY_FRAMED, &[0; 8], &framed(snappy(&vec![0; 1 << 20])).repeat(16)].concat();

@@ -10,7 +10,7 @@ use super::records::read_record;
 use super::validate::BatchError;
 use super::varint;
 use crate::common::ids::Offset;
-use crate::common::limits::BATCH_BYTES_MAX;
+use crate::common::limits::{BATCH_BYTES_DEFAULT, UNPACKED_BYTES_MAX};
 use bytes::{BufMut, Bytes, BytesMut};
 use std::io::Write;
 use std::ops::Range;
@@ -38,7 +38,11 @@ pub(crate) struct StoredRecord<'a> {
 impl OpenBatch {
     pub fn of(batch: &Bytes) -> Result<OpenBatch, PackedError> {
         let header = BatchHeader::decode(batch).ok_or(BatchError::TooShort { len: batch.len(), min: HEADER_LEN })?;
-        let plain = if header.attributes & CODECS == 0 { batch.clone() } else { unpacked(&header, batch)?.into() };
+        let plain = if header.attributes & CODECS == 0 {
+            batch.clone()
+        } else {
+            unpacked(&header, batch, UNPACKED_BYTES_MAX)?.into()
+        };
         Ok(OpenBatch { header, plain })
     }
 
@@ -108,7 +112,7 @@ impl StoredRecord<'_> {
     fn put(&self, base: Offset, into: &mut BytesMut) -> bool {
         let delta = (self.offset.0 - base.0) as i64;
         let len = 1 + varint::len(self.timestamp_delta) + varint::len(delta) + self.body.len();
-        if into.len() > HEADER_LEN && into.len() + varint::len(len as i64) + len > BATCH_BYTES_MAX {
+        if into.len() > HEADER_LEN && into.len() + varint::len(len as i64) + len > BATCH_BYTES_DEFAULT {
             return false;
         }
         varint::write(len as i64, into);
@@ -190,7 +194,7 @@ fn compressed(plain: &[u8], codec: i16) -> Option<Bytes> {
     };
     let header = BatchHeader { attributes: codec, ..header };
     let batch = (packed.len() < body.len()).then(|| sealed(header, &packed))?;
-    (unpacked(&header, &batch).ok()?[HEADER_LEN..] == *body).then_some(batch)
+    (unpacked(&header, &batch, UNPACKED_BYTES_MAX).ok()?[HEADER_LEN..] == *body).then_some(batch)
 }
 
 #[cfg(test)]
@@ -237,7 +241,7 @@ mod tests {
             assert_eq!(Some(header.summary().max_timestamp), expected.iter().map(|record| record.timestamp).max());
             assert_eq!(offsets_of(&thinned), Some(expected[0].offset..expected.last().unwrap().offset.next()));
             let runs = batch::unpack(&thinned).unwrap();
-            assert!(runs.iter().all(|run| batch::validate_stamped(run, BATCH_BYTES_MAX).is_ok()), "seed {seed}");
+            assert!(runs.iter().all(|run| batch::validate_stamped(run, BATCH_BYTES_DEFAULT).is_ok()), "seed {seed}");
             assert_eq!(Vec::from_iter(runs.iter().flat_map(batch::records)), expected, "seed {seed}");
         }
         assert_eq!(codecs_used.len(), 5);
@@ -245,7 +249,7 @@ mod tests {
 
     #[test]
     fn survivors_that_exceed_a_batch_are_split() {
-        let body = vec![0; BATCH_BYTES_MAX / 3];
+        let body = vec![0; BATCH_BYTES_DEFAULT / 3];
         let record = |offset| StoredRecord {
             offset: Offset(offset),
             key: None,

@@ -195,7 +195,7 @@ fn a_key_and_headers_at_their_bounds_pass_and_a_value_must_end_within_its_record
     let bytes = builder.bytes_with(&record);
     builder.push(record).unwrap();
     assert_eq!(validate(&builder.build(), bytes).map(|summary| summary.count), Ok(1));
-    assert_eq!(bytes, HEADER_LEN + 3 + 3 + (3 + key.len()) + 2 + (2 + 2 * headers.len()));
+    assert_eq!(bytes, HEADER_LEN + 4 + 3 + (4 + key.len()) + 2 + (3 + 2 * headers.len()));
 
     let mut longer = batch_of(&[1, 1]).to_vec();
     longer[HEADER_LEN + 5] = 6;

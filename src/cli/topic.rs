@@ -37,7 +37,7 @@ enum Verb {
         /// Replication factor [default: 3, or all nodes if there are fewer]
         #[arg(long, short, alias = "replication-factor", value_name = "N", value_parser = values::replication())]
         replication: Option<u32>,
-        /// Maximum batch size [default: 1048576]
+        /// Maximum batch size, up to 16777216 [default: 1048576]
         #[arg(long, value_name = "BYTES", value_parser = values::batch_bytes())]
         batch_bytes_max: Option<u32>,
         #[command(flatten)]
@@ -70,7 +70,7 @@ Examples:
         /// Increase the number of partitions to N; this changes which partition a key maps to
         #[arg(long, short, value_name = "N", value_parser = values::partition_count())]
         partitions: Option<u32>,
-        /// Maximum batch size
+        /// Maximum batch size, up to 16777216
         #[arg(long, value_name = "BYTES", value_parser = values::batch_bytes())]
         batch_bytes_max: Option<u32>,
         /// Replication factor
@@ -126,7 +126,7 @@ struct Kept {
 
 /// A number, or no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Limit(Option<u64>);
+pub(super) struct Limit(pub Option<u64>);
 
 fn age(text: &str) -> Result<Limit, String> {
     match text {
@@ -138,7 +138,7 @@ fn age(text: &str) -> Result<Limit, String> {
 /// A smaller number without a unit is hardly meant as bytes.
 const BYTES_WITHOUT_UNIT_MIN: u64 = 1_000_000;
 
-fn bytes(text: &str) -> Result<Limit, String> {
+pub(super) fn bytes(text: &str) -> Result<Limit, String> {
     if matches!(text, "none" | "-1") {
         return Ok(Limit(None));
     }

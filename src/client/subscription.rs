@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use tonic::Streaming;
 
 /// Answers read ahead over all partitions; each holds at most `limits::READ_RESPONSE_BYTES_MAX` bytes of batches, or
-/// one batch.
+/// up to `limits::BATCH_BYTES_MAX` of one large batch.
 const ANSWERS_AHEAD: usize = 8;
 
 /// A restore or a recovery raises the term by a thousand, less those that were lost. A smaller step is an election.
@@ -435,6 +435,7 @@ impl Reader {
             bytes_max: 0,
             accepts_gaps: true,
             accepts_sparse_batches: self.is_sparse,
+            accepts_large_batches: true,
         };
         let call = |channel| async move { log_client(channel).read(request).await };
         unless_silent(address, timeout, self.client.shared.connections.call(address, call)).await?

@@ -1,7 +1,7 @@
 //! The types that the client returns. Generated protobuf types do not leak past this module.
 
 use crate::common::ids::{Digest, GroupId, NodeId, Offset, Revision, Term, TimestampMs};
-use crate::common::limits::BATCH_BYTES_MAX;
+use crate::common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX};
 use crate::common::usage::Usage;
 use crate::common::wire;
 
@@ -45,7 +45,7 @@ impl Topic {
     /// The largest batch that both the topic and this program take.
     pub(crate) fn batch_bytes_allowed(&self) -> usize {
         match self.batch_bytes_max as usize {
-            0 => BATCH_BYTES_MAX,
+            0 => BATCH_BYTES_DEFAULT,
             allowed => allowed.min(BATCH_BYTES_MAX),
         }
     }

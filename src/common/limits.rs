@@ -16,28 +16,36 @@ const fn bound(real: usize, simulated: usize) -> usize {
     }
 }
 
-/// Largest batch a client may append, in bytes, unless its topic allows less.
-pub const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Largest batch a client may append, in bytes as it is sent, unless its topic has another limit. Batches that the server
+/// builds exceed it only for a single record.
+pub const BATCH_BYTES_DEFAULT: usize = 1 << 20;
+/// The highest limit that a topic can have, from level 4 on.
+pub const BATCH_BYTES_MAX: usize = 16 << 20;
+/// Batches, requests and entries above this size are *large*. They have their own memory budgets and queues, so that
+/// small ones never wait behind many of them.
+pub const SMALL_BYTES_MAX: usize = 2 << 20;
 /// Most records one batch may hold.
 pub const BATCH_RECORDS_MAX: usize = 100_000;
 /// Most bytes that the records of a compressed batch may have before they are compressed.
-pub const UNPACKED_BYTES_MAX: usize = 16 << 20;
+pub const UNPACKED_BYTES_MAX: usize = 64 << 20;
 /// Most headers one record may hold.
-pub const RECORD_HEADERS_MAX: usize = 1_000;
+pub const RECORD_HEADERS_MAX: usize = 100_000;
 /// Largest key of one record, in bytes.
-pub const RECORD_KEY_BYTES_MAX: usize = 64 << 10;
+pub const RECORD_KEY_BYTES_MAX: usize = 1 << 20;
 
 /// Largest entry that coalescing builds from several proposals, in bytes. A single command may be larger than this,
-/// never larger than `COMMAND_BYTES_MAX`.
+/// never larger than `ENTRY_BYTES_MAX`.
 pub const ENTRY_COALESCED_BYTES_MAX: usize = 256 << 10;
 /// Most commands in one entry.
 pub const ENTRY_COMMANDS_MAX: usize = 4_096;
-/// Largest command that a state machine is given, in bytes: a batch and its envelope.
-pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX + (64 << 10);
+/// Largest command that a state machine is given, in bytes: a batch of the default size and its envelope.
+pub const COMMAND_BYTES_MAX: usize = BATCH_BYTES_DEFAULT + (64 << 10);
 /// The same of a transaction on keys, from level 3 on. Programs of before end at such an entry.
 pub const KEYS_COMMAND_BYTES_MAX: usize = KEYS_REQUEST_BYTES_MAX + (64 << 10);
+/// The same of a partition's command, from level 4 on.
+pub const PARTITION_COMMAND_BYTES_MAX: usize = BATCH_BYTES_MAX + (64 << 10);
 /// Largest entry that the journal, the segments and the peers take, in bytes.
-pub const ENTRY_BYTES_MAX: usize = KEYS_COMMAND_BYTES_MAX + (64 << 10);
+pub const ENTRY_BYTES_MAX: usize = PARTITION_COMMAND_BYTES_MAX + (64 << 10);
 
 /// Bytes of entries a leader sends in one Raft message.
 pub const RAFT_MESSAGE_BYTES_MAX: u64 = bound(1 << 20, 32 << 10) as u64;
@@ -62,6 +70,10 @@ pub const READS_WAITING_MAX: usize = 16_384;
 pub const SNAPSHOT_BYTES_MAX: usize = 19 << 20;
 /// A state machine's snapshot is made aside if it is larger, in bytes: it takes milliseconds.
 pub const LARGE_SNAPSHOT_BYTES: usize = bound(256 << 10, 512);
+/// Keys and consumer groups move to snapshot files once they reach this size.
+pub const SNAPSHOT_FILE_BYTES_MIN: usize = bound(4 << 20, 0);
+/// A chunk of a snapshot file ends with the item that reaches this size.
+pub const SNAPSHOT_CHUNK_BYTES: usize = bound(1 << 20, 256);
 /// The largest state stored inline in a journal base, in bytes. A larger one gets its own file.
 pub const BASE_INLINE_BYTES_MAX: usize = 16 << 10;
 
@@ -100,11 +112,17 @@ pub const KAFKA_REQUEST_BYTES_MAX: usize = (16 << 20) - 1;
 pub const KAFKA_PRODUCE_BYTES_MAX: usize = 100 << 20;
 /// Largest request or answer between client and server, in bytes.
 pub const REQUEST_BYTES_MAX: usize = 4 << 20;
+/// The same if it carries records.
+pub const RECORDS_MESSAGE_BYTES_MAX: usize = BATCH_BYTES_MAX + (2 << 20);
 /// Longest text of an error, in bytes. It goes into headers, of which clients take 8 KiB: percent-encoded, which makes
 /// it three times as long at worst, and once more within the details.
 pub const ERROR_TEXT_BYTES_MAX: usize = 1 << 10;
 /// Bytes of appends one node holds for clients at a time; beyond this they are refused.
 pub const APPENDS_HELD_BYTES_MAX: usize = 256 << 20;
+/// Bytes of large requests that a node receives or holds at a time, in addition.
+pub const LARGE_REQUESTS_HELD_BYTES_MAX: usize = 128 << 20;
+/// Bytes of large batches that a node replicates at a time. More would fill the journals, and stop all appends.
+pub const LARGE_APPENDS_INFLIGHT_BYTES: usize = BATCH_BYTES_MAX;
 /// Batches in flight on one client stream; beyond this the server stops reading the stream.
 pub const STREAM_APPENDS_INFLIGHT_MAX: usize = 4_096;
 /// Most batches in one request of a stream.
@@ -118,6 +136,8 @@ pub const PLAIN_PARTS_MAX: usize = 100_000;
 pub const PLAIN_READ_WAIT_MS_MAX: u32 = 60_000;
 /// Bytes of answers to reads one node holds for clients at a time; beyond this readers wait for room, a while.
 pub const READS_HELD_BYTES_MAX: usize = 256 << 20;
+/// The same, in addition, for reads that may return a large batch.
+pub const LARGE_READS_HELD_BYTES_MAX: usize = 256 << 20;
 
 /// Longest topic name, in bytes.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
@@ -197,7 +217,7 @@ pub const NAME_BYTES_MAX: usize = 128;
 
 /// Entries that hold the compacted records of one partition.
 pub const COMPACTED_PIECES_MAX: usize = 32_768;
-/// The size of such an entry. In a large partition it grows to `BATCH_BYTES_MAX`.
+/// The size of such an entry. In a large partition it grows to `BATCH_BYTES_DEFAULT`.
 pub const COMPACTED_PIECE_BYTES_MIN: usize = bound(128 << 10, 256);
 /// Keys that a compaction pass indexes at a time, at about 50 bytes each.
 pub const COMPACTION_KEYS_MAX: usize = bound(1_300_000, 8);
@@ -218,10 +238,26 @@ pub const ABORTS_MAX: usize = bound(32_768, 32);
 pub const ABORT_PAGE_LEN: usize = bound(1_024, 2);
 pub const ABORT_PAGES_MAX: usize = 32_768;
 
-/// The size of all keys, their retained history and leases in a snapshot.
+/// The size of all keys, their retained history and leases in a snapshot, until a quota is set.
 pub const KEYS_BYTES_MAX: usize = bound((16 << 20) - (64 << 10), 24 << 10);
+/// The quota of keys, history and leases, unless a node has too little memory for it.
+pub const KEYS_QUOTA_BYTES_DEFAULT: u64 = bound(2 << 20, 36) as u64 * 1_024;
+/// The smallest quota that an operator can set.
+pub const KEYS_QUOTA_BYTES_MIN: u64 = bound(1 << 10, 24) as u64 * 1_024;
+/// The largest quota.
+pub const KEYS_QUOTA_BYTES_MAX: u64 = bound(8 << 20, 96) as u64 * 1_024;
+/// What each lease, and each version in addition to its key and value, counts against the quota.
+pub const KEYS_OVERHEAD_BYTES: usize = bound(256, 48);
+/// Keys that one transaction deletes, and keys of one lease. `KEYS_BYTES_MAX` allows fewer.
+pub const KEYS_DELETED_MAX: usize = bound(420_000, 620);
+/// The largest response to a read of keys, counted like the quota.
+pub const KEYS_READ_BYTES_MAX: usize = 512 << 20;
 /// The size of all consumer groups and their committed offsets in a snapshot.
 pub const CONSUMERS_BYTES_MAX: usize = bound((16 << 20) - (64 << 10), 8 << 10);
+/// The same once they are stored in snapshot files. Transactional ids may take half of it.
+pub const CONSUMERS_LARGE_BYTES_MAX: usize = bound(256 << 20, 10 << 10);
+/// The partitions and offsets of one transaction. A chunk of a snapshot file must contain them all.
+pub const TRANSACTION_STATE_BYTES_MAX: usize = 14 << 20;
 /// Longest name of a group of consumers, and of a member, in bytes.
 pub const CONSUMER_NAME_BYTES_MAX: usize = 512;
 /// Longest text that a consumer may leave with a position, in bytes.
@@ -235,6 +271,12 @@ pub const CONSUMERS_UNUSED_MS: u64 = 10 * 60 * 1_000;
 pub const KEYS_REQUEST_BYTES_MAX: usize = 3 << 19;
 /// Largest answer of a transaction on keys, in bytes.
 pub const KEYS_ANSWER_BYTES_MAX: usize = 2 << 20;
+/// A read that visits more keys and changes runs on a background thread.
+pub const KEYS_INLINE_VISITS_MAX: usize = bound(10_000, 16);
+/// A node's memory for large responses with keys. The reads that build them have as much again.
+pub const KEYS_HELD_BYTES_MAX: usize = 256 << 20;
+/// How long a client may stop reading a stream that keeps old versions of keys in memory.
+pub const KEYS_STALL_MS_MAX: u64 = 60_000;
 /// Operations in each branch of a transaction on keys, and in one nested in it.
 pub const KEYS_OPERATIONS_MAX: usize = 128;
 
@@ -266,21 +308,24 @@ pub const CATCH_UP_SECOND_BYTES: u64 = 16 << 20;
 /// Time between the beginnings of two rounds of that, in milliseconds: a week.
 pub const SCRUB_ROUND_MS: u64 = bound(7 * 24 * 60 * 60 * 1_000, 8_000) as u64;
 
-const _: () = assert!(BATCH_BYTES_MAX < COMMAND_BYTES_MAX && COMMAND_BYTES_MAX < KEYS_COMMAND_BYTES_MAX);
+const _: () = assert!(BATCH_BYTES_DEFAULT < COMMAND_BYTES_MAX && COMMAND_BYTES_MAX < KEYS_COMMAND_BYTES_MAX);
 const _: () = assert!(KEYS_COMMAND_BYTES_MAX < ENTRY_BYTES_MAX && KEYS_REQUEST_BYTES_MAX < KEYS_ANSWER_BYTES_MAX);
 const _: () = assert!(ENTRY_COALESCED_BYTES_MAX <= ENTRY_BYTES_MAX);
 // raft refuses every proposal if the limit on uncommitted bytes is smaller than one message.
 const _: () = assert!(RAFT_UNCOMMITTED_BYTES_MAX > RAFT_MESSAGE_BYTES_MAX);
 const _: () = assert!(RAFT_UNCOMMITTED_BYTES_MAX > RAFT_PIPELINE_BYTES + ENTRY_BYTES_MAX as u64);
 const _: () = assert!(SNAPSHOT_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
-const _: () = assert!(PEER_BATCH_BYTES_MAX + COMMAND_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
+const _: () = assert!(PEER_BATCH_BYTES_MAX + PARTITION_COMMAND_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
 // Simulated clients send no command that is near the largest.
-const _: () = assert!((COMMAND_BYTES_MAX < FORWARD_HELD_BYTES_MAX || cfg!(madsim)) && LINK_WINDOW_BATCHES >= 4);
+const _: () = assert!((ENTRY_BYTES_MAX < FORWARD_HELD_BYTES_MAX || cfg!(madsim)) && LINK_WINDOW_BATCHES >= 4);
 const _: () = assert!(RAFT_MESSAGE_BYTES_MAX as usize + ENTRY_BYTES_MAX < PEER_MESSAGE_BYTES_MAX);
-const _: () = assert!(BATCH_BYTES_MAX + (1 << 20) <= REQUEST_BYTES_MAX);
+const _: () = assert!(SMALL_BYTES_MAX + (1 << 20) <= REQUEST_BYTES_MAX);
+// No entry is large below level 4, so an older node is never sent one in parts.
+const _: () = assert!(KEYS_COMMAND_BYTES_MAX + (64 << 10) <= SMALL_BYTES_MAX);
 // The details have a leader's address as well, and are four thirds as long in a header.
 const _: () = assert!(3 * ERROR_TEXT_BYTES_MAX + (ERROR_TEXT_BYTES_MAX + ADDRESS_BYTES_MAX + 256) * 4 / 3 < 8 << 10);
-const _: () = assert!(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_MAX <= READS_HELD_BYTES_MAX / 64);
-const _: () = assert!((ENTRY_BYTES_MAX as u64) * 2 < JOURNAL_FIRST_FILE_BYTES);
+const _: () = assert!(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_DEFAULT <= READS_HELD_BYTES_MAX / 64);
+const _: () = assert!((SMALL_BYTES_MAX as u64) * 2 < JOURNAL_FIRST_FILE_BYTES);
+const _: () = assert!((ENTRY_BYTES_MAX as u64) * 2 < JOURNAL_RESTATED_BYTES_MAX);
 const _: () = assert!(JOURNAL_RESTATED_BYTES_MAX < JOURNAL_FILE_BYTES);
 const _: () = assert!((ENTRY_BYTES_MAX as u64) < SEGMENT_BYTES);

@@ -67,8 +67,9 @@ fn snapshots_of(topic: &str) -> String {
     format!("{topic}.snapshots")
 }
 
+/// Copies that were built with 0.3.0 must be able to read it, whatever the topic allows.
 fn half_a_batch(topic: &client::Topic) -> usize {
-    topic.batch_bytes_allowed() / 2
+    topic.batch_bytes_allowed().min(crate::common::limits::BATCH_BYTES_DEFAULT) / 2
 }
 
 /// The topic, created if need be. Copies that start together all try that.

@@ -43,7 +43,7 @@ impl<M: StateMachine> Machine<M> {
             .route("/call", post(call::<M>))
             .route("/status", get(|State(machine): State<Machine<M>>| async move { Json(machine.status().await) }))
             .route("/query/{*path}", get(move |machine, path, words| query(machine, queries.clone(), path, words)))
-            .layer(DefaultBodyLimit::max(crate::common::limits::BATCH_BYTES_MAX))
+            .layer(DefaultBodyLimit::max(crate::common::limits::BATCH_BYTES_DEFAULT))
             .layer(from_fn_with_state(is_local, no_pages))
             .with_state(self.clone());
         let machine = self.clone();

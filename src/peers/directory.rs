@@ -192,7 +192,8 @@ impl Peer {
 
     /// Queues messages if there is room for them, or else drops and counts them. Raft sends again what matters; keeping
     /// the oldest keeps the order whole, which a follower's log can use, where the newest alone would only be rejected.
-    pub fn queue(&self, messages: Vec<GroupMessage>) {
+    pub fn queue(&self, mut messages: Vec<GroupMessage>) {
+        self.shed_large(&mut messages);
         let (count, bytes) = (messages.len(), weight_of(&messages));
         let Ok(room) = self.room.try_acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX)) else {
             return self.count_dropped(count, bytes);
@@ -202,6 +203,20 @@ impl Peer {
         if let Err(mpsc::error::SendError(messages)) = self.mailbox.send(messages) {
             self.drop_queued(&messages);
         }
+    }
+
+    /// Drops the large appends that would use the last quarter of the queue, which heartbeats and other groups need.
+    fn shed_large(&self, messages: &mut Vec<GroupMessage>) {
+        let mut left = self.room.available_permits().saturating_sub(limits::PEER_OUTBOX_BYTES_MAX / 4);
+        messages.retain(|message| {
+            let bytes = if super::parts::is_large(message) { weight_of(std::slice::from_ref(message)) } else { 0 };
+            let fits = bytes <= left;
+            match fits {
+                true => left -= bytes,
+                false => self.count_dropped(1, bytes),
+            }
+            fits
+        });
     }
 
     /// Gives back the room of messages that leave the queue.

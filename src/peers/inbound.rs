@@ -14,6 +14,7 @@
 use super::directory::{Peer, Whereabouts};
 use super::handshake::{check_caller, misattributed, HandshakeError, Speaker};
 use super::outbox::weight_of;
+use super::parts::Assembly;
 use super::sequences::Accepted;
 use super::wire::{self, link_frame::Frame, link_reply::Reply};
 use super::{closed, is_address, Dismissal, PeerAddress, PeerEvent, Shared, GREETING_TIMEOUT};
@@ -167,18 +168,20 @@ impl Inbound {
 
     /// Receives until the stream ends; says why it did.
     async fn receive(&mut self) -> String {
+        let mut assembly = Assembly::default();
         let mut quiet = pin!(tokio::time::sleep(QUIET));
         loop {
             tokio::select! {
                 biased;
                 frame = self.frames.message() => {
-                    let batch = match frame {
-                        Ok(Some(wire::LinkFrame { frame: Some(Frame::Batch(batch)) })) => batch,
+                    let delivered = match frame {
+                        Ok(Some(wire::LinkFrame { frame: Some(Frame::Batch(batch)) })) => self.deliver(batch).await,
+                        Ok(Some(wire::LinkFrame { frame: Some(Frame::Part(part)) })) => self.join(&mut assembly, part).await,
                         Ok(Some(_)) => return "received an unexpected frame".to_owned(),
                         Ok(None) => return "closed by the peer".to_owned(),
                         Err(status) => return status.message().to_owned(),
                     };
-                    if let Err(reason) = self.deliver(batch).await {
+                    if let Err(reason) = delivered {
                         return reason;
                     }
                     if self.unacknowledged <= 1 {
@@ -191,6 +194,15 @@ impl Inbound {
                 }
             }
         }
+    }
+
+    async fn join(&mut self, assembly: &mut Assembly, part: wire::EntryPart) -> Result<(), String> {
+        let bytes = part.data.len();
+        match assembly.add(part)? {
+            Some(batch) => self.deliver(batch).await?,
+            None => self.count_taken(bytes),
+        }
+        Ok(())
     }
 
     async fn deliver(&mut self, mut batch: wire::Batch) -> Result<(), String> {
@@ -213,13 +225,17 @@ impl Inbound {
             reserve_reached: batch.reserve_reached,
         };
         self.shared.events.send(event).await.map_err(|_| "this node no longer processes peer messages".to_owned())?;
+        self.count_taken(bytes);
+        Ok(())
+    }
+
+    fn count_taken(&mut self, bytes: usize) {
         self.taken += 1;
         self.unacknowledged += 1;
         self.unacknowledged_bytes += bytes;
         if self.unacknowledged >= ACK_BATCHES || self.unacknowledged_bytes >= ACK_BYTES {
             self.acknowledge();
         }
-        Ok(())
     }
 
     /// Says how many batches were taken. If the answers do not flow off, the next one says so too.

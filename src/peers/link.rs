@@ -16,6 +16,7 @@
 use super::directory::{Peer, Whereabouts};
 use super::handshake::{check_answerer, HandshakeError};
 use super::outbox::Outbox;
+use super::parts::Part;
 use super::sequences::RolledBack;
 use super::wire::{self, link_frame::Frame, link_reply::Reply, GroupMessage};
 use super::{closed, connect, PeerEvent, Shared, Stage, GREETING_TIMEOUT};
@@ -195,6 +196,8 @@ impl Link {
                 }
             }
             self.peer.set_up(None);
+            // The next connection cannot continue an entry of which parts were sent.
+            self.peer.drop_queued(&self.outbox.drain_large());
         }
     }
 
@@ -288,7 +291,7 @@ impl Link {
         let mut window = Window::default();
         let mut timeout = pin!(tokio::time::sleep(SILENCE_LOST));
         loop {
-            let may_send = window.is_open() && !self.outbox.is_empty();
+            let may_send = self.may_send(&window);
             tokio::select! {
                 biased;
                 reply = replies.message() => {
@@ -316,14 +319,17 @@ impl Link {
                 }
                 permit = frames.reserve(), if may_send => {
                     let Ok(permit) = permit else { return End::Broken("the stream was closed".to_owned()) };
+                    if self.outbox.has_parts() {
+                        self.take_mail(); // this branch may win until the last part
+                    }
                     self.send_next(permit, &mut window);
                 }
                 turn = self.mailbox.recv() => {
                     let Some(messages) = turn else { return End::Stopping };
-                    self.outbox.push(messages);
+                    self.peer.release(self.outbox.push(messages));
                     self.take_mail();
                     // At once, if it can go: another round of this loop would ask first whatever else it listens to.
-                    if let (true, Ok(permit)) = (window.is_open(), frames.try_reserve()) {
+                    if let (true, Ok(permit)) = (self.may_send(&window), frames.try_reserve()) {
                         self.send_next(permit, &mut window);
                     }
                 }
@@ -344,7 +350,7 @@ impl Link {
         End::Stopping
     }
 
-    /// Sends all that waits, then ends the stream and waits until the other side took it. The caller bounds the time.
+    /// Sends the waiting batches, then ends the stream and waits until the other side took it. The caller bounds the time.
     async fn flush(&mut self, frames: mpsc::Sender<wire::LinkFrame>, mut replies: Streaming<wire::LinkReply>) {
         self.take_mail();
         while !self.outbox.is_empty() {
@@ -359,12 +365,21 @@ impl Link {
     /// Takes in all turns that wait. Their bytes are bounded where they were queued.
     fn take_mail(&mut self) {
         while let Ok(messages) = self.mailbox.try_recv() {
-            self.outbox.push(messages);
+            self.peer.release(self.outbox.push(messages));
         }
     }
 
+    fn may_send(&self, window: &Window) -> bool {
+        (window.is_open() && !self.outbox.is_empty()) || (window.takes_parts() && self.outbox.has_parts())
+    }
+
+    /// Batches go before parts, but a part follows each 256 KiB of them.
     fn send_next(&mut self, permit: mpsc::Permit<'_, wire::LinkFrame>, window: &mut Window) {
-        let (batch, bytes) = self.next_batch();
+        let is_due = self.outbox.is_empty() || window.bytes_since_part >= limits::PEER_BATCH_BYTES_MAX / 4;
+        let part = if is_due { self.next_part() } else { None };
+        let is_part = part.is_some();
+        let (batch, bytes) = part.unwrap_or_else(|| self.next_batch());
+        window.bytes_since_part = if is_part { 0 } else { window.bytes_since_part.saturating_add(bytes) };
         window.sent(bytes, Instant::now());
         permit.send(batch);
     }
@@ -373,16 +388,29 @@ impl Link {
     fn next_batch(&mut self) -> (wire::LinkFrame, usize) {
         let (messages, bytes) = self.outbox.take(limits::PEER_BATCH_BYTES_MAX);
         self.peer.release(bytes);
+        (wire::LinkFrame { frame: Some(Frame::Batch(self.batch_of(messages))) }, bytes)
+    }
+
+    fn next_part(&mut self) -> Option<(wire::LinkFrame, usize)> {
+        let Part { entry_bytes, data, last } = self.outbox.take_part()?;
+        let bytes = data.len();
+        let batch = last.map(|(append, weight)| {
+            self.peer.release(weight);
+            self.batch_of(vec![append])
+        });
+        Some((wire::LinkFrame { frame: Some(Frame::Part(wire::EntryPart { entry_bytes, data, batch })) }, bytes))
+    }
+
+    fn batch_of(&self, messages: Vec<GroupMessage>) -> wire::Batch {
         let report = &self.shared.report;
         let (free_bytes, spare_bytes) = (&report.free_bytes, &report.spare_bytes);
-        let batch = wire::Batch {
+        wire::Batch {
             messages,
             clock_ms: report.clock_ms.load(Ordering::Relaxed),
             free_bytes: free_bytes.load(Ordering::Relaxed).saturating_add(spare_bytes.load(Ordering::Relaxed)),
             reserve_reached: report.reserve_reached.load(Ordering::Relaxed),
             sequence: self.shared.sequences.report(),
-        };
-        (wire::LinkFrame { frame: Some(Frame::Batch(batch)) }, bytes)
+        }
     }
 
     /// The peer takes what we send.
@@ -465,6 +493,8 @@ struct Window {
     batches: VecDeque<usize>,
     bytes: usize,
     taken: u64,
+    /// Bytes of batches that were sent since the last part of a large entry.
+    bytes_since_part: usize,
     /// When the other side last took something, or was first given something to take.
     progress: Option<Instant>,
 }
@@ -472,6 +502,11 @@ struct Window {
 impl Window {
     fn is_open(&self) -> bool {
         self.batches.len() < limits::LINK_WINDOW_BATCHES && self.bytes < limits::LINK_WINDOW_BYTES
+    }
+
+    /// Parts alone fill only half of the window, so that a heartbeat need not wait for it to open.
+    fn takes_parts(&self) -> bool {
+        self.is_open() && self.bytes < limits::LINK_WINDOW_BYTES / 2
     }
 
     fn is_empty(&self) -> bool {

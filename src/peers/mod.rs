@@ -12,7 +12,8 @@
 //! ```
 //!
 //! Invariants: one node's messages reach another node's driver in the order of the calls to [`Peers::send`] (some may
-//! be lost, none is duplicated); two streams from the same node never deliver at the same time; queued data is limited
+//! be lost, none is duplicated, and large appends are overtaken as `parts` describes);
+//! two streams from the same node never deliver at the same time; queued data is limited
 //! in bytes, and so is data in flight, because the simulated network has no backpressure.
 //!
 //! One task per peer dials and sends; one per incoming stream receives.
@@ -48,6 +49,7 @@ mod inbound;
 mod introduce;
 mod link;
 mod outbox;
+mod parts;
 mod sequences;
 mod server;
 #[cfg(test)]

@@ -1,7 +1,9 @@
-//! The send queue of one peer. It keeps messages in order, and assembles a batch whenever the link can send one.
+//! The send queue of one peer. It keeps messages in order, and assembles a batch whenever the link can send one. Large
+//! appends go through `parts` instead.
 //!
 //! `Peer::queue` enforces the size limit before messages get here.
 
+use super::parts::{LargeQueue, Part};
 use super::wire::GroupMessage;
 use prost::Message;
 use raft::eraftpb::Entry;
@@ -13,16 +15,38 @@ pub struct Outbox {
     messages: VecDeque<GroupMessage>,
     /// The peer is to hear from us, be it with an empty batch.
     beat: bool,
+    large: LargeQueue,
 }
 
 impl Outbox {
-    /// Queues the messages of one turn. None at all are a sign of life.
-    pub fn push(&mut self, messages: Vec<GroupMessage>) {
+    /// Queues the messages of one turn. None at all are a sign of life. Returns the bytes of dropped duplicates.
+    pub fn push(&mut self, messages: Vec<GroupMessage>) -> usize {
         self.beat |= messages.is_empty();
-        self.messages.extend(messages);
+        let mut dropped = 0;
+        for message in messages {
+            match self.large.contains(&message) {
+                true => dropped += weight(&message),
+                false => self.messages.extend(self.large.offer(message)),
+            }
+        }
+        dropped
     }
 
-    /// Whether there is nothing to send.
+    pub(super) fn has_parts(&self) -> bool {
+        !self.large.is_empty()
+    }
+
+    /// `None` if there is none, or a batch must go first.
+    pub(super) fn take_part(&mut self) -> Option<Part> {
+        self.large.take(&mut self.messages)
+    }
+
+    /// Removes the large appends, and those that wait for them.
+    pub(super) fn drain_large(&mut self) -> Vec<GroupMessage> {
+        self.large.drain()
+    }
+
+    /// Whether there is no batch to send.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.messages.is_empty() && !self.beat

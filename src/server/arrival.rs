@@ -7,6 +7,10 @@ use base64::prelude::{Engine, BASE64_STANDARD};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::Arc;
 
+/// Streams of one HTTP/2 connection that may wait for memory. Each leaves a quarter of the connection's window unread, so
+/// four would block the streams whose memory they wait for.
+const WAITING_STREAMS_MAX: usize = 2;
+
 /// One of a node's two ports.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Port {
@@ -39,6 +43,8 @@ struct Facts {
     stays: AtomicBool,
     is_named: AtomicBool,
     channels: Channels,
+    /// Each stream that waits for memory has a clone.
+    waiting: Arc<()>,
 }
 
 impl Arrival {
@@ -48,8 +54,15 @@ impl Arrival {
     }
 
     fn over(channels: Channels, host: String, port: Port, proof: Proof) -> Arrival {
-        let (stays, is_named) = Default::default();
-        Arrival(Arc::new(Facts { host: host.into(), port, proof, stays, is_named, channels }))
+        let (stays, is_named, waiting) = Default::default();
+        Arrival(Arc::new(Facts { host: host.into(), port, proof, stays, is_named, channels, waiting }))
+    }
+
+    /// Lets one of this connection's streams wait for memory while it keeps the result, unless too many do.
+    #[must_use]
+    pub fn permit_to_wait(&self) -> Option<Arc<()>> {
+        let permit = self.0.waiting.clone();
+        (Arc::strong_count(&permit) <= 1 + WAITING_STREAMS_MAX).then_some(permit)
     }
 
     /// They carry the requests that this node forwards for this connection.

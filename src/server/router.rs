@@ -280,7 +280,14 @@ impl Router {
     /// # Errors
     /// `LevelTooLow` if the cluster has not reached the command's feature level.
     pub async fn require_level(&self, command: &Bytes) -> Result<(), RouteError> {
-        let wanted = Machine::level_of(command).unwrap_or(Level::FIRST);
+        self.await_level(Machine::level_of(command).unwrap_or(Level::FIRST)).await
+    }
+
+    /// The same for a given feature level.
+    ///
+    /// # Errors
+    /// `LevelTooLow` if the cluster has not reached it.
+    pub async fn await_level(&self, wanted: Level) -> Result<(), RouteError> {
         if wanted == Level::FIRST || self.catalog().level() >= wanted {
             return Ok(());
         }

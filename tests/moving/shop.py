@@ -68,7 +68,7 @@ def transact(producer, topic, records, is_aborted=False):
 
 def found(servers):
     """Makes the topics, with a past. payments/1 stays empty."""
-    large = {"max.message.bytes": "5000000", "message.timestamp.type": "LogAppendTime"}
+    large = {"max.message.bytes": "50000000", "message.timestamp.type": "LogAppendTime"}
     create(
         servers,
         NewTopic("orders", 3, config={"retention.ms": "864000000", "segment.bytes": "10000000"}),

@@ -3,7 +3,7 @@
 use crate::support::{detail, Cluster};
 use balsa::batch::{self, BatchBuilder, RecordRef};
 use balsa::client::{partition_of_key, NewTopic};
-use balsa::common::limits::{BATCH_BYTES_MAX, PLAIN_PARTS_MAX};
+use balsa::common::limits::{BATCH_BYTES_DEFAULT, PLAIN_PARTS_MAX};
 use balsa::common::wire::{
     self, log_client::LogClient, producers_client::ProducersClient, records_client::RecordsClient, Reason,
 };
@@ -241,7 +241,7 @@ async fn what_is_over_a_limit_is_refused_whole() {
         (Vec::new(), Reason::InvalidArgument, 0),
         (vec![wire::Record::default(); many], Reason::TooLarge, PLAIN_PARTS_MAX),
         (vec![wire::Record { headers, ..valued("x") }], Reason::TooLarge, PLAIN_PARTS_MAX),
-        (vec![valued(&"x".repeat(BATCH_BYTES_MAX / 2)); 2], Reason::TooLarge, 0),
+        (vec![valued(&"x".repeat(BATCH_BYTES_DEFAULT / 2)); 2], Reason::TooLarge, 0),
         (vec![wire::Record { time_ms: Some(u64::MAX), ..valued("x") }], Reason::InvalidArgument, 0),
     ] {
         let refused = node.append(to(None, records)).await.expect_err("it is refused");
@@ -281,7 +281,7 @@ async fn a_batch_is_taken_whatever_its_offset_and_epoch_say() {
     }
     assert_eq!(read.len(), 4);
     for (batch, offset) in read.iter().zip(0..) {
-        let summary = batch::validate_stamped(batch, BATCH_BYTES_MAX).expect("a sound batch");
+        let summary = batch::validate_stamped(batch, BATCH_BYTES_DEFAULT).expect("a sound batch");
         assert_eq!(summary.base_offset.0, offset);
         assert_eq!((&batch[8..12], &batch[12..]), (&built[8..12], &read[0][12..]), "all but the offset is alike");
     }

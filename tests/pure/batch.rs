@@ -274,7 +274,7 @@ fn the_limits_of_records_hold_at_the_builder_and_at_the_check() {
     );
     let headers: Vec<(&str, Option<&[u8]>)> = vec![("", None); RECORD_HEADERS_MAX + 1];
     let many = RecordRef { headers: &headers, ..record(b"") };
-    assert!(matches!(builder.push(many), Err(BatchError::HeadersTooMany { count: 1_001, max: 1_000, .. })));
+    assert!(matches!(builder.push(many), Err(BatchError::HeadersTooMany { count: 100_001, max: 100_000, .. })));
     assert!(builder.is_empty());
 
     let allowed = RecordRef { key: Some(&key[1..]), headers: &headers[1..], ..record(b"") };

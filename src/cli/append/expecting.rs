@@ -10,6 +10,7 @@ use crate::cli::input::{Input, Item};
 use crate::cli::{signals, Common};
 use crate::client::{AppendConditions, Client};
 use crate::common::ids::Offset;
+use crate::common::limits::BATCH_RECORDS_MAX;
 use std::time::Instant;
 
 pub(super) async fn append_expecting(
@@ -57,7 +58,8 @@ impl Expecting<'_> {
     async fn add(&mut self, feed: &mut Feed<'_>, item: &Item<'_>) -> Result<(), End> {
         let headers = item.headers();
         let record = feed.record(item, &headers);
-        if self.builder.bytes_with(&record) > self.args.batch_bytes as usize {
+        if self.builder.bytes_with(&record) > self.args.batch_bytes as usize || self.builder.len() == BATCH_RECORDS_MAX
+        {
             self.send().await?;
         }
         let pushed = self.builder.push(record);

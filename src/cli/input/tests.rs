@@ -94,9 +94,9 @@ fn rejection(form: &Form, input: &[u8]) -> String {
 
 #[test]
 fn a_line_without_end_is_refused_before_it_fills_the_memory() {
-    let endless = [b"first\n".as_slice(), &vec![b'x'; 4 << 20]].concat();
-    let error = read(&lines_by(LineKey::None, Traces::Told), &endless, 64 << 10).unwrap_err();
-    assert!(error.to_string().contains("line 2 is longer than 1048576 bytes"), "{error}");
+    let endless = [b"first\n".as_slice(), &vec![b'x'; 18 << 20]].concat();
+    let error = read(&lines_by(LineKey::None, Traces::Told), &endless, 1 << 20).unwrap_err();
+    assert!(error.to_string().contains("line 2 is longer than 16777216 bytes"), "{error}");
 }
 
 #[test]
@@ -163,8 +163,8 @@ fn a_field_is_the_key_and_the_line_stays_whole() {
 fn one_wrong_line_spoils_all_that_was_read_with_it() {
     let error = rejection(&lines_by(before("="), Traces::Told), b"a=1\n\nb=2\nbroken\nc=3\n");
     assert!(error.contains("line 4") && error.contains("\"=\"") && error.contains("broken"), "{error}");
-    let long = [vec![b'k'; 70_000], b"=v\n".to_vec()].concat();
-    assert!(rejection(&lines_by(before("="), Traces::Told), &long).contains("at most 65536"));
+    let long = [vec![b'k'; 1_100_000], b"=v\n".to_vec()].concat();
+    assert!(rejection(&lines_by(before("="), Traces::Told), &long).contains("at most 1048576"));
 }
 
 #[test]
@@ -413,20 +413,20 @@ fn a_record_is_taken_at_each_limit_and_refused_beyond_it() {
         );
     };
     let (x, plain) = (|count| "x".repeat(count), || lines_by(LineKey::None, Traces::Told));
-    check(plain(), 1 << 20, &|size| format!("a\n{}\nb", x(size)), "line 2 is longer");
-    check(plain(), 1 << 20, &x, "line 1 is longer");
-    check(lines_by(before("="), Traces::Told), 65_536, &|size| x(size) + "=v", "line 1 has a key of 65537");
-    check(lines_by(field(2, None), Traces::Told), 65_536, &|size| format!("a {}", x(size)), "has a key of 65537");
-    check(json(), 65_536, &|size| format!(r#"{{"key":"{}","value":null}}"#, x(size)), "has a key of 65537");
+    check(plain(), 16 << 20, &|size| format!("a\n{}\nb", x(size)), "line 2 is longer");
+    check(plain(), 16 << 20, &x, "line 1 is longer");
+    check(lines_by(before("="), Traces::Told), 1 << 20, &|size| x(size) + "=v", "line 1 has a key of 1048577");
+    check(lines_by(field(2, None), Traces::Told), 1 << 20, &|size| format!("a {}", x(size)), "has a key of 1048577");
+    check(json(), 1 << 20, &|size| format!(r#"{{"key":"{}","value":null}}"#, x(size)), "has a key of 1048577");
     let second = |size: usize| format!(r#"{{"value":"a"}} {{"key":"k","value":"{}"}}"#, x(size - 1));
-    check(json(), 1 << 20, &second, "key and value are 1048577 bytes");
+    check(json(), 16 << 20, &second, "key and value are 16777217 bytes");
     let headers = |count| format!(r#"{{"value":null,"headers":[{}]}}"#, vec![r#""h",null"#; count].join(","));
-    check(json(), 1_000, &headers, "1001 headers");
+    check(json(), 100_000, &headers, "100001 headers");
     check(json(), i64::MAX as usize, &|time| format!(r#"{{"value":null,"timestamp":{time}}}"#), "is not a time");
 
-    let endless = format!(r#"{{"value":"{}"#, x(9 << 20));
+    let endless = format!(r#"{{"value":"{}"#, x(129 << 20));
     let refused = read(&json(), endless.as_bytes(), usize::MAX).unwrap_err();
-    assert!(refused.to_string().contains("is longer than 8388608 bytes"), "{refused}");
+    assert!(refused.to_string().contains("is longer than 134217728 bytes"), "{refused}");
 }
 
 #[test]

@@ -191,7 +191,7 @@ fn a_password_and_a_token_become_headers_and_a_name_has_no_colon() {
 #[test]
 fn a_batch_keeps_to_the_bounds_of_both_its_topic_and_this_program() {
     let topic = |batch_bytes_max| crate::client::Topic::from(wire::Topic { batch_bytes_max, ..Default::default() });
-    assert_eq!([0, 500, 2 << 20].map(|bytes| topic(bytes).batch_bytes_allowed()), [1 << 20, 500, 1 << 20]);
+    assert_eq!([0, 500, 17 << 20].map(|bytes| topic(bytes).batch_bytes_allowed()), [1 << 20, 500, 16 << 20]);
 }
 
 #[tokio::test]

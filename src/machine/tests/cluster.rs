@@ -127,7 +127,7 @@ async fn each_topic_is_asked_by_its_name_and_its_end_of_a_majority() {
             "Append # batch=\"5\"",
             "Tail #",
             "Trim # offset=4",
-            "Read # offset=1 follow=true bookmark={offset=1} accepts_gaps=true",
+            "Read # offset=1 follow=true bookmark={offset=1} accepts_gaps=true accepts_large_batches=true",
         ];
         let of_topic = format!("topic={name}");
         let asked = server.asked(&of_topic).into_iter().map(|it| it.replace(" accepts_sparse_batches=true", ""));

@@ -1,7 +1,7 @@
 //! Registers the services of `balsa.v1` behind the shared gRPC entry point.
 
 use super::GrpcService;
-use crate::common::limits::REQUEST_BYTES_MAX;
+use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use crate::common::wire::{
     access_server::AccessServer, cluster_server::ClusterServer, consumers_server::ConsumersServer,
     log_server::LogServer, nodes_server::NodesServer, producers_server::ProducersServer, records_server::RecordsServer,
@@ -10,9 +10,9 @@ use crate::common::wire::{
 use crate::server::arrival::Port;
 use crate::server::rpc::deadline::Expiry;
 use crate::server::rpc::errors::CallError;
-use crate::server::rpc::transport::{self, Answer, Failure, Others, Request, Routes};
 #[cfg(not(madsim))]
-use crate::server::rpc::{request_size, transport::NamedService};
+use crate::server::rpc::transport::NamedService;
+use crate::server::rpc::transport::{self, Answer, Failure, Others, Request, Routes};
 use crate::server::rpc::{Entrance, Handler, Protocol};
 use crate::server::service::{Service, ServiceError};
 use std::time::Duration;
@@ -37,7 +37,8 @@ pub const SERVICES: [&str; 9] = [
 pub fn routes(entrance: &Entrance, port: Port, mut others: Others) -> Routes {
     macro_rules! guarded {
         ($server:ident) => {
-            entrance.before(port, &Grpc, |calls| $server::new(calls).max_decoding_message_size(REQUEST_BYTES_MAX))
+            entrance
+                .before(port, &Grpc, |calls| $server::new(calls).max_decoding_message_size(RECORDS_MESSAGE_BYTES_MAX))
         };
     }
     others
@@ -75,12 +76,8 @@ impl Protocol for Grpc {
     ) -> Result<Answer, Failure> {
         let calls = GrpcService { service };
         #[cfg(not(madsim))]
-        if request.uri().path() == super::records::APPEND_PATH {
-            let (head, body) = request.into_parts();
-            return match request_size::checked(body, super::records::check_encoded).await {
-                Ok(body) => handler(calls).call(Request::from_parts(head, body)).await,
-                Err(status) => transport::refused(status),
-            };
+        if super::receiving::PATHS.contains(&request.uri().path()) {
+            return super::receiving::call(calls.service.clone(), handler(calls), request).await;
         }
         transport::call(handler(calls), request).await
     }

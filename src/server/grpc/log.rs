@@ -4,7 +4,7 @@ use super::{encode, GrpcService};
 use crate::client::{Bookmark, ReadFrom};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{Offset, TimestampMs};
-use crate::common::limits::REQUEST_BYTES_MAX;
+use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use crate::common::wire::{self, log_client::LogClient};
 use crate::server::hop::is_passed_on;
 use crate::server::rpc::errors::stream_failure;
@@ -41,7 +41,7 @@ impl wire::log_server::Log for GrpcService {
         request: Request<Streaming<wire::AppendStreamRequest>>,
     ) -> Reply<Self::AppendStreamStream> {
         let (last_word, last_word_end) = oneshot::channel();
-        let outcomes = self.service.append_stream(numbered(request.into_inner(), last_word));
+        let outcomes = self.service.append_stream(numbered(messages_of(request), last_word));
         let answers = ReceiverStream::new(outcomes).flat_map(|outcomes| stream::iter(outcomes).map(stream_response));
         let last_word = last_word_end.into_stream().filter_map(|told| ready(told.ok().map(Err)));
         Ok(Response::new(answers.chain(last_word).boxed()))
@@ -79,8 +79,17 @@ impl wire::log_server::Log for GrpcService {
         let wire::ReadRequest { follow, count_max, stale, bytes_max, accepts_gaps, accepts_sparse_batches, .. } =
             *asked;
         let bookmark = asked.bookmark.map(Bookmark::from);
-        let asked =
-            ReadRequest { from, follow, count_max, stale, bytes_max, bookmark, accepts_gaps, accepts_sparse_batches };
+        let asked = ReadRequest {
+            from,
+            follow,
+            count_max,
+            stale,
+            bytes_max,
+            bookmark,
+            accepts_gaps,
+            accepts_sparse_batches,
+            accepts_large_batches: asked.accepts_large_batches,
+        };
         let answers = self.service.read(target, asked).await?;
         Ok(Response::new(ReceiverStream::new(answers).map(read_response).boxed()))
     }
@@ -145,7 +154,7 @@ impl wire::log_server::Log for GrpcService {
 
 /// The same service of another node.
 fn log_of(channel: Channel) -> LogClient<Channel> {
-    LogClient::new(channel).max_decoding_message_size(2 * REQUEST_BYTES_MAX)
+    LogClient::new(channel).max_decoding_message_size(RECORDS_MESSAGE_BYTES_MAX)
 }
 
 fn append_request(append: wire::AppendRequest) -> AppendRequest {
@@ -153,10 +162,20 @@ fn append_request(append: wire::AppendRequest) -> AppendRequest {
     AppendRequest { topic, partition, batch, conditions: encode::conditions(expected_offset, fence) }
 }
 
+fn messages_of(
+    request: Request<Streaming<wire::AppendStreamRequest>>,
+) -> BoxStream<'static, Result<wire::AppendStreamRequest, Status>> {
+    #[cfg(not(madsim))]
+    if let Some(messages) = super::receiving::diverted(&request) {
+        return messages;
+    }
+    request.into_inner().boxed()
+}
+
 /// The requests of a stream as they come. A rejection of our own ends them and is the stream's `last_word`, once all
 /// that was taken is answered: so whatever has no answer by then did not happen, as the rejection says.
 fn numbered(
-    requests: Streaming<wire::AppendStreamRequest>,
+    requests: BoxStream<'static, Result<wire::AppendStreamRequest, Status>>,
     last_word: oneshot::Sender<Status>,
 ) -> impl Stream<Item = Result<NumberedAppend, ClientGone>> + Send + Unpin + 'static {
     let mut last_word = Some(last_word);

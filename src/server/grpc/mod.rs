@@ -12,6 +12,8 @@ mod entrance;
 mod log;
 mod nodes;
 mod producers;
+#[cfg(not(madsim))]
+mod receiving;
 mod records;
 mod topics;
 mod transactions;

@@ -5,7 +5,7 @@ use super::{encode, GrpcService};
 use crate::client::{Bookmark, ReadFrom};
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, ProducerId, TimestampMs};
-use crate::common::limits::{READ_RESPONSE_BYTES_MAX, REQUEST_BYTES_MAX};
+use crate::common::limits::{READ_RESPONSE_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX};
 use crate::common::wire::{self, records_client::RecordsClient};
 use crate::server::hop::is_passed_on;
 use crate::server::rpc::Reply;
@@ -38,7 +38,7 @@ impl wire::records_server::Records for GrpcService {
         let target = self.service.target_for(Operation::Read, &asked.topic, asked.partition).await?;
         if let Some(hop) = self.service.replica_of(&target, is_passed_on(&request))? {
             let call = |channel, asked| async move {
-                let there = RecordsClient::new(channel).max_decoding_message_size(2 * REQUEST_BYTES_MAX);
+                let there = RecordsClient::new(channel).max_decoding_message_size(2 * RECORDS_MESSAGE_BYTES_MAX);
                 { there }.read_records(asked).await
             };
             return hop.call(request.into_inner(), call).await?;
@@ -103,10 +103,6 @@ fn taken_apart(found: ReadAnswer, count_max: u32, bytes_max: u32) -> wire::ReadR
     let (tail, leader) = (found.tail.0.max(next_offset), found.leader.map(encode::leader));
     wire::ReadRecordsResponse { records, next_offset, tail, leader, bookmark }
 }
-
-/// Where `AppendRecords` is called.
-#[cfg(not(madsim))]
-pub(super) const APPEND_PATH: &str = "/balsa.v1.Records/AppendRecords";
 
 /// Holds an encoded `AppendRecordsRequest` against the bound on records and headers, before memory is taken for them.
 ///

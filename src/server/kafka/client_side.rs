@@ -5,7 +5,7 @@ use super::apis::Api;
 use super::codec::{Field, Malformed, Reader, Writer};
 use super::connection::{read_whole, write_parts};
 use super::messages::read;
-use crate::common::limits::KAFKA_REQUEST_BYTES_MAX;
+use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use bytes::Bytes;
 use std::io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -55,7 +55,7 @@ where
 {
     write_parts(connection, request).await?;
     let len = connection.read_u32().await? as usize;
-    if len > KAFKA_REQUEST_BYTES_MAX {
+    if len > RECORDS_MESSAGE_BYTES_MAX {
         return Err(io::ErrorKind::InvalidData.into());
     }
     read_whole(connection, len).await

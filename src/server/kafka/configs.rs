@@ -9,7 +9,7 @@ use super::errors::{self, to_fields, to_refusal, Refusal};
 use super::messages::*;
 use super::Handlers;
 use crate::common::access::Operation;
-use crate::common::limits::{BATCH_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
+use crate::common::limits::{BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, TRANSACTION_TIMEOUT_MS_MAX};
 use crate::server::service::ServiceError;
 use crate::state::catalog::{list_items, ConfigureTopic, KeptSettings, SettingsChange, TopicSettings};
 
@@ -35,9 +35,9 @@ const OP_APPEND: i8 = 2;
 const OP_SUBTRACT: i8 = 3;
 
 /// The largest batch as Kafka has it by default: it adds what once stood before a message.
-const KAFKAS_BATCH_BYTES: i64 = BATCH_BYTES_MAX as i64 + 12;
+const KAFKAS_BATCH_BYTES: i64 = BATCH_BYTES_DEFAULT as i64 + 12;
 
-/// What is kept, with Kafka's default. Only the settings of `Cleanup` have an effect.
+/// What is kept, with Kafka's default. Only `max.decompressed.message.bytes` and the settings of `Cleanup` have an effect.
 const KEPT: [(&str, &str, i8); 33] = [
     ("compression.gzip.level", "-1", INT),
     ("compression.lz4.level", "9", INT),
@@ -77,7 +77,7 @@ const KEPT: [(&str, &str, i8); 33] = [
 /// Everything goes back to its default.
 fn to_defaults() -> ConfigureTopic {
     ConfigureTopic {
-        batch_bytes_max: Some(BATCH_BYTES_MAX as u32),
+        batch_bytes_max: Some(BATCH_BYTES_DEFAULT as u32),
         change: SettingsChange { retention_ms: Some(None), retention_bytes: Some(None), has_log_time: Some(false) },
         kept: KEPT.iter().map(|(name, ..)| ((*name).into(), None)).collect(),
         ..ConfigureTopic::default()
@@ -104,10 +104,11 @@ pub fn change_of(name: &str, value: Option<&str>, configure: &mut ConfigureTopic
         "retention.bytes" => configure.change.retention_bytes = Some(limit(value)?),
         "max.message.bytes" => {
             let bytes = value.map(number).transpose()?.unwrap_or(KAFKAS_BATCH_BYTES);
-            if !(1..=KAFKAS_BATCH_BYTES).contains(&bytes) {
+            if !(1..=BATCH_BYTES_MAX as i64).contains(&bytes) {
                 return Err(invalid(format!("max.message.bytes is {bytes}; 1 to {BATCH_BYTES_MAX} are allowed")));
             }
-            configure.batch_bytes_max = Some((bytes as u32).min(BATCH_BYTES_MAX as u32));
+            let is_default = (BATCH_BYTES_DEFAULT as i64..=KAFKAS_BATCH_BYTES).contains(&bytes);
+            configure.batch_bytes_max = Some(if is_default { BATCH_BYTES_DEFAULT as u32 } else { bytes as u32 });
         }
         "message.timestamp.type" => {
             configure.change.has_log_time = Some(match value {
@@ -165,11 +166,13 @@ fn check_kept(name: &str, value: &str, kind: i8) -> Result<(), String> {
         return Err(format!("{name} cannot be {value:?}"));
     }
     match (name, value) {
-        ("max.decompressed.message.bytes", _) if value.parse::<usize>().is_ok_and(|bytes| bytes >= BATCH_BYTES_MAX) => {
+        ("max.decompressed.message.bytes", _)
+            if value.parse::<usize>().is_ok_and(|bytes| bytes >= BATCH_BYTES_DEFAULT) =>
+        {
             Ok(())
         }
         ("max.decompressed.message.bytes", _) => Err(format!(
-            "{name} cannot be below {BATCH_BYTES_MAX}: that is Balsa's limit for the records of all topics"
+            "{name} cannot be below {BATCH_BYTES_DEFAULT}: Balsa accepts compressed records of that size in all topics"
         )),
         ("remote.storage.enable", "false") => Ok(()),
         ("remote.storage.enable", _) => Err("Balsa does not support remote storage".into()),
@@ -212,7 +215,7 @@ impl Handlers {
         let mut configs = vec![
             set("retention.ms", limit(settings.retention_ms), LONG, settings.retention_ms != usual.retention_ms),
             set("retention.bytes", limit(settings.retention_bytes), LONG, settings.retention_bytes.is_some()),
-            set("max.message.bytes", bytes_max.to_string(), INT, bytes_max as usize != BATCH_BYTES_MAX),
+            set("max.message.bytes", bytes_max.to_string(), INT, bytes_max as usize != BATCH_BYTES_DEFAULT),
             set("message.timestamp.type", time.into(), TEXT, settings.has_log_time),
         ];
         let kept = self.service.kept_settings(topic);
@@ -232,7 +235,7 @@ impl Handlers {
             // Without it kafka-ui changes settings by the older request, which resets what it does not name.
             fixed("inter.broker.protocol.version", "3.9", TEXT),
             fixed("num.partitions", &defaults.partitions().to_string(), INT),
-            fixed("message.max.bytes", &BATCH_BYTES_MAX.to_string(), INT),
+            fixed("message.max.bytes", &BATCH_BYTES_DEFAULT.to_string(), INT),
             fixed("log.retention.ms", "-1", LONG),
             fixed("transaction.max.timeout.ms", &TRANSACTION_TIMEOUT_MS_MAX.to_string(), INT),
         ])
@@ -272,8 +275,10 @@ impl Handlers {
         AlterConfigsResponse { responses, throttle_time_ms: 0 }
     }
 
-    pub(super) async fn check_cleanup(&self, present: &KeptSettings, change: &ConfigureTopic) -> Result<(), Refusal> {
-        self.service.check_cleanup(present, change).await.map_err(|error| (errors::INVALID_CONFIG, error.to_string()))
+    pub(super) async fn check_settings(&self, present: &KeptSettings, change: &ConfigureTopic) -> Result<(), Refusal> {
+        let invalid = |error: ServiceError| (errors::INVALID_CONFIG, error.to_string());
+        self.service.check_batch_limit(change.batch_bytes_max).await.map_err(invalid)?;
+        self.service.check_cleanup(present, change).await.map_err(invalid)
     }
 
     async fn alter(
@@ -291,7 +296,7 @@ impl Handlers {
         }
         let configure = ConfigureTopic { name: name.into(), ..change? };
         self.service.topic_for(Operation::AlterConfigs, name).await.map_err(to_refusal)?;
-        self.check_cleanup(&self.service.kept_settings(name), &configure).await?;
+        self.check_settings(&self.service.kept_settings(name), &configure).await?;
         if validate_only {
             return Ok(());
         }

@@ -18,7 +18,7 @@ use super::retries::Retries;
 use super::{Handlers, Kafka, KafkaOptions};
 use crate::common::access::Kind;
 use crate::common::ids::{GroupId, Term};
-use crate::common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
+use crate::common::limits::{KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::server::arrival::Arrival;
 use crate::server::service::{Reservation, Service, ServiceError};
 use bytes::{Buf, Bytes, BytesMut};
@@ -308,7 +308,10 @@ impl Header {
 impl Handlers {
     /// Room for so much of a request, once there is some.
     pub(super) async fn room_for(&self, len: usize) -> io::Result<Reservation> {
-        let room = self.service.room_for(len).await;
+        let room = match len > SMALL_BYTES_MAX {
+            true => self.service.room_for_large_request(len, true).await,
+            false => self.service.room_for(len).await,
+        };
         room.map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error.to_string()))
     }
 

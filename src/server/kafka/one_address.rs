@@ -14,7 +14,7 @@ use super::messages::*;
 use super::Handlers;
 use crate::common::dial::Stream;
 use crate::common::ids::NodeId;
-use crate::common::limits::{BATCH_BYTES_MAX, READ_RESPONSE_BYTES_MAX};
+use crate::common::limits::{BATCH_BYTES_DEFAULT, READ_RESPONSE_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::server::arrival::Port;
 use crate::server::hop::{Hop, A_NODE};
 use crate::server::service::Reservation;
@@ -302,9 +302,13 @@ impl Handlers {
             ..request.clone()
         };
         let others = elsewhere.into_iter().map(|(node, topics)| async move {
-            let room = self.service.room_for_answer(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_MAX).await.ok()?;
+            let room = self.service.room_for_answer(READ_RESPONSE_BYTES_MAX + BATCH_BYTES_DEFAULT).await.ok()?;
             let whole = |topics| FetchRequest { topics, ..part.clone() };
-            Some((self.ask(header, node, topics, whole, |answer: FetchResponse| answer.responses).await, room))
+            let topics: Vec<FetchedTopic> =
+                self.ask(header, node, topics, whole, |answer: FetchResponse| answer.responses).await;
+            let batches = topics.iter().flat_map(|topic| &topic.partitions).flat_map(|fetched| &fetched.records.0);
+            let bytes: usize = batches.map(Bytes::len).sum();
+            Some((topics, if bytes > SMALL_BYTES_MAX { self.service.room_for_large_answer(bytes)? } else { room }))
         });
         let here = async {
             match request.topics.is_empty() {

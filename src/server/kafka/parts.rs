@@ -13,7 +13,7 @@ use super::produce::{failed, NO_ACKS};
 use super::topic_ref::RECORDS_BY_ID;
 use super::{apis, Handlers};
 use crate::batch::BatchError;
-use crate::common::limits::BATCH_BYTES_MAX;
+use crate::common::limits::{BATCH_BYTES_MAX, SMALL_BYTES_MAX};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::FutureExt;
@@ -177,7 +177,8 @@ impl Handlers {
             under_way.add(0, std::future::ready(refused).boxed());
             return arriving.skip_tagged().await;
         }
-        while under_way.bytes + len > IN_FLIGHT_BYTES && under_way.wait().await {}
+        // A large batch may wait long for memory, so the earlier ones release theirs first.
+        while (len > SMALL_BYTES_MAX || under_way.bytes + len > IN_FLIGHT_BYTES) && under_way.wait().await {}
         let room = self.room_for(len).await?;
         let batch: Bytes = timeout(BODY_TIMEOUT, read_whole(&mut arriving.incoming, len)).await??;
         arriving.skip_tagged().await?;

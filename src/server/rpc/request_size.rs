@@ -8,50 +8,19 @@
 
 use super::errors::CallError;
 use crate::common::limits::REQUEST_BYTES_MAX;
-use crate::server::service::ServiceError;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
-use http_body_util::{BodyExt, Full};
 use std::pin::Pin;
 use std::task::{ready, Context, Poll};
 use tonic::body::Body;
 use tonic::Status;
 
 /// What gRPC puts before each message: whether it is compressed, and four bytes of length, highest first.
-const PREFIX_LEN: usize = 5;
-/// The first byte of that. Compressed requests are refused by the transport.
-const NOT_COMPRESSED: u8 = 0;
+pub const PREFIX_LEN: usize = 5;
 
 /// The same request, held against `REQUEST_BYTES_MAX` as it comes in.
 pub fn bounded(body: Body) -> Body {
     Body::new(BoundedBody { body, lengths: Lengths::default() })
-}
-
-/// A request of one message, let through once it is here whole and `check` has seen the message's bytes. What follows
-/// the message is dropped.
-///
-/// # Errors
-/// If the message is too large, `check` refuses it, or the connection breaks.
-pub async fn checked(mut body: Body, check: fn(&[u8]) -> Result<(), ServiceError>) -> Result<Body, Status> {
-    let (mut request, mut len) = (Bytes::new(), PREFIX_LEN);
-    while let Some(frame) = body.frame().await.transpose()? {
-        let Ok(data) = frame.into_data() else { continue };
-        if request.is_empty() {
-            request = data; // mostly all of it
-        } else if request.len() < len {
-            let mut joined = BytesMut::from(request);
-            joined.extend_from_slice(&data);
-            request = joined.freeze();
-        }
-        if let Some(prefix) = request.first_chunk() {
-            len = PREFIX_LEN + message_len(*prefix)?;
-        }
-    }
-    request.truncate(len);
-    if let Some((&[NOT_COMPRESSED, ..], message)) = request.split_first_chunk::<PREFIX_LEN>() {
-        check(message)?;
-    }
-    Ok(Body::new(Full::new(request)))
 }
 
 /// A request's bytes on their way in.
@@ -110,16 +79,20 @@ impl Lengths {
             bytes = &bytes[taken..];
             if self.prefix_len == PREFIX_LEN {
                 self.prefix_len = 0;
-                self.message_left = message_len(self.prefix)?;
+                self.message_left = message_len(self.prefix, REQUEST_BYTES_MAX)?;
             }
         }
         Ok(())
     }
 }
 
-fn message_len(prefix: [u8; PREFIX_LEN]) -> Result<usize, CallError> {
+/// The length that a prefix declares.
+///
+/// # Errors
+/// If it exceeds `limit`.
+pub fn message_len(prefix: [u8; PREFIX_LEN], limit: usize) -> Result<usize, CallError> {
     let [_, length @ ..] = prefix;
-    let (actual, limit) = (u64::from(u32::from_be_bytes(length)), REQUEST_BYTES_MAX as u64);
+    let (actual, limit) = (u64::from(u32::from_be_bytes(length)), limit as u64);
     match actual > limit {
         true => Err(CallError::RequestTooLarge { actual, limit }),
         false => Ok(actual as usize),
@@ -129,7 +102,7 @@ fn message_len(prefix: [u8; PREFIX_LEN]) -> Result<usize, CallError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::service::Cause;
+    use http_body_util::{BodyExt, Full};
 
     fn message(len: usize) -> Vec<u8> {
         [&[0], (len as u32).to_be_bytes().as_slice(), &vec![0xff; len]].concat()
@@ -162,34 +135,8 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_message_that_was_checked_gets_through() {
-        let refuse_long = |message: &[u8]| match message.len() {
-            0..=7 => Ok(()),
-            len => Err(Cause::Invalid(len.to_string()).into()),
-        };
-        let sent = |bytes: Vec<u8>| Body::new(Full::new(Bytes::from(bytes)));
-        let through = checked(sent([message(7), message(9)].concat()), refuse_long).await.expect("the first is short");
-        assert_eq!(through.collect().await.expect("it is here").to_bytes(), message(7), "the second was not checked");
-        assert!(checked(sent(message(9)), refuse_long).await.is_err());
-        assert!(checked(sent(vec![0, 0xff, 0xff, 0xff, 0xff]), refuse_long).await.is_err(), "nobody waits for so much");
-    }
-
-    #[tokio::test]
-    async fn a_message_is_checked_whole_whatever_pieces_it_comes_in() {
-        let whole = |message: &[u8]| match message.len() {
-            20 => Ok(()),
-            len => Err(Cause::Invalid(len.to_string()).into()),
-        };
-        let sent = |bytes: Vec<u8>, piece| {
-            let frames = bytes.chunks(piece).map(|piece| Ok::<_, Status>(Frame::data(Bytes::copy_from_slice(piece))));
-            Body::new(http_body_util::StreamBody::new(futures::stream::iter(Vec::from_iter(frames))))
-        };
-        for piece in [1, 2, 4, 5, 6, 24, 25, 26] {
-            let through = checked(sent([message(20), message(3)].concat(), piece), whole).await.unwrap();
-            assert_eq!(through.collect().await.unwrap().to_bytes(), message(20), "in pieces of {piece}");
-            assert_eq!(checked(sent(message(21), piece), whole).await.unwrap_err().message(), "21");
-            let too_large = bounded(sent([message(20), vec![0, 0, 0x40, 0, 1]].concat(), piece)).collect().await;
-            assert_eq!(too_large.unwrap_err().code(), tonic::Code::InvalidArgument);
-        }
+    async fn a_request_fails_at_a_message_that_is_too_large() {
+        let body = Body::new(Full::new(Bytes::from([message(20), vec![0, 0, 0x40, 0, 1]].concat())));
+        assert_eq!(bounded(body).collect().await.unwrap_err().code(), tonic::Code::InvalidArgument);
     }
 }

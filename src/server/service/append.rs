@@ -50,8 +50,7 @@ pub(super) fn check_name(what: &'static str, name: &str) -> Result<(), Cause> {
 
 /// Checks an append against its topic and turns it into a command. The only full check a batch gets on the server.
 fn command(target: &Target, batch: Bytes, conditions: AppendConditions) -> Result<Bytes, Cause> {
-    batch::validate(&batch, target.topic.batch_bytes_max as usize)?;
-    target.check_keys(&batch)?;
+    target.check_batch(&batch)?;
     let AppendConditions { expected_offset, fence: fenced } = conditions;
     let command = AppendCommand { expected_offset, fence: fenced.map(fence).transpose()?, batch };
     Ok(PartitionCommand::Append(command).encode())
@@ -75,8 +74,7 @@ pub(super) fn commands(
     let mut builder = CommandsBuilder::default();
     builder.reserve(count, count * command.batch_at() + batches.len());
     let checked = batch::split(&batches).try_for_each(|batch| {
-        batch::validate(&batch, target.topic.batch_bytes_max as usize)?;
-        target.check_keys(&batch)?;
+        target.check_batch(&batch)?;
         if !builder.has_room(command.batch_at() + batch.len()) {
             entries.extend(builder.take());
         }
@@ -117,7 +115,7 @@ impl Service {
 
     async fn append_uncounted(&self, request: AppendRequest) -> Result<Acknowledgement, ServiceError> {
         let AppendRequest { topic, partition, batch, conditions } = request;
-        let _held = self.request_room.take_now(batch.len())?;
+        let _held = self.room_to_append(batch.len()).await?;
         let target = self.target_for(Operation::Write, &topic, partition).await?;
         let command = command(&target, batch, conditions).map_err(|cause| self.error_at(&target, cause))?;
         self.acknowledged(&target, command).await

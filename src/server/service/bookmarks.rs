@@ -7,7 +7,6 @@ use super::read::MOVES_MAX;
 use super::{Cause, Service, ServiceError, Target};
 use crate::client::Bookmark;
 use crate::common::ids::{ClusterId, Digest, Offset};
-use crate::common::limits::BATCH_BYTES_MAX;
 use crate::group::driver::{ReadOutcome, TailPoint};
 
 impl Service {
@@ -70,7 +69,7 @@ impl Service {
     /// The hash at the record before an offset; `None` if that is trimmed, compacted away or damaged.
     async fn hash_before(&self, target: &Target, offset: Offset) -> Result<Option<u64>, Cause> {
         let Some(last) = offset.0.checked_sub(1).map(Offset) else { return Ok(None) };
-        let _room = self.read_room.take(BATCH_BYTES_MAX).await?;
+        let _room = self.room_to_read(0, target.expects_large()).await?;
         for _ in 0..=MOVES_MAX {
             let outcome = self.router.read(target.group(), last, 1).await;
             match outcome.map_err(|source| Cause::Command { what: target.to_string(), source })? {

@@ -3,13 +3,14 @@
 //! Only the leader serves a partition. A deposed leader that has not noticed yet would stall its readers, so it
 //! confirms the end offset with a majority before its first response to a reader; see [`Position::is_known`].
 
+use super::large::begins_large;
 use super::memory::Reservation;
 use super::target::hold_within;
 use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, Term, TimestampMs};
-use crate::common::limits::{BATCH_BYTES_MAX, READ_RESPONSE_BYTES_MAX};
+use crate::common::limits::READ_RESPONSE_BYTES_MAX;
 use crate::group::driver::{ReadOutcome, TailPoint};
 use crate::group::replica::Role;
 use crate::server::stable_reader::stable_of;
@@ -76,12 +77,15 @@ impl Service {
                 }
                 let mut found = self.found_at(position, left).await;
                 if let Ok(found) = &mut found {
+                    let is_large = begins_large(&found.batches);
                     // Only the first batch of an answer may be larger than it should be.
                     if left < most && found.bytes() > left {
                         (found.batches, found.room, is_full) = (Vec::new(), None, true);
                         found.aborts.clear();
                     }
-                    left = left.saturating_sub(found.bytes());
+                    // Further large batches would be read only to be dropped, and would wait for memory that this one uses.
+                    left = if is_large { 0 } else { left.saturating_sub(found.bytes()) };
+                    is_full |= is_large;
                     is_full |= found.batches.last().is_some_and(|last| last.end() < found.end_for(position));
                 }
                 outcomes.push(found.map_err(|cause| self.error_at(&position.target, cause)));
@@ -126,12 +130,19 @@ impl Service {
             return Ok(nothing);
         }
         let bytes_max = position.bytes_max.clamp(1, left);
-        let mut room = self.read_room.take(bytes_max + BATCH_BYTES_MAX).await?;
-        let outcome = match position.reads_committed {
-            true => self.router.read_stable(group, position.offset, bytes_max).await,
-            false => self.router.read(group, position.offset, bytes_max).await.map(|outcome| (outcome, Vec::new())),
+        let mut is_large = target.expects_large();
+        let (outcome, aborts, mut room) = loop {
+            let room = self.room_to_read(bytes_max, is_large).await?;
+            let outcome = match position.reads_committed {
+                true => self.router.read_stable(group, position.offset, bytes_max).await,
+                false => self.router.read(group, position.offset, bytes_max).await.map(|outcome| (outcome, Vec::new())),
+            };
+            let (outcome, aborts) = outcome.map_err(|source| Cause::Command { what: what(), source })?;
+            if is_large || !matches!(&outcome, ReadOutcome::Batches(batches) if begins_large(batches)) {
+                break (outcome, aborts, room);
+            }
+            is_large = true;
         };
-        let (outcome, aborts) = outcome.map_err(|source| Cause::Command { what: what(), source })?;
         match outcome {
             ReadOutcome::Batches(mut batches) => {
                 // Later batches are stable too, but would contradict the offsets in the response.

@@ -26,12 +26,18 @@ pub(super) struct MemoryBudget {
 }
 
 /// Room that somebody has taken, until it is dropped.
+#[derive(Debug)]
 pub struct Reservation(OwnedSemaphorePermit);
 
 impl MemoryBudget {
     pub fn new(bytes_max: usize, what: &'static str) -> MemoryBudget {
         let permits = Arc::new(Semaphore::new(bytes_max / PERMIT_BYTES));
         MemoryBudget { permits, bytes_max, what, timeout: TIMEOUT }
+    }
+
+    /// The same budget with another timeout.
+    pub fn waiting(self, timeout: Duration) -> MemoryBudget {
+        MemoryBudget { timeout, ..self }
     }
 
     /// Takes room for `bytes` if there is some now.

@@ -10,7 +10,7 @@ use super::{Acknowledgement, Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, Offset, ProducerId};
-use crate::common::limits::RAFT_UNCOMMITTED_BYTES_MAX;
+use crate::common::limits::{RAFT_UNCOMMITTED_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::group::driver::{Append, CommandError, Waiter};
 use crate::server::router::RouteError;
 use crate::state::catalog::command::PRODUCERS_GIVEN_MAX;
@@ -100,11 +100,12 @@ impl Service {
         target: &Target,
         batch: Bytes,
     ) -> Result<oneshot::Receiver<crate::group::driver::CommitResult>, Cause> {
-        let batch = batch::admit_packed(batch, target.topic.batch_bytes_max as usize)?;
-        target.check_keys(&batch)?;
+        let batch = self.admit_packed(target, batch).await?;
         if !self.router.leader(target.group()).is_here() {
             return Err(self.no_leader(target.to_string(), target.group()));
         }
+        // Before the batch is copied into its command.
+        let turn = if batch.len() > SMALL_BYTES_MAX { Some(self.room_to_append(batch.len()).await?) } else { None };
         let command = match self.router.catalog().level() >= LEVEL_OF_PRODUCE_ON {
             _ if batch::is_transactional(&batch) => {
                 PartitionCommand::Transaction(TransactionCommand::Produce { batch })
@@ -115,7 +116,10 @@ impl Service {
         let command = command.encode();
         let failed = |error| self.route_failed(target.to_string(), target.group(), error);
         self.router.require_level(&command).await.map_err(failed)?;
-        let room = self.produced.room(target.group(), command.len()).await?;
+        let room = match turn {
+            Some(turn) => turn,
+            None => self.produced.room(target.group(), command.len()).await?,
+        };
         let (reply, outcome) = oneshot::channel();
         let waiter = Waiter::Roomed(reply, room.into_permit());
         let append = Append { group: target.group(), term: None, commands: command.into(), waiter };

@@ -3,15 +3,16 @@
 //! Only committed batches below the last stable offset are visible. A linearizable end offset determines where a read stops and whether an offset is
 //! out of range, unless the caller explicitly asks for a stale read. `memory` limits the memory that responses use.
 
-use super::consume::unpacked;
+use super::large::{aside, begins_large};
 use super::memory::Reservation;
 use super::target::hold_within;
+use super::unpacking::{beyond_older_readers, Unpacking};
 use super::{Cause, CompactionMarks, Service, ServiceError, Target};
 use crate::batch;
 use crate::client::{Bookmark, Leader, ReadFrom};
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, TimestampMs};
-use crate::common::limits::{BATCH_BYTES_MAX, PLAIN_READ_WAIT_MS_MAX, READ_RESPONSE_BYTES_MAX};
+use crate::common::limits::{PLAIN_READ_WAIT_MS_MAX, READ_RESPONSE_BYTES_MAX, SMALL_BYTES_MAX};
 use crate::group::driver::{CommandError, ReadOutcome, TailPoint};
 use crate::server::router::RouteError;
 use crate::server::stable_reader::{is_committed, stable_of};
@@ -50,6 +51,8 @@ pub struct ReadRequest {
     pub accepts_gaps: bool,
     /// It also expects gaps inside a batch. Ignored with `count_max`.
     pub accepts_sparse_batches: bool,
+    /// The reader takes any batch. Otherwise it gets an error at the first that releases before 0.4.0 cannot read.
+    pub accepts_large_batches: bool,
 }
 
 /// What a read finds at a time. It takes room of the node's memory until it is dropped.
@@ -90,6 +93,9 @@ struct Cursor {
     bookmark: Option<Bookmark>,
     accepts_gaps: bool,
     splits_at_gaps: bool,
+    accepts_large: bool,
+    /// See [`Unpacking::fills_large`].
+    fills_large: bool,
     /// The end and the hash of the last batch that was skipped.
     skipped: Option<(Offset, u64)>,
     /// `through` as it was before the last read, and the others as they were after it.
@@ -124,8 +130,10 @@ impl Service {
             .inspect_err(|error| self.count_failure(error))?;
         let (answers, answers_end) = mpsc::channel(ANSWERS_QUEUED_MAX);
         let end = (!follow).then_some(cursor.tail);
+        let accepts_large = request.accepts_large_batches;
+        let fills_large = accepts_large && bytes_max == 0;
         let reader = Reader {
-            cursor: Cursor { accepts_gaps, splits_at_gaps, ..cursor },
+            cursor: Cursor { accepts_gaps, splits_at_gaps, accepts_large, fills_large, ..cursor },
             answers,
             end,
             records_left: count_max,
@@ -227,6 +235,8 @@ impl Service {
             bookmark,
             accepts_gaps: false,
             splits_at_gaps: true,
+            accepts_large: true,
+            fills_large: false,
             skipped: None,
             compaction,
         })
@@ -394,9 +404,9 @@ impl Cursor {
     async fn found(&mut self) -> Result<Option<(Vec<ReadBatch>, Reservation)>, Cause> {
         let what = || self.target.to_string();
         let mut tries = 0..MOVES_MAX;
+        let mut is_large = self.target.expects_large();
         loop {
-            // A batch is returned whole even where it exceeds what was asked for.
-            let room = self.service.read_room.take(self.bytes_max + BATCH_BYTES_MAX).await?;
+            let room = self.service.room_to_read(self.bytes_max, is_large).await?;
             let outcome = self.service.router.read_stable(self.target.group(), self.next, self.bytes_max).await;
             let (mut outcome, aborts) = outcome.map_err(|source| Cause::Command { what: what(), source })?;
             if let ReadOutcome::Batches(batches) = &mut outcome {
@@ -407,7 +417,10 @@ impl Cursor {
                 }
             }
             match outcome {
-                ReadOutcome::Batches(batches) => return Ok(Some((self.before_gap(self.plain(batches))?, room))),
+                ReadOutcome::Batches(batches) => match self.plain(batches, is_large).await? {
+                    Some(batches) => return Ok(Some((self.before_large(self.before_gap(batches)?)?, room))),
+                    None => is_large = true,
+                },
                 ReadOutcome::Gap { .. } if !self.accepts_gaps => return Err(self.gap_refused()),
                 ReadOutcome::Gap { end } => {
                     self.next = end;
@@ -445,27 +458,38 @@ impl Cursor {
         ))
     }
 
-    /// Decompresses the batches and splits them at gaps, about as many bytes as were asked for. What is
-    /// left of a batch is unpacked again for the next answer.
-    fn plain(&self, batches: Vec<ReadBatch>) -> Vec<ReadBatch> {
-        // An earlier answer may have ended inside a sparse batch.
-        let must_split =
-            |read: &ReadBatch| (self.splits_at_gaps || read.base_offset < self.next) && batch::has_gaps(&read.batch);
-        if !batches.iter().any(|read| batch::is_packed(&read.batch) || must_split(read)) {
-            return batches;
+    /// The batches as the reader gets them. `None` if that needs a large reservation, and the read has none.
+    async fn plain(&self, batches: Vec<ReadBatch>, is_large: bool) -> Result<Option<Vec<ReadBatch>>, Cause> {
+        if !is_large && begins_large(&batches) {
+            return Ok(None);
         }
-        let (mut plain, mut bytes) = (Vec::new(), 0);
-        for read in batches.iter().flat_map(unpacked) {
-            if read.end() <= self.next {
-                continue;
-            }
-            bytes += read.batch.len();
-            if !plain.is_empty() && bytes > self.bytes_max {
-                break;
-            }
-            plain.push(read);
+        let Cursor { next: from, bytes_max, splits_at_gaps, fills_large, .. } = *self;
+        let unpacking = Unpacking { from, bytes_max, splits_at_gaps, fills_large };
+        let first = batches.first().filter(|_| is_large).cloned();
+        match (unpacking.quick(batches), first) {
+            (None, Some(first)) => aside(move || Some(unpacking.large(&first))).await,
+            (plain, _) => Ok(plain),
         }
-        plain
+    }
+
+    /// Ends the batches before the first that the reader cannot take.
+    fn before_large(&self, mut batches: Vec<ReadBatch>) -> Result<Vec<ReadBatch>, Cause> {
+        if self.accepts_large {
+            return Ok(batches);
+        }
+        let refused = batches.iter().enumerate().find_map(|(at, read)| Some((at, beyond_older_readers(&read.batch)?)));
+        match refused {
+            Some((0, why)) => {
+                return Err(Cause::Invalid(format!(
+                    "{} has a batch at offset {} that is too large for this client ({why}); use Balsa 0.4.0 or later, \
+                     or set accepts_large_batches in the request",
+                    self.target, batches[0].base_offset
+                )))
+            }
+            Some((at, _)) => batches.truncate(at),
+            None => {}
+        }
+        Ok(batches)
     }
 
     /// Waits until something is there to be read.
@@ -550,8 +574,11 @@ impl Reader {
         let wanted = batches.iter().take_while(|batch| self.takes(batch)).count();
         batches.truncate(wanted);
         self.cursor.tail = self.cursor.tail.max(self.cursor.next);
-        room.shrink_to(batches.iter().map(|batch| batch.batch.len()).sum());
-        Ok(self.send(from, batches, Some(room)).await)
+        let bytes: usize = batches.iter().map(|batch| batch.batch.len()).sum();
+        room.shrink_to(bytes);
+        let is_sent = self.send(from, batches, Some(room)).await;
+        // Nothing is read ahead of a large response, or a few stalled readers would use up the budget.
+        Ok(is_sent && (bytes <= SMALL_BYTES_MAX || self.answers.reserve_many(ANSWERS_QUEUED_MAX).await.is_ok()))
     }
 
     /// Moves on behind a batch, unless the read ends before it.

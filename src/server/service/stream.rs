@@ -16,7 +16,7 @@ use super::{Acknowledgement, AppendRequest, Cause, Reservation, Service, Service
 use crate::batch;
 use crate::common::access::Operation;
 use crate::common::ids::GroupId;
-use crate::common::limits::STREAM_APPENDS_INFLIGHT_MAX;
+use crate::common::limits::{SMALL_BYTES_MAX, STREAM_APPENDS_INFLIGHT_MAX};
 use crate::group::driver::{Append, Committed, Settled, Waiter};
 use crate::group::entry::Commands;
 use crate::server::router::{Leader, RouteError};
@@ -115,6 +115,9 @@ struct AppendStream {
     under_way: BTreeMap<u64, InFlight>,
     /// Batches in `under_way` without an outcome.
     batches_under_way: usize,
+    /// The number of the last request, if it is large. The next is taken only after its outcome: it could otherwise wait
+    /// for a reservation that only this task can release.
+    large: Option<u64>,
     /// Checked and on their way to the leader here, in order.
     ready: Vec<Append>,
     outcomes: mpsc::UnboundedSender<Settled>,
@@ -141,6 +144,7 @@ impl Service {
             answers: Answers { to: answers, queued: Vec::new() },
             under_way: BTreeMap::new(),
             batches_under_way: 0,
+            large: None,
             ready: Vec::new(),
             outcomes,
             passed_on: FuturesUnordered::new(),
@@ -196,6 +200,7 @@ impl AppendStream {
 
     fn has_room(&self) -> bool {
         self.batches_under_way + self.answers.queued.len() < STREAM_APPENDS_INFLIGHT_MAX
+            && self.large.is_none_or(|number| !self.under_way.contains_key(&number))
     }
 
     /// Takes one request; one for a leader here waits in `ready`.
@@ -234,7 +239,12 @@ impl AppendStream {
         if self.under_way.contains_key(&number) {
             return Err(Cause::Invalid(format!("request number {number} is already in flight on this stream")).into());
         }
-        let held = self.service.request_room.take_now(batch.len())?;
+        self.large = (batch.len() > SMALL_BYTES_MAX).then_some(number);
+        if self.large.is_some() {
+            self.hand_over_ready().await;
+            self.standing = None; // the leader may change during the wait
+        }
+        let held = self.service.room_to_append(batch.len()).await?;
         let target = self.target(&topic, partition).await?;
         let mut entries = Vec::new();
         let checked = commands(&target, batch, conditions, batches as usize, &mut entries);

@@ -3,6 +3,7 @@
 use super::{Cause, Service, ServiceError};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, Offset, TopicId};
+use crate::common::level::Level;
 use crate::state::catalog::{validate_topic_name, CatalogPartition, Topic};
 use std::fmt;
 use std::sync::Arc;
@@ -13,6 +14,8 @@ pub struct Target {
     pub(super) topic: Arc<Topic>,
     pub(super) partition: Arc<CatalogPartition>,
     pub(super) is_compacted: bool,
+    /// The cluster's feature level.
+    pub(super) level: Level,
 }
 
 impl Target {
@@ -99,6 +102,11 @@ impl Service {
             || Cause::UnknownPartition { topic: topic.to_owned(), partition, partitions: found.groups.len() as u32 };
         let group = found.groups.get(partition as usize).ok_or_else(unknown)?;
         let entry = catalog.partition(*group).ok_or_else(unknown)?;
-        Ok(Target { topic: found.clone(), partition: entry.clone(), is_compacted: catalog.cleanup(found.id).compacts })
+        Ok(Target {
+            topic: found.clone(),
+            partition: entry.clone(),
+            is_compacted: catalog.cleanup(found.id).compacts,
+            level: catalog.level(),
+        })
     }
 }

@@ -1,6 +1,7 @@
 //! Operations of the service on their rare paths. The tests of the protocols walk the common ones.
 
 mod ending;
+mod large;
 mod nodes;
 mod partitions;
 mod readers;

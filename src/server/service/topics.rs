@@ -5,7 +5,7 @@ use super::{Cause, Service, ServiceError};
 use crate::client::{NewTopic, Partition, Topic};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, Revision, TopicId};
-use crate::common::limits::{BATCH_BYTES_MAX, REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
+use crate::common::limits::{REPLICAS_MAX, TOPIC_PARTITIONS_MAX};
 use crate::common::results::{CommandResult, Rejection};
 use crate::common::telemetry::listed;
 use crate::group::driver::CommandError;
@@ -59,7 +59,7 @@ impl Service {
         validate_topic_name(name).map_err(|error| Cause::Invalid(error.to_string()))?;
         at_most("the number of partitions", partitions as usize, TOPIC_PARTITIONS_MAX)?;
         at_most("the number of replicas", replication as usize, REPLICAS_MAX)?;
-        at_most("the maximum batch size in bytes", batch_bytes_max as usize, BATCH_BYTES_MAX)?;
+        self.check_batch_limit(new.batch_bytes_max).await?;
         let topic = TopicId(self.new_uuid());
         let command = CatalogCommand::CreateTopic {
             topic,
@@ -138,7 +138,7 @@ impl Service {
         needed.into_iter().flatten().try_for_each(|operation| self.permit(operation, Kind::Topic, name))?;
         check_length(name)?;
         at_most("the number of partitions", partitions.unwrap_or(0) as usize, TOPIC_PARTITIONS_MAX)?;
-        at_most("the maximum batch size in bytes", batch_bytes_max.unwrap_or(0) as usize, BATCH_BYTES_MAX)?;
+        self.check_batch_limit(batch_bytes_max).await?;
         if partitions.is_none() && batch_bytes_max.is_none() {
             let what = "nothing to alter: specify a number of partitions or a maximum batch size";
             return Err(Cause::Invalid(what.into()).into());
@@ -308,7 +308,7 @@ impl Service {
         self.permit(Operation::AlterConfigs, Kind::Topic, &configure.name)?;
         let name = configure.name.clone();
         check_length(&name)?;
-        at_most("the maximum batch size in bytes", configure.batch_bytes_max.unwrap_or(0) as usize, BATCH_BYTES_MAX)?;
+        self.check_batch_limit(configure.batch_bytes_max).await?;
         self.check_cleanup(&self.kept_settings(&name), &configure).await?;
         if self.router.catalog().level() >= LEVEL_OF_KEPT {
             return self.change_settings(&name, configure.change, &configure.kept, configure.change()).await;

@@ -127,7 +127,7 @@ pub enum CatalogCommand {
         partitions: u32,
         /// Replicas of each; zero: three, or as many as there are nodes if those are fewer.
         replication: u32,
-        /// Zero: `BATCH_BYTES_MAX`.
+        /// Zero: `BATCH_BYTES_DEFAULT`.
         batch_bytes_max: u32,
         /// Other than none, and a name of more than 200 bytes, belong to level 2.
         settings: TopicSettings,
@@ -137,7 +137,7 @@ pub enum CatalogCommand {
         name: Arc<str>,
         /// How many there shall be.
         partitions: Option<u32>,
-        /// Zero: `BATCH_BYTES_MAX`.
+        /// Zero: `BATCH_BYTES_DEFAULT`.
         batch_bytes_max: Option<u32>,
     },
     /// Deletes a topic and all its partitions.

@@ -41,7 +41,7 @@ pub type KeptSettings = BTreeMap<Arc<str>, Arc<str>>;
 pub struct ConfigureTopic {
     pub name: Arc<str>,
     pub change: SettingsChange,
-    /// Zero: `BATCH_BYTES_MAX`.
+    /// Zero: `BATCH_BYTES_DEFAULT`.
     pub batch_bytes_max: Option<u32>,
     /// `None` forgets one.
     pub kept: BTreeMap<Arc<str>, Option<Arc<str>>>,

@@ -15,7 +15,8 @@ use super::view::{Catalog, CatalogGroup, CatalogPartition, Change, Cluster, Lead
 use crate::common::ids::{GroupId, Incarnation, NodeId, Offset, Revision, Term, TimestampMs, TopicId};
 use crate::common::level::{Level, Program};
 use crate::common::limits::{
-    BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, NODES_MAX, PARTITIONS_MAX, REPLICAS_MAX, TOPICS_MAX, TOPIC_PARTITIONS_MAX,
+    BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, CATALOG_EVENTS_MAX, NODES_MAX, PARTITIONS_MAX, REPLICAS_MAX, TOPICS_MAX,
+    TOPIC_PARTITIONS_MAX,
 };
 use crate::common::results::{CommandResult, Rejection};
 use crate::common::tls::TlsMode;
@@ -593,9 +594,10 @@ fn first_group(topic: &Topic) -> u64 {
     topic.groups.first().map_or(0, |group| group.0)
 }
 
+/// Older releases reject more than the default, so the service proposes more only from level 4 on.
 pub(super) fn batch_bytes(wanted: u32) -> Result<u32, Rejection> {
     Bound::BatchBytes.hold(wanted as usize, BATCH_BYTES_MAX)?;
-    Ok(if wanted == 0 { BATCH_BYTES_MAX as u32 } else { wanted })
+    Ok(if wanted == 0 { BATCH_BYTES_DEFAULT as u32 } else { wanted })
 }
 
 /// Two identities that differ, by their first bytes.

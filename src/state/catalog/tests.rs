@@ -227,7 +227,7 @@ fn a_topic_gets_groups_of_its_own_spread_over_the_nodes() {
     let catalog = story.machine.view();
     let topic = catalog.topic("access").unwrap();
     assert_eq!(catalog.topic_by_id(topic.id), Some(topic));
-    assert_eq!((topic.replication, topic.batch_bytes_max), (3, BATCH_BYTES_MAX as u32));
+    assert_eq!((topic.replication, topic.batch_bytes_max), (3, 1 << 20));
     assert_eq!(topic.created, TimestampMs(1_003));
     assert_eq!(**topic.groups, [1, 2, 3, 4].map(GroupId));
     let preferred: Vec<u32> = catalog.partitions_of(topic).map(|partition| partition.founding[0].0).collect();
@@ -299,7 +299,7 @@ fn partitions_are_added_and_never_taken_away() {
     assert_eq!((topic.batch_bytes_max, &**topic.groups), (1_000, &[1, 2, 4, 5].map(GroupId)[..]));
     assert_eq!(catalog.partition(GroupId(5)).unwrap().number, 3);
     story.done(alter("a", None, Some(0)));
-    assert_eq!(story.machine.catalog().topic("a").unwrap().batch_bytes_max, BATCH_BYTES_MAX as u32);
+    assert_eq!(story.machine.catalog().topic("a").unwrap().batch_bytes_max, 1 << 20);
 }
 
 #[test]

@@ -30,7 +30,7 @@ use super::transactions::{self, TransactionCommand, LEVEL_OF_TRANSACTIONS};
 use crate::batch;
 use crate::common::ids::{Offset, ProducerId, Revision, TimestampMs};
 use crate::common::level::Level;
-use crate::common::limits::NAME_BYTES_MAX;
+use crate::common::limits::{COMMAND_BYTES_MAX, NAME_BYTES_MAX, PARTITION_COMMAND_BYTES_MAX};
 use crate::group::log_time::LEVEL_OF_JUMPS;
 use crate::group::machine::Command;
 use crate::state::codec::{put_text, text_len, DecodeError, Reader};
@@ -171,6 +171,9 @@ pub const fn opened(extra: u64) -> (u16, u32) {
 impl Command for PartitionCommand {
     fn level_of(command: &Bytes) -> Option<Level> {
         match command.first() {
+            Some(&(KIND_APPEND | KIND_PRODUCE | KIND_PRODUCE_ON)) if command.len() > COMMAND_BYTES_MAX => {
+                Some(Level(4))
+            }
             None | Some(KIND_APPEND..=KIND_TRIM_TO) => Some(Level::FIRST),
             Some(&KIND_PRODUCE) => Some(Level(2)),
             Some(KIND_HOLD_SETTINGS..=KIND_PRODUCE_ON | &KIND_TAKEN_OVER) => Some(LEVEL_OF_PRODUCE_ON),
@@ -178,6 +181,13 @@ impl Command for PartitionCommand {
             Some(&KIND_SET_TIMESTAMP_TYPE) => Some(LEVEL_OF_TIMESTAMP_TYPES),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
             Some(kind) => compaction::KINDS.contains(kind).then_some(LEVEL_OF_COMPACTION),
+        }
+    }
+
+    fn bytes_max(command: &Bytes) -> usize {
+        match PartitionCommand::level_of(command) {
+            Some(Level(4..)) => PARTITION_COMMAND_BYTES_MAX,
+            _ => COMMAND_BYTES_MAX,
         }
     }
 

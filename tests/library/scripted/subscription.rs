@@ -41,7 +41,7 @@ async fn a_follower_goes_on_behind_its_last_record_whether_a_stream_ends_breaks_
     assert_eq!(read(&client, options).await, ["a", "b", "c"]);
     assert_eq!(
         server.asked("Read").pop().unwrap(),
-        "Read topic=t offset=4 follow=true count_max=1 bookmark={offset=4} accepts_gaps=true"
+        "Read topic=t offset=4 follow=true count_max=1 bookmark={offset=4} accepts_gaps=true accepts_large_batches=true"
     );
 }
 
@@ -141,7 +141,7 @@ async fn a_subscription_reads_the_partitions_that_it_names_and_says_whether_more
     assert!(server
         .asked("Read")
         .iter()
-        .all(|it| it == "Read topic=t partition=1 offset=0 bookmark={} accepts_gaps=true"));
+        .all(|it| it == "Read topic=t partition=1 offset=0 bookmark={} accepts_gaps=true accepts_large_batches=true"));
 }
 
 #[tokio::test]
@@ -152,7 +152,7 @@ async fn a_stale_subscription_asks_no_majority_for_its_start_nor_for_its_records
             assert!(read(&client, SubscriptionOptions { from, stale, ..Default::default() }).await.is_empty());
             let expected = [
                 format!("Tail topic=t{flag}"),
-                format!("Read topic=t offset={offset}{flag} bookmark={{offset={offset}}} accepts_gaps=true"),
+                format!("Read topic=t offset={offset}{flag} bookmark={{offset={offset}}} accepts_gaps=true accepts_large_batches=true"),
             ];
             assert_eq!(server.asked("topic=t"), expected);
         }
@@ -214,8 +214,8 @@ async fn the_last_record_is_looked_at_again_alone_and_a_reader_ends_at_its_count
     assert_eq!(
         server.asked("Read"),
         [
-            "Read topic=t offset=0 follow=true count_max=3 bookmark={} accepts_gaps=true",
-            "Read topic=t offset=1 count_max=1 bookmark={offset=1} accepts_gaps=true"
+            "Read topic=t offset=0 follow=true count_max=3 bookmark={} accepts_gaps=true accepts_large_batches=true",
+            "Read topic=t offset=1 count_max=1 bookmark={offset=1} accepts_gaps=true accepts_large_batches=true"
         ]
     );
 }

@@ -183,7 +183,10 @@ async fn a_view_asks_once_a_second_for_a_partition_that_its_server_does_not_know
     let view = View::open(&client, "t", Newest, ViewOptions::new(&dir.0)).await.unwrap();
     in_time(view.reach_end()).await.unwrap();
     assert!(began.elapsed().as_millis() >= 1_000);
-    assert_eq!(server.asked("Read")[0], "Read topic=t offset=0 follow=true bookmark={} accepts_gaps=true");
+    assert_eq!(
+        server.asked("Read")[0],
+        "Read topic=t offset=0 follow=true bookmark={} accepts_gaps=true accepts_large_batches=true"
+    );
 }
 
 #[tokio::test]

@@ -8,7 +8,8 @@ mod damage;
 use crate::support::{balsa_with, config_text, detail, expect, free_address, noise, printed, Cluster, Scratch, BALSA};
 use balsa::common::level::Level;
 use balsa::common::limits::{
-    BATCH_BYTES_MAX, NAME_BYTES_MAX, RECORD_HEADERS_MAX, RECORD_KEY_BYTES_MAX, REQUEST_BYTES_MAX, TOPIC_NAME_BYTES_MAX,
+    BATCH_BYTES_DEFAULT, BATCH_BYTES_MAX, NAME_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX, RECORD_HEADERS_MAX,
+    RECORD_KEY_BYTES_MAX, REQUEST_BYTES_MAX, TOPIC_NAME_BYTES_MAX,
 };
 use balsa::common::wire::{
     self, log_client::LogClient, producers_client::ProducersClient, topics_client::TopicsClient, Outcome, Reason,
@@ -45,7 +46,7 @@ async fn what_is_over_a_limit_on_the_command_line_is_refused_with_value_and_limi
     expect(&more("--partitions", "0"), 2, &["--partitions"]);
     expect(&more("--replication", "12"), 2, &["12", "from 1 to 9"]);
     expect(&more("--replication", "5"), 2, &["5 replicas", "1 nodes", "ask for 1 at most"]);
-    expect(&more("--batch-bytes-max", "2000000"), 2, &["2000000", "1048576"]);
+    expect(&more("--batch-bytes-max", "20000000"), 2, &["20000000", "16777216"]);
     expect(&cluster.balsa(&["topic", "alter", "t", "--partitions", "1"]), 2, &["has 2 partitions", "not 1"]);
     expect(
         &cluster.balsa(&["topic", "alter", "t"]),
@@ -63,12 +64,13 @@ async fn what_is_over_a_limit_on_the_command_line_is_refused_with_value_and_limi
         expect(&cluster.balsa(&command), 3, &["no partition 7", "it has 2", "balsa topic describe"]);
     }
 
-    let key = "k".repeat(RECORD_KEY_BYTES_MAX + 1);
-    expect(&cluster.balsa(&["append", "t", "x", "--key", &key]), 2, &["65537 bytes", "at most 65536"]);
+    let keyed = "k".repeat(RECORD_KEY_BYTES_MAX + 1) + "=x";
+    let refused = cluster.balsa_fed(&["append", "t", "--key-separator", "="], keyed.as_bytes());
+    expect(&refused, 1, &["1048577 bytes", "at most 1048576"]);
     let line = vec![b'x'; BATCH_BYTES_MAX + 1];
-    expect(&cluster.balsa_fed(&["append", "t"], &line), 1, &["line 1", "1048576 bytes", "split it"]);
+    expect(&cluster.balsa_fed(&["append", "t"], &line), 1, &["line 1", "16777216 bytes", "split it"]);
     // Fits the line's bound, and not the batch's with the envelope around it.
-    let line = vec![b'x'; BATCH_BYTES_MAX - 10];
+    let line = vec![b'x'; BATCH_BYTES_DEFAULT - 10];
     expect(&cluster.balsa_fed(&["append", "t"], &line), 1, &["line 1", "allows 1048576"]);
     let over = cluster.balsa_fed(&["append", "small"], &[b"fits\n".as_slice(), &[b'x'; 2_000]].concat());
     expect(&over, 1, &["line 2", "topic small allows 1000", "--batch-bytes-max"]);
@@ -219,12 +221,9 @@ async fn a_bad_batch_is_refused_and_did_not_happen() {
     expect(&cluster.balsa(&["topic", "create", "small", "--batch-bytes-max", "1000"]), 0, &[]);
     let server = Server::of(cluster.nodes[0].client).await;
 
-    let key = vec![b'k'; RECORD_KEY_BYTES_MAX + 1];
-    let status = server.append(batch(&[record(Some(&key), b"", 0)])).await;
-    refused(&status, Bad, Reason::TooLarge, &["65537", "65536"]);
     let status = server.append(batch(&[record(None, b"", RECORD_HEADERS_MAX + 1)])).await;
-    refused(&status, Bad, Reason::TooLarge, &["1001 headers", "1000"]);
-    let status = server.append(one_record(&vec![0; BATCH_BYTES_MAX])).await;
+    refused(&status, Bad, Reason::TooLarge, &["100001 headers", "100000"]);
+    let status = server.append(one_record(&vec![0; BATCH_BYTES_DEFAULT])).await;
     refused(&status, Bad, Reason::TooLarge, &["1048576"]);
     let small = wire::AppendRequest { batch: one_record(&[0; 2_000]), ..to("small", 0) };
     refused(&server.append_with(small).await, Bad, Reason::TooLarge, &["at most 1000"]);
@@ -243,14 +242,14 @@ async fn a_bad_batch_is_refused_and_did_not_happen() {
     refused(&server.append(with_byte(26, 9)).await, Bad, Reason::InvalidArgument, &["delta 9"]);
 
     // Over what a request may be: refused before memory is taken for it, whichever service it is for.
-    let bound = REQUEST_BYTES_MAX.to_string();
-    for bytes in [REQUEST_BYTES_MAX + 1, 32 << 20, 32 << 20, 32 << 20, 63 << 20] {
+    let bound = RECORDS_MESSAGE_BYTES_MAX.to_string();
+    for bytes in [RECORDS_MESSAGE_BYTES_MAX + 1, 32 << 20, 32 << 20, 32 << 20, 63 << 20] {
         let status = server.append(vec![0; bytes].into()).await;
         refused(&status, Bad, Reason::TooLarge, &["the request is ", &bound, "nothing was done", "send less"]);
         let said = detail(&status);
-        assert!(said.wanted > bytes as u64 && said.limit == REQUEST_BYTES_MAX as u64, "{said:?}");
+        assert!(said.wanted > bytes as u64 && said.limit == RECORDS_MESSAGE_BYTES_MAX as u64, "{said:?}");
     }
-    let name = "x".repeat(REQUEST_BYTES_MAX + 1);
+    let (name, bound) = ("x".repeat(REQUEST_BYTES_MAX + 1), REQUEST_BYTES_MAX.to_string());
     let create = wire::CreateTopicRequest { name: name.clone(), ..Default::default() };
     refused(&server.create(create).await, Bad, Reason::TooLarge, &["the request is ", &bound]);
     let open = wire::OpenSessionRequest { topic: name, ..Default::default() };
@@ -276,7 +275,7 @@ async fn a_bad_batch_is_refused_and_did_not_happen() {
     assert!(matches!(outcomes[&2], Some(wire::append_stream_response::Outcome::Receipt(_))));
 
     // What is too large ends a stream, after all that was taken before it has its answer: the rest did not happen.
-    let batches = [one_record(b"before"), vec![0; 5 << 20].into(), one_record(b"behind")];
+    let batches = [one_record(b"before"), vec![0; 19 << 20].into(), one_record(b"behind")];
     let appends = batches.into_iter().zip(1..).map(|(batch, number)| wire::AppendStreamRequest {
         number,
         append: Some(wire::AppendRequest { batch, ..to("small", 0) }),
@@ -290,7 +289,7 @@ async fn a_bad_batch_is_refused_and_did_not_happen() {
             Err(status) => break status,
         }
     };
-    refused(&status, Bad, Reason::TooLarge, &["the request is ", &bound]);
+    refused(&status, Bad, Reason::TooLarge, &["the request is ", &RECORDS_MESSAGE_BYTES_MAX.to_string()]);
 
     assert_eq!(printed(&cluster.balsa(&["read", "t"])), "", "nothing was appended");
     let small = if acknowledged == 1 { "good\nbefore\n" } else { "good\n" };

@@ -10,7 +10,7 @@ use super::plan::{plan, Plan};
 use super::{Shared, Stop};
 use crate::batch::{self, OpenBatch, PackedError, StoredRecord};
 use crate::common::ids::{Offset, ProducerId, TopicId};
-use crate::common::limits::{BATCH_BYTES_MAX, COMPACTED_PIECES_MAX, COMPACTED_PIECE_BYTES_MIN};
+use crate::common::limits::{BATCH_BYTES_DEFAULT, COMPACTED_PIECES_MAX, COMPACTED_PIECE_BYTES_MIN};
 use crate::common::results::{CommandResult, Rejection};
 use crate::group::driver::{CommandError, Committed, Leadership, ReadOutcome};
 use crate::server::router::RouteError;
@@ -56,7 +56,7 @@ pub(super) async fn run(shared: Arc<Shared>, leader: Leadership, topic: TopicId)
     run.reserve(old_bytes + keys.live_bytes).await?;
     // Small pieces delay appends less, but their number is limited.
     let piece_bytes = (state.bytes() + keys.live_bytes) as usize / (COMPACTED_PIECES_MAX / 4);
-    run.write_survivors(&keys, piece_bytes.clamp(COMPACTED_PIECE_BYTES_MIN, BATCH_BYTES_MAX)).await?;
+    run.write_survivors(&keys, piece_bytes.clamp(COMPACTED_PIECE_BYTES_MIN, BATCH_BYTES_DEFAULT)).await?;
     shared.metrics.compaction.passes.add(1);
     info!(shared.log, "partition compacted"; "group" => %group, "below" => %pass.through);
     Ok(())

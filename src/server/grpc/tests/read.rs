@@ -212,8 +212,8 @@ async fn a_file_may_move_three_times_under_a_read() {
 async fn answers_have_a_mebibyte_at_most_and_compressed_batches_come_unpacked() {
     let (node, group) = filled().await;
     (0..3).for_each(|_| node.append(group, large(1, 400_000)));
-    node.append(group, gzipped(&large(6, 400_000)));
-    let whole = ["[9, 10] of 18, leader", "[11] of 18", "[12] of 18", "[14] of 18", "[16] of 18", "end"];
+    node.append(group, gzipped(&large(5, 400_000)));
+    let whole = ["[9, 10] of 17, leader", "[11] of 17", "[12] of 17", "[14] of 17", "[16] of 17", "end"];
     for bytes_max in [0, u32::MAX] {
         assert_eq!(
             arrived(&mut open(&node, wire::ReadRequest { bytes_max, ..read(From::Offset(9)) }).await).await,

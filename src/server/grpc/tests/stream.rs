@@ -1,7 +1,7 @@
 //! The stream of appends as a client sees it, called through the entrance.
 
 use super::*;
-use crate::common::limits::REQUEST_BYTES_MAX;
+use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use crate::group::driver::DriverRequest;
 use crate::server::arrival::Port;
 use crate::server::grpc::entrance::routes;
@@ -82,7 +82,7 @@ async fn each_answer_says_which_batches_it_is_for_and_a_receipt_where_and_when_t
 async fn a_request_that_is_too_large_ends_the_stream_behind_the_answers_to_all_before_it() {
     let node = ServingNode::among(1).await;
     let group = node.topic("t", 1, 1)[0];
-    let batches = [small(2), vec![0; REQUEST_BYTES_MAX].into(), small(1)];
+    let batches = [small(2), vec![0; RECORDS_MESSAGE_BYTES_MAX].into(), small(1)];
     let (answers, end) =
         append(&node, (0..).zip(batches).map(|(number, it)| request(number, "t", &[it])).collect()).await;
     let end = detail(&end.expect("it ends with an error"));
@@ -116,9 +116,9 @@ async fn plain_records_are_counted_and_measured_at_the_entrance() {
     entrance.open(node.service.of_nobody());
     let mut client = RecordsClient::new(routes(&entrance, Port::Clients, Default::default()));
     let of = |records| wire::AppendRecordsRequest { topic: "t".into(), records, ..Default::default() };
-    let large = of(vec![wire::Record { value: Some(vec![0; 4 << 20].into()), ..Default::default() }]);
+    let large = of(vec![wire::Record { value: Some(vec![0; 18 << 20].into()), ..Default::default() }]);
     let (bytes, many) = (large.encoded_len() as u64, of(vec![wire::Record::default(); 100_001]));
-    for (request, numbers) in [(large, (bytes, 4 << 20)), (many, (100_001, 100_000))] {
+    for (request, numbers) in [(large, (bytes, 18 << 20)), (many, (100_001, 100_000))] {
         let refused = detail(&client.append_records(request).await.unwrap_err());
         assert_eq!((refused.reason(), (refused.wanted, refused.limit)), (Reason::TooLarge, numbers));
     }

@@ -6,7 +6,7 @@ use crate::batch;
 use crate::client::ReadFrom;
 use crate::common::access::Operation;
 use crate::common::ids::{GroupId, Offset, TimestampMs, TopicId};
-use crate::common::limits::REQUEST_BYTES_MAX;
+use crate::common::limits::RECORDS_MESSAGE_BYTES_MAX;
 use crate::common::wire::{self, log_client::LogClient, records_client::RecordsClient};
 use crate::server::hop::Hop;
 use crate::server::service::{Service, Target};
@@ -19,7 +19,7 @@ use tonic::{Code, Status};
 const FETCH_BYTES: u32 = 128 << 10;
 /// Another node reads no further ahead than so many records.
 const FETCH_RECORDS_MAX: u64 = 1_000;
-const ANSWER_BYTES_MAX: usize = 2 * REQUEST_BYTES_MAX;
+const ANSWER_BYTES_MAX: usize = 2 * RECORDS_MESSAGE_BYTES_MAX;
 
 /// Cheap to clone.
 #[derive(Clone)]
@@ -146,6 +146,7 @@ impl Partitions {
             bookmark: None,
             accepts_gaps: true,
             accepts_sparse_batches: false,
+            accepts_large_batches: true,
         };
         let first = hop.call(request, |channel, asked| async move {
             let mut log = LogClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);

@@ -126,7 +126,8 @@ async fn a_value_is_taken_or_refused_with_all_others_of_its_request() {
         ("retention.bytes=1k", None),
         ("max.message.bytes=1048575", Some(&["max.message.bytes=1048575"])),
         ("max.message.bytes=1048588", Some(&[])),
-        ("max.message.bytes=1048589", None),
+        ("max.message.bytes=16777216", Some(&["max.message.bytes=16777216"])),
+        ("max.message.bytes=16777217", None),
         ("max.message.bytes=0", None),
         ("max.message.bytes=-1", None),
         ("message.timestamp.type=CreateTime", Some(&[])),
@@ -278,7 +279,7 @@ async fn a_refused_setting_is_told_what_would_be_taken() {
     let (_node, mut client) = with_topics().await;
     for (wanted, why) in [
         ("retention.ms=-2", r#"retention.ms cannot be "-2": use a number, or -1 for no limit"#),
-        ("max.message.bytes=0", "max.message.bytes is 0; 1 to 1048576 are allowed"),
+        ("max.message.bytes=0", "max.message.bytes is 0; 1 to 16777216 are allowed"),
         ("message.timestamp.type=Now", r#"message.timestamp.type must be CreateTime or LogAppendTime, not "Now""#),
         ("cleanup.policy=shred", r#"cleanup.policy cannot be "shred": use compact, delete, or both with a comma"#),
         ("flush.ms+1", "cannot append to or subtract from flush.ms: it is not a list"),

@@ -1,7 +1,7 @@
 //! The order of answers, very long requests, and what ends a connection.
 
 use super::client::*;
-use crate::common::limits::{BATCH_BYTES_MAX, KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
+use crate::common::limits::{BATCH_BYTES_DEFAULT, KAFKA_PRODUCE_BYTES_MAX, KAFKA_REQUEST_BYTES_MAX};
 use crate::server::arrival::{Arrival, Port, Proof};
 use crate::server::kafka::codec::{Field, Reader, Writer};
 use crate::server::kafka::connection::{next_len, write_parts};
@@ -14,12 +14,12 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// A batch of the largest size.
 fn largest() -> Bytes {
     let overhead = large(1, 1_000_000).len() - 1_000_000;
-    large(1, BATCH_BYTES_MAX - overhead)
+    large(1, BATCH_BYTES_DEFAULT - overhead)
 }
 
 /// Too many bytes to be taken whole: 17 batches for `a/0`, one that is too large, and one for each other partition.
 fn very_long() -> ProduceRequest {
-    let too_large = ("a", 1, vec![0; BATCH_BYTES_MAX + 1].into());
+    let too_large = ("a", 1, vec![0; (16 << 20) + 1].into());
     let batches = std::iter::repeat_n(("a", 0, largest()), 17);
     produce(batches.chain([too_large, ("a", 1, small(2)), ("x", 0, small(1)), ("b", 0, small(3))]))
 }
@@ -63,7 +63,7 @@ async fn a_very_long_request_keeps_its_transaction_and_its_acks() {
     assert_eq!(produced(&client.ask(request).await)[0], ("t", 0, NONE, 0));
     let group = node.topic("a", 2, 1)[0];
     client.send(ProduceRequest { acks: 0, ..very_long() }).await;
-    assert!(client.end().await.starts_with("a batch sent with acks=0 was refused: batch is 1048577 bytes"));
+    assert!(client.end().await.starts_with("a batch sent with acks=0 was refused: batch is 16777217 bytes"));
     assert_eq!(node.offsets(group), (0, 17));
 }
 
@@ -315,12 +315,12 @@ async fn an_answer_is_written_whole_and_flushed_or_its_connection_fails() {
 async fn a_very_long_request_may_have_the_longest_text_and_is_told_why_each_batch_is_refused() {
     let node = ServingNode::among(1).await;
     let name = "x".repeat(32_767);
-    let request = produce([(&*name, 3, vec![0; KAFKA_REQUEST_BYTES_MAX].into())]);
+    let request = produce([(&*name, 3, vec![0; (16 << 20) + 1].into())]);
     let refused = Client::of(&node).ask(request).await.responses.remove(0);
     assert_eq!(
         (refused.name, refused.partitions[0].index, refused.partitions[0].error_code),
         (name.into(), 3, MESSAGE_TOO_LARGE)
     );
     let why = refused.partitions[0].error_message.as_deref().unwrap();
-    assert!(why.starts_with("batch is 16777215 bytes") && why.contains("1048576"), "{why}");
+    assert!(why.starts_with("batch is 16777217 bytes") && why.contains("16777216"), "{why}");
 }

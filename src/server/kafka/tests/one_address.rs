@@ -234,7 +234,7 @@ async fn an_open_connection_to_the_other_node_does_not_outlast_the_rights_that_i
 async fn neither_a_mark_nor_an_answer_is_waited_for_on_the_word_of_a_senseless_length() {
     let mark = format!("balsa, for a client:{}", "x".repeat(16 << 10));
     assert!(read_caller(&mut &[&(mark.len() as u32).to_be_bytes(), mark.as_bytes()].concat()[..]).await.is_err());
-    let mut connection = tokio::io::join(&[1_u8, 0, 0, 0][..], tokio::io::sink());
+    let mut connection = tokio::io::join(&[2_u8, 0, 0, 0][..], tokio::io::sink());
     assert_eq!(exchange(&mut connection, Vec::new()).await.unwrap_err().kind(), std::io::ErrorKind::InvalidData);
 }
 
@@ -271,6 +271,7 @@ async fn no_request_is_lost_on_a_connection_that_the_other_node_has_closed() {
             tokio::io::copy_bidirectional(&mut accepted, &mut other.stream).await
         };
         tokio::select! {
+            biased;
             produced = client.produce("t", 1, small(1)) => assert_eq!(produced.error_code, NONE, "{connection}"),
             ended = relayed => panic!("the {connection} connection ended early: {ended:?}"),
         }

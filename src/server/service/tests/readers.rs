@@ -59,6 +59,7 @@ async fn a_follower_is_never_told_a_tail_before_the_end_of_its_batches() {
         bookmark: None,
         accepts_gaps: false,
         accepts_sparse_batches: false,
+        accepts_large_batches: false,
     };
     let mut answers = stub.service.read(target, request).await.unwrap();
     stub.append(group, small(3));

@@ -16,8 +16,8 @@ async fn settings_beyond_their_bounds_never_come_to_the_catalog() {
         let refused =
             async |configure| refusal(stub.service.configure_topic(ConfigureTopic { change, ..configure })).await;
         assert!(refused(configure(&"t".repeat(250), None)).await.contains("249"));
-        let too_large = "the maximum batch size in bytes is 1048577; at most 1048576 is allowed";
-        assert_eq!(refused(configure("t", Some((1 << 20) + 1))).await, too_large);
+        let too_large = "the maximum batch size in bytes is 16777217; at most 16777216 is allowed";
+        assert_eq!(refused(configure("t", Some((16 << 20) + 1))).await, too_large);
         assert!(stub.proposed(GroupId::CATALOG).is_empty());
     }
 }

@@ -222,9 +222,8 @@ impl Transactions {
         let service = &self.service;
         service.permit(Operation::Write, Kind::TransactionalId, sender.id)?;
         service.permit_at(Operation::Write, target)?;
-        let _room = service.room_for(batch.len()).await?;
-        batch::validate(batch, target.topic.batch_bytes_max as usize).map_err(Cause::from)?;
-        target.check_keys(batch)?;
+        let _room = service.room_to_append(batch.len()).await?;
+        target.check_batch(batch)?;
         service.count_append(batch);
         let batch = batch::in_transaction(batch, (sender.producer, sender.epoch), sequence as i32 & i32::MAX);
         let committed = service.router.propose(target.group(), TransactionCommand::Produce { batch }.encoded()).await;

@@ -319,7 +319,7 @@ fn each_change_of_a_topic_leaves_all_that_it_does_not_name() {
         (CatalogCommand::SetReplication { name: name.clone(), replication: 2 }.encode(), |topic| topic.replication = 2),
         (set("t", change).encode(), |topic| topic.settings.retention_ms = Some(8)),
         (alter("t", None, Some(88)).encode(), |topic| topic.batch_bytes_max = 88),
-        (configure(Some(0)), |topic| topic.batch_bytes_max = BATCH_BYTES_MAX as u32),
+        (configure(Some(0)), |topic| topic.batch_bytes_max = 1 << 20),
     ];
     for (command, effect) in changes {
         story.apply(&command);

@@ -66,6 +66,7 @@ async fn records_are_written_read_and_trimmed_each_by_its_own_right() {
                 bookmark: None,
                 accepts_gaps: false,
                 accepts_sparse_batches: false,
+                accepts_large_batches: false,
             },
         ),
     );

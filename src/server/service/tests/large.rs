@@ -1,0 +1,92 @@
+//! Large batches, keys and header lists: which clusters accept them, and which readers get them.
+
+use super::*;
+use crate::batch::{self, BatchBuilder, RecordRef};
+use crate::client::{AppendConditions, ReadFrom};
+use crate::common::limits::{LARGE_APPENDS_INFLIGHT_BYTES, READ_RESPONSE_BYTES_MAX};
+use crate::server::stub::serving::{gzipped, large};
+use crate::state::catalog::ConfigureTopic;
+use bytes::Bytes;
+
+fn wide(key_bytes: usize, headers: usize) -> Bytes {
+    let (mut builder, key, headers) = (BatchBuilder::new(), vec![0; key_bytes], vec![("", None); headers]);
+    builder.push(RecordRef { key: Some(&key), headers: &headers, ..RecordRef::default() }).unwrap();
+    builder.build()
+}
+
+#[tokio::test]
+async fn nothing_that_an_older_node_cannot_read_is_accepted_below_level_4() {
+    let (wide_ones, document) = ([wide(65_537, 0), wide(0, 1_001)], gzipped(&large(1, 3_000_000)));
+    for (level, is_accepted) in [(Level(3), false), (Level(4), true)] {
+        let stub = ServingNode::at(1, level).await;
+        stub.topic("t", 1, 1);
+        let target = target_of(&stub).await;
+        target.check_batch(&wide(65_536, 1_000)).unwrap();
+        assert!(wide_ones.iter().all(|batch| target.check_batch(batch).is_ok() == is_accepted));
+        for batch in [wide_ones[0].clone(), gzipped(&wide_ones[1]), document.clone()] {
+            assert_eq!(stub.service.produce(&target, batch).await.is_ok(), is_accepted);
+        }
+        assert_eq!(stub.service.alter_topic("t", None, Some((1 << 20) + 1)).await.is_ok(), is_accepted);
+    }
+}
+
+#[tokio::test]
+async fn a_topic_can_limit_its_decompressed_records() {
+    let stub = ServingNode::among(1).await;
+    stub.topic("t", 1, 1);
+    let kept = [("max.decompressed.message.bytes".into(), Some("1500000".into()))].into();
+    stub.service.configure_topic(ConfigureTopic { name: "t".into(), kept, ..Default::default() }).await.unwrap();
+    let target = target_of(&stub).await;
+    for (bytes, is_accepted) in [(1_499_000, true), (1_500_001, false)] {
+        assert_eq!(stub.service.produce(&target, gzipped(&large(1, bytes))).await.is_ok(), is_accepted);
+    }
+}
+
+#[tokio::test]
+async fn an_older_reader_gets_the_records_before_a_batch_that_it_cannot_read_and_then_an_error() {
+    for beyond in [large(1, 5_000_000), gzipped(&large(1, 5_000_000)), wide(65_537, 0), wide(0, 1_001)] {
+        let stub = ServingNode::among(1).await;
+        let group = stub.topic("t", 1, 1)[0];
+        [small(2), beyond, small(1)].into_iter().for_each(|batch| stub.append(group, batch));
+        for (accepts_large_batches, expected) in [(true, 4), (false, 2)] {
+            let request = ReadRequest {
+                from: ReadFrom::Earliest,
+                follow: false,
+                count_max: None,
+                stale: false,
+                bytes_max: READ_RESPONSE_BYTES_MAX as u32,
+                bookmark: None,
+                accepts_gaps: false,
+                accepts_sparse_batches: false,
+                accepts_large_batches,
+            };
+            let mut answers = stub.service.read(target_of(&stub).await, request).await.unwrap();
+            let (mut records, mut error) = (0, String::new());
+            while let Some(answer) = answers.recv().await {
+                match answer {
+                    Ok(answer) => records += answer.batches.iter().flat_map(|it| batch::records(&it.batch)).count(),
+                    Err(refused) => error = refused.to_string(),
+                }
+            }
+            assert_eq!(records, expected, "{error}");
+            assert_eq!(error.contains("at offset 2 that is too large for this client"), !accepts_large_batches);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_large_append_waits_for_other_large_ones_and_a_small_one_does_not() {
+    let stub = ServingNode::among(1).await;
+    stub.topic("t", 1, 1);
+    stub.service.alter_topic("t", None, Some(4_000_000)).await.unwrap();
+    let append = |batch| {
+        let conditions = AppendConditions::default();
+        Box::pin(stub.service.append(AppendRequest { topic: "t".into(), partition: 0, batch, conditions }))
+    };
+    let others = stub.service.room_to_append(LARGE_APPENDS_INFLIGHT_BYTES).await.unwrap();
+    let mut waiting = append(large(1, 3_000_000));
+    assert!(waits(&mut waiting).await);
+    assert_eq!(append(small(1)).await.unwrap().receipt.offset.0, 0);
+    drop(others);
+    assert_eq!(waiting.await.unwrap().receipt.offset.0, 1);
+}
