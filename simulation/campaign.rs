@@ -174,11 +174,11 @@ fn hunt_down(args: &PlantedArgs, plant: &Plant) -> Hunted {
         let alone = worlds_of(find.world);
         let again = hunt(args, &without, alone, find.seed, Some(1), Duration::MAX, &mut ignored);
         verifying += verification.elapsed();
-        if again.is_none() {
+        let Some(Find { world, seed, rule }) = again else {
             hunted.find = Some(find);
             return hunted;
-        }
-        print::line(&format!("        {} world, seed {} fails without {name} too", find.world, find.seed));
+        };
+        print::line(&format!("        {world} world, seed {seed} fails without {name} too, by {rule}"));
         hunted.passed_over += 1;
         if hunted.passed_over == PASSED_OVER_MAX {
             return hunted;

@@ -100,6 +100,8 @@ named! {
         JointEntered = "joint-entered" =>
             "a leader has entered a joint configuration, and has not yet proposed to leave it",
         JointInherited = "joint-inherited" => "a leader was elected in a joint configuration that another one entered",
+        // Last, since the core world has no large states.
+        SnapshotFile = "snapshot-file" => "a snapshot file is being written, fetched or deleted",
     }
 }
 

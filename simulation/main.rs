@@ -17,6 +17,7 @@ compile_error!(
 mod campaign;
 mod checker;
 mod command_line;
+mod deadline;
 mod history;
 mod list;
 mod memory;

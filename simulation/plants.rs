@@ -1316,6 +1316,70 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::TRANSFER_WHOLE,
     },
+    // Snapshot files
+    Plant {
+        name: "snapshot-ahead-of-the-journal",
+        what: "a snapshot file replaces the previous one before the journal's base has reached it",
+        incident: "a hazard in the design of large states: a start finds only a state that is ahead of its log",
+        worlds: WHOLE,
+        found_by: rule::SNAPSHOT_WHOLE,
+    },
+    Plant {
+        name: "snapshot-of-a-later-state",
+        what: "a snapshot file gets the current state instead of its segment's",
+        incident: "a hazard in the design of large states: a start applies entries twice",
+        worlds: WHOLE,
+        found_by: rule::SNAPSHOT_WHOLE,
+    },
+    Plant {
+        name: "old-snapshot-dropped-early",
+        what: "the previous snapshot file is deleted when the next one is begun",
+        incident: "a hazard in the design of large states: a crash leaves nothing to start from",
+        worlds: WHOLE,
+        found_by: rule::SNAPSHOT_WHOLE,
+    },
+    Plant {
+        name: "snapshot-file-not-synced",
+        what: "a snapshot file is renamed without being synced",
+        incident: "a hazard in the design of large states: a power failure leaves an empty file",
+        worlds: WHOLE,
+        found_by: rule::SNAPSHOT_WHOLE,
+    },
+    Plant {
+        name: "log-trimmed-past-its-snapshot",
+        what: "segments after the newest snapshot file are trimmed",
+        incident: "a hazard in the design of large states: a start needs more log than followers do",
+        worlds: WHOLE,
+        found_by: rule::SNAPSHOT_WHOLE,
+    },
+    Plant {
+        name: "snapshot-installed-before-its-file",
+        what: "a follower installs a fetched state without completing its file",
+        incident: "a hazard in the design of large states: it gives up its log for a state that is only in memory",
+        worlds: WHOLE,
+        found_by: rule::SNAPSHOT_WHOLE,
+    },
+    Plant {
+        name: "snapshot-file-not-verified",
+        what: "the checksums and the digest of a snapshot file are ignored",
+        incident: "a hazard in the design of large states: rot spreads to other replicas",
+        worlds: WHOLE,
+        found_by: rule::SNAPSHOT_WHOLE,
+    },
+    Plant {
+        name: "damaged-snapshot-kept",
+        what: "a running replica does not replace a damaged snapshot file",
+        incident: "a hazard in the design of large states: its next start fails",
+        worlds: WHOLE,
+        found_by: rule::SNAPSHOT_WHOLE,
+    },
+    Plant {
+        name: "snapshots-overtake-a-transfer",
+        what: "a leader deletes the snapshot file that a follower is fetching",
+        incident: "a hazard in the design of large states: a slow follower never catches up",
+        worlds: WHOLE,
+        found_by: rule::SNAPSHOT_ARRIVES,
+    },
 ];
 
 /// Those that are hunted in short runs, each of which ends with a disaster.

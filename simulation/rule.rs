@@ -62,6 +62,9 @@ rules! {
         STATE_DIFFERS = "state-differs" =>
             "replicas have the same hash chain, results and state at the same index, and it is what the whole log gives when \
              applied from the beginning",
+        SNAPSHOT_WHOLE = "snapshot-whole" =>
+            "a snapshot file and the log after it give the digest of the whole log, after any crash or transfer; a \
+             damaged file is replaced; whole world only",
         HEALTHY_FENCED = "healthy-fenced" =>
             "no replica is marked as diverged or finds a digest mismatch in its group, unless its own state was \
              forged; whole world only",
@@ -185,6 +188,9 @@ rules! {
         SETTLES_UNDER_LOAD = "settles-under-load" =>
             "a replica catches up, a drained node empties and a consumer group stabilizes, each in bounded time, \
              while appends continue and another node fails repeatedly; whole world only",
+        SNAPSHOT_ARRIVES = "snapshot-arrives" =>
+            "a replica that needs a snapshot file catches up in bounded time, even if the sender fails or writes newer \
+             ones; whole world only",
         REFUSED_FULL = "refused-full" =>
             "when all disks are full, appends fail with RESOURCE_EXHAUSTED and that reason, end offsets are \
              still served, and appends resume once there is space",
@@ -289,7 +295,7 @@ rules! {
         PANIC = "panic" => "nothing panics",
         PROCESS_ENDED = "process-ended" =>
             "the simulator's own process never aborts; only `cargo sim planted` detects this",
-        STUCK = "stuck" => "a run finishes in bounded wall-clock time",
+        STUCK = "stuck" => "a run finishes in bounded time, not counting waits for a processor",
         MEMORY = "memory" =>
             "a run uses at most 128 MiB, including all simulated disks; only this rule detects an unbounded queue",
         DETERMINISM = "determinism" => "a seed that is run twice gives the same hash",

@@ -5,6 +5,7 @@
 //! behaviour.
 
 use crate::coverage::Coverage;
+use crate::deadline::Deadline;
 use crate::faults::FaultSet;
 use crate::memory;
 use crate::panics;
@@ -20,7 +21,7 @@ use std::time::{Duration, Instant};
 /// Stack of a run's thread. Only what is touched of it is memory.
 const STACK_BYTES: usize = 64 << 20;
 
-/// A run that takes longer hangs: it takes a second at most where nothing else is running.
+/// A run that computes or sleeps for longer hangs.
 const RUN_MAX: Duration = Duration::from_secs(120);
 
 /// More than this no run holds at once, disks included.
@@ -199,10 +200,13 @@ fn difference(first: &Report, second: &Report) -> Option<Violation> {
 pub fn run_once(world: &Registered, request: &Request) -> Report {
     let (told, answer) = mpsc::channel();
     let (run, asked) = (world.run, request.clone());
+    let deadline = Deadline::default();
+    let watched = deadline.clone();
     let thread = thread::Builder::new()
         .name(format!("{} world, seed {}", world.world, request.seed))
         .stack_size(STACK_BYTES)
         .spawn(move || {
+            watched.watch_this_thread();
             panics::keep_here();
             let outcome = catch_unwind(AssertUnwindSafe(|| run(&asked)));
             let outcome = outcome.map_err(|_| panics::take().unwrap_or_else(|| "an unrecorded panic".to_owned()));
@@ -210,7 +214,7 @@ pub fn run_once(world: &Registered, request: &Request) -> Report {
             drop(told.send(outcome));
         })
         .expect("the system grants a thread");
-    match answer.recv_timeout(RUN_MAX) {
+    match deadline.receive(&answer, RUN_MAX) {
         Ok(outcome) => {
             // Its thread-locals are destroyed before the next run begins, as they may be part of it.
             drop(thread.join());
@@ -219,12 +223,9 @@ pub fn run_once(world: &Registered, request: &Request) -> Report {
         Err(RecvTimeoutError::Disconnected) => {
             without_end(world, request, rule::PANIC, "the run's thread exited without a result".to_owned())
         }
-        Err(RecvTimeoutError::Timeout) => without_end(
-            world,
-            request,
-            rule::STUCK,
-            format!("the run did not finish within {} s of wall-clock time", RUN_MAX.as_secs()),
-        ),
+        Err(RecvTimeoutError::Timeout) => {
+            without_end(world, request, rule::STUCK, format!("the run did not finish within {} s", RUN_MAX.as_secs()))
+        }
     }
 }
 

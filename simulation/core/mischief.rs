@@ -261,7 +261,7 @@ impl World {
         if self.shared.armed.len() < 2 && self.mischief.chance.ratio(2, 3) {
             let joint = self.shared.options.faults.has(FaultClass::Membership);
             let comes = |one: &Trigger| joint || !matches!(one, Trigger::JointEntered | Trigger::JointInherited);
-            let trigger = self.mischief.chance.pick(Trigger::ALL).filter(comes);
+            let trigger = self.mischief.chance.pick(super::TRIGGERS).filter(comes);
             self.arm(trigger.unwrap_or(Trigger::AfterVote), Strike::End(how));
             return;
         }

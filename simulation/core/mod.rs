@@ -45,7 +45,7 @@ use world::World;
 pub const FAULTS: &[FaultClass] = FaultClass::ALL.split_last().expect("there are some").1;
 
 /// The events it aims crashes at: all.
-pub const TRIGGERS: &[Trigger] = Trigger::ALL;
+pub const TRIGGERS: &[Trigger] = Trigger::ALL.split_at(Trigger::SnapshotFile as usize).0;
 
 /// Seeds that showed something, and what: the first of every sweep.
 pub const ONCE_FAILED: &[(u64, &str)] = &[

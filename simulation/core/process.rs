@@ -184,7 +184,7 @@ impl Process {
                 (process.host.group_dir(group, state.generation), process.host.segments_options(group));
             let segments = now(open_segments::<Machine>(process.disk.clone(), dir, options, &state.base));
             let segments = segments.map_err(Failure::Host)?;
-            if let Some(reason) = segments.open_report().damaged.first().cloned() {
+            if let Some(reason) = segments.segments.open_report().damaged.first().cloned() {
                 // Nobody mends anything here: a node with damaged files is given up, see `operator`.
                 return Err(Failure::Host(HostError::Recovery { group, reason }));
             }

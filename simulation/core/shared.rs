@@ -494,7 +494,7 @@ pub fn describe(message: &Message) -> String {
 }
 
 /// The coverage counters of the triggers, made once: moments come often.
-const TRIGGER_NAMES: [&str; Trigger::ALL.len()] = [
+const TRIGGER_NAMES: [&str; super::TRIGGERS.len()] = [
     "trigger.after-vote",
     "trigger.between-write-and-sync",
     "trigger.after-sync-before-answer",

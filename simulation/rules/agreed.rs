@@ -4,6 +4,7 @@
 use super::generations::Generations;
 use super::kept::{digest_of, EntryMark};
 use super::majorities::Majorities;
+use super::past::Past;
 use super::plans::Plans;
 use balsa::group::entry;
 use balsa::group::machine::{EntryStamp, StateMachine};
@@ -50,6 +51,7 @@ pub struct Agreed {
     /// Digests of the state machine that replicas had at an index.
     digests: BTreeMap<u64, Digest>,
     reference: Option<Machine>,
+    pub past: Past,
     /// What groups are to become, if this is the catalog's.
     pub plans: Plans,
     pub majorities: Majorities,
@@ -71,6 +73,7 @@ impl Agreed {
             votes: BTreeMap::new(),
             digests: BTreeMap::new(),
             reference: Machine::restore(&base.state).ok(),
+            past: Past::default(),
             plans: Plans::default(),
             majorities: Majorities::default(),
             generations: Generations::default(),
@@ -210,6 +213,7 @@ impl Agreed {
                 for command in payload.commands {
                     let before = catalog_of(machine);
                     machine.apply(place, &command.bytes);
+                    self.past.applied(place, &command.bytes, machine);
                     self.generations.applied(&command.bytes, machine);
                     if let Some((before, after)) = before.zip(catalog_of(machine)) {
                         self.plans.applied(&command.bytes, &before, &after);

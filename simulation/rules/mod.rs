@@ -14,6 +14,7 @@ mod gone;
 pub mod kept;
 pub mod log_time;
 mod majorities;
+mod past;
 mod plans;
 mod replica;
 pub mod retention;

@@ -34,6 +34,8 @@ pub struct ReplicaModel {
     /// Something of it was reported durable since it was created.
     is_established: bool,
     is_damaged: bool,
+    /// Its state came from a snapshot file, and has not been compared yet.
+    is_loaded: bool,
     /// What was on disk before that was damaged: its leader may count an answer that left while it was there.
     lost: Option<Kept>,
     /// What it held is gone for good.
@@ -72,6 +74,7 @@ impl ReplicaModel {
             may_leave: 0,
             is_established: false,
             is_damaged: false,
+            is_loaded: !recovered.base.has_state(),
             lost: None,
             is_lost: false,
             leads: None,
@@ -139,6 +142,7 @@ impl ReplicaModel {
         self.campaigns = Campaigns::begin(&recovered.entries);
         self.changes = changes_of(&recovered.entries).collect();
         self.is_damaged = false;
+        self.is_loaded = !recovered.base.has_state();
     }
 
     /// Whether an entry is on its disk, or was when it could answer for it.
@@ -308,7 +312,7 @@ impl GroupModel {
             );
             return Err((rule::COMMITTED_CHANGED, what));
         }
-        if self.forged == Some(id) {
+        if self.forged == Some(id) || !base.has_state() {
             return Ok(());
         }
         let digest = Digest(*blake3::hash(&base.state).as_bytes());
@@ -367,6 +371,7 @@ impl GroupModel {
         if let Some(base) = effects.installed_base() {
             self.agrees(base, model.id)?;
             model.applied = base.index.0;
+            model.is_loaded = !base.has_state();
         }
         self.check_entries(model, effects)?;
         if leads && model.leads.is_none() {
@@ -438,6 +443,9 @@ impl GroupModel {
         }
         model.applied_most = model.applied_most.max(model.applied);
         let last = model.applied;
+        if std::mem::take(&mut model.is_loaded) {
+            self.agreed.past.check(last, digest()).map_err(|what| (rule::SNAPSHOT_WHOLE, what))?;
+        }
         let worth_it = last.is_multiple_of(DIGEST_EVERY) || self.agreed.knows_digest(last);
         if !effects.frames.is_empty() && worth_it && self.forged != Some(model.id) {
             self.agreed.state(last, digest()).map_err(|what| (rule::STATE_DIFFERS, what))?;

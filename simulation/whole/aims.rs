@@ -6,6 +6,7 @@
 //! A fault is injected immediately, on the triggering task, so that task's next step never runs. Some faults are
 //! delayed briefly instead, so that messages just sent can leave.
 
+use super::large_states::is_snapshot;
 use super::machine::{End, Happened, Machine, Watch};
 use super::stage::{now_us, Stage};
 use crate::faults::{Meeting, Moment, Trigger};
@@ -35,6 +36,7 @@ pub const TRIGGERS: &[Trigger] = &[
     Trigger::SnapshotInstall,
     Trigger::BaseMoved,
     Trigger::GroupCreated,
+    Trigger::SnapshotFile,
 ];
 
 /// A fault that waits for its event.
@@ -287,6 +289,7 @@ impl Watch for Aims {
         let journal = path.contains("/journal/journal-");
         let segment = path.ends_with(".seg");
         let trigger = match operation.kind {
+            _ if is_snapshot(&operation.path) => Trigger::SnapshotFile,
             OperationKind::Write if journal && operation.position == 0 => Trigger::FileRecycling,
             OperationKind::Write if journal => Trigger::BetweenWriteAndSync,
             OperationKind::Sync if journal => Trigger::AfterSyncBeforeAnswer,

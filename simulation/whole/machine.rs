@@ -4,6 +4,7 @@
 //! and reports its error to the world, or is killed. The disk is frozen before a kill, because destructors still run in
 //! the simulation. The next process then finds what a real kill or power failure would leave.
 
+use super::large_states;
 use super::options::Options;
 use super::stage::{now_us, Stage};
 use super::upgrades::PRESENT;
@@ -251,12 +252,22 @@ impl Machine {
                         std::future::pending::<()>().await;
                     }
                 };
+                machine.check_large_states(&disk).await;
                 let result = balsa::node::run(config, world, log, shutdown).await;
                 machine.ended_by_itself(life, &disk, result);
             })
         };
         *self.next.lock().unwrap_or_else(PoisonError::into_inner) = Some(Box::new(process));
         Handle::current().restart(self.sim);
+    }
+
+    async fn check_large_states(&self, disk: &SimDisk) {
+        if self.state().harmed {
+            return;
+        }
+        if let Err(what) = large_states::rebuild(disk.fork()).await {
+            self.stage.broke(rule::SNAPSHOT_WHOLE, format!("node {} was not damaged: {what}", self.id), &[self.id]);
+        }
     }
 
     /// What this life's disk is like, and who is told of what it does.

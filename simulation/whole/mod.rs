@@ -18,6 +18,7 @@ mod compacted;
 mod ending;
 mod forgery;
 mod idle;
+mod large_states;
 mod log;
 mod machine;
 mod maintenance;

@@ -119,6 +119,8 @@ pub struct Strikes {
     slept_ms: u64,
     /// Nodes that lost synced bytes.
     damaged: BTreeSet<u32>,
+    /// Those that may have lost a large state, within the budget. It has three replicas, however many nodes there are.
+    without_state: BTreeSet<u32>,
     /// Nodes whose disk was told to fail, fill up or hang in this life: they may end.
     may_end: BTreeSet<u32>,
     /// Nodes whose disk has little room left; a new life finds it so.
@@ -187,6 +189,7 @@ impl Strikes {
             skews_ms: BTreeMap::new(),
             slept_ms: 0,
             damaged: BTreeSet::new(),
+            without_state: BTreeSet::new(),
             may_end: BTreeSet::new(),
             full: BTreeSet::new(),
             hung: BTreeSet::new(),

@@ -7,7 +7,9 @@ use super::{reads, Client, Log};
 use crate::faults::FaultClass;
 use crate::history::{Outcome, PartitionKey, TopicSeen, TopicShape};
 use crate::rule;
+use balsa::common::limits::{KEYS_QUOTA_BYTES_DEFAULT, KEYS_QUOTA_BYTES_MAX, KEYS_QUOTA_BYTES_MIN};
 use balsa::common::wire::{self, read_request::From};
+use balsa::state::catalog::TopicKind;
 use madsim::time::timeout;
 use rand::Rng;
 use std::future::Future;
@@ -45,6 +47,7 @@ pub async fn run(mut client: Client) {
                     let wait_max = client.wait_max();
                     reads::read(&client, &log, node, Wanted::all(From::Earliest(true), false), wait_max).await;
                 }
+                8 if client.shared.options.keys && client.rng.gen() => change_quota(&mut client).await,
                 _ => look_at_cluster(&mut client).await,
             }
         }
@@ -159,6 +162,20 @@ async fn look(client: &mut Client, own: &Own) {
     }
 }
 
+/// Changes the quota of the keys for a moment. A lower one compacts their history.
+async fn change_quota(client: &mut Client) {
+    let changed = if client.rng.gen_bool(0.7) { KEYS_QUOTA_BYTES_MIN } else { KEYS_QUOTA_BYTES_MAX };
+    for bytes in [Some(changed), None, Some(KEYS_QUOTA_BYTES_DEFAULT)] {
+        let (node, request) = (client.node(), sent(wire::KeysQuotaRequest { bytes, force: client.rng.gen() }));
+        client.began("operation.keys-quota", &[bytes.unwrap_or_default()]);
+        if let Ok(usage) = ask(client, stubs::cluster(node).keys_quota(request)).await {
+            let fits = usage.live_bytes <= usage.used_bytes && usage.used_bytes <= usage.quota_bytes;
+            client.expect(rule::AS_MODELLED, fits, || format!("is told {usage:?}"));
+        }
+        client.think().await;
+    }
+}
+
 /// Two nodes verify the same stretch of a log: it must amount to the same.
 async fn compare(client: &mut Client) {
     let compacted = client.shared.compacted.clone().filter(|_| client.rng.gen());
@@ -226,6 +243,7 @@ async fn look_at_logs(client: &mut Client) {
         frames,
         time: client.rng.gen_bool(0.2),
         completed_ms: from % 3,
+        ..Default::default()
     };
     let _ = ask(client, cluster.copy_log(sent(copy))).await;
     let _ = ask(client, cluster.ping(sent(wire::PingRequest {}))).await;
@@ -241,6 +259,29 @@ async fn look_at_logs(client: &mut Client) {
     if let Ok(done) = ask(client, stubs::nodes(node).recover_partition(sent(recover))).await {
         client.shared.stage.broke(rule::RECOVERY_NEEDLESS, done.account, &[node]);
     }
+}
+
+/// What `verify`, a backup and a recovery ask about the keys or the consumer groups.
+async fn look_at_large_state(client: &mut Client) -> Option<()> {
+    let (topic, kind) =
+        if client.rng.gen() { (":keys", TopicKind::Keys) } else { (":consumers", TopicKind::Consumers) };
+    let group = client.shared.stage.lock().rules.catalog()?.internal_group(kind)?.0;
+    let (log, node) = (client.log(), client.node());
+    let (mut cluster, copy) =
+        (stubs::cluster(node), wire::CopyLogRequest { group, accepts_large: true, ..Default::default() });
+    client.began("operation.large-state", &[group]);
+    let consumers = Some(wire::ConsumersQuery { group: log.group, end: client.rng.gen_range(0..50) });
+    let _ = ask(client, cluster.copy_log(sent(wire::CopyLogRequest { consumers, ..copy }))).await;
+    let mut next = wire::SnapshotPosition::default();
+    for _ in 0..3 {
+        let verify = wire::VerifyRequest { topic: topic.to_owned(), snapshot: Some(next), ..Default::default() };
+        let verified = ask(client, cluster.verify(sent(verify))).await.ok()?;
+        let may_be = verified.damage.is_none() || client.shared.options.damages();
+        client.expect(rule::VERIFY_TRUE, may_be, || format!("is told by node {node} of {:?}", verified.damage));
+        next = verified.snapshot?;
+        ask(client, cluster.copy_log(sent(wire::CopyLogRequest { snapshot: Some(next), ..copy }))).await.ok()?;
+    }
+    Some(())
 }
 
 /// Gets a bookmark from one node, and resumes with it at others. No fault but a disaster changes a log's history.
@@ -276,6 +317,7 @@ async fn look_at_cluster(client: &mut Client) {
         1 => return compare(client).await,
         2 => return look_at_logs(client).await,
         3 => return resume(client).await,
+        4 => _ = look_at_large_state(client).await,
         _ => {}
     }
     let (log, node) = (client.log(), client.node());

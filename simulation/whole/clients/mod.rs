@@ -27,10 +27,9 @@ use super::stage::{now_us, Stage};
 use crate::history::PartitionKey;
 use crate::rule::Rule;
 use balsa::client::{self, ClientOptions};
-use balsa::common::limits::KEYS_BYTES_MAX;
+use balsa::common::limits::KEYS_QUOTA_BYTES_MIN;
 use balsa::server::arrival::{simulated::certify, Proof};
 use balsa::state::catalog::TopicKind;
-use balsa::state::stepped::SteppedSnapshot;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::JoinHandle;
 use rand::rngs::StdRng;
@@ -99,7 +98,8 @@ impl Shared {
         let kept = self.stage.lock();
         let keys = kept.rules.catalog().and_then(|catalog| kept.rules.agreed(catalog.internal_group(TopicKind::Keys)?));
         let keys = keys.and_then(|agreed| agreed.view()?.keys().cloned());
-        let for_room = keys.filter(|keys| keys.bytes() > KEYS_BYTES_MAX / 2).map_or(0, |keys| keys.compacted());
+        let for_room =
+            keys.filter(|keys| keys.used_bytes() > KEYS_QUOTA_BYTES_MIN / 2).map_or(0, |keys| keys.compacted());
         let mut given = self.given();
         given.compacted = given.compacted.max(for_room);
         given.compacted

@@ -104,8 +104,18 @@ pub async fn read(log: &Log, node: u32, wanted: Wanted, wait_max: Duration) -> G
         _ => 0,
     };
     let (topic, partition, from) = (log.topic.clone(), log.partition, Some(from));
-    let request =
-        sent(wire::ReadRequest { topic, partition, from, stale, follow, count_max, bytes_max, ..Default::default() });
+    let accepts_large_batches = bytes_max % 2 == 1;
+    let request = sent(wire::ReadRequest {
+        topic,
+        partition,
+        from,
+        stale,
+        follow,
+        count_max,
+        bytes_max,
+        accepts_large_batches,
+        ..Default::default()
+    });
     let mut got =
         Got { records: Vec::new(), in_last_batch: 0, stamps: Vec::new(), tail: None, largest: None, ended: Ok(()) };
     let reading = async {

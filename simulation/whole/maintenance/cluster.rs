@@ -4,6 +4,7 @@ use super::super::clients::{patient, stubs};
 use super::super::machine::{client_address, peer_address, End, Machine, Watch, DATA_DIR};
 use super::super::options::Options;
 use super::super::stage::{now_us, Stage};
+use super::key_replicas::KeyReplicas;
 use super::Judged;
 use crate::rule::{self, Rule};
 use balsa::client::{AppendConditions, Client, ClientError, NewTopic, Topic};
@@ -59,6 +60,8 @@ pub struct Seen {
     pub received: BTreeMap<u32, u64>,
     /// The highest index that any replica of the catalog has written.
     pub catalog_index: u64,
+    /// Only for a task that uses the keys.
+    pub keys: Option<KeyReplicas>,
 }
 
 impl Onlooker {
@@ -70,6 +73,10 @@ impl Onlooker {
 impl Watch for Onlooker {
     fn step(&self, machine: &Machine, group: GroupId, observed: &Observed<'_>) {
         let mut seen = self.seen();
+        let keys = seen.keys.as_mut().filter(|_| group != GroupId::CATALOG);
+        if let Some(Err(what)) = keys.map(|keys| keys.step(machine.id, group, observed)) {
+            self.stage.broke(rule::SNAPSHOT_WHOLE, format!("machine {}: {what}", machine.id), &[machine.id]);
+        }
         match observed {
             Observed::Opened { replica, .. } => {
                 let (first, second) = (*seen.places.entry((group, *replica)).or_insert(machine.id), machine.id);
@@ -87,13 +94,17 @@ impl Watch for Onlooker {
         }
     }
 
-    fn operation(&self, _: &Machine, _: &Operation) {}
+    fn operation(&self, machine: &Machine, operation: &Operation) {
+        if let Some(keys) = &mut self.seen().keys {
+            keys.operation(machine, operation);
+        }
+    }
 }
 
 impl Cluster {
     /// Machines that nothing runs on yet. Clusters of different numbers share none.
     pub fn new(options: &Options, stage: &Stage, number: u32, seed: u64) -> Cluster {
-        let mut options = Options { rights: false, over_budget: false, segment_bytes: 8 << 10, ..options.clone() };
+        let mut options = Options { rights: false, over_budget: false, ..options.clone() };
         let journal = &mut options.sizes.journal;
         (journal.first_file_bytes, journal.file_bytes, journal.base_move_bytes) = (64 << 10, 128 << 10, 1 << 10);
         let (options, mut rng) = (Arc::new(options), StdRng::seed_from_u64(seed));

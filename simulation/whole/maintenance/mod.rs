@@ -10,12 +10,15 @@
 //! | `broken_off` | a request is interrupted |
 //! | `copies` | machines start from an image of one that is joining |
 //! | `deleted` | topics are created and deleted |
+//! | `snapshots`, `key_replicas` | the keys' snapshot files are written, sent and damaged |
 //! | `verified` | a replica's files are damaged, and the replicas are verified |
 
 mod broken_off;
 mod cluster;
 mod copies;
 mod deleted;
+mod key_replicas;
+mod snapshots;
 mod verified;
 
 use super::options::Options;
@@ -35,6 +38,7 @@ enum Task {
     Copies,
     Deleted,
     Verified,
+    Snapshots,
 }
 
 /// Each with the share of runs that have it.
@@ -47,15 +51,17 @@ type Judged<T = ()> = Result<T, (Rule, String)>;
 /// Does the tasks that this seed draws, if any.
 pub async fn run(options: &Options, stage: &Stage, seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed ^ SALT);
-    for (task, share) in TASKS {
-        let (is_drawn, seed) = (rng.gen_bool(share), rng.gen());
+    let drawn = TASKS.map(|(task, share)| (task, rng.gen_bool(share), rng.gen::<u64>()));
+    // The first seed has it, so that its planted bugs are found at once.
+    for (task, is_drawn, seed) in drawn.into_iter().chain([(Task::Snapshots, seed % 16 == 1, rng.gen())]) {
         if !is_drawn || stage.is_broken() {
             continue;
         }
         stage.end_rules();
         stage.event(0, "maintenance", &[task as u64], || format!("{task:?}"));
         let operator = Handle::current().create_node().name("operator").ip([10, 0, 3, 1 + task as u8].into()).build();
-        let cluster = Cluster::new(options, stage, task as u32, seed);
+        let segment_bytes = if matches!(task, Task::Snapshots) { 2 << 10 } else { 8 << 10 };
+        let cluster = Cluster::new(&Options { segment_bytes, ..options.clone() }, stage, task as u32, seed);
         let played = operator.spawn(async move {
             let playing = spawn_local(play(task, cluster));
             playing.await
@@ -73,6 +79,7 @@ async fn play(task: Task, mut cluster: Cluster) -> Judged {
         Task::Copies => copies::play(&mut cluster).await,
         Task::Deleted => deleted::play(&mut cluster).await,
         Task::Verified => verified::play(&mut cluster).await,
+        Task::Snapshots => snapshots::play(&mut cluster).await,
     };
     cluster.end();
     played

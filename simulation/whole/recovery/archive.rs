@@ -188,7 +188,10 @@ impl Archive {
         let list = newest.list(&disk).await.or_else(|error| broken(chain(&error)))?;
         let logs = list.logs.iter().flat_map(|log| log.files.iter().map(move |file| (GroupId(log.group), *file)));
         let name = |(group, (first, last))| format!("{group}/{first:012}-{last:012}.seg");
-        let files: Vec<PathBuf> = logs.map(|file| newest.path.with_file_name(name(file))).collect();
+        let mut files: Vec<PathBuf> = logs.map(|file| newest.path.with_file_name(name(file))).collect();
+        let firsts = list.logs.iter().filter_map(|log| Some((GroupId(log.group), *log.files.first()?)));
+        let snapshots = firsts.map(|file| newest.path.with_file_name(name(file)).with_extension("snap.seg"));
+        files.extend(snapshots.filter(|path| disk.content(path).is_some()));
         let path = files.choose(&mut self.rng).filter(|_| self.rng.gen_bool(0.9)).unwrap_or(&newest.path);
         let len = disk.content(path).map_or(1, |content| content.len() as u64);
         // Without its list a backup is none, and nobody can miss it.

@@ -11,6 +11,7 @@ use crate::rule;
 use balsa::common::telemetry::chain;
 use balsa::group::host::dir_name;
 use balsa::group::machine::StateMachine;
+use balsa::group::snapshot_file::load_log;
 use balsa::ids::{GroupId, LogIndex, TimestampMs};
 use balsa::node::backup::{remnant_of, Choice};
 use balsa::node::recovery::{found, Copier, NewNode, RecoveryError};
@@ -127,7 +128,11 @@ async fn judge_directory(shared: &Shared, disk: &SimDisk, endings: &[Ending], ow
     let stored = stored.map_err(|error| chain(&error))?.groups;
     damage.first().map_or(Ok(()), |error| Err(chain(error)))?;
     let base = |group: GroupId| stored.get(&group).map(|it| &it.base).ok_or(format!("group {group} is missing"));
-    let view = |group: GroupId| -> Result<MachineView, String> { Ok(Machine::restore(&base(group)?.state)?.view()) };
+    let mut views = BTreeMap::new();
+    for (group, replica) in &stored {
+        views.insert(*group, state_in(disk, *group, &replica.base).await?.view());
+    }
+    let view = |group: GroupId| views.get(&group).cloned().ok_or(format!("group {group} is missing"));
     let catalog = view(GroupId::CATALOG)?.catalog().cloned().ok_or("the catalog is none")?;
     let (before, after) = (&owed.last.before, &owed.last.after);
     let mut stayed = before.catalog.partitions().filter(|it| after.catalog.partition(it.group).is_some());
@@ -160,6 +165,14 @@ async fn judge_directory(shared: &Shared, disk: &SimDisk, endings: &[Ending], ow
     let views: Vec<_> = shared.bank.iter().filter_map(|log| view(GroupId(log.group)).ok()?.partition()).collect();
     let consumers = catalog.internal_group(TopicKind::Consumers).and_then(|it| view(it).ok()?.consumers().cloned());
     bank::judge_restored(shared, &views, consumers.as_deref(), before.at_us)
+}
+
+async fn state_in(disk: &SimDisk, group: GroupId, base: &Base) -> Result<Machine, String> {
+    if base.has_state() {
+        return Machine::restore(&base.state);
+    }
+    let dir = Path::new(DIR).join("groups").join(dir_name(group, 1));
+    Ok(load_log::<Machine>(disk, &dir, group, base).await.map_err(|error| chain(&error))?.0)
 }
 
 async fn frames_in(disk: &SimDisk, group: GroupId, end: &Base) -> Result<Vec<Frame>, SegmentsError> {

@@ -40,7 +40,10 @@ impl Strikes {
             .collect();
         let Some(end) = ends.choose(&mut self.rng).copied() else { return false };
         let trigger = *TRIGGERS.choose(&mut self.rng).expect("there are some");
-        let often = matches!(trigger, Trigger::BetweenWriteAndSync | Trigger::AfterSyncBeforeAnswer | Trigger::Rename);
+        let often = matches!(
+            trigger,
+            Trigger::BetweenWriteAndSync | Trigger::AfterSyncBeforeAnswer | Trigger::Rename | Trigger::SnapshotFile
+        );
         // Few replicas are ever so far behind; the aim waits for one, whoever it is.
         let rare = trigger == Trigger::SnapshotInstall;
         let rng = &mut self.rng;
@@ -143,7 +146,7 @@ impl Strikes {
             return None;
         }
         let spare = if self.options.over_budget { self.options.nodes as usize } else { self.options.minority() };
-        let candidates: Vec<u32> = match self.damaged.len() < spare {
+        let candidates: Vec<u32> = match self.damaged.len() < spare && self.damaged.is_disjoint(&self.without_state) {
             true => self.taking_part().collect(),
             false => self.damaged.iter().copied().collect(),
         };

@@ -321,6 +321,7 @@ impl Strikes {
         }
         if machine.life() == life && machine.is_running() && self.damaged.remove(&node) {
             self.restored.remove(&node);
+            self.without_state.remove(&node);
             self.stage.hit("operator.sees-healed");
             self.event(node, "healed", String::new);
             machine.is_whole();

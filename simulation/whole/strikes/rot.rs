@@ -5,6 +5,8 @@ use super::super::machine::{End, Machine};
 use super::super::upgrades::same_life;
 use super::{Action, FaultClass, Strikes, Struck};
 use crate::faults::Meeting;
+use balsa::group::host::replica_of_dir;
+use balsa::state::catalog::TopicKind;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::Rng;
 use std::collections::BTreeMap;
@@ -70,6 +72,10 @@ impl Strikes {
         let disk = machine.disk();
         let content = disk.content(path)?;
         let used = used(&content);
+        if self.is_of_large_state(path) && !self.options.over_budget {
+            self.damaged.iter().all(|node| *node == machine.id).then_some(())?;
+            self.without_state.insert(machine.id);
+        }
         let what = match class {
             FaultClass::RotBit => {
                 let position = self.rng.gen_range(0..used);
@@ -99,6 +105,13 @@ impl Strikes {
         machine.rotted(path);
         self.stage.hit(&format!("rot.{}", class_of(path)));
         Some(format!("{} {what}", path.display()))
+    }
+
+    /// Damage to such a file can cost the whole replica, where a partition would only repair a segment.
+    fn is_of_large_state(&self, path: &Path) -> bool {
+        let replica = path.parent().and_then(|dir| replica_of_dir(dir.file_name()?.to_str()?));
+        let Some(((group, _), catalog)) = replica.zip(self.stage.lock().rules.catalog()) else { return false };
+        [TopicKind::Keys, TopicKind::Consumers].into_iter().any(|kind| catalog.internal_group(kind) == Some(group))
     }
 
     /// The journals of several nodes are damaged, a majority's at times, and whole again a moment later: a volume was
@@ -175,6 +188,7 @@ fn class_of(path: &Path) -> &'static str {
         _ if name.starts_with("identity-") => "journal-identity",
         _ if name.starts_with("state-") => "state",
         _ if name.ends_with(".seg") => "segment",
+        _ if name.ends_with(".snap") => "snapshot",
         _ => "other",
     }
 }
