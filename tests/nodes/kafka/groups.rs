@@ -94,7 +94,10 @@ fn position(connection: &mut TcpStream) -> i64 {
 }
 
 async fn with_topic(name: &str) -> (Cluster, TcpStream) {
-    let cluster = Cluster::start(name, 1).await;
+    with_topic_in(Cluster::start(name, 1).await).await
+}
+
+async fn with_topic_in(cluster: Cluster) -> (Cluster, TcpStream) {
     cluster.client().create_topic("read", &NewTopic::default()).await.expect("it is created");
     let mut connection = connect(cluster.nodes[0].client);
     // Whoever asks first has the log of positions made.
@@ -230,7 +233,8 @@ fn hosts_positions(cluster: &Cluster, node: usize) -> bool {
 /// It is said by everything that an operator looks at, and clients give up with a reason.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn where_there_is_no_room_for_positions_everybody_is_told() {
-    let (cluster, mut connection) = with_topic("kafka-full").await;
+    // The limit of this feature level is reached sooner.
+    let (cluster, mut connection) = with_topic_in(Cluster::start_with("kafka-full", 1, "level_max = 3").await).await;
     expect(&cluster.balsa(&["topic", "alter", "read", "--partitions", "200"]), 0, &[]);
     let mut fill = |group: usize| {
         let partition = |partition_index| OffsetCommitPartition {
