@@ -121,7 +121,9 @@ impl Keys {
     async fn ask_quota(&self, request: KeysQuotaRequest) -> Result<KeysQuota, ClientError> {
         let call =
             |channel, request| async move { ClusterClient::new(channel).keys_quota(request).await.map_err(explained) };
-        let usage = self.client.call(None, Repeat::Harmless, request, call).await?;
+        // A refusal can take seconds. After a retry, it would no longer prove that nothing has changed.
+        let repeat = if request.bytes.is_some() { Repeat::Harmful } else { Repeat::Harmless };
+        let usage = self.client.call(None, repeat, request, call).await?;
         Ok(KeysQuota { quota_bytes: usage.quota_bytes, used_bytes: usage.used_bytes, live_bytes: usage.live_bytes })
     }
 }
