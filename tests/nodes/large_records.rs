@@ -1,7 +1,7 @@
 //! Records of 16 MiB on real nodes.
 
 use crate::recovery::{alone, done, found_and_start, replicas_agree};
-use crate::support::{expect, http, Cluster};
+use crate::support::{expect, http, Cluster, TIMEOUT};
 use balsa::batch::RecordRef;
 use balsa::client::{Outgoing, Producer, ProducerOptions};
 use balsa::common::limits::{BATCH_BYTES_MAX, RECORDS_MESSAGE_BYTES_MAX};
@@ -78,12 +78,16 @@ async fn producers_of_large_records_that_share_a_connection_do_not_block_each_ot
     done(&cluster, "topic create t --batch-bytes-max 16777216");
     let (client, value) = (cluster.client(), value('a'));
     let produce = |_| async {
-        let (producer, _deliveries) = Producer::open(&client, "t", ProducerOptions::default()).await.unwrap();
+        let options = ProducerOptions { timeout: TIMEOUT, ..ProducerOptions::default() };
+        let (producer, _deliveries) = Producer::open(&client, "t", options).await.unwrap();
         let record = RecordRef { value: Some(value.as_bytes()), ..RecordRef::default() };
         producer.send(Outgoing { partition: None, record }).await.unwrap();
         producer.flush().await.unwrap();
     };
     join_all((0..12).map(produce)).await;
     assert_eq!(client.tail("t", 0, false).await.unwrap().tail.0, 12);
+    let journal = std::fs::read_dir(cluster.nodes[0].dir.join("journal")).unwrap().flatten();
+    let files = journal.filter(|file| file.file_name().to_string_lossy().starts_with("journal-")).count();
+    assert!(files <= 6, "the journal has {files} files: it does not recycle them");
     cluster.nobody_panicked();
 }

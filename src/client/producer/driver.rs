@@ -12,7 +12,7 @@ use super::lane::{Lane, Pending, SessionState};
 use super::link::{Event, Link};
 use super::{Delivered, Delivery, SessionChoice, Shared};
 use crate::common::ids::{Digest, Offset, Term, TimestampMs};
-use crate::common::limits::{BATCH_RECORDS_MAX, TOPIC_PARTITIONS_MAX};
+use crate::common::limits::{BATCH_RECORDS_MAX, SMALL_BYTES_MAX, TOPIC_PARTITIONS_MAX};
 use crate::common::wire;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -394,7 +394,9 @@ impl Driver {
         let connections = &self.client.shared.connections;
         connections.shun(&link.address);
         connections.next_turn(&link.address);
-        if lane.stalls >= STALLS_MAX && self.shared.options.session != SessionChoice::Off {
+        // A large batch may wait long for its turn at a healthy leader, and a second copy would lengthen that queue.
+        let is_large = lane.queue.front().is_some_and(|first| first.batch.len() > SMALL_BYTES_MAX);
+        if lane.stalls >= STALLS_MAX && !is_large && self.shared.options.session != SessionChoice::Off {
             lane.rewind(Duration::ZERO, true, now);
             self.mark(partition);
         }

@@ -19,6 +19,7 @@ use super::states::{write_state, StateFiles, StateWriter};
 use super::upkeep::UpkeepJob;
 use super::{GroupWrite, JournalOptions};
 use crate::common::ids::GroupId;
+use crate::common::limits::SMALL_BYTES_MAX;
 use crate::storage::disk::{Disk, DiskFile, Lane};
 use bytes::{Bytes, BytesMut};
 use std::path::PathBuf;
@@ -215,6 +216,9 @@ impl Journal {
         let live: u64 = writes.iter().map(encoded_len_max).sum();
         let span = sector_up(GROUP_COMMIT_HEADER_LEN as u64 + live) + 2 * SECTOR;
         while self.room() < span {
+            if writes.iter().any(|write| write.entry_bytes() > SMALL_BYTES_MAX as u64) {
+                self.await_next_file().await?;
+            }
             self.roll(span).await?;
         }
         let mut builder = self.begin_group_commit();

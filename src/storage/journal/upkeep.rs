@@ -98,6 +98,18 @@ impl Journal {
         Ok(())
     }
 
+    /// Runs jobs until the next file is ready, if they can provide one. A job otherwise advances one step per group commit.
+    /// With large entries, ten new files would be made and filled before it could recycle an old one.
+    pub(super) async fn await_next_file(&mut self) -> Result<(), JournalError> {
+        loop {
+            self.advance_job()?;
+            if self.next.is_some() || self.job.is_none() {
+                return Ok(());
+            }
+            self.await_job().await?;
+        }
+    }
+
     async fn make_next_at_once(&mut self, span: u64) -> Result<OpenFile, JournalError> {
         let wanted = GROUP_COMMITS_START + span;
         let filled = match self.spare.take_if(|spare| spare.bytes >= wanted) {
