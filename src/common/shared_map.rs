@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 /// Most entries of a leaf, and most children of an inner node. Copying a node touches the count of each key and value
 /// in it, so larger ones make changes slower; smaller ones make the tree higher.
-const NODE_MAX: usize = 24;
+const NODE_MAX: usize = 12;
 /// Dropping a map frees this many nodes. A background thread frees the rest, which can take seconds.
 const FREED_NODES_MAX: usize = 1_024;
 

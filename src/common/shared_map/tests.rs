@@ -37,7 +37,7 @@ fn check(map: &SharedMap<u32, u32>, model: &BTreeMap<u32, u32>) {
     assert_eq!(map.last(), model.last_key_value());
     assert_eq!(map.root.is_none(), model.is_empty());
     let height = map.root.as_ref().map_or(0, |root| check_node(root, None));
-    assert!(height <= 5, "{height} levels for {} entries", map.len());
+    assert!(height <= 6, "{height} levels for {} entries", map.len());
 }
 
 #[test]
@@ -114,7 +114,7 @@ fn maps_are_equal_if_all_keys_and_values_are_however_they_were_built() {
     assert!(map != changed && changed.values().last() == Some(&8));
 }
 
-/// Three levels, with full nodes and, where the keys descend, half-full ones.
+/// At least three levels, with full nodes and, where the keys descend, half-full ones.
 fn large(descends: bool) -> (SharedMap<u32, u32>, BTreeMap<u32, u32>) {
     let entries = (0..1_300).map(|key| (if descends { 1_299 - key } else { key }, 7));
     (entries.clone().collect(), entries.collect())
@@ -156,13 +156,13 @@ fn what_lies_before_any_key_can_be_taken_out() {
 #[test]
 fn an_inner_node_that_lost_its_first_child_takes_lower_keys_and_finds_them_once_it_is_joined() {
     let (mut map, mut model) = large(false);
-    (576..600).for_each(|key| assert_eq!(map.remove(&key), model.remove(&key)));
-    assert_eq!(map.insert(580, 7), model.insert(580, 7));
-    for key in (700..1_152).chain(0..500) {
+    (144..156).for_each(|key| assert_eq!(map.remove(&key), model.remove(&key)));
+    assert_eq!(map.insert(146, 7), model.insert(146, 7));
+    for key in (175..288).chain(0..125) {
         assert_eq!(map.remove(&key), model.remove(&key));
     }
     check(&map, &model);
-    assert_eq!(map.get(&580), Some(&7));
+    assert_eq!(map.get(&146), Some(&7));
 }
 
 #[test]
