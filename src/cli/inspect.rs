@@ -31,7 +31,7 @@ enum What {
     /// Dump a partition's committed log: frames, offsets, hash chain
     #[command(after_help = "Example:\n  balsa inspect segment balsa-data/node1/data/groups/1")]
     Segment {
-        /// A Raft group's directory, or one of its segment files
+        /// A Raft group's directory, or a segment or snapshot file
         path: PathBuf,
     },
 }

@@ -95,7 +95,10 @@ impl NewClusterArgs {
         let nodes: Vec<NewNode> = planned.iter().map(|planned| planned.node.clone()).collect();
         let founding = recovery::found(copier, surviving_data, &nodes, (Clock::default().now(), rand::random()));
         let files = surviving_data.logs.values().flat_map(|log| &log.files);
-        let total_bytes = async { files.map(|(path, _)| Some(fs::metadata(path).ok()?.len())).sum() };
+        let total_bytes = async {
+            let bytes: Option<u64> = files.map(|(path, _)| Some(fs::metadata(path).ok()?.len())).sum();
+            bytes.filter(|_| surviving_data.large_states.is_empty()) // their new size is not known yet
+        };
         let founded = with_bar(copier, "copied", total_bytes, founding).await?;
         for Planned { node, settings } in planned {
             let file = config_file(&self.dir, node.id.0);

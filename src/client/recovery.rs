@@ -2,7 +2,7 @@
 
 use super::error::SERVES_NO_CLIENTS;
 use super::{Client, ClientError, STATUS_BYTES_MAX};
-use crate::common::ids::{GroupId, LogIndex, TimestampMs};
+use crate::common::ids::{GroupId, LogIndex, Offset, TimestampMs};
 use crate::common::wire::{self, cluster_client::ClusterClient};
 use bytes::Bytes;
 use std::future::pending;
@@ -13,19 +13,57 @@ use std::ops::Range;
 pub(crate) enum LogPiece {
     /// What the log amounts to, with all that was acknowledged so far.
     Newest,
+    /// The same of keys or consumer groups. The base lacks the state if that is large.
+    State,
     /// What it begins with.
     Oldest,
     Frames {
         from: LogIndex,
         end: LogIndex,
     },
+    /// A range of the snapshot file of the base at `index`.
+    Snapshot {
+        index: LogIndex,
+        position: u64,
+    },
+    /// A `ConsumersSummary`: the consumed partitions, or else the consumer groups that have read beyond a partition's `cut`.
+    Consumers {
+        cut: Option<(GroupId, Offset)>,
+    },
+}
+
+impl LogPiece {
+    pub(crate) fn to_wire(self, group: GroupId) -> wire::CopyLogRequest {
+        let mut request = wire::CopyLogRequest { group: group.0, ..Default::default() };
+        match self {
+            LogPiece::Newest => {}
+            LogPiece::State => request.accepts_large = true,
+            LogPiece::Oldest => request.oldest = true,
+            LogPiece::Frames { from, end } => request.frames = Some(wire::IndexRange { from: from.0, end: end.0 }),
+            LogPiece::Snapshot { index, position } => {
+                request.snapshot = Some(wire::SnapshotPosition { index: index.0, position });
+            }
+            LogPiece::Consumers { cut } => {
+                let (group, end) = cut.unwrap_or_default();
+                request.consumers = Some(wire::ConsumersQuery { group: group.0, end: end.0 });
+            }
+        }
+        request
+    }
 }
 
 impl From<&wire::CopyLogRequest> for LogPiece {
     fn from(request: &wire::CopyLogRequest) -> LogPiece {
+        if let Some(wire::SnapshotPosition { index, position }) = request.snapshot {
+            return LogPiece::Snapshot { index: LogIndex(index), position };
+        }
+        if let Some(wire::ConsumersQuery { group, end }) = request.consumers {
+            return LogPiece::Consumers { cut: (group != 0).then_some((GroupId(group), Offset(end))) };
+        }
         match request.frames {
             Some(wire::IndexRange { from, end }) => LogPiece::Frames { from: LogIndex(from), end: LogIndex(end) },
             None if request.oldest => LogPiece::Oldest,
+            None if request.accepts_large => LogPiece::State,
             None => LogPiece::Newest,
         }
     }
@@ -49,17 +87,16 @@ impl Client {
         group: GroupId,
         piece: LogPiece,
     ) -> Result<Bytes, ClientError> {
-        let frames = match piece {
-            LogPiece::Frames { from, end } => Some(wire::IndexRange { from: from.0, end: end.0 }),
-            LogPiece::Newest | LogPiece::Oldest => None,
+        let request = piece.to_wire(group);
+        let timeout = match piece {
+            LogPiece::Snapshot { .. } => self.shared.options.timeout, // no other server has that file
+            _ => self.shared.options.attempt_timeout,
         };
-        let request =
-            wire::CopyLogRequest { group: group.0, oldest: piece == LogPiece::Oldest, frames, ..Default::default() };
         let call = |channel, request| async move {
             ClusterClient::new(channel).max_decoding_message_size(STATUS_BYTES_MAX).copy_log(request).await
         };
         if let Some(address) = at.take() {
-            let (timeout, once) = (self.shared.options.attempt_timeout, |channel| call(channel, request));
+            let once = |channel| call(channel, request);
             if let Ok(answer) = self.attempt(&address, timeout, once, pending()).await {
                 *at = Some(address);
                 return Ok(answer.piece);

@@ -18,3 +18,5 @@ pub mod stable_reader;
 pub(crate) mod stub;
 mod survey;
 pub mod tls;
+
+pub(crate) use hop::ConsumersSummary;

@@ -18,7 +18,7 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Each node reads its own files at a limited rate while it keeps serving. By
-default, all topics and the cluster metadata are checked.
+default, all topics, snapshot files and the cluster metadata are checked.
 
 Exits with 7 if a replica is damaged or has diverged, and prints the first
 affected offset. Exits with 5 if nothing is wrong but a replica could not be
@@ -132,6 +132,7 @@ fn lines(partition: &VerifiedPartition) -> Vec<String> {
             let verb = if nodes.len() == 1 { "intact" } else { "equal" };
             let what = match partition.replicas.iter().any(|replica| replica.is_compacted) {
                 true if end.0 > 0 => format!("compacted, through offset {}", end.0 - 1),
+                _ if partition.topic.starts_with(':') => "snapshot and log".to_owned(),
                 _ if start == end => "no records".to_owned(),
                 _ => format!("offsets {start} to {}", end.0 - 1),
             };
@@ -146,6 +147,7 @@ fn findings(partition: &VerifiedPartition) -> impl Iterator<Item = String> + '_ 
     let name = name(&partition.topic, partition.partition);
     let all = partition.replicas.iter().flat_map(|replica| replica.findings.iter().map(|found| (replica.node, found)));
     all.map(move |(node, VerifyFinding { offset, index, what })| match what {
+        Finding::Damaged { reason } if name.starts_with(':') => format!("{name}: node {node} is damaged: {reason}"),
         Finding::Damaged { reason } => format!("{name}: node {node} is damaged from offset {offset} on: {reason}"),
         Finding::Differs { others } => {
             format!("{name}: node {node} differs from {} from offset {offset} on", nodes_text(others))

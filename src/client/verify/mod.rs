@@ -1,13 +1,15 @@
 //! Verification: each replica of a partition checksums its files, and the client compares the results.
 
 mod comparison;
+mod snapshots;
 
 use super::{Client, ClientError};
 use crate::common::ids::{Digest, LogIndex, NodeId, Offset};
 use crate::common::wire::{self, cluster_client::ClusterClient};
 use bytes::Bytes;
 use comparison::{Answer, ChainPoint, Comparison, Stretch, Sum};
-use std::collections::{BTreeMap, VecDeque};
+use snapshots::Snapshots;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::pending;
 use std::ops::Range;
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -127,6 +129,10 @@ pub struct Verification {
     addresses: BTreeMap<NodeId, String>,
     waiting: VecDeque<Waiting>,
     present: Option<Comparison>,
+    /// The snapshot files of the present partition, which are verified before its log.
+    snapshots: Option<Snapshots>,
+    /// The internal topics with a large state and their nodes, as reported with the catalog.
+    large: Mutex<BTreeMap<String, BTreeSet<NodeId>>>,
     partitions: usize,
     /// Bytes read for partitions that are done.
     bytes: u64,
@@ -140,13 +146,20 @@ pub struct Verification {
 
 impl Client {
     /// Makes all replicas of a topic verify their files, and compares the results. Without a topic, it verifies all
-    /// topics and the catalog. It changes nothing, and does not block appends or reads.
+    /// topics, the catalog, and keys and consumer groups that are stored in snapshot files. It changes nothing, and does
+    /// not block appends or reads.
     ///
     /// # Errors
     /// If there is no such topic, or no server responds.
     pub async fn verify(&self, topic: Option<&str>) -> Result<Verification, ClientError> {
         let nodes = self.nodes().await?;
+        let mut internal = None;
+        if let Some(name @ (":keys" | ":consumers")) = topic {
+            let found = self.status(false).await?.partitions.into_iter().find(|partition| partition.topic == name);
+            internal = found.map(|found| Waiting { topic: found.topic, partition: 0, nodes: found.replicas });
+        }
         let topics = match topic {
+            Some(_) if internal.is_some() => Vec::new(),
             Some(topic) => vec![self.describe_topic(topic).await?],
             None => self.list_topics().await?,
         };
@@ -163,7 +176,8 @@ impl Client {
                 nodes: partition.replicas,
             })
         });
-        let waiting = [catalog].into_iter().chain(partitions).filter(|waiting| !waiting.nodes.is_empty());
+        let waiting =
+            [catalog].into_iter().chain(internal).chain(partitions).filter(|waiting| !waiting.nodes.is_empty());
         let waiting: VecDeque<Waiting> = waiting.collect();
         Ok(Verification {
             client: self.clone(),
@@ -171,6 +185,8 @@ impl Client {
             partitions: waiting.len(),
             waiting,
             present: None,
+            snapshots: None,
+            large: Mutex::default(),
             bytes: 0,
             lost: Mutex::default(),
             differing: Mutex::default(),
@@ -205,6 +221,9 @@ impl Verification {
 
     /// Continues the verification. Returns `None` when all partitions are done.
     pub async fn next(&mut self) -> Option<VerifyStep> {
+        if self.verify_snapshots().await {
+            return self.progress(Offset::ZERO, 0);
+        }
         let present = self.present.take();
         let waiting = self.waiting.front()?;
         let ask = |node, stretch, known| self.ask(waiting, node, stretch, known);
@@ -214,16 +233,9 @@ impl Verification {
         };
         let goes_on = comparison.step(&ask).await;
         if goes_on {
-            let progress = VerifyProgress {
-                topic: waiting.topic.clone(),
-                partition: waiting.partition,
-                offset: comparison.offset(),
-                done: self.partitions - self.waiting.len(),
-                partitions: self.partitions,
-                bytes: self.bytes + comparison.bytes(),
-            };
+            let progress = self.progress(comparison.offset(), comparison.bytes());
             self.present = Some(comparison);
-            return Some(VerifyStep::Progress(progress));
+            return progress;
         }
         self.bytes += comparison.bytes();
         let Waiting { topic, partition, .. } = self.waiting.pop_front()?;
@@ -233,7 +245,24 @@ impl Verification {
             let found = differing.get(&replica.node);
             replica.findings.extend(found.map(|&index| VerifyFinding { offset, index, what: Finding::StateDiffers }));
         }
+        self.snapshots.take().unwrap_or_default().report(&mut replicas);
+        for (topic, nodes) in std::mem::take(self.large.get_mut().unwrap_or_else(PoisonError::into_inner)) {
+            self.waiting.push_back(Waiting { topic, partition: 0, nodes: nodes.into_iter().collect() });
+            self.partitions += 1;
+        }
         Some(VerifyStep::Partition(VerifiedPartition { topic, partition, replicas }))
+    }
+
+    fn progress(&self, offset: Offset, log_bytes: u64) -> Option<VerifyStep> {
+        let waiting = self.waiting.front()?;
+        Some(VerifyStep::Progress(VerifyProgress {
+            topic: waiting.topic.clone(),
+            partition: waiting.partition,
+            offset,
+            done: self.partitions - self.waiting.len(),
+            partitions: self.partitions,
+            bytes: self.bytes + log_bytes,
+        }))
     }
 
     /// Asks one replica for a stretch. What fails is told in words.
@@ -244,13 +273,6 @@ impl Verification {
         stretch: Stretch,
         known: Option<ChainPoint>,
     ) -> Result<Answer, String> {
-        let lost = || self.lost.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some((_, reason)) = lost().get(&node).filter(|(at, _)| at.elapsed() < LOST_FOR) {
-            return Err(reason.clone());
-        }
-        let Some(address) = self.addresses.get(&node) else {
-            return Err(format!("node {node} is not known yet"));
-        };
         let request = wire::VerifyRequest {
             topic: of.topic.clone(),
             partition: of.partition,
@@ -258,6 +280,18 @@ impl Verification {
             through_index: stretch.through.0,
             after_tail: known.map_or(0, |place| place.tail.0),
             after_hash: known.map(|place| Bytes::copy_from_slice(&place.chain.0)).unwrap_or_default(),
+            snapshot: None,
+        };
+        answer_of(self.send(node, request).await?).ok_or_else(|| format!("node {node} sent an invalid response"))
+    }
+
+    async fn send(&self, node: NodeId, request: wire::VerifyRequest) -> Result<wire::VerifyResponse, String> {
+        let lost = || self.lost.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some((_, reason)) = lost().get(&node).filter(|(at, _)| at.elapsed() < LOST_FOR) {
+            return Err(reason.clone());
+        }
+        let Some(address) = self.addresses.get(&node) else {
+            return Err(format!("node {node} is not known yet"));
         };
         let call = |channel| async move { ClusterClient::new(channel).verify(request).await };
         let timeout = self.client.shared.options.timeout;
@@ -267,7 +301,11 @@ impl Verification {
                     let mut differing = self.differing.lock().unwrap_or_else(PoisonError::into_inner);
                     differing.insert(node, LogIndex(answer.state_differs_at));
                 }
-                answer_of(answer).ok_or_else(|| format!("node {node} sent an invalid response"))
+                for topic in &answer.large_states {
+                    let mut large = self.large.lock().unwrap_or_else(PoisonError::into_inner);
+                    large.entry(topic.clone()).or_default().insert(node);
+                }
+                Ok(answer)
             }
             Err(error) => {
                 if error.is_denied() || error.is_unauthenticated() {
@@ -324,8 +362,8 @@ mod tests {
             records: vec![10, 11],
             first_offset: Some(12),
             agreed_start: Some(13),
-            state_differs_at: 0,
             needed_index: Some(15),
+            ..Default::default()
         };
         for (next_after_index, next) in [(0, None), (1, Some(LogIndex(1))), (14, Some(LogIndex(14)))] {
             let Answer { kept, first, start, needed_index, sum, bytes, damage } =

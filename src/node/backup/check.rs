@@ -1,5 +1,5 @@
 //! Verifies the hash chains of all backups in a directory, without a cluster. Each file is read once, even if several
-//! manifests list it.
+//! manifests list it. Large states are not loaded.
 
 use super::list::{backups_in, Backup, List, ListedLog, LogPosition};
 use super::restore::catalog_of;
@@ -7,7 +7,7 @@ use crate::common::ids::{GroupId, LogIndex};
 use crate::common::telemetry::chain;
 use crate::node::recovery::copy::Layout;
 use crate::node::recovery::{Copier, RecoveryError};
-use crate::storage::segments::SegmentSource;
+use crate::storage::segments::{backup_snapshot, SegmentSource};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ pub struct Checked {
 }
 
 /// Where files begin and end, or what is wrong with them.
-type Known = BTreeMap<PathBuf, Result<(LogPosition, LogPosition), String>>;
+pub(super) type Known = BTreeMap<PathBuf, Result<(LogPosition, LogPosition), String>>;
 
 /// Checks every backup in a folder, oldest first.
 ///
@@ -48,7 +48,7 @@ async fn damage_of(copier: &Copier, backup: &Backup, list: &List, known: &mut Kn
     damage
 }
 
-async fn damage_in(copier: &Copier, backup: &Backup, log: &ListedLog, known: &mut Known) -> Vec<String> {
+pub(super) async fn damage_in(copier: &Copier, backup: &Backup, log: &ListedLog, known: &mut Known) -> Vec<String> {
     let (mut damage, mut at, paths) = (Vec::new(), Some(log.begins.clone()), log.paths(backup.cluster_dir()));
     for (number, (path, through)) in paths.iter().enumerate() {
         if !known.contains_key(path) {
@@ -83,6 +83,12 @@ async fn follow(
 ) -> Result<(LogPosition, LogPosition), RecoveryError> {
     let source = SegmentSource::open(&*copier.disk, path, group).await?;
     let begins = LogPosition::of(&source.base);
+    if !source.base.has_state() {
+        if source.base.index == through {
+            copier.check_snapshot(&backup_snapshot(path), &source.base).await?;
+        }
+        return Ok((begins, LogPosition::of(&copier.check_chain(group, source, through).await?)));
+    }
     let mut read = copier.begin((group, Layout::Backup, Vec::new()), &source.base.clone(), path).await?;
     read.add_file(source, through, None).await?;
     Ok((begins, LogPosition::of(read.at())))

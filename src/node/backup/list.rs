@@ -1,11 +1,12 @@
 //! The manifest of a backup (its `.list` file): one line of JSON, then a line with its BLAKE3 digest.
 
 use crate::common::clock::utc_text;
-use crate::common::ids::{Digest, GroupId, LogIndex, TimestampMs};
+use crate::common::ids::{Digest, GroupId, LogIndex, Offset, Term, TimestampMs};
 use crate::node::recovery::copy::backup_file;
 use crate::node::recovery::RecoveryError;
 use crate::storage::disk::{self, Disk, LockGuard};
-use crate::storage::journal::base::Base;
+use crate::storage::journal::base::{Base, WITHOUT_STATE};
+use crate::storage::segments::backup_snapshot;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -13,6 +14,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 const VERSION: u32 = 1;
+/// For backups with a large state. An older program would prune their snapshot files.
+pub(super) const VERSION_OF_LARGE_STATES: u32 = 2;
 const LIST_BYTES_MAX: u64 = 1 << 30;
 const EXTENSION: &str = "list";
 
@@ -104,6 +107,13 @@ impl LogPosition {
         LogPosition { index: index.0, term: term.0, offset: tail.0, time_ms: timestamp.0, chain: chain.to_string() }
     }
 
+    /// A base at this place, without state and members.
+    pub(super) fn to_base(&self) -> Base {
+        let (index, term, tail) = (LogIndex(self.index), Term(self.term), Offset(self.offset));
+        let (timestamp, state) = (TimestampMs(self.time_ms), Bytes::from_static(WITHOUT_STATE));
+        Base { index, term, tail, timestamp, chain: self.link(), state, ..Base::default() }
+    }
+
     /// Zeros if it is no digest, which no log ends with.
     pub(super) fn link(&self) -> Digest {
         blake3::Hash::from_hex(&self.chain).map(|hash| Digest(hash.into())).unwrap_or_default()
@@ -191,9 +201,11 @@ impl List {
             return Err("its digest does not match".to_owned());
         }
         match serde_json::from_str(json).map_err(|error| error.to_string())? {
-            Versioned { version: VERSION } => serde_json::from_str(json).map_err(|error| error.to_string()),
+            Versioned { version: VERSION | VERSION_OF_LARGE_STATES } => {
+                serde_json::from_str(json).map_err(|error| error.to_string())
+            }
             Versioned { version } => {
-                Err(format!("it has format version {version}; this balsa reads version {VERSION}"))
+                Err(format!("it has format version {version}; this balsa reads up to {VERSION_OF_LARGE_STATES}"))
             }
         }
     }
@@ -315,7 +327,11 @@ pub async fn thin_out(
     let (old, kept) = backups.split_at(floor.saturating_sub(usize::from(needs_earlier)));
     let (dir, mut needed) = (folder.join(cluster), BTreeSet::new());
     for backup in kept {
-        needed.extend(backup.list(disk).await?.logs.iter().flat_map(|log| log.paths(&dir)).map(|(path, _)| path));
+        for log in backup.list(disk).await?.logs {
+            let paths = log.paths(&dir);
+            needed.extend(paths.first().map(|(first, _)| backup_snapshot(first)));
+            needed.extend(paths.into_iter().map(|(path, _)| path));
+        }
     }
     // A backup that was killed at its end leaves a list whose name a power failure can still take.
     disk.sync_dir(&dir).await.map_err(RecoveryError::disk(&dir, "synced"))?;
@@ -374,6 +390,6 @@ mod tests {
             changed[at] ^= 1;
             assert!(List::decode(&changed).is_err() && List::decode(&encoded[..at]).is_err(), "byte {at}");
         }
-        assert!(List::decode(&List { version: 2, ..list }.encode()).unwrap_err().contains("version 2"));
+        assert!(List::decode(&List { version: 3, ..list }.encode()).unwrap_err().contains("version 3"));
     }
 }

@@ -7,6 +7,7 @@
 //! ```
 //!
 //! A partition is a chain of such segments. A log without readers is stored as its state: one segment without frames.
+//! A large state adds a snapshot file (`*.snap.seg`) beside that segment, and the log after it.
 //!
 //! | file | what it does |
 //! |---|---|

@@ -8,13 +8,14 @@
 //!
 //! Transactions are restored as the floor's `:consumers` has decided them. Each log gets a [`Boundary`] for that.
 
+use super::check::{damage_in, Known};
 use super::intact::{is_complete_at, Intact, Reading};
 use super::list::{backups_in, holds_none, Backup, List, ListedLog, LogPosition};
 use crate::common::clock::utc_text;
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::common::telemetry::{chain, listed, listed_up_to};
 use crate::group::machine::StateMachine;
-use crate::node::recovery::{Boundary, Copier, RecoveryError, StoredLog, SurvivingData};
+use crate::node::recovery::{Boundary, Copier, RecoveryError, StoredLog, StoredState, SurvivingData};
 use crate::state::catalog::{Catalog, TopicKind};
 use crate::state::loss::with_torn_transactions;
 use crate::state::partition::Decision;
@@ -61,7 +62,7 @@ struct Lists<'a>(Vec<(&'a Backup, Option<Option<List>>)>);
 ///
 /// # Errors
 /// If there is no such backup, or its list or its catalog is damaged. Without `force` also if another of its states is; its
-/// records are then verified when they are copied. Without `force` also if no backup has a complete copy of a compacted
+/// records and large states are then verified when they are copied. Without `force` also if no backup has a complete copy of a compacted
 /// partition by that time.
 pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Result<SurvivingData, RecoveryError> {
     let (disk, at) = (&*copier.disk, choice.at);
@@ -71,8 +72,9 @@ pub async fn remnant_of(copier: &Copier, folder: &Path, choice: &Choice) -> Resu
     let list = floor.list(disk).await?;
     let (catalog, base) = catalog_of(disk, floor, &list).await?;
     let (states, logs, damage) = (BTreeMap::from([(GroupId::CATALOG, base)]), BTreeMap::new(), BTreeMap::new());
-    let head = String::new();
-    let mut surviving_data = SurvivingData { catalog, states, logs, damage, head, time: floor.time, gives_up: false };
+    let (head, large_states) = (String::new(), BTreeMap::new());
+    let mut surviving_data =
+        SurvivingData { catalog, states, large_states, logs, damage, head, time: floor.time, gives_up: false };
     let (before, after) = later.split_at(later.partition_point(|backup| Some(backup.time) <= at));
     let (earlier, extending) = (Lists::of(earlier.iter().rev()), Lists::of(after.iter().chain(before.iter().rev())));
     let coordinator = surviving_data.catalog.internal_group(TopicKind::Consumers).and_then(|group| list.log(group));
@@ -100,20 +102,20 @@ impl Restoring<'_> {
     /// Takes the state of the keys or the consumer groups.
     async fn take_state(&mut self, log: &ListedLog, surviving_data: &mut SurvivingData) -> Result<(), RecoveryError> {
         let (disk, group) = (&*self.copier.disk, GroupId(log.group));
-        let mut state = state_of(disk, self.floor, log).await;
-        if let (Err(error), true) = (&state, self.choice.force) {
-            surviving_data.damage.insert(group, chain(error));
-            for at in 0..self.earlier.0.len() {
-                let Some((backup, log)) = self.earlier.log(disk, at, group).await else { continue };
-                state = state_of(disk, backup, &log).await;
-                if state.is_ok() {
-                    break;
-                }
-            }
-            surviving_data.states.extend(state.map(|state| (group, state)));
-            return Ok(());
+        if !self.choice.force {
+            return add_state(disk, self.floor, log, surviving_data).await;
         }
-        surviving_data.states.insert(group, state?);
+        let mut known = Known::new();
+        let Some(damage) = damage_in(self.copier, self.floor, log, &mut known).await.into_iter().next() else {
+            return add_state(disk, self.floor, log, surviving_data).await;
+        };
+        surviving_data.damage.insert(group, damage);
+        for at in 0..self.earlier.0.len() {
+            let Some((backup, log)) = self.earlier.log(disk, at, group).await else { continue };
+            if damage_in(self.copier, backup, &log, &mut known).await.is_empty() {
+                return add_state(disk, backup, &log, surviving_data).await;
+            }
+        }
         Ok(())
     }
 
@@ -397,6 +399,21 @@ pub(super) async fn catalog_of(
 fn log_of<'a>(backup: &Backup, list: &'a List, group: GroupId) -> Result<&'a ListedLog, RecoveryError> {
     let log = list.log(group).filter(|log| !log.files.is_empty());
     log.ok_or_else(|| RecoveryError::damaged(&backup.path, format!("it lists no file for group {group}")))
+}
+
+async fn add_state(
+    disk: &dyn Disk,
+    backup: &Backup,
+    log: &ListedLog,
+    surviving_data: &mut SurvivingData,
+) -> Result<(), RecoveryError> {
+    let (group, files) = (GroupId(log.group), log.paths(backup.cluster_dir()));
+    let end = if files.len() == 1 { state_of(disk, backup, log).await? } else { log.ends.to_base() };
+    if !end.has_state() {
+        surviving_data.large_states.insert(group, StoredState::Backup { group, files, end: end.clone() });
+    }
+    surviving_data.states.insert(group, end);
+    Ok(())
 }
 
 async fn state_of(disk: &dyn Disk, backup: &Backup, log: &ListedLog) -> Result<Base, RecoveryError> {

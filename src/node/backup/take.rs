@@ -11,8 +11,9 @@
 //! Compaction moves records to later entries and drops the earlier ones. If it overtakes a backup, the surviving
 //! records are stored after the end that the backup chose, so the backup takes a new end.
 //!
-//! In a cluster with transactions, `rounds` may repeat all of this.
+//! In a cluster with transactions, `rounds` may repeat all of this. `large` copies the states that no base contains.
 
+mod large;
 mod rounds;
 
 use super::intact::Reading;
@@ -25,6 +26,7 @@ use crate::common::ids::{GroupId, LogIndex, NodeId, TimestampMs};
 use crate::group::machine::StateMachine;
 use crate::node::recovery::copy::{backup_file, is_same_place, Layout, LogCopy};
 use crate::node::recovery::{Copier, RecoveryError};
+use crate::server::ConsumersSummary;
 use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
 use crate::state::Machine;
 use crate::storage::journal::base::Base;
@@ -57,6 +59,10 @@ struct Taking<'a> {
     previous: Option<List>,
     /// The partitions because of which a round was repeated.
     overtaken: BTreeSet<GroupId>,
+    /// The large states that have been copied so far.
+    large: BTreeMap<GroupId, ListedLog>,
+    /// What the last copy of `:consumers` contains.
+    consumers: ConsumersSummary,
 }
 
 /// Asks one replica for the pieces of a log, and any other once that fails.
@@ -80,7 +86,7 @@ pub async fn take(
     let nodes = client.nodes().await.map_err(|source| failed("the cluster", source))?;
     let disk = &*copier.disk;
     let _lock = list::lock(disk, folder).await?;
-    let (catalog, states) = states(client).await?;
+    let catalog = catalog(client).await?.0;
     let cluster = catalog.cluster().map(|cluster| cluster.id.to_string());
     let cluster = cluster.ok_or_else(|| RecoveryError::Refused("the cluster is not bootstrapped yet".to_owned()))?;
     let last = backups_in(disk, folder).await?.into_iter().rfind(|backup| backup.cluster == cluster);
@@ -92,31 +98,17 @@ pub async fn take(
     };
     let up = nodes.into_iter().filter(|node| node.state == NodeState::Up).map(|node| (node.id, node.address));
     let (dir, overtaken) = (folder.join(&cluster), BTreeSet::new());
-    let mut taking = Taking { client, copier, dir, up: up.collect(), previous, overtaken };
+    let (large, consumers) = Default::default();
+    let mut taking = Taking { client, copier, dir, up: up.collect(), previous, overtaken, large, consumers };
+    let (mut catalog, mut states) = taking.states(catalog).await?;
+    if !taking.large.is_empty() {
+        // That may have taken minutes. A second pass copies only what is new, so all states are close to the backup's time.
+        (catalog, states) = taking.states(catalog).await?;
+    }
     let list = taking.all(List::new(cluster, earliest), (catalog, states), clock).await?;
     let backup = list.write(disk, &taking.dir).await?;
     client.report_backup(&Vec::from_iter(taking.up.values().cloned()), backup.time).await;
     Ok((backup, list))
-}
-
-/// The catalog, and the states of all logs that nobody reads, each with its name.
-async fn states(client: &Client) -> Result<(Arc<Catalog>, States), RecoveryError> {
-    const KINDS: [TopicKind; 2] = [TopicKind::Consumers, TopicKind::Keys];
-    let mut before = catalog(client).await?.0;
-    for _ in 0..TRIES {
-        let mut states = BTreeMap::new();
-        for (kind, group) in KINDS.into_iter().filter_map(|kind| Some((kind, before.internal_group(kind)?))) {
-            let mut source = Source { client, group, name: kind.name().to_owned(), at: None };
-            states.insert(group, (source.name.clone(), source.base(LogPiece::Newest).await?));
-        }
-        let (after, base) = catalog(client).await?;
-        if KINDS.into_iter().all(|kind| before.internal_group(kind) == after.internal_group(kind)) {
-            states.insert(GroupId::CATALOG, ("the catalog".to_owned(), base));
-            return Ok((after, states));
-        }
-        before = after;
-    }
-    Err(RecoveryError::Refused("the internal topics kept changing during the backup; try again".to_owned()))
 }
 
 async fn catalog(client: &Client) -> Result<(Arc<Catalog>, Base), RecoveryError> {
@@ -182,6 +174,34 @@ impl Source<'_> {
 }
 
 impl Taking<'_> {
+    /// The catalog, and the states of all logs that nobody reads, each with its name. `before` is an earlier catalog.
+    async fn states(&mut self, mut before: Arc<Catalog>) -> Result<(Arc<Catalog>, States), RecoveryError> {
+        const KINDS: [TopicKind; 2] = [TopicKind::Consumers, TopicKind::Keys];
+        for _ in 0..TRIES {
+            let mut states = BTreeMap::new();
+            for kind in KINDS {
+                let Some(partition) = before.internal_group(kind).and_then(|it| before.partition(it)) else { continue };
+                let (client, group) = (self.client, partition.group);
+                let mut source = Source { client, group, name: kind.name().to_owned(), at: None };
+                let mut base = source.base(LogPiece::State).await?;
+                if !base.has_state() {
+                    base = self.large_state(partition).await?;
+                }
+                if kind == TopicKind::Consumers {
+                    self.consumers = source.summary(&base).await?;
+                }
+                states.insert(group, (source.name, base));
+            }
+            let (after, base) = catalog(self.client).await?;
+            if KINDS.into_iter().all(|kind| before.internal_group(kind) == after.internal_group(kind)) {
+                states.insert(GroupId::CATALOG, ("the catalog".to_owned(), base));
+                return Ok((after, states));
+            }
+            before = after;
+        }
+        Err(RecoveryError::Refused("the internal topics kept changing during the backup; try again".to_owned()))
+    }
+
     /// Copies everything, in as many rounds as it takes. `empty` has the earliest time that the backup may get.
     async fn all(
         &mut self,
@@ -189,12 +209,13 @@ impl Taking<'_> {
         (mut catalog, mut copied): (Arc<Catalog>, States),
         clock: &Clock,
     ) -> Result<List, RecoveryError> {
-        let (mut has_transactions, mut name) = (rounds::has_transactional_ids(&catalog, &copied), String::new());
+        let (mut has_transactions, mut name) = (self.consumers.has_transactions, String::new());
         for _ in 0..TRIES {
             let mut settled = None;
             if has_transactions {
                 settled = Some(self.settle().await?);
-                (catalog, copied) = states(self.client).await?;
+                let before = self::catalog(self.client).await?.0;
+                (catalog, copied) = self.states(before).await?;
             }
             let served = self.client.time_served().await.map_err(|source| failed("the cluster", source))?;
             let now = served.map_or_else(|| clock.now(), |served| served.end);
@@ -221,7 +242,12 @@ impl Taking<'_> {
 
     async fn round(&self, (catalog, states): (&Catalog, &States), list: &mut List) -> Result<(), RecoveryError> {
         for (group, (name, base)) in states {
-            list.logs.push(self.state(*group, name.clone(), base).await?);
+            if base.has_state() {
+                list.logs.push(self.state(*group, name.clone(), base).await?);
+            } else {
+                list.logs.push(self.large[group].clone());
+                list.version = list::VERSION_OF_LARGE_STATES;
+            }
         }
         let mut records = Vec::from_iter(catalog.partitions().filter(|it| it.kind() == TopicKind::Records));
         records.sort_by_key(|partition| !self.overtaken.contains(&partition.group));

@@ -9,12 +9,14 @@ use crate::common::limits::{SEGMENT_BYTES, SEGMENT_INDEX_STRIDE_BYTES};
 use crate::group::leftover::LeftoverLog;
 use crate::group::machine::StateMachine;
 use crate::group::rebuild::Rebuilding;
+use crate::group::snapshot_file;
 use crate::state::partition::{Compaction, CompactionCommand, PartitionCommand};
 use crate::state::Machine;
 use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use crate::storage::journal::JournalOptions;
-use crate::storage::segments::{EntryKind, Frame, SegmentCopy, SegmentSource, Segments, StoredFrame};
+use crate::storage::segments::inspect::segments_in;
+use crate::storage::segments::{snapshot_path, EntryKind, Frame, SegmentCopy, SegmentSource, Segments, StoredFrame};
 use futures::future::{try_join, try_join_all};
 use raft::eraftpb::{ConfState, Entry, EntryType};
 use std::ops::Range;
@@ -76,7 +78,7 @@ pub struct StoredLog {
 impl StoredLog {
     /// The log in files that a replica of `group` left.
     pub(in crate::node) fn of_leftover(group: GroupId, left: LeftoverLog) -> StoredLog {
-        let LeftoverLog { files, chain, rest, begins, ends, agreed, .. } = left;
+        let LeftoverLog { files, after_files: Base { chain, .. }, rest, begins, ends, agreed, .. } = left;
         let base = files.is_empty().then_some(begins);
         StoredLog {
             group,
@@ -159,14 +161,25 @@ impl Copier {
         self.bytes.load(Ordering::Relaxed)
     }
 
+    pub(in crate::node) fn count(&self, bytes: u64) {
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
     /// Begins a copy of the log behind `base`, which came from `origin`. Without directories it only verifies.
     pub(in crate::node) async fn begin(
         &self,
-        (group, layout, dirs): (GroupId, Layout, Vec<PathBuf>),
+        to: (GroupId, Layout, Vec<PathBuf>),
         base: &Base,
         origin: &Path,
     ) -> Result<LogCopy, RecoveryError> {
-        let log = Rebuilding::begin(base).map_err(|what| RecoveryError::damaged(origin, what))?;
+        self.begin_with(to, Rebuilding::begin(base).map_err(|what| RecoveryError::damaged(origin, what))?).await
+    }
+
+    async fn begin_with(
+        &self,
+        (group, layout, dirs): (GroupId, Layout, Vec<PathBuf>),
+        log: Rebuilding<Machine>,
+    ) -> Result<LogCopy, RecoveryError> {
         for dir in &dirs {
             // The parent, too: a copy that was broken off may have left it with a name that is not durable.
             for dir in [dir.parent().unwrap_or(dir), dir] {
@@ -174,7 +187,7 @@ impl Copier {
             }
         }
         let (copier, open, files) = (self.clone(), Vec::new(), Vec::new());
-        let (boundary, original, begins) = (None, None, (base.index, base.tail));
+        let (boundary, original, begins) = (None, None, (log.at().index, log.at().tail));
         Ok(LogCopy { copier, group, dirs, layout, log, boundary, is_cut: false, original, begins, open, files })
     }
 
@@ -219,9 +232,20 @@ impl Copier {
             timestamp: old.timestamp,
             chain: old.chain,
             conf_state: ConfState::from((voters, handover.learners.clone())),
-            state: machine.snapshot(),
+            state: machine.base_state(),
         };
-        self.begin((group, Layout::Replicas, dirs), &base, Path::new("the new state")).await?.finish().await?;
+        let to = (group, Layout::Replicas, dirs.clone());
+        if base.has_state() {
+            self.begin(to, &base, Path::new("the new state")).await?.finish().await?;
+            return Ok(base);
+        }
+        self.begin_with(to, Rebuilding::of(machine.clone(), &base)).await?.finish().await?;
+        for dir in &dirs {
+            let segment = segments_in(&*self.disk, dir).await?.pop();
+            let (_, segment) = segment.ok_or_else(|| RecoveryError::damaged(dir, "the new segment is missing"))?;
+            let bytes = snapshot_file::write(&*self.disk, &snapshot_path(&segment), &base, machine).await?;
+            self.count(bytes / dirs.len() as u64);
+        }
         Ok(base)
     }
 }
@@ -429,7 +453,7 @@ impl LogCopy {
     /// Writes the frames that were applied last.
     async fn write(&mut self, frames: &[StoredFrame]) -> Result<(), RecoveryError> {
         try_join_all(self.open.iter_mut().map(|open| open.add(frames))).await?;
-        self.copier.bytes.fetch_add(frames.iter().map(StoredFrame::bytes).sum(), Ordering::Relaxed);
+        self.copier.count(frames.iter().map(StoredFrame::bytes).sum());
         match self.open.first().is_some_and(|open| open.bytes() >= self.copier.sizes.segment_bytes) {
             true => self.close(true).await,
             false => Ok(()),

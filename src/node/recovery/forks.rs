@@ -1,29 +1,102 @@
 //! Notices replicas of one group that have committed different entries. A recovery must not choose between them silently.
 //!
 //! Raft rules that out, unless a node ran on an older copy of its directory and was part of a majority.
+//!
+//! The hash chain of a journal's entries depends on their results. Large states are not loaded for that: their replicas
+//! are compared by the chain at the earlier base, and entry by entry from there.
 
 use super::RecoveryError;
+use crate::batch::digest;
 use crate::common::ids::{Digest, GroupId, LogIndex};
 use crate::group::host::dir_name;
+use crate::group::machine::StateMachine;
 use crate::group::rebuild::Rebuilding;
 use crate::state::Machine;
 use crate::storage::disk::Disk;
 use crate::storage::journal::RecoveredGroup;
 use crate::storage::segments::inspect::segments_in;
 use crate::storage::segments::{SegmentSource, Segments, SegmentsError};
-use std::path::Path;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 
-/// The last entry that a replica knows to be committed, and the hash chain there.
-#[derive(Clone, Copy)]
+/// The term and the digest of entries.
+type Entries = BTreeMap<LogIndex, (u64, Digest)>;
+
+/// The last entry that a replica knows to be committed.
 pub(super) struct Committed {
     index: LogIndex,
-    chain: Digest,
+    /// The hash chain there; `None` if the state is large.
+    chain: Option<Digest>,
+    /// `None` for a log of records, whose state is never large.
+    outline: Option<Outline>,
+}
+
+/// What is known of a replica's log without its state.
+struct Outline {
+    group: GroupId,
+    segments: PathBuf,
+    base: (LogIndex, Digest),
+    journal: Entries,
+}
+
+impl Outline {
+    fn of((group, stored): (GroupId, &RecoveredGroup), dir: &Path) -> Outline {
+        let segments = dir.join("groups").join(dir_name(group, stored.generation));
+        let journal = stored.entries.iter().map(|it| (LogIndex(it.index), (it.term, digest(&it.data)))).collect();
+        Outline { group, segments, base: (stored.base.index, stored.base.chain), journal }
+    }
+
+    /// Whether `other` lacks an entry of this log through `index`, as far as both can be read.
+    async fn is_missing_in(&self, disk: &dyn Disk, other: &Outline, index: LogIndex) -> bool {
+        let (earlier, later) = if self.base.0 <= other.base.0 { (self, other) } else { (other, self) };
+        let chain = match earlier.base.0 == later.base.0 {
+            true => Some(later.base.1),
+            false => chain_in(disk, &later.segments, later.group, earlier.base.0).await.ok().flatten(),
+        };
+        let last = other.journal.keys().next_back().copied().unwrap_or(other.base.0);
+        if last < index || chain.is_some_and(|chain| chain != earlier.base.1) {
+            return true;
+        }
+        let mut entries =
+            later.entries_between(disk, earlier.base.0, index.min(later.base.0)).await.unwrap_or_default();
+        entries.extend(&later.journal);
+        earlier.journal.range(..=index).any(|(index, entry)| entries.get(index).is_some_and(|it| it != entry))
+    }
+
+    /// The entries in the segments after `after` through `through`.
+    async fn entries_between(
+        &self,
+        disk: &dyn Disk,
+        after: LogIndex,
+        mut through: LogIndex,
+    ) -> Result<Entries, SegmentsError> {
+        let (mut entries, mut files) = (Entries::new(), segments_in(disk, &self.segments).await?);
+        files.retain(|(first, _)| *first <= through);
+        files.sort();
+        while let Some((_, path)) = files.pop().filter(|_| after < through) {
+            let mut source = SegmentSource::open(disk, &path, self.group).await?;
+            let mut frames = source.next(through).await?;
+            while !frames.is_empty() {
+                for frame in frames.iter().filter(|it| it.index() > after).map(|it| it.frame()) {
+                    entries.insert(frame.index, (frame.term.0, digest(&frame.data)));
+                }
+                frames = source.next(through).await?;
+            }
+            through = source.base.index;
+        }
+        Ok(entries)
+    }
 }
 
 impl Committed {
     /// Of a replica in the data directory `dir`; `None` if it has only the entry with which its group was created.
-    pub fn of(stored: &RecoveredGroup, dir: &Path) -> Result<Option<Committed>, RecoveryError> {
-        let at = through(stored, LogIndex(stored.hard_state.commit), dir)?;
+    pub fn of((group, stored): (GroupId, &RecoveredGroup), dir: &Path) -> Result<Option<Committed>, RecoveryError> {
+        let last = stored.entries.iter().rfind(|entry| entry.index <= stored.hard_state.commit);
+        let index = last.map_or(stored.base.index, |entry| LogIndex(entry.index));
+        let log = stored.base.has_state().then(|| through(stored, index, dir)).transpose()?;
+        let may_be_large = log.as_ref().is_none_or(|log| !log.machine().has_readers());
+        let outline = may_be_large.then(|| Outline::of((group, stored), dir));
+        let at = Committed { index, chain: log.map(|log| log.at().chain), outline };
         Ok((Segments::has_files(&stored.base) || at.index > stored.base.index).then_some(at))
     }
 
@@ -34,22 +107,26 @@ impl Committed {
         (group, stored): (GroupId, &RecoveredGroup),
         dir: &Path,
     ) -> Result<bool, RecoveryError> {
+        let Some(own) = self.chain.filter(|_| stored.base.has_state()) else {
+            let Some(outline) = &self.outline else { return Ok(true) };
+            return Ok(outline.is_missing_in(disk, &Outline::of((group, stored), dir), self.index).await);
+        };
         if self.index >= stored.base.index {
-            return Ok(through(stored, self.index, dir)?.chain != self.chain);
+            return Ok(through(stored, self.index, dir)?.at().chain != own);
         }
         let segments = dir.join("groups").join(dir_name(group, stored.generation));
-        Ok(chain_in(disk, &segments, group, self.index).await.ok().flatten().is_some_and(|chain| chain != self.chain))
+        Ok(chain_in(disk, &segments, group, self.index).await.ok().flatten().is_some_and(|chain| chain != own))
     }
 }
 
-/// The journal's last entry up to `index`, or its base.
-fn through(stored: &RecoveredGroup, index: LogIndex, dir: &Path) -> Result<Committed, RecoveryError> {
+/// Applies the journal's entries up to `index`.
+fn through(stored: &RecoveredGroup, index: LogIndex, dir: &Path) -> Result<Rebuilding<Machine>, RecoveryError> {
     let damaged = |what| RecoveryError::damaged(dir, what);
     let mut log = Rebuilding::<Machine>::begin(&stored.base).map_err(damaged)?;
     for entry in stored.entries.iter().take_while(|entry| entry.index <= index.0) {
         log.commit(entry).map_err(damaged)?;
     }
-    Ok(Committed { index: log.at().index, chain: log.at().chain })
+    Ok(log)
 }
 
 /// The hash chain at an entry, as the segments in `dir` have it.

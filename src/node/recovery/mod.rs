@@ -6,6 +6,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `copy` | rewrites a log, verifies each entry, and assigns the log to new replicas |
+//! | `state` | loads and verifies large states |
 //! | `boundary` | says where a restored log must end, so that transactions stay whole |
 //! | `new_cluster` | writes the directories of a new cluster from a [`SurvivingData`] |
 //! | `survivors` | reads the surviving data from the directories of stopped nodes |
@@ -20,11 +21,13 @@ pub(super) mod copy;
 mod forks;
 mod new_cluster;
 pub(super) mod retired;
+pub(super) mod state;
 mod survivors;
 
 pub use boundary::Boundary;
 pub use copy::{Copier, CopySizes, StoredLog};
 pub use new_cluster::{found, CreatedCluster, NewNode, SurvivingData};
+pub use state::StoredState;
 pub use survivors::Survivors;
 
 use crate::client::ClientError;
@@ -86,6 +89,7 @@ impl From<SegmentsError> for RecoveryError {
             SegmentsError::ReadFailed { source, .. } => return RecoveryError::Disk { path, action: "read", source },
             SegmentsError::Removed { .. } => "the file is missing".to_owned(),
             SegmentsError::Corrupt { position, what, .. } => format!("damaged at position {position}: {what}"),
+            SegmentsError::InvalidState { reason, .. } => reason,
             SegmentsError::Missing { from, .. } => format!("the log is missing from entry {from} on"),
             SegmentsError::OtherGroup { found, wanted, .. } => {
                 format!("it belongs to group {found}, not to group {wanted}")

@@ -7,6 +7,7 @@
 //! nothing that can start.
 
 use super::copy::{Copier, Handover, StoredLog};
+use super::state::{for_new_history, StoredState};
 use super::RecoveryError;
 use crate::common::ids::{ClusterId, GroupId, Incarnation, NodeId, Offset, ReplicaId, Term, TimestampMs, TopicId};
 use crate::common::level::{Level, Program};
@@ -17,9 +18,9 @@ use crate::node::tasks::first_base;
 use crate::node::{bootstrap, VERSION};
 use crate::state::catalog::{Catalog, CatalogPartition, Members, Restart, TopicKind};
 use crate::state::consumers::Consumers;
-use crate::state::keys::Keys;
 use crate::state::loss::{account, Ending};
 use crate::state::Machine;
+use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use crate::storage::journal::{self, GroupWrite, IdleProgress, Journal, JournalIdentity};
 use futures::{FutureExt, StreamExt};
@@ -39,6 +40,8 @@ pub struct SurvivingData {
     pub catalog: Catalog,
     /// The ends of the logs that nobody reads, with their states: the catalog's, the keys', the consumers'.
     pub states: BTreeMap<GroupId, Base>,
+    /// The states that those bases lack.
+    pub large_states: BTreeMap<GroupId, StoredState>,
     /// The logs of partitions. One that is not here begins empty.
     pub logs: BTreeMap<GroupId, StoredLog>,
     /// The logs and states that end early, each with the damage that is the reason.
@@ -93,34 +96,26 @@ pub async fn found(
     let mut random = StdRng::from_seed(seed);
     let genesis = genesis_of(nodes, &mut random);
     let restart = Restart { since: surviving_data.time, now, random: random.gen() };
-    let mut catalog =
-        surviving_data.catalog.for_new_cluster(&registered(&genesis), &restart, surviving_data.keys_revision()?);
+    let (mut states, mut keys_revision) = (BTreeMap::new(), 0);
+    for partition in surviving_data.catalog.partitions() {
+        if partition.kind() != TopicKind::Records {
+            let (old, machine) = surviving_data.state_of(&*copier.disk, partition).await?;
+            keys_revision = machine.view().keys().map_or(keys_revision, |keys| keys.revision() as u64);
+            states.insert(partition.group, (old, machine));
+        }
+    }
+    let mut catalog = surviving_data.catalog.for_new_cluster(&registered(&genesis), &restart, keys_revision);
     nodes.iter().filter(|node| node.is_tls_only).for_each(|node| catalog.require_tls_of(node.id));
     let founding = ClusterWriter { copier, surviving_data, nodes, restart };
     let mut journals = Journals::create(copier, nodes, &genesis).await?;
 
     let mut endings = founding.partitions(&catalog, &mut journals).await?;
     for partition in catalog.clone().partitions().filter(|partition| partition.kind() != TopicKind::Records) {
-        let old = surviving_data.states.get(&partition.group);
-        let mut machine = surviving_data.state_of(partition)?;
-        match &mut machine {
-            Machine::Keys(keys) => {
-                let mut leapt = Keys::clone(&keys.view());
-                let leap = catalog.keys_floor() - leapt.revision() as u64;
-                leapt.leap(leap);
-                *keys = leapt.into();
-            }
-            Machine::Consumers(consumers) => {
-                let mut cut = Consumers::clone(&consumers.view());
-                set_back(&mut cut, &mut endings);
-                cut.end_generations();
-                cut.retire_producers();
-                *consumers = cut.into();
-            }
-            Machine::Partition(_) | Machine::Catalog(_) => {}
-        }
-        founding.state((partition.group, &partition.members), &machine, &mut journals).await?;
-        let ending = Ending { time: old.map(|old| old.timestamp), ..surviving_data.ending_of(partition) };
+        let (old, machine) = states.remove(&partition.group).expect("the new cluster has the same Raft groups");
+        let machine = for_new_history(machine, |_| catalog.keys_floor(), |consumers| set_back(consumers, &mut endings));
+        founding.state((partition.group, &partition.members), (&old, &machine), &mut journals).await?;
+        let time = surviving_data.states.contains_key(&partition.group).then_some(old.timestamp);
+        let ending = Ending { time, ..surviving_data.ending_of(partition) };
         endings.insert((partition.topic, partition.number), ending);
     }
     let endings = in_order(endings);
@@ -129,7 +124,8 @@ pub async fn found(
     catalog.note_founding((now, &account(&surviving_data.head, &endings)), given_up);
     // Every node has a replica of the catalog, though not all vote.
     let members = catalog.catalog_group().members.clone();
-    founding.state((GroupId::CATALOG, &members), &Machine::Catalog(catalog.into()), &mut journals).await?;
+    let old = surviving_data.states.get(&GroupId::CATALOG).cloned().unwrap_or_default();
+    founding.state((GroupId::CATALOG, &members), (&old, &Machine::Catalog(catalog.into())), &mut journals).await?;
     journals.finish().await?;
     for node in nodes {
         identity::write_founder(&*copier.disk, &node.dir, (node.id, genesis.clone()), node.is_tls_only).await?;
@@ -170,18 +166,23 @@ pub(super) fn in_order(endings: Endings) -> Vec<Ending> {
 }
 
 impl SurvivingData {
-    /// The state of the keys or the consumers; an empty one if nothing is left of it.
-    pub(super) fn state_of(&self, partition: &CatalogPartition) -> Result<Machine, RecoveryError> {
-        let state =
-            self.states.get(&partition.group).map_or_else(|| self.empty(partition).state, |it| it.state.clone());
-        Machine::restore(&state).map_err(|what| RecoveryError::damaged(Path::new(&*partition.topic_name), what))
-    }
-
-    /// The revision that the keys had reached; zero if there were none.
-    fn keys_revision(&self) -> Result<u64, RecoveryError> {
-        let keys = self.catalog.internal_group(TopicKind::Keys).and_then(|group| self.catalog.partition(group));
-        let state = keys.map(|keys| self.state_of(keys)).transpose()?;
-        Ok(state.and_then(|state| Some(state.view().keys()?.revision() as u64)).unwrap_or_default())
+    /// Loads the keys or the consumer groups, and returns where their log ends. They are empty if `states` has no base for them.
+    ///
+    /// # Errors
+    /// If the state is damaged, or a file of it is missing.
+    pub async fn state_of(
+        &self,
+        disk: &dyn Disk,
+        partition: &CatalogPartition,
+    ) -> Result<(Base, Machine), RecoveryError> {
+        let old = self.states.get(&partition.group).cloned();
+        let old = old.unwrap_or_else(|| Base { state: self.empty(partition).state, ..Base::default() });
+        if let Some(stored) = self.large_states.get(&partition.group) {
+            let (end, machine) = stored.load(disk).await?;
+            return Ok((Base { term: old.term, ..end }, machine));
+        }
+        let machine = Machine::restore(&old.state);
+        Ok((old, machine.map_err(|what| RecoveryError::damaged(Path::new(&*partition.topic_name), what))?))
     }
 
     /// What is known of a partition's ending before its log is read.
@@ -235,14 +236,13 @@ impl ClusterWriter<'_> {
     async fn state(
         &self,
         (group, members): (GroupId, &Members),
-        machine: &Machine,
+        (old, machine): (&Base, &Machine),
         journals: &mut Journals,
     ) -> Result<(), RecoveryError> {
         let replicas: Vec<ReplicaId> = members.replicas().collect();
-        let old = self.surviving_data.states.get(&group).cloned().unwrap_or_default();
         let learners = members.learners.iter().map(|learner| learner.0).collect();
         let handover = Handover { learners, ..self.handover(group, old.term, &members.voters) };
-        let base = self.copier.of_state((group, self.dirs(group, &replicas)), (&old, machine), &handover).await?;
+        let base = self.copier.of_state((group, self.dirs(group, &replicas)), (old, machine), &handover).await?;
         journals.add(group, &replicas, base).await
     }
 

@@ -7,7 +7,7 @@
 use super::copy::StoredLog;
 use super::forks::Committed;
 use super::new_cluster::{in_order, set_back, Endings, SurvivingData};
-use super::{retired, RecoveryError};
+use super::{retired, RecoveryError, StoredState};
 use crate::common::ids::{ClusterId, GroupId, LogIndex, NodeId, Offset, ReplicaId, Term};
 use crate::common::level::Level;
 use crate::common::telemetry::listed;
@@ -30,6 +30,9 @@ use crate::storage::segments::{SegmentSource, Segments};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
+
+/// An operator appends this to the directory of a damaged large state, to recover without that replica.
+const OMITTED: &str = ".omitted";
 
 /// The plan of a recovery. No node starts with one of the directories as long as this lives.
 pub struct Survivors {
@@ -102,7 +105,7 @@ impl Survivors {
         let (mut nodes, mut locks, mut cluster) = (BTreeMap::new(), Vec::new(), None);
         let mut best: BTreeMap<GroupId, Best> = BTreeMap::new();
         let (mut condemned, mut unused, mut rolled_back) = (Vec::new(), Vec::new(), BTreeSet::new());
-        let mut committed = Vec::new();
+        let (mut committed, mut omitted) = (Vec::new(), Vec::new());
         for dir in dirs {
             let (node, its_cluster, journal) = look_at(disk, dir, &mut locks).await?;
             if *cluster.get_or_insert(its_cluster) != its_cluster {
@@ -124,11 +127,14 @@ impl Survivors {
             }
             unused.push(Unused::of(disk, dir, &recovered).await);
             let mut verdicts = diverged_in(disk, dir).await;
+            let names = BTreeSet::from_iter(disk.list(&dir.join("groups")).await.unwrap_or_default());
             for (group, stored) in recovered.groups {
+                let renamed = dir.join("groups").join(dir_name(group, stored.generation) + OMITTED);
                 match verdicts.remove(&(group, stored.generation)) {
+                    _ if !stored.base.has_state() && names.contains(&renamed) => omitted.push((group, stored)),
                     Some(verdict) => condemned.push((group, stored, verdict)),
                     None => {
-                        committed.extend(Committed::of(&stored, dir)?.map(|entry| (group, node, entry)));
+                        committed.extend(Committed::of((group, &stored), dir)?.map(|entry| (group, node, entry)));
                         offer(&mut best, group, node, stored);
                     }
                 }
@@ -150,6 +156,9 @@ impl Survivors {
                 )));
             }
         }
+        for (group, stored) in omitted {
+            best.entry(group).and_modify(|best| _ = best.take_entries(stored));
+        }
         let no_catalog =
             || RecoveryError::NotFound("none of these directories contains the cluster metadata".to_owned());
         let (end, _) = end_of(best.get(&GroupId::CATALOG).ok_or_else(no_catalog)?, &nodes)?;
@@ -163,6 +172,7 @@ impl Survivors {
         let has_majority = there.count() > voters.len() / 2;
         let mut surviving_data = SurvivingData {
             states: BTreeMap::from([(GroupId::CATALOG, Base { term: best[&GroupId::CATALOG].term, ..end.base() })]),
+            large_states: BTreeMap::new(),
             logs: BTreeMap::new(),
             damage: BTreeMap::new(),
             head: head(cluster, &nodes, &given_up),
@@ -285,7 +295,11 @@ impl SurvivingData {
         }
         let consumers =
             self.catalog.internal_group(TopicKind::Consumers).and_then(|group| self.catalog.partition(group));
-        if let Some(Machine::Consumers(consumers)) = consumers.map(|partition| self.state_of(partition)).transpose()? {
+        let consumers = match consumers {
+            Some(partition) => Some(self.state_of(disk, partition).await?.1),
+            None => None,
+        };
+        if let Some(Machine::Consumers(consumers)) = consumers {
             set_back(&mut Consumers::clone(&consumers.view()), &mut endings);
             has_transactions |= !consumers.view().transactions.is_empty();
         }
@@ -303,7 +317,10 @@ impl SurvivingData {
     ) -> Result<(Ending, bool), RecoveryError> {
         let ending = Ending { time: Some(log.ends.timestamp), ..Ending::of_nothing(partition) };
         if partition.kind() != TopicKind::Records {
-            self.states.insert(partition.group, log.ends);
+            self.states.insert(partition.group, log.ends.clone());
+            if !log.ends.has_state() {
+                self.large_states.insert(partition.group, StoredState::of_leftover(group, log));
+            }
             return Ok((ending, false));
         }
         let damaged = |what| RecoveryError::damaged(Path::new(&*partition.topic_name), what);
@@ -321,14 +338,13 @@ impl SurvivingData {
         (group, best): (GroupId, Best),
         dirs: &BTreeMap<NodeId, PathBuf>,
     ) -> Result<(Ending, bool), RecoveryError> {
+        let dir = dirs[&best.node].join("groups").join(dir_name(group, best.stored.generation));
+        if partition.kind() != TopicKind::Records {
+            return Ok((self.take_state(disk, partition, (group, best), dir).await?, false));
+        }
         let (end, agreed) = end_of(&best, dirs)?;
         let ending = Ending { time: Some(end.at().timestamp), ..Ending::of_nothing(partition) };
-        if partition.kind() != TopicKind::Records {
-            self.states.insert(partition.group, Base { term: best.term, ..end.base() });
-            return Ok((ending, false));
-        }
-        let RecoveredGroup { generation, base, entries: rest, .. } = best.stored;
-        let dir = dirs[&best.node].join("groups").join(dir_name(group, generation));
+        let RecoveredGroup { base, entries: rest, .. } = best.stored;
         let (files, (index, tail)) = files_through(disk, &dir, group, &base).await?;
         let lacking = end.machine().lacking(index, tail);
         let (chain, base) = (base.chain, files.is_empty().then_some(base));
@@ -346,6 +362,32 @@ impl SurvivingData {
         self.logs.insert(partition.group, stored);
         let (tail, stable) = (end.at().tail, end.machine().unstable_from());
         Ok((Ending { tail, agreed, lacking, stable, ..ending }, is_transactional(end.machine())))
+    }
+
+    /// The same for a replica of the keys or the consumer groups. A large state is loaded once here, so the plan shows damage.
+    async fn take_state(
+        &mut self,
+        disk: &dyn Disk,
+        partition: &CatalogPartition,
+        (group, best): (GroupId, Best),
+        dir: PathBuf,
+    ) -> Result<Ending, RecoveryError> {
+        let RecoveredGroup { base, entries: rest, .. } = best.stored;
+        let (is_large, name) = (!base.has_state(), &partition.topic_name);
+        let advice = format!("to recover without this replica of {name}, rename {0} to {0}{OMITTED}", dir.display());
+        let stored = StoredState::Replica { group, dir, base, rest };
+        let end = match stored.load(disk).await {
+            Err(RecoveryError::Damaged { path, what }) if is_large => {
+                return Err(RecoveryError::Damaged { path, what: format!("{what} ({advice})") });
+            }
+            loaded => loaded?.0,
+        };
+        if !end.has_state() {
+            self.large_states.insert(partition.group, stored);
+        }
+        let ending = Ending { time: Some(end.timestamp), ..Ending::of_nothing(partition) };
+        self.states.insert(partition.group, Base { term: best.term, ..end });
+        Ok(ending)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::common::telemetry::chain;
 use crate::group::driver::{lacking, DiskSpace};
 use crate::group::host::{dir_name, replica_of_dir};
 use crate::group::quarantine::Quarantine;
+use crate::group::snapshot_file::OpenedLog;
 use crate::state::catalog::{Catalog, GroupStanding};
 use crate::state::Machine;
 use crate::storage::disk::{move_files, Disk, Lane, OpenMode};
@@ -37,6 +38,8 @@ pub(super) const LOOK_EVERY: Duration = Duration::from_secs(5);
 const COMES_WITHIN: Duration = Duration::from_secs(1);
 /// They go when less is free than so many times the node's reserve.
 const RESERVES_FREE: u64 = 2;
+/// A large state in more files than this is fetched from the leader: no other replica could start while it is loaded here.
+const LOADED_BYTES_MAX: u64 = 256 << 20;
 /// Beside the folder of the groups.
 const UNRECOVERED: &str = "unrecovered";
 
@@ -125,7 +128,7 @@ impl Leftovers {
     }
 
     /// The log that a new replica can reuse, and where it ends.
-    pub async fn adopt(&mut self, group: GroupId, replica: ReplicaId, log: &Logger) -> Option<(Base, Segments)> {
+    pub async fn adopt(&mut self, group: GroupId, replica: ReplicaId, log: &Logger) -> Option<(Base, OpenedLog)> {
         self.take_in(log).await;
         if let Some(at) = self.going.iter().position(|(going, _)| *going == group) {
             let (_, left) = self.going.swap_remove(at);
@@ -144,7 +147,15 @@ impl Leftovers {
         let dir = self.groups_dir.join(dir_name(group, replica.generation()));
         let options = SegmentsOptions { group, ..self.options };
         match Segments::adopt(self.disk.clone(), &left.dirs, &dir, options).await {
+            Ok(Some((base, _))) if !base.has_state() && left.bytes > LOADED_BYTES_MAX => {
+                self.remove_dirs([dir], log).await;
+                None
+            }
             Ok(Some((base, segments))) if lacking::<Machine>(&segments, &base).is_none() => {
+                let Ok(segments) = OpenedLog::load::<Machine>(&*self.disk, &dir, group, &base, segments).await else {
+                    self.remove_dirs([dir], log).await; // the leader sends its own snapshot file
+                    return None;
+                };
                 info!(log, "reusing the files of an earlier replica on this node"; "group" => %group, "through" => %base.index);
                 Some((base, segments))
             }

@@ -16,16 +16,17 @@ use crate::group::driver::{open_segments, Frames};
 use crate::group::host::dir_name;
 use crate::group::leftover::{former_journal, LeftoverLog};
 use crate::group::machine::StateMachine;
+use crate::group::snapshot_file::OpenedLog;
 use crate::node::recovery::copy::{HandedOver, Handover, Layout, LogCopy};
-use crate::node::recovery::{Copier, StoredLog};
+use crate::node::recovery::state::for_new_history;
+use crate::node::recovery::{Copier, StoredLog, StoredState};
 use crate::server::router::Router;
 use crate::state::catalog::{Catalog, CatalogPartition, Succession, TopicKind, LEAP};
-use crate::state::consumers::{Consumers, ConsumersCommand, CoordinatorCommand};
-use crate::state::keys::Keys;
+use crate::state::consumers::{ConsumersCommand, CoordinatorCommand};
 use crate::state::partition::LEVEL_OF_TRANSACTIONS;
 use crate::state::Machine;
 use crate::storage::journal::base::Base;
-use crate::storage::segments::{SegmentsOptions, StoredFrame};
+use crate::storage::segments::{Segments, SegmentsOptions, StoredFrame};
 use slog::{info, warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -123,7 +124,7 @@ impl PartitionRecoverer {
         let dir = self.groups_dir.join(dir_name(group, succession.founder.generation()));
         let handover =
             Handover { term: succession.term, leap: LEAP, voters: vec![succession.founder], learners: Vec::new() };
-        let base = {
+        let (base, large) = {
             let _turn = self.turns.acquire().await?;
             disk.remove_dir_all(&dir).await?;
             match partition.kind() {
@@ -134,7 +135,7 @@ impl PartitionRecoverer {
                         warn!(self.log, "a recovered partition lacks some of its older records"; "group" => %group,
                             "from" => %lacking.start, "below" => %lacking.end, "advice" => "a backup may have them");
                     }
-                    base
+                    (base, None)
                 }
                 _ => self.state(partition, succession, &dir, &handover).await?,
             }
@@ -147,8 +148,15 @@ impl PartitionRecoverer {
             }
             tokio::time::sleep(RETRY_PAUSE).await;
         }
-        let segments =
-            open_segments::<Machine>(disk.clone(), dir, SegmentsOptions { group, ..self.segments }, &base).await?;
+        let options = SegmentsOptions { group, ..self.segments };
+        let segments = match large {
+            // Loading the new file would make a second copy, while the old replica still has its state.
+            Some(machine) => {
+                let segments = Segments::open(disk.clone(), dir, options, &base).await?;
+                OpenedLog::of_written(segments, &base, machine)
+            }
+            None => open_segments::<Machine>(disk.clone(), dir, options, &base).await?,
+        };
         Ok(self.router.driver().host(group, succession.founder, base, Some(segments)).await?)
     }
 
@@ -185,38 +193,34 @@ impl PartitionRecoverer {
         Ok(Some(left.ok_or("the files of the old replica are gone")?))
     }
 
-    /// Writes the state that the old replica of the keys or the consumers comes to.
+    /// Writes the state that the old replica of the keys or the consumers comes to. Also returns it if it is large.
     async fn state(
         &self,
         partition: &CatalogPartition,
         succession: Succession,
         dir: &Path,
         handover: &Handover,
-    ) -> Result<Base, Failure> {
-        let old = match succession.source {
-            Some(source) => match self.leftover(source).await? {
-                Some(left) => left.ends,
-                None => self.router.driver().log_end(source).await??.base,
-            },
-            None => self.empty(partition),
+    ) -> Result<(Base, Option<Machine>), Failure> {
+        let (old, machine) = match succession.source {
+            Some(source) => self.final_state(source).await?,
+            None => with_state(self.empty(partition))?,
         };
-        let mut machine = Machine::restore(&old.state)?;
-        match &mut machine {
-            Machine::Keys(keys) => {
-                let mut leapt = Keys::clone(&keys.view());
-                let known = leapt.revision() as u64;
-                leapt.leap(self.router.catalog().keys_recovered_at(known) - known);
-                *keys = leapt.into();
-            }
-            Machine::Consumers(consumers) => {
-                let mut ended = Consumers::clone(&consumers.view());
-                ended.end_generations();
-                ended.retire_producers();
-                *consumers = ended.into();
-            }
-            Machine::Partition(_) | Machine::Catalog(_) => {}
+        let machine = for_new_history(machine, |last| self.router.catalog().keys_recovered_at(last), |_| ());
+        let base = self.copier.of_state((partition.group, vec![dir.to_owned()]), (&old, &machine), handover).await?;
+        Ok((base, Some(machine).filter(Machine::is_large)))
+    }
+
+    /// The base and the state after all entries that this node has of the old group.
+    async fn final_state(&self, source: GroupId) -> Result<(Base, Machine), Failure> {
+        let left = self.leftover(source).await?;
+        if let Some(left) = left {
+            return Ok(StoredState::of_leftover(source, left).load(&*self.copier.disk).await?);
         }
-        Ok(self.copier.of_state((partition.group, vec![dir.to_owned()]), (&old, &machine), handover).await?)
+        let end = self.router.driver().log_end(source).await??.base;
+        match end.has_state() {
+            true => with_state(end),
+            false => Ok(self.router.driver().remains(source).await?.final_state()?),
+        }
     }
 
     fn empty(&self, partition: &CatalogPartition) -> Base {
@@ -244,6 +248,11 @@ impl PartitionRecoverer {
         }
         true
     }
+}
+
+fn with_state(base: Base) -> Result<(Base, Machine), Failure> {
+    let machine = Machine::restore(&base.state)?;
+    Ok((base, machine))
 }
 
 #[cfg(test)]

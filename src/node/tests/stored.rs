@@ -158,7 +158,9 @@ impl Log {
 
     fn push(&mut self, data: Bytes) {
         let entry = Entry { index: self.last() + 1, term: 2, data, ..Entry::default() };
-        let mut log = Rebuilding::<Machine>::begin(self.base(self.last())).unwrap();
+        let base = self.bases.iter().rfind(|base| base.has_state()).unwrap();
+        let mut log = Rebuilding::<Machine>::begin(base).unwrap();
+        self.entries(base.index.0, self.last()).iter().for_each(|entry| drop(log.commit(entry).unwrap()));
         let items = log.commit(&entry).unwrap().items;
         assert!(items.iter().all(|item| !matches!(item.result, CommandResult::Rejected(_))), "{items:?}");
         self.entries.push(entry);

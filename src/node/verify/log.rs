@@ -97,7 +97,7 @@ impl LogCheck<'_> {
         }
     }
 
-    fn add(&mut self, file: &Path, position: u64, what: String, offsets: Range<Offset>) {
+    pub fn add(&mut self, file: &Path, position: u64, what: String, offsets: Range<Offset>) {
         // The catalog counts revisions, and has no records.
         let none = self.group == GroupId::CATALOG || offsets.end <= offsets.start.max(self.start);
         let offsets = if none { Offset::ZERO..Offset::ZERO } else { offsets.start.max(self.start)..offsets.end };

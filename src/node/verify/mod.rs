@@ -19,8 +19,8 @@ use crate::state::{Machine, MachineView};
 use crate::storage::disk::Disk;
 use crate::storage::inspect::{journal_damage, FileDamage};
 use crate::storage::journal::{newest_dir, Journal, JournalError, Recovered, RecoveredGroup};
-use crate::storage::segments::inspect::{inspect, segments_in};
-use crate::storage::segments::Segments;
+use crate::storage::segments::inspect::{inspect, inspect_snapshot, segments_in};
+use crate::storage::segments::{snapshot_path, Segments};
 use log::LogCheck;
 use pieces::PieceCheck;
 use raft::eraftpb::EntryType;
@@ -61,7 +61,7 @@ pub struct VerifiedDir {
     pub node: Option<NodeId>,
     pub groups: usize,
     pub segments: usize,
-    /// Of segments.
+    /// Of segments and snapshot files.
     pub bytes: u64,
     pub damage: Vec<StoredDamage>,
     /// Names the groups' partitions, as far as it can be read.
@@ -142,7 +142,7 @@ async fn groups_in(disk: &dyn Disk, dir: &Path) -> Result<Vec<(GroupId, u32)>, V
 }
 
 /// What a group's state was when the journal was last written, as far as that is known to be agreed on; `None` if it
-/// can't be read.
+/// can't be read, or is large.
 fn newest_state(group: &RecoveredGroup) -> Option<Machine> {
     let mut machine = Machine::restore(&group.base.state).ok()?;
     let committed = group.entries.iter().filter(|entry| entry.index <= group.hard_state.commit);
@@ -230,7 +230,10 @@ impl VerifiedDir {
         let votes = id.zip(base).is_some_and(|(id, base)| base.conf_state.voters.contains(&id.0));
         let is_whole = votes && state.as_ref().is_some_and(Machine::has_readers);
         let mut pieces = PieceCheck::new(state.as_ref(), through);
-        let start = state.map(|machine| machine.log_start()).unwrap_or_default();
+        // A large state has no records. It needs a snapshot, and an unbroken log from there.
+        let large = base.filter(|base| !base.has_state());
+        let start = state.map(|machine| machine.log_start()).or(large.map(|base| base.tail)).unwrap_or_default();
+        let mut has_snapshot = false;
         let mut log = LogCheck { group, base, start, is_whole, before: None, damage: Vec::new() };
         for (_, file) in files {
             let mut base_chain = None;
@@ -245,7 +248,21 @@ impl VerifiedDir {
             if let Some(header) = found.header.as_ref().ok().filter(|header| header.starts_log) {
                 pieces.log_starts_after(header.base.index, is_whole);
             }
+            let (path, mut snapshot) = (snapshot_path(&file), None);
+            if let Ok(header) = &found.header {
+                if !header.base.has_state() {
+                    snapshot = inspect_snapshot(disk, &path, &header.base, u64::MAX).await.map_err(failed)?;
+                }
+                has_snapshot = header.base.has_state() || snapshot.is_some() || (has_snapshot && !header.starts_log);
+            }
             log.next(file, found, base_chain);
+            self.bytes += snapshot.map_or(0, |snapshot| snapshot.bytes);
+            if let Some((position, what)) = snapshot.and_then(|it| Some((it.bytes, it.damage?))) {
+                log.add(&path, position, what.to_owned(), start..start);
+            }
+        }
+        if large.is_some() && !has_snapshot && log.before.is_some() && log.damage.is_empty() {
+            log.add(dir, 0, "the snapshot file (*.snap) or its segment is missing".to_owned(), start..start);
         }
         log.end(dir);
         log.damage.into_iter().chain(pieces.missing(dir)).for_each(|(at, offsets)| self.found_in(group, at, offsets));

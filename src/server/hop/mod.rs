@@ -14,11 +14,13 @@
 
 mod access;
 mod command;
+mod consumers_summary;
 mod figures;
 #[cfg(not(madsim))]
 mod whole;
 
 pub use command::pass_on as forward_command;
+pub use consumers_summary::ConsumersSummary;
 pub use figures::{GroupOffsets, Holdings, Pong};
 
 use crate::client::connections::for_much;

@@ -3,7 +3,7 @@
 //! Appends have priority: while this node's journal is busy, chunks are small and have pauses between them.
 //!
 //! A compacted replica keeps its files while a backup copies them. Otherwise each pass would restart the copy. So does
-//! a replica with transactions, which a restore takes back to before later trims.
+//! a replica with transactions, which a restore takes back to before later trims, and one with a large state.
 
 use super::{Cause, Service, ServiceError};
 use crate::client::LogPiece;
@@ -11,10 +11,11 @@ use crate::common::access::Operation;
 use crate::common::ids::{GroupId, LogIndex, TimestampMs};
 use crate::group::driver::{CommandError, Frames};
 use crate::group::quarantine::DivergenceKind;
-use crate::state::catalog::GroupStanding;
+use crate::state::catalog::{GroupStanding, TopicKind};
 use crate::storage::journal::base::Base;
 use crate::storage::segments::{SegmentsError, StoredFrame};
 use bytes::{Bytes, BytesMut};
+use std::future::Future;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{sleep_until, Instant};
@@ -39,7 +40,7 @@ struct Pace {
 }
 
 impl Service {
-    /// A piece of a log as this node's replica has it. Frames that are trimmed are no bytes.
+    /// A piece of a log as this node's replica has it. Trimmed frames and unavailable snapshots are empty.
     ///
     /// # Errors
     /// If the replica is not here, lags or is damaged: another one may do. `Newest` needs a majority.
@@ -63,12 +64,21 @@ impl Service {
         let failed = |source| Cause::Command { what: what.clone(), source };
         let driver = self.router.driver();
         let compacts = catalog.partition(group).is_some_and(|partition| catalog.cleanup(partition.topic).compacts);
-        let holds_files = compacts || self.router.partition(group).is_some_and(|view| view.transactions.is_some());
+        let is_state = catalog.partition(group).is_some_and(|partition| partition.kind() != TopicKind::Records);
+        let holds_files =
+            compacts || is_state || self.router.partition(group).is_some_and(|view| view.transactions.is_some());
         match piece {
-            LogPiece::Newest => {
+            LogPiece::Newest | LogPiece::State => {
                 let newest = async {
                     driver.tail(group).await.map_err(failed)?;
-                    driver.agreed_base(group).await.map(|base| encoded(&base)).map_err(failed)
+                    let base = driver.agreed_base(group).await.map_err(failed)?;
+                    // An older client could list the base as if it contained the state.
+                    match base.has_state() || piece == LogPiece::State {
+                        true => Ok(encoded(&base)),
+                        false => Err(Cause::Invalid(format!(
+                            "{what} is too large for this version of `balsa backup`; use the version that the nodes run"
+                        ))),
+                    }
                 };
                 match group {
                     GroupId::CATALOG => self.audited("copy the cluster metadata for a backup".to_owned(), newest).await,
@@ -81,6 +91,20 @@ impl Service {
                 }
                 let oldest = driver.oldest_base(group).await.map_err(failed)?;
                 Ok(encoded(&oldest.map_err(|error| self.unreadable(&what, &error))?))
+            }
+            LogPiece::Snapshot { index, position } => {
+                let read = |_| async move {
+                    let range = driver.snapshot_range(group, index, position).await;
+                    let range = range.ok().and_then(Result::ok).flatten().unwrap_or_default();
+                    (range.len(), range)
+                };
+                Ok(self.paced(read).await)
+            }
+            LogPiece::Consumers { cut } => {
+                if cut.is_none() {
+                    driver.tail(group).await.map_err(failed)?;
+                }
+                Ok(self.consumers_summary(group, cut).await?.encode())
             }
             LogPiece::Frames { from, end } => match self.paced_frames(group, (from, end)).await.map_err(failed)? {
                 Ok(Frames::Stored(frames)) => {
@@ -113,6 +137,15 @@ impl Service {
         group: GroupId,
         wanted: (LogIndex, LogIndex),
     ) -> Result<Result<Frames, SegmentsError>, CommandError> {
+        let read = |bytes_max| async move {
+            let frames = self.router.driver().frames(group, wanted, bytes_max).await;
+            (if let Ok(Ok(Frames::Stored(read))) = &frames { read.len() } else { 0 }, frames)
+        };
+        self.paced(read).await
+    }
+
+    /// Runs `read` in its turn. It gets the size to aim for, and returns the size that it has read.
+    async fn paced<T, F: Future<Output = (usize, T)>>(&self, read: impl FnOnce(usize) -> F) -> T {
         let mut pace = self.copy_pace.0.lock().await;
         if let Some(at) = pace.next_turn.take() {
             sleep_until(at).await;
@@ -122,13 +155,12 @@ impl Service {
             pace.busy_until = Some(Instant::now() + BUSY_FOR);
         }
         let is_busy = pace.busy_until.is_some_and(|until| Instant::now() < until);
-        let frames =
-            self.router.driver().frames(group, wanted, if is_busy { BUSY_PIECE_BYTES } else { PIECE_BYTES }).await;
-        if let (true, Ok(Ok(Frames::Stored(read)))) = (is_busy, &frames) {
+        let (bytes, piece) = read(if is_busy { BUSY_PIECE_BYTES } else { PIECE_BYTES }).await;
+        if is_busy && bytes > 0 {
             pace.next_turn =
-                Some(Instant::now() + Duration::from_micros(read.len() as u64 * 1_000_000 / BUSY_BYTES_PER_SECOND));
+                Some(Instant::now() + Duration::from_micros(bytes as u64 * 1_000_000 / BUSY_BYTES_PER_SECOND));
         }
-        frames
+        piece
     }
 
     /// Another replica has the same log, and this one may be repaired soon.

@@ -6,21 +6,21 @@
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;
 use crate::common::clock::utc_text;
-use crate::common::ids::{GroupId, NodeId, ReplicaId, Term};
+use crate::common::ids::{GroupId, NodeId, Offset, ReplicaId, Term};
 use crate::common::telemetry::listed;
 use crate::group::driver::CommandError;
 use crate::group::machine::StateMachine;
 use crate::group::rebuild::LogEnd;
 use crate::peers::Piece;
+use crate::server::hop::ConsumersSummary;
 use crate::state::catalog::balance::open_nodes;
 use crate::state::catalog::{Account, Catalog, CatalogPartition, RecoveryCommand, TopicKind};
-use crate::state::consumers::Consumers;
+use crate::state::consumers::SetBack;
 use crate::state::loss::{account, with_torn_transactions, Ending};
 use crate::state::Machine;
 use crate::storage::segments::Segments;
 use futures::future::join_all;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 /// What a recovery does, or would do.
 #[derive(Clone, Debug)]
@@ -74,12 +74,14 @@ impl Service {
             },
             None => Ending::of_nothing(&partition),
         };
-        let consumers = self.affected_consumers(&catalog, &partition, best.as_ref()).await;
-        let is_it = |topic, number| (topic, number) == (partition.topic, partition.number);
-        let end_of = |topic, number| is_it(topic, number).then_some(ending.tail);
-        let set_back = consumers.as_deref().map(|consumers| consumers.clone().cut(end_of));
+        let consumers = self.affected_consumers(&catalog, (&partition, ending.tail), best.as_ref()).await;
+        let set_back = consumers.as_ref().map(|consumers| {
+            let (topic, partition) = (partition.topic, partition.number);
+            let rewound = consumers.rewound.iter().cloned();
+            Vec::from_iter(rewound.map(|(group, was)| SetBack { group, topic, partition, was }))
+        });
         let may_tear = ending.stable.is_some()
-            || consumers.is_some_and(|consumers| !consumers.transactions.is_empty())
+            || consumers.is_some_and(|consumers| consumers.has_transactions)
             || (partition.kind() != TopicKind::Keys && self.hosts_transactions(&catalog));
         let survivor = best.as_ref().map(|best| best.end.replica.node());
         let node =
@@ -206,17 +208,35 @@ impl Service {
     async fn affected_consumers(
         &self,
         catalog: &Catalog,
-        partition: &CatalogPartition,
+        cut: (&CatalogPartition, Offset),
         best: Option<&Survivor>,
-    ) -> Option<Arc<Consumers>> {
-        let state_at = |end: &LogEnd| Machine::restore(&end.base.state).ok()?.view().consumers().cloned();
-        match (partition.kind(), catalog.internal_group(TopicKind::Consumers)) {
-            (TopicKind::Records, Some(group)) => {
-                state_at(&self.log_end(self.router.leader_node(group)?, group).await??)
+    ) -> Option<ConsumersSummary> {
+        match (cut.0.kind(), catalog.internal_group(TopicKind::Consumers), best) {
+            (TopicKind::Records, Some(group), _) => {
+                let end = self.log_end(self.router.leader_node(group)?, group).await??;
+                self.consumers_at(group, &end, cut).await
             }
-            (TopicKind::Consumers, _) => Some(best.and_then(|best| state_at(&best.end)).unwrap_or_default()),
-            _ => Some(Arc::default()),
+            (TopicKind::Consumers, _, Some(best)) => {
+                // A large state in leftover files is loaded only by the recovery itself.
+                let unknown = ConsumersSummary { has_transactions: !best.end.base.has_state(), ..Default::default() };
+                Some(self.consumers_at(best.group, &best.end, cut).await.unwrap_or(unknown))
+            }
+            _ => Some(ConsumersSummary::default()),
         }
+    }
+
+    /// The same according to the replica of `group` that has reported `end`.
+    async fn consumers_at(
+        &self,
+        group: GroupId,
+        end: &LogEnd,
+        (partition, tail): (&CatalogPartition, Offset),
+    ) -> Option<ConsumersSummary> {
+        if !end.base.has_state() {
+            return self.consumers_summary_at(end.replica.node(), group, (partition.group, tail)).await;
+        }
+        let view = Machine::restore(&end.base.state).ok()?.view();
+        Some(ConsumersSummary::of(view.consumers()?, Some(((partition.topic, partition.number), tail))))
     }
 
     /// Whether transactions have written to a replica on this node. The coordinator's state may be lost.

@@ -7,8 +7,13 @@ use super::read::MOVES_MAX;
 use super::{Cause, Service, ServiceError};
 use crate::common::access::Operation;
 use crate::common::ids::{Digest, GroupId, LogIndex, Offset};
+use crate::common::telemetry::chain;
 use crate::group::quarantine::DivergenceMarker;
-use crate::storage::segments::{SegmentsError, ToVerify, Walk, WalkSum};
+use crate::state::catalog::TopicKind;
+use crate::state::stepped::SteppedSnapshot;
+use crate::state::MachineView;
+use crate::storage::segments::{SegmentsError, SnapshotCheck, ToVerify, Walk, WalkSum};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +27,9 @@ const BYTES_PER_SECOND: u64 = 64 << 20;
 
 /// How long a replica that has nothing there yet is waited for.
 const LAG_MAX: Duration = Duration::from_secs(3);
+
+/// So many verifications of snapshot files may be under way.
+const SNAPSHOT_CHECKS_MAX: usize = 64;
 
 /// What of a log shall be verified.
 #[derive(Clone, Copy, Debug)]
@@ -62,8 +70,25 @@ pub struct VerifyDamage {
     pub next_start: Option<LogIndex>,
 }
 
-/// The earliest time for reading the next range. The lock is held during a read.
-pub(super) type VerifyPace = Arc<Mutex<Option<Instant>>>;
+/// The outcome of verifying a range of a snapshot file.
+#[derive(Debug, Default)]
+pub(crate) struct VerifiedRange {
+    pub bytes: u64,
+    /// The base index and the position of the next range, if there is one.
+    pub next: Option<(LogIndex, u64)>,
+    pub damage: Option<String>,
+}
+
+/// The lock is held during a read.
+pub(super) type VerifyPace = Arc<Mutex<Pace>>;
+
+#[derive(Default)]
+pub(super) struct Pace {
+    /// The earliest time for reading the next range.
+    next_turn: Option<Instant>,
+    /// Where clients were told to continue in snapshot files. Any other position would look like damage.
+    continuations: VecDeque<(GroupId, LogIndex, u64)>,
+}
 
 impl Service {
     /// Verifies a range of a log on this node's disk.
@@ -88,15 +113,83 @@ impl Service {
         if !(kept.start..kept.end).contains(&request.after.next()) || walk.is_done() {
             return Ok(VerifyAnswer { kept, first, start, needed_index, sum: walk.sum(), bytes: 0, damage: None });
         }
-        let mut next_turn = self.verify_pace.lock().await;
-        if let Some(at) = *next_turn {
+        let mut pace = self.verify_pace.lock().await;
+        if let Some(at) = pace.next_turn {
             sleep_until(at).await;
         }
         let walked = self.walked(group, &mut walk).await;
         let pause = Duration::from_micros(walk.bytes() * 1_000_000 / BYTES_PER_SECOND);
-        *next_turn = Some(Instant::now() + pause);
+        pace.next_turn = Some(Instant::now() + pause);
         let (kept, damage) = walked?;
         Ok(VerifyAnswer { kept, first, start, needed_index, sum: walk.sum(), bytes: walk.bytes(), damage })
+    }
+
+    /// The Raft group of a partition, of an internal topic, or of the catalog if `topic` is empty.
+    pub(crate) async fn group_to_verify(&self, topic: &str, partition: u32) -> Result<GroupId, ServiceError> {
+        match self.internal_partition(TopicKind::of(topic)).filter(|it| it.kind() != TopicKind::Records) {
+            _ if topic.is_empty() => Ok(GroupId::CATALOG),
+            Some(internal) if partition == 0 => Ok(internal.group),
+            _ => Ok(self.target_in_cluster(Operation::Describe, topic, partition).await?.group()),
+        }
+    }
+
+    /// The internal topics whose replicas on this node have a large state.
+    pub(crate) fn large_states(&self) -> Vec<String> {
+        let is_large = |machine: &MachineView| match machine {
+            MachineView::Keys(keys) => SteppedSnapshot::is_large(&**keys),
+            MachineView::Consumers(consumers) => SteppedSnapshot::is_large(&**consumers),
+            MachineView::Partition(_) | MachineView::Catalog(_) => false,
+        };
+        let internal = [TopicKind::Keys, TopicKind::Consumers].into_iter().filter_map(|it| self.internal_partition(it));
+        let large =
+            internal.filter(|it| self.router.driver().look(it.group, |view| is_large(&view.machine)) == Some(true));
+        large.map(|partition| partition.topic_name.to_string()).collect()
+    }
+
+    /// Verifies the checksums in a range of a snapshot file. Position zero begins with the replica's current file.
+    ///
+    /// # Errors
+    /// As [`Service::verify`].
+    pub(crate) async fn verify_snapshot(
+        &self,
+        group: GroupId,
+        (index, position): (LogIndex, u64),
+    ) -> Result<VerifiedRange, ServiceError> {
+        self.permit_cluster(Operation::Describe)?;
+        let (driver, mut pace) = (self.router.driver(), self.verify_pace.lock().await);
+        if position > 0 && !pace.continuations.contains(&(group, index, position)) {
+            return Err(Cause::Invalid(
+                "the verification of a snapshot file cannot continue there; start again".to_owned(),
+            )
+            .into());
+        }
+        if let Some(at) = pace.next_turn {
+            sleep_until(at).await;
+        }
+        let failed = |source| Cause::Command { what: "verifying".to_owned(), source };
+        let damaged = |reason| VerifiedRange { damage: Some(reason), ..VerifiedRange::default() };
+        let base = match driver.oldest_base(group).await.map_err(failed)? {
+            Ok(base) if !base.has_state() && (position == 0 || base.index == index) => base,
+            // The file has just been replaced, or there is none. Verifying the log reports a damaged header.
+            _ => return Ok(VerifiedRange::default()),
+        };
+        let range = match driver.snapshot_range(group, base.index, position).await.map_err(failed)? {
+            Ok(Some(range)) => range,
+            Ok(None) => return Ok(VerifiedRange::default()),
+            Err(SegmentsError::Removed { file }) => return Ok(damaged(format!("{} is missing", file.display()))),
+            Err(error) => return Ok(damaged(chain(&error))),
+        };
+        let bytes = range.len() as u64;
+        pace.next_turn = Some(Instant::now() + Duration::from_micros(bytes * 1_000_000 / BYTES_PER_SECOND));
+        let next = (!SnapshotCheck::is_last(&range)).then_some((base.index, position + bytes));
+        if let Some((index, position)) = next {
+            pace.continuations.push_front((group, index, position));
+            pace.continuations.truncate(SNAPSHOT_CHECKS_MAX);
+        }
+        match (position == 0).then(|| SnapshotCheck::new(&base).feed(range)) {
+            Some(Err(what)) => Ok(damaged(what.to_owned())),
+            _ => Ok(VerifiedRange { bytes, next, damage: None }),
+        }
     }
 
     /// Why this node's replica of a group is fenced, if its state differs from that of others.

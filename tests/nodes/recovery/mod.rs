@@ -3,6 +3,7 @@
 mod backups;
 mod directories;
 mod histories;
+pub mod large;
 mod lost;
 mod released;
 

@@ -1,6 +1,7 @@
 //! A restore keeps transactions whole. A recovery aborts the open ones, and reports that others may be torn.
 
 use super::{open, read, send};
+use crate::recovery::large::enlarge_consumers;
 use crate::recovery::{alone, done, found_and_start, replicas_agree, run};
 use crate::support::{expect, json_lines, printed, wait_for, Cluster};
 use balsa::client::{Client, GroupPosition, Reason, Subscription, SubscriptionOptions};
@@ -101,7 +102,10 @@ async fn each_backup_of_a_busy_bank_restores_whole_transfers_and_the_requests_th
     };
     let (mut backups, bank) = (vec![([0; TELLERS], back_up())], Arc::new(Bank::default()));
     let tellers = Vec::from_iter((0..TELLERS).map(|teller| tokio::spawn(bank.clone().serve(old.client(), teller))));
-    for _ in 0..3 {
+    for number in 0..3 {
+        if number == 2 {
+            enlarge_consumers(&old).await;
+        }
         let acknowledged = bank.after_more_transfers();
         std::thread::scope(|scope| {
             scope.spawn(|| run(&old, "topic compact balances"));

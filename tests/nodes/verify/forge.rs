@@ -4,9 +4,13 @@
 
 use crate::support::journal_dir;
 use balsa::batch::{chain_next, digest, unstamp, HEADER_LEN};
+use balsa::group::machine::StateMachine;
+use balsa::group::snapshot_file;
 use balsa::ids::{Digest, GroupId, LogIndex, Offset, Term};
+use balsa::state::Machine;
 use balsa::storage::disk::real::RealDisk;
 use balsa::storage::journal::{GroupWrite, Journal, JournalOptions};
+use balsa::storage::segments::SegmentSource;
 use std::fs;
 use std::ops::Range;
 use std::path::Path;
@@ -31,6 +35,17 @@ pub async fn forge_state(data_dir: &Path, group: u64, alter: impl FnOnce(&mut Ve
     alter(&mut state);
     base.state = state.into();
     journal.write_group_commit(vec![GroupWrite::of_base(group, base)]).await.expect("the forged base");
+}
+
+/// The same for a large state, which continues from this snapshot file.
+pub async fn forge_snapshot(path: &Path, group: u64, alter: impl FnOnce(&mut Vec<u8>)) {
+    let (disk, segment) = (RealDisk::new().expect("a disk"), path.with_extension("seg"));
+    let base = SegmentSource::open(&disk, &segment, GroupId(group)).await.expect("its segment").base;
+    let machine: Machine = snapshot_file::load(&disk, &segment, &base).await.expect("it is intact");
+    let mut state = Vec::from_iter(machine.chunks()).concat();
+    alter(&mut state);
+    let forged = Machine::restore(&state.into()).expect("it is still a state");
+    snapshot_file::write(&disk, path, &base, &forged).await.expect("the forged snapshot");
 }
 
 /// A segment's bytes, and where its frames lie.

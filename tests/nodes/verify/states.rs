@@ -1,6 +1,7 @@
 //! Replicas whose logs are equal and whose states are not: each is named, fenced and made anew while clients go on.
 
-use super::forge::{base_index, forge_state};
+use super::forge::{base_index, forge_snapshot, forge_state};
+use crate::support::large_keys::wait_for_snapshots;
 use crate::support::numbers::Numbers;
 use crate::support::{balsa_with, expect, http, json_lines, noise, said, wait_for, wait_until, Cluster, Node};
 use balsa::common::wire::etcd::etcdserverpb::{kv_client::KvClient, RangeRequest};
@@ -182,21 +183,26 @@ async fn with_balance(name: &str) -> Cluster {
     let cluster = Cluster::start_with(name, 3, SETTINGS).await;
     let keys = cluster.client().keys();
     keys.put("balance", "100 cents", 0).await.expect("put");
-    // So much that the value is in the base, and that the state is hashed aside.
+    // So much that the value is in a snapshot file, and that the state is hashed aside.
     for number in 0..12 {
         keys.put(format!("ballast {number}"), noise(number, 500_000), 0).await.expect("put");
     }
-    wait_until("a base", || async { base_index(&cluster.nodes[1].dir, FIRST).await.filter(|index| *index > 1) }).await;
+    let snapshot = wait_for_snapshots(&cluster.nodes[1]).pop_first().expect("there is one");
+    let first: u64 = snapshot.file_stem().and_then(|name| name.to_str()?.parse().ok()).expect("an index");
+    let dir = &cluster.nodes[1].dir;
+    wait_until("a base", || async { base_index(dir, FIRST).await.filter(|index| index + 1 >= first) }).await;
     cluster
 }
 
 async fn forge_balance(node: &mut Node) {
     node.stop();
-    forge_state(&node.dir, FIRST, |state| {
-        let at = state.windows(9).position(|bytes| bytes == b"100 cents").expect("the value is in the base");
-        state[at] = b'9';
-    })
-    .await;
+    for snapshot in wait_for_snapshots(node) {
+        forge_snapshot(&snapshot, FIRST, |state| {
+            let at = state.windows(9).position(|bytes| bytes == b"100 cents").expect("the value is in the snapshot");
+            state[at] = b'9';
+        })
+        .await;
+    }
     node.start();
 }
 

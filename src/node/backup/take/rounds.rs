@@ -11,13 +11,13 @@ use crate::group::machine::StateMachine;
 use crate::node::backup::intact::is_complete_at;
 use crate::node::backup::{List, ListedLog};
 use crate::node::recovery::RecoveryError;
+use crate::server::ConsumersSummary;
 use crate::state::catalog::{Catalog, CatalogPartition, TopicKind};
-use crate::state::consumers::{Consumers, TopicPartition};
+use crate::state::consumers::TopicPartition;
 use crate::state::Machine;
 use crate::storage::journal::base::Base;
 use futures::{FutureExt, StreamExt};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 /// Partitions whose ends are requested side by side.
 const ASKED_AT_ONCE: usize = 32;
@@ -25,13 +25,17 @@ const ASKED_AT_ONCE: usize = 32;
 /// The last entry of each partition before `:consumers` was copied.
 pub(super) type Settled = BTreeMap<GroupId, LogIndex>;
 
-pub(super) fn has_transactional_ids(catalog: &Catalog, states: &States) -> bool {
-    let state = catalog.internal_group(TopicKind::Consumers).and_then(|group| states.get(&group));
-    state.and_then(|(_, base)| consumers_in(base)).is_some_and(|consumers| !consumers.transactions.is_empty())
-}
-
-fn consumers_in(base: &Base) -> Option<Arc<Consumers>> {
-    Machine::restore(&base.state).ok()?.view().consumers().cloned()
+impl Source<'_> {
+    /// The summary of `:consumers` at `base`, which has just been fetched. For a large state, a replica reports the current one.
+    pub(super) async fn summary(&mut self, base: &Base) -> Result<ConsumersSummary, RecoveryError> {
+        let summary = if base.has_state() {
+            let view = Machine::restore(&base.state).map_err(|what| self.senseless(what))?.view();
+            view.consumers().map(|consumers| ConsumersSummary::of(consumers, None))
+        } else {
+            ConsumersSummary::decode(self.piece(LogPiece::Consumers { cut: None }).await?)
+        };
+        summary.ok_or_else(|| self.senseless("its consumer groups cannot be decoded"))
+    }
 }
 
 impl Taking<'_> {
@@ -95,15 +99,10 @@ impl Taking<'_> {
 
     /// The partitions with committed offsets, in the backup or now: a consumer's first commit may have followed the copy.
     async fn consumed(&self, catalog: &Catalog, states: &States) -> Result<BTreeSet<TopicPartition>, RecoveryError> {
-        let mut consumed = BTreeSet::new();
-        let Some(group) = catalog.internal_group(TopicKind::Consumers) else { return Ok(consumed) };
-        let (name, copied) = &states[&group];
-        let mut source = Source { client: self.client, group, name: name.clone(), at: None };
-        let newest = source.base(LogPiece::Newest).await?;
-        for consumers in [copied, &newest].into_iter().filter_map(consumers_in) {
-            consumed.extend(consumers.groups().flat_map(|(_, it)| it.offsets()).map(|(partition, _)| *partition));
-        }
-        Ok(consumed)
+        let Some(group) = catalog.internal_group(TopicKind::Consumers) else { return Ok(BTreeSet::new()) };
+        let mut source = Source { client: self.client, group, name: states[&group].0.clone(), at: None };
+        let newest = source.base(LogPiece::State).await?;
+        Ok(&source.summary(&newest).await?.consumed | &self.consumers.consumed)
     }
 
     /// Makes the next round continue this one's files. Where those continue the previous backup, it stays the reference, so

@@ -227,6 +227,8 @@ async fn copies_are_spread_over_the_followers_that_are_up_and_come_from_the_lead
     let sources = |up: &[u32]| {
         let up = up.iter().map(|node| (NodeId(*node), node.to_string())).collect();
         let taking = Taking {
+            large: BTreeMap::new(),
+            consumers: Default::default(),
             client: &client,
             copier: &copier,
             dir: PathBuf::new(),

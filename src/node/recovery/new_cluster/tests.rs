@@ -152,7 +152,16 @@ fn catalog_alone(logs: &Logs, index: u64) -> SurvivingData {
     let base = logs.catalog.base(index).clone();
     let catalog = Catalog::clone(Machine::restore(&base.state).unwrap().view().catalog().unwrap());
     let (states, logs, head) = ([(GroupId::CATALOG, base)].into(), BTreeMap::new(), String::new());
-    SurvivingData { catalog, states, logs, damage: BTreeMap::new(), head, time: NOW, gives_up: false }
+    SurvivingData {
+        catalog,
+        states,
+        large_states: BTreeMap::new(),
+        logs,
+        damage: BTreeMap::new(),
+        head,
+        time: NOW,
+        gives_up: false,
+    }
 }
 
 #[tokio::test]

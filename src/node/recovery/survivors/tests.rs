@@ -7,6 +7,7 @@ use crate::group::quarantine::{DivergenceKind, DivergenceMarker, Quarantine};
 use crate::node::recovery::copy::Layout;
 use crate::node::tests::stored::{copier, genesis, one_record, segment, write_dir, Held, Log, Logs, KEYS, TERM};
 use crate::state::catalog::RecoveryCommand;
+use crate::state::consumers::ConsumersCommand;
 use crate::storage::disk::sim::{Fault, FaultEffect, OperationKind, SimDisk};
 use crate::storage::journal::{GroupWrite, JournalIdentity, JournalOptions};
 use raft::eraftpb::{Entry, HardState};
@@ -81,6 +82,7 @@ async fn every_directory_is_given_up_and_those_are_named_that_can_not_be() {
         surviving_data: SurvivingData {
             catalog,
             states,
+            large_states: BTreeMap::new(),
             logs,
             damage: BTreeMap::new(),
             head,
@@ -184,6 +186,46 @@ async fn directories_that_have_committed_different_entries_are_refused_together_
             }
             assert_eq!(ends(&disk, &["/1"]).await[0].1, 3);
         }
+    }
+}
+
+/// Large consumer groups, with an entry at each of these seconds from entry 5 on.
+fn large_consumers(seconds: &[u64]) -> Log {
+    let mut log = Logs::default().consumers;
+    seconds.iter().for_each(|second| log.add(*second, ConsumersCommand::RaiseLimit.encode()));
+    assert!(!log.base(5).has_state());
+    log
+}
+
+#[tokio::test]
+async fn a_fork_of_a_large_state_is_noticed_wherever_the_bases_are() {
+    let (logs, longer) = (Logs::default(), large_consumers(&[5, 6, 8, 9]));
+    for (shorter, is_fork) in [(large_consumers(&[5, 7, 8]), true), (large_consumers(&[5, 6, 8]), false)] {
+        for (one, other) in (4..=7).flat_map(|one| (4..=8).map(move |other| (one, other))) {
+            let disk = SimDisk::new();
+            logs.write_node(&disk, 1, &[Held { based: one, ..shorter.in_journal() }]).await;
+            logs.write_node(&disk, 2, &[Held { based: other, ..longer.in_journal() }]).await;
+            match plan(&disk, &["/1", "/2"]).await {
+                Ok(_) => assert!(!is_fork, "bases {one} and {other}"),
+                Err(error) => assert!(is_fork && error.to_string().contains("different entries"), "{error}"),
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn leftover_files_of_a_large_state_count_only_with_a_snapshot() {
+    let (logs, left) = (Logs::default(), large_consumers(&Vec::from_iter(5..255)));
+    for has_snapshot in [true, false] {
+        let (disk, dir) = (SimDisk::new(), format!("/1/groups/{}", left.group));
+        logs.write_node(&disk, 1, &[]).await;
+        assert!(left.write(&disk, (Layout::Replicas, dir.clone().into()), (4, left.last())).await.len() > 1);
+        assert!(has_snapshot || disk.lose_file(&segment(&disk, &dir, 5)));
+        let found = plan(&disk, &["/1"]).await.unwrap().surviving_data;
+        assert_eq!(found.states.contains_key(&left.group), has_snapshot, "the report names the loss");
+        let (end, machine) = found.state_of(&disk, found.catalog.partition(left.group).unwrap()).await.unwrap();
+        assert_eq!(machine.view().consumers().unwrap().group("billing").is_some(), has_snapshot);
+        assert_eq!(end.chain == left.base(left.last()).chain, has_snapshot);
     }
 }
 

@@ -1,0 +1,147 @@
+//! Keys and consumer groups that are stored in snapshot files are backed up, restored, recovered and verified.
+
+use super::{alone, append, done, files_below, found, found_and_start, run};
+use crate::support::large_keys::{check, put, wait_for_snapshots, KEYS};
+use crate::support::{expect, json_lines, printed, wait_for, Cluster};
+use balsa::client::GroupPosition;
+use balsa::common::wire::{cluster_client::ClusterClient, CopyLogRequest};
+use balsa::ids::Offset;
+use futures::future::try_join_all;
+use serde_json::Value;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+fn flip(path: &Path) {
+    let mut content = fs::read(path).expect("it is read");
+    let middle = content.len() / 2;
+    content[middle] ^= 1;
+    fs::write(path, content).expect("it is written");
+}
+
+fn snapshots_in(folder: &Path) -> Vec<PathBuf> {
+    files_below(folder).into_iter().filter(|path| path.to_string_lossy().ends_with(".snap.seg")).collect()
+}
+
+/// Commits offsets in a new topic until `:consumers` is large.
+pub async fn enlarge_consumers(cluster: &Cluster) {
+    done(cluster, &format!("topic create filler --partitions 64 --replication {}", cluster.nodes.len()));
+    let position = |partition| GroupPosition { topic: "filler".into(), partition, offset: Offset::ZERO };
+    let (client, positions) = (cluster.client(), Vec::from_iter((0..64).map(position)));
+    for names in Vec::from_iter((0..1_800).map(|number| format!("{number:0240}"))).chunks(60) {
+        try_join_all(names.iter().map(|name| client.set_positions(name, &positions))).await.expect("they fit");
+    }
+    wait_for("a large state", || printed(&run(cluster, "verify")).contains(":consumers").then_some(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backups_share_a_snapshot_restore_all_keys_and_name_a_damaged_or_missing_one() {
+    let old = Cluster::start("large-backup", 1).await;
+    let path = old.scratch.0.join("backups");
+    let folder = path.display().to_string();
+    done(&old, "kv put colour red");
+    done(&old, &format!("backup {folder}"));
+    put(&old, 0..KEYS, 0).await;
+    let live = wait_for_snapshots(&old.nodes[0]).pop_first().expect("there is one");
+    // The first of these may still continue the log of the small state.
+    done(&old, &format!("backup {folder}"));
+    done(&old, &format!("backup {folder}"));
+    let before = files_below(&path);
+    done(&old, "kv put colour green");
+    done(&old, &format!("backup {folder}"));
+    let added = files_below(&path).into_iter().filter(|file| !before.contains(file));
+    assert!(added.map(|file| fs::metadata(file).expect("it exists").len()).sum::<u64>() < 100_000);
+
+    // This is the request of 0.3.0, which would take the base for the keys.
+    let group = live.parent().and_then(|dir| dir.file_name()?.to_str()?.parse().ok()).expect("a Raft group");
+    let mut raw = ClusterClient::connect(format!("http://{}", old.nodes[0].client)).await.expect("it serves");
+    let refusal = raw.copy_log(CopyLogRequest { group, ..Default::default() }).await.expect_err("it is refused");
+    assert!(refusal.message().contains("too large for this version"), "{refusal}");
+
+    let snapshot = snapshots_in(&path).pop().expect("the backup has one");
+    let (name, mut new) = (snapshot.display().to_string(), Cluster::laid_out("large-restored", 1));
+    flip(&snapshot);
+    expect(&alone(&format!("inspect segment {name}")), 7, &[&name]);
+    for is_deleted in [false, true] {
+        if is_deleted {
+            fs::remove_file(&snapshot).expect("it is deleted");
+        }
+        expect(&alone(&format!("backup verify {folder}")), 7, &[]);
+        expect(&found(&format!("restore {folder}"), &mut new), 7, &[&name]);
+    }
+    let forced = printed(&alone(&format!("restore {folder} --force --dir {folder}-forced")));
+    assert!(forced.contains("ends at its last known change") && forced.contains(&name), "{forced}");
+
+    // The next backup is complete again, and pruning keeps its snapshot.
+    wait_for("the damaged backups to be pruned", || {
+        done(&old, &format!("backup {folder} --keep 1s"));
+        alone(&format!("backup verify {folder}")).status.success().then_some(())
+    });
+    found_and_start(&format!("restore {folder}"), &mut new).await;
+    check(&new, 0, KEYS, 0).await;
+    assert_eq!(done(&new, "kv get colour").trim(), "green");
+
+    assert!(done(&new, "verify").contains(":keys/0: intact"));
+    wait_for_snapshots(&new.nodes[0]).iter().for_each(|file| flip(file));
+    expect(&run(&new, "verify :keys"), 7, &[".snap is damaged"]);
+    new.nobody_panicked();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_is_recovered_with_all_keys_and_never_with_none_because_of_a_damaged_snapshot() {
+    let mut old = Cluster::start("large-lost", 1).await;
+    put(&old, 0..KEYS, 0).await;
+    wait_for_snapshots(&old.nodes[0]);
+    done(&old, "kv put colour green");
+    old.nodes[0].kill();
+    let mut new = Cluster::laid_out("large-recovered", 1);
+    found_and_start(&format!("recover apply {} --force", old.nodes[0].dir.display()), &mut new).await;
+    check(&new, 0, KEYS, 0).await;
+    assert_eq!(done(&new, "kv get colour").trim(), "green");
+
+    // This directory has no older log from which the keys could be rebuilt.
+    new.nodes[0].kill();
+    let (data, snapshot) = (new.nodes[0].dir.display(), wait_for_snapshots(&new.nodes[0]).pop_first().expect("one"));
+    let is_refused = |words: &str| {
+        let verified = alone(&format!("verify --dir {data}"));
+        expect(&verified, 7, &[]);
+        assert!(printed(&verified).contains(words), "{}", printed(&verified));
+        expect(&alone(&format!("recover plan {data}")), 7, &[words, ".omitted"]);
+    };
+    flip(&snapshot);
+    is_refused(&snapshot.display().to_string());
+    fs::remove_file(&snapshot).expect("it is deleted");
+    is_refused("is missing");
+    let dir = snapshot.parent().expect("a directory");
+    fs::rename(dir, dir.with_extension("omitted")).expect("it is renamed");
+    assert!(printed(&alone(&format!("recover plan {data}"))).contains("no key is left"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_consumer_groups_are_recovered_in_a_running_cluster_and_rewound_through_any_node() {
+    let mut cluster = Cluster::start("large-partition", 5).await;
+    done(&cluster, "topic create orders --replication 1");
+    enlarge_consumers(&cluster).await;
+    let hosts: Vec<u64> = wait_for("the replicas", || {
+        let status = json_lines(&run(&cluster, "status -o json")).pop()?;
+        let consumers = status["partitions"].as_array()?.iter().find(|it| it["topic"] == ":consumers")?;
+        consumers["replicas"].as_array().filter(|nodes| nodes.len() == 3)?.iter().map(Value::as_u64).collect()
+    });
+    done(&cluster, &format!("partition move orders --to {}", hosts[0]));
+    cluster.wait_until_up().await;
+    append(&cluster, "orders", 0..10);
+    done(&cluster, "read orders --as billing");
+    done(&cluster, "verify"); // it waits until the survivor has that commit
+    hosts[..2].iter().for_each(|node| cluster.nodes[*node as usize - 1].kill());
+    let succeeds = |line: String| wait_for(&line, || Some(run(&cluster, &line)).filter(|it| it.status.success()));
+    for node in &hosts[..2] {
+        succeeds(format!("node replace {node} --force"));
+    }
+    succeeds("partition recover :consumers --force".to_owned());
+    for node in cluster.nodes.iter().filter(|node| !hosts[..2].contains(&node.id.into())) {
+        let plan = || printed(&run(&cluster, &format!("partition recover orders --servers {}", node.client)));
+        wait_for("the plan to name the consumer group", || plan().contains("\"billing\" had read to").then_some(()));
+    }
+    let first = cluster.client().consumer_group(&"0".repeat(240)).await.expect("a response");
+    assert_eq!(first.expect("it is kept").positions.len(), 64);
+    cluster.nobody_panicked();
+}
