@@ -131,15 +131,20 @@ impl PartitionLag {
     }
 }
 
-async fn places(client: &Client, group: &ConsumerGroup) -> Vec<PartitionLag> {
+/// The ends of the partitions that have been asked for. Many groups may read the same ones.
+type KnownEnds = BTreeMap<(String, u32), Option<Tail>>;
+
+async fn places(client: &Client, group: &ConsumerGroup, known: &mut KnownEnds) -> Vec<PartitionLag> {
     let read = group.members.iter().flat_map(|member| &member.partitions);
     let mut places: BTreeMap<(&String, u32), Option<Offset>> =
         read.map(|(topic, partition)| ((topic, *partition), None)).collect();
     places.extend(group.positions.iter().map(|one| ((&one.topic, one.partition), Some(one.offset))));
-    let ends = places.keys().map(|(topic, partition)| client.tail(topic, *partition, false));
-    let ends = join_all(ends).await.into_iter().map(Result::ok);
-    let found = places.into_iter().zip(ends).map(|(((topic, partition), position), ends)| {
-        let topic = String::clone(topic);
+    let all = places.keys().map(|(topic, partition)| (String::clone(topic), *partition));
+    let unknown = Vec::from_iter(all.filter(|place| !known.contains_key(place)));
+    let ends = join_all(unknown.iter().map(|(topic, partition)| client.tail(topic, *partition, false))).await;
+    known.extend(unknown.into_iter().zip(ends.into_iter().map(Result::ok)));
+    let found = places.into_iter().map(|((topic, partition), position)| {
+        let (topic, ends) = (topic.clone(), known[&(topic.clone(), partition)].clone());
         PartitionLag { topic, partition, position, ends }
     });
     found.collect()
@@ -152,8 +157,9 @@ async fn list(common: &Common, client: &Client) -> Result<(), Failure> {
         return Ok(());
     }
     let (mut table, mut lines) = (Table::new(&["GROUP", "STATE", "MEMBERS", "PARTITIONS", "BEHIND"]), Vec::new());
+    let mut known = KnownEnds::new();
     for group @ ConsumerGroup { name, state, .. } in &groups {
-        let places = places(client, group).await;
+        let places = places(client, group, &mut known).await;
         let lag: Option<u64> = places.iter().map(PartitionLag::behind).sum();
         let (members, partitions) = (group.members.len(), places.len());
         table.row(&[name, state, &members, &partitions, &cell(lag, "?")]);
@@ -166,7 +172,8 @@ async fn describe(common: &Common, client: &Client, name: &str) -> Result<(), Fa
     let group = existing(client, name).await?;
     let mut table = Table::new(&["TOPIC", "PARTITION", "POSITION", "TAIL", "BEHIND", "CLIENT", "HOST"]);
     let mut positions = Vec::new();
-    for place @ PartitionLag { topic, partition, position, ends } in &places(client, &group).await {
+    let places = places(client, &group, &mut KnownEnds::new()).await;
+    for place @ PartitionLag { topic, partition, position, ends } in &places {
         let reader = group.members.iter().find(|member| member.partitions.contains(&(topic.clone(), *partition)));
         let (client, host) = reader.map_or(("-", "-"), |member| (member.client.as_str(), member.host.as_str()));
         let (position, tail, behind) = (position.map(|at| at.0), ends.as_ref().map(|ends| ends.tail.0), place.behind());
