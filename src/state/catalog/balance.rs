@@ -222,12 +222,20 @@ impl<'a> Balance<'a> {
         best.map(|(node, _)| *node)
     }
 
+    /// A node that awaits its replacement is no reason to shrink: of three replicas, only one would remain.
+    fn internal_replication(&self, partition: &CatalogPartition) -> usize {
+        let (kind, level) = (partition.kind(), self.catalog.level());
+        let lost = self.catalog.nodes().filter(|node| node.mark == NodeMark::Lost).map(|node| node.id);
+        let once_replaced = kind.replication(level, open_nodes(self.catalog).chain(lost)) as usize;
+        partition.nodes().len().clamp(kind.replication(level, open_nodes(self.catalog)) as usize, once_replaced)
+    }
+
     /// The change that a partition can't do without. Where it is on its way already that counts: a node that was to have
     /// a replica may leave as well.
     fn needed(&mut self, partition: &CatalogPartition) -> Option<CatalogCommand> {
         let wanted = match partition.kind() {
             TopicKind::Records => self.catalog.topic_by_id(partition.topic)?.replication as usize,
-            kind => kind.replication(self.catalog.level(), open_nodes(self.catalog)) as usize,
+            _ => self.internal_replication(partition),
         };
         let present = partition.nodes();
         let stays = |node: &NodeId| {

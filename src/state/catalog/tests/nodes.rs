@@ -484,3 +484,23 @@ fn a_snapshot_that_records_the_newer_of_two_passwords_is_of_level_4() {
     let snapshot = Bytes::from_static(&[crate::state::access::KIND_WITH_ORDER]);
     assert_eq!(CatalogMachine::level_of_snapshot(&snapshot), Level(4));
 }
+
+#[test]
+fn internal_topics_keep_their_replicas_while_a_node_awaits_its_replacement() {
+    for (kind, nodes) in [(TopicKind::Keys, 3), (TopicKind::Consumers, 3), (TopicKind::Keys, 5)] {
+        let mut story = Story::of_level_3(nodes);
+        story.done(CatalogCommand::CreateInternalTopic {
+            topic: topic_id(9),
+            kind,
+            replication: nodes,
+            is_counted: true,
+        });
+        story.done(mark(nodes, NodeMark::Lost));
+        let up = (1..nodes).map(NodeId).collect();
+        assert_eq!(
+            crate::state::catalog::balance::needed_changes(story.machine.catalog(), &up),
+            [],
+            "{kind:?} on {nodes}"
+        );
+    }
+}
