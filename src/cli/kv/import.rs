@@ -86,11 +86,17 @@ pub(super) async fn run(common: &Common, target: &Keys, args: ImportArgs) -> Res
     let mut import = Import { source, target, replaces: args.replace, leased, first_differing, summary };
     let prefix = Bytes::from(args.prefix.unwrap_or_default());
     import.copy_pages(prefix.clone()).await?;
+    let permanent = import.summary.keys - import.leased.values().map(|keys| keys.len() as u64).sum::<u64>();
     import.copy_leases().await?;
 
     let summary = &import.summary;
+    let found = target.read(&KeyRange::prefix(prefix), None, Some(1)).await?;
+    if found.count < permanent {
+        let what = format!("keys were deleted during the import: Balsa has {} of {permanent}", found.count);
+        return Err(Failure::precondition(what).advised("repeat the import"));
+    }
     common.print(json!(summary), &summary.text())?;
-    let revision = target.read(&KeyRange::prefix(prefix), None, Some(1)).await?.revision;
+    let revision = found.revision;
     if revision < summary.revision {
         eprintln!(
             "note: Balsa's revision, {revision}, is below etcd's; for fencing tokens see docs/moving.md#from-etcd"
