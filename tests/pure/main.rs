@@ -16,6 +16,9 @@ mod tidy;
 #[path = "../../simulation/coverage.rs"]
 mod coverage;
 #[allow(dead_code)]
+#[path = "../../simulation/deadline.rs"]
+mod deadline;
+#[allow(dead_code)]
 #[path = "../../simulation/faults.rs"]
 mod faults;
 #[allow(dead_code)]

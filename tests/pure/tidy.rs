@@ -49,6 +49,8 @@ const NOT_PURE: &[&str] = &[
     "src/group/jobs.rs",
     "src/group/leftover.rs",
     "src/group/repair.rs",
+    "src/group/snapshot_file.rs",
+    "src/group/transfer.rs",
 ];
 
 const FORBIDDEN_IN_PURE: &[&str] = &[
@@ -266,7 +268,8 @@ const BECAME_ONE: &[(&str, &[&str], &str)] = &[
 fn what_became_one_stays_one() {
     let mut wrong = Vec::new();
     for (below, gone, instead) in BECAME_ONE {
-        for (name, text) in sources_below(below).into_iter().filter(|(name, _)| !name.starts_with(instead)) {
+        let is_bound = |name: &str| !name.starts_with(instead) && !name.contains("/tests/"); // a test may run a relay
+        for (name, text) in sources_below(below).into_iter().filter(|(name, _)| is_bound(name)) {
             let again = gone.iter().filter(|what| code(&text).contains(**what));
             wrong.extend(again.map(|what| format!("{name}: {what} belongs to {instead}")));
         }

@@ -239,6 +239,9 @@ fn bound_text(which: u64) -> &'static str {
         None if which == crate::state::consumers::machine::BOUND_OF_TRANSACTIONAL_IDS => {
             "bytes of transactional ids used within an hour"
         }
+        None if which == crate::state::consumers::machine::BOUND_OF_ONE_TRANSACTION => {
+            "bytes of one transaction's state"
+        }
         None => "of its kind",
     }
 }

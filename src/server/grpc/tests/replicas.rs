@@ -186,11 +186,9 @@ async fn copied() -> (ServingNode, GroupId) {
 
 fn frames(group: GroupId, from: u64) -> Request<wire::CopyLogRequest> {
     Request::new(wire::CopyLogRequest {
-        time: false,
-        completed_ms: 0,
         group: group.0,
-        oldest: false,
         frames: Some(wire::IndexRange { from, end: 9 }),
+        ..Default::default()
     })
 }
 
