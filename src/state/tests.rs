@@ -1,7 +1,7 @@
 //! What concerns all machines: which commands they and a full disk take, and how a loss is told.
 
 use super::catalog::{self, CatalogCommand, ConfigureTopic, RecoveryCommand, TopicKind, TopicSettings};
-use super::codec::{DecodeError, Reader};
+use super::codec::{chunks_of, DecodeError, Reader};
 use super::consumers::{ConsumersCommand, SetBack};
 use super::keys::{KeysCommand, TxnOperation, TxnRequest, TxnResponse};
 use super::loss::{account, Ending};
@@ -14,6 +14,7 @@ use crate::common::limits::{ACCOUNT_BYTES_MAX, COMMAND_BYTES_MAX};
 use crate::common::results::{CommandResult, Rejection};
 use crate::common::wire::etcd::etcdserverpb::{PutRequest, RequestOp};
 use crate::group::machine::{Command, EntryStamp, StateMachine};
+use crate::storage::journal::base::WITHOUT_STATE;
 use bytes::Bytes;
 use std::ops::RangeInclusive;
 
@@ -89,6 +90,7 @@ fn each_kind_of_command_needs_the_level_that_brought_it() {
     assert_eq!(of(2), all_of([7..=7, 72..=80, 129..=136, 193..=196]));
     assert_eq!(of(3), all_of([8..=12, 81..=86, 92..=92, 96..=96, 100..=100, 104..=105, 137..=137, 197..=199]));
     assert!(all_of([18..=21, 138..=139, 200..=208]).iter().all(|kind| of(4).contains(kind)));
+    assert_eq!(Machine::level_of(&vec![u8::MAX].into()), None);
 }
 
 #[test]
@@ -124,6 +126,17 @@ fn only_a_transaction_that_older_programs_would_refuse_needs_level_3() {
     for (command, level) in [(put(fits), Level(2)), (put(fits + 1), Level(3))] {
         assert_eq!(Machine::level_of(&command), Some(level));
         assert!(command.len() <= Machine::bytes_max(&command));
+    }
+}
+
+#[test]
+fn only_a_batch_that_older_programs_would_refuse_needs_level_4() {
+    for (kind, level) in [(1_u8, 1), (7, 2), (10, 3)] {
+        for (bytes, level) in [(COMMAND_BYTES_MAX, level), (COMMAND_BYTES_MAX + 1, 4)] {
+            let command = Bytes::from(vec![kind; bytes]);
+            assert_eq!(Machine::level_of(&command), Some(Level(level)));
+            assert!(bytes <= PartitionCommand::bytes_max(&command));
+        }
     }
 }
 
@@ -178,15 +191,21 @@ fn an_account_tells_certain_losses_first() {
         Ending { time: None, ..whole("t", 2) },
         Ending { lacking: Offset(2)..Offset(5), ..whole("t", 3) },
         Ending { set_back, ..whole("t", 4) },
+        Ending { damage: Some("a checksum".into()), ..whole("t", 5) },
+        Ending { is_cut: true, ..whole("t", 6) },
+        Ending { stable: Some(Offset(3)), ..whole("t", 7) },
     ];
     let told = [
         "head",
         "t/2 has nothing left, and begins at offset 0 again",
         "t/3 ends at offset 9; it lacks offsets 2 to 4",
         "t/4 ends at offset 9; consumer group \"g\" had read to 12, and is rewound",
+        "t/5 ends at offset 9; the backup had more, but is damaged (a checksum)",
+        "t/6 ends at offset 9; later records are omitted to keep transactions whole",
         "t/0 ends at offset 9",
         "t/1 ends at offset 9; from offset 7 on, different records may have been acknowledged",
         "the key-value store ends at its last known change",
+        "t/7 ends at offset 9; from offset 3 on, records of committed transactions may be lost",
     ];
     assert_eq!(account("head", &endings), told.join("\n"));
 }
@@ -307,5 +326,31 @@ fn a_snapshot_of_a_later_version_is_refused_by_that_name() {
         let mut snapshot = Machine::initial_partition(GroupId(1), kind, 0).to_vec();
         snapshot[1] = version;
         assert_eq!(Machine::restore(&snapshot.into()).unwrap_err(), refusal);
+    }
+}
+
+#[test]
+fn a_base_without_a_state_needs_level_4_and_its_snapshot_file() {
+    let base = Bytes::from_static(WITHOUT_STATE);
+    assert_eq!([&base, &Bytes::new()].map(Machine::level_of_snapshot), [Level(4), Level::FIRST]);
+    assert!(Machine::restore(&base).unwrap_err().contains("snapshot file"));
+}
+
+#[test]
+fn a_chunk_ends_with_the_item_that_fills_it() {
+    let items = ["a", "bc", "de", "fgh", "i"].into_iter();
+    let chunks = chunks_of(items, 3, |into, item| into.extend_from_slice(item.as_bytes()));
+    assert_eq!(Vec::from_iter(chunks), ["abc", "defgh", "i"]);
+}
+
+#[test]
+fn only_keys_and_consumer_groups_load_from_chunks() {
+    for (kind, loads) in [(TopicKind::Keys, true), (TopicKind::Consumers, true), (TopicKind::Records, false)] {
+        let machine = Machine::restore(&Machine::initial_partition(GroupId(1), kind, 0)).unwrap();
+        assert!(!machine.is_large());
+        let mut loader = Machine::loader(None).unwrap();
+        let fed = machine.chunks().try_for_each(|chunk| loader.feed(&chunk));
+        let loaded = fed.and_then(|()| loader.finish()).map(|loaded| loaded.snapshot());
+        assert_eq!(loaded.ok(), loads.then(|| machine.snapshot()), "{kind:?}");
     }
 }

@@ -4,7 +4,7 @@ mod model;
 mod snapshots;
 
 use super::*;
-use crate::common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs, TopicId};
+use crate::common::ids::{GroupId, LogIndex, Offset, ProducerId, Term, TimestampMs, TopicId};
 use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMERS_KEPT_MS, CONSUMERS_UNUSED_MS};
 use crate::common::results::{CommandResult, Rejection};
 use crate::group::machine::{EntryStamp, StateMachine};
@@ -54,6 +54,11 @@ impl Story {
     }
 }
 
+fn init(id: &str) -> ConsumersCommand {
+    let unused = ProducerId(1);
+    ConsumersCommand::Transaction(CoordinatorCommand::Init { id: id.into(), timeout_ms: 1, current: None, unused })
+}
+
 fn entry(topic: u8, partition: u32, offset: u64) -> OffsetCommit {
     OffsetCommit { topic: TopicId([topic; 16]), partition, offset: Offset(offset), epoch: 3, text: "here".into() }
 }
@@ -65,6 +70,20 @@ fn an_offset_beyond_a_cut_is_set_to_it_and_no_other_one() {
     for (topic, partition, end, left) in [(8, 0, 1, 9), (7, 1, 1, 9), (7, 0, 12, 9), (7, 0, 9, 9), (7, 0, 8, 8)] {
         let cut = ConsumersCommand::CutOffsets { topic: TopicId([topic; 16]), partition, end: Offset(end) };
         assert_eq!((story.run(&cut), story.offset()), (Ok(()), Some(left)), "{cut:?}");
+    }
+}
+
+#[test]
+fn deleting_offsets_leaves_those_of_other_partitions_and_topics() {
+    for (partition, left) in [(Some(1), vec![0, 2, 3]), (None, vec![3])] {
+        let (mut story, offsets) = (Story::new(), vec![entry(7, 0, 0), entry(7, 1, 1), entry(7, 2, 2), entry(8, 0, 3)]);
+        story
+            .run(&ConsumersCommand::Commit { group: "g".into(), generation: None, member: "".into(), offsets })
+            .unwrap();
+        let offsets = vec![(TopicId([7; 16]), partition)];
+        story.run(&ConsumersCommand::DeleteOffsets { group: None, offsets }).unwrap();
+        let consumers = story.machine.view();
+        assert_eq!(Vec::from_iter(consumers.group("g").unwrap().offsets.values().map(|it| it.offset.0)), left);
     }
 }
 

@@ -1,5 +1,7 @@
 //! What the keys do, told as stories. That they do what etcd does is held by `tests/outside/etcd`, beside a real one.
 
+mod costs;
+mod loading;
 mod model;
 mod quota;
 mod requests;
@@ -176,6 +178,16 @@ fn a_lease_ends_only_if_its_own_leader_says_so_and_nobody_renewed_it() {
     story.done(&expire(2, renewed));
     assert_eq!(story.read("a", "c", 0).unwrap(), ["b=2"], "what left the lease stays");
     assert_eq!(story.refused(&KeysCommand::RenewLease { id: 7 }), KeysRejection::LeaseNotFound);
+}
+
+#[test]
+fn only_the_last_renewal_of_a_lease_is_listed() {
+    let mut story = Story::new();
+    (7..=8).for_each(|id| _ = story.done(&KeysCommand::GrantLease { id, seconds: 10 }));
+    story.done(&KeysCommand::RenewLease { id: 7 });
+    let keys = story.machine.view();
+    let after = |step| Vec::from_iter(keys.renewed_after(step).map(|(id, _)| id));
+    assert_eq!([0, 2, 3].map(after), [vec![8, 7], vec![7], vec![]]);
 }
 
 #[test]

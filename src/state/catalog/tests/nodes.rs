@@ -504,3 +504,13 @@ fn internal_topics_keep_their_replicas_while_a_node_awaits_its_replacement() {
         );
     }
 }
+
+#[test]
+fn internal_topics_shrink_when_a_node_is_drained() {
+    let (mut story, topic) = (Story::of_level_3(5), topic_id(9));
+    story.done(CatalogCommand::CreateInternalTopic { topic, kind: TopicKind::Keys, replication: 5, is_counted: true });
+    story.done(mark(5, NodeMark::Draining));
+    let up = (1..=5).map(NodeId).collect();
+    let changes = crate::state::catalog::balance::needed_changes(story.machine.catalog(), &up);
+    assert_eq!(Vec::from_iter(changes.iter().map(|(_, voters)| voters.len())), [3]);
+}

@@ -115,6 +115,7 @@ fn behind_a_loss_no_member_commits_and_whoever_had_read_further_is_set_back() {
 #[test]
 fn groups_that_fill_the_room_to_the_last_byte_are_restored() {
     let mut story = Story::new();
+    assert!(!story.machine.view().needs_higher_limit());
     for name in 'a'..='p' {
         let left = CONSUMERS_BYTES_MAX - story.machine.snapshot_bytes();
         let bytes = (left - Group { has_member: true, ..Group::default() }.bytes()).min(1 << 20);
@@ -130,6 +131,11 @@ fn groups_that_fill_the_room_to_the_last_byte_are_restored() {
     assert_eq!(story.commit(None, "", 5), Ok(()));
     let loaded = histories::loaded_from_chunks(&*story.machine.view(), None);
     assert!(loaded.is_large && !loaded.needs_higher_limit());
+
+    assert_eq!(story.run(&init("a")), Ok(()));
+    let not_raised = [&[3], &story.machine.snapshot()[1..]].concat();
+    let refusal = ConsumersMachine::restore(&not_raised.into()).map(drop).unwrap_err();
+    assert!(refusal.contains(&format!("at most {CONSUMERS_BYTES_MAX}")), "{refusal}");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::common::limits::{CONSUMER_NAME_BYTES_MAX, OFFSET_METADATA_BYTES_MAX};
+use crate::state::stepped::SteppedSnapshot;
 
 impl Story {
     #[track_caller]
@@ -97,4 +98,38 @@ fn a_loss_takes_an_offsets_epoch_and_a_groups_members_and_leaves_the_rest() {
     let cut = CommittedOffset { offset: Offset(5), epoch: -1, text: "here".into(), committed: TimestampMs(1) };
     assert_eq!(group.committed_offset(TopicId([7; 16]), 0).map(|it| &**it), Some(&cut));
     assert_eq!(*group.generation, Generation { number: 1_003, kind: "connect".into(), ..Generation::default() });
+}
+
+#[test]
+fn a_snapshot_that_no_replica_writes_is_refused() {
+    let mut story = Story::new();
+    let needlessly_new = [&[2], &story.machine.snapshot()[1..]].concat();
+    assert!(ConsumersMachine::restore(&needlessly_new.into()).is_err());
+
+    let offsets = vec![entry(7, 0, 1), entry(7, 1, 1)];
+    for command in [commit("a", offsets), begin("b", vec![]), begin("c", vec![]), init("x"), init("y")] {
+        story.run(&command).unwrap();
+    }
+    story.assert_restored();
+    let items = Vec::from_iter(story.machine.view().chunks(1));
+    for (fault, at, item) in [
+        ("a group used in the future", 0, Bytes::from([&items[0][..9], &[0; 8], &items[0][17..]].concat())),
+        ("an offset twice", 3, items[2].clone()),
+        ("a group twice", 5, items[4].clone()),
+        ("more ids than announced", 6, Bytes::from_static(&[1, 0, 0, 0])),
+        ("an id twice", 8, items[7].clone()),
+    ] {
+        let mut damaged = items.clone();
+        damaged[at] = item;
+        assert!(ConsumersMachine::restore(&damaged.concat().into()).is_err(), "{fault}");
+    }
+}
+
+#[test]
+fn a_loaded_state_shares_unchanged_groups_with_the_one_it_replaces() {
+    let mut story = Story::new();
+    story.run(&begin("g", vec![])).unwrap();
+    let older = story.machine.view();
+    let loaded = histories::loaded_from_chunks(&*older, Some(older.clone()));
+    assert!(std::sync::Arc::ptr_eq(&loaded.group("g").unwrap().generation, &older.group("g").unwrap().generation));
 }

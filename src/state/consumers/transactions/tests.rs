@@ -3,10 +3,13 @@
 use super::CoordinatorCommand::{Abort, AbortAt, Add, Complete, End, Init, Offsets, Query};
 use super::*;
 use crate::common::ids::{LogIndex, Offset, Term};
-use crate::common::limits::{CONSUMERS_BYTES_MAX, TRANSACTIONAL_IDS_BYTES_MAX, TRANSACTIONAL_ID_KEPT_MS};
+use crate::common::limits::{
+    CONSUMERS_BYTES_MAX, TRANSACTIONAL_IDS_BYTES_MAX, TRANSACTIONAL_ID_KEPT_MS, TRANSACTION_STATE_BYTES_MAX,
+};
 use crate::common::results::TransactionRejection::{Concurrent, Fenced, InvalidState, Stale, UnknownProducer};
 use crate::common::results::{CommandResult, Rejection};
 use crate::group::machine::{EntryStamp, StateMachine};
+use crate::state::consumers::machine::{BOUND_OF_ONE_TRANSACTION, BOUND_OF_TRANSACTIONAL_IDS};
 use crate::state::consumers::{ConsumersCommand, ConsumersMachine, Generation, Member};
 use crate::state::histories::{self, History, Step};
 use bytes::Bytes;
@@ -229,6 +232,8 @@ fn new_ids_evict_those_that_have_been_idle_longest_and_at_least_an_hour() {
     let ((mut story, _), name) = (Story::open(), |number: usize| format!("{number:0500}"));
     let count = (0..20_000).take_while(|number| story.init(&name(*number), None).is_ok()).count();
     assert!((TRANSACTIONAL_IDS_BYTES_MAX - 600..=TRANSACTIONAL_IDS_BYTES_MAX).contains(&story.machine.snapshot_bytes()));
+    let full = Rejection::LimitReached { which: BOUND_OF_TRANSACTIONAL_IDS, limit: TRANSACTIONAL_IDS_BYTES_MAX as u64 };
+    assert_eq!(story.init(&name(count), None), Err(full));
     story.edit(|it| it.is_large = true);
     story.init(&name(count + 1), None).expect("the raised limit has space for more recent ids");
     story.now += TRANSACTIONAL_ID_KEPT_MS;
@@ -238,6 +243,42 @@ fn new_ids_evict_those_that_have_been_idle_longest_and_at_least_an_hour() {
         ["a".into(), name(0), name(count / 9), name(count / 7)].map(|id| ids.get(&id).is_some()),
         [true, false, false, true]
     );
+    story.init(&name(count + 2), None).unwrap();
+    assert_eq!(story.machine.view().transactions.all.len(), ids.all.len() + 1, "none is evicted while there is space");
+}
+
+#[test]
+fn one_transaction_cannot_take_all_the_space() {
+    let (mut story, holder) = Story::open();
+    let mut state = Transactional::clone(&story.state());
+    // An open transaction is charged twice for its offsets.
+    let text = "x".repeat((TRANSACTION_STATE_BYTES_MAX - state.bytes("a")) / 2);
+    state.offsets.get_mut("g").unwrap().get_mut(&INPUT).unwrap().text = text.into();
+    story.edit(|it| it.set_transactional(&holder.id, state));
+    assert_eq!(story.run(add(&holder)), Ok(1));
+    let full = Rejection::LimitReached { which: BOUND_OF_ONE_TRANSACTION, limit: TRANSACTION_STATE_BYTES_MAX as u64 };
+    assert_eq!(story.run(Add { holder, partitions: vec![INPUT], group: None }), Err(full));
+}
+
+#[test]
+fn a_commit_without_offsets_creates_no_consumer_group() {
+    let mut story = Story::default();
+    let holder = story.init("a", None).unwrap();
+    assert_eq!([add(&holder), end(&holder, true)].map(|command| story.run(command)), [Ok(1), Ok(1)]);
+    assert!(story.machine.view().group("g").is_none());
+}
+
+#[test]
+fn a_snapshot_may_have_the_last_epoch_but_no_higher_one_and_no_partition_twice() {
+    for (epoch, second_partition, loads) in [(LAST_EPOCH, 1, true), (LAST_EPOCH + 1, 1, false), (0, 0, false)] {
+        let (mut story, partitions) = (Story::default(), BTreeSet::from([INPUT, (INPUT.0, 1)]));
+        let state = Transactional { epoch, phase: Phase::Open, partitions, ..Default::default() };
+        story.edit(|it| it.set_transactional(&"a".into(), state));
+        let mut snapshot = story.machine.snapshot().to_vec();
+        let at = snapshot.len() - 8;
+        snapshot[at] = second_partition;
+        assert_eq!(ConsumersMachine::restore(&snapshot.into()).is_ok(), loads, "epoch {epoch}");
+    }
 }
 
 #[derive(Default)]

@@ -107,6 +107,27 @@ fn no_command_deletes_more_keys_than_the_limit() {
     assert_eq!(story.refused(&only(delete("a", "c"))), KeysRejection::AnswerTooLarge);
     assert_eq!(story.refused(&only(put("c", "", 7))), KeysRejection::AnswerTooLarge);
     story.transact([put("b", "", 7)]);
+    story.done(&KeysCommand::GrantLease { id: 8, seconds: 1 });
+    story.transact([put("c", "", 8)]);
+    assert_eq!(story.refused(&only(put("c", "", 7))), KeysRejection::AnswerTooLarge, "no key moves to a full lease");
+}
+
+#[test]
+fn only_under_a_quota_an_expiry_stops_after_five_thousand_keys() {
+    for (mut story, leases_left) in [(Story::new(), 0), (with_quota(8 * QUOTA), 1)] {
+        (1..=3).for_each(|id| _ = story.done(&KeysCommand::GrantLease { id, seconds: 1 }));
+        story.transact((0..5_000).map(|number| put(&format!("{number:04}"), "", 1 + number / 4_999)));
+        let leases = story.machine.view().leases().map(|(id, lease)| (id, lease.renewal)).collect();
+        story.done(&KeysCommand::ExpireLeases { term: Term(1), leases });
+        assert_eq!(story.machine.view().leases().len(), leases_left);
+    }
+}
+
+#[test]
+fn a_command_that_exceeds_the_quota_compacts_nothing() {
+    let mut story = with_quota(QUOTA);
+    assert_eq!(story.refused(&only(put("a", &"x".repeat(QUOTA as usize), 0))), KeysRejection::NoSpace);
+    assert_eq!(story.machine.view().compacted(), -1);
 }
 
 #[test]

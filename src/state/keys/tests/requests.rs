@@ -63,6 +63,19 @@ fn a_sorted_page_of_a_long_range_has_its_first_keys() {
     story.transact(('a'..='z').map(|key| put(&key.to_string(), if "cpz".contains(key) { "0" } else { "1" }, 0)));
     let (sort_order, sort_target) = (SortOrder::Ascend as i32, SortTarget::Value as i32);
     assert_eq!(listed(&story, RangeRequest { sort_order, sort_target, limit: 4, ..everything() }), "cpza+");
+    for end in 'c'..='z' {
+        let request = RangeRequest { sort_order, sort_target, limit: 1, ..get("a", &end.to_string(), 0) };
+        assert!(listed(&story, request).ends_with('+'), "there are more keys below {end}");
+    }
+}
+
+#[test]
+fn a_put_after_a_deletion_creates_a_new_key() {
+    let mut story = three_keys();
+    story.transact([delete("c", "")]);
+    let answer = story.transact([Request::RequestPut(PutRequest { key: "c".into(), prev_kv: true, ..<_>::default() })]);
+    assert!(matches!(answer.responses[0].response, Some(Response::ResponsePut(PutResponse { prev_kv: None, .. }))));
+    assert_eq!(story.machine.view().get(b"c").unwrap().create_revision, 7);
 }
 
 #[test]
