@@ -222,12 +222,14 @@ impl<'a> Balance<'a> {
         best.map(|(node, _)| *node)
     }
 
-    /// A node that awaits its replacement is no reason to shrink: of three replicas, only one would remain.
+    /// A node that awaits its replacement is no reason to shrink. Two remaining nodes both keep their replicas: that
+    /// tolerates no outage, but the loss of one disk leaves a copy to recover from.
     fn internal_replication(&self, partition: &CatalogPartition) -> usize {
         let (kind, level) = (partition.kind(), self.catalog.level());
         let lost = self.catalog.nodes().filter(|node| node.mark == NodeMark::Lost).map(|node| node.id);
-        let once_replaced = kind.replication(level, open_nodes(self.catalog).chain(lost)) as usize;
-        partition.nodes().len().clamp(kind.replication(level, open_nodes(self.catalog)) as usize, once_replaced)
+        let remaining: Vec<NodeId> = open_nodes(self.catalog).chain(lost).collect();
+        let most = if remaining.len() == 2 { 2 } else { kind.replication(level, remaining) as usize };
+        partition.nodes().len().clamp(kind.replication(level, open_nodes(self.catalog)) as usize, most)
     }
 
     /// The change that a partition can't do without. Where it is on its way already that counts: a node that was to have

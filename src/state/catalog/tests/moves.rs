@@ -259,6 +259,22 @@ fn the_keys_follow_the_number_of_nodes_that_take_replicas() {
 }
 
 #[test]
+fn internal_topics_keep_two_replicas_when_one_of_three_nodes_is_emptied() {
+    for kind in [TopicKind::Keys, TopicKind::Consumers] {
+        for emptied in [NodeMark::Draining, NodeMark::Leaving] {
+            let (mut story, topic) = (Story::of(3), topic_id(9));
+            story.done(CatalogCommand::CreateInternalTopic { topic, kind, replication: 3, is_counted: false });
+            story.done(mark(3, emptied));
+            assert_eq!(story.moves(&[1, 2, 3]), [place(1, &[1, 2])]);
+            story.done(place(1, &[1, 2]));
+            assert_eq!(story.moves(&[1, 2, 3]), []);
+            story.done(mark(2, emptied));
+            assert_eq!(story.moves(&[1, 2, 3]), [place(1, &[1])], "the last node takes over");
+        }
+    }
+}
+
+#[test]
 fn a_cluster_whose_nodes_all_go_stays_as_it_is() {
     let mut story = Story::with_replicas(6, &[&[1]]);
     (1..=6).for_each(|node| _ = story.done(mark(node, NodeMark::Leaving)));
