@@ -37,7 +37,7 @@ enum Verb {
         /// Replication factor [default: 3, or all nodes if there are fewer]
         #[arg(long, short, alias = "replication-factor", value_name = "N", value_parser = values::replication())]
         replication: Option<u32>,
-        /// Maximum batch size, up to 16777216 [default: 1048576]
+        /// Maximum batch size, up to 16MiB [default: 1MiB]
         #[arg(long, value_name = "BYTES", value_parser = values::batch_bytes())]
         batch_bytes_max: Option<u32>,
         #[command(flatten)]
@@ -70,7 +70,7 @@ Examples:
         /// Increase the number of partitions to N; this changes which partition a key maps to
         #[arg(long, short, value_name = "N", value_parser = values::partition_count())]
         partitions: Option<u32>,
-        /// Maximum batch size, up to 16777216
+        /// Maximum batch size, up to 16MiB
         #[arg(long, value_name = "BYTES", value_parser = values::batch_bytes())]
         batch_bytes_max: Option<u32>,
         /// Replication factor

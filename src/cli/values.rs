@@ -59,8 +59,12 @@ pub(super) fn replication() -> impl TypedValueParser<Value = u32> {
     between(1, REPLICAS_MAX as i64)
 }
 
+/// Parses a batch size, with or without a unit.
 pub(super) fn batch_bytes() -> impl TypedValueParser<Value = u32> {
-    between(1, BATCH_BYTES_MAX as i64)
+    |text: &str| match text.parse::<u64>().ok().or_else(|| super::topic::bytes(text).ok()?.0) {
+        Some(bytes) if (1..=BATCH_BYTES_MAX as u64).contains(&bytes) => Ok(bytes as u32),
+        _ => Err(format!("expected a size from 1 to {BATCH_BYTES_MAX} bytes, as in 500kB or 16MiB")),
+    }
 }
 
 #[cfg(test)]
@@ -92,6 +96,16 @@ mod tests {
             }
             for text in [parts.join(space), duration_text(ms), format!("{ms}ms")] {
                 assert_eq!(duration(&text), Ok(Duration::from_millis(ms)), "seed {seed}: {text}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_batch_size_may_have_a_unit() {
+        for line in ["topic create t --batch-bytes-max", "topic alter t --batch-bytes-max", "append t --batch-bytes"] {
+            assert_eq!(meaning(&format!("{line}=16MiB")), meaning(&format!("{line}=16777216")));
+            for size in ["17MB", "4GiB", "0B", "none", "-1", "MiB"] {
+                assert!(parse(&format!("{line}={size}")).is_err(), "{line}={size}");
             }
         }
     }
