@@ -240,7 +240,8 @@ impl<S: StateMachine> Shell for LoopShell<S> {
             applied: replica.applied_index(),
             durable_commit: crate::common::ids::LogIndex(replica.durable_commit()),
             start: hosted.start(),
-            tail: hosted.segments.tail(),
+            // Segments count only records, so the tail of another log would advance only with each new segment.
+            tail: if replica.machine().has_readers() { hosted.segments.tail() } else { replica.machine().tail() },
             chain: replica.chain(),
             machine: replica.machine().view(),
         };

@@ -185,7 +185,10 @@ impl Taking<'_> {
                 let mut source = Source { client, group, name: kind.name().to_owned(), at: None };
                 let mut base = source.base(LogPiece::State).await?;
                 if !base.has_state() {
-                    base = self.large_state(partition).await?;
+                    base = match self.large_state(partition).await {
+                        Err(_) if is_deleted(client, partition).await => break,
+                        copied => copied?,
+                    };
                 }
                 if kind == TopicKind::Consumers {
                     self.consumers = source.summary(&base).await?;

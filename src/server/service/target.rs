@@ -4,7 +4,7 @@ use super::{Cause, Service, ServiceError};
 use crate::common::access::{Kind, Operation};
 use crate::common::ids::{GroupId, Offset, TopicId};
 use crate::common::level::Level;
-use crate::state::catalog::{validate_topic_name, CatalogPartition, Topic};
+use crate::state::catalog::{validate_topic_name, CatalogPartition, Topic, TopicKind};
 use std::fmt;
 use std::sync::Arc;
 
@@ -95,6 +95,9 @@ impl Service {
     fn known_target(&self, topic: &str, partition: u32) -> Result<Target, Cause> {
         let catalog = self.router.catalog();
         let Some(found) = catalog.topic(topic) else {
+            if TopicKind::of(topic) != TopicKind::Records {
+                return Err(Cause::Invalid(format!("{topic} is an internal topic, which the cluster manages itself")));
+            }
             validate_topic_name(topic).map_err(|error| Cause::Invalid(error.to_string()))?;
             return Err(Cause::UnknownTopic(topic.to_owned()));
         };
