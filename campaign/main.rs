@@ -58,7 +58,7 @@ enum Run {
     Mutants,
 }
 
-const PARTS: [Part; 13] = [
+const PARTS: [Part; 14] = [
     Part { name: "seeds", what: "simulated clusters under every fault", share: 8, run: Run::Simulator(&[]) },
     Part { name: "planted", what: "is every planted bug found?", share: 0, run: Run::Simulator(&["planted"]) },
     Part {
@@ -109,6 +109,7 @@ const PARTS: [Part; 13] = [
         share: 0,
         run: Run::Test("nodes", "fairness::"),
     },
+    Part { name: "cost", what: "the CPU time of an append", share: 0, run: Run::Test("pure", "cost::") },
     Part {
         name: "page",
         what: "the page in Chromium, under load",

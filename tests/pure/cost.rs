@@ -5,6 +5,7 @@
 //! Work without an allocation does not show in the counts. So its time is held against the least that must be done with
 //! the same bytes (checksum, hash, one copy), in turn and in the same process; the shortest of many repetitions counts.
 //! The bound on that ratio is wide: the same program has been seen at 1.0 and at 1.5 on machines of one kind.
+//! These two benchmarks run only in `cargo campaign`.
 //!
 //! A change that makes an append dearer by more than 15 % fails here. If it is worth that, change the figures with it.
 
@@ -279,6 +280,7 @@ fn a_group_in_use_has_no_heartbeats_and_a_silent_one_few() {
 /// of its own, which costs something by itself. All groups take their turns one after the other, as on a node: what
 /// one of them needs has left the processor's caches when its next turn comes.
 #[test]
+#[ignore = "is a benchmark that needs the machine to itself; run: cargo campaign --only cost"]
 fn an_append_that_comes_alone_costs_a_bounded_multiple_of_bare_raft() {
     const GROUPS: usize = 1_000;
     const TIMES: u64 = 15;
@@ -325,6 +327,7 @@ fn timed(work: impl FnOnce()) -> Duration {
 }
 
 #[test]
+#[ignore = "is a benchmark that needs the machine to itself; run: cargo campaign --only cost"]
 fn agreeing_costs_a_bounded_multiple_of_hashing_and_copying() {
     let batch = batch(1, 100);
     let mut trio = Trio::new();
