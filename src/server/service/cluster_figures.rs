@@ -4,15 +4,18 @@
 //! quiescent and values may be slightly stale. A node that does not respond within [`NODE_TIMEOUT`] is left out.
 //! Everything is computed on demand.
 
-use super::consumers::assigned;
+use super::consumers::{assigned, INLINE_WALK_BYTES_MAX};
 use super::{Cause, Service, ServiceError};
 use crate::common::access::{Kind, Operation};
+use crate::common::background;
 use crate::common::ids::{GroupId, NodeId, Offset, ReplicaId};
 use crate::group::host::{ReplicaMetrics, Volume};
 use crate::server::hop::{GroupOffsets, Holdings};
 use crate::state::catalog::{Catalog, Topic, TopicKind};
 use crate::state::consumers::{ConsumerGroup, NO_OFFSET};
+use crate::state::stepped::SteppedSnapshot;
 use futures::future::join_all;
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +23,8 @@ use tokio::time::timeout;
 
 /// How long a node may take to say what it holds.
 pub(super) const NODE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Half of Prometheus' default scrape timeout, so that the other metrics still arrive.
+const LAGS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the caller may see of the cluster.
 pub struct ClusterFigures {
@@ -143,6 +148,34 @@ impl Service {
         let replicas = self.router.driver().figures().await.ok_or(Cause::ShuttingDown)?;
         let gaps = replicas.iter().filter_map(|it| Some(((it.group, it.id), self.gaps_in(it.group)?))).collect();
         Ok(Holdings { replicas, gaps, consumers })
+    }
+
+    /// The lags of all groups in this node's replica, largest first, regardless of the caller's permissions. Millions
+    /// of offsets take longer than [`NODE_TIMEOUT`]. `None` after [`LAGS_TIMEOUT`], because a part would understate them.
+    pub(super) async fn all_lags(&self) -> Option<Vec<ConsumerLag>> {
+        let (consumers, own, up) = (self.consumer_groups.applied()?, self.of_node(), self.up());
+        let (is_small, mut replicas) = (consumers.bytes() <= INLINE_WALK_BYTES_MAX, Replicas::default());
+        let asked = up.iter().map(|node| self.holdings_of(*node, false));
+        for holdings in join_all(asked).await.into_iter().flatten() {
+            replicas.add(holdings.replicas);
+        }
+        let walk = async move {
+            let (catalog, mut lags) = (own.router.catalog(), Vec::<ConsumerLag>::new());
+            let groups: Vec<_> = consumers.groups().map(|(name, group)| (name.clone(), group.clone())).collect();
+            for (name, group) in groups {
+                let (members, offsets) = (group.generation.members.len() as u32, own.offsets_of(&group, &catalog));
+                lags.extend(replicas.lags_of(&GroupOffsets { name, members, offsets }, &catalog));
+                tokio::task::yield_now().await;
+            }
+            lags.sort_by_key(|lag| Reverse(lag.records));
+            lags
+        };
+        if is_small {
+            return Some(walk.await);
+        }
+        // The inner timeout ends the work, and the outer one the wait for a busy background thread.
+        let bounded = async move { timeout(LAGS_TIMEOUT, walk).await.ok() };
+        timeout(LAGS_TIMEOUT, background::result_of(bounded)).await.ok()??
     }
 
     async fn gather(&self, with_consumers: bool) -> ClusterFigures {

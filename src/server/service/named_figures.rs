@@ -83,8 +83,7 @@ impl Service {
     pub async fn named_figures(&self) -> NamedFigures {
         let sees_names = self.may_describe_cluster();
         let (topics, lags) = futures::join!(self.topics_here(sees_names), self.coordinated_lags());
-        let Some(mut all) = lags else { return NamedFigures { topics, ..NamedFigures::default() } };
-        all.sort_by_key(|lag| Reverse(lag.records));
+        let Some(all) = lags else { return NamedFigures { topics, ..NamedFigures::default() } };
         let (mut lags, mut other_lags) = (Vec::new(), 0);
         for lag in all {
             match sees_names && lags.len() < METRICS_NAMED_MAX && self.may(Operation::Describe, Kind::Group, &lag.group)
@@ -117,7 +116,7 @@ impl Service {
     /// All lags, regardless of the caller's permissions; `None` unless this node is the group coordinator.
     async fn coordinated_lags(&self) -> Option<Vec<ConsumerLag>> {
         self.router.leadership(self.router.catalog().internal_group(TopicKind::Consumers)?)?;
-        Some(self.of_node().cluster_figures().await.lags)
+        self.all_lags().await
     }
 }
 

@@ -16,7 +16,7 @@ mod shard;
 pub use assignment::assigned;
 pub use rebalance::{Claim, JoinRequest, Joined, JoinedMember, Synced};
 
-pub(super) use shard::ConsumerGroups;
+pub(super) use shard::{ConsumerGroups, INLINE_WALK_BYTES_MAX};
 
 use super::{Cause, Service, ServiceError};
 use crate::client::Leader;

@@ -34,7 +34,7 @@ const LOOK_TICKS: u64 = 10;
 const EVENTS_MAX: usize = 1_024;
 
 /// A walk over a larger state runs on a background thread.
-const INLINE_WALK_BYTES_MAX: usize = 1 << 20;
+pub const INLINE_WALK_BYTES_MAX: usize = 1 << 20;
 /// How many groups are listed before other tasks get a turn.
 pub(super) const GROUPS_PER_TURN: usize = 1_024;
 
