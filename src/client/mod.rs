@@ -431,7 +431,8 @@ impl Client {
             }
             connections.next_turn(&address);
             tries.note(&address, error);
-            let unreachable = tries.none_reached() && !connections.are_under_way();
+            let has_tried_all = tries.count >= connections.servers().len();
+            let unreachable = has_tried_all && tries.none_reached() && !connections.are_under_way();
             let hopeless =
                 repeat != Repeat::Persistent && (unreachable || tries.without_quorum(connections.servers().len()));
             if deadline.passed() || (hopeless && deadline.elapsed() >= options.unreachable_timeout) {
@@ -439,7 +440,13 @@ impl Client {
             }
             if tries.in_round >= connections.servers().len() {
                 tries.in_round = 0;
-                tokio::time::sleep(tries.backoff.next(jitter.next()).min(deadline.remaining())).await;
+                let pause = tries.backoff.next(jitter.next());
+                // A try without time for its answer would only turn a refusal into an unknown outcome.
+                let remaining = deadline.remaining();
+                tokio::time::sleep(if remaining < 2 * pause { remaining } else { pause }).await;
+                if deadline.passed() {
+                    return Err(tries.give_up(deadline.elapsed()));
+                }
             }
         }
     }

@@ -304,3 +304,31 @@ async fn the_verification_of_one_topic_leaves_the_catalog_out() {
     }
     assert_eq!(topics, ["t"]);
 }
+
+#[tokio::test]
+async fn a_call_tries_every_server_however_long_the_first_took_to_fail() {
+    let frozen = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (server, _) = scripted("Tail: -").await;
+    let options = ClientOptions { attempt_timeout: PATIENCE, ..ClientOptions::default() };
+    let client = Client::connect(vec![frozen.local_addr().unwrap().to_string(), server.address.clone()], options);
+    client.unwrap().tail("t", 0, false).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_change_that_is_refused_until_its_deadline_did_not_happen() {
+    use crate::client::{log_client, Repeat};
+    let (server, timeout) = (StandIn::start("Tail: refuse NO_LEADER").await, Duration::from_millis(100));
+    let options = ClientOptions { timeout, connect_timeout: PATIENCE, ..ClientOptions::default() };
+    let client = Client::connect(vec![server.address.clone()], options).unwrap();
+    let channel = client.shared.connections.channel(&server.address).await.unwrap();
+    let refusal = log_client(channel).tail(wire::TailRequest::default()).await.unwrap_err();
+    let first = std::cell::OnceCell::new();
+    let refuse = |_, ()| async {
+        if first.get_or_init(std::time::Instant::now).elapsed() >= timeout {
+            std::future::pending::<()>().await;
+        }
+        Err::<tonic::Response<()>, _>(refusal.clone())
+    };
+    let error = client.call(None, Repeat::Harmful, (), refuse).await.unwrap_err();
+    assert_eq!((error.outcome(), error.reason()), (DidNotHappen, Some(crate::client::Reason::NoLeader)));
+}
