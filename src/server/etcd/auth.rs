@@ -118,8 +118,12 @@ impl Auth for EtcdService {
     async fn role_get(&self, request: Request<AuthRoleGetRequest>) -> Reply<AuthRoleGetResponse> {
         let access = self.service.describe_access().await.map_err(to_status)?;
         let role: &Arc<str> = &request.into_inner().role.into();
-        if &**role != ROOT && !access.roles().contains(role) {
-            return Err(self.not_found(ROLE_NOT_FOUND));
+        if !access.roles().contains(role) {
+            // The role root exists without being added, but not every user may see it.
+            self.service.permit_administration(Operation::Describe).map_err(to_status)?;
+            if &**role != ROOT {
+                return Err(ROLE_NOT_FOUND.into());
+            }
         }
         let mut types = BTreeMap::new();
         for Right { permission, .. } in rights_of(&access, role) {

@@ -46,7 +46,7 @@ var clusters int
 func NewCluster(t testutil.TB, cfg *ClusterConfig) *Cluster {
 	t.Helper()
 	assertInTestContext(t)
-	if cfg.ClientTLS != nil || cfg.PeerTLS != nil || strings.Contains(t.Name(), "JWT") {
+	if cfg.ClientTLS != nil || cfg.PeerTLS != nil || strings.Contains(strings.ReplaceAll(t.Name(), "NoJWT", ""), "JWT") {
 		t.Skip("asks for certificates or tokens of etcd's own")
 	}
 	// Tests that run at the same time have hosts of their own, so that nobody takes the port of a node that is stopped.

@@ -207,6 +207,7 @@ async fn a_user_sees_itself_and_its_roles_and_learns_nothing_of_others() {
             ("UserGet", json!({"name": "nobody"}), DENIED.into()),
             ("RoleGet", json!({"role": "ops"}), DENIED.into()),
             ("RoleGet", json!({"role": "none"}), DENIED.into()),
+            ("RoleGet", json!({"role": "root"}), DENIED.into()),
             ("UserList", json!({}), DENIED.into()),
             ("RoleList", json!({}), DENIED.into()),
         ])
