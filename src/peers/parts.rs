@@ -10,7 +10,9 @@ use bytes::{Bytes, BytesMut};
 use raft::eraftpb::{Message, MessageType};
 use std::collections::VecDeque;
 
-const PART_BYTES: usize = 256 << 10;
+/// A longer entry is sent in parts. Both sizes are tiny in the simulator, so that its ordinary workloads take this path.
+const WHOLE_BYTES_MAX: usize = if cfg!(madsim) { 1 << 10 } else { SMALL_BYTES_MAX };
+const PART_BYTES: usize = if cfg!(madsim) { 768 } else { 256 << 10 };
 
 fn append_of(message: &GroupMessage) -> Option<&Message> {
     message.message.as_deref().filter(|message| message.msg_type() == MessageType::MsgAppend)
@@ -18,7 +20,7 @@ fn append_of(message: &GroupMessage) -> Option<&Message> {
 
 /// Raft puts a large entry into a message of its own.
 pub(super) fn is_large(message: &GroupMessage) -> bool {
-    append_of(message).and_then(|append| append.entries.first()).is_some_and(|entry| entry.data.len() > SMALL_BYTES_MAX)
+    append_of(message).and_then(|append| append.entries.first()).is_some_and(|entry| entry.data.len() > WHOLE_BYTES_MAX)
 }
 
 fn data_of(message: &mut GroupMessage) -> Option<&mut Bytes> {
