@@ -10,8 +10,10 @@ use crate::storage::disk::Disk;
 use crate::storage::journal::base::Base;
 use crate::storage::segments::inspect::segments_in;
 use crate::storage::segments::{
-    segment_path, snapshot_path, NewSnapshot, SegmentSource, Segments, SegmentsError, SnapshotReader, SnapshotWriter,
+    encode_snapshot, segment_path, snapshot_path, NewSnapshot, SegmentSource, Segments, SegmentsError, SnapshotReader,
+    SnapshotWriter,
 };
+use futures::future::join;
 use std::any::Any;
 use std::path::{Path, PathBuf};
 
@@ -73,9 +75,9 @@ pub async fn write<S: StateMachine>(
     base: &Base,
     machine: &S,
 ) -> Result<u64, SegmentsError> {
-    let mut writer = SnapshotWriter::create(disk, &path.with_extension("part"), base).await?;
-    for chunk in machine.chunks() {
-        writer.add(chunk).await?;
+    let mut writer = SnapshotWriter::create(disk, &path.with_extension("part")).await?;
+    for parts in encode_snapshot(base, machine.chunks()) {
+        writer.add(parts).await?;
     }
     writer.finish_as(disk, path).await
 }
@@ -84,9 +86,9 @@ pub async fn write<S: StateMachine>(
 pub(super) fn write_job<S: StateMachine>(owner: Owner, file: NewSnapshot, base: Base, machine: S) -> Job {
     Box::pin(async move {
         let writing = async {
-            let mut writer = file.begin(&base).await?;
-            for chunk in machine.chunks() {
-                file.add(&mut writer, chunk).await?;
+            let mut writer = file.begin().await?;
+            for parts in encode_snapshot(&base, machine.chunks()) {
+                file.add(&mut writer, parts).await?;
             }
             file.finish(writer).await
         };
@@ -141,12 +143,12 @@ pub async fn load_log<S: StateMachine>(
     for (at, (_, path)) in files.iter().enumerate() {
         let through = files.get(at + 1).map_or(base.index, |(next, _)| LogIndex(next.0 - 1));
         let mut source = SegmentSource::open(disk, path, group).await?;
-        loop {
-            let frames = source.next(through).await?;
-            if frames.is_empty() {
-                break;
-            }
-            frames.iter().try_for_each(|stored| log.follow(&stored.frame())).map_err(invalid(path))?;
+        let mut frames = source.next(through).await?;
+        while !frames.is_empty() {
+            let applying = async { frames.iter().try_for_each(|stored| log.follow(&stored.frame())) };
+            let (next, applied) = join(source.next(through), applying).await;
+            applied.map_err(invalid(path))?;
+            frames = next?;
         }
     }
     if (log.at().index, log.at().chain) != (base.index, base.chain) {

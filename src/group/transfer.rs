@@ -17,7 +17,7 @@ use raft::eraftpb::Message;
 use std::sync::Arc;
 
 pub(super) struct Transfer<S> {
-    base: Base,
+    index: LogIndex,
     file: NewSnapshot,
     writer: Option<SnapshotWriter>,
     check: SnapshotCheck,
@@ -52,12 +52,12 @@ pub(super) fn until_dropped(ask: Ask) -> (oneshot::Sender<()>, Ask) {
 }
 
 impl<S: StateMachine> Transfer<S> {
-    pub fn new(base: Base, file: NewSnapshot, loader: Box<dyn Loader<S>>) -> Box<Transfer<S>> {
-        Box::new(Transfer { check: SnapshotCheck::new(&base), base, file, writer: None, loader })
+    pub fn new(base: &Base, file: NewSnapshot, loader: Box<dyn Loader<S>>) -> Box<Transfer<S>> {
+        Box::new(Transfer { check: SnapshotCheck::new(base), index: base.index, file, writer: None, loader })
     }
 
     pub fn index(&self) -> LogIndex {
-        self.base.index
+        self.index
     }
 
     /// Removes the incomplete file, and frees the incomplete state.
@@ -88,18 +88,16 @@ impl<S: StateMachine> Transfer<S> {
         let fetch = |position| ask(from, group, Piece::Snapshot { index, position });
         let mut writer = match self.writer.take() {
             Some(writer) => writer,
-            None => file.begin(&self.base).await?,
+            None => file.begin().await?,
         };
         let mut next = fetch(self.check.position()).await;
         while let Some(range) = next {
-            let chunks = self.check.feed(range).map_err(|what| invalid(&file.path)(what.into()))?;
-            let fetching = (!self.check.is_complete()).then(|| fetch(self.check.position()));
+            let end = self.check.position() + range.len() as u64;
+            let fetching = (!SnapshotCheck::is_last(&range)).then(|| fetch(end));
             let storing = async {
-                for chunk in chunks {
-                    self.loader.feed(&chunk).map_err(invalid(&file.path))?;
-                    file.add(&mut writer, chunk).await?;
-                }
-                Ok::<(), SegmentsError>(())
+                file.add(&mut writer, vec![range.clone()]).await?;
+                let chunks = self.check.feed(range).map_err(|what| invalid(&file.path)(what.into()))?;
+                chunks.iter().try_for_each(|chunk| self.loader.feed(chunk)).map_err(invalid(&file.path))
             };
             let (fetched, stored) = join(async { fetching?.await }, storing).await;
             stored?;

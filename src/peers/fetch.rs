@@ -71,7 +71,7 @@ impl Peers {
         piece: Piece,
     ) -> impl Future<Output = Option<Bytes>> + Send + 'static {
         let shared = self.shared.clone();
-        async move {
+        let fetching = async move {
             let asked = tokio::time::timeout(ANSWER_TIMEOUT, ask(&shared, node, group, piece)).await;
             match asked.unwrap_or_else(|_| Err("the request timed out".to_owned())) {
                 Ok(piece) => Some(piece).filter(|piece| !piece.is_empty()),
@@ -81,7 +81,9 @@ impl Peers {
                     None
                 }
             }
-        }
+        };
+        // In its own task, the request proceeds while the caller works on the previous piece.
+        async move { tokio::spawn(fetching).await.ok()? }
     }
 }
 

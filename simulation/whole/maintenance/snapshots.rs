@@ -16,7 +16,7 @@ use balsa::client::Client;
 use balsa::common::level::Level;
 use balsa::group::machine::StateMachine;
 use balsa::storage::disk::sim::{OperationKind, SimDisk, Survival};
-use balsa::storage::segments::{SegmentSource, SegmentsError, SnapshotReader, SnapshotWriter};
+use balsa::storage::segments::{encode_snapshot, SegmentSource, SegmentsError, SnapshotReader, SnapshotWriter};
 use madsim::time::sleep;
 use rand::seq::{IteratorRandom, SliceRandom};
 use rand::Rng;
@@ -289,14 +289,17 @@ impl Scene<'_> {
 async fn alter_constants(disk: &SimDisk, replica: &Running, path: PathBuf) -> Result<(), SegmentsError> {
     let base = SegmentSource::open(disk, &path.with_extension("seg"), replica.group).await?.base;
     let mut reader = SnapshotReader::new(disk, &path, &base);
-    let mut writer = SnapshotWriter::create(disk, &path.with_extension("part"), &base).await?;
+    let mut altered = Vec::new();
     while let Some(chunks) = reader.next().await? {
         for mut chunk in chunks.into_iter().map(Vec::from) {
             if let Some(at) = chunk.windows(CONSTANT.len()).position(|bytes| bytes == CONSTANT) {
                 chunk[at + CONSTANT.len() / 2] ^= 1;
             }
-            writer.add(chunk.into()).await?;
+            altered.push(chunk.into());
         }
     }
+    let mut writer = SnapshotWriter::create(disk, &path.with_extension("part")).await?;
+    let parts = encode_snapshot(&base, altered.into_iter()).flatten().collect();
+    writer.add(parts).await?;
     writer.finish_as(disk, &path).await.map(drop)
 }

@@ -181,7 +181,7 @@ impl<S: StateMachine> Hosted<S> {
         if self.files_held_until.is_none() {
             self.snapshots.sent.clear();
         }
-        if let Some(job) = self.segments.drop_old_snapshots(&self.snapshots.sent) {
+        if let Some(job) = self.segments.drop_old_snapshots(|index| self.snapshots.sent.contains_key(index)) {
             shell.run(jobs::drop_snapshots(self.owner(), job));
         }
     }

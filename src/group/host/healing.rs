@@ -307,7 +307,9 @@ impl<S: StateMachine> Host<S> {
             },
             Piece::Snapshot { index, position } => {
                 if let Some(read) = hosted.segments.snapshot_range(index, position) {
-                    self.hold_snapshot(asked.group, Some(index));
+                    if hosted.may_hold_for_follower(&self.node) {
+                        self.hold_snapshot(asked.group, Some(index));
+                    }
                     shell.run(repair::answer_read(asked, read));
                 }
             }

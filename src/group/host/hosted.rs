@@ -340,7 +340,7 @@ impl<S: StateMachine> Hosted<S> {
                 Ok(entries) => {
                     // A follower that makes progress must not be overtaken by the next snapshot.
                     let is_behind = |index: LogIndex| entries.first().is_some_and(|entry| entry.index <= index.0);
-                    if self.segments.snapshot_index().is_some_and(is_behind) {
+                    if self.segments.snapshot_index().is_some_and(is_behind) && self.may_hold_for_follower(node) {
                         self.hold_files(node);
                     }
                     if let Some(first) = entries.first().filter(|_| self.has_learners()) {

@@ -19,18 +19,21 @@ use futures::channel::oneshot;
 use raft::eraftpb::Message;
 use slog::{debug, info, warn};
 use std::any::Any;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// A shorter log is not worth a snapshot, however small the state is.
 const LOG_BYTES_MIN: u64 = if cfg!(madsim) { 2 << 10 } else { 4 << 20 };
+/// The log that is kept for a follower is at most this many times the state, or `HELD_LOGS_MIN` of the shortest logs.
+const HELD_STATES_MAX: u64 = 4;
+const HELD_LOGS_MIN: u64 = 64;
 
 pub(super) struct Snapshots<S> {
     writing: Writing<S>,
     is_fetching: bool,
     /// The term of the offer that is being fetched. Dropping this interrupts the transfer.
     offer: Option<(u64, oneshot::Sender<()>)>,
-    /// The base indexes of the files that were requested since the group's files are held.
-    pub sent: BTreeSet<LogIndex>,
+    /// The base indexes of the files that were requested recently, each with the tick until which it is kept.
+    pub sent: BTreeMap<LogIndex, u64>,
     interrupted: Option<Box<Transfer<S>>>,
     /// A file that a restart needs is damaged.
     pub is_damaged: bool,
@@ -54,7 +57,7 @@ impl<S> Snapshots<S> {
             writing,
             is_fetching: false,
             offer: None,
-            sent: BTreeSet::new(),
+            sent: BTreeMap::new(),
             interrupted: None,
             is_damaged: false,
             peak_bytes: 0,
@@ -66,6 +69,10 @@ impl<S> Snapshots<S> {
     pub fn is_busy(&self) -> bool {
         self.is_fetching || matches!(self.writing, Writing::Running)
     }
+}
+
+fn log_bytes_min(node: &Common) -> u64 {
+    node.options.base_move_bytes.min(LOG_BYTES_MIN)
 }
 
 impl<S: StateMachine> Hosted<S> {
@@ -101,8 +108,7 @@ impl<S: StateMachine> Hosted<S> {
     }
 
     fn is_snapshot_due(&mut self, node: &Common) -> bool {
-        let (bytes, least) =
-            (self.replica.machine().snapshot_bytes() as u64, node.options.base_move_bytes.min(LOG_BYTES_MIN));
+        let (bytes, least) = (self.replica.machine().snapshot_bytes() as u64, log_bytes_min(node));
         self.snapshots.peak_bytes = self.snapshots.peak_bytes.max(bytes);
         let has_shrunk = self.snapshots.peak_bytes / 4 >= bytes.max(least);
         let has_long_log = self.segments.replayed_bytes() >= least.max(bytes / 2);
@@ -139,11 +145,21 @@ impl<S: StateMachine> Hosted<S> {
             return self.snapshot_failed(error, node);
         }
         debug!(node.log, "snapshot file written"; "group" => %self.group, "index" => index.0);
-        self.snapshots.is_damaged = false;
+        self.snapshots.is_damaged =
+            index < self.replica.applied_index() && self.segments.damaged().any(|first| first > index);
+        self.snapshots.sent.retain(|_, until| node.tick < *until);
         self.segments.add_snapshot_file(index);
         self.segments.advance_snapshot_index(index);
         self.replica.forget_snapshot();
         self.trim(shell);
+    }
+
+    /// Whether a follower that lags may delay trimming. One that never catches up, for example because its disk is full,
+    /// must not fill this disk too.
+    pub(super) fn may_hold_for_follower(&self, node: &Common) -> bool {
+        let state_bytes = self.replica.machine().snapshot_bytes() as u64;
+        let log_bytes_max = (HELD_STATES_MAX * state_bytes).max(HELD_LOGS_MIN * log_bytes_min(node));
+        self.segments.bytes() <= log_bytes_max && node.free_bytes >= state_bytes + 2 * node.options.reserve_bytes
     }
 
     fn snapshot_failed(&mut self, source: SegmentsError, node: &mut Common) {
@@ -176,7 +192,7 @@ impl<S: StateMachine> Hosted<S> {
             info!(node.log, "fetching a snapshot file"; "group" => %self.group, "peer" => %from, "index" => base.index.0);
             // Its size is unknown. If it does not fit, it must fail before other groups are refused appends.
             let file = self.segments.new_snapshot(base.index, "fetched", node.options.reserve_bytes / 8 * 9);
-            Some(Transfer::new(base, file, S::loader(Some(self.replica.machine()))?))
+            Some(Transfer::new(&base, file, S::loader(Some(self.replica.machine()))?))
         }) else {
             return;
         };
@@ -192,8 +208,8 @@ impl<S: StateMachine> Host<S> {
     pub fn hold_snapshot(&mut self, group: GroupId, index: Option<LogIndex>) {
         let Some(hosted) = self.groups.get_mut(&group) else { return };
         if let Some(index) = index.or(hosted.segments.snapshot_index()) {
-            hosted.snapshots.sent.insert(index);
             hosted.hold_files(&mut self.node);
+            hosted.snapshots.sent.extend(hosted.files_held_until.map(|until| (index, until)));
         }
     }
 

@@ -61,7 +61,7 @@ pub use repair::{RepairError, RepairJob, Repaired, Rewriting, Survey};
 pub use reset::{ResetDone, ResetJob};
 pub use scrub::Scrubbing;
 pub use shorten::{Reclaim, ShortenJob, Shortened, Shortening};
-pub use snapshot::{snapshot_path, SnapshotCheck, SnapshotReader, SnapshotWriter};
+pub use snapshot::{encode_snapshot, snapshot_path, SnapshotCheck, SnapshotReader, SnapshotWriter};
 pub use snapshot_segment::NewSnapshot;
 pub use trim::DropJob;
 pub use verify::{ToVerify, VerifyPart, Walk, WalkAt, WalkSum};

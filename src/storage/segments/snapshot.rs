@@ -16,9 +16,10 @@ use super::trim::remove;
 use super::SegmentsError;
 use crate::common::ids::LogIndex;
 use crate::common::limits::{SNAPSHOT_BYTES_MAX, SNAPSHOT_CHUNK_BYTES};
-use crate::storage::disk::{Disk, DiskFile, Lane, OpenMode};
+use crate::storage::disk::{BoxFuture, Disk, DiskFile, Lane, OpenMode};
 use crate::storage::journal::base::Base;
 use bytes::{Buf, Bytes};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -28,7 +29,7 @@ const CHUNK: Kind = *b"CHNK";
 const LAST: Kind = *b"DONE";
 const PREFIX_LEN: usize = 12;
 /// The writer syncs this often, so that the journal's syncs never wait for much.
-const SYNC_BYTES: usize = 4 * SNAPSHOT_CHUNK_BYTES;
+const SYNC_BYTES: usize = 3 * SNAPSHOT_CHUNK_BYTES;
 /// A range has at most this size, unless it is a single block. It fits into a response to a client.
 pub(super) const RANGE_BYTES: usize = 7 * SNAPSHOT_CHUNK_BYTES / 2;
 
@@ -70,6 +71,21 @@ fn take_block(bytes: &mut Bytes) -> Result<(Kind, Bytes), &'static str> {
     }
 }
 
+/// Turns the `bytes` at `position` into a range: cuts off an incomplete last block, or reads all of the only one.
+async fn whole_blocks(file: &dyn DiskFile, position: u64, bytes: Bytes) -> io::Result<Bytes> {
+    let mut end = 0;
+    while let Some(len) = block_len(&bytes[end..]).filter(|len| end + len <= bytes.len()) {
+        if bytes[end..].starts_with(&LAST) {
+            return Ok(bytes.slice(..end + len));
+        }
+        end += len;
+    }
+    match block_len(&bytes) {
+        Some(len) if end == 0 && len <= SNAPSHOT_BYTES_MAX => file.read_at(position, len).await,
+        _ => Ok(bytes.slice(..end)),
+    }
+}
+
 /// Reads at least one block from `position`, and verifies the checksums. Also returns whether the snapshot ends there.
 pub(super) async fn read_range(
     disk: &dyn Disk,
@@ -79,16 +95,14 @@ pub(super) async fn read_range(
 ) -> Result<(Bytes, bool), SegmentsError> {
     let failed = |error| SegmentsError::read(path, error);
     let file = disk.open(path, OpenMode::ReadOnly, Lane::Bulk).await.map_err(failed)?;
-    let mut bytes = file.read_at(position, bytes_max.max(PREFIX_LEN)).await.map_err(failed)?;
-    if let Some(len) = block_len(&bytes).filter(|len| (bytes_max..=SNAPSHOT_BYTES_MAX).contains(len)) {
-        bytes = file.read_at(position, len).await.map_err(failed)?;
-    }
-    let mut rest = bytes.clone();
+    let bytes = file.read_at(position, bytes_max.max(PREFIX_LEN)).await.map_err(failed)?;
+    let range = whole_blocks(&*file, position, bytes).await.map_err(failed)?;
+    let mut rest = range.clone();
     loop {
-        let at = position + (bytes.len() - rest.len()) as u64;
+        let at = position + (range.len() - rest.len()) as u64;
         let (kind, _) = take_block(&mut rest).map_err(|what| SegmentsError::corrupt(path, at, what))?;
-        if kind == LAST || block_len(&rest).is_none_or(|len| len > rest.len()) {
-            return Ok((bytes.slice(..bytes.len() - rest.len()), kind == LAST));
+        if rest.is_empty() {
+            return Ok((range, kind == LAST));
         }
     }
 }
@@ -162,13 +176,17 @@ pub struct SnapshotReader<'a> {
     disk: &'a dyn Disk,
     path: &'a Path,
     check: SnapshotCheck,
+    ahead: Option<ReadAhead>,
 }
+
+/// The open file, and the read of its next range, which runs while the caller works.
+type ReadAhead = (Arc<dyn DiskFile>, BoxFuture<io::Result<Bytes>>);
 
 impl<'a> SnapshotReader<'a> {
     /// Expects the state of `base` in the file at `path`.
     #[must_use]
     pub fn new(disk: &'a dyn Disk, path: &'a Path, base: &Base) -> SnapshotReader<'a> {
-        SnapshotReader { disk, path, check: SnapshotCheck::new(base) }
+        SnapshotReader { disk, path, check: SnapshotCheck::new(base), ahead: None }
     }
 
     /// Bytes read so far.
@@ -185,48 +203,81 @@ impl<'a> SnapshotReader<'a> {
         if self.check.is_complete {
             return Ok(None);
         }
-        let (range, _) = read_range(self.disk, self.path, self.position(), RANGE_BYTES).await?;
+        let range = self.read().await.map_err(|error| SegmentsError::read(self.path, error))?;
         self.check.feed(range).map(Some).map_err(|what| SegmentsError::corrupt(self.path, self.position(), what))
     }
+
+    async fn read(&mut self) -> io::Result<Bytes> {
+        let position = self.position();
+        let (file, reading) = match self.ahead.take() {
+            Some(ahead) => ahead,
+            None => {
+                let file = self.disk.open(self.path, OpenMode::ReadOnly, Lane::Bulk).await?;
+                (file.clone(), file.read_at(position, RANGE_BYTES))
+            }
+        };
+        let range = whole_blocks(&*file, position, reading.await?).await?;
+        if !SnapshotCheck::is_last(&range) {
+            self.ahead = Some((file.clone(), file.read_at(position + range.len() as u64, RANGE_BYTES)));
+        }
+        Ok(range)
+    }
+}
+
+/// The bytes of the snapshot file for `base`, in parts.
+///
+/// # Panics
+/// If a chunk is too large to be read back.
+pub fn encode_snapshot<'a>(
+    base: &Base,
+    mut chunks: impl Iterator<Item = Bytes> + Send + 'a,
+) -> Box<dyn Iterator<Item = Vec<Bytes>> + Send + 'a> {
+    let mut hasher = Some(blake3::Hasher::new());
+    let rest = std::iter::from_fn(move || {
+        let Some(chunk) = chunks.next() else {
+            return Some((LAST, Bytes::copy_from_slice(hasher.take()?.finalize().as_bytes())));
+        };
+        assert!(PREFIX_LEN + chunk.len() <= SNAPSHOT_BYTES_MAX, "a chunk has {} bytes", chunk.len());
+        hasher.as_mut()?.update(&chunk);
+        Some((CHUNK, chunk))
+    });
+    let blocks = std::iter::once((FIRST, identity(base))).chain(rest);
+    Box::new(blocks.map(|(kind, payload)| vec![prefix(kind, &payload), payload]))
 }
 
 /// Writes a snapshot file under a temporary name. All its errors are those of the disk.
 pub struct SnapshotWriter {
     file: Arc<dyn DiskFile>,
     path: PathBuf,
-    hasher: Box<blake3::Hasher>,
     written: u64,
     pending: Vec<Bytes>,
+    /// The last write, which runs while the caller prepares the next.
+    writing: Option<BoxFuture<io::Result<()>>>,
 }
 
 #[allow(clippy::missing_errors_doc)]
 impl SnapshotWriter {
-    /// Begins the snapshot of `base`. Replaces any file at `temporary`.
-    pub async fn create(disk: &dyn Disk, temporary: &Path, base: &Base) -> Result<SnapshotWriter, SegmentsError> {
+    /// Replaces any file at `temporary`.
+    pub async fn create(disk: &dyn Disk, temporary: &Path) -> Result<SnapshotWriter, SegmentsError> {
         remove(disk, temporary).await?;
         let file = disk.open(temporary, OpenMode::CreateNew, Lane::Bulk).await;
         let file = file.map_err(|error| SegmentsError::write(temporary, error))?;
-        let pending = vec![prefix(FIRST, &identity(base)), identity(base)];
-        Ok(SnapshotWriter { file, path: temporary.to_owned(), hasher: Box::default(), written: 0, pending })
+        Ok(SnapshotWriter { file, path: temporary.to_owned(), written: 0, pending: Vec::new(), writing: None })
     }
 
-    /// # Panics
-    /// If the chunk is too large to be read back.
-    pub async fn add(&mut self, chunk: Bytes) -> Result<(), SegmentsError> {
-        assert!(PREFIX_LEN + chunk.len() <= SNAPSHOT_BYTES_MAX, "a chunk has {} bytes", chunk.len());
-        self.hasher.update(&chunk);
-        self.pending.extend([prefix(CHUNK, &chunk), chunk]);
+    /// Appends parts from [`encode_snapshot`], or a range of another snapshot file.
+    pub async fn add(&mut self, parts: Vec<Bytes>) -> Result<(), SegmentsError> {
+        self.pending.extend(parts);
         if self.pending_bytes() >= SYNC_BYTES {
-            self.sync().await?;
+            self.begin_write().await?;
         }
         Ok(())
     }
 
     /// Makes the file durable under `path`, in the same directory. Returns its size.
     pub async fn finish_as(mut self, disk: &dyn Disk, path: &Path) -> Result<u64, SegmentsError> {
-        let digest = Bytes::copy_from_slice(self.hasher.finalize().as_bytes());
-        self.pending.extend([prefix(LAST, &digest), digest]);
-        self.sync().await?;
+        self.begin_write().await?;
+        self.finish_write().await?;
         disk.rename(&self.path, path).await.map_err(|error| SegmentsError::write(path, error))?;
         let dir = path.parent().unwrap_or(Path::new("."));
         disk.sync_dir(dir).await.map_err(|error| SegmentsError::sync(dir, error))?;
@@ -237,12 +288,19 @@ impl SnapshotWriter {
         self.pending.iter().map(Bytes::len).sum()
     }
 
-    async fn sync(&mut self) -> Result<(), SegmentsError> {
+    async fn begin_write(&mut self) -> Result<(), SegmentsError> {
+        self.finish_write().await?;
         let position = self.written;
         self.written += self.pending_bytes() as u64;
-        let written = self.file.write_at(position, std::mem::take(&mut self.pending)).await;
-        written.map_err(|error| SegmentsError::write(&self.path, error))?;
-        self.file.sync().await.map_err(|error| SegmentsError::sync(&self.path, error))
+        let parts = std::mem::take(&mut self.pending);
+        self.writing = (!parts.is_empty()).then(|| self.file.write_and_sync(position, parts));
+        Ok(())
+    }
+
+    /// After a failure the file is never used, so it does not matter whether the write or the sync failed.
+    async fn finish_write(&mut self) -> Result<(), SegmentsError> {
+        let Some(writing) = self.writing.take() else { return Ok(()) };
+        writing.await.map_err(|error| SegmentsError::write(&self.path, error))
     }
 }
 
@@ -282,9 +340,10 @@ mod tests {
         let (disk, path) = (SimDisk::new(), Path::new("/log/8.snap"));
         let writing = async {
             disk.create_dir_all(Path::new("/log")).await.unwrap();
-            let mut writer = SnapshotWriter::create(&disk, Path::new("/log/8.part"), &base()).await?;
-            writer.add("ab".into()).await?;
-            writer.add("c".into()).await?;
+            let mut writer = SnapshotWriter::create(&disk, Path::new("/log/8.part")).await?;
+            for parts in encode_snapshot(&base(), ["ab".into(), "c".into()].into_iter()) {
+                writer.add(parts).await?;
+            }
             writer.finish_as(&disk, path).await
         };
         assert_eq!(writing.now_or_never().unwrap().unwrap(), blocks().concat().len() as u64);

@@ -10,9 +10,7 @@ use super::trim::remove;
 use super::{Segment, Segments, SegmentsError};
 use crate::common::ids::LogIndex;
 use crate::storage::disk::{BoxFuture, Disk};
-use crate::storage::journal::base::Base;
 use bytes::Bytes;
-use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -72,11 +70,14 @@ impl Segments {
         Some(Box::pin(async move { Ok(read_range(&*disk, &path, position, RANGE_BYTES).await?.0) }))
     }
 
-    /// Removes the snapshot files before the snapshot segment, except those `in_use`, if there are any.
-    pub fn drop_old_snapshots(&mut self, in_use: &BTreeSet<LogIndex>) -> Option<BoxFuture<Result<(), SegmentsError>>> {
+    /// Removes the snapshot files before the snapshot segment, except those in use, if there are any.
+    pub fn drop_old_snapshots(
+        &mut self,
+        is_in_use: impl Fn(&LogIndex) -> bool,
+    ) -> Option<BoxFuture<Result<(), SegmentsError>>> {
         // During a reset, a crash still returns to the old log.
         let index = self.snapshot_index.filter(|_| self.resetting.is_none())?;
-        let is_old = |file: &LogIndex| *file < index && !in_use.contains(file);
+        let is_old = |file: &LogIndex| *file < index && !is_in_use(file);
         let old: Vec<PathBuf> =
             self.snapshot_files.iter().filter(|file| is_old(file)).map(|old| self.snapshot_file(*old)).collect();
         if old.is_empty() {
@@ -115,16 +116,16 @@ pub struct NewSnapshot {
 
 #[allow(clippy::missing_errors_doc)]
 impl NewSnapshot {
-    pub async fn begin(&self, base: &Base) -> Result<SnapshotWriter, SegmentsError> {
+    pub async fn begin(&self) -> Result<SnapshotWriter, SegmentsError> {
         self.dir.make(&*self.disk).await?;
-        SnapshotWriter::create(&*self.disk, &self.temporary, base).await
+        SnapshotWriter::create(&*self.disk, &self.temporary).await
     }
 
-    pub async fn add(&self, writer: &mut SnapshotWriter, chunk: Bytes) -> Result<(), SegmentsError> {
+    pub async fn add(&self, writer: &mut SnapshotWriter, parts: Vec<Bytes>) -> Result<(), SegmentsError> {
         if self.disk.free_bytes(&self.dir).await.is_ok_and(|free| free < self.free_bytes_min) {
             return Err(SegmentsError::write(&self.temporary, io::ErrorKind::StorageFull.into()));
         }
-        writer.add(chunk).await
+        writer.add(parts).await
     }
 
     pub async fn finish(&self, writer: SnapshotWriter) -> Result<(), SegmentsError> {

@@ -141,6 +141,20 @@ fn an_interrupted_transfer_resumes_and_the_sender_keeps_the_file_meanwhile() {
 }
 
 #[test]
+fn a_follower_without_space_for_the_snapshot_does_not_fill_the_disk_of_the_leader() {
+    let mut cluster = left_behind(0);
+    (0..1_000).for_each(|_| cluster[3].fail_next(OperationKind::Write, ".fetched", ErrorKind::StorageFull));
+    cluster.link(3);
+    for round in 1..=100 {
+        cluster.append(6);
+        cluster.commit(&format!("trim {}", 12 + 6 * round));
+        cluster.ticks(RECLAIM_TICKS);
+        assert!(cluster[1].files(".snap").len() <= 6 && cluster[1].hosted().segments.bytes() < 350_000, "{round}");
+    }
+    assert!(cluster[3].logged("cannot store a snapshot file") > 30, "it keeps trying");
+}
+
+#[test]
 fn a_new_leader_interrupts_a_transfer_from_one_that_never_responds() {
     let mut cluster = left_behind(0);
     cluster[3].holds_jobs = true;

@@ -96,7 +96,7 @@ impl Taking<'_> {
 
     async fn fetch_snapshot(&self, source: &mut Source<'_>, base: &Base, path: &Path) -> Result<bool, RecoveryError> {
         let (disk, owner) = (&*self.copier.disk, source.at.clone());
-        let mut writer = SnapshotWriter::create(disk, &path.with_file_name("snapshot.part"), base).await?;
+        let mut writer = SnapshotWriter::create(disk, &path.with_file_name("snapshot.part")).await?;
         let (mut check, mut misses) = (SnapshotCheck::new(base), 0);
         while !check.is_complete() {
             // Other replicas rarely have the same file, so its owner gets a second chance.
@@ -109,10 +109,10 @@ impl Taking<'_> {
                 continue;
             }
             self.copier.count(range.len() as u64);
-            let Ok(chunks) = check.feed(range) else { return Ok(false) };
-            for chunk in chunks {
-                writer.add(chunk).await?;
+            if check.feed(range.clone()).is_err() {
+                return Ok(false);
             }
+            writer.add(vec![range]).await?;
         }
         writer.finish_as(disk, path).await?;
         Ok(true)
