@@ -3,6 +3,7 @@
 use crate::support::large_keys::{check, log_files, put, wait_for_snapshots, KEYS};
 use crate::support::{balsa_with, expect, json_lines, wait_for, Cluster, Node, Signal};
 use balsa::common::wire::etcd::etcdserverpb::{kv_client::KvClient, CompactionRequest};
+use serde_json::{json, Value};
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -29,7 +30,8 @@ async fn outgrow_files(cluster: &Cluster, nodes: &[Node]) -> usize {
             return round;
         }
     }
-    panic!("the keys were rewritten eight times, and old files remain: {old:?}");
+    // The leader keeps them for a while if a follower has lagged.
+    wait_for("the old files to go", || old.iter().all(|file| !file.exists()).then_some(8))
 }
 
 async fn wait_for_three_voters(cluster: &Cluster) {
@@ -38,6 +40,10 @@ async fn wait_for_three_voters(cluster: &Cluster) {
         (nodes.iter().filter(|node| node["partitions"] == 1 && node["coming"] == 0).count() == 3).then_some(())
     });
     cluster.wait_until_up().await;
+}
+
+fn status_of_keys(cluster: &Cluster) -> Value {
+    json_lines(&cluster.balsa(&["status", "-o", "json"]))[0]["partitions"][0].clone()
 }
 
 /// A running node may have replaced the file already.
@@ -68,7 +74,9 @@ fn stop_and_verify(node: &mut Node) {
 async fn old_files_are_deleted_and_the_rest_survives_a_kill_of_all_nodes() {
     let mut cluster = filled("large-kill").await;
     let round = outgrow_files(&cluster, &cluster.nodes).await;
+    let tail = status_of_keys(&cluster)["tail"].as_u64();
     let revision = put(&cluster, 0..1, round).await;
+    wait_for("the status to count the put", || (status_of_keys(&cluster)["tail"].as_u64() > tail).then_some(()));
     cluster.nodes.iter().for_each(|node| node.signal(Signal::Kill));
     for node in &mut cluster.nodes {
         node.wait();
@@ -85,12 +93,16 @@ async fn old_files_are_deleted_and_the_rest_survives_a_kill_of_all_nodes() {
 async fn a_node_that_was_away_and_a_new_replica_fetch_the_snapshot_file() {
     let mut cluster = filled("large-fetch").await;
     cluster.nodes[2].kill();
+    // The segment with that node's next entry may have no file yet.
+    outgrow_files(&cluster, &cluster.nodes[..2]).await;
     let round = outgrow_files(&cluster, &cluster.nodes[..2]).await;
     for (at, is_new) in [(2, false), (1, true)] {
         if is_new {
             cluster.nodes[at].kill();
             fs::remove_dir_all(&cluster.nodes[at].dir).expect("its disk is lost");
             wait_for("the replacement", || cluster.balsa(&["node", "replace", "2"]).status.success().then_some(()));
+            check(&cluster, 0, KEYS, round).await;
+            assert_eq!(status_of_keys(&cluster)["replicas"], json!([1, 2, 3]));
         }
         fs::remove_file(&cluster.nodes[at].log).expect("it has logged");
         cluster.nodes[at].start();
@@ -98,6 +110,9 @@ async fn a_node_that_was_away_and_a_new_replica_fetch_the_snapshot_file() {
         cluster.nodes[at].wait_to_log(FETCHING);
         wait_for_snapshots(&cluster.nodes[at]);
         wait_for_three_voters(&cluster).await;
+    }
+    for node in [&cluster.nodes[0], &cluster.nodes[2]] {
+        assert!(!node.logged().contains("removing replicas"), "the keys fell to one voter, without node {}", node.id);
     }
 
     // Only the fetched copies remain.

@@ -42,14 +42,15 @@ async fn backups_share_a_snapshot_restore_all_keys_and_name_a_damaged_or_missing
     done(&old, &format!("backup {folder}"));
     put(&old, 0..KEYS, 0).await;
     let live = wait_for_snapshots(&old.nodes[0]).pop_first().expect("there is one");
-    // The first of these may still continue the log of the small state.
-    done(&old, &format!("backup {folder}"));
-    done(&old, &format!("backup {folder}"));
-    let before = files_below(&path);
-    done(&old, "kv put colour green");
-    done(&old, &format!("backup {folder}"));
-    let added = files_below(&path).into_iter().filter(|file| !before.contains(file));
-    assert!(added.map(|file| fs::metadata(file).expect("it exists").len()).sum::<u64>() < 100_000);
+    // A backup starts again from a newer snapshot file, and the node may still be writing one.
+    let adds_little = |_| {
+        let before = files_below(&path);
+        done(&old, "kv put colour green");
+        done(&old, &format!("backup {folder}"));
+        let added = files_below(&path).into_iter().filter(|file| !before.contains(file));
+        added.map(|file| fs::metadata(file).expect("it exists").len()).sum::<u64>() < 100_000
+    };
+    assert!((0..5).any(adds_little));
 
     // This is the request of 0.3.0, which would take the base for the keys.
     let group = live.parent().and_then(|dir| dir.file_name()?.to_str()?.parse().ok()).expect("a Raft group");

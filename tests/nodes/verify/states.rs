@@ -1,7 +1,7 @@
 //! Replicas whose logs are equal and whose states are not: each is named, fenced and made anew while clients go on.
 
 use super::forge::{base_index, forge_snapshot, forge_state};
-use crate::support::large_keys::wait_for_snapshots;
+use crate::support::large_keys::{log_files, wait_for_snapshots};
 use crate::support::numbers::Numbers;
 use crate::support::{balsa_with, expect, http, json_lines, noise, said, wait_for, wait_until, Cluster, Node};
 use balsa::common::wire::etcd::etcdserverpb::{kv_client::KvClient, RangeRequest};
@@ -221,12 +221,11 @@ async fn a_replica_in_doubt_gives_nobody_its_state_until_the_other_is_stopped() 
     let doubt = "the state of :keys/0 differs between nodes 1 and 2";
     wait_for_status(&cluster, "problems", doubt);
     assert_eq!(metric(&cluster.nodes[0], "balsa_differing_replicas"), Some(1));
-    // Until the third needs a snapshot.
-    let first_segment = |node: &Node| node.dir.join(format!("groups/{FIRST}/{:020}.seg", 2));
-    assert!(first_segment(&cluster.nodes[2]).exists());
+    // The third lacks an entry of these files. Once they are gone, it needs a snapshot.
+    let files: Vec<PathBuf> = cluster.nodes[..2].iter().flat_map(log_files).collect();
     wait_until("the log to be trimmed", || async {
         put("ballast 0", noise(0, 500_000)).await;
-        cluster.nodes[..2].iter().all(|node| !first_segment(node).exists()).then_some(())
+        files.iter().all(|file| !file.exists()).then_some(())
     })
     .await;
     cluster.nodes[2].start();
