@@ -98,6 +98,7 @@ fn the_stable_offset_waits_for_the_oldest_transaction_with_records_and_is_never_
         assert_eq!(story.run(marker(producer, 1, 1, Some(decided_at))), Ok(true));
         assert_eq!(story.0.view().stable(), Offset(stable));
     }
+    assert_eq!(story.aborts(0, 9).0, [], "committed records stay visible");
 }
 
 #[test]
@@ -110,7 +111,8 @@ fn a_batch_needs_an_open_transaction_of_its_epoch() {
         story.run(PartitionCommand::ProduceOn { batch: plain(Some((1, 1, 2)), 1) }.encode()),
         Err(InvalidState.into())
     );
-    for batch in [plain(Some((1, 1, 2)), 1), batch::marker((ProducerId(1), 1), true, TimestampMs(1))] {
+    let control = batch::marker((ProducerId(1), 1), true, TimestampMs(1));
+    for batch in [plain(Some((1, 1, 2)), 1), batch::in_transaction(&control, (ProducerId(1), 1), 2), control] {
         assert_eq!(story.run(TransactionCommand::Produce { batch }.encoded()), Err(Rejection::Malformed));
     }
     story.run(marker(1, 1, 2, None)).unwrap();
@@ -142,6 +144,7 @@ fn an_abort_covers_its_producers_batches_until_its_marker_is_trimmed() {
     let mut story = Story::of([begin(1, 1), begin(2, 1), produce(2, 1, 0), produce(1, 1, 0), marker(1, 1, 1, None)]);
     assert_eq!([(0, 2), (0, 3), (4, 5), (5, 9)].map(|(from, end)| story.aborts(from, end).0.len()), [0, 1, 1, 0]);
     let abort = story.aborts(0, 9).0[0];
+    assert_eq!([4, 5].map(|from| abort.overlaps(&(Offset(from)..Offset(9)))), [true, false]);
     let batches = [(records(1, 1, 0), 2), (records(2, 1, 0), 2), (records(1, 1, 0), 5), (plain(Some((1, 1, 0)), 2), 2)];
     let read = |(batch, at)| ReadBatch { base_offset: Offset(at), ..ReadBatch::of(batch, TimestampMs(0), 0).unwrap() };
     assert_eq!(batches.map(|batch| abort.covers(&read(batch))), [true, false, false, false]);
@@ -208,4 +211,48 @@ fn a_restore_remembers_the_offsets_whose_outcome_it_may_have_changed() {
     let state = Story::of((0..=INTERRUPTED_MAX as u64).flat_map(interrupted)).state();
     let doubtful = (0..10).filter(|offset| state.was_interrupted_before(Offset(*offset)));
     assert_eq!(Vec::from_iter(doubtful), [1, 2, 3, 4, 5, 7, 8], "the two oldest are merged");
+}
+
+#[test]
+fn a_producer_that_may_have_outlived_its_topic_is_asked_to_resend() {
+    let mut story = Story::of([begin(1, 1)]);
+    assert_eq!(story.run(produce(1, 1, 2)), Err(Rejection::Conflict { wanted: 2, actual: 0 }));
+}
+
+#[test]
+fn an_abort_that_names_a_decision_is_malformed() {
+    const TERM_AT: usize = 1 + 8 + 8 + 2 + 8 + 1;
+    let mut command = marker(1, 1, 1, None).to_vec();
+    command[TERM_AT] = 1;
+    assert_eq!(Story::of([]).run(command.into()), Err(Rejection::Malformed));
+}
+
+fn page(first: u64, last_marker: u64) -> (Offset, AbortPage) {
+    (Offset(last_marker), AbortPage { index: LogIndex(1), first: Offset(first), last_marker: Offset(last_marker) })
+}
+
+#[test]
+fn no_more_pages_are_stored_than_a_snapshot_may_have() {
+    let most = ABORT_PAGES_MAX as u64;
+    let mut state = Transactions { pages: (1..most).map(|at| page(0, at)).collect(), ..Transactions::default() };
+    for (marker, fits) in [(Offset(most), true), (Offset(most + 1), false)] {
+        let abort = Abort { producer: ProducerId(1), first: Offset(0), marker };
+        state.aborts.insert(marker, abort);
+        assert_eq!(state.store(LogIndex(2), &[abort]).is_ok(), fits);
+    }
+}
+
+#[test]
+fn the_offsets_in_a_snapshot_are_in_order_and_below_the_tail() {
+    let loads = |state: &Transactions, tail| {
+        let mut encoded = bytes::BytesMut::new();
+        state.encode(&mut encoded);
+        Transactions::decode(&mut crate::state::codec::Reader::new(&encoded.freeze()), Offset(tail)).is_ok()
+    };
+    let open = Story::of([begin(1, 1), produce(1, 1, 0)]).state();
+    assert_eq!([0, 2].map(|tail| loads(&open, tail)), [false, true]);
+    for (first, last_marker, is_valid) in [(3, 8, true), (3, 9, false), (8, 3, false), (0, 2, false)] {
+        let pages = SharedMap::from_iter([page(0, 2), (Offset(8), page(first, last_marker).1)]);
+        assert_eq!(loads(&Transactions { pages, ..Transactions::default() }, 9), is_valid, "{first} to {last_marker}");
+    }
 }
