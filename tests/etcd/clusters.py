@@ -1,8 +1,9 @@
-"""Local clusters of Balsa and etcd, for `cluster/bench-keys` and `tests/kubernetes/soak`. Needs Linux."""
+"""Local clusters of Balsa and etcd, for benchmark and soak scripts. Needs Linux."""
 import base64
 import contextlib
 import http.client
 import json
+import os
 import re
 import shutil
 import subprocess
@@ -89,6 +90,20 @@ class Cluster:
     def metric(self, node, name):
         found = re.search(rf"^{name} (\S+)", self.request(node, "/metrics"), re.MULTILINE)
         return float(found[1]) if found else 0
+
+    def wait_until_idle(self):
+        """Waits for a second in which the nodes together use less than a tenth of a core."""
+
+        def cpu_seconds():
+            stats = (Path(f"/proc/{process.pid}/stat").read_text().split() for process in self.processes.values())
+            return sum(int(stat[13]) + int(stat[14]) for stat in stats) / os.sysconf("SC_CLK_TCK")
+
+        def is_idle():
+            before = cpu_seconds()
+            time.sleep(1)
+            return cpu_seconds() - before < 0.1
+
+        wait_for("idle nodes", is_idle)
 
     def take_peak_mib(self):
         """The highest resident memory of a node since the last call."""
