@@ -540,6 +540,7 @@ fn config(id: u32, options: &Options) -> NodeConfig {
         log_format: Default::default(),
         tick_ms: options.tick_ms,
         election_ticks: options.election_ticks,
+        threads: None,
         reserve_bytes: options.reserve_bytes(),
         segment_bytes: options.segment_bytes,
         level_max: Level(u32::MAX),

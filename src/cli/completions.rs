@@ -4,7 +4,7 @@
 //! in [`LINE_ENV`]. That run prints only names, and times out quickly if no server responds.
 
 use super::exit::{Failure, DONE};
-use super::{runtime, servers, Cli, Common};
+use super::{servers, Cli, Common, Threads};
 use crate::client::ClientOptions;
 use clap::{Arg, Args, Command, CommandFactory};
 use clap_complete::Shell;
@@ -109,7 +109,8 @@ fn takers(command: &Command, above: &str) -> Vec<String> {
 
 /// Prints the names of the topics, a line each, for the command line that a user is writing.
 pub(super) fn print_topics(line: &str) -> ExitCode {
-    let names = runtime().ok().and_then(|runtime| runtime.block_on(names(line)).ok()).unwrap_or_default();
+    let runtime = Threads::default().runtime();
+    let names = runtime.ok().and_then(|runtime| runtime.block_on(names(line)).ok()).unwrap_or_default();
     // If this fails, the shell has stopped reading, and has what it wants.
     let _ = io::stdout().write_all(names.as_bytes());
     ExitCode::from(DONE)

@@ -44,6 +44,7 @@ mod signals;
 mod similar_topic;
 mod start;
 mod status;
+mod threads;
 mod tls;
 mod topic;
 mod transaction;
@@ -60,8 +61,10 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use exit::Failure;
 use output::{Format, Out, Table};
 use std::ffi::OsString;
+use std::future::Future;
 use std::process::ExitCode;
 use std::time::Duration;
+use threads::Threads;
 
 /// Balsa is a replicated log and key-value store. It serves Kafka and etcd clients.
 #[derive(Debug, Parser)]
@@ -194,9 +197,6 @@ fn parse_arguments(arguments: impl Iterator<Item = OsString>) -> Result<Cli, cla
     Ok(Cli { topic: similar_topic::topic_argument(&matches), ..cli })
 }
 
-/// Threads of the event loop at most.
-const WORKERS_MAX: usize = 8;
-
 /// Runs the command that the process's arguments ask for.
 #[must_use]
 pub fn main() -> ExitCode {
@@ -212,41 +212,30 @@ pub fn main() -> ExitCode {
             return ExitCode::from(if error.use_stderr() { exit::USAGE } else { exit::DONE });
         }
     };
-    let runtime = match runtime() {
-        Ok(runtime) => runtime,
-        Err(error) => return Failure::failed(format!("cannot start the event loop: {error}")).report(),
+    let result = match &cli.command {
+        // A node's configuration sets the size of its runtime.
+        CliCommand::Start(args) => start::run(&cli.common, args),
+        _ => block_on(Threads::default(), run(cli)),
     };
-    let result = runtime.block_on(run(cli));
-    // The exit ends the remaining tasks. Dropping them would wait for a pending read of standard input, and would reset a
-    // node's open calls as `CANCELLED`, after which etcd's Go client resends a write that may have been applied.
-    std::mem::forget(runtime);
     match result {
         Ok(()) => ExitCode::from(exit::DONE),
         Err(failure) => failure.report(),
     }
 }
 
+/// Runs a command on a new runtime. The process must exit afterwards.
+fn block_on(threads: Threads, command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    let runtime =
+        threads.runtime().map_err(|error| Failure::failed(format!("cannot start the event loop: {error}")))?;
+    let result = runtime.block_on(command);
+    // The exit ends the remaining tasks. Dropping them would wait for a pending read of standard input, and would reset a
+    // node's open calls as `CANCELLED`, after which etcd's Go client resends a write that may have been applied.
+    std::mem::forget(runtime);
+    result
+}
+
 fn disk() -> Result<RealDisk, Failure> {
     RealDisk::new().map_err(|error| Failure::failed(format!("cannot start the disk's threads: {error}")))
-}
-
-fn workers() -> usize {
-    std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX)
-}
-
-/// Among how many loops a node's groups are divided: half of the threads are left to HTTP/2, gRPC and the clients'
-/// tasks.
-fn loops() -> usize {
-    (workers() / 2).max(1)
-}
-
-/// The event loop. With two cores or fewer, one thread serves better than two that wake each other: the node's state
-/// then has one owner task, and the disk has threads of its own.
-fn runtime() -> std::io::Result<tokio::runtime::Runtime> {
-    match workers() {
-        0..=2 => tokio::runtime::Builder::new_current_thread().enable_all().build(),
-        workers => tokio::runtime::Builder::new_multi_thread().worker_threads(workers).enable_all().build(),
-    }
 }
 
 async fn run(Cli { common, command, topic }: Cli) -> Result<(), Failure> {
@@ -272,7 +261,7 @@ async fn run(Cli { common, command, topic }: Cli) -> Result<(), Failure> {
 async fn run_command(common: &Common, command: CliCommand) -> Result<(), Failure> {
     match command {
         CliCommand::Up(args) => up::run(common, args).await,
-        CliCommand::Start(args) => start::run(common, args).await,
+        CliCommand::Start(_) => unreachable!("a node runs on its own runtime"),
         CliCommand::Status(args) => status::run(common, args).await,
         CliCommand::Node(args) => node::run(common, args).await,
         CliCommand::Topic(args) => topic::run(common, args).await,

@@ -2,8 +2,9 @@
 
 use super::exit::Failure;
 use super::local::{check_ports_of_new, first_node, folder, joined, node_dir, ClusterDir};
+use super::threads::Threads;
 use super::tls::TlsArgs;
-use super::{servers, signals, Common};
+use super::{servers, signals, values, Common};
 use crate::common::clock::Clock;
 use crate::common::level::Level;
 use crate::common::limits::PARTITIONS_MAX;
@@ -65,6 +66,12 @@ pub(super) struct StartArgs {
     /// The node's directory, without --config
     #[arg(long, value_name = "DIR", default_value = DIR_DEFAULT, value_parser = folder(), conflicts_with = "config")]
     dir: PathBuf,
+    /// Threads for requests and Raft
+    ///
+    /// Overrides the configuration file. The default is one per core, up to 8, but only one on two cores. The node runs a
+    /// Raft event loop for every two threads, at least one and at most four.
+    #[arg(long, value_name = "N", value_parser = values::between::<usize>(1, NodeConfig::THREADS_MAX))]
+    threads: Option<usize>,
     /// Allow plaintext on non-loopback addresses
     ///
     /// Anyone who can reach the node can read and write. Use this only on a trusted network.
@@ -94,8 +101,13 @@ fn host(name: &str) -> Result<String, &'static str> {
     }
 }
 
-pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure> {
-    let config = config_of(&args, &common.tls)?;
+pub(super) fn run(common: &Common, args: &StartArgs) -> Result<(), Failure> {
+    let config = config_of(args, &common.tls)?;
+    let threads = config.threads.map(Threads).unwrap_or_default();
+    super::block_on(threads, serve(config, threads))
+}
+
+async fn serve(config: NodeConfig, threads: Threads) -> Result<(), Failure> {
     let logger = telemetry::stderr_logger(config.log_level, config.log_format);
     if let Some(Caution { file_system, consequence }) = caution(&config.data_dir) {
         warn!(logger, "the data directory is on {}: {}", file_system, consequence; "dir" => %config.data_dir.display(),
@@ -120,7 +132,7 @@ pub(super) async fn run(common: &Common, args: StartArgs) -> Result<(), Failure>
         observer: None,
         sizes: Sizes::default(),
         level: Level::NEWEST,
-        loops: super::loops(),
+        loops: threads.loops(),
     };
     let place = (config.node_id, config.data_dir.display().to_string());
     let format = config.log_format;
@@ -178,6 +190,7 @@ fn config_of(args: &StartArgs, files: &TlsArgs) -> Result<NodeConfig, Failure> {
     let mut config = read_config(&file, args.host.as_deref())?;
     refuse_less_tls(args, &config)?;
     config.tls = tls_of(args, files, config.tls.take())?;
+    config.threads = args.threads.or(config.threads);
     Ok(config)
 }
 

@@ -140,10 +140,3 @@ fn an_option_that_another_would_make_void_is_refused() {
         options.iter().for_each(|option| assert!(parse(&format!("{line} {option}")).is_err(), "{line} {option}"));
     }
 }
-
-#[test]
-fn a_node_has_a_loop_for_every_two_threads_and_eight_threads_at_most() {
-    let cores = std::thread::available_parallelism().unwrap().get();
-    assert_eq!((workers(), loops()), (cores.min(8), (cores / 2).clamp(1, 4)));
-    assert_eq!(runtime().unwrap().metrics().num_workers(), if cores <= 2 { 1 } else { cores.min(8) });
-}

@@ -43,6 +43,8 @@ pub struct NodeConfig {
     pub tick_ms: u64,
     /// A follower campaigns after so many ticks without its leader, up to twice as many.
     pub election_ticks: usize,
+    /// Threads for requests and Raft. `None`: chosen from the number of cores.
+    pub threads: Option<usize>,
     /// Appends stop when fewer bytes than this are free on the disk.
     pub reserve_bytes: u64,
     /// Size at which a segment file is sealed.
@@ -115,6 +117,7 @@ struct Raw {
     log_format: Option<LogFormat>,
     tick_ms: Option<Spanned<u64>>,
     election_ticks: Option<Spanned<u32>>,
+    threads: Option<Spanned<i64>>,
     reserve_bytes: Option<u64>,
     segment_bytes: Option<Spanned<u64>>,
     level_max: Option<Spanned<u32>>,
@@ -165,6 +168,8 @@ impl NodeConfig {
     pub const ELECTION_TICKS: u32 = 8;
     /// Bytes kept free on the disk unless the file says otherwise.
     pub const RESERVE_BYTES: u64 = 256 << 20;
+    /// The highest value of `threads`.
+    pub const THREADS_MAX: i64 = 64;
 
     /// Reads a configuration. `file` is where the text comes from: named in errors, and what a relative data directory
     /// is relative to.
@@ -238,6 +243,7 @@ impl NodeConfig {
             log_format: raw.log_format.unwrap_or_default(),
             tick_ms,
             election_ticks,
+            threads: checker.threads(&raw.threads)?,
             reserve_bytes: raw.reserve_bytes.unwrap_or(NodeConfig::RESERVE_BYTES),
             segment_bytes: checker.segment_bytes(&raw.segment_bytes)?,
             level_max: checker.level_max(raw.level_max.as_ref())?,
@@ -428,6 +434,11 @@ impl Checker<'_> {
         }
         let election_ticks = raw.election_ticks.as_ref().map_or(NodeConfig::ELECTION_TICKS, |ticks| *ticks.get_ref());
         Ok((tick_ms.unwrap_or(NodeConfig::TICK_MS), election_ticks as usize))
+    }
+
+    fn threads(&self, threads: &Option<Spanned<i64>>) -> Result<Option<usize>, ConfigError> {
+        let way_out = "omit it: the default follows the number of cores";
+        Ok(self.within("threads", threads, 1..=NodeConfig::THREADS_MAX, way_out)?.map(|threads| threads as usize))
     }
 
     fn segment_bytes(&self, bytes: &Option<Spanned<u64>>) -> Result<u64, ConfigError> {

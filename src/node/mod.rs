@@ -448,7 +448,8 @@ impl Starting<'_> {
         let replica = |group: &GroupId| (*group, ReplicaId::new(dir.node(), recovered.groups[group].generation));
         let (count, damaged) = (segments.intact.len(), segments.damaged.keys().map(replica).collect());
         let (driver, failed) = driver::start::<Machine>(options, connections, recovered, segments, log.clone()).await?;
-        info!(log, "replicas are up"; "ms" => begun.elapsed().as_millis() as u64, "replicas" => count);
+        info!(log, "replicas are up"; "ms" => begun.elapsed().as_millis() as u64, "replicas" => count,
+            "event_loops" => world.loops);
         Ok(Groups { driver, failed, peers, journal, sequences, elected, left, damaged })
     }
 

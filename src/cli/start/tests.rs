@@ -177,3 +177,16 @@ fn the_reason_why_a_node_ends_is_said_once_and_keeps_its_exit_code() {
 fn a_node_that_no_command_has_started_ends_with_none() {
     assert_eq!(parent_gone().now_or_never(), None);
 }
+
+#[test]
+fn the_threads_option_overrides_the_file_and_has_the_same_range() {
+    let dir = TempDir::with_cluster("start-threads", 1, 9400);
+    let file = dir.0.join("node1/node.toml");
+    fs::write(&file, format!("threads = 4\n{}", fs::read_to_string(&file).unwrap())).unwrap();
+    let threads = |option| config_with(&dir, &format!("--config DIR/node1/node.toml {option}")).unwrap().threads;
+    assert_eq!(["", "--threads 1", "--threads 64"].map(threads), [4, 1, 64].map(Some));
+    for value in ["0", "65", "many"] {
+        let refusal = Cli::try_parse_from(["balsa", "start", "--threads", value]).map(drop).unwrap_err().to_string();
+        assert!(refusal.contains("expected an integer from 1 to 64"), "{refusal}");
+    }
+}

@@ -153,6 +153,7 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
         log_format: LogFormat::Text,
         tick_ms: 100,
         election_ticks: 8,
+        threads: None,
         reserve_bytes: 268_435_456,
         segment_bytes: 134_217_728,
         level_max: Level(u32::MAX),
@@ -165,13 +166,14 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
     let all = read_with(
         "log_level = 'warning'\nlog_format = 'json'\ntick_ms = 50\nelection_ticks = 20\nreserve_bytes = 0\n\
          segment_bytes = 5000000\nlevel_max = 2\ncreate_topics = false\ntopic_partitions = 12\none_address = true\n\
-         origins = ['https://a.example', 'http://b:3000']",
+         origins = ['https://a.example', 'http://b:3000']\nthreads = 6",
     );
     let set = NodeConfig {
         log_level: slog::Level::Warning,
         log_format: LogFormat::Json,
         tick_ms: 50,
         election_ticks: 20,
+        threads: Some(6),
         reserve_bytes: 0,
         segment_bytes: 5_000_000,
         level_max: Level(2),
@@ -188,6 +190,7 @@ fn each_key_has_the_default_of_the_manual_and_a_setting_of_its_own() {
 fn numbers_are_taken_up_to_their_bounds_and_no_further() {
     for (key, least, most) in [
         ("tick_ms", 5, 1_000),
+        ("threads", 1, 64),
         ("election_ticks", 6, 1_000),
         ("segment_bytes", 4_194_304, 1_073_741_824),
         ("topic_partitions", 1, 10_000),
