@@ -54,11 +54,13 @@ enum Run {
     Simulator(&'static [&'static str]),
     /// Tests, ignored or not: their program, and a part of their names. With a share of the time they are told how long to run.
     Test(&'static str, &'static str),
+    /// The tests of real processes, with four event loops on each node.
+    FourLoops,
     /// The crate in `campaign/mutants`.
     Mutants,
 }
 
-const PARTS: [Part; 14] = [
+const PARTS: [Part; 15] = [
     Part { name: "seeds", what: "simulated clusters under every fault", share: 8, run: Run::Simulator(&[]) },
     Part { name: "planted", what: "is every planted bug found?", share: 0, run: Run::Simulator(&["planted"]) },
     Part {
@@ -109,6 +111,7 @@ const PARTS: [Part; 14] = [
         share: 0,
         run: Run::Test("nodes", "fairness::"),
     },
+    Part { name: "threads", what: "real processes with four event loops each", share: 0, run: Run::FourLoops },
     Part { name: "cost", what: "the CPU time of an append", share: 0, run: Run::Test("pure", "cost::") },
     Part {
         name: "page",
@@ -142,6 +145,10 @@ impl Part {
                 let arguments = ["test", "--locked", "--test", file, test, "--", "--include-ignored", "--nocapture"];
                 let environment = vec![("BALSA_SEED", from.to_string()), ("BALSA_SECONDS", time.as_secs().to_string())];
                 (arguments.map(String::from).into(), if self.share > 0 { environment } else { Vec::new() })
+            }
+            Run::FourLoops => {
+                let arguments = ["test", "--locked", "--test", "nodes"];
+                (arguments.map(String::from).into(), vec![("BALSA_TEST_THREADS", "8".to_owned())])
             }
             Run::Mutants => {
                 let run = "run --quiet --locked --manifest-path campaign/mutants/Cargo.toml --target-dir target/mutants/tool --";

@@ -33,6 +33,7 @@ mod shell;
 mod stand_in;
 #[path = "../support/mod.rs"]
 mod support;
+mod threads;
 mod tls;
 mod transactions;
 mod verify;

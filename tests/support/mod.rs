@@ -146,6 +146,8 @@ pub struct Node {
     pub wrapped_in: Vec<String>,
     /// Words behind that command.
     pub options: Vec<String>,
+    /// The `--threads` of its next starts, in rotation.
+    threads: Vec<u32>,
     child: Option<Child>,
 }
 
@@ -153,18 +155,33 @@ impl Node {
     pub fn start(&mut self) {
         assert!(self.child.is_none(), "node {} runs already", self.id);
         let log = File::options().append(true).create(true).open(&self.log).expect("the node's log");
+        let threads = self.next_threads();
         let words = self.wrapped_in.iter().map(String::as_str).chain([&self.program, "start", "--config"]);
         let words: Vec<&str> = words.collect();
         let child = Command::new(words[0])
             .args(&words[1..])
             .arg(&self.config)
             .args(&self.options)
+            .args(threads.map(|threads| format!("--threads={threads}")))
             .stdin(Stdio::null())
             .stdout(log.try_clone().expect("the node's log twice"))
             .stderr(log)
             .spawn()
             .expect("the node starts");
         self.child = Some(child);
+    }
+
+    /// Older releases lack the option, and nodes under a tracer or a resource limit keep the default.
+    fn next_threads(&mut self) -> Option<String> {
+        let is_set = self.options.iter().any(|option| option == "--threads");
+        if is_set || self.program != BALSA || !self.wrapped_in.is_empty() {
+            return None;
+        }
+        let own = self.threads.first().map(u32::to_string);
+        if own.is_some() {
+            self.threads.rotate_left(1);
+        }
+        std::env::var("BALSA_TEST_THREADS").ok().or(own)
     }
 
     pub fn pid(&self) -> u32 {
@@ -252,10 +269,29 @@ impl Cluster {
                 fs::write(&config, text).expect("the node's configuration");
                 let log = scratch.0.join(format!("node{id}.log"));
                 let (program, wrapped_in, options) = (BALSA.to_owned(), Vec::new(), Vec::new());
-                Node { id, client: *client, peer: *peer, dir, config, log, program, wrapped_in, options, child: None }
+                Node {
+                    id,
+                    client: *client,
+                    peer: *peer,
+                    dir,
+                    config,
+                    log,
+                    program,
+                    wrapped_in,
+                    options,
+                    threads: Vec::new(),
+                    child: None,
+                }
             })
             .collect();
         Cluster { nodes, scratch }
+    }
+
+    /// Node 2 will start with four event loops and the others with one. Each restart switches a node's count.
+    pub fn mix_loops(&mut self) {
+        for node in &mut self.nodes {
+            node.threads = if node.id == 2 { vec![8, 1] } else { vec![1, 8] };
+        }
     }
 
     /// Starts a cluster of `count` nodes and waits until it answers.
@@ -279,7 +315,19 @@ impl Cluster {
         let text = format!("data_dir = {dir:?}\njoin = {:?}\n\n{listen}", self.servers());
         fs::write(&config, text).expect("the node's configuration");
         let (program, wrapped_in, options) = (BALSA.to_owned(), Vec::new(), Vec::new());
-        self.nodes.push(Node { id, client, peer, dir, config, log, program, wrapped_in, options, child: None });
+        self.nodes.push(Node {
+            id,
+            client,
+            peer,
+            dir,
+            config,
+            log,
+            program,
+            wrapped_in,
+            options,
+            threads: Vec::new(),
+            child: None,
+        });
         self.nodes.last_mut().expect("it was just added")
     }
 

@@ -53,7 +53,10 @@ async fn nodes_killed_and_frozen_under_load_lose_and_reorder_nothing() {
 /// One cluster, its load, and its faults.
 async fn endure(seed: u64) {
     let lines = weblog::lines(seed, LINES, CLIENTS);
-    let mut cluster = Cluster::start("chaos", 3).await;
+    let mut cluster = Cluster::laid_out("chaos", 3);
+    cluster.mix_loops();
+    cluster.nodes.iter_mut().for_each(|node| node.start());
+    cluster.wait_until_up().await;
     let client = cluster.client();
     let new = NewTopic { partitions: Some(PARTITIONS), ..NewTopic::default() };
     client.create_topic(TOPIC, &new).await.expect("the topic is created");

@@ -107,6 +107,9 @@ impl Ring {
     async fn start(name: &str, seed: u64, small_disks: &[usize]) -> Ring {
         let settings = format!("segment_bytes = 4194304\nreserve_bytes = {RESERVE_BYTES}");
         let mut cluster = Cluster::laid_out_with(name, 3, &settings);
+        if small_disks.is_empty() {
+            cluster.mix_loops();
+        }
         let mount = |node: &usize| (*node, SmallDisk::mount(&cluster.nodes[*node].dir, SMALL_DISK_BYTES));
         let disks = small_disks.iter().map(mount).collect();
         cluster.nodes.iter_mut().for_each(|node| node.start());
