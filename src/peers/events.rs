@@ -4,7 +4,12 @@ use super::fetch::Asked;
 use super::forwarded::Forwarded;
 use super::wire;
 use crate::common::ids::{GroupId, NodeId, TimestampMs};
+use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+/// How often all loops get a report that has not changed. Reports expire, even if the sender's clock has stopped.
+const REPORT_REPEAT: Duration = Duration::from_millis(200);
 
 /// What the peers have for the driver.
 #[derive(Debug)]
@@ -33,13 +38,33 @@ pub enum PeerEvent {
 
 /// Where events go: to one loop, or to several that have the groups divided among them.
 ///
-/// Every loop hears of every node's coming and going, and gets each batch with the messages for its own groups, if need
-/// be with none: what a node says about itself concerns all of them.
+/// Every loop learns when a node connects or is lost. A batch goes to the loops that own its messages, and to the others
+/// only if its report of the sender's clock and disk is new, which happens once per tick of the sender.
 #[derive(Clone, Debug)]
 pub struct Events {
     loops: Vec<mpsc::Sender<PeerEvent>>,
     /// Which of so many loops has the group.
     loop_of: fn(GroupId, usize) -> usize,
+}
+
+/// The last report of one connection that all loops received.
+#[derive(Default)]
+pub(super) struct LastReport(Option<(Report, Instant)>);
+
+/// The sender's clock and free bytes, and whether it has reached its reserve.
+type Report = (TimestampMs, u64, bool);
+
+impl LastReport {
+    /// Records the batch's report and returns true, unless all loops received the same one recently.
+    fn update(&mut self, batch: &PeerEvent, now: Instant) -> bool {
+        let PeerEvent::Messages { clock, free_bytes, reserve_reached, .. } = batch else { return true };
+        let report = (*clock, *free_bytes, *reserve_reached);
+        let is_due = self.0.is_none_or(|(last, at)| last != report || now >= at + REPORT_REPEAT);
+        if is_due {
+            self.0 = Some((report, now));
+        }
+        is_due
+    }
 }
 
 /// Nobody takes events any more.
@@ -61,10 +86,16 @@ impl Events {
 
     /// Hands an event over. Waits while a loop concerned has too many.
     pub(super) async fn send(&self, event: PeerEvent) -> Result<(), NobodyListens> {
+        self.send_after(&mut LastReport::default(), event).await
+    }
+
+    /// The same for the next batch of a connection. It wakes no loop for which it has nothing new.
+    pub(super) async fn send_after(&self, last: &mut LastReport, event: PeerEvent) -> Result<(), NobodyListens> {
         if let [only] = &self.loops[..] {
             return only.send(event).await.map_err(|_| NobodyListens);
         }
-        for (taker, event) in self.loops.iter().zip(self.divide(event)) {
+        let is_for_all = last.update(&event, Instant::now());
+        for (taker, event) in self.loops.iter().zip(self.divide(event, is_for_all)) {
             if let Some(event) = event {
                 taker.send(event).await.map_err(|_| NobodyListens)?;
             }
@@ -73,12 +104,12 @@ impl Events {
     }
 
     /// Each loop's part, in their order.
-    fn divide(&self, event: PeerEvent) -> Vec<Option<PeerEvent>> {
+    fn divide(&self, event: PeerEvent, is_for_all: bool) -> Vec<Option<PeerEvent>> {
         match event {
             PeerEvent::Messages { from, messages, clock, free_bytes, reserve_reached } => {
                 let parts = self.parts(messages, |message| GroupId(message.group));
                 let of_part = |messages| PeerEvent::Messages { from, messages, clock, free_bytes, reserve_reached };
-                parts.into_iter().map(|messages| Some(of_part(messages))).collect()
+                parts.into_iter().map(|part| (is_for_all || !part.is_empty()).then(|| of_part(part))).collect()
             }
             PeerEvent::Forwarded(commands) => {
                 let parts = self.parts(commands, |command| command.group);
@@ -116,7 +147,34 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_loop_gets_its_groups_messages_in_their_order_and_hears_of_every_batch() {
+    async fn a_batch_with_a_known_report_wakes_only_the_loops_of_its_messages() {
+        let (takers, ends): (Vec<_>, Vec<_>) = (0..3).map(|_| mpsc::channel(4)).unzip();
+        let (events, mut last) = (Events::new(takers, |group, loops| group.0 as usize % loops), LastReport::default());
+        assert!(last.update(&batch(&[]), Instant::now() + Duration::from_secs(3_600)));
+        events.send_after(&mut last, batch(&[1, 4])).await.unwrap();
+        assert_eq!(Vec::from_iter(ends.iter().map(mpsc::Receiver::len)), [0, 1, 0]);
+    }
+
+    #[test]
+    fn all_loops_get_a_report_that_has_changed_or_is_getting_old() {
+        let (mut last, start) = (LastReport::default(), Instant::now());
+        for (ms, clock, free_bytes, reserve_reached, is_for_all) in [
+            (0, 7, 9, false, true),
+            (1, 7, 9, false, false),
+            (2, 6, 9, false, true),
+            (3, 6, 8, false, true),
+            (4, 6, 8, true, true),
+            (203, 6, 8, true, false),
+            (204, 6, 8, true, true),
+        ] {
+            let (from, clock) = (NodeId(2), TimestampMs(clock));
+            let batch = PeerEvent::Messages { from, messages: Vec::new(), clock, free_bytes, reserve_reached };
+            assert_eq!(last.update(&batch, start + Duration::from_millis(ms)), is_for_all, "at {ms} ms");
+        }
+    }
+
+    #[tokio::test]
+    async fn each_loop_gets_its_groups_messages_in_their_order_and_the_first_report() {
         let (takers, mut ends): (Vec<_>, Vec<_>) = (0..3).map(|_| mpsc::channel(4)).unzip();
         let events = Events::new(takers, |group, loops| group.0 as usize % loops);
         events.send(batch(&[3, 1, 6, 4, 0])).await.unwrap();

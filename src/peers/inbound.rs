@@ -12,6 +12,7 @@
 //! megabyte of a busy partition that arrived with it.
 
 use super::directory::{Peer, Whereabouts};
+use super::events::LastReport;
 use super::handshake::{check_caller, misattributed, HandshakeError, Speaker};
 use super::outbox::weight_of;
 use super::parts::Assembly;
@@ -119,8 +120,18 @@ pub(super) async fn accept(
     let hello = wire::LinkReply { reply: Some(Reply::Hello(shared.hello(peer.node))) };
     replies.try_send(Ok(hello)).expect("the channel is new");
     let (taken, unacknowledged, unacknowledged_bytes) = (0, 0, 0);
-    let inbound =
-        Inbound { shared, peer, speaker, accepted, frames, replies, taken, unacknowledged, unacknowledged_bytes };
+    let inbound = Inbound {
+        shared,
+        peer,
+        speaker,
+        accepted,
+        frames,
+        replies,
+        last_report: Default::default(),
+        taken,
+        unacknowledged,
+        unacknowledged_bytes,
+    };
     tokio::spawn(inbound.run());
     Ok(ReceiverStream::new(outgoing))
 }
@@ -133,6 +144,7 @@ struct Inbound {
     accepted: Accepted,
     frames: Streaming<wire::LinkFrame>,
     replies: mpsc::Sender<Result<wire::LinkReply, Status>>,
+    last_report: LastReport,
     taken: u64,
     unacknowledged: u64,
     unacknowledged_bytes: usize,
@@ -224,7 +236,8 @@ impl Inbound {
             free_bytes: batch.free_bytes,
             reserve_reached: batch.reserve_reached,
         };
-        self.shared.events.send(event).await.map_err(|_| "this node no longer processes peer messages".to_owned())?;
+        let sent = self.shared.events.send_after(&mut self.last_report, event).await;
+        sent.map_err(|_| "this node no longer processes peer messages".to_owned())?;
         self.count_taken(bytes);
         Ok(())
     }

@@ -20,8 +20,18 @@ fn inbound(node: &Node) -> (Inbound, Far) {
     let ((sender, frames), (replies, sent)) = (stream(), mpsc::channel(1));
     let (peer, speaker, accepted) = caller(&node.shared, Some(PeerIdentity::founder(2).hello(ONE))).unwrap();
     let (shared, (taken, unacknowledged, unacknowledged_bytes)) = (node.shared.clone(), Default::default());
-    let inbound =
-        Inbound { shared, peer, speaker, accepted, frames, replies, taken, unacknowledged, unacknowledged_bytes };
+    let inbound = Inbound {
+        shared,
+        peer,
+        speaker,
+        accepted,
+        frames,
+        replies,
+        last_report: Default::default(),
+        taken,
+        unacknowledged,
+        unacknowledged_bytes,
+    };
     (inbound, Far { frames: sender, replies: sent })
 }
 
