@@ -641,7 +641,7 @@ fn decode_change(reader: &mut Reader<'_>, names: &mut Names) -> Result<Change, D
 
 impl From<&Node> for NodeRegistration {
     fn from(node: &Node) -> NodeRegistration {
-        let Node { id, incarnation, client_address, peer_address, version, mark: _ } = node.clone();
+        let Node { id, incarnation, client_address, peer_address, version, written: _, mark: _ } = node.clone();
         NodeRegistration { id, incarnation, client_address, peer_address, version }
     }
 }

@@ -586,7 +586,8 @@ impl Catalog {
 impl From<NodeRegistration> for Node {
     fn from(node: NodeRegistration) -> Node {
         let NodeRegistration { id, incarnation, client_address, peer_address, version } = node;
-        Node { id, incarnation, client_address, peer_address, version, mark: NodeMark::None }
+        let written = Program::registered(&version).written;
+        Node { id, incarnation, client_address, peer_address, version, written, mark: NodeMark::None }
     }
 }
 

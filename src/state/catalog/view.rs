@@ -46,6 +46,8 @@ pub struct Node {
     pub peer_address: Arc<str>,
     /// The version and levels of the program that it last registered with, see [`Node::program`].
     pub version: Arc<str>,
+    /// Invariant: the written level in `version`. Every request needs it, so it is parsed only once.
+    pub(super) written: Level,
     pub mark: NodeMark,
 }
 
@@ -349,7 +351,7 @@ impl Catalog {
     /// and it never falls.
     #[must_use]
     pub fn level(&self) -> Level {
-        self.nodes().map(|node| node.program().written).min().unwrap_or(Level::FIRST)
+        self.nodes().map(|node| node.written).min().unwrap_or(Level::FIRST)
     }
 
     /// What a command that is made from this catalog names as its revision; `None` below `LEVEL_OF_REVISIONS`.
