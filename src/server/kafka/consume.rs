@@ -7,11 +7,13 @@ use super::messages::*;
 use super::{offset, Handlers};
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, Term, TimestampMs};
-use crate::server::service::{Cause, Found, Position, Reservation, ServiceError, Target};
+use crate::server::service::{Cause, Found, Position, Reservation, ServiceError, Target, CONFIRMATIONS_AT_ONCE};
 use std::time::Duration;
 
 /// Longest that a fetch waits for records.
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// The number of partitions that one request searches by time concurrently. Each search reads from the disk.
+const SEARCHES_AT_ONCE: usize = 8;
 /// The isolation level that stops at the last stable offset.
 const READ_COMMITTED: i8 = 1;
 /// Stand for a time in a request for offsets.
@@ -106,11 +108,18 @@ impl Handlers {
     }
 
     pub(super) async fn list_offsets(&self, header: &Header, request: ListOffsetsRequest) -> ListOffsetsResponse {
+        let searches = request
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .any(|asked| matches!(asked.timestamp, HIGHEST_TIME | 0..));
+        let at_once = if searches { SEARCHES_AT_ONCE } else { CONFIRMATIONS_AT_ONCE };
         let whole = |topics| ListOffsetsRequest { topics, ..request };
         let reads_committed = request.isolation_level == READ_COMMITTED;
         let here = |topic, asked| self.list_offset(header, topic, asked, reads_committed);
-        let topics =
-            self.answer_anywhere(header, request.topics, whole, |it: ListOffsetsResponse| it.topics, here).await;
+        let topics = self
+            .answer_anywhere(header, request.topics, whole, |it: ListOffsetsResponse| it.topics, here, at_once)
+            .await;
         ListOffsetsResponse { topics, throttle_time_ms: 0 }
     }
 
@@ -146,7 +155,8 @@ impl Handlers {
     pub(super) async fn epoch_ends(&self, header: &Header, request: EpochEndsRequest) -> EpochEndsResponse {
         let whole = |topics| EpochEndsRequest { topics, ..request };
         let here = |topic, asked| self.epoch_end(topic, asked);
-        let topics = self.answer_anywhere(header, request.topics, whole, |it: EpochEndsResponse| it.topics, here).await;
+        let topics =
+            self.answer_anywhere(header, request.topics, whole, |it: EpochEndsResponse| it.topics, here, 1).await;
         EpochEndsResponse { topics, throttle_time_ms: 0 }
     }
 
@@ -206,7 +216,7 @@ impl Handlers {
         let whole = |topics| DeleteRecordsRequest { topics, ..request };
         let here = |topic, asked| self.trim(topic, asked);
         let topics =
-            self.answer_anywhere(header, request.topics, whole, |it: DeleteRecordsResponse| it.topics, here).await;
+            self.answer_anywhere(header, request.topics, whole, |it: DeleteRecordsResponse| it.topics, here, 1).await;
         DeleteRecordsResponse { topics, throttle_time_ms: 0 }
     }
 

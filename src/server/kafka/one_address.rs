@@ -324,8 +324,8 @@ impl Handlers {
         (answer, rooms)
     }
 
-    /// Answers for the partitions of a request: one by one `here`, or all at once by their leaders if this node passes
-    /// requests on. `request` makes what a leader is asked, and `to_topics` takes its answer apart.
+    /// Answers for the partitions of a request: `here`, up to `at_once` of them concurrently, or by their leaders if this
+    /// node forwards requests. `request` makes what a leader is asked, and `to_topics` takes its answer apart.
     pub(super) async fn answer_anywhere<T: Topic, Q: Field, A: Field, F: Future<Output = T::Outcome>>(
         &self,
         header: &Header,
@@ -333,19 +333,28 @@ impl Handlers {
         request: impl Fn(Vec<T>) -> Q,
         to_topics: fn(A) -> Vec<T::Answer>,
         here: impl Fn(T::Name, T::Part) -> F,
+        at_once: usize,
     ) -> Vec<T::Answer> {
         let elsewhere = if self.forwards_requests(header) { self.take_out(&mut topics) } else { BTreeMap::new() };
         let others = elsewhere.into_iter().map(|(node, topics)| self.ask(header, node, topics, &request, to_topics));
         let own = async move {
-            let mut answers = Vec::new();
+            let (mut names, mut pending) = (Vec::new(), Vec::new());
+            let mut outcomes: Vec<T::Outcome> = Vec::new();
             for topic in topics {
-                let ((name, parts), mut outcomes) = (topic.parts(), Vec::new());
+                let (name, parts) = topic.parts();
+                names.push((name.clone(), parts.len()));
                 for (_, part) in parts {
-                    outcomes.push(here(name.clone(), part).await);
+                    pending.push(here(name.clone(), part));
+                    if pending.len() == at_once {
+                        outcomes.extend(join_all(std::mem::take(&mut pending)).await);
+                    }
                 }
-                answers.push(T::answer(name, outcomes));
             }
-            answers
+            outcomes.extend(join_all(pending).await);
+            let mut outcomes = outcomes.into_iter();
+            Vec::from_iter(
+                names.into_iter().map(|(name, count)| T::answer(name, outcomes.by_ref().take(count).collect())),
+            )
         };
         let (mut answers, others) = futures::join!(own, join_all(others));
         others.into_iter().flatten().for_each(|topic| add(&mut answers, topic));

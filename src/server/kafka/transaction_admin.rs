@@ -100,8 +100,9 @@ impl Handlers {
     ) -> DescribeProducersResponse {
         let whole = |topics| DescribeProducersRequest { topics };
         let here = |topic, index| self.producers_in(topic, index);
-        let topics =
-            self.answer_anywhere(header, request.topics, whole, |it: DescribeProducersResponse| it.topics, here).await;
+        let topics = self
+            .answer_anywhere(header, request.topics, whole, |it: DescribeProducersResponse| it.topics, here, 1)
+            .await;
         DescribeProducersResponse { topics, throttle_time_ms: 0 }
     }
 

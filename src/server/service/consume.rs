@@ -2,6 +2,9 @@
 //!
 //! Only the leader serves a partition. A deposed leader that has not noticed yet would stall its readers, so it
 //! confirms the end offset with a majority before its first response to a reader; see [`Position::is_known`].
+//!
+//! A confirmation takes a round trip to other nodes, and a read takes a turn of the event loop. A fetch therefore runs those
+//! of its partitions concurrently.
 
 use super::large::begins_large;
 use super::memory::Reservation;
@@ -10,18 +13,22 @@ use super::{Cause, Service, ServiceError, Target};
 use crate::batch;
 use crate::common::access::Operation;
 use crate::common::ids::{Offset, Term, TimestampMs};
-use crate::common::limits::READ_RESPONSE_BYTES_MAX;
+use crate::common::limits::{BATCH_BYTES_DEFAULT, READ_RESPONSE_BYTES_MAX};
 use crate::group::driver::{ReadOutcome, TailPoint};
 use crate::group::replica::Role;
 use crate::server::stable_reader::stable_of;
 use crate::state::partition::Abort;
 use crate::storage::segments::ReadBatch;
+use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
+use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{timeout, Instant};
 
 /// Bytes of batches in one answer, whatever was asked for.
 const ANSWER_BYTES_MAX: usize = 8 * READ_RESPONSE_BYTES_MAX;
+/// The number of partitions for which one request confirms its leadership at a time.
+pub const CONFIRMATIONS_AT_ONCE: usize = 512;
 
 /// Where a reader stands in a partition.
 pub struct Position {
@@ -54,6 +61,16 @@ pub struct Found {
 
 type FetchResult = Result<Found, ServiceError>;
 
+/// One read of a partition's log.
+struct Stored {
+    outcome: ReadOutcome,
+    aborts: Vec<Abort>,
+    room: Reservation,
+}
+
+/// `None`: the read met a large batch, and must be repeated with memory for one.
+type Attempt = Result<Option<Stored>, Cause>;
+
 impl Service {
     /// Reads at all these positions. If there are fewer than `bytes_min` bytes it waits for more, for so long at most; an
     /// error is answered at once.
@@ -67,29 +84,10 @@ impl Service {
         let until = Instant::now() + wait;
         let most = bytes_max.clamp(1, ANSWER_BYTES_MAX);
         let bytes_min = bytes_min.min(most);
+        let mut confirmed = Vec::from_iter(positions.iter().map(|position| position.is_known));
         loop {
-            let (mut left, mut is_full) = (most, false);
-            let mut outcomes = Vec::with_capacity(positions.len());
-            for position in positions {
-                if let Err(refused) = self.permit_at(Operation::Read, &position.target) {
-                    outcomes.push(Err(refused));
-                    continue;
-                }
-                let mut found = self.found_at(position, left).await;
-                if let Ok(found) = &mut found {
-                    let is_large = begins_large(&found.batches);
-                    // Only the first batch of an answer may be larger than it should be.
-                    if left < most && found.bytes() > left {
-                        (found.batches, found.room, is_full) = (Vec::new(), None, true);
-                        found.aborts.clear();
-                    }
-                    // Further large batches would be read only to be dropped, and would wait for memory that this one uses.
-                    left = if is_large { 0 } else { left.saturating_sub(found.bytes()) };
-                    is_full |= is_large;
-                    is_full |= found.batches.last().is_some_and(|last| last.end() < found.end_for(position));
-                }
-                outcomes.push(found.map_err(|cause| self.error_at(&position.target, cause)));
-            }
+            let mut outcomes = self.offsets_at_all(positions, &confirmed).await;
+            let is_full = self.fill_all(positions, &mut outcomes, most).await;
             let found: usize = outcomes.iter().flatten().map(Found::bytes).sum();
             let is_enough =
                 is_full || found >= bytes_min.max(1) || bytes_min == 0 || outcomes.iter().any(Result::is_err);
@@ -97,7 +95,78 @@ impl Service {
                 self.count_found(&outcomes);
                 return outcomes;
             }
+            confirmed = outcomes.iter().map(|outcome| outcome.as_ref().ok().map(|found| found.term)).collect();
         }
+    }
+
+    /// Each partition's offsets, without batches. `confirmed` has the terms that need no confirmation.
+    async fn offsets_at_all(&self, positions: &[Position], confirmed: &[Option<Term>]) -> Vec<FetchResult> {
+        let mut outcomes = Vec::from_iter(positions.iter().map(|position| -> FetchResult {
+            self.permit_at(Operation::Read, &position.target)?;
+            self.local_offsets(&position.target).map_err(|cause| self.error_at(&position.target, cause))
+        }));
+        let mut pending = Vec::new();
+        for ((position, confirmed), outcome) in positions.iter().zip(confirmed).zip(&mut outcomes) {
+            if outcome.as_ref().is_ok_and(|found| found.needs_confirmation(position, *confirmed)) {
+                pending.push(async move {
+                    let Ok(found) = &mut *outcome else { return };
+                    let agreed = self.confirm_offsets(&position.target, found).await;
+                    if let Err(cause) = agreed {
+                        *outcome = Err(self.error_at(&position.target, cause));
+                    }
+                });
+            }
+            if pending.len() == CONFIRMATIONS_AT_ONCE {
+                join_all(std::mem::take(&mut pending)).await;
+            }
+        }
+        join_all(pending).await;
+        for (Position { target, offset, .. }, outcome) in positions.iter().zip(&mut outcomes) {
+            let within = outcome.as_ref().map_or(Ok(()), |found| hold_within(target, *offset, found.start, found.tail));
+            if let Err(cause) = within {
+                *outcome = Err(self.error_at(target, cause));
+            }
+        }
+        outcomes
+    }
+
+    /// Adds about `most` bytes of batches, in the order of the positions. Returns whether more would not fit.
+    async fn fill_all(&self, positions: &[Position], outcomes: &mut [FetchResult], most: usize) -> bool {
+        let mut unread = VecDeque::new();
+        for (position, outcome) in positions.iter().zip(outcomes) {
+            if outcome.as_ref().is_ok_and(|found| position.offset < found.end_for(position)) {
+                unread.push_back((position, outcome));
+            }
+        }
+        let (mut left, mut is_full) = (most, false);
+        while left > 0 && !unread.is_empty() {
+            let count = concurrent_reads(unread.iter().map(|(position, _)| *position), left);
+            let mut reads = Vec::with_capacity(count);
+            for (position, _) in unread.iter().take(count) {
+                reads.push(self.attempt_read(position, left, position.target.expects_large()));
+            }
+            let attempts = join_all(reads).await;
+            for attempt in attempts {
+                let Some((position, outcome)) = unread.pop_front().filter(|_| left > 0) else { break };
+                let Ok(found) = &mut *outcome else { continue };
+                let filled = self.fill_from(attempt, position, left, found).await;
+                if let Err(cause) = filled {
+                    *outcome = Err(self.error_at(&position.target, cause));
+                    continue;
+                }
+                let is_large = begins_large(&found.batches);
+                // Only the first batch of an answer may be larger than it should be.
+                if left < most && found.bytes() > left {
+                    (found.batches, found.room, is_full) = (Vec::new(), None, true);
+                    found.aborts.clear();
+                }
+                // Further large batches would be read only to be dropped, and would wait for memory that this one uses.
+                left = if is_large { 0 } else { left.saturating_sub(found.bytes()) };
+                is_full |= is_large;
+                is_full |= found.batches.last().is_some_and(|last| last.end() < found.end_for(position));
+            }
+        }
+        is_full
     }
 
     fn count_found(&self, outcomes: &[FetchResult]) {
@@ -111,42 +180,71 @@ impl Service {
     }
 
     pub(super) async fn found_at(&self, position: &Position, left: usize) -> Result<Found, Cause> {
-        let (target, group) = (&position.target, position.target.group());
-        let driver = self.router.driver();
-        let here = driver.look(group, |view| {
+        let mut found = self.local_offsets(&position.target)?;
+        if found.needs_confirmation(position, position.is_known) {
+            self.confirm_offsets(&position.target, &mut found).await?;
+        }
+        hold_within(&position.target, position.offset, found.start, found.tail)?;
+        if position.offset < found.end_for(position) && left > 0 {
+            let attempt = self.attempt_read(position, left, position.target.expects_large()).await;
+            self.fill_from(attempt, position, left, &mut found).await?;
+        }
+        Ok(found)
+    }
+
+    /// The offsets of the local replica, if it considers itself the leader.
+    fn local_offsets(&self, target: &Target) -> Result<Found, Cause> {
+        let here = self.router.driver().look(target.group(), |view| {
             (view.role == Role::Leader).then_some((view.start, stable_of(view), view.tail, view.term))
         });
-        let Some((mut start, mut stable, mut tail, term)) = here.flatten() else {
-            return Err(self.no_leader(target.to_string(), group));
+        let Some((start, stable, tail, term)) = here.flatten() else {
+            return Err(self.no_leader(target.to_string(), target.group()));
         };
-        if position.is_known != Some(term) || position.offset > tail {
-            let agreed = self.tail_of(target, false).await?;
-            (start, stable, tail) = (agreed.start, self.stable_at(target, agreed).await?, agreed.tail);
+        Ok(Found { batches: Vec::new(), aborts: Vec::new(), start, stable, tail, term, room: None })
+    }
+
+    async fn confirm_offsets(&self, target: &Target, found: &mut Found) -> Result<(), Cause> {
+        let agreed = self.tail_of(target, false).await?;
+        (found.start, found.stable, found.tail) = (agreed.start, self.stable_at(target, agreed).await?, agreed.tail);
+        Ok(())
+    }
+
+    /// Keeps only the memory that its batches need, because concurrent reads may be waiting for the rest.
+    async fn attempt_read(&self, position: &Position, left: usize, is_large: bool) -> Attempt {
+        let (group, bytes_max) = (position.target.group(), position.bytes_max.clamp(1, left));
+        let mut room = self.room_to_read(bytes_max, is_large).await?;
+        let outcome = match position.reads_committed {
+            true => self.router.read_stable(group, position.offset, bytes_max).await,
+            false => self.router.read(group, position.offset, bytes_max).await.map(|outcome| (outcome, Vec::new())),
+        };
+        let (outcome, aborts) =
+            outcome.map_err(|source| Cause::Command { what: position.target.to_string(), source })?;
+        match &outcome {
+            ReadOutcome::Batches(batches) if !is_large && begins_large(batches) => return Ok(None),
+            ReadOutcome::Batches(batches) => room.shrink_to(batches.iter().map(|batch| batch.batch.len()).sum()),
+            _ => room.shrink_to(0),
         }
+        Ok(Some(Stored { outcome, aborts, room }))
+    }
+
+    /// Completes a read, and puts its batches into `found`.
+    async fn fill_from(
+        &self,
+        attempt: Attempt,
+        position: &Position,
+        left: usize,
+        found: &mut Found,
+    ) -> Result<(), Cause> {
+        let Stored { outcome, aborts, mut room } = match attempt? {
+            Some(stored) => stored,
+            None => self.attempt_read(position, left, true).await?.expect("it had memory for a large batch"),
+        };
+        let target = &position.target;
         let what = || target.to_string();
-        hold_within(target, position.offset, start, tail)?;
-        let nothing = Found { batches: Vec::new(), aborts: Vec::new(), start, stable, tail, term, room: None };
-        if position.offset >= nothing.end_for(position) || left == 0 {
-            return Ok(nothing);
-        }
-        let bytes_max = position.bytes_max.clamp(1, left);
-        let mut is_large = target.expects_large();
-        let (outcome, aborts, mut room) = loop {
-            let room = self.room_to_read(bytes_max, is_large).await?;
-            let outcome = match position.reads_committed {
-                true => self.router.read_stable(group, position.offset, bytes_max).await,
-                false => self.router.read(group, position.offset, bytes_max).await.map(|outcome| (outcome, Vec::new())),
-            };
-            let (outcome, aborts) = outcome.map_err(|source| Cause::Command { what: what(), source })?;
-            if is_large || !matches!(&outcome, ReadOutcome::Batches(batches) if begins_large(batches)) {
-                break (outcome, aborts, room);
-            }
-            is_large = true;
-        };
         match outcome {
             ReadOutcome::Batches(mut batches) => {
                 // Later batches are stable too, but would contradict the offsets in the response.
-                batches.retain(|read| !position.reads_committed || read.base_offset < stable);
+                batches.retain(|read| !position.reads_committed || read.base_offset < found.stable);
                 room.shrink_to(batches.iter().map(|batch| batch.batch.len()).sum());
                 let types = self.timestamp_types(target);
                 let timed = |read: ReadBatch| {
@@ -156,17 +254,21 @@ impl Service {
                         read
                     }
                 };
-                let batches = batches.into_iter().map(timed).collect();
-                Ok(Found { batches, aborts, room: Some(room), ..nothing })
+                found.batches = batches.into_iter().map(timed).collect();
+                (found.aborts, found.room) = (aborts, Some(room));
+                // The log may have grown since its offsets were looked up.
+                found.tail = found.batches.last().map_or(found.tail, |last| last.end().max(found.tail));
+                Ok(())
             }
             ReadOutcome::Gap { end } => {
                 let empty = ReadBatch::of(batch::empty_batch(position.offset..end), TimestampMs::ZERO, 0);
-                Ok(Found { batches: Vec::from_iter(empty), ..nothing })
+                found.batches = Vec::from_iter(empty);
+                Ok(())
             }
             ReadOutcome::Trimmed { start } => Err(Cause::Trimmed { what: what(), wanted: position.offset, start }),
             ReadOutcome::Failed(source) => Err(Cause::Storage { what: what(), source }),
             // A file that moved is there at the next try.
-            ReadOutcome::Moved(_) | ReadOutcome::NotYet => Ok(nothing),
+            ReadOutcome::Moved(_) | ReadOutcome::NotYet => Ok(()),
         }
     }
 
@@ -210,7 +312,22 @@ impl Service {
     }
 }
 
+/// How many of the next positions to read concurrently: as many as fit into `left` bytes even if each reaches its limit, so
+/// that nothing is read only to be dropped. A topic with large batches is read alone.
+fn concurrent_reads<'a>(positions: impl Iterator<Item = &'a Position>, left: usize) -> usize {
+    let mut bytes = 0_usize;
+    let fitting = positions.take_while(|position| {
+        bytes = bytes.saturating_add(position.bytes_max.max(BATCH_BYTES_DEFAULT));
+        bytes <= left && !position.target.expects_large()
+    });
+    fitting.count().max(1)
+}
+
 impl Found {
+    fn needs_confirmation(&self, position: &Position, confirmed: Option<Term>) -> bool {
+        confirmed != Some(self.term) || position.offset > self.tail
+    }
+
     /// Where the log ends for this reader.
     fn end_for(&self, position: &Position) -> Offset {
         if position.reads_committed {

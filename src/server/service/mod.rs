@@ -64,7 +64,7 @@ pub use append::{Acknowledgement, AppendRequest};
 pub use cleanup::{CleanupChange, CleanupPolicy, CompactionReport};
 pub use cluster_figures::{ClusterFigures, ConsumerLag, TopicFigures};
 pub use compaction::CompactionMarks;
-pub use consume::{Found, Position};
+pub use consume::{Found, Position, CONFIRMATIONS_AT_ONCE};
 pub use defaults::{command_for, defaults_text};
 pub use error::{Cause, ServiceError};
 pub use figures::{Figures, PartitionFigures, StoredTopic};

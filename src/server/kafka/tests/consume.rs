@@ -5,7 +5,7 @@ use crate::batch;
 use crate::common::access::{AccessChange, Kind, Operation};
 use crate::common::ids::{GroupId, LogIndex, Offset, Term, TimestampMs};
 use crate::common::metrics::Failure;
-use crate::group::driver::ReadOutcome;
+use crate::group::driver::{DriverRequest, ReadOutcome};
 use crate::server::kafka::codec::Batches;
 use crate::storage::segments::SegmentsError;
 
@@ -316,4 +316,41 @@ async fn a_stored_record_keeps_its_timestamp_and_type_when_the_topics_type_chang
     assert_eq!(offsets_at(&mut client, &[-3, -4, -5, -6]).await, [(5, 400), (0, -1), (-1, -1), (-1, -1)]);
     let too_old = client.ask_in(6, list_offsets(&[("t", 0, -3)])).await;
     assert_eq!(too_old.topics[0].partitions[0].error_code, UNSUPPORTED_VERSION);
+}
+
+#[tokio::test]
+async fn a_fetch_and_an_offset_lookup_confirm_the_partitions_of_all_topics_concurrently() {
+    let (node, _, mut client) = filled().await;
+    node.topic("u", 1, 1);
+    let held = node.hold(|request| matches!(request, DriverRequest::Tail { .. }));
+    client.send(fetch(&[("t", 0, 0), ("t", 1, 0), ("u", 0, 0)])).await;
+    settle().await;
+    assert_eq!(held.len(), 3);
+    let mut other = Client::of(&node);
+    other.send(list_offsets(&[("t", 0, -1), ("t", 1, -2), ("u", 0, -1)])).await;
+    settle().await;
+    assert_eq!(held.len(), 6);
+}
+
+#[tokio::test]
+async fn a_first_fetch_is_not_confirmed_again_after_it_has_waited() {
+    let (node, groups, mut client) = filled().await;
+    client.send(fetch(&[("t", 0, 6), ("t", 1, 6)])).await;
+    assert!(client.hears_nothing().await);
+    let _held = node.hold(|request| matches!(request, DriverRequest::Tail { .. }));
+    node.append(groups[1], small(1));
+    assert_eq!(fetched(at_once(client.receive::<FetchRequest>()).await), [Ok(vec![]), Ok(vec![6])]);
+}
+
+#[tokio::test]
+async fn a_fetch_reads_as_many_partitions_concurrently_as_are_sure_to_fit() {
+    for (max_bytes, reads) in [(1, 1), ((3 << 20) - 1, 2), (3 << 20, 3)] {
+        let (node, _, mut client) = filled().await;
+        let held = node.hold(|request| matches!(request, DriverRequest::Read { .. }));
+        let mut request = FetchRequest { max_bytes, ..fetch(&[("t", 0, 0), ("t", 1, 0), ("t", 2, 0)]) };
+        request.topics[0].partitions.iter_mut().for_each(|partition| partition.partition_max_bytes = 1 << 20);
+        client.send(request).await;
+        settle().await;
+        assert_eq!(held.len(), reads, "{max_bytes} bytes");
+    }
 }
