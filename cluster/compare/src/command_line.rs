@@ -17,13 +17,16 @@ removed. The table goes to standard output, progress to standard error. A peer t
 
 Peers: bound, bound-grpc, bound-raft, etcd, rabbitmq, zookeeper, kafka, kafka-default, nats, nats-default, rabbitmq-stream.
 The last one and those called default acknowledge before they sync.
+A second Balsa can be the peer: balsa-one has one partition, and balsa-other runs the binary given by --other-balsa.
 Rows:  unary-64, unary-1000, one, stream-64, stream-1000, batch-100, kib-batch, keys-64, keys-1000, watch-1000, kafka-100,
-kafka-1024, kafka-100-large, kafka-1024-large, kafka-read-100, kafka-read-1024.
+kafka-1024, kafka-100-large, kafka-1024-large, kafka-read-100, kafka-read-1024, rdkafka-keys, rdkafka, e2e-keys, e2e.
 
 Examples:
   balsa-compare --balsa target/dist/balsa
   balsa-compare --only etcd,bound --rows unary-64,stream-64
-  balsa-compare --rounds 1 --seconds 2            a quick check, too short to be reliable
+  balsa-compare --only kafka --kafka JARS --partitions 100 --rows rdkafka-keys,e2e-keys
+  balsa-compare --only balsa-one --partitions 100 --rows stream-1000
+  balsa-compare --rounds 1 --jvm-warmup 0         a quick check, too short to be reliable
   balsa-compare --failover                        write downtime after kill -9 of the leader
   balsa-compare --reads                           read throughput, compared with the raw disk
   balsa-compare -o json > comparison.json
@@ -55,10 +58,16 @@ pub struct Options {
     /// How long to load before measuring, each time
     #[arg(long, default_value_t = 1, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=3600))]
     pub warmup: u32,
+    /// How long to load Kafka or ZooKeeper before their first row; a quarter of it before each later row
+    #[arg(long, default_value_t = 60, value_name = "SECONDS", value_parser = clap::value_parser!(u32).range(0..=3600))]
+    pub jvm_warmup: u32,
+    /// A property of librdkafka's producer, for both sides; may be repeated
+    #[arg(short = 'X', long, value_name = "NAME=VALUE", value_parser = property)]
+    pub producer_property: Vec<(String, String)>,
     /// Connections that each load is spread over, fewer if less is in flight
     #[arg(long, default_value_t = 4, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
     pub connections: u32,
-    /// Partitions of Balsa's topics, and of the bounds; the other peers have one log each
+    /// Partitions of Balsa's and Kafka's topics, and of the bounds; the other peers have one log each
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub partitions: u32,
     /// Measure from kill -9 of the leader to the next acknowledged append, and nothing else
@@ -88,6 +97,9 @@ pub struct Programs {
     /// Balsa [default: beside this program, or on PATH]
     #[arg(long, value_name = "PATH")]
     pub balsa: Option<PathBuf>,
+    /// A second Balsa binary, for the peer balsa-other
+    #[arg(long, value_name = "PATH")]
+    pub other_balsa: Option<PathBuf>,
     /// etcd [default: on PATH]
     #[arg(long, value_name = "PATH")]
     pub etcd: Option<PathBuf>,
@@ -142,6 +154,12 @@ pub enum Hidden {
         #[arg(long, num_args = 1..)]
         files: Vec<PathBuf>,
     },
+}
+
+fn property(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
+    rdkafka::ClientConfig::new().set(name, value).create_native_config().map_err(|error| error.to_string())?;
+    Ok((name.to_string(), value.to_string()))
 }
 
 impl Options {

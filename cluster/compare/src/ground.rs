@@ -48,6 +48,15 @@ impl Ground {
         make_dir(dir)
     }
 
+    /// Writes out dirty pages, so that those of a system that does not sync don't slow down the next measurement.
+    ///
+    /// # Errors
+    /// `Io`; `Failed` if the sync fails.
+    pub fn sync(&self) -> Result<(), Failure> {
+        let dir = fs::File::open(&self.dir).map_err(Failure::io(format!("open {}", self.dir.display())))?;
+        rustix::fs::syncfs(dir).map_err(|error| Failure::of("syncfs", error))
+    }
+
     /// Removes a cluster's directory: its data would fill the disk beside the next one's.
     pub fn clear(&self, name: &str) {
         if !self.keep_logs {

@@ -8,6 +8,8 @@
 //! | `peers` | one file for each peer: how its cluster is started and loaded |
 //! | `bound` | three processes that write, sync and acknowledge, and nothing else; over plain TCP, or over gRPC |
 //! | `load`, `lanes` | closed loops, windows of time, latencies |
+//! | `librdkafka` | the producer and consumer that load both Balsa and Kafka |
+//! | `leaders` | the check that leaders are spread over the nodes |
 //! | `ground`, `servers` | the directory and the ports; processes, what they cost and their end |
 //! | `machine` | the processor time that the machine's host kept from it |
 //! | `outcome`, `statistics`, `table` | what was seen, and how it is shown |
@@ -19,6 +21,8 @@ pub mod failure;
 pub mod ground;
 pub mod keys;
 pub mod lanes;
+pub mod leaders;
+pub mod librdkafka;
 pub mod load;
 pub mod machine;
 pub mod outcome;

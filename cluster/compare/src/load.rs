@@ -1,6 +1,7 @@
 //! A load, the window of time in which it is measured, and what is measured.
 //!
-//! All loads are closed loops: a fixed number of appends is in flight, the next goes out when one is acknowledged.
+//! Loads without a fixed rate are closed loops: a fixed number of appends is in flight, and the next goes out when one
+//! is acknowledged.
 
 use crate::failure::Failure;
 use crate::servers::CpuProbe;
@@ -25,6 +26,17 @@ pub enum Mode {
     Produced(usize),
     /// Nothing is appended: Kafka's own consumer reads what is there.
     Consumed,
+    /// librdkafka's producer, which forms the batches itself.
+    Librdkafka(Traffic),
+}
+
+/// What librdkafka sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Traffic {
+    /// Without keys, the producer fills one partition at a time.
+    pub keyed: bool,
+    /// With a fixed rate, latency is measured from the scheduled send time until a consumer has the record.
+    pub records_per_s: Option<u32>,
 }
 
 /// What is to be appended, and how.
@@ -118,7 +130,15 @@ impl Default for Acks {
 
 impl Acks {
     pub fn note(&mut self, latency: Duration, records: usize) {
+        self.time(latency);
+        self.count(records);
+    }
+
+    pub fn time(&mut self, latency: Duration) {
         self.latency_us.saturating_record(latency.as_micros() as u64);
+    }
+
+    pub fn count(&mut self, records: usize) {
         self.records += records as u64;
     }
 
@@ -163,6 +183,11 @@ pub struct Measured {
 }
 
 impl Measured {
+    /// CPU time of all servers together.
+    pub fn cpu_us_per_record(&self) -> f64 {
+        self.cpu_s_per_100k * 10.0
+    }
+
     /// # Errors
     /// `Failed` if the rate is zero: there is nothing to compare.
     pub fn new(records_per_s: f64, latency: Latency, cpu: Duration, measured: Duration) -> Result<Measured, Failure> {

@@ -109,6 +109,8 @@ impl Outcome {
             "balsa": self.balsa_version,
             "rounds": options.rounds, "seconds": options.seconds, "warmup": options.warmup,
             "connections": options.connections, "partitions": options.partitions,
+            "jvm_warmup": options.jvm_warmup,
+            "librdkafka": crate::librdkafka::version(), "producer_properties": options.producer_property,
             "rows": self.pairings.iter().map(pairing_json).collect::<Vec<_>>(),
             "failover": self.failovers.iter().map(failover_json).collect::<Vec<_>>(),
             "reads": self.reads.iter().map(reads_json).collect::<Vec<_>>(),
@@ -143,6 +145,7 @@ fn measured_json(measured: &Measured) -> Value {
     json!({
         "records_per_s": measured.records_per_s, "p50_ms": p50_ms, "p99_ms": p99_ms, "p999_ms": p999_ms,
         "cpu_s_per_100k": measured.cpu_s_per_100k, "stolen_part": measured.stolen_part,
+        "cpu_us_per_record": measured.cpu_us_per_record(),
     })
 }
 

@@ -1,6 +1,6 @@
 //! What is measured: one row of the table for each load.
 
-use crate::load::{Load, Mode};
+use crate::load::{Load, Mode, Traffic};
 
 /// A load, and whom it is put to.
 #[derive(Clone, Copy, Debug)]
@@ -14,20 +14,23 @@ pub struct Row {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Against {
     Everybody,
-    /// Only the bounds: a question about our own distance from the disk.
+    /// The bounds, or a second Balsa: a question about our own distance from the disk.
     Bounds,
-    /// Only etcd: keys.
+    /// etcd, or another Balsa binary: keys.
     Etcd,
     /// Only Kafka, whose producer loads both.
     Kafka,
+    /// Kafka, or a second Balsa.
+    KafkaProtocol,
 }
 
 impl Row {
     pub fn is_for(&self, peer: &str) -> bool {
         match self.against {
             Against::Everybody => !peer.starts_with("kafka"),
-            Against::Bounds => matches!(peer, "bound" | "bound-grpc" | "bound-raft"),
-            Against::Etcd => peer == "etcd",
+            Against::Bounds => matches!(peer, "bound" | "bound-grpc" | "bound-raft" | "balsa-one" | "balsa-other"),
+            Against::Etcd => matches!(peer, "etcd" | "balsa-other"),
+            Against::KafkaProtocol => peer.starts_with("kafka") || peer.starts_with("balsa"),
             Against::Kafka => peer.starts_with("kafka"),
         }
     }
@@ -50,6 +53,10 @@ pub const ROWS: &[Row] = &[
     of_keys("keys-64", "puts of 10,000 keys in turn with 100 B, 64 in flight", Mode::Keys, 64),
     of_keys("keys-1000", "puts of 10,000 keys in turn with 100 B, 1,000 in flight", Mode::Keys, 1000),
     of_keys("watch-1000", "puts that 1,000 watchers are told of, one at a time", Mode::Watched, 1),
+    of_librdkafka("rdkafka-keys", "records of 100 B with keys from librdkafka", true, None),
+    of_librdkafka("rdkafka", "records of 100 B without keys from librdkafka", false, None),
+    of_librdkafka("e2e-keys", "from producer to consumer, 10,000 records/s with keys", true, Some(10_000)),
+    of_librdkafka("e2e", "from producer to consumer, 10,000 records/s without keys", false, Some(10_000)),
     of_kafka("kafka-100", "records of 100 B from Kafka's own producer, in its batches of 16 KiB", USUAL, 100),
     of_kafka("kafka-1024", "records of 1 KiB from Kafka's own producer, in its batches of 16 KiB", USUAL, 1024),
     of_kafka("kafka-100-large", "records of 100 B from Kafka's own producer, in batches of 900 kB", LARGE, 100),
@@ -64,6 +71,11 @@ const LARGE: Mode = Mode::Produced(900_000);
 const fn of_kafka(key: &'static str, title: &'static str, mode: Mode, record_bytes: usize) -> Row {
     // What is in flight the client decides.
     Row { key, title, load: Load { mode, in_flight: 1, batch: 1, record_bytes }, against: Against::Kafka }
+}
+
+const fn of_librdkafka(key: &'static str, title: &'static str, keyed: bool, records_per_s: Option<u32>) -> Row {
+    let mode = Mode::Librdkafka(Traffic { keyed, records_per_s });
+    Row { against: Against::KafkaProtocol, ..of_kafka(key, title, mode, 100) }
 }
 
 const fn of_keys(key: &'static str, title: &'static str, mode: Mode, in_flight: usize) -> Row {

@@ -14,6 +14,10 @@ use crate::peers::{self, Balsa, Peer};
 use crate::reads;
 use crate::rows::{Row, ROWS};
 use crate::table::grouped;
+use std::time::Duration;
+
+/// A JVM warms up in passes of this length, whose rates show whether it still gets faster.
+const WARMUP_PASS: Duration = Duration::from_secs(15);
 
 /// Fills in `outcome` as it goes, so that an interrupted run has something to show. When the future is dropped,
 /// everything is stopped and removed.
@@ -79,10 +83,16 @@ async fn with_peer(
     eprintln!("{}: starting three nodes, and three of Balsa", who.label());
     peer.start(ground).await?;
     balsa.start(ground).await?;
-    for row in rows {
+    for (at, row) in rows.into_iter().enumerate() {
+        if peer.runs_on_jvm() && options.jvm_warmup > 0 {
+            // Later rows run mostly code that is compiled already.
+            let seconds = if at == 0 { options.jvm_warmup } else { options.jvm_warmup.div_ceil(4) };
+            warm_up(peer, row, Duration::from_secs(seconds.into())).await;
+            warm_up(balsa, row, options.timing().measured).await;
+        }
         outcome.pairings.push(Pairing { row, peer: who.clone(), rounds: Vec::new() });
         for number in 0..options.rounds {
-            let round = match play(options, row, number, balsa, peer).await {
+            let round = match play(options, ground, row, number, balsa, peer).await {
                 Ok(round) => round,
                 Err(failure) => {
                     let what = format!("{} with {}", row.key, who.title);
@@ -102,9 +112,24 @@ async fn with_peer(
     Ok(())
 }
 
+/// Runs the row's load and discards the result. A failure is only logged: if it lasts, the first round reports it.
+async fn warm_up(one: &mut dyn Peer, row: &Row, length: Duration) {
+    let timing = Timing { warmup: Duration::from_secs(1), measured: length.min(WARMUP_PASS) };
+    for _ in 0..length.as_secs().div_ceil(WARMUP_PASS.as_secs()) {
+        match one.load(&row.load, timing).await {
+            Ok(pass) => {
+                let (rate, cpu) = (grouped(pass.records_per_s), pass.cpu_us_per_record());
+                eprintln!("  {} warm-up: {} {rate}/s, {cpu:.2} µs of CPU per record", row.key, one.title());
+            }
+            Err(failure) => eprintln!("  {} warm-up of {} failed: {}", row.key, one.title(), failure.told()),
+        }
+    }
+}
+
 /// One round. Who begins changes with each, so that neither always follows the other's dirty pages.
 async fn play(
     options: &Options,
+    ground: &Ground,
     row: &Row,
     number: u32,
     balsa: &mut Balsa,
@@ -112,15 +137,16 @@ async fn play(
 ) -> Result<Round, Failure> {
     let timing = options.timing();
     if number.is_multiple_of(2) {
-        let balsa = load(balsa, row, timing).await?;
-        Ok(Round { balsa, peer: load(peer, row, timing).await? })
+        let balsa = load(ground, balsa, row, timing).await?;
+        Ok(Round { balsa, peer: load(ground, peer, row, timing).await? })
     } else {
-        let peer = load(peer, row, timing).await?;
-        Ok(Round { balsa: load(balsa, row, timing).await?, peer })
+        let peer = load(ground, peer, row, timing).await?;
+        Ok(Round { balsa: load(ground, balsa, row, timing).await?, peer })
     }
 }
 
-async fn load(one: &mut dyn Peer, row: &Row, timing: Timing) -> Result<Measured, Failure> {
+async fn load(ground: &Ground, one: &mut dyn Peer, row: &Row, timing: Timing) -> Result<Measured, Failure> {
+    ground.sync()?;
     let before = Times::now();
     let measured = one.load(&row.load, timing).await?;
     Ok(Measured { stolen_part: Times::now().stolen_part_since(before), ..measured })

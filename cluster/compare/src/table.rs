@@ -8,10 +8,10 @@ use crate::statistics::{median, ratio, Ratio};
 const HEADS: [&str; 10] = [
     "",
     "records/s",
+    "CPU µs/record",
     "p50 ms",
     "p99 ms",
     "p99.9 ms",
-    "CPU s/100k",
     "stolen",
     "Balsa/it",
     "round by round",
@@ -94,12 +94,12 @@ fn reads_cells(reads: &[Reads]) -> Vec<Vec<String>> {
 }
 
 fn figures(measured: &Measured) -> Vec<String> {
-    let cpu = measured.cpu_s_per_100k;
-    let cpu = if cpu < 1.0 { format!("{cpu:.3}") } else { format!("{cpu:.1}") };
+    let cpu = measured.cpu_us_per_record();
+    let cpu = if cpu < 10.0 { format!("{cpu:.2}") } else { format!("{cpu:.1}") };
     let Latency { p50_ms, p99_ms, p999_ms } = measured.latency;
     let latency = [p50_ms, p99_ms, p999_ms].map(|ms| if ms.is_nan() { "-".to_string() } else { format!("{ms:.2}") });
     let stolen = format!("{:.0} %", measured.stolen_part * 100.0);
-    [vec![grouped(measured.records_per_s)], latency.to_vec(), vec![cpu, stolen]].concat()
+    [vec![grouped(measured.records_per_s), cpu], latency.to_vec(), vec![stolen]].concat()
 }
 
 fn spread(ratio: &Ratio) -> String {
@@ -182,10 +182,10 @@ mod tests {
     fn the_table_reads_like_this() {
         let expected = "\
 unary-64: single records of 100 B, one call each, 64 in flight
-                                        records/s  p50 ms  p99 ms  p99.9 ms  CPU s/100k  stolen  Balsa/it  round by round  p99 Balsa/it
-  Balsa 0.1.0                              30,000    1.00    2.00     10.00         2.5     8 %
-  etcd 3.4.23                               7,500    4.00    8.00     40.00         2.5     8 %      3.33    3.00 to 4.00          0.25
-  NATS, default 2.9.10 (does not sync)    100,000    4.00    8.00     40.00         2.5     8 %      12.3    12.3 to 12.3          0.25
+                                        records/s  CPU µs/record  p50 ms  p99 ms  p99.9 ms  stolen  Balsa/it  round by round  p99 Balsa/it
+  Balsa 0.1.0                              30,000           25.0    1.00    2.00     10.00     8 %
+  etcd 3.4.23                               7,500           25.0    4.00    8.00     40.00     8 %      3.33    3.00 to 4.00          0.25
+  NATS, default 2.9.10 (does not sync)    100,000           25.0    4.00    8.00     40.00     8 %      12.3    12.3 to 12.3          0.25
 
 failover: kill -9 of the leader, to the next acknowledged append
                median s  least  greatest  kills

@@ -1,6 +1,6 @@
 //! Balsa itself, by its own program: three `balsa start`, loaded by `balsa bench`, as anybody would run them.
 //!
-//! Each load gets a topic of its own, which is deleted afterwards.
+//! Each load gets a topic of its own, which is deleted afterwards. librdkafka's loads share one, as on Kafka.
 
 use super::kafka::Programs;
 use super::{until_ready, version_of, Peer, NODES};
@@ -8,6 +8,8 @@ use crate::command_line::Options;
 use crate::failure::{make_dir, write_file, Failure};
 use crate::ground::{find_program, free_ports, Ground};
 use crate::keys::{self, channel_to, leader_of, Numbers};
+use crate::leaders::until_spread;
+use crate::librdkafka::{self, Clients};
 use crate::load::{Latency, Load, Measured, Mode, Timing, Window};
 use crate::servers::Servers;
 use async_trait::async_trait;
@@ -16,7 +18,7 @@ use std::env;
 use std::fmt::Write as _;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
@@ -25,8 +27,17 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// The topic for single attempts.
 const ATTEMPTS: &str = "attempts";
 
+/// Which side of a comparison a cluster is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Subject,
+    OnePartition,
+    OtherBinary,
+}
+
 #[derive(Debug)]
 pub struct Balsa {
+    role: Role,
     given: Option<PathBuf>,
     program: PathBuf,
     connections: usize,
@@ -36,6 +47,8 @@ pub struct Balsa {
     keys: Numbers,
     /// For the rows in which Kafka's clients load it.
     kafka: Programs,
+    librdkafka: Clients,
+    has_librdkafka_topic: bool,
     dir: PathBuf,
     servers: Servers,
 }
@@ -43,6 +56,7 @@ pub struct Balsa {
 impl Balsa {
     pub fn new(options: &Options) -> Balsa {
         Balsa {
+            role: Role::Subject,
             given: options.programs.balsa.clone(),
             program: PathBuf::new(),
             connections: options.connections as usize,
@@ -51,9 +65,30 @@ impl Balsa {
             topics: 0,
             keys: Numbers::default(),
             kafka: Programs::new(options),
+            librdkafka: Clients::new(options),
+            has_librdkafka_topic: false,
             dir: PathBuf::new(),
             servers: Servers::default(),
         }
+    }
+
+    /// The same binary as a peer, with one partition whatever `--partitions` says.
+    pub fn with_one_partition(options: &Options) -> Balsa {
+        Balsa { role: Role::OnePartition, ..Balsa::new(&Options { partitions: 1, ..options.clone() }) }
+    }
+
+    /// The binary of `--other-balsa` as a peer.
+    pub fn other(options: &Options) -> Balsa {
+        Balsa { role: Role::OtherBinary, given: options.programs.other_balsa.clone(), ..Balsa::new(options) }
+    }
+
+    fn create(&self, topic: &str) -> Command {
+        self.command(&["topic", "create", topic, "--partitions", &self.partitions.to_string()])
+    }
+
+    async fn until_spread(&mut self, topic: &str) -> Result<(), Failure> {
+        let (title, servers) = (self.title(), self.clients.join(","));
+        until_spread(&mut self.servers, title, self.partitions, || leaders(&self.program, &servers, topic)).await
     }
 
     fn command(&self, arguments: &[&str]) -> Command {
@@ -130,14 +165,30 @@ impl Balsa {
 #[async_trait]
 impl Peer for Balsa {
     fn key(&self) -> &'static str {
-        "balsa"
+        match self.role {
+            Role::Subject => "balsa",
+            Role::OnePartition => "balsa-one",
+            Role::OtherBinary => "balsa-other",
+        }
     }
 
     fn title(&self) -> &'static str {
-        "Balsa"
+        match self.role {
+            Role::Subject => "Balsa",
+            Role::OnePartition => "one-partition Balsa",
+            Role::OtherBinary => "the other Balsa",
+        }
+    }
+
+    /// Failover always uses one partition, so that peer would only repeat the measurement.
+    fn elects(&self) -> bool {
+        self.role != Role::OnePartition
     }
 
     fn find(&mut self) -> Result<String, Failure> {
+        if self.role == Role::OtherBinary && self.given.is_none() {
+            return Err(Failure::Absent("name its binary with --other-balsa".to_string()));
+        }
         let beside = env::current_exe().ok().map(|path| path.with_file_name("balsa")).filter(|path| path.is_file());
         let how = "build it with `cargo build --profile dist` at the top of the sources and name it with --balsa";
         self.program = find_program(self.given.as_deref().or(beside.as_deref()), &["balsa"], how)?;
@@ -146,6 +197,7 @@ impl Peer for Balsa {
 
     async fn start(&mut self, ground: &Ground) -> Result<(), Failure> {
         let dir = ground.cluster(self.key())?;
+        self.has_librdkafka_topic = false;
         self.dir.clone_from(&dir);
         let ports = free_ports(2 * NODES)?;
         let (clients, peers) = ports.split_at(NODES);
@@ -174,16 +226,25 @@ impl Peer for Balsa {
             let leader = &urls[until_ready(&mut self.servers, READY_TIMEOUT, || leader_of(&channels)).await?];
             return keys::load(leader, self.connections, &self.keys, load, timing, self.servers.cpu()).await;
         }
+        if let Mode::Librdkafka(traffic) = load.mode {
+            if !self.has_librdkafka_topic {
+                answer(self.create(librdkafka::TOPIC)).await?;
+                self.has_librdkafka_topic = true;
+            }
+            self.until_spread(librdkafka::TOPIC).await?;
+            return self.librdkafka.load(&self.clients.join(","), load, traffic, timing, self.servers.cpu()).await;
+        }
         self.topics += 1;
         let topic = format!("compare-{}", self.topics);
-        answer(self.command(&["topic", "create", &topic, "--partitions", &self.partitions.to_string()])).await?;
+        answer(self.create(&topic)).await?;
+        self.until_spread(&topic).await?;
         if matches!(load.mode, Mode::Produced(_) | Mode::Consumed) {
             self.kafka.find()?;
             let measured = self.kafka.load(&self.clients.join(","), &topic, load, timing, self.servers.cpu()).await;
             answer(self.command(&["topic", "delete", &topic])).await?;
             return measured;
         }
-        // The bench warms up from its start on, and so does our window: it is a process's start off, some milliseconds.
+        // The bench first opens a session per partition, so this window is early. Its own CPU figure takes precedence.
         let (window, bench) = (Window::begin(timing), self.bench(&topic, load, timing));
         let (said, cpu) = tokio::join!(answer(bench), window.cpu(self.servers.cpu()));
         answer(self.command(&["topic", "delete", &topic])).await?;
@@ -194,7 +255,8 @@ impl Peer for Balsa {
             figure.ok_or_else(|| Failure::Failed(format!("balsa bench told no {name} but {said}")))
         };
         let latency = Latency { p50_ms: figure("p50_ms")?, p99_ms: figure("p99_ms")?, p999_ms: figure("p999_ms")? };
-        Measured::new(figure("records_per_s")?, latency, cpu, timing.measured)
+        let measured = Measured::new(figure("records_per_s")?, latency, cpu, timing.measured)?;
+        Ok(Measured { cpu_s_per_100k: figure("server_cpu_s_per_100k").unwrap_or(measured.cpu_s_per_100k), ..measured })
     }
 
     async fn leader(&mut self) -> Result<usize, Failure> {
@@ -214,6 +276,17 @@ impl Peer for Balsa {
     fn servers(&mut self) -> &mut Servers {
         &mut self.servers
     }
+}
+
+/// The leader of each partition that has one.
+async fn leaders(program: &Path, servers: &str, topic: &str) -> Result<Vec<i64>, Failure> {
+    let mut describe = Command::new(program);
+    describe.args(["topic", "describe", topic, "-o", "json", "--servers", servers]);
+    describe.stdin(Stdio::null()).kill_on_drop(true);
+    let said = answer(describe).await?;
+    let topic: Value = serde_json::from_str(&said).map_err(|error| Failure::of("balsa topic describe", error))?;
+    let partitions = topic["partitions"].as_array().into_iter().flatten();
+    Ok(partitions.filter_map(|partition| partition["leader"].as_i64()).collect())
 }
 
 /// What the program prints.

@@ -1,11 +1,13 @@
 //! Kafka: three nodes, each broker and controller in one, loaded by its own `ProducerPerformance` and read by its
 //! `ConsumerPerformance`, which load Balsa in the same rows. So both have the same clients, with their defaults: but for
-//! rows that say otherwise batches of 16 KiB, `acks=all`, idempotence.
+//! rows that say otherwise batches of 16 KiB, `acks=all`, idempotence. Other rows load both with `librdkafka`.
 
 use super::{until_ready, Peer, NODES};
 use crate::command_line::Options;
 use crate::failure::{make_dir, write_file, Failure};
 use crate::ground::{find_program, free_ports, Ground};
+use crate::leaders::until_spread;
+use crate::librdkafka::{self, Clients};
 use crate::load::{Latency, Load, Measured, Mode, Timing};
 use crate::servers::{CpuProbe, Servers};
 use async_trait::async_trait;
@@ -15,8 +17,9 @@ use std::process::Stdio;
 use std::time::Duration;
 use tokio::process::Command;
 
-const READY_TIMEOUT: Duration = Duration::from_secs(60);
+const READY_TIMEOUT: Duration = Duration::from_secs(180);
 const INSTALL: &str = "name the folder with its jars by --kafka; the README says how to get it";
+const TOPIC_COMMAND: &str = "org.apache.kafka.tools.TopicCommand";
 const CLUSTER: &str = "4L6g3nShT-eMCtK--X86sw";
 /// Records of the first run, which shows how many the measured one can have.
 const FIRST: f64 = 100_000.0;
@@ -161,6 +164,8 @@ pub struct Kafka {
     syncing: Syncing,
     ports: Vec<u16>,
     topics: usize,
+    librdkafka: Clients,
+    has_librdkafka_topic: bool,
     partitions: u32,
     servers: Servers,
 }
@@ -168,7 +173,16 @@ pub struct Kafka {
 impl Kafka {
     pub fn new(options: &Options, syncing: Syncing) -> Kafka {
         let (programs, partitions) = (Programs::new(options), options.partitions);
-        Kafka { programs, syncing, ports: Vec::new(), topics: 0, partitions, servers: Servers::default() }
+        Kafka {
+            programs,
+            syncing,
+            ports: Vec::new(),
+            topics: 0,
+            librdkafka: Clients::new(options),
+            has_librdkafka_topic: false,
+            partitions,
+            servers: Servers::default(),
+        }
     }
 
     fn configuration(&self, at: usize, data: &str) -> String {
@@ -209,12 +223,17 @@ impl Peer for Kafka {
         false
     }
 
+    fn runs_on_jvm(&self) -> bool {
+        true
+    }
+
     fn find(&mut self) -> Result<String, Failure> {
         self.programs.find()
     }
 
     async fn start(&mut self, ground: &Ground) -> Result<(), Failure> {
         let dir = ground.cluster(self.key())?;
+        self.has_librdkafka_topic = false;
         self.ports = free_ports(2 * NODES)?;
         for at in 0..NODES {
             let data = make_dir(dir.join(format!("n{at}")))?;
@@ -231,10 +250,22 @@ impl Peer for Kafka {
     }
 
     async fn load(&mut self, load: &Load, timing: Timing) -> Result<Measured, Failure> {
+        if let Mode::Librdkafka(traffic) = load.mode {
+            if !self.has_librdkafka_topic {
+                create(&self.programs, &self.address(), librdkafka::TOPIC, self.partitions).await?;
+                self.has_librdkafka_topic = true;
+            }
+            self.until_spread(librdkafka::TOPIC).await?;
+            return self.librdkafka.load(&self.address(), load, traffic, timing, self.servers.cpu()).await;
+        }
         self.topics += 1;
         let (topic, address) = (format!("compare-{}", self.topics), self.address());
         create(&self.programs, &address, &topic, self.partitions).await?;
-        self.programs.load(&address, &topic, load, timing, self.servers.cpu()).await
+        self.until_spread(&topic).await?;
+        let measured = self.programs.load(&address, &topic, load, timing, self.servers.cpu()).await;
+        // Followers keep fetching idle partitions, which would slow down later rounds.
+        self.programs.run(&[TOPIC_COMMAND, "--bootstrap-server", &address, "--delete", "--topic", &topic]).await?;
+        measured
     }
 
     async fn leader(&mut self) -> Result<usize, Failure> {
@@ -251,6 +282,12 @@ impl Peer for Kafka {
 }
 
 impl Kafka {
+    async fn until_spread(&mut self, topic: &str) -> Result<(), Failure> {
+        let (title, address) = (self.title(), self.address());
+        let leaders = || librdkafka::leaders(address.clone(), topic.to_string());
+        until_spread(&mut self.servers, title, self.partitions, leaders).await
+    }
+
     fn address(&self) -> String {
         let ports = self.ports[..NODES].iter();
         ports.map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
@@ -260,7 +297,7 @@ impl Kafka {
 async fn create(programs: &Programs, servers: &str, topic: &str, partitions: u32) -> Result<(), Failure> {
     let partitions = partitions.to_string();
     let words = ["--bootstrap-server", servers, "--create", "--topic", topic, "--partitions", &partitions];
-    programs.run(&[&["org.apache.kafka.tools.TopicCommand"][..], &words].concat()).await.map(|_| ())
+    programs.run(&[&[TOPIC_COMMAND][..], &words].concat()).await.map(|_| ())
 }
 
 #[cfg(test)]

@@ -46,6 +46,11 @@ pub trait Peer: Send {
         true
     }
 
+    /// True if it is slow until its JIT compiler has seen the load.
+    fn runs_on_jvm(&self) -> bool {
+        false
+    }
+
     /// Looks for its programs, and returns their version.
     ///
     /// # Errors
@@ -88,6 +93,8 @@ pub trait Peer: Send {
 /// All peers that Balsa is compared with, in the table's order.
 pub fn all(options: &Options) -> Vec<Box<dyn Peer>> {
     vec![
+        Box::new(Balsa::with_one_partition(options)),
+        Box::new(Balsa::other(options)),
         Box::new(Bound::new(options, Over::Tcp)),
         Box::new(Bound::new(options, Over::Grpc)),
         Box::new(Bound::new(options, Over::Raft)),
@@ -104,6 +111,8 @@ pub fn all(options: &Options) -> Vec<Box<dyn Peer>> {
 
 /// Keys of all peers.
 pub const KEYS: &[&str] = &[
+    "balsa-one",
+    "balsa-other",
     "bound",
     "bound-grpc",
     "bound-raft",

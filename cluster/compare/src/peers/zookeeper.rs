@@ -66,6 +66,10 @@ impl Peer for ZooKeeper {
         "ZooKeeper"
     }
 
+    fn runs_on_jvm(&self) -> bool {
+        true
+    }
+
     fn find(&mut self) -> Result<String, Failure> {
         let install = "apt-get install zookeeper, or name it with --zookeeper-jar";
         self.jar = find_program(self.given.as_deref(), &[DEBIANS], install)?;
