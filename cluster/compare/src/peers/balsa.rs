@@ -201,7 +201,7 @@ impl Peer for Balsa {
         self.dir.clone_from(&dir);
         let ports = free_ports(2 * NODES)?;
         let (clients, peers) = ports.split_at(NODES);
-        self.clients = clients.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+        self.clients = clients.iter().enumerate().map(|(at, port)| address(at, *port)).collect();
         for at in 0..NODES {
             let node = make_dir(dir.join(format!("node{}", at + 1)))?;
             write_file(&node.join("node.toml"), &configuration(at, clients, peers))?;
@@ -298,16 +298,18 @@ async fn answer(mut command: Command) -> Result<String, Failure> {
     Err(Failure::of("balsa", String::from_utf8_lossy(&output.stderr).trim()))
 }
 
+/// Each node has its own loopback host, because Balsa puts all leaders of one host on one node.
+fn address(at: usize, port: u16) -> String {
+    format!("127.0.0.{}:{port}", at + 1)
+}
+
 fn configuration(at: usize, clients: &[u16], peers: &[u16]) -> String {
     let mut text = format!("node_id = {}\ndata_dir = \"data\"\n", at + 1);
-    let _ = writeln!(text, "[listen]\nclient = \"127.0.0.1:{}\"\npeer = \"127.0.0.1:{}\"", clients[at], peers[at]);
+    let _ =
+        writeln!(text, "[listen]\nclient = \"{}\"\npeer = \"{}\"", address(at, clients[at]), address(at, peers[at]));
     for node in 0..NODES {
-        let (client, peer) = (clients[node], peers[node]);
-        let _ = writeln!(
-            text,
-            "[[nodes]]\nid = {}\nclient = \"127.0.0.1:{client}\"\npeer = \"127.0.0.1:{peer}\"",
-            node + 1
-        );
+        let (client, peer) = (address(node, clients[node]), address(node, peers[node]));
+        let _ = writeln!(text, "[[nodes]]\nid = {}\nclient = \"{client}\"\npeer = \"{peer}\"", node + 1);
     }
     text
 }
