@@ -2,7 +2,7 @@
 //!
 //! After a failure the newly elected leaders stay in place, and a node that returns leads nothing. So each leader
 //! checks whether its groups prefer another node (`state::catalog::balance` spreads the preferred leaders). It
-//! transfers one group at a time, once that node has been up for a while and has caught up. If leadership comes back,
+//! transfers a few groups at a time, once that node has been up for a while and has caught up. If leadership comes back,
 //! the preferred node probably has a problem, such as a slow disk, and the next attempt is delayed for a long time.
 
 use crate::common::ids::{GroupId, NodeId};
@@ -15,8 +15,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Between two groups that are handed over: each of them takes no appends for a quarter of a second.
+/// Between two rounds of transfers. Each transferred group takes no appends for a quarter of a second.
 const PAUSE: Duration = Duration::from_secs(5);
+/// A round transfers one in so many of the groups that this node leads, and at least one.
+const GROUPS_PER_TRANSFER: usize = 10;
 /// Between two looks while there is none.
 const LOOK_WHEN_QUIET: Duration = Duration::from_secs(2);
 /// How long a node must have been there.
@@ -54,14 +56,19 @@ impl Leaders {
             self.there.entry(node).or_insert(now);
         }
         self.given.retain(|_, at| now - *at < STAYS);
+        let led = tick.catalog.partitions().filter(|partition| tick.leadership(partition.group).is_some()).count();
+        let mut transferred = 0;
         for (leader, to) in misplaced(tick, self.router.node()) {
             let is_settled = self.there.get(&to).is_some_and(|since| now - *since >= SETTLED);
             if is_settled && !self.given.contains_key(&leader.group) && self.hand_over(leader, to).await {
                 self.given.insert(leader.group, now);
-                return Next::After(PAUSE);
+                transferred += 1;
+                if transferred >= led / GROUPS_PER_TRANSFER {
+                    break;
+                }
             }
         }
-        Next::After(LOOK_WHEN_QUIET)
+        Next::After(if transferred > 0 { PAUSE } else { LOOK_WHEN_QUIET })
     }
 
     async fn hand_over(&self, leader @ Leadership { group, term }: Leadership, to: NodeId) -> bool {

@@ -68,6 +68,19 @@ async fn groups_go_one_at_a_time_and_one_that_comes_back_stays_for_five_minutes(
 }
 
 #[tokio::test]
+async fn a_node_that_leads_many_groups_transfers_a_tenth_of_them_at_a_time() {
+    let mut story = Story::at(Level::NEWEST).await;
+    for number in 3..35 {
+        let group = story.node.create_topic(&format!("t{number}"), 3);
+        story.node.host(group, TopicKind::Records);
+        story.set_lags(group.0, [0; 3]);
+    }
+    for (second, count) in [(0, 0), (10, 3), (15, 3)] {
+        assert_eq!(story.handed(second, ALL).await.len(), count, "at {second}");
+    }
+}
+
+#[tokio::test]
 async fn a_node_must_have_been_there_for_ten_seconds_without_a_break() {
     let mut story = Story::at(Level::NEWEST).await;
     for (second, up) in [(0, &[1, 2][..]), (10, &[1]), (12, &[1, 2]), (21, &[1, 2])] {
