@@ -64,8 +64,9 @@ use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of events of one kind per turn, so that no kind starves the others.
 const EVENTS_PER_TURN: usize = 1_024;
-/// The number of groups whose effects are sent together. It is lower in the simulator, whose nodes have few groups.
-const GROUPS_PER_BATCH: usize = if cfg!(madsim) { 2 } else { 24 };
+/// The number of groups whose effects are sent together. Smaller batches split the responses, so clients send their next
+/// records in smaller bursts, and fewer records share an entry. It is lower in the simulator, whose nodes have few groups.
+const GROUPS_PER_BATCH: usize = if cfg!(madsim) { 2 } else { 128 };
 /// The time limit, in ticks, for transferring leadership during a graceful shutdown.
 const LEADER_TRANSFER_TICKS: u64 = 30;
 
