@@ -103,6 +103,7 @@ impl Driver {
                 self.lanes[partition as usize].dirty = false;
                 self.pump(partition);
             }
+            self.links.values_mut().for_each(Link::flush);
             if self.shared.unresolved.load(Ordering::Acquire) == 0 {
                 for done in self.flushes.drain(..) {
                     let _ = done.send(());
@@ -351,7 +352,7 @@ impl Driver {
             lane.silent_since = Some(now);
         }
         let lane = &mut self.lanes[partition as usize];
-        let Some(link) = lane.link.and_then(|link| self.links.get(&link)) else { return };
+        let Some(link) = lane.link.and_then(|link| self.links.get_mut(&link)) else { return };
         let requests = std::iter::from_fn(|| {
             let number = (self.numbers + 1) << LANE_BITS | u64::from(partition);
             let batch = lane.next_request(number)?;
@@ -361,7 +362,7 @@ impl Driver {
             let append = wire::AppendRequest { topic, partition, batch, expected_offset: None, fence };
             Some(wire::AppendStreamRequest { number, append: Some(append) })
         });
-        link.send(requests.collect());
+        link.unsent.extend(requests);
     }
 
     fn choose(&self, partition: u32, hint: Option<String>) -> String {
@@ -610,14 +611,12 @@ impl Driver {
         if room && self.shared.failed.get().is_none() {
             at_latest(self.shared.waiting_since(partition).map(|since| (since + options.linger).max(now)));
         }
-        if lane.timer != next {
-            if let Some(old) = lane.timer {
+        // An early timer is harmless, and much cheaper than moving it after every request and response.
+        if let Some(next) = next.filter(|next| lane.timer.is_none_or(|set| *next < set)) {
+            if let Some(old) = lane.timer.replace(next) {
                 self.timers.remove(&(old, partition));
             }
-            if let Some(next) = next {
-                self.timers.insert((next, partition));
-            }
-            lane.timer = next;
+            self.timers.insert((next, partition));
         }
     }
 }

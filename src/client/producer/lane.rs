@@ -8,7 +8,7 @@ use super::{Sealed, SessionChoice};
 use crate::common::backoff::Backoff;
 use crate::common::limits::REQUEST_BATCHES_MAX;
 use bytes::Bytes;
-use std::collections::VecDeque;
+use std::collections::vec_deque::{Drain, VecDeque};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -138,13 +138,13 @@ impl Lane {
     }
 
     /// Takes the first batches off, as acknowledged.
-    pub(super) fn acknowledge(&mut self, batches: usize, now: Instant) -> Vec<Pending> {
+    pub(super) fn acknowledge(&mut self, batches: usize, now: Instant) -> Drain<'_, Pending> {
         self.sent = self.sent.saturating_sub(batches);
         self.backoff.reset();
         self.stalls = 0;
         self.silent_since = Some(now);
         self.used_at = Some(now);
-        self.queue.drain(..batches).collect()
+        self.queue.drain(..batches)
     }
 
     /// Goes back to the first unacknowledged batch, to send all again after `wait`. `open`: those that were out may

@@ -32,6 +32,8 @@ pub(super) enum Event {
 pub(super) struct Link {
     pub(super) address: String,
     requests: mpsc::UnboundedSender<Vec<wire::AppendStreamRequest>>,
+    /// Requests of all partitions since the last [`Link::flush`].
+    pub(super) unsent: Vec<wire::AppendStreamRequest>,
 }
 
 impl Link {
@@ -44,12 +46,14 @@ impl Link {
             // The driver may be gone; then nobody needs to know.
             let _ = events.send(Event::LinkEnded { link, address: to, error }).await;
         });
-        Link { address, requests }
+        Link { address, requests, unsent: Vec::new() }
     }
 
-    /// Sends requests. If the stream has ended already, the event that says so is on its way.
-    pub(super) fn send(&self, requests: Vec<wire::AppendStreamRequest>) {
-        let _ = self.requests.send(requests);
+    /// Sends the unsent requests. If the stream has closed already, the event that says so is on its way.
+    pub(super) fn flush(&mut self) {
+        if !self.unsent.is_empty() {
+            let _ = self.requests.send(std::mem::take(&mut self.unsent));
+        }
     }
 }
 

@@ -414,6 +414,7 @@ async fn a_partition_has_one_timer_for_the_first_of_linger_silence_pause_and_dea
     let (linger, timeout) = (HOUR, 3 * HOUR);
     let mut bench = Bench::with(ProducerOptions { linger, timeout, in_flight_batches: 1, ..Default::default() });
     let timers = |bench: &mut Bench| {
+        (bench.driver.timers, bench.driver.lanes[0].timer) = Default::default(); // the previous one has fired
         bench.driver.set_timer(0, Instant::now());
         Vec::from_iter(bench.driver.timers.iter().map(|(at, _)| *at))
     };
@@ -528,6 +529,17 @@ async fn a_record_waits_for_its_session_and_the_driver_is_told_of_the_next_one_o
     bench.driver.on_session(0, Ok(session(0)));
     bench.driver.pump(0);
     assert_eq!(bench.out(0), (2, "a:1"));
+}
+
+#[tokio::test]
+async fn a_timer_is_replaced_only_by_an_earlier_one() {
+    let mut bench = Bench::new(SessionChoice::Anonymous);
+    let sent = bench.send(0, 1);
+    for (deadline_ms, timer_ms) in [(200, 200), (300, 200), (100, 100)] {
+        bench.driver.lanes[0].queue[0].deadline = sent + Duration::from_millis(deadline_ms);
+        bench.driver.set_timer(0, sent);
+        assert_eq!(Vec::from_iter(bench.driver.timers.iter().copied()), [(sent + Duration::from_millis(timer_ms), 0)]);
+    }
 }
 
 #[tokio::test]
