@@ -3,9 +3,6 @@
 //! A produced batch is submitted as soon as its request is read, and only the response waits for its turn. Appends on
 //! one connection can therefore share group commits. All other requests execute in turn.
 //!
-//! Both directions have a small buffer, because librdkafka sends a separate request for each partition. Responses that are
-//! ready together share one write; none waits for a later one.
-//!
 //! A request is read once memory is reserved for it; very large ones are streamed (`parts`). A malformed request closes
 //! only its own connection.
 
@@ -28,13 +25,11 @@ use bytes::{Buf, Bytes, BytesMut};
 use futures::future::BoxFuture;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::future::Future;
 use std::io::{self, IoSlice};
-use std::pin::pin;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
@@ -148,8 +143,8 @@ impl Kafka {
         if handlers.service.user().is_some() {
             arrival.mark_as_named();
         }
-        let (incoming, outgoing) = tokio::io::split(stream);
-        let (handlers, mut incoming) = (&handlers, AsyncReadExt::chain(&begun[..], BufReader::new(incoming)));
+        let (incoming, mut outgoing) = tokio::io::split(stream);
+        let (handlers, mut incoming) = (&handlers, AsyncReadExt::chain(&begun[..], incoming));
         let (answers, mut answers_end) = mpsc::channel::<BoxFuture<'_, Answer>>(UNDER_WAY_MAX);
         let reading = async {
             while let Some(len) = next_len(&mut incoming).await? {
@@ -168,19 +163,14 @@ impl Kafka {
             io::Result::Ok(())
         };
         let writing = async {
-            let mut outgoing = BufWriter::new(outgoing);
-            while let Some(answer) = flush_while_waiting(&mut outgoing, answers_end.recv()).await? {
-                let answer = flush_while_waiting(&mut outgoing, answer).await?;
-                if answer.is_err() {
-                    outgoing.flush().await?;
-                }
-                let answer = match answer {
+            while let Some(answer) = answers_end.recv().await {
+                let answer = match answer.await {
                     Err(End::Overtaken) => break,
                     answer => answer.map_err(to_io)?,
                 };
                 if let Some((parts, rooms)) = answer {
                     caller.responding(&handlers.service);
-                    write_unflushed(&mut outgoing, parts).await?;
+                    write_parts(&mut outgoing, parts).await?;
                     drop(rooms);
                 }
             }
@@ -194,20 +184,6 @@ impl Kafka {
             () = handlers.service.stopped() => Ok(()),
         }
     }
-}
-
-/// Awaits `next`, and sends the buffered responses unless it is ready at once.
-pub(super) async fn flush_while_waiting<S: AsyncWrite + Unpin, T>(
-    outgoing: &mut S,
-    next: impl Future<Output = T>,
-) -> io::Result<T> {
-    let mut next = pin!(next);
-    tokio::select! {
-        biased;
-        ready = &mut next => return Ok(ready),
-        flushed = outgoing.flush() => flushed?,
-    }
-    Ok(next.await)
 }
 
 pub(super) fn to_io(end: impl Into<End>) -> io::Error {
@@ -249,11 +225,6 @@ pub(super) async fn read_whole<S: AsyncRead + Unpin>(incoming: &mut S, len: usiz
 
 /// Writes an answer behind its length. Its batches are not copied for that.
 pub async fn write_parts<S: AsyncWrite + Unpin>(outgoing: &mut S, parts: Vec<Bytes>) -> io::Result<()> {
-    write_unflushed(outgoing, parts).await?;
-    outgoing.flush().await
-}
-
-async fn write_unflushed<S: AsyncWrite + Unpin>(outgoing: &mut S, parts: Vec<Bytes>) -> io::Result<()> {
     let len = (parts.iter().map(Bytes::len).sum::<usize>() as u32).to_be_bytes();
     let mut slices = vec![IoSlice::new(&len)];
     slices.extend(parts.iter().filter(|part| !part.is_empty()).map(|part| IoSlice::new(part)));
@@ -264,7 +235,7 @@ async fn write_unflushed<S: AsyncWrite + Unpin>(outgoing: &mut S, parts: Vec<Byt
             written => IoSlice::advance_slices(&mut left, written),
         }
     }
-    Ok(())
+    outgoing.flush().await
 }
 
 impl Header {
