@@ -92,8 +92,8 @@ async fn a_turn_takes_1024_events_of_each_kind() {
 }
 
 #[tokio::test]
-async fn the_effects_of_24_groups_go_out_together_and_others_have_their_turn_in_between() {
-    for (groups, batches) in [(24, 1), (25, 2), (48, 2), (49, 3)] {
+async fn the_effects_of_128_groups_go_out_together_and_others_have_their_turn_in_between() {
+    for (groups, batches) in [(128, 1), (129, 2), (256, 2), (257, 3)] {
         let (mut loops, [node]) = Loops::empty(|_| ()).await;
         crowd(&mut loops, 0..groups);
         let (mut turn, mut polls) = (Box::pin(loops.of(1, GROUP).finish_turn()), 1);
@@ -117,7 +117,7 @@ async fn nothing_leaves_in_the_turn_in_which_the_journal_fails() {
 
 #[tokio::test]
 async fn nothing_leaves_behind_a_group_that_fails_however_many_follow_it() {
-    for more in [1, 30] {
+    for more in [1, 130] {
         let (mut loops, [node]) = Loops::empty(|_| ()).await;
         loops.host(1, GROUP, founding_base(&[NodeId(1), NodeId(2)]));
         let step = |loops: &mut Loops, kind: MessageType, entries, commit| {
