@@ -69,9 +69,11 @@ pub const DESCRIBE_CLUSTER: i16 = 60;
 pub const DESCRIBE_PRODUCERS: i16 = 61;
 pub const DESCRIBE_TRANSACTIONS: i16 = 65;
 pub const LIST_TRANSACTIONS: i16 = 66;
+pub const CONSUMER_GROUP_HEARTBEAT: i16 = 68;
+pub const CONSUMER_GROUP_DESCRIBE: i16 = 69;
 
 /// What the node does that coordinates consumers.
-pub const OF_CONSUMERS: [i16; 10] = [
+pub const OF_CONSUMERS: [i16; 12] = [
     OFFSET_COMMIT,
     OFFSET_FETCH,
     JOIN_GROUP,
@@ -82,14 +84,19 @@ pub const OF_CONSUMERS: [i16; 10] = [
     LIST_GROUPS,
     DELETE_GROUPS,
     OFFSET_DELETE,
+    CONSUMER_GROUP_HEARTBEAT,
+    CONSUMER_GROUP_DESCRIBE,
 ];
+
+/// These are advertised only once all nodes have them: a client that sees them on any node may stop using the classic protocol.
+pub const OF_SUBSCRIBERS: [i16; 2] = [CONSUMER_GROUP_HEARTBEAT, CONSUMER_GROUP_DESCRIBE];
 
 /// What a transactional producer sends to the same node, one request at a time.
 pub const OF_TRANSACTIONS: [i16; 5] =
     [INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, ADD_OFFSETS_TO_TXN, END_TXN, TXN_OFFSET_COMMIT];
 
 /// All that is served, by key.
-pub const SERVED: [Api; 43] = [
+pub const SERVED: [Api; 45] = [
     api(PRODUCE, 0, 9, 9).at_level_4(13),
     api(FETCH, 4, 12, 12).at_level_4(18),
     api(LIST_OFFSETS, 1, 6, 6).at_level_4(11),
@@ -133,6 +140,8 @@ pub const SERVED: [Api; 43] = [
     api(DESCRIBE_PRODUCERS, 0, 0, 0).only_at_level_4(),
     api(DESCRIBE_TRANSACTIONS, 0, 0, 0).only_at_level_4(),
     api(LIST_TRANSACTIONS, 0, 1, 0).only_at_level_4(),
+    api(CONSUMER_GROUP_HEARTBEAT, 0, 1, 0).only_at_level_4(),
+    api(CONSUMER_GROUP_DESCRIBE, 0, 1, 0).only_at_level_4(),
 ];
 
 /// Kafka's request names by API key. Errors about unsupported requests use them, so that users can search for the name.

@@ -1,6 +1,6 @@
 //! Discovery requests: API versions, brokers, topics, leaders and the coordinator.
 
-use super::apis::SERVED;
+use super::apis::{OF_SUBSCRIBERS, SERVED};
 use super::connection::Header;
 use super::errors::{
     self, code_of, Refusal, COORDINATOR_NOT_AVAILABLE, LEADER_NOT_AVAILABLE, NONE, UNSUPPORTED_VERSION,
@@ -41,11 +41,15 @@ impl Handlers {
             }
             _ => NONE,
         };
-        let forwards_to_older = self.options.one_address && !self.service.is_at_level_4();
-        let offered =
-            SERVED
-                .iter()
-                .filter_map(|api| if forwards_to_older { api.to_wire_at_level_3() } else { Some(api.to_wire()) });
+        let is_upgraded = self.service.is_at_level_4();
+        let forwards_to_older = self.options.one_address && !is_upgraded;
+        let offered = SERVED.iter().filter(|api| is_upgraded || !OF_SUBSCRIBERS.contains(&api.key)).filter_map(|api| {
+            if forwards_to_older {
+                api.to_wire_at_level_3()
+            } else {
+                Some(api.to_wire())
+            }
+        });
         ApiVersionsResponse {
             error_code,
             api_keys: offered.filter(|_| error_code == NONE).collect(),

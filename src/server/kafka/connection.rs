@@ -403,6 +403,8 @@ impl Handlers {
             apis::LEAVE_GROUP => answer!(leave_group),
             apis::SYNC_GROUP => answer!(sync_group),
             apis::DESCRIBE_GROUPS => answer!(describe_groups),
+            apis::CONSUMER_GROUP_HEARTBEAT => answer!(consumer_group_heartbeat),
+            apis::CONSUMER_GROUP_DESCRIBE => answer!(consumer_group_describe),
             apis::LIST_GROUPS => answer!(list_groups),
             apis::API_VERSIONS => answer!(api_versions),
             apis::CREATE_TOPICS => answer!(create_topics),

@@ -3,6 +3,7 @@
 use super::connection::Header;
 use super::errors::{self, code_of_commit, code_of_group, code_of_offset_fetch, NONE};
 use super::messages::*;
+use super::subscribers::state_name;
 use super::topic_ref::OFFSETS_BY_ID;
 use super::Handlers;
 use crate::common::access::{Kind, Operation};
@@ -263,8 +264,8 @@ impl Handlers {
         let groups = groups.into_iter().map(|group| ListedGroup {
             group_id: group.name.to_string(),
             protocol_type: group.generation.kind.to_string(),
-            group_state: group.state.into(),
-            group_type: "classic".into(),
+            group_state: if group.is_classic { group.state } else { state_name(group.state) }.into(),
+            group_type: if group.is_classic { "classic" } else { "consumer" }.into(),
         });
         let passes = |filter: &[String], value: &str| {
             filter.is_empty() || filter.iter().any(|it| it.eq_ignore_ascii_case(value))
@@ -336,7 +337,7 @@ fn to_join_response(joined: Joined) -> JoinGroupResponse {
 }
 
 fn to_description(group: GroupDescription) -> DescribedGroup {
-    let GroupDescription { name, state, generation } = group;
+    let GroupDescription { name, state, generation, .. } = group;
     let members = generation.members.into_iter().map(|member| DescribedMember {
         member_id: member.id.to_string(),
         group_instance_id: Some(member.instance.to_string()).filter(|instance| !instance.is_empty()),

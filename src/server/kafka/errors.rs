@@ -74,7 +74,12 @@ pub const RESOURCE_NOT_FOUND: i16 = 91;
 pub const UNACCEPTABLE_CREDENTIAL: i16 = 93;
 pub const UNKNOWN_TOPIC_ID: i16 = 100;
 pub const TRANSACTIONAL_ID_NOT_FOUND: i16 = 105;
+pub const FENCED_MEMBER_EPOCH: i16 = 110;
+pub const UNRELEASED_INSTANCE_ID: i16 = 111;
+pub const UNSUPPORTED_ASSIGNOR: i16 = 112;
+pub const STALE_MEMBER_EPOCH: i16 = 113;
 pub const TRANSACTION_ABORTABLE: i16 = 120;
+pub const INVALID_REGULAR_EXPRESSION: i16 = 128;
 pub const REBOOTSTRAP_REQUIRED: i16 = 129;
 
 /// Whether a client's program or settings must change before the request can succeed. Missing permissions are audited instead.
@@ -97,6 +102,9 @@ pub(super) fn is_clients_fault(code: i16) -> bool {
             | UNSUPPORTED_COMPRESSION_TYPE
             | GROUP_MAX_SIZE_REACHED
             | INVALID_RECORD
+            | UNRELEASED_INSTANCE_ID
+            | UNSUPPORTED_ASSIGNOR
+            | INVALID_REGULAR_EXPRESSION
             | UNKNOWN_SERVER_ERROR
     )
 }
@@ -210,6 +218,15 @@ pub fn code_of_group(error: &GroupError) -> i16 {
         GroupError::SessionTime => INVALID_SESSION_TIMEOUT,
         GroupError::NeedsId(_) => MEMBER_ID_REQUIRED,
         GroupError::Replaced => FENCED_INSTANCE_ID,
+        GroupError::InstanceInUse => UNRELEASED_INSTANCE_ID,
+        GroupError::FencedEpoch => FENCED_MEMBER_EPOCH,
+        GroupError::StaleEpoch => STALE_MEMBER_EPOCH,
+        GroupError::Concurrent => COORDINATOR_LOAD_IN_PROGRESS,
+        GroupError::UnknownAssignor => UNSUPPORTED_ASSIGNOR,
+        GroupError::BadPattern(_) => INVALID_REGULAR_EXPRESSION,
+        GroupError::BadRequest(_) => INVALID_REQUEST,
+        GroupError::HiddenTopics => TOPIC_AUTHORIZATION_FAILED,
+        GroupError::NotUpgraded => UNSUPPORTED_VERSION,
         GroupError::NotEmpty => NON_EMPTY_GROUP,
         GroupError::NotFound => GROUP_ID_NOT_FOUND,
         GroupError::BadName => INVALID_GROUP_ID,

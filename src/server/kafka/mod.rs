@@ -21,6 +21,7 @@ mod one_address;
 mod parts;
 mod produce;
 mod retries;
+mod subscribers;
 mod topic_ref;
 mod topics;
 mod transaction_admin;

@@ -163,7 +163,7 @@ impl Service {
             let (catalog, mut lags) = (own.router.catalog(), Vec::<ConsumerLag>::new());
             let groups: Vec<_> = consumers.groups().map(|(name, group)| (name.clone(), group.clone())).collect();
             for (name, group) in groups {
-                let (members, offsets) = (group.generation.members.len() as u32, own.offsets_of(&group, &catalog));
+                let (members, offsets) = (group.member_count() as u32, own.offsets_of(&group, &catalog));
                 lags.extend(replicas.lags_of(&GroupOffsets { name, members, offsets }, &catalog));
                 tokio::task::yield_now().await;
             }
@@ -226,7 +226,7 @@ impl Service {
         let names: Vec<Arc<str>> = consumers.groups().map(|(name, _)| name.clone()).collect();
         for name in names.into_iter().filter(|name| self.may(Operation::Describe, Kind::Group, name)) {
             let Some(group) = consumers.group(&name) else { continue };
-            let (members, offsets) = (group.generation.members.len() as u32, self.offsets_of(group, &catalog));
+            let (members, offsets) = (group.member_count() as u32, self.offsets_of(group, &catalog));
             groups.push(GroupOffsets { name, members, offsets });
             tokio::task::yield_now().await;
         }
@@ -237,6 +237,8 @@ impl Service {
     fn offsets_of(&self, group: &ConsumerGroup, catalog: &Catalog) -> BTreeMap<GroupId, Offset> {
         let given = group.generation.members.iter().flat_map(|member| assigned(&member.assignment));
         let given = given.map(|(topic, partition)| (catalog.topic(&topic), partition, Offset::ZERO));
+        let owned = group.subscribers.iter().flat_map(|(_, member)| member.assigned());
+        let given = given.chain(owned.map(|(topic, partition)| (catalog.topic_by_id(topic), partition, Offset::ZERO)));
         let committed = group.offsets().filter(|(_, committed)| committed.offset != NO_OFFSET);
         let committed = committed.map(|((topic, partition), at)| (catalog.topic_by_id(*topic), *partition, at.offset));
         let seen = given.chain(committed).filter_map(|(topic, partition, offset)| {

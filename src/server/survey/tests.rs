@@ -115,7 +115,7 @@ fn a_group_has_its_members_with_their_partitions_and_only_the_offsets_that_were_
     let member =
         wire::GroupMember { id: "id".into(), client: "client".into(), host: "host".into(), partitions: position(3, 0) };
     assert_eq!(
-        group_to_wire(GroupDescription { name: "g".into(), state: "Stable", generation }, positions),
+        group_to_wire(GroupDescription { name: "g".into(), state: "Stable", is_classic: true, generation }, positions),
         wire::ConsumerGroup {
             name: "g".into(),
             state: "Stable".into(),

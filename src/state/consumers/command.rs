@@ -12,12 +12,14 @@
 //! cut offsets       199 | empty text | topic id [16] | partition u32 | end u64                  from level 3 on
 //! transactions      200 to 207, see `transactions`                                             from level 4 on
 //! raise limit       208                                                                         from level 4 on
+//! subscriber        209 | group | change, see `subscribers`                                     from level 4 on
 //! ```
 //!
 //! Numbers are little-endian, and a string is a `u16` length followed by UTF-8. An assignment and a member's metadata
 //! are a `u32` length followed by bytes. Unmarked commands need feature level 2. A generation without member metadata
 //! uses the older form.
 
+use super::subscribers::{SubscriberChange, LEVEL_OF_SUBSCRIBERS};
 use super::transactions::{self, CoordinatorCommand};
 use crate::common::ids::{GroupId, Offset, TopicId};
 use crate::common::level::Level;
@@ -37,6 +39,7 @@ const KIND_BEGIN_GENERATION: u8 = 197;
 const KIND_DELETE_UNUSED: u8 = 198;
 const KIND_CUT_OFFSETS: u8 = 199;
 const KIND_RAISE_LIMIT: u8 = 208;
+const KIND_SUBSCRIBER: u8 = 209;
 
 /// Since when it is agreed on what members brought, and groups that hold nothing can be deleted.
 pub const LEVEL_OF_BROUGHT: Level = Level(3);
@@ -101,10 +104,10 @@ pub struct OffsetCommit {
 /// applied it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ConsumersCommand {
-    /// Begins a generation. `Conflict` if a later one began before.
+    /// Begins a generation. `Conflict` if a later one began before, or if it has members while subscribers own partitions.
     SetGeneration { group: Arc<str>, generation: Generation },
     /// Commits offsets. `Conflict` if the generation is not the present one, `NotFound` if it has no such member. Who
-    /// is in no group may commit as long as the group has no members.
+    /// is in no group may commit as long as the group has no members. For a subscriber, `generation` is its epoch.
     Commit { group: Arc<str>, generation: Option<u32>, member: Arc<str>, offsets: Vec<OffsetCommit> },
     /// Forgets a group with its committed offsets. `Conflict` if it has members.
     DeleteGroup { group: Arc<str> },
@@ -122,6 +125,8 @@ pub enum ConsumersCommand {
     Transaction(CoordinatorCommand),
     /// Raises the limit to `CONSUMERS_LARGE_BYTES_MAX`, and moves the state to snapshot files.
     RaiseLimit,
+    /// Changes a member that uses `group.protocol=consumer`.
+    Subscriber { group: Arc<str>, change: SubscriberChange },
 }
 
 impl Member {
@@ -226,6 +231,11 @@ impl ConsumersCommand {
         match self {
             ConsumersCommand::Transaction(command) => return command.encode(),
             ConsumersCommand::RaiseLimit => into.put_u8(KIND_RAISE_LIMIT),
+            ConsumersCommand::Subscriber { group, change } => {
+                into.put_u8(KIND_SUBSCRIBER);
+                put_text(&mut into, group);
+                change.encode(&mut into);
+            }
             ConsumersCommand::SetGeneration { group, generation } => {
                 let has_brought = generation.has_brought();
                 into.put_u8(if has_brought { KIND_BEGIN_GENERATION } else { KIND_SET_GENERATION });
@@ -291,6 +301,7 @@ impl ConsumersCommand {
                 let generation = Generation::decode(kind == KIND_BEGIN_GENERATION, &mut reader)?;
                 ConsumersCommand::SetGeneration { group, generation }
             }
+            KIND_SUBSCRIBER => ConsumersCommand::Subscriber { group, change: SubscriberChange::decode(&mut reader)? },
             KIND_DELETE_UNUSED => ConsumersCommand::DeleteUnused { group },
             KIND_COMMIT => {
                 let generation = Some(reader.u32("generation")?).filter(|number| *number != NONE);
@@ -329,6 +340,7 @@ impl Command for ConsumersCommand {
             Some(KIND_SET_GENERATION..=KIND_DELETE_OFFSETS) => Some(Level(2)),
             Some(KIND_BEGIN_GENERATION..=KIND_CUT_OFFSETS) => Some(LEVEL_OF_BROUGHT),
             Some(&KIND_RAISE_LIMIT) => Some(LEVEL_OF_RAISED_LIMIT),
+            Some(&KIND_SUBSCRIBER) => Some(LEVEL_OF_SUBSCRIBERS),
             Some(kind) if transactions::KINDS.contains(kind) => Some(LEVEL_OF_TRANSACTIONS),
             _ => None,
         }

@@ -3,6 +3,7 @@
 //! A [`Consumers`] is an immutable snapshot; clones share all unchanged parts.
 
 use super::command::{ConsumersCommand, Generation, Member, OffsetCommit};
+use super::subscribers::{Subscribers, TAKEN};
 use super::TransactionalIds;
 use crate::common::background;
 use crate::common::ids::{Offset, TimestampMs, TopicId};
@@ -33,6 +34,7 @@ pub struct CommittedOffset {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct ConsumerGroup {
     pub generation: Arc<Generation>,
+    pub subscribers: Subscribers,
     pub(super) offsets: SharedMap<(TopicId, u32), Arc<CommittedOffset>>,
     /// What the offsets take in a snapshot.
     pub(super) offsets_bytes: usize,
@@ -48,6 +50,8 @@ pub struct Consumers {
     pub(super) groups: SharedMap<Arc<str>, Arc<ConsumerGroup>>,
     /// The groups without members, in the order of eviction.
     idle: SharedMap<(TimestampMs, Arc<str>), ()>,
+    /// The groups that have subscribers.
+    subscribed: SharedMap<Arc<str>, ()>,
     pub transactions: TransactionalIds,
     /// What all groups and transactional ids take in a snapshot.
     pub(super) bytes: usize,
@@ -101,7 +105,7 @@ impl ConsumerGroup {
         let Generation { kind, protocol, leader, members, .. } = &*self.generation;
         let fixed = text_len(name.len()) + 8 + 4 + 3 * text_len(0) + 8 + 4 + 4;
         let texts = kind.len() + protocol.len() + leader.len();
-        fixed + texts + members.iter().map(member).sum::<usize>() + self.offsets_bytes
+        fixed + texts + members.iter().map(member).sum::<usize>() + self.subscribers.bytes() + self.offsets_bytes
     }
 
     pub(super) fn set_offset(&mut self, commit: OffsetCommit, committed: TimestampMs) {
@@ -117,8 +121,20 @@ impl ConsumerGroup {
         std::iter::successors(first, |topic| self.offsets.after(&(*topic, u32::MAX)).next().map(|(at, _)| at.0))
     }
 
+    /// The members of both protocols.
+    #[must_use]
+    pub fn member_count(&self) -> usize {
+        self.generation.members.len() + self.subscribers.iter().len()
+    }
+
+    /// Whether the classic protocol assigns its partitions, or was the last to do so.
+    #[must_use]
+    pub fn is_classic(&self) -> bool {
+        !self.generation.members.is_empty() || (self.subscribers.is_empty() && !self.subscribers.are_latest)
+    }
+
     fn is_empty(&self) -> bool {
-        self.generation.members.is_empty()
+        self.member_count() == 0
     }
 
     fn holds_nothing(&self) -> bool {
@@ -145,6 +161,7 @@ impl SteppedState for Consumers {
         match command {
             ConsumersCommand::Transaction(command) => return self.coordinate(place, command),
             ConsumersCommand::RaiseLimit => self.is_large = true,
+            ConsumersCommand::Subscriber { group, change } => self.change_subscriber(group, change)?,
             ConsumersCommand::SetGeneration { group, generation } => {
                 let mut changed = self.groups.get(&group).map(|group| ConsumerGroup::clone(group)).unwrap_or_default();
                 let present = changed.generation.number;
@@ -152,11 +169,21 @@ impl SteppedState for Consumers {
                 if generation.number < present {
                     return Err(Rejection::Conflict { wanted: generation.number.into(), actual: present.into() });
                 }
+                if !generation.members.is_empty() {
+                    if changed.subscribers.own_partitions() {
+                        return Err(TAKEN);
+                    }
+                    changed.subscribers.are_latest = false;
+                }
                 changed.generation = Arc::new(generation);
                 self.put(group, changed)?;
             }
             ConsumersCommand::Commit { group, generation, member, offsets } => {
                 let known = self.groups.get(&group);
+                if let Some((epoch, subscriber)) = generation.zip(known.and_then(|it| it.subscribers.get(&member))) {
+                    subscriber.check_commit(epoch, &offsets)?;
+                    return self.commit(group, offsets).map(|()| (0, Bytes::new()));
+                }
                 let present = known.map_or(0, |group| group.generation.number);
                 match generation {
                     // As long as nobody shares the group, anybody may use its committed offsets.
@@ -175,7 +202,7 @@ impl SteppedState for Consumers {
             ConsumersCommand::DeleteGroup { group } => {
                 let known = self.groups.get(&group).ok_or(Rejection::NotFound)?;
                 if !known.is_empty() {
-                    let members = known.generation.members.len() as u64;
+                    let members = known.member_count() as u64;
                     return Err(Rejection::Conflict { wanted: 0, actual: members });
                 }
                 self.remove(&group);
@@ -183,7 +210,7 @@ impl SteppedState for Consumers {
             ConsumersCommand::DeleteUnused { group } => {
                 let known = self.groups.get(&group).ok_or(Rejection::NotFound)?;
                 if !known.holds_nothing() {
-                    let held = known.generation.members.len() + known.offsets().count();
+                    let held = known.member_count() + known.offsets().count();
                     return Err(Rejection::Conflict { wanted: 0, actual: held as u64 });
                 }
                 self.remove(&group);
@@ -221,6 +248,11 @@ impl Consumers {
     /// All groups, by name.
     pub fn groups(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ConsumerGroup>)> + Clone {
         self.groups.iter()
+    }
+
+    /// The groups that have subscribers.
+    pub fn subscribed_groups(&self) -> impl Iterator<Item = (&Arc<str>, &Arc<ConsumerGroup>)> {
+        self.subscribed.iter().filter_map(|(name, ())| self.groups.get_key_value(name))
     }
 
     #[must_use]
@@ -286,7 +318,7 @@ impl Consumers {
 
     /// Puts a group that was used now. If there is no room, the ones without members go that were unused longest, though
     /// none within a week.
-    fn put(&mut self, name: Arc<str>, group: ConsumerGroup) -> Result<(), Rejection> {
+    pub(super) fn put(&mut self, name: Arc<str>, group: ConsumerGroup) -> Result<(), Rejection> {
         let group = ConsumerGroup { used: self.timestamp, ..group };
         let before = self.groups.get(&name).map_or(0, |group| group.bytes(&name));
         let wanted = self.bytes - before + group.bytes(&name);
@@ -326,12 +358,16 @@ impl Consumers {
         if group.is_empty() {
             self.idle.insert((group.used, name.clone()), ());
         }
+        if !group.subscribers.is_empty() {
+            self.subscribed.insert(name.clone(), ());
+        }
         self.groups.insert(name, Arc::new(group));
     }
 
     fn remove(&mut self, name: &Arc<str>) {
         if let Some(group) = self.groups.remove(name) {
             self.bytes -= group.bytes(name);
+            self.subscribed.remove(name);
             self.idle.remove(&(group.used, name.clone()));
         }
     }

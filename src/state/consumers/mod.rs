@@ -9,6 +9,7 @@
 //!
 //! - [`command`]: its commands.
 //! - [`machine`]: applies commands.
+//! - `subscribers`: the members that use `group.protocol=consumer`.
 //! - `transactions`: the transaction coordinator.
 //! - `snapshot`: the snapshot format.
 
@@ -16,6 +17,7 @@ pub mod command;
 pub mod machine;
 mod recovery;
 mod snapshot;
+mod subscribers;
 mod transactions;
 
 #[cfg(test)]
@@ -26,4 +28,5 @@ pub use command::{
 };
 pub use machine::{CommittedOffset, ConsumerGroup, Consumers, ConsumersMachine};
 pub use recovery::SetBack;
+pub use subscribers::{Ownership, Subscriber, SubscriberChange, Subscribers, TopicSelection, LEVEL_OF_SUBSCRIBERS};
 pub use transactions::{CoordinatorCommand, Holder, Phase, TopicPartition, Transactional, TransactionalIds};

@@ -40,7 +40,9 @@ impl Consumers {
         for (name, group) in self.groups.clone().iter() {
             let number = group.generation.number.saturating_add(SMALL_LEAP as u32);
             let generation = Generation { number, kind: group.generation.kind.clone(), ..Generation::default() };
-            let changed = ConsumerGroup { generation: Arc::new(generation), ..ConsumerGroup::clone(group) };
+            let subscribers = group.subscribers.fenced(SMALL_LEAP as u32);
+            let changed =
+                ConsumerGroup { generation: Arc::new(generation), subscribers, ..ConsumerGroup::clone(group) };
             self.set_group(name.clone(), changed);
         }
     }

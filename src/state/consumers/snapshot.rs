@@ -8,12 +8,14 @@
 //!
 //! Version 3 (level 4) is version 2 followed by the ids of `transactions`. It is used if there are any.
 //! Version 4 (level 4) marks the raised limit. It has the layout of version 3, possibly without ids.
+//! Version 5 (level 4) is used once a group has had `subscribers`. It has the layout of version 4, with `raised limit u8`
+//! after the version, and each group's subscribers between the number of its offsets and the offsets.
 //!
 //! Decoding checks order and limits, and reports the violation.
 
 use super::command::{Generation, OffsetCommit, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT};
 use super::machine::{CommittedOffset, ConsumerGroup, Consumers};
-use super::{TopicPartition, Transactional};
+use super::{Subscriber, Subscribers, TopicPartition, Transactional, LEVEL_OF_SUBSCRIBERS};
 use crate::common::ids::TimestampMs;
 use crate::common::level::Level;
 use crate::common::limits::{CONSUMERS_BYTES_MAX, CONSUMER_NAME_BYTES_MAX, SNAPSHOT_BYTES_MAX};
@@ -29,16 +31,18 @@ const VERSION: u8 = 1;
 const VERSION_WITH_BROUGHT: u8 = 2;
 const VERSION_WITH_TRANSACTIONS: u8 = 3;
 const VERSION_LARGE: u8 = 4;
-const HEADER_LEN: usize = 1 + 8 + 8 + 4;
+const VERSION_WITH_SUBSCRIBERS: u8 = 5;
+const HEADER_LEN: usize = 2 + 8 + 8 + 4;
 // One byte stays for the tag that tells whose snapshot it is, and an eighth for the lengths of what members did not bring,
-// which are not counted: a member takes ten times as much.
+// and the epochs of groups without subscribers. Those are not counted: a member or group takes over eight times as much.
 const _: () = assert!(HEADER_LEN + CONSUMERS_BYTES_MAX / 8 * 9 < SNAPSHOT_BYTES_MAX);
 
 /// A part of a snapshot. Chunks end between items.
 enum Item<'a> {
     Header,
-    /// Up to the number of its offsets.
+    /// Up to the numbers of its offsets and subscribers.
     Group(&'a str, &'a ConsumerGroup),
+    Subscriber(&'a str, &'a Subscriber),
     Offset(TopicPartition, &'a CommittedOffset),
     IdCount,
     Id(&'a str, &'a Transactional),
@@ -80,6 +84,7 @@ impl SteppedSnapshot for Consumers {
             Some(&VERSION_WITH_BROUGHT) => LEVEL_OF_BROUGHT,
             Some(&VERSION_WITH_TRANSACTIONS) => LEVEL_OF_TRANSACTIONS,
             Some(&VERSION_LARGE) => LEVEL_OF_RAISED_LIMIT,
+            Some(&VERSION_WITH_SUBSCRIBERS) => LEVEL_OF_SUBSCRIBERS,
             _ => Level(2),
         }
     }
@@ -87,7 +92,9 @@ impl SteppedSnapshot for Consumers {
 
 impl Consumers {
     fn version(&self) -> u8 {
-        if self.is_large {
+        if self.groups.values().any(|group| group.subscribers.epoch != 0) {
+            VERSION_WITH_SUBSCRIBERS
+        } else if self.is_large {
             VERSION_LARGE
         } else if !self.transactions.is_empty() {
             VERSION_WITH_TRANSACTIONS
@@ -100,7 +107,9 @@ impl Consumers {
 
     fn items(&self, version: u8) -> impl Iterator<Item = Item<'_>> + Send {
         let groups = self.groups.iter().flat_map(|(name, group)| {
-            once(Item::Group(name, group)).chain(group.offsets.iter().map(|(at, entry)| Item::Offset(*at, entry)))
+            once(Item::Group(name, group))
+                .chain(group.subscribers.iter().map(|(id, member)| Item::Subscriber(id, member)))
+                .chain(group.offsets.iter().map(|(at, entry)| Item::Offset(*at, entry)))
         });
         let count = (version >= VERSION_WITH_TRANSACTIONS).then_some(Item::IdCount);
         once(Item::Header)
@@ -113,6 +122,9 @@ impl Consumers {
         match item {
             Item::Header => {
                 into.put_u8(version);
+                if version >= VERSION_WITH_SUBSCRIBERS {
+                    into.put_u8(self.is_large.into());
+                }
                 into.put_u64_le(self.steps);
                 into.put_u64_le(self.timestamp.0);
                 into.put_u32_le(self.groups.len() as u32);
@@ -122,7 +134,11 @@ impl Consumers {
                 into.put_u64_le(group.used.0);
                 group.generation.encode(version >= VERSION_WITH_BROUGHT, into);
                 into.put_u32_le(group.offsets.len() as u32);
+                if version >= VERSION_WITH_SUBSCRIBERS {
+                    group.subscribers.encode_header(into);
+                }
             }
+            Item::Subscriber(id, member) => Subscribers::encode_member(into, id, member),
             Item::Offset((topic, partition), CommittedOffset { offset, epoch, text, committed }) => {
                 OffsetCommit { topic, partition, offset: *offset, epoch: *epoch, text: text.clone() }.encode(into);
                 into.put_u64_le(committed.0);
@@ -144,8 +160,9 @@ struct ConsumersLoader {
     /// Zero before the header.
     version: u8,
     groups_left: u32,
-    /// The group whose offsets are being read.
+    /// The group whose subscribers and offsets are being read.
     group: Option<(Arc<str>, ConsumerGroup)>,
+    subscribers_left: u32,
     offsets_left: u32,
     /// `None` while their count is still to come.
     ids_left: Option<u32>,
@@ -168,7 +185,10 @@ impl ConsumersLoader {
             self.read_header(&mut reader)?;
         }
         while !self.is_complete() && reader.peek().is_some() {
-            if let Some((_, group)) = &mut self.group {
+            if let Some((_, group)) = self.group.as_mut().filter(|_| self.subscribers_left > 0) {
+                group.subscribers.decode_member(&mut reader)?;
+                self.subscribers_left -= 1;
+            } else if let Some((_, group)) = &mut self.group {
                 read_offset(group, &mut reader)?;
                 self.offsets_left -= 1;
             } else if self.groups_left > 0 {
@@ -179,7 +199,7 @@ impl ConsumersLoader {
             } else {
                 self.ids_left = Some(reader.u32("transactional ids")?);
             }
-            if let Some((name, group)) = self.group.take_if(|_| self.offsets_left == 0) {
+            if let Some((name, group)) = self.group.take_if(|_| self.subscribers_left == 0 && self.offsets_left == 0) {
                 let older = self.older.as_ref().and_then(|older| older.group(&name)).map(|older| &**older);
                 let shared = older.filter(|older| **older == group).cloned();
                 self.consumers.set_group(name, shared.unwrap_or(group));
@@ -190,10 +210,13 @@ impl ConsumersLoader {
 
     fn read_header(&mut self, reader: &mut Reader<'_>) -> Result<(), DecodeError> {
         let version = reader.u8("version")?;
-        ensure((VERSION..=VERSION_LARGE).contains(&version), || {
-            format!("version {version} is not supported; the newest supported version is {VERSION_LARGE}")
+        ensure((VERSION..=VERSION_WITH_SUBSCRIBERS).contains(&version), || {
+            format!("version {version} is not supported; the newest supported version is {VERSION_WITH_SUBSCRIBERS}")
         })?;
         (self.version, self.consumers.is_large) = (version, version == VERSION_LARGE);
+        if version >= VERSION_WITH_SUBSCRIBERS {
+            self.consumers.is_large = reader.flag("raised limit")?;
+        }
         self.consumers.steps = reader.u64("steps")?;
         self.consumers.timestamp = TimestampMs(reader.u64("log time")?);
         self.groups_left = reader.u32("groups")?;
@@ -208,8 +231,12 @@ impl ConsumersLoader {
         let used = TimestampMs(reader.u64("last use")?);
         ensure(used <= self.consumers.timestamp, || "a group was used after the log's time".into())?;
         let generation = Arc::new(Generation::decode(self.version >= VERSION_WITH_BROUGHT, reader)?);
-        self.group = Some((name, ConsumerGroup { used, generation, ..ConsumerGroup::default() }));
+        let mut group = ConsumerGroup { used, generation, ..ConsumerGroup::default() };
         self.offsets_left = reader.u32("positions")?;
+        if self.version >= VERSION_WITH_SUBSCRIBERS {
+            (group.subscribers, self.subscribers_left) = Subscribers::decode_header(reader)?;
+        }
+        self.group = Some((name, group));
         self.groups_left -= 1;
         Ok(())
     }

@@ -8,6 +8,7 @@ mod admin;
 mod cluster;
 mod consumers;
 mod records;
+mod subscribers;
 mod transactions;
 
 pub use super::topic_ref::{OffsetsTopic, RecordsTopic, TopicRef};
@@ -16,6 +17,7 @@ pub use admin::*;
 pub use cluster::*;
 pub use consumers::*;
 pub use records::*;
+pub use subscribers::*;
 pub use transactions::*;
 
 use super::codec::{Field, Malformed, Reader};

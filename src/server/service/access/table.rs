@@ -119,6 +119,8 @@ pub const TABLE: &[Row] = &[
         &["/balsa.v1.Consumers/DescribeGroup", "FindCoordinator", "DescribeGroups", "OffsetFetch"],
     ),
     row(REST, "read group", &["JoinGroup", "SyncGroup", "Heartbeat", "LeaveGroup"]),
+    row(REST, "read group, and describe each topic that is named; a pattern matches those that it may describe", &["ConsumerGroupHeartbeat"]),
+    row(REST, "describe group, and describe each topic that is assigned", &["ConsumerGroupDescribe"]),
     row(REST, "read group, and read each topic", &["/balsa.v1.Consumers/SetPositions", "OffsetCommit"]),
     row(
         REST,

@@ -1,15 +1,43 @@
-//! Decodes the topics and partitions in a Kafka consumer's assignment, for display.
+//! The assignment and subscription of a classic consumer. Balsa uses them only to describe groups.
 //!
 //! ```text
 //! version i16 | topics i32 x { name i16 and bytes | partitions i32 x i32 } | ...          big-endian
 //! ```
 
-use bytes::{Buf, Bytes};
+use super::subscribers::TopicShare;
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The partitions of an assignment. Other kinds of groups write something else: nothing is found in that.
 #[must_use]
 pub fn assigned(assignment: &Bytes) -> Vec<(String, u32)> {
     read(assignment.clone()).unwrap_or_default()
+}
+
+pub(super) fn encode_assignment(topics: &[TopicShare]) -> Bytes {
+    encode(topics, |into, topic| {
+        put_name(into, &topic.name);
+        into.put_u32(topic.partitions.len() as u32);
+        topic.partitions.iter().for_each(|partition| into.put_u32(*partition));
+    })
+}
+
+/// A subscription has the same layout without the partitions.
+pub(super) fn encode_subscription(topics: &[&str]) -> Bytes {
+    encode(topics, |into, name| put_name(into, name))
+}
+
+fn encode<T>(topics: &[T], put: impl Fn(&mut BytesMut, &T)) -> Bytes {
+    let mut into = BytesMut::new();
+    into.put_i16(0);
+    into.put_u32(topics.len() as u32);
+    topics.iter().for_each(|topic| put(&mut into, topic));
+    into.put_i32(-1); // no user data
+    into.freeze()
+}
+
+fn put_name(into: &mut BytesMut, name: &str) {
+    into.put_u16(name.len() as u16);
+    into.put_slice(name.as_bytes());
 }
 
 fn read(mut from: Bytes) -> Option<Vec<(String, u32)>> {

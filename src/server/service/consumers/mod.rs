@@ -2,7 +2,7 @@
 //!
 //! The leader of `:consumers` coordinates all groups (`shard`). A rebalance exists only in its memory, while
 //! generations and committed offsets are replicated (`state::consumers`). A new leader resumes from those, and restarts
-//! every member's session timeout.
+//! every member's session timeout. `rebalance` implements the classic protocol, and [`subscribers`] the newer one.
 //!
 //! Offsets are stored by topic id. A member's commit refers to the topic that had the name when the generation began,
 //! because a recreated topic has different records. The coordinator ends a generation that reads a recreated topic.
@@ -12,6 +12,7 @@ mod events;
 mod offsets;
 mod rebalance;
 mod shard;
+pub mod subscribers;
 
 pub use assignment::assigned;
 pub use rebalance::{Claim, JoinRequest, Joined, JoinedMember, Synced};
@@ -29,6 +30,7 @@ use crate::state::consumers::machine::BOUND_OF_BYTES;
 use crate::state::consumers::{ConsumersCommand, Generation, OffsetCommit, NO_OFFSET};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// How the topic is called in errors.
 const CONSUMERS: &str = "the consumer offsets log";
@@ -54,6 +56,24 @@ pub enum GroupError {
     NeedsId(Arc<str>),
     #[error("another consumer joined with the same group instance id")]
     Replaced,
+    #[error("a running member has this group instance id; it must leave or time out first")]
+    InstanceInUse,
+    #[error("that is not the member's epoch; it must give up its partitions and join again")]
+    FencedEpoch,
+    #[error("the member has not owned these partitions since that epoch")]
+    StaleEpoch,
+    #[error("another request changed the group at the same time; try again")]
+    Concurrent,
+    #[error("group.remote.assignor must be uniform or range")]
+    UnknownAssignor,
+    #[error("invalid topic pattern: {0}")]
+    BadPattern(String),
+    #[error("{0}")]
+    BadRequest(&'static str),
+    #[error("the group reads topics that this user may not describe")]
+    HiddenTopics,
+    #[error("group.protocol=consumer needs feature level 4; finish upgrading all nodes to 0.4.0 or later")]
+    NotUpgraded,
     #[error("the group has members")]
     NotEmpty,
     #[error("there is no such group")]
@@ -115,7 +135,9 @@ pub enum Committed {
 pub struct GroupDescription {
     pub name: Arc<str>,
     pub state: &'static str,
-    /// Members with their places.
+    /// False if the group uses `group.protocol=consumer`.
+    pub is_classic: bool,
+    /// The members of both protocols, with their assignments.
     pub generation: Generation,
 }
 
@@ -148,6 +170,8 @@ impl Service {
             return Err(GroupError::SessionTime);
         }
         let here = self.load_consumer_groups().await?;
+        let wait_ms = request.session_ms.min(request.rebalance_ms) / 2;
+        self.await_classic_turn(&here, name, Duration::from_millis(wait_ms.into())).await?;
         let known_as = if request.instance.is_empty() { &request.client } else { &request.instance };
         let known_as: String = known_as.chars().take(CONSUMER_NAME_BYTES_MAX / 8).collect();
         let new_id = format!("{known_as}-{}", uuid::Uuid::from_bytes(self.new_uuid()));
@@ -186,7 +210,10 @@ impl Service {
     pub async fn leave_group(&self, name: &str, member: &str, instance: &str) -> Result<(), GroupError> {
         self.permit(Operation::Read, Kind::Group, name)?;
         let here = self.load_consumer_groups().await?;
-        self.in_group(&here, name, |group, now| group.leave(now, member, instance))?
+        match self.in_group(&here, name, |group, now| group.leave(now, member, instance))? {
+            Err(GroupError::UnknownMember) => self.remove_subscriber(&here, name, member, instance).await,
+            left => left,
+        }
     }
 
     /// Commits offsets, for a member of a generation or, if the group has none, for anybody who names no generation.
@@ -205,15 +232,23 @@ impl Service {
         let is_outsider = claim.is_some_and(|claim| claim.generation == Claim::NO_GENERATION)
             && self.in_group(&here, name, |group, _| group.is_empty())?;
         let claim = claim.filter(|_| !is_outsider);
-        if let Some(claim) = claim {
+        let is_subscriber = Service::committing_subscriber(&here, name, claim)?.is_some();
+        if let Some(claim) = claim.filter(|_| !is_subscriber) {
             self.in_group(&here, name, |group, now| group.commits(now, claim))??;
         }
-        let (committed, new) = self.resolve_offsets(&here, name, claim, offsets).await?;
+        let (mut committed, new) = self.resolve_offsets(&here, name, claim, offsets).await?;
+        if is_subscriber {
+            // Its client knows topics by id, so the topic that it means no longer exists.
+            committed.iter_mut().filter(|it| **it == Committed::MadeAgain).for_each(|it| *it = Committed::Unknown);
+        }
         if !new.is_empty() {
             let (generation, member) = (claim.map(|claim| claim.generation), claim.map_or("", |claim| claim.member));
             let (group, member) = (name.into(), member.into());
-            self.agree_on(here.leadership, ConsumersCommand::Commit { group, generation, member, offsets: new })
-                .await?;
+            let commit = ConsumersCommand::Commit { group, generation, member, offsets: new };
+            match self.agree_on(here.leadership, commit).await {
+                Err(GroupError::OtherGeneration) if is_subscriber => return Err(GroupError::StaleEpoch),
+                outcome => outcome?,
+            }
         }
         Ok(committed)
     }
@@ -228,7 +263,7 @@ impl Service {
         self.permit(Operation::Read, Kind::Group, name)?;
         check_name(name)?;
         let here = self.load_consumer_groups().await?;
-        if let Some(claim) = claim {
+        if let (Some(claim), None) = (claim, Service::committing_subscriber(&here, name, claim)?) {
             self.in_group(&here, name, |group, now| group.check(now, claim))??;
         }
         self.resolve_offsets(&here, name, claim, offsets).await
@@ -244,6 +279,8 @@ impl Service {
     ) -> Result<(Vec<Committed>, Vec<OffsetCommit>), GroupError> {
         let known = here.state.group(name).filter(|_| claim.is_some());
         let below = known.map_or(GroupId(u64::MAX), |group| group.generation.topics_below);
+        let subscriber = Service::committing_subscriber(here, name, claim)?;
+        let below = subscriber.as_ref().map_or(below, |member| member.topics_below);
         if known.is_some() && self.router.catalog().next_group() < below {
             // It would take a topic for the one that had its name before.
             self.newest_catalog().await.map_err(ServiceError::from)?;
@@ -262,7 +299,8 @@ impl Service {
                 }
             });
         }
-        if committed.contains(&Committed::MadeAgain) {
+        // A subscriber gets the new partitions through its heartbeats.
+        if subscriber.is_none() && committed.contains(&Committed::MadeAgain) {
             self.in_group(here, name, |group, now| group.end_generation(now))?;
         }
         Ok((committed, new))
@@ -338,8 +376,9 @@ impl Service {
             }
             let visible: Vec<_> =
                 names.iter().filter(|name| self.may(Operation::Describe, Kind::Group, name)).collect();
+            let catalog = self.router.catalog();
             self.in_shard(&here, |shard, consumers| {
-                groups.extend(visible.into_iter().filter_map(|name| shard.describe(consumers, name)));
+                groups.extend(visible.into_iter().filter_map(|name| shard.describe_all(consumers, &catalog, name)));
             })?;
         }
         Ok(groups)
@@ -352,7 +391,8 @@ impl Service {
     pub async fn consumer_group(&self, name: &str) -> Result<Option<GroupDescription>, GroupError> {
         self.permit(Operation::Describe, Kind::Group, name)?;
         let here = self.load_consumer_groups().await?;
-        self.in_shard(&here, |shard, consumers| shard.describe(consumers, &name.into()))
+        let catalog = self.router.catalog();
+        self.in_shard(&here, |shard, consumers| shard.describe_all(consumers, &catalog, &name.into()))
     }
 
     /// Forgets a group and its committed offsets.
@@ -362,7 +402,8 @@ impl Service {
     pub async fn delete_group(&self, name: &str) -> Result<(), GroupError> {
         self.permit(Operation::Delete, Kind::Group, name)?;
         let here = self.load_consumer_groups().await?;
-        if self.in_shard(&here, |shard, _| shard.has_members(name))? {
+        let has_subscribers = here.state.group(name).is_some_and(|group| !group.subscribers.is_empty());
+        if has_subscribers || self.in_shard(&here, |shard, _| shard.has_members(name))? {
             return Err(GroupError::NotEmpty);
         }
         self.agree_on(here.leadership, ConsumersCommand::DeleteGroup { group: name.into() }).await?;

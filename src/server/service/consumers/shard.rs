@@ -5,6 +5,7 @@
 
 use super::events::Event;
 use super::rebalance::{Phase, Rebalance, Reply};
+use super::subscribers::LiveGroup;
 use super::{assigned, is_since, GroupDescription, GroupError, CONSUMERS};
 use crate::common::background;
 use crate::common::ids::{GroupId, TopicId};
@@ -15,7 +16,8 @@ use crate::server::coordinator::{Loaded, Shard};
 use crate::server::service::{Cause, Service, ServiceError};
 use crate::state::catalog::{Catalog, TopicKind};
 use crate::state::consumers::{Consumers, ConsumersCommand, Generation, LEVEL_OF_BROUGHT, LEVEL_OF_RAISED_LIMIT};
-use crate::state::stepped::SteppedSnapshot;
+use crate::state::proposal::Proposal;
+use crate::state::stepped::{SteppedSnapshot, SteppedState};
 use crate::state::MachineView;
 use slog::{warn, Logger};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +31,8 @@ const CLEAR_TICKS: u64 = 600;
 const WARN_TICKS: u64 = 600;
 /// How often it looks for topics that were made again under the names that members read.
 const LOOK_TICKS: u64 = 10;
+/// How often it checks the timeouts of subscribers.
+const EXPIRE_TICKS: u64 = 5;
 
 /// Events that wait for the next tick to be logged. More are dropped: clients decide how many there are.
 const EVENTS_MAX: usize = 1_024;
@@ -43,6 +47,8 @@ pub(super) type Here = Loaded<ConsumerGroups>;
 /// The groups that have members, or differ from what is agreed on.
 pub(in crate::server::service) struct ConsumerGroups {
     groups: BTreeMap<Arc<str>, Rebalance>,
+    /// The groups with subscribers. Any other is dropped at the next tick.
+    live: BTreeMap<Arc<str>, LiveGroup>,
     loaded_at: Instant,
     ticks: u64,
     /// Topics whose Raft groups are below this one were held against what members read.
@@ -68,7 +74,16 @@ impl Shard for ConsumerGroups {
         let groups = consumers.groups().filter(|(_, group)| !group.generation.members.is_empty());
         let groups = groups.map(|(name, group)| (name.clone(), Rebalance::of(&group.generation, 0))).collect();
         let (loaded_at, looked_below) = (Instant::now(), GroupId::default());
-        ConsumerGroups { groups, loaded_at, ticks: 0, looked_below, is_full: false, quiet_until: 0, events: Vec::new() }
+        ConsumerGroups {
+            groups,
+            live: BTreeMap::new(),
+            loaded_at,
+            ticks: 0,
+            looked_below,
+            is_full: false,
+            quiet_until: 0,
+            events: Vec::new(),
+        }
     }
 }
 
@@ -85,7 +100,30 @@ impl ConsumerGroups {
         self.groups.remove(name);
     }
 
-    pub(super) fn describe(&self, consumers: &Consumers, name: &Arc<str>) -> Option<GroupDescription> {
+    pub(super) fn live(&mut self, name: &str) -> &mut LiveGroup {
+        self.live.entry(name.into()).or_default()
+    }
+
+    pub(super) fn log_later(&mut self, name: &str, events: impl IntoIterator<Item = Event>) {
+        let events = events.into_iter().take(EVENTS_MAX - self.events.len());
+        self.events.extend(events.map(|event| (name.into(), event)));
+    }
+
+    /// A group with the members of both protocols.
+    pub(super) fn describe_all(
+        &mut self,
+        consumers: &Consumers,
+        catalog: &Catalog,
+        name: &Arc<str>,
+    ) -> Option<GroupDescription> {
+        let mut description = self.describe(consumers, name)?;
+        if let Some(group) = consumers.group(name).filter(|group| group.subscribers.epoch != 0) {
+            self.live(name).add_to(&mut description, group, catalog);
+        }
+        Some(description)
+    }
+
+    fn describe(&self, consumers: &Consumers, name: &Arc<str>) -> Option<GroupDescription> {
         let agreed = consumers.group(name).map(|group| (*group.generation).clone());
         let under_way = self.groups.get(name);
         let generation = match under_way {
@@ -98,10 +136,10 @@ impl ConsumerGroups {
             Some(Phase::Syncing | Phase::Storing) => "CompletingRebalance",
             Some(Phase::Stable) | None => "Stable",
         };
-        Some(GroupDescription { name: name.clone(), state, generation })
+        Some(GroupDescription { name: name.clone(), state, is_classic: true, generation })
     }
 
-    fn now_ms(&self) -> u64 {
+    pub(super) fn now_ms(&self) -> u64 {
         self.loaded_at.elapsed().as_millis() as u64
     }
 
@@ -117,8 +155,7 @@ impl ConsumerGroups {
         let begun = || Rebalance::of(&agreed.cloned().unwrap_or_default(), now);
         let mut group = self.groups.remove(name).unwrap_or_else(begun);
         let done = (act(&mut group), group.take_to_store());
-        let events = group.take_events().into_iter().take(EVENTS_MAX - self.events.len());
-        self.events.extend(events.map(|event| (name.into(), event)));
+        self.log_later(name, group.take_events());
         if !group.is_as_agreed(agreed) {
             self.groups.insert(name.into(), group);
         }
@@ -138,6 +175,7 @@ impl ConsumerGroups {
         }
         let (now, mut to_store) = (self.now_ms(), Vec::new());
         self.events.drain(..).for_each(|(name, event)| event.tell(&name, log));
+        self.live.retain(|name, _| consumers.group(name).is_some_and(|group| !group.subscribers.is_empty()));
         self.groups.retain(|name, group| {
             let agreed = consumers.group(name).map(|group| &*group.generation);
             group.tick(now);
@@ -190,6 +228,9 @@ impl Service {
         let ticked = self.in_shard(&here, |shard, consumers| (shard.tick(consumers, &catalog, log), shard.ticks));
         let Ok((to_store, ticks)) = ticked else { return };
         to_store.into_iter().for_each(|(name, generation)| self.store(here.leadership, name, generation));
+        if ticks.is_multiple_of(EXPIRE_TICKS) {
+            self.expire_subscribers(&here).await;
+        }
         if here.state.transactions.active().next().is_some() {
             self.transactions().tick().await;
         }
@@ -334,7 +375,27 @@ impl Service {
     }
 
     pub(super) async fn agree_on(&self, leadership: Leadership, command: ConsumersCommand) -> Result<(), GroupError> {
-        let proposal = command.change();
+        self.propose_to_groups(leadership, command.change()).await
+    }
+
+    /// The same, and then waits until this node's applied state shows the command.
+    pub(super) async fn agree_and_apply(&self, here: &Here, command: ConsumersCommand) -> Result<(), GroupError> {
+        let proposal = Proposal { command: command.encode(), read: |_, step, _| Some(step) };
+        let step = self.propose_to_groups(here.leadership, proposal).await?;
+        self.await_consumers(here, |consumers| consumers.steps() >= step).await
+    }
+
+    pub(super) async fn await_consumers(
+        &self,
+        here: &Here,
+        holds: impl Fn(&Consumers) -> bool,
+    ) -> Result<(), GroupError> {
+        let mut view = self.router.driver().view(here.leadership.group).ok_or(GroupError::NotHere)?;
+        let reached = view.wait_for(|view| view.machine.consumers().is_some_and(|it| holds(it))).await;
+        reached.map(drop).map_err(|_| GroupError::NotHere)
+    }
+
+    async fn propose_to_groups<R>(&self, leadership: Leadership, proposal: Proposal<R>) -> Result<R, GroupError> {
         if proposal.command.len() > COMMAND_BYTES_MAX {
             return Err(GroupError::TooLarge);
         }

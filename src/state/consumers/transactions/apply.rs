@@ -131,12 +131,15 @@ impl Consumers {
     ) -> Result<u64, Rejection> {
         let mut state = self.held_by(holder, |state| &mut state.last_offsets_step)?;
         let pending = state.offsets.get_mut(group).filter(|_| state.phase == Phase::Open).ok_or(InvalidState)?;
-        // A later generation is still being synced. Only the leader knows it, and has checked the member.
         if let Some(((number, member), known)) = member.zip(self.group(group)) {
-            if number < known.generation.number {
+            // A later generation is still being synced. Only the leader knows it, and has checked the member. But the
+            // number may also be the epoch of a subscriber that was removed since.
+            let is_later = number > known.generation.number.max(known.subscribers.epoch);
+            if let Some(subscriber) = known.subscribers.get(&member) {
+                subscriber.check_commit(number, &offsets)?;
+            } else if number < known.generation.number {
                 return Err(Rejection::Conflict { wanted: number.into(), actual: known.generation.number.into() });
-            }
-            if number == known.generation.number && known.member(&member).is_none() {
+            } else if !is_later && known.member(&member).is_none() {
                 return Err(Rejection::NotFound);
             }
         }

@@ -1,0 +1,117 @@
+//! What the coordinator keeps in memory for a group with subscribers: their sessions and the target assignment.
+//!
+//! A new coordinator restarts every timer, and computes the target again from who owns what.
+
+use super::assignor::{self, Candidate, RANGE, UNIFORM};
+use crate::common::ids::{GroupId, TopicId};
+use crate::server::service::consumers::events::{Event, Who};
+use crate::state::catalog::Catalog;
+use crate::state::consumers::{Subscriber, SubscriberChange, Subscribers, TopicPartition};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Changes whenever a topic is created, deleted or given more partitions.
+pub(super) type TopicsVersion = (GroupId, usize);
+
+pub(super) fn topics_version(catalog: &Catalog) -> TopicsVersion {
+    (catalog.next_group(), catalog.partition_count())
+}
+
+/// Times are in milliseconds since the coordinator was loaded.
+#[derive(Default)]
+pub(super) struct MemberSession {
+    pub heard_ms: u64,
+    /// Its assignment stays until then, unless it confirms it earlier.
+    pub unconfirmed_until_ms: u64,
+    /// The version of its record whose removal was proposed.
+    pub expired: Option<u64>,
+    /// The topics, and the revision of the permissions, with which its pattern was last evaluated.
+    pub matched_at: Option<(TopicsVersion, u64)>,
+    /// The epoch at which it was asked to give up partitions, and when.
+    revoking: Option<(u32, u64)>,
+}
+
+#[derive(Default)]
+pub(in crate::server::service) struct LiveGroup {
+    sessions: BTreeMap<Arc<str>, MemberSession>,
+    targets: BTreeMap<Arc<str>, BTreeSet<TopicPartition>>,
+    computed_for: Option<(u64, TopicsVersion)>,
+}
+
+impl LiveGroup {
+    pub(super) fn session(&mut self, id: &Arc<str>, now: u64) -> &mut MemberSession {
+        self.sessions.entry(id.clone()).or_insert_with(|| MemberSession { heard_ms: now, ..MemberSession::default() })
+    }
+
+    pub(super) fn restart_session(&mut self, id: &str) {
+        self.sessions.remove(id);
+    }
+
+    /// The partitions that each member should end up with.
+    pub(super) fn targets(
+        &mut self,
+        group: &Subscribers,
+        catalog: &Catalog,
+    ) -> &BTreeMap<Arc<str>, BTreeSet<TopicPartition>> {
+        let inputs = (group.changed, topics_version(catalog));
+        if self.computed_for.replace(inputs) == Some(inputs) {
+            return &self.targets;
+        }
+        let (mut members, is_range) = (Vec::from_iter(group.iter()), assignor_of(group) == RANGE);
+        if is_range {
+            // A static member keeps its range when it restarts with a new member id.
+            members.sort_by_key(|(_, member)| (member.instance.is_empty(), member.instance.clone()));
+        } else {
+            // A member learns of a change from its next heartbeat, so those whose heartbeat is due change first.
+            members.sort_by_key(|(id, member)| (member.is_away, self.sessions.get(*id).map(|it| it.heard_ms)));
+        }
+        let candidate =
+            |member: &Subscriber| Candidate { topics: topics_of(member, catalog), owned: member.assigned().collect() };
+        let candidates = Vec::from_iter(members.iter().map(|(_, member)| candidate(member)));
+        let targets = if is_range { assignor::range(&candidates) } else { assignor::uniform(&candidates) };
+        let ids = members.into_iter().map(|(id, _)| id.clone());
+        self.targets = ids.zip(targets.into_iter().map(BTreeSet::from_iter)).collect();
+        &self.targets
+    }
+
+    /// The removals of members that are silent, or too slow to give up partitions. They recur until they are applied.
+    pub(super) fn expire(&mut self, group: &Subscribers, session_ms: u32, now: u64) -> Vec<(SubscriberChange, Event)> {
+        self.sessions.retain(|id, _| group.get(id).is_some());
+        let mut removals = Vec::new();
+        for (id, member) in group.iter() {
+            let session = self.session(id, now);
+            let asked = session.revoking.filter(|(epoch, _)| *epoch == member.epoch);
+            session.revoking = member.is_revoking().then(|| asked.unwrap_or((member.epoch, now)));
+            let event = if now > session.heard_ms + u64::from(session_ms) {
+                Event::FellSilent(who(id, member), session_ms)
+            } else if session.revoking.is_some_and(|(_, since)| now > since + u64::from(member.rebalance_ms)) {
+                Event::WasLate(who(id, member))
+            } else {
+                continue;
+            };
+            session.expired = Some(member.version);
+            removals.push((SubscriberChange::Remove { id: id.clone(), version: member.version }, event));
+        }
+        removals
+    }
+}
+
+pub(super) fn who(id: &Arc<str>, member: &Subscriber) -> Who {
+    Who { member: id.clone(), client: member.client.clone(), host: member.host.clone() }
+}
+
+/// The assignor that most members ask for.
+pub(super) fn assignor_of(group: &Subscribers) -> &'static str {
+    let votes = |name: &str| group.iter().filter(|(_, member)| *member.selection.assignor == *name).count();
+    match votes(RANGE) > votes(UNIFORM) {
+        true => RANGE,
+        false => UNIFORM,
+    }
+}
+
+/// The existing topics that a member subscribes to, with their partition counts.
+pub(super) fn topics_of(member: &Subscriber, catalog: &Catalog) -> BTreeMap<TopicId, u32> {
+    let named = member.selection.names.iter().filter_map(|name| catalog.topic(name));
+    let matched = member.selection.matched.iter().filter_map(|id| catalog.topic_by_id(*id));
+    named.chain(matched).map(|topic| (topic.id, topic.groups.len() as u32)).collect()
+}
