@@ -1316,6 +1316,49 @@ pub const PLANTS: &[Plant] = &[
         worlds: WHOLE,
         found_by: rule::TRANSFER_WHOLE,
     },
+    // Subscribers
+    Plant {
+        name: "owned-partition-assigned",
+        what: "neither the coordinator nor the state machine checks that an assigned partition is free",
+        incident: "a hazard in the design of subscribers: two members read one partition",
+        worlds: WHOLE,
+        found_by: rule::ONE_OWNER,
+    },
+    Plant {
+        name: "partition-freed-before-revoked",
+        what: "a partition is freed while its owner still reports it",
+        incident: "a hazard in the design of subscribers: the next owner starts before the last commit",
+        worlds: WHOLE,
+        found_by: rule::ONE_OWNER,
+    },
+    Plant {
+        name: "epoch-sent-before-commit",
+        what: "a subscriber gets its next assignment before that is committed",
+        incident: "a hazard in the design of subscribers: the next coordinator gives its partitions away",
+        worlds: WHOLE,
+        found_by: rule::ONE_OWNER,
+    },
+    Plant {
+        name: "lost-response-fences",
+        what: "a heartbeat with the previous epoch is refused",
+        incident: "a hazard in the design of subscribers: one lost response fences a healthy member",
+        worlds: WHOLE,
+        found_by: rule::MEMBER_KEPT,
+    },
+    Plant {
+        name: "former-owner-commits",
+        what: "a commit with an older epoch counts for any partition",
+        incident: "a hazard in the design of subscribers: a former owner sets an offset back",
+        worlds: WHOLE,
+        found_by: rule::OWNER_COMMITS,
+    },
+    Plant {
+        name: "older-epoch-never-commits",
+        what: "a commit with an older epoch is always refused",
+        incident: "a hazard in the design of subscribers: a commit that crosses a heartbeat fails (KIP-1251)",
+        worlds: WHOLE,
+        found_by: rule::OWNER_COMMITS,
+    },
     // Snapshot files
     Plant {
         name: "snapshot-ahead-of-the-journal",

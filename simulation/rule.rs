@@ -241,6 +241,17 @@ rules! {
         ONE_DIVISION = "one-division" =>
             "the members of a generation use one strategy that all support, and get their partitions from one \
              assignment; a replaced static member is rejected; whole world only",
+        ONE_OWNER = "one-owner" =>
+            "a partition has at most one owner in a consumer group; until a subscriber is removed, its epoch and all \
+             partitions that it reads are committed as its own; whole world only",
+        MEMBER_KEPT = "member-kept" =>
+            "lost responses and delayed heartbeats neither fence a subscriber nor hide an assignment from it; whole \
+             world only",
+        OWNER_COMMITS = "owner-commits" =>
+            "a former owner of a partition cannot overwrite the next one's offset; a continuous owner can commit with \
+             an older epoch; whole world only",
+        GROUP_SETTLES = "group-settles" =>
+            "once faults end, dead subscribers expire and the others get all partitions; whole world only",
         TABLE_KEPT = "table-kept" =>
             "a reader from the start of a compacted topic sees appended records in ascending order, and ends with the \
              table of the raw history, on every replica and after every restore; whole world only",

@@ -169,6 +169,9 @@ impl Rules {
             Observed::Taken { effects, term, leads, digest } => {
                 let changes = model.agreed.changes();
                 model.taken(id, effects, term.0, *leads, *digest)?;
+                if let Some(what) = model.agreed.generations.held_twice.take().filter(|_| self.has_catalog) {
+                    return Err((rule::ONE_OWNER, what));
+                }
                 if let Some(what) = model.agreed.generations.overtaken.take().filter(|_| self.has_catalog) {
                     return Err((rule::GENERATIONS_IN_ORDER, what));
                 }

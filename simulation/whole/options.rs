@@ -66,6 +66,8 @@ pub struct Options {
     pub settles_under_load: bool,
     /// Whether there are consumers that share partitions.
     pub members: bool,
+    /// Whether some use `group.protocol=consumer`. Never with `members`, since `:consumers` is small.
+    pub subscribers: bool,
     /// Whether rights are on, and change.
     pub rights: bool,
     /// How long topics keep their records, if not for ever.
@@ -137,6 +139,7 @@ impl Options {
             true => (30, rng.gen_range(31..=36)),
             false => (pick(&mut rng, &[40, 60, 100]), rng.gen_range(6..=12)),
         };
+        let members = StdRng::seed_from_u64(request.seed ^ MEMBERS_SALT).gen_bool(0.4);
         Options {
             nodes,
             topics: (0..rng.gen_range(1..=2)).map(|_| rng.gen_range(1..=3)).collect(),
@@ -153,7 +156,8 @@ impl Options {
             kafka: of_protocols.gen_bool(0.5),
             one_address: of_protocols.gen_bool(0.5).then(|| of_protocols.gen_range(1..=nodes)),
             settles_under_load: of_protocols.gen_bool(0.5),
-            members: StdRng::seed_from_u64(request.seed ^ MEMBERS_SALT).gen_bool(0.4),
+            members,
+            subscribers: !members && request.seed % 2 == 1,
             rights: StdRng::seed_from_u64(request.seed ^ RIGHTS_SALT).gen_bool(0.3),
             retention_ms: of_retention
                 .gen_bool(if restless { 0.6 } else { 0.3 })
@@ -259,7 +263,7 @@ impl fmt::Display for Options {
             "nodes={nodes} topics={topics:?} tick_ms={tick_ms} election_ticks={election_ticks} latency={latency:?} \
              write={write_delay:?} sync={sync_delay:?} segment={} journal={}/{} base_move={} inline={} cache={} \
              record={} gap_ms={} think_ms={} loops={} keys={} members={} kafka={} one_address={:?} rights={} \
-             retention_ms={:?} compacted={} bank={} restless={} backups={} disaster={:?} faults={}",
+             retention_ms={:?} compacted={} bank={} subscribers={} restless={} backups={} disaster={:?} faults={}",
             self.segment_bytes,
             journal.first_file_bytes,
             journal.file_bytes,
@@ -278,6 +282,7 @@ impl fmt::Display for Options {
             self.retention_ms,
             self.compacted,
             self.bank,
+            self.subscribers,
             self.restless,
             self.backups,
             self.disaster,

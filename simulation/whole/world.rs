@@ -176,6 +176,10 @@ pub async fn run(options: Arc<Options>, stage: Stage, seed: u64) -> u64 {
             judge(&stage, "after all was healed", ended);
         }
         // So have the committed offsets.
+        if options.subscribers && options.nodes == 3 {
+            let client = clients::Client::new(ending::DESK, seed, &shared);
+            wait(&mut strikes, &mut told, desk.spawn(clients::kafka::subscribers::settles(client))).await;
+        }
         if options.members && options.nodes == 3 {
             let client = clients::Client::new(ending::DESK, seed, &shared);
             let ending = desk.spawn(clients::kafka::groups::ends(client, LIVENESS_BOUND));

@@ -244,6 +244,7 @@ enum Kind {
     OwnKeys,
     Queues,
     Members,
+    Subscriber,
     Fleet,
     OwnGroups,
     KafkaProducer,
@@ -334,10 +335,11 @@ impl Clients {
         let of_kafka = KINDS_OF_KAFKA.iter().copied().filter(|_| shared.options.kafka);
         let of_compacted = KINDS_OF_COMPACTED.iter().copied().filter(|_| shared.compacted.is_some());
         let of_bank = KINDS_OF_BANK.iter().copied().filter(|_| shared.options.bank);
+        let subscribers = [Kind::Subscriber; 3].into_iter().filter(|_| shared.options.subscribers);
         let native = || NativeProducer::new((1..=shared.options.nodes).collect(), bank::tellers::TIMEOUT_MS);
         let table = || shared.compacted.clone().expect("the run has the topic");
         let kinds = usual.chain(of_keys).chain(members).chain(of_rights).chain(of_kafka).chain(fleet);
-        for (id, kind) in (1..).zip(kinds.chain(of_compacted).chain(of_bank)) {
+        for (id, kind) in (1..).zip(kinds.chain(of_compacted).chain(of_bank).chain(subscribers)) {
             let address = [10, 0, 1, id as u8].into();
             let machine = Handle::current().create_node().name(format!("c{id}")).ip(address).build();
             if let Some(name) = kind.certified_as().filter(|_| rights) {
@@ -362,6 +364,7 @@ impl Clients {
                 Kind::OwnKeys => machine.spawn(etcd::own_keys(client)),
                 Kind::Queues => machine.spawn(etcd::queues(client)),
                 Kind::Members => machine.spawn(kafka::members::run(client)),
+                Kind::Subscriber => machine.spawn(kafka::subscribers::run(client)),
                 Kind::Fleet => machine.spawn(kafka::fleet::run(client)),
                 Kind::OwnGroups => machine.spawn(kafka::groups::run(client)),
                 Kind::KafkaProducer => machine.spawn(kafka::producer::run(client)),

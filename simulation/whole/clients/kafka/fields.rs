@@ -103,6 +103,32 @@ mod records;
 #[path = "../../../../src/server/kafka/messages/transactions.rs"]
 mod transactions;
 
+/// The server's file also implements `Field`, so it cannot be included here.
+mod subscribers {
+    super::messages! {
+        ConsumerGroupHeartbeatRequest {
+            group_id: String [..],
+            member_id: String [..],
+            member_epoch: i32 [..],
+            instance_id: Option<String> [..],
+            rack_id: Option<String> [..],
+            rebalance_timeout_ms: i32 [..] = -1,
+            subscribed_topic_names: Option<Vec<String>> [..],
+            subscribed_topic_regex: Option<String> [1..],
+            server_assignor: Option<String> [..],
+            topic_partitions: Option<Vec<AssignedTopic>> [..],
+        }
+        AssignedTopic {
+            topic_id: [u8; 16] [..],
+            partitions: Vec<i32> [..],
+        }
+        ConsumerGroupDescribeRequest {
+            group_ids: Vec<String> [..],
+            include_authorized_operations: bool [..],
+        }
+    }
+}
+
 macro_rules! requests {
     ($($key:ident: $request:ident => $response:ident,)*) => {
         $(impl Request for $request {
@@ -160,6 +186,8 @@ requests! {
     DESCRIBE_PRODUCERS: DescribeProducersRequest => DescribeProducersResponse,
     DESCRIBE_TRANSACTIONS: DescribeTransactionsRequest => DescribeTransactionsResponse,
     LIST_TRANSACTIONS: ListTransactionsRequest => ListTransactionsResponse,
+    CONSUMER_GROUP_HEARTBEAT: ConsumerGroupHeartbeatRequest => ConsumerGroupHeartbeatResponse,
+    CONSUMER_GROUP_DESCRIBE: ConsumerGroupDescribeRequest => ConsumerGroupDescribeResponse,
 }
 
 /// The counter of each request that the server offers, by key.

@@ -8,6 +8,7 @@ pub mod groups;
 pub mod members;
 pub mod producer;
 pub mod reader;
+pub mod subscribers;
 pub mod topics;
 pub mod users;
 
